@@ -10,35 +10,36 @@
 #include "auth/throttle.h"
 #include "base/err.h"
 #include "base/mem.h"
-#include "broker/absence_priv.h"
-#include "broker/arrivals.h"
-#include "broker/clients_priv.h"
-#include "broker/deliver_priv.h"
-#include "broker/dispatch_priv.h"
-#include "broker/drain_priv.h"
-#include "broker/durability_priv.h"
-#include "broker/failure_priv.h"
-#include "broker/forward_priv.h"
-#include "broker/held_publish_priv.h"
-#include "broker/inbox_reader_priv.h"
-#include "broker/isolation_priv.h"
-#include "broker/limit_priv.h"
-#include "broker/login_sync_priv.h"
-#include "broker/lookup_priv.h"
-#include "broker/loss_priv.h"
-#include "broker/member_priv.h"
-#include "broker/order_priv.h"
-#include "broker/output_priv.h"
-#include "broker/peer_priv.h"
-#include "broker/pending_priv.h"
-#include "broker/publish_priv.h"
-#include "broker/restore_priv.h"
-#include "broker/settings_update_priv.h"
-#include "broker/slow_priv.h"
-#include "broker/sys_priv.h"
-#include "broker/top_priv.h"
-#include "broker/trace_priv.h"
-#include "broker/visit_priv.h"
+#include "broker/admin/clients_priv.h"
+#include "broker/admin/sys_priv.h"
+#include "broker/admit/join_priv.h"
+#include "broker/admit/limit_priv.h"
+#include "broker/admit/login_sync_priv.h"
+#include "broker/client/dispatch_priv.h"
+#include "broker/client/drain_priv.h"
+#include "broker/client/restore_priv.h"
+#include "broker/client/settings_update_priv.h"
+#include "broker/core/durability_priv.h"
+#include "broker/core/slow_priv.h"
+#include "broker/core/visit_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/member_priv.h"
+#include "broker/deliver/output_priv.h"
+#include "broker/peer/absence_priv.h"
+#include "broker/peer/arrivals_priv.h"
+#include "broker/peer/forward_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "broker/peer/peer_priv.h"
+#include "broker/publish/held_publish_priv.h"
+#include "broker/publish/order_priv.h"
+#include "broker/publish/publish_priv.h"
+#include "broker/publish/top_priv.h"
+#include "broker/report/failure_priv.h"
+#include "broker/report/loss_priv.h"
+#include "broker/report/trace_priv.h"
+#include "broker/route/lookup_priv.h"
+#include "broker/route/pending_priv.h"
 #include "dist/index.h"
 #include "stores/contents.h"
 
@@ -162,7 +163,7 @@ static void loop_init(struct broker *b, unsigned i)
     l->index = i;
     l->auth_files = b->conf.auth_files ? auth_files_ref(b->conf.auth_files) : NULL;
     broker_dispatch_init(l);
-    list_init(&l->senders);
+    broker_peer_init(l);
     broker_forward_init(l);
     broker_order_init(l);
     broker_member_init(l);
@@ -172,10 +173,10 @@ static void loop_init(struct broker *b, unsigned i)
     broker_held_publish_init(l);
     broker_absence_init(l);
     broker_output_init(l);
-    net_timer_init(&l->drain.timer, broker_drain_tick, l);
+    broker_drain_init(l);
     broker_settings_update_init(l);
-    list_init(&l->restore);
-    list_init(&l->traces);
+    broker_restore_init(l);
+    broker_trace_init(l);
     broker_targets_init(l);
     broker_top_init(l);
     broker_loss_init(l);
@@ -206,8 +207,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_pending_deinit(l);
     broker_peer_deinit(l);
     broker_loss_deinit(l);
-    map_deinit(&l->tenants);
-    map_deinit(&l->route_changes);
+    broker_join_forget(l);
     broker_deliver_deinit(l);
     buf_deinit(&l->scratch);
     auth_files_unref(l->auth_files);
@@ -259,7 +259,7 @@ void broker_start(struct broker *b, struct stores *s)
     for (unsigned i = 0; i < b->loop_count; i++) {
         b->loop[i].stores = stores_client_get(s, i);
         b->loop[i].routes = stores_index(s);
-        broker_peer_init(&b->loop[i]);
+        broker_peer_start(&b->loop[i]);
         broker_isolation_start(&b->loop[i]);
         broker_absence_start(&b->loop[i]);
     }

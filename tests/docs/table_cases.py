@@ -123,7 +123,7 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "bytes of QoS 0 messages that wait for a CONNACK, per event loop": ("stores/push.c", "DEFERRED_BYTES_MAX"),
          "tenants": ("broker/broker.h", "BROKER_TENANT_COUNT_MAX"),
          "cleared retained topics that a range remembers for a minute": ("retain/retain.h", "RETAIN_TOMBSTONES_MAX"),
-         "connections that a node remembers for nodes that hung or were cut off": ("broker/arrivals.h", "BROKER_ARRIVALS_MAX"),
+         "connections that a node remembers for nodes that hung or were cut off": ("broker/peer/arrivals_priv.h", "BROKER_ARRIVALS_MAX"),
          "replicas of a range": ("range/descriptor.h", "RANGE_MEMBER_MAX"),
          "members of a cluster, with the dead ones that gossip remembers": ("gossip/gossip.h", "GOSSIP_MEMBER_MAX"),
          "keys of gossip at one time": ("cluster/keyring.h", "CLUSTER_KEYRING_MAX")}

@@ -1,7 +1,7 @@
 /* Invalid batches of messages from another node.  SPDX-License-Identifier: Apache-2.0
  *
  * A decoded batch is encoded again and must then decode to the same. */
-#include "broker/peer_priv.h"
+#include "broker/peer/peer_priv.h"
 #include "codec/msg.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);

@@ -14,7 +14,7 @@
 #include "net/loop.h"
 #include "stores/contents.h"
 
-/* Above the IDs of real connections (broker/connect.c). */
+/* Above the IDs of real connections (broker/client/connect.c). */
 #define CONN_ID_FIRST ((uint64_t)1 << 55)
 
 /* The steps: find the session, check that the client is not connected, claim it, attach, subscribe,

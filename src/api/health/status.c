@@ -18,7 +18,7 @@
 
 #define DISK_LOW_PERCENT 10u
 #define MEMORY_HIGH_PERCENT 90u
-#define QUEUED_HIGH_PERCENT 75u /* above this, broker/limit.c slows publishers down */
+#define QUEUED_HIGH_PERCENT 75u /* above this, broker/admit/limit.c slows publishers down */
 #define API_STORES_MAX 8u
 #define DURABILITY_MAX 16u
 #define CLOCK_SKEW_MS_MAX 2000u           /* only people and certificates depend on these clocks */

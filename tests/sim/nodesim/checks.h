@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/conn_priv.h"
+#include "broker/core/conn_priv.h"
 #include "directory/directory_priv.h"
 #include "inbox/inbox_priv.h"
 #include "retain/retain_priv.h"
@@ -354,11 +354,13 @@ static void check_node_empty(struct world *w, unsigned i, bool keeps_tombstones)
     struct kv_stats kv;
     expect_none(w, i, "connections", l->conn_count + m->broker->connection_count);
     expect_none(w, i, "bytes of the budget", budget_used(&m->broker->memory));
-    expect_none(w, i, "bytes acknowledged early", l->early_acked_bytes);
+    expect_none(w, i, "bytes acknowledged early", l->publish.early_acked_bytes);
     expect_none(w, i, "sessions by conn_id", l->by_conn_id.count);
-    expect_none(w, i, "filters in flight", l->route_changes.count);
-    expect_none(w, i, "held publishes", !list_empty(&l->held.waiting) || l->held.qos0_count > 0);
-    expect_none(w, i, "lookups", !list_empty(&l->lookups.unsent) || l->lookups.in_flight_count > 0);
+    expect_none(w, i, "filters in flight", l->route.route_changes.count);
+    expect_none(w, i, "held publishes",
+                !list_empty(&l->publish.held.waiting) || l->publish.held.qos0_count > 0);
+    expect_none(w, i, "lookups",
+                !list_empty(&l->route.lookups.unsent) || l->route.lookups.in_flight_count > 0);
     expect_none(w, i, "attached sessions", c->live_sessions.count);
     expect_none(w, i, "owners", c->directory->entry.count);
     expect_none(w, i, "claims", c->directory->claim.count);

@@ -100,7 +100,7 @@ void clients_subscribe(unsigned id, char topic, unsigned qos)
 {
     const uint8_t p[] = {0x82, 6, 0, 1, 0, 1, (uint8_t)topic, (uint8_t)qos};
     clients_send(id, p, sizeof p);
-    FIXTURE_UNTIL(clients_conn[id]->sub_count == 1);
+    FIXTURE_UNTIL(clients_conn[id]->client.sub_count == 1);
 }
 
 void clients_disconnect(unsigned id)

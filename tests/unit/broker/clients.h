@@ -4,7 +4,7 @@
  * clients_new_v5, and do not read. */
 #pragma once
 
-#include "broker/conn_priv.h"
+#include "broker/core/conn_priv.h"
 #include "unit/broker/fixture.h"
 
 #define CLIENTS_MAX 64

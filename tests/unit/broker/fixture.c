@@ -1,7 +1,7 @@
 /* A broker with two loops.  SPDX-License-Identifier: Apache-2.0 */
 #include "unit/broker/fixture.h"
 
-#include "broker/loop_priv.h"
+#include "broker/core/loop_priv.h"
 #include "cluster/host.h"
 #include "lib/kv_memory.h"
 #include "lib/two_loops.h"

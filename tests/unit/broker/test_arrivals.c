@@ -1,6 +1,6 @@
 /* Reports of admitted connections. The test sets the clock.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/arrivals.h"
+#include "broker/peer/arrivals_priv.h"
 
 #include <stdio.h>
 

@@ -1,12 +1,12 @@
 /* Batches for another node. This node plays the receiver.  SPDX-License-Identifier: Apache-2.0 */
-#include "broker/forward_priv.h"
-#include "broker/peer_priv.h"
+#include "broker/peer/forward_priv.h"
+#include "broker/peer/peer_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 #include "dist/index.h"
 
-#include "unit/broker/suites.h"
 #include "unit/broker/fixture.h"
+#include "unit/broker/suites.h"
 
 struct message {
     const char *payload;

@@ -1,6 +1,6 @@
 /* A node that was cut off from the cluster.  SPDX-License-Identifier: Apache-2.0 */
-#include "broker/conn_priv.h"
-#include "broker/isolation_priv.h"
+#include "broker/core/conn_priv.h"
+#include "broker/peer/isolation_priv.h"
 #include "cluster/cluster_priv.h"
 #include "directory/directory_priv.h"
 #include "kv/kv_priv.h"
@@ -8,8 +8,8 @@
 #include "kv/loop_priv.h"
 #include "stores/stores_priv.h"
 
-#include "unit/broker/suites.h"
 #include "unit/broker/clients.h"
+#include "unit/broker/suites.h"
 
 static struct broker_loop *l;
 
@@ -19,8 +19,8 @@ static void setup(void)
     fixture_cluster_start();
     l = &fixture_broker->loop[0];
     broker_isolation_start(l);
-    FIXTURE_UNTIL(l->isolation.contact_at == l->isolation.checked_at &&
-                  l->isolation.processes_hash != 0);
+    FIXTURE_UNTIL(l->peer.isolation.contact_at == l->peer.isolation.checked_at &&
+                  l->peer.isolation.processes_hash != 0);
 }
 
 static void teardown(void)
@@ -35,10 +35,10 @@ static void teardown(void)
 static void simulate_partition(usec_t duration)
 {
     do {
-        usec_t last = l->isolation.checked_at;
-        l->isolation.contact_at = net_clock_now() - duration;
-        FIXTURE_UNTIL(l->isolation.checked_at != last);
-    } while (l->isolation.contact_at != l->isolation.checked_at);
+        usec_t last = l->peer.isolation.checked_at;
+        l->peer.isolation.contact_at = net_clock_now() - duration;
+        FIXTURE_UNTIL(l->peer.isolation.checked_at != last);
+    } while (l->peer.isolation.contact_at != l->peer.isolation.checked_at);
 }
 
 /* For some seconds after a partition, the node still regards live nodes as dead, even if it was
@@ -48,7 +48,7 @@ START_TEST(contact_counts_some_seconds_after_a_partition)
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     simulate_partition(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
-    l->isolation.rejoined_at -= 8 * USEC_SEC;
+    l->peer.isolation.rejoined_at -= 8 * USEC_SEC;
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     simulate_partition(6 * USEC_SEC);
     ck_assert(!broker_isolation_has_contact(l));
@@ -60,17 +60,17 @@ START_TEST(partition_of_seconds_counts_as_isolation)
 {
     FIXTURE_UNTIL(broker_isolation_has_contact(l));
     simulate_partition(3 * USEC_SEC);
-    ck_assert_uint_eq(l->isolation.rejoined_at, 0);
+    ck_assert_uint_eq(l->peer.isolation.rejoined_at, 0);
     simulate_partition(4 * USEC_SEC + USEC_MSEC);
-    ck_assert_uint_ne(l->isolation.rejoined_at, 0);
+    ck_assert_uint_ne(l->peer.isolation.rejoined_at, 0);
 }
 END_TEST
 
 /* Runs only loop 0 until the next isolation check, so that the tables do not answer. */
 static void run_check_without_contact(void)
 {
-    usec_t last = l->isolation.checked_at, end = net_clock_now() + FIXTURE_WAIT_USEC;
-    while (l->isolation.checked_at == last && net_clock_now() < end)
+    usec_t last = l->peer.isolation.checked_at, end = net_clock_now() + FIXTURE_WAIT_USEC;
+    while (l->peer.isolation.checked_at == last && net_clock_now() < end)
         net_loop_turn(fixture_loop[0], USEC_MSEC);
 }
 
@@ -79,21 +79,21 @@ START_TEST(isolated_node_does_not_collect_routes_of_dead_nodes)
 {
     run_check_without_contact();
     run_check_without_contact();
-    ck_assert(l->isolation.contact_at != l->isolation.checked_at);
+    ck_assert(l->peer.isolation.contact_at != l->peer.isolation.checked_at);
     usec_t rejoined_at = net_clock_now() - 11 * USEC_SEC;
-    l->isolation.rejoined_at = rejoined_at;
+    l->peer.isolation.rejoined_at = rejoined_at;
     run_check_without_contact();
-    ck_assert_uint_eq(l->isolation.rejoined_at, rejoined_at);
-    FIXTURE_UNTIL(l->isolation.rejoined_at == 0);
+    ck_assert_uint_eq(l->peer.isolation.rejoined_at, rejoined_at);
+    FIXTURE_UNTIL(l->peer.isolation.rejoined_at == 0);
 }
 END_TEST
 
 static bool next_check_finds_contact(void)
 {
-    usec_t last = l->isolation.checked_at;
-    FIXTURE_UNTIL(l->isolation.checked_at != last);
+    usec_t last = l->peer.isolation.checked_at;
+    FIXTURE_UNTIL(l->peer.isolation.checked_at != last);
     ck_assert_int_eq(stores_index_state_get(l->stores), STORES_INDEX_PARTIAL);
-    return l->isolation.contact_at == l->isolation.checked_at;
+    return l->peer.isolation.contact_at == l->peer.isolation.checked_at;
 }
 
 /* A part of the index is still loading, so the state of the index does not show the partition. If
@@ -124,8 +124,9 @@ END_TEST
 static uint64_t packet_age_sec(const struct broker_conn *c)
 {
     bool has_hung;
-    l->isolation.checked_at = net_clock_now(); /* a busy machine may have paused this process */
-    l->isolation.resumed_at = 0;
+    l->peer.isolation.checked_at =
+        net_clock_now(); /* a busy machine may have paused this process */
+    l->peer.isolation.resumed_at = 0;
     uint64_t sent = broker_isolation_sent_time(c, &has_hung);
     ck_assert(!has_hung);
     return sent ? (hlc_ms(hlc_of_ms(net_loop_time(l->net) / USEC_MSEC)) - hlc_ms(sent) + 500) / 1000
@@ -138,16 +139,16 @@ START_TEST(packets_read_after_a_partition_count_from_its_start)
     usec_t now = net_clock_now();
     struct broker_conn old = {.loop = l, .opened_at = now - 60 * USEC_SEC}, new = {.loop = l};
     ck_assert_uint_eq(packet_age_sec(&old), 0);
-    l->isolation.contact_at = l->isolation.contact_lost_at = now - 5 * USEC_SEC;
-    l->isolation.regained_at = 0; /* the partition lasts */
+    l->peer.isolation.contact_at = l->peer.isolation.contact_lost_at = now - 5 * USEC_SEC;
+    l->peer.isolation.regained_at = 0; /* the partition lasts */
     ck_assert_uint_eq(packet_age_sec(&old), 5);
     simulate_partition(5 * USEC_SEC); /* the partition ends */
-    ck_assert_uint_ne(l->isolation.regained_at, 0);
+    ck_assert_uint_ne(l->peer.isolation.regained_at, 0);
     ck_assert_uint_ge(packet_age_sec(&old), 5);
     new.opened_at = net_clock_now();
     ck_assert_uint_eq(packet_age_sec(&new), 0);
-    l->isolation.regained_at -= 10 * USEC_SEC;
-    l->isolation.contact_lost_at -= 10 * USEC_SEC;
+    l->peer.isolation.regained_at -= 10 * USEC_SEC;
+    l->peer.isolation.contact_lost_at -= 10 * USEC_SEC;
     ck_assert_uint_eq(packet_age_sec(&old), 0);
 }
 END_TEST
@@ -158,8 +159,8 @@ START_TEST(packets_count_from_the_connection_of_their_client)
 {
     usec_t now = net_clock_now();
     struct broker_conn c = {.loop = l, .opened_at = now - 2 * USEC_SEC};
-    l->isolation.contact_at = l->isolation.contact_lost_at = now - 8 * USEC_SEC;
-    l->isolation.regained_at = 0;
+    l->peer.isolation.contact_at = l->peer.isolation.contact_lost_at = now - 8 * USEC_SEC;
+    l->peer.isolation.regained_at = 0;
     ck_assert_uint_eq(packet_age_sec(&c), 2);
 }
 END_TEST
@@ -168,7 +169,7 @@ END_TEST
 START_TEST(packets_read_after_several_stops_count_from_the_first)
 {
     bool has_hung;
-    struct broker_isolation *isolation = &l->isolation;
+    struct broker_isolation *isolation = &l->peer.isolation;
     struct broker_conn old = {.loop = l, .opened_at = net_clock_now() - 60 * USEC_SEC};
     isolation->checked_at = net_clock_now() - 4 * USEC_SEC;
     (void)broker_isolation_sent_time(&old, &has_hung);
@@ -192,12 +193,12 @@ END_TEST
 START_TEST(partition_of_less_than_a_second_is_ignored)
 {
     struct broker_conn old = {.loop = l, .opened_at = net_clock_now() - 60 * USEC_SEC};
-    l->isolation.regained_at -= 11 * USEC_SEC;
+    l->peer.isolation.regained_at -= 11 * USEC_SEC;
     /* the index counts as current for a while */
-    for (int i = 0; i < 5 && l->isolation.regained_at; i++)
+    for (int i = 0; i < 5 && l->peer.isolation.regained_at; i++)
         run_check_without_contact();
-    ck_assert_uint_eq(l->isolation.regained_at, 0);
-    l->isolation.contact_lost_at = net_clock_now() - 500 * USEC_MSEC;
+    ck_assert_uint_eq(l->peer.isolation.regained_at, 0);
+    l->peer.isolation.contact_lost_at = net_clock_now() - 500 * USEC_MSEC;
     ck_assert_uint_eq(packet_age_sec(&old), 0);
 }
 END_TEST
@@ -215,11 +216,11 @@ static const struct {
 /* Makes g the only member of the view, and waits for a check that finds contact. */
 static void check_with_member(struct cluster_view *view, const struct gossip_member *g)
 {
-    usec_t last = l->isolation.checked_at;
+    usec_t last = l->peer.isolation.checked_at;
     struct shared_member *m = cluster_shared_member_new(g, NULL);
     view->members = cluster_shared_list_new((void *[]){m}, 1, false);
     (void)cluster_shared_member_unref(m);
-    FIXTURE_UNTIL(l->isolation.contact_at > last && l->isolation.rejoined_at == 0);
+    FIXTURE_UNTIL(l->peer.isolation.contact_at > last && l->peer.isolation.rejoined_at == 0);
     view->members = cluster_shared_list_unref(view->members);
 }
 
@@ -230,7 +231,7 @@ START_TEST(clean_session_ends_only_if_another_process_has_ended)
     unsigned id = clients_new(0);
     l = clients_conn[id]->loop;
     clients_subscribe(id, 't', 1);
-    FIXTURE_UNTIL(clients_conn[id]->subs && clients_conn[id]->subscribing == 0);
+    FIXTURE_UNTIL(clients_conn[id]->client.subs && clients_conn[id]->subscribing == 0);
     struct cluster_view view = {0}, *views[] = {&view, &view};
     struct gossip_member g = {.uuid = {{2}}, .state = other_process[_i].before, .since = 1};
     fixture_broker->conf.cluster_view = views;
@@ -239,11 +240,11 @@ START_TEST(clean_session_ends_only_if_another_process_has_ended)
     g.since += g.state != other_process[_i].after;
     g.state = other_process[_i].after;
     g.epoch += other_process[_i].has_restarted;
-    l->isolation.rejoined_at = net_clock_now() - 11 * USEC_SEC;
-    clients_conn[id]->opened_at = l->isolation.rejoined_at - 1;
+    l->peer.isolation.rejoined_at = net_clock_now() - 11 * USEC_SEC;
+    clients_conn[id]->opened_at = l->peer.isolation.rejoined_at - 1;
     check_with_member(&view, &g);
     broker_isolation_stop(l);
-    net_timer_del(l->net, &l->absence.timer);
+    net_timer_del(l->net, &l->peer.absence.timer);
     fixture_broker->conf.cluster_view = NULL;
     ck_assert_uint_eq(l->by_conn_id.count, !other_process[_i].may_have_missed);
     clients_teardown();

@@ -4,13 +4,13 @@
  *
  * The test sets the amount of used memory, which is much more than the clients really use.  So each
  * step lasts until the test begins the next one. */
-#include "broker/limit_priv.h"
+#include "broker/admit/limit_priv.h"
 
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "broker/output_priv.h"
-#include "broker/slow_priv.h"
+#include "broker/core/slow_priv.h"
+#include "broker/deliver/output_priv.h"
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
 
@@ -193,7 +193,7 @@ START_TEST(memory_limits_apply_step_by_step)
     publish('x', 0, 1);
     ck_assert(try_connect());
     expect_steps("12/16 again", true, 0, false);
-    FIXTURE_UNTIL(clients_conn[long_queue_sub]->loop->qos0_bytes_max == 0);
+    FIXTURE_UNTIL(clients_conn[long_queue_sub]->loop->deliver.qos0_bytes_max == 0);
 
     memory_fill(11);
     publish('x', 0, 1);
@@ -219,7 +219,7 @@ START_TEST(listener_rate_is_shared_by_its_clients)
     FIXTURE_UNTIL(first->is_slowed);
     clients_send(other, p, sizeof p);
     FIXTURE_UNTIL(second->is_slowed);
-    ck_assert_uint_ge(second->slow_until, first->slow_until + sizeof p * USEC_SEC);
+    ck_assert_uint_ge(second->slow.until, first->slow.until + sizeof p * USEC_SEC);
     broker_slow_resume(first);
     broker_slow_resume(second);
 }
@@ -236,11 +236,11 @@ START_TEST(client_that_does_not_read_its_large_message_is_disconnected)
     ck_assert_uint_eq(broker_output_release(fixture_broker, loop), 0);
     broker_output_note_stored(c, &(struct codec_msg){.payload = {"", STORES_LARGE_MESSAGE_BYTES}});
     ck_assert_uint_eq(broker_output_release(fixture_broker, loop), net_stream_out_len(c->stream));
-    c->large_output.since_sec -= 60;
-    c->large_output.position--; /* it has read since */
+    c->deliver.large_output.since_sec -= 60;
+    c->deliver.large_output.position--; /* it has read since */
     (void)broker_output_release(fixture_broker, loop);
     ck_assert(c->is_open);
-    c->large_output.since_sec -= 60;
+    c->deliver.large_output.since_sec -= 60;
     (void)broker_output_release(fixture_broker, loop);
     ck_assert(!clients_is_connected(id));
     FIXTURE_UNTIL(broker_output_release(fixture_broker, loop) == 0);

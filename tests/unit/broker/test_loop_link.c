@@ -1,7 +1,7 @@
 /* Publishes for subscribers of another loop that is busy.  SPDX-License-Identifier: Apache-2.0 */
-#include "broker/loop_link_priv.h"
+#include "broker/deliver/loop_link_priv.h"
 
-#include "broker/publishing_priv.h"
+#include "broker/publish/publishing_priv.h"
 #include "stores/stores_priv.h"
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"

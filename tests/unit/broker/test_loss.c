@@ -1,7 +1,7 @@
 /* The log lines and alarms about dropped messages.  SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
 
-#include "broker/loss_priv.h"
+#include "broker/report/loss_priv.h"
 #include "unit/broker/fixture.h"
 #include "unit/broker/suites.h"
 

@@ -2,7 +2,7 @@
  *
  * The node sends the batches to itself.  Their messages are for a connection that does not exist, and
  * are counted when they are delivered. */
-#include "broker/peer_priv.h"
+#include "broker/peer/peer_priv.h"
 
 #include "cluster/cluster.h"
 #include "cluster/link.h"
@@ -13,7 +13,7 @@ static void setup(void)
 {
     fixture_setup(0);
     fixture_cluster_start();
-    broker_peer_init(&fixture_broker->loop[0]);
+    broker_peer_start(&fixture_broker->loop[0]);
 }
 
 static void teardown(void)

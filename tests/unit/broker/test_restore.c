@@ -1,15 +1,15 @@
 /* Routes that other nodes removed are added again while the node has subscribers.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/restore_priv.h"
+#include "broker/client/restore_priv.h"
 
 #include "base/mem.h"
-#include "broker/local_subs_priv.h"
-#include "broker/subscribe_priv.h"
+#include "broker/client/subscribe_priv.h"
+#include "broker/route/local_subs_priv.h"
 #include "broker/tenant.h"
 #include "dist/index.h"
 #include "stores/route_priv.h"
-#include "unit/broker/suites.h"
 #include "unit/broker/fixture.h"
+#include "unit/broker/suites.h"
 
 static struct broker_tenant *tenant;
 
@@ -99,8 +99,8 @@ START_TEST(removed_route_without_subscribers_is_not_restored)
     for (unsigned i = 0; i < 20; i++)
         fixture_turn();
     ck_assert(!has_route("x"));
-    ck_assert(list_empty(&fixture_broker->loop[0].restore));
-    ck_assert(list_empty(&fixture_broker->loop[1].restore));
+    ck_assert(list_empty(&fixture_broker->loop[0].client.restore));
+    ck_assert(list_empty(&fixture_broker->loop[1].client.restore));
 }
 END_TEST
 

@@ -1,5 +1,5 @@
 /* Which member of a shared subscription gets a message.  SPDX-License-Identifier: Apache-2.0 */
-#include "broker/share_priv.h"
+#include "broker/publish/share_priv.h"
 #include "unit/broker/suites.h"
 
 #define MESSAGES 100
@@ -33,7 +33,7 @@ static struct dist_route member_route(enum dist_share share, const char *client)
 static struct broker_target_group group_of(const struct dist_index *index)
 {
     const struct dist_filter *f = dist_index_find(index, STR("t"), STR("a"));
-    return broker_share_target(dist_filter_groups(f), f);
+    return broker_target_group_of(dist_filter_groups(f), f);
 }
 
 /* The second character of the client that gets message i; each message has another publisher. */

@@ -1,8 +1,8 @@
 /* Publishers wait for their subscribers and for other loops.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/slow_priv.h"
+#include "broker/core/slow_priv.h"
 
-#include "broker/backpressure_priv.h"
+#include "broker/publish/backpressure_priv.h"
 #include "session/session_priv.h"
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
@@ -53,7 +53,8 @@ static uint64_t metric_sum(enum telemetry_metric_id id)
 
 static bool is_waiting(unsigned id)
 {
-    return clients_conn[id]->backpressure && broker_backpressure_must_wait(clients_conn[id]);
+    return clients_conn[id]->publish.backpressure &&
+           broker_backpressure_must_wait(clients_conn[id]);
 }
 
 static void publish_until_waiting(unsigned id, unsigned sub)
@@ -100,12 +101,12 @@ START_TEST(waiting_publisher_gets_pingresp_and_publishes_nothing)
     unsigned sub = subscriber_new(), pub = clients_new_on_loop(clients_conn[sub], _i & 1, 0);
     struct broker_conn *c = clients_conn[pub];
     publish_until_waiting(pub, sub);
-    uint64_t written = net_stream_written_total(c->stream), published = c->published_total;
+    uint64_t written = net_stream_written_total(c->stream), published = c->client.published_total;
     clients_send(pub, ping_and_publish, sizeof ping_and_publish);
     FIXTURE_UNTIL(net_stream_written_total(c->stream) == written + 2);
-    ck_assert_uint_eq(c->published_total, published);
+    ck_assert_uint_eq(c->client.published_total, published);
     acknowledge(sub, SESSION_WINDOW_MAX);
-    FIXTURE_UNTIL(c->published_total == published + 1);
+    FIXTURE_UNTIL(c->client.published_total == published + 1);
 }
 END_TEST
 
@@ -120,7 +121,7 @@ START_TEST(publishers_that_subscribe_to_each_other_do_not_deadlock)
     clients_subscribe(id[0], 'b', 1);
     clients_subscribe(id[1], 'a', 1);
     for (unsigned k = 0; k < 2; k++)
-        for (unsigned i = 1; i <= UINT16_MAX && !c[!k]->is_backlogged; i++)
+        for (unsigned i = 1; i <= UINT16_MAX && !c[!k]->deliver.is_backlogged; i++)
             publish_to(id[k], k ? 'b' : 'a', i);
     for (unsigned k = 0; k < 2; k++) {
         for (unsigned i = 1; i <= 200; i++) {
@@ -129,7 +130,7 @@ START_TEST(publishers_that_subscribe_to_each_other_do_not_deadlock)
         }
         acknowledge(id[k], 2000);
     }
-    FIXTURE_UNTIL(!c[0]->is_backlogged && !c[1]->is_backlogged);
+    FIXTURE_UNTIL(!c[0]->deliver.is_backlogged && !c[1]->deliver.is_backlogged);
     ck_assert_uint_eq(metric_sum(METRIC_DROP_OVERFLOW), 0);
 }
 END_TEST
@@ -140,8 +141,8 @@ START_TEST(waiting_publisher_can_disconnect)
     struct broker_loop *l = clients_conn[pub]->loop;
     publish_until_waiting(pub, sub);
     clients_disconnect(pub);
-    FIXTURE_UNTIL(l->asking_count == 0);
-    ck_assert(clients_conn[sub]->is_backlogged);
+    FIXTURE_UNTIL(l->publish.asking_count == 0);
+    ck_assert(clients_conn[sub]->deliver.is_backlogged);
 }
 END_TEST
 
@@ -153,12 +154,12 @@ START_TEST(publisher_does_not_wait_while_another_subscriber_has_room)
     clients_subscribe(other, 'f', 0);
     while (clients_is_connected(sub) && ++count < 2000) {
         keep_progressing(sub);
-        clients_conn[sub]->awaited_at = 0;
+        clients_conn[sub]->deliver.awaited_at = 0;
         publish_one(pub, count);
     }
     ck_assert_uint_eq(count, SESSION_WINDOW_MAX + INBOX_SIZE + 1);
     ck_assert_uint_eq(metric_sum(METRIC_READ_PAUSED), 0);
-    FIXTURE_UNTIL(clients_conn[other]->delivered_total == count);
+    FIXTURE_UNTIL(clients_conn[other]->deliver.total == count);
 }
 END_TEST
 
@@ -169,16 +170,16 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
              other_loop_pub = clients_new_on_loop(clients_conn[sub], false, 0);
     struct broker_loop *to = clients_conn[sub]->loop, *from = clients_conn[other_loop_pub]->loop;
     uint64_t backlog_bytes = (uint64_t)2 << 20;
-    atomic_fetch_add(&to->loop_link.pending_bytes[from->index], backlog_bytes);
+    atomic_fetch_add(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     for (unsigned i = 1; i <= 100 && !clients_conn[other_loop_pub]->is_slowed; i++)
         publish_one(other_loop_pub, i);
-    clients_conn[other_loop_pub]->slow_until = USEC_NEVER;
-    ck_assert_uint_eq(clients_conn[other_loop_pub]->slow_key, broker_slow_key_of_loop(to->index));
-    atomic_fetch_sub(&to->loop_link.pending_bytes[from->index], backlog_bytes);
+    clients_conn[other_loop_pub]->slow.until = USEC_NEVER;
+    ck_assert_uint_eq(clients_conn[other_loop_pub]->slow.key, broker_slow_key_of_loop(to->index));
+    atomic_fetch_sub(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     unsigned other = clients_new_on_loop(clients_conn[other_loop_pub], true, 0);
     publish_one(other, 1);
     FIXTURE_UNTIL(!clients_conn[other_loop_pub]->is_slowed);
-    ck_assert_uint_eq(to->loop_link.waiting, 0);
+    ck_assert_uint_eq(to->deliver.loop_link.waiting, 0);
 }
 END_TEST
 

@@ -7,7 +7,7 @@
 
 #include "base/err.h"
 #include "broker/broker.h"
-#include "broker/inbox_reader_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
 #include "codec/msg.h"
 #include "net/clock.h"
 #include "net/loop.h"
@@ -179,7 +179,7 @@ START_TEST(failed_fetch_is_repeated)
     fake_stores_set_outcome(stores, FAKE_STORES_FETCH, OUTCOME_OK);
     ck_assert(fake_stores_complete_last(stores));
     TURN_UNTIL(fake_stores_complete_last(stores));
-    TURN_UNTIL(c->inbox_reader->next_seq == 2);
+    TURN_UNTIL(c->deliver.reader->next_seq == 2);
 }
 END_TEST
 

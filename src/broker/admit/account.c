@@ -1,0 +1,184 @@
+/* Users of the cluster: their rules, and changes while they are connected.
+ *
+ * 1. A client that is connected when its user is removed or disabled, or gets another password or
+ *    tenant, is disconnected.
+ * 2. After a change of rules, each message for an ordinary subscription is checked again. A client
+ *    with a shared subscription that is no longer allowed is disconnected, as a message that the
+ *    chosen member may not read would be lost to all members. A persistent session stays, and
+ *    takes no messages of the group.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/admit/account_priv.h"
+
+#include <stdio.h>
+
+#include "auth/account.h"
+#include "auth/auth.h"
+#include "auth/ban.h"
+#include "auth/http_login.h"
+#include "base/hash.h"
+#include "broker/admit/access_priv.h"
+#include "broker/admit/join_priv.h"
+#include "broker/admit/limit_priv.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/report/report_priv.h"
+#include "stores/accounts.h"
+
+static const struct accounts_index *accounts_of(const struct broker_conn *c)
+{
+    return stores_accounts(c->loop->broker->stores);
+}
+
+/* The expiry time is compared here too, as the record is removed some time later. */
+static bool ban_is_active(struct broker_conn *c, enum auth_ban ban, struct str subject)
+{
+    struct buf *name = &c->loop->scratch;
+    name->n = 0;
+    auth_ban_record_name_put(name, ban, c->tenant->name, subject);
+    const struct accounts_record *r =
+        accounts_index_find(accounts_of(c), ACCOUNTS_BAN, buf_str(name));
+    return r && (r->until_ms == 0 || r->until_ms > net_loop_time(c->loop->net) / USEC_MSEC);
+}
+
+bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str user)
+{
+    char host[NET_ADDRESS_TEXT];
+    if (accounts_index_count(accounts_of(c), ACCOUNTS_BAN) == 0)
+        return false;
+    (void)net_address_format_host(net_stream_peer(c->stream), host);
+    return ban_is_active(c, AUTH_BAN_ADDRESS, str_of(host)) ||
+           (client_id.n > 0 && ban_is_active(c, AUTH_BAN_CLIENT, client_id)) ||
+           (user.n > 0 && ban_is_active(c, AUTH_BAN_USER, user));
+}
+
+static uint64_t password_digest(const struct auth_account *a)
+{
+    return hash_str(buf_str(&a->hash), 0);
+}
+
+static const char *unknown_tenant_text(struct broker_conn *c, struct str tenant)
+{
+    size_t size = tenant.n + 80;
+    char *text = arena_alloc(net_loop_arena(c->loop->net), size);
+    snprintf(text, size, "its tenant \"%.*s\" is not in the configuration of this node",
+             STR_ARG(tenant));
+    return text;
+}
+
+/* Moves c to the tenant that its login, user or certificate names. Returns 0, or the reason code
+ * that refuses the client. */
+static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, struct str user_tenant)
+{
+    struct str name;
+    struct broker_tenant *t =
+        broker_join_find_tenant(c, buf_str(&auth->out_tenant), user_tenant, &name);
+    if (!t) {
+        auth->out_why = unknown_tenant_text(c, name);
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    }
+    if (!broker_limit_join_tenant(c, t))
+        return c->admit.refused_reason;
+    /* Check bans again: the tenant is known only now, and a certificate may name the user. */
+    return broker_ban_applies(c, auth->client_id, c->user) ? CODEC_MQTT_RC_BANNED : 0;
+}
+
+/* Runs once after a successful login. Remembers the versions of the records, so that
+ * broker_account_update can detect changes. */
+uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
+{
+    struct auth_account *a = auth_account_ensure(auth);
+    bool is_known = auth_account_read(accounts_of(c), c->user, a);
+    broker_account_set_rules(c, auth);
+    if (auth->out_uses_http_access)
+        broker_access_begin(c, auth_http_login_answer(auth->http));
+    c->admit.acl_version = c->loop->acl_version;
+    c->admit.account.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
+    c->admit.account.version = a->version;
+    c->admit.account.roles_version = a->roles_version;
+    c->admit.account.password_digest = password_digest(a);
+    c->admit.account.has_fixed_tenant = auth->out_tenant.n > 0;
+    if (a->is_console_only && !c->admit.acl) {
+        auth->out_why = "the user is for the web console only: give it roles or rules";
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    }
+    if (is_known && !c->admit.acl) { /* the login brought no rules */
+        c->admit.acl = a->acl;
+        a->acl = NULL;
+        a->version = 0; /* the cached account has lost its rules: do not reuse it */
+        c->admit.account.has_rules = true;
+    }
+    return a->is_disabled ? CODEC_MQTT_RC_NOT_AUTHORIZED
+                          : tenant_join(c, auth, buf_str(&a->tenant));
+}
+
+/* Applies changes of the user record and of the roles to c. Returns false if the user may not stay
+ * connected. */
+static bool account_refresh(struct broker_conn *c)
+{
+    const struct accounts_index *index = accounts_of(c);
+    const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user);
+    if (r && r->version == c->admit.account.version &&
+        accounts_index_version(index, ACCOUNTS_ROLE) == c->admit.account.roles_version)
+        return true;
+    struct auth_account a = {0};
+    struct str name;
+    if (!auth_account_read(index, c->user, &a))
+        return false;
+    bool may_stay = !a.is_disabled && !(a.is_console_only && c->admit.account.has_rules) &&
+                    password_digest(&a) == c->admit.account.password_digest &&
+                    (c->admit.account.has_fixed_tenant ||
+                     broker_join_find_tenant(c, STR(""), buf_str(&a.tenant), &name) == c->tenant);
+    c->admit.account.version = a.version;
+    c->admit.account.roles_version = a.roles_version;
+    if (c->admit.account.has_rules) {
+        auth_acl_free(c->admit.acl);
+        c->admit.acl = a.acl;
+        a.acl = NULL;
+        c->admit.acl_version = c->loop->acl_version - 1; /* forces a check of the subscriptions */
+    }
+    auth_account_deinit(&a);
+    return may_stay;
+}
+
+bool broker_account_update(struct broker_conn *c)
+{
+    enum session_state st = session_state_get(c->session);
+    if (!c->stream || (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
+        return false;
+    uint64_t bans = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
+    if (bans != c->admit.account.bans_version &&
+        broker_ban_applies(c, session_client_id(c->session), c->user)) {
+        broker_conn_kick(c, SESSION_END_UNAUTHENTICATED_CLIENT,
+                         CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
+        return false;
+    }
+    c->admit.account.bans_version = bans;
+    if (c->admit.account.version && !account_refresh(c)) {
+        broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+        return false;
+    }
+    if (c->admit.acl_version == c->loop->acl_version)
+        return false;
+    c->admit.acl_version = c->loop->acl_version;
+    if (net_stream_is_revoked(c->stream)) { /* a reload has read a new revocation list */
+        broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+        return false;
+    }
+    c->admit.allowed_topic_hash = 0;
+    return true;
+}
+
+void broker_account_set_rules(struct broker_conn *c, struct auth_request *auth)
+{
+    auth_acl_free(c->admit.acl);
+    c->admit.acl = auth->out_acl;
+    auth->out_acl = NULL;
+    c->admit.allowed_topic_hash = 0;
+}
+
+void broker_account_leave(struct broker_conn *c)
+{
+    broker_limit_leave(c);
+    broker_access_end(c);
+    auth_acl_free(c->admit.acl);
+}

@@ -1,0 +1,59 @@
+/* Finds tenants by the names that logins use.
+ *
+ * 1. loop->admit.tenants has only tenants that a login on this loop has named. It is emptied when their
+ *    settings change.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/admit/join_priv.h"
+
+#include "base/hash.h"
+
+struct key {
+    struct str name;
+    unsigned loop;
+};
+
+static bool tenant_has_name(const void *item, const void *key)
+{
+    const struct broker_tenant *t = item;
+    const struct key *k = key;
+    return str_eq(t->name, k->name) || str_eq(t->loop[k->loop].settings->login_name, k->name);
+}
+
+static struct broker_tenant *tenant_find_cached(struct broker_loop *l, struct str name)
+{
+    struct key key = {name, l->index};
+    uint64_t h = hash_str(name, 0);
+    struct broker_tenant *t = map_find(&l->admit.tenants, h, tenant_has_name, &key);
+    if (t)
+        return t;
+    for (size_t i = 0; (t = broker_tenant_at(l->broker, i)) != NULL && !tenant_has_name(t, &key);)
+        i++;
+    if (t)
+        map_put(&l->admit.tenants, h, t);
+    return t;
+}
+
+static struct str name_of_certificate(const struct broker_conn *c)
+{
+    struct net_stream_identity who;
+    enum auth_tenant field = c->listener->auth.tenant;
+    if (field == AUTH_TENANT_NONE || !c->stream || !net_stream_identity(c->stream, &who))
+        return STR("");
+    return field == AUTH_TENANT_O ? who.organization : who.unit;
+}
+
+struct broker_tenant *broker_join_find_tenant(struct broker_conn *c, struct str login_tenant,
+                                              struct str user_tenant, struct str *out_name)
+{
+    *out_name = login_tenant.n > 0  ? login_tenant
+                : user_tenant.n > 0 ? user_tenant
+                                    : name_of_certificate(c);
+    return out_name->n > 0 ? tenant_find_cached(c->loop, *out_name) : c->listener->tenant;
+}
+
+void broker_join_forget(struct broker_loop *l)
+{
+    map_deinit(&l->admit.tenants);
+    l->admit.tenants = (struct map){0};
+}

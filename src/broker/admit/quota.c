@@ -1,0 +1,76 @@
+/* Compares the contents of the stores with the limits of a tenant.
+ *
+ * The node of the client decides, before it sends a command. The state machines of the stores do not
+ * know these limits, as replicas may have different versions and settings.
+ *
+ * The leaders count the sessions, and the index of this node counts the subscriptions. Requests that
+ * arrive at the same moment can exceed a limit together.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/admit/quota_priv.h"
+
+#include "base/mem.h"
+#include "dist/index.h"
+#include "stores/contents.h"
+
+struct session_check {
+    struct broker_conn *conn;
+    struct str client_id; /* owned */
+    void (*done)(struct broker_conn *c, bool is_admitted);
+};
+
+static void check_finish(struct session_check *check, bool is_admitted)
+{
+    check->done(check->conn, is_admitted);
+    mem_free((void *)(uintptr_t)check->client_id.p);
+    mem_free(check);
+}
+
+static void session_find_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
+{
+    (void)s;
+    check_finish(arg, outcome != OUTCOME_E_NO_SESSION);
+}
+
+/* At the limit, only a client that already has a session is admitted. */
+static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
+{
+    struct session_check *check = arg;
+    const struct broker_tenant *t = check->conn->tenant;
+    if (outcome == OUTCOME_OK && t->limits.session_max > 0 && count >= t->limits.session_max)
+        stores_session_info_read(check->conn->loop->stores, t->name, check->client_id,
+                                 session_find_done, check);
+    else
+        check_finish(check, true);
+}
+
+void broker_quota_check_session(struct broker_conn *c, struct str client_id,
+                                void (*done)(struct broker_conn *c, bool is_admitted))
+{
+    struct session_check *check = mem_new(sizeof *check);
+    *check = (struct session_check){c, str_dup(client_id), done};
+    stores_count_sessions(c->loop->stores, c->tenant->name, session_count_done, check);
+}
+
+bool broker_quota_admit_subscription(const struct broker_conn *c,
+                                     const struct codec_topic_filter *f, uint32_t *added)
+{
+    const struct broker_tenant *t = c->tenant;
+    struct str client = session_is_persistent(c->session) ? session_client_id(c->session) : STR("");
+    if (likely(t->limits.subscription_max == 0) ||
+        stores_sub_is_known(c->loop->stores, t->name, client, f))
+        return true;
+    if (dist_index_tenant_size(c->loop->routes, t->name) + *added >= t->limits.subscription_max)
+        return false;
+    ++*added;
+    return true;
+}
+
+struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,
+                                                     const struct broker_tenant *tenant)
+{
+    const struct session_settings *s = &tenant->loop[l->index].settings->value;
+    return (struct stores_queue_limits){.count_max = (uint64_t)s->session_inbox_size,
+                                        .byte_max = tenant->limits.queue_bytes_max,
+                                        .is_rejecting = s->reject_when_queues_full != 0};
+}

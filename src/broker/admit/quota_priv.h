@@ -1,0 +1,20 @@
+/* Limits for what a tenant stores in the whole cluster: sessions, subscriptions and queues.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* Calls done when it is known whether the tenant may store a session for this client. It always may if
+ * the client has one already, and if the store does not answer. The caller holds c. */
+void broker_quota_check_session(struct broker_conn *c, struct str client_id,
+                                void (*done)(struct broker_conn *c, bool is_admitted));
+
+/* Whether the tenant may have this subscription of c. added: number of new ones that were admitted in
+ * the same packet; the function counts this one. */
+bool broker_quota_admit_subscription(const struct broker_conn *c,
+                                     const struct codec_topic_filter *f, uint32_t *added);
+
+/* The limits of each queue, for stores_insert. */
+struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,
+                                                     const struct broker_tenant *tenant);

@@ -1,0 +1,97 @@
+/* Applies the access rules to a connection.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/admit/rights_priv.h"
+
+#include "base/hash.h"
+#include "broker/admit/access_priv.h"
+#include "broker/report/report_priv.h"
+
+/* Rules of the login or the user come before those of the files. */
+const struct auth_acl *broker_rights_acl(const struct broker_conn *c)
+{
+    if (c->admit.acl)
+        return c->admit.acl;
+    return c->loop->auth_files ? auth_acl_find(c->loop->auth_files, c->tenant->name) : NULL;
+}
+
+bool broker_rights_may_read(const struct broker_conn *c, struct str topic)
+{
+    const struct auth_acl *acl = broker_rights_acl(c);
+    if (unlikely(c->admit.access))
+        return broker_access_read(c, topic) == BROKER_ACCESS_ALLOWED;
+    if (!acl)
+        return true;
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, topic, 0);
+    return broker_rights_acl_allows(c, acl, &q);
+}
+
+enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos)
+{
+    const struct auth_acl *acl = broker_rights_acl(c);
+    if (unlikely(c->admit.access))
+        return broker_access_covers(c, filter, qos);
+    return acl ? broker_rights_acl_covers(c, acl, filter, qos) : AUTH_ACL_ALL;
+}
+
+bool broker_rights_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
+{
+    struct str topic = msg->topic;
+    const struct auth_acl *acl = broker_rights_acl(c);
+    if (str_has_prefix(topic, STR("$SYS/")) &&
+        !str_has_prefix(topic, STR("$SYS/broker/connection/")))
+        return false;
+    if (unlikely(c->admit.access))
+        return broker_access_may_publish(c, msg);
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_WRITE, topic, msg->qos);
+    q.is_retain = msg->is_retain;
+    return !acl || broker_rights_acl_allows(c, acl, &q);
+}
+
+/* Reports that the rules cannot decide about c. Returns ByPassPermCheckError. */
+static bool acl_error_allows(const struct broker_conn *c, struct str topic)
+{
+    broker_report_topic(
+        c, EVENT_ACCESS_CONTROL_ERROR, topic,
+        "a rule with %u or %c cannot be applied to this user name or client identifier");
+    return c->settings->value.bypass_perm_check_error != 0;
+}
+
+bool broker_rights_acl_allows(const struct broker_conn *c, const struct auth_acl *acl,
+                              const struct auth_acl_query *q)
+{
+    enum auth_acl_verdict v = auth_acl_decide(acl, q);
+    return unlikely(v == AUTH_ACL_ERROR) ? acl_error_allows(c, q->topic) : v == AUTH_ACL_YES;
+}
+
+enum auth_acl_cover broker_rights_acl_covers(const struct broker_conn *c,
+                                             const struct auth_acl *acl, struct str filter,
+                                             uint8_t qos)
+{
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, filter, qos);
+    enum auth_acl_cover cover = auth_acl_coverage(acl, &q).cover;
+    if (cover == AUTH_ACL_NONE && auth_acl_decide(acl, &q) == AUTH_ACL_ERROR &&
+        acl_error_allows(c, filter))
+        return AUTH_ACL_ALL;
+    return cover;
+}
+
+/* The hash of the last allowed topic saves the check for the next publish. */
+bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *msg)
+{
+    struct broker_loop *l = c->loop;
+    const struct auth_acl *acl = broker_rights_acl(c);
+    if (likely(!acl && !c->admit.access && msg->topic.p[0] != '$'))
+        return true;
+    uint64_t seed = l->broker->seed ^ (uintptr_t)acl ^ (msg->qos + 4u * msg->is_retain);
+    uint64_t hash = hash_str(msg->topic, seed) | 1;
+    if (hash == c->admit.allowed_topic_hash && !c->admit.access)
+        return true;
+    if (!broker_rights_may_publish(c, msg)) {
+        broker_report_topic(c, EVENT_PUB_ACTION_DISALLOW, msg->topic, broker_access_error_text(c));
+        return false;
+    }
+    c->admit.allowed_topic_hash = hash;
+    return true;
+}

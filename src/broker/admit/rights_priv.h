@@ -1,0 +1,41 @@
+/* The topics that a connection may use.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* Tells whether the access rules let c receive messages of this topic. Without rules every topic is
+ * allowed. */
+bool broker_rights_may_read(const struct broker_conn *c, struct str topic);
+
+/* Tells whether c may publish this message. Without access rules every topic but $SYS is allowed,
+ * as $SYS belongs to the broker (MQTT 4.7.2). Below $SYS/broker/connection/ bridges of other
+ * brokers report whether they are connected. */
+bool broker_rights_may_publish(const struct broker_conn *c, const struct codec_msg *msg);
+
+/* The same for a PUBLISH; reports a refusal. */
+bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *msg);
+
+/* The part of the topics of a subscription that c may read. */
+enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str filter,
+                                         uint8_t qos);
+
+static inline struct auth_acl_query broker_rights_acl_query(const struct broker_conn *c,
+                                                            enum auth_acl_action action,
+                                                            struct str topic, uint8_t qos)
+{
+    return (struct auth_acl_query){c->user, session_client_id(c->session), topic, action, qos,
+                                   false};
+}
+
+/* Applies these rules of the tenant. Returns the value of ByPassPermCheckError where the rules
+ * cannot decide. */
+bool broker_rights_acl_allows(const struct broker_conn *c, const struct auth_acl *acl,
+                              const struct auth_acl_query *q);
+enum auth_acl_cover broker_rights_acl_covers(const struct broker_conn *c,
+                                             const struct auth_acl *acl, struct str filter,
+                                             uint8_t qos);
+
+/* The access rules for c; NULL: none. c->admit.access comes before them. */
+const struct auth_acl *broker_rights_acl(const struct broker_conn *c);

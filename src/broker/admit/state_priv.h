@@ -1,0 +1,27 @@
+/* The fields of a connection and of an event loop that only admit/ uses.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/map.h"
+
+struct broker_admit_conn {
+    struct auth_acl *acl;         /* of its login or user; NULL: the rules of the files */
+    struct broker_access *access; /* answers of a service; NULL: the access rules decide */
+    uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
+    uint64_t acl_version;         /* of the loop, when the subscriptions were last checked */
+    struct
+        broker_conn_account { /* the user as last applied; version 0: not a user of the cluster */
+        uint64_t version, roles_version, password_digest, bans_version;
+        bool has_rules;        /* acl has its rules */
+        bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
+    } account;
+    const char *refused_why; /* the limit that refuses this connection; NULL: none */
+    uint8_t refused_reason;  /* with refused_why: the reason code for CONNACK */
+    bool is_counted;         /* in connection_count of the process and the listener */
+};
+
+struct broker_admit_loop {
+    struct map tenants;     /* by the names that logins use (join.c) */
+    uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
+};

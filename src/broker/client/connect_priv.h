@@ -1,0 +1,19 @@
+/* Processes a CONNECT up to its CONNACK: limits, authentication, the claim of the client
+ * identifier, the inbox.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* Carry out the effects SESSION_FX_AUTHENTICATE, _AUTH, _ATTACH and _CONNECTED. */
+void broker_connect_authenticate(struct broker_conn *c, const struct codec_mqtt_connect *connect);
+void broker_connect_auth(struct broker_conn *c, struct str method, struct str data);
+void broker_connect_attach(struct broker_conn *c, const struct session_attach *a);
+void broker_connect_connected(struct broker_conn *c, bool is_session_present);
+
+/* Frees the state of connecting or of re-authentication. NULL is allowed. */
+void broker_connect_state_free(struct broker_conn *c);
+
+/* The connection has ended: a password that still waits is not hashed. */
+void broker_connect_abandon(struct broker_conn *c);

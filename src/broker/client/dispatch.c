@@ -1,0 +1,599 @@
+/* One connection: passes received bytes to the session state machine and carries out its effects.
+ *
+ * 1. Only this file calls the functions of the session that return effects, apart from deliveries.
+ *    It carries the effects out before anything else happens to the connection.
+ * 2. is_open implies a stream and an entry in loop->by_conn_id.
+ * 3. A connection is freed only when it has no stream and refs is 0.
+ * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets or for
+ *    subscribers; see packet_must_wait) or is_slowed is set.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/dispatch_priv.h"
+
+#include <errno.h>
+
+#include "auth/throttle.h"
+#include "base/hash.h"
+#include "base/mem.h"
+#include "broker/admit/access_priv.h"
+#include "broker/admit/account_priv.h"
+#include "broker/admit/limit_priv.h"
+#include "broker/client/connect_priv.h"
+#include "broker/client/subscribe_priv.h"
+#include "broker/core/slow_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/member_priv.h"
+#include "broker/deliver/output_priv.h"
+#include "broker/publish/backpressure_priv.h"
+#include "broker/publish/order_priv.h"
+#include "broker/publish/publish_priv.h"
+#include "broker/publish/share_priv.h"
+#include "broker/report/failure_priv.h"
+#include "broker/report/report_priv.h"
+#include "broker/report/trace_priv.h"
+
+#define CLOSE_DELAY_USEC_MAX                                                                       \
+    (3 * USEC_SEC) /* spreads the reconnects of clients that reconnect at once */
+
+/* ---- release and end ---- */
+
+static void conn_free(struct broker_conn *c)
+{
+    must(!c->stream && c->refs == 0 && !c->is_open); /* invariant 3 */
+    struct broker_loop *l = c->loop;
+    list_del(&c->link);
+    list_del(&c->slow.link);
+    list_del(&c->dirty);
+    net_timer_del(l->net, &c->timer);
+    l->conn_count--;
+    broker_backpressure_drop(c);
+    broker_account_leave(c);
+    session_free(c->session);
+    broker_settings_unref(c->settings);
+    broker_deliver_conn_deinit(c);
+    broker_connect_state_free(c);
+    mem_free((void *)(uintptr_t)c->user.p);
+    mem_free(c->closed_address);
+    mem_free(c);
+}
+
+static void conn_force_free(struct broker_conn *c)
+{
+    if (c->stream)
+        net_stream_detach(c->stream);
+    c->stream = NULL;
+    c->is_open = false;
+    c->refs = 0;
+    for (struct broker_shared_sub *s; (s = c->client.shared) != NULL; mem_free(s))
+        c->client.shared = s->next; /* the stores have stopped, so the route cannot be removed */
+    broker_subscribe_drop(c);
+    conn_free(c);
+}
+
+static void detach_done(void *arg, enum outcome outcome)
+{
+    struct broker_conn *c = arg;
+    (void)outcome; /* Any outcome means that the session no longer belongs to this connection. */
+    directory_release(stores_directory(c->loop->stores), c->tenant->name,
+                      session_client_id(c->session), c->conn_id);
+    broker_conn_unref(c);
+}
+
+/* Gives up the inbox and the client identifier, in this order. */
+static void conn_detach(struct broker_conn *c)
+{
+    if (c->is_attaching) { /* connect_attached finds the session ended and detaches the inbox */
+        stores_attach_abandon(c->loop->stores, c->tenant->name, session_client_id(c->session),
+                              c->conn_id);
+        return;
+    }
+    if (c->is_attached) {
+        struct stores_session s = broker_inbox_of(c);
+        struct stores_detach d = {c->client.detach_expiry_sec, !c->client.is_will_due,
+                                  broker_inbox_reader_commit_last(c)};
+        broker_conn_ref(c);
+        stores_detach(c->loop->stores, &s, &d, detach_done, c);
+    } else if (c->is_claimed) {
+        directory_release(stores_directory(c->loop->stores), c->tenant->name,
+                          session_client_id(c->session), c->conn_id);
+    }
+    c->is_attached = c->is_claimed = false;
+}
+
+/* The client did not want the end, and the server did not cause it. */
+static bool is_connection_lost(enum session_end_cause cause)
+{
+    return cause != SESSION_END_BY_CLIENT && cause != SESSION_END_BY_SERVER &&
+           cause != SESSION_END_SERVER_REDIRECTED && cause != SESSION_END_SERVER_BUSY &&
+           cause != SESSION_END_INBOX_TRANSIENT_ERROR;
+}
+
+/* Ends a connection after the session has ended. Its inbox is detached later if publishes are
+ * still in progress. */
+static void conn_end(struct broker_conn *c, const struct session_end *end)
+{
+    static const enum telemetry_event_id event[] = {
+#define X(NAME, meaning) [SESSION_END_##NAME] = EVENT_##NAME,
+#include "session/end.def"
+#undef X
+    };
+    struct broker_loop *l = c->loop;
+    bool is_before_connack = end->cause == SESSION_END_CLIENT_CHANNEL_ERROR && !end->was_open;
+    if (!c->user.p && end->username.n)
+        c->user = str_dup(end->username);
+    if (broker_limit_exceeded(c))
+        broker_report(c, EVENT_RESOURCE_THROTTLED, broker_limit_exceeded(c));
+    else if (c->client.is_probe)
+        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_PROBES, 1);
+    else
+        broker_report_topic(c, is_before_connack ? EVENT_CHANNEL_ERROR : event[end->cause],
+                            end->topic, end->why);
+    if (c->is_open && end->expiry_sec == 0)
+        broker_report(c, EVENT_MQTT_SESSION_STOP, "");
+    broker_inbox_reader_stop(c);
+    broker_connect_abandon(c);
+    broker_subscribe_drop(c);
+    broker_member_conn_ended(c);
+    c->client.detach_expiry_sec = end->expiry_sec;
+    c->client.is_will_due = end->will == SESSION_WILL_DUE;
+    if (c->packets_in_progress > 0)
+        c->is_detach_deferred = true;
+    else
+        conn_detach(c);
+    broker_deliver_update_backpressure(c);
+    if (c->is_open) {
+        struct telemetry_metrics *m = broker_loop_metrics(l, c->tenant);
+        telemetry_metric_sub(m, METRIC_CONNECTIONS, 1);
+        if (session_is_persistent(c->session)) {
+            telemetry_metric_sub(m, METRIC_PSESSION_LIVE, 1);
+            telemetry_metric_sub(m, METRIC_PSUB_NUM, c->client.stored_sub_count);
+            broker_share_set_connected(l->broker, session_client_id(c->session),
+                                       broker_inbox_of(c).incarnation, /*is_connected=*/false);
+        }
+        telemetry_metric_add(m, METRIC_DISCONNECT, 1);
+        auth_throttle_disconnected(l->broker->throttle, c->tenant->name,
+                                   session_client_id(c->session), is_connection_lost(end->cause),
+                                   net_loop_now(l->net));
+    }
+    if (c->conn_id)
+        (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);
+    c->is_open = false;
+    net_timer_del(l->net, &c->timer);
+    if (c->stream && !end->was_open && !end->is_by_client)
+        net_stream_close_later(
+            c->stream, rng_between(net_loop_rng(l->net), USEC_SEC / 10, CLOSE_DELAY_USEC_MAX));
+    else if (c->stream)
+        net_stream_close(c->stream);
+}
+
+/* ---- effects of the session ---- */
+
+static void conn_report_note(struct broker_conn *c, const struct session_effect *fx)
+{
+    static const enum telemetry_event_id event[] = {
+        [SESSION_NOTE_INVALID_TOPIC] = EVENT_INVALID_TOPIC,
+        [SESSION_NOTE_INVALID_TOPIC_FILTER] = EVENT_INVALID_TOPIC_FILTER,
+        [SESSION_NOTE_OVERSIZE_PACKET_DROPPED] = EVENT_OVERSIZE_PACKET_DROPPED,
+        [SESSION_NOTE_STALLED] = EVENT_SUB_STALLED,
+        [SESSION_NOTE_TOO_LARGE_PAYLOAD] = EVENT_OUT_OF_TENANT_RESOURCE,
+        [SESSION_NOTE_TOO_LARGE_SUBSCRIPTION] = EVENT_TOO_LARGE_SUBSCRIPTION,
+        [SESSION_NOTE_THROTTLED] = EVENT_EXCEED_PUB_RATE,
+    };
+    if (fx->note.type == SESSION_NOTE_STALLED)
+        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_STALLED, 1);
+    broker_report_topic(c, event[fx->note.type], fx->note.topic, fx->note.why);
+}
+
+/* Removes the packet identifier of a QoS 2 publish from the inbox. */
+struct broker_release {
+    struct broker_conn *conn;
+    uint16_t packet_id;
+};
+
+/* Callback of the store for a PUBREL of a persistent session. */
+static void conn_release_done(void *arg, enum outcome outcome)
+{
+    struct broker_release *r = arg;
+    struct broker_conn *c = r->conn;
+    struct session_event ev = {.type = SESSION_EV_RELEASED};
+    ev.released.packet_id = r->packet_id;
+    mem_free(r);
+    if (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SUB)
+        broker_conn_step(c, &ev);
+    else /* no PUBCOMP without a commit: the client repeats PUBREL on its next connection */
+        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    broker_conn_unref(c);
+}
+
+/* Handles PUBREL of a persistent session: removes the packet identifier from the inbox. */
+static void conn_release(struct broker_conn *c, uint16_t packet_id)
+{
+    struct broker_release *r = mem_new(sizeof(*r));
+    *r = (struct broker_release){c, packet_id};
+    struct stores_session s = broker_inbox_of(c);
+    broker_conn_ref(c);
+    stores_qos2_release(c->loop->stores, &s, packet_id, conn_release_done, r);
+}
+
+/* A publish that was routed at once. The session learns the result after its other effects. */
+struct routed {
+    uint64_t token;
+    uint8_t reason;
+};
+
+/* Routes a PUBLISH. If it finishes at once and needs an acknowledgement, appends its result to
+ * `routed`. */
+static void conn_publish(struct broker_conn *c, const struct session_publish *p,
+                         struct routed *routed, size_t *count)
+{
+    uint8_t reason = 0;
+    c->client.published_total++;
+    broker_report_debug(c, EVENT_DISTED, p->msg.topic);
+    if (broker_publish(c, p, &reason) == 0 && p->token)
+        routed[(*count)++] = (struct routed){p->token, reason};
+}
+
+static void conn_run_effect(struct broker_conn *c, const struct session_effect *fx)
+{
+    switch (fx->type) {
+    case SESSION_FX_AUTHENTICATE:
+        broker_connect_authenticate(c, fx->connect);
+        break;
+    case SESSION_FX_AUTH:
+        broker_connect_auth(c, fx->auth.method, fx->auth.data);
+        break;
+    case SESSION_FX_ATTACH:
+        broker_connect_attach(c, &fx->attach);
+        break;
+    case SESSION_FX_CONNECTED:
+        broker_connect_connected(c, fx->connected.is_session_present);
+        break;
+    case SESSION_FX_RELEASE:
+        conn_release(c, fx->release.packet_id);
+        break;
+    case SESSION_FX_SUBSCRIBE:
+        broker_subscribe(c, &fx->subscribe);
+        break;
+    case SESSION_FX_UNSUBSCRIBE:
+        broker_unsubscribe(c, &fx->subscribe);
+        break;
+    case SESSION_FX_COMMIT:
+        broker_conn_mark_dirty(c);
+        break;
+    case SESSION_FX_LEASE_DONE:
+        broker_member_acknowledged(fx->lease);
+        break;
+    case SESSION_FX_RESUME:
+        broker_conn_resume_reading(c);
+        break;
+    case SESSION_FX_NOTE:
+        conn_report_note(c, fx);
+        break;
+    case SESSION_FX_END:
+        conn_end(c, &fx->end);
+        break;
+    case SESSION_FX_PUBLISH:
+        break;
+    }
+}
+
+/* Takes the session_out for the next level of nested steps; out_end gives it back. Without a
+ * stream, the output goes to the scratch buffer and is discarded. */
+static struct session_out *out_begin(struct broker_conn *c)
+{
+    struct broker_loop *l = c->loop;
+    must(l->client.depth < BROKER_STEP_DEPTH);
+    struct session_out *out = &l->client.out[l->client.depth++];
+    broker_output_set_limits(c, out);
+    out->bytes = c->stream ? net_stream_out(c->stream) : &l->scratch;
+    return out;
+}
+
+static void conn_run_effects(struct broker_conn *c, struct session_out *out);
+
+static void conn_acknowledge_routed(struct broker_conn *c, const struct routed *routed,
+                                    size_t count, struct session_out *out)
+{
+    for (size_t i = 0; i < count; i++) {
+        out->bytes = c->stream ? net_stream_out(c->stream) : &c->loop->scratch;
+        session_published(c->session, routed[i].token, routed[i].reason, out);
+        if (out->effect_count)
+            conn_run_effects(c, out);
+    }
+}
+
+/* Carries out all effects of one call in their order. Then reports the results of finished
+ * publishes to the session, which may cause further effects. */
+static void conn_run_effects(struct broker_conn *c, struct session_out *out)
+{
+    size_t count = out->effect_count, routed_count = 0;
+    if (count == 1 && likely(out->effect[0].type == SESSION_FX_PUBLISH)) {
+        struct routed one;
+        conn_publish(c, &out->effect[0].publish, &one, &routed_count);
+        conn_acknowledge_routed(c, &one, routed_count, out);
+        return;
+    }
+    struct routed *routed = arena_alloc(net_loop_arena(c->loop->net), count * sizeof(*routed));
+    for (size_t i = 0; i < count; i++)
+        if (out->effect[i].type == SESSION_FX_PUBLISH)
+            conn_publish(c, &out->effect[i].publish, routed, &routed_count);
+        else
+            conn_run_effect(c, &out->effect[i]);
+    conn_acknowledge_routed(c, routed, routed_count, out);
+}
+
+/* Carries out the effects of a step, and ends the nesting level that out_begin began. */
+static void out_end(struct broker_conn *c, struct session_out *out)
+{
+    if (unlikely(out->effect_count))
+        conn_run_effects(c, out);
+    if (out->counts.has_changed)
+        broker_deliver_flush_counts(c, out);
+    broker_conn_request_drained(c, out);
+    c->loop->scratch.n = 0;
+    c->loop->client.depth--;
+}
+
+static void conn_step(struct broker_conn *c, const struct session_event *ev)
+{
+    struct session_out *out = out_begin(c);
+    session_step(c->session, ev, out);
+    out_end(c, out);
+    broker_deliver_flush_counts(c, out);
+    if (session_state_get(c->session) != SESSION_ST_ENDED)
+        broker_conn_arm_timer(c);
+    broker_deliver_update_backpressure(c);
+    if (broker_member_exists(c))
+        broker_conn_mark_dirty(c);
+}
+
+static void conn_published(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped)
+{
+    if (unlikely(dropped > 0)) {
+        struct session_event ev = {.type = SESSION_EV_PUBLISHED};
+        ev.published.token = token;
+        ev.published.reason = reason;
+        ev.published.dropped = dropped;
+        broker_conn_step(c, &ev);
+        return;
+    }
+    struct session_out *out = out_begin(c);
+    session_published(c->session, token, reason, out);
+    out_end(c, out);
+}
+
+/* ---- the stream ---- */
+
+static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
+{
+    return (packet->type == CODEC_MQTT_PUBLISH && broker_backpressure_must_wait(c)) ||
+           broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
+}
+
+/* Callback of the stream with the received bytes. Returns how many have been processed. The
+ * stream keeps the others and passes them again with the next bytes. */
+static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
+{
+    struct broker_conn *c = arg;
+    bool must_wait = false;
+    uint64_t published = c->client.published_total;
+    size_t used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
+    struct session_out *out = out_begin(c);
+    while (session_is_ready(c->session)) {
+        struct codec_mqtt_packet packet;
+        int r = codec_mqtt_frame(str_view(p + used, n - used), session_packet_len_max(c->session),
+                                 &packet);
+        if (r == CODEC_MQTT_E_MORE) {
+            if (packet.len > n - used)
+                net_stream_set_read_min(s, packet.len);
+            break;
+        }
+        must_wait = r == 0 && packet_must_wait(c, &packet);
+        if (must_wait)
+            break;
+        out->bytes = net_stream_out(s);
+        if (r) {
+            struct session_event ev = {.type = SESSION_EV_BAD_FRAME};
+            ev.bad_frame = r;
+            session_step(c->session, &ev, out);
+        } else {
+            if (broker_trace_is_on(c->loop))
+                broker_trace_received(c, &packet);
+            session_packet(c->session, &packet, out);
+            used += packet.len;
+        }
+        if (out->effect_count)
+            conn_run_effects(c, out);
+        if (used - charged >= chunk_size) {
+            broker_limit_charge_read(c, used - charged,
+                                     (uint32_t)(c->client.published_total - published));
+            charged = used;
+            published = c->client.published_total;
+        }
+        if (used == n || r || c->is_slowed)
+            break;
+    }
+    c->loop->client.depth--;
+    broker_deliver_flush_counts(c, out);
+    if (session_state_get(c->session) == SESSION_ST_ENDED)
+        return n;
+    broker_conn_request_drained(c, out);
+    if ((must_wait || !session_is_ready(c->session)) && !c->is_waiting) {
+        c->is_waiting = true;
+        net_stream_pause(s);
+    }
+    broker_conn_arm_timer(c);
+    if (used > charged)
+        broker_limit_charge_read(c, used - charged,
+                                 (uint32_t)(c->client.published_total - published));
+    broker_deliver_update_backpressure(c);
+    if (broker_inbox_reader_exists(c))
+        broker_inbox_reader_fetch(c);
+    if (broker_member_exists(c))
+        broker_conn_mark_dirty(c);
+    return used;
+}
+
+static void on_drained(void *arg, struct net_stream *s)
+{
+    struct broker_conn *c = arg;
+    (void)s;
+    struct session_event ev = {.type = SESSION_EV_WRITABLE};
+    broker_conn_step(c, &ev);
+    if (broker_inbox_reader_exists(c) && c->is_open)
+        broker_inbox_reader_fetch(c);
+}
+
+static void on_transfer(void *arg, size_t read, size_t written)
+{
+    struct broker_conn *c = arg;
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_observe(m, METRIC_INGRESS_BYTES, read, 0);
+    telemetry_metric_observe(m, METRIC_EGRESS_BYTES, written, 0);
+}
+
+/* Callback of the stream when it has ended, for any reason. */
+static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
+{
+    struct broker_conn *c = arg;
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_observe(m, METRIC_INGRESS_BYTES, 0, 1);
+    telemetry_metric_observe(m, METRIC_EGRESS_BYTES, 0, 1);
+    c->client.is_probe = net_stream_read_total(s) == 0 &&
+                         (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
+    c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
+    c->stream = NULL;
+    if (session_state_get(c->session) != SESSION_ST_ENDED) {
+        struct session_event ev = {.type = SESSION_EV_LOST};
+        ev.lost.is_by_client = why == NET_STREAM_END_PEER;
+        broker_conn_step(c, &ev);
+    }
+    c->is_open = false;
+    if (c->refs == 0)
+        conn_free(c);
+}
+
+static void kick_expired_login(struct broker_conn *c)
+{
+    struct session_event ev = {.type = SESSION_EV_KICK};
+    ev.kick.cause = SESSION_END_NOT_AUTHORIZED_CLIENT;
+    ev.kick.reason = CODEC_MQTT_RC_NOT_AUTHORIZED;
+    ev.kick.reason_string = STR("the token has expired");
+    ev.kick.why = "the token has expired";
+    broker_conn_step(c, &ev);
+}
+
+/* Wakes the session at its deadline, and ends the connection when the login expires. The timer may
+ * fire too early, as packets move the deadline. */
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_conn *c = arg;
+    bool is_unread = c->is_slowed || (c->is_waiting && session_is_ready(c->session));
+    if (is_unread &&
+        !broker_slow_has_unconfirmed_refusal(c)) /* packets of the client may be waiting unread */
+        session_keep_alive_restart(c->session, now);
+    else if (!is_unread && c->stream) /* a client cannot send PINGREQ in the middle of a packet */
+        session_keep_alive_restart(c->session, net_stream_input_at(c->stream));
+    if (c->login_ends_at && c->login_ends_at <= now) {
+        kick_expired_login(c);
+        return;
+    }
+    usec_t at = broker_conn_deadline(c);
+    if (at > now) {
+        net_timer_set(c->loop->net, &c->timer, at);
+        return;
+    }
+    struct session_event ev = {.type = SESSION_EV_TICK};
+    broker_conn_step(c, &ev);
+}
+
+void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)
+{
+    static const struct net_stream_ops ops = {.read = conn_read,
+                                              .drained = on_drained,
+                                              .closed = on_closed,
+                                              .message_len = codec_mqtt_packet_len,
+                                              .on_output = broker_trace_sends,
+                                              .on_transfer = on_transfer};
+    struct broker_listener *listener = arg;
+    struct broker *b = listener->broker;
+    struct broker_loop *l = &b->loop[net_loop_index(here)];
+    struct broker_conn *c = mem_new(sizeof(*c));
+    c->loop = l;
+    c->listener = listener;
+    c->tenant = listener->tenant;
+    c->settings = broker_settings_ref(listener->tenant->loop[l->index].settings);
+    c->stream = s;
+    c->session = session_new(&listener->session_conf, net_loop_now(here));
+    net_timer_init(&c->timer, on_timer, c);
+    list_init(&c->slow.link);
+    list_init(&c->dirty);
+    broker_deliver_conn_init(c);
+    broker_publish_conn_init(c);
+    list_push_back(&l->conns, &c->link);
+    l->conn_count++;
+    net_stream_set_owner(s, &ops, c);
+    broker_conn_arm_timer(c);
+    if (!broker_limit_connect(c))
+        net_stream_abort(s);
+}
+
+void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_address *peer,
+                             enum net_listener_refusal kind, const char *why)
+{
+    struct broker_listener *listener = arg;
+    struct broker_loop *l = &listener->broker->loop[net_loop_index(here)];
+    enum telemetry_event_id id =
+        kind == NET_LISTENER_FULL ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR;
+    char address[NET_ADDRESS_TEXT] = "";
+    if (kind != NET_LISTENER_BROKEN)
+        telemetry_metric_add(broker_loop_metrics(l, listener->tenant),
+                             kind == NET_LISTENER_FULL ? METRIC_REFUSED : METRIC_PROBES, 1);
+    if (kind == NET_LISTENER_SILENT)
+        return;
+    (void)net_address_format(peer, address);
+    struct telemetry_event_client client = {.tenant = listener->tenant->name,
+                                            .address = str_of(address)};
+    broker_loop_report(l, id, &client, why);
+}
+
+/* ---- the end of the turn ---- */
+
+void broker_dispatch_turn_end(struct broker_loop *l)
+{
+    for (struct list *it; (it = list_pop_front(&l->dirty)) != NULL;) {
+        struct broker_conn *c = container_of(it, struct broker_conn, dirty);
+        c->is_dirty = false;
+        if (broker_inbox_reader_exists(c))
+            broker_inbox_reader_commit(c);
+        if (broker_member_exists(c))
+            broker_member_turn_end(c);
+    }
+}
+
+void broker_dispatch_init(struct broker_loop *l)
+{
+    static const struct broker_conn_ops ops = {conn_step, conn_published, broker_subscribe_has_qos,
+                                               conn_detach, conn_free};
+    l->conn_ops = &ops;
+    list_init(&l->conns);
+    list_init(&l->dirty);
+}
+
+void broker_dispatch_deinit(struct broker_loop *l)
+{
+    while (!list_empty(&l->conns))
+        conn_force_free(container_of(l->conns.next, struct broker_conn, link));
+    for (size_t i = 0; i < BROKER_STEP_DEPTH; i++)
+        session_out_deinit(&l->client.out[i]);
+    map_deinit(&l->by_conn_id);
+}
+
+void broker_dispatch_describe(const struct broker_conn *c, struct broker_client_info *out)
+{
+    out->since_ms = c->client.connected_ms;
+    out->sub_count = c->client.sub_count;
+    out->published = c->client.published_total;
+}

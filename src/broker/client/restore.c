@@ -1,0 +1,116 @@
+/* Adds routes of live sessions again after other nodes have removed them.
+ *
+ * When a node was cut off for long, the cluster removes its routes, although its clients may still
+ * be connected. When the node is back, it learns which routes are gone, one by one. It asks the
+ * loop that knows whether a route is still needed: the home loop of the filter, or the loop of the
+ * member of a shared subscription.
+ *
+ * 1. A route is added only while a client of this node needs it. The same loop also requests its
+ *    removal, so that a later removal comes after the addition.
+ * 2. The request is repeated until it succeeds or the route is no longer needed.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/restore_priv.h"
+
+#include "base/mem.h"
+#include "broker/client/subscribe_priv.h"
+#include "broker/route/local_subs_priv.h"
+
+#define RETRY_USEC USEC_SEC /* delay between two attempts */
+
+struct restore {
+    struct net_message message;
+    struct list link; /* loop->client.restore */
+    struct net_timer timer;
+    struct broker_loop *loop;
+    struct broker_tenant *tenant;
+    struct stores_route lost;
+    bool is_in_flight; /* the stores will call route_add_done, even if the loop has ended */
+    bool is_dropped;   /* the loop has ended: route_add_done frees it */
+    char bytes[];
+};
+
+static void restore_free(struct restore *r)
+{
+    net_timer_del(r->loop->net, &r->timer);
+    list_del(&r->link);
+    mem_free(r);
+}
+
+static void route_add_done(void *arg, enum outcome outcome)
+{
+    struct restore *r = arg;
+    r->is_in_flight = false;
+    if (r->is_dropped)
+        mem_free(r);
+    else if (outcome == OUTCOME_OK)
+        restore_free(r);
+    else
+        net_timer_set(r->loop->net, &r->timer, usec_add(net_loop_now(r->loop->net), RETRY_USEC));
+}
+
+/* Adds the route again if a client still needs it. Otherwise the request ends. */
+static void try_restore(void *arg, usec_t now)
+{
+    struct restore *r = arg;
+    (void)now;
+    if (r->lost.group.n > 0) {
+        struct broker_conn *c = broker_conn_find(r->loop, r->lost.conn_id);
+        r->is_in_flight = c && broker_subscribe_restore(c, &r->lost, route_add_done, r);
+    } else if (broker_local_subs_needs_route(r->loop, r->tenant, r->lost.filter)) {
+        r->is_in_flight = true;
+        stores_route_add(r->loop->stores, &r->lost, route_add_done, r);
+    }
+    if (!r->is_in_flight)
+        restore_free(r);
+}
+
+static void on_restore_message(struct net_loop *here, struct net_message *message)
+{
+    struct restore *r = container_of(message, struct restore, message);
+    list_push_back(&r->loop->client.restore, &r->link);
+    try_restore(r, net_loop_now(here));
+}
+
+/* Passes a copy of the lost route to the loop that knows whether it is still needed. */
+void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_route *lost)
+{
+    struct broker *b = arg;
+    struct broker_tenant *t = broker_tenant_find(b, lost->tenant);
+    bool is_member = lost->group.n > 0;
+    if (!t || (is_member && broker_conn_id_loop(lost->conn_id) >= b->loop_count))
+        return;
+    struct restore *r = mem_new(sizeof(*r) + lost->filter.n + lost->group.n);
+    memcpy(r->bytes, lost->filter.p, lost->filter.n);
+    if (is_member)
+        memcpy(r->bytes + lost->filter.n, lost->group.p, lost->group.n);
+    r->tenant = t;
+    r->loop = is_member ? &b->loop[broker_conn_id_loop(lost->conn_id)]
+                        : broker_local_subs_home(b, t, lost->filter);
+    r->lost = *lost;
+    r->lost.tenant = t->name;
+    r->lost.filter = str_view(r->bytes, lost->filter.n);
+    r->lost.group = str_view(r->bytes + lost->filter.n, lost->group.n);
+    list_init(&r->link);
+    net_timer_init(&r->timer, try_restore, r);
+    net_loop_post(b->loop[loop].net, r->loop->net, &r->message, on_restore_message);
+}
+
+void broker_restore_init(struct broker_loop *l)
+{
+    list_init(&l->client.restore);
+}
+
+void broker_restore_drop(struct broker_loop *l)
+{
+    list_each(&l->client.restore, it)
+    {
+        struct restore *r = container_of(it, struct restore, link);
+        if (r->is_in_flight) {
+            r->is_dropped = true;
+            list_del(&r->link);
+        } else {
+            restore_free(r);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+/* The fields of a connection and of an event loop that only client/ uses.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/list.h"
+#include "net/loop.h"
+#include "session/session.h"
+
+/* Steps nest when a completion comes at once. A deeper nesting is an endless loop in our code. */
+#define BROKER_STEP_DEPTH 8
+
+struct broker_client_conn {
+    struct broker_connect_state *connecting; /* until CONNACK */
+    struct broker_sub *subs;                 /* ordinary subscriptions of a clean session */
+    struct broker_shared_sub *shared;        /* shared subscriptions of a clean session */
+    uint64_t shared_last;                    /* number of the last shared subscription */
+    uint64_t connected_ms;                   /* wall clock at CONNACK, since 1970 */
+    uint64_t published_total;                /* messages from the client */
+    uint32_t sub_count;                      /* of subs and shared */
+    uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
+    uint32_t detach_expiry_sec;   /* after its end: expiry interval of the session */
+    bool is_will_due;             /* after its end: the inbox must publish the will */
+    bool was_connecting_at_drain; /* the connection was being established when the drain began */
+    bool is_probe;                /* the client disconnected before it sent a byte */
+};
+
+struct broker_client_loop {
+    struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
+    unsigned depth;                            /* the number of nested steps */
+    uint64_t conn_id_last;
+    struct list restore; /* routes of live sessions that are being added again (restore.c) */
+    struct net_message accounts_message;   /* users or roles have changed */
+    _Atomic bool is_accounts_message_sent; /* the message is on its way */
+    /* hands new settings to connected clients (settings_update.c) */
+    struct broker_settings_update {
+        struct net_timer timer;
+        struct broker_conn *cursor; /* the next connection; NULL: start with the first one */
+        /* changes that have arrived, that the current update applies, that all connections have */
+        uint64_t change_count, applying_count, applied_count;
+    } settings_update;
+    bool is_draining;
+    size_t redirect_round_robin; /* picks the next server reference */
+    struct broker_drain {        /* of drain.c, while is_draining */
+        struct net_timer timer;
+        /* the request that waits for the end of the drain; NULL: none */
+        struct drain_request *request;
+        unsigned per_sec; /* 0: all at once */
+        usec_t deadline, began;
+        uint64_t disconnected; /* clients disconnected since the drain began */
+    } drain;
+};

@@ -1,0 +1,715 @@
+/* Processes SUBSCRIBE and UNSUBSCRIBE.
+ *
+ *   subscribe_admit     checks the access rules
+ *   subscribe_one       adds the subscription to the inbox, the shared subscription or local_subs
+ *   subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
+ *   subscribe_retained  sends the retained messages for new subscriptions (retained.c)
+ *
+ * 1. The event SUBSCRIBED comes after every filter has its reason code.
+ * 2. A filter of a clean session is in c->client.subs once. It is in local_subs exactly when its
+ *    broker_sub has a filter.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/subscribe_priv.h"
+
+#include "base/mem.h"
+#include "broker/admit/access_priv.h"
+#include "broker/admit/quota_priv.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/member_priv.h"
+#include "broker/deliver/retained_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "broker/report/report_priv.h"
+#include "broker/route/pending_priv.h"
+#include "broker/route/target_priv.h"
+#include "dist/index.h"
+
+/* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
+struct filter_item {
+    struct subscribe_request *request;
+    uint32_t index;
+    /* for a shared subscription of a clean session: number of its broker_shared_sub */
+    uint64_t shared_number;
+    struct str text; /* the filter as received, for reports; in the memory of `request` */
+    struct str retained_filter; /* set when retained messages are wanted; on the heap */
+    uint8_t qos;
+    uint8_t retain_handling;
+    bool is_shared;
+    bool needs_acl_check;
+    bool is_new;
+    bool no_local, is_as_published;
+    uint8_t code;                   /* while the queue of a shared subscription is asked */
+    struct broker_pending *pending; /* messages that match the filter wait until the index has it */
+};
+
+/* A SUBSCRIBE or UNSUBSCRIBE in progress. */
+struct subscribe_request {
+    struct broker_conn *conn;
+    uint16_t packet_id;
+    bool is_unsubscribe;
+    uint32_t sub_id;
+    uint32_t count, filters_left;
+    usec_t began;
+    uint8_t *code;
+    /* for a request of an operator; NULL: the client sent the packet */
+    broker_subscribe_done *done;
+    void *arg;
+    struct filter_item item[];
+};
+
+/* Starts the retained messages for each granted filter, as its Retain Handling option demands. */
+static void subscribe_retained(struct subscribe_request *s)
+{
+    struct broker_conn *c = s->conn;
+    for (uint32_t i = 0; i < s->count && (c->is_open || c->is_detach_deferred); i++) {
+        struct filter_item *item = &s->item[i];
+        if (!item->retained_filter.p || s->code[i] > 2 ||
+            (item->retain_handling == 1 && !item->is_new))
+            continue;
+        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
+        broker_retained_begin(c, item->retained_filter, &sub);
+        item->retained_filter = str_view(NULL, 0);
+    }
+}
+
+/* ---- results for the filters of one packet ---- */
+
+/* Raises the events for the result of one filter. */
+static void subscribe_report(const struct subscribe_request *s, const struct filter_item *item,
+                             uint8_t code)
+{
+    static const enum telemetry_event_id event[2][2] = {{EVENT_MATCHED, EVENT_MATCH_ERROR},
+                                                        {EVENT_UNMATCHED, EVENT_UNMATCH_ERROR}};
+    bool is_failed = code == CODEC_MQTT_RC_UNSPECIFIED_ERROR ||
+                     code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
+    if (is_failed || is_done)
+        broker_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
+    if (code == CODEC_MQTT_RC_QUOTA_EXCEEDED)
+        broker_report_topic(s->conn, EVENT_OUT_OF_TENANT_RESOURCE, item->text,
+                            "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
+                            "maxSubscriptions");
+}
+
+static void subscribe_answer(struct subscribe_request *s)
+{
+    /* The cluster may be healthy. Clients connect again, but do not repeat a refused request. */
+    if (s->conn->is_open &&
+        memchr(s->code, CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR, s->count) &&
+        broker_isolation_has_hung(s->conn->loop)) {
+        broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        return;
+    }
+    broker_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
+    struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED
+                                                         : SESSION_EV_SUBSCRIBED};
+    ev.subscribed.packet_id = s->packet_id;
+    ev.subscribed.codes = s->code;
+    ev.subscribed.count = s->count;
+    broker_conn_step(s->conn, &ev);
+}
+
+static void subscribe_record_latency(const struct subscribe_request *s)
+{
+    const struct broker_conn *c = s->conn;
+    bool is_stored = session_is_persistent(c->session);
+    if (s->is_unsubscribe && !is_stored)
+        return; /* takes effect at once */
+    telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant),
+                             s->is_unsubscribe ? METRIC_PUNSUB_LATENCY
+                             : is_stored       ? METRIC_PSUB_LATENCY
+                                               : METRIC_TSUB_LATENCY,
+                             usec_until(s->began, broker_loop_now(c->loop)), 1);
+}
+
+/* Sets the reason code of one filter. The last one answers the packet. */
+static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
+{
+    struct broker_conn *c = s->conn;
+    s->code[index] = code;
+    if (index < s->count)
+        subscribe_report(s, &s->item[index], code);
+    if (index < s->count && s->is_unsubscribe && code == 0)
+        broker_retained_cancel(c, s->item[index].text);
+    if (index < s->count && code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
+        broker_access_filter_end(c, s->item[index].text);
+    if (index < s->count && s->item[index].pending)
+        broker_pending_end(c->loop, s->item[index].pending);
+    must(s->filters_left > 0);
+    if (--s->filters_left > 0)
+        return;
+    subscribe_record_latency(s);
+    if (s->done)
+        s->done(s->arg, s->code[0], s->item[0].is_new);
+    else
+        subscribe_answer(s);
+    if (!s->is_unsubscribe) {
+        subscribe_retained(s);
+        broker_retained_unwatch(c);
+    }
+    if (!s->done) {
+        *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
+        broker_conn_resume_reading(c);
+    }
+    for (uint32_t i = 0; i < s->count; i++)
+        mem_free((void *)(uintptr_t)s->item[i].retained_filter.p);
+    mem_free(s->code);
+    mem_free(s);
+    broker_conn_packet_end(c);
+}
+
+static void member_done(void *arg)
+{
+    struct filter_item *item = arg;
+    subscribe_filter_done(item->request, item->index, item->code);
+}
+
+/* The route or stored subscription of a filter has been added or removed. For a shared subscription,
+ * the connection then joins or leaves its queue. */
+static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
+{
+    struct subscribe_request *s = item->request;
+    struct broker_member_options options = {item->qos, item->is_as_published, s->sub_id};
+    item->code = code;
+    if (!item->is_shared || code >= 0x80)
+        member_done(item);
+    else if (s->is_unsubscribe)
+        broker_member_unsubscribe(s->conn, item->text, member_done, item);
+    else
+        broker_member_subscribe(s->conn, item->text, &options, member_done, item);
+}
+
+static struct subscribe_request *
+request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_unsubscribe)
+{
+    size_t text_len = 0;
+    for (uint32_t i = 0; i < in->count; i++)
+        text_len += in->sub[i].filter.text.n;
+    struct subscribe_request *s =
+        mem_new(sizeof(*s) + in->count * sizeof(struct filter_item) + text_len);
+    char *text = (char *)&s->item[in->count];
+    s->conn = c;
+    s->packet_id = in->packet_id;
+    s->is_unsubscribe = is_unsubscribe;
+    s->sub_id = in->sub_id;
+    s->began = broker_loop_now(c->loop);
+    s->count = in->count;
+    s->filters_left = in->count + 1; /* one more for the loop over the filters */
+    s->code = mem_new(in->count + 1);
+    for (uint32_t i = 0; i < in->count; i++) {
+        struct str from = in->sub[i].filter.text;
+        memcpy(text, from.p, from.n);
+        s->item[i] =
+            (struct filter_item){.request = s,
+                                 .index = i,
+                                 .text = str_view(text, from.n),
+                                 .is_shared = in->sub[i].filter.kind != CODEC_TOPIC_NORMAL};
+        text += from.n;
+    }
+    broker_conn_packet_begin(c);
+    if (!is_unsubscribe)
+        broker_retained_watch(c);
+    return s;
+}
+
+/* Ends the extra count that kept the request open during the loop over its filters. May free s. */
+static void request_all_started(struct subscribe_request *s)
+{
+    /* This index is beyond the filters, so that no reason code is overwritten. */
+    subscribe_filter_done(s, s->count, 0);
+}
+
+/* ---- ordinary subscriptions of clean sessions ---- */
+
+static bool sub_has_filter(const struct broker_conn *c, const struct broker_sub *sub,
+                           struct str text)
+{
+    return sub->filter && str_eq(broker_filter_text(c->loop->broker, sub->filter), text);
+}
+
+/* Finds a subscription of c to this filter other than `except`, or returns NULL. Searches the
+ * subscribers of the filter or the subscriptions of c, whichever list is shorter. */
+static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
+                                   const struct broker_sub *except)
+{
+    struct dist_filter *entry = dist_index_find(c->loop->routes, c->tenant->name, text);
+    struct broker_filter *f = entry ? dist_filter_host(entry) : NULL;
+    if (!f)
+        return NULL;
+    const struct broker_members *m = &f->loop[c->loop->index];
+    if (m->count < c->client.sub_count) {
+        for (uint32_t i = 0; i < m->count; i++)
+            if (m->sub[i]->conn == c && m->sub[i] != except)
+                return m->sub[i];
+        return NULL;
+    }
+    for (struct broker_sub *s = c->client.subs; s; s = s->next)
+        if (s != except && sub_has_filter(c, s, text))
+            return s;
+    return NULL;
+}
+
+static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
+{
+    for (struct broker_sub **at = &c->client.subs; *at; at = &(*at)->next)
+        if (*at == sub) {
+            *at = sub->next;
+            c->client.sub_count--;
+            break;
+        }
+    if (sub->filter)
+        broker_local_subs_leave(c->loop, sub);
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
+    mem_free(sub);
+}
+
+static void sub_set_options(const struct filter_item *item, struct broker_sub *sub,
+                            const struct session_sub *in)
+{
+    sub->qos = in->qos & 3u;
+    sub->no_local = in->is_no_local;
+    sub->as_published = in->is_retain_as_published;
+    sub->sub_id = item->request->sub_id & 0xfffffffu;
+    sub->needs_acl_check = item->needs_acl_check;
+    broker_targets_invalidate(item->request->conn->loop);
+}
+
+/* Callback of broker_local_subs_join. The connection may have ended in the meantime. */
+static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
+{
+    struct filter_item *item = arg;
+    struct broker_conn *c = sub->conn;
+    if (outcome || !c->is_open) {
+        sub_remove(c, sub);
+        subscribe_filter_done(item->request, item->index,
+                              outcome ? broker_conn_reason_of((enum outcome)outcome) : 0);
+        return;
+    }
+    struct broker_sub *duplicate = sub_find(c, broker_filter_text(l->broker, sub->filter), sub);
+    /* The client subscribed to the filter twice, and the second SUBSCRIBE came before the first was
+     * done. The second one counts. */
+    if (duplicate)
+        sub_remove(c, duplicate);
+    subscribe_filter_done(item->request, item->index, item->qos);
+}
+
+/* Adds an ordinary subscription of a clean session, or changes its options. */
+static void subscribe_local(struct broker_conn *c, struct filter_item *item,
+                            const struct session_sub *in)
+{
+    struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
+    if (sub) {
+        sub_set_options(item, sub, in);
+        subscribe_filter_done(item->request, item->index, in->qos);
+        return;
+    }
+    if (c->client.sub_count >= (uint64_t)c->settings->value.max_topic_filters_per_inbox) {
+        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        return;
+    }
+    sub = mem_new(sizeof(*sub));
+    sub_set_options(item, sub, in);
+    sub->conn = c;
+    sub->next = c->client.subs;
+    c->client.subs = sub;
+    c->client.sub_count++;
+    item->is_new = true;
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
+    broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, join_done, item);
+}
+
+/* ---- shared subscriptions of clean sessions ---- */
+
+static struct stores_route shared_route(struct broker_conn *c, const struct broker_shared_sub *s)
+{
+    return (struct stores_route){
+        .tenant = c->tenant->name,
+        .filter = s->filter,
+        .group = s->group,
+        .is_ordered = s->is_ordered,
+        .conn_id = c->conn_id,
+        .options = (uint8_t)(s->qos | (s->is_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
+        .sub_id = s->sub_id,
+        .member_max = (uint32_t)c->settings->value.max_shared_group_members};
+}
+
+bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
+                              stores_done *done, void *arg)
+{
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next) {
+        if (s->is_ordered != lost->is_ordered || !str_eq(s->group, lost->group) ||
+            !str_eq(s->filter, lost->filter))
+            continue;
+        struct stores_route r = shared_route(c, s);
+        stores_route_add(c->loop->stores, &r, done, arg);
+        return true;
+    }
+    return false;
+}
+
+static struct broker_shared_sub *shared_find(struct broker_conn *c, struct str text)
+{
+    for (struct broker_shared_sub *s = c->client.shared; s; s = s->next)
+        if (str_eq(s->text, text))
+            return s;
+    return NULL;
+}
+
+static void route_del_done(void *arg, enum outcome outcome)
+{
+    /* The stores repeat a removal that failed. Until then, messages to the route are counted as
+     * mqtt.drop.closed.count. */
+    (void)outcome;
+    broker_conn_unref(arg);
+}
+
+/* UNSUBACK follows the removal on all nodes, as no message may go to this member after it. */
+static void shared_unsubscribe_done(void *arg, enum outcome outcome)
+{
+    struct filter_item *item = arg;
+    struct broker_conn *c = item->request->conn;
+    subscribe_filter_stored(item, 0);
+    route_del_done(c, outcome);
+}
+
+/* Frees a shared subscription and removes its route. item: the filter of an UNSUBSCRIBE that waits
+ * for the removal, or NULL. */
+static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
+                          struct filter_item *item)
+{
+    for (struct broker_shared_sub **at = &c->client.shared; *at; at = &(*at)->next)
+        if (*at == s) {
+            *at = s->next;
+            c->client.sub_count--;
+            break;
+        }
+    struct stores_route r = shared_route(c, s);
+    broker_conn_ref(c);
+    if (item)
+        stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
+    else
+        stores_route_del(c->loop->stores, &r, route_del_done, c);
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
+    mem_free(s);
+}
+
+/* Records the result of adding the route. Removes a shared subscription whose route was never
+ * added, as it must not count against limits. */
+static void shared_finish_add(struct broker_conn *c, uint64_t number, bool is_added)
+{
+    struct broker_shared_sub *s = c->client.shared;
+    while (s && s->number != number)
+        s = s->next;
+    if (!s) /* removed by UNSUBSCRIBE or the end of the connection */
+        return;
+    s->adding--;
+    s->has_route = s->has_route || is_added;
+    if (!s->has_route && s->adding == 0)
+        shared_remove(c, s, NULL);
+}
+
+/* The subscription has ended while its route was being added. The removal may have overtaken a
+ * repetition of that command, and the route would keep the queue of the group for ever. */
+static void shared_remove_again(struct broker_conn *c, struct str text)
+{
+    struct codec_topic_filter f;
+    must(codec_topic_filter_parse(text, NULL, &f) == 0);
+    struct stores_route r = {.tenant = c->tenant->name,
+                             .filter = f.filter,
+                             .group = f.group,
+                             .is_ordered = f.kind == CODEC_TOPIC_OSHARE,
+                             .conn_id = c->conn_id};
+    broker_conn_ref(c);
+    stores_route_del(c->loop->stores, &r, route_del_done, c);
+}
+
+static void shared_add_done(void *arg, enum outcome outcome)
+{
+    struct filter_item *item = arg;
+    if (!shared_find(item->request->conn, item->text))
+        shared_remove_again(item->request->conn, item->text);
+    shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
+    item->is_shared =
+        shared_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
+    subscribe_filter_stored(item,
+                            outcome == OUTCOME_OK ? item->qos : broker_conn_reason_of(outcome));
+}
+
+/* Adds a shared subscription of a clean session, or changes its options. */
+static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
+                             const struct session_sub *in)
+{
+    struct broker_shared_sub *s = shared_find(c, in->filter.text);
+    if (!s) {
+        s = mem_new(sizeof(*s) + in->filter.text.n);
+        memcpy(s->bytes, in->filter.text.p, in->filter.text.n);
+        s->text = str_view(s->bytes, in->filter.text.n);
+        s->group =
+            str_view(s->bytes + (in->filter.group.p - in->filter.text.p), in->filter.group.n);
+        s->filter =
+            str_view(s->bytes + (in->filter.filter.p - in->filter.text.p), in->filter.filter.n);
+        s->is_ordered = in->filter.kind == CODEC_TOPIC_OSHARE;
+        s->number = ++c->client.shared_last;
+        item->is_new = true;
+        s->next = c->client.shared;
+        c->client.shared = s;
+        c->client.sub_count++;
+        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
+    }
+    s->qos = in->qos;
+    s->sub_id = item->request->sub_id;
+    s->is_as_published = in->is_retain_as_published;
+    struct stores_route r = shared_route(c, s);
+    item->shared_number = s->number;
+    s->adding++;
+    stores_route_add(c->loop->stores, &r, shared_add_done, item);
+}
+
+/* ---- persistent sessions ---- */
+
+static struct stores_sub stored_sub(const struct broker_conn *c, const struct session_sub *in,
+                                    uint32_t sub_id)
+{
+    const struct session_settings *set = &c->settings->value;
+    return (struct stores_sub){
+        .filter = in->filter,
+        .options = (uint8_t)(in->qos | (in->is_no_local ? DIST_OPTION_NO_LOCAL : 0) |
+                             (in->is_retain_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
+        .sub_id = sub_id,
+        .sub_max = (uint32_t)set->max_topic_filters_per_inbox,
+        .member_max = (uint32_t)set->max_shared_group_members,
+    };
+}
+
+static void stored_sub_gauge_update(struct broker_conn *c, bool is_added)
+{
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    if (!c->is_open || (!is_added && c->client.stored_sub_count == 0))
+        return;
+    c->client.stored_sub_count += is_added ? 1 : UINT32_MAX;
+    telemetry_metric_add(m, METRIC_PSUB_NUM, is_added ? 1 : UINT64_MAX);
+}
+
+static void stored_subscribe_done(void *arg, enum outcome outcome)
+{
+    struct filter_item *item = arg;
+    item->is_new = outcome == OUTCOME_OK;
+    if (item->is_new)
+        stored_sub_gauge_update(item->request->conn, true);
+    uint8_t code = outcome == OUTCOME_OK || outcome == OUTCOME_E_EXISTS
+                       ? item->qos
+                       : broker_conn_reason_of(outcome);
+    subscribe_filter_stored(item, code);
+}
+
+static void stored_unsubscribe_done(void *arg, enum outcome outcome)
+{
+    struct filter_item *item = arg;
+    if (outcome == OUTCOME_OK)
+        stored_sub_gauge_update(item->request->conn, false);
+    subscribe_filter_stored(item, broker_conn_reason_of(outcome));
+}
+
+/* ---- all filters of a packet ---- */
+
+/* Returns SESSION_SUB_PERFORM, or the reason code that refuses the filter. If the access rules
+ * allow only a part of the topics, each message is checked. That is not possible for shared
+ * subscriptions, as a message that the chosen member may not read would be lost to all members. */
+static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
+                               const struct session_sub *in)
+{
+    if (in->reason != SESSION_SUB_PERFORM)
+        return in->reason;
+    if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
+        return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
+    enum auth_acl_cover cover = broker_access_is_used(c)
+                                    ? broker_access_subscribe(c, in, item->request->done != NULL)
+                                    : broker_rights_covers(c, in->filter.filter, in->qos);
+    item->needs_acl_check = cover == AUTH_ACL_SOME;
+    if (cover == AUTH_ACL_ALL || (cover == AUTH_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
+        return SESSION_SUB_PERFORM;
+    broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, broker_access_error_text(c));
+    return broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos);
+}
+
+static void subscribe_one(struct broker_conn *c, struct filter_item *item,
+                          const struct session_sub *in)
+{
+    item->qos = in->qos;
+    item->retain_handling = in->retain_handling;
+    item->no_local = in->is_no_local;
+    item->is_as_published = in->is_retain_as_published;
+    if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
+        item->retained_filter = str_dup(in->filter.filter);
+    if (session_is_persistent(c->session)) {
+        struct stores_session s = broker_inbox_of(c);
+        struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
+        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
+        struct buf position = {0};
+        if (item->retained_filter.p)
+            broker_retained_prepare_sub(c, &retained, &position, &sub);
+        sub.is_replay_only_if_new = position.n > 0 && in->retain_handling == 1;
+        stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, item);
+        buf_deinit(&position);
+    } else if (item->is_shared) {
+        subscribe_shared(c, item, in);
+    } else {
+        subscribe_local(c, item, in);
+    }
+}
+
+static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
+{
+    struct broker_conn *c = s->conn;
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    telemetry_metric_add(m, session_is_persistent(c->session) ? METRIC_PSUB : METRIC_TSUB,
+                         in->count);
+    uint32_t added = 0;
+    for (uint32_t i = 0; i < in->count; i++) {
+        uint8_t code = subscribe_admit(c, &s->item[i], &in->sub[i]);
+        if (code == SESSION_SUB_PERFORM &&
+            !broker_quota_admit_subscription(c, &in->sub[i].filter, &added))
+            code = CODEC_MQTT_RC_QUOTA_EXCEEDED;
+        if (code != SESSION_SUB_PERFORM) {
+            subscribe_filter_done(s, i, code);
+            continue;
+        }
+        s->item[i].pending = broker_pending_begin(c->loop, c->tenant, in->sub[i].filter.filter);
+        subscribe_one(c, &s->item[i], &in->sub[i]);
+    }
+    request_all_started(s);
+}
+
+void broker_subscribe(struct broker_conn *c, const struct session_subscribe *in)
+{
+    c->subscribing++;
+    subscribe_all(request_new(c, in, false), in);
+}
+
+/* Removes a subscription of a clean session. */
+static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
+                             const struct session_sub *in)
+{
+    if (in->filter.kind != CODEC_TOPIC_NORMAL) {
+        struct broker_shared_sub *s = shared_find(c, in->filter.text);
+        if (s)
+            shared_remove(c, s, item);
+        else
+            subscribe_filter_done(item->request, item->index,
+                                  CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+        return;
+    }
+    struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
+    if (sub)
+        sub_remove(c, sub);
+    subscribe_filter_done(item->request, item->index,
+                          sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+}
+
+static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
+{
+    struct broker_conn *c = s->conn;
+    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
+    bool is_stored = session_is_persistent(c->session);
+    telemetry_metric_add(m, is_stored ? METRIC_PUNSUB : METRIC_TUNSUB, in->count);
+    for (uint32_t i = 0; i < in->count; i++) {
+        if (in->sub[i].reason != SESSION_SUB_PERFORM) {
+            subscribe_filter_done(s, i, in->sub[i].reason);
+        } else if (is_stored) {
+            struct stores_session who = broker_inbox_of(c);
+            struct stores_sub sub = stored_sub(c, &in->sub[i], 0);
+            stores_unsub(c->loop->stores, &who, &sub, stored_unsubscribe_done, &s->item[i]);
+        } else {
+            unsubscribe_live(c, &s->item[i], &in->sub[i]);
+        }
+    }
+    request_all_started(s);
+}
+
+void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *in)
+{
+    c->unsubscribing++;
+    unsubscribe_all(request_new(c, in, true), in);
+}
+
+void broker_subscribe_for_operator(struct broker_conn *c, const struct session_sub *sub,
+                                   bool is_unsubscribe, broker_subscribe_done *done, void *arg)
+{
+    struct session_sub one = *sub;
+    struct session_subscribe in = {.sub = &one, .count = 1};
+    struct subscribe_request *s = request_new(c, &in, is_unsubscribe);
+    s->done = done;
+    s->arg = arg;
+    if (is_unsubscribe)
+        unsubscribe_all(s, &in);
+    else
+        subscribe_all(s, &in);
+}
+
+void broker_subscribe_drop(struct broker_conn *c)
+{
+    struct broker_sub *joining = NULL;
+    while (c->client.subs) {
+        struct broker_sub *s = c->client.subs;
+        c->client.subs = s->next;
+        if (!s->filter) { /* its JOIN is in progress and refers to it */
+            s->next = joining;
+            joining = s;
+            continue;
+        }
+        broker_local_subs_leave(c->loop, s);
+        telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
+        mem_free(s);
+        c->client.sub_count--;
+    }
+    c->client.subs = joining;
+    while (c->client.shared)
+        shared_remove(c, c->client.shared, NULL);
+    broker_retained_drop(c);
+}
+
+bool broker_subscribe_has_qos(const struct broker_conn *c)
+{
+    for (const struct broker_sub *s = c->client.subs; s; s = s->next)
+        if (s->qos > 0 && s->filter)
+            return true;
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
+        if (s->qos > 0 && s->has_route)
+            return true;
+    return false;
+}
+
+void broker_subscribe_reauthorize(struct broker_conn *c)
+{
+    bool has_rules = broker_access_is_used(c) || broker_rights_acl(c);
+    broker_targets_invalidate(c->loop); /* targets depend on the access rules */
+    for (struct broker_sub *s = c->client.subs; s; s = s->next)
+        s->needs_acl_check =
+            has_rules &&
+            (!s->filter || broker_rights_covers(c, broker_filter_text(c->loop->broker, s->filter),
+                                                s->qos) != AUTH_ACL_ALL);
+    if (c->is_open && session_is_persistent(c->session))
+        broker_member_reauthorize(c);
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
+        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
+            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
+            broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+            return;
+        }
+}
+
+uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out)
+{
+    uint32_t n = 0;
+    for (const struct broker_sub *s = c->client.subs; s && n < c->client.sub_count; s = s->next)
+        if (s->filter)
+            out[n++] =
+                (struct broker_client_filter){broker_filter_text(c->loop->broker, s->filter),
+                                              s->qos, s->no_local, s->as_published, s->sub_id};
+    for (const struct broker_shared_sub *s = c->client.shared; s && n < c->client.sub_count;
+         s = s->next)
+        out[n++] =
+            (struct broker_client_filter){s->text, s->qos, false, s->is_as_published, s->sub_id};
+    return n;
+}

@@ -1,0 +1,53 @@
+/* Processes SUBSCRIBE and UNSUBSCRIBE.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/clients.h"
+#include "broker/core/conn_priv.h"
+#include "broker/route/local_subs_priv.h"
+
+/* A shared subscription of a connected clean session. */
+struct broker_shared_sub {
+    struct broker_shared_sub *next;
+    struct str text;          /* as subscribed */
+    struct str filter, group; /* views into text */
+    /* distinguishes it from an earlier subscription of this connection with the same text */
+    uint64_t number;
+    uint32_t sub_id;
+    uint32_t adding; /* requests to add its route that have no answer yet */
+    uint8_t qos;
+    bool has_route; /* its route was added at least once */
+    bool is_ordered;
+    bool is_as_published;
+    char bytes[];
+};
+
+/* Adds the route of a shared subscription of this clean session again. Returns false when the
+ * subscription no longer exists. done is called later, when the connection may have ended. */
+bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
+                              stores_done *done, void *arg);
+
+/* Carry out the effects of the session. The event SUBSCRIBED or UNSUBSCRIBED follows when all
+ * filters have their reason codes. */
+void broker_subscribe(struct broker_conn *c, const struct session_subscribe *s);
+void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *s);
+
+/* Subscribes or unsubscribes the client for an operator. done is called once, now or later. The
+ * session state machine is not involved. */
+typedef void broker_subscribe_done(void *arg, uint8_t code, bool is_new);
+void broker_subscribe_for_operator(struct broker_conn *c, const struct session_sub *sub,
+                                   bool is_unsubscribe, broker_subscribe_done *done, void *arg);
+
+/* Removes the subscriptions of a clean session when its connection ends. */
+void broker_subscribe_drop(struct broker_conn *c);
+
+/* broker_conn_ops.has_qos_subscription */
+bool broker_subscribe_has_qos(const struct broker_conn *c);
+
+/* Checks the subscriptions of a clean session after its access rules have changed. Those of a
+ * persistent session are checked for each message. This may end the connection. */
+void broker_subscribe_reauthorize(struct broker_conn *c);
+
+/* Lists the subscriptions of a clean session, and returns their number. out has room for sub_count. */
+uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out);

@@ -1,0 +1,139 @@
+/* Publishers that are not read for a while.
+ *
+ * 1. A connection is in loop->slow exactly while is_slowed, and this file has paused its reading
+ *    exactly then.
+ * 2. slow_timer fires no later than the earliest slow_until.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/core/slow_priv.h"
+
+#include "base/mem.h"
+
+/* interval of checks whether the client has received the refusal */
+#define REFUSED_USEC (5 * USEC_MSEC)
+#define POSITION_UNKNOWN UINT64_MAX /* the refusal has not been written to the socket yet */
+
+static void arm_timer(struct broker_loop *l, usec_t at)
+{
+    if (!net_timer_is_set(&l->slow_timer) || at < l->slow_timer.node.at)
+        net_timer_set(l->net, &l->slow_timer, at);
+}
+
+bool broker_slow_has_unconfirmed_refusal(const struct broker_conn *c)
+{
+    return c->slow.refused_position > 0;
+}
+
+/* Clears refused_position once the host of the client has received the refusal of a publish. */
+static void update_refusal(struct broker_conn *c)
+{
+    if (c->slow.refused_position == 0 || !c->stream)
+        return;
+    if (c->slow.refused_position == POSITION_UNKNOWN &&
+        session_is_publish_acked(c->session, c->slow.refused_token) &&
+        net_stream_out_len(c->stream) == 0)
+        c->slow.refused_position = net_stream_sent_position(c->stream);
+    if (c->slow.refused_position != POSITION_UNKNOWN &&
+        net_stream_is_acked(c->stream, c->slow.refused_position))
+        c->slow.refused_position = 0;
+}
+
+/* Ends the wait, unless the client must receive a refusal first. */
+static void try_resume(struct broker_conn *c)
+{
+    update_refusal(c);
+    if (c->slow.refused_position == 0) {
+        broker_slow_resume(c);
+        return;
+    }
+    c->slow.key = 0;
+    c->slow.until = usec_add(net_loop_now(c->loop->net), REFUSED_USEC);
+    arm_timer(c->loop, c->slow.until);
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    usec_t next = USEC_NEVER;
+    list_each(&l->slow, it)
+    {
+        struct broker_conn *c = container_of(it, struct broker_conn, slow.link);
+        if (c->slow.until <= now)
+            try_resume(c);
+        if (c->is_slowed)
+            next = usec_min(next, c->slow.until);
+    }
+    net_timer_set(l->net, &l->slow_timer, next);
+}
+
+void broker_slow_init(struct broker_loop *l)
+{
+    list_init(&l->slow);
+    net_timer_init(&l->slow_timer, on_timer, l);
+}
+
+void broker_slow_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->slow_timer);
+}
+
+void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
+{
+    struct broker_loop *l = c->loop;
+    if (c->is_slowed || !c->is_open || !c->stream)
+        return;
+    list_push_back(&l->slow, &c->slow.link);
+    c->is_slowed = true;
+    c->slow.key = key;
+    c->slow.until = usec_add(net_loop_now(l->net), span);
+    arm_timer(l, c->slow.until);
+    net_stream_pause(c->stream);
+    telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_READ_PAUSED, 1);
+}
+
+void broker_slow_pause_for_refusal(struct broker_conn *c, uint64_t token)
+{
+    if (token > c->slow.refused_token)
+        c->slow.refused_token = token;
+    c->slow.refused_position = POSITION_UNKNOWN;
+    broker_slow_pause(c, 0, REFUSED_USEC);
+}
+
+void broker_slow_resume(struct broker_conn *c)
+{
+    if (!c->is_slowed)
+        return;
+    list_del(&c->slow.link);
+    c->is_slowed = false;
+    if (c->stream)
+        net_stream_resume(c->stream);
+}
+
+struct resume_message {
+    struct net_message message;
+    struct broker *broker;
+    uint64_t key;
+};
+
+static void on_resume_message(struct net_loop *here, struct net_message *message)
+{
+    struct resume_message *m = container_of(message, struct resume_message, message);
+    struct broker_loop *l = &m->broker->loop[net_loop_index(here)];
+    list_each(&l->slow, it)
+    {
+        struct broker_conn *c = container_of(it, struct broker_conn, slow.link);
+        if (c->slow.key == m->key)
+            try_resume(c);
+    }
+    mem_free(m);
+}
+
+void broker_slow_resume_key(struct broker_loop *l, uint64_t key, uint64_t loops)
+{
+    for (; loops; loops &= loops - 1) {
+        struct resume_message *m = mem_new(sizeof *m);
+        *m = (struct resume_message){.broker = l->broker, .key = key};
+        net_loop_post(l->net, l->broker->loop[__builtin_ctzll(loops)].net, &m->message,
+                      on_resume_message);
+    }
+}

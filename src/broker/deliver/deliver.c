@@ -1,0 +1,356 @@
+/* Delivers messages to connected sessions.
+ *
+ * A session that cannot send a message now queues it, and publishers may wait for it
+ * (backpressure.c). A full queue drops QoS 0 messages. A message of QoS 1 or 2 that does not fit
+ * ends the session, so that the client learns of the loss.
+ *
+ * 1. broker.stalled counts exactly the connections with is_stalled. is_backlogged implies is_stalled.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/deliver_priv.h"
+
+#include "base/hash.h"
+#include "base/mem.h"
+#include "broker/deliver/backlog_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/output_priv.h"
+#include "broker/deliver/retained_priv.h"
+#include "broker/report/loss_priv.h"
+#include "broker/report/report_priv.h"
+
+/* A repeated QoS 2 message is delivered twice if other exchanges have overwritten its slot. */
+#define BROKER_DELIVERED_EXCHANGES_MAX 8192
+
+/* Messages that a connected client did not get, by reason. */
+struct broker_drops {
+    uint64_t overflow, expired, oversize, memory;
+};
+
+bool broker_deliver_is_stalled(const struct broker *b, uint64_t conn_id)
+{
+    return atomic_load_explicit(&b->stalled[hash_u64(conn_id) % BROKER_STALLED_SLOTS],
+                                memory_order_relaxed) != 0;
+}
+
+static void stalled_set(struct broker_conn *c, bool is_stalled)
+{
+    broker_backlog_update_behind(c);
+    if (c->deliver.is_stalled == is_stalled)
+        return;
+    c->deliver.is_stalled = is_stalled;
+    _Atomic uint8_t *slot = &c->loop->broker->stalled[hash_u64(c->conn_id) % BROKER_STALLED_SLOTS];
+    if (is_stalled)
+        atomic_fetch_add_explicit(slot, 1, memory_order_relaxed);
+    else
+        atomic_fetch_sub_explicit(slot, 1, memory_order_relaxed);
+}
+
+void broker_deliver_update_backpressure(struct broker_conn *to)
+{
+    broker_retained_continue(to);
+    if (likely(!to->deliver.is_stalled))
+        return;
+    broker_backlog_update(to);
+    if (session_queue_count(to->session) == 0)
+        stalled_set(to, false);
+}
+
+/* Adds the drops of all three QoS levels to a metric, and resets them. */
+static void count_drops(struct telemetry_metrics *m, enum telemetry_metric_id id, uint64_t n[3])
+{
+    if (n[0] | n[1] | n[2])
+        telemetry_metric_add(m, id, n[0] + n[1] + n[2]);
+    n[0] = n[1] = n[2] = 0;
+}
+
+/* Raises one event per message, for tenants with DebugModeEnabled. */
+static void report_each(struct broker_conn *c, enum telemetry_event_id id, uint64_t n)
+{
+    for (; n > 0 && c->settings && c->settings->value.debug_mode_enabled; n--)
+        broker_report(c, id, "");
+}
+
+static void add_session_metrics(struct broker_conn *c, struct telemetry_metrics *m,
+                                const struct session_counts *counts)
+{
+    for (unsigned q = 1; q < 3; q++)
+        if (counts->confirmed[q])
+            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_DELIVER_QOS1 + q - 1),
+                                     counts->confirmed_bytes[q], counts->confirmed[q]);
+    for (unsigned q = 1; q < 3; q++)
+        if (counts->rtt_samples[q])
+            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_EX_QOS1_LATENCY + q - 1),
+                                     counts->rtt_usec[q], counts->rtt_samples[q]);
+    if (counts->window) {
+        telemetry_metric_observe(m, METRIC_EX_QUOTA, counts->window,
+                                 counts->rtt_samples[1] + counts->rtt_samples[2]);
+        telemetry_metric_observe(m, METRIC_EX_CONFIRMING, counts->inflight,
+                                 counts->rtt_samples[1] + counts->rtt_samples[2]);
+    }
+    report_each(c, EVENT_QOS1_CONFIRMED, counts->confirmed[1]);
+    report_each(c, EVENT_QOS2_CONFIRMED, counts->confirmed[2]);
+    report_each(c, EVENT_QOS2_RECEIVED, counts->pubrecs_received);
+    report_each(c, EVENT_PUB_ACKED, counts->acked[1]);
+    report_each(c, EVENT_PUB_RECED, counts->acked[2]);
+    report_each(c, EVENT_PING_REQ, counts->pings);
+}
+
+static uint64_t sum_over_qos(const uint64_t n[3])
+{
+    return n[0] + n[1] + n[2];
+}
+
+/* Adds to the drops of this client, for operators who ask where its messages are. */
+static void note_drops(struct broker_conn *to, const struct session_counts *counts)
+{
+    struct broker_drops added = {
+        sum_over_qos(counts->dropped_overflow), sum_over_qos(counts->dropped_expired),
+        sum_over_qos(counts->dropped_oversize), sum_over_qos(counts->dropped_budget)};
+    if (likely(added.overflow + added.expired + added.oversize + added.memory == 0))
+        return;
+    if (!to->deliver.drops)
+        to->deliver.drops = mem_new(sizeof(*to->deliver.drops));
+    to->deliver.drops->overflow += added.overflow;
+    to->deliver.drops->expired += added.expired;
+    to->deliver.drops->oversize += added.oversize;
+    to->deliver.drops->memory += added.memory;
+}
+
+static void record_loss(struct broker_conn *to, enum broker_loss_cause cause, uint64_t qos0_count,
+                        uint64_t count)
+{
+    if (likely(qos0_count + count == 0))
+        return;
+    struct broker_loss loss = {.tenant = to->tenant->name,
+                               .client = session_client_id(to->session),
+                               .user = to->user,
+                               .count = count,
+                               .cause = cause,
+                               .is_connected = to->is_open};
+    broker_loss_record(to->loop, &loss);
+    loss.count = qos0_count;
+    loss.is_qos0 = true;
+    broker_loss_record(to->loop, &loss);
+}
+
+static void record_losses(struct broker_conn *to, const struct session_counts *counts)
+{
+    const uint64_t *n = counts->dropped_overflow;
+    record_loss(to, BROKER_LOSS_QUEUE_LIMIT, n[0], n[1] + n[2]);
+    n = counts->dropped_budget;
+    record_loss(to, BROKER_LOSS_MEMORY, n[0], n[1] + n[2]);
+    n = counts->dropped_expired;
+    record_loss(to, BROKER_LOSS_MESSAGE_EXPIRED, n[0], n[1] + n[2]);
+    n = counts->dropped_oversize;
+    record_loss(to, BROKER_LOSS_OVERSIZE, n[0], n[1] + n[2]);
+    n = counts->dropped_closed;
+    record_loss(to, BROKER_LOSS_SESSION_ENDED, n[0], n[1] + n[2] + counts->unacknowledged);
+}
+
+void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out)
+{
+    struct session_counts *counts = &out->counts;
+    struct telemetry_metrics *m = broker_loop_metrics(to->loop, to->tenant);
+    static const enum telemetry_event_id dropped[3] = {EVENT_QOS0_DROPPED, EVENT_QOS1_DROPPED,
+                                                       EVENT_QOS2_DROPPED};
+    for (int q = 0; q < 3; q++)
+        if (counts->dropped_overflow[q] + counts->dropped_budget[q] + counts->dropped_oversize[q])
+            broker_report(to, dropped[q],
+                          counts->dropped_overflow[q] ? "Overflow"
+                          : counts->dropped_budget[q] ? "ResourceExhausted"
+                                                      : "Oversize");
+    note_drops(to, counts);
+    if (counts->has_changed)
+        record_losses(to, counts);
+    count_drops(m, METRIC_DROP_OVERFLOW, counts->dropped_overflow);
+    count_drops(m, METRIC_DROP_EXPIRED, counts->dropped_expired);
+    count_drops(m, METRIC_DROP_OVERSIZE, counts->dropped_oversize);
+    count_drops(m, METRIC_DROP_RESOURCE, counts->dropped_budget);
+    count_drops(m, METRIC_DROP_CLOSED, counts->dropped_closed);
+    add_session_metrics(to, m, counts);
+    memset(counts, 0, sizeof(*counts));
+}
+
+/* Handles a message that was queued or dropped. */
+static void note_queued(struct broker_conn *to, int outcome)
+{
+    struct session_out *out = &to->loop->deliver.out;
+    broker_conn_request_drained(to, out);
+    to->deliver.total += outcome != SESSION_DELIVER_E_DROPPED;
+    if (outcome == SESSION_DELIVER_E_DROPPED) /* the session may have to end */
+        broker_conn_arm_timer(to);
+    if (out->counts.has_changed)
+        broker_deliver_flush_counts(to, out);
+    stalled_set(to, true);
+    broker_backlog_update(to);
+}
+
+static void note_sent(struct broker_conn *to, const struct session_delivery *d)
+{
+    uint8_t qos = d->msg->qos < d->qos ? d->msg->qos : d->qos;
+    to->deliver.total++;
+    if (qos > 0) /* sets the timeout for the acknowledgement */
+        broker_conn_arm_timer(to);
+    broker_report_debug(to, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + qos), d->msg->topic);
+}
+
+/* Records a QoS 2 message, and returns true if it was delivered before. A persistent publisher may
+ * send it again on its next connection if it was routed but not acknowledged. Inboxes recognise the
+ * exchange. For live sessions, each loop remembers the latest exchanges. conn_id: the only
+ * receiver; 0: all subscribers on this loop. */
+static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
+                           const struct codec_msg *msg, uint64_t conn_id)
+{
+    if (likely(msg->exchange == 0))
+        return false;
+    if (!l->deliver.delivered_exchanges)
+        l->deliver.delivered_exchanges =
+            mem_new(BROKER_DELIVERED_EXCHANGES_MAX * sizeof(*l->deliver.delivered_exchanges));
+    uint64_t h = hash_u64(hash_u64(hash_u64(msg->incarnation) + msg->exchange) + conn_id) | 1;
+    uint64_t *slot = &l->deliver.delivered_exchanges[(h >> 1) % BROKER_DELIVERED_EXCHANGES_MAX];
+    bool is_seen = *slot == h;
+    *slot = h;
+    if (is_seen)
+        telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_EX_DEDUP,
+                                 msg->topic.n + msg->payload.n, 1);
+    return is_seen;
+}
+
+void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
+                          const struct codec_msg *msg)
+{
+    if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
+        return;
+    struct session_delivery d = {.msg = msg};
+    if (t->local_count > 1) { /* for one receiver, an image would only be another copy */
+        d.images = &l->deliver.images;
+        codec_mqtt_images_begin(d.images, msg, broker_loop_time_ms(l));
+    }
+    uint64_t count[3] = {0};
+    for (size_t i = 0; i < t->local_count; i++) {
+        const struct broker_target *target = &t->local[i];
+        struct broker_conn *to = target->conn;
+        if (unlikely(target->flags & BROKER_TARGET_NO_LOCAL) && broker_conn_is_publisher(to, msg) &&
+            !(target = broker_target_for_own_message(t, target)))
+            continue;
+        d.qos = target->qos;
+        d.is_retain_as_published = (target->flags & BROKER_TARGET_AS_PUBLISHED) != 0;
+        d.sub_id = t->sub_id + target->sub_id_at;
+        d.sub_id_count = target->sub_id_count;
+        count[target->qos]++;
+        d.is_without_backpressure = to->deliver.is_without_backpressure;
+        int r = session_deliver(to->session, &d, broker_output_prepare(to));
+        if (unlikely(msg->is_retain && to->deliver.overtaken) && r != SESSION_DELIVER_E_DROPPED)
+            broker_retained_mark_overtaken(to, msg);
+        if (likely(r == 0))
+            note_sent(to, &d);
+        else
+            note_queued(to, r);
+    }
+    struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
+    size_t len = msg->topic.n + msg->payload.n;
+    for (unsigned q = 0; q < 3; q++)
+        if (count[q])
+            telemetry_metric_observe(
+                m, (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + (q < msg->qos ? q : msg->qos)),
+                len * count[q], count[q]);
+    telemetry_metric_observe(m, METRIC_TFANOUT, len * t->local_count, t->local_count);
+}
+
+int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
+{
+    struct session_out *out = broker_output_prepare(to);
+    int r = session_deliver(to->session, d, out);
+    if (r == SESSION_DELIVER_E_FULL) {
+        broker_conn_request_drained(to, out);
+        return r;
+    }
+    if (r == 0)
+        note_sent(to, d);
+    else
+        note_queued(to, r);
+    uint8_t qos = d->qos < d->msg->qos ? d->qos : d->msg->qos;
+    telemetry_metric_observe(broker_loop_metrics(to->loop, to->tenant),
+                             (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + qos),
+                             d->msg->topic.n + d->msg->payload.n, 1);
+    return r;
+}
+
+bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_send *send)
+{
+    struct broker_conn *to = broker_conn_find(l, send->conn_id);
+    if (!to)
+        return false;
+    if ((send->flags & BROKER_TARGET_NO_LOCAL) && send->from_conn_id == send->conn_id)
+        return true;
+    if (!send->is_retained && mark_delivered(l, send->tenant, send->msg, send->conn_id))
+        return true;
+    struct session_delivery d = {
+        .msg = send->msg,
+        .qos = send->qos,
+        .is_retained = send->is_retained,
+        .is_retain_as_published = (send->flags & BROKER_TARGET_AS_PUBLISHED) != 0,
+        .sub_id = &send->sub_id,
+        .sub_id_count = send->sub_id ? 1 : 0,
+    };
+    d.is_without_backpressure = to->deliver.is_without_backpressure && !send->is_retained;
+    (void)broker_deliver_to(to, &d);
+    return true;
+}
+
+void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_link_send *send)
+{
+    if (send->conn_id) {
+        if (!broker_deliver_one(l, send))
+            telemetry_metric_add(broker_loop_metrics(l, send->tenant), METRIC_DROP_CLOSED, 1);
+        return;
+    }
+    const struct broker_targets *t = broker_targets_match(l, send->tenant, send->msg->topic);
+    broker_deliver_local(l, t, send->msg);
+}
+
+void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
+                         const struct codec_msg *msg)
+{
+    const struct broker_targets *t = broker_targets_match(l, tenant, msg->topic);
+    struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
+    for (uint64_t loops = t->loops; loops; loops &= loops - 1)
+        if (broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send))
+            telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW, 1);
+    broker_deliver_local(l, t, msg);
+}
+
+void broker_deliver_init(struct broker_loop *l)
+{
+    list_init(&l->deliver.behind);
+}
+
+void broker_deliver_deinit(struct broker_loop *l)
+{
+    codec_mqtt_images_deinit(&l->deliver.images);
+    mem_free(l->deliver.delivered_exchanges);
+}
+
+void broker_deliver_conn_init(struct broker_conn *c)
+{
+    list_init(&c->deliver.behind);
+}
+
+void broker_deliver_conn_deinit(struct broker_conn *c)
+{
+    list_del(&c->deliver.behind);
+    broker_inbox_reader_free(c);
+    mem_free(c->deliver.drops);
+}
+
+void broker_deliver_describe(const struct broker_conn *c, struct broker_client_info *out)
+{
+    out->is_stalled = c->deliver.is_stalled;
+    out->delivered = c->deliver.total;
+    if (c->deliver.drops) {
+        out->dropped_overflow = c->deliver.drops->overflow;
+        out->dropped_expired = c->deliver.drops->expired;
+        out->dropped_oversize = c->deliver.drops->oversize;
+        out->dropped_memory = c->deliver.drops->memory;
+    }
+}

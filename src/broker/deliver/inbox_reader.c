@@ -1,0 +1,410 @@
+/* Passes stored messages from an inbox to the session of a connected client.
+ *
+ * 1. The session gets every seq at most once and in order.
+ * 2. At most one fetch of each queue and one commit are in progress.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/inbox_reader_priv.h"
+
+#include "base/mem.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/deliver/backlog_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/inbox_access_priv.h"
+#include "broker/deliver/member_priv.h"
+#include "broker/deliver/output_priv.h"
+#include "broker/deliver/retained_priv.h"
+#include "broker/report/loss_priv.h"
+#include "broker/report/report_priv.h"
+#include "dist/index.h"
+
+#define QOS0_FETCH_COUNT_MAX 256
+#define READ_AHEAD_WINDOWS 3 /* send windows that a fetch reads in advance */
+
+/* The messages below this number may have been sent before. After a crash of the previous node the
+ * number is unknown, so that a whole send window may have been sent. */
+static uint64_t sent_seq_bound(const struct stores_attached *a)
+{
+    uint64_t window_end = a->acked_seq + 1 + SESSION_WINDOW_MAX;
+    return a->sent_seq ? a->sent_seq : a->next_seq < window_end ? a->next_seq : window_end;
+}
+
+void broker_inbox_reader_begin(struct broker_conn *c, const struct stores_attached *a)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader = mem_new(sizeof(*reader));
+    reader->incarnation = a->incarnation;
+    reader->attach_seq = a->attach_seq;
+    reader->next_seq = a->acked_seq + 1;
+    reader->known_seq = a->next_seq;
+    if (a->is_present)
+        reader->dup_seq = sent_seq_bound(a);
+    reader->qos0_next_seq = a->qos0_acked_seq + 1;
+    reader->qos0_known_seq = a->qos0_next_seq;
+    reader->qos0_acked_seq = reader->qos0_committed_seq = a->qos0_acked_seq;
+    reader->head_seq = reader->deleted_seq = a->acked_seq + 1;
+    broker_retained_resume(c, a);
+}
+
+void broker_inbox_reader_stop(struct broker_conn *c)
+{
+    if (!c->deliver.reader)
+        return;
+    stores_fetch_abandon(c->deliver.reader->fetch);
+    stores_fetch_abandon(c->deliver.reader->qos0_fetch);
+}
+
+void broker_inbox_reader_free(struct broker_conn *c)
+{
+    if (!c->deliver.reader)
+        return;
+    broker_inbox_access_free(c);
+    stores_fetched_free(&c->deliver.reader->ahead);
+    mem_free(c->deliver.reader->offsets);
+    mem_free(c->deliver.reader);
+}
+
+static void offset_remember(struct broker_inbox_reader *reader, const struct stores_delivery *d)
+{
+    reader->offsets = mem_grow(reader->offsets, &reader->offset_cap, reader->offset_count + 1,
+                               sizeof(*reader->offsets));
+    reader->offsets[reader->offset_count++] = (struct broker_inbox_offset){d->seq, d->offset};
+}
+
+/* Forgets the offsets of the messages below head_seq, and returns the last one; 0: none. */
+static uint64_t offset_take(struct broker_inbox_reader *reader, uint64_t head_seq)
+{
+    size_t n = 0;
+    while (n < reader->offset_count && reader->offsets[n].seq < head_seq)
+        n++;
+    if (n == 0)
+        return 0;
+    uint64_t offset = reader->offsets[n - 1].offset;
+    reader->offset_count -= n;
+    memmove(reader->offsets, reader->offsets + n, reader->offset_count * sizeof(*reader->offsets));
+    return offset;
+}
+
+void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0)
+{
+    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name,
+                                                      .client = session_client_id(c->session),
+                                                      .user = c->user,
+                                                      .count = 1,
+                                                      .cause = BROKER_LOSS_NOT_AUTHORIZED,
+                                                      .is_connected = true,
+                                                      .is_qos0 = is_qos0});
+}
+
+static enum broker_access_verdict check_access(struct broker_conn *c,
+                                               const struct stores_delivery *in)
+{
+    if (broker_access_is_used(c))
+        return broker_inbox_access_check(c, in);
+    return broker_rights_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
+}
+
+static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
+{
+    return broker_access_is_used(c) && broker_inbox_access_is_waiting(c, is_qos0);
+}
+
+/* Passes one stored message to the session, and returns the result of session_deliver. A withheld
+ * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. A
+ * message that waits for the access service stays there as with E_FULL. */
+static int deliver_stored(struct broker_conn *c, const struct stores_delivery *in)
+{
+    bool is_replay = (in->options & BROKER_OPTION_REPLAY) != 0;
+    enum broker_access_verdict verdict = check_access(c, in);
+    if (verdict == BROKER_ACCESS_UNKNOWN)
+        return SESSION_DELIVER_E_FULL;
+    bool is_denied = verdict == BROKER_ACCESS_DENIED;
+    if (is_denied && in->qos == 0)
+        broker_inbox_reader_record_denied(c, /*is_qos0=*/true);
+    bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in->msg->topic));
+    if (is_withheld && in->qos == 0)
+        return SESSION_DELIVER_E_DROPPED;
+    if (unlikely(in->msg->is_retain && c->deliver.overtaken) && !is_replay &&
+        !broker_retained_is_backlog(c, in))
+        broker_retained_mark_overtaken(c, in->msg);
+    struct session_delivery d = {
+        .msg = in->msg,
+        .qos = in->qos,
+        .is_retain_as_published = (in->options & DIST_OPTION_AS_PUBLISHED) != 0,
+        .is_stored = in->qos > 0,
+        .is_dup = in->qos > 0 && in->seq < c->deliver.reader->dup_seq,
+        .is_withheld = is_withheld,
+        .seq = in->seq,
+        .sub_id = in->sub_id,
+        .sub_id_count = in->sub_id_count,
+    };
+    int r = session_deliver(c->session, &d, broker_output_prepare(c));
+    c->deliver.reader->is_past_old_format |= in->offset != 0;
+    if (in->offset != 0 && r != SESSION_DELIVER_E_FULL)
+        offset_remember(c->deliver.reader, in);
+    if (c->deliver.members && in->qos == 2)
+        broker_member_on_read(c, in);
+    if (unlikely(is_replay) && r != SESSION_DELIVER_E_FULL)
+        broker_retained_replay_done(c, in);
+    if (r == SESSION_DELIVER_E_DROPPED) {
+        broker_deliver_flush_counts(c, &c->loop->deliver.out);
+        broker_conn_mark_dirty(c);
+    }
+    if (is_denied && r == SESSION_DELIVER_E_DROPPED)
+        broker_inbox_reader_record_denied(c, /*is_qos0=*/false);
+    if (is_withheld)
+        return r;
+    c->deliver.total += r == 0;
+    if (r == 0)
+        broker_output_note_stored(c, in->msg);
+    if (r == 0 && in->qos > 0)
+        broker_conn_arm_timer(c);
+    if (r == 0)
+        broker_report_debug(c, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + in->qos),
+                            in->msg->topic);
+    if (r == 0 && d.is_dup)
+        telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_RESEND,
+                                 in->msg->topic.n + in->msg->payload.n, 1);
+    if (r != SESSION_DELIVER_E_FULL && in->qos > 0)
+        c->deliver.reader->last_delivered_hlc = in->msg->hlc;
+    if (r != SESSION_DELIVER_E_FULL)
+        telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant),
+                                 (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + in->qos),
+                                 in->msg->topic.n + in->msg->payload.n, 1);
+    return r;
+}
+
+/* Passes a QoS 0 message to the session. It counts as acknowledged at once. Returns false if it
+ * must be fetched again. */
+static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_delivery *d)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (d->seq && d->seq < reader->qos0_next_seq)
+        return true;
+    if (deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
+        if (d->seq >= reader->qos0_known_seq)
+            reader->qos0_known_seq = d->seq + 1;
+        return false;
+    }
+    if (d->seq) {
+        reader->qos0_next_seq = d->seq + 1;
+        reader->qos0_acked_seq = d->seq;
+        broker_conn_mark_dirty(c);
+    }
+    return true;
+}
+
+/* Delivers pushed messages that are next in sequence. For the others it only notes that they exist,
+ * and fetches them. */
+void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
+                                 size_t count)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (!reader || !c->is_open)
+        return;
+    for (size_t i = 0; i < count; i++) {
+        /* earlier messages must be fetched first */
+        if (d[i].qos == 0 && d[i].seq > reader->qos0_next_seq) {
+            if (d[i].seq >= reader->qos0_known_seq)
+                reader->qos0_known_seq = d[i].seq + 1;
+            continue;
+        }
+        if (d[i].qos == 0) {
+            (void)deliver_stored_qos0(c, &d[i]);
+            continue;
+        }
+        if (d[i].seq >= reader->known_seq)
+            reader->known_seq = d[i].seq + 1;
+        if (d[i].seq == reader->next_seq && !reader->is_fetching &&
+            deliver_stored(c, &d[i]) != SESSION_DELIVER_E_FULL)
+            reader->next_seq++;
+    }
+    broker_inbox_reader_fetch(c);
+}
+
+void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq)
+{
+    if (!c->deliver.reader || !c->is_open)
+        return;
+    if (next_seq > c->deliver.reader->known_seq)
+        c->deliver.reader->known_seq = next_seq;
+    broker_inbox_reader_fetch(c);
+}
+
+/* Delivers fetched messages from the i-th on, while the session has room. Returns the index of the
+ * first one that is left. */
+static size_t deliver_fetched(struct broker_conn *c, const struct stores_fetched *r, size_t i)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    reader->is_fetching = true;
+    for (; i < r->count && c->is_open; i++) {
+        if (r->delivery[i].seq < reader->next_seq)
+            continue;
+        if (deliver_stored(c, &r->delivery[i]) == SESSION_DELIVER_E_FULL)
+            break;
+        reader->next_seq = r->delivery[i].seq + 1;
+    }
+    reader->is_fetching = false;
+    return i;
+}
+
+/* Continues after a fetch. A temporary error comes only after a timeout, so the fetch is repeated at
+ * once. */
+static void fetch_end(struct broker_conn *c, enum outcome outcome)
+{
+    if (c->is_open && outcome != OUTCOME_OK && !outcome_is_temporary(outcome))
+        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    else if (outcome != OUTCOME_E_STOPPED)
+        broker_inbox_reader_fetch(c);
+    broker_conn_unref(c);
+}
+
+/* Callback of stores_fetch for QoS 1 and 2. */
+static void fetch_done(void *arg, const struct stores_fetched *r)
+{
+    struct broker_conn *c = arg;
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    reader->fetch = NULL;
+    reader->is_fetching = false;
+    if (c->is_open && r->outcome == OUTCOME_OK) {
+        reader->ahead_index = (uint32_t)deliver_fetched(c, r, 0);
+        if (c->is_open && reader->ahead_index < r->count)
+            stores_fetched_keep(r, &reader->ahead);
+        /* the inbox no longer has messages below this number */
+        if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
+            reader->next_seq = reader->fetch_known_seq;
+    }
+    fetch_end(c, r->outcome);
+}
+
+static void fetch_qos0_done(void *arg, const struct stores_fetched *r)
+{
+    struct broker_conn *c = arg;
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (c->is_open && r->outcome == OUTCOME_OK) {
+        for (size_t i = 0; i < r->count; i++)
+            if (!deliver_stored_qos0(c, &r->delivery[i]))
+                break;
+        if (r->count == 0 && reader->qos0_next_seq < reader->qos0_fetch_known_seq)
+            reader->qos0_next_seq = reader->qos0_fetch_known_seq;
+    }
+    reader->qos0_fetch = NULL;
+    fetch_end(c, r->outcome);
+}
+
+/* The number of messages that the session can take now. */
+static uint32_t send_capacity(struct broker_conn *c)
+{
+    struct session_out *out = broker_output_prepare(c);
+    broker_conn_request_drained(c, out);
+    return session_send_capacity(c->session, out);
+}
+
+/* Delivers messages of QoS 1 and 2 that were read ahead, and fetches further ones. */
+static void continue_queue(struct broker_conn *c)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (reader->ahead != NULL && send_capacity(c) > 0) {
+        reader->ahead_index = (uint32_t)deliver_fetched(c, reader->ahead, reader->ahead_index);
+        if (reader->ahead_index == reader->ahead->count)
+            stores_fetched_free(&reader->ahead);
+    }
+    uint32_t count = c->is_open && reader->next_seq < reader->known_seq ? send_capacity(c) : 0;
+    if (count == 0 || reader->ahead != NULL || waits_for_service(c, /*is_qos0=*/false))
+        return;
+    if (stores_may_read_ahead(c->loop->stores))
+        count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
+    struct stores_session s = broker_inbox_of(c);
+    reader->is_fetching = true;
+    reader->fetch_known_seq = reader->known_seq;
+    broker_conn_ref(c);
+    reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq, count,
+                                 fetch_done, c);
+}
+
+/* Continues with each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the session
+ * has room. */
+void broker_inbox_reader_fetch(struct broker_conn *c)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    if (c->is_open && !reader->is_fetching)
+        continue_queue(c);
+    if (!c->is_open)
+        return;
+    if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
+        session_queue_count(c->session) == 0 && !waits_for_service(c, /*is_qos0=*/true)) {
+        struct stores_session s = broker_inbox_of(c);
+        reader->qos0_fetch_known_seq = reader->qos0_known_seq;
+        broker_conn_ref(c);
+        reader->qos0_fetch =
+            stores_fetch(c->loop->stores, &s, /*is_qos0=*/true, reader->qos0_next_seq,
+                         QOS0_FETCH_COUNT_MAX, fetch_qos0_done, c);
+    }
+    broker_backlog_update_behind(c);
+    broker_retained_continue(c);
+}
+
+/* Callback of stores_commit. A failure ends the connection, as the session may have another
+ * owner. */
+static void commit_done(void *arg, enum outcome outcome)
+{
+    struct broker_conn *c = arg;
+    c->deliver.reader->is_committing = false;
+    if (outcome == OUTCOME_OK) {
+        c->deliver.reader->deleted_seq = c->deliver.reader->head_seq;
+        struct session_event ev = {.type = SESSION_EV_COMMITTED};
+        if (c->deliver.reader->is_committing_session)
+            broker_conn_step(c, &ev);
+        broker_inbox_reader_commit(c);
+        if (c->is_open)
+            broker_inbox_reader_fetch(c);
+    } else if (c->is_open) {
+        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    }
+    broker_conn_unref(c);
+}
+
+/* Tells the inbox which messages the client has acknowledged since the last commit, and which have
+ * got their PUBREC. */
+void broker_inbox_reader_commit(struct broker_conn *c)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    struct session_commit commit;
+    if (reader->is_committing || !session_is_persistent(c->session))
+        return;
+    reader->is_committing_session = session_commit_take(c->session, &commit);
+    if (!reader->is_committing_session && reader->qos0_acked_seq == reader->qos0_committed_seq)
+        return;
+    if (!reader->is_committing_session)
+        commit = (struct session_commit){.head_seq = reader->head_seq};
+    reader->head_seq = commit.head_seq;
+    reader->qos0_committed_seq = reader->qos0_acked_seq;
+    struct stores_session s = broker_inbox_of(c);
+    struct stores_msg_phase *phases =
+        arena_alloc(net_loop_arena(c->loop->net), (commit.rec_count + 1) * sizeof(*phases));
+    for (size_t i = 0; i < commit.rec_count; i++)
+        phases[i] = (struct stores_msg_phase){commit.rec_seq[i], STORES_PHASE_RECEIVED};
+    reader->is_committing = true;
+    broker_conn_ref(c);
+    struct stores_commit progress = {.acked_seq = commit.head_seq - 1,
+                                     .qos0_acked_seq = reader->qos0_acked_seq,
+                                     .offset = offset_take(reader, commit.head_seq),
+                                     .phases = phases,
+                                     .phase_count = commit.rec_count};
+    stores_commit(c->loop->stores, &s, &progress, commit_done, c);
+}
+
+/* Does not wait for a commit in progress: the inbox applies both in their order. */
+uint64_t broker_inbox_reader_commit_last(struct broker_conn *c)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    reader->is_committing = false;
+    broker_inbox_reader_commit(c);
+    return reader->next_seq > reader->dup_seq ? reader->next_seq : reader->dup_seq;
+}
+
+uint64_t broker_inbox_reader_sent_before(const struct stores_attached *a)
+{
+    return a->is_present ? sent_seq_bound(a) : a->acked_seq + 1;
+}

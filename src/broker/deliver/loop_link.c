@@ -1,0 +1,255 @@
+/* Sends messages from one loop to another.
+ *
+ * 1. Messages from one loop to another arrive in order.
+ * 2. `pending_bytes` has the bytes of all batches between two loops that have not been received,
+ *    including the open batch.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/loop_link_priv.h"
+
+#include "base/mem.h"
+#include "broker/core/slow_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "net/mailbox.h"
+
+#define COPY_MAX 4096                      /* above this size a reference costs less than a copy */
+#define SPARE_MAX 16                       /* empty batches kept for reuse */
+#define BATCH_KEEP_MAX ((size_t)256 << 10) /* a larger batch is freed instead */
+#define INBOX_DIVISOR 4 /* fewer messages may be on their way than a receiver can queue */
+#define PENDING_BYTES_MIN ((size_t)64 << 10)
+#define PENDING_BYTES_MAX                                                                          \
+    ((size_t)1 << 20) /* as much as the publishers of a loop send in one turn */
+#define RESUME_BYTES (PENDING_BYTES_MIN / 2)
+#define MAILBOX_MAX 65536 /* effectively no limit, as the bytes are limited */
+
+struct broker_batch {
+    struct net_mailbox_item item;
+    struct broker_batch *next;
+    struct broker_loop *from, *to;
+    struct buf bytes; /* records, aligned to 8 bytes */
+};
+
+/* The texts of the message follow the record, unless `msg_ref` refers to the message. */
+struct record {
+    struct broker_loop_link_send send;
+    struct codec_msg *msg_ref;
+    uint32_t len;         /* length including the texts */
+    /* without `msg_ref`: the receiver sets its views to the texts that follow */
+    struct codec_msg msg;
+};
+
+static void on_batch(void *arg, struct net_mailbox_item *item);
+
+void broker_loop_link_init(struct broker_loop *l)
+{
+    unsigned n = l->broker->loop_count;
+    l->deliver.loop_link.open = mem_new(n * sizeof(struct broker_batch *));
+    l->deliver.loop_link.pending_bytes = mem_new(n * sizeof(*l->deliver.loop_link.pending_bytes));
+    l->deliver.loop_link.mailbox = net_mailbox_new(l->net, MAILBOX_MAX, on_batch, l);
+}
+
+static struct broker_batch *batch_free(struct broker_batch *b)
+{
+    if (b)
+        buf_deinit(&b->bytes);
+    return mem_free(b);
+}
+
+void broker_loop_link_deinit(struct broker_loop *l)
+{
+    if (!l->deliver.loop_link.open)
+        return;
+    for (unsigned i = 0; i < l->broker->loop_count; i++)
+        batch_free(l->deliver.loop_link.open[i]);
+    while (l->deliver.loop_link.spare) {
+        struct broker_batch *b = l->deliver.loop_link.spare;
+        l->deliver.loop_link.spare = b->next;
+        batch_free(b);
+    }
+    l->deliver.loop_link.open = mem_free(l->deliver.loop_link.open);
+    l->deliver.loop_link.pending_bytes = mem_free(l->deliver.loop_link.pending_bytes);
+    l->deliver.loop_link.mailbox = net_mailbox_free(l->deliver.loop_link.mailbox);
+}
+
+static struct broker_batch *batch_ensure(struct broker_loop *l, unsigned to)
+{
+    struct broker_batch *b = l->deliver.loop_link.open[to];
+    if (b)
+        return b;
+    b = l->deliver.loop_link.spare;
+    if (b) {
+        l->deliver.loop_link.spare = b->next;
+        l->deliver.loop_link.spare_count--;
+    } else {
+        b = mem_new(sizeof(*b));
+    }
+    b->from = l;
+    b->to = &l->broker->loop[to];
+    l->deliver.loop_link.open[to] = b;
+    net_loop_defer(l->net, &l->turn_end);
+    return b;
+}
+
+static size_t views_len(const struct codec_msg *m)
+{
+    return m->topic.n + m->payload.n + m->props.n + m->publisher.n;
+}
+
+static uint8_t *put_view(uint8_t *at, struct str s)
+{
+    if (s.n)
+        memcpy(at, s.p, s.n);
+    return at + s.n;
+}
+
+/* Appends the message to the batch for loop `to`: a small one as a copy, a large one by
+ * reference. */
+int broker_loop_link_put(struct broker_loop *l, unsigned to,
+                         const struct broker_loop_link_send *send)
+{
+    const struct codec_msg *m = send->msg;
+    _Atomic uint64_t *pending = &l->broker->loop[to].deliver.loop_link.pending_bytes[l->index];
+    size_t n = views_len(m);
+    bool is_by_ref = n > COPY_MAX;
+    size_t len = (sizeof(struct record) + (is_by_ref ? 0 : n) + 7) & ~(size_t)7;
+    if (unlikely(atomic_load_explicit(pending, memory_order_relaxed) >
+                 BROKER_LOOP_LINK_BYTES_MAX) &&
+        !l->deliver.loop_link.is_unlimited)
+        return BROKER_LOOP_LINK_E_FULL;
+    atomic_fetch_add_explicit(pending, len + (is_by_ref ? n : 0), memory_order_relaxed);
+    struct broker_batch *b = batch_ensure(l, to);
+    struct record *r = (struct record *)(void *)buf_reserve(&b->bytes, len);
+    b->bytes.n += len;
+    r->send = *send;
+    r->len = (uint32_t)len;
+    r->msg_ref = is_by_ref ? codec_msg_keep(m) : NULL;
+    memcpy(&r->msg, m, sizeof(*m));
+    if (!is_by_ref) {
+        uint8_t *at = put_view((uint8_t *)(r + 1), m->topic);
+        at = put_view(at, m->payload);
+        at = put_view(at, m->props);
+        put_view(at, m->publisher);
+    }
+    return 0;
+}
+
+static bool has_pending_above(const struct broker_loop *l, size_t bytes)
+{
+    for (unsigned i = 0; i < l->broker->loop_count; i++)
+        if (atomic_load_explicit(&l->broker->loop[i].deliver.loop_link.pending_bytes[l->index],
+                                 memory_order_relaxed) > bytes)
+            return true;
+    return false;
+}
+
+bool broker_loop_link_is_full(const struct broker_loop *l)
+{
+    return has_pending_above(l, BROKER_LOOP_LINK_BYTES_MAX);
+}
+
+bool broker_loop_link_is_congested(const struct broker_loop *l)
+{
+    return has_pending_above(l, PENDING_BYTES_MAX);
+}
+
+/* The bytes that may be on their way to a loop before c waits: a part of what a receiver can queue
+ * in messages of this size. */
+static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_msg *m)
+{
+    size_t n = session_settings_qos0_count_max(&c->settings->value) / INBOX_DIVISOR;
+    n *= sizeof(struct record) + views_len(m);
+    return n < PENDING_BYTES_MIN   ? PENDING_BYTES_MIN
+           : n > PENDING_BYTES_MAX ? PENDING_BYTES_MAX
+                                   : n;
+}
+
+void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
+                                        const struct codec_msg *m)
+{
+    struct broker_loop *l = c->loop;
+    struct broker_loop_link *loop_link = &l->broker->loop[to].deliver.loop_link;
+    size_t max = pending_bytes_max(c, m);
+    if (likely(atomic_load_explicit(&loop_link->pending_bytes[l->index], memory_order_relaxed) <=
+               max))
+        return;
+    atomic_fetch_or(&loop_link->waiting, (uint64_t)1 << l->index);
+    /* otherwise the loop has taken everything before it could see our bit */
+    if (atomic_load(&loop_link->pending_bytes[l->index]) > max)
+        broker_slow_pause(c, broker_slow_key_of_loop(to), BROKER_SLOW_USEC);
+}
+
+/* Lets the publishers of loop `from` continue. */
+static void resume_publishers(struct broker_loop *l, const struct broker_loop *from,
+                              uint64_t pending)
+{
+    uint64_t bit = (uint64_t)1 << from->index;
+    if (pending > RESUME_BYTES || !(atomic_load(&l->deliver.loop_link.waiting) & bit))
+        return;
+    atomic_fetch_and(&l->deliver.loop_link.waiting, ~bit);
+    broker_slow_resume_key(l, broker_slow_key_of_loop(l->index), bit);
+}
+
+void broker_loop_link_flush(struct broker_loop *l)
+{
+    for (unsigned i = 0; i < l->broker->loop_count; i++) {
+        struct broker_batch *b = l->deliver.loop_link.open[i];
+        if (!b)
+            continue;
+        if (net_mailbox_push(l->broker->loop[i].deliver.loop_link.mailbox, l->net, &b->item))
+            /* The batch stays open until the next turn. broker_loop_link_put refuses messages when
+             * it grows too long. */
+            continue;
+        l->deliver.loop_link.open[i] = NULL;
+    }
+}
+
+static struct str take_view(const char **at, struct str s)
+{
+    struct str v = {*at, s.n};
+    *at += s.n;
+    return v;
+}
+
+static void receive_record(struct broker_loop *l, struct record *r)
+{
+    if (r->msg_ref) {
+        r->send.msg = r->msg_ref;
+        broker_deliver_from_loop(l, &r->send);
+        codec_msg_unref(r->msg_ref);
+        return;
+    }
+    struct codec_msg *m = &r->msg;
+    const char *at = (const char *)(r + 1);
+    m->topic = take_view(&at, m->topic);
+    m->payload = take_view(&at, m->payload);
+    m->props = take_view(&at, m->props);
+    m->publisher = take_view(&at, m->publisher);
+    atomic_init(&m->refs, 0);
+    r->send.msg = m;
+    broker_deliver_from_loop(l, &r->send);
+}
+
+/* Callback of the mailbox: delivers a batch of another loop and keeps its memory for reuse. */
+static void on_batch(void *arg, struct net_mailbox_item *item)
+{
+    struct broker_loop *l = arg;
+    struct broker_batch *b = container_of(item, struct broker_batch, item);
+    uint64_t bytes = 0;
+    for (size_t at = 0; at < b->bytes.n;) {
+        struct record *r = (struct record *)(void *)(b->bytes.p + at);
+        at += r->len;
+        bytes += r->len + (r->msg_ref ? views_len(r->msg_ref) : 0);
+        receive_record(l, r);
+    }
+    resume_publishers(l, b->from,
+                      atomic_fetch_sub(&l->deliver.loop_link.pending_bytes[b->from->index], bytes) -
+                          bytes);
+    b->bytes.n = 0;
+    if (l->deliver.loop_link.spare_count >= SPARE_MAX || b->bytes.cap > BATCH_KEEP_MAX) {
+        batch_free(b);
+        return;
+    }
+    b->next = l->deliver.loop_link.spare;
+    l->deliver.loop_link.spare = b;
+    l->deliver.loop_link.spare_count++;
+}

@@ -1,0 +1,55 @@
+/* Sends messages from one loop to the other loops of the node.
+ *
+ * During a turn, messages are appended to one batch per target loop. The batch is handed over at
+ * the end of the turn. A message of ordinary size is copied into the batch without an allocation. A
+ * large message is passed by reference.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/loop_priv.h"
+
+/* Bytes that may be on their way to one loop. Above this limit a message is refused. */
+#define BROKER_LOOP_LINK_BYTES_MAX ((size_t)8 << 20)
+
+void broker_loop_link_init(struct broker_loop *l);
+void broker_loop_link_deinit(struct broker_loop *l);
+
+enum broker_loop_link_outcome {
+    BROKER_LOOP_LINK_E_FULL = 1, /* Too many bytes are on their way: the message was not sent. */
+};
+
+/* A message for the live subscribers of its topic on loop `to` (conn_id 0), or for one session
+ * there. from_conn_id is the publisher. qos and flags are those of the one session. */
+struct broker_loop_link_send {
+    struct broker_tenant *tenant;
+    const struct codec_msg *msg;
+    uint64_t from_conn_id;
+    uint64_t conn_id;
+    uint32_t sub_id;
+    uint8_t qos;
+    uint8_t flags; /* enum broker_target_flag */
+    bool is_retained;
+};
+must_use int broker_loop_link_put(struct broker_loop *l, unsigned to,
+                                  const struct broker_loop_link_send *send);
+
+/* While it is on, no message is refused: its sender counts it as delivered. */
+static inline void broker_loop_link_set_unlimited(struct broker_loop *l, bool is_on)
+{
+    l->deliver.loop_link.is_unlimited = is_on;
+}
+
+/* Tells whether too many bytes are on their way from l to any other loop. */
+bool broker_loop_link_is_full(const struct broker_loop *l);
+
+/* Tells whether another loop is behind with the messages of l. Any thread. */
+bool broker_loop_link_is_congested(const struct broker_loop *l);
+
+/* c has published m with QoS 1 or 2 to loop `to`. If too much is on its way to that loop, c waits
+ * until the loop has taken most of it. */
+void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
+                                        const struct codec_msg *m);
+
+/* Hands the batches over at the end of the turn. */
+void broker_loop_link_flush(struct broker_loop *l);

@@ -1,0 +1,54 @@
+/* A connection as a member of a shared subscription: it takes messages from the queue of the group.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+#include "stores/group.h"
+
+struct broker_member_options {
+    uint8_t qos;
+    bool is_as_published;
+    uint32_t sub_id;
+};
+
+/* Makes c a member, or changes its options. filter: as in SUBSCRIBE. done (may be NULL) is called
+ * when the queue has answered or failed to, possibly at once. */
+void broker_member_subscribe(struct broker_conn *c, struct str filter,
+                             const struct broker_member_options *options, void (*done)(void *arg),
+                             void *arg);
+/* c gets no further messages of the group. It may still acknowledge those in flight. */
+void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),
+                               void *arg);
+/* Makes a continued session a member of its shared subscriptions. filters: for
+ * stores_session_filter. */
+void broker_member_resume(struct broker_conn *c, struct str filters);
+/* The same if the attach has not listed them. */
+void broker_member_resume_later(struct broker_conn *c);
+/* Tells whether the access rules allow all topics of a shared subscription of a persistent session.
+ * Reports it if not. */
+bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos);
+/* The access rules have changed: a persistent session leaves and joins its groups accordingly. */
+void broker_member_reauthorize(struct broker_conn *c);
+/* The connection has ended: its unacknowledged messages return to their groups. */
+void broker_member_conn_ended(struct broker_conn *c);
+
+/* The session has read this message of QoS 2 from its inbox. */
+void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d);
+/* SESSION_FX_LEASE_DONE */
+void broker_member_acknowledged(void *lease);
+static inline bool broker_member_exists(const struct broker_conn *c)
+{
+    return c->deliver.members != NULL;
+}
+
+/* Sends and fetches messages, and reports the progress. For connections with members. */
+void broker_member_turn_end(struct broker_conn *c);
+
+/* Callbacks of the stores: stores_host.leased and .verify. arg is the broker. */
+bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_leased *leased);
+void broker_member_on_verify(void *arg, unsigned loop);
+
+void broker_member_init(struct broker_loop *l);
+/* Call it before the connections are freed. */
+void broker_member_deinit(struct broker_loop *l);

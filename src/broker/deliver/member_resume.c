@@ -1,0 +1,66 @@
+/* Makes a continued session a member of its shared subscriptions again.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/member_priv.h"
+
+#include "base/mem.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/report/report_priv.h"
+#include "stores/contents.h"
+
+bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
+{
+    struct codec_topic_filter f;
+    if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
+        broker_rights_covers(c, f.filter, qos) == AUTH_ACL_ALL)
+        return true;
+    c->deliver.reader->has_denied_group = true;
+    broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,
+                        "the session takes no messages of this group");
+    return false;
+}
+
+void broker_member_resume(struct broker_conn *c, struct str filters)
+{
+    struct stores_session_filter sub;
+    struct codec_topic_filter f;
+    while (stores_session_filter(&filters, &sub))
+        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 && f.kind != CODEC_TOPIC_NORMAL &&
+            broker_member_is_allowed(c, sub.filter, sub.qos))
+            broker_member_subscribe(
+                c, sub.filter,
+                &(struct broker_member_options){sub.qos, sub.is_as_published, sub.sub_id}, NULL,
+                NULL);
+}
+
+struct resume {
+    struct broker_conn *conn;
+    uint32_t member_changes;
+};
+
+/* The list may be older than a SUBSCRIBE or UNSUBSCRIBE of this connection: then it is read again. */
+static void on_session_read(void *arg, enum outcome outcome, const struct stores_session_info *s)
+{
+    struct resume *resume = arg;
+    struct broker_conn *c = resume->conn;
+    bool is_current = resume->member_changes == c->deliver.member_changes && c->unsubscribing == 0;
+    mem_free(resume);
+    if (c->is_open && outcome == OUTCOME_OK && is_current)
+        broker_member_resume(c, s->filters);
+    else if (c->is_open && outcome == OUTCOME_OK)
+        broker_member_resume_later(c);
+    else if (c->is_open && outcome != OUTCOME_E_STOPPED)
+        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    broker_conn_unref(c);
+}
+
+void broker_member_resume_later(struct broker_conn *c)
+{
+    struct resume *resume = mem_alloc(sizeof(*resume));
+    *resume = (struct resume){c, c->deliver.member_changes};
+    broker_conn_ref(c);
+    stores_session_info_read(c->loop->stores, c->tenant->name, session_client_id(c->session),
+                             on_session_read, resume);
+}

@@ -1,0 +1,34 @@
+/* The output buffers of connections.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+void broker_output_begin_turn(struct broker_loop *l, struct session_out *out);
+
+/* Sets the time, and the bytes that may wait for this connection before deliveries to it stop. */
+static inline void broker_output_set_limits(struct broker_conn *c, struct session_out *out)
+{
+    struct broker_loop *l = c->loop;
+    if (unlikely(out->now != broker_loop_now(l)))
+        broker_output_begin_turn(l, out);
+    out->bytes_max = c->listener->out_bytes_max >> (2 * l->pressure);
+    out->qos0_bytes_max = l->deliver.qos0_bytes_max;
+}
+
+/* The session_out of the loop, set to write to the output buffer of c. */
+struct session_out *broker_output_prepare(struct broker_conn *c);
+
+/* Call it when a stored message has been written to the output of c. */
+static inline void broker_output_note_stored(struct broker_conn *c, const struct codec_msg *msg)
+{
+    if (unlikely(codec_msg_cost(msg) > STORES_LARGE_MESSAGE_BYTES))
+        c->deliver.large_output.is_present = true;
+}
+
+/* stores_host.release_output; arg is the broker. */
+size_t broker_output_release(void *arg, unsigned loop);
+
+void broker_output_init(struct broker_loop *l);
+void broker_output_deinit(struct broker_loop *l);

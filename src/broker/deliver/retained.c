@@ -1,0 +1,646 @@
+/* Sends retained messages to new subscriptions.
+ *
+ * A replay is the retained messages of one subscription. It goes page by page:
+ *
+ *   request_page -> on_page -> inserts into the inbox -> save the position -> page_end
+ *
+ * The next page is requested when the client has taken the previous one. A page that fails is
+ * repeated without the messages that were handled. A persistent session stores the position, and its
+ * next connection continues there. If the node dies, that connection may repeat one page.
+ *
+ * 1. A replay either has a page in progress and holds its connection, or waits in conn->deliver.retained.
+ * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
+ * 3. A connected client gets no retained message after a newer live message of the same topic.
+ * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
+ * its QoS come before it: a full queue may have dropped the current value.
+ * 5. Nor does a message that the client itself has published before: the store already had it.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/retained_priv.h"
+
+#include "base/hash.h"
+#include "base/map.h"
+#include "base/mem.h"
+#include "broker/admit/quota_priv.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/output_priv.h"
+#include "broker/report/report_priv.h"
+#include "codec/cursor.h"
+#include "dist/index.h"
+
+#define PAGE_MAX 64 /* messages per page */
+#define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
+#define STORED_MAX 1000 /* retained messages in an inbox that the session has not got yet */
+#define RETRY_USEC (500 * USEC_MSEC)
+#define MSG_OVERHEAD 256    /* more than the inbox adds to the texts of a message */
+#define OVERTAKEN_MAX 65536 /* topics; beyond it an older message may follow a newer one */
+
+/* What all replays of a connection share, mainly the topics of live messages that were delivered
+ * meanwhile. */
+struct broker_overtaken {
+    uint32_t refs;     /* SUBSCRIBE packets and filters that still read retained messages */
+    uint32_t replays;  /* retained messages on their way through the inbox */
+    uint64_t bytes;    /* of the retained messages stored since the inbox was empty */
+    uint32_t read_count; /* pages that are being read */
+    bool has_later_page; /* a page other than a first one is in progress */
+    /* Stored messages below these numbers were queued before the SUBSCRIBE. */
+    uint64_t backlog_seq, qos0_backlog_seq;
+    uint64_t since_hlc; /* the client's own messages up to this time came before the SUBSCRIBE */
+    struct map topics; /* the items are hashes of topics */
+    struct map by_filter; /* the replays that are not cancelled */
+    /* Retained messages in the queue of the connection: their cost, and conn.delivered_total after
+     * the last one. */
+    uint64_t queued_bytes, queued_total;
+    struct net_timer retry_timer; /* no page is requested while it is set */
+};
+
+/* The retained messages that one new subscription has still to get. */
+struct broker_retained {
+    struct broker_retained *next;
+    struct broker_conn *conn;
+    struct str filter;
+    struct broker_retained_sub sub;
+    struct buf after; /* the last topic that was handled; empty: none */
+    int64_t messages_left;
+    bool is_complete; /* all messages are handled */
+    bool is_stored;   /* the inbox has the position */
+    bool is_first; /* no page has ended yet; later packets of the client wait for the first one */
+    bool is_cancelled; /* by UNSUBSCRIBE, or by another SUBSCRIBE with this filter */
+    /* the QoS and the cost of the next message, as far as they are known */
+    uint8_t next_qos;
+    size_t next_cost;
+    struct page {          /* the one in progress */
+        struct buf after;  /* the position behind it */
+        struct map topics; /* of the messages that are handled; kept if the page fails */
+        uint32_t steps_left;
+        bool is_last, has_failed;
+    } page;
+};
+
+static void overtaken_free_if_unused(struct broker_conn *c)
+{
+    struct broker_overtaken *o = c->deliver.overtaken;
+    if (!o || o->refs > 0 || (o->replays > 0 && c->is_open))
+        return;
+    map_deinit(&o->topics);
+    map_deinit(&o->by_filter);
+    net_timer_del(c->loop->net, &o->retry_timer);
+    c->deliver.overtaken = mem_free(o);
+}
+
+static void on_retry_timer(void *arg, usec_t now)
+{
+    (void)now;
+    broker_retained_continue(arg);
+}
+
+/* Forgets earlier live messages. They matter only to pages that were read before them. */
+static void overtaken_restart(struct broker_conn *c)
+{
+    struct broker_overtaken *o = c->deliver.overtaken;
+    map_deinit(&o->topics);
+    o->topics = (struct map){0};
+    o->since_hlc = c->loop->hlc.last;
+    if (c->deliver.reader) {
+        o->backlog_seq = c->deliver.reader->known_seq;
+        o->qos0_backlog_seq = c->deliver.reader->qos0_known_seq;
+    }
+}
+
+static void overtaken_ref(struct broker_conn *c)
+{
+    if (!c->deliver.overtaken) {
+        c->deliver.overtaken = mem_new(sizeof *c->deliver.overtaken);
+        net_timer_init(&c->deliver.overtaken->retry_timer, on_retry_timer, c);
+        overtaken_restart(c);
+    }
+    c->deliver.overtaken->refs++;
+}
+
+void broker_retained_watch(struct broker_conn *c)
+{
+    const struct broker_overtaken *o = c->deliver.overtaken;
+    if (o && o->read_count == 0 && o->replays == 0 && c->subscribing <= 1)
+        overtaken_restart(c);
+    overtaken_ref(c);
+}
+
+void broker_retained_unwatch(struct broker_conn *c)
+{
+    c->deliver.overtaken->refs--;
+    overtaken_free_if_unused(c);
+}
+
+static bool overtaken_eq(const void *item, const void *key)
+{
+    return item == key;
+}
+
+/* The set stores the hash of a topic in place of a pointer; it is never NULL. */
+static void *overtaken_item(struct str topic)
+{
+    return (void *)(uintptr_t)(hash_str(topic, 0) | 1);
+}
+
+static bool topics_has(const struct map *m, const void *item)
+{
+    return map_find(m, (uintptr_t)item, overtaken_eq, item) != NULL;
+}
+
+static void topics_add(struct map *m, void *item)
+{
+    if (!topics_has(m, item))
+        map_put(m, (uintptr_t)item, item);
+}
+
+void broker_retained_mark_overtaken(struct broker_conn *c, const struct codec_msg *msg)
+{
+    if (msg->hlc <= c->deliver.overtaken->since_hlc && broker_conn_is_publisher(c, msg))
+        return;
+    if (c->deliver.overtaken->topics.count < OVERTAKEN_MAX)
+        topics_add(&c->deliver.overtaken->topics, overtaken_item(msg->topic));
+}
+
+bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d)
+{
+    const struct broker_overtaken *o = c->deliver.overtaken;
+    return d->seq != 0 && d->seq < (d->qos > 0 ? o->backlog_seq : o->qos0_backlog_seq);
+}
+
+static bool has_qos0_backlog(const struct broker_conn *c)
+{
+    return c->deliver.reader &&
+           c->deliver.reader->qos0_next_seq < c->deliver.overtaken->qos0_backlog_seq;
+}
+
+static bool is_overtaken(const struct broker_conn *c, struct str topic)
+{
+    const void *item = overtaken_item(topic);
+    return c->deliver.overtaken->topics.count > 0 &&
+           map_find(&c->deliver.overtaken->topics, (uintptr_t)item, overtaken_eq, item) != NULL;
+}
+
+void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d)
+{
+    if (c->deliver.overtaken && c->deliver.overtaken->replays > 0 &&
+        !broker_retained_is_backlog(c, d))
+        c->deliver.overtaken->replays--;
+    overtaken_free_if_unused(c);
+}
+
+bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic)
+{
+    return c->deliver.overtaken && is_overtaken(c, topic);
+}
+
+/* ---- replays ---- */
+
+static bool filter_eq(const void *item, const void *key)
+{
+    return str_eq(((const struct broker_retained *)item)->filter, *(const struct str *)key);
+}
+
+void broker_retained_cancel(struct broker_conn *c, struct str filter)
+{
+    struct map *m = c->deliver.overtaken ? &c->deliver.overtaken->by_filter : NULL;
+    struct broker_retained *r = m ? map_find(m, hash_str(filter, 0), filter_eq, &filter) : NULL;
+    if (!r)
+        return;
+    r->is_cancelled = true;
+    must(map_del(m, hash_str(filter, 0), r));
+}
+
+static int64_t match_limit(const struct broker_conn *c)
+{
+    int64_t max = c->settings->value.retain_message_match_limit;
+    return max ? max : INT64_MAX;
+}
+
+static bool can_store_position(const struct broker_conn *c)
+{
+    return session_is_persistent(c->session) && stores_has_long_queues(c->loop->stores);
+}
+
+/* Owns filter, and replaces an earlier replay of it. */
+static struct broker_retained *retained_new(struct broker_conn *c, struct str filter,
+                                            const struct broker_retained_sub *sub)
+{
+    struct broker_retained *r = mem_new(sizeof(*r));
+    *r = (struct broker_retained){.conn = c, .filter = filter, .sub = *sub, .next_qos = sub->qos};
+    overtaken_ref(c);
+    broker_retained_cancel(c, filter);
+    map_put(&c->deliver.overtaken->by_filter, hash_str(filter, 0), r);
+    return r;
+}
+
+static void retained_free(struct broker_retained *r)
+{
+    if (!r->is_cancelled)
+        broker_retained_cancel(r->conn, r->filter);
+    broker_retained_unwatch(r->conn);
+    mem_free((void *)(uintptr_t)r->filter.p);
+    buf_deinit(&r->after);
+    buf_deinit(&r->page.after);
+    map_deinit(&r->page.topics);
+    mem_free(r);
+}
+
+static void retained_wait(struct broker_retained *r)
+{
+    r->next = r->conn->deliver.retained;
+    r->conn->deliver.retained = r;
+}
+
+/* The position in the inbox. broker_retained_resume reads it. */
+static void position_put(struct buf *b, const struct broker_retained_sub *sub,
+                         int64_t messages_left, struct str after)
+{
+    buf_put_u8(b, sub->qos);
+    buf_put_u8(b, sub->is_no_local);
+    buf_put_u32(b, sub->sub_id);
+    buf_put_u64(b, (uint64_t)messages_left);
+    buf_put_str(b, after);
+}
+
+/* ---- room for messages ---- */
+
+/* Tells whether a message goes through the inbox of the session. QoS 0 goes to the client
+ * directly. */
+static bool goes_through_inbox(const struct broker_conn *c, uint8_t qos)
+{
+    return qos > 0 && session_is_persistent(c->session);
+}
+
+static uint32_t page_max(const struct broker_retained *r)
+{
+    int64_t limit = session_settings_qos0_count_max(&r->conn->settings->value) / 4 + 1;
+    if (limit > PAGE_MAX)
+        limit = PAGE_MAX;
+    return (uint32_t)(r->messages_left < limit ? r->messages_left : limit);
+}
+
+static uint64_t seq_distance(uint64_t from, uint64_t to)
+{
+    return to > from ? to - from : 0;
+}
+
+/* Returns the most messages that the inbox may have in its queue of QoS 1 and 2: those that the
+ * session has not got yet, and those whose acknowledgement has not been committed. */
+static uint64_t stored_count(const struct broker_conn *c)
+{
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    return seq_distance(reader->deleted_seq, session_offered_seq(c->session)) +
+           seq_distance(reader->next_seq, reader->known_seq) +
+           seq_distance(reader->known_seq, reader->inserted_seq) + reader->inserting;
+}
+
+/* Tells whether the session has got all stored messages. A purge leaves `replays` too high. */
+static bool has_caught_up(const struct broker_inbox_reader *reader)
+{
+    return reader->inserting == 0 && reader->known_seq >= reader->inserted_seq &&
+           reader->next_seq >= reader->known_seq;
+}
+
+/* Tells whether the inbox has room for `count` retained messages with this cost. An empty queue
+ * always has. The bytes of live messages are not known here, so a limit of bytes lets retained
+ * messages begin only in an empty queue. */
+static bool has_inbox_room(struct broker_conn *c, uint64_t count, size_t cost)
+{
+    struct broker_overtaken *o = c->deliver.overtaken;
+    struct stores_queue_limits max = broker_quota_queue_limits(c->loop, c->tenant);
+    uint64_t stored = stored_count(c);
+    if (stored == 0) {
+        o->bytes = 0;
+        return true;
+    }
+    return (o->replays < STORED_MAX || has_caught_up(c->deliver.reader)) &&
+           (max.count_max == 0 || stored + count <= max.count_max / 2) &&
+           (max.byte_max == 0 ||
+            (o->bytes > 0 && o->bytes + cost + MSG_OVERHEAD <= max.byte_max / 2));
+}
+
+/* Tells whether retained messages are in the queue of the connection. Live ones do not count, or
+ * they could hold the replay up for ever. */
+static bool has_queued(const struct broker_conn *c)
+{
+    return c->deliver.total <
+               c->deliver.overtaken->queued_total + session_queue_count(c->session) &&
+           c->deliver.overtaken->queued_bytes > 0;
+}
+
+/* Does the same as has_inbox_room for a message that goes to the connection directly. */
+static bool has_conn_room(struct broker_conn *c, uint8_t qos, size_t cost)
+{
+    struct session_out *out = broker_output_prepare(c);
+    if (!has_queued(c))
+        c->deliver.overtaken->queued_bytes = 0;
+    broker_conn_request_drained(c, out);
+    return !has_qos0_backlog(c) && c->deliver.overtaken->queued_bytes < QUEUED_BYTES_MAX &&
+           session_has_spare_room(c->session, qos, cost, out);
+}
+
+/* Tells whether the client has taken the previous page, and the next message fits. */
+static bool has_room_for_page(const struct broker_retained *r)
+{
+    struct broker_conn *c = r->conn;
+    if (has_queued(c) || (c->deliver.reader && c->deliver.overtaken->replays > 0 &&
+                          !has_caught_up(c->deliver.reader)))
+        return false;
+    return goes_through_inbox(c, r->next_qos) ? has_inbox_room(c, page_max(r), r->next_cost)
+                                              : has_conn_room(c, r->next_qos, r->next_cost);
+}
+
+/* ---- one page ---- */
+
+static void page_end(struct broker_retained *r)
+{
+    struct broker_conn *c = r->conn;
+    if (!r->is_first)
+        c->deliver.overtaken->has_later_page = false;
+    r->is_first = false;
+    if (!c->is_open || r->is_cancelled || (r->is_complete && !r->page.has_failed)) {
+        retained_free(r);
+    } else {
+        retained_wait(r);
+        if (r->page.has_failed)
+            net_timer_set(c->loop->net, &c->deliver.overtaken->retry_timer,
+                          usec_add(broker_loop_now(c->loop), RETRY_USEC));
+    }
+    broker_retained_continue(c);
+    broker_conn_packet_end(c);
+}
+
+static void save_done(void *arg, enum outcome outcome)
+{
+    struct broker_retained *r = arg;
+    r->page.has_failed = outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB;
+    page_end(r);
+}
+
+static void save_position(struct broker_retained *r)
+{
+    struct broker_conn *c = r->conn;
+    struct stores_session s = broker_inbox_of(c);
+    struct buf position = {0};
+    if (!r->is_complete)
+        position_put(&position, &r->sub, r->messages_left, buf_str(&r->after));
+    stores_replay_save(c->loop->stores, &s, &(struct stores_replay){r->filter, buf_str(&position)},
+                       save_done, r);
+    buf_deinit(&position);
+}
+
+/* Ends the reading of the page or one of its inserts. The last step moves the position on. */
+static void page_step_done(struct broker_retained *r)
+{
+    if (--r->page.steps_left > 0)
+        return;
+    if (r->page.has_failed || r->is_cancelled) {
+        page_end(r);
+        return;
+    }
+    r->after.n = 0;
+    buf_put_str(&r->after, buf_str(&r->page.after));
+    r->is_complete = r->page.is_last || r->messages_left <= 0;
+    map_deinit(&r->page.topics);
+    r->page.topics = (struct map){0};
+    if (r->is_stored)
+        save_position(r);
+    else
+        page_end(r);
+}
+
+/* One retained message on its way into the inbox. */
+struct insertion {
+    struct broker_retained *replay;
+    void *topic;         /* its item in page.topics */
+    bool may_be_dropped; /* it may exceed maxQueueBytes even in an empty queue */
+};
+
+static void insert_done(void *arg, const struct stores_inserted *result)
+{
+    struct insertion *in = arg;
+    struct broker_retained *r = in->replay;
+    struct broker_conn *c = r->conn;
+    bool is_ok = result->outcome == OUTCOME_OK;
+    uint64_t count = is_ok ? result->stored + result->pushed + result->duplicate : 0;
+    if (!is_ok && c->is_open && !r->page.has_failed)
+        broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
+    if (count == 0)
+        c->deliver.overtaken->replays -= c->deliver.overtaken->replays > 0;
+    if (count == 0 && !(is_ok && in->may_be_dropped && result->dropped)) {
+        r->page.has_failed = true;
+        r->messages_left++;
+        (void)map_del(&r->page.topics, (uintptr_t)in->topic, in->topic);
+    }
+    c->deliver.reader->inserting--;
+    c->deliver.reader->inserted_seq += count;
+    mem_free(in);
+    page_step_done(r);
+}
+
+/* Stores a retained message in the inbox of a persistent session. */
+static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8_t qos)
+{
+    struct broker_conn *c = r->conn;
+    struct codec_msg copy;
+    memcpy(&copy, msg, sizeof(copy));
+    atomic_init(&copy.refs, 0);
+    /* the receiver must not take it for a repetition of the original publish */
+    copy.incarnation = copy.exchange = 0;
+    copy.is_retain = true;
+    struct stores_receiver to = {
+        .client = session_client_id(c->session),
+        .incarnation = c->deliver.reader->incarnation,
+        .qos = qos,
+        .options = (uint8_t)(r->sub.qos | DIST_OPTION_AS_PUBLISHED | BROKER_OPTION_REPLAY),
+        .sub_id_count = r->sub.sub_id ? 1 : 0,
+        .sub_id = &r->sub.sub_id};
+    if (c->deliver.reader->inserting++ == 0 &&
+        c->deliver.reader->inserted_seq < c->deliver.reader->known_seq)
+        c->deliver.reader->inserted_seq = c->deliver.reader->known_seq;
+    c->deliver.overtaken->replays++;
+    c->deliver.overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
+    r->page.steps_left++;
+    struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant)};
+    struct insertion *in = mem_new(sizeof(*in));
+    *in = (struct insertion){r, overtaken_item(msg->topic),
+                             from.limits.byte_max > 0 &&
+                                 codec_msg_cost(msg) + MSG_OVERHEAD > from.limits.byte_max};
+    /* A refused message is no loss, as the page is repeated. */
+    from.limits.is_rejecting = !in->may_be_dropped;
+    stores_insert(c->loop->stores, c->tenant->name, &copy, &from, &to, 1, insert_done, in);
+}
+
+/* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
+ * for room (rule 2) or for earlier messages (rule 4). */
+static bool deliver_retained(struct broker_retained *r, const struct codec_msg *msg)
+{
+    struct broker_conn *c = r->conn;
+    uint8_t qos = r->sub.qos < msg->qos ? r->sub.qos : msg->qos;
+    if (!broker_rights_may_read(c, msg->topic))
+        return true;
+    if (r->sub.is_no_local && broker_conn_is_publisher(c, msg))
+        return true;
+    if (is_overtaken(c, msg->topic))
+        return true;
+    r->next_qos = qos;
+    r->next_cost = codec_msg_cost(msg);
+    if (goes_through_inbox(c, qos)) {
+        if ((c->is_open || r->is_stored) && !has_inbox_room(c, 1, r->next_cost))
+            return false;
+        insert(r, msg, qos);
+        return true;
+    }
+    if (!c->is_open)
+        return true;
+    if (!has_conn_room(c, qos, r->next_cost))
+        return false;
+    size_t queued = session_queue_count(c->session);
+    struct broker_loop_link_send send = {.tenant = c->tenant,
+                                         .msg = msg,
+                                         .conn_id = c->conn_id,
+                                         .sub_id = r->sub.sub_id,
+                                         .qos = r->sub.qos,
+                                         .is_retained = true};
+    (void)broker_deliver_one(c->loop, &send);
+    if (session_queue_count(c->session) > queued) {
+        c->deliver.overtaken->queued_bytes += r->next_cost;
+        c->deliver.overtaken->queued_total = c->deliver.total;
+    }
+    return true;
+}
+
+/* Handles the messages of a page for which there is room, and notes the position behind them. */
+static void deliver_page(struct broker_retained *r, const struct stores_retained *page)
+{
+    struct telemetry_metrics *m = broker_loop_metrics(r->conn->loop, r->conn->tenant);
+    size_t i = 0;
+    for (; i < page->msg_count && r->messages_left > 0; i++) {
+        const struct codec_msg *msg = &page->msg[i];
+        if (topics_has(&r->page.topics, overtaken_item(msg->topic)))
+            continue;
+        if (!deliver_retained(r, msg))
+            break;
+        topics_add(&r->page.topics, overtaken_item(msg->topic));
+        r->messages_left--;
+        telemetry_metric_observe(m, METRIC_RETAIN_MATCHED, msg->topic.n + msg->payload.n, 1);
+    }
+    r->page.is_last = i == page->msg_count && page->after.n == 0;
+    r->page.after.n = 0;
+    buf_put_str(&r->page.after, i == page->msg_count ? page->after
+                                : i > 0              ? page->msg[i - 1].topic
+                                                     : buf_str(&r->after));
+}
+
+/* Callback of the store with one page of retained messages. A persistent session whose connection
+ * has ended still stores its first page. */
+static void on_page(void *arg, const struct stores_retained *page)
+{
+    struct broker_retained *r = arg;
+    struct broker_conn *c = r->conn;
+    bool is_first = r->is_first;
+    bool is_wanted =
+        is_first ? c->is_open || c->is_detach_deferred : c->is_open && !r->is_cancelled;
+    if (!is_first) /* the session is kept until the position is saved */
+        broker_conn_packet_begin(c);
+    if (page->outcome != OUTCOME_OK && c->is_open)
+        broker_report(c, EVENT_MATCH_RETAIN_ERROR, "");
+    else if (page->msg_count && is_first && c->is_open)
+        broker_report(c, EVENT_RETAIN_MSG_MATCHED, "");
+    c->deliver.overtaken->read_count--;
+    r->page.steps_left = 1;
+    r->page.has_failed = page->outcome != OUTCOME_OK || !is_wanted;
+    if (!r->page.has_failed)
+        deliver_page(r, page);
+    page_step_done(r);
+    if (is_first) {
+        c->deliver.retained_first_pages--;
+        broker_conn_resume_reading(c);
+    }
+    broker_conn_unref(c);
+}
+
+static void request_page(struct broker_retained *r)
+{
+    struct broker_conn *c = r->conn;
+    broker_conn_ref(c);
+    c->deliver.overtaken->read_count++;
+    stores_retain_match(c->loop->stores, c->tenant->name, r->filter, buf_str(&r->after),
+                        page_max(r), on_page, r);
+}
+
+/* ---- functions for other files ---- */
+
+void broker_retained_prepare_sub(const struct broker_conn *c, const struct broker_retained_sub *sub,
+                                 struct buf *position, struct stores_sub *out)
+{
+    if (can_store_position(c))
+        position_put(position, sub, match_limit(c), STR(""));
+    out->replay_position = buf_str(position);
+}
+
+void broker_retained_begin(struct broker_conn *c, struct str filter,
+                           const struct broker_retained_sub *sub)
+{
+    struct broker_retained *r = retained_new(c, filter, sub);
+    r->messages_left = match_limit(c);
+    r->is_stored = can_store_position(c);
+    r->is_first = true;
+    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_RETAIN_MATCH, 1);
+    c->deliver.retained_first_pages++;
+    broker_conn_packet_begin(c);
+    request_page(r);
+}
+
+void broker_retained_resume(struct broker_conn *c, const struct stores_attached *a)
+{
+    for (size_t i = 0; i < a->replay_count; i++) {
+        struct codec_cursor at = codec_cursor_of(a->replays[i].position);
+        struct broker_retained_sub sub;
+        sub.qos = codec_cursor_u8(&at);
+        sub.is_no_local = codec_cursor_u8(&at) != 0;
+        sub.sub_id = codec_cursor_u32(&at);
+        int64_t messages_left = (int64_t)codec_cursor_u64(&at);
+        if (at.bad || sub.qos > 2 || messages_left <= 0)
+            continue;
+        struct broker_retained *r = retained_new(c, str_dup(a->replays[i].filter), &sub);
+        r->messages_left = messages_left;
+        r->is_stored = true;
+        buf_put_str(&r->after, codec_cursor_bytes(&at, codec_cursor_left(&at)));
+        retained_wait(r);
+    }
+}
+
+void broker_retained_continue(struct broker_conn *c)
+{
+    struct broker_retained *r;
+    while (unlikely((r = c->deliver.retained) != NULL) && r->is_cancelled) {
+        c->deliver.retained = r->next;
+        retained_free(r);
+    }
+    if (likely(!r) || !c->is_open || c->deliver.overtaken->has_later_page ||
+        net_timer_is_set(&c->deliver.overtaken->retry_timer) || !has_room_for_page(r))
+        return;
+    c->deliver.retained = r->next;
+    c->deliver.overtaken->has_later_page = true;
+    if (r->is_complete) { /* only saving that has failed */
+        broker_conn_packet_begin(c);
+        save_position(r);
+    } else {
+        request_page(r);
+    }
+}
+
+void broker_retained_drop(struct broker_conn *c)
+{
+    if (c->deliver.overtaken)
+        net_timer_del(c->loop->net, &c->deliver.overtaken->retry_timer);
+    overtaken_free_if_unused(c);
+    while (c->deliver.retained) {
+        struct broker_retained *r = c->deliver.retained;
+        c->deliver.retained = r->next;
+        retained_free(r);
+    }
+}

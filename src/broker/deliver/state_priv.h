@@ -1,0 +1,61 @@
+/* The fields of a connection and of an event loop that only deliver/ uses.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/list.h"
+#include "base/map.h"
+#include "codec/mqtt.h"
+#include "net/loop.h"
+#include "session/session.h"
+
+struct broker_loop_link {
+    struct broker_batch **open; /* [loop_count]: the batch that is being filled, or NULL */
+    struct broker_batch *spare; /* empty batches for reuse */
+    unsigned spare_count;
+    struct net_mailbox *mailbox;     /* other loops put their batches here */
+    _Atomic uint64_t *pending_bytes; /* [loop_count]: bytes on their way from loop i to this one */
+    _Atomic uint64_t waiting; /* loops with publishers that wait for this loop, one bit each */
+    bool is_unlimited;
+};
+
+struct broker_deliver_conn {
+    /* Each delivery uses the first fields: see struct broker_conn. */
+    uint64_t total;               /* messages to the client */
+    bool is_stalled;              /* counted in broker.stalled */
+    bool is_backlogged;           /* the queue is so long that publishers ask for room */
+    bool is_without_backpressure; /* with is_backlogged: publishers do not wait for this receiver */
+    bool is_asker;                /* as a publisher, it has asked for room */
+    uint32_t retained_first_pages;      /* that are being read for the client */
+    struct broker_inbox_reader *reader; /* NULL: it has no inbox */
+    struct broker_member *members;      /* take the messages of its shared subscriptions */
+    struct broker_retained
+        *retained; /* replays that wait until the client has taken earlier pages */
+    struct broker_overtaken *overtaken; /* while retained messages are read */
+    struct broker_drops *drops;         /* NULL: none */
+    struct list behind;  /* in the list of the loop while messages wait for the client */
+    usec_t caught_up_at; /* when is_backlogged was last cleared */
+    usec_t awaited_at;   /* when a publisher last waited for this subscriber, or had no need to */
+    uint32_t member_changes;          /* counts SUBSCRIBE and UNSUBSCRIBE of shared subscriptions */
+    struct {                          /* output.c */
+        bool is_present;              /* the output may contain a large stored message */
+        uint32_t position, since_sec; /* the client has read so far, and no further since then */
+    } large_output;
+};
+
+struct broker_deliver_loop {
+    struct session_out out;
+    struct codec_mqtt_images images; /* encoded forms of the message being delivered */
+    size_t
+        qos0_bytes_max; /* QoS 0 is queued for a client while fewer bytes wait for it; 0: no limit */
+    struct net_timer shed_timer;   /* runs while the pressure is SHED or FULL */
+    uint64_t *delivered_exchanges; /* QoS 2 exchanges that live sessions of this loop got */
+    struct broker_loop_link loop_link;
+    struct list behind;        /* connected subscribers with waiting messages */
+    uint64_t backlogged_count; /* those with is_backlogged */
+    struct {                   /* connections that take messages from queues of groups (member.c) */
+        struct map by_id;
+        struct net_timer timer;
+        usec_t verify_at;
+    } members;
+};

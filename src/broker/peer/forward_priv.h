@@ -1,0 +1,52 @@
+/* Sends messages to live sessions on other nodes, in one batch per node and turn.
+ *
+ * A batch with a message of QoS 1 or 2 is repeated until the other node has delivered it to its
+ * sessions, or until the process of the other node has ended together with its clean sessions. A
+ * batch with QoS 0 only is sent once.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/loop_priv.h"
+#include "broker/deliver/loop_link_priv.h"
+#include "cluster/link.h"
+
+struct broker_peer_record;
+struct dist_node;
+
+/* The callbacks for a message of QoS 1 or 2. */
+struct broker_forward_ops {
+    void (*done)(void *arg, uint8_t reason); /* 0 or a reason code */
+    /* Asked before a repetition. True ends the message with an error. May be NULL. */
+    bool (*is_obsolete)(void *arg);
+};
+
+/* Sends a message to the live subscribers of its topic on another node (conn_id 0), or to one
+ * session there. ops->done is called in a later turn; ops is NULL for QoS 0. Returns false without
+ * a call of done when there is no connection or too much is waiting, and for QoS 0 when it would
+ * overtake failed batches. */
+bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
+                         const struct broker_loop_link_send *send,
+                         const struct broker_forward_ops *ops, void *arg);
+
+/* Tells whether that node has reported a subscriber with a backlog, or is behind with the batches
+ * of this loop. */
+bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to);
+
+/* Tells whether batches for that node wait to be sent again. */
+bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to);
+
+/* Sends a record of the kind BROKER_PEER_ROOM. Returns false if cb will not be called. */
+must_use bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
+                                 const struct broker_peer_record *question,
+                                 cluster_link_reply_cb *cb, void *arg);
+
+/* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
+ * taken for dead. If the process comes back, it is told so. */
+void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to);
+
+/* Passes the batches to the connection, at the end of the turn. */
+void broker_forward_flush(struct broker_loop *l);
+
+void broker_forward_init(struct broker_loop *l);
+void broker_forward_deinit(struct broker_loop *l);

@@ -1,0 +1,242 @@
+/* Batches of messages between nodes: their format, and the receiver.
+ *
+ * A batch is a sequence of records: tenant (16-bit length), conn_id, sub_id, qos, flags, and the
+ * encoded message (32-bit length). The receiving node matches the topic against its own live
+ * subscriptions, so that a message is sent once, however many of them match. Batches of one loop go
+ * in order to the loop of the same number on the other node.
+ *
+ * 1. Each numbered batch of a sender is delivered at most once, and in order.
+ * 2. A numbered batch is delivered only by the process that it is for.
+ * 3. No message of an accepted batch is dropped between the loops, as the publisher gets an
+ *    acknowledgement for it.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/peer/peer_priv.h"
+
+#include "base/mem.h"
+#include "broker/deliver/backlog_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "cluster/cluster.h"
+#include "cluster/link.h"
+
+/* The header is a record as well. Older versions find no tenant of this name and ignore it. */
+#define HEADER_TENANT STR("\1head")
+#define HEADER_PAYLOAD 24
+#define MISSED_PAYLOAD 8
+
+/* A loop of another node and the number of its last batch. */
+struct sender {
+    struct list link; /* loop.senders */
+    struct uuid node;
+    uint64_t epoch, last_number;
+    uint32_t loop;
+};
+
+static struct cluster_link *link_of(const struct broker_loop *l)
+{
+    return l->broker->conf.cluster_view ? cluster_view_link(l->broker->conf.cluster_view[l->index])
+                                        : NULL;
+}
+
+void broker_peer_record_put(struct buf *b, const struct broker_peer_record *r)
+{
+    buf_put_u16(b, (uint16_t)r->tenant.n);
+    buf_put_str(b, r->tenant);
+    buf_put_u64(b, r->conn_id);
+    buf_put_u32(b, r->sub_id);
+    buf_put_u8(b, r->qos);
+    buf_put_u8(b, r->flags);
+    size_t at = b->n;
+    buf_put_u32(b, 0);
+    codec_msg_encode(b, r->msg);
+    size_t n = b->n - at - 4;
+    for (int i = 0; i < 4; i++)
+        b->p[at + (size_t)i] = (uint8_t)(n >> (24 - 8 * i));
+}
+
+void broker_peer_header_put(struct buf *b, const struct broker_peer_header *h)
+{
+    struct buf payload = {0};
+    buf_put_u64(&payload, h->epoch);
+    buf_put_u64(&payload, h->number);
+    buf_put_u64(&payload, h->first);
+    struct codec_msg msg = {.topic = STR("head"),
+                            .payload = buf_str(&payload),
+                            .props = STR(""),
+                            .publisher = STR("")};
+    struct broker_peer_record r = {
+        .tenant = HEADER_TENANT, .conn_id = h->to_epoch, .sub_id = h->loop, .msg = &msg};
+    broker_peer_record_put(b, &r);
+    buf_deinit(&payload);
+}
+
+static bool header_parse(struct str batch, struct broker_peer_header *out)
+{
+    struct codec_cursor c = codec_cursor_of(batch);
+    struct broker_peer_record r;
+    struct codec_msg msg;
+    if (!broker_peer_record_next(&c, &r, &msg) || !str_eq(r.tenant, HEADER_TENANT) ||
+        msg.payload.n != HEADER_PAYLOAD)
+        return false;
+    struct codec_cursor p = codec_cursor_of(msg.payload);
+    out->to_epoch = r.conn_id;
+    out->loop = r.sub_id;
+    out->epoch = codec_cursor_u64(&p);
+    out->number = codec_cursor_u64(&p);
+    out->first = codec_cursor_u64(&p);
+    return true;
+}
+
+/* ---- receiving ---- */
+
+bool broker_peer_record_next(struct codec_cursor *c, struct broker_peer_record *out,
+                             struct codec_msg *out_msg)
+{
+    out->tenant = codec_cursor_str16(c);
+    out->conn_id = codec_cursor_u64(c);
+    out->sub_id = codec_cursor_u32(c);
+    out->qos = codec_cursor_u8(c);
+    out->flags = codec_cursor_u8(c);
+    out->msg = out_msg;
+    struct str record = codec_cursor_bytes(c, codec_cursor_u32(c));
+    return !c->bad && out->qos <= 2 && codec_msg_decode(record, out_msg) == 0;
+}
+
+/* Reads the next record and passes its message to the loops of its receivers. Returns false if the
+ * batch is damaged. */
+static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
+{
+    struct broker_peer_record r;
+    struct codec_msg msg;
+    if (!broker_peer_record_next(c, &r, &msg))
+        return false;
+    struct broker_loop_link_send s = {
+        .conn_id = r.conn_id, .sub_id = r.sub_id, .qos = r.qos, .flags = r.flags, .msg = &msg};
+    if (unlikely(str_eq(r.tenant, BROKER_PEER_MISSED)) && msg.payload.n == MISSED_PAYLOAD) {
+        struct codec_cursor ago = codec_cursor_of(msg.payload);
+        broker_isolation_on_missed_report(l, codec_cursor_u64(&ago));
+        return true;
+    }
+    s.tenant = broker_tenant_find(l->broker, r.tenant);
+    if (!s.tenant)
+        return true; /* a tenant that is not configured here has no sessions here */
+    unsigned to = broker_conn_id_loop(s.conn_id);
+    if (s.conn_id == 0)
+        broker_deliver_live(l, s.tenant, &msg);
+    else if (to == l->index)
+        broker_deliver_from_loop(l, &s);
+    else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
+        telemetry_metric_add(broker_loop_metrics(l, s.tenant), METRIC_DROP_OVERFLOW, 1);
+    return true;
+}
+
+static struct sender *sender_ensure(struct broker_loop *l, const struct uuid *node,
+                                    const struct broker_peer_header *h)
+{
+    struct sender *s = NULL;
+    list_each(&l->peer.senders, it)
+    {
+        struct sender *x = container_of(it, struct sender, link);
+        if (x->loop == h->loop && uuid_eq(&x->node, node))
+            s = x;
+    }
+    if (!s) {
+        s = mem_new(sizeof(*s));
+        s->node = *node;
+        s->loop = h->loop;
+        list_push_back(&l->peer.senders, &s->link);
+    }
+    if (s->epoch != h->epoch) { /* the other node has restarted */
+        s->epoch = h->epoch;
+        s->last_number = 0;
+    }
+    return s;
+}
+
+enum verdict { DELIVER, SKIP, RETRY_LATER };
+
+/* Decides what to do with a batch. The sender never repeats batches below h.first. A batch for the
+ * former process of this node is skipped: its subscribers are gone, and its number belongs to
+ * another sequence. */
+static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node, struct str batch)
+{
+    struct broker_peer_header h;
+    if (!header_parse(batch, &h))
+        return DELIVER;
+    if (h.to_epoch != 0 && h.to_epoch < l->broker->conf.epoch)
+        return SKIP;
+    struct sender *s = sender_ensure(l, node, &h);
+    if (h.number <= s->last_number)
+        return SKIP;
+    if (h.number != s->last_number + 1 && h.number != h.first)
+        return RETRY_LATER;
+    s->last_number = h.number;
+    return DELIVER;
+}
+
+static bool deliver_records(struct broker_loop *l, struct codec_cursor *c)
+{
+    while (codec_cursor_left(c) > 0)
+        if (!deliver_record(l, c))
+            return false;
+    return true;
+}
+
+/* Returns false if the request is no question about room. */
+static bool serve_question(struct broker_loop *l, struct cluster_request *rq, struct str payload)
+{
+    struct codec_cursor c = codec_cursor_of(payload);
+    struct broker_peer_record r;
+    struct codec_msg msg;
+    if (!broker_peer_record_next(&c, &r, &msg) || !str_eq(r.tenant, BROKER_PEER_ROOM))
+        return false;
+    struct broker_tenant *tenant = broker_tenant_find(l->broker, msg.payload);
+    if (tenant)
+        broker_backlog_serve(l, rq, tenant, msg.topic, r.flags != 0);
+    else
+        cluster_request_refuse(rq);
+    return true;
+}
+
+/* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
+ * gets no reply. The other node sends a refused batch again. */
+static void on_batch(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+                     struct str payload)
+{
+    struct broker_loop *l = arg;
+    struct codec_cursor c = codec_cursor_of(payload);
+    if (!rq) {
+        (void)deliver_records(l, &c);
+        return;
+    }
+    if (serve_question(l, rq, payload))
+        return;
+    enum verdict v =
+        broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
+    broker_loop_link_set_unlimited(l, true);
+    bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c));
+    broker_loop_link_set_unlimited(l, false);
+    if (is_accepted)
+        cluster_request_reply(rq,
+                              broker_backlog_is_announced(l) ? BROKER_PEER_REPLY_BACKLOG : STR(""));
+    else
+        cluster_request_refuse(rq);
+}
+
+void broker_peer_init(struct broker_loop *l)
+{
+    list_init(&l->peer.senders);
+}
+
+void broker_peer_start(struct broker_loop *l)
+{
+    if (link_of(l))
+        cluster_link_serve(link_of(l), CLUSTER_SERVICE_DELIVER, on_batch, l);
+}
+
+void broker_peer_deinit(struct broker_loop *l)
+{
+    for (struct list *it; (it = list_pop_front(&l->peer.senders)) != NULL;)
+        mem_free(container_of(it, struct sender, link));
+}

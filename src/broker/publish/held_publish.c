@@ -1,0 +1,231 @@
+/* Holds publishes while the match index of this node is not usable, or the loop is away (absence.c).
+ *
+ * If the index is behind that of the cluster, publishes wait until it has caught up. If the index
+ * lacks ranges, other nodes match the topics (lookup.c).
+ *
+ * 1. Publishes continue in the order in which they came.
+ * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
+ * 3. conn->publish.held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
+ *    for them.
+ * 4. A message of QoS 0 waits for at most STORES_PUBLISH_USEC, and for the messages before it. Then
+ *    it goes to the subscribers that this node knows.
+ * 5. A message of a client that has moved is dropped, unless the retain store has taken it.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/publish/held_publish_priv.h"
+
+#include "base/mem.h"
+#include "broker/peer/absence_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "broker/route/lookup_priv.h"
+
+#define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
+#define LOG_USEC (60 * USEC_SEC)   /* interval of log lines about held publishes */
+
+struct held {
+    struct list link; /* in loop.held.waiting, in the order of arrival */
+    usec_t since;
+    struct broker_pending_ack *pending_ack;
+    /* NULL: the index of this node was complete when the message came */
+    struct broker_lookup *lookup;
+    struct codec_msg *msg;
+    uint64_t from_conn_id, exchange_floor;
+};
+
+/* While the index is not current or earlier messages wait, QoS 1 and 2 always wait. QoS 0 waits
+ * only while that can help: while lookups get answers, behind other QoS 0 messages, or for a
+ * limited time. */
+bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
+{
+    struct broker_loop *l = p->loop;
+    enum stores_index_state index = stores_index_state_get(l->stores);
+    if (p->conn && unlikely(broker_absence_has_moved(p->conn) ||
+                            (index == STORES_INDEX_CURRENT && broker_absence_is_away(l))))
+        return true;
+    if (likely(index == STORES_INDEX_CURRENT && list_empty(&l->publish.held.waiting))) {
+        l->publish.held.behind_since = 0;
+        return false;
+    }
+    if (p->msg->qos > 0)
+        return true;
+    if (index == STORES_INDEX_PARTIAL)
+        return !broker_lookup_check_failing(l, p->tenant, p->msg->topic);
+    if (index == STORES_INDEX_BEHIND && l->publish.held.behind_since == 0)
+        l->publish.held.behind_since = broker_loop_now(l);
+    return l->publish.held.qos0_count > 0 ||
+           (index == STORES_INDEX_BEHIND &&
+            broker_loop_now(l) < usec_add(l->publish.held.behind_since, STORES_PUBLISH_USEC));
+}
+
+static void hold_log(struct broker_loop *l, bool is_index_partial, usec_t now)
+{
+    if (now < l->publish.held.quiet_until)
+        return;
+    l->publish.held.quiet_until = usec_add(now, LOG_USEC);
+    if (is_index_partial)
+        log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.publish.elsewhere",
+                 "subscription index incomplete, asking peers");
+    else
+        log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.publish.held",
+                 "subscription index may be behind the cluster, holding publishes");
+}
+
+void broker_held_publish_put(struct broker_publishing *p)
+{
+    struct broker_loop *l = p->loop;
+    bool is_index_partial = stores_index_state_get(l->stores) == STORES_INDEX_PARTIAL;
+    usec_t now = broker_loop_now(l);
+    struct held *h = mem_new(sizeof(*h));
+    p->is_held = true;
+    h->pending_ack = broker_delivery_begin(p);
+    struct broker_conn *from = broker_conn_find(l, p->from_conn_id);
+    if (from)
+        from->publish.held_count++;
+    h->msg = codec_msg_dup(p->msg);
+    h->from_conn_id = p->from_conn_id;
+    h->exchange_floor = p->exchange_floor;
+    h->since = now;
+    if (is_index_partial)
+        h->lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
+    if (list_empty(&l->publish.held.waiting)) {
+        hold_log(l, is_index_partial, now);
+        net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));
+    }
+    l->publish.held.qos0_count += h->msg->qos == 0;
+    list_push_back(&l->publish.held.waiting, &h->link);
+}
+
+enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE, HOLD_DROP };
+
+/* Decides what to do with a held message, given the state of the index. */
+static enum hold_verdict hold_decide(const struct broker_loop *l, const struct held *h,
+                                     enum stores_index_state index)
+{
+    const struct broker_conn *from = h->pending_ack->publisher;
+    bool is_answered = h->lookup && h->lookup->is_done;
+    bool may_continue = !from || !broker_absence_is_away(l);
+    if (from && broker_absence_has_moved(from) && !h->msg->is_retain)
+        return HOLD_DROP;
+    if (may_continue && index == STORES_INDEX_CURRENT)
+        return HOLD_USE_LOCAL_INDEX;
+    if (may_continue && is_answered && h->lookup->index)
+        return HOLD_USE_LOOKUP;
+    bool has_lookup_failed = is_answered && !h->lookup->index && index == STORES_INDEX_PARTIAL;
+    bool is_overdue = h->msg->qos > 0
+                          ? broker_isolation_is_overdue(l, h->since)
+                          : usec_until(h->since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
+    if (!is_overdue && !has_lookup_failed)
+        return HOLD_WAIT;
+    return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
+}
+
+/* Frees a message that has left the list, and returns its pending acknowledgement. */
+static struct broker_pending_ack *hold_take(struct broker_loop *l, struct held *h)
+{
+    struct broker_pending_ack *ack = h->pending_ack;
+    struct broker_conn *from = broker_conn_find(l, h->from_conn_id);
+    if (from && --from->publish.held_count == 0)
+        broker_conn_resume_reading(from); /* its next SUBSCRIBE may take effect */
+    l->publish.held.qos0_count -= h->msg->qos == 0;
+    broker_lookup_unref(h->lookup);
+    codec_msg_unref(h->msg);
+    mem_free(h);
+    return ack;
+}
+
+/* Takes all messages of the connection out of the list before it refuses the first one, as a
+ * refusal can cause further publishes and refusals. */
+void broker_held_publish_refuse(struct broker_conn *c)
+{
+    struct broker_loop *l = c->loop;
+    struct list refused;
+    list_init(&refused);
+    list_each(&l->publish.held.waiting, it)
+    {
+        if (container_of(it, struct held, link)->pending_ack->conn != c)
+            continue;
+        list_del(it);
+        list_push_back(&refused, it);
+    }
+    for (struct list *x; (x = list_pop_front(&refused));)
+        broker_delivery_end(hold_take(l, container_of(x, struct held, link)),
+                            CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+}
+
+/* Continues or refuses a publish, as `verdict` says. */
+static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict verdict)
+{
+    struct broker_pending_ack *ack = h->pending_ack;
+    struct broker_publishing p = {.loop = l,
+                                  .tenant = ack->tenant,
+                                  .conn = ack->conn,
+                                  .token = ack->token,
+                                  .from_conn_id = h->from_conn_id,
+                                  .exchange_floor = h->exchange_floor,
+                                  .msg = h->msg,
+                                  .pending_ack = ack};
+    if (verdict == HOLD_REFUSE || verdict == HOLD_DROP) {
+        broker_delivery_end(hold_take(l, h), verdict == HOLD_DROP
+                                                 ? CODEC_MQTT_RC_UNSPECIFIED_ERROR
+                                                 : CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        return;
+    }
+    p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;
+    broker_publishing_fan_out(
+        &p, p.lookup ? broker_targets_from_lookup(l, p.tenant, p.msg->topic, p.lookup->index)
+                     : broker_targets_match(l, p.tenant, p.msg->topic));
+    uint8_t ignored;
+    (void)!broker_publishing_end(&p, &ignored);
+    (void)hold_take(l, h);
+}
+
+/* Starts lookups for messages that came before the index lost a range. */
+static void hold_start_lookups(struct broker_loop *l)
+{
+    list_each(&l->publish.held.waiting, it)
+    {
+        struct held *h = container_of(it, struct held, link);
+        if (!h->lookup)
+            h->lookup = broker_lookup_ensure(l, h->pending_ack->tenant, h->msg->topic);
+    }
+}
+
+/* Continues the messages that no longer have to wait, for example after a lookup. */
+static void retry(struct broker_loop *l)
+{
+    enum stores_index_state index = stores_index_state_get(l->stores);
+    usec_t now = broker_loop_now(l);
+    while (!list_empty(&l->publish.held.waiting)) {
+        struct held *h = container_of(l->publish.held.waiting.next, struct held, link);
+        if (index == STORES_INDEX_PARTIAL && !h->lookup)
+            hold_start_lookups(l);
+        enum hold_verdict verdict = hold_decide(l, h, index);
+        if (verdict == HOLD_WAIT)
+            break;
+        list_del(&h->link);
+        hold_resume(l, h, verdict);
+    }
+    if (!list_empty(&l->publish.held.waiting))
+        net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));
+}
+
+static void on_retry_timer(void *arg, usec_t now)
+{
+    (void)now;
+    retry(arg);
+}
+
+void broker_held_publish_init(struct broker_loop *l)
+{
+    list_init(&l->publish.held.waiting);
+    net_timer_init(&l->publish.held.timer, on_retry_timer, l);
+    broker_lookup_init(l, retry);
+}
+
+void broker_held_publish_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->publish.held.timer);
+    for (struct list *x; (x = list_pop_front(&l->publish.held.waiting));)
+        mem_free(hold_take(l, container_of(x, struct held, link)));
+    broker_lookup_deinit(l);
+}

@@ -1,0 +1,772 @@
+/* Processes a PUBLISH up to its acknowledgement. docs/ARCHITECTURE.md describes the steps.
+ *
+ *   publish_begin            sets the time of the message and counts it
+ *   publish_receive          QoS 2 of a persistent session: stores the packet identifier first
+ *   publish_route            passes retained messages, and those behind them, to order.c
+ *   broker_publishing_match  finds the receivers; may wait in held_publish.c
+ *   broker_publishing_fan_out    sends to this loop, other loops, other nodes and inboxes
+ *   broker_delivery_end      ends one delivery and keeps the worst reason code
+ *   broker_publishing_end    acknowledges the publish
+ *
+ * A delivery is a part of this work that the acknowledgement waits for. A message without
+ * deliveries is finished in the same turn, and is only copied into output buffers.
+ *
+ * 1. The publisher is answered exactly once, after every delivery has ended.
+ * 2. The messages of a publisher reach each receiver in their order.
+ * 3. A message of QoS 1 or 2 is not acknowledged if it was matched by an index that may lack a
+ *    subscription (held_publish.c).
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/publish/held_publish_priv.h"
+
+#include "base/hash.h"
+#include "base/mem.h"
+#include "broker/admit/access_priv.h"
+#include "broker/admit/quota_priv.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/core/durability_priv.h"
+#include "broker/core/slow_priv.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/peer/absence_priv.h"
+#include "broker/peer/forward_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "broker/publish/backpressure_priv.h"
+#include "broker/publish/order_priv.h"
+#include "broker/publish/share_priv.h"
+#include "broker/publish/top_priv.h"
+#include "broker/report/failure_priv.h"
+#include "broker/report/loss_priv.h"
+#include "broker/report/report_priv.h"
+#include "broker/report/trace_priv.h"
+#include "broker/route/lookup_priv.h"
+
+/* The most that a failure of this loop can lose, for tenants with Durability 2. */
+#define EARLY_ACKED_BYTES_MAX (8u << 20)
+
+/* Publishes of one loop that wait for stores or other nodes. Above this limit their publishers are
+ * not read, and below the half they are read again. */
+#define UNFINISHED_BYTES_MAX (8u << 20)
+#define UNFINISHED_OVERHEAD 512 /* bytes of a waiting publish besides its topic and payload */
+/* the longest pause of such a publisher, so that a client still gets an answer to PINGREQ */
+#define UNFINISHED_USEC USEC_SEC
+
+/* Raises an event about a publish without a connection. will_client: NULL unless it is a will. */
+static void report_without_conn(struct broker_loop *l, const struct broker_tenant *tenant,
+                                const struct telemetry_event_client *will_client,
+                                enum telemetry_event_id id, struct str topic)
+{
+    struct telemetry_event_client who =
+        will_client ? *will_client : (struct telemetry_event_client){.tenant = tenant->name};
+    who.topic = topic;
+    broker_loop_report(l, id, &who, "");
+}
+
+void broker_pending_ack_report(const struct broker_pending_ack *ack, enum telemetry_event_id id)
+{
+    struct str topic = str_view(ack->topic, ack->topic_len);
+    if (ack->publisher)
+        broker_report_topic(ack->publisher, id, topic, "");
+    else
+        report_without_conn(ack->loop, ack->tenant, ack->done.from, id, topic);
+}
+
+void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id)
+{
+    if (p->pending_ack)
+        broker_pending_ack_report(p->pending_ack, id);
+    else if (p->conn)
+        broker_report_topic(p->conn, id, p->msg->topic, "");
+    else
+        report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
+}
+
+/* Tells whether a store or another node did not accept the message. Limits of the tenant have their
+ * own events. */
+static bool is_undelivered(uint8_t reason)
+{
+    return unlikely(reason >= 0x80) && reason != CODEC_MQTT_RC_QUOTA_EXCEEDED;
+}
+
+/* Counts a publish that now waits, and lets its publisher wait while there are too many. */
+static void unfinished_add(struct broker_loop *l, const struct broker_pending_ack *ack,
+                           struct broker_conn *from)
+{
+    l->publish.unfinished_bytes += ack->len + UNFINISHED_OVERHEAD;
+    if (likely(l->publish.unfinished_bytes <= UNFINISHED_BYTES_MAX) || !from)
+        return;
+    l->publish.has_unfinished_waiting = true;
+    broker_slow_pause(from, BROKER_SLOW_KEY_UNFINISHED, UNFINISHED_USEC);
+}
+
+static void unfinished_remove(struct broker_loop *l, const struct broker_pending_ack *ack)
+{
+    l->publish.unfinished_bytes -= ack->len + UNFINISHED_OVERHEAD;
+    if (likely(!l->publish.has_unfinished_waiting) ||
+        l->publish.unfinished_bytes > UNFINISHED_BYTES_MAX / 2)
+        return;
+    l->publish.has_unfinished_waiting = false;
+    broker_slow_resume_key(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
+}
+
+/* Makes the acknowledgement wait for one more delivery. The first call creates the pending
+ * acknowledgement, so a publish that ends at once allocates nothing. */
+struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
+{
+    struct broker_pending_ack *ack = p->pending_ack;
+    if (!ack) {
+        p->pending_ack = ack = mem_new(sizeof(*ack) + p->msg->topic.n);
+        ack->topic_len = (uint32_t)p->msg->topic.n;
+        memcpy(ack->topic, p->msg->topic.p, p->msg->topic.n);
+        ack->conn = p->token ? p->conn : NULL;
+        ack->publisher = p->conn;
+        ack->loop = p->loop;
+        ack->tenant = p->tenant;
+        ack->token = p->token;
+        ack->qos = p->msg->qos;
+        ack->may_be_delivered = p->may_be_delivered;
+        ack->len = p->msg->topic.n + p->msg->payload.n;
+        ack->began = broker_loop_now(p->loop);
+        if (p->done)
+            ack->done = *p->done;
+        ack->deliveries_left = 1; /* for the publish itself; broker_publishing_end ends it */
+        if (ack->conn)
+            broker_conn_packet_begin(ack->conn);
+        else if (ack->publisher)
+            broker_conn_ref(ack->publisher);
+        unfinished_add(p->loop, ack, p->conn);
+    }
+    ack->deliveries_left++;
+    return ack;
+}
+
+static void acknowledge(const struct broker_pending_ack *ack)
+{
+    ack->loop->conn_ops->published(ack->conn, ack->token, ack->reason, ack->dropped);
+    if (ack->qos > 0 && ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR)
+        broker_slow_pause_for_refusal(ack->conn, ack->token);
+    broker_conn_packet_end(ack->conn);
+}
+
+/* After PUBREC with an error the packet identifier stands for a new message [MQTT-4.3.3-9].
+ * Receivers would take that for a repetition if the inbox still had the exchange. MQTT 3 has no such
+ * PUBREC: its clients repeat the message. */
+static bool must_release(const struct broker_pending_ack *ack)
+{
+    return unlikely(ack->reason >= 0x80) && ack->packet_id != 0 &&
+           ack->exchange.outcome == OUTCOME_OK && ack->conn->is_open &&
+           session_version(ack->conn->session) == CODEC_MQTT_V5;
+}
+
+static void release_done(void *arg, enum outcome outcome)
+{
+    struct broker_pending_ack *ack = arg;
+    /* Without PUBREC the client repeats the message on its next connection. */
+    if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && ack->conn->is_open)
+        broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
+                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+    acknowledge(ack);
+    mem_free(ack);
+}
+
+/* Removes the packet identifier of a refused publish from the inbox before PUBREC is sent. */
+static void release_packet_id(struct broker_pending_ack *ack)
+{
+    const struct broker_conn *c = ack->conn;
+    struct stores_session s = broker_inbox_of(c);
+    stores_qos2_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
+}
+
+/* Ends one delivery and keeps the worst reason code. The last delivery answers the publisher and
+ * frees ack. */
+void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
+{
+    if (reason > ack->reason)
+        ack->reason = reason;
+    if (--ack->deliveries_left > 0)
+        return;
+    unfinished_remove(ack->loop, ack);
+    if (is_undelivered(ack->reason)) {
+        broker_pending_ack_report(ack, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + ack->qos));
+        broker_pending_ack_report(ack, EVENT_DIST_ERROR);
+    }
+    telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant),
+                             (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + ack->qos),
+                             usec_until(ack->began, broker_loop_now(ack->loop)), 1);
+    codec_msg_unref(ack->msg);
+    bool is_failed = ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    /* The client sends its messages again over the next connection, and the cluster takes them.
+     * A refusal would tell it that nobody gets the message. */
+    if (unlikely(is_failed) && ack->qos > 0 && ack->conn && ack->conn->is_open &&
+        (ack->may_be_delivered || ack->must_repeat || broker_isolation_has_hung(ack->loop)))
+        broker_conn_kick(ack->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+    if (ack->conn && is_failed)
+        broker_held_publish_refuse(ack->conn);
+    if (must_release(ack)) {
+        if (is_failed) /* messages behind it are refused from now on */
+            broker_slow_pause_for_refusal(ack->conn, ack->token);
+        release_packet_id(ack);
+        return;
+    }
+    if (ack->conn)
+        acknowledge(ack);
+    else if (ack->done.fn)
+        ack->done.fn(ack->done.arg, ack->reason);
+    if (!ack->conn && ack->publisher)
+        broker_conn_unref(ack->publisher);
+    mem_free(ack);
+}
+
+/* Ends the routing of a publish. Returns 0 with the reason code if it began no delivery; otherwise
+ * the last delivery answers the publisher. */
+int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
+{
+    if (p->receiver_count == 0 && p->reason == 0 && !p->is_held)
+        p->reason = CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS;
+    /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
+    if (is_undelivered(p->reason) && p->may_be_delivered && p->token)
+        broker_delivery_begin(p)->deliveries_left--;
+    if (!p->pending_ack) {
+        if (is_undelivered(p->reason)) {
+            broker_publishing_report(
+                p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
+            broker_publishing_report(p, EVENT_DIST_ERROR);
+        }
+        *out_reason = p->reason;
+        return 0;
+    }
+    broker_delivery_end(p->pending_ack, p->reason);
+    return BROKER_PUBLISH_E_PENDING;
+}
+
+/* A message that was acknowledged before it is stored. */
+struct early_ack {
+    struct broker_loop *loop;
+    struct broker_tenant *tenant;
+    uint64_t bytes, count;
+    uint32_t topic_len, client_len; /* client: the only receiver; empty if there are more */
+    bool is_qos0;
+    char topic[]; /* for reports; the client follows */
+};
+
+/* Counts and reports the sessions whose queue was full. The leader of their range logs each of them. */
+static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
+                            const struct stores_inserted *r, struct str topic)
+{
+    struct telemetry_event_client full = {
+        .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
+    if (r->dropped + r->displaced + r->refused == 0)
+        return;
+    telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW,
+                         r->dropped + r->displaced);
+    broker_loop_report(l, EVENT_OVERFLOWED, &full, r->refused ? "the publisher is refused" : "");
+}
+
+static void early_insert_done(void *arg, const struct stores_inserted *r)
+{
+    struct early_ack *e = arg;
+    if (r->outcome != OUTCOME_OK || r->refused)
+        telemetry_metric_add(broker_loop_metrics(e->loop, e->tenant), METRIC_DROP_MEMORY,
+                             r->outcome != OUTCOME_OK ? e->count : r->refused);
+    if (r->outcome == OUTCOME_OK)
+        report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
+    else /* other ranges may have answered */
+        broker_loss_record(e->loop, &(struct broker_loss){
+                                        .tenant = e->tenant->name,
+                                        .client = str_view(e->topic + e->topic_len, e->client_len),
+                                        .count = e->count - r->stored - r->pushed - r->dropped -
+                                                 r->displaced - r->duplicate - r->gone - r->away,
+                                        .cause = BROKER_LOSS_NOT_STORED,
+                                        .is_qos0 = e->is_qos0});
+    e->loop->publish.early_acked_bytes -= e->bytes;
+    mem_free(e);
+}
+
+/* Tells whether the message may be acknowledged before it is stored. Above EARLY_ACKED_BYTES_MAX
+ * the publisher waits as with other tenants. */
+static bool may_ack_early(const struct broker_publishing *p)
+{
+    const struct session_settings *s =
+        p->conn ? &p->conn->settings->value : &p->tenant->loop[p->loop->index].settings->value;
+    return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY &&
+           p->loop->publish.early_acked_bytes < EARLY_ACKED_BYTES_MAX;
+}
+
+/* Stores the message without a delivery, so that the acknowledgement does not wait for it. */
+static void insert_early(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
+{
+    struct str topic = p->msg->topic, client = count == 1 ? r->client : STR("");
+    struct early_ack *e = mem_alloc(sizeof(*e) + topic.n + client.n);
+    *e = (struct early_ack){.loop = p->loop,
+                            .tenant = p->tenant,
+                            .bytes = sizeof(*e) + topic.n + client.n + p->msg->payload.n,
+                            .count = count,
+                            .topic_len = (uint32_t)topic.n,
+                            .client_len = (uint32_t)client.n,
+                            .is_qos0 = count == 1 ? r->qos == 0 : p->msg->qos == 0};
+    memcpy(e->topic, topic.p, topic.n);
+    memcpy(e->topic + topic.n, client.p, client.n);
+    p->loop->publish.early_acked_bytes += e->bytes;
+    telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_MEMORY_ACKED, 1);
+    /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
+    struct stores_origin from = broker_publishing_origin(p);
+    from.cancel_group = 0;
+    from.limits.is_rejecting = false; /* the publisher has its acknowledgement */
+    stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, early_insert_done, e);
+}
+
+struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
+{
+    const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : p->done;
+    return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
+                                  .floor = p->exchange_floor,
+                                  .cancel_group = p->token ? p->from_conn_id : 0,
+                                  .is_will = done && done->is_needed};
+}
+
+/* Ends a delivery to inboxes with the result of stores_insert. */
+void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r)
+{
+    if (r->outcome == OUTCOME_OK) {
+        report_overflow(ack->loop, ack->tenant, r, str_view(ack->topic, ack->topic_len));
+        ack->dropped += r->dropped;
+    }
+    if (r->duplicate)
+        telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant), METRIC_EX_DEDUP,
+                                 ack->len * r->duplicate, r->duplicate);
+    ack->may_be_delivered =
+        ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
+    if (r->outcome != OUTCOME_OK || r->gone)
+        broker_pending_ack_report(ack, EVENT_DELIVER_ERROR);
+    broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused
+                                 ? (uint8_t)CODEC_MQTT_RC_QUOTA_EXCEEDED
+                                 : broker_conn_reason_of(r->outcome));
+}
+
+static void insert_done(void *arg, const struct stores_inserted *r)
+{
+    broker_publishing_inserted(arg, r);
+}
+
+/* Tells whether the client published the message itself and has subscribed with No Local. */
+static bool is_excluded_by_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
+{
+    return (r->options & DIST_OPTION_NO_LOCAL) && msg->publisher.n > 0 &&
+           str_eq(str_view(r->client, r->client_len), msg->publisher);
+}
+
+/* Merges adjacent subscriptions of one session into one receiver with the highest QoS and all
+ * subscription identifiers. Entries from `ordinary_count` on are shared subscriptions, each with a
+ * receiver of its own. */
+static size_t receivers_make(struct arena *a, const struct dist_receiver *const *in, size_t count,
+                             size_t ordinary_count, const struct codec_msg *msg,
+                             struct stores_receiver *out)
+{
+    uint32_t *ids = arena_alloc(a, count * sizeof(*ids));
+    size_t n = 0;
+    for (size_t i = 0; i < count; i++) {
+        const struct dist_receiver *r = in[i];
+        struct str client = str_view(r->client, r->client_len);
+        if (is_excluded_by_no_local(msg, r))
+            continue;
+        struct stores_receiver *receiver = n && i < ordinary_count ? &out[n - 1] : NULL;
+        if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
+            receiver = &out[n++];
+            *receiver = (struct stores_receiver){
+                .client = client, .incarnation = r->session, .options = r->options, .sub_id = ids};
+        }
+        uint8_t granted = r->options & DIST_OPTION_QOS, old = receiver->options & DIST_OPTION_QOS;
+        receiver->options =
+            (uint8_t)((receiver->options & r->options & DIST_OPTION_NO_LOCAL) |
+                      ((receiver->options | r->options) & DIST_OPTION_AS_PUBLISHED) |
+                      (granted > old ? granted : old));
+        granted = receiver->options & DIST_OPTION_QOS;
+        receiver->qos = granted < msg->qos ? granted : msg->qos;
+        if (r->sub_id) {
+            *ids++ = r->sub_id;
+            receiver->sub_id_count++;
+        }
+    }
+    return n;
+}
+
+/* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
+ * the event names the topic. */
+static void fan_out_throttled(struct broker_publishing *p, enum telemetry_event_id id)
+{
+    broker_publishing_report(p, id);
+    p->reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
+}
+
+/* Merges the subscriptions into receivers, and cuts the list at MaxPersistentFanout and
+ * MaxPersistentFanoutBytes. */
+struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
+                                                          const struct dist_receiver *const *in,
+                                                          size_t count, size_t ordinary_count,
+                                                          size_t *out_count)
+{
+    struct arena *a = net_loop_arena(p->loop->net);
+    struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
+    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r), admitted = all;
+    const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
+    uint64_t len = p->msg->topic.n + p->msg->payload.n;
+    if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
+        admitted = (size_t)s->max_persistent_fanout - p->stored_count;
+        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_THROTTLED);
+    }
+    uint64_t fit = len ? (uint64_t)s->max_persistent_fanout_bytes / len : UINT64_MAX;
+    if (p->stored_count + admitted > fit) {
+        admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
+        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_BYTES_THROTTLED);
+    }
+    for (size_t i = admitted; i < all; i++)
+        broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
+    *out_count = admitted;
+    if (admitted > 0)
+        telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_PFANOUT,
+                                 len * admitted, admitted);
+    p->receiver_count += admitted;
+    p->stored_count += admitted;
+    return r;
+}
+
+static void store(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
+{
+    struct stores_origin from = broker_publishing_origin(p);
+    if (count == 0)
+        return;
+    if (may_ack_early(p))
+        insert_early(p, r, count);
+    else
+        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, insert_done,
+                      broker_delivery_begin(p));
+}
+
+void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
+                             size_t count, size_t ordinary_count)
+{
+    size_t admitted;
+    const struct stores_receiver *r =
+        broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
+    store(p, r, admitted);
+}
+
+static void forward_done(void *arg, uint8_t reason)
+{
+    broker_delivery_end(arg, reason);
+}
+
+/* The message could come behind later ones: its publisher has moved, or another node has published
+ * this will. */
+static bool is_obsolete(void *arg)
+{
+    const struct broker_pending_ack *ack = arg;
+    return ack->publisher ? broker_absence_has_moved(ack->publisher)
+                          : ack->done.is_needed && !ack->done.is_needed(ack->done.arg);
+}
+
+/* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
+bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
+                                    const struct broker_loop_link_send *send)
+{
+    static const struct broker_forward_ops ops = {forward_done, is_obsolete};
+    if (p->msg->qos == 0)
+        return broker_forward_send(p->loop, to, send, NULL, NULL);
+    struct broker_pending_ack *ack = broker_delivery_begin(p);
+    if (broker_forward_send(p->loop, to, send, &ops, ack)) {
+        broker_publishing_note_sent(p);
+        return true;
+    }
+    ack->deliveries_left--;
+    p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    return false;
+}
+
+/* Returns the number of shared subscriptions that get the message within MaxGroupFanout. */
+static size_t admit_groups(struct broker_publishing *p, const struct broker_targets *t)
+{
+    size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
+    if (likely(t->group_count <= max))
+        return t->group_count;
+    fan_out_throttled(p, EVENT_GROUP_FANOUT_THROTTLED);
+    for (size_t i = max; i < t->group_count; i++)
+        broker_loss_record_over_fan_out(
+            p->loop, p->tenant,
+            broker_share_queue(net_loop_arena(p->loop->net), &t->group[i], p->msg));
+    return max;
+}
+
+/* Stores the message for persistent sessions with one insert, and for shared subscriptions with
+ * another. */
+static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_targets *t)
+{
+    struct arena *a = net_loop_arena(p->loop->net);
+    size_t count = 0, queue_count = 0, max = t->inbox_count + t->group_count;
+    const struct dist_receiver **in = arena_alloc(a, max * sizeof(struct dist_receiver *));
+    struct stores_receiver *queues = NULL;
+    for (size_t i = 0; i < t->inbox_count; i++)
+        in[count++] = t->inbox[i];
+    for (size_t i = 0, group_count = admit_groups(p, t); i < group_count; i++) {
+        if (broker_publishing_is_for_queue(p, &t->group[i])) {
+            queues = queues ? queues : arena_alloc(a, t->group_count * sizeof(*queues));
+            queues[queue_count++] = broker_share_queue(a, &t->group[i], p->msg);
+            continue;
+        }
+        const struct dist_receiver *r = broker_publishing_send_to_group(p, &t->group[i]);
+        if (r)
+            in[count++] = r;
+    }
+    if (count)
+        broker_publishing_store(p, in, count, t->inbox_count);
+    p->receiver_count += queue_count;
+    if (queue_count)
+        store(p, queues, queue_count);
+}
+
+/* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */
+static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
+{
+    struct broker_loop_link_send send = {
+        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
+    while (loops) {
+        unsigned to = (unsigned)__builtin_ctzll(loops);
+        loops &= loops - 1;
+        if (broker_loop_link_put(p->loop, to, &send)) {
+            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_OVERFLOW, 1);
+            /* Without an acknowledgement the client sends the message again. */
+            if (p->msg->qos > 0)
+                p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        } else {
+            broker_publishing_note_sent(p);
+        }
+        if (p->msg->qos > 0 && p->conn)
+            broker_loop_link_slow_if_congested(p->conn, to, p->msg);
+        p->receiver_count++;
+    }
+}
+
+/* Sends the message to other nodes with live subscribers. */
+static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_targets *t)
+{
+    struct broker_loop_link_send send = {
+        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
+    /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
+    for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
+        if (broker_isolation_has_contact(p->loop))
+            broker_forward_note_missed(p->loop, t->dead[i]);
+        else
+            (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
+    for (size_t i = 0; i < t->node_count; i++) {
+        if (!broker_publishing_send_to_node(p, t->node[i], &send))
+            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_LINK, 1);
+        p->receiver_count++;
+    }
+}
+
+/* Sends the message to all targets: other loops, other nodes, inboxes and groups, and this loop. A
+ * will that has become obsolete while it waited is dropped. */
+void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t)
+{
+    const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : NULL;
+    if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
+        return;
+    telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant),
+                             (enum telemetry_metric_id)(METRIC_DIST_QOS0 + p->msg->qos),
+                             p->msg->topic.n + p->msg->payload.n, 1);
+    if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
+        broker_report_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
+    if (broker_trace_wants_routed(p->loop))
+        broker_trace_routed(p->loop, p->conn, p->msg,
+                            &(struct broker_trace_receivers){
+                                p->tenant, t->local_count, (size_t)__builtin_popcountll(t->loops),
+                                t->node_count, t->inbox_count, t->group_count});
+    p->receiver_count += t->local_count;
+    if (t->local_count)
+        broker_publishing_note_sent(p);
+    if (t->loops)
+        fan_out_to_loops(p, t->loops);
+    if (t->node_count | t->dead_count)
+        fan_out_to_nodes(p, t);
+    if (t->inbox_count | t->group_count)
+        fan_out_to_inboxes(p, t);
+    broker_deliver_local(p->loop, t, p->msg);
+    if (p->msg->qos > 0 && p->conn)
+        broker_backpressure_published(p->conn, t, p->msg);
+}
+
+/* Matches before it checks the state of the index. A current index was then complete during the
+ * match. */
+void broker_publishing_match(struct broker_publishing *p)
+{
+    const struct broker_targets *t = broker_targets_match(p->loop, p->tenant, p->msg->topic);
+    if (broker_held_publish_check_must_hold(p))
+        broker_held_publish_put(p);
+    else
+        broker_publishing_fan_out(p, t);
+}
+
+static void publish_route(struct broker_publishing *p)
+{
+    if (unlikely(broker_order_is_needed(p)))
+        broker_order_put(p);
+    else
+        broker_publishing_match(p);
+}
+
+/* Continues a QoS 2 publish after the inbox has stored its packet identifier. */
+static void route_exchange(struct broker_pending_ack *ack)
+{
+    const struct stores_exchange *exchange = &ack->exchange;
+    uint8_t reason = broker_conn_reason_of(exchange->outcome);
+    /* After a refusal the client would use the packet identifier for another message. */
+    ack->may_be_delivered = ack->may_be_delivered || exchange->outcome == OUTCOME_E_UNKNOWN;
+    /* messages behind a refused one are refused as well, to keep their order */
+    if (broker_slow_has_unconfirmed_refusal(ack->conn))
+        reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    /* The session was given up while this node was away: the client repeats the message elsewhere.
+     * This reason code also keeps the messages behind it from overtaking it. */
+    if (exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) {
+        reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        if (ack->conn->is_open)
+            broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR, reason);
+    }
+    if (reason) {
+        broker_delivery_end(ack, reason);
+        return;
+    }
+    /* Nothing else refers to this copy yet, so it can be changed. */
+    struct codec_msg *msg = ack->msg;
+    msg->exchange = exchange->exchange;
+    msg->incarnation = broker_inbox_of(ack->conn).incarnation;
+    struct broker_publishing p = {.loop = ack->loop,
+                                  .tenant = ack->tenant,
+                                  .conn = ack->conn,
+                                  .token = ack->token,
+                                  .from_conn_id = ack->conn->conn_id,
+                                  .exchange_floor = exchange->floor,
+                                  .msg = msg,
+                                  .pending_ack = ack};
+    publish_route(&p);
+    uint8_t ignored;
+    (void)!broker_publishing_end(&p, &ignored);
+}
+
+/* Continues a publish of QoS 0 or 1 that has waited behind one of QoS 2. */
+static void route_queued(struct broker_pending_ack *ack)
+{
+    struct broker_conn *c = ack->publisher;
+    struct broker_publishing p = {.loop = ack->loop,
+                                  .tenant = ack->tenant,
+                                  .conn = c,
+                                  .token = ack->token,
+                                  .from_conn_id = c->conn_id,
+                                  .msg = ack->msg,
+                                  .pending_ack = ack};
+    uint8_t ignored;
+    if (ack->token && broker_slow_has_unconfirmed_refusal(c))
+        p.reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    else
+        publish_route(&p);
+    (void)!broker_publishing_end(&p, &ignored);
+    broker_conn_packet_end(c);
+}
+
+/* Callback of stores_qos2_receive. Answers can arrive out of order when a request was repeated. They are
+ * used in the order of the publishes. */
+static void receive_done(void *arg, const struct stores_exchange *exchange)
+{
+    struct broker_pending_ack *ack = arg;
+    struct broker_conn *c = ack->conn;
+    struct list *waiting = &c->publish.receiving;
+    ack->exchange = *exchange;
+    ack->is_ready = true;
+    broker_conn_ref(c);
+    while (!list_empty(waiting) &&
+           (ack = container_of(waiting->next, struct broker_pending_ack, link))->is_ready) {
+        list_del(&ack->link);
+        c->publish.receiving_count--;
+        if (ack->qos == 2)
+            route_exchange(ack);
+        else
+            route_queued(ack);
+    }
+    if (c->publish.receiving_count == 0 && session_is_ready(c->session))
+        broker_conn_resume_reading(c); /* a SUBSCRIBE or UNSUBSCRIBE may have waited */
+    broker_conn_unref(c);
+}
+
+/* Appends a publish to the queue that receive_done works off. Routing it ends its first delivery,
+ * which belongs to the publish itself. */
+static struct broker_pending_ack *receiving_append(struct broker_publishing *p)
+{
+    struct broker_pending_ack *ack = broker_delivery_begin(p);
+    ack->deliveries_left--;
+    ack->msg = codec_msg_dup(p->msg);
+    list_push_back(&p->conn->publish.receiving, &ack->link);
+    p->conn->publish.receiving_count++;
+    return ack;
+}
+
+/* Stores the packet identifier of a QoS 2 publish in the inbox of its publisher. */
+static int publish_receive(struct broker_publishing *p, const struct session_publish *in)
+{
+    struct broker_conn *c = p->conn;
+    struct broker_pending_ack *ack = receiving_append(p);
+    ack->packet_id = in->packet_id;
+    struct stores_session s = broker_inbox_of(c);
+    stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
+    return BROKER_PUBLISH_E_PENDING;
+}
+
+/* A will has the time when it became due. Other messages get the present time. */
+static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
+                          struct codec_msg *msg)
+{
+    if (msg->hlc == 0)
+        msg->hlc = hlc_now_bounded(&l->hlc, net_loop_time(l->net));
+    struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
+    telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_INGRESS_QOS0 + msg->qos),
+                             msg->topic.n + msg->payload.n, 1);
+}
+
+int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)
+{
+    struct codec_msg msg;
+    memcpy(&msg, &in->msg, sizeof(msg));
+    publish_begin(c->loop, c->tenant, &msg);
+    broker_top_publish(c, msg.topic);
+    if (!broker_rights_admit_publish(c, &msg)) {
+        *out_reason = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
+        return 0;
+    }
+    struct broker_publishing p = {.loop = c->loop,
+                                  .tenant = c->tenant,
+                                  .conn = c,
+                                  .token = in->token,
+                                  .from_conn_id = c->conn_id,
+                                  .msg = &msg,
+                                  .may_be_delivered = in->is_dup};
+    if (in->is_stored)
+        return publish_receive(&p, in);
+    if (unlikely(c->publish.receiving_count > 0)) { /* it must not overtake a publish of QoS 2 */
+        broker_conn_packet_begin(c);
+        receiving_append(&p)->is_ready = true;
+        return BROKER_PUBLISH_E_PENDING;
+    }
+    publish_route(&p);
+    return broker_publishing_end(&p, out_reason);
+}
+
+void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
+                            const struct codec_msg *in, const struct broker_publish_done *done)
+{
+    struct codec_msg msg;
+    memcpy(&msg, in, sizeof(msg));
+    atomic_init(&msg.refs, 0);
+    publish_begin(l, tenant, &msg);
+    struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg, .done = done};
+    publish_route(&p);
+    uint8_t reason;
+    if (broker_publishing_end(&p, &reason) == 0 && done && done->fn)
+        done->fn(done->arg, reason);
+}

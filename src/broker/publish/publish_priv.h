@@ -1,0 +1,38 @@
+/* Processes a PUBLISH up to its acknowledgement.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+enum broker_publish_outcome {
+    BROKER_PUBLISH_E_PENDING = 1, /* broker_conn_ops.published will be called */
+};
+
+/* Routes a publish of a client. Returns 0 when it is done; *out_reason is then for the
+ * acknowledgement. */
+must_use int broker_publish(struct broker_conn *c, const struct session_publish *p,
+                            uint8_t *out_reason);
+
+/* Routes a message that no connected client published: a will, a $SYS topic or a message of the
+ * API. done may be NULL, and may be called before the function returns. */
+struct broker_publish_done {
+    void (*fn)(void *arg, uint8_t reason);
+    void *arg;
+    /* the client that left the message, for events; valid until fn is called; NULL: none */
+    const struct telemetry_event_client *from;
+    /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
+    bool (*is_needed)(void *arg);
+};
+void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
+                            const struct codec_msg *msg, const struct broker_publish_done *done);
+
+/* stores_host.will; arg is the broker. */
+void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
+
+static inline void broker_publish_conn_init(struct broker_conn *c)
+{
+    list_init(&c->publish.receiving);
+    list_init(&c->publish.ordered);
+    list_init(&c->publish.assigning);
+}

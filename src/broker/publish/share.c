@@ -1,0 +1,187 @@
+/* Chooses a member of a shared subscription. Rendezvous hashing: Thaler and Ravishankar, 1998.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/publish/share_priv.h"
+
+#include "base/hash.h"
+#include "broker/deliver/deliver_priv.h"
+#include "broker/peer/forward_priv.h"
+#include "broker/peer/isolation_priv.h"
+#include "stores/group.h"
+
+#define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
+
+static bool is_stalled(const struct broker_loop *l, const struct dist_receiver *r)
+{
+    return r->kind == DIST_KIND_MEMBER &&
+           atomic_load_explicit(&r->node->is_local, memory_order_relaxed) &&
+           broker_deliver_is_stalled(l->broker, broker_share_conn_id(r));
+}
+
+static _Atomic uint16_t *connected_slot(struct broker *b, struct str client, uint64_t incarnation)
+{
+    return &b->connected_sessions[hash_str(client, incarnation) % BROKER_CONNECTED_SLOTS];
+}
+
+void broker_share_set_connected(struct broker *b, struct str client, uint64_t incarnation,
+                                bool is_connected)
+{
+    atomic_fetch_add_explicit(connected_slot(b, client, incarnation), is_connected ? 1 : UINT16_MAX,
+                              memory_order_relaxed);
+}
+
+uint64_t broker_share_member_id(const struct dist_receiver *r)
+{
+    return hash_bytes(r->client, r->client_len, r->session) | 1;
+}
+
+bool broker_share_has_queue(const struct broker_loop *l, const struct broker_target_group *g,
+                            const struct codec_msg *msg)
+{
+    return (g->has_persistent || (g->has_acknowledging && msg->qos > 0)) &&
+           stores_has_long_queues(l->stores);
+}
+
+struct stores_receiver broker_share_queue(struct arena *a, const struct broker_target_group *g,
+                                          const struct codec_msg *msg)
+{
+    char filter[DIST_TEXT_MAX];
+    bool is_ordered = g->group->share == DIST_SHARE_ORDERED;
+    const struct str parts[] = {is_ordered ? STR(STORES_GROUP_PREFIX "$oshare/")
+                                           : STR(STORES_GROUP_PREFIX "$share/"),
+                                str_view(g->group->name, g->group->name_len), STR("/"),
+                                str_view(filter, dist_filter_text(g->filter, filter))};
+    char *name = arena_alloc(a, parts[0].n + parts[1].n + parts[2].n + parts[3].n);
+    size_t n = 0;
+    for (size_t i = 0; i < countof(parts); n += parts[i++].n)
+        memcpy(name + n, parts[i].p, parts[i].n);
+    return (struct stores_receiver){.client = str_view(name, n),
+                                    .qos = msg->qos,
+                                    .options =
+                                        is_ordered ? (uint8_t)hash_str(msg->publisher, 0) : 0};
+}
+
+void broker_share_mark_offline(struct broker_loop *l, uint64_t member)
+{
+    struct broker_offline_member *a =
+        &l->publish.offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
+    a->member = member;
+    a->until = usec_add(broker_loop_now(l), OFFLINE_USEC);
+}
+
+/* Tells whether a persistent member is known not to be connected. In a cluster it may be connected
+ * to another node, so that only a recent answer of its inbox counts. */
+static bool is_offline(const struct broker_loop *l, const struct dist_receiver *r)
+{
+    if (r->kind != DIST_KIND_INBOX ||
+        atomic_load_explicit(
+            connected_slot(l->broker, str_view(r->client, r->client_len), r->session),
+            memory_order_relaxed) != 0)
+        return false;
+    uint64_t member = broker_share_member_id(r);
+    const struct broker_offline_member *a =
+        &l->publish.offline_members[member % BROKER_OFFLINE_MEMBER_SLOTS];
+    return !l->broker->conf.cluster_view || (a->member == member && broker_loop_now(l) < a->until);
+}
+
+bool broker_share_needs_online_check(const struct broker_loop *l, const struct dist_group *g,
+                                     const struct dist_receiver *r)
+{
+    return l->broker->conf.cluster_view && g->share == DIST_SHARE_UNORDERED &&
+           dist_group_members(g)->count > 1 && r->kind == DIST_KIND_INBOX && !is_offline(l, r);
+}
+
+/* The message has no receiver, although there are members on nodes that are taken for dead. These
+ * nodes are told when they come back. */
+static void note_missed(struct broker_loop *l, const struct dist_members *m)
+{
+    for (uint32_t i = 0; i < m->count; i++)
+        if (!dist_receiver_is_live(m->member[i]))
+            broker_forward_note_missed(l, m->member[i]->node);
+}
+
+/* The member with the highest hash for this publisher wins, so that other publishers keep theirs
+ * when a member leaves. */
+static const struct dist_receiver *pick_ordered(const struct dist_members *m, struct str publisher)
+{
+    uint64_t publisher_hash = hash_str(publisher, 0), best_score = 0;
+    const struct dist_receiver *best = NULL;
+    for (uint32_t i = 0; i < m->count; i++) {
+        const struct dist_receiver *r = m->member[i];
+        if (!dist_receiver_is_live(r))
+            continue;
+        uint64_t score = hash_u64(
+            publisher_hash ^ hash_bytes(r->client, r->client_len, r->node ? r->node->epoch : 0));
+        if (!best || score > best_score) {
+            best = r;
+            best_score = score;
+        }
+    }
+    return best;
+}
+
+bool broker_share_was_asked(const struct broker_asked_members *a, const struct dist_receiver *r)
+{
+    uint64_t member = broker_share_member_id(r);
+    uint32_t i = 0;
+    while (i < a->count && a->member[i] != member)
+        i++;
+    return i < a->count;
+}
+
+/* Tells whether the inbox of the member has already said, for this message, that it is not
+ * connected. */
+static bool is_reported_offline(const struct broker_asked_members *a, const struct dist_receiver *r)
+{
+    return a && r->kind == DIST_KIND_INBOX && broker_share_was_asked(a, r);
+}
+
+static bool can_take_message(const struct broker_loop *l, const struct broker_asked_members *asked,
+                             const struct dist_receiver *r)
+{
+    return !is_stalled(l, r) && !is_offline(l, r) && !is_reported_offline(asked, r);
+}
+
+static uint32_t next_turn(struct broker_loop *l, const struct broker_target_group *g)
+{
+    struct broker_share_turn *turn = &l->publish.share_turns[g->id % BROKER_SHARE_TURN_SLOTS];
+    if (turn->group_id != g->id)
+        *turn = (struct broker_share_turn){g->id, (uint32_t)hash_u64(turn->next + 1)};
+    return turn->next++;
+}
+
+/* Members take turns. The first living one is used if none is able to take the message now. */
+static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
+                                                    const struct dist_members *m, uint32_t turn,
+                                                    const struct broker_asked_members *asked)
+{
+    const struct dist_receiver *fallback = NULL;
+    uint32_t first = turn % m->count;
+    for (uint32_t i = 0; i < m->count; i++) {
+        const struct dist_receiver *r = m->member[(first + i) % m->count];
+        if (!dist_receiver_is_live(r))
+            continue;
+        if (can_take_message(l, asked, r))
+            return r;
+        fallback = fallback ? fallback : r;
+    }
+    return fallback;
+}
+
+const struct dist_receiver *broker_share_pick(struct broker_loop *l,
+                                              const struct broker_target_group *g,
+                                              const struct codec_msg *msg,
+                                              const struct broker_asked_members *asked)
+{
+    const struct dist_members *m = dist_group_members(g->group);
+    const struct dist_receiver *r = g->group->share == DIST_SHARE_ORDERED
+                                        ? pick_ordered(m, msg->publisher)
+                                        : pick_round_robin(l, m, next_turn(l, g), asked);
+    if (likely(r) || msg->qos == 0)
+        return r;
+    /* A node that was cut off may take living nodes for dead, so it tries a member anyway. */
+    if (!broker_isolation_has_contact(l))
+        return m->member[0];
+    note_missed(l, m);
+    return NULL;
+}

@@ -1,0 +1,67 @@
+/* The fields of a connection and of an event loop that only publish/ uses.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/buf.h"
+#include "base/list.h"
+#include "net/loop.h"
+
+#define BROKER_SHARE_TURN_SLOTS 1024    /* Groups that share a slot choose at random. */
+#define BROKER_OFFLINE_MEMBER_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
+
+/* A persistent member of a shared subscription whose inbox said that it is not connected. */
+struct broker_offline_member {
+    uint64_t member;
+    usec_t until;
+};
+
+/* The sample of publishes that top.c counts. */
+struct broker_top_state {
+    uint32_t until_sample; /* publishes until the next one of the sample */
+    uint32_t weight;       /* the number of publishes that it stands for */
+    uint32_t step;         /* about every step-th publish is in the sample */
+    uint32_t sample_count; /* publishes counted with this step */
+    uint64_t uncounted;    /* publishes that no sample has counted */
+    uint64_t period_count; /* publishes in this period */
+    struct net_timer timer;
+    struct broker_top_window *window[2]; /* current and previous; NULL: not used yet */
+    struct buf text;                     /* scratch space for a topic prefix */
+};
+
+struct broker_publish_conn {
+    /* Its publishes that wait, in their order: until a packet identifier is stored (publish.c), until they
+     * can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
+    struct list receiving, ordered, assigning;
+    uint32_t receiving_count;
+    uint32_t held_count; /* its messages in held_publish.c */
+    size_t ordered_bytes;
+    uint64_t retained_hlc;                    /* when the client sent its latest retained message */
+    struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
+};
+
+struct broker_publish_loop {
+    struct broker_top_state top;
+    struct list unmatched; /* messages that wait for pending subscriptions of any loop (order.c) */
+    struct net_timer unmatched_timer;
+    uint64_t asking_count; /* publishers that ask for room (backpressure.c) */
+    struct broker_askers { /* the publishers that have asked in this period and the one before */
+        uint64_t period, count, previous_count;
+    } askers;
+    uint64_t early_acked_bytes;  /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
+    uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
+    bool has_unfinished_waiting; /* publishers wait until there are fewer */
+    struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
+        struct list waiting;
+        uint64_t qos0_count;
+        usec_t behind_since; /* when publishes first found the index behind; 0: it is up to date */
+        usec_t quiet_until;  /* no log line about held publishes before this time */
+        struct net_timer timer;
+    } held;
+    /* by hash: the next member of a shared subscription that gets messages directly (share.c) */
+    struct broker_share_turn {
+        uint64_t group_id;
+        uint32_t next;
+    } share_turns[BROKER_SHARE_TURN_SLOTS];
+    struct broker_offline_member offline_members[BROKER_OFFLINE_MEMBER_SLOTS];
+};

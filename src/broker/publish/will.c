@@ -1,0 +1,62 @@
+/* Publishes the wills that the inbox store reports as due.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/publish/publish_priv.h"
+
+#include "base/mem.h"
+#include "broker/report/failure_priv.h"
+
+/* A will that is being published. */
+struct will {
+    struct broker_loop *loop;
+    struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
+    uint64_t id;
+    bool is_obsolete; /* another node has published it, or will do so */
+};
+
+/* Tells whether this node must still publish a will that had to wait. If another node became the
+ * leader in the meantime, that node publishes the will and lets the client reconnect. Our copy
+ * would then follow newer messages of the client. */
+static bool will_is_needed(void *arg)
+{
+    struct will *w = arg;
+    w->is_obsolete = !stores_will_is_due(w->loop->stores, w->from.tenant, w->from.client_id, w->id);
+    return !w->is_obsolete;
+}
+
+/* Callback when a will has been published. The store publishes it again unless this is reported. A
+ * will that exceeds a limit would exceed it again, and its client would wait for it. */
+static void will_done(void *arg, uint8_t reason)
+{
+    struct will *w = arg;
+    const struct telemetry_event_client *from = &w->from;
+    bool is_published = reason < 0x80;
+    bool was_sent = is_published && !w->is_obsolete;
+    /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
+    bool is_still_due = !w->is_obsolete && will_is_needed(w);
+    if (was_sent || is_still_due)
+        broker_loop_report(w->loop, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
+                           is_published ? "" : codec_mqtt_reason_text(reason));
+    if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
+        stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
+    const char *owned[] = {from->user.p, from->client_id.p, from->address.p, from->topic.p};
+    for (size_t i = 0; i < countof(owned); i++)
+        mem_free((void *)(uintptr_t)owned[i]);
+    mem_free(w);
+}
+
+void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will)
+{
+    struct broker *b = arg;
+    struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
+    if (!tenant)
+        return;
+    struct will *w = mem_new(sizeof(*w));
+    w->loop = &b->loop[loop];
+    w->id = will->id;
+    w->from =
+        (struct telemetry_event_client){tenant->name, str_dup(will->user), str_dup(will->client),
+                                        str_dup(will->address), str_dup(will->msg->topic)};
+    struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
+    broker_publish_message(w->loop, tenant, will->msg, &done);
+}

@@ -1,0 +1,22 @@
+/* Raises events about a client.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/report/report_priv.h"
+
+#include "broker/report/failure_priv.h"
+#include "broker/report/trace_priv.h"
+
+void broker_report_topic(const struct broker_conn *c, enum telemetry_event_id id, struct str topic,
+                         const char *detail)
+{
+    if (broker_trace_is_on(c->loop))
+        broker_trace_event(c, id, topic, detail);
+    char address[NET_ADDRESS_TEXT] = "";
+    const struct net_address *peer = c->stream ? net_stream_peer(c->stream) : c->closed_address;
+    if (peer &&
+        (telemetry_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
+        (void)net_address_format(peer, address);
+    struct telemetry_event_client client = {c->tenant->name, c->user, session_client_id(c->session),
+                                            str_of(address), topic};
+    broker_loop_report(c->loop, id, &client, detail ? detail : "");
+}

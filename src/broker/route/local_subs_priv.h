@@ -1,0 +1,65 @@
+/* The live subscriptions of this node. The match index has one route per tenant and filter, however
+ * many clients of the node subscribe.
+ *
+ * The index keeps one pointer for the broker beside each filter, the host slot. It points to a
+ * broker_filter with the subscribers of each loop. A mask tells all loops which loops have
+ * subscribers. Each filter has a home loop, chosen by hash. Only the home loop adds and removes the
+ * route of the node and sets bits of the mask, so that the last UNSUBSCRIBE on one loop cannot undo
+ * the first SUBSCRIBE on another.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/loop_priv.h"
+
+/* One subscription of one connected clean session. */
+struct broker_sub {
+    struct broker_filter *filter; /* NULL: a subscription that is still being added */
+    struct broker_conn *conn;     /* NULL: the client left while the subscription was being added */
+    struct broker_sub *next;      /* the next subscription of the same connection */
+    uint32_t member_index : 31;   /* index in the list of the filter for this loop */
+    /* access rules allow only a part of the topics: check each message */
+    uint32_t needs_acl_check : 1;
+    uint32_t sub_id : 28;         /* Subscription Identifier, 0: none */
+    uint32_t qos : 2;
+    uint32_t no_local : 1;
+    uint32_t as_published : 1; /* Retain As Published */
+};
+
+/* The subscribers of one filter on one loop. Only that loop uses the list. */
+struct broker_members {
+    struct broker_sub **sub;
+    uint32_t count, cap;
+};
+
+struct broker_filter {
+    _Atomic uint64_t mask; /* loops with subscribers */
+    struct broker_tenant *tenant;
+    uint32_t text_len;
+    struct broker_members loop[]; /* [loop_count], followed by the text of the filter */
+};
+
+struct str broker_filter_text(const struct broker *b, const struct broker_filter *f);
+
+/* The result of a subscription: 0 or a value of enum outcome. With 0, sub is in the list of
+ * the filter. */
+typedef void broker_local_subs_done(struct broker_loop *l, struct broker_sub *sub, int outcome,
+                                    void *arg);
+
+/* Subscribes `sub`, which belongs to a connection of l. done is called now or in a later turn, when
+ * the index of this node matches the subscription. */
+void broker_local_subs_join(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
+                            struct broker_sub *sub, broker_local_subs_done *done, void *arg);
+
+/* Removes sub from the list of its filter. The last subscriber of a loop informs the home loop. The
+ * caller then owns sub. */
+void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub);
+
+/* The loop that adds and removes the route of this filter. Any thread. */
+struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker_tenant *tenant,
+                                           struct str filter);
+
+/* Tells whether this node has subscribers of the filter, or is adding one. Call it on the home
+ * loop. */
+bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenant *tenant,
+                                   struct str filter);

@@ -1,0 +1,30 @@
+/* The fields of a connection and of an event loop that only route/ uses.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/list.h"
+#include "base/map.h"
+#include "net/loop.h"
+
+struct broker_loop;
+
+struct broker_route_loop {
+    struct map
+        route_changes;       /* filters with this home loop whose route is being added or removed */
+    uint64_t member_version; /* counts changes of the subscribers of this loop */
+    struct broker_target_cache {
+        struct map by_topic;
+        struct net_timer sweep;
+        struct dist_match *match;           /* scratch space for one match */
+        struct broker_targets *from_lookup; /* the result of broker_targets_from_lookup */
+    } targets;
+    struct dist_index *pending_subs; /* those of this loop that the index does not have yet */
+    struct broker_lookups {          /* topics that other nodes match for this one (lookup.c) */
+        struct map by_topic;         /* lookups that have not been sent */
+        struct list unsent, in_flight;
+        unsigned in_flight_count;
+        void (*done)(struct broker_loop *l);
+        bool is_failing; /* the last lookup got no answer */
+    } lookups;
+};

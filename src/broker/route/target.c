@@ -1,0 +1,374 @@
+/* The cache of receivers by topic, one per loop.
+ *
+ * 1. An entry with current versions names only live connections.
+ * 2. An entry names each connection once.
+ * 3. The cache has at most BROKER_TARGETS_MAX entries.
+ * 4. An entry that was not used for IDLE_USEC is freed at the next sweep.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/route/target_priv.h"
+
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/mem.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/core/conn_priv.h"
+#include "broker/route/local_subs_priv.h"
+#include "dist/index.h"
+
+#define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
+
+struct topic_key {
+    struct broker_tenant *tenant;
+    struct str topic;
+};
+
+static bool targets_eq(const void *item, const void *key)
+{
+    const struct broker_targets *t = item;
+    const struct topic_key *k = key;
+    return t->tenant == k->tenant && str_eq(t->topic, k->topic);
+}
+
+static struct broker_targets *targets_free(struct broker_targets *t)
+{
+    mem_free(t->local);
+    mem_free(t->for_own_message);
+    mem_free(t->sub_id);
+    mem_free(t->node);
+    mem_free(t->dead);
+    mem_free(t->inbox);
+    mem_free(t->group);
+    return mem_free(t);
+}
+
+static void entries_free(struct broker_loop *l, struct map *entries)
+{
+    size_t at = 0;
+    for (struct broker_targets *t; (t = map_next(entries, &at)) != NULL;) {
+        struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
+        telemetry_metric_add(m, METRIC_ROUTE_CACHE_EVICT, 1);
+        telemetry_metric_sub(m, METRIC_ROUTE_CACHE_SIZE, 1);
+        targets_free(t);
+    }
+    map_deinit(entries);
+}
+
+/* Returns true if the entry was not used since the last sweep, and clears its mark for the next
+ * one. */
+static bool check_idle(void *arg, void *item)
+{
+    struct broker_targets *t = item;
+    (void)arg;
+    bool was_used = t->is_used;
+    t->is_used = false;
+    return !was_used;
+}
+
+static void sweep(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    struct map idle = {0};
+    map_split(&l->route.targets.by_topic, &idle, check_idle, NULL);
+    entries_free(l, &idle);
+    if (l->route.targets.by_topic.count > 0)
+        net_timer_set(l->net, &l->route.targets.sweep, usec_add(now, IDLE_USEC));
+    else
+        map_deinit(&l->route.targets.by_topic);
+}
+
+void broker_targets_init(struct broker_loop *l)
+{
+    net_timer_init(&l->route.targets.sweep, sweep, l);
+    l->route.targets.match = mem_new(sizeof(*l->route.targets.match));
+    l->route.targets.from_lookup = mem_new(sizeof(*l->route.targets.from_lookup));
+}
+
+void broker_targets_deinit(struct broker_loop *l)
+{
+    map_deinit(&l->route.route_changes);
+    net_timer_del(l->net, &l->route.targets.sweep);
+    entries_free(l, &l->route.targets.by_topic);
+    l->route.targets.from_lookup = targets_free(l->route.targets.from_lookup);
+    if (l->route.targets.match)
+        dist_match_deinit(l->route.targets.match);
+    l->route.targets.match = mem_free(l->route.targets.match);
+}
+
+/* ---- creating an entry ---- */
+
+static void add_members(struct broker_targets *t, const struct broker_members *m)
+{
+    t->local = mem_grow(t->local, &t->local_cap, t->local_count + m->count, sizeof(*t->local));
+    for (uint32_t i = 0; i < m->count; i++) {
+        const struct broker_sub *s = m->sub[i];
+        if (s->needs_acl_check && !broker_rights_may_read(s->conn, t->topic))
+            continue;
+        struct broker_target *x = &t->local[t->local_count++];
+        *x = (struct broker_target){.conn = s->conn, .qos = (uint8_t)s->qos};
+        x->flags = (uint8_t)((s->no_local ? BROKER_TARGET_NO_LOCAL : 0) |
+                             (s->as_published ? BROKER_TARGET_AS_PUBLISHED : 0));
+        if (s->sub_id) {
+            t->sub_id =
+                mem_grow(t->sub_id, &t->sub_id_cap, t->sub_id_count + 1, sizeof(*t->sub_id));
+            x->sub_id_at = (uint32_t)t->sub_id_count;
+            x->sub_id_count = 1;
+            t->sub_id[t->sub_id_count++] = s->sub_id;
+        }
+    }
+}
+
+static void add_node_once(const struct dist_node ***list, size_t *count, size_t *cap,
+                          const struct dist_node *n)
+{
+    for (size_t i = 0; i < *count; i++)
+        if ((*list)[i] == n)
+            return;
+    *list = mem_grow(*list, cap, *count + 1, sizeof(struct dist_node *));
+    (*list)[(*count)++] = n;
+}
+
+/* Adds the node of a route: its live subscribers if it is this node, else the node itself. */
+static void add_node(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f,
+                     const struct dist_node *n)
+{
+    if (unlikely(atomic_load_explicit(&n->is_dead, memory_order_relaxed))) {
+        add_node_once(&t->dead, &t->dead_count, &t->dead_cap, n);
+        return;
+    }
+    if (atomic_load_explicit(&n->is_local, memory_order_relaxed)) {
+        const struct broker_filter *local_subs = dist_filter_host(f);
+        if (!local_subs)
+            return;
+        uint64_t mask = atomic_load_explicit(&local_subs->mask, memory_order_acquire);
+        t->loops |= mask & ~((uint64_t)1 << l->index);
+        if (mask >> l->index & 1)
+            add_members(t, &local_subs->loop[l->index]);
+        return;
+    }
+    add_node_once(&t->node, &t->node_count, &t->node_cap, n);
+}
+
+struct broker_target_group broker_target_group_of(const struct dist_group *g,
+                                                  const struct dist_filter *f)
+{
+    char text[DIST_TEXT_MAX];
+    uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
+    struct broker_target_group target = {
+        .group = g, .filter = f, .id = hash_bytes(g->name, g->name_len, filter)};
+    const struct dist_members *m = dist_group_members(g);
+    for (uint32_t i = 0; i < m->count; i++) {
+        target.has_persistent |= m->member[i]->kind == DIST_KIND_INBOX;
+        target.has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
+    }
+    return target;
+}
+
+static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
+{
+    const struct dist_node *n = dist_filter_first_node(f);
+    if (n)
+        add_node(l, t, f, n);
+    for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r)) {
+        if (r->kind == DIST_KIND_NODE) {
+            add_node(l, t, f, r->node);
+            continue;
+        }
+        t->inbox =
+            mem_grow(t->inbox, &t->inbox_cap, t->inbox_count + 1, sizeof(struct dist_receiver *));
+        t->inbox[t->inbox_count++] = r;
+    }
+    for (const struct dist_group *g = dist_filter_groups(f); g; g = dist_group_next(g)) {
+        t->group = mem_grow(t->group, &t->group_cap, t->group_count + 1, sizeof(*t->group));
+        t->group[t->group_count++] = broker_target_group_of(g, f);
+    }
+}
+
+/* The oldest connection first. */
+static int target_cmp(const void *a, const void *b)
+{
+    uint64_t x = ((const struct broker_target *)a)->conn->conn_id;
+    uint64_t y = ((const struct broker_target *)b)->conn->conn_id;
+    return x < y ? -1 : x > y;
+}
+
+/* Adds the subscriptions of b to a. The client gets one copy with the highest QoS and all
+ * subscription identifiers. */
+static void target_merge(struct broker_targets *t, struct broker_target *a,
+                         const struct broker_target *b)
+{
+    a->qos = a->qos > b->qos ? a->qos : b->qos;
+    a->flags |= b->flags;
+    if (b->sub_id_count == 0)
+        return;
+    size_t n = a->sub_id_count + (size_t)b->sub_id_count;
+    t->sub_id = mem_grow(t->sub_id, &t->sub_id_cap, t->sub_id_count + n, sizeof(*t->sub_id));
+    uint32_t at = (uint32_t)t->sub_id_count;
+    memcpy(t->sub_id + at, t->sub_id + a->sub_id_at, a->sub_id_count * sizeof(uint32_t));
+    memcpy(t->sub_id + at + a->sub_id_count, t->sub_id + b->sub_id_at,
+           b->sub_id_count * sizeof(uint32_t));
+    t->sub_id_count += n;
+    a->sub_id_at = at;
+    a->sub_id_count = (uint16_t)n;
+}
+
+/* x has all subscriptions of one session, some of them with No Local. Merges the other ones into
+ * the target for messages that the session publishes itself. */
+static void add_for_own_message(struct broker_targets *t, const struct broker_target *x,
+                                size_t count)
+{
+    struct broker_target own = {0};
+    for (size_t i = 0; i < count; i++) {
+        if (x[i].flags & BROKER_TARGET_NO_LOCAL)
+            continue;
+        if (own.conn)
+            target_merge(t, &own, &x[i]);
+        else
+            own = x[i];
+    }
+    if (!own.conn)
+        return;
+    t->for_own_message =
+        mem_grow(t->for_own_message, &t->own_cap, t->own_count + 1, sizeof(*t->for_own_message));
+    t->for_own_message[t->own_count++] = own;
+}
+
+const struct broker_target *broker_target_for_own_message(const struct broker_targets *t,
+                                                          const struct broker_target *x)
+{
+    for (size_t i = 0; i < t->own_count; i++)
+        if (t->for_own_message[i].conn == x->conn)
+            return &t->for_own_message[i];
+    return NULL;
+}
+
+/* Merges the subscriptions of each connection, as a client gets one copy of a message. */
+static void merge_local(struct broker_targets *t)
+{
+    if (t->local_count < 2)
+        return;
+    qsort(t->local, t->local_count, sizeof(*t->local), target_cmp);
+    size_t n = 0;
+    for (size_t i = 0, next; i < t->local_count; i = next) {
+        struct broker_target all = t->local[i];
+        for (next = i + 1; next < t->local_count && t->local[next].conn == all.conn; next++)
+            target_merge(t, &all, &t->local[next]);
+        if (next > i + 1 && (all.flags & BROKER_TARGET_NO_LOCAL))
+            add_for_own_message(t, &t->local[i], next - i);
+        t->local[n++] = all;
+    }
+    t->local_count = n;
+}
+
+static int receiver_cmp(const void *a, const void *b)
+{
+    const struct dist_receiver *x = *(const struct dist_receiver *const *)a;
+    const struct dist_receiver *y = *(const struct dist_receiver *const *)b;
+    return str_cmp(str_view(x->client, x->client_len), str_view(y->client, y->client_len));
+}
+
+static void resolve_begin(struct broker_loop *l, struct broker_targets *t)
+{
+    t->local_subs_version =
+        atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
+    t->member_version = l->route.member_version;
+    t->loops = 0;
+    t->local_count = t->own_count = t->sub_id_count = 0;
+    t->node_count = t->dead_count = t->inbox_count = t->group_count = 0;
+}
+
+static void resolve_end(struct broker_targets *t, size_t filters)
+{
+    if (filters > 1)
+        merge_local(t);
+    if (t->inbox_count > 1)
+        qsort(t->inbox, t->inbox_count, sizeof(struct dist_receiver *), receiver_cmp);
+}
+
+/* Matches the topic in the index and rebuilds the entry. */
+static void resolve(struct broker_loop *l, struct broker_targets *t)
+{
+    struct dist_match *m = l->route.targets.match;
+    resolve_begin(l, t);
+    dist_index_match(l->routes, t->tenant->name, t->topic, m);
+    t->index_version = m->version;
+    for (size_t i = 0; i < m->count; i++)
+        add_filter(l, t, m->filter[i]);
+    resolve_end(t, m->count);
+}
+
+/* Adds the live subscribers of a filter on this node, and ignores its other routes. */
+static void add_local_routes(struct broker_loop *l, struct broker_targets *t,
+                             const struct dist_filter *f)
+{
+    const struct dist_node *n = dist_filter_live_node(f);
+    if (n && atomic_load_explicit(&n->is_local, memory_order_relaxed))
+        add_node(l, t, f, n);
+    for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r))
+        if (r->kind == DIST_KIND_NODE &&
+            atomic_load_explicit(&r->node->is_local, memory_order_relaxed))
+            add_node(l, t, f, r->node);
+}
+
+/* Takes the live subscribers of this node from its own index, as the other index does not have
+ * them. */
+const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
+                                                        struct broker_tenant *tenant,
+                                                        struct str topic,
+                                                        const struct dist_index *index)
+{
+    struct broker_targets *t = l->route.targets.from_lookup;
+    struct dist_match *m = l->route.targets.match;
+    t->tenant = tenant;
+    t->topic = topic;
+    resolve_begin(l, t);
+    dist_index_match(l->routes, tenant->name, topic, m);
+    for (size_t i = 0; i < m->count; i++)
+        add_local_routes(l, t, m->filter[i]);
+    size_t filters = m->count;
+    dist_index_match(index, tenant->name, topic, m);
+    for (size_t i = 0; i < m->count; i++)
+        add_filter(l, t, m->filter[i]);
+    resolve_end(t, filters);
+    return t;
+}
+
+static struct broker_targets *targets_new(struct broker_loop *l, const struct topic_key *key,
+                                          uint64_t hash)
+{
+    struct broker_target_cache *c = &l->route.targets;
+    if (c->by_topic.count >= BROKER_TARGETS_MAX)
+        entries_free(l, &c->by_topic);
+    if (!net_timer_is_set(&c->sweep))
+        net_timer_set(l->net, &c->sweep, usec_add(broker_loop_now(l), IDLE_USEC));
+    struct broker_targets *t = mem_new(sizeof(*t) + key->topic.n);
+    memcpy(t->text, key->topic.p, key->topic.n);
+    t->topic = str_view(t->text, key->topic.n);
+    t->tenant = key->tenant;
+    map_put(&c->by_topic, hash, t);
+    telemetry_metric_add(broker_loop_metrics(l, key->tenant), METRIC_ROUTE_CACHE_SIZE, 1);
+    return t;
+}
+
+/* Returns the cached entry of the topic, and rebuilds it first if any subscription has changed. */
+const struct broker_targets *broker_targets_match(struct broker_loop *l,
+                                                  struct broker_tenant *tenant, struct str topic)
+{
+    struct topic_key key = {tenant, topic};
+    uint64_t hash = hash_str(topic, l->broker->seed + tenant->index);
+    struct broker_targets *t = map_find(&l->route.targets.by_topic, hash, targets_eq, &key);
+    bool is_fresh = t && t->member_version == l->route.member_version &&
+                    t->index_version == dist_index_version(l->routes) &&
+                    t->local_subs_version ==
+                        atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
+    struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
+    telemetry_metric_add(m, is_fresh ? METRIC_ROUTE_CACHE_HIT : METRIC_ROUTE_CACHE_MISS, 1);
+    if (unlikely(!t))
+        t = targets_new(l, &key, hash);
+    t->is_used = true;
+    if (likely(is_fresh))
+        return t;
+    resolve(l, t);
+    return t;
+}
