@@ -107,7 +107,7 @@ static void on_answer(struct broker_question *q)
     a->will_done = NULL;
     if (!will_done)
         broker_conn_resume_reading(q->conn);
-    else if (session_state_get(q->conn->session) != SESSION_ST_ENDED)
+    else if (!broker_conn_has_ended(q->conn))
         will_done(q->conn);
 }
 

@@ -29,11 +29,6 @@ struct filter_check {
     struct filter_question slot[PARALLEL_MAX];
 };
 
-static bool has_ended(const struct broker_conn *c)
-{
-    return session_state_get(c->session) == SESSION_ST_ENDED;
-}
-
 static void verdict_take(struct filter_question *slot)
 {
     const struct auth_http_request *http = &slot->question.http;
@@ -53,7 +48,8 @@ static void slot_advance(struct filter_question *slot)
     struct filter_check *check = slot->check;
     struct broker_conn *c = check->conn;
     struct stores_session_filter sub;
-    while (!check->failure && !has_ended(c) && stores_session_filter(&check->rest, &sub)) {
+    while (!check->failure && !broker_conn_has_ended(c) &&
+           stores_session_filter(&check->rest, &sub)) {
         if (codec_topic_filter_parse(sub.filter, NULL, &slot->filter) ||
             !broker_access_needs_answer(c, slot->filter.filter, sub.qos))
             continue;
@@ -72,7 +68,7 @@ static void check_end_if_complete(struct filter_check *check, enum outcome outco
     struct broker_conn *c = check->conn;
     if (check->waiting_count > 0)
         return;
-    if (!has_ended(c))
+    if (!broker_conn_has_ended(c))
         check->done(c, outcome, check->failure);
     for (size_t i = 0; i < PARALLEL_MAX; i++)
         broker_question_deinit(&check->slot[i].question);

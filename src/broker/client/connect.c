@@ -1,4 +1,4 @@
-/* Processes a CONNECT.
+/* Processes a CONNECT, and gives up what it has acquired when the connection ends.
  *
  *   broker_connect_authenticate  authenticates the client (auth.h)  -> AUTHENTICATED or REFUSED
  *   broker_connect_attach        claims the client identifier; ends older connections cluster-wide
@@ -64,17 +64,6 @@ void broker_connect_state_free(struct broker_conn *c)
         auth_end(&c->client.connecting->auth);
     }
     c->client.connecting = mem_free(c->client.connecting);
-}
-
-void broker_connect_abandon(struct broker_conn *c)
-{
-    if (c->client.connecting)
-        auth_abandon(&c->client.connecting->auth);
-}
-
-static bool has_ended(const struct broker_conn *c)
-{
-    return session_state_get(c->session) == SESSION_ST_ENDED;
 }
 
 static void refuse(struct broker_conn *c, enum session_end_cause cause, uint8_t reason)
@@ -214,7 +203,7 @@ static void login_done(struct auth_request *auth, enum auth_outcome outcome)
                                 : is_rejected      ? AUTH_THROTTLE_FAILED
                                                    : AUTH_THROTTLE_UNDECIDED,
                                 broker_loop_now(c->loop));
-    if (!has_ended(c)) {
+    if (!broker_conn_has_ended(c)) {
         if (outcome != AUTH_OK && outcome != AUTH_E_MORE)
             telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_AUTH_FAILURE, 1);
         auth_outcome_apply(c, outcome);
@@ -228,7 +217,7 @@ static void on_hash_check(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     struct broker_connect_state *state = c->client.connecting;
-    if (has_ended(c))
+    if (broker_conn_has_ended(c))
         return;
     if (auth_is_hashing(&state->auth) && net_stream_is_closed_by_peer(c->stream) &&
         (!net_stream_has_unread(c->stream) ||
@@ -256,7 +245,7 @@ static void on_login_wait(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     (void)now;
-    if (!has_ended(c))
+    if (!broker_conn_has_ended(c))
         login_begin(c);
 }
 
@@ -385,9 +374,26 @@ static void refuse_for_store_error(struct broker_conn *c, enum outcome outcome)
            is_busy ? CODEC_MQTT_RC_SERVER_BUSY : CODEC_MQTT_RC_SERVER_UNAVAILABLE);
 }
 
+#define FROM(state) (1u << BROKER_CONN_##state)
+
+static void state_set(struct broker_conn *c, enum broker_conn_state next)
+{
+    static const unsigned follows[] = {
+        [BROKER_CONN_CLAIMING] = FROM(LOGIN),
+        [BROKER_CONN_CLAIMED] = FROM(CLAIMING) | FROM(ATTACHING),
+        [BROKER_CONN_ATTACHING] = FROM(CLAIMED),
+        [BROKER_CONN_ATTACHED] = FROM(ATTACHING),
+        [BROKER_CONN_FINISHING] = FROM(ATTACHED),
+        [BROKER_CONN_DETACHING] = FROM(ATTACHING) | FROM(ATTACHED) | FROM(FINISHING),
+        [BROKER_CONN_RELEASED] = ~(FROM(LOGIN) | FROM(RELEASED)),
+    };
+    must(follows[next] & 1u << c->state);
+    c->state = next;
+}
+
 static void claim_release(struct broker_conn *c)
 {
-    c->is_claimed = false;
+    state_set(c, BROKER_CONN_RELEASED);
     directory_release(stores_directory(c->loop->stores), c->tenant->name,
                       session_client_id(c->session), c->conn_id);
 }
@@ -395,9 +401,49 @@ static void claim_release(struct broker_conn *c)
 static void detach_done(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
-    (void)outcome;
+    (void)outcome; /* Any outcome means that the session no longer belongs to this connection. */
     claim_release(c);
     broker_conn_unref(c);
+}
+
+void broker_connect_detach(struct broker_conn *c)
+{
+    if (!broker_inbox_reader_exists(c)) {
+        claim_release(c);
+        return;
+    }
+    state_set(c, BROKER_CONN_DETACHING);
+    struct stores_session s = broker_inbox_of(c);
+    struct stores_detach d = {c->client.detach_expiry_sec, !c->client.is_will_due,
+                              broker_inbox_reader_commit_last(c)};
+    broker_conn_ref(c);
+    stores_detach(c->loop->stores, &s, &d, detach_done, c);
+}
+
+/* The callback of a claim or an attach in progress finds the session ended, and releases everything. */
+void broker_connect_end(struct broker_conn *c, const struct session_end *end)
+{
+    if (c->client.connecting) /* a password that still waits is not hashed */
+        auth_abandon(&c->client.connecting->auth);
+    c->client.detach_expiry_sec = end->expiry_sec;
+    c->client.is_will_due = end->will == SESSION_WILL_DUE;
+    if (c->state == BROKER_CONN_ATTACHING)
+        stores_attach_abandon(c->loop->stores, c->tenant->name, session_client_id(c->session),
+                              c->conn_id);
+    else if (c->state == BROKER_CONN_ATTACHED && c->packets_in_progress > 0)
+        state_set(c, BROKER_CONN_FINISHING);
+    else if (c->state == BROKER_CONN_ATTACHED || c->state == BROKER_CONN_CLAIMED)
+        broker_connect_detach(c);
+}
+
+/* The inbox was not attached or cleared, or the connection has ended meanwhile. */
+static void attach_failed(struct broker_conn *c, enum outcome outcome)
+{
+    state_set(c, BROKER_CONN_CLAIMED);
+    if (broker_conn_has_ended(c))
+        claim_release(c);
+    else
+        refuse_for_store_error(c, outcome);
 }
 
 /* Passes the state of the inbox to the session, including unfinished QoS 2 exchanges in both
@@ -426,25 +472,22 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
 static void connect_attached(void *arg, const struct stores_attached *a)
 {
     struct broker_conn *c = arg;
-    c->is_attaching = false;
     if (a->outcome != OUTCOME_OK) {
-        if (!has_ended(c))
-            refuse_for_store_error(c, a->outcome);
-        else
-            claim_release(c);
+        attach_failed(c, a->outcome);
         broker_conn_unref(c);
         return;
     }
     /* The connection broke in the meantime: detach the inbox as after any lost connection. */
-    if (has_ended(c)) {
+    if (broker_conn_has_ended(c)) {
         struct stores_session s = {c->tenant->name, session_client_id(c->session), a->incarnation,
                                    a->attach_seq};
         struct stores_detach d = {session_expiry_sec(c->session), false,
                                   broker_inbox_reader_sent_before(a)};
+        state_set(c, BROKER_CONN_DETACHING);
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
         return;
     }
-    c->is_attached = true;
+    state_set(c, BROKER_CONN_ATTACHED);
     broker_inbox_reader_begin(c, a);
     session_notify_attached(c, a);
     if (c->is_open && a->is_present && a->has_groups)
@@ -458,14 +501,11 @@ static void connect_attached(void *arg, const struct stores_attached *a)
 static void connect_cleared(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
-    c->is_attaching = false;
-    if (has_ended(c)) {
-        claim_release(c);
-    } else if (outcome != OUTCOME_OK) {
-        refuse_for_store_error(c, outcome);
+    if (broker_conn_has_ended(c) || outcome != OUTCOME_OK) {
+        attach_failed(c, outcome);
     } else {
-        struct session_event ev = {.type = SESSION_EV_ATTACHED};
-        broker_conn_step(c, &ev);
+        state_set(c, BROKER_CONN_ATTACHED);
+        broker_conn_step(c, &(struct session_event){.type = SESSION_EV_ATTACHED});
     }
     broker_conn_unref(c);
 }
@@ -530,8 +570,8 @@ static void inbox_attach(struct broker_conn *c)
 {
     const struct session_attach *a = &c->client.connecting->attach;
     const struct session_settings *s = &c->settings->value;
+    state_set(c, BROKER_CONN_ATTACHING);
     if (!needs_inbox(a)) {
-        c->is_attaching = true;
         stores_clean_start(c->loop->stores, c->tenant->name, a->client_id, c->conn_id,
                            connect_cleared, c);
         return;
@@ -553,7 +593,6 @@ static void inbox_attach(struct broker_conn *c)
         .will = a->will,
         .will_delay_sec = a->will_delay_sec,
     };
-    c->is_attaching = true;
     stores_attach(c->loop->stores, &at, connect_attached, c);
 }
 
@@ -574,20 +613,17 @@ static void on_subscriptions_checked(struct broker_conn *c, enum outcome outcome
 static void connect_claimed(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
-    if (outcome != OUTCOME_OK) {
-        if (!has_ended(c))
-            refuse_for_store_error(c, outcome);
+    if (outcome != OUTCOME_OK || broker_conn_has_ended(c) || has_given_up(c)) {
+        if (outcome == OUTCOME_OK)
+            claim_release(c);
+        else
+            state_set(c, BROKER_CONN_RELEASED);
+        if (!broker_conn_has_ended(c))
+            refuse_for_store_error(c, outcome == OUTCOME_OK ? OUTCOME_E_UNAVAILABLE : outcome);
         broker_conn_unref(c);
         return;
     }
-    if (has_ended(c) || has_given_up(c)) {
-        claim_release(c);
-        if (!has_ended(c))
-            refuse_for_store_error(c, OUTCOME_E_UNAVAILABLE);
-        broker_conn_unref(c);
-        return;
-    }
-    c->is_claimed = true;
+    state_set(c, BROKER_CONN_CLAIMED);
     note_arrival(c);
     if (c->client.connecting->attach.is_clean_start || !broker_access_has_service(c)) {
         inbox_attach(c);
@@ -606,6 +642,7 @@ static void claim_client_id(struct broker_conn *c)
     c->client.connecting->was_closed = net_stream_is_closed_by_peer(c->stream);
     c->conn_id = (uint64_t)l->index << 56 | ++l->client.conn_id_last;
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
+    state_set(c, BROKER_CONN_CLAIMING);
     broker_conn_ref(c);
     directory_claim(stores_directory(l->stores), c->tenant->name,
                     c->client.connecting->attach.client_id, c->conn_id,
@@ -614,7 +651,7 @@ static void claim_client_id(struct broker_conn *c)
 
 static void quota_check_done(struct broker_conn *c, bool is_admitted)
 {
-    if (has_ended(c)) {
+    if (broker_conn_has_ended(c)) {
         /* the client has left in the meantime */
     } else if (is_admitted) {
         claim_client_id(c);
@@ -652,7 +689,7 @@ static void on_attach_wait(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     (void)now;
-    if (!has_ended(c))
+    if (!broker_conn_has_ended(c))
         broker_access_request_for_will(c, c->client.connecting->attach.will, attach_begin);
 }
 

@@ -15,5 +15,7 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present);
 /* Frees the state of connecting or of re-authentication. NULL is allowed. */
 void broker_connect_state_free(struct broker_conn *c);
 
-/* The connection has ended: a password that still waits is not hashed. */
-void broker_connect_abandon(struct broker_conn *c);
+/* The connection has ended. It gives up its inbox and its client identifier, in this order: now, or with
+ * broker_connect_detach after its last packet in progress. */
+void broker_connect_end(struct broker_conn *c, const struct session_end *end);
+void broker_connect_detach(struct broker_conn *c);

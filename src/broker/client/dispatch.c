@@ -71,36 +71,6 @@ static void conn_force_free(struct broker_conn *c)
     conn_free(c);
 }
 
-static void detach_done(void *arg, enum outcome outcome)
-{
-    struct broker_conn *c = arg;
-    (void)outcome; /* Any outcome means that the session no longer belongs to this connection. */
-    directory_release(stores_directory(c->loop->stores), c->tenant->name,
-                      session_client_id(c->session), c->conn_id);
-    broker_conn_unref(c);
-}
-
-/* Gives up the inbox and the client identifier, in this order. */
-static void conn_detach(struct broker_conn *c)
-{
-    if (c->is_attaching) { /* connect_attached finds the session ended and detaches the inbox */
-        stores_attach_abandon(c->loop->stores, c->tenant->name, session_client_id(c->session),
-                              c->conn_id);
-        return;
-    }
-    if (c->is_attached) {
-        struct stores_session s = broker_inbox_of(c);
-        struct stores_detach d = {c->client.detach_expiry_sec, !c->client.is_will_due,
-                                  broker_inbox_reader_commit_last(c)};
-        broker_conn_ref(c);
-        stores_detach(c->loop->stores, &s, &d, detach_done, c);
-    } else if (c->is_claimed) {
-        directory_release(stores_directory(c->loop->stores), c->tenant->name,
-                          session_client_id(c->session), c->conn_id);
-    }
-    c->is_attached = c->is_claimed = false;
-}
-
 /* The client did not want the end, and the server did not cause it. */
 static bool is_connection_lost(enum session_end_cause cause)
 {
@@ -109,8 +79,7 @@ static bool is_connection_lost(enum session_end_cause cause)
            cause != SESSION_END_INBOX_TRANSIENT_ERROR;
 }
 
-/* Ends a connection after the session has ended. Its inbox is detached later if publishes are
- * still in progress. */
+/* Ends a connection after the session has ended. */
 static void conn_end(struct broker_conn *c, const struct session_end *end)
 {
     static const enum telemetry_event_id event[] = {
@@ -132,15 +101,9 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
     broker_inbox_reader_stop(c);
-    broker_connect_abandon(c);
     broker_subscribe_drop(c);
     broker_member_conn_ended(c);
-    c->client.detach_expiry_sec = end->expiry_sec;
-    c->client.is_will_due = end->will == SESSION_WILL_DUE;
-    if (c->packets_in_progress > 0)
-        c->is_detach_deferred = true;
-    else
-        conn_detach(c);
+    broker_connect_end(c, end);
     broker_deliver_update_backpressure(c);
     if (c->is_open) {
         struct telemetry_metrics *m = broker_loop_metrics(l, c->tenant);
@@ -342,7 +305,7 @@ static void conn_step(struct broker_conn *c, const struct session_event *ev)
     session_step(c->session, ev, out);
     out_end(c, out);
     broker_deliver_flush_counts(c, out);
-    if (session_state_get(c->session) != SESSION_ST_ENDED)
+    if (!broker_conn_has_ended(c))
         broker_conn_arm_timer(c);
     broker_deliver_update_backpressure(c);
     if (broker_member_exists(c))
@@ -417,7 +380,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     }
     c->loop->client.depth--;
     broker_deliver_flush_counts(c, out);
-    if (session_state_get(c->session) == SESSION_ST_ENDED)
+    if (broker_conn_has_ended(c))
         return n;
     broker_conn_request_drained(c, out);
     if ((must_wait || !session_is_ready(c->session)) && !c->is_waiting) {
@@ -465,7 +428,7 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
     c->stream = NULL;
-    if (session_state_get(c->session) != SESSION_ST_ENDED) {
+    if (!broker_conn_has_ended(c)) {
         struct session_event ev = {.type = SESSION_EV_LOST};
         ev.lost.is_by_client = why == NET_STREAM_END_PEER;
         broker_conn_step(c, &ev);
@@ -576,7 +539,7 @@ void broker_dispatch_turn_end(struct broker_loop *l)
 void broker_dispatch_init(struct broker_loop *l)
 {
     static const struct broker_conn_ops ops = {conn_step, conn_published, broker_subscribe_has_qos,
-                                               conn_detach, conn_free};
+                                               broker_connect_detach, conn_free};
     l->conn_ops = &ops;
     list_init(&l->conns);
     list_init(&l->dirty);

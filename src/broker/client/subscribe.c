@@ -62,7 +62,7 @@ struct subscribe_request {
 static void subscribe_retained(struct subscribe_request *s)
 {
     struct broker_conn *c = s->conn;
-    for (uint32_t i = 0; i < s->count && (c->is_open || c->is_detach_deferred); i++) {
+    for (uint32_t i = 0; i < s->count && broker_conn_has_session(c); i++) {
         struct filter_item *item = &s->item[i];
         if (!item->retained_filter.p || s->code[i] > 2 ||
             (item->retain_handling == 1 && !item->is_new))

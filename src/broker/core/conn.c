@@ -48,10 +48,8 @@ void broker_conn_packet_begin(struct broker_conn *c)
 void broker_conn_packet_end(struct broker_conn *c)
 {
     must(c->packets_in_progress > 0);
-    if (--c->packets_in_progress == 0 && c->is_detach_deferred) {
-        c->is_detach_deferred = false;
+    if (--c->packets_in_progress == 0 && c->state == BROKER_CONN_FINISHING)
         c->loop->conn_ops->detach(c);
-    }
     broker_conn_unref(c);
 }
 

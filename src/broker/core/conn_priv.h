@@ -8,6 +8,19 @@
 
 #include "broker/core/loop_priv.h"
 
+/* What a connection holds in the cluster. The state only moves forward, except after a failed attach.
+ * client/connect.c has the transitions. */
+enum broker_conn_state {
+    BROKER_CONN_LOGIN,     /* nothing yet */
+    BROKER_CONN_CLAIMING,  /* older connections of the client are being ended */
+    BROKER_CONN_CLAIMED,   /* the client identifier */
+    BROKER_CONN_ATTACHING, /* the inbox is being attached or cleared */
+    BROKER_CONN_ATTACHED,  /* the client identifier and the session */
+    BROKER_CONN_FINISHING, /* it has ended, and keeps both until its packets have taken effect */
+    BROKER_CONN_DETACHING, /* the inbox is being detached */
+    BROKER_CONN_RELEASED,  /* nothing any more */
+};
+
 struct broker_conn {
     /* Each delivery uses the fields up to the first of `deliver`. Keep them in two cache lines, or fan-out
      * gets slower. */
@@ -33,7 +46,7 @@ struct broker_conn {
     struct broker_publish_conn publish;
     struct broker_client_conn client;
 
-    bool is_claimed, is_attaching, is_attached, is_detach_deferred;
+    enum broker_conn_state state;
     uint32_t refs; /* requests whose completion refers to this connection */
     /* requests among them that are packets of the client which have not taken effect yet */
     uint32_t packets_in_progress;
@@ -79,6 +92,17 @@ void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8
  * the call. */
 void broker_conn_kick_with_reference(struct broker_conn *c, enum session_end_cause cause,
                                      uint8_t reason, struct str reference);
+
+static inline bool broker_conn_has_ended(const struct broker_conn *c)
+{
+    return session_state_get(c->session) == SESSION_ST_ENDED;
+}
+
+/* Tells whether packets of the client may still change its session. */
+static inline bool broker_conn_has_session(const struct broker_conn *c)
+{
+    return c->is_open || c->state == BROKER_CONN_FINISHING;
+}
 
 usec_t broker_conn_deadline(const struct broker_conn *c);
 /* Sets the timer if it is not set, or if the deadline of the session is now earlier. */

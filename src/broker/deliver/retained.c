@@ -541,8 +541,7 @@ static void on_page(void *arg, const struct stores_retained *page)
     struct broker_retained *r = arg;
     struct broker_conn *c = r->conn;
     bool is_first = r->is_first;
-    bool is_wanted =
-        is_first ? c->is_open || c->is_detach_deferred : c->is_open && !r->is_cancelled;
+    bool is_wanted = is_first ? broker_conn_has_session(c) : c->is_open && !r->is_cancelled;
     if (!is_first) /* the session is kept until the position is saved */
         broker_conn_packet_begin(c);
     if (page->outcome != OUTCOME_OK && c->is_open)
