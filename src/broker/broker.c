@@ -98,8 +98,7 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
     case DIRECTORY_DISCONNECT_GONE:
         if (why == DIRECTORY_DISCONNECT_REPLACED && c->is_open)
             session_release_all(c->session, broker_output_prepare(c));
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
         break;
     }
 }

@@ -131,13 +131,13 @@ struct auth_http_values broker_access_values(const struct broker_conn *c, enum a
         .tags = buf_str(&c->admit.access->tags), .topic = topic, .acc = acc, .qos = qos};
 }
 
-uint8_t broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
-                              struct str topic, uint8_t qos)
+enum broker_result broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
+                                         struct str topic, uint8_t qos)
 {
     enum auth_http_acc acc = action == AUTH_ACL_WRITE ? AUTH_HTTP_WRITE : AUTH_HTTP_SUBSCRIBE;
     return c->admit.access && verdict_of(c, acc, topic, qos) == AUTH_HTTP_ERROR
-               ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR
-               : CODEC_MQTT_RC_NOT_AUTHORIZED;
+               ? BROKER_E_UNAVAILABLE
+               : BROKER_E_NOT_AUTHORIZED;
 }
 
 const char *broker_access_error_text(const struct broker_conn *c)

@@ -44,10 +44,10 @@ bool broker_access_may_publish(const struct broker_conn *c, const struct codec_m
  * operators add. */
 enum auth_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
                                             bool is_by_operator);
-/* The reason code for a topic (WRITE) or filter (READ) that is not allowed. It is not NOT_AUTHORIZED if
+/* The result for a topic (WRITE) or filter (READ) that is not allowed. It is not NOT_AUTHORIZED if
  * the service has failed to answer, so that the client tries again. c->admit.access may be NULL. */
-uint8_t broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
-                              struct str topic, uint8_t qos);
+enum broker_result broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
+                                         struct str topic, uint8_t qos);
 /* The last failure or refusal of the service; may be empty. c->admit.access may be NULL. */
 const char *broker_access_error_text(const struct broker_conn *c);
 

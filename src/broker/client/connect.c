@@ -536,7 +536,7 @@ static bool will_authorize(struct broker_conn *c)
     if (!a->will || broker_rights_may_publish(c, a->will))
         return true;
     if (broker_access_refusal(c, AUTH_ACL_WRITE, a->will->topic, a->will->qos) !=
-        CODEC_MQTT_RC_NOT_AUTHORIZED)
+        BROKER_E_NOT_AUTHORIZED)
         return false;
     broker_report_topic(c, EVENT_PUB_ACTION_DISALLOW, a->will->topic, "the will is dropped");
     session_will_drop(c->session);

@@ -165,8 +165,7 @@ static void conn_release_done(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_NO_SUB)
         broker_conn_step(c, &ev);
     else /* no PUBCOMP without a commit: the client repeats PUBREL on its next connection */
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
     broker_conn_unref(c);
 }
 

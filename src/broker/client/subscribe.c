@@ -38,6 +38,7 @@ struct filter_item {
     bool is_shared;
     bool needs_acl_check;
     bool is_new;
+    enum broker_result result; /* of the stores or the access service */
     bool no_local, is_as_published;
     uint8_t code;                   /* while the queue of a shared subscription is asked */
     struct broker_pending *pending; /* messages that match the filter wait until the index has it */
@@ -48,6 +49,7 @@ struct subscribe_request {
     struct broker_conn *conn;
     uint16_t packet_id;
     bool is_unsubscribe;
+    bool is_unavailable; /* a filter has this result */
     uint32_t sub_id;
     uint32_t count, filters_left;
     usec_t began;
@@ -75,14 +77,21 @@ static void subscribe_retained(struct subscribe_request *s)
 
 /* ---- results for the filters of one packet ---- */
 
+/* Returns the reason code for the result. */
+static uint8_t result_set(struct filter_item *item, enum broker_result result)
+{
+    item->result = result;
+    item->request->is_unavailable |= result == BROKER_E_UNAVAILABLE;
+    return broker_result_code(result);
+}
+
 /* Raises the events for the result of one filter. */
 static void subscribe_report(const struct subscribe_request *s, const struct filter_item *item,
                              uint8_t code)
 {
     static const enum telemetry_event_id event[2][2] = {{EVENT_MATCHED, EVENT_MATCH_ERROR},
                                                         {EVENT_UNMATCHED, EVENT_UNMATCH_ERROR}};
-    bool is_failed = code == CODEC_MQTT_RC_UNSPECIFIED_ERROR ||
-                     code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    bool is_failed = broker_result_is_failure(item->result);
     bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
     if (is_failed || is_done)
         broker_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
@@ -95,9 +104,7 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
 static void subscribe_answer(struct subscribe_request *s)
 {
     /* The cluster may be healthy. Clients connect again, but do not repeat a refused request. */
-    if (s->conn->is_open &&
-        memchr(s->code, CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR, s->count) &&
-        broker_isolation_has_hung(s->conn->loop)) {
+    if (s->conn->is_open && s->is_unavailable && broker_isolation_has_hung(s->conn->loop)) {
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
@@ -283,7 +290,8 @@ static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome
     if (outcome || !c->is_open) {
         sub_remove(c, sub);
         subscribe_filter_done(item->request, item->index,
-                              outcome ? broker_conn_reason_of((enum outcome)outcome) : 0);
+                              outcome ? result_set(item, broker_result_of((enum outcome)outcome))
+                                      : 0);
         return;
     }
     struct broker_sub *duplicate = sub_find(c, broker_filter_text(l->broker, sub->filter), sub);
@@ -432,8 +440,8 @@ static void shared_add_done(void *arg, enum outcome outcome)
     shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
     item->is_shared =
         shared_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
-    subscribe_filter_stored(item,
-                            outcome == OUTCOME_OK ? item->qos : broker_conn_reason_of(outcome));
+    subscribe_filter_stored(
+        item, outcome == OUTCOME_OK ? item->qos : result_set(item, broker_result_of(outcome)));
 }
 
 /* Adds a shared subscription of a clean session, or changes its options. */
@@ -499,7 +507,7 @@ static void stored_subscribe_done(void *arg, enum outcome outcome)
         stored_sub_gauge_update(item->request->conn, true);
     uint8_t code = outcome == OUTCOME_OK || outcome == OUTCOME_E_EXISTS
                        ? item->qos
-                       : broker_conn_reason_of(outcome);
+                       : result_set(item, broker_result_of(outcome));
     subscribe_filter_stored(item, code);
 }
 
@@ -508,7 +516,7 @@ static void stored_unsubscribe_done(void *arg, enum outcome outcome)
     struct filter_item *item = arg;
     if (outcome == OUTCOME_OK)
         stored_sub_gauge_update(item->request->conn, false);
-    subscribe_filter_stored(item, broker_conn_reason_of(outcome));
+    subscribe_filter_stored(item, result_set(item, broker_result_of(outcome)));
 }
 
 /* ---- all filters of a packet ---- */
@@ -530,7 +538,7 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
     if (cover == AUTH_ACL_ALL || (cover == AUTH_ACL_SOME && in->filter.kind == CODEC_TOPIC_NORMAL))
         return SESSION_SUB_PERFORM;
     broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, broker_access_error_text(c));
-    return broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos);
+    return result_set(item, broker_access_refusal(c, AUTH_ACL_READ, in->filter.filter, in->qos));
 }
 
 static void subscribe_one(struct broker_conn *c, struct filter_item *item,

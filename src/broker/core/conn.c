@@ -15,23 +15,6 @@ struct broker_conn *broker_conn_find(struct broker_loop *l, uint64_t conn_id)
     return map_find(&l->by_conn_id, hash_u64(conn_id), conn_id_eq, &conn_id);
 }
 
-uint8_t broker_conn_reason_of(enum outcome outcome)
-{
-    static const uint8_t reason[OUTCOME_COUNT] = {
-        [OUTCOME_OK] = 0,
-        [OUTCOME_E_UNKNOWN] = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
-        [OUTCOME_E_FULL] = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
-        [OUTCOME_E_INVALID] = CODEC_MQTT_RC_QUOTA_EXCEEDED,
-        [OUTCOME_E_CONFLICT] = CODEC_MQTT_RC_UNSPECIFIED_ERROR,
-        [OUTCOME_E_NO_SESSION] = CODEC_MQTT_RC_UNSPECIFIED_ERROR,
-        [OUTCOME_E_LIMIT] = CODEC_MQTT_RC_QUOTA_EXCEEDED,
-        [OUTCOME_E_EXISTS] = 0,
-        [OUTCOME_E_NO_SUB] = CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED,
-    };
-    return outcome_is_unavailable(outcome) ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR
-                                           : reason[outcome];
-}
-
 void broker_conn_unref(struct broker_conn *c)
 {
     must(c->refs > 0);
@@ -98,4 +81,10 @@ void broker_conn_mark_dirty(struct broker_conn *c)
     c->is_dirty = true;
     list_push_back(&c->loop->dirty, &c->dirty);
     net_loop_defer(c->loop->net, &c->loop->turn_end);
+}
+
+void broker_conn_kick_for_store(struct broker_conn *c)
+{
+    broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
+                     broker_result_code(BROKER_E_UNAVAILABLE));
 }

@@ -7,6 +7,7 @@
 #pragma once
 
 #include "broker/core/loop_priv.h"
+#include "broker/core/result_priv.h"
 
 /* What a connection holds in the cluster. The state only moves forward, except after a failed attach.
  * client/connect.c has the transitions. */
@@ -88,6 +89,9 @@ static inline void broker_conn_step(struct broker_conn *c, const struct session_
 /* Ends the connection with this cause and MQTT 5.0 reason code. */
 void broker_conn_kick(struct broker_conn *c, enum session_end_cause cause, uint8_t reason);
 
+/* Does the same because a store has failed, or the session has another owner there. */
+void broker_conn_kick_for_store(struct broker_conn *c);
+
 /* Does the same and names another server (reason codes 0x9C and 0x9D). reference is borrowed for
  * the call. */
 void broker_conn_kick_with_reference(struct broker_conn *c, enum session_end_cause cause,
@@ -141,9 +145,6 @@ static inline void broker_conn_request_drained(struct broker_conn *c, const stru
     if (c->stream)
         net_stream_request_drained(c->stream, out->bytes_max);
 }
-
-/* The only place where outcomes of the stores become MQTT 5.0 reason codes. */
-uint8_t broker_conn_reason_of(enum outcome outcome);
 
 /* Adds c to the connections with work at the end of the turn. */
 void broker_conn_mark_dirty(struct broker_conn *c);

@@ -252,8 +252,7 @@ static size_t deliver_fetched(struct broker_conn *c, const struct stores_fetched
 static void fetch_end(struct broker_conn *c, enum outcome outcome)
 {
     if (c->is_open && outcome != OUTCOME_OK && !outcome_is_temporary(outcome))
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
     else if (outcome != OUTCOME_E_STOPPED)
         broker_inbox_reader_fetch(c);
     broker_conn_unref(c);
@@ -359,8 +358,7 @@ static void commit_done(void *arg, enum outcome outcome)
         if (c->is_open)
             broker_inbox_reader_fetch(c);
     } else if (c->is_open) {
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
     }
     broker_conn_unref(c);
 }

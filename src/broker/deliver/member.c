@@ -262,8 +262,7 @@ static void member_removed(struct broker_member *m)
     if (m->is_busy)
         return;
     if (!list_empty(&m->claimed) && !session_is_persistent(c->session) && c->is_open)
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
     jobs_free(&m->claimed);
 }
 

@@ -51,8 +51,7 @@ static void on_session_read(void *arg, enum outcome outcome, const struct stores
     else if (c->is_open && outcome == OUTCOME_OK)
         broker_member_resume_later(c);
     else if (c->is_open && outcome != OUTCOME_E_STOPPED)
-        broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(c);
     broker_conn_unref(c);
 }
 

@@ -87,13 +87,13 @@ static void batch_free(struct batch *b)
     mem_free(b);
 }
 
-static void batch_end(struct batch *b, uint8_t reason)
+static void batch_end(struct batch *b, enum broker_result result)
 {
     if (b->to)
         b->to->sent_bytes -= b->bytes.n;
     list_del(&b->link);
     for (size_t i = 0; i < b->delivery_count; i++)
-        b->delivery[i].ops->done(b->delivery[i].arg, reason);
+        b->delivery[i].ops->done(b->delivery[i].arg, result);
     batch_free(b);
 }
 
@@ -127,7 +127,7 @@ static void on_reply(void *arg, int outcome, struct str reply)
     else if (outcome)
         mark_broken(b->to);
     else
-        batch_end(b, 0);
+        batch_end(b, BROKER_OK);
 }
 
 /* Writes the header of a batch, again before each repetition, as `first` changes. */
@@ -228,7 +228,7 @@ static void end_expired_batches(struct broker_forward *f)
         f->missed_at = net_clock_now();
     while (!list_empty(&ended))
         batch_end(container_of(ended.next, struct batch, link),
-                  is_dead ? 0 : CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+                  is_dead ? BROKER_OK : BROKER_E_UNAVAILABLE);
 }
 
 static void forward_free(struct broker_forward *f)
@@ -262,10 +262,10 @@ static void add_to_batch(struct broker_forward *f, const struct broker_peer_reco
         delivery_add(b, (struct delivery){ops, arg, (uint32_t)at, (uint32_t)(b->bytes.n - at)});
 }
 
-static void missed_report_done(void *arg, uint8_t reason)
+static void missed_report_done(void *arg, enum broker_result result)
 {
     struct broker_forward *f = arg;
-    if (reason) { /* no answer: try again later */
+    if (result != BROKER_OK) { /* no answer: try again later */
         f->missed_at = net_clock_now();
         schedule_dead_check(f);
     }
@@ -315,7 +315,7 @@ static void end_obsolete_messages(struct broker_forward *f)
     struct batch *ended = mem_new(sizeof(*ended));
     list_init(&ended->link);
     list_each(&f->sent, it) batch_drop_obsolete(container_of(it, struct batch, link), ended);
-    batch_end(ended, CODEC_MQTT_RC_UNSPECIFIED_ERROR);
+    batch_end(ended, BROKER_E_DISCARDED);
 }
 
 static void resend_batches(struct broker_forward *f)

@@ -7,7 +7,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/core/loop_priv.h"
+#include "broker/core/conn_priv.h"
 #include "broker/deliver/loop_link_priv.h"
 #include "cluster/link.h"
 
@@ -16,7 +16,7 @@ struct dist_node;
 
 /* The callbacks for a message of QoS 1 or 2. */
 struct broker_forward_ops {
-    void (*done)(void *arg, uint8_t reason); /* 0 or a reason code */
+    void (*done)(void *arg, enum broker_result result);
     /* Asked before a repetition. True ends the message with an error. May be NULL. */
     bool (*is_obsolete)(void *arg);
 };

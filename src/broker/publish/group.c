@@ -82,9 +82,9 @@ static void shared_delivery_free(struct shared_delivery *delivery)
     mem_free(delivery);
 }
 
-static void shared_delivery_end(struct shared_delivery *delivery, uint8_t reason)
+static void shared_delivery_end(struct shared_delivery *delivery, enum broker_result result)
 {
-    broker_delivery_end(delivery->pending_ack, reason);
+    broker_delivery_end(delivery->pending_ack, result);
     shared_delivery_free(delivery);
 }
 
@@ -160,7 +160,7 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
             broker_loop_link_slow_if_congested(p->conn, to, p->msg);
         /* Without an acknowledgement the client sends the message again. */
         if (!is_sent && p->msg->qos > 0)
-            p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+            p->result = BROKER_E_UNAVAILABLE;
     }
     if (is_sent) {
         p->receiver_count++;
@@ -250,7 +250,7 @@ static void offer(struct shared_delivery *delivery, struct broker_publishing *p,
         stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, to, count, offer_done,
                       delivery);
     else
-        shared_delivery_end(delivery, p->reason);
+        shared_delivery_end(delivery, p->result);
 }
 
 /* The inbox has answered. If the member is not connected, the next one is tried. */
@@ -275,7 +275,7 @@ static void offer_done(void *arg, const struct stores_inserted *answer)
         r = member_rebuild(p.loop, &delivery->member);
     if (r)
         send_to_member(&p, r);
-    shared_delivery_end(delivery, p.reason);
+    shared_delivery_end(delivery, p.result);
 }
 
 /* ---- exchanges of QoS 2 ---- */
@@ -326,9 +326,8 @@ static bool exchange_try_deliver(struct shared_delivery *delivery)
         return false;
     if (delivery->outcome == OUTCOME_OK && r)
         exchange_deliver(delivery, &p, r);
-    shared_delivery_end(delivery, delivery->outcome == OUTCOME_OK
-                                      ? p.reason
-                                      : broker_conn_reason_of(delivery->outcome));
+    shared_delivery_end(
+        delivery, delivery->outcome == OUTCOME_OK ? p.result : broker_result_of(delivery->outcome));
     return true;
 }
 

@@ -148,8 +148,7 @@ void broker_held_publish_refuse(struct broker_conn *c)
         list_push_back(&refused, it);
     }
     for (struct list *x; (x = list_pop_front(&refused));)
-        broker_delivery_end(hold_take(l, container_of(x, struct held, link)),
-                            CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_delivery_end(hold_take(l, container_of(x, struct held, link)), BROKER_E_UNAVAILABLE);
 }
 
 /* Continues or refuses a publish, as `verdict` says. */
@@ -165,9 +164,8 @@ static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict
                                   .msg = h->msg,
                                   .pending_ack = ack};
     if (verdict == HOLD_REFUSE || verdict == HOLD_DROP) {
-        broker_delivery_end(hold_take(l, h), verdict == HOLD_DROP
-                                                 ? CODEC_MQTT_RC_UNSPECIFIED_ERROR
-                                                 : CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_delivery_end(hold_take(l, h),
+                            verdict == HOLD_DROP ? BROKER_E_DISCARDED : BROKER_E_UNAVAILABLE);
         return;
     }
     p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;

@@ -36,7 +36,7 @@ struct ordered_publish {
     uint64_t pending_last; /* number of the last subscription that applies to the message */
     struct list
         unmatched; /* in loop->publish.unmatched while it waits for a pending subscription */
-    uint8_t reason;        /* the result of the store */
+    enum broker_result result; /* the result of the store */
     bool is_stored;
     bool is_superseded; /* its client has published a later message for the topic at another node */
 };
@@ -70,13 +70,6 @@ static size_t entry_size(const struct codec_msg *m)
     return sizeof(struct ordered_publish) + m->topic.n + m->payload.n;
 }
 
-/* Tells whether the result of the store prevents the delivery. A message over the quota of retained
- * messages is still delivered. */
-static bool is_refused(uint8_t reason)
-{
-    return reason >= 0x80 && reason != CODEC_MQTT_RC_QUOTA_EXCEEDED;
-}
-
 /* Delivers a message that no longer has to wait, or refuses it. */
 static void deliver_or_refuse(struct ordered_publish *entry)
 {
@@ -88,18 +81,17 @@ static void deliver_or_refuse(struct ordered_publish *entry)
                                   .exchange_floor = entry->exchange_floor,
                                   .msg = entry->msg,
                                   .pending_ack = entry->pending_ack,
-                                  .reason = entry->reason};
+                                  .result = entry->result};
     uint8_t ignored;
     if (entry->conn && entry->pending_ack->token &&
         broker_slow_has_unconfirmed_refusal(entry->conn))
         /* The client sends both messages again, in their order. */
-        entry->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        entry->result = BROKER_E_UNAVAILABLE;
     if (entry->is_superseded) { /* a connected client repeats the message; a will is dropped */
         entry->pending_ack->must_repeat = true;
-        broker_delivery_end(entry->pending_ack,
-                            entry->conn ? CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR : 0);
-    } else if (is_refused(entry->reason)) {
-        broker_delivery_end(entry->pending_ack, entry->reason);
+        broker_delivery_end(entry->pending_ack, entry->conn ? BROKER_E_UNAVAILABLE : BROKER_OK);
+    } else if (broker_result_is_failure(entry->result)) {
+        broker_delivery_end(entry->pending_ack, entry->result);
     } else {
         broker_publishing_match(&p);
         (void)!broker_publishing_end(&p, &ignored);
@@ -201,7 +193,7 @@ static void retain_put_done(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_OK && !is_clear)
         telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_RETAINED,
                                  entry->msg->topic.n + entry->msg->payload.n, 1);
-    entry->reason = broker_conn_reason_of(outcome);
+    entry->result = broker_result_of(outcome);
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         entry->pending_ack->may_be_delivered = true;
     entry->is_superseded = outcome == OUTCOME_E_CONFLICT;

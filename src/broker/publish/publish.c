@@ -5,7 +5,7 @@
  *   publish_route            passes retained messages, and those behind them, to order.c
  *   broker_publishing_match  finds the receivers; may wait in held_publish.c
  *   broker_publishing_fan_out    sends to this loop, other loops, other nodes and inboxes
- *   broker_delivery_end      ends one delivery and keeps the worst reason code
+ *   broker_delivery_end      ends one delivery and keeps the highest result
  *   broker_publishing_end    acknowledges the publish
  *
  * A delivery is a part of this work that the acknowledgement waits for. A message without
@@ -81,13 +81,6 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
         report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
 }
 
-/* Tells whether a store or another node did not accept the message. Limits of the tenant have their
- * own events. */
-static bool is_undelivered(uint8_t reason)
-{
-    return unlikely(reason >= 0x80) && reason != CODEC_MQTT_RC_QUOTA_EXCEEDED;
-}
-
 /* Counts a publish that now waits, and lets its publisher wait while there are too many. */
 static void unfinished_add(struct broker_loop *l, const struct broker_pending_ack *ack,
                            struct broker_conn *from)
@@ -142,8 +135,9 @@ struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
 
 static void acknowledge(const struct broker_pending_ack *ack)
 {
-    ack->loop->conn_ops->published(ack->conn, ack->token, ack->reason, ack->dropped);
-    if (ack->qos > 0 && ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR)
+    ack->loop->conn_ops->published(ack->conn, ack->token, broker_result_code(ack->result),
+                                   ack->dropped);
+    if (ack->qos > 0 && ack->result == BROKER_E_UNAVAILABLE)
         broker_slow_pause_for_refusal(ack->conn, ack->token);
     broker_conn_packet_end(ack->conn);
 }
@@ -153,7 +147,7 @@ static void acknowledge(const struct broker_pending_ack *ack)
  * PUBREC: its clients repeat the message. */
 static bool must_release(const struct broker_pending_ack *ack)
 {
-    return unlikely(ack->reason >= 0x80) && ack->packet_id != 0 &&
+    return broker_result_is_error(ack->result) && ack->packet_id != 0 &&
            ack->exchange.outcome == OUTCOME_OK && ack->conn->is_open &&
            session_version(ack->conn->session) == CODEC_MQTT_V5;
 }
@@ -163,8 +157,7 @@ static void release_done(void *arg, enum outcome outcome)
     struct broker_pending_ack *ack = arg;
     /* Without PUBREC the client repeats the message on its next connection. */
     if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && ack->conn->is_open)
-        broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR,
-                         CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR);
+        broker_conn_kick_for_store(ack->conn);
     acknowledge(ack);
     mem_free(ack);
 }
@@ -177,16 +170,16 @@ static void release_packet_id(struct broker_pending_ack *ack)
     stores_qos2_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
 }
 
-/* Ends one delivery and keeps the worst reason code. The last delivery answers the publisher and
+/* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
-void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
+void broker_delivery_end(struct broker_pending_ack *ack, enum broker_result result)
 {
-    if (reason > ack->reason)
-        ack->reason = reason;
+    if (result > ack->result)
+        ack->result = result;
     if (--ack->deliveries_left > 0)
         return;
     unfinished_remove(ack->loop, ack);
-    if (is_undelivered(ack->reason)) {
+    if (broker_result_is_failure(ack->result)) {
         broker_pending_ack_report(ack, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + ack->qos));
         broker_pending_ack_report(ack, EVENT_DIST_ERROR);
     }
@@ -194,7 +187,7 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
                              (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + ack->qos),
                              usec_until(ack->began, broker_loop_now(ack->loop)), 1);
     codec_msg_unref(ack->msg);
-    bool is_failed = ack->reason == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    bool is_failed = ack->result == BROKER_E_UNAVAILABLE;
     /* The client sends its messages again over the next connection, and the cluster takes them.
      * A refusal would tell it that nobody gets the message. */
     if (unlikely(is_failed) && ack->qos > 0 && ack->conn && ack->conn->is_open &&
@@ -211,7 +204,7 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
     if (ack->conn)
         acknowledge(ack);
     else if (ack->done.fn)
-        ack->done.fn(ack->done.arg, ack->reason);
+        ack->done.fn(ack->done.arg, broker_result_code(ack->result));
     if (!ack->conn && ack->publisher)
         broker_conn_unref(ack->publisher);
     mem_free(ack);
@@ -221,21 +214,21 @@ void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason)
  * the last delivery answers the publisher. */
 int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
 {
-    if (p->receiver_count == 0 && p->reason == 0 && !p->is_held)
-        p->reason = CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS;
+    if (p->receiver_count == 0 && p->result == BROKER_OK && !p->is_held)
+        p->result = BROKER_NO_RECEIVER;
     /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
-    if (is_undelivered(p->reason) && p->may_be_delivered && p->token)
+    if (broker_result_is_failure(p->result) && p->may_be_delivered && p->token)
         broker_delivery_begin(p)->deliveries_left--;
     if (!p->pending_ack) {
-        if (is_undelivered(p->reason)) {
+        if (broker_result_is_failure(p->result)) {
             broker_publishing_report(
                 p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
             broker_publishing_report(p, EVENT_DIST_ERROR);
         }
-        *out_reason = p->reason;
+        *out_reason = broker_result_code(p->result);
         return 0;
     }
-    broker_delivery_end(p->pending_ack, p->reason);
+    broker_delivery_end(p->pending_ack, p->result);
     return BROKER_PUBLISH_E_PENDING;
 }
 
@@ -338,9 +331,8 @@ void broker_publishing_inserted(struct broker_pending_ack *ack, const struct sto
         ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
         broker_pending_ack_report(ack, EVENT_DELIVER_ERROR);
-    broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused
-                                 ? (uint8_t)CODEC_MQTT_RC_QUOTA_EXCEEDED
-                                 : broker_conn_reason_of(r->outcome));
+    broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused ? BROKER_E_OVER_LIMIT
+                                                                    : broker_result_of(r->outcome));
 }
 
 static void insert_done(void *arg, const struct stores_inserted *r)
@@ -395,7 +387,7 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
 static void fan_out_throttled(struct broker_publishing *p, enum telemetry_event_id id)
 {
     broker_publishing_report(p, id);
-    p->reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
+    p->result = BROKER_E_OVER_LIMIT;
 }
 
 /* Merges the subscriptions into receivers, and cuts the list at MaxPersistentFanout and
@@ -451,9 +443,9 @@ void broker_publishing_store(struct broker_publishing *p, const struct dist_rece
     store(p, r, admitted);
 }
 
-static void forward_done(void *arg, uint8_t reason)
+static void forward_done(void *arg, enum broker_result result)
 {
-    broker_delivery_end(arg, reason);
+    broker_delivery_end(arg, result);
 }
 
 /* The message could come behind later ones: its publisher has moved, or another node has published
@@ -478,7 +470,7 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
         return true;
     }
     ack->deliveries_left--;
-    p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    p->result = BROKER_E_UNAVAILABLE;
     return false;
 }
 
@@ -535,7 +527,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
             telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_OVERFLOW, 1);
             /* Without an acknowledgement the client sends the message again. */
             if (p->msg->qos > 0)
-                p->reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+                p->result = BROKER_E_UNAVAILABLE;
         } else {
             broker_publishing_note_sent(p);
         }
@@ -617,21 +609,21 @@ static void publish_route(struct broker_publishing *p)
 static void route_exchange(struct broker_pending_ack *ack)
 {
     const struct stores_exchange *exchange = &ack->exchange;
-    uint8_t reason = broker_conn_reason_of(exchange->outcome);
+    enum broker_result result = broker_result_of(exchange->outcome);
     /* After a refusal the client would use the packet identifier for another message. */
     ack->may_be_delivered = ack->may_be_delivered || exchange->outcome == OUTCOME_E_UNKNOWN;
     /* messages behind a refused one are refused as well, to keep their order */
     if (broker_slow_has_unconfirmed_refusal(ack->conn))
-        reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        result = BROKER_E_UNAVAILABLE;
     /* The session was given up while this node was away: the client repeats the message elsewhere.
-     * This reason code also keeps the messages behind it from overtaking it. */
+     * This result also keeps the messages behind it from overtaking it. */
     if (exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) {
-        reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        result = BROKER_E_UNAVAILABLE;
         if (ack->conn->is_open)
-            broker_conn_kick(ack->conn, SESSION_END_INBOX_TRANSIENT_ERROR, reason);
+            broker_conn_kick_for_store(ack->conn);
     }
-    if (reason) {
-        broker_delivery_end(ack, reason);
+    if (result) {
+        broker_delivery_end(ack, result);
         return;
     }
     /* Nothing else refers to this copy yet, so it can be changed. */
@@ -664,7 +656,7 @@ static void route_queued(struct broker_pending_ack *ack)
                                   .pending_ack = ack};
     uint8_t ignored;
     if (ack->token && broker_slow_has_unconfirmed_refusal(c))
-        p.reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+        p.result = BROKER_E_UNAVAILABLE;
     else
         publish_route(&p);
     (void)!broker_publishing_end(&p, &ignored);
@@ -736,7 +728,8 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
     if (!broker_rights_admit_publish(c, &msg)) {
-        *out_reason = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
+        *out_reason =
+            broker_result_code(broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos));
         return 0;
     }
     struct broker_publishing p = {.loop = c->loop,

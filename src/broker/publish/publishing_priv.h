@@ -20,7 +20,7 @@ struct broker_pending_ack {
     usec_t began;
     uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
-    uint8_t reason;
+    enum broker_result result;
     uint8_t qos;
     uint16_t packet_id;              /* if the inbox of the publisher stores it; else 0 */
     size_t len;                      /* bytes of topic and payload */
@@ -50,7 +50,7 @@ struct broker_publishing {
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
     bool may_be_delivered;        /* for the pending acknowledgement */
     bool is_held;                 /* delivery goes on later (held_publish.c) */
-    uint8_t reason;
+    enum broker_result result;
 };
 
 /* Adds a delivery to the pending acknowledgement. End it with broker_delivery_end. */
@@ -64,9 +64,9 @@ static inline void broker_publishing_note_sent(struct broker_publishing *p)
         p->pending_ack->may_be_delivered = true;
 }
 
-/* Ends one delivery. The acknowledgement gets the worst reason of all deliveries and leaves with
+/* Ends one delivery. The acknowledgement gets the highest result of all deliveries and leaves with
  * the last one. */
-void broker_delivery_end(struct broker_pending_ack *ack, uint8_t reason);
+void broker_delivery_end(struct broker_pending_ack *ack, enum broker_result result);
 
 /* Finds the receivers and sends the message to them, or holds it until they are known (is_held). */
 void broker_publishing_match(struct broker_publishing *p);

@@ -12,15 +12,15 @@ struct message {
     const char *payload;
     uint8_t qos;
     bool is_obsolete;
-    int reason; /* -1: not done */
+    int result; /* -1: not done */
 };
 
 static unsigned batch_count;
 static struct buf received; /* the payloads of the second attempt */
 
-static void message_done(void *arg, uint8_t reason)
+static void message_done(void *arg, enum broker_result result)
 {
-    ((struct message *)arg)->reason = reason;
+    ((struct message *)arg)->result = (int)result;
 }
 
 static bool message_is_obsolete(void *arg)
@@ -66,10 +66,12 @@ START_TEST(batch_is_repeated_without_its_obsolete_messages)
             .tenant = broker_tenant_find(fixture_broker, STR("default")), .msg = &msg};
         ck_assert(broker_forward_send(l, &to, &send, m->qos > 0 ? &ops : NULL, m));
     }
-    FIXTURE_UNTIL(all[4].reason >= 0);
+    FIXTURE_UNTIL(all[4].result >= 0);
     ck_str(buf_str(&received), STR("abccd"));
     for (const struct message *m = all; m < all + countof(all); m++)
-        ck_assert_int_eq(m->reason, m->qos == 0 ? -1 : m->is_obsolete ? 0x80 : 0);
+        ck_assert_int_eq(m->result, m->qos == 0      ? -1
+                                    : m->is_obsolete ? BROKER_E_DISCARDED
+                                                     : BROKER_OK);
     buf_deinit(&received);
     fixture_cluster_stop();
     fixture_teardown();
