@@ -44,11 +44,9 @@
 
 /* A message for one shared subscription that needs more than this turn. It is one delivery. */
 struct shared_delivery {
-    struct list link; /* for exchanges of a client: in inbox_reader.assigning */
-    struct broker_pending_ack *pending_ack;
-    struct codec_msg *msg;
+    struct list link; /* for exchanges of a client: in the list `assigning` of its connection */
+    struct broker_waiting *waiting;
     struct broker_lookup *lookup; /* NULL: the index of this node matched it */
-    uint64_t from_conn_id, exchange_floor;
     uint64_t group_id;
     uint64_t asked[ASKED_MAX]; /* members asked so far; the last one is the current one */
     uint32_t asked_count;
@@ -63,11 +61,8 @@ static struct shared_delivery *shared_delivery_new(struct broker_publishing *p,
 {
     struct shared_delivery *delivery = mem_new(sizeof(*delivery));
     list_init(&delivery->link);
-    delivery->pending_ack = broker_delivery_begin(p);
-    delivery->msg = codec_msg_keep(p->msg);
+    delivery->waiting = broker_publishing_wait(p);
     delivery->lookup = p->lookup ? broker_lookup_ref(p->lookup) : NULL;
-    delivery->from_conn_id = p->from_conn_id;
-    delivery->exchange_floor = p->exchange_floor;
     delivery->group_id = g->id;
     return delivery;
 }
@@ -76,7 +71,6 @@ static void shared_delivery_free(struct shared_delivery *delivery)
 {
     list_del(&delivery->link);
     broker_lookup_unref(delivery->lookup);
-    codec_msg_unref(delivery->msg);
     buf_deinit(&delivery->member);
     buf_deinit(&delivery->ended_member);
     mem_free(delivery);
@@ -84,33 +78,23 @@ static void shared_delivery_free(struct shared_delivery *delivery)
 
 static void shared_delivery_end(struct shared_delivery *delivery, enum broker_result result)
 {
-    broker_delivery_end(delivery->pending_ack, result);
+    broker_delivery_end(delivery->waiting, result);
     shared_delivery_free(delivery);
 }
 
 /* The state for continuing the publish in this turn. */
 static struct broker_publishing publishing_of(const struct shared_delivery *delivery)
 {
-    return (struct broker_publishing){.loop = delivery->pending_ack->loop,
-                                      .tenant = delivery->pending_ack->tenant,
-                                      .conn = delivery->pending_ack->conn,
-                                      .token = delivery->pending_ack->token,
-                                      .from_conn_id = delivery->from_conn_id,
-                                      .exchange_floor = delivery->exchange_floor,
-                                      .msg = delivery->msg,
-                                      .pending_ack = delivery->pending_ack,
-                                      .lookup = delivery->lookup};
+    struct broker_publishing p = broker_publishing_resume(delivery->waiting);
+    p.lookup = delivery->lookup;
+    return p;
 }
 
 /* The group with its current members; NULL: it has none any more. */
 static const struct broker_target_group *group_of(const struct shared_delivery *delivery)
 {
-    struct broker_loop *l = delivery->pending_ack->loop;
-    const struct broker_targets *t =
-        delivery->lookup
-            ? broker_targets_from_lookup(l, delivery->pending_ack->tenant, delivery->msg->topic,
-                                         delivery->lookup->index)
-            : broker_targets_match(l, delivery->pending_ack->tenant, delivery->msg->topic);
+    struct broker_publishing p = publishing_of(delivery);
+    const struct broker_targets *t = broker_publishing_targets(&p);
     for (size_t i = 0; i < t->group_count; i++)
         if (t->group[i].id == delivery->group_id)
             return &t->group[i];
@@ -121,7 +105,7 @@ static const struct dist_receiver *pick_member(const struct shared_delivery *del
                                                const struct broker_target_group *g)
 {
     struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
-    return g ? broker_share_pick(delivery->pending_ack->loop, g, delivery->msg, &asked) : NULL;
+    return g ? broker_share_pick(delivery->waiting->loop, g, delivery->waiting->msg, &asked) : NULL;
 }
 
 /* Tells whether the member should get the message only if it is connected. */
@@ -130,7 +114,7 @@ static bool needs_online_check(const struct shared_delivery *delivery,
 {
     struct broker_asked_members asked = {delivery->asked, delivery->asked_count};
     return delivery->asked_count < ASKED_MAX &&
-           broker_share_needs_online_check(delivery->pending_ack->loop, g->group, r) &&
+           broker_share_needs_online_check(delivery->waiting->loop, g->group, r) &&
            !broker_share_was_asked(&asked, r);
 }
 
@@ -142,7 +126,7 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
     struct broker_loop_link_send send = {
         .tenant = p->tenant,
         .msg = p->msg,
-        .from_conn_id = p->from_conn_id,
+        .from_conn_id = broker_publishing_conn_id(p),
         .conn_id = broker_share_conn_id(r),
         .sub_id = r->sub_id,
         .qos = r->options & DIST_OPTION_QOS,
@@ -258,12 +242,11 @@ static void offer_done(void *arg, const struct stores_inserted *answer)
 {
     struct shared_delivery *delivery = arg;
     if (answer->outcome != OUTCOME_OK || !answer->away) {
-        broker_publishing_inserted(delivery->pending_ack, answer);
+        broker_publishing_inserted(delivery->waiting, answer);
         shared_delivery_free(delivery);
         return;
     }
-    broker_share_mark_offline(delivery->pending_ack->loop,
-                              delivery->asked[delivery->asked_count - 1]);
+    broker_share_mark_offline(delivery->waiting->loop, delivery->asked[delivery->asked_count - 1]);
     struct broker_publishing p = publishing_of(delivery);
     const struct broker_target_group *g = group_of(delivery);
     const struct dist_receiver *r = pick_member(delivery, g);
@@ -289,12 +272,12 @@ static void exchange_deliver(const struct shared_delivery *delivery, struct brok
                              const struct dist_receiver *r)
 {
     struct codec_msg copy;
-    memcpy(&copy, delivery->msg, sizeof copy);
+    memcpy(&copy, delivery->waiting->msg, sizeof copy);
     atomic_init(&copy.refs, 0);
     copy.incarnation = hash_u64(copy.incarnation ^ delivery->group_id) | 1;
     p->msg = &copy;
     send_to_member(p, r);
-    p->msg = delivery->msg;
+    p->msg = delivery->waiting->msg;
 }
 
 static void queue_insert_done(void *arg, const struct stores_inserted *answer)
@@ -347,17 +330,17 @@ static void exchange_deliver_or_reassign(struct shared_delivery *delivery)
 /* The member of an exchange has been stored. Delivers all exchanges whose turn has come. */
 static void exchange_assigned(struct shared_delivery *delivery, enum outcome outcome)
 {
-    struct broker_conn *c = delivery->pending_ack->conn;
+    struct broker_conn *c = delivery->waiting->conn;
     delivery->outcome = outcome;
     delivery->is_assigned = true;
     if (!c) {
         exchange_deliver_or_reassign(delivery);
         return;
     }
-    struct list *waiting = &c->publish.assigning;
+    struct list *queue = &c->publish.assigning;
     broker_conn_ref(c);
-    while (!list_empty(waiting) &&
-           (delivery = container_of(waiting->next, struct shared_delivery, link))->is_assigned) {
+    while (!list_empty(queue) &&
+           (delivery = container_of(queue->next, struct shared_delivery, link))->is_assigned) {
         if (!c->stream ||
             broker_slow_has_unconfirmed_refusal(c)) /* the client will send it again */
             delivery->outcome = OUTCOME_E_UNKNOWN;
@@ -378,12 +361,13 @@ static void assign_done(void *arg, enum outcome outcome, struct str member)
  * answers with the member that it has stored before. */
 static void assign_member(struct shared_delivery *delivery)
 {
-    const struct broker_conn *c = delivery->pending_ack->conn;
-    struct stores_session s = {delivery->pending_ack->tenant->name, delivery->msg->publisher,
-                               delivery->msg->incarnation, c ? broker_inbox_of(c).attach_seq : 0};
-    struct stores_assign a = {delivery->msg->exchange, delivery->group_id,
+    const struct broker_conn *c = delivery->waiting->conn;
+    struct stores_session s = {delivery->waiting->tenant->name, delivery->waiting->msg->publisher,
+                               delivery->waiting->msg->incarnation,
+                               c ? broker_inbox_of(c).attach_seq : 0};
+    struct stores_assign a = {delivery->waiting->msg->exchange, delivery->group_id,
                               buf_str(&delivery->member), buf_str(&delivery->ended_member)};
-    stores_assign(delivery->pending_ack->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
+    stores_assign(delivery->waiting->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
                   delivery);
 }
 
@@ -396,17 +380,16 @@ static void online_check_done(void *arg, enum outcome outcome, const struct stor
         assign_member(delivery);
         return;
     }
-    broker_share_mark_offline(delivery->pending_ack->loop,
-                              delivery->asked[delivery->asked_count - 1]);
+    broker_share_mark_offline(delivery->waiting->loop, delivery->asked[delivery->asked_count - 1]);
     exchange_choose(delivery);
 }
 
 /* Chooses a member. If it is persistent, its inbox is asked first whether it is connected. */
 static void exchange_choose(struct shared_delivery *delivery)
 {
-    struct broker_loop *l = delivery->pending_ack->loop;
+    struct broker_loop *l = delivery->waiting->loop;
     const struct broker_target_group *g = group_of(delivery);
-    if (g && broker_share_has_queue(l, g, delivery->msg)) {
+    if (g && broker_share_has_queue(l, g, delivery->waiting->msg)) {
         delivery->member.n = 0;
         buf_put_str(&delivery->member, STR(QUEUE_AS_MEMBER));
         assign_member(delivery);
@@ -427,7 +410,7 @@ static void exchange_choose(struct shared_delivery *delivery)
         return;
     }
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
-    stores_session_info_read(l->stores, delivery->pending_ack->tenant->name,
+    stores_session_info_read(l->stores, delivery->waiting->tenant->name,
                              str_view(r->client, r->client_len), online_check_done, delivery);
 }
 
@@ -448,7 +431,7 @@ bool broker_publishing_is_for_queue(const struct broker_publishing *p,
     if (!p->msg->exchange)
         return true;
     /* A will does not know whether it is repeated. Later exchanges keep their order (invariant 3). */
-    return p->conn && !p->pending_ack->exchange.is_repeated &&
+    return p->conn && !p->waiting->exchange.is_repeated &&
            list_empty(&p->conn->publish.assigning) && !stores_has_just_switched(p->loop->stores);
 }
 

@@ -5,7 +5,7 @@
  *
  * 1. Publishes continue in the order in which they came.
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
- * 3. conn->publish.held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
+ * 3. held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
  *    for them.
  * 4. A message of QoS 0 waits for at most STORES_PUBLISH_USEC, and for the messages before it. Then
  *    it goes to the subscribers that this node knows.
@@ -21,16 +21,6 @@
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
 #define LOG_USEC (60 * USEC_SEC)   /* interval of log lines about held publishes */
-
-struct held {
-    struct list link; /* in loop.held.waiting, in the order of arrival */
-    usec_t since;
-    struct broker_pending_ack *pending_ack;
-    /* NULL: the index of this node was complete when the message came */
-    struct broker_lookup *lookup;
-    struct codec_msg *msg;
-    uint64_t from_conn_id, exchange_floor;
-};
 
 /* While the index is not current or earlier messages wait, QoS 1 and 2 always wait. QoS 0 waits
  * only while that can help: while lookups get answers, behind other QoS 0 messages, or for a
@@ -75,62 +65,59 @@ void broker_held_publish_put(struct broker_publishing *p)
     struct broker_loop *l = p->loop;
     bool is_index_partial = stores_index_state_get(l->stores) == STORES_INDEX_PARTIAL;
     usec_t now = broker_loop_now(l);
-    struct held *h = mem_new(sizeof(*h));
-    p->is_held = true;
-    h->pending_ack = broker_delivery_begin(p);
-    struct broker_conn *from = broker_conn_find(l, p->from_conn_id);
-    if (from)
-        from->publish.held_count++;
-    h->msg = codec_msg_dup(p->msg);
-    h->from_conn_id = p->from_conn_id;
-    h->exchange_floor = p->exchange_floor;
-    h->since = now;
+    struct broker_waiting *w = broker_publishing_wait(p);
+    if (p->conn)
+        p->conn->publish.held_count++;
+    w->held.since = now;
     if (is_index_partial)
-        h->lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
+        w->held.lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
     if (list_empty(&l->publish.held.waiting)) {
         hold_log(l, is_index_partial, now);
         net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));
     }
-    l->publish.held.qos0_count += h->msg->qos == 0;
-    list_push_back(&l->publish.held.waiting, &h->link);
+    l->publish.held.qos0_count += w->msg->qos == 0;
+    list_push_back(&l->publish.held.waiting, &w->link);
 }
 
 enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE, HOLD_DROP };
 
 /* Decides what to do with a held message, given the state of the index. */
-static enum hold_verdict hold_decide(const struct broker_loop *l, const struct held *h,
+static enum hold_verdict hold_decide(const struct broker_loop *l, const struct broker_waiting *w,
                                      enum stores_index_state index)
 {
-    const struct broker_conn *from = h->pending_ack->publisher;
-    bool is_answered = h->lookup && h->lookup->is_done;
+    const struct broker_conn *from = w->publisher;
+    bool is_answered = w->held.lookup && w->held.lookup->is_done;
     bool may_continue = !from || !broker_absence_is_away(l);
-    if (from && broker_absence_has_moved(from) && !h->msg->is_retain)
+    if (from && broker_absence_has_moved(from) && !w->msg->is_retain)
         return HOLD_DROP;
     if (may_continue && index == STORES_INDEX_CURRENT)
         return HOLD_USE_LOCAL_INDEX;
-    if (may_continue && is_answered && h->lookup->index)
+    if (may_continue && is_answered && w->held.lookup->index)
         return HOLD_USE_LOOKUP;
-    bool has_lookup_failed = is_answered && !h->lookup->index && index == STORES_INDEX_PARTIAL;
-    bool is_overdue = h->msg->qos > 0
-                          ? broker_isolation_is_overdue(l, h->since)
-                          : usec_until(h->since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
+    bool has_lookup_failed = is_answered && !w->held.lookup->index && index == STORES_INDEX_PARTIAL;
+    bool is_overdue = w->msg->qos > 0
+                          ? broker_isolation_is_overdue(l, w->held.since)
+                          : usec_until(w->held.since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
     if (!is_overdue && !has_lookup_failed)
         return HOLD_WAIT;
-    return h->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
+    return w->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
 
-/* Frees a message that has left the list, and returns its pending acknowledgement. */
-static struct broker_pending_ack *hold_take(struct broker_loop *l, struct held *h)
+/* Continues or refuses a publish that has left the list, as `verdict` says. */
+static void hold_end(struct broker_waiting *w, enum hold_verdict verdict)
 {
-    struct broker_pending_ack *ack = h->pending_ack;
-    struct broker_conn *from = broker_conn_find(l, h->from_conn_id);
-    if (from && --from->publish.held_count == 0)
-        broker_conn_resume_reading(from); /* its next SUBSCRIBE may take effect */
-    l->publish.held.qos0_count -= h->msg->qos == 0;
-    broker_lookup_unref(h->lookup);
-    codec_msg_unref(h->msg);
-    mem_free(h);
-    return ack;
+    struct broker_publishing p = broker_publishing_resume(w);
+    struct broker_lookup *lookup = w->held.lookup;
+    if (p.conn && --p.conn->publish.held_count == 0)
+        broker_conn_resume_reading(p.conn); /* its next SUBSCRIBE may take effect */
+    p.loop->publish.held.qos0_count -= w->qos == 0;
+    p.lookup = verdict == HOLD_USE_LOOKUP ? lookup : NULL;
+    if (verdict == HOLD_REFUSE || verdict == HOLD_DROP)
+        p.result = verdict == HOLD_DROP ? BROKER_E_DISCARDED : BROKER_E_UNAVAILABLE;
+    else
+        broker_publishing_fan_out(&p, broker_publishing_targets(&p));
+    broker_publishing_end(&p);
+    broker_lookup_unref(lookup);
 }
 
 /* Takes all messages of the connection out of the list before it refuses the first one, as a
@@ -142,39 +129,13 @@ void broker_held_publish_refuse(struct broker_conn *c)
     list_init(&refused);
     list_each(&l->publish.held.waiting, it)
     {
-        if (container_of(it, struct held, link)->pending_ack->conn != c)
+        if (container_of(it, struct broker_waiting, link)->conn != c)
             continue;
         list_del(it);
         list_push_back(&refused, it);
     }
     for (struct list *x; (x = list_pop_front(&refused));)
-        broker_delivery_end(hold_take(l, container_of(x, struct held, link)), BROKER_E_UNAVAILABLE);
-}
-
-/* Continues or refuses a publish, as `verdict` says. */
-static void hold_resume(struct broker_loop *l, struct held *h, enum hold_verdict verdict)
-{
-    struct broker_pending_ack *ack = h->pending_ack;
-    struct broker_publishing p = {.loop = l,
-                                  .tenant = ack->tenant,
-                                  .conn = ack->conn,
-                                  .token = ack->token,
-                                  .from_conn_id = h->from_conn_id,
-                                  .exchange_floor = h->exchange_floor,
-                                  .msg = h->msg,
-                                  .pending_ack = ack};
-    if (verdict == HOLD_REFUSE || verdict == HOLD_DROP) {
-        broker_delivery_end(hold_take(l, h),
-                            verdict == HOLD_DROP ? BROKER_E_DISCARDED : BROKER_E_UNAVAILABLE);
-        return;
-    }
-    p.lookup = verdict == HOLD_USE_LOOKUP ? h->lookup : NULL;
-    broker_publishing_fan_out(
-        &p, p.lookup ? broker_targets_from_lookup(l, p.tenant, p.msg->topic, p.lookup->index)
-                     : broker_targets_match(l, p.tenant, p.msg->topic));
-    uint8_t ignored;
-    (void)!broker_publishing_end(&p, &ignored);
-    (void)hold_take(l, h);
+        hold_end(container_of(x, struct broker_waiting, link), HOLD_REFUSE);
 }
 
 /* Starts lookups for messages that came before the index lost a range. */
@@ -182,9 +143,9 @@ static void hold_start_lookups(struct broker_loop *l)
 {
     list_each(&l->publish.held.waiting, it)
     {
-        struct held *h = container_of(it, struct held, link);
-        if (!h->lookup)
-            h->lookup = broker_lookup_ensure(l, h->pending_ack->tenant, h->msg->topic);
+        struct broker_waiting *w = container_of(it, struct broker_waiting, link);
+        if (!w->held.lookup)
+            w->held.lookup = broker_lookup_ensure(l, w->tenant, w->msg->topic);
     }
 }
 
@@ -194,14 +155,15 @@ static void retry(struct broker_loop *l)
     enum stores_index_state index = stores_index_state_get(l->stores);
     usec_t now = broker_loop_now(l);
     while (!list_empty(&l->publish.held.waiting)) {
-        struct held *h = container_of(l->publish.held.waiting.next, struct held, link);
-        if (index == STORES_INDEX_PARTIAL && !h->lookup)
+        struct broker_waiting *w =
+            container_of(l->publish.held.waiting.next, struct broker_waiting, link);
+        if (index == STORES_INDEX_PARTIAL && !w->held.lookup)
             hold_start_lookups(l);
-        enum hold_verdict verdict = hold_decide(l, h, index);
+        enum hold_verdict verdict = hold_decide(l, w, index);
         if (verdict == HOLD_WAIT)
             break;
-        list_del(&h->link);
-        hold_resume(l, h, verdict);
+        list_del(&w->link);
+        hold_end(w, verdict);
     }
     if (!list_empty(&l->publish.held.waiting))
         net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));
@@ -223,7 +185,11 @@ void broker_held_publish_init(struct broker_loop *l)
 void broker_held_publish_deinit(struct broker_loop *l)
 {
     net_timer_del(l->net, &l->publish.held.timer);
-    for (struct list *x; (x = list_pop_front(&l->publish.held.waiting));)
-        mem_free(hold_take(l, container_of(x, struct held, link)));
+    for (struct list *x; (x = list_pop_front(&l->publish.held.waiting));) {
+        struct broker_waiting *w = container_of(x, struct broker_waiting, link);
+        broker_lookup_unref(w->held.lookup);
+        codec_msg_unref(w->msg);
+        mem_free(w);
+    }
     broker_lookup_deinit(l);
 }

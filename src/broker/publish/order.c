@@ -6,7 +6,7 @@
  *
  * A message that matches pending subscriptions waits until the index has them (pending.c).
  *
- * 1. conn->publish.ordered is in the order of the client's packets, and only its first message is matched.
+ * 1. The queue is in the order of the client's packets, and only its first message is matched.
  * 2. A message that the store could not take is refused and not delivered.
  * 3. While a node hangs or is cut off, its clients connect elsewhere. Messages left from their
  *    former connections are not delivered and do not replace their later retained messages.
@@ -23,23 +23,6 @@
 #define CHECK_USEC USEC_MSEC   /* interval of checks whether the index has a pending subscription */
 #define TAKEOVER_USEC USEC_SEC /* other nodes let clients of a silent node in after this time */
 #define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
-
-/* A publish that waits for the retained store, a pending subscription or an earlier publish of its
- * client. */
-struct ordered_publish {
-    struct list link;         /* in conn->publish.ordered */
-    struct broker_conn *conn; /* NULL: no connected client published it */
-    struct broker_pending_ack *pending_ack;
-    struct codec_msg *msg;
-    uint64_t from_conn_id, exchange_floor;
-    uint64_t sent_at;      /* time (hlc) of a retained message in the store */
-    uint64_t pending_last; /* number of the last subscription that applies to the message */
-    struct list
-        unmatched; /* in loop->publish.unmatched while it waits for a pending subscription */
-    enum broker_result result; /* the result of the store */
-    bool is_stored;
-    bool is_superseded; /* its client has published a later message for the topic at another node */
-};
 
 /* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
 bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
@@ -65,47 +48,35 @@ bool broker_order_is_needed(const struct broker_publishing *p)
            broker_pending_matches(b, p->tenant, p->msg->topic, broker_pending_last(b));
 }
 
-static size_t entry_size(const struct codec_msg *m)
+static size_t size_of(const struct broker_waiting *w)
 {
-    return sizeof(struct ordered_publish) + m->topic.n + m->payload.n;
+    return sizeof(*w) + w->len;
 }
 
 /* Delivers a message that no longer has to wait, or refuses it. */
-static void deliver_or_refuse(struct ordered_publish *entry)
+static void deliver_or_refuse(struct broker_waiting *w)
 {
-    struct broker_publishing p = {.loop = entry->pending_ack->loop,
-                                  .tenant = entry->pending_ack->tenant,
-                                  .conn = entry->conn,
-                                  .token = entry->pending_ack->token,
-                                  .from_conn_id = entry->from_conn_id,
-                                  .exchange_floor = entry->exchange_floor,
-                                  .msg = entry->msg,
-                                  .pending_ack = entry->pending_ack,
-                                  .result = entry->result};
-    uint8_t ignored;
-    if (entry->conn && entry->pending_ack->token &&
-        broker_slow_has_unconfirmed_refusal(entry->conn))
-        /* The client sends both messages again, in their order. */
-        entry->result = BROKER_E_UNAVAILABLE;
-    if (entry->is_superseded) { /* a connected client repeats the message; a will is dropped */
-        entry->pending_ack->must_repeat = true;
-        broker_delivery_end(entry->pending_ack, entry->conn ? BROKER_E_UNAVAILABLE : BROKER_OK);
-    } else if (broker_result_is_failure(entry->result)) {
-        broker_delivery_end(entry->pending_ack, entry->result);
-    } else {
-        broker_publishing_match(&p);
-        (void)!broker_publishing_end(&p, &ignored);
+    struct broker_publishing p = broker_publishing_resume(w);
+    list_del(&w->ordered.unmatched);
+    p.result = w->ordered.result;
+    if (w->conn && broker_slow_has_unconfirmed_refusal(w->conn))
+        p.result = BROKER_E_UNAVAILABLE; /* the client sends both messages again, in their order */
+    if (w->ordered.is_superseded) { /* a connected client repeats the message; a will is dropped */
+        w->must_repeat = true;
+        broker_delivery_end(w, w->publisher ? BROKER_E_UNAVAILABLE : BROKER_OK);
+        return;
     }
-    list_del(&entry->unmatched);
-    codec_msg_unref(entry->msg);
-    mem_free(entry);
+    /* A message over the quota of retained messages is still delivered. */
+    if (!broker_result_is_failure(p.result))
+        broker_publishing_match(&p);
+    broker_publishing_end(&p);
 }
 
-static void schedule_retry(struct ordered_publish *entry)
+static void schedule_retry(struct broker_waiting *w)
 {
-    struct broker_loop *l = entry->pending_ack->loop;
-    if (list_empty(&entry->unmatched))
-        list_push_back(&l->publish.unmatched, &entry->unmatched);
+    struct broker_loop *l = w->loop;
+    if (list_empty(&w->ordered.unmatched))
+        list_push_back(&l->publish.unmatched, &w->ordered.unmatched);
     if (!net_timer_is_set(&l->publish.unmatched_timer))
         net_timer_set(l->net, &l->publish.unmatched_timer,
                       usec_add(broker_loop_now(l), CHECK_USEC));
@@ -113,15 +84,14 @@ static void schedule_retry(struct ordered_publish *entry)
 
 /* Tells whether the message can be matched now. A retained message must be stored first, and
  * pending subscriptions that match the message must be in the index. */
-static bool check_ready(struct ordered_publish *entry)
+static bool check_ready(struct broker_waiting *w)
 {
-    const struct broker *b = entry->pending_ack->loop->broker;
-    if (!entry->is_stored)
+    const struct broker *b = w->loop->broker;
+    if (!w->is_ready)
         return false;
-    if (!broker_pending_matches(b, entry->pending_ack->tenant, entry->msg->topic,
-                                entry->pending_last))
+    if (!broker_pending_matches(b, w->tenant, w->msg->topic, w->ordered.pending_last))
         return true;
-    schedule_retry(entry);
+    schedule_retry(w);
     return false;
 }
 
@@ -129,25 +99,25 @@ static bool check_ready(struct ordered_publish *entry)
 static void deliver_ready(struct broker_conn *c)
 {
     while (!list_empty(&c->publish.ordered)) {
-        struct ordered_publish *entry =
-            container_of(c->publish.ordered.next, struct ordered_publish, link);
-        if (!check_ready(entry))
+        struct broker_waiting *w =
+            container_of(c->publish.ordered.next, struct broker_waiting, link);
+        if (!check_ready(w))
             break;
-        list_del(&entry->link);
-        c->publish.ordered_bytes -= entry_size(entry->msg);
-        deliver_or_refuse(entry);
+        list_del(&w->link);
+        c->publish.ordered_bytes -= size_of(w);
+        deliver_or_refuse(w);
         broker_conn_packet_end(c);
     }
     broker_conn_resume_reading(c);
 }
 
 /* Delivers the message if it is ready, in order with the other waiting messages of its client. */
-static void try_deliver(struct ordered_publish *entry)
+static void try_deliver(struct broker_waiting *w)
 {
-    struct broker_conn *c = entry->conn;
+    struct broker_conn *c = w->publisher;
     if (!c) {
-        if (check_ready(entry))
-            deliver_or_refuse(entry);
+        if (check_ready(w))
+            deliver_or_refuse(w);
         return;
     }
     broker_conn_ref(c);
@@ -160,7 +130,7 @@ static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
 {
     list_each(&c->publish.ordered, it)
     {
-        if (container_of(it, struct ordered_publish, link)->sent_at == sent_at)
+        if (container_of(it, struct broker_waiting, link)->ordered.sent_at == sent_at)
             return true;
     }
     return false;
@@ -170,41 +140,41 @@ static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
  * published a later one over another node. */
 static void compare_retained_done(void *arg, const struct stores_retained *r)
 {
-    struct ordered_publish *entry = arg;
+    struct broker_waiting *w = arg;
     const struct codec_msg *m = r->msg_count > 0 ? &r->msg[0] : NULL;
-    entry->is_superseded = m != NULL && str_eq(m->publisher, entry->msg->publisher) &&
-                           m->hlc > entry->sent_at && !is_sent_by_conn(entry->conn, m->hlc);
-    entry->is_stored = true;
-    try_deliver(entry);
+    w->ordered.is_superseded = m != NULL && str_eq(m->publisher, w->msg->publisher) &&
+                               m->hlc > w->ordered.sent_at &&
+                               !is_sent_by_conn(w->publisher, m->hlc);
+    w->is_ready = true;
+    try_deliver(w);
 }
 
 /* Callback of the store for a retained message. */
 static void retain_put_done(void *arg, enum outcome outcome)
 {
-    struct ordered_publish *entry = arg;
-    struct broker_loop *l = entry->pending_ack->loop;
-    struct broker_tenant *tenant = entry->pending_ack->tenant;
-    bool is_clear = entry->msg->payload.n == 0;
-    broker_pending_ack_report(entry->pending_ack, outcome != OUTCOME_OK ? EVENT_MSG_RETAINED_ERROR
-                                                  : is_clear            ? EVENT_RETAIN_MSG_CLEARED
-                                                                        : EVENT_MSG_RETAINED);
+    struct broker_waiting *w = arg;
+    struct broker_loop *l = w->loop;
+    struct broker_tenant *tenant = w->tenant;
+    bool is_clear = w->msg->payload.n == 0;
+    broker_waiting_report(w, outcome != OUTCOME_OK ? EVENT_MSG_RETAINED_ERROR
+                             : is_clear            ? EVENT_RETAIN_MSG_CLEARED
+                                                   : EVENT_MSG_RETAINED);
     if (outcome == OUTCOME_E_LIMIT)
-        broker_pending_ack_report(entry->pending_ack, EVENT_OUT_OF_TENANT_RESOURCE);
+        broker_waiting_report(w, EVENT_OUT_OF_TENANT_RESOURCE);
     if (outcome == OUTCOME_OK && !is_clear)
         telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_RETAINED,
-                                 entry->msg->topic.n + entry->msg->payload.n, 1);
-    entry->result = broker_result_of(outcome);
+                                 w->msg->topic.n + w->msg->payload.n, 1);
+    w->ordered.result = broker_result_of(outcome);
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
-        entry->pending_ack->may_be_delivered = true;
-    entry->is_superseded = outcome == OUTCOME_E_CONFLICT;
-    if (outcome == OUTCOME_OK && entry->conn &&
-        net_clock_now() > usec_add(entry->pending_ack->began, TAKEOVER_USEC)) {
-        stores_retain_last_write(l->stores, tenant->name, entry->msg->topic, compare_retained_done,
-                                 entry);
+        w->may_be_delivered = true;
+    w->ordered.is_superseded = outcome == OUTCOME_E_CONFLICT;
+    if (outcome == OUTCOME_OK && w->publisher &&
+        net_clock_now() > usec_add(w->began, TAKEOVER_USEC)) {
+        stores_retain_last_write(l->stores, tenant->name, w->msg->topic, compare_retained_done, w);
         return;
     }
-    entry->is_stored = true;
-    try_deliver(entry);
+    w->is_ready = true;
+    try_deliver(w);
 }
 
 static void on_retry_timer(void *arg, usec_t now)
@@ -216,7 +186,7 @@ static void on_retry_timer(void *arg, usec_t now)
     for (struct list *it; (it = list_pop_front(&l->publish.unmatched)) != NULL;)
         list_push_back(&all, it);
     for (struct list *it; (it = list_pop_front(&all)) != NULL;)
-        try_deliver(container_of(it, struct ordered_publish, unmatched));
+        try_deliver(container_of(it, struct broker_waiting, ordered.unmatched));
 }
 
 void broker_order_init(struct broker_loop *l)
@@ -246,33 +216,27 @@ static uint64_t sent_time(const struct broker_publishing *p, bool *out_has_hung)
 
 void broker_order_put(struct broker_publishing *p)
 {
-    struct ordered_publish *entry = mem_new(sizeof(*entry));
-    *entry = (struct ordered_publish){.conn = p->conn,
-                                      .pending_ack = broker_delivery_begin(p),
-                                      .msg = codec_msg_dup(p->msg),
-                                      .from_conn_id = p->from_conn_id,
-                                      .exchange_floor = p->exchange_floor,
-                                      .pending_last = broker_pending_last(p->loop->broker),
-                                      .is_stored = !p->msg->is_retain};
-    list_init(&entry->unmatched);
-    p->is_held = true;
+    struct broker_waiting *w = broker_publishing_wait(p);
+    w->ordered.pending_last = broker_pending_last(p->loop->broker);
+    w->is_ready = !p->msg->is_retain;
+    list_init(&w->ordered.unmatched);
     if (p->conn) {
         broker_conn_packet_begin(p->conn);
-        p->conn->publish.ordered_bytes += entry_size(entry->msg);
-        list_push_back(&p->conn->publish.ordered, &entry->link);
+        p->conn->publish.ordered_bytes += size_of(w);
+        list_push_back(&p->conn->publish.ordered, &w->link);
     }
     if (!p->msg->is_retain) {
-        schedule_retry(entry);
+        schedule_retry(w);
         return;
     }
     telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_INGRESS_RETAIN,
                              p->msg->topic.n + p->msg->payload.n, 1);
     bool has_hung = false;
-    entry->sent_at = sent_time(p, &has_hung);
+    w->ordered.sent_at = sent_time(p, &has_hung);
     struct stores_retain_rules rules = {.topic_max = p->tenant->limits.retained_max,
                                         .byte_max = p->tenant->limits.retained_bytes_max,
-                                        .sent_at = entry->sent_at,
+                                        .sent_at = w->ordered.sent_at,
                                         .is_late = has_hung,
                                         .is_will = p->conn == NULL};
-    stores_retain_put(p->loop->stores, p->tenant->name, entry->msg, &rules, retain_put_done, entry);
+    stores_retain_put(p->loop->stores, p->tenant->name, w->msg, &rules, retain_put_done, w);
 }

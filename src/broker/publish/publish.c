@@ -6,7 +6,7 @@
  *   broker_publishing_match  finds the receivers; may wait in held_publish.c
  *   broker_publishing_fan_out    sends to this loop, other loops, other nodes and inboxes
  *   broker_delivery_end      ends one delivery and keeps the highest result
- *   broker_publishing_end    acknowledges the publish
+ *   publish_end              acknowledges the publish
  *
  * A delivery is a part of this work that the acknowledgement waits for. A message without
  * deliveries is finished in the same turn, and is only copied into output buffers.
@@ -62,19 +62,19 @@ static void report_without_conn(struct broker_loop *l, const struct broker_tenan
     broker_loop_report(l, id, &who, "");
 }
 
-void broker_pending_ack_report(const struct broker_pending_ack *ack, enum telemetry_event_id id)
+void broker_waiting_report(const struct broker_waiting *w, enum telemetry_event_id id)
 {
-    struct str topic = str_view(ack->topic, ack->topic_len);
-    if (ack->publisher)
-        broker_report_topic(ack->publisher, id, topic, "");
+    struct str topic = str_view(w->topic, w->topic_len);
+    if (w->publisher)
+        broker_report_topic(w->publisher, id, topic, "");
     else
-        report_without_conn(ack->loop, ack->tenant, ack->done.from, id, topic);
+        report_without_conn(w->loop, w->tenant, w->done.from, id, topic);
 }
 
 void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id)
 {
-    if (p->pending_ack)
-        broker_pending_ack_report(p->pending_ack, id);
+    if (p->waiting)
+        broker_waiting_report(p->waiting, id);
     else if (p->conn)
         broker_report_topic(p->conn, id, p->msg->topic, "");
     else
@@ -82,19 +82,19 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
 }
 
 /* Counts a publish that now waits, and lets its publisher wait while there are too many. */
-static void unfinished_add(struct broker_loop *l, const struct broker_pending_ack *ack,
+static void unfinished_add(struct broker_loop *l, const struct broker_waiting *w,
                            struct broker_conn *from)
 {
-    l->publish.unfinished_bytes += ack->len + UNFINISHED_OVERHEAD;
+    l->publish.unfinished_bytes += w->len + UNFINISHED_OVERHEAD;
     if (likely(l->publish.unfinished_bytes <= UNFINISHED_BYTES_MAX) || !from)
         return;
     l->publish.has_unfinished_waiting = true;
     broker_slow_pause(from, BROKER_SLOW_KEY_UNFINISHED, UNFINISHED_USEC);
 }
 
-static void unfinished_remove(struct broker_loop *l, const struct broker_pending_ack *ack)
+static void unfinished_remove(struct broker_loop *l, const struct broker_waiting *w)
 {
-    l->publish.unfinished_bytes -= ack->len + UNFINISHED_OVERHEAD;
+    l->publish.unfinished_bytes -= w->len + UNFINISHED_OVERHEAD;
     if (likely(!l->publish.has_unfinished_waiting) ||
         l->publish.unfinished_bytes > UNFINISHED_BYTES_MAX / 2)
         return;
@@ -102,134 +102,152 @@ static void unfinished_remove(struct broker_loop *l, const struct broker_pending
     broker_slow_resume_key(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
 }
 
-/* Makes the acknowledgement wait for one more delivery. The first call creates the pending
- * acknowledgement, so a publish that ends at once allocates nothing. */
-struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p)
+/* A publish that ends at once allocates nothing. */
+static struct broker_waiting *waiting_ensure(struct broker_publishing *p)
 {
-    struct broker_pending_ack *ack = p->pending_ack;
-    if (!ack) {
-        p->pending_ack = ack = mem_new(sizeof(*ack) + p->msg->topic.n);
-        ack->topic_len = (uint32_t)p->msg->topic.n;
-        memcpy(ack->topic, p->msg->topic.p, p->msg->topic.n);
-        ack->conn = p->token ? p->conn : NULL;
-        ack->publisher = p->conn;
-        ack->loop = p->loop;
-        ack->tenant = p->tenant;
-        ack->token = p->token;
-        ack->qos = p->msg->qos;
-        ack->may_be_delivered = p->may_be_delivered;
-        ack->len = p->msg->topic.n + p->msg->payload.n;
-        ack->began = broker_loop_now(p->loop);
-        if (p->done)
-            ack->done = *p->done;
-        ack->deliveries_left = 1; /* for the publish itself; broker_publishing_end ends it */
-        if (ack->conn)
-            broker_conn_packet_begin(ack->conn);
-        else if (ack->publisher)
-            broker_conn_ref(ack->publisher);
-        unfinished_add(p->loop, ack, p->conn);
-    }
-    ack->deliveries_left++;
-    return ack;
+    if (p->waiting)
+        return p->waiting;
+    struct broker_waiting *w = p->waiting = mem_new(sizeof(*w) + p->msg->topic.n);
+    w->topic_len = (uint32_t)p->msg->topic.n;
+    memcpy(w->topic, p->msg->topic.p, p->msg->topic.n);
+    w->conn = p->token ? p->conn : NULL;
+    w->publisher = p->conn;
+    w->loop = p->loop;
+    w->tenant = p->tenant;
+    w->token = p->token;
+    w->qos = p->msg->qos;
+    w->may_be_delivered = p->may_be_delivered;
+    w->len = p->msg->topic.n + p->msg->payload.n;
+    w->began = broker_loop_now(p->loop);
+    if (p->done)
+        w->done = *p->done;
+    w->deliveries_left = 1; /* for the publish itself; publish_end ends it */
+    if (w->conn)
+        broker_conn_packet_begin(w->conn);
+    else if (w->publisher)
+        broker_conn_ref(w->publisher);
+    unfinished_add(p->loop, w, p->conn);
+    return w;
 }
 
-static void acknowledge(const struct broker_pending_ack *ack)
+struct broker_waiting *broker_delivery_begin(struct broker_publishing *p)
 {
-    ack->loop->conn_ops->published(ack->conn, ack->token, broker_result_code(ack->result),
-                                   ack->dropped);
-    if (ack->qos > 0 && ack->result == BROKER_E_UNAVAILABLE)
-        broker_slow_pause_for_refusal(ack->conn, ack->token);
-    broker_conn_packet_end(ack->conn);
+    waiting_ensure(p)->deliveries_left++;
+    return p->waiting;
+}
+
+struct broker_waiting *broker_publishing_wait(struct broker_publishing *p)
+{
+    struct broker_waiting *w = broker_delivery_begin(p);
+    if (!w->msg)
+        w->msg = codec_msg_dup(p->msg);
+    p->is_continued_later = true;
+    return w;
+}
+
+static void acknowledge(const struct broker_waiting *w)
+{
+    w->loop->conn_ops->published(w->conn, w->token, broker_result_code(w->result), w->dropped);
+    if (w->qos > 0 && w->result == BROKER_E_UNAVAILABLE)
+        broker_slow_pause_for_refusal(w->conn, w->token);
+    broker_conn_packet_end(w->conn);
 }
 
 /* After PUBREC with an error the packet identifier stands for a new message [MQTT-4.3.3-9].
  * Receivers would take that for a repetition if the inbox still had the exchange. MQTT 3 has no such
  * PUBREC: its clients repeat the message. */
-static bool must_release(const struct broker_pending_ack *ack)
+static bool must_release(const struct broker_waiting *w)
 {
-    return broker_result_is_error(ack->result) && ack->packet_id != 0 &&
-           ack->exchange.outcome == OUTCOME_OK && ack->conn->is_open &&
-           session_version(ack->conn->session) == CODEC_MQTT_V5;
+    return broker_result_is_error(w->result) && w->packet_id != 0 &&
+           w->exchange.outcome == OUTCOME_OK && w->conn->is_open &&
+           session_version(w->conn->session) == CODEC_MQTT_V5;
 }
 
 static void release_done(void *arg, enum outcome outcome)
 {
-    struct broker_pending_ack *ack = arg;
+    struct broker_waiting *w = arg;
     /* Without PUBREC the client repeats the message on its next connection. */
-    if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && ack->conn->is_open)
-        broker_conn_kick_for_store(ack->conn);
-    acknowledge(ack);
-    mem_free(ack);
+    if (outcome != OUTCOME_OK && outcome != OUTCOME_E_NO_SUB && w->conn->is_open)
+        broker_conn_kick_for_store(w->conn);
+    acknowledge(w);
+    mem_free(w);
 }
 
 /* Removes the packet identifier of a refused publish from the inbox before PUBREC is sent. */
-static void release_packet_id(struct broker_pending_ack *ack)
+static void release_packet_id(struct broker_waiting *w)
 {
-    const struct broker_conn *c = ack->conn;
+    const struct broker_conn *c = w->conn;
     struct stores_session s = broker_inbox_of(c);
-    stores_qos2_release(ack->loop->stores, &s, ack->packet_id, release_done, ack);
+    stores_qos2_release(w->loop->stores, &s, w->packet_id, release_done, w);
 }
 
 /* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
-void broker_delivery_end(struct broker_pending_ack *ack, enum broker_result result)
+void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
 {
-    if (result > ack->result)
-        ack->result = result;
-    if (--ack->deliveries_left > 0)
+    if (result > w->result)
+        w->result = result;
+    if (--w->deliveries_left > 0)
         return;
-    unfinished_remove(ack->loop, ack);
-    if (broker_result_is_failure(ack->result)) {
-        broker_pending_ack_report(ack, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + ack->qos));
-        broker_pending_ack_report(ack, EVENT_DIST_ERROR);
+    unfinished_remove(w->loop, w);
+    if (broker_result_is_failure(w->result)) {
+        broker_waiting_report(w, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + w->qos));
+        broker_waiting_report(w, EVENT_DIST_ERROR);
     }
-    telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant),
-                             (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + ack->qos),
-                             usec_until(ack->began, broker_loop_now(ack->loop)), 1);
-    codec_msg_unref(ack->msg);
-    bool is_failed = ack->result == BROKER_E_UNAVAILABLE;
+    telemetry_metric_observe(broker_loop_metrics(w->loop, w->tenant),
+                             (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + w->qos),
+                             usec_until(w->began, broker_loop_now(w->loop)), 1);
+    codec_msg_unref(w->msg);
+    bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     /* The client sends its messages again over the next connection, and the cluster takes them.
      * A refusal would tell it that nobody gets the message. */
-    if (unlikely(is_failed) && ack->qos > 0 && ack->conn && ack->conn->is_open &&
-        (ack->may_be_delivered || ack->must_repeat || broker_isolation_has_hung(ack->loop)))
-        broker_conn_kick(ack->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
-    if (ack->conn && is_failed)
-        broker_held_publish_refuse(ack->conn);
-    if (must_release(ack)) {
+    if (unlikely(is_failed) && w->qos > 0 && w->conn && w->conn->is_open &&
+        (w->may_be_delivered || w->must_repeat || broker_isolation_has_hung(w->loop)))
+        broker_conn_kick(w->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+    if (w->conn && is_failed)
+        broker_held_publish_refuse(w->conn);
+    if (must_release(w)) {
         if (is_failed) /* messages behind it are refused from now on */
-            broker_slow_pause_for_refusal(ack->conn, ack->token);
-        release_packet_id(ack);
+            broker_slow_pause_for_refusal(w->conn, w->token);
+        release_packet_id(w);
         return;
     }
-    if (ack->conn)
-        acknowledge(ack);
-    else if (ack->done.fn)
-        ack->done.fn(ack->done.arg, broker_result_code(ack->result));
-    if (!ack->conn && ack->publisher)
-        broker_conn_unref(ack->publisher);
-    mem_free(ack);
+    if (w->conn)
+        acknowledge(w);
+    else if (w->done.fn)
+        w->done.fn(w->done.arg, broker_result_code(w->result));
+    if (!w->conn && w->publisher)
+        broker_conn_unref(w->publisher);
+    mem_free(w);
 }
 
-/* Ends the routing of a publish. Returns 0 with the reason code if it began no delivery; otherwise
- * the last delivery answers the publisher. */
-int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason)
+static enum broker_result result_of(const struct broker_publishing *p)
 {
-    if (p->receiver_count == 0 && p->result == BROKER_OK && !p->is_held)
-        p->result = BROKER_NO_RECEIVER;
+    bool is_unwanted = p->receiver_count == 0 && p->result == BROKER_OK && !p->is_continued_later;
+    return is_unwanted ? BROKER_NO_RECEIVER : p->result;
+}
+
+void broker_publishing_end(struct broker_publishing *p)
+{
+    broker_delivery_end(p->waiting, result_of(p));
+}
+
+/* Ends the first routing of a publish. Returns 0 with the reason code if it began no delivery; otherwise
+ * the last delivery answers the publisher. */
+static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
+{
+    bool is_failed = broker_result_is_failure(p->result);
     /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
-    if (broker_result_is_failure(p->result) && p->may_be_delivered && p->token)
-        broker_delivery_begin(p)->deliveries_left--;
-    if (!p->pending_ack) {
-        if (broker_result_is_failure(p->result)) {
-            broker_publishing_report(
-                p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
-            broker_publishing_report(p, EVENT_DIST_ERROR);
-        }
-        *out_reason = broker_result_code(p->result);
-        return 0;
+    if (p->waiting || (is_failed && p->may_be_delivered && p->token)) {
+        broker_delivery_end(waiting_ensure(p), result_of(p));
+        return BROKER_PUBLISH_E_PENDING;
     }
-    broker_delivery_end(p->pending_ack, p->result);
-    return BROKER_PUBLISH_E_PENDING;
+    if (is_failed) {
+        broker_publishing_report(p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
+        broker_publishing_report(p, EVENT_DIST_ERROR);
+    }
+    *out_reason = broker_result_code(result_of(p));
+    return 0;
 }
 
 /* A message that was acknowledged before it is stored. */
@@ -310,29 +328,28 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 {
-    const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : p->done;
     return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
-                                  .floor = p->exchange_floor,
-                                  .cancel_group = p->token ? p->from_conn_id : 0,
-                                  .is_will = done && done->is_needed};
+                                  .floor = p->waiting ? p->waiting->exchange.floor : 0,
+                                  .cancel_group = p->token ? p->conn->conn_id : 0,
+                                  .is_will = p->done && p->done->is_needed};
 }
 
 /* Ends a delivery to inboxes with the result of stores_insert. */
-void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r)
+void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r)
 {
     if (r->outcome == OUTCOME_OK) {
-        report_overflow(ack->loop, ack->tenant, r, str_view(ack->topic, ack->topic_len));
-        ack->dropped += r->dropped;
+        report_overflow(w->loop, w->tenant, r, str_view(w->topic, w->topic_len));
+        w->dropped += r->dropped;
     }
     if (r->duplicate)
-        telemetry_metric_observe(broker_loop_metrics(ack->loop, ack->tenant), METRIC_EX_DEDUP,
-                                 ack->len * r->duplicate, r->duplicate);
-    ack->may_be_delivered =
-        ack->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
+        telemetry_metric_observe(broker_loop_metrics(w->loop, w->tenant), METRIC_EX_DEDUP,
+                                 w->len * r->duplicate, r->duplicate);
+    w->may_be_delivered =
+        w->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
-        broker_pending_ack_report(ack, EVENT_DELIVER_ERROR);
-    broker_delivery_end(ack, r->outcome == OUTCOME_OK && r->refused ? BROKER_E_OVER_LIMIT
-                                                                    : broker_result_of(r->outcome));
+        broker_waiting_report(w, EVENT_DELIVER_ERROR);
+    broker_delivery_end(w, r->outcome == OUTCOME_OK && r->refused ? BROKER_E_OVER_LIMIT
+                                                                  : broker_result_of(r->outcome));
 }
 
 static void insert_done(void *arg, const struct stores_inserted *r)
@@ -452,9 +469,9 @@ static void forward_done(void *arg, enum broker_result result)
  * this will. */
 static bool is_obsolete(void *arg)
 {
-    const struct broker_pending_ack *ack = arg;
-    return ack->publisher ? broker_absence_has_moved(ack->publisher)
-                          : ack->done.is_needed && !ack->done.is_needed(ack->done.arg);
+    const struct broker_waiting *w = arg;
+    return w->publisher ? broker_absence_has_moved(w->publisher)
+                        : w->done.is_needed && !w->done.is_needed(w->done.arg);
 }
 
 /* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
@@ -464,12 +481,11 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     static const struct broker_forward_ops ops = {forward_done, is_obsolete};
     if (p->msg->qos == 0)
         return broker_forward_send(p->loop, to, send, NULL, NULL);
-    struct broker_pending_ack *ack = broker_delivery_begin(p);
-    if (broker_forward_send(p->loop, to, send, &ops, ack)) {
+    if (broker_forward_send(p->loop, to, send, &ops, waiting_ensure(p))) {
+        (void)broker_delivery_begin(p);
         broker_publishing_note_sent(p);
         return true;
     }
-    ack->deliveries_left--;
     p->result = BROKER_E_UNAVAILABLE;
     return false;
 }
@@ -519,7 +535,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
 static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
 {
     struct broker_loop_link_send send = {
-        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
+        .tenant = p->tenant, .msg = p->msg, .from_conn_id = broker_publishing_conn_id(p)};
     while (loops) {
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
@@ -541,7 +557,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
 static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_targets *t)
 {
     struct broker_loop_link_send send = {
-        .tenant = p->tenant, .msg = p->msg, .from_conn_id = p->from_conn_id};
+        .tenant = p->tenant, .msg = p->msg, .from_conn_id = broker_publishing_conn_id(p)};
     /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
     for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
         if (broker_isolation_has_contact(p->loop))
@@ -559,7 +575,7 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
  * will that has become obsolete while it waited is dropped. */
 void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t)
 {
-    const struct broker_publish_done *done = p->pending_ack ? &p->pending_ack->done : NULL;
+    const struct broker_publish_done *done = p->waiting ? &p->waiting->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
         return;
     telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant),
@@ -586,6 +602,13 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
         broker_backpressure_published(p->conn, t, p->msg);
 }
 
+const struct broker_targets *broker_publishing_targets(const struct broker_publishing *p)
+{
+    return p->lookup
+               ? broker_targets_from_lookup(p->loop, p->tenant, p->msg->topic, p->lookup->index)
+               : broker_targets_match(p->loop, p->tenant, p->msg->topic);
+}
+
 /* Matches before it checks the state of the index. A current index was then complete during the
  * match. */
 void broker_publishing_match(struct broker_publishing *p)
@@ -606,108 +629,87 @@ static void publish_route(struct broker_publishing *p)
 }
 
 /* Continues a QoS 2 publish after the inbox has stored its packet identifier. */
-static void route_exchange(struct broker_pending_ack *ack)
+static void route_exchange(struct broker_waiting *w)
 {
-    const struct stores_exchange *exchange = &ack->exchange;
+    const struct stores_exchange *exchange = &w->exchange;
     enum broker_result result = broker_result_of(exchange->outcome);
     /* After a refusal the client would use the packet identifier for another message. */
-    ack->may_be_delivered = ack->may_be_delivered || exchange->outcome == OUTCOME_E_UNKNOWN;
+    w->may_be_delivered = w->may_be_delivered || exchange->outcome == OUTCOME_E_UNKNOWN;
     /* messages behind a refused one are refused as well, to keep their order */
-    if (broker_slow_has_unconfirmed_refusal(ack->conn))
+    if (broker_slow_has_unconfirmed_refusal(w->conn))
         result = BROKER_E_UNAVAILABLE;
     /* The session was given up while this node was away: the client repeats the message elsewhere.
      * This result also keeps the messages behind it from overtaking it. */
     if (exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) {
         result = BROKER_E_UNAVAILABLE;
-        if (ack->conn->is_open)
-            broker_conn_kick_for_store(ack->conn);
+        if (w->conn->is_open)
+            broker_conn_kick_for_store(w->conn);
     }
     if (result) {
-        broker_delivery_end(ack, result);
+        broker_delivery_end(w, result);
         return;
     }
     /* Nothing else refers to this copy yet, so it can be changed. */
-    struct codec_msg *msg = ack->msg;
-    msg->exchange = exchange->exchange;
-    msg->incarnation = broker_inbox_of(ack->conn).incarnation;
-    struct broker_publishing p = {.loop = ack->loop,
-                                  .tenant = ack->tenant,
-                                  .conn = ack->conn,
-                                  .token = ack->token,
-                                  .from_conn_id = ack->conn->conn_id,
-                                  .exchange_floor = exchange->floor,
-                                  .msg = msg,
-                                  .pending_ack = ack};
+    w->msg->exchange = exchange->exchange;
+    w->msg->incarnation = broker_inbox_of(w->conn).incarnation;
+    struct broker_publishing p = broker_publishing_resume(w);
     publish_route(&p);
-    uint8_t ignored;
-    (void)!broker_publishing_end(&p, &ignored);
+    broker_publishing_end(&p);
 }
 
 /* Continues a publish of QoS 0 or 1 that has waited behind one of QoS 2. */
-static void route_queued(struct broker_pending_ack *ack)
+static void route_queued(struct broker_waiting *w)
 {
-    struct broker_conn *c = ack->publisher;
-    struct broker_publishing p = {.loop = ack->loop,
-                                  .tenant = ack->tenant,
-                                  .conn = c,
-                                  .token = ack->token,
-                                  .from_conn_id = c->conn_id,
-                                  .msg = ack->msg,
-                                  .pending_ack = ack};
-    uint8_t ignored;
-    if (ack->token && broker_slow_has_unconfirmed_refusal(c))
+    struct broker_publishing p = broker_publishing_resume(w);
+    if (w->token && broker_slow_has_unconfirmed_refusal(p.conn))
         p.result = BROKER_E_UNAVAILABLE;
     else
         publish_route(&p);
-    (void)!broker_publishing_end(&p, &ignored);
-    broker_conn_packet_end(c);
+    broker_publishing_end(&p);
+    broker_conn_packet_end(p.conn);
 }
 
 /* Callback of stores_qos2_receive. Answers can arrive out of order when a request was repeated. They are
  * used in the order of the publishes. */
 static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
-    struct broker_pending_ack *ack = arg;
-    struct broker_conn *c = ack->conn;
-    struct list *waiting = &c->publish.receiving;
-    ack->exchange = *exchange;
-    ack->is_ready = true;
+    struct broker_waiting *w = arg;
+    struct broker_conn *c = w->conn;
+    struct list *queue = &c->publish.receiving;
+    w->exchange = *exchange;
+    w->is_ready = true;
     broker_conn_ref(c);
-    while (!list_empty(waiting) &&
-           (ack = container_of(waiting->next, struct broker_pending_ack, link))->is_ready) {
-        list_del(&ack->link);
+    while (!list_empty(queue) &&
+           (w = container_of(queue->next, struct broker_waiting, link))->is_ready) {
+        list_del(&w->link);
         c->publish.receiving_count--;
-        if (ack->qos == 2)
-            route_exchange(ack);
+        if (w->qos == 2)
+            route_exchange(w);
         else
-            route_queued(ack);
+            route_queued(w);
     }
     if (c->publish.receiving_count == 0 && session_is_ready(c->session))
         broker_conn_resume_reading(c); /* a SUBSCRIBE or UNSUBSCRIBE may have waited */
     broker_conn_unref(c);
 }
 
-/* Appends a publish to the queue that receive_done works off. Routing it ends its first delivery,
- * which belongs to the publish itself. */
-static struct broker_pending_ack *receiving_append(struct broker_publishing *p)
+/* Appends a publish to the queue that receive_done works off. */
+static struct broker_waiting *receiving_append(struct broker_publishing *p)
 {
-    struct broker_pending_ack *ack = broker_delivery_begin(p);
-    ack->deliveries_left--;
-    ack->msg = codec_msg_dup(p->msg);
-    list_push_back(&p->conn->publish.receiving, &ack->link);
+    struct broker_waiting *w = broker_publishing_wait(p);
+    list_push_back(&p->conn->publish.receiving, &w->link);
     p->conn->publish.receiving_count++;
-    return ack;
+    return w;
 }
 
 /* Stores the packet identifier of a QoS 2 publish in the inbox of its publisher. */
-static int publish_receive(struct broker_publishing *p, const struct session_publish *in)
+static void publish_receive(struct broker_publishing *p, const struct session_publish *in)
 {
     struct broker_conn *c = p->conn;
-    struct broker_pending_ack *ack = receiving_append(p);
-    ack->packet_id = in->packet_id;
+    struct broker_waiting *w = receiving_append(p);
+    w->packet_id = in->packet_id;
     struct stores_session s = broker_inbox_of(c);
-    stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, ack);
-    return BROKER_PUBLISH_E_PENDING;
+    stores_qos2_receive(p->loop->stores, &s, in->packet_id, c->conn_id, receive_done, w);
 }
 
 /* A will has the time when it became due. Other messages get the present time. */
@@ -736,18 +738,17 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .tenant = c->tenant,
                                   .conn = c,
                                   .token = in->token,
-                                  .from_conn_id = c->conn_id,
                                   .msg = &msg,
                                   .may_be_delivered = in->is_dup};
-    if (in->is_stored)
-        return publish_receive(&p, in);
-    if (unlikely(c->publish.receiving_count > 0)) { /* it must not overtake a publish of QoS 2 */
+    if (in->is_stored) {
+        publish_receive(&p, in);
+    } else if (unlikely(c->publish.receiving_count > 0)) { /* it must not overtake one of QoS 2 */
         broker_conn_packet_begin(c);
         receiving_append(&p)->is_ready = true;
-        return BROKER_PUBLISH_E_PENDING;
+    } else {
+        publish_route(&p);
     }
-    publish_route(&p);
-    return broker_publishing_end(&p, out_reason);
+    return publish_end(&p, out_reason);
 }
 
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
@@ -760,6 +761,6 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg, .done = done};
     publish_route(&p);
     uint8_t reason;
-    if (broker_publishing_end(&p, &reason) == 0 && done && done->fn)
+    if (publish_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
 }

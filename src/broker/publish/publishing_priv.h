@@ -9,10 +9,15 @@
 struct broker_loop_link_send;
 struct broker_lookup;
 
-/* The acknowledgement of a PUBLISH, sent when all its deliveries have ended. */
-struct broker_pending_ack {
+/* A publish that outlasts the call that began it. It waits for its deliveries, and a stay in a queue is
+ * one of them. It is in at most one of these queues, and passes them in this order:
+ *
+ *   receiving  of its connection: the inbox stores the packet identifier (publish.c)
+ *   ordered    of its connection: the retain store, or a pending subscription (order.c)
+ *   held       of its loop: the index is not usable (held_publish.c) */
+struct broker_waiting {
     struct broker_conn *conn;      /* gets the acknowledgement; NULL: none is due */
-    struct broker_conn *publisher; /* for reports; NULL: no connected client */
+    struct broker_conn *publisher; /* NULL: no connected client */
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     uint64_t token;                  /* names the publish in the session of the publisher */
@@ -22,54 +27,89 @@ struct broker_pending_ack {
     uint32_t dropped; /* persistent sessions whose queue was full */
     enum broker_result result;
     uint8_t qos;
-    uint16_t packet_id;              /* if the inbox of the publisher stores it; else 0 */
-    size_t len;                      /* bytes of topic and payload */
-    struct codec_msg *msg;           /* the message, while the inbox stores a packet identifier */
-    struct list link;                /* in inbox_reader.receiving during that time */
-    struct stores_exchange exchange; /* the answer of the inbox */
-    bool is_ready;                   /* in that list: it only waits for earlier publishes */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
+    bool is_ready;         /* the store that it waits for in its queue has answered */
+    size_t len;            /* bytes of topic and payload */
+    struct codec_msg *msg; /* a copy, since broker_publishing_wait */
+    struct list link;      /* in its queue */
+    struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
+    struct {
+        struct list
+            unmatched; /* in the list of the loop while it waits for a pending subscription */
+        uint64_t pending_last;     /* number of the last subscription that applies to the message */
+        uint64_t sent_at;          /* time (hlc) of a retained message in the store */
+        enum broker_result result; /* of the retain store */
+        bool
+            is_superseded; /* its client has published a later message for the topic at another node */
+    } ordered;
+    struct {
+        usec_t since;
+        struct broker_lookup *lookup; /* NULL: the index was complete when the message came */
+    } held;
+    uint16_t packet_id; /* if the inbox of the publisher stores it; else 0 */
     uint32_t topic_len;
     char topic[]; /* for reports */
 };
 
-/* One message that is being delivered. */
+/* A publish while it is being routed, on the stack. */
 struct broker_publishing {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     struct broker_conn *conn; /* the publisher; NULL: no connected client */
-    uint64_t from_conn_id;
-    uint64_t token;          /* names the publish in the session; 0: no acknowledgement is due */
-    uint64_t exchange_floor; /* lowest QoS 2 exchange of the publisher that is not released */
+    uint64_t token;           /* names the publish in the session; 0: no acknowledgement is due */
     const struct codec_msg *msg;
     const struct broker_publish_done *done;
-    struct broker_pending_ack *pending_ack; /* NULL until the first delivery begins */
+    struct broker_waiting *waiting; /* NULL until the first delivery begins */
     size_t receiver_count;
     size_t stored_count;          /* the number of persistent sessions among the receivers */
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
-    bool may_be_delivered;        /* for the pending acknowledgement */
-    bool is_held;                 /* delivery goes on later (held_publish.c) */
+    bool may_be_delivered;        /* for the waiting publish */
+    bool is_continued_later;
     enum broker_result result;
 };
 
-/* Adds a delivery to the pending acknowledgement. End it with broker_delivery_end. */
-struct broker_pending_ack *broker_delivery_begin(struct broker_publishing *p);
+static inline uint64_t broker_publishing_conn_id(const struct broker_publishing *p)
+{
+    return p->conn ? p->conn->conn_id : 0;
+}
+
+/* Begins a delivery. End it with broker_delivery_end. */
+struct broker_waiting *broker_delivery_begin(struct broker_publishing *p);
+
+/* Begins a delivery that routes the message later, with the state of broker_publishing_resume. */
+struct broker_waiting *broker_publishing_wait(struct broker_publishing *p);
+static inline struct broker_publishing broker_publishing_resume(struct broker_waiting *w)
+{
+    return (struct broker_publishing){.loop = w->loop,
+                                      .tenant = w->tenant,
+                                      .conn = w->publisher,
+                                      .token = w->token,
+                                      .msg = w->msg,
+                                      .done = &w->done,
+                                      .waiting = w};
+}
+
+/* Ends that delivery when the message has been routed. */
+void broker_publishing_end(struct broker_publishing *p);
 
 /* Notes that a subscriber has the message or may get it, so that it is not refused any more. */
 static inline void broker_publishing_note_sent(struct broker_publishing *p)
 {
     p->may_be_delivered = true;
-    if (p->pending_ack)
-        p->pending_ack->may_be_delivered = true;
+    if (p->waiting)
+        p->waiting->may_be_delivered = true;
 }
 
 /* Ends one delivery. The acknowledgement gets the highest result of all deliveries and leaves with
  * the last one. */
-void broker_delivery_end(struct broker_pending_ack *ack, enum broker_result result);
+void broker_delivery_end(struct broker_waiting *w, enum broker_result result);
 
-/* Finds the receivers and sends the message to them, or holds it until they are known (is_held). */
+/* Finds the receivers and sends the message to them, or holds it until they are known (is_continued_later). */
 void broker_publishing_match(struct broker_publishing *p);
+
+/* The receivers by p->lookup, or by the index of this node. */
+const struct broker_targets *broker_publishing_targets(const struct broker_publishing *p);
 
 /* Sends the message to all targets. */
 void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_targets *t);
@@ -88,12 +128,12 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
 
 /* Raise an event about a publish, with its publisher and topic. */
 void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id);
-void broker_pending_ack_report(const struct broker_pending_ack *ack, enum telemetry_event_id id);
+void broker_waiting_report(const struct broker_waiting *w, enum telemetry_event_id id);
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
 
 /* Ends a delivery to inboxes. */
-void broker_publishing_inserted(struct broker_pending_ack *ack, const struct stores_inserted *r);
+void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r);
 
 /* Sends the message to another node, as a delivery for QoS 1 and 2. Returns false if it was not sent. */
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
@@ -106,7 +146,3 @@ bool broker_publishing_is_for_queue(const struct broker_publishing *p,
  * caller has to store the message for it, else NULL. */
 const struct dist_receiver *broker_publishing_send_to_group(struct broker_publishing *p,
                                                             const struct broker_target_group *g);
-
-/* Returns 0 when all deliveries have ended; *out_reason is then for the acknowledgement. Returns
- * BROKER_PUBLISH_E_PENDING while deliveries are left. */
-must_use int broker_publishing_end(struct broker_publishing *p, uint8_t *out_reason);
