@@ -128,7 +128,7 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
     bool was_queued = d->cause != STORES_DROP_LIMIT && d->cause != STORES_DROP_DISK;
     struct broker_tenant *t = was_queued ? broker_tenant_find(b, d->tenant) : NULL;
     if (t)
-        telemetry_metric_add(broker_loop_metrics(&b->loop[loop], t), METRIC_DROP_QUEUED, d->count);
+        broker_count(&b->loop[loop], t, METRIC_DROP_QUEUED, d->count);
     broker_loss_record(&b->loop[loop], &(struct broker_loss){.tenant = d->tenant,
                                                              .client = d->client,
                                                              .user = d->user,

@@ -76,7 +76,7 @@ static const char *memory_check(struct broker_conn *c, const struct budget *b, u
     if (likely(broker_limit_pressure(b) < BROKER_PRESSURE_FULL))
         return NULL;
     *out_reason = CODEC_MQTT_RC_SERVER_BUSY;
-    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_MEMORY_REFUSED, 1);
+    broker_count(c->loop, c->tenant, METRIC_MEMORY_REFUSED, 1);
     return "memory is short";
 }
 
@@ -139,7 +139,7 @@ static bool admit_or_refuse(struct broker_conn *c, const char *refused_why)
         return true;
     uncount(c);
     c->loop->admit.refused_count++;
-    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_REFUSED, 1);
+    broker_count(c->loop, c->tenant, METRIC_REFUSED, 1);
     return false;
 }
 
@@ -230,7 +230,7 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n, uint32_t publishe
         delay = usec_max(delay, inbound_charge(&t->in, &t->limits.in, now, n, published));
     enum broker_pressure p = published > 0 ? broker_limit_pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
-        telemetry_metric_add(broker_loop_metrics(c->loop, t), METRIC_MEMORY_SLOWED, 1);
+        broker_count(c->loop, t, METRIC_MEMORY_SLOWED, 1);
         broker_slow_pause(c, /*key=*/0, usec_max(delay, wait[p]));
     } else if (unlikely(delay > 0)) {
         broker_slow_pause(c, /*key=*/0, delay);

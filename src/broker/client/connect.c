@@ -205,7 +205,7 @@ static void login_done(struct auth_request *auth, enum auth_outcome outcome)
                                 broker_loop_now(c->loop));
     if (!broker_conn_has_ended(c)) {
         if (outcome != AUTH_OK && outcome != AUTH_E_MORE)
-            telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_AUTH_FAILURE, 1);
+            broker_count(c->loop, c->tenant, METRIC_AUTH_FAILURE, 1);
         auth_outcome_apply(c, outcome);
     }
     broker_conn_unref(c);

@@ -94,7 +94,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     if (broker_limit_exceeded(c))
         broker_report(c, EVENT_RESOURCE_THROTTLED, broker_limit_exceeded(c));
     else if (c->client.is_probe)
-        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_PROBES, 1);
+        broker_count(l, c->tenant, METRIC_PROBES, 1);
     else
         broker_report_topic(c, is_before_connack ? EVENT_CHANNEL_ERROR : event[end->cause],
                             end->topic, end->why);
@@ -144,7 +144,7 @@ static void conn_report_note(struct broker_conn *c, const struct session_effect 
         [SESSION_NOTE_THROTTLED] = EVENT_EXCEED_PUB_RATE,
     };
     if (fx->note.type == SESSION_NOTE_STALLED)
-        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_STALLED, 1);
+        broker_count(c->loop, c->tenant, METRIC_EX_STALLED, 1);
     broker_report_topic(c, event[fx->note.type], fx->note.topic, fx->note.why);
 }
 
@@ -511,8 +511,8 @@ void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_
         kind == NET_LISTENER_FULL ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR;
     char address[NET_ADDRESS_TEXT] = "";
     if (kind != NET_LISTENER_BROKEN)
-        telemetry_metric_add(broker_loop_metrics(l, listener->tenant),
-                             kind == NET_LISTENER_FULL ? METRIC_REFUSED : METRIC_PROBES, 1);
+        broker_count(l, listener->tenant,
+                     kind == NET_LISTENER_FULL ? METRIC_REFUSED : METRIC_PROBES, 1);
     if (kind == NET_LISTENER_SILENT)
         return;
     (void)net_address_format(peer, address);

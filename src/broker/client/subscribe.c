@@ -123,11 +123,11 @@ static void subscribe_record_latency(const struct subscribe_request *s)
     bool is_stored = session_is_persistent(c->session);
     if (s->is_unsubscribe && !is_stored)
         return; /* takes effect at once */
-    telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant),
-                             s->is_unsubscribe ? METRIC_PUNSUB_LATENCY
-                             : is_stored       ? METRIC_PSUB_LATENCY
-                                               : METRIC_TSUB_LATENCY,
-                             usec_until(s->began, broker_loop_now(c->loop)), 1);
+    broker_observe(c->loop, c->tenant,
+                   s->is_unsubscribe ? METRIC_PUNSUB_LATENCY
+                   : is_stored       ? METRIC_PSUB_LATENCY
+                                     : METRIC_TSUB_LATENCY,
+                   usec_until(s->began, broker_loop_now(c->loop)), 1);
 }
 
 /* Sets the reason code of one filter. The last one answers the packet. */
@@ -323,7 +323,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
     c->client.subs = sub;
     c->client.sub_count++;
     item->is_new = true;
-    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
+    broker_count(c->loop, c->tenant, METRIC_TSUB_NUM, 1);
     broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, join_done, item);
 }
 
@@ -463,7 +463,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
         s->next = c->client.shared;
         c->client.shared = s;
         c->client.sub_count++;
-        telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
+        broker_count(c->loop, c->tenant, METRIC_SHARED_NUM, 1);
     }
     s->qos = in->qos;
     s->sub_id = item->request->sub_id;

@@ -147,6 +147,19 @@ static inline struct telemetry_metrics *broker_loop_metrics(const struct broker_
     return &t->loop[l->index].metrics;
 }
 
+static inline void broker_count(const struct broker_loop *l, struct broker_tenant *t,
+                                enum telemetry_metric_id id, uint64_t n)
+{
+    telemetry_metric_add(broker_loop_metrics(l, t), id, n);
+}
+
+/* Adds `count` observations with this sum. */
+static inline void broker_observe(const struct broker_loop *l, struct broker_tenant *t,
+                                  enum telemetry_metric_id id, uint64_t sum, uint64_t count)
+{
+    telemetry_metric_observe(broker_loop_metrics(l, t), id, sum, count);
+}
+
 /* The loop of a connection. A conn_id names a session on this node, has the loop in its top byte,
  * and is never 0. */
 static inline unsigned broker_conn_id_loop(uint64_t conn_id)

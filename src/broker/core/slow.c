@@ -88,7 +88,7 @@ void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
     c->slow.until = usec_add(net_loop_now(l->net), span);
     arm_timer(l, c->slow.until);
     net_stream_pause(c->stream);
-    telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_READ_PAUSED, 1);
+    broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
 }
 
 void broker_slow_pause_for_refusal(struct broker_conn *c, uint64_t token)

@@ -75,12 +75,12 @@ static void add_session_metrics(struct broker_conn *c, struct telemetry_metrics 
 {
     for (unsigned q = 1; q < 3; q++)
         if (counts->confirmed[q])
-            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_DELIVER_QOS1 + q - 1),
-                                     counts->confirmed_bytes[q], counts->confirmed[q]);
+            telemetry_metric_observe(m, METRIC_DELIVER_QOS1 + q - 1, counts->confirmed_bytes[q],
+                                     counts->confirmed[q]);
     for (unsigned q = 1; q < 3; q++)
         if (counts->rtt_samples[q])
-            telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_EX_QOS1_LATENCY + q - 1),
-                                     counts->rtt_usec[q], counts->rtt_samples[q]);
+            telemetry_metric_observe(m, METRIC_EX_QOS1_LATENCY + q - 1, counts->rtt_usec[q],
+                                     counts->rtt_samples[q]);
     if (counts->window) {
         telemetry_metric_observe(m, METRIC_EX_QUOTA, counts->window,
                                  counts->rtt_samples[1] + counts->rtt_samples[2]);
@@ -191,7 +191,7 @@ static void note_sent(struct broker_conn *to, const struct session_delivery *d)
     to->deliver.total++;
     if (qos > 0) /* sets the timeout for the acknowledgement */
         broker_conn_arm_timer(to);
-    broker_report_debug(to, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + qos), d->msg->topic);
+    broker_report_debug(to, EVENT_QOS0_PUSHED + qos, d->msg->topic);
 }
 
 /* Records a QoS 2 message, and returns true if it was delivered before. A persistent publisher may
@@ -211,8 +211,7 @@ static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
     bool is_seen = *slot == h;
     *slot = h;
     if (is_seen)
-        telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_EX_DEDUP,
-                                 msg->topic.n + msg->payload.n, 1);
+        broker_observe(l, tenant, METRIC_EX_DEDUP, msg->topic.n + msg->payload.n, 1);
     return is_seen;
 }
 
@@ -270,9 +269,8 @@ int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)
     else
         note_queued(to, r);
     uint8_t qos = d->qos < d->msg->qos ? d->qos : d->msg->qos;
-    telemetry_metric_observe(broker_loop_metrics(to->loop, to->tenant),
-                             (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + qos),
-                             d->msg->topic.n + d->msg->payload.n, 1);
+    broker_observe(to->loop, to->tenant, METRIC_EGRESS_QOS0 + qos,
+                   d->msg->topic.n + d->msg->payload.n, 1);
     return r;
 }
 
@@ -302,7 +300,7 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
 {
     if (send->conn_id) {
         if (!broker_deliver_one(l, send))
-            telemetry_metric_add(broker_loop_metrics(l, send->tenant), METRIC_DROP_CLOSED, 1);
+            broker_count(l, send->tenant, METRIC_DROP_CLOSED, 1);
         return;
     }
     const struct broker_targets *t = broker_targets_match(l, send->tenant, send->msg->topic);
@@ -316,7 +314,7 @@ void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
     struct broker_loop_link_send send = {.tenant = tenant, .msg = msg};
     for (uint64_t loops = t->loops; loops; loops &= loops - 1)
         if (broker_loop_link_put(l, (unsigned)__builtin_ctzll(loops), &send))
-            telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW, 1);
+            broker_count(l, tenant, METRIC_DROP_OVERFLOW, 1);
     broker_deliver_local(l, t, msg);
 }
 

@@ -159,17 +159,15 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     if (r == 0 && in->qos > 0)
         broker_conn_arm_timer(c);
     if (r == 0)
-        broker_report_debug(c, (enum telemetry_event_id)(EVENT_QOS0_PUSHED + in->qos),
-                            in->msg->topic);
+        broker_report_debug(c, EVENT_QOS0_PUSHED + in->qos, in->msg->topic);
     if (r == 0 && d.is_dup)
-        telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant), METRIC_EX_RESEND,
-                                 in->msg->topic.n + in->msg->payload.n, 1);
+        broker_observe(c->loop, c->tenant, METRIC_EX_RESEND, in->msg->topic.n + in->msg->payload.n,
+                       1);
     if (r != SESSION_DELIVER_E_FULL && in->qos > 0)
         c->deliver.reader->last_delivered_hlc = in->msg->hlc;
     if (r != SESSION_DELIVER_E_FULL)
-        telemetry_metric_observe(broker_loop_metrics(c->loop, c->tenant),
-                                 (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + in->qos),
-                                 in->msg->topic.n + in->msg->payload.n, 1);
+        broker_observe(c->loop, c->tenant, METRIC_EGRESS_QOS0 + in->qos,
+                       in->msg->topic.n + in->msg->payload.n, 1);
     return r;
 }
 

@@ -52,7 +52,7 @@ static void on_shed_timer(void *arg, usec_t now)
         if (largest == 0 || session_queue_bytes(c->session) < largest / 2 ||
             session_queue_shed(c->session, &l->deliver.out) == 0)
             continue;
-        telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_MEMORY_SHED, 1);
+        broker_count(l, c->tenant, METRIC_MEMORY_SHED, 1);
         broker_deliver_flush_counts(c, &l->deliver.out);
         broker_deliver_update_backpressure(c);
     }

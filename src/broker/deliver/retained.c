@@ -587,7 +587,7 @@ void broker_retained_begin(struct broker_conn *c, struct str filter,
     r->messages_left = match_limit(c);
     r->is_stored = can_store_position(c);
     r->is_first = true;
-    telemetry_metric_add(broker_loop_metrics(c->loop, c->tenant), METRIC_RETAIN_MATCH, 1);
+    broker_count(c->loop, c->tenant, METRIC_RETAIN_MATCH, 1);
     c->deliver.retained_first_pages++;
     broker_conn_packet_begin(c);
     request_page(r);

@@ -127,7 +127,7 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
     else if (to == l->index)
         broker_deliver_from_loop(l, &s);
     else if (to >= l->broker->loop_count || broker_loop_link_put(l, to, &s))
-        telemetry_metric_add(broker_loop_metrics(l, s.tenant), METRIC_DROP_OVERFLOW, 1);
+        broker_count(l, s.tenant, METRIC_DROP_OVERFLOW, 1);
     return true;
 }
 

@@ -80,7 +80,7 @@ static void on_answers(struct broker_poll *p)
         usec_t delay =
             usec_max(REPEAT_USEC_MIN, l->publish.asking_count * REPEAT_USEC_PER_PUBLISHER);
         if (!b->is_repeated)
-            telemetry_metric_add(broker_loop_metrics(l, c->tenant), METRIC_READ_PAUSED, 1);
+            broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
         b->is_repeated = true;
         net_timer_set(l->net, &b->timer, usec_add(broker_loop_now(l), delay));
         return;

@@ -150,7 +150,7 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
         p->receiver_count++;
         broker_publishing_note_sent(p);
     } else {
-        telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_CLOSED, 1);
+        broker_count(p->loop, p->tenant, METRIC_DROP_CLOSED, 1);
         broker_publishing_report(p, EVENT_DELIVER_ERROR);
     }
 }

@@ -162,8 +162,7 @@ static void retain_put_done(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_E_LIMIT)
         broker_waiting_report(w, EVENT_OUT_OF_TENANT_RESOURCE);
     if (outcome == OUTCOME_OK && !is_clear)
-        telemetry_metric_observe(broker_loop_metrics(l, tenant), METRIC_RETAINED,
-                                 w->msg->topic.n + w->msg->payload.n, 1);
+        broker_observe(l, tenant, METRIC_RETAINED, w->msg->topic.n + w->msg->payload.n, 1);
     w->ordered.result = broker_result_of(outcome);
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         w->may_be_delivered = true;
@@ -229,8 +228,8 @@ void broker_order_put(struct broker_publishing *p)
         schedule_retry(w);
         return;
     }
-    telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_INGRESS_RETAIN,
-                             p->msg->topic.n + p->msg->payload.n, 1);
+    broker_observe(p->loop, p->tenant, METRIC_INGRESS_RETAIN, p->msg->topic.n + p->msg->payload.n,
+                   1);
     bool has_hung = false;
     w->ordered.sent_at = sent_time(p, &has_hung);
     struct stores_retain_rules rules = {.topic_max = p->tenant->limits.retained_max,

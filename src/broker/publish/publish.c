@@ -191,12 +191,11 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         return;
     unfinished_remove(w->loop, w);
     if (broker_result_is_failure(w->result)) {
-        broker_waiting_report(w, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + w->qos));
+        broker_waiting_report(w, EVENT_QOS0_DIST_ERROR + w->qos);
         broker_waiting_report(w, EVENT_DIST_ERROR);
     }
-    telemetry_metric_observe(broker_loop_metrics(w->loop, w->tenant),
-                             (enum telemetry_metric_id)(METRIC_IN_QOS0_LATENCY + w->qos),
-                             usec_until(w->began, broker_loop_now(w->loop)), 1);
+    broker_observe(w->loop, w->tenant, METRIC_IN_QOS0_LATENCY + w->qos,
+                   usec_until(w->began, broker_loop_now(w->loop)), 1);
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     /* The client sends its messages again over the next connection, and the cluster takes them.
@@ -243,7 +242,7 @@ static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
         return BROKER_PUBLISH_E_PENDING;
     }
     if (is_failed) {
-        broker_publishing_report(p, (enum telemetry_event_id)(EVENT_QOS0_DIST_ERROR + p->msg->qos));
+        broker_publishing_report(p, EVENT_QOS0_DIST_ERROR + p->msg->qos);
         broker_publishing_report(p, EVENT_DIST_ERROR);
     }
     *out_reason = broker_result_code(result_of(p));
@@ -268,8 +267,7 @@ static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
         .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
     if (r->dropped + r->displaced + r->refused == 0)
         return;
-    telemetry_metric_add(broker_loop_metrics(l, tenant), METRIC_DROP_OVERFLOW,
-                         r->dropped + r->displaced);
+    broker_count(l, tenant, METRIC_DROP_OVERFLOW, r->dropped + r->displaced);
     broker_loop_report(l, EVENT_OVERFLOWED, &full, r->refused ? "the publisher is refused" : "");
 }
 
@@ -277,8 +275,8 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
 {
     struct early_ack *e = arg;
     if (r->outcome != OUTCOME_OK || r->refused)
-        telemetry_metric_add(broker_loop_metrics(e->loop, e->tenant), METRIC_DROP_MEMORY,
-                             r->outcome != OUTCOME_OK ? e->count : r->refused);
+        broker_count(e->loop, e->tenant, METRIC_DROP_MEMORY,
+                     r->outcome != OUTCOME_OK ? e->count : r->refused);
     if (r->outcome == OUTCOME_OK)
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
     else /* other ranges may have answered */
@@ -318,7 +316,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     memcpy(e->topic, topic.p, topic.n);
     memcpy(e->topic + topic.n, client.p, client.n);
     p->loop->publish.early_acked_bytes += e->bytes;
-    telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_MEMORY_ACKED, 1);
+    broker_count(p->loop, p->tenant, METRIC_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     struct stores_origin from = broker_publishing_origin(p);
     from.cancel_group = 0;
@@ -342,8 +340,7 @@ void broker_publishing_inserted(struct broker_waiting *w, const struct stores_in
         w->dropped += r->dropped;
     }
     if (r->duplicate)
-        telemetry_metric_observe(broker_loop_metrics(w->loop, w->tenant), METRIC_EX_DEDUP,
-                                 w->len * r->duplicate, r->duplicate);
+        broker_observe(w->loop, w->tenant, METRIC_EX_DEDUP, w->len * r->duplicate, r->duplicate);
     w->may_be_delivered =
         w->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
@@ -432,8 +429,7 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
         broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
     *out_count = admitted;
     if (admitted > 0)
-        telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant), METRIC_PFANOUT,
-                                 len * admitted, admitted);
+        broker_observe(p->loop, p->tenant, METRIC_PFANOUT, len * admitted, admitted);
     p->receiver_count += admitted;
     p->stored_count += admitted;
     return r;
@@ -540,7 +536,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
         unsigned to = (unsigned)__builtin_ctzll(loops);
         loops &= loops - 1;
         if (broker_loop_link_put(p->loop, to, &send)) {
-            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_OVERFLOW, 1);
+            broker_count(p->loop, p->tenant, METRIC_DROP_OVERFLOW, 1);
             /* Without an acknowledgement the client sends the message again. */
             if (p->msg->qos > 0)
                 p->result = BROKER_E_UNAVAILABLE;
@@ -566,7 +562,7 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
             (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
     for (size_t i = 0; i < t->node_count; i++) {
         if (!broker_publishing_send_to_node(p, t->node[i], &send))
-            telemetry_metric_add(broker_loop_metrics(p->loop, p->tenant), METRIC_DROP_LINK, 1);
+            broker_count(p->loop, p->tenant, METRIC_DROP_LINK, 1);
         p->receiver_count++;
     }
 }
@@ -578,9 +574,8 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
     const struct broker_publish_done *done = p->waiting ? &p->waiting->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
         return;
-    telemetry_metric_observe(broker_loop_metrics(p->loop, p->tenant),
-                             (enum telemetry_metric_id)(METRIC_DIST_QOS0 + p->msg->qos),
-                             p->msg->topic.n + p->msg->payload.n, 1);
+    broker_observe(p->loop, p->tenant, METRIC_DIST_QOS0 + p->msg->qos,
+                   p->msg->topic.n + p->msg->payload.n, 1);
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))
         broker_report_debug(p->conn, EVENT_DELIVERED, p->msg->topic);
     if (broker_trace_wants_routed(p->loop))
@@ -719,8 +714,7 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
     if (msg->hlc == 0)
         msg->hlc = hlc_now_bounded(&l->hlc, net_loop_time(l->net));
     struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
-    telemetry_metric_observe(m, (enum telemetry_metric_id)(METRIC_INGRESS_QOS0 + msg->qos),
-                             msg->topic.n + msg->payload.n, 1);
+    telemetry_metric_observe(m, METRIC_INGRESS_QOS0 + msg->qos, msg->topic.n + msg->payload.n, 1);
 }
 
 int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)

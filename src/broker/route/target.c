@@ -347,7 +347,7 @@ static struct broker_targets *targets_new(struct broker_loop *l, const struct to
     t->topic = str_view(t->text, key->topic.n);
     t->tenant = key->tenant;
     map_put(&c->by_topic, hash, t);
-    telemetry_metric_add(broker_loop_metrics(l, key->tenant), METRIC_ROUTE_CACHE_SIZE, 1);
+    broker_count(l, key->tenant, METRIC_ROUTE_CACHE_SIZE, 1);
     return t;
 }
 
