@@ -86,7 +86,7 @@ void broker_clients_disconnect(struct broker *b, const struct broker_clients_dis
  * exist, or an error from 0x80 on. is_new: the subscription did not exist before. */
 struct broker_client_subscribe {
     unsigned loop;
-    uint64_t conn_id; /* from the session dict or from broker_clients_list */
+    uint64_t conn_id; /* from `directory` or from broker_clients_list */
     struct str user;  /* p NULL: any user; else the result is GONE for a client of another user */
     struct str filter;
     uint8_t qos;

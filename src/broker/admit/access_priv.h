@@ -13,9 +13,9 @@
 
 #include "broker/core/conn_priv.h"
 
-/* Sets c->admit.access, which the other functions need. Takes the rules and tags of the answer. */
+/* Most other functions need this first. Takes the rules and tags of the answer. */
 void broker_access_begin(struct broker_conn *c, struct auth_http_answer *login);
-/* c->admit.access may be NULL. */
+/* Also without a service. */
 void broker_access_end(struct broker_conn *c);
 
 static inline bool broker_access_is_used(const struct broker_conn *c)
@@ -32,8 +32,8 @@ static inline bool broker_access_must_wait(struct broker_conn *c,
     return unlikely(c->admit.access) && broker_access_request_for_packet(c, packet);
 }
 
-/* Asks about the topic of a will, which may be NULL, as may c->admit.access. Calls done when publishing to it
- * can be checked, unless the session has ended. */
+/* Asks about the topic of a will, which may be NULL; also without a service. Calls done when
+ * publishing to it can be checked, unless the session has ended. */
 void broker_access_request_for_will(struct broker_conn *c, const struct codec_msg *will,
                                     void (*done)(struct broker_conn *c));
 
@@ -45,15 +45,15 @@ bool broker_access_may_publish(const struct broker_conn *c, const struct codec_m
 enum auth_acl_cover broker_access_subscribe(struct broker_conn *c, const struct session_sub *sub,
                                             bool is_by_operator);
 /* The result for a topic (WRITE) or filter (READ) that is not allowed. It is not NOT_AUTHORIZED if
- * the service has failed to answer, so that the client tries again. c->admit.access may be NULL. */
+ * the service has failed to answer, so that the client tries again. Also without a service. */
 enum broker_result broker_access_refusal(const struct broker_conn *c, enum auth_acl_action action,
                                          struct str topic, uint8_t qos);
-/* The last failure or refusal of the service; may be empty. c->admit.access may be NULL. */
+/* The last failure or refusal of the service; may be empty. Also without a service. */
 const char *broker_access_error_text(const struct broker_conn *c);
 
 /* ---- subscriptions ---- */
 
-/* c->admit.access may be NULL. */
+/* Also without a service. */
 bool broker_access_has_service(const struct broker_conn *c);
 /* The question about a filter (SUBSCRIBE) or the topic of a message (READ). */
 struct auth_http_values broker_access_values(const struct broker_conn *c, enum auth_http_acc acc,
@@ -63,7 +63,7 @@ bool broker_access_needs_answer(const struct broker_conn *c, struct str filter, 
 /* Keeps the verdict of the service for the messages of a subscription. */
 void broker_access_filter_add(struct broker_conn *c, const struct codec_topic_filter *f,
                               enum auth_http_verdict verdict);
-/* The subscription has ended. text: as in SUBSCRIBE. c->admit.access may be NULL. */
+/* The subscription has ended. text: as in SUBSCRIBE. Also without a service. */
 void broker_access_filter_end(struct broker_conn *c, struct str text);
 enum auth_acl_cover broker_access_covers(const struct broker_conn *c, struct str filter,
                                          uint8_t qos);

@@ -6,7 +6,7 @@
 #include "broker/core/conn_priv.h"
 
 /* Gives an authenticated client its tenant and the rules of its user. Returns 0, or the reason code
- * that refuses the client; auth->out_why may have a text then, and c->admit.refused_why a limit. */
+ * that refuses the client; auth->out_why may have a text then, and broker_limit_exceeded a limit. */
 must_use uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth);
 
 /* True if the client identifier, the user or the address of c is banned. Empty strings are not

@@ -1,6 +1,6 @@
 /* Finds tenants by the names that logins use.
  *
- * 1. loop->admit.tenants has only tenants that a login on this loop has named. It is emptied when their
+ * 1. `tenants` has only tenants that a login on this loop has named. It is emptied when their
  *    settings change.
  *
  * SPDX-License-Identifier: Apache-2.0 */

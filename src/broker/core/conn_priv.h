@@ -129,7 +129,7 @@ void broker_conn_unref(struct broker_conn *c);
 void broker_conn_packet_begin(struct broker_conn *c);
 void broker_conn_packet_end(struct broker_conn *c);
 
-/* Resumes reading if conn.c has paused the stream and nothing else requires the pause. */
+/* Resumes reading if is_waiting has paused the stream and nothing else requires the pause. */
 void broker_conn_resume_reading(struct broker_conn *c);
 
 static inline bool broker_conn_is_publisher(const struct broker_conn *c,

@@ -8,7 +8,7 @@
  * repeated without the messages that were handled. A persistent session stores the position, and its
  * next connection continues there. If the node dies, that connection may repeat one page.
  *
- * 1. A replay either has a page in progress and holds its connection, or waits in conn->deliver.retained.
+ * 1. A replay either has a page in progress and holds its connection, or waits in `retained`.
  * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
  * 3. A connected client gets no retained message after a newer live message of the same topic.
  * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
@@ -50,7 +50,7 @@ struct broker_overtaken {
     uint64_t since_hlc; /* the client's own messages up to this time came before the SUBSCRIBE */
     struct map topics; /* the items are hashes of topics */
     struct map by_filter; /* the replays that are not cancelled */
-    /* Retained messages in the queue of the connection: their cost, and conn.delivered_total after
+    /* Retained messages in the queue of the connection: their cost, and deliver.total after
      * the last one. */
     uint64_t queued_bytes, queued_total;
     struct net_timer retry_timer; /* no page is requested while it is set */

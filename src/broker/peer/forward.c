@@ -58,7 +58,7 @@ struct batch {
 
 /* The state of sending to one process of another node. */
 struct broker_forward {
-    struct list link; /* loop.forwards */
+    struct list link; /* in `forwards` of the loop */
     struct broker_loop *loop;
     struct uuid node;
     uint64_t epoch;

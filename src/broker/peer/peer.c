@@ -27,7 +27,7 @@
 
 /* A loop of another node and the number of its last batch. */
 struct sender {
-    struct list link; /* loop.senders */
+    struct list link; /* in `senders` of the loop */
     struct uuid node;
     uint64_t epoch, last_number;
     uint32_t loop;

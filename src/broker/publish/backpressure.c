@@ -9,7 +9,7 @@
  * One subscriber with room is enough, as waiting would delay that subscriber. The session of a
  * slower one ends at the limit of its queue. No publisher waits for a stuck subscriber.
  *
- * 1. loop.asking_count counts the publishers with is_asking. Each has a poll or a timer running.
+ * 1. asking_count counts the publishers with is_asking. Each has a poll or a timer running.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/backpressure_priv.h"
@@ -38,7 +38,7 @@ struct broker_backpressure {
     bool is_single_step; /* its subscribers are behind: one unmatched message at a time */
     size_t credit_bytes, granted_bytes; /* what is left of the last credit, and its size */
     usec_t credit_until;
-    uint64_t period; /* in which loop.askers has last counted it */
+    uint64_t period; /* in which askers has last counted it */
 };
 
 static void backpressure_free(struct broker_backpressure *b)

@@ -3,7 +3,7 @@
  * A request visits the loops one after the other. On each loop it begins the trace or takes its
  * lines. If no request comes, a timer ends the trace.
  *
- * 1. trace_count and message_trace_count add up to the length of loop->report.traces. The streams of the loop
+ * 1. trace_count and message_trace_count add up to the length of `traces`. The streams of the loop
  *    pass their output to this file exactly while trace_count is not 0.
  * 2. The lines of one trace take at most LINES_BYTES_MAX and one line more; others are counted as
  *    missed.

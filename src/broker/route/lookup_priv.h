@@ -10,7 +10,7 @@
 #include "broker/core/loop_priv.h"
 
 struct broker_lookup {
-    struct list link; /* in loop.lookups.unsent or .in_flight */
+    struct list link; /* in `unsent` or `in_flight` of the loop */
     uint64_t hash;
     struct broker_loop *loop; /* NULL: the loop has ended */
     struct broker_tenant *tenant;
