@@ -17,7 +17,7 @@
 #include "broker/admit/login_sync_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
-#include "broker/client/restore_priv.h"
+#include "broker/client/lost_route_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/core/durability_priv.h"
 #include "broker/core/slow_priv.h"
@@ -174,7 +174,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_output_init(l);
     broker_drain_init(l);
     broker_settings_update_init(l);
-    broker_restore_init(l);
+    broker_lost_route_init(l);
     broker_trace_init(l);
     broker_targets_init(l);
     broker_top_init(l);
@@ -190,7 +190,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_member_deinit(l);
     broker_dispatch_deinit(l);
     broker_held_publish_deinit(l);
-    broker_restore_drop(l);
+    broker_lost_route_deinit(l);
     broker_trace_deinit(l);
     broker_failures_deinit(l);
     broker_top_deinit(l);
@@ -238,7 +238,7 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     host_backlog,
                                     host_disconnect,
                                     broker_will_publish,
-                                    broker_restore_on_route_lost,
+                                    broker_lost_route_add,
                                     host_is_closed_by_client,
                                     broker_settings_update_on_accounts,
                                     host_dropped,

@@ -29,7 +29,7 @@ struct broker_client_loop {
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
     unsigned depth;                            /* the number of nested steps */
     uint64_t conn_id_last;
-    struct list restore; /* routes of live sessions that are being added again (restore.c) */
+    struct list lost_routes;               /* of live sessions; they are being added again */
     struct net_message accounts_message;   /* users or roles have changed */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */
     /* hands new settings to connected clients (settings_update.c) */

@@ -7,8 +7,8 @@
 #include "stores/stores.h"
 
 /* Callback of the stores: stores_host.route_lost. arg is the broker. */
-void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_route *r);
+void broker_lost_route_add(void *arg, unsigned loop, const struct stores_route *r);
 
-void broker_restore_init(struct broker_loop *l);
+void broker_lost_route_init(struct broker_loop *l);
 /* Forgets the routes that are being restored, when the loop ends. */
-void broker_restore_drop(struct broker_loop *l);
+void broker_lost_route_deinit(struct broker_loop *l);

@@ -10,7 +10,7 @@
  * 2. The request is repeated until it succeeds or the route is no longer needed.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/client/restore_priv.h"
+#include "broker/client/lost_route_priv.h"
 
 #include "base/mem.h"
 #include "broker/client/subscribe_priv.h"
@@ -18,9 +18,9 @@
 
 #define RETRY_USEC USEC_SEC /* delay between two attempts */
 
-struct restore {
+struct lost_route {
     struct net_message message;
-    struct list link; /* loop->client.restore */
+    struct list link; /* loop->client.lost_routes */
     struct net_timer timer;
     struct broker_loop *loop;
     struct broker_tenant *tenant;
@@ -30,7 +30,7 @@ struct restore {
     char bytes[];
 };
 
-static void restore_free(struct restore *r)
+static void restore_free(struct lost_route *r)
 {
     net_timer_del(r->loop->net, &r->timer);
     list_del(&r->link);
@@ -39,7 +39,7 @@ static void restore_free(struct restore *r)
 
 static void route_add_done(void *arg, enum outcome outcome)
 {
-    struct restore *r = arg;
+    struct lost_route *r = arg;
     r->is_in_flight = false;
     if (r->is_dropped)
         mem_free(r);
@@ -52,7 +52,7 @@ static void route_add_done(void *arg, enum outcome outcome)
 /* Adds the route again if a client still needs it. Otherwise the request ends. */
 static void try_restore(void *arg, usec_t now)
 {
-    struct restore *r = arg;
+    struct lost_route *r = arg;
     (void)now;
     if (r->lost.group.n > 0) {
         struct broker_conn *c = broker_conn_find(r->loop, r->lost.conn_id);
@@ -67,20 +67,20 @@ static void try_restore(void *arg, usec_t now)
 
 static void on_restore_message(struct net_loop *here, struct net_message *message)
 {
-    struct restore *r = container_of(message, struct restore, message);
-    list_push_back(&r->loop->client.restore, &r->link);
+    struct lost_route *r = container_of(message, struct lost_route, message);
+    list_push_back(&r->loop->client.lost_routes, &r->link);
     try_restore(r, net_loop_now(here));
 }
 
 /* Passes a copy of the lost route to the loop that knows whether it is still needed. */
-void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_route *lost)
+void broker_lost_route_add(void *arg, unsigned loop, const struct stores_route *lost)
 {
     struct broker *b = arg;
     struct broker_tenant *t = broker_tenant_find(b, lost->tenant);
     bool is_member = lost->group.n > 0;
     if (!t || (is_member && broker_conn_id_loop(lost->conn_id) >= b->loop_count))
         return;
-    struct restore *r = mem_new(sizeof(*r) + lost->filter.n + lost->group.n);
+    struct lost_route *r = mem_new(sizeof(*r) + lost->filter.n + lost->group.n);
     memcpy(r->bytes, lost->filter.p, lost->filter.n);
     if (is_member)
         memcpy(r->bytes + lost->filter.n, lost->group.p, lost->group.n);
@@ -96,16 +96,16 @@ void broker_restore_on_route_lost(void *arg, unsigned loop, const struct stores_
     net_loop_post(b->loop[loop].net, r->loop->net, &r->message, on_restore_message);
 }
 
-void broker_restore_init(struct broker_loop *l)
+void broker_lost_route_init(struct broker_loop *l)
 {
-    list_init(&l->client.restore);
+    list_init(&l->client.lost_routes);
 }
 
-void broker_restore_drop(struct broker_loop *l)
+void broker_lost_route_deinit(struct broker_loop *l)
 {
-    list_each(&l->client.restore, it)
+    list_each(&l->client.lost_routes, it)
     {
-        struct restore *r = container_of(it, struct restore, link);
+        struct lost_route *r = container_of(it, struct lost_route, link);
         if (r->is_in_flight) {
             r->is_dropped = true;
             list_del(&r->link);

@@ -1,6 +1,6 @@
 /* Routes that other nodes removed are added again while the node has subscribers.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/client/restore_priv.h"
+#include "broker/client/lost_route_priv.h"
 
 #include "base/mem.h"
 #include "broker/client/subscribe_priv.h"
@@ -99,12 +99,12 @@ START_TEST(removed_route_without_subscribers_is_not_restored)
     for (unsigned i = 0; i < 20; i++)
         fixture_turn();
     ck_assert(!has_route("x"));
-    ck_assert(list_empty(&fixture_broker->loop[0].client.restore));
-    ck_assert(list_empty(&fixture_broker->loop[1].client.restore));
+    ck_assert(list_empty(&fixture_broker->loop[0].client.lost_routes));
+    ck_assert(list_empty(&fixture_broker->loop[1].client.lost_routes));
 }
 END_TEST
 
-Suite *suite_restore(void)
+Suite *suite_lost_route(void)
 {
     Suite *s = suite_create("restore");
     TCase *t = tcase_create("restore");
