@@ -21,6 +21,7 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/mem.h"
+#include "contact/times.h"
 #include "crypto/password.h"
 #include "net/clock.h"
 #include "net/file.h"
@@ -32,7 +33,6 @@
     "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 
 #define ACCOUNTS_CHECK_USEC (50 * USEC_MSEC)
-#define ACCOUNTS_WAIT_USEC (9 * USEC_SEC) /* clients wait for 10 s or longer */
 
 struct tenant_acl {
     struct str tenant;
@@ -501,7 +501,7 @@ static void accounts_wait(struct auth_request *req, const struct auth_chain *cha
 {
     save_arguments(req, chain, files, worker, here);
     req->is_waiting = true;
-    req->wait_until = net_loop_now(here) + ACCOUNTS_WAIT_USEC;
+    req->wait_until = net_loop_now(here) + CONTACT_CONNECT_USEC;
     net_timer_init(&req->wait_timer, on_accounts_wait, req);
     net_timer_set(here, &req->wait_timer, net_loop_now(here) + ACCOUNTS_CHECK_USEC);
 }

@@ -26,10 +26,9 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/peer/absence_priv.h"
 #include "broker/peer/arrivals_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
-#include "broker/peer/isolation_priv.h"
 #include "broker/peer/peer_priv.h"
 #include "broker/publish/held_publish_priv.h"
 #include "broker/publish/order_priv.h"
@@ -170,7 +169,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->turn_end, loop_turn_end, l);
     broker_slow_init(l);
     broker_held_publish_init(l);
-    broker_absence_init(l);
+    broker_contact_init(l);
     broker_output_init(l);
     broker_drain_init(l);
     broker_settings_update_init(l);
@@ -194,8 +193,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_trace_deinit(l);
     broker_failures_deinit(l);
     broker_top_deinit(l);
-    broker_isolation_stop(l);
-    broker_absence_deinit(l);
+    broker_contact_deinit(l);
     broker_settings_update_deinit(l);
     broker_output_deinit(l);
     net_defer_del(&l->turn_end);
@@ -259,8 +257,7 @@ void broker_start(struct broker *b, struct stores *s)
         b->loop[i].stores = stores_client_get(s, i);
         b->loop[i].routes = stores_index(s);
         broker_peer_start(&b->loop[i]);
-        broker_isolation_start(&b->loop[i]);
-        broker_absence_start(&b->loop[i]);
+        broker_contact_start(&b->loop[i]);
     }
     broker_login_sync_start(b);
     if (!broker_tenant_find(b, STR("default"))) {

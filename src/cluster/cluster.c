@@ -100,7 +100,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
         log_line(c->log, LOG_LEVEL_INFO, "cluster.refuted",
                  "another member suspected this node; the suspicion was refuted");
         break;
-    case GOSSIP_OUT_STALLED:
+    case GOSSIP_OUT_HUNG:
         log_line(c->log, LOG_LEVEL_WARN, "cluster.stalled", "this node was stalled for %llu ms",
                  (unsigned long long)(e->epoch / USEC_MSEC));
         break;
@@ -165,7 +165,7 @@ static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *m
     case GOSSIP_OUT_ISOLATED:
     case GOSSIP_OUT_RECOVERED:
     case GOSSIP_OUT_REFUTED:
-    case GOSSIP_OUT_STALLED:
+    case GOSSIP_OUT_HUNG:
     case GOSSIP_OUT_VERSION_MISMATCH:
     case GOSSIP_OUT_TIME:
     case GOSSIP_OUT_STREAM_ONLY:

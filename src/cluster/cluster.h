@@ -11,6 +11,7 @@
 #include "base/usec.h"
 #include "base/uuid.h"
 #include "cluster/link.h"
+#include "contact/contact.h"
 
 struct net_loop;
 struct cluster;
@@ -113,7 +114,7 @@ unsigned cluster_common_protocol(const struct cluster_view *s);
 void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version);
 
 /* True if too few members have failed to take the quorum from a range with three voters. */
-static inline bool cluster_has_quorum(const struct cluster_view *s)
+static inline bool cluster_ranges_have_quorum(const struct cluster_view *s)
 {
     const struct cluster_member *m;
     size_t alive = 0, failed = 0;
@@ -121,7 +122,7 @@ static inline bool cluster_has_quorum(const struct cluster_view *s)
         alive += m->state == CLUSTER_ST_ALIVE;
         failed += m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
     }
-    return alive >= 2 && failed <= 1;
+    return contact_ranges_have_quorum(alive, failed);
 }
 
 /* Appends one sentence, without a full stop, that explains the state of a member. */
@@ -142,8 +143,7 @@ usec_t cluster_suspicion_usec_min(void);
 /* True when most other members stopped answering at once, so this node is probably cut off. */
 bool cluster_is_isolated(const struct cluster_view *s);
 
-/* True when at least two nodes are dead and at most half of all nodes are live, which suggests that
- * this node is cut off.  Nodes that left or were removed do not count. */
+/* See contact_is_minority.  Nodes that left or were removed do not count. */
 bool cluster_is_minority(const struct cluster_view *s);
 
 /* Appends the last result of each configured seed.  Only for the cluster view of loop 0. */

@@ -66,7 +66,7 @@ bool cluster_seeds_is_lowest(const struct gossip_addr *resolved, size_t n,
         count++;
         live += gossip_addr_eq(&resolved[i], self) || contains_addr(peer, peer_count, &resolved[i]);
     }
-    return live > count / 2;
+    return contact_is_majority(live, count);
 }
 
 bool cluster_seeds_may_bootstrap(const struct cluster *c)

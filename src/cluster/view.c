@@ -294,7 +294,7 @@ bool cluster_is_joined(const struct cluster_view *s)
 
 usec_t cluster_suspicion_usec_min(void)
 {
-    return gossip_suspicion_min(1, GOSSIP_SUSPICION_MULT, GOSSIP_PROBE_USEC);
+    return CONTACT_SUSPICION_USEC;
 }
 
 bool cluster_may_bootstrap(const struct cluster_view *s)
@@ -317,7 +317,7 @@ bool cluster_is_minority(const struct cluster_view *s)
         else if (m->state == CLUSTER_ST_DEAD &&
                  cluster_admin_state_get(s, &m->uuid) != CLUSTER_ADMIN_REMOVE)
             dead++;
-    return dead >= 2 && live <= dead;
+    return contact_is_minority(live, dead);
 }
 
 /* *at is the index of the next row; 0 starts with a binary search for the prefix. */

@@ -26,7 +26,7 @@ void directory_number_seen(struct directory_loop *d, uint64_t number)
 /* ---- the cluster ----------------------------------------------------------------------------- */
 
 /* Returns true for a CLAIM, REGISTER or PROBE while this loop does not act as a registrar. The sender then
- * uses the next registrar. First checks whether this loop has stalled. */
+ * uses the next registrar. First checks whether this loop has hung. */
 static bool check_refusal(struct directory_loop *d, struct str message)
 {
     struct directory_message m;
@@ -57,7 +57,7 @@ static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
     if (ev->row == NULL && ev->kind != CLUSTER_EV_UP && ev->kind != CLUSTER_EV_DOWN)
         return;
     if (ev->row == NULL)
-        directory_begin_settling(d);
+        directory_await_owners(d);
     directory_members_changed(d);
     if (ev->row == NULL && ev->kind == CLUSTER_EV_UP && ev->member->flaps > 0)
         /* the member may have been considered dead, which removed the entries of its clients */

@@ -106,23 +106,23 @@ bool directory_is_client_closed(const struct directory_loop *d, uint64_t conn_id
 
 /* Tells whether a registrar has just failed. If the owners are slow to reach its successor, that one
  * grants a claim without waiting for the previous connection. */
-bool directory_is_unsettled(const struct directory_loop *d);
+bool directory_has_registrar_failed(const struct directory_loop *d);
 
 /* Tells whether the process is alive and answered when it was last asked. A claim waits only for
  * such an owner. */
 bool directory_is_responsive(const struct directory_loop *d, const struct directory_owner *o);
 
-/* Tells whether this node sees a majority of the members. */
+/* Tells whether a majority of the members is alive and answers. */
 bool directory_has_majority(const struct directory_loop *d);
 
-/* Tells whether this loop sees no majority, or has recently seen none or has hung. Other nodes may
- * then have accepted its clients without waiting for it. */
-bool directory_was_cut_off(const struct directory_loop *d);
+/* May other nodes have admitted clients of this loop, as it recently hung or had no majority? */
+bool directory_was_absent(const struct directory_loop *d);
 
 /* Tells whether this node has lost a link, but claims of its clients still reach it through a third
  * node. */
 bool directory_is_relayed(const struct directory_loop *d);
 
-/* Call it at least once per second. After a longer pause, the loop does not act as a registrar for
- * a while, as its clients may have new owners elsewhere. */
+/* Call it at least in this interval. After a hang, the loop does not act as a registrar for a while,
+ * as its clients may have new owners elsewhere. */
+#define DIRECTORY_TICK_USEC USEC_SEC
 void directory_tick(struct directory_loop *d);

@@ -9,6 +9,7 @@
 #include "base/hlc.h"
 #include "base/list.h"
 #include "base/map.h"
+#include "contact/contact.h"
 #include "directory/directory.h"
 #include "directory/wire_priv.h"
 #include "net/loop.h"
@@ -18,7 +19,6 @@ struct cluster_watch;
 
 #define DIRECTORY_AVOID_MAX 64
 #define DIRECTORY_RETRIES_MAX 16384
-#define DIRECTORY_ACK_TIMEOUT USEC_SEC /* how long clients wait for a node that has just died */
 
 struct directory_loop {
     struct directory *directory;
@@ -44,8 +44,8 @@ struct directory_loop {
     bool is_minority;             /* this node had no majority at the last check */
     bool is_no_registrar;         /* this node did not act as a registrar at the last check */
     bool is_stopped;              /* the loops have ended */
-    usec_t settling_until;        /* see directory_is_settling */
-    usec_t unsettled_until;       /* see directory_is_unsettled */
+    usec_t await_owners_until;    /* see directory_is_awaiting_owners */
+    usec_t registrar_failed_until; /* see directory_has_registrar_failed */
     struct net_timer avoid_timer; /* fires when `avoid` has changed, or one of its entries ends */
     struct net_timer probe_timer; /* runs while another process is avoided */
 
@@ -101,9 +101,9 @@ bool directory_is_live(const struct directory_loop *d, const struct directory_ow
 /* Tells whether this loop acts as a registrar now. */
 bool directory_acts_as_registrar(const struct directory_loop *d);
 
-/* A registrar is settling for a moment after owners may have begun to move to it. */
-void directory_begin_settling(struct directory_loop *d);
-bool directory_is_settling(const struct directory_loop *d);
+/* A registrar delays grants for a moment after owners may have begun to move to it. */
+void directory_await_owners(struct directory_loop *d);
+bool directory_is_awaiting_owners(const struct directory_loop *d);
 
 /* Processes AVOID and PROBE. */
 void directory_members_receive(struct directory_loop *d, const struct uuid *from,
@@ -145,7 +145,7 @@ void directory_registrar_receive(struct directory_loop *d, const struct director
 /* This owner did not answer. The waiting claim replaces it. */
 void directory_registrar_replace_owner(struct directory_loop *d, struct str tenant,
                                        struct str client, const struct directory_owner *owner);
-/* Grants the claims that have waited while the registrar was settling. */
+/* Grants the claims that have waited while the registrar awaited owners. */
 void directory_registrar_grant_delayed(struct directory_loop *d);
 /* Removes the owners whose process has ended. */
 void directory_registrar_drop_dead_owners(struct directory_loop *d);

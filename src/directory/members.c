@@ -12,11 +12,8 @@
 #include "cluster/traffic.h"
 #include "directory/directory_priv.h"
 
-#define AVOID_USEC (10 * USEC_SEC) /* gossip has detected a dead node by then */
-/* longer than the interval of directory_tick, shorter than the time in which other nodes notice */
-#define STALL_USEC (1500 * USEC_MSEC)
 #define PROBE_USEC (250 * USEC_MSEC)
-#define SETTLING_USEC (100 * USEC_MSEC) /* for an AVOID and the REGISTERs that it causes */
+#define AWAIT_OWNERS_USEC (100 * USEC_MSEC) /* for an AVOID and the REGISTERs that it causes */
 #define HASH_SEED 0x5e55                /* the same on all nodes, as it selects the registrar */
 
 struct cluster_view *directory_cluster_view(const struct directory_loop *d)
@@ -55,24 +52,24 @@ static void schedule_avoid_check(struct directory_loop *d, usec_t at)
         net_timer_set(d->net, t, at);
 }
 
-bool directory_is_settling(const struct directory_loop *d)
+bool directory_is_awaiting_owners(const struct directory_loop *d)
 {
-    return net_loop_now(d->net) < d->settling_until;
+    return net_loop_now(d->net) < d->await_owners_until;
 }
 
-void directory_begin_settling(struct directory_loop *d)
+void directory_await_owners(struct directory_loop *d)
 {
-    d->settling_until = usec_add(net_loop_input_now(d->net), SETTLING_USEC);
-    schedule_avoid_check(d, d->settling_until);
+    d->await_owners_until = usec_add(net_loop_input_now(d->net), AWAIT_OWNERS_USEC);
+    schedule_avoid_check(d, d->await_owners_until);
 }
 
-/* Avoids this process for AVOID_USEC. Gossip needs some seconds to decide whether it is dead, and
- * clients must not wait for that. has_refused: it answers, but does not act as a registrar. */
+/* Avoids this process until gossip has decided whether it is dead, as clients must not wait for
+ * that. has_refused: it answers, but does not act as a registrar. */
 static void avoid_process(struct directory_loop *d, const struct uuid *node, uint64_t epoch,
                           bool has_refused)
 {
     if (!is_avoided(d, AVOIDED_AS_REGISTRAR, node, epoch)) {
-        directory_begin_settling(d);
+        directory_await_owners(d);
         schedule_avoid_check(d, net_loop_now(d->net));
         net_timer_set(d->net, &d->probe_timer, net_loop_now(d->net));
     }
@@ -85,8 +82,8 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
     d->avoid[i].epoch = epoch;
     d->avoid[i].is_responsive = has_refused;
     d->avoid[i].has_refused = has_refused;
-    d->avoid[i].until = usec_add(net_loop_input_now(d->net), AVOID_USEC);
-    d->unsettled_until = d->avoid[i].until;
+    d->avoid[i].until = usec_add(net_loop_input_now(d->net), CONTACT_GOSSIP_USEC);
+    d->registrar_failed_until = d->avoid[i].until;
     schedule_avoid_check(d, d->avoid[i].until);
 }
 
@@ -117,7 +114,7 @@ void directory_members_receive(struct directory_loop *d, const struct uuid *from
 {
     const struct uuid *own = &d->directory->conf.node, *node = &m->owner.node;
     if (m->kind == DIRECTORY_PROBE) {
-        directory_begin_settling(d);
+        directory_await_owners(d);
         return;
     }
     bool is_news = uuid_eq(node, own) ? uuid_eq(from, own)
@@ -169,7 +166,6 @@ bool directory_is_responsive(const struct directory_loop *d, const struct direct
     return directory_is_live(d, o) && !is_avoided(d, AVOIDED_AS_OWNER, &o->node, o->epoch);
 }
 
-/* True when more than half of the members that have not left are alive and answer. */
 bool directory_has_majority(const struct directory_loop *d)
 {
     const struct cluster_view *s = directory_cluster_view(d);
@@ -180,12 +176,12 @@ bool directory_has_majority(const struct directory_loop *d)
         all += m->state != CLUSTER_ST_LEFT;
         responsive += m->state != CLUSTER_ST_LEFT && directory_is_responsive(d, &o);
     }
-    return 2 * responsive >= all + 1 || all == 0;
+    return all == 0 || contact_is_majority(responsive, all);
 }
 
-bool directory_is_unsettled(const struct directory_loop *d)
+bool directory_has_registrar_failed(const struct directory_loop *d)
 {
-    return net_loop_now(d->net) < d->unsettled_until;
+    return net_loop_now(d->net) < d->registrar_failed_until;
 }
 
 static bool can_be_registrar(void *arg, const struct cluster_member *m)
@@ -205,7 +201,7 @@ bool directory_acts_as_registrar(const struct directory_loop *d)
     return !is_avoided(d, AVOIDED_AS_REGISTRAR, &d->directory->conf.node, d->directory->conf.epoch);
 }
 
-bool directory_was_cut_off(const struct directory_loop *d)
+bool directory_was_absent(const struct directory_loop *d)
 {
     return d->is_minority || !directory_acts_as_registrar(d);
 }
@@ -215,7 +211,7 @@ bool directory_is_relayed(const struct directory_loop *d)
     const struct cluster_view *s = directory_cluster_view(d);
     const struct cluster_member *self =
         s != NULL ? cluster_member_find(s, &d->directory->conf.node) : NULL;
-    return self != NULL && (self->flags & CLUSTER_FLAG_INDIRECT) && !directory_was_cut_off(d);
+    return self != NULL && (self->flags & CLUSTER_FLAG_INDIRECT) && !directory_was_absent(d);
 }
 
 /* The loop of this member, or of this node if m is NULL, that the hash selects. */
@@ -256,7 +252,7 @@ struct directory_owner directory_registrar_at(struct directory_loop *d, const st
     return registrar_on_member(d, m, directory_client_hash(tenant, client));
 }
 
-/* This loop may know outdated owners, so it does not act as a registrar for AVOID_USEC. */
+/* This loop may know outdated owners, so it does not act as a registrar for CONTACT_GOSSIP_USEC. */
 static void suspend_registrar(struct directory_loop *d)
 {
     const struct directory_conf *conf = &d->directory->conf;
@@ -296,7 +292,7 @@ static void check_majority(struct directory_loop *d)
 }
 
 /* Avoids the process. While this loop does not act as a registrar, the timeout is ignored: this
- * node was stalled or cut off, so its own links may be the cause. */
+ * node has hung or was cut off, so its own links may be the cause. */
 void directory_member_timed_out(struct directory_loop *d, const struct directory_owner *o)
 {
     if (!directory_acts_as_registrar(d))
@@ -307,12 +303,11 @@ void directory_member_timed_out(struct directory_loop *d, const struct directory
     check_majority(d); /* another node may answer before the next event */
 }
 
-/* Detects that this loop has stalled since the last call. */
 void directory_tick(struct directory_loop *d)
 {
     usec_t now = net_loop_input_now(d->net);
     if (directory_cluster_view(d) != NULL && d->last_run_at != 0 &&
-        now > usec_add(d->last_run_at, STALL_USEC))
+        contact_is_hang(usec_add(d->last_run_at, DIRECTORY_TICK_USEC), now))
         suspend_registrar(d);
     d->last_run_at = now;
 }
@@ -370,11 +365,11 @@ static void on_avoid_timer(void *arg, usec_t now)
     bool was_no_registrar = d->is_no_registrar;
     d->is_no_registrar = !directory_acts_as_registrar(d);
     if (was_no_registrar && !d->is_no_registrar) {
-        directory_begin_settling(d);
+        directory_await_owners(d);
         announce_registrar(d);
     }
-    if (directory_is_settling(d))
-        next = d->settling_until;
+    if (directory_is_awaiting_owners(d))
+        next = d->await_owners_until;
     else
         directory_registrar_grant_delayed(d);
     for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)

@@ -22,8 +22,6 @@
 #include "base/mem.h"
 #include "directory/directory_priv.h"
 
-#define CLOCK_ERROR_USEC (500 * USEC_MSEC) /* the times of two nodes differ by less */
-
 /* A KILL that is answered when the entry is freed. */
 struct kill_request {
     struct kill_request *next;
@@ -153,13 +151,13 @@ static bool is_later(const struct directory_owner *a, const struct directory_own
 }
 
 /* Tells whether the sender may have moved this CLAIM to another registrar, which it does after
- * DIRECTORY_ACK_TIMEOUT without a confirmation. Only a repetition that arrives within this time
+ * CONTACT_TAKEOVER_USEC without a confirmation. Only a repetition that arrives within this time
  * after our REPEAT_CLAIM is certainly current. Its token is the time of that request. */
 static bool may_be_late(const struct directory_loop *d, const struct directory_message *m)
 {
     return (m->value & DIRECTORY_CAN_REPEAT) &&
            !uuid_eq(&m->owner.node, &d->directory->conf.node) &&
-           usec_until(m->token, net_loop_input_now(d->net)) >= DIRECTORY_ACK_TIMEOUT;
+           usec_until(m->token, net_loop_input_now(d->net)) >= CONTACT_TAKEOVER_USEC;
 }
 
 /* Asks the sender of a CLAIM to send it again, with our current time as its token. */
@@ -186,21 +184,21 @@ static bool is_superseded(const struct entry *e, const struct directory_message 
            (m->token != 0 && m->token < e->takeover_at);
 }
 
-/* Numbers a CLAIM by its arrival, but at most CLOCK_ERROR_USEC after it began. Its client may have
- * connected elsewhere while it waited for a registrar. */
+/* Numbers a CLAIM by its arrival, but at most CONTACT_CLOCK_ERROR_USEC after it began. Its client
+ * may have connected elsewhere while it waited for a registrar. */
 static uint64_t number_of_claim(struct directory_loop *d, const struct directory_message *m)
 {
     uint64_t now = directory_number_next(d);
     usec_t late =
-        usec_min(usec_until(CLOCK_ERROR_USEC, m->waited), d->directory->conf.connect_usec);
+        usec_min(usec_until(CONTACT_CLOCK_ERROR_USEC, m->waited), d->directory->conf.connect_usec);
     uint64_t back = hlc_of_ms(late / USEC_MSEC);
-    return back == 0 ? now : usec_max(m->owner.number, usec_until(back, now));
+    return back == 0 || (now > back && now - back > m->owner.number) ? now - back : m->owner.number;
 }
 
 /* Tells whether a claim that has waited began before the owner or an open waiting connection. */
 static bool is_overtaken(const struct entry *e, const struct directory_message *m)
 {
-    return m->waited > CLOCK_ERROR_USEC && !owner_eq(&e->waiting, &m->owner) &&
+    return m->waited > CONTACT_CLOCK_ERROR_USEC && !owner_eq(&e->waiting, &m->owner) &&
            (is_later(&e->owner, &m->owner) ||
             (e->waiting.conn_id != 0 && !e->is_waiting_closed && is_later(&e->waiting, &m->owner)));
 }
@@ -219,7 +217,7 @@ static void on_first_claim(struct directory_loop *d, const struct directory_mess
     if (!may_be_late(d, m))
         note_arrival(d, e, m);
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
-    e->is_delayed = directory_is_settling(d);
+    e->is_delayed = directory_is_awaiting_owners(d);
     if (!e->is_delayed)
         entry_grant(d, e);
 }
@@ -235,7 +233,7 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
             entry_grant(d, e);
         return;
     }
-    if ((e != NULL || directory_is_settling(d)) && may_be_late(d, m)) {
+    if ((e != NULL || directory_is_awaiting_owners(d)) && may_be_late(d, m)) {
         request_repetition(d, m);
         return;
     }

@@ -1,7 +1,7 @@
 /* Sends messages of the session directory.
  *
  * Every message goes to one loop of this or another node. Another node must confirm a CLAIM or
- * DISCONNECT within DIRECTORY_ACK_TIMEOUT, or it is avoided for a while. All messages except
+ * DISCONNECT within CONTACT_TAKEOVER_USEC, or it is avoided for a while. All messages except
  * queries, their answers, AVOID and PROBE are repeated until they are confirmed or no longer needed.
  *
  * A failed link must not look like a failed node, as the connections of that node still work. A
@@ -13,8 +13,6 @@
 #include "cluster/link.h"
 #include "directory/directory_priv.h"
 
-/* A REPEAT_CLAIM and its answer must fit into DIRECTORY_ACK_TIMEOUT if both are relayed. */
-#define HEDGE_USEC (300 * USEC_MSEC)
 #define RETRY_EVERY (1 * USEC_SEC) /* interval of repeated messages */
 /* messages are repeated for at most this time; a lost RELEASE then leaves an entry at its
  * registrar */
@@ -172,8 +170,8 @@ static void send_message(struct directory_loop *d, const struct directory_owner 
     list_init(&r->link);
     r->tenant = str_dup(m->tenant);
     r->client = str_dup(m->client);
-    call.timeout = DIRECTORY_ACK_TIMEOUT;
-    call.hedge_after = HEDGE_USEC;
+    call.timeout = CONTACT_TAKEOVER_USEC;
+    call.hedge_after = CONTACT_HEDGE_USEC;
     int outcome = cluster_link_call(cluster_view_link(cluster_view), &call, on_ack, r, NULL);
     if (outcome != 0)
         net_loop_post(d->net, d->net, &r->message, on_send_failed);

@@ -13,7 +13,7 @@
 /* a larger difference is set at once; a smaller one is made up gradually */
 #define DIFF_STEP_MIN ((int64_t)(2 * USEC_SEC))
 /* a settled clock is set only after a large difference has lasted this long, because packets that
- * waited for a paused process carry old times */
+ * waited for a hung process carry old times */
 #define STEP_DELAY (5 * USEC_SEC)
 #define SLEW_DIVISOR 16 /* 1/16 of a small difference is corrected each second */
 /* The first packets may have waited for a process that was still starting. Their time is then too
@@ -29,7 +29,7 @@ static int by_offset(const void *a, const void *b)
 
 /* Returns the median clock of the highest rank, and leaves this rank in sample[0]. Between two
  * serving clocks, the later one is right: a monotonic clock can lose time while a virtual machine
- * is paused, but never gains time. Between two starting clocks, the earlier one is used, because
+ * hangs, but never gains time. Between two starting clocks, the earlier one is used, because
  * late expiry does less harm than early expiry. */
 static int64_t median_offset(const struct gossip_clock *c, struct gossip_clock_sample *sample,
                              size_t n)

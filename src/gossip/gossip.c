@@ -7,7 +7,6 @@
 
 #include "base/mem.h"
 
-#define STALL_MIN (1 * USEC_SEC) /* a timer that is later than this shows a stall of this node */
 #define EXPIRE_EVERY (60 * USEC_SEC)
 /* minimum interval between two corrections for one member */
 #define CORRECT_SENDER_EVERY (1 * USEC_SEC)
@@ -18,9 +17,10 @@
 static void conf_set_defaults(struct gossip_conf *c)
 {
     c->packet_max = c->packet_max ? c->packet_max : 1360;
-    c->probe_interval = c->probe_interval ? c->probe_interval : GOSSIP_PROBE_USEC;
+    c->probe_interval = c->probe_interval ? c->probe_interval : CONTACT_PROBE_USEC;
     c->probe_timeout = c->probe_timeout ? c->probe_timeout : 500 * USEC_MSEC;
-    c->suspicion_mult = c->suspicion_mult ? c->suspicion_mult : GOSSIP_SUSPICION_MULT;
+    if (c->suspicion_mult == 0)
+        c->suspicion_mult = CONTACT_SUSPICION_USEC / CONTACT_PROBE_USEC;
     c->fanout = c->fanout ? c->fanout : 4;
     c->gossip_interval = c->gossip_interval ? c->gossip_interval : 200 * USEC_MSEC;
     c->sync_interval = c->sync_interval ? c->sync_interval : 10 * USEC_SEC;
@@ -100,10 +100,10 @@ usec_t gossip_deadline(const struct gossip *g)
 
 /* This node did not run for `late`. Members that seem silent may have sent packets that it has not
  * read yet, so it drops its probes and postpones all deaths. */
-static void on_stall(struct gossip *g, usec_t late, struct gossip_out *out)
+static void on_hang(struct gossip *g, usec_t late, struct gossip_out *out)
 {
     gossip_awareness_add(&g->awareness, (int)(late / USEC_SEC > 7 ? 7 : late / USEC_SEC));
-    gossip_out_add(out, GOSSIP_OUT_STALLED)->epoch = late;
+    gossip_out_add(out, GOSSIP_OUT_HUNG)->epoch = late;
     for (size_t i = 0; i < g->ring_count; i++)
         if (g->ring[i]->pub.state == GOSSIP_ST_SUSPECT) {
             gossip_suspicion_extend(&g->ring[i]->suspicion, late);
@@ -389,15 +389,15 @@ static void mark_dead_as_left(struct gossip *g, const struct uuid *uuid, struct 
     gossip_statement_apply(g, &m, /*is_unconfirmed=*/false, out);
 }
 
-/* Detects a stall of this node, handles the event, and then runs the timers that are due. */
+/* Detects a hang that has cost a probe, handles the event, and then runs the timers that are due. */
 void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
     usec_t due = next_deadline(g);
     gossip_table_free_removed(&g->table);
     must(ev->now >= g->now);
     gossip_time_set(g, ev->now);
-    if (due < g->now && g->now - due > STALL_MIN && !g->is_leaving)
-        on_stall(g, g->now - due, out);
+    if (due < g->now && g->now - due > CONTACT_PROBE_USEC && !g->is_leaving)
+        on_hang(g, g->now - due, out);
     switch (ev->kind) {
     case GOSSIP_EV_TICK:
         break;

@@ -11,13 +11,12 @@
 #include "base/buf.h"
 #include "base/usec.h"
 #include "base/uuid.h"
+#include "contact/times.h"
 #include "gossip/table.h"
 
 #define GOSSIP_MEMBER_MAX 4096 /* members, including the dead ones that are remembered */
 #define GOSSIP_META_MAX 512 /* size of the description that a member adds to every announcement */
 #define GOSSIP_FRAME_MAX ((size_t)1 << 20) /* size of one frame on a stream */
-#define GOSSIP_PROBE_USEC USEC_SEC
-#define GOSSIP_SUSPICION_MULT 4u
 
 /* An IPv6 address, or an IPv4 address mapped to it (::ffff:a.b.c.d). Port 0: no address. */
 struct gossip_addr {
@@ -42,7 +41,7 @@ enum gossip_state {
 enum gossip_flag {
     GOSSIP_FLAG_READY = 1,          /* serves clients */
     GOSSIP_FLAG_DRAINING = 2,       /* will leave soon; gets nothing new */
-    GOSSIP_FLAG_DEGRADED = 4,       /* an event loop stalls, or members answer it late */
+    GOSSIP_FLAG_DEGRADED = 4,       /* an event loop hangs, or members answer it late */
     GOSSIP_FLAG_STORAGE_FAILED = 8, /* a disk error has occurred */
     GOSSIP_FLAG_INDIRECT = 16,      /* some live members answer it only through others */
 };
@@ -73,9 +72,9 @@ struct gossip_conf {
     uint16_t version_min, version_max;
     uint32_t flags;
     size_t packet_max;       /* limit for a packet before the host adds its own bytes; 0: 1360 */
-    usec_t probe_interval;   /* 0: GOSSIP_PROBE_USEC */
+    usec_t probe_interval;   /* 0: CONTACT_PROBE_USEC */
     usec_t probe_timeout;    /* upper limit of the adaptive timeout; 0: 500 ms */
-    unsigned suspicion_mult; /* 0: GOSSIP_SUSPICION_MULT */
+    unsigned suspicion_mult; /* 0: that of CONTACT_SUSPICION_USEC */
     unsigned fanout;         /* members that get rumours in each interval; 0: 4 */
     usec_t gossip_interval;  /* 0: 200 ms */
     usec_t sync_interval;    /* 0: 10 s; longer with more than 32 members */
@@ -151,7 +150,7 @@ enum gossip_effect_kind {
     GOSSIP_OUT_RECOVERED, /* this node is not isolated any more */
     /* uuid (zero: unknown) suspected this node, which has refuted the suspicion */
     GOSSIP_OUT_REFUTED,
-    GOSSIP_OUT_STALLED, /* a timer of this node was late by `epoch` microseconds */
+    GOSSIP_OUT_HUNG, /* a timer of this node was late by `epoch` microseconds */
     /* uuid, addr: the member has incompatible protocol versions (epoch: min << 16 | max) */
     GOSSIP_OUT_VERSION_MISMATCH,
     /* epoch: our time was set forward by this many microseconds; with the flag GOSSIP_TIME_BACK it

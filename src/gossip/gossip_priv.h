@@ -86,7 +86,7 @@ struct gossip {
     /* when each periodic task is due; heal: try to reach dead members */
     usec_t probe_at, gossip_at, sync_at, seed_at, heal_at, expire_at;
     usec_t unknown_sender_at; /* time of the next exchange with an unknown sender */
-    /* no member is declared dead before this time, because this node had stalled */
+    /* no member is declared dead before this time, because this node had hung */
     usec_t no_death_until;
     struct uuid urgent_target;  /* member to probe next; zero: none */
     struct uuid next_sync_peer; /* member for the next exchange; zero: none */

@@ -9,6 +9,7 @@
  * This file alone maintains the invariants 1 to 3 and 5 of README.md. */
 #include "base/hash.h"
 #include "base/mem.h"
+#include "contact/contact.h"
 #include "gossip/gossip_priv.h"
 
 #define HEAL_FIRST (10 * USEC_SEC) /* time until the first attempt to reach a dead member again */
@@ -239,7 +240,7 @@ static void update_isolation(struct gossip *g, struct gossip_out *out)
 {
     usec_t min =
         gossip_suspicion_min(g->ring_count + 1, g->conf.suspicion_mult, g->conf.probe_interval);
-    if (g->suspect_count >= 3 && g->suspect_count * 2 > g->ring_count + 1 &&
+    if (g->suspect_count >= 3 && contact_is_majority(g->suspect_count, g->ring_count + 1) &&
         g->now - g->suspicious_since <= min)
         set_isolated(g, true, out);
     else if (g->suspect_count * 4 <= g->ring_count && g->failed_probes < ISOLATED_PROBES)

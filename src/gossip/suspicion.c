@@ -4,7 +4,7 @@
  * A suspicion starts with its maximum duration, and every independent accuser shortens it. So a
  * single slow observer cannot quickly cause a death.
  *
- * S1 start + min <= deadline <= start + max. After a stall, extend() also moves start.
+ * S1 start + min <= deadline <= start + max. After a hang, extend() also moves start.
  * S2 Accusers are distinct, and there is at most one more than the needed confirmations. */
 #include "gossip/suspicion.h"
 

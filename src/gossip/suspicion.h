@@ -34,7 +34,7 @@ void gossip_suspicion_begin(struct gossip_suspicion *s, usec_t now, usec_t min, 
 /* Adds an accuser. Returns 0 and moves the deadline earlier, or returns KNOWN. */
 must_use int gossip_suspicion_accuse(struct gossip_suspicion *s, const struct uuid *accuser);
 
-/* Extends a suspicion after a stall of this node. */
+/* Extends a suspicion after a hang of this node. */
 void gossip_suspicion_extend(struct gossip_suspicion *s, usec_t by);
 
 /* Extends a suspicion to its maximum, because this node may be isolated. */

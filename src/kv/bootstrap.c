@@ -11,7 +11,6 @@
 
 /* Time after joining in which range descriptors can arrive. */
 #define GRACE_USEC (2 * USEC_SEC)
-#define LEADING_USEC (10 * USEC_SEC) /* much longer than a descriptor takes to reach all nodes */
 
 /* True if a route, tombstone, local replica or gossiped descriptor shows that the store was
  * created. */
@@ -67,7 +66,7 @@ static bool may_hide_store(const struct kv *kv, const struct cluster_member *m)
     return false;
 }
 
-/* True if this node has led the first range of the first store for LEADING_USEC, while no node that
+/* True if this node has led the first range of the first store for CONTACT_GOSSIP_USEC, while no node that
  * may have created a store was unreachable. Records when this began. */
 static bool poll_may_add_stores(struct kv_loop *l, usec_t now)
 {
@@ -78,7 +77,7 @@ static bool poll_may_add_stores(struct kv_loop *l, usec_t now)
     for (size_t i = 0; is_leader && (m = cluster_member_at(l->cluster_view, i)); i++)
         is_leader = !may_hide_store(l->kv, m);
     l->bootstrap.leads_at = !is_leader ? 0 : l->bootstrap.leads_at ? l->bootstrap.leads_at : now;
-    return is_leader && now >= l->bootstrap.leads_at + LEADING_USEC;
+    return is_leader && now >= l->bootstrap.leads_at + CONTACT_GOSSIP_USEC;
 }
 
 /* Called periodically: creates missing stores. The bootstrap node creates those of a new cluster. A

@@ -57,7 +57,7 @@ static void apply_defaults(struct kv_conf *c)
     l->snapshot_bytes_per_sec = l->snapshot_bytes_per_sec ? l->snapshot_bytes_per_sec : 128u << 20;
     l->snapshot_part_bytes = l->snapshot_part_bytes ? l->snapshot_part_bytes : 512u << 10;
     l->range_count_max = l->range_count_max ? l->range_count_max : 1024;
-    c->election_usec = c->election_usec ? c->election_usec : USEC_SEC;
+    c->election_usec = c->election_usec ? c->election_usec : CONTACT_ELECTION_USEC;
     c->heartbeat_usec = c->heartbeat_usec ? c->heartbeat_usec : 100 * USEC_MSEC;
     if (c->heartbeat_usec >= c->election_usec)
         c->heartbeat_usec = c->election_usec / 5 + 1;
@@ -81,7 +81,7 @@ static void init_raft_conf(struct kv *kv)
 static bool has_quorum(void *kv, unsigned loop)
 {
     const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
-    return view && cluster_has_quorum(view);
+    return view && cluster_ranges_have_quorum(view);
 }
 
 static void create_clients(struct kv *kv)

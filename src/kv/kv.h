@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "base/usec.h"
 #include "base/uuid.h"
+#include "contact/times.h"
 #include "kv_client/client.h"
 
 struct buf;
@@ -181,10 +182,6 @@ unsigned kv_store_loop(const struct kv_store *s);
 struct kv_client *kv_client_get(struct kv_store *s, unsigned loop);
 
 /* --- local state machines */
-
-/* A reader of this node's machines sees every proposal that was answered, as long as
- * kv_safe_time_get is not older than this. */
-#define KV_STALENESS_USEC (500 * USEC_MSEC)
 
 /* Tells how current the local machines of a store with has_safe_time are. Together they hold the
  * whole key space and everything that was committed before the returned time (net_loop_now of this

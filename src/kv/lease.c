@@ -2,9 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node may read its local state machine without asking the leader (safe_time.c). A node may
- * do so for KV_STALENESS_USEC after a request to the leader. The leader's answer is the lease.
+ * do so for CONTACT_STALENESS_USEC after a request to the leader. The leader's answer is the lease.
  * Until the lease ends, the leader does not answer writes that this node has not applied. So every
- * local reader sees all answered writes. A node that is paused or cut off delays writes only until
+ * local reader sees all answered writes. A node that hangs or is cut off delays writes only until
  * its lease ends. The method follows Moraru, Andersen, Kaminsky, "Paxos Quorum Leases", with one
  * lease for each reader.
  *
@@ -19,13 +19,10 @@
  * 3. Nodes of older versions do not report what they have applied. The leader does not wait for
  * them.
  * 4. A replica that was removed from the range keeps its lease until it ends.
- * 5. The process may have been paused since the turn began. Therefore leases use
+ * 5. The process may have hung since the turn began. Therefore leases use
  * net_loop_input_now. */
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
-
-/* The extra time covers clocks that run at different speeds. */
-#define LEASE_USEC (KV_STALENESS_USEC + 100 * USEC_MSEC)
 
 struct kv_lease_holder {
     uint64_t id; /* replica id */
@@ -117,7 +114,8 @@ void kv_lease_on_elected(struct kv_replica *r)
     const struct raft_config *c = raft_config_get(&r->raft);
     r->lease.count = 0;
     for (size_t i = 0; i < c->count; i++)
-        holder_add(r, c->member[i].id)->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
+        holder_add(r, c->member[i].id)->until =
+            usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
 }
 
 /* Holds back the answer to an applied entry while a reader with a lease lacks it, or an earlier
@@ -141,7 +139,7 @@ void kv_lease_grant(struct kv_replica *r, uint64_t reader)
 {
     struct kv_lease_holder *holder = holder_find(r, reader);
     if (holder && holder->has_reported)
-        holder->until = usec_add(kv_loop_input_now(r->loop), LEASE_USEC);
+        holder->until = usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
 }
 
 /* Sends a follower's new applied index to the leader, which delays its answers to writes until

@@ -25,13 +25,11 @@
 #include "kv/wire_priv.h"
 
 #define FREEZE_USEC (2 * USEC_SEC) /* writes wait this long if a member fails during a merge */
-#define CONTACT_USEC USEC_SEC      /* a member that was silent for longer may be down */
+#define SILENT_USEC USEC_SEC       /* a member that was silent for longer may be down */
 #define THAW_USEC (3 * USEC_SEC)
 /* Largest difference between the times of the ranges: nodes that agree on the time differ by up to
  * 100 ms, and the answer to FREEZE takes a moment. */
 #define CLOCK_DIFF_MS_MAX 200u
-/* Long enough for all gossip about the neighbours to arrive. */
-#define ORPHAN_USEC (10 * USEC_SEC)
 
 /* --- messages between the leaders */
 
@@ -225,7 +223,7 @@ static bool has_contact_to_all(const struct kv_replica *r)
         struct raft_peer p;
         if (c->member[i].id != r->id &&
             (!raft_peer_get(&r->raft, c->member[i].id, &p) ||
-             kv_loop_now(r->loop) > usec_add(p.contact_at, CONTACT_USEC)))
+             kv_loop_now(r->loop) > usec_add(p.contact_at, SILENT_USEC)))
             return false;
     }
     return true;
@@ -510,7 +508,7 @@ static bool has_recent_leader(const struct kv_replica *r)
 {
     return r->raft.leader != 0 &&
            (r->raft.is_quiet || r->raft.leader == r->id ||
-            kv_loop_now(r->loop) < usec_add(r->raft.contact_at, ORPHAN_USEC));
+            kv_loop_now(r->loop) < usec_add(r->raft.contact_at, CONTACT_GOSSIP_USEC));
 }
 
 static bool is_other_range_with_leader(const void *replica, const struct kv_route *route)
@@ -543,7 +541,7 @@ void kv_merge_delete_replica(struct kv_replica *r)
 }
 
 /* Deletes a replica that missed the merge of its range, when another range has owned its keys for
- * ORPHAN_USEC. */
+ * CONTACT_GOSSIP_USEC. */
 void kv_merge_close_orphan(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
@@ -551,9 +549,9 @@ void kv_merge_close_orphan(struct kv_replica *r)
         r->merge.orphan_since = 0;
     else if (r->merge.orphan_since == 0)
         r->merge.orphan_since = now;
-    else if (now >= r->merge.orphan_since + ORPHAN_USEC && r->has_range)
+    else if (now >= r->merge.orphan_since + CONTACT_GOSSIP_USEC && r->has_range)
         kv_merge_delete_replica(r);
-    else if (now >= r->merge.orphan_since + ORPHAN_USEC)
+    else if (now >= r->merge.orphan_since + CONTACT_GOSSIP_USEC)
         kv_replica_close(r,
                          /*should_wipe=*/
                          true); /* without bounds there is no proof: block only this replica id */

@@ -16,7 +16,7 @@
 /* Commands since the last row that make a range busy. $SYS alone writes a few every ten seconds. */
 #define BUSY_COMMANDS 100
 /* A member that is silent this long is not up to date; any election is over by then. */
-#define SILENT_MS 3000
+#define SILENT_MS (CONTACT_NEW_LEADER_USEC / USEC_MSEC)
 /* The same on a node that has lost a link: it must not hand its ranges to the node behind it. */
 #define SILENT_INDIRECT_MS 500
 

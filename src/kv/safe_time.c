@@ -12,16 +12,6 @@
  * changes. */
 #include "kv/replica_priv.h"
 
-/* Interval of the requests while data is read. It affects how long a node that was cut off delays
- * writes. */
-#define REQUEST_USEC (50 * USEC_MSEC)
-/* Interval while no data is read. The request is then sent together with the answer to the next
- * heartbeat, in one packet. This matters for leaders that many nodes ask. The interval is well
- * below the age that readers accept. */
-#define IDLE_USEC (350 * USEC_MSEC)
-#define LATE_USEC (100 * USEC_MSEC)  /* a heartbeat that is this late is not waited for */
-#define RETRY_USEC (300 * USEC_MSEC) /* when an unanswered request is repeated */
-
 /* True if the local replica has the range's current bounds. After a merge on other nodes, this node
  * may still lack the neighbour's data. */
 static bool has_current_replica(const void *arg, const struct kv_route *r)
@@ -53,7 +43,8 @@ static void request_read_index(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
     if (r->life.is_closed || !r->is_ready || r->range.frozen != 0 ||
-        (r->safe_time.ctx != 0 && now < usec_add(r->safe_time.requested_at, RETRY_USEC)))
+        (r->safe_time.ctx != 0 &&
+         now < usec_add(r->safe_time.requested_at, CONTACT_RENEW_RETRY_USEC)))
         return;
     r->safe_time.ctx = ++r->reads.ctx;
     r->safe_time.requested_at = now;
@@ -75,7 +66,7 @@ static bool is_recent(const struct kv_replica *r, usec_t age_max)
  * heartbeat. */
 void kv_safe_time_on_heartbeat(struct kv_replica *r)
 {
-    if (r->home->store->conf.has_safe_time && !is_recent(r, IDLE_USEC))
+    if (r->home->store->conf.has_safe_time && !is_recent(r, CONTACT_RENEW_IDLE_USEC))
         request_read_index(r);
 }
 
@@ -118,21 +109,23 @@ static void on_tick(void *arg, usec_t now)
     struct kv_home *h = arg;
     if (atomic_exchange_explicit(&h->safe_time.is_read, false, memory_order_relaxed))
         h->safe_time.read_at = now;
-    bool is_idle = now >= usec_add(h->safe_time.read_at, IDLE_USEC);
-    usec_t next = usec_add(now, is_idle ? IDLE_USEC : REQUEST_USEC);
+    bool is_idle = now >= usec_add(h->safe_time.read_at, CONTACT_RENEW_IDLE_USEC);
+    usec_t next = usec_add(now, is_idle ? CONTACT_RENEW_IDLE_USEC : CONTACT_RENEW_USEC);
     list_each(&h->loop->replicas, x)
     {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (r->home != h)
             continue;
-        if (!is_recent(r, is_idle ? IDLE_USEC + LATE_USEC : 0))
+        if (!is_recent(r, is_idle ? CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC : 0))
             request_read_index(r);
-        next = usec_min(next, usec_add(r->safe_time.requested_at, IDLE_USEC + LATE_USEC));
+        next = usec_min(next, usec_add(r->safe_time.requested_at,
+                                       CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC));
     }
     update_loop_time(h);
     if (atomic_load_explicit(&h->safe_time.at, memory_order_relaxed) == 0)
         next = now; /* a reader may be waiting for the missing part */
-    net_timer_set(h->loop->net, &h->safe_time.timer, usec_max(next, usec_add(now, REQUEST_USEC)));
+    net_timer_set(h->loop->net, &h->safe_time.timer,
+                  usec_max(next, usec_add(now, CONTACT_RENEW_USEC)));
 }
 
 void kv_safe_time_init(struct kv_home *h)

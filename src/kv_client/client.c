@@ -12,10 +12,8 @@
  * 6. After a split or merge, a key may belong to another range. Its calls move to that range in
  * order: nothing new is sent there while an older call for one of its keys is pending at the former
  * range. */
+#include "contact/contact.h"
 #include "kv_client/client_priv.h"
-
-/* Other nodes wait longer than this before they take over from a node that does not answer. */
-#define STALL_USEC (500 * USEC_MSEC)
 
 static void on_tick(void *arg, usec_t now);
 
@@ -253,26 +251,25 @@ static void queue_in_order(struct kv_client *c, struct kv_client_batch *b)
     kv_client_schedule_tick(c, KV_CLIENT_RETRY_USEC);
 }
 
-/* This loop should have run at `due`. If that was long ago, the process was paused, and all
- * existing batches count as late. */
-static void detect_stall(struct kv_client *c, usec_t due, usec_t now)
+/* This loop should have run at `due`. After a hang, all existing batches count as late. */
+static void detect_hang(struct kv_client *c, usec_t due, usec_t now)
 {
-    if (now > usec_add(due, STALL_USEC))
-        c->stall_order = c->order_last;
+    if (contact_is_hang(due, now))
+        c->hang_order = c->order_last;
 }
 
 /* True if this call of the batch must not be sent any more: it is must_be_prompt and from before a
- * pause of the process, or its local_term is over. */
+ * hang of the process, or its local_term is over. */
 static bool is_late(const struct kv_client *c, const struct kv_client_batch *b, uint32_t i)
 {
     struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
-    return p.cb && ((p.must_be_prompt && b->order <= c->stall_order) ||
+    return p.cb && ((p.must_be_prompt && b->order <= c->hang_order) ||
                     (p.local_term != 0 && !kv_client_route_is_local_term(c, p.key, p.local_term)));
 }
 
 static bool has_late_calls(const struct kv_client *c, const struct kv_client_batch *b)
 {
-    bool found = false, may_have = b->has_local_term || b->order <= c->stall_order;
+    bool found = false, may_have = b->has_local_term || b->order <= c->hang_order;
     for (uint32_t i = 0; may_have && i < b->sent.count && !found; i++)
         found = is_late(c, b, i);
     return found;
@@ -319,7 +316,7 @@ static void cancel_groups_flush(struct kv_client *c);
 /* At the end of the turn: sends the open batches. Calls without a route wait. */
 void kv_client_flush(struct kv_client *c)
 {
-    detect_stall(c, kv_client_now(c), net_loop_input_now(c->loop->conf.net));
+    detect_hang(c, kv_client_now(c), net_loop_input_now(c->loop->conf.net));
     cancel_groups_flush(c);
     while (!list_empty(&c->open_routes))
         send_open_batch(c, container_of(c->open_routes.next, struct kv_client_route, link));
@@ -509,14 +506,14 @@ bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t gra
 }
 
 /* Answers calls whose deadline has passed. Returns false if no calls are left. There is no grace
- * after a pause of this process, as the clients may have gone to other nodes. */
+ * after a hang of this process, as the clients may have gone to other nodes. */
 static bool expire_calls(struct kv_client *c, struct kv_client_batch *b, enum outcome outcome)
 {
     usec_t now = kv_client_now(c), next = USEC_NEVER;
     bool has_calls_left = false;
     if (now < b->deadline)
         return true;
-    bool has_grace = !b->was_overloaded && b->order > c->stall_order && has_quorum(c);
+    bool has_grace = !b->was_overloaded && b->order > c->hang_order && has_quorum(c);
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_call *call = &b->call[i];
         if (call->cb && usec_add(call->deadline, has_grace ? call->grace : 0) <= now) {
@@ -737,7 +734,7 @@ void kv_client_routes_changed(struct kv_client *c)
 static void on_tick(void *arg, usec_t now)
 {
     struct kv_client *c = arg;
-    detect_stall(c, c->tick.node.at, now);
+    detect_hang(c, c->tick.node.at, now);
     retry_waiting(c);
     list_each(&c->in_flight, x)(void)
         expire_calls(c, container_of(x, struct kv_client_batch, in_flight_link), OUTCOME_E_UNKNOWN);

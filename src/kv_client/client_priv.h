@@ -170,7 +170,7 @@ struct kv_client {
     struct list spare;                /* unused batches */
     size_t spare_count;
     uint64_t order_last;  /* `order` of the newest batch */
-    uint64_t stall_order; /* order_last when this process was last found to have been paused */
+    uint64_t hang_order;  /* order_last when this process was last found to have hung */
     /* Identifies this client to leaders; last number that its routes used. */
     uint64_t sender, sequence_last;
     struct { /* set while the callback of an ended command may propose replacements */

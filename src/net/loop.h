@@ -63,7 +63,7 @@ unsigned net_loop_index(const struct net_loop *l);
 usec_t net_loop_now(const struct net_loop *l);
 
 /* The same clock, read after the last input.  It is never earlier than anything this loop has
- * received.  The process may have been paused since the turn began.  Therefore all code that relies
+ * received.  The process may have hung since the turn began.  Therefore all code that relies
  * on a lease, or grants one, uses this time.  The clock is read at most once for each input. */
 usec_t net_loop_input_now(struct net_loop *l);
 

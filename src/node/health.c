@@ -7,7 +7,7 @@
  *    alive.
  * 3. The disk counts as bad when it is full, or when its queue was above the limit for
  *    DISK_BUSY_USEC_MAX.  It counts as good as soon as it accepts data again.
- * 4. The node counts as slow while a loop stalls or Lifeguard reports late probes, and for
+ * 4. The node counts as slow while a loop hangs or Lifeguard reports late probes, and for
  *    FLAG_HOLD_USEC afterwards.
  * 5. The node counts as apart while a live node answers only through others, and for APART_HOLD_USEC
  *    afterwards.  A leader must reach all replicas and all nodes with an index.
@@ -28,7 +28,7 @@
 #define DISK_BUSY_USEC_MAX (5 * USEC_SEC) /* must be longer than a burst of writes */
 #define LEADER_TRANSFER_USEC (5 * USEC_SEC) /* after this time the balancers move the rest */
 /* clients notice turns of this length */
-#define STALL_USEC (2 * USEC_SEC)
+#define SLOW_TURN_USEC (2 * USEC_SEC)
 #define FLAG_HOLD_USEC (10 * USEC_SEC) /* prevents frequent changes of the state */
 /* Connections are open again by then. While all nodes count as apart, no leader can move. */
 #define APART_HOLD_USEC (5 * USEC_SEC)
@@ -100,16 +100,16 @@ static void disk_update(struct node *n, usec_t now)
     n->is_disk_bad = disk == KV_DISK_FULL || usec_until(n->disk_good_at, now) >= DISK_BUSY_USEC_MAX;
 }
 
-/* The node is slow if a loop was stalled, or if the gossip score shows late answers. Gossip also
+/* The node is slow if a loop has hung, or if the gossip score shows late answers. Gossip also
  * tells which nodes do not answer directly. */
 static void slow_and_apart_update(struct node *n, usec_t now)
 {
     struct cluster_stats gossip = {0};
     for (unsigned i = 0; i < n->running_count; i++) {
         struct net_loop_heartbeat heartbeat = net_loop_heartbeat(n->loop[i]);
-        if (heartbeat.turn_longest_usec >= STALL_USEC ||
+        if (heartbeat.turn_longest_usec >= SLOW_TURN_USEC ||
             (heartbeat.turn_began != 0 && !heartbeat.is_asleep &&
-             usec_until(heartbeat.turn_began, now) >= STALL_USEC))
+             usec_until(heartbeat.turn_began, now) >= SLOW_TURN_USEC))
             n->slow_at = now;
     }
     if (n->cluster_view)

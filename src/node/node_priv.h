@@ -73,7 +73,7 @@ struct node {
         usec_t due_at;     /* 0: before the first check; USEC_NEVER: the job runs */
     } reserve;             /* of the data directory (data.c) */
     usec_t disk_good_at;   /* when the disk last accepted all data */
-    usec_t slow_at;        /* when a loop last stalled or probes were late; 0: never */
+    usec_t slow_at;        /* when a loop last hung or probes were late; 0: never */
     usec_t apart_at;       /* when a live node last answered only through others; 0: never */
     bool is_disk_bad, is_slow, is_apart;   /* see the head of health.c */
     struct node_loop_heartbeat *heartbeat; /* by loop */

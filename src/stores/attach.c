@@ -33,14 +33,6 @@
 #define POLL_USEC_MIN (4 * USEC_MSEC)   /* the time to publish a will, for which the client waits */
 #define POLL_USEC_MAX (250 * USEC_MSEC) /* for wills that take long */
 
-/* the timeout of one attempt: a leader that hangs does not answer, and others take over in this
- * time */
-#define ATTEMPT_USEC (2 * USEC_SEC)
-
-/* From this time after the start of an attach, a later owner may have come and gone. Longer than an
- * election. */
-#define LATER_OWNER_USEC (4 * USEC_SEC)
-
 /* the longest wait for the detach of the previous connection, which may still be open */
 #define DETACH_WAIT_USEC (500 * USEC_MSEC)
 
@@ -97,7 +89,8 @@ void stores_attach_abandon(struct stores_client *c, struct str tenant, struct st
 
 static usec_t attempt_deadline(const struct attach *attach)
 {
-    return usec_min(usec_add(net_loop_now(attach->op.client->net), ATTEMPT_USEC), attach->deadline);
+    return usec_min(usec_add(net_loop_now(attach->op.client->net), CONTACT_ATTACH_USEC),
+                    attach->deadline);
 }
 
 /* Sends the attach command with the fencing token of the connection's claim. The token is higher
@@ -274,7 +267,7 @@ static void on_not_attached(struct attach *attach, uint64_t token)
     const struct stores_client *c = attach->op.client;
     bool may_have_had_later_owner =
         !directory_is_relayed(c->directory) &&
-        net_loop_now(c->net) >= usec_add(attach->started_at, LATER_OWNER_USEC);
+        net_loop_now(c->net) >= usec_add(attach->started_at, CONTACT_LATER_OWNER_USEC);
     if (!is_connection_current(attach) || token >= attach->token ||
         (token == 0 && may_have_had_later_owner))
         attach_fail(attach, OUTCOME_E_CONFLICT);
@@ -362,7 +355,8 @@ bool stores_attach_awaits_detach(struct stores_client *c, const struct inbox_sta
 {
     struct directory_owner owner = {.node = state->owner.node, .epoch = state->owner.epoch};
     if (state->outcome != INBOX_OK || state->detached_hlc != 0 || !state->has_will ||
-        !directory_is_unsettled(c->directory) || !directory_is_responsive(c->directory, &owner))
+        !directory_has_registrar_failed(c->directory) ||
+        !directory_is_responsive(c->directory, &owner))
         return false;
     if (*until == 0)
         *until = usec_add(net_loop_now(c->net), DETACH_WAIT_USEC);
@@ -462,7 +456,7 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .will = buf_str(&c->scratch),
                                    .will_delay_sec = a->will_delay_sec};
     inbox_command_attach(&attach->command, &command);
-    if (directory_is_unsettled(c->directory))
+    if (directory_has_registrar_failed(c->directory))
         send_owner_query(attach);
     else
         send_attach(attach, 0);

@@ -10,9 +10,6 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-/* longer than an election; after it, the local replica answers */
-#define LEADER_WAIT_USEC (3 * USEC_SEC)
-
 struct clear {
     struct stores_op op;
     stores_done *done;
@@ -100,7 +97,7 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
     clear->tenant_n = tenant.n;
     buf_put_str(&clear->names, client);
     clear->op.is_query = true;
-    clear->op.deadline = usec_add(net_loop_now(c->net), LEADER_WAIT_USEC);
+    clear->op.deadline = usec_add(net_loop_now(c->net), CONTACT_NEW_LEADER_USEC);
     inbox_key(&clear->op.key, tenant, client);
     inbox_query_state(&clear->op.bytes, tenant, client);
     stores_op_send(&clear->op);

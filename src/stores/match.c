@@ -74,8 +74,8 @@ void stores_match(struct stores_client *c, struct str tenant, struct str topic, 
     match->index = dist_index_new(&conf);
     dist_index_set_local_node(match->index, &s->conf.node, s->conf.epoch);
     match->op.is_query = true;
-    match->op.deadline = usec_add(net_loop_now(c->net), STORES_PUBLISH_USEC);
-    match->op.grace = STORES_PUBLISH_GRACE_USEC;
+    match->op.deadline = usec_add(net_loop_now(c->net), CONTACT_PUBLISH_USEC);
+    match->op.grace = CONTACT_PUBLISH_GRACE_USEC;
     dist_key_tenant(&match->op.key, &match->end_key, tenant);
     dist_query_match(&match->op.bytes, tenant, topic);
     stores_op_send(&match->op);

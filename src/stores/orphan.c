@@ -4,7 +4,7 @@
  * it is still unknown some time after this node has started. That is the view of this node only and
  * may be wrong. Sessions are therefore detached only if a second node agrees (witness.c), and not
  * if they were attached again. Routes of a process that may only be cut off are kept for
- * ROUTES_KEPT_USEC.
+ * CONTACT_ROUTES_KEPT_USEC.
  *
  * Each range has one such command at a time.
  *
@@ -19,13 +19,7 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define SEARCH_USEC (30 * USEC_SEC)        /* interval of searches without an event */
-#define MEMBERS_KNOWN_USEC (60 * USEC_SEC) /* living members are known long before */
-/* after this time, a node without a majority also decides that others are dead */
-#define NO_MAJORITY_USEC (60 * USEC_SEC)
-/* the longest delay until gossip reports that a node is back */
-#define COMEBACK_USEC (10 * USEC_SEC)
-#define ROUTES_KEPT_USEC (600 * USEC_SEC) /* longer than most network failures */
+#define SEARCH_USEC (30 * USEC_SEC)       /* interval of searches without an event */
 #define SWEEP_USEC (60 * USEC_SEC)        /* replicas are loaded long before */
 #define SESSIONS_MAX 1000u                /* per command; applying them takes some milliseconds */
 #define ROUTES_MAX 1000u
@@ -51,7 +45,7 @@ struct led_range {
 static bool may_declare_dead(const struct stores_client *c, const struct cluster_member *m)
 {
     return directory_has_majority(c->directory) ||
-           net_loop_now(c->net) >= usec_add(m->since, NO_MAJORITY_USEC);
+           net_loop_now(c->net) >= usec_add(m->since, CONTACT_ORPHAN_USEC);
 }
 
 /* A process has ended if its node runs a later one, if gossip has declared it dead, or if its node
@@ -89,7 +83,8 @@ static bool may_remove_routes(const struct stores_client *c, const struct uuid *
                               uint64_t epoch)
 {
     const struct cluster_member *m = dead_member_find(c, node, epoch);
-    bool may_come_back = m != NULL && net_loop_now(c->net) < usec_add(m->since, ROUTES_KEPT_USEC);
+    bool may_come_back =
+        m != NULL && net_loop_now(c->net) < usec_add(m->since, CONTACT_ROUTES_KEPT_USEC);
     return !may_come_back && stores_process_has_ended(c, node, epoch);
 }
 
@@ -151,7 +146,7 @@ static uint64_t dead_since_hlc(struct stores_client *c, const struct cluster_mem
     if (m == NULL)
         return UINT64_MAX; /* it does not come back */
     usec_t dead_usec = net_loop_now(c->net) - usec_min(m->since, net_loop_now(c->net));
-    return stores_time(c) - hlc_of_ms(usec_min(dead_usec, COMEBACK_USEC) / USEC_MSEC);
+    return stores_time(c) - hlc_of_ms(usec_min(dead_usec, CONTACT_GOSSIP_USEC) / USEC_MSEC);
 }
 
 /* Proposes a command that detaches the sessions of a dead process in this range. Also ends
@@ -312,7 +307,7 @@ void stores_orphans_init(struct stores_client *c)
     list_init(&c->orphans.led_ranges);
     net_timer_init(&c->orphans.search_timer, on_search_timer, c);
     net_timer_init(&c->orphans.sweep_timer, on_sweep_timer, c);
-    c->orphans.members_known_at = usec_add(net_loop_now(c->net), MEMBERS_KNOWN_USEC);
+    c->orphans.members_known_at = usec_add(net_loop_now(c->net), CONTACT_ORPHAN_USEC);
 }
 
 void stores_orphans_deinit(struct stores_client *c)

@@ -107,7 +107,7 @@ static bool is_superseded_by(const struct put *put, const struct retain_message 
 {
     bool may_have_moved =
         str_eq(m->publisher, put->msg->publisher) ||
-        (!put->op.is_will && put->msg->qos > 0 && directory_was_cut_off(put->op.client->directory));
+        (!put->op.is_will && put->msg->qos > 0 && directory_was_absent(put->op.client->directory));
     return put->msg->publisher.n > 0 && may_have_moved && m->hlc > put->later_hlc_min &&
            m->hlc < now + LATER_HLC;
 }

@@ -13,10 +13,6 @@
 #include "stores/retained_limit_priv.h"
 #include "stores/stores_priv.h"
 
-#define TIMEOUT_USEC (5 * USEC_SEC) /* of one operation */
-#define CONNECT_USEC (9 * USEC_SEC) /* longer than an election; clients wait for 10 s or longer */
-#define SWITCH_USEC (10 * USEC_SEC) /* until gossip has told all nodes of the new format */
-
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
 {
@@ -224,9 +220,9 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     s->conf = *conf;
     s->has_old_format = conf->has_old_format;
     if (s->conf.timeout_usec == 0)
-        s->conf.timeout_usec = TIMEOUT_USEC;
+        s->conf.timeout_usec = CONTACT_OPERATION_USEC;
     if (s->conf.connect_usec == 0)
-        s->conf.connect_usec = CONNECT_USEC;
+        s->conf.connect_usec = CONTACT_CONNECT_USEC;
     struct dist_index_conf index = {
         .seed = conf->seed, .reclaim = reclaim, .lost = on_route_lost, .arg = s};
     s->index = dist_index_new(&index);
@@ -333,7 +329,7 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
     usec_t safe_time = kv_safe_time_get(c->stores->store[STORES_TABLE_DIST]);
     if (safe_time == 0)
         return STORES_INDEX_PARTIAL;
-    return usec_until(safe_time, net_loop_input_now(c->net)) <= KV_STALENESS_USEC
+    return usec_until(safe_time, net_loop_input_now(c->net)) <= CONTACT_STALENESS_USEC
                ? STORES_INDEX_CURRENT
                : STORES_INDEX_BEHIND;
 }
@@ -345,7 +341,7 @@ bool stores_has_long_queues(const struct stores_client *c)
 
 void stores_long_queues_enable(struct stores *s)
 {
-    atomic_store(&s->all_switched_at, usec_add(net_clock_now(), SWITCH_USEC));
+    atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     atomic_store(&s->has_old_format, false);
 }
 

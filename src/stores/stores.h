@@ -17,6 +17,7 @@
 #include "base/usec.h"
 #include "base/uuid.h"
 #include "codec/topic.h"
+#include "contact/times.h"
 #include "directory/directory.h"
 
 struct budget;
@@ -173,11 +174,6 @@ enum stores_index_state {
 /* Tells whether a match can be relied on. Call it after the match, so that a change during the
  * match is noticed. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c);
-
-/* How long a publish waits for a complete index or for another node, and how much longer while the
- * cluster has a quorum. */
-#define STORES_PUBLISH_USEC (10 * USEC_SEC)
-#define STORES_PUBLISH_GRACE_USEC (20 * USEC_SEC)
 
 /* Asks the leaders which routes match this topic, for a node whose index is STORES_INDEX_PARTIAL.
  * index has the matching routes only, and every route that was added before the call. The caller

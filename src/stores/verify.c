@@ -157,7 +157,7 @@ static void on_round_timer(void *arg, usec_t now)
             list_push_back(&c->verify.waiting, &live->verify_link);
     }
     start_queries(c);
-    net_timer_set(c->net, &c->verify.round_timer, usec_add(now, USEC_SEC));
+    net_timer_set(c->net, &c->verify.round_timer, usec_add(now, DIRECTORY_TICK_USEC));
 }
 
 void stores_verify_init(struct stores_client *c)
@@ -175,5 +175,5 @@ void stores_verify_deinit(struct stores_client *c)
 
 void stores_verify_start(struct stores_client *c)
 {
-    net_timer_set(c->net, &c->verify.round_timer, usec_add(net_loop_now(c->net), USEC_SEC));
+    net_timer_set(c->net, &c->verify.round_timer, net_loop_now(c->net) + DIRECTORY_TICK_USEC);
 }

@@ -10,7 +10,6 @@
 #include "stores/stores_priv.h"
 
 #define TIMEOUT_USEC (4 * USEC_SEC)
-#define VALID_USEC (250 * USEC_MSEC) /* an answer is used for this long */
 
 static struct cluster_view *view_of(const struct stores_client *c)
 {
@@ -56,7 +55,7 @@ static void on_retry_timer(void *arg, usec_t now)
 
 static void retry_later(struct stores_client *c)
 {
-    net_timer_set(c->net, &c->witness.retry_timer, net_loop_now(c->net) + VALID_USEC);
+    net_timer_set(c->net, &c->witness.retry_timer, net_loop_now(c->net) + CONTACT_WITNESS_USEC);
 }
 
 /* An older node lacks this service. Its empty reply lists no member as alive, so it confirms every
@@ -72,7 +71,7 @@ static void on_reply(void *arg, int outcome, struct str reply)
     }
     w->alive.n = 0;
     buf_put_str(&w->alive, reply);
-    w->valid_until = net_loop_now(c->net) + VALID_USEC;
+    w->valid_until = net_loop_now(c->net) + CONTACT_WITNESS_USEC;
     stores_orphans_schedule_search(c);
 }
 

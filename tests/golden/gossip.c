@@ -214,7 +214,7 @@ static void trace_node_event(struct simulation *t, unsigned who, const struct go
     else if (e->kind == GOSSIP_OUT_REFUTED)
         buf_printf(t->trace, "refutes, accused by %s, now inc %u\n", name_of(t, &e->uuid),
                    gossip_self(t->net->node[who].g)->incarnation);
-    else if (e->kind == GOSSIP_OUT_STALLED)
+    else if (e->kind == GOSSIP_OUT_HUNG)
         buf_printf(t->trace, "slept for %.1f s\n", (double)e->epoch / 1e6);
     else if (e->kind == GOSSIP_OUT_VERSION_MISMATCH)
         buf_printf(t->trace, "%s speaks versions %llu to %llu, which do not fit\n",
@@ -269,7 +269,7 @@ static void on_effect(struct gossip_net *n, unsigned who, const struct gossip_ef
     case GOSSIP_OUT_ISOLATED:
     case GOSSIP_OUT_RECOVERED:
     case GOSSIP_OUT_REFUTED:
-    case GOSSIP_OUT_STALLED:
+    case GOSSIP_OUT_HUNG:
     case GOSSIP_OUT_VERSION_MISMATCH:
     case GOSSIP_OUT_TIME:
     case GOSSIP_OUT_STREAM_ONLY:

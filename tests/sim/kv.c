@@ -183,7 +183,7 @@ static void check_safe_time(struct world *w, struct sim_node *n)
     size_t have[KEYS];
     usec_t since = kv_safe_time_get(n->app);
     bool may_read =
-        since > 0 && usec_until(since, sim_clock_at(&n->clock, w->now)) <= KV_STALENESS_USEC;
+        since > 0 && usec_until(since, sim_clock_at(&n->clock, w->now)) <= CONTACT_STALENESS_USEC;
     for (unsigned k = 0; k < KEYS && since > 0; k++) {
         char key[8];
         snprintf(key, sizeof key, "key%u", k);

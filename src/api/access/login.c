@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/json_schema.h"
+#include "contact/times.h"
 #include "crypto/password.h"
 #include "net/loop.h"
 #include "net/random.h"
@@ -26,7 +27,6 @@
 #define SESSIONS_MAX 256
 #define IDLE_USEC_MAX (1800 * USEC_SEC)
 #define LIFE_USEC_MAX (43200 * USEC_SEC)
-#define USERS_WAIT_USEC (9 * USEC_SEC) /* as long as clients wait (auth/auth.c) */
 #define USERS_CHECK_USEC (50 * USEC_MSEC)
 #define KEY_BYTES 32
 #define ADDRESSES_MAX 64 /* whose failures are counted */
@@ -457,7 +457,7 @@ static void sign_in_user(struct api_request *req, struct str user, struct str pa
     l->request = req;
     l->user = str_dup(user);
     l->password = str_dup(password);
-    l->wait_until = usec_add(now, USERS_WAIT_USEC);
+    l->wait_until = usec_add(now, CONTACT_CONNECT_USEC);
     list_push_back(&req->api->logins->waiting, &l->link);
     net_timer_init(&l->wait, on_users_wait, l);
     on_users_wait(l, now);

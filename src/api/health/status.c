@@ -57,7 +57,7 @@ static const struct cluster_view *view_of(const struct status *s)
 
 /* True if this node is probably cut off from the cluster.  The other nodes are then likely to be
  * healthy, so alarms about them would mislead. */
-static bool is_cut_off(const struct status *s)
+static bool is_isolated(const struct status *s)
 {
     const struct cluster_view *v = view_of(s);
     return v && (cluster_is_isolated(v) || cluster_is_minority(v));
@@ -75,7 +75,7 @@ static void range_alarm(struct status *s, const struct kv_range_status *r, unsig
     api_range_format(&r->id, id);
     snprintf(what, sizeof what, "range %s %s: %.*s", r->store, id, STR_ARG(r->reason));
     const struct cluster_view *v = view_of(s);
-    if (is_cut_off(s) || (v && !cluster_is_joined(v)))
+    if (is_isolated(s) || (v && !cluster_is_joined(v)))
         return; /* another alarm names the cause and the remedy */
     if (voters > 0 && live * 2 <= voters)
         api_alarm_add(
@@ -185,9 +185,9 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
     };
     char what[1024];
     size_t i = 0;
-    if (is_cut_off(s) && (str_has_prefix(reason, STR("isolated")) ||
-                          str_has_prefix(reason, STR("some ranges have no leader"))))
-        return; /* cut_off_alarm says more */
+    if (is_isolated(s) && (str_has_prefix(reason, STR("isolated")) ||
+                           str_has_prefix(reason, STR("some ranges have no leader"))))
+        return; /* isolated_alarm says more */
     while (!str_has_prefix(reason, str_of(row[i].prefix)))
         i++;
     snprintf(what, sizeof what, "node %s is not ready: %.*s", id, STR_ARG(reason));
@@ -380,7 +380,7 @@ static bool is_revoked(const struct status *s, const struct uuid *node)
 static void no_answer_alarm(struct status *s, const struct uuid *node, const char *id)
 {
     char what[128], remedy[160];
-    if (is_cut_off(s) || is_dead(s, node)) /* reported in more detail */
+    if (is_isolated(s) || is_dead(s, node)) /* reported in more detail */
         return;
     if (is_revoked(s, node)) {
         snprintf(what, sizeof what, "node %s runs, but its certificate was revoked", id);
@@ -477,7 +477,7 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
 }
 
 /* Replaces the alarms about all members, because they say little while this node is cut off. */
-static void cut_off_alarm(struct status *s)
+static void isolated_alarm(struct status *s)
 {
     const struct cluster_view *v = s->request->api->conf.cluster_view;
     const struct cluster_member *m;
@@ -515,8 +515,8 @@ static void member_alarms(struct status *s)
     if (!v)
         return;
     const struct cluster_member **all = api_members_sorted(v);
-    if (is_cut_off(s))
-        cut_off_alarm(s);
+    if (is_isolated(s))
+        isolated_alarm(s);
     else
         for (size_t i = 0; all[i]; i++)
             member_alarm(s, all[i]);
@@ -528,7 +528,7 @@ static void address_alarms(struct status *s)
 {
     const struct cluster_view *v = s->request->api->conf.cluster_view;
     struct buf text = {0};
-    if (!v || is_cut_off(s))
+    if (!v || is_isolated(s))
         return;
     api_put_list(&text, NULL, &s->nodes);
     struct codec_json *nodes = api_json_parse(buf_str(&text));
@@ -565,7 +565,7 @@ static void data_format_alarm(struct status *s)
     const struct api_conf *c = &s->request->api->conf;
     const struct uuid *node = &c->data_format->awaited_node;
     char id[UUID_TEXT], what[256], remedy[256];
-    if (uuid_is_zero(node) || cluster_is_live(c->cluster_view, node, /*epoch=*/0) || is_cut_off(s))
+    if (uuid_is_zero(node) || cluster_is_live(c->cluster_view, node, /*epoch=*/0) || is_isolated(s))
         return;
     uuid_format(node, id);
     snprintf(what, sizeof what,

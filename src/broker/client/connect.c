@@ -31,7 +31,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/peer/arrivals_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/clock.h"
@@ -554,7 +554,7 @@ static bool has_given_up(const struct broker_conn *c)
            net_stream_is_closed_by_peer(c->stream);
 }
 
-/* A connection that was closed before its claim may be older than one on a node that is away. */
+/* A connection that was closed before its claim may be older than one on a node that is absent. */
 static void note_arrival(const struct broker_conn *c)
 {
     const struct broker *b = c->loop->broker;
@@ -673,7 +673,8 @@ static void attach_begin(struct broker_conn *c)
     }
     /* The client has given up while this process did not run, and may have connected elsewhere since.
      * Its will and its messages would come late. */
-    if (broker_isolation_detect_pause(l, /*since=*/0) && net_stream_is_closed_by_peer(c->stream)) {
+    if (contact_detect_hang(broker_contact_get(l), /*since=*/0, net_clock_now()) &&
+        net_stream_is_closed_by_peer(c->stream)) {
         refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }

@@ -19,7 +19,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/route/pending_priv.h"
 #include "broker/route/target_priv.h"
@@ -104,7 +104,8 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
 static void subscribe_answer(struct subscribe_request *s)
 {
     /* The cluster may be healthy. Clients connect again, but do not repeat a refused request. */
-    if (s->conn->is_open && s->is_unavailable && broker_isolation_has_hung(s->conn->loop)) {
+    if (s->conn->is_open && s->is_unavailable &&
+        contact_has_hang_timeouts(broker_contact_get(s->conn->loop), net_clock_now())) {
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }

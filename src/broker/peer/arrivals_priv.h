@@ -1,4 +1,4 @@
-/* The latest connections that this node has admitted, for nodes that were away (absence.c).
+/* The latest connections that this node has admitted, for nodes that were absent (contact.c).
  *
  * A report has a hash of each client and the age of its CONNECT, so it does not depend on the
  * clocks of two nodes. All functions may be called on any thread.

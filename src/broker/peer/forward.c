@@ -6,7 +6,7 @@
  *
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
  * been cut off. When it is back, it is told that messages were acknowledged without it, and
- * disconnects the clients that missed them (isolation.c). The messages are not kept, as they would
+ * disconnects the clients that missed them (contact.c). The messages are not kept, as they would
  * arrive after newer ones of the same publishers.
  *
  * 1. done is called once for each message that was accepted with it.
@@ -14,14 +14,13 @@
  * 3. `sent` is in the order of the numbers. No new batch is sent while is_broken is set.
  * 4. A message that was refused or has become obsolete is not sent again.
  * 5. The numbers continue while the process may come back.
- * 6. No batch is repeated while the loop is away (absence.c).
+ * 6. No batch is repeated while the loop is absent (contact.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/forward_priv.h"
 
 #include "base/mem.h"
-#include "broker/peer/absence_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/peer/peer_priv.h"
 #include "broker/report/loss_priv.h"
 #include "cluster/cluster.h"
@@ -73,11 +72,6 @@ struct broker_forward {
     usec_t missed_at;
     struct net_timer retry_timer;
 };
-
-static struct cluster_view *cluster_view_of(const struct broker_loop *l)
-{
-    return l->broker->conf.cluster_view ? l->broker->conf.cluster_view[l->index] : NULL;
-}
 
 static void batch_free(struct batch *b)
 {
@@ -135,7 +129,7 @@ static void header_put(struct batch *b)
 {
     struct broker_forward *f = b->to;
     const struct batch *first = list_empty(&f->sent) ? b : container_of(f->sent.next, struct batch, link);
-    struct broker_peer_header header = {.epoch = cluster_epoch(cluster_view_of(f->loop)),
+    struct broker_peer_header header = {.epoch = cluster_epoch(broker_peer_view(f->loop)),
                                         .to_epoch = f->epoch,
                                         .loop = f->loop->index,
                                         .number = b->number,
@@ -168,7 +162,7 @@ static void batch_send(struct batch *b)
     struct broker_forward *f = b->to;
     header_put(b);
     struct cluster_call call = call_of(f->loop, &f->node, buf_str(&b->bytes), CALL_USEC_MAX);
-    if (cluster_link_call(cluster_view_link(cluster_view_of(f->loop)), &call, on_reply, b, NULL))
+    if (cluster_link_call(cluster_view_link(broker_peer_view(f->loop)), &call, on_reply, b, NULL))
         mark_broken(f);
     else
         b->is_in_flight = true;
@@ -178,7 +172,7 @@ static void batch_send(struct batch *b)
  * know. A node that was cut off takes the others for dead, but then its index is behind. */
 static bool is_process_dead(const struct broker_forward *f)
 {
-    struct cluster_view *cluster_view = cluster_view_of(f->loop);
+    struct cluster_view *cluster_view = broker_peer_view(f->loop);
     const struct cluster_member *m = cluster_member_find(cluster_view, &f->node);
     bool is_dead = m ? m->epoch > f->epoch || (m->epoch == f->epoch && m->state >= CLUSTER_ST_DEAD)
                      : cluster_is_joined(cluster_view);
@@ -186,16 +180,16 @@ static bool is_process_dead(const struct broker_forward *f)
     if (m && m->state == CLUSTER_ST_SUSPECT)
         is_dead = is_dead || cluster_link_is_refused(cluster_view_link(cluster_view), &f->node);
     return is_dead && stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
-           broker_isolation_has_contact(f->loop);
+           contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
 }
 
 /* Tells whether the process can never come back: its node has left, was forgotten or runs another
  * process. */
 static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
 {
-    const struct cluster_member *m = cluster_member_find(cluster_view_of(l), node);
+    const struct cluster_member *m = cluster_member_find(broker_peer_view(l), node);
     return m ? m->epoch > epoch || (m->epoch == epoch && m->state == CLUSTER_ST_LEFT)
-             : cluster_is_joined(cluster_view_of(l));
+             : cluster_is_joined(broker_peer_view(l));
 }
 
 static bool has_batch_in_flight(const struct broker_forward *f)
@@ -214,7 +208,7 @@ static void end_expired_batches(struct broker_forward *f)
     list_each(&f->sent, it)
     {
         usec_t since = container_of(it, struct batch, link)->first_sent_at;
-        if (!is_dead && !broker_isolation_is_overdue(f->loop, since))
+        if (!is_dead && !broker_contact_is_overdue(f->loop, since))
             break;
         list_del(it);
         list_push_back(&ended, it);
@@ -323,7 +317,7 @@ static void resend_batches(struct broker_forward *f)
     end_expired_batches(f);
     end_obsolete_messages(f);
     f->is_broken = false;
-    if (!list_empty(&f->sent) && broker_absence_is_away(f->loop))
+    if (!list_empty(&f->sent) && broker_contact_is_absent(f->loop))
         mark_broken(f);
     list_each(&f->sent, it)
     {
@@ -389,7 +383,7 @@ static void send_open_batch(struct broker_forward *f)
         struct str records = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
         struct cluster_call call = call_of(f->loop, &f->node, records, CALL_USEC_MAX);
         if (!f->is_broken)
-            (void)!cluster_link_cast(cluster_view_link(cluster_view_of(f->loop)), &call);
+            (void)!cluster_link_cast(cluster_view_link(broker_peer_view(f->loop)), &call);
         batch_free(b);
         return;
     }
@@ -405,7 +399,7 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send,
                          const struct broker_forward_ops *ops, void *arg)
 {
-    if (!cluster_view_of(l))
+    if (!broker_peer_view(l))
         return false;
     struct broker_forward *f = forward_ensure(l, to);
     bool is_sent_once = !ops && !(f->open && f->open->delivery_count > 0);
@@ -440,14 +434,14 @@ bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
     struct buf bytes = {0};
     broker_peer_record_put(&bytes, question);
     struct cluster_call call = call_of(l, &to->uuid, buf_str(&bytes), ASK_USEC_MAX);
-    int outcome = cluster_link_call(cluster_view_link(cluster_view_of(l)), &call, cb, arg, NULL);
+    int outcome = cluster_link_call(cluster_view_link(broker_peer_view(l)), &call, cb, arg, NULL);
     buf_deinit(&bytes);
     return outcome == 0;
 }
 
 void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)
 {
-    if (!cluster_view_of(l) || is_gone_for_good(l, &to->uuid, to->epoch))
+    if (!broker_peer_view(l) || is_gone_for_good(l, &to->uuid, to->epoch))
         return;
     struct broker_forward *f = forward_ensure(l, to);
     f->missed_at = net_clock_now();

@@ -16,7 +16,7 @@
 #include "base/mem.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 
@@ -32,12 +32,6 @@ struct sender {
     uint64_t epoch, last_number;
     uint32_t loop;
 };
-
-static struct cluster_link *link_of(const struct broker_loop *l)
-{
-    return l->broker->conf.cluster_view ? cluster_view_link(l->broker->conf.cluster_view[l->index])
-                                        : NULL;
-}
 
 void broker_peer_record_put(struct buf *b, const struct broker_peer_record *r)
 {
@@ -115,7 +109,7 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
         .conn_id = r.conn_id, .sub_id = r.sub_id, .qos = r.qos, .flags = r.flags, .msg = &msg};
     if (unlikely(str_eq(r.tenant, BROKER_PEER_MISSED)) && msg.payload.n == MISSED_PAYLOAD) {
         struct codec_cursor ago = codec_cursor_of(msg.payload);
-        broker_isolation_on_missed_report(l, codec_cursor_u64(&ago));
+        broker_contact_on_missed_report(l, codec_cursor_u64(&ago));
         return true;
     }
     s.tenant = broker_tenant_find(l->broker, r.tenant);
@@ -231,8 +225,9 @@ void broker_peer_init(struct broker_loop *l)
 
 void broker_peer_start(struct broker_loop *l)
 {
-    if (link_of(l))
-        cluster_link_serve(link_of(l), CLUSTER_SERVICE_DELIVER, on_batch, l);
+    struct cluster_view *view = broker_peer_view(l);
+    if (view)
+        cluster_link_serve(cluster_view_link(view), CLUSTER_SERVICE_DELIVER, on_batch, l);
 }
 
 void broker_peer_deinit(struct broker_loop *l)

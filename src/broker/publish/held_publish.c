@@ -1,4 +1,4 @@
-/* Holds publishes while the match index of this node is not usable, or the loop is away (absence.c).
+/* Holds publishes while the match index of this node is not usable, or the loop is absent.
  *
  * If the index is behind that of the cluster, publishes wait until it has caught up. If the index
  * lacks ranges, other nodes match the topics (lookup.c).
@@ -7,7 +7,7 @@
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
  * 3. held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
  *    for them.
- * 4. A message of QoS 0 waits for at most STORES_PUBLISH_USEC, and for the messages before it. Then
+ * 4. A message of QoS 0 waits for at most CONTACT_PUBLISH_USEC, and for the messages before it. Then
  *    it goes to the subscribers that this node knows.
  * 5. A message of a client that has moved is dropped, unless the retain store has taken it.
  *
@@ -15,8 +15,7 @@
 #include "broker/publish/held_publish_priv.h"
 
 #include "base/mem.h"
-#include "broker/peer/absence_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/route/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
@@ -29,8 +28,8 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
 {
     struct broker_loop *l = p->loop;
     enum stores_index_state index = stores_index_state_get(l->stores);
-    if (p->conn && unlikely(broker_absence_has_moved(p->conn) ||
-                            (index == STORES_INDEX_CURRENT && broker_absence_is_away(l))))
+    if (p->conn && unlikely(broker_contact_has_moved(p->conn) ||
+                            (index == STORES_INDEX_CURRENT && broker_contact_is_absent(l))))
         return true;
     if (likely(index == STORES_INDEX_CURRENT && list_empty(&l->publish.held.waiting))) {
         l->publish.held.behind_since = 0;
@@ -44,7 +43,7 @@ bool broker_held_publish_check_must_hold(const struct broker_publishing *p)
         l->publish.held.behind_since = broker_loop_now(l);
     return l->publish.held.qos0_count > 0 ||
            (index == STORES_INDEX_BEHIND &&
-            broker_loop_now(l) < usec_add(l->publish.held.behind_since, STORES_PUBLISH_USEC));
+            broker_loop_now(l) < usec_add(l->publish.held.behind_since, CONTACT_PUBLISH_USEC));
 }
 
 static void hold_log(struct broker_loop *l, bool is_index_partial, usec_t now)
@@ -87,8 +86,8 @@ static enum hold_verdict hold_decide(const struct broker_loop *l, const struct b
 {
     const struct broker_conn *from = w->publisher;
     bool is_answered = w->held.lookup && w->held.lookup->is_done;
-    bool may_continue = !from || !broker_absence_is_away(l);
-    if (from && broker_absence_has_moved(from) && !w->msg->is_retain)
+    bool may_continue = !from || !broker_contact_is_absent(l);
+    if (from && broker_contact_has_moved(from) && !w->msg->is_retain)
         return HOLD_DROP;
     if (may_continue && index == STORES_INDEX_CURRENT)
         return HOLD_USE_LOCAL_INDEX;
@@ -96,8 +95,8 @@ static enum hold_verdict hold_decide(const struct broker_loop *l, const struct b
         return HOLD_USE_LOOKUP;
     bool has_lookup_failed = is_answered && !w->held.lookup->index && index == STORES_INDEX_PARTIAL;
     bool is_overdue = w->msg->qos > 0
-                          ? broker_isolation_is_overdue(l, w->held.since)
-                          : usec_until(w->held.since, broker_loop_now(l)) >= STORES_PUBLISH_USEC;
+                          ? broker_contact_is_overdue(l, w->held.since)
+                          : usec_until(w->held.since, broker_loop_now(l)) >= CONTACT_PUBLISH_USEC;
     if (!is_overdue && !has_lookup_failed)
         return HOLD_WAIT;
     return w->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;

@@ -16,12 +16,11 @@
 
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
-#include "broker/peer/isolation_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/route/pending_priv.h"
 #include "net/clock.h"
 
-#define CHECK_USEC USEC_MSEC   /* interval of checks whether the index has a pending subscription */
-#define TAKEOVER_USEC USEC_SEC /* other nodes let clients of a silent node in after this time */
+#define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
 #define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
 
 /* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
@@ -168,7 +167,7 @@ static void retain_put_done(void *arg, enum outcome outcome)
         w->may_be_delivered = true;
     w->ordered.is_superseded = outcome == OUTCOME_E_CONFLICT;
     if (outcome == OUTCOME_OK && w->publisher &&
-        net_clock_now() > usec_add(w->began, TAKEOVER_USEC)) {
+        net_clock_now() > usec_add(w->began, CONTACT_TAKEOVER_USEC)) {
         stores_retain_last_write(l->stores, tenant->name, w->msg->topic, compare_retained_done, w);
         return;
     }
@@ -205,11 +204,11 @@ static uint64_t sent_time(const struct broker_publishing *p, bool *out_has_hung)
 {
     if (!p->conn)
         return p->msg->hlc;
-    uint64_t isolated_at = broker_isolation_sent_time(p->conn, out_has_hung);
-    if (isolated_at == 0)
-        p->conn->publish.retained_hlc = p->msg->hlc;
-    else if (p->conn->publish.retained_hlc < isolated_at)
-        p->conn->publish.retained_hlc = isolated_at;
+    usec_t now = net_clock_now();
+    usec_t at = contact_sent_at(broker_contact_get(p->loop), p->conn->opened_at, now, out_has_hung);
+    uint64_t hlc = hlc_of_ms((net_loop_time(p->loop->net) - usec_until(at, now)) / USEC_MSEC);
+    if (at == 0 || p->conn->publish.retained_hlc < hlc)
+        p->conn->publish.retained_hlc = at == 0 ? p->msg->hlc : hlc;
     return p->conn->publish.retained_hlc;
 }
 

@@ -17,6 +17,7 @@
  *    subscription (held_publish.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/peer/contact_priv.h"
 #include "broker/publish/held_publish_priv.h"
 
 #include "base/hash.h"
@@ -28,9 +29,7 @@
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
-#include "broker/peer/absence_priv.h"
 #include "broker/peer/forward_priv.h"
-#include "broker/peer/isolation_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
@@ -201,7 +200,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
     /* The client sends its messages again over the next connection, and the cluster takes them.
      * A refusal would tell it that nobody gets the message. */
     if (unlikely(is_failed) && w->qos > 0 && w->conn && w->conn->is_open &&
-        (w->may_be_delivered || w->must_repeat || broker_isolation_has_hung(w->loop)))
+        (w->may_be_delivered || w->must_repeat ||
+         contact_has_hang_timeouts(broker_contact_get(w->loop), net_clock_now())))
         broker_conn_kick(w->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (w->conn && is_failed)
         broker_held_publish_refuse(w->conn);
@@ -466,7 +466,7 @@ static void forward_done(void *arg, enum broker_result result)
 static bool is_obsolete(void *arg)
 {
     const struct broker_waiting *w = arg;
-    return w->publisher ? broker_absence_has_moved(w->publisher)
+    return w->publisher ? broker_contact_has_moved(w->publisher)
                         : w->done.is_needed && !w->done.is_needed(w->done.arg);
 }
 
@@ -556,7 +556,7 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
         .tenant = p->tenant, .msg = p->msg, .from_conn_id = broker_publishing_conn_id(p)};
     /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
     for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
-        if (broker_isolation_has_contact(p->loop))
+        if (contact_is_view_reliable(broker_contact_get(p->loop), net_clock_now()))
             broker_forward_note_missed(p->loop, t->dead[i]);
         else
             (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
@@ -633,7 +633,7 @@ static void route_exchange(struct broker_waiting *w)
     /* messages behind a refused one are refused as well, to keep their order */
     if (broker_slow_has_unconfirmed_refusal(w->conn))
         result = BROKER_E_UNAVAILABLE;
-    /* The session was given up while this node was away: the client repeats the message elsewhere.
+    /* The session was given up during an absence: the client repeats the message elsewhere.
      * This result also keeps the messages behind it from overtaking it. */
     if (exchange->outcome == OUTCOME_E_CONFLICT || exchange->outcome == OUTCOME_E_NO_SESSION) {
         result = BROKER_E_UNAVAILABLE;

@@ -5,8 +5,8 @@
 
 #include "base/hash.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
-#include "broker/peer/isolation_priv.h"
 #include "stores/group.h"
 
 #define OFFLINE_USEC (2 * USEC_SEC) /* For this time a member that was not connected is skipped. */
@@ -180,7 +180,7 @@ const struct dist_receiver *broker_share_pick(struct broker_loop *l,
     if (likely(r) || msg->qos == 0)
         return r;
     /* A node that was cut off may take living nodes for dead, so it tries a member anyway. */
-    if (!broker_isolation_has_contact(l))
+    if (!contact_is_view_reliable(broker_contact_get(l), net_clock_now()))
         return m->member[0];
     note_missed(l, m);
     return NULL;

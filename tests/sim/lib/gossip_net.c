@@ -406,7 +406,7 @@ static void run_effects(struct gossip_net *n, unsigned i)
         case GOSSIP_OUT_ALONE:
         case GOSSIP_OUT_RECOVERED:
         case GOSSIP_OUT_REFUTED:
-        case GOSSIP_OUT_STALLED:
+        case GOSSIP_OUT_HUNG:
         case GOSSIP_OUT_VERSION_MISMATCH:
         case GOSSIP_OUT_TIME:
         case GOSSIP_OUT_STREAM_ONLY:

@@ -14,7 +14,7 @@ Suite *suite_lost_route(void);
 Suite *suite_slow(void);
 Suite *suite_limit(void);
 Suite *suite_peer(void);
-Suite *suite_isolation(void);
+Suite *suite_contact(void);
 Suite *suite_share(void);
 Suite *suite_connect(void);
 Suite *suite_loop_link(void);

@@ -1,0 +1,282 @@
+/* Runs the machine of contact/contact.h for one loop, and ends the connections that it names.
+ *
+ * Other nodes admit the clients of an absent loop, and report them (arrivals.c). Their old
+ * connections end, and their unacknowledged messages are dropped, as if this node had failed. The
+ * request is the length of the period to report, in microseconds. The answer is the number of
+ * members that are live for the other node, and its report.
+ *
+ * Other nodes also acknowledge messages without the clean sessions of a node that they take for
+ * dead. These connections end too, so that their clients subscribe again.
+ *
+ * 1. A connection has moved only if another one of its client began after its CONNACK.
+ * 2. Only a clean session with a subscription of QoS 1 or 2 can miss a message.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/peer/contact_priv.h"
+
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "base/mem.h"
+#include "broker/peer/arrivals_priv.h"
+#include "cluster/cluster.h"
+#include "codec/cursor.h"
+
+#define MISSED "messages may have been missed while this node was cut off from the cluster"
+
+struct disconnect_request {
+    struct net_message message;
+    struct broker_loop *loop;
+    usec_t before;
+};
+
+/* Another node that this loop asks. */
+struct source {
+    struct broker_loop *loop; /* NULL: the source was dropped */
+    struct uuid node;
+    struct contact_peer peer;
+    bool is_asked; /* a request is open */
+};
+
+/* Disconnects the clients that connected before this moment and may have missed a message. */
+static void disconnect_clients_before(struct broker_loop *l, usec_t before)
+{
+    uint64_t count = 0;
+    struct session_event ev = {.type = SESSION_EV_KICK,
+                               .kick = {.cause = SESSION_END_BY_SERVER,
+                                        .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
+                                        .reason_string = STR(MISSED),
+                                        .why = MISSED}};
+    list_each(&l->conns, it)
+    {
+        struct broker_conn *c = container_of(it, struct broker_conn, link);
+        if (!c->is_open || c->opened_at >= before || !l->conn_ops->has_qos_subscription(c))
+            continue;
+        broker_conn_step(c, &ev);
+        count++;
+    }
+    if (count > 0)
+        log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.absent",
+                 "%" PRIu64 " clients disconnected: " MISSED, count);
+}
+
+static void on_disconnect_request(struct net_loop *here, struct net_message *message)
+{
+    struct disconnect_request *req = container_of(message, struct disconnect_request, message);
+    (void)here;
+    disconnect_clients_before(req->loop, req->before);
+    mem_free(req);
+}
+
+void broker_contact_on_missed_report(struct broker_loop *l, usec_t ago)
+{
+    for (unsigned i = 0; i < l->broker->loop_count; i++) {
+        struct disconnect_request *req = mem_new(sizeof *req);
+        req->loop = &l->broker->loop[i];
+        req->before = usec_until(ago, net_clock_now());
+        net_loop_post(l->net, req->loop->net, &req->message, on_disconnect_request);
+    }
+}
+
+/* reported_at: not later than the moment of the report. */
+static void end_moved_conns(struct broker_loop *l, struct str report, usec_t reported_at)
+{
+    struct broker_arrivals_index arrivals;
+    broker_arrivals_index_init(&arrivals, report);
+    list_each(&l->conns, it)
+    {
+        struct broker_conn *c = container_of(it, struct broker_conn, link);
+        if (c->opened_at == 0 || c->peer.has_moved)
+            continue;
+        usec_t age = broker_arrivals_age(&arrivals, c->tenant->name, session_client_id(c->session));
+        if (usec_until(age, reported_at) <= c->opened_at)
+            continue;
+        c->peer.has_moved = true;
+        if (c->packets_in_progress > 0)
+            stores_cancel(l->stores, c->conn_id);
+        if (c->is_open)
+            broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
+    }
+    broker_arrivals_index_deinit(&arrivals);
+}
+
+static void observe(struct broker_loop *l, struct contact_event *ev)
+{
+    struct cluster_view *view = broker_peer_view(l);
+    const struct cluster_member *m;
+    if (ev->kind == CONTACT_EV_CHECK || ev->kind == CONTACT_EV_POLL) { /* a read causes renewals */
+        enum stores_index_state index = stores_index_state_get(l->stores);
+        ev->is_index_current = index == STORES_INDEX_CURRENT;
+        ev->is_index_partial = index == STORES_INDEX_PARTIAL;
+    }
+    ev->has_clients = l->conn_count > 0;
+    ev->has_majority =
+        cluster_is_joined(view) && directory_has_majority(stores_directory(l->stores));
+    ev->suspicion_usec = cluster_suspicion_usec_min();
+    for (size_t i = 0; (m = cluster_member_at(view, i)) != NULL; i++) {
+        ev->live += m->state <= CLUSTER_ST_SUSPECT;
+        ev->dead += m->state == CLUSTER_ST_DEAD;
+        ev->changed_at =
+            m->state == CLUSTER_ST_ALIVE ? usec_max(ev->changed_at, m->since) : USEC_NEVER;
+        ev->processes_hash += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
+        if (m->state > CLUSTER_ST_SUSPECT)
+            ev->last_end_at = usec_max(ev->last_end_at, m->since);
+    }
+    list_each(&l->peer.contact.peers, it)
+    {
+        struct source *s = container_of(it, struct source, peer.link);
+        s->peer.has_ended = cluster_is_live(view, &s->node, 0) &&
+                            cluster_link_is_refused(cluster_view_link(view), &s->node);
+    }
+}
+
+static struct contact_out step(struct broker_loop *l, struct contact_event ev)
+{
+    uint64_t round = l->peer.contact.round;
+    observe(l, &ev);
+    struct contact_out out = contact_step(&l->peer.contact, &ev);
+    stores_hold_after(l->stores, l->peer.contact.present_until);
+    if (l->peer.contact.round != round) /* a round begins with requests */
+        net_timer_set(l->net, &l->peer.poll_timer, ev.now);
+    if (out.missed_before)
+        disconnect_clients_before(l, out.missed_before);
+    return out;
+}
+
+static void on_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
+                       struct str payload)
+{
+    struct broker_loop *l = arg;
+    struct codec_cursor c = codec_cursor_of(payload);
+    usec_t period = codec_cursor_u64(&c), now = net_loop_input_now(l->net);
+    struct buf answer = {0};
+    (void)from;
+    if (rq == NULL)
+        return;
+    buf_put_u64(&answer, cluster_live_count(broker_peer_view(l)));
+    if (period > 0)
+        broker_arrivals_report(l->broker->arrivals, usec_until(period, now), now, &answer);
+    cluster_request_reply(rq, buf_str(&answer));
+    buf_deinit(&answer);
+}
+
+/* A node of an older version does not have the service. It counts as one without arrivals. */
+static void on_answer(void *arg, int outcome, struct str answer)
+{
+    struct source *s = arg;
+    struct broker_loop *l = s->loop;
+    s->is_asked = false;
+    if (l == NULL) {
+        mem_free(s);
+        return;
+    }
+    if (outcome != 0 && outcome != CLUSTER_LINK_E_NO_SERVICE)
+        return;
+    struct codec_cursor c = codec_cursor_of(answer);
+    usec_t now = net_loop_input_now(l->net);
+    struct contact_event ev = {.kind = CONTACT_EV_ANSWER, .now = now, .peer = &s->peer};
+    ev.peer_live_count = codec_cursor_u64(&c);
+    struct contact_out out = step(l, ev);
+    if (out.has_report && !c.bad)
+        end_moved_conns(l, codec_cursor_bytes(&c, codec_cursor_left(&c)), s->peer.asked_at);
+    if (out.must_count)
+        (void)step(l, (struct contact_event){.kind = CONTACT_EV_COUNT, .now = now});
+}
+
+static struct source *source_ensure(struct broker_loop *l, const struct uuid *node)
+{
+    list_each(&l->peer.contact.peers, it)
+    {
+        struct source *s = container_of(it, struct source, peer.link);
+        if (uuid_eq(&s->node, node))
+            return s;
+    }
+    struct source *s = mem_new(sizeof *s);
+    *s = (struct source){.loop = l, .node = *node};
+    list_push_back(&l->peer.contact.peers, &s->peer.link);
+    return s;
+}
+
+static void ask(struct broker_loop *l, struct source *s, usec_t now)
+{
+    struct buf period = {0};
+    if (s->is_asked)
+        return;
+    buf_put_u64(&period, contact_ask(&l->peer.contact, &s->peer, now));
+    struct cluster_call call = {.peer = s->node,
+                                .service = CLUSTER_SERVICE_ARRIVALS,
+                                .priority = CLUSTER_PRIORITY_CONTROL,
+                                .shard = l->index,
+                                .timeout = CONTACT_REPORT_USEC,
+                                .payload = buf_str(&period),
+                                .hedge_after = CONTACT_HEDGE_USEC};
+    s->is_asked =
+        cluster_link_call(cluster_view_link(broker_peer_view(l)), &call, on_answer, s, NULL) == 0;
+    buf_deinit(&period);
+}
+
+/* The answer to an open request frees its source. */
+static void sources_drop(struct broker_loop *l)
+{
+    for (struct list *it; (it = list_pop_front(&l->peer.contact.peers)) != NULL;) {
+        struct source *s = container_of(it, struct source, peer.link);
+        s->loop = NULL;
+        if (!s->is_asked)
+            mem_free(s);
+    }
+}
+
+static void on_poll_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    struct cluster_view *view = broker_peer_view(l);
+    const struct cluster_member *m;
+    now = net_loop_input_now(l->net);
+    bool must_ask = step(l, (struct contact_event){.kind = CONTACT_EV_POLL, .now = now}).must_ask;
+    if (!must_ask)
+        sources_drop(l);
+    for (size_t i = 0; must_ask && (m = cluster_member_at(view, i)) != NULL; i++)
+        if (cluster_is_live(view, &m->uuid, m->epoch) && !uuid_eq(&m->uuid, cluster_self(view)))
+            ask(l, source_ensure(l, &m->uuid), now);
+    net_timer_set(l->net, &l->peer.poll_timer, contact_deadline(&l->peer.contact));
+}
+
+static void on_check_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    (void)step(l, (struct contact_event){.kind = CONTACT_EV_CHECK, .now = net_clock_now()});
+    on_poll_timer(l, now);
+    net_timer_set(l->net, &l->peer.check_timer, usec_add(now, CONTACT_CHECK_USEC));
+}
+
+bool broker_contact_is_overdue(const struct broker_loop *l, usec_t since)
+{
+    bool has_quorum = broker_peer_view(l) && cluster_ranges_have_quorum(broker_peer_view(l));
+    return contact_is_overdue(&l->peer.contact, usec_until(since, broker_loop_now(l)), has_quorum,
+                              net_clock_now());
+}
+
+void broker_contact_init(struct broker_loop *l)
+{
+    contact_init(&l->peer.contact, /*has_cluster=*/false, 0);
+    net_timer_init(&l->peer.check_timer, on_check_timer, l);
+    net_timer_init(&l->peer.poll_timer, on_poll_timer, l);
+}
+
+void broker_contact_start(struct broker_loop *l)
+{
+    contact_init(&l->peer.contact, broker_peer_view(l) != NULL, net_clock_now());
+    if (broker_peer_view(l) == NULL)
+        return;
+    stores_hold_after(l->stores, l->peer.contact.present_until);
+    net_timer_set(l->net, &l->peer.check_timer, usec_add(broker_loop_now(l), CONTACT_CHECK_USEC));
+    cluster_link_serve(cluster_view_link(broker_peer_view(l)), CLUSTER_SERVICE_ARRIVALS, on_request,
+                       l);
+}
+
+void broker_contact_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->peer.check_timer);
+    net_timer_del(l->net, &l->peer.poll_timer);
+    sources_drop(l);
+}
