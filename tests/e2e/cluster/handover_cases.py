@@ -26,8 +26,8 @@ def unbalanced_cluster(w):
 
 
 def missed_during(nodes, action):
-    """Publishes at QoS 0 while `action` runs. A persistent session on each node must receive the messages in order and
-    once. Returns those that one of them has missed."""
+    """Publishes at QoS 0 while `action` runs. A persistent session on each node must receive the messages in order.
+    Returns those that one of them has missed or has got twice."""
     t, stop = topic("stream"), threading.Event()
     subscribers = [subscribed(n, t, 0, unique_name("reader"), **PERSISTENT) for n in nodes]
     publisher, sent, received = connected(nodes[0]), [], [[] for _ in nodes]
@@ -54,7 +54,8 @@ def missed_during(nodes, action):
     publisher.publish(t, "end")
     for reader, numbers in zip(readers, received):
         reader.join()
-        assert numbers and numbers == sorted(set(numbers))
+        steps_back = [(a, b) for a, b in zip(numbers, numbers[1:]) if b <= a]
+        assert numbers and not steps_back, [(a, b, numbers.count(b)) for a, b in steps_back]
     return sorted(set(sent) - set.intersection(*map(set, received)))
 
 
