@@ -1,4 +1,4 @@
-/* Temporary memory for one turn.  SPDX-License-Identifier: Apache-2.0 */
+/* Allocations that are freed together.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/arena.h"
 
 #include "base/mem.h"
@@ -26,6 +26,14 @@ void *arena_alloc(struct arena *a, size_t n)
     void *p = a->block->bytes + a->used;
     a->used += n;
     return p;
+}
+
+struct str arena_dup(struct arena *a, struct str s)
+{
+    if (s.p == NULL)
+        return s;
+    char *copy = arena_alloc(a, s.n + 1);
+    return str_view(copy, str_copy(copy, s.n + 1, s));
 }
 
 void arena_reset(struct arena *a)

@@ -34,6 +34,11 @@ void *mem_dup(const void *p, size_t n)
     return q;
 }
 
+char *mem_dup_text(const char *text)
+{
+    return text ? mem_dup(text, strlen(text)) : NULL;
+}
+
 void *mem_free(void *p)
 {
     free(p);

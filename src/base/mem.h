@@ -19,6 +19,9 @@ void *mem_resize(void *p, size_t size) must_use;
 /* Copies n bytes (possibly 0) and appends a NUL, which n does not include. */
 void *mem_dup(const void *p, size_t n) must_use;
 
+/* Copies a text that ends with a NUL.  Returns NULL for NULL. */
+char *mem_dup_text(const char *text) must_use;
+
 /* Frees p (may be NULL) and returns NULL, so that p = mem_free(p) leaves no dangling pointer. */
 void *mem_free(void *p);
 

@@ -22,6 +22,41 @@ struct str str_dup(struct str s)
     return (struct str){mem_dup(s.p, s.n), s.n};
 }
 
+struct str_owned str_own(struct str s)
+{
+    return (struct str_owned){.p = mem_dup(s.p, s.n), .n = s.n};
+}
+
+void str_free(struct str_owned *s)
+{
+    s->p = mem_free(s->p);
+    s->n = 0;
+}
+
+void str_set(struct str_owned *s, struct str to)
+{
+    char *old = s->p; /* `to` may point into it */
+    *s = to.n > 0 ? str_own(to) : (struct str_owned){0};
+    mem_free(old);
+}
+
+void *str_pack(const void *object, size_t size, const struct str *const member[])
+{
+    size_t total = size;
+    for (size_t i = 0; member[i] != NULL; i++)
+        total += member[i]->n + 1;
+    char *copy = memcpy(mem_alloc(total), object, size), *at = copy + size;
+    for (size_t i = 0; member[i] != NULL; i++) {
+        size_t offset = (uintptr_t)member[i] - (uintptr_t)object;
+        must(offset < size);
+        if (member[i]->p == NULL)
+            continue;
+        ((struct str *)(void *)(copy + offset))->p = at;
+        at += str_copy(at, member[i]->n + 1, *member[i]) + 1;
+    }
+    return copy;
+}
+
 bool str_to_u64(struct str s, uint64_t *out)
 {
     uint64_t v = 0;

@@ -1,16 +1,27 @@
-/* A string that points to memory of another owner.  SPDX-License-Identifier: Apache-2.0
- *
- * Valid until the turn of the event loop ends, unless documented otherwise.  Use str_dup to keep
- * it. */
+/* Borrowed and owned strings.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include <string.h>
 
 #include "base/must.h"
 
+/* Points to memory of another owner.  Valid until the turn of the event loop ends, unless
+ * documented otherwise.  Use str_dup or STR_PACK to keep it. */
 struct str {
     const char *p;
     size_t n;
+};
+
+/* Owns its bytes, which end with a NUL that n does not include.  `view` lends them.  The zero value
+ * is empty, with p == NULL. */
+struct str_owned {
+    union {
+        struct {
+            char *p;
+            size_t n;
+        };
+        struct str view;
+    };
 };
 
 #define STR(lit) ((struct str){(lit), sizeof(lit) - 1})
@@ -38,6 +49,22 @@ bool str_has_prefix(struct str s, struct str prefix);
 
 /* Copies s to the heap with a NUL, which n does not include.  Free with mem_free((void *)s.p). */
 struct str str_dup(struct str s) must_use;
+
+/* Copies s to the heap.  p of the copy is never NULL. */
+struct str_owned str_own(struct str s) must_use;
+
+/* Frees the bytes and leaves the zero value. */
+void str_free(struct str_owned *s);
+
+/* Replaces *s with a copy of `to`, or with the zero value if `to` is empty. */
+void str_set(struct str_owned *s, struct str to);
+
+/* Copies *object and the bytes of the listed `struct str` members into one allocation, which
+ * mem_free frees: `copy = STR_PACK(&request, &request.tenant, &request.client)`.  Each copied
+ * string ends with a NUL; a member with p == NULL stays so. */
+#define STR_PACK(object, ...) \
+    str_pack((object), sizeof *(object), (const struct str *const[]){__VA_ARGS__, NULL})
+void *str_pack(const void *object, size_t size, const struct str *const member[]) must_use;
 
 /* Parses a decimal number.  Returns false and leaves *out unchanged for empty text, other
  * characters, a sign or an overflow. */

@@ -41,17 +41,12 @@ struct explain {
     unsigned direct_count, shared_count, no_local_count;
 };
 
-static void str_free(struct str s)
-{
-    mem_free((void *)(uintptr_t)s.p);
-}
-
 static void explain_free(struct explain *ex)
 {
     const struct str part[] = {ex->tenant,    ex->client,  ex->topic,
                                ex->publisher, ex->filters, ex->user};
     for (size_t i = 0; i < countof(part); i++)
-        str_free(part[i]);
+        mem_free((void *)(uintptr_t)part[i].p);
     buf_deinit(&ex->key);
     buf_deinit(&ex->range);
     buf_deinit(&ex->subs);

@@ -1,4 +1,5 @@
 /* str, buf, crc, uuid.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/arena.h"
 #include "base/buf.h"
 #include "base/crc.h"
 #include "base/mem.h"
@@ -64,6 +65,59 @@ START_TEST(string_is_split_at_separators)
 }
 END_TEST
 
+START_TEST(owned_string_has_its_own_bytes)
+{
+    static_assert(sizeof(struct str_owned) == sizeof(struct str), "ownership costs no space");
+    char source[] = "a\0bc";
+    struct str_owned s = str_own(str_view(source, 3));
+    source[0] = 'x';
+    ck_assert(str_eq(s.view, STR("a\0b")) && s.view.p == s.p && s.p[3] == 0);
+    str_set(&s, str_view(s.p + 2, 1));
+    ck_assert_str_eq(s.p, "b");
+    str_set(&s, STR(""));
+    ck_assert(s.p == NULL && s.n == 0);
+    s = str_own(str_view(NULL, 0));
+    ck_assert_str_eq(s.p, "");
+    str_free(&s);
+    s = str_own(STR("abc"));
+    str_free(&s);
+    ck_assert(s.view.p == NULL && s.view.n == 0);
+    str_free(&s);
+}
+END_TEST
+
+START_TEST(packed_struct_holds_its_strings)
+{
+    char source[] = "abcdef";
+    struct request {
+        int number;
+        struct str first, absent, empty, last, borrowed;
+    } r = {7, {source, 2}, {NULL, 0}, {source, 0}, {source + 2, 3}, {source, 1}};
+    struct request *copy = STR_PACK(&r, &r.first, &r.absent, &r.empty, &r.last);
+    memset(source, 'x', sizeof source);
+    ck_assert(copy->number == 7 && copy->first.n == 2 && copy->last.n == 3);
+    ck_assert_str_eq(copy->first.p, "ab");
+    ck_assert_str_eq(copy->empty.p, "");
+    ck_assert_str_eq(copy->last.p, "cde");
+    ck_assert(copy->absent.p == NULL && copy->borrowed.p == source && r.first.p == source);
+    mem_free(copy);
+}
+END_TEST
+
+START_TEST(texts_are_copied)
+{
+    char source[] = "abc";
+    struct arena a = {0};
+    struct str part = arena_dup(&a, str_view(source, 2));
+    char *whole = mem_dup_text(source);
+    source[0] = 'x';
+    ck_assert(part.n == 2 && strcmp(part.p, "ab") == 0 && strcmp(whole, "abc") == 0);
+    ck_assert(arena_dup(&a, str_of(NULL)).p == NULL && mem_dup_text(NULL) == NULL);
+    mem_free(whole);
+    arena_deinit(&a);
+}
+END_TEST
+
 START_TEST(buf_puts)
 {
     struct buf b = {0};
@@ -115,6 +169,9 @@ Suite *suite_bytes(void)
     tcase_add_test(t, utf8_table);
     tcase_add_test(t, numbers_are_parsed);
     tcase_add_test(t, string_is_split_at_separators);
+    tcase_add_test(t, owned_string_has_its_own_bytes);
+    tcase_add_test(t, packed_struct_holds_its_strings);
+    tcase_add_test(t, texts_are_copied);
     tcase_add_test(t, buf_puts);
     tcase_add_test(t, crc32c_known_answers);
     tcase_add_test(t, uuid_text);
