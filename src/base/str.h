@@ -62,7 +62,7 @@ void str_set(struct str_owned *s, struct str to);
 /* Copies *object and the bytes of the listed `struct str` members into one allocation, which
  * mem_free frees: `copy = STR_PACK(&request, &request.tenant, &request.client)`.  Each copied
  * string ends with a NUL; a member with p == NULL stays so. */
-#define STR_PACK(object, ...) \
+#define STR_PACK(object, ...)                                                                      \
     str_pack((object), sizeof *(object), (const struct str *const[]){__VA_ARGS__, NULL})
 void *str_pack(const void *object, size_t size, const struct str *const member[]) must_use;
 

@@ -35,8 +35,7 @@ struct request { /* a change that a cluster view requests from loop 0 */
     struct uuid uuid;
     uint32_t set, clear; /* GOSSIP_EV_FLAGS: the flags to change */
     uint16_t version;    /* GOSSIP_EV_VERSION_MIN */
-    size_t key_n, value_n;
-    char bytes[]; /* the key, then the value */
+    struct str key, value;
 };
 
 /* --- watchers --- */
@@ -419,8 +418,8 @@ static void request_run(struct net_loop *here, struct net_message *message)
         .space = request->space,
         .uuid = request->uuid,
         .version = request->version,
-        .key = str_view(request->bytes, request->key_n),
-        .bytes = str_view(request->bytes + request->key_n, request->value_n),
+        .key = request->key,
+        .bytes = request->value,
     };
     (void)here;
     if (request->kind == GOSSIP_EV_FLAGS)
@@ -432,16 +431,8 @@ static void request_run(struct net_loop *here, struct net_message *message)
 static struct request *request_new(struct cluster_view *s, enum gossip_event_kind kind,
                                    struct str key, struct str value)
 {
-    struct request *request = mem_new(sizeof *request + key.n + value.n);
-    request->c = s->c;
-    request->kind = kind;
-    request->key_n = key.n;
-    request->value_n = value.n;
-    if (key.n > 0)
-        memcpy(request->bytes, key.p, key.n);
-    if (value.n > 0)
-        memcpy(request->bytes + key.n, value.p, value.n);
-    return request;
+    struct request init = {.c = s->c, .kind = kind, .key = key, .value = value};
+    return STR_PACK(&init, &init.key, &init.value);
 }
 
 static void request_send(struct cluster_view *s, struct request *request)

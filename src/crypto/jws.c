@@ -53,7 +53,7 @@ static const struct curve {
 
 struct crypto_jws_key {
     EVP_PKEY *public; /* NULL: a shared secret */
-    struct str secret;
+    struct str_owned secret;
     unsigned algorithms;
 };
 
@@ -158,7 +158,7 @@ struct crypto_jws_key *crypto_jws_key_secret(struct str secret)
     if (secret.n < 32 || secret.n > INT32_MAX)
         return NULL;
     struct crypto_jws_key *k = mem_new(sizeof *k);
-    k->secret = str_dup(secret);
+    k->secret = str_own(secret);
     k->algorithms = CRYPTO_JWS_HS256;
     k->algorithms |= secret.n >= 48 ? (unsigned)CRYPTO_JWS_HS384 : 0;
     k->algorithms |= secret.n >= 64 ? (unsigned)CRYPTO_JWS_HS512 : 0;
@@ -294,10 +294,9 @@ struct crypto_jws_key *crypto_jws_key_free(struct crypto_jws_key *k)
 {
     if (!k)
         return NULL;
-    char *secret = (char *)(uintptr_t)k->secret.p;
-    if (secret)
-        OPENSSL_cleanse(secret, k->secret.n);
-    mem_free(secret);
+    if (k->secret.p)
+        OPENSSL_cleanse(k->secret.p, k->secret.n);
+    str_free(&k->secret);
     EVP_PKEY_free(k->public);
     return mem_free(k);
 }
@@ -361,7 +360,7 @@ bool crypto_jws_verify(const struct crypto_jws_key *k, enum crypto_jws_algorithm
     if (!a || !(k->algorithms & algorithm) || signature.n == 0)
         return false;
     if (a->family == HMAC_SECRET)
-        return hmac_verify(k->secret, a->digest(), text, signature);
+        return hmac_verify(k->secret.view, a->digest(), text, signature);
     if (a->family != ECDSA)
         return public_key_verify(k->public, a, text, signature);
     uint8_t *der = NULL;

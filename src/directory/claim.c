@@ -55,13 +55,12 @@ static void arm_deadline_timer(struct directory_loop *d)
 static struct claim *claim_new(struct directory_loop *d, struct str tenant, struct str client,
                                uint64_t conn_id)
 {
-    struct claim *claim = mem_new(sizeof *claim);
+    struct claim init = {.tenant = tenant, .client = client};
+    struct claim *claim = STR_PACK(&init, &init.tenant, &init.client);
     must(conn_id != 0 && claim_find(d, conn_id) == NULL);
     claim->conn_id = conn_id;
     claim->attempt = 1;
     claim->number = directory_number_next(d);
-    claim->tenant = str_dup(tenant);
-    claim->client = str_dup(client);
     directory_tick(d);
     claim->registrar = directory_registrar_choose(d, tenant, client);
     map_put(&d->claim, hash_u64(conn_id), claim);
@@ -75,8 +74,6 @@ static void claim_free(struct directory_loop *d, struct claim *claim)
 {
     map_del(&d->claim, hash_u64(claim->conn_id), claim);
     heap_del(&d->deadlines, &claim->due);
-    mem_free((void *)(uintptr_t)claim->tenant.p);
-    mem_free((void *)(uintptr_t)claim->client.p);
     mem_free(claim);
 }
 

@@ -58,10 +58,8 @@ static struct entry *entry_find(struct directory_loop *d, struct str tenant, str
 
 static struct entry *entry_new(struct directory_loop *d, const struct directory_message *m)
 {
-    struct entry *e = mem_new(sizeof *e);
-    e->tenant = str_dup(m->tenant);
-    e->client = str_dup(m->client);
-    e->owner = m->owner;
+    struct entry init = {.tenant = m->tenant, .client = m->client, .owner = m->owner};
+    struct entry *e = STR_PACK(&init, &init.tenant, &init.client);
     e->hash = directory_client_hash(m->tenant, m->client);
     map_put(&d->entry, e->hash, e);
     return e;
@@ -100,8 +98,6 @@ static void entry_free(struct directory_loop *d, struct entry *e)
 {
     map_del(&d->entry, e->hash, e);
     kills_end(d, e, true);
-    mem_free((void *)(uintptr_t)e->tenant.p);
-    mem_free((void *)(uintptr_t)e->client.p);
     mem_free(e);
 }
 

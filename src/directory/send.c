@@ -23,7 +23,6 @@ struct loop_message {
     struct net_message message;
     struct directory_loop *to;
     struct directory_message m;
-    char text[]; /* the strings of m */
 };
 
 static void on_loop_message(struct net_loop *net, struct net_message *message)
@@ -47,18 +46,11 @@ struct unacked {
     struct str tenant, client;
 };
 
-static void unacked_free(struct unacked *r)
-{
-    mem_free((void *)(uintptr_t)r->tenant.p);
-    mem_free((void *)(uintptr_t)r->client.p);
-    mem_free(r);
-}
-
 /* Keeps an unconfirmed message for the next retry, or drops it when too many are waiting. */
 static void queue_retry(struct directory_loop *d, struct unacked *r)
 {
     if (d->retry_count >= DIRECTORY_RETRIES_MAX) {
-        unacked_free(r);
+        mem_free(r);
         return;
     }
     d->retry_count++;
@@ -99,7 +91,7 @@ static void on_ack(void *arg, int outcome, struct str reply)
     else if (!is_done && r->kind == DIRECTORY_DISCONNECT && !r->is_retry)
         directory_registrar_replace_owner(d, r->tenant, r->client, &r->to);
     if (is_done || r->kind == DIRECTORY_PROBE)
-        unacked_free(r);
+        mem_free(r);
     else
         queue_retry(d, r);
 }
@@ -123,11 +115,8 @@ static void send_to_own_node(struct directory_loop *d, unsigned loop,
 {
     if (loop >= d->directory->conf.loop_count)
         return;
-    struct loop_message *l = mem_new(sizeof *l + m->tenant.n + m->client.n);
-    l->to = &d->directory->loop[loop];
-    l->m = *m;
-    l->m.tenant.p = memcpy(l->text, m->tenant.p, m->tenant.n);
-    l->m.client.p = memcpy(l->text + m->tenant.n, m->client.p, m->client.n);
+    struct loop_message init = {.to = &d->directory->loop[loop], .m = *m};
+    struct loop_message *l = STR_PACK(&init, &init.m.tenant, &init.m.client);
     net_loop_post(d->net, l->to->net, &l->message, on_loop_message);
 }
 
@@ -157,19 +146,19 @@ static void send_message(struct directory_loop *d, const struct directory_owner 
         (void)!cluster_link_cast(cluster_view_link(cluster_view), &call);
         return;
     }
-    struct unacked *r = mem_new(sizeof *r);
-    *r = (struct unacked){.from = d,
-                          .since = since,
-                          .is_retry = since != net_loop_now(d->net),
-                          .value = m->value,
-                          .kind = m->kind,
-                          .to = *to,
-                          .owner = m->owner};
+    struct unacked init = {.from = d,
+                           .since = since,
+                           .is_retry = since != net_loop_now(d->net),
+                           .value = m->value,
+                           .kind = m->kind,
+                           .to = *to,
+                           .owner = m->owner,
+                           .tenant = m->tenant,
+                           .client = m->client};
+    struct unacked *r = STR_PACK(&init, &init.tenant, &init.client);
     if (m->token != 0)
         r->to.conn_id = m->token;
     list_init(&r->link);
-    r->tenant = str_dup(m->tenant);
-    r->client = str_dup(m->client);
     call.timeout = CONTACT_TAKEOVER_USEC;
     call.hedge_after = CONTACT_HEDGE_USEC;
     int outcome = cluster_link_call(cluster_view_link(cluster_view), &call, on_ack, r, NULL);
@@ -223,7 +212,7 @@ static void on_retry_timer(void *arg, usec_t now)
             m.waited = directory_claim_waited(d, r->owner.conn_id);
         if (is_worth_repeating(d, r, now))
             send_message(d, &r->to, &m, r->since);
-        unacked_free(r);
+        mem_free(r);
     }
 }
 
@@ -269,7 +258,7 @@ void directory_send_deinit(struct directory_loop *d)
 {
     net_timer_del(d->net, &d->retry_timer);
     for (struct list *it; (it = list_pop_front(&d->retries)) != NULL;)
-        unacked_free(container_of(it, struct unacked, link));
+        mem_free(container_of(it, struct unacked, link));
     size_t at = 0;
     for (struct sender *s; (s = map_next(&d->senders, &at)) != NULL;)
         mem_free(s);

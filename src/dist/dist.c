@@ -40,7 +40,7 @@ enum { /* field tags of all record kinds */
 struct machine {
     struct dist_index *index;
     uint16_t owner; /* marks the routes of this range in the index */
-    struct str start, end;
+    struct str_owned start, end;
     bool is_open; /* the range has no upper bound */
     struct buf scratch;
 };
@@ -92,7 +92,7 @@ static bool is_in_range(struct machine *m, struct str tenant, struct str filter)
     m->scratch.n = 0;
     dist_key(&m->scratch, tenant, filter);
     struct str key = buf_str(&m->scratch);
-    return str_cmp(m->start, key) <= 0 && (m->is_open || str_cmp(key, m->end) < 0);
+    return str_cmp(m->start.view, key) <= 0 && (m->is_open || str_cmp(key, m->end.view) < 0);
 }
 
 /* ---- commands ---- */
@@ -204,9 +204,8 @@ static void *machine_new(void *conf)
 
 static void free_bounds(struct machine *m)
 {
-    mem_free((void *)(uintptr_t)m->start.p);
-    mem_free((void *)(uintptr_t)m->end.p);
-    m->start = m->end = (struct str){NULL, 0};
+    str_free(&m->start);
+    str_free(&m->end);
 }
 
 static void machine_free(void *arg)
@@ -221,8 +220,8 @@ static void machine_free(void *arg)
 static void set_bounds(struct machine *m, const struct range_bounds *b)
 {
     free_bounds(m);
-    m->start = str_dup(b->start);
-    m->end = str_dup(b->end);
+    m->start = str_own(b->start);
+    m->end = str_own(b->end);
     m->is_open = b->is_open;
 }
 
@@ -518,9 +517,10 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     uint8_t bucket = (uint8_t)nul[1];
     struct buf key = {0};
     buf_put(&key, hint.p, (size_t)(nul - hint.p) + 2);
-    if (str_cmp(buf_str(&key), m->start) <= 0 && bucket < UINT8_MAX)
+    if (str_cmp(buf_str(&key), m->start.view) <= 0 && bucket < UINT8_MAX)
         key.p[key.n - 1]++;
-    if (str_cmp(m->start, buf_str(&key)) < 0 && (m->is_open || str_cmp(buf_str(&key), m->end) < 0))
+    if (str_cmp(m->start.view, buf_str(&key)) < 0 &&
+        (m->is_open || str_cmp(buf_str(&key), m->end.view) < 0))
         buf_put_str(out_key, buf_str(&key));
     buf_deinit(&key);
 }

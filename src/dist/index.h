@@ -78,6 +78,7 @@ struct dist_route {
     uint8_t options;      /* INBOX, MEMBER */
     uint32_t sub_id;      /* INBOX, MEMBER: Subscription Identifier; 0: none */
 };
+#define DIST_ROUTE_TEXTS(r) &(r).tenant, &(r).filter, &(r).group, &(r).client /* for STR_PACK */
 
 /* A process of a cluster node. There is one structure per (uuid, epoch) for the life of the
  * index. */

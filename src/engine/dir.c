@@ -31,7 +31,7 @@ struct engine_dir {
     struct engine_fs fs;
     struct engine_file *lock;
     struct uuid node;
-    struct str cluster; /* heap */
+    struct str_owned cluster;
     uint64_t epoch;
     unsigned format;
     uint64_t reserve_bytes;
@@ -98,13 +98,12 @@ static int read_node(struct engine_dir *d, struct buf *why)
     bool is_valid = !c.bad && crc == crc_update(0, c.p, codec_cursor_left(&c));
     codec_record_head(&c, &kind, &version);
     is_valid = is_valid && !c.bad && kind == KIND_NODE;
-    mem_free((void *)(uintptr_t)d->cluster.p);
-    d->cluster = (struct str){0};
+    str_free(&d->cluster);
     for (struct codec_field f; is_valid && codec_record_next(&c, &f);) {
         if (f.tag == TAG_NODE && f.is_bytes)
             (void)uuid_of_bytes(f.bytes, &d->node);
         else if (f.tag == TAG_CLUSTER && f.bytes.n > 0 && d->cluster.p == NULL)
-            d->cluster = str_dup(f.bytes);
+            d->cluster = str_own(f.bytes);
         else if (f.tag == TAG_EPOCH && !f.is_bytes)
             d->epoch = f.u64;
     }
@@ -122,7 +121,7 @@ static int write_node(struct engine_dir *d)
     codec_record_begin(&rec, KIND_NODE, 1);
     codec_record_bytes(&rec, TAG_NODE, str_view(d->node.b, sizeof d->node.b));
     if (d->cluster.n > 0)
-        codec_record_bytes(&rec, TAG_CLUSTER, d->cluster);
+        codec_record_bytes(&rec, TAG_CLUSTER, d->cluster.view);
     codec_record_u64(&rec, TAG_EPOCH, d->epoch);
     buf_put_u32(&b, crc_update(0, rec.p, rec.n));
     buf_put_str(&b, buf_str(&rec));
@@ -189,7 +188,7 @@ static int write_format(const struct engine_dir *d, unsigned format)
 static int init_new_dir(struct engine_dir *d, const struct engine_dir_conf *conf)
 {
     d->node = uuid_is_zero(&conf->node) ? uuid_from_random(conf->random) : conf->node;
-    d->cluster = conf->cluster.n > 0 ? str_dup(conf->cluster) : (struct str){0};
+    str_set(&d->cluster, conf->cluster);
     d->epoch = conf->epoch_min > 1 ? conf->epoch_min : 1;
     d->format = ENGINE_DIR_FORMAT_FIRST;
     int r = write_node(d);
@@ -212,7 +211,7 @@ static int check_owner(struct engine_dir *d, const struct engine_dir_conf *conf,
         explain(why, d->path, "the data belong to another node; each node needs its own directory");
         return ENGINE_DIR_E_FOREIGN;
     }
-    if (conf->cluster.n > 0 && d->cluster.n > 0 && !str_eq(conf->cluster, d->cluster)) {
+    if (conf->cluster.n > 0 && d->cluster.n > 0 && !str_eq(conf->cluster, d->cluster.view)) {
         if (why != NULL)
             buf_printf(why,
                        "%s: the data belong to the cluster \"%.*s\", not to \"%.*s\"; correct the "
@@ -231,7 +230,7 @@ static int start_next_epoch(struct engine_dir *d, const struct engine_dir_conf *
     if (r != 0)
         return r;
     if (conf->cluster.n > 0 && d->cluster.n == 0)
-        d->cluster = str_dup(conf->cluster);
+        d->cluster = str_own(conf->cluster);
     d->epoch++;
     if (d->epoch < conf->epoch_min)
         d->epoch = conf->epoch_min;
@@ -385,7 +384,7 @@ struct engine_dir *engine_dir_close(struct engine_dir *d)
         return NULL;
     if (d->lock != NULL)
         d->fs.ops->close(d->lock);
-    mem_free((void *)(uintptr_t)d->cluster.p);
+    str_free(&d->cluster);
     mem_free(d->path);
     return mem_free(d);
 }

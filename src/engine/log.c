@@ -42,7 +42,7 @@ static int log_new(const struct engine_log_conf *conf, struct engine_log **out)
     struct engine_log *log = mem_new(sizeof *log);
     log->conf = *conf;
     conf_defaults(&log->conf);
-    log->conf.dir = mem_dup(conf->dir, strlen(conf->dir));
+    log->conf.dir = log->dir = mem_dup_text(conf->dir);
     rng_init(&log->rng, log->conf.seed);
     log->queue_last = &log->queue_first;
     pthread_mutex_init(&log->queue_mutex, NULL);
@@ -70,7 +70,7 @@ static void log_free(struct engine_log *log)
     mem_free(log->done);
     mem_free(log->iov);
     mem_free(log->rec);
-    mem_free((void *)(uintptr_t)log->conf.dir);
+    mem_free(log->dir);
     mem_free(log);
 }
 
@@ -132,8 +132,8 @@ int engine_log_admit(const struct engine_log *log)
 
 void engine_log_group_deinit(struct engine_log_group *g)
 {
-    g->meta.p = mem_free((void *)(uintptr_t)g->meta.p);
-    g->config.p = mem_free((void *)(uintptr_t)g->config.p);
+    str_free(&g->meta);
+    str_free(&g->config);
 }
 
 static uint64_t last_term(const struct engine_group *g)
@@ -155,8 +155,8 @@ int engine_log_group(struct engine_log *log, uint64_t group, struct engine_log_g
                                          .last_term = last_term(g),
                                          .bytes = g->bytes,
                                          .is_damaged = g->is_damaged,
-                                         .meta = str_dup(g->meta),
-                                         .config = str_dup(g->config)};
+                                         .meta = str_own(g->meta.view),
+                                         .config = str_own(g->config.view)};
     pthread_mutex_unlock(&log->index_mutex);
     return g != NULL ? 0 : ENGINE_LOG_E_NONE;
 }

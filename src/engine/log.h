@@ -162,7 +162,7 @@ struct engine_log_group {
     uint64_t last_index, last_term;   /* equal to the floor when the log has no entries */
     uint64_t bytes;                   /* size of the entries */
     bool is_damaged;                  /* only the number and the meta of the group are valid */
-    struct str meta, config;          /* on the heap; free with engine_log_group_deinit */
+    struct str_owned meta, config;    /* free with engine_log_group_deinit */
 };
 void engine_log_group_deinit(struct engine_log_group *g);
 

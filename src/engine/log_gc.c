@@ -72,8 +72,8 @@ static void put_group_state(struct gc *gc, const struct engine_group *g)
 {
     struct engine_record r = {.kind = RECORD_GROUP,
                               .hard = g->hard,
-                              .meta = g->meta,
-                              .config = g->config,
+                              .meta = g->meta.view,
+                              .config = g->config.view,
                               .index = g->floor_index,
                               .term = g->floor_term,
                               .last = g->last,

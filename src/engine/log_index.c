@@ -167,12 +167,6 @@ static void pieces_clear(struct engine_log *log, struct engine_group *g)
     }
 }
 
-static void str_replace(struct str *s, struct str to)
-{
-    mem_free((void *)(uintptr_t)s->p);
-    *s = to.n > 0 ? str_dup(to) : (struct str){0};
-}
-
 /* -- Groups */
 
 static struct engine_group *group_new(struct engine_log *log, uint64_t id)
@@ -189,8 +183,8 @@ static void group_free(struct engine_log *log, struct engine_group *g)
     slots_truncate(log, g, 0);
     pieces_clear(log, g);
     map_del(&log->group, hash_u64(g->id), g);
-    mem_free((void *)(uintptr_t)g->meta.p);
-    mem_free((void *)(uintptr_t)g->config.p);
+    str_free(&g->meta);
+    str_free(&g->config);
     mem_free(g->slot);
     mem_free(g);
 }
@@ -211,8 +205,8 @@ void engine_index_deinit(struct engine_log *log)
 {
     size_t at = 0;
     for (struct engine_group *g; (g = map_next(&log->group, &at)) != NULL;) {
-        mem_free((void *)(uintptr_t)g->meta.p);
-        mem_free((void *)(uintptr_t)g->config.p);
+        str_free(&g->meta);
+        str_free(&g->config);
         mem_free(g->slot);
         mem_free(g);
     }
@@ -226,7 +220,7 @@ static void floor_set(struct engine_log *log, struct engine_group *g, const stru
     slots_compact(log, g, r->index);
     g->floor_index = r->index;
     g->floor_term = r->term;
-    str_replace(&g->config, r->config);
+    str_set(&g->config, r->config);
     if (g->last <= r->index) {
         slots_truncate(log, g, 0);
         g->last = r->index;
@@ -278,7 +272,7 @@ static int apply_group_state(struct engine_log *log, struct engine_group *g,
     floor_set(log, g, r);
     g->last = r->last;
     g->hard = r->hard;
-    str_replace(&g->meta, r->meta);
+    str_set(&g->meta, r->meta);
     piece_set(log, g, PIECE_META, where->segment, r->meta.n);
     piece_set(log, g, PIECE_HARD, where->segment, sizeof r->hard);
     piece_set(log, g, PIECE_FLOOR, where->segment, r->config.n);
@@ -291,7 +285,7 @@ static int apply_group_state(struct engine_log *log, struct engine_group *g,
 static int apply_meta(struct engine_log *log, struct engine_group *g,
                       const struct engine_record_location *where, const struct engine_record *r)
 {
-    str_replace(&g->meta, r->meta);
+    str_set(&g->meta, r->meta);
     piece_set(log, g, PIECE_META, where->segment, r->meta.n);
     g->has_meta = true;
     return 0;

@@ -165,7 +165,7 @@ struct engine_group {
     struct engine_slot *slot;
     size_t head, count, cap;
     struct engine_piece piece[PIECES];
-    struct str meta, config; /* heap */
+    struct str_owned meta, config;
     uint64_t bytes;          /* size of the data of all entries */
     bool is_damaged;
     bool has_meta;     /* the meta of the group is known; always true after recovery */
@@ -191,6 +191,7 @@ struct engine_chunk { /* the body of a written batch, cached for readers */
 
 struct engine_log {
     struct engine_log_conf conf;
+    char *dir; /* owns conf.dir */
     struct rng rng;
     pthread_t thread;
     bool has_thread;

@@ -102,7 +102,7 @@ uint64_t inbox_state_hash(void *arg)
         sum += hash_session(s);
     at = 0;
     for (const struct inbox_pending_will *w; (w = map_next(&m->wills, &at)) != NULL;)
-        sum += hash_str(w->message, hash_str(w->client, w->id ^ w->incarnation)) ^
+        sum += hash_str(w->message.view, hash_str(w->client.view, w->id ^ w->incarnation)) ^
                hash_bytes(w->assigned.p, w->assigned.n, w->id);
     at = 0;
     for (const struct inbox_shared_message *shared;

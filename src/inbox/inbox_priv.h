@@ -121,7 +121,7 @@ struct inbox_pending_will {
     struct inbox_tenant *tenant;
     uint64_t id;
     uint64_t incarnation;
-    struct str client, message; /* owned */
+    struct str_owned client, message;
     struct inbox_assigned assigned;
 };
 

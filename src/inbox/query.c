@@ -430,7 +430,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
             continue;
         inbox_element_put(&m->value,
                           &(struct inbox_element){str_view(w->tenant->name, w->tenant->len),
-                                                  w->client, w->incarnation, w->id, true});
+                                                  w->client.view, w->incarnation, w->id, true});
         count++;
     }
     /* an empty list is enough to trigger inbox_notify_stalled */

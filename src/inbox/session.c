@@ -323,7 +323,7 @@ static bool will_eq(const void *item, const void *key)
 {
     const struct inbox_pending_will *w = item;
     const struct will_key *k = key;
-    return w->id == k->id && str_eq(w->client, k->client) &&
+    return w->id == k->id && str_eq(w->client.view, k->client) &&
            str_eq(str_view(w->tenant->name, w->tenant->len), k->tenant);
 }
 
@@ -332,7 +332,7 @@ static bool is_earlier_will(const void *item, const void *key)
 {
     const struct inbox_pending_will *w = item;
     const struct will_key *k = key;
-    return w->id < k->id && str_eq(w->client, k->client) &&
+    return w->id < k->id && str_eq(w->client.view, k->client) &&
            str_eq(str_view(w->tenant->name, w->tenant->len), k->tenant);
 }
 
@@ -371,8 +371,8 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     w->tenant = inbox_tenant_ref(m, tenant);
     w->id = id;
     w->incarnation = f->u[INBOX_T_INCARNATION];
-    w->client = str_dup(client);
-    w->message = str_dup(f->s[INBOX_T_MESSAGE]);
+    w->client = str_own(client);
+    w->message = str_own(f->s[INBOX_T_MESSAGE]);
     inbox_assigned_set(&w->assigned, f->s[INBOX_T_LIST]);
     map_put(&m->wills, session_hash(tenant, client), w);
     heap_put(&m->retry, &w->retry, 0);
@@ -382,11 +382,11 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
 void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w)
 {
     struct str tenant = str_view(w->tenant->name, w->tenant->len);
-    must(map_del(&m->wills, session_hash(tenant, w->client), w));
+    must(map_del(&m->wills, session_hash(tenant, w->client.view), w));
     heap_del(&m->retry, &w->retry);
     inbox_tenant_unref(m, w->tenant);
-    mem_free((void *)(uintptr_t)w->client.p);
-    mem_free((void *)(uintptr_t)w->message.p);
+    str_free(&w->client);
+    str_free(&w->message);
     mem_free(w->assigned.p);
     mem_free(w);
 }
@@ -395,11 +395,11 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
 {
     struct inbox_machine *m = st->m;
     m->key.n = m->value.n = 0;
-    inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client, 'W');
+    inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client.view, 'W');
     buf_put_u64(&m->key, w->id);
     codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(&m->value, INBOX_T_INCARNATION, w->incarnation);
-    inbox_put_str(&m->value, INBOX_T_MESSAGE, w->message);
+    inbox_put_str(&m->value, INBOX_T_MESSAGE, w->message.view);
     inbox_put_str(&m->value, INBOX_T_LIST, str_view(w->assigned.p, w->assigned.n));
     range_out_put(st->out, buf_str(&m->key), buf_str(&m->value));
 }
@@ -407,7 +407,7 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
 void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *to,
                              struct inbox_pending_will *w, struct inbox_tenant *t)
 {
-    uint64_t hash = session_hash(str_view(t->name, t->len), w->client);
+    uint64_t hash = session_hash(str_view(t->name, t->len), w->client.view);
     usec_t at = w->retry.at;
     must(map_del(&from->wills, hash, w));
     heap_del(&from->retry, &w->retry);
@@ -426,16 +426,16 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
      * as the former leader may have failed before. */
     heap_put(&st->m->retry, &w->retry, st->in->has_host ? now_ms + INBOX_WILL_RETRY_MS : now_ms);
     struct str tenant = str_view(w->tenant->name, w->tenant->len);
-    if (!st->in->has_host || inbox_pending_will_first(st->m, tenant, w->client) != w)
+    if (!st->in->has_host || inbox_pending_will_first(st->m, tenant, w->client.view) != w)
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
     inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_WILL);
     inbox_put_str(v, INBOX_T_TENANT, tenant);
-    inbox_put_str(v, INBOX_T_CLIENT, w->client);
+    inbox_put_str(v, INBOX_T_CLIENT, w->client.view);
     inbox_put_u64(v, INBOX_T_INCARNATION, w->incarnation);
     inbox_put_u64(v, INBOX_T_WILL_ID, w->id);
-    inbox_put_str(v, INBOX_T_MESSAGE, w->message);
+    inbox_put_str(v, INBOX_T_MESSAGE, w->message.view);
     range_out_effect(st->out, buf_str(v));
 }
 

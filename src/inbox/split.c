@@ -178,7 +178,7 @@ static void move_wills(struct split *split)
     struct inbox_pending_will **moving = NULL, *w;
     size_t n = 0, cap = 0, at = 0;
     while ((w = map_next(&split->left->wills, &at)) != NULL)
-        if (goes_right(split, w->tenant, inbox_bucket(w->client))) {
+        if (goes_right(split, w->tenant, inbox_bucket(w->client.view))) {
             moving = mem_grow(moving, &cap, n + 1, sizeof(struct inbox_pending_will *));
             moving[n++] = w;
         }

@@ -244,9 +244,8 @@ static void defer_entry(struct kv_replica *r, const struct raft_entry *entry)
     if (entry->index <= r->applied.index)
         return; /* the snapshot that is being loaded contains it */
     r->loading.deferred = mem_grow(r->loading.deferred, &r->loading.deferred_cap,
-                                   r->loading.deferred_count + 1, sizeof *r->loading.deferred);
-    r->loading.deferred[r->loading.deferred_count] = *entry;
-    r->loading.deferred[r->loading.deferred_count++].payload = str_dup(entry->payload);
+                                   r->loading.deferred_count + 1, sizeof(struct raft_entry *));
+    r->loading.deferred[r->loading.deferred_count++] = STR_PACK(entry, &entry->payload);
 }
 
 /* Applies the entries that a raft step has committed, or defers them while the replica is
@@ -283,24 +282,24 @@ void kv_apply_resume(struct kv_replica *r)
 {
     size_t done = 0;
     while (done < r->loading.deferred_count && !r->loading.is_paused &&
-           !kv_merge_pause_for_handoff(r, &r->loading.deferred[done])) {
-        if (r->loading.deferred[done].index >
+           !kv_merge_pause_for_handoff(r, r->loading.deferred[done])) {
+        if (r->loading.deferred[done]->index >
             r->applied.index) /* a snapshot may have replaced it in the meantime */
-            apply_entry(r, &r->loading.deferred[done]);
-        mem_free((void *)(uintptr_t)r->loading.deferred[done].payload.p);
+            apply_entry(r, r->loading.deferred[done]);
+        mem_free(r->loading.deferred[done]);
         done++;
     }
     r->loading.deferred_count -= done;
     if (done > 0)
         memmove(r->loading.deferred, r->loading.deferred + done,
-                r->loading.deferred_count * sizeof *r->loading.deferred);
+                r->loading.deferred_count * sizeof(struct raft_entry *));
     kv_apply_end(r);
 }
 
 void kv_apply_drop_deferred(struct kv_replica *r)
 {
     for (size_t i = 0; i < r->loading.deferred_count; i++)
-        mem_free((void *)(uintptr_t)r->loading.deferred[i].payload.p);
+        mem_free(r->loading.deferred[i]);
     r->loading.deferred = mem_free(r->loading.deferred);
     r->loading.deferred_count = r->loading.deferred_cap = 0;
 }

@@ -359,7 +359,7 @@ static void on_handoff_answer(struct net_loop *here, struct net_message *message
     struct kv_handoff *h = container_of(message, struct kv_handoff, message);
     struct kv_replica *r = kv_replica_find(h->merger_loop, h->merger_tag);
     bool is_awaited = r && !r->life.is_closed && r->loading.deferred_count > 0 &&
-                      r->loading.deferred[0].index == h->commit_index;
+                      r->loading.deferred[0]->index == h->commit_index;
     (void)here;
     if (is_awaited && h->is_found) {
         r->merge.absorbed = h;

@@ -18,6 +18,7 @@
  * rows.
  *
  * These functions run before the loops start, except for new replicas of the calling loop. */
+#include "base/arena.h"
 #include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
@@ -360,9 +361,10 @@ static void read_term_runs(struct kv *kv, uint64_t group, struct raft_boot *boot
 struct config_entries {
     struct raft_entry *entry;
     size_t count, cap;
+    struct arena payloads;
 };
 
-/* Reads the configuration entries in from .. last. Their payloads are copies. */
+/* Reads the configuration entries in from .. last. */
 static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uint64_t last,
                                struct config_entries *out)
 {
@@ -382,8 +384,8 @@ static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uin
             if (part[i].kind != RAFT_ENTRY_CONFIG)
                 continue;
             out->entry = mem_grow(out->entry, &out->cap, out->count + 1, sizeof *out->entry);
-            out->entry[out->count++] =
-                (struct raft_entry){from + i, part[i].term, str_dup(part[i].data), part[i].kind};
+            out->entry[out->count++] = (struct raft_entry){
+                from + i, part[i].term, arena_dup(&out->payloads, part[i].data), part[i].kind};
         }
         from += n;
     }
@@ -393,8 +395,7 @@ static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uin
 
 static void config_entries_deinit(struct config_entries *l)
 {
-    for (size_t i = 0; i < l->count; i++)
-        mem_free((void *)(uintptr_t)l->entry[i].payload.p);
+    arena_deinit(&l->payloads);
     mem_free(l->entry);
 }
 
@@ -546,7 +547,7 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
     bool has_row = row && row->has_applied &&
                    kv_wire_replica_decode(buf_str(&row->replica), &w) == 0 &&
                    range_decode(w.range, &range) == 0;
-    struct raft_config *config = raft_config_decode(has_row ? w.config : g->config);
+    struct raft_config *config = raft_config_decode(has_row ? w.config : g->config.view);
     const char *why = NULL;
     int e = 0;
 
@@ -647,7 +648,8 @@ static int open_groups(struct kv_store *s, struct stored_replicas *f, const uint
         struct kv_wire_replica meta;
         if (engine_log_group(s->kv->log, group[i], &g) != 0)
             continue;
-        if (kv_wire_replica_decode(g.meta, &meta) == 0 && str_eq(meta.store, str_of(s->name))) {
+        if (kv_wire_replica_decode(g.meta.view, &meta) == 0 &&
+            str_eq(meta.store, str_of(s->name))) {
             struct stored_replica *row = NULL;
             for (size_t k = 0; k < f->count; k++)
                 if (f->row[k].group == group[i])

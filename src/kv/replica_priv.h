@@ -45,7 +45,7 @@ struct kv_loading {
     bool is_loaded;    /* the machine contains all applied rows */
     bool is_paused;    /* during a load or merge: committed entries wait in `deferred` */
     bool needs_reload; /* the machine does not match the rows: reload it after this entry */
-    struct raft_entry *deferred;
+    struct raft_entry **deferred;
     size_t deferred_count, deferred_cap;
 };
 

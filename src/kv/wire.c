@@ -62,7 +62,7 @@ int kv_wire_frozen_decode(struct str s, struct kv_wire_frozen *out)
     out->hlc = codec_cursor_u64(&c);
     uint64_t is_open = codec_cursor_u64(&c);
     struct str start = codec_cursor_sized(&c), end = codec_cursor_sized(&c);
-    out->bounds = (struct range_bounds){start, end, is_open != 0};
+    out->bounds = (struct range_bounds){start, end, .is_open = is_open != 0};
     return c.bad || is_open > 1 || !range_bounds_is_valid(&out->bounds) ? KV_WIRE_E_BAD : 0;
 }
 

@@ -67,7 +67,7 @@ static void unref(struct net_listener *n)
         return;
     net_tls_unref(n->conf.tls);
     mem_free(n->loop);
-    mem_free((void *)n->loop_connections);
+    mem_free(n->loop_connections);
     mem_free(n->proxy_from);
     mem_free(n->address);
     mem_free(n->ws_path);

@@ -18,6 +18,7 @@
 #include <stdio.h>
 #include <strings.h>
 
+#include "base/arena.h"
 #include "base/err.h"
 #include "base/mem.h"
 #include "net/tls_priv.h"
@@ -30,6 +31,7 @@ struct context_set {
 struct net_tls {
     struct net_tls_conf conf;
     struct net_tls_name *name;
+    struct arena texts; /* of conf and name */
     uint8_t alpn[256]; /* as on the wire: length and name */
     unsigned alpn_n;
     pthread_mutex_t lock; /* protects set */
@@ -220,30 +222,13 @@ static int context_set_new(struct net_tls *t, char *out_error, struct context_se
     return 0;
 }
 
-static char *text_dup(const char *z)
-{
-    return z ? mem_dup(z, strlen(z)) : NULL;
-}
-
 static void tls_free(struct net_tls *t)
 {
     context_set_free(t->set, t->conf.name_count);
     context_set_free(t->prepared, t->conf.name_count);
     net_tls_resume_free(t->resume);
-    for (size_t i = 0; i < t->conf.name_count; i++) {
-        mem_free((void *)(uintptr_t)t->name[i].name);
-        mem_free((void *)(uintptr_t)t->name[i].cert_file);
-        mem_free((void *)(uintptr_t)t->name[i].key_file);
-    }
     mem_free(t->name);
-    mem_free((void *)(uintptr_t)t->conf.cert_file);
-    mem_free((void *)(uintptr_t)t->conf.key_file);
-    mem_free((void *)(uintptr_t)t->conf.alt_cert_file);
-    mem_free((void *)(uintptr_t)t->conf.alt_key_file);
-    mem_free((void *)(uintptr_t)t->conf.ca_file);
-    mem_free((void *)(uintptr_t)t->conf.crl_file);
-    mem_free((void *)(uintptr_t)t->conf.version_min);
-    mem_free((void *)(uintptr_t)t->conf.ciphers);
+    arena_deinit(&t->texts);
     pthread_mutex_destroy(&t->lock);
     mem_free(t);
 }
@@ -252,19 +237,19 @@ static void tls_free(struct net_tls *t)
 static void conf_dup(struct net_tls *t, const struct net_tls_conf *conf)
 {
     t->conf = *conf;
-    t->conf.cert_file = text_dup(conf->cert_file);
-    t->conf.key_file = text_dup(conf->key_file);
-    t->conf.alt_cert_file = text_dup(conf->alt_cert_file);
-    t->conf.alt_key_file = text_dup(conf->alt_key_file);
-    t->conf.ca_file = text_dup(conf->ca_file);
-    t->conf.crl_file = text_dup(conf->crl_file);
-    t->conf.version_min = text_dup(conf->version_min);
-    t->conf.ciphers = text_dup(conf->ciphers);
+    t->conf.cert_file = arena_dup(&t->texts, str_of(conf->cert_file)).p;
+    t->conf.key_file = arena_dup(&t->texts, str_of(conf->key_file)).p;
+    t->conf.alt_cert_file = arena_dup(&t->texts, str_of(conf->alt_cert_file)).p;
+    t->conf.alt_key_file = arena_dup(&t->texts, str_of(conf->alt_key_file)).p;
+    t->conf.ca_file = arena_dup(&t->texts, str_of(conf->ca_file)).p;
+    t->conf.crl_file = arena_dup(&t->texts, str_of(conf->crl_file)).p;
+    t->conf.version_min = arena_dup(&t->texts, str_of(conf->version_min)).p;
+    t->conf.ciphers = arena_dup(&t->texts, str_of(conf->ciphers)).p;
     t->name = mem_new((conf->name_count + 1) * sizeof *t->name);
     for (size_t i = 0; i < conf->name_count; i++) {
-        t->name[i].name = text_dup(conf->name[i].name);
-        t->name[i].cert_file = text_dup(conf->name[i].cert_file);
-        t->name[i].key_file = text_dup(conf->name[i].key_file);
+        t->name[i].name = arena_dup(&t->texts, str_of(conf->name[i].name)).p;
+        t->name[i].cert_file = arena_dup(&t->texts, str_of(conf->name[i].cert_file)).p;
+        t->name[i].key_file = arena_dup(&t->texts, str_of(conf->name[i].key_file)).p;
     }
     t->conf.name = t->name;
     t->conf.alpn = NULL;

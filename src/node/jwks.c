@@ -21,7 +21,7 @@
 struct node_jwks {
     struct list link;
     struct node *node;
-    struct str url;
+    struct str_owned url;
     struct buf name;     /* the URL without secrets */
     usec_t current_at;   /* when the last successful request began */
     struct buf text;     /* the last keys that were valid; empty: none yet */
@@ -36,7 +36,7 @@ struct node_jwks {
 static void jwks_free(struct node_jwks *k)
 {
     list_del(&k->link);
-    mem_free((void *)(uintptr_t)k->url.p);
+    str_free(&k->url);
     buf_deinit(&k->name);
     buf_deinit(&k->text);
     http_client_job_deinit(&k->job);
@@ -61,7 +61,7 @@ static void record_failure(struct node_jwks *k, const char *why)
 static void log_skipped_keys(const struct node_jwks *k)
 {
     struct buf lines = {0};
-    auth_jwt_warnings_put(auth_files_jwt(k->node->auth), k->url, &lines);
+    auth_jwt_warnings_put(auth_files_jwt(k->node->auth), k->url.view, &lines);
     for (struct str rest = buf_str(&lines), line; rest.n && str_next(&rest, '\n', &line);)
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s", STR_ARG(line));
     buf_deinit(&lines);
@@ -84,7 +84,7 @@ static void apply_keys(struct node_jwks *k, struct str text)
 {
     struct node *n = k->node;
     char error[AUTH_ERROR_MAX];
-    struct auth_files *fresh = auth_files_renew(n->auth, k->url, text, error);
+    struct auth_files *fresh = auth_files_renew(n->auth, k->url.view, text, error);
     if (!fresh) {
         record_failure(k, error);
         return;
@@ -133,7 +133,7 @@ static void on_answer(struct http_client_job *job)
 
 static void request_keys(struct node_jwks *k, usec_t now)
 {
-    struct http_client_request r = {.url = k->url,
+    struct http_client_request r = {.url = k->url.view,
                                     .ca_file = str_of(k->node->conf->http_ca_file),
                                     .timeout_usec = REQUEST_TIMEOUT_USEC,
                                     .answer_bytes_max = KEYS_BYTES_MAX};
@@ -184,7 +184,7 @@ static bool is_name_taken(const struct node *n, struct str name)
 static void name_set(struct node_jwks *k)
 {
     k->name.n = 0;
-    redact_urls_put(&k->name, k->url);
+    redact_urls_put(&k->name, k->url.view);
     size_t len = k->name.n;
     for (unsigned number = 2; is_name_taken(k->node, buf_str(&k->name)); number++) {
         k->name.n = len;
@@ -197,12 +197,12 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
     list_each(&n->jwks, it)
     {
         struct node_jwks *k = container_of(it, struct node_jwks, link);
-        if (str_eq(k->url, url))
+        if (str_eq(k->url.view, url))
             return k;
     }
     struct node_jwks *k = mem_new(sizeof *k);
     k->node = n;
-    k->url = str_dup(url);
+    k->url = str_own(url);
     k->is_removed = true; /* until it has its name */
     k->read_at = net_clock_now();
     list_push_back(&n->jwks, &k->link);

@@ -16,7 +16,7 @@ int range_id_cmp(struct range_id a, struct range_id b)
 
 struct range_bounds range_bounds_all(void)
 {
-    return (struct range_bounds){STR(""), STR(""), true};
+    return (struct range_bounds){STR(""), STR(""), .is_open = true};
 }
 
 bool range_bounds_has(const struct range_bounds *b, struct str key)
@@ -50,15 +50,17 @@ void range_bounds_encode(struct buf *out, uint32_t tag_start, const struct range
 
 struct range_bounds range_bounds_dup(const struct range_bounds *b)
 {
-    return (struct range_bounds){str_dup(b->start), b->is_open ? STR("") : str_dup(b->end),
-                                 b->is_open};
+    struct str end = b->is_open ? STR("") : b->end;
+    char *copy = mem_alloc(b->start.n + end.n + 2), *second = copy + b->start.n + 1;
+    return (struct range_bounds){.start = {copy, str_copy(copy, b->start.n + 1, b->start)},
+                                 .end = {second, str_copy(second, end.n + 1, end)},
+                                 .is_open = b->is_open,
+                                 .copy = copy};
 }
 
 void range_bounds_free(struct range_bounds *b)
 {
-    mem_free((void *)(uintptr_t)b->start.p);
-    if (!b->is_open)
-        mem_free((void *)(uintptr_t)b->end.p);
+    mem_free(b->copy);
     *b = range_bounds_all();
     b->start = (struct str){NULL, 0};
 }

@@ -20,6 +20,7 @@ struct range_bounds {
     struct str start;
     struct str end;
     bool is_open;
+    char *copy; /* the allocation of range_bounds_dup that holds start and end; otherwise NULL */
 };
 
 /* One row to write. The machine chooses keys within the bounds; the host puts the row into the

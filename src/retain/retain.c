@@ -20,7 +20,7 @@
 
 static bool tenant_eq(const void *item, const void *key)
 {
-    return str_eq(((const struct retain_tenant *)item)->name, *(const struct str *)key);
+    return str_eq(((const struct retain_tenant *)item)->name.view, *(const struct str *)key);
 }
 
 static struct retain_tenant *tenant_find(const struct retain_machine *m, struct str name)
@@ -33,7 +33,7 @@ static struct retain_tenant *tenant_ensure(struct retain_machine *m, struct str 
     struct retain_tenant *t = tenant_find(m, name);
     if (t == NULL) {
         t = mem_new(sizeof *t);
-        t->name = str_dup(name);
+        t->name = str_own(name);
         map_put(&m->tenants, hash_str(name, STATE_SEED), t);
     }
     return t;
@@ -43,8 +43,8 @@ static void tenant_free_if_empty(struct retain_machine *m, struct retain_tenant 
 {
     if (t->topics > 0)
         return;
-    map_del(&m->tenants, hash_str(t->name, STATE_SEED), t);
-    mem_free((void *)(uintptr_t)t->name.p);
+    map_del(&m->tenants, hash_str(t->name.view, STATE_SEED), t);
+    str_free(&t->name);
     mem_free(t);
 }
 
@@ -70,8 +70,6 @@ static void item_free(struct retain_machine *m, struct retain_item *item)
     } else {
         m->tombstone_count--;
     }
-    mem_free((void *)(uintptr_t)item->node.key.p);
-    mem_free((void *)(uintptr_t)item->inline_value.p);
     mem_free(item);
 }
 
@@ -90,16 +88,18 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     if (old != NULL)
         item_free(m, old);
     unsigned height = skip_height(&m->items);
-    struct retain_item *item = mem_new(sizeof *item + height * sizeof item->node.next[0]);
+    size_t inline_len = value.n <= RETAIN_INLINE_MAX ? value.n : 0;
+    struct retain_item *item =
+        mem_new(sizeof *item + height * sizeof item->node.next[0] + key.n + inline_len);
+    char *text = (char *)(item->node.next + height);
     item->tenant = t;
-    item->node.key = str_dup(key);
+    item->node.key = str_view(memcpy(text, key.p, key.n), key.n);
     item->node.height = height;
     item->hash = hash_str(value, hash_str(key, STATE_SEED));
     item->hlc = msg->hlc;
     item->bytes = (uint32_t)(key.n + value.n);
     item->tenant_len = (uint32_t)tenant.n;
-    if (value.n <= RETAIN_INLINE_MAX)
-        item->inline_value = str_dup(value);
+    item->inline_value = str_view(memcpy(text + key.n, value.p, inline_len), inline_len);
     m->hash += item->hash;
     m->count++;
     skip_put(&m->items, &item->node);
@@ -365,7 +365,7 @@ static void query_stat(const struct retain_machine *m, struct str tenant, struct
     uint64_t topics = 0, bytes = 0;
     size_t at = 0;
     for (const struct retain_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;) {
-        if (tenant.n > 0 && !str_eq(t->name, tenant))
+        if (tenant.n > 0 && !str_eq(t->name.view, tenant))
             continue;
         topics += t->topics;
         bytes += t->bytes;
@@ -481,8 +481,8 @@ static void move_stats(struct retain_machine *left, struct retain_machine *right
             right->tombstone_count++;
             continue;
         }
-        if (to == NULL || !str_eq(to->name, from->name))
-            to = tenant_ensure(right, from->name);
+        if (to == NULL || !str_eq(to->name.view, from->name.view))
+            to = tenant_ensure(right, from->name.view);
         item->tenant = to;
         to->topics++;
         to->bytes += item->bytes;

@@ -9,7 +9,7 @@
 
 /* Statistics of one tenant in this range. */
 struct retain_tenant {
-    struct str name;
+    struct str_owned name;
     uint64_t topics, bytes;
 };
 
@@ -23,7 +23,7 @@ struct retain_item {
     uint32_t tenant_len;   /* length of the tenant in the key (tenant 00 topic) */
     struct str
         inline_value;      /* the row value of a small message; empty: the value is only on disk */
-    struct skip_node node; /* must be last, because its pointers follow */
+    struct skip_node node; /* must be last, because its pointers, the key and the value follow */
 };
 
 struct retain_machine {

@@ -8,13 +8,12 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "session/session_priv.h"
 
-static void topic_release(struct session *s, struct str *topic)
+static void topic_release(struct session *s, struct str_owned *topic)
 {
     if (topic->p == NULL)
         return;
     session_uncharge(s, topic->n);
-    mem_free((void *)(uintptr_t)topic->p);
-    *topic = (struct str){NULL, 0};
+    str_free(topic);
 }
 
 static struct session_alias *alias_ensure(struct session *s)
@@ -43,7 +42,7 @@ int session_alias_resolve(struct session *s, const struct codec_mqtt_publish *p,
         *why = "MQTT5 3.3.2.3.4: an alias that was never set";
         return CODEC_MQTT_RC_PROTOCOL_ERROR;
     }
-    *out_topic = s->alias->in[p->topic_alias];
+    *out_topic = s->alias->in[p->topic_alias].view;
     return 0;
 }
 
@@ -53,8 +52,8 @@ struct str session_alias_topic(const struct session *s, bool is_in, uint16_t ali
     if (a == NULL || alias == 0)
         return STR("");
     if (is_in)
-        return alias < a->in_cap ? a->in[alias] : STR("");
-    return alias <= a->out_count ? a->out[alias - 1].topic : STR("");
+        return alias < a->in_cap ? a->in[alias].view : STR("");
+    return alias <= a->out_count ? a->out[alias - 1].topic.view : STR("");
 }
 
 /* Maps an alias of the client to a copy of the topic. Returns 0 or BUDGET_E_FULL. */
@@ -71,7 +70,7 @@ int session_alias_set(struct session *s, uint16_t alias, struct str topic)
     }
     if (session_charge(s, topic.n) != 0)
         return BUDGET_E_FULL;
-    struct str copy = str_dup(topic);
+    struct str_owned copy = str_own(topic);
     topic_release(s, &a->in[alias]);
     a->in[alias] = copy;
     return 0;
@@ -85,7 +84,7 @@ static struct alias_out *alias_out_choose(const struct session_alias *a, uint64_
     struct alias_out *oldest = NULL;
     for (uint32_t i = 0; i < a->out_count; i++) {
         struct alias_out *entry = &a->out[i];
-        *out_known = entry->hash == hash && str_eq(entry->topic, topic);
+        *out_known = entry->hash == hash && str_eq(entry->topic.view, topic);
         if (*out_known)
             return entry;
         if (oldest == NULL || entry->used_at < oldest->used_at)
@@ -128,7 +127,7 @@ int session_alias_encode_publish(struct session *s, struct buf *b, const struct 
         if (r == 0 && !is_known) {
             a->out_count += entry->topic.p == NULL;
             topic_release(s, &entry->topic);
-            entry->topic = str_dup(m->topic);
+            entry->topic = str_own(m->topic);
             entry->hash = hash;
         }
         entry->used_at = ++a->lru_clock;

@@ -74,7 +74,7 @@ void session_connack_refuse(struct session *s, struct session_out *out, const st
     if (r->server_reference.n > 0)
         CODEC_MQTT_SET(&c.props, SERVER_REFERENCE, server_reference, r->server_reference);
     if (r->auth_data.n > 0 && s->auth_method.n > 0) {
-        CODEC_MQTT_SET(&c.props, AUTHENTICATION_METHOD, auth_method, s->auth_method);
+        CODEC_MQTT_SET(&c.props, AUTHENTICATION_METHOD, auth_method, s->auth_method.view);
         CODEC_MQTT_SET(&c.props, AUTHENTICATION_DATA, auth_data, r->auth_data);
     }
     if (codec_mqtt_connack_encode(out->bytes, &peer, &c) != 0)
@@ -136,7 +136,7 @@ static void store_options(struct session *s, const struct codec_mqtt_connect *c)
     if (CODEC_MQTT_HAS(p, TOPIC_ALIAS_MAXIMUM))
         s->alias_max = p->topic_alias_max;
     if (CODEC_MQTT_HAS(p, AUTHENTICATION_METHOD) && p->auth_method.n > 0)
-        s->auth_method = str_dup(p->auth_method);
+        s->auth_method = str_own(p->auth_method);
 }
 
 static void refuse_protocol_version(struct session *s, struct session_out *out, uint8_t level,
@@ -216,7 +216,8 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
         p->why = "MQTT-4.12.0-3: reason of AUTH";
         r = RC(PROTOCOL_ERROR);
     }
-    if (r == 0 && !(CODEC_MQTT_HAS(&a.props, AUTHENTICATION_METHOD) && str_eq(a.props.auth_method, s->auth_method))) {
+    if (r == 0 && !(CODEC_MQTT_HAS(&a.props, AUTHENTICATION_METHOD) &&
+                    str_eq(a.props.auth_method, s->auth_method.view))) {
         p->why = "MQTT-4.12.1-1: authentication method changed";
         r = RC(PROTOCOL_ERROR);
     }
@@ -227,7 +228,7 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
     s->is_auth_running = true;
     s->awaits_auth_packet = false;
     struct session_effect *fx = session_effect_put(out, SESSION_FX_AUTH);
-    fx->auth.method = s->auth_method;
+    fx->auth.method = s->auth_method.view;
     fx->auth.data = CODEC_MQTT_HAS(&a.props, AUTHENTICATION_DATA) ? a.props.auth_data : str_view("", 0);
     fx->auth.is_reauth = is_open;
 }
@@ -238,7 +239,7 @@ static void auth_put(struct session *s, struct session_out *out, uint8_t reason,
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_reasoned a = {.reason = reason};
     session_problem_info_set(s, &a.props, reason_string, user_props);
-    CODEC_MQTT_SET(&a.props, AUTHENTICATION_METHOD, auth_method, s->auth_method);
+    CODEC_MQTT_SET(&a.props, AUTHENTICATION_METHOD, auth_method, s->auth_method.view);
     if (data.n > 0)
         CODEC_MQTT_SET(&a.props, AUTHENTICATION_DATA, auth_data, data);
     if (codec_mqtt_reasoned_encode(out->bytes, &peer, CODEC_MQTT_AUTH, &a) != 0)
@@ -322,9 +323,14 @@ static uint32_t granted_expiry_sec(const struct session *s, const struct codec_m
 
 static void will_save(struct session *s, const struct codec_mqtt_connect *c)
 {
-    struct codec_msg m = {.topic = c->will.topic, .payload = c->will.payload, .props = c->will.props,
-                          .publisher = s->client_id, .expiry_sec = c->will.expiry_sec,
-                          .has_expiry = c->will.has_expiry, .qos = c->will.qos, .is_retain = c->will.is_retain,
+    struct codec_msg m = {.topic = c->will.topic,
+                          .payload = c->will.payload,
+                          .props = c->will.props,
+                          .publisher = s->client_id.view,
+                          .expiry_sec = c->will.expiry_sec,
+                          .has_expiry = c->will.has_expiry,
+                          .qos = c->will.qos,
+                          .is_retain = c->will.is_retain,
                           .is_utf8 = c->will.is_utf8};
     s->will = codec_msg_keep(&m);
     s->will_delay_sec = c->will.delay_sec;
@@ -332,9 +338,7 @@ static void will_save(struct session *s, const struct codec_mqtt_connect *c)
 
 void session_ack_user_props_set(struct session *s, struct str user_props)
 {
-    mem_free((void *)(uintptr_t)s->ack_user_props.p);
-    s->ack_user_props =
-        user_props.n > 0 && s->version == CODEC_MQTT_V5 ? str_dup(user_props) : str_view(NULL, 0);
+    str_set(&s->ack_user_props, s->version == CODEC_MQTT_V5 ? user_props : STR(""));
 }
 
 /* The client is authenticated. Checks its CONNECT against the settings of its tenant, then asks the
@@ -359,8 +363,7 @@ static void admit_client(struct session *s, const struct session_authenticated *
     }
     s->is_assigned_id = c->client_id.n == 0;
     must(!s->is_assigned_id || a->assigned_client_id.n > 0);
-    mem_free((void *)(uintptr_t)s->client_id.p);
-    s->client_id = str_dup(s->is_assigned_id ? a->assigned_client_id : c->client_id);
+    str_set(&s->client_id, s->is_assigned_id ? a->assigned_client_id : c->client_id);
     session_ack_user_props_set(s, a->ack_user_props);
     if (s->keep_alive_sec > 0 && s->keep_alive_sec < s->settings->min_keep_alive_seconds)
         s->keep_alive_sec = (uint16_t)s->settings->min_keep_alive_seconds;
@@ -375,7 +378,7 @@ static void admit_client(struct session *s, const struct session_authenticated *
     handshake->auth_data_len = a->auth_data.n;
     s->state = SESSION_ST_ATTACH;
     session_effect_put(out, SESSION_FX_ATTACH)->attach =
-        (struct session_attach){.client_id = s->client_id,
+        (struct session_attach){.client_id = s->client_id.view,
                                 .is_clean_start = s->is_clean_start,
                                 .is_persistent = s->expiry_sec > 0,
                                 .expiry_sec = s->expiry_sec,
@@ -435,7 +438,7 @@ static void connack_props(const struct session *s, struct codec_mqtt_props *p)
         p, MAXIMUM_PACKET_SIZE, packet_len_max,
         (uint32_t)(len_max < ANNOUNCED_PACKET_SIZE_MAX ? len_max : ANNOUNCED_PACKET_SIZE_MAX));
     if (s->is_assigned_id)
-        CODEC_MQTT_SET(p, ASSIGNED_CLIENT_IDENTIFIER, assigned_client_id, s->client_id);
+        CODEC_MQTT_SET(p, ASSIGNED_CLIENT_IDENTIFIER, assigned_client_id, s->client_id.view);
     if (settings->max_topic_alias > 0)
         CODEC_MQTT_SET(p, TOPIC_ALIAS_MAXIMUM, topic_alias_max,
                        (uint16_t)settings->max_topic_alias);
@@ -453,7 +456,7 @@ static void connack_props(const struct session *s, struct codec_mqtt_props *p)
         CODEC_MQTT_SET(p, RESPONSE_INFORMATION, response_info,
                        str_view(data.p, handshake->response_info_len));
     if (s->auth_method.n > 0) /* [MQTT-4.12.0-5] */
-        CODEC_MQTT_SET(p, AUTHENTICATION_METHOD, auth_method, s->auth_method);
+        CODEC_MQTT_SET(p, AUTHENTICATION_METHOD, auth_method, s->auth_method.view);
     if (handshake->auth_data_len > 0 && s->auth_method.n > 0)
         CODEC_MQTT_SET(p, AUTHENTICATION_DATA, auth_data,
                        str_view(data.p + handshake->response_info_len, handshake->auth_data_len));

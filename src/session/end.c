@@ -30,11 +30,10 @@ static void save_refused_names(struct session *s, struct session_out *out, struc
     const struct codec_mqtt_connect *c = s->handshake != NULL ? &s->handshake->connect : NULL;
     if (c == NULL)
         return;
-    if (s->client_id.n == 0 && c->client_id.n > 0) {
-        mem_free((void *)(uintptr_t)s->client_id.p);
-        s->client_id = str_dup(str_view(
-            c->client_id.p, c->client_id.n < REFUSED_ID_MAX ? c->client_id.n : REFUSED_ID_MAX));
-    }
+    if (s->client_id.n == 0 && c->client_id.n > 0)
+        str_set(&s->client_id,
+                str_view(c->client_id.p,
+                         c->client_id.n < REFUSED_ID_MAX ? c->client_id.n : REFUSED_ID_MAX));
     size_t at = out->scratch.n;
     buf_put_str(&out->scratch, c->username);
     buf_put_str(&out->scratch, end->topic);

@@ -193,7 +193,7 @@ static void ack_put(struct session *s, struct session_out *out,
     unsigned type = p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
     COUNT(&out->counts, acked[p->qos], 1);
     struct str user_props =
-        details != NULL && details->user_props.n > 0 ? details->user_props : s->ack_user_props;
+        details != NULL && details->user_props.n > 0 ? details->user_props : s->ack_user_props.view;
     if (likely(s->version != CODEC_MQTT_V5 ||
                (p->reason == 0 && user_props.n == 0 && p->dropped == 0))) {
         codec_mqtt_ack_put(out->bytes, type, p->packet_id);
@@ -484,7 +484,7 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
     m->topic = p->topic;
     m->payload = p->payload;
     m->props = p->has_props ? codec_mqtt_publish_props(p, &out->scratch) : str_view("", 0);
-    m->publisher = s->client_id;
+    m->publisher = s->client_id.view;
     m->hlc = 0;
     m->incarnation = s->incarnation;
     m->exchange = 0;

@@ -90,8 +90,7 @@ struct session *session_new(const struct session_conf *conf, usec_t now)
     s->is_utf8_strict = conf->is_utf8_strict;
     s->wants_problem_info = true; /* the default [MQTT5 3.1.2.11.7] */
     s->receive_max = UINT16_MAX;
-    s->client_id = str_dup(str_view("", 0));
-    s->auth_method = str_view("", 0);
+    s->client_id = str_own(str_view("", 0));
     s->last_packet_at = now;
     return s;
 }
@@ -107,10 +106,9 @@ struct session *session_free(struct session *s)
     session_alias_free(s);
     session_handshake_free(s);
     codec_msg_unref(s->will);
-    mem_free((void *)(uintptr_t)s->client_id.p);
-    mem_free((void *)(uintptr_t)s->ack_user_props.p);
-    if (s->auth_method.n > 0)
-        mem_free((void *)(uintptr_t)s->auth_method.p);
+    str_free(&s->client_id);
+    str_free(&s->ack_user_props);
+    str_free(&s->auth_method);
     session_uncharge(s, s->charged);
     return mem_free(s);
 }
@@ -487,7 +485,7 @@ size_t session_packet_len_max(const struct session *s)
 
 struct str session_client_id(const struct session *s)
 {
-    return s->client_id;
+    return s->client_id.view;
 }
 
 unsigned session_version(const struct session *s)

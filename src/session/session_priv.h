@@ -144,11 +144,11 @@ struct session_flow {
 #define ALIAS_OUT_MAX 64 /* limits the time of the linear search */
 
 struct session_alias {
-    struct str *in; /* topics by alias; p NULL: not set */
+    struct str_owned *in; /* topics by alias; p NULL: not set */
     uint32_t in_cap;
     struct alias_out {
         uint64_t hash;
-        struct str topic;
+        struct str_owned topic;
         uint64_t used_at;    /* value of lru_clock */
     } *out;                  /* alias = index + 1 */
     uint32_t out_count, out_max;
@@ -186,8 +186,8 @@ struct session {
     uint64_t charged;                    /* bytes charged to the budget */
     struct session_handshake *handshake; /* NULL after CONNACK */
     struct codec_msg *will;
-    struct str client_id;   /* on the heap */
-    struct str auth_method; /* on the heap; empty: none */
+    struct str_owned client_id;
+    struct str_owned auth_method; /* empty: none */
     uint32_t expiry_sec;
     uint32_t will_delay_sec;
     uint32_t queue_bytes_max;
@@ -196,7 +196,7 @@ struct session {
     /* the client is another broker with MQTT 3: keep the RETAIN flag, and do not return its own
      * messages */
     bool is_bridge;
-    struct str ack_user_props; /* User Properties for every PUBACK and PUBREC; owned */
+    struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
     bool wants_problem_info;   /* Request Problem Information */
     bool is_utf8_strict;
     bool awaits_auth_packet; /* the client must send AUTH */

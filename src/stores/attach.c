@@ -51,8 +51,7 @@ struct attach {
     stores_attached_cb *done;
     void *arg;
     struct buf command; /* without its token */
-    struct buf names;   /* tenant, followed by client */
-    size_t tenant_n;
+    struct str tenant, client;
     uint64_t conn_id, token; /* token: the fencing token of the last attach command */
     struct buf first_reply;  /* the first answer, while wills are being published */
     uint32_t expiry_sec;
@@ -61,21 +60,11 @@ struct attach {
     usec_t detach_until;         /* of stores_attach_awaits_detach */
 };
 
-static struct str tenant_of(const struct attach *attach)
-{
-    return str_view(attach->names.p, attach->tenant_n);
-}
-
-static struct str client_of(const struct attach *attach)
-{
-    return str_view(attach->names.p + attach->tenant_n, attach->names.n - attach->tenant_n);
-}
-
 /* Tells whether the connection still exists, and no later one of this loop has replaced it. */
 static bool is_connection_current(const struct attach *attach)
 {
     const struct stores_live_session *live =
-        stores_live_session_find(attach->op.client, tenant_of(attach), client_of(attach));
+        stores_live_session_find(attach->op.client, attach->tenant, attach->client);
     return live != NULL && live->conn_id == attach->conn_id && !live->is_abandoned;
 }
 
@@ -115,8 +104,7 @@ static void send_attach(struct attach *attach, uint64_t token_above)
 static void update_live_session(struct attach *attach, struct stores_attached *result)
 {
     struct stores_client *c = attach->op.client;
-    struct stores_live_session *live =
-        stores_live_session_find(c, tenant_of(attach), client_of(attach));
+    struct stores_live_session *live = stores_live_session_find(c, attach->tenant, attach->client);
     if (live == NULL || live->conn_id != attach->conn_id)
         return; /* a later attach on this loop has replaced it */
     if (result->outcome != OUTCOME_OK) {
@@ -178,7 +166,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
     update_live_session(attach, &result);
     attach->done(attach->arg, &result);
     attach->done = NULL;
-    stores_push_deliver_deferred(attach->op.client, tenant_of(attach), client_of(attach));
+    stores_push_deliver_deferred(attach->op.client, attach->tenant, attach->client);
     mem_free(phases);
     mem_free(received);
     mem_free(replays);
@@ -187,7 +175,6 @@ static void report_result(struct attach *attach, enum outcome outcome,
 static void attach_free(struct attach *attach)
 {
     buf_deinit(&attach->command);
-    buf_deinit(&attach->names);
     buf_deinit(&attach->first_reply);
     stores_op_free(&attach->op);
 }
@@ -220,8 +207,7 @@ static void schedule_query(struct attach *attach)
     attach->op.bytes.n = 0;
     const struct stores_conf *conf = &c->stores->conf;
     struct inbox_owner owner = {conf->node, conf->epoch, c->loop};
-    inbox_query_attached(&attach->op.bytes, tenant_of(attach), client_of(attach), &owner,
-                         attach->token);
+    inbox_query_attached(&attach->op.bytes, attach->tenant, attach->client, &owner, attach->token);
     net_timer_set(c->net, &attach->op.resend_timer,
                   usec_add(net_loop_now(c->net), attach->poll_delay));
 }
@@ -236,7 +222,7 @@ static void send_barrier(struct attach *attach)
     attach->op.is_query = false;
     attach->op.deadline = attach->deadline;
     attach->op.bytes.n = 0;
-    inbox_command_will_done(&attach->op.bytes, tenant_of(attach), client_of(attach),
+    inbox_command_will_done(&attach->op.bytes, attach->tenant, attach->client,
                             /*will_id=*/0); /* no will has number 0, so the command has no effect */
     stores_op_send_again(&attach->op);
 }
@@ -301,7 +287,7 @@ static void on_attach_reply(struct attach *attach, enum outcome outcome,
 static void undo_attach(struct attach *attach, enum outcome outcome,
                         const struct inbox_reply *reply)
 {
-    struct stores_session s = {tenant_of(attach), client_of(attach), reply->incarnation,
+    struct stores_session s = {attach->tenant, attach->client, reply->incarnation,
                                reply->attach_seq};
     struct stores_detach d = {.expiry_sec = attach->expiry_sec, .is_will_discarded = true};
     if (outcome != OUTCOME_OK && stores_op_retry_forever(&attach->op))
@@ -368,7 +354,7 @@ static void send_owner_query(struct attach *attach)
     attach->step = STEP_OWNER;
     attach->op.is_query = true;
     attach->op.deadline = attach->deadline;
-    inbox_query_state(&attach->op.bytes, tenant_of(attach), client_of(attach));
+    inbox_query_state(&attach->op.bytes, attach->tenant, attach->client);
     stores_op_send(&attach->op);
 }
 
@@ -421,7 +407,9 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                    void *arg)
 {
     const struct stores_conf *conf = &c->stores->conf;
-    struct attach *attach = stores_op_new(c, STORES_TABLE_INBOX, sizeof *attach, on_reply);
+    struct attach init = {.tenant = a->tenant, .client = a->client};
+    struct attach *attach = stores_op_init(c, STORES_TABLE_INBOX,
+                                           STR_PACK(&init, &init.tenant, &init.client), on_reply);
     attach->done = cb;
     attach->arg = arg;
     attach->conn_id = a->conn_id;
@@ -429,9 +417,6 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
     attach->deadline = directory_deadline(c->directory, a->conn_id);
     attach->started_at = net_loop_now(c->net);
     inbox_key(&attach->op.key, a->tenant, a->client);
-    buf_put_str(&attach->names, a->tenant);
-    buf_put_str(&attach->names, a->client);
-    attach->tenant_n = a->tenant.n;
     struct stores_live_session *live = stores_live_session_ensure(c, a->tenant, a->client);
     live->conn_id = a->conn_id;
     live->incarnation = live->attach_seq = live->missed_next_seq = 0;

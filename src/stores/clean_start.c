@@ -14,27 +14,15 @@ struct clear {
     struct stores_op op;
     stores_done *done;
     void *arg;
-    struct buf names; /* tenant, followed by client */
-    size_t tenant_n;
+    struct str tenant, client;
     usec_t deadline;     /* of the client */
     usec_t detach_until; /* of stores_attach_awaits_detach */
 };
-
-static struct str tenant_of(const struct clear *clear)
-{
-    return str_view(clear->names.p, clear->tenant_n);
-}
-
-static struct str client_of(const struct clear *clear)
-{
-    return str_view(clear->names.p + clear->tenant_n, clear->names.n - clear->tenant_n);
-}
 
 static void clear_end(struct clear *clear, enum outcome outcome)
 {
     stores_done *done = clear->done;
     void *arg = clear->arg;
-    buf_deinit(&clear->names);
     stores_op_free(&clear->op);
     done(arg, outcome);
 }
@@ -80,7 +68,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
         query_again(clear, false, clear->deadline);
     else
         stores_delete_for_clean_start(op->client,
-                                      &(struct stores_session){tenant_of(clear), client_of(clear),
+                                      &(struct stores_session){clear->tenant, clear->client,
                                                                state.incarnation, state.attach_seq},
                                       on_session_deleted, clear);
 }
@@ -89,13 +77,12 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
 void stores_clean_start(struct stores_client *c, struct str tenant, struct str client,
                         uint64_t conn_id, stores_done *done, void *arg)
 {
-    struct clear *clear = stores_op_new(c, STORES_TABLE_INBOX, sizeof *clear, on_state_reply);
+    struct clear init = {.tenant = tenant, .client = client};
+    struct clear *clear = stores_op_init(
+        c, STORES_TABLE_INBOX, STR_PACK(&init, &init.tenant, &init.client), on_state_reply);
     clear->done = done;
     clear->arg = arg;
     clear->deadline = directory_deadline(c->directory, conn_id);
-    buf_put_str(&clear->names, tenant);
-    clear->tenant_n = tenant.n;
-    buf_put_str(&clear->names, client);
     clear->op.is_query = true;
     clear->op.deadline = usec_add(net_loop_now(c->net), CONTACT_NEW_LEADER_USEC);
     inbox_key(&clear->op.key, tenant, client);

@@ -67,7 +67,7 @@ static struct stores_session_info session_info_of(struct net_loop *l, struct str
 
 struct find_op {
     struct stores_op op;
-    struct str client; /* owned */
+    struct str_owned client;
     stores_session_info_cb *cb;
     void *arg;
 };
@@ -85,13 +85,13 @@ static void find_done(struct stores_op *op, enum outcome outcome, const struct k
     }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(s.outcome);
-    struct stores_session_info stored = session_info_of(op->client->net, find->client, &s);
+    struct stores_session_info stored = session_info_of(op->client->net, find->client.view, &s);
     struct codec_msg message;
     stored.will_delay_sec = s.will_delay_sec;
     if (outcome == OUTCOME_OK && s.will.n && codec_msg_decode(s.will, &message) == 0)
         stored.will = &message;
     find->cb(find->arg, outcome, &stored);
-    mem_free((void *)(uintptr_t)find->client.p);
+    str_free(&find->client);
     stores_op_free(op);
 }
 
@@ -99,7 +99,7 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
                               stores_session_info_cb *cb, void *arg)
 {
     struct find_op *find = stores_op_new(c, STORES_TABLE_INBOX, sizeof *find, find_done);
-    find->client = str_dup(client);
+    find->client = str_own(client);
     find->cb = cb;
     find->arg = arg;
     find->op.is_query = true;
@@ -176,8 +176,6 @@ static void oldest_fetched(void *arg, const struct stores_fetched *f)
         }
     }
     request->cb(request->arg, request->hlc ? date_ms(request->client->net, request->hlc) : 0);
-    mem_free((void *)(uintptr_t)request->session.tenant.p);
-    mem_free((void *)(uintptr_t)request->session.client.p);
     mem_free(request);
 }
 
@@ -186,9 +184,9 @@ static void oldest_fetched(void *arg, const struct stores_fetched *f)
 void stores_queue_oldest(struct stores_client *c, struct str tenant,
                          const struct stores_session_info *s, stores_oldest_cb *cb, void *arg)
 {
-    struct oldest_request *request = mem_new(sizeof *request);
-    *request = (struct oldest_request){
-        c, {str_dup(tenant), str_dup(s->client), s->incarnation, s->attach_seq}, 0, cb, arg};
+    struct oldest_request init = {
+        c, {tenant, s->client, s->incarnation, s->attach_seq}, 0, cb, arg};
+    struct oldest_request *request = STR_PACK(&init, &init.session.tenant, &init.session.client);
     stores_fetch(c, &request->session, s->queue_count == 0, /*seq=*/0, 1, oldest_fetched, request);
 }
 

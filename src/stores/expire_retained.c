@@ -18,7 +18,7 @@
 
 struct expire {
     struct stores_client *client;
-    struct str tenant;  /* owned */
+    struct str_owned tenant;
     struct buf after;   /* start of the next page; empty: there is none */
     uint64_t before_ms; /* messages that were published earlier are deleted */
     uint64_t deleted_count;
@@ -46,7 +46,7 @@ static void pending_done(struct expire *expire)
         return;
     }
     expire->cb(expire->arg, expire->outcome, expire->deleted_count);
-    mem_free((void *)(uintptr_t)expire->tenant.p);
+    str_free(&expire->tenant);
     buf_deinit(&expire->after);
     mem_free(expire);
 }
@@ -79,9 +79,9 @@ static void delete_message(struct expire *expire, const struct codec_msg *m)
                                            .hlc = m->hlc,
                                            .expiry_sec = UINT32_MAX};
     deletion->expire = expire;
-    retain_key(&deletion->op.key, expire->tenant, m->topic);
+    retain_key(&deletion->op.key, expire->tenant.view, m->topic);
     retain_command_begin(&deletion->op.bytes);
-    retain_command_set(&deletion->op.bytes, expire->tenant, &empty_message, /*topic_max=*/0,
+    retain_command_set(&deletion->op.bytes, expire->tenant.view, &empty_message, /*topic_max=*/0,
                        /*byte_max=*/0);
     expire->pending_count++;
     stores_op_send(&deletion->op);
@@ -102,10 +102,11 @@ static void on_page(void *arg, const struct stores_retained *r)
 
 static void request_page(struct expire *expire)
 {
-    struct str after = str_dup(buf_str(&expire->after));
+    struct str_owned after = str_own(buf_str(&expire->after));
     expire->pending_count = 1;
-    stores_retain_match(expire->client, expire->tenant, STR("#"), after, PAGE_MAX, on_page, expire);
-    mem_free((void *)(uintptr_t)after.p);
+    stores_retain_match(expire->client, expire->tenant.view, STR("#"), after.view, PAGE_MAX,
+                        on_page, expire);
+    str_free(&after);
 }
 
 void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t age_sec,
@@ -114,7 +115,7 @@ void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t
     struct expire *expire = mem_new(sizeof *expire);
     uint64_t now_ms = hlc_ms(stores_time(c)), age_ms = age_sec * UINT64_C(1000);
     expire->client = c;
-    expire->tenant = str_dup(tenant);
+    expire->tenant = str_own(tenant);
     expire->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;
     expire->cb = cb;
     expire->arg = arg;

@@ -34,8 +34,7 @@ struct stores_fetch {
     struct net_timer timer; /* ends an abandoned fetch, or frees a kept one */
     stores_fetched_cb *cb;
     void *arg;
-    struct inbox_ref ref; /* its names are views into `names` */
-    struct buf names;
+    struct inbox_ref ref;
     bool is_qos0;
     uint64_t seq;
     uint32_t count_max;
@@ -69,7 +68,6 @@ static void fetch_free(struct stores_fetch *fetch)
     mem_free(fetch->deliveries);
     mem_free(fetch->msg);
     mem_free(fetch->sub_ids);
-    buf_deinit(&fetch->names);
     stores_op_free(&fetch->op);
 }
 
@@ -266,18 +264,15 @@ struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_s
                                   bool is_qos0, uint64_t seq, uint32_t count_max,
                                   stores_fetched_cb *cb, void *arg)
 {
-    struct stores_fetch *fetch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *fetch, on_rows_reply);
+    struct stores_fetch init = {.ref = {s->tenant, s->client, s->incarnation, s->attach_seq}};
+    struct stores_fetch *fetch = stores_op_init(
+        c, STORES_TABLE_INBOX, STR_PACK(&init, &init.ref.tenant, &init.ref.client), on_rows_reply);
     fetch->cb = cb;
     fetch->arg = arg;
     fetch->is_qos0 = is_qos0;
     fetch->seq = seq;
     fetch->count_max = count_max;
     fetch->op.is_query = true;
-    buf_put_str(&fetch->names, s->tenant);
-    buf_put_str(&fetch->names, s->client);
-    fetch->ref = (struct inbox_ref){str_view(fetch->names.p, s->tenant.n),
-                                    str_view(fetch->names.p + s->tenant.n, s->client.n),
-                                    s->incarnation, s->attach_seq};
     inbox_key(&fetch->op.key, s->tenant, s->client);
     net_timer_init(&fetch->timer, on_timer, fetch);
     fetch->ticket.granted = on_granted;

@@ -18,7 +18,6 @@
 
 struct group_op {
     struct stores_op op;
-    struct buf names; /* tenant, followed by the name of the queue */
     struct inbox_ref ref;
     uint64_t next; /* of the queue that is to end */
     bool is_leaving;
@@ -31,19 +30,11 @@ static struct group_op *group_op_new(struct stores_client *c, struct str tenant,
                                      void (*end)(struct stores_op *, enum outcome,
                                                  const struct kv_reply *))
 {
-    struct group_op *request = stores_op_new(c, STORES_TABLE_INBOX, sizeof *request, end);
+    struct group_op init = {.ref = {.tenant = tenant, .client = group}};
+    struct group_op *request = stores_op_init(
+        c, STORES_TABLE_INBOX, STR_PACK(&init, &init.ref.tenant, &init.ref.client), end);
     inbox_key(&request->op.key, tenant, group);
-    buf_put_str(&request->names, tenant);
-    buf_put_str(&request->names, group);
-    request->ref.tenant = str_view(request->names.p, tenant.n);
-    request->ref.client = str_view(request->names.p + tenant.n, group.n);
     return request;
-}
-
-static void group_op_free(struct group_op *request)
-{
-    buf_deinit(&request->names);
-    stores_op_free(&request->op);
 }
 
 /* ---- members ---- */
@@ -63,7 +54,7 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome, const s
                                                 .next_number = reply.next});
     else if (request->done != NULL)
         request->done(request->arg, outcome);
-    group_op_free(request);
+    stores_op_free(&request->op);
 }
 
 void stores_group_join(struct stores_client *c, const struct stores_join *j, stores_joined_cb *cb,
@@ -191,7 +182,6 @@ static const struct dist_group *group_find(const struct dist_index *index, struc
 /* A persistent member whose session may have ended. */
 struct member_op {
     struct stores_op op;
-    struct buf names; /* tenant, name of the queue, client */
     struct dist_route route;
 };
 
@@ -210,30 +200,24 @@ static void on_member_reply(struct stores_op *op, enum outcome outcome, const st
     }
     if (has_ended)
         stores_dist_route_del(op->client, &request->route, NULL, NULL);
-    buf_deinit(&request->names);
     stores_op_free(op);
 }
 
 static void member_check(struct stores_client *c, struct str tenant, struct str group,
                          const struct dist_receiver *r)
 {
-    struct member_op *request =
-        stores_op_new(c, STORES_TABLE_INBOX, sizeof *request, on_member_reply);
     struct codec_topic_filter f;
-    buf_put_str(&request->names, tenant);
-    buf_put_str(&request->names, group);
-    buf_put(&request->names, r->client, r->client_len);
-    const uint8_t *names = request->names.p;
-    must(filter_of(str_view(names + tenant.n, group.n), &f));
-    request->route =
-        (struct dist_route){.tenant = str_view(names, tenant.n),
-                            .filter = f.filter,
-                            .share = stores_route_share(&f),
-                            .group = f.group,
-                            .kind = DIST_KIND_INBOX,
-                            .client = str_view(names + tenant.n + group.n, r->client_len),
-                            .session = r->session,
-                            .incarnation = r->incarnation};
+    must(filter_of(group, &f));
+    struct member_op init = {.route = {.tenant = tenant,
+                                       .filter = f.filter,
+                                       .share = stores_route_share(&f),
+                                       .group = f.group,
+                                       .kind = DIST_KIND_INBOX,
+                                       .client = str_view(r->client, r->client_len),
+                                       .session = r->session,
+                                       .incarnation = r->incarnation}};
+    struct member_op *request = stores_op_init(
+        c, STORES_TABLE_INBOX, STR_PACK(&init, DIST_ROUTE_TEXTS(init.route)), on_member_reply);
     request->op.is_query = request->op.allows_stale_read = true;
     inbox_key(&request->op.key, tenant, request->route.client);
     inbox_query_state(&request->op.bytes, tenant, request->route.client);
@@ -258,7 +242,7 @@ static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
     struct group_op *request = arg;
     if (outcome != OUTCOME_OK ||
         members_check(request->op.client, index, request->ref.tenant, request->ref.client)) {
-        group_op_free(request);
+        stores_op_free(&request->op);
     } else {
         request->op.is_query = false;
         request->op.end = on_command_reply;
@@ -279,7 +263,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     if (outcome != OUTCOME_OK || !inbox_reply_state(kv->bytes, &state) ||
         state.outcome != INBOX_OK || state.member_count > 0 ||
         !filter_of(request->ref.client, &f)) {
-        group_op_free(request);
+        stores_op_free(&request->op);
         return;
     }
     request->ref.incarnation = state.incarnation;

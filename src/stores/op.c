@@ -22,7 +22,13 @@ void *stores_op_new(struct stores_client *c, enum stores_table table, size_t siz
                     void (*end)(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *reply))
 {
-    struct stores_op *op = mem_new(size);
+    return stores_op_init(c, table, mem_new(size), end);
+}
+
+void *stores_op_init(struct stores_client *c, enum stores_table table, struct stores_op *op,
+                     void (*end)(struct stores_op *op, enum outcome outcome,
+                                 const struct kv_reply *reply))
+{
     op->client = c;
     op->table = table;
     op->end = end;

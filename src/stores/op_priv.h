@@ -39,6 +39,11 @@ void *stores_op_new(struct stores_client *c, enum stores_table table, size_t siz
                     void (*end)(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *reply)) must_use;
 
+/* The same for a struct that is allocated already, such as one from STR_PACK. Returns op. */
+void *stores_op_init(struct stores_client *c, enum stores_table table, struct stores_op *op,
+                     void (*end)(struct stores_op *op, enum outcome outcome,
+                                 const struct kv_reply *reply)) must_use;
+
 /* Sends the request, also repeatedly. Key and bytes must be set. */
 void stores_op_send(struct stores_op *op);
 

@@ -32,7 +32,7 @@ struct led_range {
     struct kv_range_id id;
     uint64_t term;
     void *machine;
-    struct str start;
+    struct str_owned start;
     bool is_busy;                 /* a command is in progress */
     bool is_former_leader;        /* free it when the command has ended */
     struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
@@ -91,7 +91,7 @@ static bool may_remove_routes(const struct stores_client *c, const struct uuid *
 static void led_range_free(struct led_range *range)
 {
     list_del(&range->link);
-    mem_free((void *)(uintptr_t)range->start.p);
+    str_free(&range->start);
     mem_free(range);
 }
 
@@ -122,7 +122,7 @@ static void propose_cleanup(struct led_range *range, struct str command)
         stores_op_new(range->client, range->table, sizeof *cleanup, cleanup_done);
     cleanup->led_range = range;
     range->is_busy = true;
-    buf_put_str(&cleanup->op.key, range->start);
+    buf_put_str(&cleanup->op.key, range->start.view);
     buf_put_str(&cleanup->op.bytes, command);
     stores_op_send(&cleanup->op);
 }
@@ -278,7 +278,7 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     range->id = r->id;
     range->term = r->term;
     range->machine = r->machine;
-    range->start = str_dup(r->start);
+    range->start = str_own(r->start);
     list_push_back(&c->orphans.led_ranges, &range->link);
     stores_orphans_schedule_search(c);
 }

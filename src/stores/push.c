@@ -24,7 +24,6 @@ struct effect_message {
     struct net_message message;
     struct stores_client *to;
     struct str bytes;
-    char data[];
 };
 
 static void on_effect_message(struct net_loop *net, struct net_message *message)
@@ -43,10 +42,8 @@ static void forward_to_owner(struct stores *s, unsigned from_loop, const struct 
     if (uuid_eq(&to->node, &s->conf.node)) {
         if (to->epoch != s->conf.epoch || to->shard >= s->conf.loop_count)
             return; /* an earlier process of this node */
-        struct effect_message *copy = mem_alloc(sizeof *copy + effect.n);
-        copy->to = &s->client[to->shard];
-        copy->bytes = str_view(copy->data, effect.n);
-        memcpy(copy->data, effect.p, effect.n);
+        struct effect_message init = {.to = &s->client[to->shard], .bytes = effect};
+        struct effect_message *copy = STR_PACK(&init, &init.bytes);
         net_loop_post(from->net, copy->to->net, &copy->message, on_effect_message);
         return;
     }

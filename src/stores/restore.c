@@ -252,7 +252,6 @@ void stores_restore_begin(struct stores_restore *restore, stores_done *done, voi
 
 struct restored_route {
     struct stores_restore *restore;
-    struct buf text;
     struct dist_route route;
 };
 
@@ -268,16 +267,8 @@ static void restore_route_done(void *arg, enum outcome outcome)
                               restore_route_done, request);
         return;
     }
-    buf_deinit(&request->text);
     mem_free(request);
     pending_done(restore, outcome);
-}
-
-/* Returns a view of the copy in b. Reserve the space first, so that earlier views stay valid. */
-static struct str append_and_view(struct buf *b, struct str s)
-{
-    buf_put_str(b, s);
-    return str_view(b->p + b->n - s.n, s.n);
 }
 
 /* Adds the route of a restored subscription, as a backup contains no routes. */
@@ -288,19 +279,18 @@ static void restore_route(void *arg, struct str tenant, struct str client, uint6
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(sub->filter, NULL, &f) != 0)
         return;
-    struct restored_route *request = mem_new(sizeof *request);
-    request->restore = restore;
-    (void)buf_reserve(&request->text, tenant.n + client.n + f.filter.n + f.group.n + 1);
-    request->route = (struct dist_route){.tenant = append_and_view(&request->text, tenant),
-                                         .filter = append_and_view(&request->text, f.filter),
-                                         .share = stores_route_share(&f),
-                                         .group = append_and_view(&request->text, f.group),
-                                         .kind = DIST_KIND_INBOX,
-                                         .client = append_and_view(&request->text, client),
-                                         .session = incarnation,
-                                         .incarnation = restore->hlc,
-                                         .options = sub->options,
-                                         .sub_id = sub->sub_id};
+    struct restored_route init = {.restore = restore};
+    init.route = (struct dist_route){.tenant = tenant,
+                                     .filter = f.filter,
+                                     .share = stores_route_share(&f),
+                                     .group = f.group,
+                                     .kind = DIST_KIND_INBOX,
+                                     .client = client,
+                                     .session = incarnation,
+                                     .incarnation = restore->hlc,
+                                     .options = sub->options,
+                                     .sub_id = sub->sub_id};
+    struct restored_route *request = STR_PACK(&init, DIST_ROUTE_TEXTS(init.route));
     restore->pending_count++;
     stores_dist_route_add(restore->client, &request->route, /*member_max=*/0, restore_route_done,
                           request);

@@ -229,7 +229,6 @@ struct match {
     struct stores_op op;
     stores_retained_cb *cb;
     void *arg;
-    struct buf text; /* tenant, filter and after */
     struct buf end_key; /* end of the keys of the tenant */
     struct str tenant, filter, after;
     uint32_t count_max;
@@ -271,7 +270,6 @@ static void match_end(struct match *match, enum outcome outcome)
     mem_free(msg);
     mem_free(match->found);
     mem_free(match->large_replies);
-    buf_deinit(&match->text);
     mem_free(match->replies);
     buf_deinit(&match->end_key);
     stores_op_free(&match->op);
@@ -424,19 +422,15 @@ void stores_retain_match(struct stores_client *c, struct str tenant, struct str 
 {
     struct codec_topic_filter f;
     bool is_exact = codec_topic_filter_parse(filter, NULL, &f) == 0 && !f.has_wildcard;
-    struct match *match = stores_op_new(c, STORES_TABLE_RETAIN, sizeof *match,
-                                        is_exact ? on_exact_reply : on_page_reply);
+    struct match init = {.tenant = tenant, .filter = filter, .after = after};
+    struct match *match = stores_op_init(c, STORES_TABLE_RETAIN,
+                                         STR_PACK(&init, &init.tenant, &init.filter, &init.after),
+                                         is_exact ? on_exact_reply : on_page_reply);
     match->cb = cb;
     match->arg = arg;
     match->count_max = count_max;
     match->op.is_query = true;
     match->next_after = STR("");
-    buf_put_str(&match->text, tenant);
-    buf_put_str(&match->text, filter);
-    buf_put_str(&match->text, after);
-    match->tenant = str_view(match->text.p, tenant.n);
-    match->filter = str_view(match->text.p + tenant.n, filter.n);
-    match->after = str_view(match->text.p + tenant.n + filter.n, after.n);
     retain_key_tenant(&match->op.key, &match->end_key, match->tenant);
     buf_put_str(&match->op.key, is_exact ? match->filter : match->after);
     if (!is_exact) {

@@ -27,7 +27,7 @@ struct usage_list {
 };
 
 struct stores_retained_usage {
-    struct str tenant; /* owned */
+    struct str_owned tenant;
     struct usage_list ranges;
     usec_t read_at; /* when the last reading began; 0: never */
     bool is_reading;
@@ -50,7 +50,8 @@ static void usage_list_deinit(struct usage_list *list)
 
 static bool usage_eq(const void *item, const void *key)
 {
-    return str_eq(((const struct stores_retained_usage *)item)->tenant, *(const struct str *)key);
+    return str_eq(((const struct stores_retained_usage *)item)->tenant.view,
+                  *(const struct str *)key);
 }
 
 static struct stores_retained_usage *usage_ensure(struct stores_client *c, struct str tenant)
@@ -59,7 +60,7 @@ static struct stores_retained_usage *usage_ensure(struct stores_client *c, struc
     struct stores_retained_usage *usage = map_find(&c->retained_usage, h, usage_eq, &tenant);
     if (usage == NULL) {
         usage = mem_new(sizeof *usage);
-        usage->tenant = str_dup(tenant);
+        usage->tenant = str_own(tenant);
         map_put(&c->retained_usage, h, usage);
     }
     return usage;
@@ -99,8 +100,8 @@ static void usage_refresh(struct stores_client *c, struct stores_retained_usage 
     usage->read_at = net_loop_now(c->net);
     query->usage = usage;
     query->op.is_query = true;
-    retain_key_tenant(&query->op.key, &query->end_key, usage->tenant);
-    retain_query_stat(&query->op.bytes, usage->tenant);
+    retain_key_tenant(&query->op.key, &query->end_key, usage->tenant.view);
+    retain_query_stat(&query->op.bytes, usage->tenant.view);
     stores_op_send(&query->op);
 }
 
@@ -150,7 +151,7 @@ void stores_retained_limit_deinit(struct stores_client *c)
     struct stores_retained_usage *usage;
     for (size_t at = 0; (usage = map_next(&c->retained_usage, &at)) != NULL;) {
         usage_list_deinit(&usage->ranges);
-        mem_free((void *)(uintptr_t)usage->tenant.p);
+        str_free(&usage->tenant);
         mem_free(usage);
     }
     map_deinit(&c->retained_usage);

@@ -20,19 +20,11 @@ struct route_op {
     stores_done *done;
     void *arg;
     bool is_add;
-    struct buf text; /* memory for the texts of `route` */
     struct dist_route route;
     struct net_timer check_timer;
     struct stores_local_route local_route;
     bool has_local_route; /* the route was added to the index without its range */
 };
-
-/* Returns a view of the copy in b. Reserve the space first, so that earlier views stay valid. */
-static struct str append_and_view(struct buf *b, struct str s)
-{
-    buf_put_str(b, s);
-    return str_view(b->p + b->n - s.n, s.n);
-}
 
 static void route_end(struct route_op *request, enum outcome outcome)
 {
@@ -41,7 +33,6 @@ static void route_end(struct route_op *request, enum outcome outcome)
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         stores_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
-    buf_deinit(&request->text);
     stores_op_free(&request->op);
     if (done != NULL)
         done(arg, outcome);
@@ -185,18 +176,13 @@ static void on_command_reply(struct stores_op *op, enum outcome outcome,
 static void route_send(struct stores_client *c, const struct dist_route *r, bool is_add,
                        uint32_t member_max, stores_done *done, void *arg)
 {
-    struct route_op *request =
-        stores_op_new(c, STORES_TABLE_DIST, sizeof *request, on_command_reply);
+    struct route_op init = {.route = *r};
+    struct route_op *request = stores_op_init(
+        c, STORES_TABLE_DIST, STR_PACK(&init, DIST_ROUTE_TEXTS(init.route)), on_command_reply);
     request->done = done;
     request->arg = arg;
     request->is_add = is_add;
     net_timer_init(&request->check_timer, wait_for_index, request);
-    (void)buf_reserve(&request->text, r->tenant.n + r->filter.n + r->group.n + r->client.n + 1);
-    request->route = *r;
-    request->route.tenant = append_and_view(&request->text, r->tenant);
-    request->route.filter = append_and_view(&request->text, r->filter);
-    request->route.group = append_and_view(&request->text, r->group);
-    request->route.client = append_and_view(&request->text, r->client);
     dist_key(&request->op.key, r->tenant, r->filter);
     dist_command_begin(&request->op.bytes);
     if (is_add)

@@ -41,10 +41,9 @@ struct stores_live_session *stores_live_session_ensure(struct stores_client *c, 
 {
     struct stores_live_session *live = stores_live_session_find(c, tenant, client);
     if (live == NULL) {
-        live = mem_new(sizeof *live);
+        struct stores_live_session init = {.tenant = tenant, .client = client};
+        live = STR_PACK(&init, &init.tenant, &init.client);
         live->hash = live_session_hash(c, tenant, client);
-        live->tenant = str_dup(tenant);
-        live->client = str_dup(client);
         list_init(&live->verify_link);
         map_put(&c->live_sessions, live->hash, live);
     }
@@ -57,8 +56,6 @@ void stores_live_session_free(struct stores_client *c, struct stores_live_sessio
     list_del(&live->verify_link);
     c->deferred_bytes -= live->deferred.n;
     buf_deinit(&live->deferred);
-    mem_free((void *)(uintptr_t)live->tenant.p);
-    mem_free((void *)(uintptr_t)live->client.p);
     mem_free(live);
 }
 

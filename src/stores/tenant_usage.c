@@ -15,7 +15,7 @@
 
 struct usage_request {
     struct stores_client *client;
-    struct str *tenant;
+    struct str_owned *tenant;
     size_t tenant_count;
     struct stores_tenant_usage *sum;
     size_t pending_count; /* queries in progress, and one for the iteration over the ranges */
@@ -37,7 +37,7 @@ static void pending_done(struct usage_request *request)
         return;
     request->cb(request->arg, request->sum);
     for (size_t i = 0; i < request->tenant_count; i++)
-        mem_free((void *)(uintptr_t)request->tenant[i].p);
+        str_free(&request->tenant[i]);
     mem_free(request->tenant);
     mem_free(request->sum);
     mem_free(request);
@@ -88,7 +88,7 @@ static void query_send(struct usage_request *request, enum stores_table table, s
     query->sum = &request->sum[i];
     query->op.is_query = query->op.allows_stale_read = true;
     buf_put_str(&query->op.key, key);
-    table_ops[table].query(&query->op.bytes, request->tenant[i]);
+    table_ops[table].query(&query->op.bytes, request->tenant[i].view);
     request->pending_count++;
     stores_op_send(&query->op);
 }
@@ -106,7 +106,7 @@ static void query_range(struct usage_request *request, enum stores_table table,
             continue;
         }
         from.n = to.n = 0;
-        table_ops[table].key(&from, &to, request->tenant[i]);
+        table_ops[table].key(&from, &to, request->tenant[i].view);
         bool has_first_key = str_cmp(r->start, buf_str(&from)) <= 0;
         if (!r->is_open && str_cmp(buf_str(&from), r->end) >= 0)
             continue;
@@ -143,6 +143,6 @@ void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant,
     request->tenant = mem_new((count + 1) * sizeof *request->tenant);
     request->sum = mem_new((count + 1) * sizeof *request->sum);
     for (size_t i = 0; i < count; i++)
-        request->tenant[i] = str_dup(tenant[i]);
+        request->tenant[i] = str_own(tenant[i]);
     kv_status(c->kv[STORES_TABLE_DIST], on_range_status, request);
 }

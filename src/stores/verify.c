@@ -25,7 +25,7 @@
 
 struct verify_query {
     struct stores_op op;
-    struct str tenant, client; /* owned */
+    struct str tenant, client;
     uint64_t conn_id, incarnation, attach_seq;
 };
 
@@ -63,8 +63,6 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
         compare_with_inbox(c, q, &state);
     else if (live != NULL && list_empty(&live->verify_link))
         list_push_back(&c->verify.waiting, &live->verify_link);
-    mem_free((void *)(uintptr_t)q->tenant.p);
-    mem_free((void *)(uintptr_t)q->client.p);
     stores_op_free(op);
     c->verify.query_count--;
     if (has_state)
@@ -75,9 +73,9 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
 
 static void query_state(struct stores_client *c, const struct stores_live_session *live)
 {
-    struct verify_query *q = stores_op_new(c, STORES_TABLE_INBOX, sizeof *q, on_state_reply);
-    q->tenant = str_dup(live->tenant);
-    q->client = str_dup(live->client);
+    struct verify_query init = {.tenant = live->tenant, .client = live->client};
+    struct verify_query *q = stores_op_init(
+        c, STORES_TABLE_INBOX, STR_PACK(&init, &init.tenant, &init.client), on_state_reply);
     q->conn_id = live->conn_id;
     q->incarnation = live->incarnation;
     q->attach_seq = live->attach_seq;

@@ -13,7 +13,7 @@ static void apply(struct range *r, struct range_command *c)
     struct range_out out = {.row_count = 0};
     struct range part = *r;
     void *m = ops->new (NULL);
-    part.bounds = (struct range_bounds){STR("b"), STR("m"), false};
+    part.bounds = (struct range_bounds){STR("b"), STR("m"), .is_open = false};
     ops->reset(m, &part.bounds);
     while (range_command_next(c, &in.command)) {
         range_out_reset(&out);

@@ -155,12 +155,12 @@ static void feed_bytes(struct world *w, struct str bytes)
             return;
         }
         /* a copy of the exact size, so that a sanitizer detects every read past the end */
-        struct str body = str_dup(p.body);
-        p.body = body;
+        struct str_owned body = str_own(p.body);
+        p.body = body.view;
         note_ack(w, &p);
         session_packet(w->s, &p, &w->out);
         check_output(w);
-        mem_free((void *)(uintptr_t)body.p);
+        str_free(&body);
         bytes = str_view(bytes.p + p.len, bytes.n - p.len);
     }
 }

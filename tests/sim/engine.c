@@ -95,8 +95,8 @@ static bool read_group(struct engine_log *log, uint64_t id, struct model_group *
                                 .floor = g.floor_index,
                                 .floor_term = g.floor_term,
                                 .last = g.last_index,
-                                .meta = hash_str(g.meta, 0),
-                                .config = hash_str(g.config, 0)};
+                                .meta = hash_str(g.meta.view, 0),
+                                .config = hash_str(g.config.view, 0)};
     size_t n = (size_t)(g.last_index - g.floor_index);
     out->entry = mem_alloc((n + 1) * sizeof *out->entry);
     if (is_healthy)

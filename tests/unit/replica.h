@@ -8,7 +8,7 @@
 #include "unit/unit.h"
 
 struct replica_row {
-    struct str key, value;
+    struct str_owned key, value;
 };
 
 struct replica {
@@ -27,19 +27,19 @@ static inline size_t replica_place(const struct replica *r, struct str key, bool
     size_t lo = 0, hi = r->row_count;
     while (lo < hi) {
         size_t mid = (lo + hi) / 2;
-        if (str_cmp(r->row[mid].key, key) < 0)
+        if (str_cmp(r->row[mid].key.view, key) < 0)
             lo = mid + 1;
         else
             hi = mid;
     }
-    *out_is_there = lo < r->row_count && str_eq(r->row[lo].key, key);
+    *out_is_there = lo < r->row_count && str_eq(r->row[lo].key.view, key);
     return lo;
 }
 
 static inline void replica_free_row(struct replica_row *row)
 {
-    mem_free((void *)(uintptr_t)row->key.p);
-    mem_free((void *)(uintptr_t)row->value.p);
+    str_free(&row->key);
+    str_free(&row->value);
 }
 
 static inline void replica_write(struct replica *r, const struct range_write *w)
@@ -56,23 +56,23 @@ static inline void replica_write(struct replica *r, const struct range_write *w)
         return;
     r->row = mem_grow(r->row, &r->row_cap, r->row_count + 1, sizeof *r->row);
     memmove(r->row + i + 1, r->row + i, (r->row_count - i) * sizeof *r->row);
-    r->row[i] = (struct replica_row){str_dup(w->key), str_dup(w->value)};
+    r->row[i] = (struct replica_row){str_own(w->key), str_own(w->value)};
     r->row_count++;
 }
 
 /* Loads the rows inside the bounds again. */
 static inline void replica_reload(struct replica *r)
 {
-    struct range_bounds b = {buf_str(&r->start), buf_str(&r->end), r->is_open};
+    struct range_bounds b = {buf_str(&r->start), buf_str(&r->end), .is_open = r->is_open};
     r->ops->reset(r->m, &b);
     for (size_t i = 0; i < r->row_count; i++) {
-        size_t run = r->ops->run_prefix ? r->ops->run_prefix(r->row[i].key) : 0;
+        size_t run = r->ops->run_prefix ? r->ops->run_prefix(r->row[i].key.view) : 0;
         if (run > 0 && i + 1 < r->row_count &&
-            str_has_prefix(r->row[i + 1].key, str_view(r->row[i].key.p, run)))
+            str_has_prefix(r->row[i + 1].key.view, str_view(r->row[i].key.p, run)))
             continue;
-        if (str_cmp(b.start, r->row[i].key) <= 0 &&
-            (b.is_open || str_cmp(r->row[i].key, b.end) < 0))
-            r->ops->load(r->m, r->row[i].key, r->row[i].value);
+        if (str_cmp(b.start, r->row[i].key.view) <= 0 &&
+            (b.is_open || str_cmp(r->row[i].key.view, b.end) < 0))
+            r->ops->load(r->m, r->row[i].key.view, r->row[i].value.view);
     }
     r->ops->loaded(r->m);
 }
@@ -92,8 +92,8 @@ static inline void replica_copy(struct replica *to, const struct replica *from, 
     buf_put_str(&to->end, buf_str(&from->end));
     to->m = to->ops->new (conf);
     for (size_t i = 0; i < from->row_count; i++)
-        replica_write(to,
-                      &(struct range_write){.key = from->row[i].key, .value = from->row[i].value});
+        replica_write(to, &(struct range_write){.key = from->row[i].key.view,
+                                                .value = from->row[i].value.view});
     replica_reload(to);
 }
 
@@ -119,16 +119,17 @@ static inline void replica_split(struct replica *r, struct replica *right, struc
     r->is_open = false;
     size_t keep = 0;
     for (size_t i = 0; i < r->row_count; i++)
-        if (str_cmp(r->row[i].key, key) < 0) {
+        if (str_cmp(r->row[i].key.view, key) < 0) {
             r->row[keep++] = r->row[i];
         } else {
-            replica_write(right,
-                          &(struct range_write){.key = r->row[i].key, .value = r->row[i].value});
+            replica_write(right, &(struct range_write){.key = r->row[i].key.view,
+                                                       .value = r->row[i].value.view});
             replica_free_row(&r->row[i]);
         }
     r->row_count = keep;
-    struct range_bounds left_b = {buf_str(&r->start), buf_str(&r->end), false},
-                        right_b = {buf_str(&right->start), buf_str(&right->end), right->is_open};
+    struct range_bounds left_b = {buf_str(&r->start), buf_str(&r->end), .is_open = false},
+                        right_b = {buf_str(&right->start), buf_str(&right->end),
+                                   .is_open = right->is_open};
     range_out_reset(&r->out);
     right->m = r->ops->split(r->m, &left_b, &right_b, &r->out);
     ck_assert_ptr_nonnull(right->m);
@@ -136,7 +137,7 @@ static inline void replica_split(struct replica *r, struct replica *right, struc
         struct range_write w = range_out_row(&r->out, i);
         if (w.is_copy) {
             bool is_there;
-            w.value = r->row[replica_place(r, w.value, &is_there)].value;
+            w.value = r->row[replica_place(r, w.value, &is_there)].value.view;
             ck_assert(is_there);
         }
         replica_write(w.is_copy ? right : r, &w);
@@ -147,8 +148,8 @@ static inline void replica_split(struct replica *r, struct replica *right, struc
 static inline void replica_join(struct replica *r, struct replica *right)
 {
     for (size_t i = 0; i < right->row_count; i++)
-        replica_write(
-            r, &(struct range_write){.key = right->row[i].key, .value = right->row[i].value});
+        replica_write(r, &(struct range_write){.key = right->row[i].key.view,
+                                               .value = right->row[i].value.view});
     r->end.n = 0;
     buf_put_str(&r->end, buf_str(&right->end));
     r->is_open = right->is_open;
@@ -186,10 +187,10 @@ static inline int replica_query(struct replica *r, uint64_t hlc, struct str requ
     for (struct codec_cursor more = codec_cursor_of(scan.more); !more.bad;) {
         for (size_t i = replica_place(r, scan.from, &is_there);
              i < r->row_count && count < scan.row_max && rows.n < scan.byte_max &&
-             str_cmp(r->row[i].key, scan.to) < 0;
+             str_cmp(r->row[i].key.view, scan.to) < 0;
              i++, count++) {
-            buf_put_sized(&rows, r->row[i].key);
-            buf_put_sized(&rows, r->row[i].value);
+            buf_put_sized(&rows, r->row[i].key.view);
+            buf_put_sized(&rows, r->row[i].value.view);
         }
         scan.from = codec_cursor_sized(&more);
         scan.to = codec_cursor_sized(&more);

@@ -6,15 +6,10 @@
 #include "base/mem.h"
 #include "sim/lib/group.h"
 
-static struct str payload_dup(struct str s)
-{
-    return str_view(mem_dup(s.p, s.n), s.n);
-}
-
 static void entries_free(struct group_entry *e, size_t count)
 {
     for (size_t i = 0; i < count; i++)
-        mem_free((void *)(uintptr_t)e[i].payload.p);
+        str_free(&e[i].payload);
 }
 
 void group_disk_init(struct group_disk *d)
@@ -49,7 +44,7 @@ void group_disk_copy(struct group_disk *to, const struct group_disk *from)
     to->entry = mem_grow(NULL, &to->cap, from->count + 1, sizeof *to->entry);
     for (; to->count < from->count; to->count++) {
         to->entry[to->count] = from->entry[to->count];
-        to->entry[to->count].payload = payload_dup(from->entry[to->count].payload);
+        to->entry[to->count].payload = str_own(from->entry[to->count].payload.view);
     }
     group_app_copy(&to->app, &from->app);
 }
@@ -163,8 +158,8 @@ void group_disk_submit(struct group_node *n, const struct raft_persist *p)
     w->count = p->entry_count;
     w->entry = mem_new((p->entry_count + 1) * sizeof *w->entry);
     for (size_t i = 0; i < p->entry_count; i++)
-        w->entry[i] = (struct group_entry){p->entry[i].term, p->entry[i].type,
-                                           payload_dup(p->entry[i].payload)};
+        w->entry[i] =
+            (struct group_entry){p->entry[i].term, p->entry[i].type, str_own(p->entry[i].payload)};
     list_push_back(&n->disk.queue, &w->link);
     flush_start(n);
 }
@@ -214,7 +209,7 @@ void group_disk_boot(struct group_node *n, struct raft_boot *b, struct buf *runs
         if (i == 0 || d->entry[i].term != term)
             buf_put(runs, &(struct raft_run){index, d->entry[i].term}, sizeof(struct raft_run));
         term = d->entry[i].term;
-        struct raft_entry e = {index, term, d->entry[i].payload, d->entry[i].type};
+        struct raft_entry e = {index, term, d->entry[i].payload.view, d->entry[i].type};
         if (e.type == RAFT_ENTRY_CONFIG && index > d->app.applied)
             buf_put(configs, &e, sizeof e);
     }

@@ -365,8 +365,8 @@ static void answer_fetch(struct delayed *l)
         if (count > 0 && bytes + x->payload.n > l->fetch.bytes_max)
             break;
         bytes += x->payload.n;
-        e[count++] = (struct raft_entry){i, x->term, x->payload, x->type};
-        buf_put_str(&data, x->payload);
+        e[count++] = (struct raft_entry){i, x->term, x->payload.view, x->type};
+        buf_put_str(&data, x->payload.view);
     }
     size_t at = 0;
     for (size_t k = 0; k < count; k++) { /* lent, until applied */

@@ -33,7 +33,7 @@ struct group_command {
 struct group_entry {
     uint64_t term;
     uint8_t type;
-    struct str payload; /* own copy */
+    struct str_owned payload;
 };
 
 /* A copy of a raft_persist that waits for the disk. */

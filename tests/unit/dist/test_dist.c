@@ -261,8 +261,8 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
     ck_assert_int_eq(dist_index_del(w.index.index, 0, &gone), DIST_E_NONE); /* in no table */
     /* the range returns without one of them */
     again.m = again.ops->new (&w.conf);
-    replica_write(&again,
-                  &(struct range_write){.key = again.row[again.row_count - 1].key, .is_del = true});
+    replica_write(&again, &(struct range_write){.key = again.row[again.row_count - 1].key.view,
+                                                .is_del = true});
     replica_reload(&again);
     ck_assert_uint_eq(count_routes(w.index.index), 4);
     dist_index_sweep_host_routes(w.index.index);
@@ -298,7 +298,7 @@ START_TEST(receiver_keys)
     struct dist_route r = route_inbox("t", "a/b", "one", 1), o = route_inbox("t", "a/b", "two", 1);
     ck_assert_uint_eq(add_route(&w, &r, 0), 0);
     ck_assert_uint_eq(add_route(&w, &o, 0), 0);
-    struct str one = w.r.row[0].key, two = w.r.row[1].key;
+    struct str one = w.r.row[0].key.view, two = w.r.row[1].key.view;
     size_t n = dist_machine()->receiver(one);
     ck_assert_uint_eq(n, 7);
     ck_assert_uint_eq(dist_machine()->receiver(two), n);
@@ -320,7 +320,7 @@ START_TEST(split_index_matches_both_halves)
         r.filter = str_view(text, (size_t)snprintf(text, sizeof text, "f/%d", i));
         ck_assert_uint_eq(add_route(&w, &r, 0), 0);
     }
-    buf_put_str(&hint, w.r.row[100].key);
+    buf_put_str(&hint, w.r.row[100].key.view);
     w.r.ops->split_key(w.r.m, buf_str(&hint), &key);
     ck_assert_uint_eq(key.n, 3);
     ck_assert(str_has_prefix(buf_str(&hint), buf_str(&key)));
@@ -334,8 +334,8 @@ START_TEST(split_index_matches_both_halves)
     right.m = right.ops->new (&w.conf);
     buf_put_str(&right.start, buf_str(&key));
     for (size_t i = 0; i < w.r.row_count; i++)
-        replica_write(&right,
-                      &(struct range_write){.key = w.r.row[i].key, .value = w.r.row[i].value});
+        replica_write(&right, &(struct range_write){.key = w.r.row[i].key.view,
+                                                    .value = w.r.row[i].value.view});
     replica_reload(&right);
     dist_index_sweep_orphans(w.index.index);
     dist_index_stat(w.index.index, &s);

@@ -108,8 +108,8 @@ static void check_group(struct engine_log *log, uint64_t group)
     ck_assert_uint_eq(g.last_index, BATCHES);
     ck_assert_uint_eq(g.last_term, 1 + BATCHES / 100);
     ck_assert(!g.is_damaged);
-    ck_str(g.meta, STR("meta"));
-    ck_str(g.config, STR("config"));
+    ck_str(g.meta.view, STR("meta"));
+    ck_str(g.config.view, STR("config"));
     engine_log_group_deinit(&g);
     struct engine_log_entry e[100];
     struct buf bytes = {0};

@@ -8,7 +8,7 @@
 /* to == NULL: no upper bound. */
 static struct range_bounds bounds_of(const char *from, const char *to)
 {
-    return (struct range_bounds){str_of(from), str_of(to ? to : ""), to == NULL};
+    return (struct range_bounds){str_of(from), str_of(to ? to : ""), .is_open = to == NULL};
 }
 
 START_TEST(key_bounds)

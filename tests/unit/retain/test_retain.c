@@ -21,7 +21,7 @@ struct model {
     } entry[ROWS];
     size_t count;
     struct row {
-        struct str key, value;
+        struct str_owned key, value;
     } row[ROWS];
     size_t row_count;
     void *machine;
@@ -42,25 +42,25 @@ static struct model *model_new(void)
 static void row_put(struct model *m, const struct range_write *w)
 {
     for (size_t i = 0; i < m->row_count; i++) {
-        if (!str_eq(m->row[i].key, w->key))
+        if (!str_eq(m->row[i].key.view, w->key))
             continue;
-        mem_free((void *)(uintptr_t)m->row[i].key.p);
-        mem_free((void *)(uintptr_t)m->row[i].value.p);
+        str_free(&m->row[i].key);
+        str_free(&m->row[i].value);
         m->row[i] = m->row[--m->row_count];
         break;
     }
     if (w->is_del)
         return;
     ck_assert_uint_lt(m->row_count, ROWS);
-    m->row[m->row_count++] = (struct row){str_dup(w->key), str_dup(w->value)};
+    m->row[m->row_count++] = (struct row){str_own(w->key), str_own(w->value)};
 }
 
 static void model_free(struct model *m)
 {
     retain_machine()->free(m->machine);
     for (size_t i = 0; i < m->row_count; i++) {
-        mem_free((void *)(uintptr_t)m->row[i].key.p);
-        mem_free((void *)(uintptr_t)m->row[i].value.p);
+        str_free(&m->row[i].key);
+        str_free(&m->row[i].value);
     }
     mem_free(m);
 }
@@ -208,7 +208,7 @@ END_TEST
 
 static int row_cmp(const void *a, const void *b)
 {
-    return str_cmp(((const struct row *)a)->key, ((const struct row *)b)->key);
+    return str_cmp(((const struct row *)a)->key.view, ((const struct row *)b)->key.view);
 }
 
 /* Returns a new state machine with the rows of the model that are within the bounds. */
@@ -217,9 +217,9 @@ static void *load_machine(const struct model *m, const struct range_bounds *b)
     void *machine = retain_machine()->new (NULL);
     retain_machine()->reset(machine, b);
     for (size_t i = 0; i < m->row_count; i++)
-        if (str_cmp(b->start, m->row[i].key) <= 0 &&
-            (b->is_open || str_cmp(m->row[i].key, b->end) < 0))
-            retain_machine()->load(machine, m->row[i].key, m->row[i].value);
+        if (str_cmp(b->start, m->row[i].key.view) <= 0 &&
+            (b->is_open || str_cmp(m->row[i].key.view, b->end) < 0))
+            retain_machine()->load(machine, m->row[i].key.view, m->row[i].value.view);
     retain_machine()->loaded(machine);
     return machine;
 }
@@ -335,12 +335,12 @@ START_TEST(large_messages_are_read_from_their_rows)
     retain_query_get(&q, TENANT, STR("a/b"));
     ck_assert_int_eq(retain_machine()->query(m->machine, m->hlc, buf_str(&q), &reply, &scan),
                      RANGE_QUERY_E_SCAN);
-    ck_str(scan.from, m->row[0].key);
+    ck_str(scan.from, m->row[0].key.view);
     ck_assert_int_lt(str_cmp(scan.from, scan.to), 0);
     buf_put_varint(&reply, m->row[0].key.n);
-    buf_put_str(&reply, m->row[0].key);
+    buf_put_str(&reply, m->row[0].key.view);
     buf_put_varint(&reply, m->row[0].value.n);
-    buf_put_str(&reply, m->row[0].value);
+    buf_put_str(&reply, m->row[0].value.view);
     ck_assert_int_eq(retain_reply_get(buf_str(&reply), m->hlc, &msg), RETAIN_GET_FOUND);
     ck_str(msg.topic, STR("a/b"));
     ck_str(msg.payload, str_view(payload, sizeof payload));
