@@ -25,8 +25,6 @@
 #define SPLIT_COUNT 40
 #define HOTSPOT_CALLS 250 /* callers for each split */
 #define QUIET_SEC 10
-#define BACKLOG_ROWS 200 /* rows of 2 KiB */
-#define RESETS 3
 #define BALANCE_USEC (30 * USEC_SEC) /* three nodes, any number of ranges */
 #define IDLE_USEC (3600 * USEC_SEC)
 #define HOLD_USEC USEC_SEC
@@ -549,82 +547,7 @@ static void hibernate_and_wake(struct world *w)
         node_up(w, lost);
 }
 
-/* ---- a replica that is far behind ------------------------------------------------------------ */
-
-static void ignore_reply(void *arg, const struct kv_reply *r)
-{
-    (void)arg, (void)r; /* a few lost writes do not matter */
-}
-
-/* Writes more entries than the logs keep. */
-static void write_backlog(struct world *w, const struct sim_node *n)
-{
-    struct buf value = {0}, cmd = {0};
-    for (unsigned i = 0; i < 2048; i++)
-        buf_put_u8(&value, (uint8_t)i);
-    for (unsigned i = 0; i < BACKLOG_ROWS && !w->failed; i++) {
-        char key[8];
-        snprintf(key, sizeof key, "far%03u", i);
-        cmd.n = 0;
-        test_command_encode(&cmd, 's', str_of(key), buf_str(&value));
-        sim_loop_read_clock(n->loop);
-        kv_client_propose(kv_client_get(n->app, 0), str_of(key), buf_str(&cmd),
-                          n->loop->now + 5 * USEC_SEC, ignore_reply, NULL);
-        run_until(w, w->now + 20 * USEC_MSEC);
-    }
-    buf_deinit(&value);
-    buf_deinit(&cmd);
-}
-
-static uint64_t snapshots_received(const struct world *w, uint64_t *out_resumed,
-                                   uint64_t *out_bytes)
-{
-    uint64_t n = 0;
-    *out_resumed = *out_bytes = 0;
-    for (unsigned i = 0; i < w->node_count; i++) {
-        struct kv_stats st;
-        kv_stats_get(w->node[i].kv, &st);
-        n += st.snapshot_in;
-        *out_resumed += st.snapshot_resumed;
-        *out_bytes += st.snapshot_bytes_in;
-    }
-    return n;
-}
-
-/* A node misses more than the others keep, and the connections for its snapshot are reset
- * repeatedly: the transfer continues where it was interrupted. */
-static void fall_behind(struct world *w)
-{
-    unsigned lost = (unsigned)rng_below(&w->rng, w->node_count), resets = 0;
-    uint64_t resumed, bytes = 0, began, bytes_began, n = snapshots_received(w, &resumed, &began);
-    for (unsigned i = 0; i < w->node_count; i++)
-        w->cut[i][lost] = w->cut[lost][i] = i != lost;
-    write_backlog(w, &w->node[(lost + 1) % w->node_count]);
-    run_until(w, w->now + 8 * USEC_SEC); /* logs are compacted after marks, in turn every 5 s */
-    world_heal(w);
-    bytes_began = began;
-    for (usec_t until = w->now + SETTLE_USEC; !w->failed && w->now < until;) {
-        run_until(w, w->now + 300 * USEC_MSEC);
-        if (snapshots_received(w, &resumed, &bytes) > n && is_settled(w))
-            break;
-        if (bytes > bytes_began + 20000 && resets < RESETS) {
-            world_reset(w, lost, (lost + 1) % w->node_count);
-            world_reset(w, lost, (lost + 2) % w->node_count);
-            resets++;
-            bytes_began = bytes;
-        }
-    }
-    app_of(w)->resumed = (unsigned)resumed;
-    app_of(w)->resets = resets;
-    if (!w->failed && snapshots_received(w, &resumed, &bytes) == n)
-        fail(w, "who was far behind got no snapshot");
-    if (app_of(w)->ranges > 1) /* each of the other ranges may be too small for a mark */
-        return;
-    if (!w->failed && (resets == 0 || resumed == 0))
-        fail(w, "a snapshot did not continue after its connection was reset");
-    if (!w->failed && bytes - began > BACKLOG_ROWS * 2048 * 3 / 2)
-        fail(w, "a snapshot was sent more than once");
-}
+#include "sim/kvsim/behind.h"
 
 /* ---- a lost disk, and idle hours ------------------------------------------------------------- */
 
@@ -751,6 +674,10 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     }
     if (!w->failed && seed % 5 == 3 && g->split_bytes == 0) { /* or it would split for minutes */
         fall_behind(w);
+        heal_and_settle(w);
+    }
+    if (!w->failed && seed % 10 == 2 && g->split_bytes == 0) {
+        miss_split(w);
         heal_and_settle(w);
     }
     if (!w->failed && w->hibernate != USEC_NEVER) {
