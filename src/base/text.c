@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <strings.h>
 
+#include "base/escape.h"
 #include "base/mem.h"
 
 #define UTF8_BOM "\xEF\xBB\xBF" /* U+FEFF in UTF-8 */
@@ -121,14 +122,9 @@ static const struct {
  * invalid byte. */
 static size_t decode_character(struct str s, uint32_t *out)
 {
-    uint8_t c = s.n ? (uint8_t)s.p[0] : 0;
-    size_t n = c < 0x80 ? 1 : c >= 0xF0 ? 4 : c >= 0xE0 ? 3 : 2;
-    *out = 0;
-    if (n > s.n || !str_is_utf8_text(str_view(s.p, n)))
-        return 1;
-    *out = n == 1 ? c : c & (0x7Fu >> n);
-    for (size_t i = 1; i < n; i++)
-        *out = *out << 6 | ((uint8_t)s.p[i] & 0x3Fu);
+    size_t n = s.n > 0 ? escape_next(s, out) : 1;
+    if (s.n == 0 || (n == 1 && *out >= 0x80))
+        *out = 0;
     return n;
 }
 

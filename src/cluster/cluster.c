@@ -433,9 +433,8 @@ static struct cluster *cluster_alloc(const struct cluster_host_conf *conf)
     c->fatal.fn = conf->fatal;
     c->fatal.arg = conf->arg;
     c->worker = conf->worker;
-    c->data_path =
-        conf->data_path != NULL ? mem_dup(conf->data_path, strlen(conf->data_path)) : NULL;
-    c->env = mem_dup(conf->env, strlen(conf->env));
+    c->data_path = mem_dup_text(conf->data_path);
+    c->env = mem_dup_text(conf->env);
     c->links.tls_server = conf->tls_server != NULL ? net_tls_ref(conf->tls_server) : NULL;
     c->links.tls_client = conf->tls_client != NULL ? net_tls_ref(conf->tls_client) : NULL;
     c->id.lock = -1;

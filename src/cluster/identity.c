@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "net/file.h"
 #include "net/random.h"
 
 #define PATH_LEN 4096
@@ -66,24 +67,8 @@ int cluster_file_read(const char *path, const char *name, size_t max, struct buf
 {
     char file_path[PATH_LEN];
     join_path(file_path, path, name, "");
-    int fd = open(file_path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0)
-        return -errno;
-    int r = 0;
     out->n = 0;
-    while (out->n <= max) {
-        uint8_t *p = buf_reserve(out, 4096);
-        ssize_t n = read(fd, p, 4096);
-        if (n < 0 && errno == EINTR)
-            continue;
-        if (n < 0)
-            r = -errno;
-        if (n <= 0)
-            break;
-        out->n += (size_t)n;
-    }
-    close(fd);
-    return r == 0 && out->n > max ? -EFBIG : r;
+    return net_file_read_max(file_path, max, out);
 }
 
 /* The lock lasts until *out_fd is closed.  Returns -EBUSY when another process holds it. */

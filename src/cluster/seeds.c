@@ -231,7 +231,7 @@ static void seed_add(struct cluster *c, const char *text, uint16_t default_port,
 {
     struct seed *s = &c->seeds.seed[c->seeds.count];
     s->c = c;
-    s->text = mem_dup(text, strlen(text));
+    s->text = mem_dup_text(text);
     s->host = str_of(s->text);
     s->port = default_port;
     s->is_srv = is_domain && text[0] == '_'; /* RFC 2782: _service._proto.name */
@@ -251,7 +251,7 @@ void cluster_seeds_init(struct cluster *c, const struct cluster_host_conf *conf)
     if (conf->domain_name != NULL && conf->domain_name[0] != 0)
         seed_add(c, conf->domain_name, net_address_port(&c->addr), true);
     if (conf->advertise_name != NULL)
-        c->seeds.own_name = mem_dup(conf->advertise_name, strlen(conf->advertise_name));
+        c->seeds.own_name = mem_dup_text(conf->advertise_name);
     net_timer_init(&c->seeds.timer, on_resolve_timer, c);
     net_timer_init(&c->seeds.report, on_report_timer, c);
     net_timer_set(c->loop0, &c->seeds.timer, net_loop_now(c->loop0));

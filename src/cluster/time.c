@@ -54,7 +54,7 @@ struct cluster_time *cluster_time_new(const struct cluster_time_conf *conf)
     t->loop = mem_dup(conf->loop, conf->loop_count * sizeof *conf->loop);
     t->worker = conf->worker;
     t->log = conf->log;
-    t->path = mem_dup(conf->path, strlen(conf->path) + 1);
+    t->path = mem_dup_text(conf->path);
     int r = cluster_file_read(t->path, FILE_NAME, sizeof t->text, &file);
     if (r == 0 && !cluster_time_resume(buf_str(&file), wall, &time)) {
         r = -EINVAL;

@@ -9,11 +9,6 @@
 
 #define FAIL(error, ...) (snprintf(error, CODEC_JSON_ERROR_MAX, __VA_ARGS__), false)
 
-static struct str string_read(struct codec_cursor *c)
-{
-    return codec_cursor_bytes(c, codec_cursor_u16(c));
-}
-
 static void put_key(struct buf *b, const char *name)
 {
     buf_printf(b, "%s\"%s\":", b->p[b->n - 1] == '{' ? "" : ",", name);
@@ -47,13 +42,13 @@ void codec_props_to_json(struct str props, struct buf *out)
             buf_printf(out, "%u", codec_cursor_u8(&c));
         } else if (id == CODEC_MQTT_P_CORRELATION_DATA) {
             put_key(out, "correlationDataBase64");
-            codec_json_put_base64(out, string_read(&c));
+            codec_json_put_base64(out, codec_cursor_str16(&c));
         } else if (id == CODEC_MQTT_P_USER_PROPERTY) {
-            (void)string_read(&c);
-            (void)string_read(&c);
+            (void)codec_cursor_str16(&c);
+            (void)codec_cursor_str16(&c);
         } else {
             put_key(out, id == CODEC_MQTT_P_CONTENT_TYPE ? "contentType" : "responseTopic");
-            codec_json_put(out, string_read(&c));
+            codec_json_put(out, codec_cursor_str16(&c));
         }
     }
     put_user_properties(props, out);

@@ -240,7 +240,7 @@ static int backup_to_stdout(const struct ctl_options *o)
 /* Makes the name of a file durable.  Returns an exit code. */
 static int sync_parent(const char *file)
 {
-    char *copy = mem_dup(file, strlen(file));
+    char *copy = mem_dup_text(file);
     char *slash = strrchr(copy, '/');
     if (slash)
         slash[1] = 0;

@@ -317,7 +317,7 @@ int engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
     must(conf->cluster.n <= CLUSTER_MAX);
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = conf->fs;
-    d->path = mem_dup(conf->path, strlen(conf->path));
+    d->path = mem_dup_text(conf->path);
     int r = open_dir(d, conf, out_why);
     if (r != 0) {
         if (r < 0)
@@ -335,7 +335,7 @@ int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **o
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = fs;
-    d->path = mem_dup(path, strlen(path));
+    d->path = mem_dup_text(path);
     int r = read_format(d, out_why);
     if (r == 0)
         r = lock_dir(d, out_why);
@@ -354,7 +354,7 @@ int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = fs;
-    d->path = mem_dup(path, strlen(path));
+    d->path = mem_dup_text(path);
     int r = read_format(d, out_why);
     if (r == 0)
         r = read_node(d, out_why);
@@ -368,7 +368,7 @@ int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why)
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = conf->fs;
-    d->path = mem_dup(conf->path, strlen(conf->path));
+    d->path = mem_dup_text(conf->path);
     int r = read_format(d, out_why);
     if (r == -ENOENT)
         r = check_empty(d, out_why);

@@ -244,7 +244,7 @@ static struct name *name_ensure(struct engine_fs_mem *m, const char *path)
     if (n != NULL)
         return n;
     n = mem_new(sizeof *n);
-    n->path = mem_dup(path, strlen(path));
+    n->path = mem_dup_text(path);
     list_push_back(&m->names, &n->link);
     return n;
 }

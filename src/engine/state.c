@@ -615,7 +615,7 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     struct engine_state *s = mem_new(sizeof *s);
     s->conf = *conf;
     if (conf->dir != NULL)
-        s->conf.dir = s->dir = mem_dup(conf->dir, strlen(conf->dir));
+        s->conf.dir = s->dir = mem_dup_text(conf->dir);
     conf_defaults(&s->conf);
     s->hold_bytes =
         s->conf.hold_bytes_max < HOLD_BYTES_FIRST ? s->conf.hold_bytes_max : HOLD_BYTES_FIRST;

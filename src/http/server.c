@@ -405,7 +405,7 @@ static void on_request(struct evhttp_request *ev, void *arg)
     struct http_request *q = mem_new(sizeof *q);
     q->http = h;
     q->ev = ev;
-    q->path = mem_dup(decoded, strlen(decoded));
+    q->path = mem_dup_text(decoded);
     free(decoded);
     q->has_query = query && evhttp_parse_query_str(query, &q->query) == 0;
     list_push_back(&h->requests, &q->link);
@@ -522,7 +522,7 @@ int http_server_new(struct net_loop *l, const struct http_server_conf *conf, cha
     }
     h->conf.tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
     if (conf->unix_path)
-        h->unix_path = mem_dup(conf->unix_path, strlen(conf->unix_path));
+        h->unix_path = mem_dup_text(conf->unix_path);
     *out_http = h;
     return 0;
 }

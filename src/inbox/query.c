@@ -501,22 +501,12 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
 
 /* --- replies */
 
-static struct str read_sized(struct codec_cursor *c)
-{
-    uint64_t n = codec_cursor_varint(c);
-    if (n > codec_cursor_left(c)) {
-        codec_cursor_fail(c);
-        n = 0;
-    }
-    return codec_cursor_bytes(c, (size_t)n);
-}
-
 bool inbox_fetch_begin(struct str reply, struct inbox_fetch *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
     out->outcome = codec_cursor_u8(&c);
-    (void)read_sized(&c);
-    out->leases = out->outcome == INBOX_FETCH_HAS_LEASES ? read_sized(&c) : STR("");
+    (void)codec_cursor_sized(&c);
+    out->leases = out->outcome == INBOX_FETCH_HAS_LEASES ? codec_cursor_sized(&c) : STR("");
     out->outcome = out->outcome == INBOX_FETCH_HAS_LEASES ? (uint8_t)INBOX_OK : out->outcome;
     out->rest = str_view(c.p, codec_cursor_left(&c));
     out->is_bad = c.bad;
@@ -529,8 +519,8 @@ static bool row_next(struct inbox_fetch *f, struct str *out_key, struct str *out
     struct codec_cursor c = codec_cursor_of(f->rest);
     if (f->rest.n == 0)
         return false;
-    *out_key = read_sized(&c);
-    *out_value = read_sized(&c);
+    *out_key = codec_cursor_sized(&c);
+    *out_value = codec_cursor_sized(&c);
     f->is_bad = c.bad;
     f->rest = str_view(c.p, codec_cursor_left(&c));
     return !c.bad;
@@ -578,8 +568,8 @@ bool inbox_reply_state(struct str reply, struct inbox_state *out)
         out->has_wills = codec_cursor_left(&c) > 1 && c.p[1] != 0;
         return !c.bad;
     }
-    struct codec_cursor in = codec_cursor_of(read_sized(&c));
-    (void)read_sized(&c);
+    struct codec_cursor in = codec_cursor_of(codec_cursor_sized(&c));
+    (void)codec_cursor_sized(&c);
     if (c.bad || !inbox_fields_decode(&in, &f) || !inbox_state_decode(&f, out))
         return false;
     out->has_wills = f.u[INBOX_T_WILL_ID] != 0;

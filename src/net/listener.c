@@ -151,9 +151,8 @@ static void start_stream(struct net_loop *here, const struct handoff *handoff)
     if (handoff->is_proxied || n->conf.tls || n->ws_path) {
         struct net_stream_extra *extra = net_stream_extra(s);
         extra->tls = n->conf.tls ? net_tls_ref(n->conf.tls) : NULL;
-        extra->ws_path = n->ws_path ? mem_dup(n->ws_path, strlen(n->ws_path)) : NULL;
-        extra->ws_protocol =
-            n->ws_protocol ? mem_dup(n->ws_protocol, strlen(n->ws_protocol)) : NULL;
+        extra->ws_path = mem_dup_text(n->ws_path);
+        extra->ws_protocol = mem_dup_text(n->ws_protocol);
         usec_t max = n->conf.limits.handshake_usec_max;
         net_stream_set_timer(s, usec_add(here->now, max ? max : HANDSHAKE_USEC_MAX));
     }
@@ -470,11 +469,6 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
     return 0;
 }
 
-static char *text_dup(const char *z)
-{
-    return z ? mem_dup(z, strlen(z)) : NULL;
-}
-
 int net_listener_new(struct net_loop *accept_loop, const struct net_listener_conf *conf,
                      char out_error[NET_LISTENER_ERROR_MAX], struct net_listener **out_listener)
 {
@@ -489,9 +483,9 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
     (void)net_address_format(&n->bound, bound);
     n->conf = *conf;
     n->accept_loop = accept_loop;
-    n->address = text_dup(conf->address ? conf->address : bound);
-    n->ws_path = text_dup(conf->ws_path);
-    n->ws_protocol = text_dup(conf->ws_protocol);
+    n->address = mem_dup_text(conf->address ? conf->address : bound);
+    n->ws_path = mem_dup_text(conf->ws_path);
+    n->ws_protocol = mem_dup_text(conf->ws_protocol);
     n->conf.tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
     n->loop = mem_dup(conf->loop, conf->loop_count * sizeof *n->loop);
     n->loop_connections = mem_new(conf->loop_count * sizeof *n->loop_connections);

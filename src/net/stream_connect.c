@@ -12,11 +12,6 @@
 
 #define CONNECT_USEC_MAX (10 * USEC_SEC)
 
-static char *text_dup(const char *z)
-{
-    return z ? mem_dup(z, strlen(z)) : NULL;
-}
-
 /* Creates a stream in `stage`.  Later events take it through the stages that conf requires. */
 static struct net_stream *outgoing_stream_new(struct net_loop *l, int fd,
                                               const struct net_stream_conf *conf,
@@ -30,9 +25,9 @@ static struct net_stream *outgoing_stream_new(struct net_loop *l, int fd,
     s->stage = (uint8_t)stage;
     struct net_stream_extra *extra = net_stream_extra(s);
     extra->tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
-    extra->tls_name = text_dup(conf->tls_name);
-    extra->ws_path = text_dup(conf->ws_path);
-    extra->ws_protocol = text_dup(conf->ws_protocol);
+    extra->tls_name = mem_dup_text(conf->tls_name);
+    extra->ws_path = mem_dup_text(conf->ws_path);
+    extra->ws_protocol = mem_dup_text(conf->ws_protocol);
     usec_t max = conf->connect_usec_max ? conf->connect_usec_max : CONNECT_USEC_MAX;
     net_stream_set_timer(s, usec_add(l->now, max));
     net_stream_update_events(s);

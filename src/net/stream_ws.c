@@ -36,7 +36,7 @@ void net_stream_ws_begin(struct net_stream *s)
     net_ws_request(&request, extra->tls_name ? extra->tls_name : host, extra->ws_path,
                    extra->ws_protocol, expected_accept);
     mem_free(extra->ws_protocol); /* from now on: the expected Sec-WebSocket-Accept */
-    extra->ws_protocol = mem_dup(expected_accept, strlen(expected_accept));
+    extra->ws_protocol = mem_dup_text(expected_accept);
     if (!send_now(s, &request))
         net_stream_end(s, NET_STREAM_END_ERROR, -EPIPE);
     buf_deinit(&request);

@@ -196,7 +196,7 @@ static int cluster_settings_open(const struct node_conf *c, struct cluster_setti
                                  char error[NODE_ERROR_MAX])
 {
     char why[CLUSTER_HOST_ERROR_MAX] = "";
-    *s = (struct cluster_settings){.seeds = mem_dup(c->cluster_seeds, strlen(c->cluster_seeds))};
+    *s = (struct cluster_settings){.seeds = mem_dup_text(c->cluster_seeds)};
     net_address_join(c->api_host, (uint16_t)c->api_port, s->api, sizeof s->api);
     s->conf = (struct cluster_host_conf){
         .env = c->cluster_env,

@@ -72,7 +72,7 @@ struct node_conf_tenant *node_conf_tenant_ensure(struct node_conf *c, struct str
     struct node_conf_tenant *t = &c->tenant[c->tenant_count++];
     memset(t, 0, sizeof *t);
     t->name = mem_dup(name.p, name.n);
-    t->origin = mem_dup(where, strlen(where));
+    t->origin = mem_dup_text(where);
     node_keys_init(&node_keys_tenant, t);
     t->settings = mem_new(sizeof *t->settings);
     session_settings_init(t->settings);
@@ -93,7 +93,7 @@ static void listener_init(struct node_conf_listener *l, const char *where)
 {
     memset(l, 0, sizeof *l);
     node_keys_init(&node_keys_listener, l);
-    l->origin = mem_dup(where, strlen(where));
+    l->origin = mem_dup_text(where);
 }
 
 static void listener_deinit(struct node_conf_listener *l)
@@ -173,7 +173,7 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
     }
     node_conf_check_text(c, where, k, c, text);
     mem_free(c->origin[i]);
-    c->origin[i] = mem_dup(where, strlen(where));
+    c->origin[i] = mem_dup_text(where);
     c->rank[i] = (uint8_t)rank;
 }
 

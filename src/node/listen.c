@@ -135,8 +135,8 @@ static int listener_add(struct node *n, const struct node_conf *c,
         mem_grow(n->listener, &n->listener_cap, n->listener_count + 1, sizeof *n->listener);
     n->listener[n->listener_count++] =
         (struct node_listener){.settings_text = listener_settings_text(c, l),
-                               .origin = mem_dup(l->origin, strlen(l->origin)),
-                               .address = mem_dup(l->address, strlen(l->address)),
+                               .origin = mem_dup_text(l->origin),
+                               .address = mem_dup_text(l->address),
                                .tls = tls,
                                .broker_index = SIZE_MAX};
     return 0;

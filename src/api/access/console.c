@@ -59,7 +59,7 @@ static void load_file(struct api *api, const char *dir, const char *name, const 
         n = fread(buf_reserve(&file->text, 65536), 1, 65536, f);
     fclose(f);
     snprintf(path, sizeof path, "%s%s", dir, name);
-    file->path = mem_dup(path, strlen(path));
+    file->path = mem_dup_text(path);
     snprintf(file->etag, sizeof file->etag, "\"%016llx\"",
              (unsigned long long)hash_bytes(file->text.p, file->text.n, 0));
 }

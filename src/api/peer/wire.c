@@ -169,25 +169,14 @@ void api_peer_item_put(struct buf *b, struct str client, struct str json)
     buf_put_sized(b, json);
 }
 
-/* Reads a varint length and that many bytes. */
-static struct str read_sized(struct codec_cursor *c)
-{
-    uint64_t n = codec_cursor_varint(c);
-    if (n > codec_cursor_left(c)) {
-        codec_cursor_fail(c);
-        n = 0;
-    }
-    return codec_cursor_bytes(c, (size_t)n);
-}
-
 /* Takes the next item from *rest. */
 bool api_peer_item_next(struct str *rest, struct api_peer_item *out)
 {
     struct codec_cursor c = codec_cursor_of(*rest);
     if (rest->n == 0)
         return false;
-    out->client = read_sized(&c);
-    out->json = read_sized(&c);
+    out->client = codec_cursor_sized(&c);
+    out->json = codec_cursor_sized(&c);
     *rest = str_view(c.p, codec_cursor_left(&c));
     return !c.bad;
 }
