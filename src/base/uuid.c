@@ -1,7 +1,7 @@
 /* UUIDs (RFC 9562).  SPDX-License-Identifier: Apache-2.0 */
 #include "base/uuid.h"
 
-static const char hex[] = "0123456789abcdef";
+#include "base/hex.h"
 
 bool uuid_is_zero(const struct uuid *u)
 {
@@ -28,19 +28,9 @@ void uuid_format(const struct uuid *u, char out[UUID_TEXT])
     for (unsigned i = 0; i < 16; i++) {
         if (dash_before(i))
             *out++ = '-';
-        *out++ = hex[u->b[i] >> 4];
-        *out++ = hex[u->b[i] & 15];
+        hex_format(&u->b[i], 1, out);
+        out += 2;
     }
-    *out = 0;
-}
-
-static int nibble(char c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    if (c >= 'a' && c <= 'f')
-        return c - 'a' + 10;
-    return c >= 'A' && c <= 'F' ? c - 'A' + 10 : -1;
 }
 
 bool uuid_parse(struct str s, struct uuid *out)
@@ -52,10 +42,8 @@ bool uuid_parse(struct str s, struct uuid *out)
     for (unsigned i = 0; i < 16; i++) {
         if (dash_before(i) && *p++ != '-')
             return false;
-        int hi = nibble(p[0]), lo = nibble(p[1]);
-        if (hi < 0 || lo < 0)
+        if (!hex_parse(str_view(p, 2), &u.b[i]))
             return false;
-        u.b[i] = (uint8_t)(hi << 4 | lo);
         p += 2;
     }
     *out = u;

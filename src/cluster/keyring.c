@@ -17,6 +17,7 @@
 #include <errno.h>
 
 #include "base/crc.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "cluster/admin_state.h"
 #include "cluster/cluster_priv.h"
@@ -45,25 +46,9 @@ struct pending_call { /* the call that carries a change to one member */
     struct uuid peer;
 };
 
-static int hex_digit_value(char c)
-{
-    if (c >= '0' && c <= '9')
-        return c - '0';
-    c = (char)(c | 0x20);
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 bool cluster_key_parse(struct str text, uint8_t out[CLUSTER_KEY_LEN])
 {
-    if (text.n != (size_t)2 * CLUSTER_KEY_LEN)
-        return false;
-    for (size_t i = 0; i < CLUSTER_KEY_LEN; i++) {
-        int hi = hex_digit_value(text.p[2 * i]), lo = hex_digit_value(text.p[2 * i + 1]);
-        if (hi < 0 || lo < 0)
-            return false;
-        out[i] = (uint8_t)(hi << 4 | lo);
-    }
-    return true;
+    return text.n == (size_t)2 * CLUSTER_KEY_LEN && hex_parse(text, out);
 }
 
 uint8_t cluster_key_id(const uint8_t key[CLUSTER_KEY_LEN])
@@ -78,21 +63,11 @@ static void fingerprint_compute(const uint8_t *key, uint8_t out[FINGERPRINT_LEN]
     memcpy(out, derived, FINGERPRINT_LEN);
 }
 
-static void fingerprint_format(const uint8_t *fingerprint, char out[CLUSTER_KEY_FINGERPRINT])
-{
-    static const char digit[] = "0123456789abcdef";
-    for (size_t i = 0; i < FINGERPRINT_LEN; i++) {
-        out[2 * i] = digit[fingerprint[i] >> 4];
-        out[2 * i + 1] = digit[fingerprint[i] & 15];
-    }
-    out[(size_t)2 * FINGERPRINT_LEN] = 0;
-}
-
 void cluster_key_fingerprint(const uint8_t key[CLUSTER_KEY_LEN], char out[CLUSTER_KEY_FINGERPRINT])
 {
     uint8_t fingerprint[FINGERPRINT_LEN];
     fingerprint_compute(key, fingerprint);
-    fingerprint_format(fingerprint, out);
+    hex_format(fingerprint, FINGERPRINT_LEN, out);
 }
 
 /* --- the keyring of this node --- */
@@ -227,7 +202,8 @@ size_t cluster_keyring_list(const struct cluster_view *s,
         for (size_t i = 0; str_eq(r->key, STR(ROW_KEY)) && (i + 1) * FINGERPRINT_LEN <= r->value.n;
              i++) {
             char fingerprint[CLUSTER_KEY_FINGERPRINT];
-            fingerprint_format((const uint8_t *)r->value.p + i * FINGERPRINT_LEN, fingerprint);
+            hex_format((const uint8_t *)r->value.p + i * FINGERPRINT_LEN, FINGERPRINT_LEN,
+                       fingerprint);
             struct cluster_keyring_key *k = key_list_ensure(out, &count, fingerprint);
             if (k == NULL)
                 continue;
@@ -442,17 +418,11 @@ static void origin_format(const struct cluster_host_key *key, size_t count, char
     }
 }
 
-static void put_hex(struct buf *b, const uint8_t *p, size_t n)
-{
-    for (size_t i = 0; i < n; i++)
-        buf_printf(b, "%02x", p[i]);
-}
-
 void cluster_keyring_format(const struct keyring *k, struct buf *out)
 {
     buf_printf(out, "origin %s\n", k->origin);
     for (size_t i = 0; i < k->count; i++) {
-        put_hex(out, k->key[i].bytes, CLUSTER_KEY_LEN);
+        hex_put(out, str_view(k->key[i].bytes, CLUSTER_KEY_LEN));
         buf_put_u8(out, '\n');
     }
 }

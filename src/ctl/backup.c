@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/hex.h"
 #include "base/mem.h"
 #include "base/usec.h"
 #include "codec/cursor.h"
@@ -78,8 +79,7 @@ static bool advance_cursor(struct backup *b)
     }
     b->after.n = 0;
     buf_put_str(&b->after, STR("after: "));
-    for (size_t i = 0; i < key.n && !c.bad; i++)
-        buf_printf(&b->after, "%02x", (uint8_t)key.p[i]);
+    hex_put(&b->after, key);
     buf_put_u8(&b->after, 0);
     return !c.bad;
 }

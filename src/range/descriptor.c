@@ -3,6 +3,7 @@
  *
  * Unknown fields are skipped, so that newer versions may add fields. A record with too many members
  * is refused. Decoding allocates no memory. */
+#include "base/hex.h"
 #include "range/descriptor.h"
 
 enum {
@@ -172,42 +173,20 @@ int range_descriptor_decode(struct str record, struct range_descriptor *out)
     return c.bad || !range_bounds_is_valid(&out->bounds) ? RANGE_DESCRIPTOR_E_BAD : 0;
 }
 
-/* Writes exactly 16 hexadecimal digits, without a NUL. */
-static void put_hex(char *at, uint64_t v)
-{
-    for (int i = 15; i >= 0; i--, v >>= 4)
-        at[i] = "0123456789abcdef"[v & 15];
-}
-
-/* Reads exactly 16 lowercase hexadecimal digits. */
-static bool parse_hex(const char *p, uint64_t *out)
-{
-    uint64_t v = 0;
-    for (int i = 0; i < 16; i++) {
-        unsigned d = p[i] >= '0' && p[i] <= '9'   ? (unsigned)(p[i] - '0')
-                     : p[i] >= 'a' && p[i] <= 'f' ? (unsigned)(p[i] - 'a') + 10
-                                                  : 16;
-        if (d > 15)
-            return false;
-        v = v << 4 | d;
-    }
-    *out = v;
-    return true;
-}
-
 void range_id_format(struct range_id id, char out[RANGE_ID_TEXT])
 {
-    put_hex(out, id.epoch);
+    hex_format_u64(id.epoch, out);
     out[16] = '-';
-    put_hex(out + 17, id.id);
+    hex_format_u64(id.id, out + 17);
     out[33] = '\0';
 }
 
 bool range_id_parse(struct str s, struct range_id *out)
 {
     struct range_id id;
-    if (s.n != RANGE_ID_TEXT - 1 || s.p[16] != '-' || !parse_hex(s.p, &id.epoch) ||
-        !parse_hex(s.p + 17, &id.id))
+    if (s.n != RANGE_ID_TEXT - 1 || s.p[16] != '-' ||
+        !hex_parse_u64(str_view(s.p, 16), &id.epoch) ||
+        !hex_parse_u64(str_view(s.p + 17, 16), &id.id))
         return false;
     *out = id;
     return true;

@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/route_priv.h"
 
+#include "base/hex.h"
 #include "base/mem.h"
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
@@ -240,8 +241,7 @@ static struct dist_route route_of_live_sessions(struct stores_client *c,
 {
     const struct stores_conf *conf = &c->stores->conf;
     bool is_member = r->group.n > 0;
-    for (unsigned i = 0; i < 16; i++) /* in hexadecimal, as client identifiers have no NUL */
-        conn_id[i] = "0123456789abcdef"[r->conn_id >> (60 - 4 * i) & 15];
+    hex_format_u64(r->conn_id, conn_id); /* client identifiers have no NUL */
     return (struct dist_route){
         .tenant = r->tenant,
         .filter = r->filter,

@@ -15,6 +15,7 @@
 
 #include "api/access/access_priv.h"
 #include "base/hash.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "codec/json_schema.h"
 #include "contact/times.h"
@@ -259,8 +260,7 @@ static void session_begin(struct api_request *req, struct str user, struct str s
     if (api->logins->session_count >= SESSIONS_MAX)
         session_end(api, least_recent_session(api));
     net_random_bytes(key, sizeof key);
-    for (size_t i = 0; i < sizeof key; i++)
-        snprintf(s->key + 2 * i, 3, "%02x", key[i]);
+    hex_format(key, sizeof key, s->key);
     s->user = str_dup(user);
     s->secret = str_dup(secret);
     s->created_at = s->used_at = loop_now(api);

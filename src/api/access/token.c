@@ -135,7 +135,7 @@ static int load_tokens(const char *file, struct api_tokens **tokens, char out_er
     struct api_tokens *fresh = mem_new(sizeof *fresh);
     struct buf text = {0};
     char why[TEXT_ERROR_MAX];
-    fresh->file = mem_dup(file, strlen(file));
+    fresh->file = mem_dup_text(file);
     int r = net_file_read_text(file, &text, why);
     if (r)
         snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);

@@ -13,6 +13,7 @@
 
 #include "api/cluster/cluster_priv.h"
 #include "api/peer/peer_priv.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "kv/kv.h"
@@ -133,7 +134,7 @@ static bool require_backup(struct api_request *req, struct kv_copy_stores *store
 {
     if (!require_stores(req, stores))
         return false;
-    if (api_hex_parse(api_header(req, "backup_id"), out_id))
+    if (hex_parse_u64(api_header(req, "backup_id"), out_id))
         return true;
     api_reply_text(req, 400, "backup_id is not an id as in the answer of POST /backup");
     return false;
@@ -405,7 +406,7 @@ static struct api_restore *restore_claim(struct api_request *req)
 {
     struct api_restore *r = req->api->restore;
     uint64_t id;
-    if (!r || r->request || !api_hex_parse(api_header(req, "restore_id"), &id) || id != r->id) {
+    if (!r || r->request || !hex_parse_u64(api_header(req, "restore_id"), &id) || id != r->id) {
         api_reply_text(req, 409, "this restore does not run on this node: begin it again");
         return NULL;
     }

@@ -3,6 +3,7 @@
  * Ranges with a replica on this node are shown exactly; others as their leader last published them.
  * A change with a version applies only if the range still has that version. */
 #include "api/cluster/cluster_priv.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "kv/kv.h"
@@ -127,8 +128,7 @@ static void put_hex_key(struct buf *b, const char *name, struct str key, bool is
         return;
     }
     buf_put_u8(b, '"');
-    for (size_t i = 0; i < key.n; i++)
-        buf_printf(b, "%02x", (uint8_t)key.p[i]);
+    hex_put(b, key);
     buf_put_u8(b, '"');
 }
 

@@ -175,8 +175,6 @@ struct kv_range_id;
 void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT]);
 must_use bool api_range_parse(struct str s, struct kv_range_id *out);
 
-/* Convert lower-case hexadecimal text to a number, or to bytes. */
-must_use bool api_hex_parse(struct str s, uint64_t *out);
 must_use bool api_hex_decode(struct str s, struct buf *out);
 
 /* ---- alarm.c ---- */

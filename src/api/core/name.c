@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include "api/core/core_priv.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "cluster/admin_state.h"
 #include "cluster/cluster.h"
@@ -87,33 +88,18 @@ void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT])
              (unsigned long long)id->id);
 }
 
-bool api_hex_parse(struct str s, uint64_t *out)
-{
-    *out = 0;
-    for (size_t i = 0; i < s.n; i++) {
-        char c = s.p[i];
-        unsigned v = c >= '0' && c <= '9'   ? (unsigned)(c - '0')
-                     : c >= 'a' && c <= 'f' ? (unsigned)(c - 'a' + 10)
-                                            : 16;
-        if (v > 15)
-            return false;
-        *out = *out << 4 | v;
-    }
-    return true;
-}
-
 bool api_range_parse(struct str s, struct kv_range_id *out)
 {
     return s.n == API_RANGE_TEXT - 1 && s.p[16] == '-' &&
-           api_hex_parse(str_view(s.p, 16), &out->epoch) &&
-           api_hex_parse(str_view(s.p + 17, 16), &out->id);
+           hex_parse_u64(str_view(s.p, 16), &out->epoch) &&
+           hex_parse_u64(str_view(s.p + 17, 16), &out->id);
 }
 
 bool api_hex_decode(struct str hex, struct buf *out)
 {
     uint64_t byte;
     size_t i = 0;
-    for (; i + 1 < hex.n && api_hex_parse(str_view(hex.p + i, 2), &byte); i += 2)
+    for (; i + 1 < hex.n && hex_parse_u64(str_view(hex.p + i, 2), &byte); i += 2)
         buf_put_u8(out, (uint8_t)byte);
     return i == hex.n;
 }

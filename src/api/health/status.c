@@ -7,6 +7,7 @@
 #include "api/cluster/cluster_priv.h"
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "broker/broker.h"
 #include "cluster/admin_state.h"
@@ -259,7 +260,7 @@ static void auth_files_alarm(struct status *s, const struct codec_json *facts, c
     uint64_t salt;
     if (!s->request->api)
         return;
-    if (!hex.n || !api_hex_parse(hex, &salt)) /* a node of an older version */
+    if (!hex.n || !hex_parse_u64(hex, &salt)) /* a node of an older version */
         return;
     for (unsigned i = 0; i < countof(row); i++) {
         char tag[API_FILES_TAG], what[256];

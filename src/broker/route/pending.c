@@ -6,6 +6,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/route/pending_priv.h"
 
+#include "base/hex.h"
 #include "base/mem.h"
 #include "dist/index.h"
 
@@ -44,8 +45,7 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
     p->filter = str_view(p->bytes, filter.n);
     p->tenant = tenant->name;
     p->number = atomic_fetch_add_explicit(&b->pending_last, 1, memory_order_acq_rel) + 1;
-    for (unsigned i = 0; i < sizeof(p->name); i++)
-        p->name[i] = "0123456789abcdef"[p->number >> (60 - 4 * i) & 15];
+    hex_format_u64(p->number, p->name);
     struct dist_route r = route_of(p);
     /* Fails for an invalid filter, which matches nothing. */
     int ignored = dist_index_add(l->route.pending_subs, DIST_OWNER_HOST, &r, /*member_max=*/0);

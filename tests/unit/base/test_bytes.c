@@ -2,6 +2,7 @@
 #include "base/arena.h"
 #include "base/buf.h"
 #include "base/crc.h"
+#include "base/hex.h"
 #include "base/mem.h"
 #include "base/uuid.h"
 #include "unit/base/suites.h"
@@ -147,6 +148,24 @@ START_TEST(crc32c_known_answers)
 }
 END_TEST
 
+START_TEST(hex_digits)
+{
+    struct buf b = {0};
+    uint8_t bytes[2];
+    uint64_t v;
+    char text[17] = "";
+    hex_put(&b, STR("\x0f\xa0"));
+    ck_assert(str_eq(buf_str(&b), STR("0fa0")));
+    buf_deinit(&b);
+    ck_assert(hex_parse(STR("0Fa0"), bytes) && bytes[0] == 0x0F && bytes[1] == 0xA0);
+    ck_assert(!hex_parse(STR("0fa"), bytes) && !hex_parse(STR("0g"), bytes));
+    hex_format_u64(0x0123456789ABCDEF, text);
+    ck_assert_str_eq(text, "0123456789abcdef");
+    ck_assert(hex_parse_u64(str_of(text), &v) && v == 0x0123456789ABCDEF);
+    ck_assert(!hex_parse_u64(STR("A"), &v) && !hex_parse_u64(STR("-1"), &v));
+}
+END_TEST
+
 START_TEST(uuid_text)
 {
     uint8_t random[16];
@@ -174,6 +193,7 @@ Suite *suite_bytes(void)
     tcase_add_test(t, texts_are_copied);
     tcase_add_test(t, buf_puts);
     tcase_add_test(t, crc32c_known_answers);
+    tcase_add_test(t, hex_digits);
     tcase_add_test(t, uuid_text);
     suite_add_tcase(s, t);
     return s;
