@@ -1,6 +1,7 @@
 /* A 128-bit identifier of a node, store or replica.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/hash.h"
 #include "base/str.h"
 
 #define UUID_TEXT 37 /* 36 characters and NUL */
@@ -12,6 +13,11 @@ struct uuid {
 static inline bool uuid_eq(const struct uuid *a, const struct uuid *b)
 {
     return memcmp(a->b, b->b, 16) == 0;
+}
+
+static inline uint64_t uuid_hash(const struct uuid *u)
+{
+    return hash_bytes(u->b, sizeof u->b, 0);
 }
 
 static inline int uuid_cmp(const struct uuid *a, const struct uuid *b)

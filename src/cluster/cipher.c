@@ -65,11 +65,6 @@ static bool sender_eq(const void *item, const void *key)
     return uuid_eq(&((const struct sender *)item)->uuid, key);
 }
 
-static uint64_t uuid_hash(const struct uuid *u)
-{
-    return hash_bytes(u->b, sizeof u->b, 0);
-}
-
 uint32_t cluster_cipher_label(struct str env)
 {
     return crc_update(0, env.p, env.n);

@@ -311,13 +311,19 @@ static int open_dir(struct engine_dir *d, const struct engine_dir_conf *conf, st
     return r;
 }
 
+static struct engine_dir *dir_new(struct engine_fs fs, const char *path)
+{
+    struct engine_dir *d = mem_new(sizeof *d);
+    d->fs = fs;
+    d->path = mem_dup_text(path);
+    return d;
+}
+
 int engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
                     struct buf *out_why)
 {
     must(conf->cluster.n <= CLUSTER_MAX);
-    struct engine_dir *d = mem_new(sizeof *d);
-    d->fs = conf->fs;
-    d->path = mem_dup_text(conf->path);
+    struct engine_dir *d = dir_new(conf->fs, conf->path);
     int r = open_dir(d, conf, out_why);
     if (r != 0) {
         if (r < 0)
@@ -333,9 +339,7 @@ int engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
 int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **out,
                     struct buf *out_why)
 {
-    struct engine_dir *d = mem_new(sizeof *d);
-    d->fs = fs;
-    d->path = mem_dup_text(path);
+    struct engine_dir *d = dir_new(fs, path);
     int r = read_format(d, out_why);
     if (r == 0)
         r = lock_dir(d, out_why);
@@ -352,9 +356,7 @@ int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **o
 int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *out,
                             struct buf *out_why)
 {
-    struct engine_dir *d = mem_new(sizeof *d);
-    d->fs = fs;
-    d->path = mem_dup_text(path);
+    struct engine_dir *d = dir_new(fs, path);
     int r = read_format(d, out_why);
     if (r == 0)
         r = read_node(d, out_why);
@@ -366,9 +368,7 @@ int engine_dir_read_node_id(struct engine_fs fs, const char *path, struct uuid *
 
 int engine_dir_check(const struct engine_dir_conf *conf, struct buf *out_why)
 {
-    struct engine_dir *d = mem_new(sizeof *d);
-    d->fs = conf->fs;
-    d->path = mem_dup_text(conf->path);
+    struct engine_dir *d = dir_new(conf->fs, conf->path);
     int r = read_format(d, out_why);
     if (r == -ENOENT)
         r = check_empty(d, out_why);

@@ -24,11 +24,6 @@ static bool peer_eq(const void *item, const void *key)
     return uuid_eq(&((const struct gossip_peer *)item)->pub.uuid, key);
 }
 
-static uint64_t uuid_hash(const struct uuid *u)
-{
-    return hash_bytes(u->b, sizeof u->b, 0);
-}
-
 uint64_t gossip_member_subject(const struct uuid *u)
 {
     return hash_bytes(u->b, sizeof u->b, 1);

@@ -125,11 +125,6 @@ static bool owner_eq(const void *item, const void *key)
     return uuid_eq(&((const struct table_owner *)item)->uuid, key);
 }
 
-static uint64_t uuid_hash(const struct uuid *u)
-{
-    return hash_bytes(u->b, sizeof u->b, 0);
-}
-
 struct table_owner *gossip_table_owner_find(const struct gossip_table *t, const struct uuid *uuid)
 {
     return map_find(&t->owners, uuid_hash(uuid), owner_eq, uuid);

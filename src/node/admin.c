@@ -11,11 +11,6 @@
 
 #define NODE_API_SOCKET "/run/bilrost/api.sock" /* the default in conf.def */
 
-static const char *null_if_empty(const char *text)
-{
-    return text[0] ? text : NULL;
-}
-
 static void put_not_ready_reasons(void *arg, struct buf *why)
 {
     node_health_reasons(arg, why);
@@ -66,7 +61,7 @@ bool node_admin_is_socket_skipped(const struct node_conf *c)
 static const char *socket_path(struct node *n)
 {
     if (!node_admin_is_socket_skipped(n->conf))
-        return null_if_empty(n->conf->api_socket);
+        return node_null_if_empty(n->conf->api_socket);
     log_line(n->log, LOG_LEVEL_NOTICE, "node.api.socket",
              "no unix socket for the admin API: there is no directory for %s", NODE_API_SOCKET);
     return NULL;
@@ -91,17 +86,17 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .env = c->cluster_env,
         .version = n->version,
         .node = n->uuid,
-        .data_path = null_if_empty(c->data_dir),
+        .data_path = node_null_if_empty(c->data_dir),
         .durability = c->data_dir[0] ? c->durability : "memory",
         .data_format = &n->format.state,
         .memory_limit = n->memory_limit,
         .address = c->api_host[0] ? address : NULL,
         .unix_path = socket_path(n),
-        .unix_group = null_if_empty(c->api_group),
-        .token_file = null_if_empty(c->api_tokens),
+        .unix_group = node_null_if_empty(c->api_group),
+        .token_file = node_null_if_empty(c->api_tokens),
         .tls = n->api_tls,
         .worker = n->worker,
-        .console_dir = null_if_empty(c->console_dir),
+        .console_dir = node_null_if_empty(c->console_dir),
         .console_names = c->console_names,
         .body_bytes_max = (size_t)c->api_content_max,
         .connection_count_max = (size_t)c->api_connection_max,

@@ -5,11 +5,6 @@
 #include "base/mem.h"
 #include "node/node_priv.h"
 
-static const char *null_if_empty(const char *text)
-{
-    return text[0] ? text : NULL;
-}
-
 /* Loads each item of the key `plugins`, which is "FILE" or "FILE=SETTINGS". */
 int node_plugins_open(const struct node_conf *c, struct auth_plugins *plugins, bool is_trial,
                       char error[NODE_ERROR_MAX])
@@ -61,8 +56,8 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
         .cache_usec = (usec_t)c->http_cache_seconds * USEC_SEC,
         .service = n->http,
     };
-    struct auth_conf conf = {.password_file = null_if_empty(c->password_file),
-                             .acl_file = null_if_empty(c->acl_file),
+    struct auth_conf conf = {.password_file = node_null_if_empty(c->password_file),
+                             .acl_file = node_null_if_empty(c->acl_file),
                              .acl = acl,
                              .acl_count = count,
                              .jwt = c->jwt_keys[0] ? &jwt : NULL,

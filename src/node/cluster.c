@@ -17,11 +17,6 @@
 #define KEYS_MAX CLUSTER_KEYRING_MAX
 #define SEEDS_MAX 256
 
-static const char *null_if_empty(const char *text)
-{
-    return text[0] ? text : NULL;
-}
-
 static int outcome_from_cluster_error(int r)
 {
     switch (-r) {
@@ -88,9 +83,9 @@ static int rpc_tls_new(const struct node_conf *c, bool is_server, char error[NOD
     char why[NET_TLS_ERROR_MAX];
     struct net_tls_conf conf = {
         .is_server = is_server,
-        .cert_file = null_if_empty(c->rpc_cert),
-        .key_file = null_if_empty(c->rpc_key),
-        .ca_file = null_if_empty(c->rpc_ca),
+        .cert_file = node_null_if_empty(c->rpc_cert),
+        .key_file = node_null_if_empty(c->rpc_key),
+        .ca_file = node_null_if_empty(c->rpc_ca),
         .verify = NET_TLS_VERIFY_REQUIRED,
         .version_min = "1.3",
     };
@@ -181,8 +176,8 @@ static int hosts_resolve(const struct node_conf *c, struct cluster_settings *s,
     if (r)
         return r;
     s->conf.host = s->host.listen;
-    s->conf.rpc_host = null_if_empty(s->rpc_host.listen);
-    s->conf.advertise_host = null_if_empty(c->cluster_advertise_host);
+    s->conf.rpc_host = node_null_if_empty(s->rpc_host.listen);
+    s->conf.advertise_host = node_null_if_empty(c->cluster_advertise_host);
     if (s->host.name && !s->conf.advertise_host) {
         s->conf.advertise_host = s->host.address;
         s->conf.advertise_name = s->host.name;
@@ -202,7 +197,7 @@ static int cluster_settings_open(const struct node_conf *c, struct cluster_setti
         .env = c->cluster_env,
         .port = (uint16_t)c->cluster_port,
         .advertise_port = (uint16_t)c->cluster_advertise_port,
-        .domain_name = null_if_empty(c->cluster_domain),
+        .domain_name = node_null_if_empty(c->cluster_domain),
         .seed = s->seed,
         .rpc_port = (uint16_t)c->rpc_port,
         .key = s->key,

@@ -39,11 +39,6 @@ int node_outcome_from_errno(int r)
     }
 }
 
-static const char *null_if_empty(const char *text)
-{
-    return text[0] ? text : NULL;
-}
-
 static bool is_tls(const struct node_conf_listener *l)
 {
     return strcmp(l->kind, "tls") == 0 || strcmp(l->kind, "wss") == 0;
@@ -82,15 +77,15 @@ static int listener_tls_new(const struct node *n, const struct node_conf_listene
         .is_server = true,
         .cert_file = l->cert,
         .key_file = l->key,
-        .alt_cert_file = null_if_empty(l->alt_cert),
+        .alt_cert_file = node_null_if_empty(l->alt_cert),
         .alt_key_file = l->alt_key,
-        .ca_file = null_if_empty(l->ca),
-        .crl_file = null_if_empty(l->crl),
+        .ca_file = node_null_if_empty(l->ca),
+        .crl_file = node_null_if_empty(l->crl),
         .verify = strcmp(l->client_auth, "REQUIRE") == 0    ? NET_TLS_VERIFY_REQUIRED
                   : strcmp(l->client_auth, "OPTIONAL") == 0 ? NET_TLS_VERIFY_OPTIONAL
                                                             : NET_TLS_VERIFY_NONE,
         .version_min = l->tls_min,
-        .ciphers = null_if_empty(l->ciphers),
+        .ciphers = node_null_if_empty(l->ciphers),
         .alpn = strcmp(l->kind, "tls") == 0 ? "mqtt" : "http/1.1",
         .name = name,
         .name_count = count,
@@ -229,7 +224,7 @@ static void net_conf_init(struct node *n, const struct node_conf *c,
         .kind = is_unix ? NET_LISTENER_UNIX : NET_LISTENER_TCP,
         .address = l->address,
         .unix_mode = (unsigned)strtoul(l->unix_mode, NULL, 8),
-        .unix_group = null_if_empty(l->unix_group),
+        .unix_group = node_null_if_empty(l->unix_group),
         .ws_path = is_ws ? l->path : NULL,
         .ws_protocol = is_ws ? WS_PROTOCOLS : NULL,
         .connection_count_max = (size_t)l->connection_max,

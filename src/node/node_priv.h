@@ -236,3 +236,8 @@ void node_admin_reload_finish(struct node *n, bool is_applied, struct buf *repor
 
 /* Converts -errno to an enum node_outcome. */
 int node_outcome_from_errno(int r);
+
+static inline const char *node_null_if_empty(const char *text)
+{
+    return text[0] ? text : NULL;
+}
