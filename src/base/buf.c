@@ -28,6 +28,13 @@ void buf_deinit(struct buf *b)
     b->n = b->cap = 0;
 }
 
+void buf_wipe(struct buf *b)
+{
+    if (b->n > 0)
+        explicit_bzero(b->p, b->n);
+    buf_deinit(b);
+}
+
 void buf_drop(struct buf *b, size_t n)
 {
     must(n <= b->n);

@@ -17,6 +17,9 @@ uint8_t *buf_reserve(struct buf *b, size_t n);
 
 void buf_deinit(struct buf *b);
 
+/* Like buf_deinit, but first overwrites the content, which may be a secret. */
+void buf_wipe(struct buf *b);
+
 /* Removes the first n bytes and moves the rest to the front. */
 void buf_drop(struct buf *b, size_t n);
 

@@ -45,9 +45,7 @@ static bool piped_line_read(char line[PASSWORD_MAX])
     if (raw)
         explicit_bzero(raw, cap);
     free(raw);
-    if (text.n)
-        explicit_bzero(text.p, text.n);
-    buf_deinit(&text);
+    buf_wipe(&text);
     return is_valid;
 }
 

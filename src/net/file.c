@@ -43,8 +43,6 @@ int net_file_read_text(const char *path, struct buf *out, char out_error[TEXT_ER
         snprintf(out_error, TEXT_ERROR_MAX, "%s", strerrordesc_np(-r));
     else
         r = text_decode(buf_str(&bytes), out, out_error);
-    if (bytes.n) /* the content may be a password or a key */
-        explicit_bzero(bytes.p, bytes.n);
-    buf_deinit(&bytes);
+    buf_wipe(&bytes); /* the content may be a password or a key */
     return r;
 }

@@ -67,9 +67,7 @@ bool net_key_file_is_binary(const char *path, bool wants_private_key, char out_w
     if (net_file_read(path, &bytes) == 0 && bytes.n > 0 && bytes.p[0] == DER_SEQUENCE)
         format = format_of(buf_str(&bytes), wants_private_key);
     ERR_clear_error();
-    if (bytes.n)
-        explicit_bzero(bytes.p, bytes.n);
-    buf_deinit(&bytes);
+    buf_wipe(&bytes);
     if (format.name)
         snprintf(out_why, TEXT_ERROR_MAX,
                  "is %s, but must be PEM: convert it with \"openssl %s -in FILE -out NEW-FILE\"",

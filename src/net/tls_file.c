@@ -89,9 +89,7 @@ static int pem_open(struct pem *p)
 
 static void pem_close(struct pem *p)
 {
-    if (p->text.n)
-        explicit_bzero(p->text.p, p->text.n);
-    buf_deinit(&p->text);
+    buf_wipe(&p->text);
 }
 
 static BIO *pem_bio(const struct pem *p)

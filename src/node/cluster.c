@@ -70,9 +70,7 @@ static int gossip_keys_read(const char *path, struct cluster_host_key key[KEYS_M
                  KEYS_MAX, why[0] ? "; " : "", why);
         r = NODE_E_CONFIG;
     }
-    if (text.n)
-        explicit_bzero(text.p, text.n);
-    buf_deinit(&text);
+    buf_wipe(&text);
     return r;
 }
 

@@ -270,9 +270,7 @@ static uint8_t will_check(const struct session *s, const struct codec_mqtt_will 
                           enum session_end_cause *out_cause, const char **why)
 {
     const struct session_settings *settings = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
-                                        (uint32_t)settings->max_topic_level_length,
-                                        (uint32_t)settings->max_topic_length};
+    struct codec_topic_limits limits = session_settings_topic_limits(settings);
     *out_cause = SESSION_END_PROTOCOL_VIOLATION;
     *why = "will larger than MaxLastWillBytes or MaxUserPayloadBytes";
     if ((int64_t)will->len > settings->max_last_will_bytes ||

@@ -391,9 +391,7 @@ static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
                         struct session_out *out)
 {
     const struct session_settings *settings = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
-                                        (uint32_t)settings->max_topic_level_length,
-                                        (uint32_t)settings->max_topic_length};
+    struct codec_topic_limits limits = session_settings_topic_limits(settings);
     int r = codec_topic_name_check(p->topic, &limits);
     if (unlikely(r == CODEC_TOPIC_E_MALFORMED || (s->is_utf8_strict && codec_mqtt_has_control(p->topic)))) {
         session_end_topic(s, out, SESSION_END_MALFORMED_TOPIC, RC(MALFORMED_PACKET), p->topic,

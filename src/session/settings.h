@@ -3,7 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "base/str.h"
+#include "codec/topic.h"
 
 /* A snapshot that does not change once it is shared. */
 struct session_settings {
@@ -81,3 +81,11 @@ void session_settings_check(const struct session_settings *s);
 /* The name of a setting that contradicts another, such as a minimum above its maximum. NULL:
  * none. */
 const char *session_settings_conflict(const struct session_settings *s);
+
+static inline struct codec_topic_limits
+session_settings_topic_limits(const struct session_settings *s)
+{
+    return (struct codec_topic_limits){(uint32_t)s->max_topic_levels,
+                                       (uint32_t)s->max_topic_level_length,
+                                       (uint32_t)s->max_topic_length};
+}

@@ -16,9 +16,7 @@ static uint8_t filter_check(const struct session *s, unsigned type, const struct
                             struct session_sub *sub, const char **why)
 {
     const struct session_settings *settings = s->settings;
-    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
-                                        (uint32_t)settings->max_topic_level_length,
-                                        (uint32_t)settings->max_topic_length};
+    struct codec_topic_limits limits = session_settings_topic_limits(settings);
     if (in->filter.n == 0) {
         *why = "MQTT-4.7.3-1: empty topic filter";
         return RC(PROTOCOL_ERROR);
