@@ -37,7 +37,6 @@ enum codec_mqtt_reason {
 enum {
     /* longest possible packet: remaining length and header */
     CODEC_MQTT_PACKET_MAX = 268435455 + 5,
-    CODEC_MQTT_SUB_ID_MAX = 268435455, /* largest Subscription Identifier */
 };
 
 /* The name of a packet type ("PUBLISH") or reason code ("Not authorized"); "?" for unknown

@@ -315,9 +315,6 @@ void engine_log_stats(struct engine_log *log, struct engine_log_stats *out)
     out->index_bytes = log->slot_count * sizeof(struct engine_slot);
     out->cache_bytes = log->cache_bytes;
     out->groups = log->group.count;
-    size_t at = 0;
-    for (const struct engine_group *g; (g = map_next(&log->group, &at)) != NULL;)
-        out->groups_damaged += g->is_damaged;
     pthread_mutex_unlock(&log->index_mutex);
     out->queue_bytes = atomic_load_explicit(&log->queue_bytes, memory_order_relaxed);
 }

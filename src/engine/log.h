@@ -195,10 +195,10 @@ struct engine_log_stats {
     uint64_t segments; /* files in use, without the spare files */
     uint64_t live_bytes, disk_bytes;
     uint64_t batches, writes, syncs; /* submitted batches, calls of pwritev, calls of fdatasync */
-    uint64_t written_bytes, moved_bytes;
+    uint64_t written_bytes;
     uint64_t queue_bytes;
     uint64_t index_bytes, cache_bytes;
-    uint64_t groups, groups_damaged;
+    uint64_t groups;
 };
 void engine_log_stats(struct engine_log *log, struct engine_log_stats *out);
 

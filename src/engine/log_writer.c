@@ -80,7 +80,6 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
             must(bad == 0);
             begin += b->rec[i].len;
         }
-        log->stats.moved_bytes += b->is_internal ? b->body.n : 0;
         log->stats.batches += !b->is_internal;
         at += b->body.n;
         if (!b->is_internal && b->body.n > 0)

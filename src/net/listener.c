@@ -48,7 +48,7 @@ struct net_listener {
     _Atomic unsigned rate;      /* conf.connect_per_sec_max */
     _Atomic uint64_t count_max; /* conf.connection_count_max */
     _Atomic uint64_t refs, connections;
-    _Atomic uint64_t accepted, refused_full, refused_proxy, failed_handshake, accept_error;
+    _Atomic uint64_t refused_full, refused_proxy, failed_handshake;
 };
 
 struct handoff { /* a connection on its way to its loop */
@@ -226,7 +226,6 @@ static void accept_one(struct net_listener *n, int fd, const struct sockaddr_sto
     atomic_fetch_add(&n->refs, 1);
     atomic_fetch_add(&n->connections, 1);
     atomic_fetch_add(&n->loop_connections[handoff->loop_index], 1);
-    atomic_fetch_add(&n->accepted, 1);
     struct net_loop *to = n->loop[handoff->loop_index];
     if (to == n->accept_loop) {
         start_stream(to, handoff);
@@ -285,7 +284,6 @@ static void on_acceptable(void *arg, unsigned events)
             return;
         if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
             int r = errno;
-            atomic_fetch_add(&n->accept_error, 1);
             log_line(n->conf.log, LOG_LEVEL_WARN, "listener.accept.failed",
                      "cannot accept on %s: %s; trying again", n->address, strerrordesc_np(r));
             pause_until(n, usec_add(n->accept_loop->now, ACCEPT_PAUSE_USEC));
@@ -447,7 +445,7 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
     }
     if (fd < 0)
         r = fd;
-    if (r == 0 && listen(fd, conf->backlog ? conf->backlog : BACKLOG) < 0)
+    if (r == 0 && listen(fd, BACKLOG) < 0)
         r = -errno;
     if (r) {
         if (fd >= 0)
@@ -541,11 +539,9 @@ const struct net_address *net_listener_address(const struct net_listener *n)
 struct net_listener_stats net_listener_stats(struct net_listener *n)
 {
     return (struct net_listener_stats){
-        .accepted_count = atomic_load(&n->accepted),
         .refused_full_count = atomic_load(&n->refused_full),
         .refused_proxy_count = atomic_load(&n->refused_proxy),
         .failed_handshake_count = atomic_load(&n->failed_handshake),
-        .accept_error_count = atomic_load(&n->accept_error),
         .connection_count = atomic_load(&n->connections),
     };
 }

@@ -35,7 +35,6 @@ struct net_listener_conf {
     const char *ws_path;     /* NULL: no WebSocket; "/path" */
     /* the client must offer one of these subprotocols, separated by commas */
     const char *ws_protocol;
-    int backlog;             /* 0: 4096 */
     /* of this listener; 0: no limit.  Further connections are accepted, closed at once and
      * counted. */
     size_t connection_count_max;
@@ -89,11 +88,9 @@ struct net_listener *net_listener_free(struct net_listener *n);
 const struct net_address *net_listener_address(const struct net_listener *n);
 
 struct net_listener_stats {
-    uint64_t accepted_count;
     uint64_t refused_full_count;     /* connection_count_max */
     uint64_t refused_proxy_count;    /* invalid, missing or unexpected PROXY header */
     uint64_t failed_handshake_count; /* TLS or WebSocket failed or took too long */
-    uint64_t accept_error_count;     /* for example no free descriptors */
     uint64_t connection_count;       /* current number */
 };
 /* Any thread. */
