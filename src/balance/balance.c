@@ -66,8 +66,8 @@ size_t balance_node_index(const struct balance_analysis *s, const struct uuid *n
     return i;
 }
 
-const struct balance_node *balance_node_of(const struct balance_analysis *s,
-                                           const struct uuid *node_id)
+static const struct balance_node *balance_node_of(const struct balance_analysis *s,
+                                                  const struct uuid *node_id)
 {
     size_t i = balance_node_index(s, node_id);
     return i < s->node_count ? &s->view->node[i] : NULL;

@@ -57,8 +57,6 @@ balance_fn balance_unreachable, balance_replicas, balance_leader, balance_split,
 
 /* The index of a node in the view; node_count when it is missing. */
 size_t balance_node_index(const struct balance_analysis *s, const struct uuid *node_id);
-const struct balance_node *balance_node_of(const struct balance_analysis *s,
-                                           const struct uuid *node_id);
 /* Zeros for a node that is not in the view. */
 struct balance_tally balance_tally_of(const struct balance_analysis *s, const struct uuid *node_id);
 bool balance_is_live(const struct balance_analysis *s, const struct uuid *node_id);

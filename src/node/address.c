@@ -23,7 +23,7 @@
  * after a reset than after a DISCONNECT. */
 #define RESET_USEC (500 * USEC_MSEC)
 
-bool node_address_is_local(const struct net_address *a)
+static bool node_address_is_local(const struct net_address *a)
 {
     struct net_address to = *a, from = {0};
     if (net_address_is_loopback(a))

@@ -154,7 +154,6 @@ void node_address_release(struct node *n, void (*done)(struct node *n));
 /* Describes the i-th virtual address; false after the last. */
 struct api_local_address;
 bool node_address_get(const struct node *n, size_t i, struct api_local_address *out);
-bool node_address_is_local(const struct net_address *a);
 
 /* listen.c: the TLS contexts and listeners of the configuration. */
 must_use int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX]);
