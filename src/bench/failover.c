@@ -11,7 +11,6 @@
 #include "bench/failover.h"
 
 #include "base/mem.h"
-#include "net/clock.h"
 
 /* mean delay before a client reconnects; adds to the measured outage */
 #define RETRY_USEC (50 * USEC_MSEC)

@@ -13,7 +13,6 @@
 #include "cluster/cipher_priv.h"
 
 #include "base/crc.h"
-#include "base/hash.h"
 #include "base/map.h"
 #include "base/mem.h"
 #include "codec/cursor.h"

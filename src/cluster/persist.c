@@ -13,7 +13,6 @@
  *
  * A damaged file does not prevent the start: it is reported and ignored. */
 #include <errno.h>
-#include <stdio.h>
 
 #include "base/mem.h"
 #include "cluster/cluster_priv.h"

@@ -10,7 +10,6 @@
 #include <zstd.h>
 
 #include "base/mem.h"
-#include "base/text.h"
 #include "codec/cursor.h"
 
 #define MAGIC "bilrost-backup "

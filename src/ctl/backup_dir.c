@@ -5,12 +5,9 @@
 
 #include <dirent.h>
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
-
-#include "base/mem.h"
 
 #define PATTERN "bilrost-0000-00-00T00-00-00Z.zst" /* 0: any digit */
 #define PART ".part"

@@ -10,7 +10,6 @@
 #include <unistd.h>
 
 #include "base/escape.h"
-#include "base/mem.h"
 #include "codec/json.h"
 #include "ctl/node_name.h"
 #include "ctl/show.h"

@@ -10,7 +10,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "dist/index_priv.h"
 
-#include "base/hash.h"
 #include "base/mem.h"
 
 static void free_mem(void *p)

@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "base/err.h"
-#include "base/mem.h"
 
 #define PATH_BYTES 4096 /* longer paths are refused */
 

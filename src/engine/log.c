@@ -12,7 +12,6 @@
 
 #include "base/crc.h"
 #include "base/err.h"
-#include "base/hash.h"
 #include "base/mem.h"
 #include "engine/log_priv.h"
 

@@ -4,7 +4,6 @@
  * W1 The part after `end` reads as zeros without disk access, because a segment is allocated long
  * before it is full.
  * W2 An unreadable part sets `error`; it never reads as zeros. */
-#include <errno.h>
 
 #include "base/err.h"
 #include "engine/log_priv.h"

@@ -10,7 +10,6 @@
  *
  * A cursor keeps a copy of its key and searches again at each step, so rows may be added and
  * removed meanwhile. */
-#include <errno.h>
 #include <pthread.h>
 
 #include "base/list.h"

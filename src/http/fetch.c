@@ -15,7 +15,6 @@
 #include <unistd.h>
 
 #include "base/err.h"
-#include "base/mem.h"
 #include "http/server.h"
 #include "net/clock.h"
 #include "net/loop.h"

@@ -9,9 +9,6 @@
  * messages after acked. */
 #include "inbox/group_priv.h"
 
-#include "base/hash.h"
-#include "base/mem.h"
-
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
 #define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */

@@ -5,8 +5,6 @@
  * the two keys of a scan, and the host appends the rows. */
 #include "inbox/group_priv.h"
 
-#include "base/mem.h"
-
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u

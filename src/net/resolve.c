@@ -14,7 +14,6 @@
 #include <netdb.h>
 #include <resolv.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <sys/stat.h>
 
 #include "base/hash.h"

@@ -24,7 +24,6 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "base/err.h"
 #include "base/mem.h"
 #include "net/listener_priv.h"
 #include "net/proxy_priv.h"

@@ -9,7 +9,6 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "base/mem.h"
 #include "net/file.h"
 #include "net/key_file.h"
 #include "net/tls_priv.h"

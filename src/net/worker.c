@@ -6,9 +6,7 @@
  * 2. len is the length of its queue, and at most len_max. */
 #include "net/worker.h"
 
-#include <errno.h>
 #include <pthread.h>
-#include <stdio.h>
 
 #include "base/err.h"
 #include "base/mem.h"

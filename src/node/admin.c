@@ -1,7 +1,6 @@
 /* Opens the admin API as configured.  SPDX-License-Identifier: Apache-2.0
  *
  * A TCP port without a token file gives access only to the pages that need no token. */
-#include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
 

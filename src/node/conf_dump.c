@@ -3,7 +3,6 @@
  *
  * node_conf_read_file reads the output of node_conf_dump back to the same values.  The output never
  * contains the content of referenced files (keys, tokens, passwords). */
-#include <stdio.h>
 
 #include "node/conf_priv.h"
 

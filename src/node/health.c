@@ -13,7 +13,6 @@
  *    afterwards.  A leader must reach all replicas and all nodes with an index.
  * 6. Changes of 3 to 5 are announced to the other nodes, which take over the leaderships of a node
  *    that is apart or has a bad disk. */
-#include <stdio.h>
 
 #include "cluster/cluster.h"
 #include "cluster/time.h"

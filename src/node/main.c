@@ -18,7 +18,6 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "base/mem.h"
 #include "node/memory_priv.h"
 #include "node/reload_priv.h"
 #include "node/service_priv.h"

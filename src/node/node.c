@@ -4,7 +4,6 @@
  * The other loops have running threads exactly while loop 0 is in node_run. */
 #include "node/node.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>

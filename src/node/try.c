@@ -6,7 +6,6 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "base/mem.h"
 #include "engine/dir.h"
 #include "node/node_priv.h"
 

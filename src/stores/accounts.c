@@ -5,7 +5,6 @@
  * 2. A change is sent once. A repetition would find the version that the first one wrote.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "base/mem.h"
 #include "kv_client/route.h"
 #include "net/random.h"
 #include "stores/accounts_priv.h"

@@ -6,7 +6,6 @@
  * connections are published first (attach.c).
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "base/mem.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 

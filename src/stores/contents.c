@@ -12,7 +12,6 @@
 #include "base/mem.h"
 #include "codec/msg.h"
 #include "inbox/group.h"
-#include "retain/retain.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 

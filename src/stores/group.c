@@ -8,7 +8,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/group_priv.h"
 
-#include "base/mem.h"
 #include "codec/cursor.h"
 #include "codec/msg.h"
 #include "inbox/group.h"

@@ -6,7 +6,6 @@
  * 1. An answer is complete, or there is none.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "base/mem.h"
 #include "dist/dist.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"

@@ -11,7 +11,6 @@
 #include "stores/restore.h"
 
 #include "base/mem.h"
-#include "kv/kv.h"
 #include "kv_client/copy.h"
 #include "kv_client/route.h"
 #include "stores/op_priv.h"

@@ -9,7 +9,6 @@
 #include "stores/route_priv.h"
 
 #include "base/hex.h"
-#include "base/mem.h"
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"

@@ -5,7 +5,6 @@
  * incarnation. If the second one fails, the client gets an error. When it subscribes again, the
  * first command has no effect and the second one is repeated. */
 #include "base/mem.h"
-#include "codec/msg.h"
 #include "stores/op_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"

@@ -1,7 +1,6 @@
 /* Creates the stores: the tables, the match index and the state of each loop.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include <errno.h>
 
 #include "base/err.h"
 #include "base/mem.h"
