@@ -34,7 +34,7 @@ struct rule {
 };
 
 struct auth_acl {
-    struct str text;
+    struct str_owned text;
     struct rule *rule;
     size_t count, cap;
     size_t first_pattern;   /* index of the first pattern */
@@ -207,7 +207,7 @@ int auth_acl_parse(struct str text, struct auth_acl **out_acl, size_t *out_line,
     struct auth_acl *acl = mem_new(sizeof *acl);
     acl->text = str_dup(text);
     struct parser r = {.acl = acl, .user = STR(""), .error = out_error};
-    struct str left = acl->text;
+    struct str left = acl->text.view;
     for (size_t number = 1; str_next(&left, '\n', &r.line); number++)
         if (!read_line(&r)) {
             *out_line = number;
@@ -273,7 +273,7 @@ struct auth_acl *auth_acl_free(struct auth_acl *acl)
 {
     if (!acl)
         return NULL;
-    mem_free((void *)(uintptr_t)acl->text.p);
+    str_free(&acl->text);
     mem_free(acl->rule);
     return mem_free(acl);
 }

@@ -35,7 +35,7 @@
 #define ACCOUNTS_CHECK_USEC (50 * USEC_MSEC)
 
 struct tenant_acl {
-    struct str tenant;
+    struct str_owned tenant;
     struct auth_acl *acl;
 };
 
@@ -183,7 +183,7 @@ int auth_files_new(const struct auth_conf *conf, char out_error[AUTH_ERROR_MAX],
     for (size_t i = 0; i < conf->acl_count && r == 0; i++) {
         f->tenant[i].tenant = str_dup(str_of(conf->acl[i].tenant));
         f->tenant_count = i + 1;
-        r = acl_read(f, f->tenant[i].tenant, conf->acl[i].file, &f->tenant[i].acl, out_error);
+        r = acl_read(f, f->tenant[i].tenant.view, conf->acl[i].file, &f->tenant[i].acl, out_error);
     }
     static_assert(AUTH_ERROR_MAX >= AUTH_JWT_ERROR_MAX, "the error fits");
     if (r == 0 && conf->jwt && !(f->jwt = auth_jwt_new(conf->jwt, out_error)))
@@ -222,7 +222,7 @@ struct auth_files *auth_files_unref(struct auth_files *f)
         return mem_free(f);
     }
     for (size_t i = 0; i < f->tenant_count; i++) {
-        mem_free((void *)(uintptr_t)f->tenant[i].tenant.p);
+        str_free(&f->tenant[i].tenant);
         auth_acl_free(f->tenant[i].acl);
     }
     mem_free(f->tenant);
@@ -257,7 +257,7 @@ struct auth_jwt *auth_files_jwt(const struct auth_files *f)
 const struct auth_acl *auth_acl_find(const struct auth_files *f, struct str tenant)
 {
     for (size_t i = 0; i < f->tenant_count; i++)
-        if (str_eq(f->tenant[i].tenant, tenant))
+        if (str_eq(f->tenant[i].tenant.view, tenant))
             return f->tenant[i].acl;
     return f->acl;
 }
@@ -340,7 +340,7 @@ static void password_work(struct net_worker_job *job)
     } else if (req->is_abandoned) {
         req->result = unhashed_result(req);
     } else {
-        req->result = crypto_password_check(req->secret, req->hash);
+        req->result = crypto_password_check(req->secret.view, req->hash);
         req->out_is_new_login = req->result == 0 && !req->is_unknown_user && req->login_cache;
     }
     if (req->out_is_new_login)
@@ -349,10 +349,8 @@ static void password_work(struct net_worker_job *job)
 
 static void secret_free(struct auth_request *req)
 {
-    char *p = (char *)(uintptr_t)req->secret.p;
-    explicit_bzero(p, req->secret.n);
-    mem_free(p);
-    req->secret = str_view(NULL, 0);
+    explicit_bzero(req->secret.p, req->secret.n);
+    str_free(&req->secret);
 }
 
 /* Callback on the loop after a worker has compared the password. */
@@ -410,15 +408,14 @@ void auth_abandon(struct auth_request *req)
 static void token_work(struct net_worker_job *job)
 {
     struct auth_request *req = container_of(job, struct auth_request, job);
-    req->out_why = auth_jwt_check(req->files->jwt, req->secret, req->token_client_id,
+    req->out_why = auth_jwt_check(req->files->jwt, req->secret.view, req->token_client_id.view,
                                   net_clock_wall(), &req->token);
 }
 
 static void token_end(struct auth_request *req)
 {
     secret_free(req);
-    mem_free((void *)(uintptr_t)req->token_client_id.p);
-    req->token_client_id = str_view(NULL, 0);
+    str_free(&req->token_client_id);
     req->files = auth_files_unref(req->files);
 }
 

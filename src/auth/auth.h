@@ -142,7 +142,7 @@ struct auth_request {
     bool out_is_new_login;         /* out_login is right and new in the cache */
     struct net_worker_job job; /* This and the following fields are internal. */
     /* copies for the worker, as the caller may end first */
-    struct str secret, token_client_id;
+    struct str_owned secret, token_client_id;
     struct auth_jwt_login token;
     struct auth_files *files;
     const struct auth_enhanced *enhanced;

@@ -353,24 +353,19 @@ static bool headers_read(struct auth_http_format *f, char error[AUTH_HTTP_ERROR_
     return is_valid;
 }
 
-static const char *cstr_dup(const char *text)
-{
-    return mem_dup(text, strlen(text));
-}
-
 struct auth_http_format *auth_http_format_new(const struct auth_http_conf *conf,
                                               char out_error[AUTH_HTTP_ERROR_MAX])
 {
     struct auth_http_format *f = mem_new(sizeof *f);
     bool is_valid = false;
     f->conf = *conf;
-    f->conf.format = cstr_dup(conf->format);
-    f->conf.header_file = cstr_dup(conf->header_file);
-    f->conf.ca_file = cstr_dup(conf->ca_file);
-    f->conf.cert_file = cstr_dup(conf->cert_file);
-    f->conf.key_file = cstr_dup(conf->key_file);
+    f->conf.format = arena_dup(&f->texts, str_of(conf->format)).p;
+    f->conf.header_file = arena_dup(&f->texts, str_of(conf->header_file)).p;
+    f->conf.ca_file = arena_dup(&f->texts, str_of(conf->ca_file)).p;
+    f->conf.cert_file = arena_dup(&f->texts, str_of(conf->cert_file)).p;
+    f->conf.key_file = arena_dup(&f->texts, str_of(conf->key_file)).p;
     for (int i = 0; i < AUTH_HTTP_ENDPOINT_COUNT; i++)
-        f->conf.endpoint[i] = cstr_dup(conf->endpoint[i]);
+        f->conf.endpoint[i] = arena_dup(&f->texts, str_of(conf->endpoint[i])).p;
     for (size_t i = 0; i < countof(formats); i++)
         if (strcmp(conf->format, formats[i].name) == 0) {
             f->kind = (int)i;
@@ -387,16 +382,10 @@ struct auth_http_format *auth_http_format_free(struct auth_http_format *f)
 {
     if (!f)
         return NULL;
-    mem_free((void *)(uintptr_t)f->conf.format);
-    mem_free((void *)(uintptr_t)f->conf.header_file);
-    mem_free((void *)(uintptr_t)f->conf.ca_file);
-    mem_free((void *)(uintptr_t)f->conf.cert_file);
-    mem_free((void *)(uintptr_t)f->conf.key_file);
     if (f->headers.p)
         explicit_bzero(f->headers.p, f->headers.n);
     buf_deinit(&f->headers);
-    for (int i = 0; i < AUTH_HTTP_ENDPOINT_COUNT; i++)
-        mem_free((void *)(uintptr_t)f->conf.endpoint[i]);
+    arena_deinit(&f->texts);
     return mem_free(f);
 }
 

@@ -19,6 +19,7 @@
 #pragma once
 
 #include "auth/acl.h"
+#include "base/arena.h"
 #include "base/buf.h"
 #include "base/usec.h"
 
@@ -43,7 +44,8 @@ struct auth_http_conf {
 
 /* Immutable: any thread may use it. */
 struct auth_http_format {
-    struct auth_http_conf conf; /* with texts of its own */
+    struct auth_http_conf conf;
+    struct arena texts; /* of conf */
     struct {
         struct str url, body;
         bool is_get, is_json;

@@ -25,7 +25,7 @@
 #define MISSES 1024
 
 struct source { /* a file or a URL with keys */
-    struct str name, text;
+    struct str_owned name, text;
     struct buf skipped; /* one line for each key that is not used */
 };
 
@@ -53,7 +53,7 @@ struct auth_jwt {
 /* Appends the name of the source and a colon. */
 static void source_name_put(const struct source *source, struct buf *out)
 {
-    redact_urls_put(out, source->name);
+    redact_urls_put(out, source->name.view);
     buf_put_str(out, STR(": "));
 }
 
@@ -62,7 +62,7 @@ static bool keys_read(struct auth_jwt *jwt, struct source *source, char error[AU
 {
     static_assert(AUTH_JWT_ERROR_MAX >= CODEC_JSON_ERROR_MAX, "an error of JSON fits");
     size_t before = jwt->keys.count;
-    if (!auth_jwt_keys_read(&jwt->keys, source->text, &source->skipped, error))
+    if (!auth_jwt_keys_read(&jwt->keys, source->text.view, &source->skipped, error))
         return false;
     if (jwt->keys.count > before)
         return true;
@@ -83,7 +83,7 @@ void auth_jwt_warnings_put(const struct auth_jwt *jwt, struct str url, struct bu
     for (size_t i = 0; i < jwt->source_count; i++) {
         const struct source *source = &jwt->source[i];
         struct str skipped = buf_str(&source->skipped), line;
-        if (url.n ? !str_eq(source->name, url) : auth_jwt_is_url(source->name))
+        if (url.n ? !str_eq(source->name.view, url) : auth_jwt_is_url(source->name.view))
             continue;
         while (skipped.n && str_next(&skipped, '\n', &line)) {
             source_name_put(source, out);
@@ -150,20 +150,15 @@ static bool algorithms_read(struct auth_jwt *jwt, const char *list, char error[A
     return true;
 }
 
-static char *cstr_dup(const char *text)
-{
-    return mem_dup(text, strlen(text));
-}
-
 struct auth_jwt *auth_jwt_new(const struct auth_jwt_conf *conf, char out_error[AUTH_JWT_ERROR_MAX])
 {
     struct auth_jwt *jwt = mem_new(sizeof *jwt);
     struct str all = str_of(conf->keys), one;
-    jwt->audience = cstr_dup(conf->audience);
-    jwt->issuer = cstr_dup(conf->issuer);
-    jwt->user_claim = cstr_dup(conf->user_claim);
-    jwt->client_claim = cstr_dup(conf->client_claim);
-    jwt->tenant_claim = cstr_dup(conf->tenant_claim);
+    jwt->audience = mem_dup_text(conf->audience);
+    jwt->issuer = mem_dup_text(conf->issuer);
+    jwt->user_claim = mem_dup_text(conf->user_claim);
+    jwt->client_claim = mem_dup_text(conf->client_claim);
+    jwt->tenant_claim = mem_dup_text(conf->tenant_claim);
     bool is_valid = algorithms_read(jwt, conf->algorithms, out_error);
     while (is_valid && all.n && str_next(&all, ',', &one))
         is_valid = source_read(jwt, one, out_error);
@@ -175,16 +170,17 @@ struct auth_jwt *auth_jwt_renew(const struct auth_jwt *old, struct str url, stru
 {
     struct auth_jwt *jwt = mem_new(sizeof *jwt);
     bool is_valid = true;
-    jwt->audience = cstr_dup(old->audience);
-    jwt->issuer = cstr_dup(old->issuer);
-    jwt->user_claim = cstr_dup(old->user_claim);
-    jwt->client_claim = cstr_dup(old->client_claim);
-    jwt->tenant_claim = cstr_dup(old->tenant_claim);
+    jwt->audience = mem_dup_text(old->audience);
+    jwt->issuer = mem_dup_text(old->issuer);
+    jwt->user_claim = mem_dup_text(old->user_claim);
+    jwt->client_claim = mem_dup_text(old->client_claim);
+    jwt->tenant_claim = mem_dup_text(old->tenant_claim);
     jwt->algorithms = old->algorithms;
     for (size_t i = 0; i < old->source_count && is_valid; i++) {
         const struct source *source = &old->source[i];
-        source_put(jwt, source->name, str_eq(source->name, url) ? text : source->text);
-        if (str_eq(source->name, url) || source->text.n)
+        source_put(jwt, source->name.view,
+                   str_eq(source->name.view, url) ? text : source->text.view);
+        if (str_eq(source->name.view, url) || source->text.n)
             is_valid = keys_read(jwt, &jwt->source[i], out_error);
     }
     return is_valid ? jwt : auth_jwt_free(jwt);
@@ -205,8 +201,8 @@ struct auth_jwt *auth_jwt_free(struct auth_jwt *jwt)
     if (!jwt)
         return NULL;
     for (size_t i = 0; i < jwt->source_count; i++) {
-        mem_free((void *)(uintptr_t)jwt->source[i].name.p);
-        mem_free((void *)(uintptr_t)jwt->source[i].text.p);
+        str_free(&jwt->source[i].name);
+        str_free(&jwt->source[i].text);
         buf_deinit(&jwt->source[i].skipped);
     }
     mem_free(jwt->source);
@@ -262,7 +258,7 @@ static bool may_come_from_url(struct auth_jwt *jwt, struct str key_name)
 {
     bool has_url = false;
     for (size_t i = 0; i < jwt->source_count; i++)
-        has_url |= auth_jwt_is_url(jwt->source[i].name);
+        has_url |= auth_jwt_is_url(jwt->source[i].name.view);
     uint64_t hash = hash_str(key_name, 0);
     struct miss *m = &jwt->miss[hash % MISSES];
     if (m->hash != hash) {
@@ -290,7 +286,7 @@ static const char *signature_check(struct auth_jwt *jwt, const struct parts *p,
     }
     for (size_t i = 0; i < jwt->keys.count && !is_valid; i++) {
         const struct auth_jwt_key *k = &jwt->keys.key[i];
-        if (!(k->algorithms & algorithm) || (id.n && k->id.n && !str_eq(id, k->id)))
+        if (!(k->algorithms & algorithm) || (id.n && k->id.n && !str_eq(id, k->id.view)))
             continue;
         has_key = true;
         has_named_key |= id.n && k->id.n;

@@ -134,7 +134,7 @@ void auth_jwt_keys_deinit(struct auth_jwt_keys *keys)
 {
     for (size_t i = 0; i < keys->count; i++) {
         crypto_jws_key_free(keys->key[i].key);
-        mem_free((void *)(uintptr_t)keys->key[i].id.p);
+        str_free(&keys->key[i].id);
     }
     keys->key = mem_free(keys->key);
 }

@@ -9,7 +9,7 @@
 struct auth_jwt_keys {
     struct auth_jwt_key {
         struct crypto_jws_key *key;
-        struct str id;       /* kid; empty: any */
+        struct str_owned id; /* kid; empty: any */
         unsigned algorithms; /* those of the key, or the one that the JWK names */
     } * key;
     size_t count, cap;

@@ -17,12 +17,7 @@ bool str_has_prefix(struct str s, struct str prefix)
     return s.n >= prefix.n && (prefix.n == 0 || memcmp(s.p, prefix.p, prefix.n) == 0);
 }
 
-struct str str_dup(struct str s)
-{
-    return (struct str){mem_dup(s.p, s.n), s.n};
-}
-
-struct str_owned str_own(struct str s)
+struct str_owned str_dup(struct str s)
 {
     return (struct str_owned){.p = mem_dup(s.p, s.n), .n = s.n};
 }
@@ -36,7 +31,7 @@ void str_free(struct str_owned *s)
 void str_set(struct str_owned *s, struct str to)
 {
     char *old = s->p; /* `to` may point into it */
-    *s = to.n > 0 ? str_own(to) : (struct str_owned){0};
+    *s = to.n > 0 ? str_dup(to) : (struct str_owned){0};
     mem_free(old);
 }
 

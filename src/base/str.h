@@ -47,11 +47,8 @@ int str_cmp(struct str a, struct str b);
 
 bool str_has_prefix(struct str s, struct str prefix);
 
-/* Copies s to the heap with a NUL, which n does not include.  Free with mem_free((void *)s.p). */
-struct str str_dup(struct str s) must_use;
-
 /* Copies s to the heap.  p of the copy is never NULL. */
-struct str_owned str_own(struct str s) must_use;
+struct str_owned str_dup(struct str s) must_use;
 
 /* Frees the bytes and leaves the zero value. */
 void str_free(struct str_owned *s);

@@ -216,7 +216,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     must(conf->loop_count <= BROKER_LOOP_MAX);
     struct broker *b = mem_new(sizeof(*b));
     b->conf = *conf;
-    b->conf.loop = mem_dup(conf->loop, conf->loop_count * sizeof(*conf->loop));
+    b->conf.loop = b->net_loops = mem_dup(conf->loop, conf->loop_count * sizeof(*conf->loop));
     b->loop_count = conf->loop_count;
     b->seed = conf->seed;
     b->events.log = conf->log;
@@ -301,7 +301,7 @@ struct broker *broker_free(struct broker *b)
     auth_login_cache_free(b->login_cache);
     mem_free(b->listener);
     mem_free(b->loop);
-    mem_free((void *)(uintptr_t)b->conf.loop);
+    mem_free(b->net_loops);
     mem_free(b->host);
     return mem_free(b);
 }

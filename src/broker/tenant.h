@@ -17,8 +17,8 @@
 struct broker_settings {
     _Atomic uint32_t refs;
     struct session_settings value; /* session/settings.h: names, defaults and bounds */
-    struct str response_info;      /* owned; %c and %u stand for client identifier and user name */
-    struct str login_name;         /* owned; a second name of the tenant in logins; empty: none */
+    struct str_owned response_info; /* %c and %u stand for client identifier and user name */
+    struct str_owned login_name;    /* a second name of the tenant in logins; empty: none */
 };
 
 /* Creates a snapshot of these values with one reference. Set the other fields before another thread
@@ -62,7 +62,7 @@ struct broker_tenant_loop {
 };
 
 struct broker_tenant {
-    struct str name;
+    struct str_owned name;
     uint32_t index; /* dense, in this node only */
     struct broker_tenant_limits limits;
     _Atomic int durability; /* last logged enum broker_durability */

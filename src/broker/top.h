@@ -23,13 +23,15 @@ enum broker_top_kind {
 };
 
 struct broker_top_row {
-    struct str tenant, name; /* a name that was too long ends in "..." */
+    struct str tenant;
+    struct str_owned name; /* a name that was too long ends in "..." */
     double per_sec;
 };
 
 /* A connected subscriber with messages that wait for it. */
 struct broker_top_slow {
-    struct str tenant, client;
+    struct str tenant;
+    struct str_owned client;
     uint64_t queued;
     usec_t age_usec; /* of the oldest waiting message; an estimate */
 };

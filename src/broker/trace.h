@@ -24,6 +24,8 @@ struct broker_trace_query {
     bool is_messages;   /* with filter: the messages with their payloads, and nothing else */
     bool is_end;
 };
+/* for STR_PACK */
+#define BROKER_TRACE_TEXTS(q) &(q).tenant, &(q).client, &(q).filter, &(q).address
 
 /* A trace that is not polled for this time ends. */
 #define BROKER_TRACE_IDLE_USEC (10 * USEC_SEC)

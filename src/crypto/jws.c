@@ -158,7 +158,7 @@ struct crypto_jws_key *crypto_jws_key_secret(struct str secret)
     if (secret.n < 32 || secret.n > INT32_MAX)
         return NULL;
     struct crypto_jws_key *k = mem_new(sizeof *k);
-    k->secret = str_own(secret);
+    k->secret = str_dup(secret);
     k->algorithms = CRYPTO_JWS_HS256;
     k->algorithms |= secret.n >= 48 ? (unsigned)CRYPTO_JWS_HS384 : 0;
     k->algorithms |= secret.n >= 64 ? (unsigned)CRYPTO_JWS_HS512 : 0;

@@ -220,8 +220,8 @@ static void machine_free(void *arg)
 static void set_bounds(struct machine *m, const struct range_bounds *b)
 {
     free_bounds(m);
-    m->start = str_own(b->start);
-    m->end = str_own(b->end);
+    m->start = str_dup(b->start);
+    m->end = str_dup(b->end);
     m->is_open = b->is_open;
 }
 

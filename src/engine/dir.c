@@ -103,7 +103,7 @@ static int read_node(struct engine_dir *d, struct buf *why)
         if (f.tag == TAG_NODE && f.is_bytes)
             (void)uuid_of_bytes(f.bytes, &d->node);
         else if (f.tag == TAG_CLUSTER && f.bytes.n > 0 && d->cluster.p == NULL)
-            d->cluster = str_own(f.bytes);
+            d->cluster = str_dup(f.bytes);
         else if (f.tag == TAG_EPOCH && !f.is_bytes)
             d->epoch = f.u64;
     }
@@ -230,7 +230,7 @@ static int start_next_epoch(struct engine_dir *d, const struct engine_dir_conf *
     if (r != 0)
         return r;
     if (conf->cluster.n > 0 && d->cluster.n == 0)
-        d->cluster = str_own(conf->cluster);
+        d->cluster = str_dup(conf->cluster);
     d->epoch++;
     if (d->epoch < conf->epoch_min)
         d->epoch = conf->epoch_min;

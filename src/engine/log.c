@@ -154,8 +154,8 @@ int engine_log_group(struct engine_log *log, uint64_t group, struct engine_log_g
                                          .last_term = last_term(g),
                                          .bytes = g->bytes,
                                          .is_damaged = g->is_damaged,
-                                         .meta = str_own(g->meta.view),
-                                         .config = str_own(g->config.view)};
+                                         .meta = str_dup(g->meta.view),
+                                         .config = str_dup(g->config.view)};
     pthread_mutex_unlock(&log->index_mutex);
     return g != NULL ? 0 : ENGINE_LOG_E_NONE;
 }

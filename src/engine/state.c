@@ -477,7 +477,7 @@ static bool drop_step(struct engine_state *s)
     int r = ops->seek(c, STR("g"), false, &row);
     s->has_drops = r == 0 && row.key.p[0] == TAG_DROP;
     if (s->has_drops) {
-        struct str_owned record = str_own(row.key);
+        struct str_owned record = str_dup(row.key);
         r = drop_span(s, record.view);
         str_free(&record);
     }

@@ -371,8 +371,8 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     w->tenant = inbox_tenant_ref(m, tenant);
     w->id = id;
     w->incarnation = f->u[INBOX_T_INCARNATION];
-    w->client = str_own(client);
-    w->message = str_own(f->s[INBOX_T_MESSAGE]);
+    w->client = str_dup(client);
+    w->message = str_dup(f->s[INBOX_T_MESSAGE]);
     inbox_assigned_set(&w->assigned, f->s[INBOX_T_LIST]);
     map_put(&m->wills, session_hash(tenant, client), w);
     heap_put(&m->retry, &w->retry, 0);

@@ -202,7 +202,7 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
     }
     struct node_jwks *k = mem_new(sizeof *k);
     k->node = n;
-    k->url = str_own(url);
+    k->url = str_dup(url);
     k->is_removed = true; /* until it has its name */
     k->read_at = net_clock_now();
     list_push_back(&n->jwks, &k->link);

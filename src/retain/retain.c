@@ -33,7 +33,7 @@ static struct retain_tenant *tenant_ensure(struct retain_machine *m, struct str 
     struct retain_tenant *t = tenant_find(m, name);
     if (t == NULL) {
         t = mem_new(sizeof *t);
-        t->name = str_own(name);
+        t->name = str_dup(name);
         map_put(&m->tenants, hash_str(name, STATE_SEED), t);
     }
     return t;

@@ -70,7 +70,7 @@ int session_alias_set(struct session *s, uint16_t alias, struct str topic)
     }
     if (session_charge(s, topic.n) != 0)
         return BUDGET_E_FULL;
-    struct str_owned copy = str_own(topic);
+    struct str_owned copy = str_dup(topic);
     topic_release(s, &a->in[alias]);
     a->in[alias] = copy;
     return 0;
@@ -127,7 +127,7 @@ int session_alias_encode_publish(struct session *s, struct buf *b, const struct 
         if (r == 0 && !is_known) {
             a->out_count += entry->topic.p == NULL;
             topic_release(s, &entry->topic);
-            entry->topic = str_own(m->topic);
+            entry->topic = str_dup(m->topic);
             entry->hash = hash;
         }
         entry->used_at = ++a->lru_clock;

@@ -136,7 +136,7 @@ static void store_options(struct session *s, const struct codec_mqtt_connect *c)
     if (CODEC_MQTT_HAS(p, TOPIC_ALIAS_MAXIMUM))
         s->alias_max = p->topic_alias_max;
     if (CODEC_MQTT_HAS(p, AUTHENTICATION_METHOD) && p->auth_method.n > 0)
-        s->auth_method = str_own(p->auth_method);
+        s->auth_method = str_dup(p->auth_method);
 }
 
 static void refuse_protocol_version(struct session *s, struct session_out *out, uint8_t level,

@@ -90,7 +90,7 @@ struct session *session_new(const struct session_conf *conf, usec_t now)
     s->is_utf8_strict = conf->is_utf8_strict;
     s->wants_problem_info = true; /* the default [MQTT5 3.1.2.11.7] */
     s->receive_max = UINT16_MAX;
-    s->client_id = str_own(str_view("", 0));
+    s->client_id = str_dup(str_view("", 0));
     s->last_packet_at = now;
     return s;
 }

@@ -98,7 +98,7 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
                               stores_session_info_cb *cb, void *arg)
 {
     struct find_op *find = stores_op_new(c, STORES_TABLE_INBOX, sizeof *find, find_done);
-    find->client = str_own(client);
+    find->client = str_dup(client);
     find->cb = cb;
     find->arg = arg;
     find->op.is_query = true;

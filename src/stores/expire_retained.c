@@ -102,7 +102,7 @@ static void on_page(void *arg, const struct stores_retained *r)
 
 static void request_page(struct expire *expire)
 {
-    struct str_owned after = str_own(buf_str(&expire->after));
+    struct str_owned after = str_dup(buf_str(&expire->after));
     expire->pending_count = 1;
     stores_retain_match(expire->client, expire->tenant.view, STR("#"), after.view, PAGE_MAX,
                         on_page, expire);
@@ -115,7 +115,7 @@ void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t
     struct expire *expire = mem_new(sizeof *expire);
     uint64_t now_ms = hlc_ms(stores_time(c)), age_ms = age_sec * UINT64_C(1000);
     expire->client = c;
-    expire->tenant = str_own(tenant);
+    expire->tenant = str_dup(tenant);
     expire->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;
     expire->cb = cb;
     expire->arg = arg;

@@ -278,7 +278,7 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     range->id = r->id;
     range->term = r->term;
     range->machine = r->machine;
-    range->start = str_own(r->start);
+    range->start = str_dup(r->start);
     list_push_back(&c->orphans.led_ranges, &range->link);
     stores_orphans_schedule_search(c);
 }

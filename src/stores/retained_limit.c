@@ -60,7 +60,7 @@ static struct stores_retained_usage *usage_ensure(struct stores_client *c, struc
     struct stores_retained_usage *usage = map_find(&c->retained_usage, h, usage_eq, &tenant);
     if (usage == NULL) {
         usage = mem_new(sizeof *usage);
-        usage->tenant = str_own(tenant);
+        usage->tenant = str_dup(tenant);
         map_put(&c->retained_usage, h, usage);
     }
     return usage;

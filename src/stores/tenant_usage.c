@@ -143,6 +143,6 @@ void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant,
     request->tenant = mem_new((count + 1) * sizeof *request->tenant);
     request->sum = mem_new((count + 1) * sizeof *request->sum);
     for (size_t i = 0; i < count; i++)
-        request->tenant[i] = str_own(tenant[i]);
+        request->tenant[i] = str_dup(tenant[i]);
     kv_status(c->kv[STORES_TABLE_DIST], on_range_status, request);
 }

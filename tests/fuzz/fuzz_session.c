@@ -155,7 +155,7 @@ static void feed_bytes(struct world *w, struct str bytes)
             return;
         }
         /* a copy of the exact size, so that a sanitizer detects every read past the end */
-        struct str_owned body = str_own(p.body);
+        struct str_owned body = str_dup(p.body);
         p.body = body.view;
         note_ack(w, &p);
         session_packet(w->s, &p, &w->out);

@@ -56,7 +56,7 @@ static inline void replica_write(struct replica *r, const struct range_write *w)
         return;
     r->row = mem_grow(r->row, &r->row_cap, r->row_count + 1, sizeof *r->row);
     memmove(r->row + i + 1, r->row + i, (r->row_count - i) * sizeof *r->row);
-    r->row[i] = (struct replica_row){str_own(w->key), str_own(w->value)};
+    r->row[i] = (struct replica_row){str_dup(w->key), str_dup(w->value)};
     r->row_count++;
 }
 

@@ -43,8 +43,8 @@
 struct session {
     struct list link;            /* the session that was used last is at the end */
     char key[2 * KEY_BYTES + 1]; /* the value of the cookie */
-    struct str user;             /* empty: signed in with a token */
-    struct str secret;           /* the token, or the stored hash of the password */
+    struct str_owned user;       /* empty: signed in with a token */
+    struct str_owned secret;     /* the token, or the stored hash of the password */
     usec_t created_at, used_at;
 };
 
@@ -71,19 +71,19 @@ static usec_t loop_now(const struct api *api)
     return net_loop_now(api->conf.loop);
 }
 
-static void secret_free(struct str s)
+static void secret_free(struct str_owned *s)
 {
-    if (s.n)
-        explicit_bzero((char *)(uintptr_t)s.p, s.n);
-    mem_free((void *)(uintptr_t)s.p);
+    if (s->n)
+        explicit_bzero(s->p, s->n);
+    str_free(s);
 }
 
 static void session_end(struct api *api, struct session *s)
 {
     list_del(&s->link);
     api->logins->session_count--;
-    secret_free(s->user);
-    secret_free(s->secret);
+    secret_free(&s->user);
+    secret_free(&s->secret);
     mem_free(s);
 }
 
@@ -124,9 +124,9 @@ static enum api_role session_role(const struct api *api, const struct session *s
 {
     struct buf hash = {0};
     if (s->user.n == 0)
-        return api_token_find(api, s->secret);
-    enum api_role role = operator_read(api, s->user, &hash);
-    if (!str_eq(buf_str(&hash), s->secret))
+        return api_token_find(api, s->secret.view);
+    enum api_role role = operator_read(api, s->user.view, &hash);
+    if (!str_eq(buf_str(&hash), s->secret.view))
         role = API_ROLE_NONE;
     buf_deinit(&hash);
     return role;
@@ -354,7 +354,7 @@ struct login {
     struct net_worker_job job;
     struct api_request *request;
     enum api_role role; /* if the password is right */
-    struct str user, password;
+    struct str_owned user, password;
     struct buf hash;
     int result;       /* of the password check; 0: right */
     struct list link; /* in api_logins.waiting */
@@ -366,13 +366,13 @@ struct login {
 static void password_check(struct net_worker_job *job)
 {
     struct login *l = container_of(job, struct login, job);
-    l->result = crypto_password_check(l->password, buf_str(&l->hash));
+    l->result = crypto_password_check(l->password.view, buf_str(&l->hash));
 }
 
 static void login_free(struct login *l)
 {
-    secret_free(l->user);
-    secret_free(l->password);
+    secret_free(&l->user);
+    secret_free(&l->password);
     buf_deinit(&l->hash);
     mem_free(l);
 }
@@ -386,9 +386,9 @@ static void login_end(struct login *l)
     } else if (l->result || l->role == API_ROLE_NONE) {
         api_reply_text(req, 401, "no operator has this name and password");
     } else {
-        uncount_attempt(req, l->user);
-        session_begin(req, l->user, buf_str(&l->hash));
-        reply_identity(req, l->role, l->user);
+        uncount_attempt(req, l->user.view);
+        session_begin(req, l->user.view, buf_str(&l->hash));
+        reply_identity(req, l->role, l->user.view);
     }
     login_free(l);
 }
@@ -414,13 +414,13 @@ static bool admit_attempt(struct api_request *req, struct str user)
 static void login_verify(struct login *l)
 {
     struct api_request *req = l->request;
-    if (!admit_attempt(req, l->user)) {
+    if (!admit_attempt(req, l->user.view)) {
         login_free(l);
         return;
     }
-    l->role = operator_read(req->api, l->user, &l->hash);
+    l->role = operator_read(req->api, l->user.view, &l->hash);
     /* An unknown name may be a token or a password in the wrong field. */
-    struct str name = l->hash.n ? l->user : STR("an unknown user");
+    struct str name = l->hash.n ? l->user.view : STR("an unknown user");
     if (l->hash.n == 0)
         buf_put_str(&l->hash, STR(DUMMY_HASH));
     snprintf(req->who, sizeof req->who, "%.*s", name.n < 64 ? (int)name.n : 64, name.p);
@@ -525,7 +525,8 @@ void api_login_handle(struct api_request *req)
             "or add the name to console_names");
     } else if (!req->is_change) {
         s = req->role == API_ROLE_NONE ? NULL : session_find(req);
-        reply_identity(req, s ? req->role : API_ROLE_NONE, s && s->user.n ? s->user : STR("token"));
+        reply_identity(req, s ? req->role : API_ROLE_NONE,
+                       s && s->user.n ? s->user.view : STR("token"));
     } else if (api_header(req, "X-Bilrost-Console").n == 0) {
         api_reply_text(req, 403, "header not found: X-Bilrost-Console");
     } else if (str_eq(method, STR("POST"))) {

@@ -143,7 +143,7 @@ struct change {
     struct api_request *request;
     struct stores_client *stores;
     enum accounts_kind kind;
-    struct str name;          /* owned */
+    struct str_owned name;
     struct codec_json *patch; /* NULL: remove the record */
     bool must_be_new, must_exist, is_check_only;
     unsigned tries;
@@ -159,7 +159,7 @@ static void change_end(struct change *c, int status, const char *text)
         api_reply_valid(c->request);
     else
         api_reply_text(c->request, status, text);
-    mem_free((void *)(uintptr_t)c->name.p);
+    str_free(&c->name);
     codec_json_free(c->patch);
     mem_free(c);
 }
@@ -212,7 +212,7 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
         if (!is_stored && !codec_json_check_member(key, value, schema, error))
             return false;
     }
-    if (!old || !name || str_eq(codec_json_text(name), c->name))
+    if (!old || !name || str_eq(codec_json_text(name), c->name.view))
         return true;
     snprintf(error, CODEC_JSON_ERROR_MAX,
              "\"name\" differs from user_id: a user cannot be renamed");
@@ -271,7 +271,7 @@ static void change_write_record(struct change *c, const struct accounts_record *
     bool is_valid = true;
     accounts_command_begin(&command);
     if (!c->patch) {
-        accounts_command_del(&command, c->kind, c->name, ACCOUNTS_ANY);
+        accounts_command_del(&command, c->kind, c->name.view, ACCOUNTS_ANY);
     } else {
         struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
         merge_patch(old_json, c->patch, &value);
@@ -280,7 +280,7 @@ static void change_write_record(struct change *c, const struct accounts_record *
             patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);
         struct accounts_record new = {.kind = c->kind,
-                                      .name = c->name,
+                                      .name = c->name.view,
                                       .value = buf_str(&value),
                                       .version = old ? old->version : 0};
         accounts_command_put(&command, &new);
@@ -314,7 +314,7 @@ static void change_read_done(void *arg, enum outcome outcome, struct accounts_re
 
 static void change_read_record(struct change *c)
 {
-    struct accounts_page page = {.kind = c->kind, .name = c->name, .count_max = 1};
+    struct accounts_page page = {.kind = c->kind, .name = c->name.view, .count_max = 1};
     stores_accounts_list(c->stores, &page, change_read_done, c);
 }
 

@@ -82,7 +82,7 @@ static void put_tenant(const struct broker_tenant *t, const struct stores_tenant
         [DROPPED] = sum_metrics(m.sum, METRIC_DROP_OVERFLOW, METRIC_DROP_MEMORY),
     };
     api_put_key(b, NULL);
-    codec_json_put(b, t->name);
+    codec_json_put(b, t->name.view);
     buf_put_str(b, STR(":{"));
     for (size_t i = 0; i < COUNTER_COUNT; i++)
         api_put_number(b, counter_name[i], value[i]);
@@ -110,14 +110,14 @@ void api_serve_tenants(struct api *api, const struct api_peer_request *request,
     size_t cap = 0;
     local->job = job;
     for (size_t i = 0; (t = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
-        if (request->tenant.n && !str_eq(request->tenant, t->name))
+        if (request->tenant.n && !str_eq(request->tenant, t->name.view))
             continue;
         local->tenant = mem_grow(local->tenant, &cap, local->count + 1, sizeof *local->tenant);
         local->tenant[local->count++] = t;
     }
     struct str *name = mem_new((local->count + 1) * sizeof *name);
     for (size_t i = 0; i < local->count; i++)
-        name[i] = local->tenant[i]->name;
+        name[i] = local->tenant[i]->name.view;
     stores_tenant_usage_read(api_stores_client(api), name, local->count, on_holdings, local);
     mem_free(name);
 }
@@ -125,7 +125,7 @@ void api_serve_tenants(struct api *api, const struct api_peer_request *request,
 /* ---- all nodes ---- */
 
 struct row {
-    struct str name; /* owned */
+    struct str_owned name;
     uint64_t value[COUNTER_COUNT];
 };
 
@@ -140,7 +140,7 @@ struct cluster_totals {
 static struct row *row_ensure(struct cluster_totals *totals, struct str name)
 {
     for (size_t i = 0; i < totals->count; i++)
-        if (str_eq(totals->row[i].name, name))
+        if (str_eq(totals->row[i].name.view, name))
             return &totals->row[i];
     totals->row = mem_grow(totals->row, &totals->cap, totals->count + 1, sizeof *totals->row);
     totals->row[totals->count] = (struct row){.name = str_dup(name)};
@@ -203,14 +203,14 @@ static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b
 
 static int compare_names(const void *a, const void *b)
 {
-    return str_cmp(((const struct row *)a)->name, ((const struct row *)b)->name);
+    return str_cmp(((const struct row *)a)->name.view, ((const struct row *)b)->name.view);
 }
 
 /* Writes the totals of a tenant.  The caller closes the object. */
 static void put_row(const struct cluster_totals *totals, const struct row *r, struct buf *b)
 {
     api_put_object(b, NULL);
-    api_put_text(b, "tenantId", r->name);
+    api_put_text(b, "tenantId", r->name.view);
     for (size_t i = 0; i < COUNTER_COUNT; i++)
         api_put_number(b, counter_name[i], r->value[i]);
     if (totals->single)
@@ -230,7 +230,7 @@ static void tenants_end(void *arg)
         put_row(totals, &totals->row[i], &b);
         if (!totals->single)
             buf_put_u8(&b, '}');
-        mem_free((void *)(uintptr_t)totals->row[i].name.p);
+        str_free(&totals->row[i].name);
     }
     if (!totals->single)
         buf_put_u8(&b, ']');
@@ -248,8 +248,9 @@ static void tenants_begin(struct api_request *req, const struct broker_tenant *s
     totals->request = req;
     totals->single = single;
     if (single) /* also when no node answers */
-        (void)row_ensure(totals, single->name);
-    struct api_peer_request q = {.op = API_PEER_TENANTS, .tenant = single ? single->name : STR("")};
+        (void)row_ensure(totals, single->name.view);
+    struct api_peer_request q = {.op = API_PEER_TENANTS,
+                                 .tenant = single ? single->name.view : STR("")};
     api_peer_call_all(req->api, &q, on_node_answer, tenants_end, totals);
 }
 

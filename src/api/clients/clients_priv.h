@@ -2,6 +2,7 @@
 #pragma once
 
 #include "api/core/core_priv.h"
+#include "base/arena.h"
 
 /* ---- connection.c ---- */
 
@@ -32,7 +33,8 @@ struct api_merge_row {
 };
 
 struct api_merge {
-    struct api_merge_row *row; /* owns the strings of the rows */
+    struct api_merge_row *row;
+    struct arena texts; /* of the rows */
     size_t count, cap;
     struct buf bound; /* the page must end at this client identifier */
     bool is_bounded;  /* bound is set */

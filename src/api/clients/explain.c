@@ -26,10 +26,10 @@
 
 struct explain {
     struct api_request *request;
-    struct str tenant, client, topic, publisher; /* owned */
+    struct str tenant, client, topic, publisher;
     bool is_stored;
     struct stores_session_info stored;
-    struct str filters, user; /* of the stored session; owned */
+    struct str_owned filters, user; /* of the stored session */
     uint64_t oldest_ms;       /* when the oldest message of the queue was published; 0: unknown */
     struct codec_json *connection; /* from the client's node; NULL: not connected */
     bool is_unanswered;            /* the node of the client did not answer */
@@ -43,10 +43,8 @@ struct explain {
 
 static void explain_free(struct explain *ex)
 {
-    const struct str part[] = {ex->tenant,    ex->client,  ex->topic,
-                               ex->publisher, ex->filters, ex->user};
-    for (size_t i = 0; i < countof(part); i++)
-        mem_free((void *)(uintptr_t)part[i].p);
+    str_free(&ex->filters);
+    str_free(&ex->user);
     buf_deinit(&ex->key);
     buf_deinit(&ex->range);
     buf_deinit(&ex->subs);
@@ -93,7 +91,7 @@ static void match_subs(struct explain *ex)
                   &(struct api_sub_view){.filter = filter,
                                          .qos = (uint8_t)codec_json_u64(GET(options, "qos")),
                                          .is_no_local = codec_json_bool(GET(options, "noLocal"))});
-    for (struct str rest = ex->filters; ex->is_stored && stores_session_filter(&rest, &f);)
+    for (struct str rest = ex->filters.view; ex->is_stored && stores_session_filter(&rest, &f);)
         match_sub(ex, &(struct api_sub_view){
                           .filter = f.filter, .qos = f.qos, .is_no_local = f.is_no_local});
     buf_put_u8(&ex->subs, ']');
@@ -108,7 +106,8 @@ enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
 static bool may_read(const struct explain *ex)
 {
     const struct codec_json *may_read = GET(ex->connection, "mayRead");
-    struct str user = ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user;
+    struct str user =
+        ex->connection ? codec_json_text(GET(ex->connection, "userId")) : ex->user.view;
     return may_read ? codec_json_bool(may_read)
                     : broker_client_may_read(ex->request->api->conf.broker, ex->tenant, user,
                                              ex->client, ex->topic);
@@ -340,11 +339,11 @@ void api_explain(struct api_request *req)
         api_reply_text(req, 400, "UNACCEPTED_TOPIC");
         return;
     }
-    struct explain *ex = mem_new(sizeof *ex);
+    struct explain init = {.tenant = api_header(req, "tenant_id"),
+                           .client = api_header(req, "client_id"),
+                           .topic = topic,
+                           .publisher = api_header(req, "publisher")};
+    struct explain *ex = STR_PACK(&init, &init.tenant, &init.client, &init.topic, &init.publisher);
     ex->request = req;
-    ex->tenant = str_dup(api_header(req, "tenant_id"));
-    ex->client = str_dup(api_header(req, "client_id"));
-    ex->publisher = str_dup(api_header(req, "publisher"));
-    ex->topic = str_dup(topic);
     stores_session_info_read(api_stores_client(req->api), ex->tenant, ex->client, stored_found, ex);
 }

@@ -62,13 +62,13 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
 
 struct inbox_answer {
     struct api_request *request;
-    struct str tenant; /* owned */
+    struct str_owned tenant;
     struct buf json;
 };
 
 static void inbox_answer_free(struct inbox_answer *answer)
 {
-    mem_free((void *)(uintptr_t)answer->tenant.p);
+    str_free(&answer->tenant);
     mem_free(answer);
 }
 
@@ -94,7 +94,8 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
     api_put_stored(&answer->json, s);
     put_inbox_state(&answer->json, s, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
-        stores_queue_oldest(api_stores_client(req->api), answer->tenant, s, oldest_found, answer);
+        stores_queue_oldest(api_stores_client(req->api), answer->tenant.view, s, oldest_found,
+                            answer);
     else
         oldest_found(answer, 0);
 }
@@ -141,18 +142,10 @@ static bool reply_if_clean_session(struct api_request *req, struct str session)
 /* Checks that a connected client belongs to the user in the header user_id, then calls `next`. */
 struct user_check {
     struct api_request *request;
-    struct str tenant, client, user; /* owned */
+    struct str tenant, client, user;
     bool accepts_clean;              /* a clean session is a valid result too */
     void (*next)(struct api_request *req, struct str tenant, struct str client);
 };
-
-static void user_check_free(struct user_check *c)
-{
-    mem_free((void *)(uintptr_t)c->tenant.p);
-    mem_free((void *)(uintptr_t)c->client.p);
-    mem_free((void *)(uintptr_t)c->user.p);
-    mem_free(c);
-}
 
 /* Continues the request if the check has passed, or else sends an error.  Frees c. */
 static void user_check_end(struct user_check *c, enum outcome o)
@@ -166,7 +159,7 @@ static void user_check_end(struct user_check *c, enum outcome o)
         api_reply_text(c->request, 404, "NO_INBOX");
     else
         api_reply_text(c->request, 409, "TRY_LATER");
-    user_check_free(c);
+    mem_free(c);
 }
 
 /* The node of the client has answered whether the client belongs to the user. */
@@ -179,7 +172,7 @@ static void user_check_on_answer(void *arg, const struct uuid *node,
     bool is_match = api_peer_item_next(&rest, &item);
     (void)node;
     if (is_match && c->accepts_clean && reply_if_clean_session(c->request, item.json))
-        user_check_free(c);
+        mem_free(c);
     else
         user_check_end(c, !answer    ? OUTCOME_E_UNAVAILABLE
                           : is_match ? OUTCOME_OK
@@ -207,13 +200,13 @@ static void user_check_begin(struct api_request *req, bool accepts_clean,
                              void (*next)(struct api_request *req, struct str tenant,
                                           struct str client))
 {
-    struct user_check *c = mem_new(sizeof *c);
-    *c = (struct user_check){req,
-                             str_dup(api_header(req, "tenant_id")),
-                             str_dup(api_header(req, "client_id")),
-                             str_dup(api_header(req, "user_id")),
-                             accepts_clean,
-                             next};
+    struct user_check init = {req,
+                              api_header(req, "tenant_id"),
+                              api_header(req, "client_id"),
+                              api_header(req, "user_id"),
+                              accepts_clean,
+                              next};
+    struct user_check *c = STR_PACK(&init, &init.tenant, &init.client, &init.user);
     directory_find(stores_directory(api_stores_client(req->api)), c->tenant, c->client,
                    user_check_on_owner, c);
 }
@@ -235,7 +228,7 @@ void api_inbox_find(struct api_request *req)
 struct removal {
     struct api_request *request;
     struct stores_client *stores;
-    struct str tenant, client; /* owned */
+    struct str tenant, client;
     enum outcome outcome;
 };
 
@@ -248,8 +241,6 @@ static void removal_end(void *arg, enum outcome o)
         api_reply_text(r->request, 404, "NO_INBOX");
     else
         api_reply_outcome(r->request, r->outcome);
-    mem_free((void *)(uintptr_t)r->tenant.p);
-    mem_free((void *)(uintptr_t)r->client.p);
     mem_free(r);
 }
 
@@ -266,11 +257,10 @@ static void delete_done(void *arg, enum outcome o)
 
 static void inbox_delete(struct api_request *req, struct str tenant, struct str client)
 {
-    struct removal *r = mem_new(sizeof *r);
+    struct removal init = {.tenant = tenant, .client = client};
+    struct removal *r = STR_PACK(&init, &init.tenant, &init.client);
     r->request = req;
     r->stores = api_stores_client(req->api);
-    r->tenant = str_dup(tenant);
-    r->client = str_dup(client);
     struct stores_session s = {.tenant = r->tenant, .client = r->client};
     stores_delete_session(r->stores, &s, delete_done, r);
 }

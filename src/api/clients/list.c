@@ -18,8 +18,9 @@
 void api_merge_put(struct api_merge *m, const struct api_merge_row *row)
 {
     m->row = mem_grow(m->row, &m->cap, m->count + 1, sizeof *m->row);
-    m->row[m->count++] = (struct api_merge_row){str_dup(row->client), str_dup(row->json),
-                                                str_dup(row->user), row->is_stored};
+    m->row[m->count++] =
+        (struct api_merge_row){arena_dup(&m->texts, row->client), arena_dup(&m->texts, row->json),
+                               arena_dup(&m->texts, row->user), row->is_stored};
 }
 
 void api_merge_set_bound(struct api_merge *m, struct str last)
@@ -58,11 +59,7 @@ size_t api_merge_end(struct api_merge *m, size_t limit)
 
 void api_merge_deinit(struct api_merge *m)
 {
-    for (size_t i = 0; i < m->count; i++) {
-        mem_free((void *)(uintptr_t)m->row[i].client.p);
-        mem_free((void *)(uintptr_t)m->row[i].json.p);
-        mem_free((void *)(uintptr_t)m->row[i].user.p);
-    }
+    arena_deinit(&m->texts);
     mem_free(m->row);
     buf_deinit(&m->bound);
 }
@@ -72,9 +69,9 @@ void api_merge_deinit(struct api_merge *m)
 struct list_request {
     struct api_request *request;
     struct api_merge merge;
-    struct str filter; /* owned */
-    struct str client; /* owned; p NULL: all clients */
-    struct str contains, user; /* owned; empty: any */
+    struct str filter;
+    struct str client;         /* p NULL: all clients */
+    struct str contains, user; /* empty: any */
     uint64_t limit;
     bool is_subs;           /* lists subscriptions instead of sessions */
     unsigned pending_parts; /* of the two sources: the nodes and the stores */
@@ -136,10 +133,6 @@ static void list_end(struct list_request *l)
     }
     buf_deinit(&l->unanswered);
     api_merge_deinit(&l->merge);
-    mem_free((void *)(uintptr_t)l->filter.p);
-    mem_free((void *)(uintptr_t)l->client.p);
-    mem_free((void *)(uintptr_t)l->contains.p);
-    mem_free((void *)(uintptr_t)l->user.p);
     mem_free(l);
 }
 
@@ -247,14 +240,16 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
                        bool wants_stored)
 {
     struct stores_client *stores = api_stores_client(req->api);
-    struct list_request *l = mem_new(sizeof *l);
+    struct list_request init = {
+        .filter = peer_request->filter.n ? peer_request->filter : str_view(NULL, 0),
+        .client = peer_request->has_client ? peer_request->client : str_view(NULL, 0),
+        .contains = peer_request->contains,
+        .user = peer_request->user};
+    struct list_request *l =
+        STR_PACK(&init, &init.filter, &init.client, &init.contains, &init.user);
     l->request = req;
     l->limit = peer_request->count_max;
     l->is_subs = peer_request->wants_subs;
-    l->filter = peer_request->filter.n ? str_dup(peer_request->filter) : str_view(NULL, 0);
-    l->client = peer_request->has_client ? str_dup(peer_request->client) : str_view(NULL, 0);
-    l->contains = str_dup(peer_request->contains);
-    l->user = str_dup(peer_request->user);
     l->pending_parts = wants_stored ? 2 : 1;
     if (wants_stored && peer_request->has_client)
         stores_session_info_read(stores, peer_request->tenant, peer_request->client,

@@ -22,7 +22,7 @@
 struct offline_subscribe {
     struct api_request *request;
     struct stores_client *stores;
-    struct str tenant, client, user; /* owned */
+    struct str_owned tenant, client, user;
     const struct broker_tenant *broker_tenant;
     struct codec_json *filters;
     uint64_t conn_id;
@@ -43,9 +43,9 @@ static void subscribe_end(struct offline_subscribe *op)
     else
         api_reply_outcome(op->request, op->outcome == OUTCOME_E_EXISTS ? OUTCOME_OK : op->outcome);
     codec_json_free(op->filters);
-    mem_free((void *)(uintptr_t)op->tenant.p);
-    mem_free((void *)(uintptr_t)op->client.p);
-    mem_free((void *)(uintptr_t)op->user.p);
+    str_free(&op->tenant);
+    str_free(&op->client);
+    str_free(&op->user);
     mem_free(op);
 }
 
@@ -55,7 +55,7 @@ static void detach_done(void *arg, enum outcome outcome)
     struct offline_subscribe *op = arg;
     if (op->outcome == OUTCOME_OK)
         op->outcome = outcome;
-    directory_release(stores_directory(op->stores), op->tenant, op->client, op->conn_id);
+    directory_release(stores_directory(op->stores), op->tenant.view, op->client.view, op->conn_id);
     subscribe_end(op);
 }
 
@@ -102,7 +102,8 @@ static void attach_done(void *arg, const struct stores_attached *a)
         detach_done(op, a->outcome);
         return;
     }
-    op->session = (struct stores_session){op->tenant, op->client, a->incarnation, a->attach_seq};
+    op->session =
+        (struct stores_session){op->tenant.view, op->client.view, a->incarnation, a->attach_seq};
     op->pending_subs = 1;
     for (void *at = NULL; codec_json_next(op->filters, &at, &filter, &j);) {
         struct stores_sub sub;
@@ -123,15 +124,15 @@ static void claim_done(void *arg, enum outcome outcome)
         subscribe_end(op);
         return;
     }
-    struct stores_attach a = {.tenant = op->tenant,
-                              .client = op->client,
+    struct stores_attach a = {.tenant = op->tenant.view,
+                              .client = op->client.view,
                               .conn_id = op->conn_id,
                               .expiry_sec = op->expiry_sec,
                               .receive_max = 1,
                               .queue_len_max = (uint64_t)s->session_inbox_size,
                               .queue_byte_max = op->broker_tenant->limits.queue_bytes_max,
                               .is_drop_oldest = s->qos0_drop_oldest != 0,
-                              .user = op->user};
+                              .user = op->user.view};
     stores_attach(op->stores, &a, attach_done, op);
 }
 
@@ -142,7 +143,7 @@ static void owner_found(void *arg, enum outcome outcome, const struct directory_
     if (outcome == OUTCOME_E_NO_SESSION)
         outcome = OUTCOME_OK;
     if (!owner && outcome == OUTCOME_OK && !op->is_check_only) {
-        directory_claim(stores_directory(op->stores), op->tenant, op->client, op->conn_id,
+        directory_claim(stores_directory(op->stores), op->tenant.view, op->client.view, op->conn_id,
                         /*is_closed=*/false, claim_done, op);
         return;
     }
@@ -163,7 +164,7 @@ static void session_found(void *arg, enum outcome outcome, const struct stores_s
         op->expiry_sec = s->expiry_sec;
         op->user = str_dup(s->user);
     }
-    directory_find(stores_directory(op->stores), op->tenant, op->client, owner_found, op);
+    directory_find(stores_directory(op->stores), op->tenant.view, op->client.view, owner_found, op);
 }
 
 static bool require_valid_subs(struct api_request *req, const struct offline_subscribe *op)

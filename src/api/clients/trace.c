@@ -113,12 +113,8 @@ static void add_node_event(struct trace *trace, const char *type, const struct u
 
 static void trace_free_if_idle(struct trace *trace)
 {
-    const struct str text[] = {trace->query.tenant, trace->query.client, trace->query.filter,
-                               trace->query.address};
     if (trace->request || trace->pending_polls > 0) /* invariant 2 */
         return;
-    for (size_t i = 0; i < countof(text); i++)
-        mem_free((void *)(uintptr_t)text[i].p);
     buf_deinit(&trace->lines);
     mem_free(trace->node);
     mem_free(trace);
@@ -273,16 +269,16 @@ static void trace_begin(struct api_request *req, bool is_messages)
         api_reply_text(req, 429, "too many traces at once on this node");
         return;
     }
-    struct trace *trace = mem_new(sizeof *trace);
+    struct trace init = {.query = {.tenant = q.tenant,
+                                   .client = q.client,
+                                   .filter = q.filter,
+                                   .address = q.address,
+                                   .is_messages = is_messages}};
+    struct trace *trace = STR_PACK(&init, BROKER_TRACE_TEXTS(init.query));
     usec_t now = net_loop_now(api->conf.loop);
     trace->api = api;
     trace->request = req;
-    trace->query = (struct broker_trace_query){.id = rng_u64(net_loop_rng(api->conf.loop)) | 1,
-                                               .tenant = str_dup(q.tenant),
-                                               .client = str_dup(q.client),
-                                               .filter = str_dup(q.filter),
-                                               .address = str_dup(q.address),
-                                               .is_messages = is_messages};
+    trace->query.id = rng_u64(net_loop_rng(api->conf.loop)) | 1;
     trace->until = usec_add(now, duration_sec * USEC_SEC);
     list_push_back(&api->traces->open, &trace->link);
     net_timer_init(&trace->timer, on_poll_timer, trace);

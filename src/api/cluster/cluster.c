@@ -86,7 +86,7 @@ void api_put_members(const struct api *api, struct buf *b)
     api_put_array(b, "nodes");
     for (size_t i = 0; all[i]; i++)
         put_member(api, all[i], b);
-    mem_free((void *)all);
+    mem_free(all);
     buf_put_u8(b, ']');
     api_put_addresses(cluster_view, b);
     buf_put_u8(b, '}');
@@ -357,7 +357,7 @@ void api_service_landscape(struct api_request *req)
         if (cluster_is_live(cluster_view, &m->uuid,
                             /*epoch=*/0)) /* every member provides all services */
             put_server(req->api, service, &m->uuid, m, &b);
-    mem_free((void *)all);
+    mem_free(all);
     buf_put_u8(&b, ']');
     api_reply_json(req, &b);
 }

@@ -144,7 +144,7 @@ void api_drains(struct api_request *req)
             api_put_json(&b, "left", row->value);
         buf_put_u8(&b, '}');
     }
-    mem_free((void *)all);
+    mem_free(all);
     buf_put_u8(&b, ']');
     api_reply_json(req, &b);
 }

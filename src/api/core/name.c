@@ -56,7 +56,7 @@ const struct cluster_member **api_members_sorted(const struct cluster_view *v)
     const struct cluster_member **all = mem_new((count + 1) * sizeof(struct cluster_member *));
     for (size_t i = 0; i < count; i++)
         all[i] = cluster_member_at(v, i);
-    qsort((void *)all, count, sizeof(struct cluster_member *), member_compare);
+    qsort(all, count, sizeof(struct cluster_member *), member_compare);
     return all;
 }
 

@@ -266,7 +266,7 @@ static void queue_age_found(void *arg, const struct broker_top *t)
         m->tenant_count++;
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
     for (size_t i = 0; i < m->tenant_count; i++)
-        name[i] = broker_tenant_at(c->broker, i)->name;
+        name[i] = broker_tenant_at(c->broker, i)->name.view;
     stores_tenant_usage_read(api_stores_client(req->api), name, m->tenant_count, reply_metrics, m);
     mem_free(name);
 }

@@ -521,7 +521,7 @@ static void member_alarms(struct status *s)
     else
         for (size_t i = 0; all[i]; i++)
             member_alarm(s, all[i]);
-    mem_free((void *)all);
+    mem_free(all);
     rejected_node_alarm(s);
 }
 

@@ -40,7 +40,7 @@ static void put_slowest(struct buf *b, const struct broker_top *t)
     for (size_t i = 0; i < t->slow_count; i++) {
         api_put_object(b, NULL);
         api_put_text(b, "tenantId", t->slow[i].tenant);
-        api_put_text(b, "clientId", t->slow[i].client);
+        api_put_text(b, "clientId", t->slow[i].client.view);
         api_put_number(b, "queued", t->slow[i].queued);
         api_put_number(b, "ageSeconds", t->slow[i].age_usec / USEC_SEC);
         buf_put_u8(b, '}');
@@ -59,7 +59,7 @@ static void local_top_done(void *arg, const struct broker_top *t)
         for (size_t i = 0; i < t->row_count[k]; i++) {
             api_put_object(&b, NULL);
             api_put_text(&b, "tenantId", t->row[k][i].tenant);
-            api_put_text(&b, kinds[k].name, t->row[k][i].name);
+            api_put_text(&b, kinds[k].name, t->row[k][i].name.view);
             put_rate(&b, "perSecond", t->row[k][i].per_sec);
             buf_put_u8(&b, '}');
         }
@@ -82,7 +82,7 @@ void api_serve_top(struct api *api, const struct api_peer_request *request,
 /* ---- all nodes ---- */
 
 struct row {
-    struct str tenant, name; /* owned */
+    struct str_owned tenant, name;
     double value;
     uint64_t age_sec;
     struct uuid node;
@@ -108,7 +108,7 @@ static void row_add(struct top *t, size_t kind, const struct codec_json *j, cons
     double value = codec_json_number(GET(j, kinds[kind].value));
     for (size_t i = 0; i < t->count[kind]; i++) {
         struct row *r = &t->row[kind][i];
-        if (str_eq(r->name, name) && str_eq(r->tenant, tenant)) {
+        if (str_eq(r->name.view, name) && str_eq(r->tenant.view, tenant)) {
             r->value += value;
             return;
         }
@@ -142,7 +142,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
 static int compare_highest_first(const void *a, const void *b)
 {
     const struct row *x = a, *y = b;
-    return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name, y->name);
+    return x->value < y->value ? 1 : x->value > y->value ? -1 : str_cmp(x->name.view, y->name.view);
 }
 
 /* Writes the first `limit` rows of a ranking. */
@@ -152,8 +152,8 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
     for (size_t i = 0; i < t->count[kind] && i < t->limit; i++) {
         const struct row *r = &t->row[kind][i];
         api_put_object(b, NULL);
-        api_put_text(b, "tenantId", r->tenant);
-        api_put_text(b, kinds[kind].name, r->name);
+        api_put_text(b, "tenantId", r->tenant.view);
+        api_put_text(b, kinds[kind].name, r->name.view);
         if (kind == SLOWEST) {
             api_put_number(b, "queued", (uint64_t)r->value);
             api_put_number(b, "ageSeconds", r->age_sec);
@@ -179,8 +179,8 @@ static void top_end(struct top *t)
     api_reply_json(t->request, &b);
     for (size_t k = 0; k < KIND_COUNT; k++) {
         for (size_t i = 0; i < t->count[k]; i++) {
-            mem_free((void *)(uintptr_t)t->row[k][i].tenant.p);
-            mem_free((void *)(uintptr_t)t->row[k][i].name.p);
+            str_free(&t->row[k][i].tenant);
+            str_free(&t->row[k][i].name);
         }
         mem_free(t->row[k]);
     }
@@ -209,7 +209,7 @@ static void session_found(void *arg, enum outcome o, const struct stores_session
     struct row *r = arg;
     const struct api *api = r->top->request->api;
     if (o == OUTCOME_OK && api)
-        stores_queue_oldest(api_stores_client(api), r->tenant, s, oldest_found, r);
+        stores_queue_oldest(api_stores_client(api), r->tenant.view, s, oldest_found, r);
     else
         pending_done(r->top);
 }
@@ -227,7 +227,8 @@ static void nodes_done(void *arg)
     for (size_t i = 0; api && i < t->count[SLOWEST] && i < t->limit; i++) {
         struct row *r = &t->row[SLOWEST][i];
         t->pending_count++;
-        stores_session_info_read(api_stores_client(api), r->tenant, r->name, session_found, r);
+        stores_session_info_read(api_stores_client(api), r->tenant.view, r->name.view,
+                                 session_found, r);
     }
     pending_done(t);
 }

@@ -14,14 +14,14 @@
 
 struct row {
     struct ranking *ranking;
-    struct str name; /* owned */
+    struct str_owned name;
     uint64_t queued;
     struct buf json; /* an open object */
 };
 
 struct ranking {
     struct api_request *request;
-    struct str tenant; /* owned */
+    struct str_owned tenant;
     uint64_t limit;
     struct row **row;
     size_t count, cap;
@@ -50,7 +50,9 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
 static int compare_longest_first(const void *a, const void *b)
 {
     const struct row *x = *(struct row *const *)a, *y = *(struct row *const *)b;
-    return x->queued < y->queued ? 1 : x->queued > y->queued ? -1 : str_cmp(x->name, y->name);
+    return x->queued < y->queued   ? 1
+           : x->queued > y->queued ? -1
+                                   : str_cmp(x->name.view, y->name.view);
 }
 
 static void reply(struct ranking *r)
@@ -81,12 +83,12 @@ static void part_done(void *arg)
     else
         api_reply_outcome(r->request, r->outcome);
     for (size_t i = 0; i < r->count; i++) {
-        mem_free((void *)(uintptr_t)r->row[i]->name.p);
+        str_free(&r->row[i]->name);
         buf_deinit(&r->row[i]->json);
         mem_free(r->row[i]);
     }
     mem_free(r->row);
-    mem_free((void *)(uintptr_t)r->tenant.p);
+    str_free(&r->tenant);
     buf_deinit(&r->unanswered);
     mem_free(r);
 }
@@ -158,7 +160,8 @@ static void on_stored_page(void *arg, const struct stores_session_page *page)
         if (queued == 0 || i >= OLDEST_MAX)
             continue;
         r->pending_parts++;
-        stores_queue_oldest(api_stores_client(r->request->api), r->tenant, s, oldest_found, row);
+        stores_queue_oldest(api_stores_client(r->request->api), r->tenant.view, s, oldest_found,
+                            row);
     }
     part_done(r);
 }

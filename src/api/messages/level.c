@@ -21,7 +21,7 @@
 struct level_listing {
     struct api_request *request;
     struct stores_client *stores;
-    struct str tenant, prefix; /* owned; the prefix is empty or ends with '/' */
+    struct str tenant, prefix; /* the prefix is empty or ends with '/' */
     uint64_t limit, count;
     uint32_t batch_size; /* number of messages that the current search asks for */
     size_t payload_max;
@@ -38,8 +38,6 @@ static void level_end(struct level_listing *level, enum outcome o, bool is_more)
         api_reply_page(level->request, &level->json, is_more ? buf_str(&level->after) : STR(""));
     else
         api_reply_outcome(level->request, o);
-    mem_free((void *)(uintptr_t)level->tenant.p);
-    mem_free((void *)(uintptr_t)level->prefix.p);
     buf_deinit(&level->filter);
     buf_deinit(&level->json);
     buf_deinit(&level->seek);
@@ -132,13 +130,12 @@ void api_retain_level(struct api_request *req)
         api_reply_text(req, 400, "prefix must be the beginning of a topic and end with /");
         return;
     }
-    struct level_listing *level = mem_new(sizeof *level);
+    struct level_listing init = {.tenant = api_header(req, "tenant_id"), .prefix = prefix};
+    struct level_listing *level = STR_PACK(&init, &init.tenant, &init.prefix);
     level->request = req;
     level->stores = api_stores_client(req->api);
     level->limit = max;
     level->batch_size = 1;
-    level->tenant = str_dup(api_header(req, "tenant_id"));
-    level->prefix = str_dup(prefix);
     level->payload_max = payload_max;
     level->is_sys = prefix.n == 0 && after.n == 0;
     if (after.n)

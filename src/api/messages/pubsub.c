@@ -148,8 +148,8 @@ void api_pub(struct api_request *req)
     struct buf props = {0};
     struct broker_tenant *t = parse_message(req, &props, &m);
     if (t)
-        must(broker_publish_for_tenant(req->api->conf.broker, /*here=*/0, t->name, &m, publish_done,
-                                       req));
+        must(broker_publish_for_tenant(req->api->conf.broker, /*here=*/0, t->name.view, &m,
+                                       publish_done, req));
     buf_deinit(&props);
 }
 
@@ -188,7 +188,7 @@ static void retain_put(struct api_request *req, const struct broker_tenant *t, s
     m->is_retain = true;
     struct stores_retain_rules rules = {.topic_max = t->limits.retained_max,
                                         .byte_max = t->limits.retained_bytes_max};
-    stores_retain_put(api_stores_client(req->api), t->name, m, &rules, retain_put_done, p);
+    stores_retain_put(api_stores_client(req->api), t->name.view, m, &rules, retain_put_done, p);
 }
 
 void api_retain_put(struct api_request *req)
@@ -205,7 +205,7 @@ void api_retain_put(struct api_request *req)
 struct retained_page {
     struct api_request *request;
     struct stores_client *stores;
-    struct str tenant, filter; /* owned */
+    struct str tenant, filter;
     uint64_t limit, count;
     size_t payload_max;
     struct buf json, after;
@@ -262,8 +262,6 @@ static void page_end(struct retained_page *p, enum outcome o)
         api_reply_page(p->request, &p->json, buf_str(&p->after));
     else
         api_reply_outcome(p->request, o);
-    mem_free((void *)(uintptr_t)p->tenant.p);
-    mem_free((void *)(uintptr_t)p->filter.p);
     buf_deinit(&p->json);
     buf_deinit(&p->after);
     mem_free(p);
@@ -308,12 +306,11 @@ void api_retain_list(struct api_request *req)
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
         return;
     }
-    struct retained_page *p = mem_new(sizeof *p);
+    struct retained_page init = {.tenant = api_header(req, "tenant_id"), .filter = filter};
+    struct retained_page *p = STR_PACK(&init, &init.tenant, &init.filter);
     p->request = req;
     p->stores = api_stores_client(req->api);
     p->limit = max;
-    p->tenant = str_dup(api_header(req, "tenant_id"));
-    p->filter = str_dup(filter);
     p->payload_max = payload_max;
     buf_put_str(&p->after, api_header(req, "after"));
     buf_put_str(&p->json, STR("{\"messages\":["));

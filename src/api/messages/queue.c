@@ -17,7 +17,8 @@
 struct queue_request {
     struct api_request *request;
     struct stores_client *stores;
-    struct stores_session session; /* owns its names */
+    struct stores_session session;
+    struct str_owned tenant, client; /* the names of the session */
     /* for a page of messages */
     bool is_qos0;
     uint64_t seq; /* of the last message that was shown */
@@ -31,7 +32,8 @@ static struct queue_request *request_new(struct api_request *req)
     struct queue_request *q = mem_new(sizeof *q);
     q->request = req;
     q->stores = api_stores_client(req->api);
-    q->session.tenant = str_dup(api_header(req, "tenant_id"));
+    q->tenant = str_dup(api_header(req, "tenant_id"));
+    q->session.tenant = q->tenant.view;
     return q;
 }
 
@@ -48,8 +50,8 @@ static void request_end(struct queue_request *q, enum outcome o)
         api_reply_text(q->request, 409, "TRY_LATER");
     else
         api_reply_outcome(q->request, o);
-    mem_free((void *)(uintptr_t)q->session.tenant.p);
-    mem_free((void *)(uintptr_t)q->session.client.p);
+    str_free(&q->tenant);
+    str_free(&q->client);
     buf_deinit(&q->json);
     mem_free(q);
 }
@@ -62,7 +64,8 @@ static bool accept_queue(struct queue_request *q, enum outcome o,
         request_end(q, o != OUTCOME_OK ? o : OUTCOME_E_STOPPED);
         return false;
     }
-    q->session.client = str_dup(s->client);
+    q->client = str_dup(s->client);
+    q->session.client = q->client.view;
     q->session.incarnation = s->incarnation;
     q->session.attach_seq = s->attach_seq;
     return true;

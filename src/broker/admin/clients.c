@@ -98,12 +98,12 @@ static bool client_contains(const struct broker_conn *c, struct str client, stru
 static bool matches_query(const struct search *search, const struct broker_conn *c)
 {
     const struct broker_clients_query *q = &search->query;
-    if (!c->is_open || !str_eq(c->tenant->name, q->tenant))
+    if (!c->is_open || !str_eq(c->tenant->name.view, q->tenant))
         return false;
     if (q->is_ranked && (session_is_persistent(c->session) || session_queue_count(c->session) == 0))
         return false;
     struct str client = session_client_id(c->session);
-    return (!q->user.p || str_eq(q->user, c->user)) &&
+    return (!q->user.p || str_eq(q->user, c->user.view)) &&
            (!q->client.p || str_eq(q->client, client)) && str_has_prefix(client, q->prefix) &&
            (search->is_disconnect || q->after.n == 0 || str_cmp(client, q->after) > 0) &&
            client_contains(c, client, q->contains);
@@ -165,7 +165,7 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
     broker_deliver_describe(c, &entry->info);
     broker_dispatch_describe(c, &entry->info);
     entry->info.client = text_put(entry, session_client_id(c->session));
-    entry->info.user = text_put(entry, c->user);
+    entry->info.user = text_put(entry, c->user.view);
     entry->info.listener = text_put(entry, str_of(c->listener->name));
     if (c->stream) {
         (void)net_address_format(net_stream_peer(c->stream), entry->address);
@@ -350,8 +350,6 @@ static void on_subscribe_result(struct net_loop *here, struct net_message *messa
     (void)here;
     s->cb(s->arg, s->code, s->is_new);
     list_del(&s->link);
-    mem_free((void *)(uintptr_t)s->request.filter.p);
-    mem_free((void *)(uintptr_t)s->request.user.p);
     mem_free(s);
 }
 
@@ -396,7 +394,7 @@ static void on_subscribe_request(struct net_loop *here, struct net_message *mess
         s->broker ? broker_conn_find(&s->broker->loop[s->request.loop], s->request.conn_id) : NULL;
     struct session_sub sub;
     (void)here;
-    if (!c || !c->is_open || (s->request.user.p && !str_eq(s->request.user, c->user))) {
+    if (!c || !c->is_open || (s->request.user.p && !str_eq(s->request.user, c->user.view))) {
         subscribe_done(s, BROKER_CLIENT_GONE, false);
         return;
     }
@@ -410,13 +408,8 @@ static void on_subscribe_request(struct net_loop *here, struct net_message *mess
 void broker_client_subscribe(struct broker *b, const struct broker_client_subscribe *request,
                              broker_client_subscribed *cb, void *arg)
 {
-    struct operator_subscribe *s = mem_new(sizeof *s);
-    s->broker = b;
-    s->request = *request;
-    s->request.filter = str_dup(request->filter);
-    s->request.user = request->user.p ? str_dup(request->user) : str_view(NULL, 0);
-    s->cb = cb;
-    s->arg = arg;
+    struct operator_subscribe init = {.broker = b, .request = *request, .cb = cb, .arg = arg};
+    struct operator_subscribe *s = STR_PACK(&init, &init.request.filter, &init.request.user);
     list_push_back(&b->operator_subscribes, &s->link);
     if (request->loop >= b->loop_count) {
         s->request.loop = 0;

@@ -33,7 +33,7 @@ void broker_metrics_format(struct broker *b, const struct stores_tenant_usage *u
     struct telemetry_metrics *sum = mem_new((n + 1) * sizeof(*sum));
     struct str *name = mem_new((n + 1) * sizeof(*name));
     for (size_t i = 0; i < n; i++) {
-        name[i] = b->tenant[i]->name;
+        name[i] = b->tenant[i]->name.view;
         for (unsigned j = 0; j < b->loop_count; j++)
             telemetry_metrics_add(&sum[i], &b->tenant[i]->loop[j].metrics);
         telemetry_metric_add(

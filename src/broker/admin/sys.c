@@ -362,7 +362,7 @@ static void on_timer(void *arg, usec_t now)
         count++;
     struct str *name = mem_new((count + 1) * sizeof *name);
     for (size_t i = 0; i < count; i++)
-        name[i] = broker_tenant_at(s->broker, i)->name;
+        name[i] = broker_tenant_at(s->broker, i)->name.view;
     s->query = mem_new(sizeof *s->query);
     *s->query = (struct sys_query){s, count};
     stores_tenant_usage_read(s->broker->loop[0].stores, name, count, on_usage, s->query);

@@ -107,6 +107,6 @@ void broker_access_stored_begin(struct broker_conn *c, broker_access_stored_done
     check->conn = c;
     check->done = done;
     broker_conn_ref(c);
-    stores_session_info_read(c->loop->stores, c->tenant->name, session_client_id(c->session),
+    stores_session_info_read(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                              on_session_read, check);
 }

@@ -34,7 +34,7 @@ static bool ban_is_active(struct broker_conn *c, enum auth_ban ban, struct str s
 {
     struct buf *name = &c->loop->scratch;
     name->n = 0;
-    auth_ban_record_name_put(name, ban, c->tenant->name, subject);
+    auth_ban_record_name_put(name, ban, c->tenant->name.view, subject);
     const struct accounts_record *r =
         accounts_index_find(accounts_of(c), ACCOUNTS_BAN, buf_str(name));
     return r && (r->until_ms == 0 || r->until_ms > net_loop_time(c->loop->net) / USEC_MSEC);
@@ -79,7 +79,7 @@ static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, str
     if (!broker_limit_join_tenant(c, t))
         return c->admit.refused_reason;
     /* Check bans again: the tenant is known only now, and a certificate may name the user. */
-    return broker_ban_applies(c, auth->client_id, c->user) ? CODEC_MQTT_RC_BANNED : 0;
+    return broker_ban_applies(c, auth->client_id, c->user.view) ? CODEC_MQTT_RC_BANNED : 0;
 }
 
 /* Runs once after a successful login. Remembers the versions of the records, so that
@@ -87,7 +87,7 @@ static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, str
 uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
 {
     struct auth_account *a = auth_account_ensure(auth);
-    bool is_known = auth_account_read(accounts_of(c), c->user, a);
+    bool is_known = auth_account_read(accounts_of(c), c->user.view, a);
     broker_account_set_rules(c, auth);
     if (auth->out_uses_http_access)
         broker_access_begin(c, auth_http_login_answer(auth->http));
@@ -116,13 +116,13 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
 static bool account_refresh(struct broker_conn *c)
 {
     const struct accounts_index *index = accounts_of(c);
-    const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user);
+    const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user.view);
     if (r && r->version == c->admit.account.version &&
         accounts_index_version(index, ACCOUNTS_ROLE) == c->admit.account.roles_version)
         return true;
     struct auth_account a = {0};
     struct str name;
-    if (!auth_account_read(index, c->user, &a))
+    if (!auth_account_read(index, c->user.view, &a))
         return false;
     bool may_stay = !a.is_disabled && !(a.is_console_only && c->admit.account.has_rules) &&
                     password_digest(&a) == c->admit.account.password_digest &&
@@ -147,7 +147,7 @@ bool broker_account_update(struct broker_conn *c)
         return false;
     uint64_t bans = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
     if (bans != c->admit.account.bans_version &&
-        broker_ban_applies(c, session_client_id(c->session), c->user)) {
+        broker_ban_applies(c, session_client_id(c->session), c->user.view)) {
         broker_conn_kick(c, SESSION_END_UNAUTHENTICATED_CLIENT,
                          CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
         return false;

@@ -17,7 +17,8 @@ static bool tenant_has_name(const void *item, const void *key)
 {
     const struct broker_tenant *t = item;
     const struct key *k = key;
-    return str_eq(t->name, k->name) || str_eq(t->loop[k->loop].settings->login_name, k->name);
+    return str_eq(t->name.view, k->name) ||
+           str_eq(t->loop[k->loop].settings->login_name.view, k->name);
 }
 
 static struct broker_tenant *tenant_find_cached(struct broker_loop *l, struct str name)

@@ -10,9 +10,9 @@ static void request_send(struct broker_question *q)
     char address[NET_ADDRESS_TEXT];
     struct net_stream_identity identity;
     uint16_t port;
-    struct auth_http_values v = {.username = c->user,
+    struct auth_http_values v = {.username = c->user.view,
                                  .clientid = session_client_id(c->session),
-                                 .tenant = c->tenant->name,
+                                 .tenant = c->tenant->name.view,
                                  .tags = q->tags,
                                  .topic = buf_str(&q->topic),
                                  .acc = q->acc,

@@ -15,14 +15,14 @@
 
 struct session_check {
     struct broker_conn *conn;
-    struct str client_id; /* owned */
+    struct str_owned client_id;
     void (*done)(struct broker_conn *c, bool is_admitted);
 };
 
 static void check_finish(struct session_check *check, bool is_admitted)
 {
     check->done(check->conn, is_admitted);
-    mem_free((void *)(uintptr_t)check->client_id.p);
+    str_free(&check->client_id);
     mem_free(check);
 }
 
@@ -38,7 +38,7 @@ static void session_count_done(void *arg, enum outcome outcome, uint64_t count)
     struct session_check *check = arg;
     const struct broker_tenant *t = check->conn->tenant;
     if (outcome == OUTCOME_OK && t->limits.session_max > 0 && count >= t->limits.session_max)
-        stores_session_info_read(check->conn->loop->stores, t->name, check->client_id,
+        stores_session_info_read(check->conn->loop->stores, t->name.view, check->client_id.view,
                                  session_find_done, check);
     else
         check_finish(check, true);
@@ -49,7 +49,7 @@ void broker_quota_check_session(struct broker_conn *c, struct str client_id,
 {
     struct session_check *check = mem_new(sizeof *check);
     *check = (struct session_check){c, str_dup(client_id), done};
-    stores_count_sessions(c->loop->stores, c->tenant->name, session_count_done, check);
+    stores_count_sessions(c->loop->stores, c->tenant->name.view, session_count_done, check);
 }
 
 bool broker_quota_admit_subscription(const struct broker_conn *c,
@@ -58,9 +58,10 @@ bool broker_quota_admit_subscription(const struct broker_conn *c,
     const struct broker_tenant *t = c->tenant;
     struct str client = session_is_persistent(c->session) ? session_client_id(c->session) : STR("");
     if (likely(t->limits.subscription_max == 0) ||
-        stores_sub_is_known(c->loop->stores, t->name, client, f))
+        stores_sub_is_known(c->loop->stores, t->name.view, client, f))
         return true;
-    if (dist_index_tenant_size(c->loop->routes, t->name) + *added >= t->limits.subscription_max)
+    if (dist_index_tenant_size(c->loop->routes, t->name.view) + *added >=
+        t->limits.subscription_max)
         return false;
     ++*added;
     return true;

@@ -12,7 +12,7 @@ const struct auth_acl *broker_rights_acl(const struct broker_conn *c)
 {
     if (c->admit.acl)
         return c->admit.acl;
-    return c->loop->auth_files ? auth_acl_find(c->loop->auth_files, c->tenant->name) : NULL;
+    return c->loop->auth_files ? auth_acl_find(c->loop->auth_files, c->tenant->name.view) : NULL;
 }
 
 bool broker_rights_may_read(const struct broker_conn *c, struct str topic)

@@ -25,7 +25,7 @@ static inline struct auth_acl_query broker_rights_acl_query(const struct broker_
                                                             enum auth_acl_action action,
                                                             struct str topic, uint8_t qos)
 {
-    return (struct auth_acl_query){c->user, session_client_id(c->session), topic, action, qos,
+    return (struct auth_acl_query){c->user.view, session_client_id(c->session), topic, action, qos,
                                    false};
 }
 

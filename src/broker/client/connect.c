@@ -84,14 +84,17 @@ static void refuse(struct broker_conn *c, enum session_end_cause cause, uint8_t 
  * in. */
 static void response_info_put(const struct broker_conn *c, struct buf *out)
 {
-    struct str rest = c->settings->response_info, id = c->client.connecting->connect->client_id;
+    struct str rest = c->settings->response_info.view,
+               id = c->client.connecting->connect->client_id;
     for (; rest.n; rest = str_view(rest.p + 1, rest.n - 1)) {
         bool is_id = str_has_prefix(rest, STR("%c")), is_user = str_has_prefix(rest, STR("%u"));
         if (!is_id && !is_user) {
             buf_put_u8(out, (uint8_t)rest.p[0]);
             continue;
         }
-        buf_put_str(out, is_user ? c->user : id.n ? id : str_of(c->client.connecting->assigned_id));
+        buf_put_str(out, is_user ? c->user.view
+                         : id.n  ? id
+                                 : str_of(c->client.connecting->assigned_id));
         rest = str_view(rest.p + 1, rest.n - 1);
     }
 }
@@ -101,8 +104,7 @@ static void response_info_put(const struct broker_conn *c, struct buf *out)
 static void login_accept(struct broker_conn *c)
 {
     struct broker_connect_state *state = c->client.connecting;
-    mem_free((void *)(uintptr_t)c->user.p);
-    c->user = state->auth.out_user.n ? str_dup(state->auth.out_user) : str_view(NULL, 0);
+    str_set(&c->user, state->auth.out_user);
     c->login_ends_at = state->auth.out_ends_at;
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (broker_limit_exceeded(c)) {
@@ -137,7 +139,7 @@ static void reauth_accept(struct broker_conn *c)
 {
     struct auth_request *auth = &c->client.connecting->auth;
     struct str name;
-    if (!str_eq(auth->out_user, c->user) ||
+    if (!str_eq(auth->out_user, c->user.view) ||
         (auth->out_tenant.n > 0 &&
          broker_join_find_tenant(c, buf_str(&auth->out_tenant), STR(""), &name) != c->tenant)) {
         refuse(c, SESSION_END_RE_AUTH_FAILED, CODEC_MQTT_RC_NOT_AUTHORIZED);
@@ -267,7 +269,7 @@ static struct broker_connect_state *connect_state_new(struct broker_conn *c, str
     state->auth.client_id = client_id;
     if (c->listener->auth.methods & (AUTH_PLUGIN | AUTH_HTTP)) {
         (void)net_address_format(net_stream_peer(c->stream), state->address);
-        state->auth.tenant = c->tenant->name;
+        state->auth.tenant = c->tenant->name.view;
         state->auth.address = str_of(state->address);
     }
     return state;
@@ -278,7 +280,7 @@ static void report_login_throttled(const struct broker_conn *c, usec_t wait)
     const struct codec_mqtt_connect *connect = c->client.connecting->connect;
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
-    struct telemetry_event_client who = {.tenant = c->tenant->name,
+    struct telemetry_event_client who = {.tenant = c->tenant->name.view,
                                          .user = connect->username,
                                          .client_id = connect->client_id,
                                          .address = str_of(address)};
@@ -350,7 +352,7 @@ void broker_connect_auth(struct broker_conn *c, struct str method, struct str da
         struct auth_request *auth = &connect_state_new(c, session_client_id(c->session))->auth;
         auth->method = method;
         auth->data = data;
-        auth->user = c->user;
+        auth->user = c->user.view;
         auth->is_reauth = true;
         login_begin(c);
         return;
@@ -394,7 +396,7 @@ static void state_set(struct broker_conn *c, enum broker_conn_state next)
 static void claim_release(struct broker_conn *c)
 {
     state_set(c, BROKER_CONN_RELEASED);
-    directory_release(stores_directory(c->loop->stores), c->tenant->name,
+    directory_release(stores_directory(c->loop->stores), c->tenant->name.view,
                       session_client_id(c->session), c->conn_id);
 }
 
@@ -428,7 +430,7 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     c->client.detach_expiry_sec = end->expiry_sec;
     c->client.is_will_due = end->will == SESSION_WILL_DUE;
     if (c->state == BROKER_CONN_ATTACHING)
-        stores_attach_abandon(c->loop->stores, c->tenant->name, session_client_id(c->session),
+        stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                               c->conn_id);
     else if (c->state == BROKER_CONN_ATTACHED && c->packets_in_progress > 0)
         state_set(c, BROKER_CONN_FINISHING);
@@ -479,8 +481,8 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     }
     /* The connection broke in the meantime: detach the inbox as after any lost connection. */
     if (broker_conn_has_ended(c)) {
-        struct stores_session s = {c->tenant->name, session_client_id(c->session), a->incarnation,
-                                   a->attach_seq};
+        struct stores_session s = {c->tenant->name.view, session_client_id(c->session),
+                                   a->incarnation, a->attach_seq};
         struct stores_detach d = {session_expiry_sec(c->session), false,
                                   broker_inbox_reader_sent_before(a)};
         state_set(c, BROKER_CONN_DETACHING);
@@ -560,7 +562,7 @@ static void note_arrival(const struct broker_conn *c)
     const struct broker *b = c->loop->broker;
     const struct broker_connect_state *state = c->client.connecting;
     if (b->conf.cluster_view && !state->was_closed)
-        broker_arrivals_add(b->arrivals, c->tenant->name, state->attach.client_id,
+        broker_arrivals_add(b->arrivals, c->tenant->name.view, state->attach.client_id,
                             state->claimed_at, net_clock_now());
 }
 
@@ -572,14 +574,14 @@ static void inbox_attach(struct broker_conn *c)
     const struct session_settings *s = &c->settings->value;
     state_set(c, BROKER_CONN_ATTACHING);
     if (!needs_inbox(a)) {
-        stores_clean_start(c->loop->stores, c->tenant->name, a->client_id, c->conn_id,
+        stores_clean_start(c->loop->stores, c->tenant->name.view, a->client_id, c->conn_id,
                            connect_cleared, c);
         return;
     }
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
     struct stores_attach at = {
-        .tenant = c->tenant->name,
+        .tenant = c->tenant->name.view,
         .client = a->client_id,
         .conn_id = c->conn_id,
         .is_clean = a->is_clean_start,
@@ -588,7 +590,7 @@ static void inbox_attach(struct broker_conn *c)
         .queue_len_max = (uint64_t)s->session_inbox_size,
         .queue_byte_max = c->tenant->limits.queue_bytes_max,
         .is_drop_oldest = s->qos0_drop_oldest != 0,
-        .user = c->user,
+        .user = c->user.view,
         .address = str_of(address),
         .will = a->will,
         .will_delay_sec = a->will_delay_sec,
@@ -644,7 +646,7 @@ static void claim_client_id(struct broker_conn *c)
     map_put(&l->by_conn_id, hash_u64(c->conn_id), c);
     state_set(c, BROKER_CONN_CLAIMING);
     broker_conn_ref(c);
-    directory_claim(stores_directory(l->stores), c->tenant->name,
+    directory_claim(stores_directory(l->stores), c->tenant->name.view,
                     c->client.connecting->attach.client_id, c->conn_id,
                     c->client.connecting->was_closed, connect_claimed, c);
 }
@@ -703,7 +705,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
     state->attach = *a;
     state->attach.client_id = session_client_id(c->session);
     state->attach.will = session_will(c->session);
-    usec_t wait = auth_throttle_reconnect(c->loop->broker->throttle, c->tenant->name,
+    usec_t wait = auth_throttle_reconnect(c->loop->broker->throttle, c->tenant->name.view,
                                           state->attach.client_id, now);
     if (wait == 0) {
         broker_access_request_for_will(c, state->attach.will, attach_begin);

@@ -53,7 +53,7 @@ static void conn_free(struct broker_conn *c)
     broker_settings_unref(c->settings);
     broker_deliver_conn_deinit(c);
     broker_connect_state_free(c);
-    mem_free((void *)(uintptr_t)c->user.p);
+    str_free(&c->user);
     mem_free(c->closed_address);
     mem_free(c);
 }
@@ -115,7 +115,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
                                        broker_inbox_of(c).incarnation, /*is_connected=*/false);
         }
         telemetry_metric_add(m, METRIC_DISCONNECT, 1);
-        auth_throttle_disconnected(l->broker->throttle, c->tenant->name,
+        auth_throttle_disconnected(l->broker->throttle, c->tenant->name.view,
                                    session_client_id(c->session), is_connection_lost(end->cause),
                                    net_loop_now(l->net));
     }
@@ -516,7 +516,7 @@ void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_
     if (kind == NET_LISTENER_SILENT)
         return;
     (void)net_address_format(peer, address);
-    struct telemetry_event_client client = {.tenant = listener->tenant->name,
+    struct telemetry_event_client client = {.tenant = listener->tenant->name.view,
                                             .address = str_of(address)};
     broker_loop_report(l, id, &client, why);
 }

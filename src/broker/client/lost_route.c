@@ -88,7 +88,7 @@ void broker_lost_route_add(void *arg, unsigned loop, const struct stores_route *
     r->loop = is_member ? &b->loop[broker_conn_id_loop(lost->conn_id)]
                         : broker_local_subs_home(b, t, lost->filter);
     r->lost = *lost;
-    r->lost.tenant = t->name;
+    r->lost.tenant = t->name.view;
     r->lost.filter = str_view(r->bytes, lost->filter.n);
     r->lost.group = str_view(r->bytes + lost->filter.n, lost->group.n);
     list_init(&r->link);

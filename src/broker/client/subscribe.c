@@ -32,7 +32,7 @@ struct filter_item {
     /* for a shared subscription of a clean session: number of its broker_shared_sub */
     uint64_t shared_number;
     struct str text; /* the filter as received, for reports; in the memory of `request` */
-    struct str retained_filter; /* set when retained messages are wanted; on the heap */
+    struct str_owned retained_filter; /* set when retained messages are wanted */
     uint8_t qos;
     uint8_t retain_handling;
     bool is_shared;
@@ -71,7 +71,7 @@ static void subscribe_retained(struct subscribe_request *s)
             continue;
         struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
         broker_retained_begin(c, item->retained_filter, &sub);
-        item->retained_filter = str_view(NULL, 0);
+        item->retained_filter = (struct str_owned){0};
     }
 }
 
@@ -161,7 +161,7 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         broker_conn_resume_reading(c);
     }
     for (uint32_t i = 0; i < s->count; i++)
-        mem_free((void *)(uintptr_t)s->item[i].retained_filter.p);
+        str_free(&s->item[i].retained_filter);
     mem_free(s->code);
     mem_free(s);
     broker_conn_packet_end(c);
@@ -241,7 +241,7 @@ static bool sub_has_filter(const struct broker_conn *c, const struct broker_sub 
 static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
                                    const struct broker_sub *except)
 {
-    struct dist_filter *entry = dist_index_find(c->loop->routes, c->tenant->name, text);
+    struct dist_filter *entry = dist_index_find(c->loop->routes, c->tenant->name.view, text);
     struct broker_filter *f = entry ? dist_filter_host(entry) : NULL;
     if (!f)
         return NULL;
@@ -333,7 +333,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
 static struct stores_route shared_route(struct broker_conn *c, const struct broker_shared_sub *s)
 {
     return (struct stores_route){
-        .tenant = c->tenant->name,
+        .tenant = c->tenant->name.view,
         .filter = s->filter,
         .group = s->group,
         .is_ordered = s->is_ordered,
@@ -424,7 +424,7 @@ static void shared_remove_again(struct broker_conn *c, struct str text)
 {
     struct codec_topic_filter f;
     must(codec_topic_filter_parse(text, NULL, &f) == 0);
-    struct stores_route r = {.tenant = c->tenant->name,
+    struct stores_route r = {.tenant = c->tenant->name.view,
                              .filter = f.filter,
                              .group = f.group,
                              .is_ordered = f.kind == CODEC_TOPIC_OSHARE,

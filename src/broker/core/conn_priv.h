@@ -54,7 +54,7 @@ struct broker_conn {
     uint32_t subscribing, unsubscribing; /* such packets of these types */
     struct list link, dirty;             /* in the lists of the loop */
     /* the authenticated user name, on the heap; after a refusal the name that the client sent */
-    struct str user;
+    struct str_owned user;
     struct net_address *closed_address; /* the address of the client after its stream has ended */
     usec_t opened_at;                   /* monotonic clock at CONNACK */
     uint64_t opened_hlc;                /* time of the cluster at CONNACK */

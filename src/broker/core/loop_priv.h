@@ -93,6 +93,7 @@ struct broker_listener {
 
 struct broker {
     struct broker_conf conf;
+    struct net_loop **net_loops; /* owns conf.loop */
     struct stores *stores;
     struct stores_host *host;
     struct broker_loop *loop; /* [loop_count] */

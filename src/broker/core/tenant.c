@@ -27,8 +27,8 @@ struct broker_settings *broker_settings_ref(struct broker_settings *s)
 struct broker_settings *broker_settings_unref(struct broker_settings *s)
 {
     if (s && atomic_fetch_sub_explicit(&s->refs, 1, memory_order_acq_rel) == 1) {
-        mem_free((void *)(uintptr_t)s->response_info.p);
-        mem_free((void *)(uintptr_t)s->login_name.p);
+        str_free(&s->response_info);
+        str_free(&s->login_name);
         mem_free(s);
     }
     return NULL;
@@ -56,7 +56,7 @@ struct broker_tenant *broker_tenant_free(struct broker_tenant *t)
     for (size_t i = 0; i < t->loop_count; i++)
         broker_settings_unref(t->loop[i].settings);
     mem_free(t->loop);
-    mem_free((void *)(uintptr_t)t->name.p);
+    str_free(&t->name);
     return mem_free(t);
 }
 
@@ -77,7 +77,7 @@ struct broker_tenant *broker_tenant_find(struct broker *b, struct str name)
 {
     struct broker_tenant *t;
     for (size_t i = 0; (t = broker_tenant_at(b, i)) != NULL; i++)
-        if (str_eq(t->name, name))
+        if (str_eq(t->name.view, name))
             return t;
     return NULL;
 }

@@ -121,9 +121,9 @@ static void record_loss(struct broker_conn *to, enum broker_loss_cause cause, ui
 {
     if (likely(qos0_count + count == 0))
         return;
-    struct broker_loss loss = {.tenant = to->tenant->name,
+    struct broker_loss loss = {.tenant = to->tenant->name.view,
                                .client = session_client_id(to->session),
-                               .user = to->user,
+                               .user = to->user.view,
                                .count = count,
                                .cause = cause,
                                .is_connected = to->is_open};

@@ -86,9 +86,9 @@ static uint64_t offset_take(struct broker_inbox_reader *reader, uint64_t head_se
 
 void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0)
 {
-    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name,
+    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name.view,
                                                       .client = session_client_id(c->session),
-                                                      .user = c->user,
+                                                      .user = c->user.view,
                                                       .count = 1,
                                                       .cause = BROKER_LOSS_NOT_AUTHORIZED,
                                                       .is_connected = true,

@@ -56,7 +56,7 @@ static inline bool broker_inbox_reader_exists(const struct broker_conn *c)
 /* Names the attached inbox in commands. */
 static inline struct stores_session broker_inbox_of(const struct broker_conn *c)
 {
-    return (struct stores_session){c->tenant->name, session_client_id(c->session),
+    return (struct stores_session){c->tenant->name.view, session_client_id(c->session),
                                    c->deliver.reader->incarnation, c->deliver.reader->attach_seq};
 }
 

@@ -83,7 +83,7 @@ static struct str filter_of(const struct broker_member *m)
 
 static struct stores_session ref_of(const struct broker_member *m)
 {
-    return (struct stores_session){m->conn->tenant->name, str_view(m->name, m->name_len),
+    return (struct stores_session){m->conn->tenant->name.view, str_view(m->name, m->name_len),
                                    m->incarnation, m->attach_seq};
 }
 
@@ -165,7 +165,7 @@ static void job_finish(struct job *job)
 
 static void record_loss(const struct broker_member *m, struct str client)
 {
-    broker_loss_record(m->conn->loop, &(struct broker_loss){.tenant = m->conn->tenant->name,
+    broker_loss_record(m->conn->loop, &(struct broker_loss){.tenant = m->conn->tenant->name.view,
                                                             .client = client,
                                                             .count = 1,
                                                             .cause = BROKER_LOSS_SESSION_ENDED});
@@ -370,7 +370,7 @@ static void store_for(struct job *job, const struct stores_receiver *holder)
     copy.incarnation = publisher_of(job);
     copy.exchange = job->lease.seq;
     job_move(job, &m->storing);
-    stores_insert(m->conn->loop->stores, m->conn->tenant->name, &copy,
+    stores_insert(m->conn->loop->stores, m->conn->tenant->name.view, &copy,
                   &(struct stores_origin){.floor = job->lease.floor, .is_moved = true}, holder, 1,
                   store_done, job);
 }
@@ -579,7 +579,7 @@ static void send_join(struct broker_member *m)
     }
     m->is_busy = m->is_join_sent = true;
     m->credit = credit_of(m);
-    struct stores_join join = {.tenant = c->tenant->name,
+    struct stores_join join = {.tenant = c->tenant->name.view,
                                .group = str_view(m->name, m->name_len),
                                .client = session_client_id(c->session),
                                .member_id = m->id,

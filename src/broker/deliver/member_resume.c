@@ -60,6 +60,6 @@ void broker_member_resume_later(struct broker_conn *c)
     struct resume *resume = mem_alloc(sizeof(*resume));
     *resume = (struct resume){c, c->deliver.member_changes};
     broker_conn_ref(c);
-    stores_session_info_read(c->loop->stores, c->tenant->name, session_client_id(c->session),
+    stores_session_info_read(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                              on_session_read, resume);
 }

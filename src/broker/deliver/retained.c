@@ -60,7 +60,7 @@ struct broker_overtaken {
 struct broker_retained {
     struct broker_retained *next;
     struct broker_conn *conn;
-    struct str filter;
+    struct str_owned filter;
     struct broker_retained_sub sub;
     struct buf after; /* the last topic that was handled; empty: none */
     int64_t messages_left;
@@ -199,7 +199,7 @@ bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic)
 
 static bool filter_eq(const void *item, const void *key)
 {
-    return str_eq(((const struct broker_retained *)item)->filter, *(const struct str *)key);
+    return str_eq(((const struct broker_retained *)item)->filter.view, *(const struct str *)key);
 }
 
 void broker_retained_cancel(struct broker_conn *c, struct str filter)
@@ -224,23 +224,23 @@ static bool can_store_position(const struct broker_conn *c)
 }
 
 /* Owns filter, and replaces an earlier replay of it. */
-static struct broker_retained *retained_new(struct broker_conn *c, struct str filter,
+static struct broker_retained *retained_new(struct broker_conn *c, struct str_owned filter,
                                             const struct broker_retained_sub *sub)
 {
     struct broker_retained *r = mem_new(sizeof(*r));
     *r = (struct broker_retained){.conn = c, .filter = filter, .sub = *sub, .next_qos = sub->qos};
     overtaken_ref(c);
-    broker_retained_cancel(c, filter);
-    map_put(&c->deliver.overtaken->by_filter, hash_str(filter, 0), r);
+    broker_retained_cancel(c, filter.view);
+    map_put(&c->deliver.overtaken->by_filter, hash_str(filter.view, 0), r);
     return r;
 }
 
 static void retained_free(struct broker_retained *r)
 {
     if (!r->is_cancelled)
-        broker_retained_cancel(r->conn, r->filter);
+        broker_retained_cancel(r->conn, r->filter.view);
     broker_retained_unwatch(r->conn);
-    mem_free((void *)(uintptr_t)r->filter.p);
+    str_free(&r->filter);
     buf_deinit(&r->after);
     buf_deinit(&r->page.after);
     map_deinit(&r->page.topics);
@@ -386,8 +386,8 @@ static void save_position(struct broker_retained *r)
     struct buf position = {0};
     if (!r->is_complete)
         position_put(&position, &r->sub, r->messages_left, buf_str(&r->after));
-    stores_replay_save(c->loop->stores, &s, &(struct stores_replay){r->filter, buf_str(&position)},
-                       save_done, r);
+    stores_replay_save(c->loop->stores, &s,
+                       &(struct stores_replay){r->filter.view, buf_str(&position)}, save_done, r);
     buf_deinit(&position);
 }
 
@@ -470,7 +470,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
                                  codec_msg_cost(msg) + MSG_OVERHEAD > from.limits.byte_max};
     /* A refused message is no loss, as the page is repeated. */
     from.limits.is_rejecting = !in->may_be_dropped;
-    stores_insert(c->loop->stores, c->tenant->name, &copy, &from, &to, 1, insert_done, in);
+    stores_insert(c->loop->stores, c->tenant->name.view, &copy, &from, &to, 1, insert_done, in);
 }
 
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
@@ -566,7 +566,7 @@ static void request_page(struct broker_retained *r)
     struct broker_conn *c = r->conn;
     broker_conn_ref(c);
     c->deliver.overtaken->read_count++;
-    stores_retain_match(c->loop->stores, c->tenant->name, r->filter, buf_str(&r->after),
+    stores_retain_match(c->loop->stores, c->tenant->name.view, r->filter.view, buf_str(&r->after),
                         page_max(r), on_page, r);
 }
 
@@ -580,7 +580,7 @@ void broker_retained_prepare_sub(const struct broker_conn *c, const struct broke
     out->replay_position = buf_str(position);
 }
 
-void broker_retained_begin(struct broker_conn *c, struct str filter,
+void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
                            const struct broker_retained_sub *sub)
 {
     struct broker_retained *r = retained_new(c, filter, sub);

@@ -14,7 +14,7 @@ struct broker_retained_sub {
 
 /* Sends all retained messages that match filter, page by page as the client takes them. The
  * function owns filter, which is on the heap. */
-void broker_retained_begin(struct broker_conn *c, struct str filter,
+void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
                            const struct broker_retained_sub *sub);
 
 /* Sets the fields of `out` with which the inbox stores the start of the replay. position is the

@@ -88,7 +88,8 @@ static void end_moved_conns(struct broker_loop *l, struct str report, usec_t rep
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         if (c->opened_at == 0 || c->peer.has_moved)
             continue;
-        usec_t age = broker_arrivals_age(&arrivals, c->tenant->name, session_client_id(c->session));
+        usec_t age =
+            broker_arrivals_age(&arrivals, c->tenant->name.view, session_client_id(c->session));
         if (usec_until(age, reported_at) <= c->opened_at)
             continue;
         c->peer.has_moved = true;

@@ -407,8 +407,8 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
         return false;
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
         send_open_batch(f);
-    struct broker_peer_record r = {send->tenant->name, send->conn_id, send->sub_id,
-                                   send->qos,          send->flags,  send->msg};
+    struct broker_peer_record r = {
+        send->tenant->name.view, send->conn_id, send->sub_id, send->qos, send->flags, send->msg};
     add_to_batch(f, &r, ops, arg);
     return true;
 }

@@ -114,7 +114,7 @@ static void ask(void *arg, usec_t now)
     struct broker_conn *c = b->conn;
     struct str topic = buf_str(&b->topic);
     struct codec_msg msg = {
-        .topic = topic, .payload = c->tenant->name, .props = STR(""), .publisher = STR("")};
+        .topic = topic, .payload = c->tenant->name.view, .props = STR(""), .publisher = STR("")};
     struct broker_peer_record question = {
         .tenant = BROKER_PEER_ROOM, .flags = b->is_repeated, .msg = &msg};
     (void)now;

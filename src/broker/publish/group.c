@@ -231,7 +231,7 @@ static void offer(struct shared_delivery *delivery, struct broker_publishing *p,
     from.is_for_connected = true;
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
     if (count)
-        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, to, count, offer_done,
+        stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, to, count, offer_done,
                       delivery);
     else
         shared_delivery_end(delivery, p->result);
@@ -292,8 +292,8 @@ static void store_in_queue(struct broker_publishing *p, const struct broker_targ
         return;
     struct stores_receiver queue = broker_share_queue(net_loop_arena(p->loop->net), g, p->msg);
     struct stores_origin from = broker_publishing_origin(p);
-    stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, &queue, 1, queue_insert_done,
-                  broker_delivery_begin(p));
+    stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, &queue, 1,
+                  queue_insert_done, broker_delivery_begin(p));
 }
 
 /* Gives the exchange to its member. All earlier exchanges of the publisher have been given. Returns
@@ -362,9 +362,9 @@ static void assign_done(void *arg, enum outcome outcome, struct str member)
 static void assign_member(struct shared_delivery *delivery)
 {
     const struct broker_conn *c = delivery->waiting->conn;
-    struct stores_session s = {delivery->waiting->tenant->name, delivery->waiting->msg->publisher,
-                               delivery->waiting->msg->incarnation,
-                               c ? broker_inbox_of(c).attach_seq : 0};
+    struct stores_session s = {
+        delivery->waiting->tenant->name.view, delivery->waiting->msg->publisher,
+        delivery->waiting->msg->incarnation, c ? broker_inbox_of(c).attach_seq : 0};
     struct stores_assign a = {delivery->waiting->msg->exchange, delivery->group_id,
                               buf_str(&delivery->member), buf_str(&delivery->ended_member)};
     stores_assign(delivery->waiting->loop->stores, &s, &a, c ? c->conn_id : 0, assign_done,
@@ -410,7 +410,7 @@ static void exchange_choose(struct shared_delivery *delivery)
         return;
     }
     delivery->asked[delivery->asked_count++] = broker_share_member_id(r);
-    stores_session_info_read(l->stores, delivery->waiting->tenant->name,
+    stores_session_info_read(l->stores, delivery->waiting->tenant->name.view,
                              str_view(r->client, r->client_len), online_check_done, delivery);
 }
 

@@ -168,7 +168,8 @@ static void retain_put_done(void *arg, enum outcome outcome)
     w->ordered.is_superseded = outcome == OUTCOME_E_CONFLICT;
     if (outcome == OUTCOME_OK && w->publisher &&
         net_clock_now() > usec_add(w->began, CONTACT_TAKEOVER_USEC)) {
-        stores_retain_last_write(l->stores, tenant->name, w->msg->topic, compare_retained_done, w);
+        stores_retain_last_write(l->stores, tenant->name.view, w->msg->topic, compare_retained_done,
+                                 w);
         return;
     }
     w->is_ready = true;
@@ -236,5 +237,5 @@ void broker_order_put(struct broker_publishing *p)
                                         .sent_at = w->ordered.sent_at,
                                         .is_late = has_hung,
                                         .is_will = p->conn == NULL};
-    stores_retain_put(p->loop->stores, p->tenant->name, w->msg, &rules, retain_put_done, w);
+    stores_retain_put(p->loop->stores, p->tenant->name.view, w->msg, &rules, retain_put_done, w);
 }

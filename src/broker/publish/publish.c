@@ -56,7 +56,7 @@ static void report_without_conn(struct broker_loop *l, const struct broker_tenan
                                 enum telemetry_event_id id, struct str topic)
 {
     struct telemetry_event_client who =
-        will_client ? *will_client : (struct telemetry_event_client){.tenant = tenant->name};
+        will_client ? *will_client : (struct telemetry_event_client){.tenant = tenant->name.view};
     who.topic = topic;
     broker_loop_report(l, id, &who, "");
 }
@@ -263,8 +263,10 @@ struct early_ack {
 static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct stores_inserted *r, struct str topic)
 {
-    struct telemetry_event_client full = {
-        .tenant = tenant->name, .user = r->full_user, .client_id = r->full_client, .topic = topic};
+    struct telemetry_event_client full = {.tenant = tenant->name.view,
+                                          .user = r->full_user,
+                                          .client_id = r->full_client,
+                                          .topic = topic};
     if (r->dropped + r->displaced + r->refused == 0)
         return;
     broker_count(l, tenant, METRIC_DROP_OVERFLOW, r->dropped + r->displaced);
@@ -281,7 +283,7 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
         report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
     else /* other ranges may have answered */
         broker_loss_record(e->loop, &(struct broker_loss){
-                                        .tenant = e->tenant->name,
+                                        .tenant = e->tenant->name.view,
                                         .client = str_view(e->topic + e->topic_len, e->client_len),
                                         .count = e->count - r->stored - r->pushed - r->dropped -
                                                  r->displaced - r->duplicate - r->gone - r->away,
@@ -321,7 +323,8 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     struct stores_origin from = broker_publishing_origin(p);
     from.cancel_group = 0;
     from.limits.is_rejecting = false; /* the publisher has its acknowledgement */
-    stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, early_insert_done, e);
+    stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, early_insert_done,
+                  e);
 }
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
@@ -443,7 +446,7 @@ static void store(struct broker_publishing *p, const struct stores_receiver *r, 
     if (may_ack_early(p))
         insert_early(p, r, count);
     else
-        stores_insert(p->loop->stores, p->tenant->name, p->msg, &from, r, count, insert_done,
+        stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, insert_done,
                       broker_delivery_begin(p));
 }
 

@@ -193,14 +193,14 @@ static void row_add(struct top_request *req, enum broker_top_kind kind, const st
     size_t n = req->top.row_count[kind];
     for (size_t i = 0; i < n; i++) {
         struct broker_top_row *r = &req->row[kind][i];
-        if (str_eq(r->name, name) && str_eq(r->tenant, e->tenant->name)) {
+        if (str_eq(r->name.view, name) && str_eq(r->tenant, e->tenant->name.view)) {
             r->per_sec += per_sec;
             return;
         }
     }
     req->row[kind] = mem_grow(req->row[kind], &req->row_cap[kind], n + 1, sizeof *req->row[kind]);
     req->row[kind][req->top.row_count[kind]++] =
-        (struct broker_top_row){e->tenant->name, str_dup(name), per_sec};
+        (struct broker_top_row){e->tenant->name.view, str_dup(name), per_sec};
 }
 
 static void rates_add(struct top_request *req, struct broker_loop *l)
@@ -224,7 +224,9 @@ static void rates_add(struct top_request *req, struct broker_loop *l)
 static int by_queue(const void *a, const void *b)
 {
     const struct broker_top_slow *x = a, *y = b;
-    return x->queued < y->queued ? 1 : x->queued > y->queued ? -1 : str_cmp(x->client, y->client);
+    return x->queued < y->queued   ? 1
+           : x->queued > y->queued ? -1
+                                   : str_cmp(x->client.view, y->client.view);
 }
 
 static void slow_sort_and_trim(struct top_request *req)
@@ -232,7 +234,7 @@ static void slow_sort_and_trim(struct top_request *req)
     if (req->top.slow_count > 1)
         qsort(req->slow, req->top.slow_count, sizeof *req->slow, by_queue);
     while (req->top.slow_count > req->count_max)
-        mem_free((void *)(uintptr_t)req->slow[--req->top.slow_count].client.p);
+        str_free(&req->slow[--req->top.slow_count].client);
 }
 
 static void slow_add(void *arg, const struct broker_conn *c)
@@ -247,13 +249,15 @@ static void slow_add(void *arg, const struct broker_conn *c)
         return;
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
     req->slow[req->top.slow_count++] = (struct broker_top_slow){
-        c->tenant->name, str_dup(session_client_id(c->session)), broker_backlog_count(c), age};
+        c->tenant->name.view, str_dup(session_client_id(c->session)), broker_backlog_count(c), age};
 }
 
 static int by_rate(const void *a, const void *b)
 {
     const struct broker_top_row *x = a, *y = b;
-    return x->per_sec < y->per_sec ? 1 : x->per_sec > y->per_sec ? -1 : str_cmp(x->name, y->name);
+    return x->per_sec < y->per_sec   ? 1
+           : x->per_sec > y->per_sec ? -1
+                                     : str_cmp(x->name.view, y->name.view);
 }
 
 static void request_end(struct broker_visit *v)
@@ -272,7 +276,7 @@ static void request_end(struct broker_visit *v)
     req->cb(req->arg, &req->top);
     for (int i = 0; i < BROKER_TOP_KINDS; i++) {
         for (size_t r = 0; r < req->row_cap[i]; r++)
-            mem_free((void *)(uintptr_t)req->row[i][r].name.p);
+            str_free(&req->row[i][r].name);
         mem_free(req->row[i]);
     }
     req->count_max = 0;

@@ -39,9 +39,6 @@ static void will_done(void *arg, uint8_t reason)
                            is_published ? "" : codec_mqtt_reason_text(reason));
     if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
         stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
-    const char *owned[] = {from->user.p, from->client_id.p, from->address.p, from->topic.p};
-    for (size_t i = 0; i < countof(owned); i++)
-        mem_free((void *)(uintptr_t)owned[i]);
     mem_free(w);
 }
 
@@ -51,12 +48,12 @@ void broker_will_publish(void *arg, unsigned loop, const struct stores_will *wil
     struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
     if (!tenant)
         return;
-    struct will *w = mem_new(sizeof(*w));
-    w->loop = &b->loop[loop];
-    w->id = will->id;
-    w->from =
-        (struct telemetry_event_client){tenant->name, str_dup(will->user), str_dup(will->client),
-                                        str_dup(will->address), str_dup(will->msg->topic)};
+    struct will init = {
+        .loop = &b->loop[loop],
+        .id = will->id,
+        .from = {tenant->name.view, will->user, will->client, will->address, will->msg->topic}};
+    struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
+                              &init.from.topic);
     struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
     broker_publish_message(w->loop, tenant, will->msg, &done);
 }

@@ -96,7 +96,7 @@ void broker_failures_deinit(struct broker_loop *l)
 
 struct failures_request {
     struct broker_visit visit;
-    struct str tenant, client; /* owned */
+    struct str tenant, client;
     struct buf lines;
     broker_failures_cb *cb;
     void *arg;
@@ -129,8 +129,6 @@ static void request_end(struct broker_visit *v)
     struct failures_request *req = container_of(v, struct failures_request, visit);
     req->cb(req->arg, buf_str(&req->lines));
     buf_deinit(&req->lines);
-    mem_free((void *)(uintptr_t)req->tenant.p);
-    mem_free((void *)(uintptr_t)req->client.p);
     mem_free(req);
 }
 
@@ -141,7 +139,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     uint64_t hash = client_hash(req->tenant, req->client);
     for (size_t i = 0; i < BROKER_FAILURES_MAX && i < failures->count; i++) {
         const struct broker_failure *f = &failures->ring[i];
-        if (req->client.n ? f->hash == hash : f->tenant && str_eq(f->tenant->name, req->tenant))
+        if (req->client.n ? f->hash == hash
+                          : f->tenant && str_eq(f->tenant->name.view, req->tenant))
             put_line(f, &req->lines);
     }
     return true;
@@ -150,9 +149,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 void broker_failures_get(struct broker *b, struct str tenant, struct str client,
                          broker_failures_cb *cb, void *arg)
 {
-    struct failures_request *req = mem_new(sizeof *req);
-    req->tenant = str_dup(tenant);
-    req->client = str_dup(client);
+    struct failures_request init = {.tenant = tenant, .client = client};
+    struct failures_request *req = STR_PACK(&init, &init.tenant, &init.client);
     req->cb = cb;
     req->arg = arg;
     req->visit.on_loop = collect_on_loop;

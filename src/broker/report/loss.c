@@ -13,6 +13,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/report/loss_priv.h"
 
+#include "base/arena.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/core/visit_priv.h"
@@ -286,7 +287,7 @@ void broker_loss_record(struct broker_loop *l, const struct broker_loss *loss)
 void broker_loss_record_over_fan_out(struct broker_loop *l, const struct broker_tenant *tenant,
                                      struct stores_receiver r)
 {
-    broker_loss_record(l, &(struct broker_loss){.tenant = tenant->name,
+    broker_loss_record(l, &(struct broker_loss){.tenant = tenant->name.view,
                                                 .client = r.client,
                                                 .count = 1,
                                                 .cause = BROKER_LOSS_FANOUT_LIMIT,
@@ -302,6 +303,7 @@ struct report {
     size_t count, cap;
     broker_loss_cb *cb;
     void *arg;
+    struct arena texts; /* of the query and the rows */
 };
 
 static void report_add(struct report *r, const struct broker_loss_row *row)
@@ -309,9 +311,9 @@ static void report_add(struct report *r, const struct broker_loss_row *row)
     r->row = mem_grow(r->row, &r->cap, r->count + 1, sizeof *r->row);
     struct broker_loss_row *copy = &r->row[r->count++];
     *copy = *row;
-    copy->tenant = str_dup(row->tenant);
-    copy->client = str_dup(row->client);
-    copy->user = str_dup(row->user);
+    copy->tenant = arena_dup(&r->texts, row->tenant);
+    copy->client = arena_dup(&r->texts, row->client);
+    copy->user = arena_dup(&r->texts, row->user);
 }
 
 /* The messages of an entry that the query asks for. */
@@ -385,14 +387,8 @@ static void report_end(struct broker_visit *v)
 {
     struct report *r = container_of(v, struct report, visit);
     r->cb(r->arg, r->row, r->count);
-    for (size_t i = 0; i < r->count; i++) {
-        mem_free((void *)(uintptr_t)r->row[i].tenant.p);
-        mem_free((void *)(uintptr_t)r->row[i].client.p);
-        mem_free((void *)(uintptr_t)r->row[i].user.p);
-    }
+    arena_deinit(&r->texts);
     mem_free(r->row);
-    mem_free((void *)(uintptr_t)r->query.tenant.p);
-    mem_free((void *)(uintptr_t)r->query.client.p);
     mem_free(r);
 }
 
@@ -402,8 +398,8 @@ void broker_loss_read(struct broker *b, const struct broker_loss_query *q, broke
     struct report *r = mem_new(sizeof *r);
     *r = (struct report){
         .visit = {.on_loop = report_on_loop, .end = report_end}, .query = *q, .cb = cb, .arg = arg};
-    r->query.tenant = str_dup(q->tenant);
-    r->query.client = str_dup(q->client);
+    r->query.tenant = arena_dup(&r->texts, q->tenant);
+    r->query.client = arena_dup(&r->texts, q->client);
     broker_visit_begin(b, &r->visit);
 }
 

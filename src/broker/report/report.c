@@ -16,7 +16,7 @@ void broker_report_topic(const struct broker_conn *c, enum telemetry_event_id id
     if (peer &&
         (telemetry_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
         (void)net_address_format(peer, address);
-    struct telemetry_event_client client = {c->tenant->name, c->user, session_client_id(c->session),
-                                            str_of(address), topic};
+    struct telemetry_event_client client = {c->tenant->name.view, c->user.view,
+                                            session_client_id(c->session), str_of(address), topic};
     broker_loop_report(c->loop, id, &client, detail ? detail : "");
 }

@@ -25,7 +25,7 @@
 struct trace {
     struct list link; /* loop->report.traces */
     struct broker_loop *loop;
-    struct broker_trace_query query; /* owns its texts */
+    struct broker_trace_query query;
     struct net_cidr range;
     struct net_timer timer;
     struct buf lines;
@@ -80,9 +80,9 @@ static bool admit_line(const struct broker_loop *l, const struct subject *s)
 
 static struct subject subject_of(const struct broker_conn *c, struct str topic)
 {
-    return (struct subject){c->has_joined_tenant ? c->tenant->name : STR(""),
+    return (struct subject){c->has_joined_tenant ? c->tenant->name.view : STR(""),
                             session_client_id(c->session),
-                            c->user,
+                            c->user.view,
                             c->stream ? net_stream_peer(c->stream) : c->closed_address,
                             topic,
                             false};
@@ -342,7 +342,7 @@ static void trace_message(struct broker_loop *l, struct subject s, const struct 
 void broker_trace_routed(struct broker_loop *l, const struct broker_conn *from,
                          const struct codec_msg *msg, const struct broker_trace_receivers *to)
 {
-    struct subject s = {.tenant = to->tenant->name, .client = msg->publisher};
+    struct subject s = {.tenant = to->tenant->name.view, .client = msg->publisher};
     if (from)
         s = subject_of(from, STR(""));
     s.topic = msg->topic;
@@ -360,23 +360,6 @@ void broker_trace_routed(struct broker_loop *l, const struct broker_conn *from,
 
 /* ---- requests ---- */
 
-static struct broker_trace_query query_dup(const struct broker_trace_query *q)
-{
-    struct broker_trace_query own = *q;
-    own.tenant = str_dup(q->tenant);
-    own.client = str_dup(q->client);
-    own.filter = str_dup(q->filter);
-    own.address = str_dup(q->address);
-    return own;
-}
-
-static void query_free(const struct broker_trace_query *q)
-{
-    const struct str text[] = {q->tenant, q->client, q->filter, q->address};
-    for (size_t i = 0; i < countof(text); i++)
-        mem_free((void *)(uintptr_t)text[i].p);
-}
-
 static void trace_free(struct trace *t)
 {
     struct broker_loop *l = t->loop;
@@ -386,7 +369,6 @@ static void trace_free(struct trace *t)
     if (!t->query.is_messages && --l->report.trace_count == 0)
         net_loop_tap(l->net, /*is_on=*/false);
     buf_deinit(&t->lines);
-    query_free(&t->query);
     mem_free(t);
 }
 
@@ -409,9 +391,9 @@ static struct trace *trace_find(const struct broker_loop *l, uint64_t id)
 
 static struct trace *trace_new(struct broker_loop *l, const struct broker_trace_query *q)
 {
-    struct trace *t = mem_new(sizeof *t);
+    struct trace init = {.query = *q};
+    struct trace *t = STR_PACK(&init, BROKER_TRACE_TEXTS(init.query));
     t->loop = l;
-    t->query = query_dup(q);
     if (q->address.n && net_cidr_parse(q->address, &t->range))
         t->query.address.n = 0; /* the API has checked it: then nothing matches */
     net_timer_init(&t->timer, on_idle_timeout, t);
@@ -436,7 +418,6 @@ static void request_end(struct broker_visit *v)
     struct trace_request *req = container_of(v, struct trace_request, visit);
     req->cb(req->arg, buf_str(&req->lines), req->missed);
     buf_deinit(&req->lines);
-    query_free(&req->query);
     mem_free(req);
 }
 
@@ -464,8 +445,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 void broker_trace_take(struct broker *b, const struct broker_trace_query *q, broker_trace_cb *cb,
                        void *arg)
 {
-    struct trace_request *req = mem_new(sizeof *req);
-    req->query = query_dup(q);
+    struct trace_request init = {.query = *q};
+    struct trace_request *req = STR_PACK(&init, BROKER_TRACE_TEXTS(init.query));
     req->cb = cb;
     req->arg = arg;
     req->visit.on_loop = collect_on_loop;

@@ -126,7 +126,7 @@ static void route_done(void *arg, enum outcome outcome);
 
 static void route_start(struct route_change *change, enum route_change_state state)
 {
-    struct stores_route r = {.tenant = change->tenant->name, .filter = change->text};
+    struct stores_route r = {.tenant = change->tenant->name.view, .filter = change->text};
     change->state = state;
     if (state == ADDING)
         stores_route_add(change->home->stores, &r, route_done, change);
@@ -159,7 +159,8 @@ static void route_added(struct route_change *change)
 {
     struct broker *b = change->home->broker;
     struct dist_filter *entry;
-    struct broker_filter *f = filter_find(change->home, change->tenant->name, change->text, &entry);
+    struct broker_filter *f =
+        filter_find(change->home, change->tenant->name.view, change->text, &entry);
     must(f == NULL);
     if (entry) {
         f = filter_new(b, change->tenant, change->text);
@@ -209,7 +210,7 @@ static void home_join(struct broker_loop *home, struct local_subs_message *m)
         map_find(&home->route.route_changes, m->hash, route_change_eq, &key);
     if (!change) {
         struct dist_filter *entry;
-        struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
+        struct broker_filter *f = filter_find(home, m->tenant->name.view, m->text, &entry);
         if (f) {
             atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
             atomic_fetch_add_explicit(&home->broker->local_subs_version, 1, memory_order_release);
@@ -229,7 +230,7 @@ static void home_leave(struct broker_loop *home, struct local_subs_message *m)
 {
     struct filter_key key = {m->tenant, m->text};
     struct dist_filter *entry;
-    struct broker_filter *f = filter_find(home, m->tenant->name, m->text, &entry);
+    struct broker_filter *f = filter_find(home, m->tenant->name.view, m->text, &entry);
     bool is_changing = map_find(&home->route.route_changes, m->hash, route_change_eq, &key) != NULL;
     /* Several loops may have sent a LEAVE, so that the filter can already be gone or have new
      * subscribers. */
@@ -268,7 +269,7 @@ static void join_finish(struct local_subs_message *m)
     struct broker_loop *l = m->from;
     if (m->outcome == 0) {
         struct dist_filter *entry;
-        struct broker_filter *f = filter_find(l, m->tenant->name, m->text, &entry);
+        struct broker_filter *f = filter_find(l, m->tenant->name.view, m->text, &entry);
         if (!f || !(atomic_load_explicit(&f->mask, memory_order_acquire) >> l->index & 1)) {
             message_send(m);
             return;
@@ -321,7 +322,7 @@ void broker_local_subs_join(struct broker_loop *l, struct broker_tenant *tenant,
                             struct broker_sub *sub, broker_local_subs_done *done, void *arg)
 {
     struct dist_filter *entry;
-    struct broker_filter *f = filter_find(l, tenant->name, filter, &entry);
+    struct broker_filter *f = filter_find(l, tenant->name.view, filter, &entry);
     if (f && (atomic_load_explicit(&f->mask, memory_order_acquire) >> l->index & 1)) {
         member_add(l, f, sub);
         done(l, sub, 0, arg);
@@ -348,7 +349,7 @@ bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenan
     const struct route_change *change = map_find(
         &home->route.route_changes, hash_of(home->broker, tenant, filter), route_change_eq, &key);
     return (change && change->state == ADDING) ||
-           filter_find(home, tenant->name, filter, &entry) != NULL;
+           filter_find(home, tenant->name.view, filter, &entry) != NULL;
 }
 
 void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub)

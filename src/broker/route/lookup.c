@@ -98,7 +98,7 @@ void broker_lookup_flush(struct broker_loop *l)
         must(map_del(&l->route.lookups.by_topic, lookup->hash, lookup));
         list_push_back(&l->route.lookups.in_flight, &lookup->link);
         l->route.lookups.in_flight_count++;
-        stores_match(l->stores, lookup->tenant->name, lookup->topic, match_done, lookup);
+        stores_match(l->stores, lookup->tenant->name.view, lookup->topic, match_done, lookup);
     }
 }
 

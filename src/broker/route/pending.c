@@ -43,7 +43,7 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
     struct broker_pending *p = mem_new(sizeof(*p) + filter.n);
     memcpy(p->bytes, filter.p, filter.n);
     p->filter = str_view(p->bytes, filter.n);
-    p->tenant = tenant->name;
+    p->tenant = tenant->name.view;
     p->number = atomic_fetch_add_explicit(&b->pending_last, 1, memory_order_acq_rel) + 1;
     hex_format_u64(p->number, p->name);
     struct dist_route r = route_of(p);
@@ -77,7 +77,7 @@ bool broker_pending_search(const struct broker *b, const struct broker_tenant *t
     struct dist_match m = {0};
     bool is_found = false;
     for (unsigned i = 0; i < b->loop_count && !is_found; i++) {
-        dist_index_match(b->loop[i].route.pending_subs, tenant->name, topic, &m);
+        dist_index_match(b->loop[i].route.pending_subs, tenant->name.view, topic, &m);
         for (size_t k = 0; k < m.count && !is_found; k++)
             is_found = has_sub_up_to(m.filter[k], last);
     }

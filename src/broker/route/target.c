@@ -291,7 +291,7 @@ static void resolve(struct broker_loop *l, struct broker_targets *t)
 {
     struct dist_match *m = l->route.targets.match;
     resolve_begin(l, t);
-    dist_index_match(l->routes, t->tenant->name, t->topic, m);
+    dist_index_match(l->routes, t->tenant->name.view, t->topic, m);
     t->index_version = m->version;
     for (size_t i = 0; i < m->count; i++)
         add_filter(l, t, m->filter[i]);
@@ -323,11 +323,11 @@ const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
     t->tenant = tenant;
     t->topic = topic;
     resolve_begin(l, t);
-    dist_index_match(l->routes, tenant->name, topic, m);
+    dist_index_match(l->routes, tenant->name.view, topic, m);
     for (size_t i = 0; i < m->count; i++)
         add_local_routes(l, t, m->filter[i]);
     size_t filters = m->count;
-    dist_index_match(index, tenant->name, topic, m);
+    dist_index_match(index, tenant->name.view, topic, m);
     for (size_t i = 0; i < m->count; i++)
         add_filter(l, t, m->filter[i]);
     resolve_end(t, filters);

@@ -44,7 +44,7 @@ void group_disk_copy(struct group_disk *to, const struct group_disk *from)
     to->entry = mem_grow(NULL, &to->cap, from->count + 1, sizeof *to->entry);
     for (; to->count < from->count; to->count++) {
         to->entry[to->count] = from->entry[to->count];
-        to->entry[to->count].payload = str_own(from->entry[to->count].payload.view);
+        to->entry[to->count].payload = str_dup(from->entry[to->count].payload.view);
     }
     group_app_copy(&to->app, &from->app);
 }
@@ -159,7 +159,7 @@ void group_disk_submit(struct group_node *n, const struct raft_persist *p)
     w->entry = mem_new((p->entry_count + 1) * sizeof *w->entry);
     for (size_t i = 0; i < p->entry_count; i++)
         w->entry[i] =
-            (struct group_entry){p->entry[i].term, p->entry[i].type, str_own(p->entry[i].payload)};
+            (struct group_entry){p->entry[i].term, p->entry[i].type, str_dup(p->entry[i].payload)};
     list_push_back(&n->disk.queue, &w->link);
     flush_start(n);
 }

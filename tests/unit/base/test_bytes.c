@@ -70,17 +70,17 @@ START_TEST(owned_string_has_its_own_bytes)
 {
     static_assert(sizeof(struct str_owned) == sizeof(struct str), "ownership costs no space");
     char source[] = "a\0bc";
-    struct str_owned s = str_own(str_view(source, 3));
+    struct str_owned s = str_dup(str_view(source, 3));
     source[0] = 'x';
     ck_assert(str_eq(s.view, STR("a\0b")) && s.view.p == s.p && s.p[3] == 0);
     str_set(&s, str_view(s.p + 2, 1));
     ck_assert_str_eq(s.p, "b");
     str_set(&s, STR(""));
     ck_assert(s.p == NULL && s.n == 0);
-    s = str_own(str_view(NULL, 0));
+    s = str_dup(str_view(NULL, 0));
     ck_assert_str_eq(s.p, "");
     str_free(&s);
-    s = str_own(STR("abc"));
+    s = str_dup(STR("abc"));
     str_free(&s);
     ck_assert(s.view.p == NULL && s.view.n == 0);
     str_free(&s);

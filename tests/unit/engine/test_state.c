@@ -242,7 +242,7 @@ START_TEST(test_model)
         wait_done(s[1], false, (uint64_t)(round + 1) * 40);
         struct engine_scan q = {.space = 1, .is_reverse = round % 2 == 1};
         struct str a = scan(s[0], NULL, q, 0);
-        struct str_owned copy = str_own(a);
+        struct str_owned copy = str_dup(a);
         ck_str(scan(s[1], NULL, q, 0), copy.view);
         str_free(&copy);
     }

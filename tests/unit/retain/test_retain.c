@@ -52,7 +52,7 @@ static void row_put(struct model *m, const struct range_write *w)
     if (w->is_del)
         return;
     ck_assert_uint_lt(m->row_count, ROWS);
-    m->row[m->row_count++] = (struct row){str_own(w->key), str_own(w->value)};
+    m->row[m->row_count++] = (struct row){str_dup(w->key), str_dup(w->value)};
 }
 
 static void model_free(struct model *m)
