@@ -186,8 +186,7 @@ static bool json_put(struct buf *b, struct str s)
     struct buf quoted = {0};
     codec_json_put(&quoted, s);
     buf_put(b, quoted.p + 1, quoted.n - 2);
-    explicit_bzero(quoted.p, quoted.n);
-    buf_deinit(&quoted);
+    buf_wipe(&quoted);
     return true;
 }
 
@@ -347,9 +346,7 @@ static bool headers_read(struct auth_http_format *f, char error[AUTH_HTTP_ERROR_
         buf_put_str(&f->headers, line);
         buf_put_u8(&f->headers, 0);
     }
-    if (text.p)
-        explicit_bzero(text.p, text.n);
-    buf_deinit(&text);
+    buf_wipe(&text);
     return is_valid;
 }
 
@@ -382,9 +379,7 @@ struct auth_http_format *auth_http_format_free(struct auth_http_format *f)
 {
     if (!f)
         return NULL;
-    if (f->headers.p)
-        explicit_bzero(f->headers.p, f->headers.n);
-    buf_deinit(&f->headers);
+    buf_wipe(&f->headers);
     arena_deinit(&f->texts);
     return mem_free(f);
 }

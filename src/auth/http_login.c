@@ -41,9 +41,7 @@ struct auth_http_login *auth_http_login_free(struct auth_http_login *login)
     auth_http_request_deinit(&login->http);
     auth_http_answer_deinit(&login->answer);
     auth_files_unref(login->files);
-    if (login->texts.n)
-        explicit_bzero(login->texts.p, login->texts.n);
-    buf_deinit(&login->texts);
+    buf_wipe(&login->texts);
     return mem_free(login);
 }
 

@@ -318,9 +318,7 @@ void auth_http_request_begin(struct auth_http_request *req, const struct auth_ht
     }
     if (body.n)
         explicit_bzero(body.p, body.n);
-    if (url.n)
-        explicit_bzero(url.p, url.n);
-    buf_deinit(&url);
+    buf_wipe(&url);
     buf_deinit(&body);
 }
 

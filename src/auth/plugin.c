@@ -196,9 +196,7 @@ static void ask_free(struct bilrost_ask *ask)
     net_timer_del(ask->loop, &ask->timer);
     list_del(&ask->link);
     atomic_fetch_sub_explicit(&ask->plugins->ask_count, 1, memory_order_relaxed);
-    if (ask->text.n)
-        explicit_bzero(ask->text.p, ask->text.n);
-    buf_deinit(&ask->text);
+    buf_wipe(&ask->text);
     buf_deinit(&ask->verdict.user);
     buf_deinit(&ask->verdict.rules);
     buf_deinit(&ask->verdict.data);

@@ -317,7 +317,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     must(listener->tenant);
     listener->auth = conf->auth;
     listener->in_max = conf->in_max;
-    listener->name = mem_dup(conf->name, strlen(conf->name) + 1);
+    listener->name = mem_dup_text(conf->name);
     listener->settings = broker_settings_ref(listener->tenant->loop[0].settings);
     listener->session_conf = (struct session_conf){
         .settings = &listener->settings->value,

@@ -141,9 +141,7 @@ static int load_tokens(const char *file, struct api_tokens **tokens, char out_er
         snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);
     else
         r = parse_tokens(buf_str(&text), fresh, out_error);
-    if (text.n)
-        explicit_bzero(text.p, text.n);
-    buf_deinit(&text);
+    buf_wipe(&text);
     tokens_free(r ? fresh : *tokens);
     if (r == 0)
         *tokens = fresh;

@@ -440,8 +440,7 @@ static struct codec_json *parse_patch(struct api_request *req)
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     codec_json_free(body);
-    explicit_bzero(b.p, b.n); /* it may have a new password */
-    buf_deinit(&b);
+    buf_wipe(&b); /* it may have a new password */
     if (!j)
         api_reply_text(req, 400, error);
     return j;

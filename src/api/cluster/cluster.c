@@ -225,9 +225,7 @@ void api_keyring_change(struct api_request *req)
         c.key = key;
         bool is_key = text_decode(http_body(req->http), &text, why) == 0 &&
                       cluster_key_parse(trim_key(buf_str(&text)), key);
-        if (text.n)
-            explicit_bzero(text.p, text.n);
-        buf_deinit(&text);
+        buf_wipe(&text);
         if (!is_key) {
             api_reply_text(req, 400, "the body must be a key of 64 hexadecimal digits");
             return;

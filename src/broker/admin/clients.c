@@ -369,9 +369,7 @@ static void subscribe_done(void *arg, uint8_t code, bool is_new)
 static uint8_t filter_check(const struct session_settings *settings,
                             const struct operator_subscribe *s, struct session_sub *out)
 {
-    struct codec_topic_limits limits = {(uint32_t)settings->max_topic_levels,
-                                        (uint32_t)settings->max_topic_level_length,
-                                        (uint32_t)settings->max_topic_length};
+    struct codec_topic_limits limits = session_settings_topic_limits(settings);
     *out = (struct session_sub){.qos = s->request.qos};
     if (codec_topic_filter_parse(s->request.filter, &limits, &out->filter))
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;

@@ -29,13 +29,6 @@ struct reader {
     struct net_timer retry;
 };
 
-static void logins_wipe(struct buf *logins)
-{
-    if (logins->n)
-        explicit_bzero(logins->p, logins->n);
-    buf_deinit(logins);
-}
-
 static bool has_service(const struct cluster_view *view, const struct cluster_member *m)
 {
     return m && m->version_max >= LOGINS_PROTOCOL && cluster_is_live(view, &m->uuid, m->epoch) &&
@@ -66,7 +59,7 @@ void broker_login_sync_announce(struct broker_loop *l, const struct auth_login *
         if (has_service(view, m) && cluster_link_cast(cluster_view_link(view), &call) != 0)
             continue; /* that node will hash the password itself */
     }
-    logins_wipe(&payload);
+    buf_wipe(&payload);
 }
 
 static void on_request(void *arg, struct cluster_request *rq, const struct cluster_from *from,
@@ -82,7 +75,7 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
     }
     auth_login_cache_export(b->login_cache, codec_cursor_u32(&c), &logins);
     cluster_request_reply(rq, buf_str(&logins));
-    logins_wipe(&logins);
+    buf_wipe(&logins);
 }
 
 /* The answer to an open request frees its reader. */
