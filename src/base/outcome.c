@@ -1,8 +1,6 @@
 /* Results of requests to the cluster.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/outcome.h"
 
-#include "base/must.h"
-
 bool outcome_is_temporary(enum outcome o)
 {
     return outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN || o == OUTCOME_E_FULL;

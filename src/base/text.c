@@ -8,7 +8,6 @@
 #include <strings.h>
 
 #include "base/escape.h"
-#include "base/mem.h"
 
 #define UTF8_BOM "\xEF\xBB\xBF" /* U+FEFF in UTF-8 */
 

@@ -5,8 +5,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/broker.h"
 
-#include <errno.h>
-
 #include "auth/throttle.h"
 #include "base/err.h"
 #include "base/mem.h"
@@ -19,7 +17,6 @@
 #include "broker/client/drain_priv.h"
 #include "broker/client/lost_route_priv.h"
 #include "broker/client/settings_update_priv.h"
-#include "broker/core/durability_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/deliver_priv.h"
@@ -39,8 +36,6 @@
 #include "broker/report/trace_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "broker/route/pending_priv.h"
-#include "dist/index.h"
-#include "stores/contents.h"
 
 #define CLIENT_ID_MAX 65000 /* bytes; with the name of its tenant it is a key of the stores */
 #define OUT_BYTES_MAX ((size_t)1 << 20) /* may wait for one client before deliveries to it stop */

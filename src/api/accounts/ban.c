@@ -3,7 +3,6 @@
 
 #include "accounts/accounts.h"
 #include "api/core/core_priv.h"
-#include "base/mem.h"
 #include "net/loop.h"
 #include "stores/accounts.h"
 

@@ -14,11 +14,8 @@
 #include "base/mem.h"
 #include "broker/clients.h"
 #include "codec/json.h"
-#include "codec/msg.h"
 #include "codec/topic.h"
 #include "kv/kv.h"
-#include "net/clock.h"
-#include "net/loop.h"
 #include "stores/contents.h"
 
 #define STORE "inbox.store"

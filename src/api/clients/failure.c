@@ -1,8 +1,6 @@
 /* /failures: the latest failures of clients on all nodes.  SPDX-License-Identifier: Apache-2.0 */
 #include "broker/failure.h"
 
-#include <stdio.h>
-
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 

@@ -3,7 +3,6 @@
  *
  * The request takes the place of a connection: it claims the client, attaches its session or a new
  * one, subscribes, and detaches.  A client that connects meanwhile waits until this has ended. */
-#include <stdio.h>
 
 #include "api/core/core_priv.h"
 #include "base/mem.h"
@@ -11,7 +10,6 @@
 #include "broker/tenant.h"
 #include "codec/json_schema.h"
 #include "directory/directory.h"
-#include "net/loop.h"
 #include "stores/contents.h"
 
 /* Above the IDs of real connections (broker/client/connect.c). */

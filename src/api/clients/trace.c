@@ -7,7 +7,6 @@
  * Invariants:
  * 1. A node has at most one request in progress, so a node that hangs delays only its own lines.
  * 2. A trace is freed when it has ended and no request is in progress. */
-#include <stdio.h>
 
 #include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"

@@ -14,7 +14,6 @@
 #include "cluster/traffic.h"
 #include "codec/json.h"
 #include "net/address.h"
-#include "net/clock.h"
 #include "net/loop.h"
 
 #define NO_CLUSTER_TEXT "this node is not part of a cluster: clusterConfig.enable is false"

@@ -3,7 +3,6 @@
  * Both are rows of the cluster table: any node can write them, all nodes apply them, and they
  * survive restarts.  Requests that would break a quorum or leave no node in service are rejected
  * with the reason. */
-#include <stdio.h>
 
 #include "api/core/core_priv.h"
 #include "base/mem.h"

@@ -10,7 +10,6 @@
 #include "api/peer/peer_priv.h"
 #include "broker/broker.h"
 #include "cluster/cluster.h"
-#include "codec/json.h"
 #include "kv/kv.h"
 #include "net/clock.h"
 #include "net/loop.h"

@@ -9,7 +9,6 @@
 #include "api/peer/peer_priv.h"
 #include "base/hex.h"
 #include "base/mem.h"
-#include "broker/broker.h"
 #include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "codec/json.h"

@@ -2,7 +2,6 @@
  *
  * Every node ranks its own clients; this node adds up equal names and ranks them again.  A
  * connection does not know the age of its messages in flight, so the stores are asked for it. */
-#include <stdio.h>
 
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"

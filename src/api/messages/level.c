@@ -9,7 +9,6 @@
  * between them. */
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
-#include "codec/json.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
 #include "stores/stores.h"

@@ -6,7 +6,6 @@
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "codec/msg.h"
-#include "net/loop.h"
 #include "stores/contents.h"
 
 #define LIMIT_MAX 1000u

@@ -14,7 +14,6 @@
 #include "broker/admin/sys_priv.h"
 
 #include <stdio.h>
-#include <string.h>
 
 #include "base/mem.h"
 #include "broker/publish/publish_priv.h"

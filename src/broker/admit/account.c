@@ -20,8 +20,6 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
-#include "broker/admit/rights_priv.h"
-#include "broker/report/report_priv.h"
 #include "stores/accounts.h"
 
 static const struct accounts_index *accounts_of(const struct broker_conn *c)

@@ -14,7 +14,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/order_priv.h"
 
-#include "base/mem.h"
 #include "broker/core/slow_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/route/pending_priv.h"

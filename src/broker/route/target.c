@@ -13,7 +13,6 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
-#include "broker/core/conn_priv.h"
 #include "broker/route/local_subs_priv.h"
 #include "dist/index.h"
 
