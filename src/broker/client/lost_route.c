@@ -27,7 +27,6 @@ struct lost_route {
     struct stores_route lost;
     bool is_in_flight; /* the stores will call route_add_done, even if the loop has ended */
     bool is_dropped;   /* the loop has ended: route_add_done frees it */
-    char bytes[];
 };
 
 static void restore_free(struct lost_route *r)
@@ -80,17 +79,11 @@ void broker_lost_route_add(void *arg, unsigned loop, const struct stores_route *
     bool is_member = lost->group.n > 0;
     if (!t || (is_member && broker_conn_id_loop(lost->conn_id) >= b->loop_count))
         return;
-    struct lost_route *r = mem_new(sizeof(*r) + lost->filter.n + lost->group.n);
-    memcpy(r->bytes, lost->filter.p, lost->filter.n);
-    if (is_member)
-        memcpy(r->bytes + lost->filter.n, lost->group.p, lost->group.n);
-    r->tenant = t;
+    struct lost_route init = {.tenant = t, .lost = *lost};
+    struct lost_route *r = STR_PACK(&init, &init.lost.filter, &init.lost.group);
     r->loop = is_member ? &b->loop[broker_conn_id_loop(lost->conn_id)]
                         : broker_local_subs_home(b, t, lost->filter);
-    r->lost = *lost;
     r->lost.tenant = t->name.view;
-    r->lost.filter = str_view(r->bytes, lost->filter.n);
-    r->lost.group = str_view(r->bytes + lost->filter.n, lost->group.n);
     list_init(&r->link);
     net_timer_init(&r->timer, try_restore, r);
     net_loop_post(b->loop[loop].net, r->loop->net, &r->message, on_restore_message);

@@ -34,7 +34,6 @@ struct local_subs_message {
     int outcome;
     bool is_leave;
     struct str text;
-    char bytes[];
 };
 
 /* A filter whose route is being added or removed. */
@@ -45,7 +44,6 @@ struct route_change {
     uint64_t hash;
     struct local_subs_message *first, **last; /* JOINs that wait for the route */
     struct str text;
-    char bytes[];
 };
 
 /* A filter without subscribers. It is freed when no loop can read it any more. */
@@ -137,13 +135,9 @@ static void route_start(struct route_change *change, enum route_change_state sta
 static struct route_change *route_change_new(struct broker_loop *home, struct broker_tenant *tenant,
                                              struct str text, uint64_t hash)
 {
-    struct route_change *change = mem_new(sizeof(*change) + text.n);
-    change->home = home;
-    change->tenant = tenant;
-    change->hash = hash;
+    struct route_change init = {.home = home, .tenant = tenant, .hash = hash, .text = text};
+    struct route_change *change = STR_PACK(&init, &init.text);
     change->last = &change->first;
-    memcpy(change->bytes, text.p, text.n);
-    change->text = str_view(change->bytes, text.n);
     map_put(&home->route.route_changes, hash, change);
     return change;
 }
@@ -298,13 +292,10 @@ static void join_reply(struct local_subs_message *m, int outcome)
 static struct local_subs_message *message_new(struct broker_loop *l, struct broker_tenant *tenant,
                                               struct str text)
 {
-    struct local_subs_message *m = mem_new(sizeof(*m) + text.n);
+    struct local_subs_message init = {.from = l, .tenant = tenant, .text = text};
+    struct local_subs_message *m = STR_PACK(&init, &init.text);
     m->hash = hash_of(l->broker, tenant, text);
-    m->from = l;
     m->home = &l->broker->loop[m->hash % l->broker->loop_count];
-    m->tenant = tenant;
-    memcpy(m->bytes, text.p, text.n);
-    m->text = str_view(m->bytes, text.n);
     return m;
 }
 

@@ -14,7 +14,6 @@ struct broker_pending {
     uint64_t number;
     struct str tenant, filter;
     char name[16]; /* the number in hexadecimal, which makes each route unique */
-    char bytes[];
 };
 
 /* Delays the free, as other loops may be matching against the index. */
@@ -40,10 +39,8 @@ struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct 
                                             struct str filter)
 {
     struct broker *b = l->broker;
-    struct broker_pending *p = mem_new(sizeof(*p) + filter.n);
-    memcpy(p->bytes, filter.p, filter.n);
-    p->filter = str_view(p->bytes, filter.n);
-    p->tenant = tenant->name.view;
+    struct broker_pending init = {.tenant = tenant->name.view, .filter = filter};
+    struct broker_pending *p = STR_PACK(&init, &init.filter);
     p->number = atomic_fetch_add_explicit(&b->pending_last, 1, memory_order_acq_rel) + 1;
     hex_format_u64(p->number, p->name);
     struct dist_route r = route_of(p);
