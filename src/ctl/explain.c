@@ -2,16 +2,9 @@
 #include "ctl/explain.h"
 
 #include "base/escape.h"
-#include "codec/json.h"
+#include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/table.h"
-
-#define GET(j, key) codec_json_get(j, key)
-
-static unsigned long long number_of(const struct codec_json *j, const char *key)
-{
-    return codec_json_u64(GET(j, key));
-}
 
 static struct str format_interval(uint64_t from_ms, uint64_t to_ms, char out[24])
 {
@@ -27,7 +20,7 @@ static void show_subs(const struct codec_json *list, struct buf *out)
     ctl_table_begin(&t, "MATCHING FILTER|QOS|NO LOCAL|MEMBERS");
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *s = codec_json_at(list, i);
-        ctl_table_put(&t, codec_json_text(GET(s, "topicFilter")));
+        ctl_table_put(&t, text_of(s, "topicFilter"));
         ctl_table_printf(&t, "%llu", number_of(s, "qos"));
         ctl_table_put(&t, codec_json_bool(GET(s, "noLocal")) ? STR("yes") : STR("no"));
         if (GET(s, "members"))
@@ -41,11 +34,11 @@ static void show_subs(const struct codec_json *list, struct buf *out)
 static void show_range(const struct codec_json *r, struct buf *out)
 {
     const struct codec_json *replicas = GET(r, "replicas");
-    struct str leader = codec_json_text(GET(r, "leader"));
+    struct str leader = text_of(r, "leader");
     if (!r)
         return;
     buf_printf(out, "stored in range %.*s of inbox.store, %s%.*s, replicas on",
-               STR_ARG(codec_json_text(GET(r, "id"))), leader.n ? "led by " : "without a leader",
+               STR_ARG(text_of(r, "id")), leader.n ? "led by " : "without a leader",
                STR_ARG(leader.n ? ctl_node_name(leader) : STR("")));
     for (size_t i = 0; i < codec_json_count(replicas); i++)
         buf_printf(out, " %.*s",
@@ -83,8 +76,8 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
 
 void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *out)
 {
-    buf_printf(out, "%.*s: ", STR_ARG(codec_json_text(GET(j, "reaches"))));
-    escape_put(out, codec_json_text(GET(j, "why")));
+    buf_printf(out, "%.*s: ", STR_ARG(text_of(j, "reaches")));
+    escape_put(out, text_of(j, "why"));
     buf_put_u8(out, '\n');
     show_subs(GET(j, "subscriptions"), out);
     show_queue(GET(j, "queue"), now_ms, out);

@@ -7,8 +7,8 @@
 
 #include "codec/json_schema.h"
 #include "codec/props_json.h"
+#include "ctl/json.h"
 
-#define GET(j, key) codec_json_get(j, key)
 #define FAIL(why, ...) (snprintf(why, CODEC_JSON_ERROR_MAX, __VA_ARGS__), false)
 
 struct line_request {
@@ -23,16 +23,6 @@ static struct buf *header_begin(struct line_request *req, const char *name)
     struct buf *b = &req->header[req->header_count++];
     buf_printf(b, "%s: ", name);
     return b;
-}
-
-static struct str text_of(const struct codec_json *j, const char *key)
-{
-    return codec_json_text(GET(j, key));
-}
-
-static unsigned number_of(const struct codec_json *j, const char *key)
-{
-    return (unsigned)codec_json_u64(GET(j, key));
 }
 
 static bool name_check(const struct codec_json *j, const char *key, char why[CODEC_JSON_ERROR_MAX])
@@ -82,9 +72,9 @@ static bool retained_check(const struct codec_json *j, char why[CODEC_JSON_ERROR
 
 static void retained_build(const struct codec_json *j, struct line_request *req)
 {
-    unsigned expiry = number_of(j, "expirySeconds");
+    unsigned expiry = (unsigned)number_of(j, "expirySeconds");
     buf_put_str(header_begin(req, "topic"), text_of(j, "topic"));
-    buf_printf(header_begin(req, "qos"), "%u", number_of(j, "qos"));
+    buf_printf(header_begin(req, "qos"), "%u", (unsigned)number_of(j, "qos"));
     buf_put_str(header_begin(req, "client_type"), STR("bilrostctl"));
     if (expiry > 0)
         buf_printf(header_begin(req, "expiry_seconds"), "%u", expiry);
@@ -119,7 +109,7 @@ static void subscription_build(const struct codec_json *j, struct line_request *
     buf_put_u8(&req->body, '{');
     codec_json_put(&req->body, text_of(j, "topicFilter"));
     buf_printf(&req->body, ":{\"qos\":%u,\"subId\":%u,\"noLocal\":%s,\"retainAsPublished\":%s}}",
-               number_of(j, "qos"), number_of(j, "subscriptionId"),
+               (unsigned)number_of(j, "qos"), (unsigned)number_of(j, "subscriptionId"),
                codec_json_bool(GET(j, "noLocal")) ? "true" : "false",
                codec_json_bool(GET(j, "retainAsPublished")) ? "true" : "false");
 }

@@ -4,7 +4,7 @@
  * printed unchanged. */
 #include "ctl/show.h"
 
-#include "codec/json.h"
+#include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/explain.h"
 #include "ctl/print.h"
@@ -12,17 +12,10 @@
 #include "ctl/table.h"
 #include "ctl/top.h"
 
-#define GET(j, key) codec_json_get(j, key)
-
-static struct str text_of(const struct codec_json *j, const char *key)
-{
-    return codec_json_text(GET(j, key));
-}
-
 static void put_number(struct ctl_table *t, const struct codec_json *j, const char *key)
 {
     if (GET(j, key))
-        ctl_table_printf(t, "%llu", (unsigned long long)codec_json_u64(GET(j, key)));
+        ctl_table_printf(t, "%llu", number_of(j, key));
     else
         ctl_table_put(t, STR(""));
 }
@@ -48,7 +41,7 @@ static void put_host_port(struct ctl_table *t, const struct codec_json *node)
     bool is_v6 = host.n && memchr(host.p, ':', host.n);
     if (host.n)
         ctl_table_printf(t, is_v6 ? "[%.*s]:%llu" : "%.*s:%llu", STR_ARG(host),
-                         (unsigned long long)codec_json_u64(GET(node, "port")));
+                         number_of(node, "port"));
     else
         ctl_table_put(t, host);
 }
@@ -66,7 +59,7 @@ static void show_alarms(const struct codec_json *j, uint64_t now_ms, struct buf 
     const struct codec_json *list = GET(j, "alarms");
     struct ctl_table t;
     char text[24];
-    uint64_t start = codec_json_u64(GET(j, "startedAt"));
+    uint64_t start = number_of(j, "startedAt");
     buf_printf(out, "%s since node %.*s started, %.*s ago\n",
                codec_json_count(list) ? "alarms" : "no alarms",
                STR_ARG(ctl_node_name(text_of(j, "node"))),
@@ -79,7 +72,7 @@ static void show_alarms(const struct codec_json *j, uint64_t now_ms, struct buf 
         const struct codec_json *a = codec_json_at(list, i);
         put_age(&t, GET(a, "raisedAt"), now_ms);
         if (GET(a, "endedAt"))
-            put_age(&t, GET(a, "raisedAt"), codec_json_u64(GET(a, "endedAt")));
+            put_age(&t, GET(a, "raisedAt"), number_of(a, "endedAt"));
         else
             ctl_table_put(&t, STR("active"));
         ctl_table_put(&t, text_of(a, "level"));
@@ -115,14 +108,13 @@ static void show_members(const struct codec_json *j, struct buf *out)
                          codec_json_bool(GET(n, "degraded")) ? ", degraded" : "",
                          codec_json_bool(GET(n, "storageFailed")) ? ", disk failed" : "");
         ctl_table_put(&t, ctl_node_name(text_of(n, "id")));
-        ctl_table_put(&t, ctl_format_duration(codec_json_u64(GET(n, "sinceSeconds")), span));
-        if (codec_json_u64(GET(n, "rttMicroseconds")))
+        ctl_table_put(&t, ctl_format_duration(number_of(n, "sinceSeconds"), span));
+        if (number_of(n, "rttMicroseconds"))
             ctl_table_printf(&t, "%.1f ms", codec_json_number(GET(n, "rttMicroseconds")) / 1000);
         else
             ctl_table_put(&t, STR(""));
         ctl_table_put(&t, text_of(n, "release"));
-        ctl_table_printf(&t, "%llu-%llu", (unsigned long long)codec_json_u64(GET(n, "protocolMin")),
-                         (unsigned long long)codec_json_u64(GET(n, "protocolMax")));
+        ctl_table_printf(&t, "%llu-%llu", number_of(n, "protocolMin"), number_of(n, "protocolMax"));
         ctl_table_put(&t, text_of(n, "api"));
         put_sentence(&t, text_of(n, "why"));
     }
@@ -136,12 +128,10 @@ static void show_keys(const struct codec_json *j, struct buf *out)
     ctl_table_begin(&t, "KEY|HAVE IT|USE IT|HERE");
     for (size_t i = 0; i < codec_json_count(keys); i++) {
         const struct codec_json *k = codec_json_at(keys, i);
-        unsigned long long all = codec_json_u64(GET(j, "members"));
+        unsigned long long all = number_of(j, "members");
         ctl_table_put(&t, text_of(k, "key"));
-        ctl_table_printf(&t, "%llu of %llu", (unsigned long long)codec_json_u64(GET(k, "holders")),
-                         all);
-        ctl_table_printf(&t, "%llu of %llu", (unsigned long long)codec_json_u64(GET(k, "users")),
-                         all);
+        ctl_table_printf(&t, "%llu of %llu", number_of(k, "holders"), all);
+        ctl_table_printf(&t, "%llu of %llu", number_of(k, "users"), all);
         put_yes_no(&t, k, "here");
     }
     ctl_table_end(&t, out);
@@ -174,12 +164,11 @@ static void show_ranges(const struct codec_json *j, struct buf *out)
         ctl_table_put(&t, text_of(bounds, "startKey"));
         ctl_table_put(&t, text_of(bounds, "endKey"));
         ctl_table_put(&t, ctl_node_name(text_of(r, "leader")));
-        ctl_table_printf(&t, "%llu of %llu live",
-                         (unsigned long long)codec_json_u64(GET(r, "liveVoters")),
-                         (unsigned long long)codec_json_u64(GET(r, "voterCount")));
+        ctl_table_printf(&t, "%llu of %llu live", number_of(r, "liveVoters"),
+                         number_of(r, "voterCount"));
         ctl_table_printf(&t, "%zu", codec_json_count(GET(GET(r, "clusterConfig"), "learners")));
         put_number(&t, r, "lag");
-        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(r, "bytes")), text));
+        ctl_table_put(&t, ctl_format_size(number_of(r, "bytes"), text));
         put_sentence(&t, why.n ? why : text_of(r, "state"));
     }
     ctl_table_end(&t, out);
@@ -194,7 +183,7 @@ static void show_sessions(const struct codec_json *j, uint64_t now_ms, struct bu
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *s = codec_json_at(list, i), *inbox = GET(s, "inbox");
         bool is_online = codec_json_bool(GET(s, "online"));
-        uint64_t expiry = codec_json_u64(GET(inbox ? inbox : s, "expirySeconds"));
+        uint64_t expiry = number_of(inbox ? inbox : s, "expirySeconds");
         ctl_table_put(&t, text_of(s, "clientId"));
         ctl_table_put(&t, text_of(s, "userId"));
         ctl_table_put(&t, !is_online                           ? STR("away")
@@ -274,7 +263,7 @@ static void show_bans(const struct codec_json *j, uint64_t now_ms, struct buf *o
     ctl_table_begin(&t, "KIND|NAME|SINCE|ENDS IN|WHY");
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *b = codec_json_at(list, i);
-        uint64_t ends = codec_json_u64(GET(b, "endsAt"));
+        uint64_t ends = number_of(b, "endsAt");
         ctl_table_put(&t, text_of(b, "kind"));
         ctl_table_put(&t, text_of(b, "name"));
         put_age(&t, GET(b, "bannedAt"), now_ms);
@@ -296,10 +285,10 @@ static void show_retained(const struct codec_json *j, uint64_t now_ms, struct bu
         const struct codec_json *m = codec_json_at(list, i);
         ctl_table_put(&t, text_of(m, "topic"));
         put_number(&t, m, "qos");
-        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(m, "bytes")), text));
+        ctl_table_put(&t, ctl_format_size(number_of(m, "bytes"), text));
         put_age(&t, GET(m, "retainedAt"), now_ms);
         ctl_table_put(&t, GET(m, "expirySeconds")
-                              ? ctl_format_duration(codec_json_u64(GET(m, "expirySeconds")), text)
+                              ? ctl_format_duration(number_of(m, "expirySeconds"), text)
                               : STR(""));
         ctl_table_put(&t, text_of(m, "publisher"));
     }
@@ -322,7 +311,7 @@ static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf 
             ctl_table_put(&t, codec_json_bool(GET(q, "online")) ? STR("connected") : STR("away"));
         ctl_table_put(&t, text_of(q, "userId"));
         put_number(&t, q, "queued");
-        ctl_table_put(&t, ctl_format_size(codec_json_u64(GET(q, "queuedBytes")), text));
+        ctl_table_put(&t, ctl_format_size(number_of(q, "queuedBytes"), text));
         put_age(&t, GET(q, "oldestAt"), now_ms);
         put_number(&t, q, "dropped");
     }
@@ -340,7 +329,7 @@ static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *m = codec_json_at(list, i);
         struct str payload = text_of(m, "payload");
-        uint64_t bytes = codec_json_u64(GET(m, "bytes"));
+        uint64_t bytes = number_of(m, "bytes");
         ctl_table_put(&t, text_of(m, "position"));
         ctl_table_put(&t, text_of(m, "topic"));
         put_number(&t, m, "qos");
@@ -356,8 +345,7 @@ static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *
     ctl_table_end(&t, out);
     if (GET(j, "after"))
         buf_printf(out, "%zu of %llu messages; the next ones are after %.*s\n",
-                   codec_json_count(list), (unsigned long long)codec_json_u64(GET(j, "queued")),
-                   STR_ARG(text_of(j, "after")));
+                   codec_json_count(list), number_of(j, "queued"), STR_ARG(text_of(j, "after")));
 }
 
 static void show_drops(const struct codec_json *j, uint64_t now_ms, struct buf *out)

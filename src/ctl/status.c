@@ -4,7 +4,7 @@
  * Every node and every alarm is shown. */
 #include "ctl/status.h"
 
-#include "codec/json.h"
+#include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/table.h"
 
@@ -12,21 +12,18 @@
 #define RECENT_SEC 600u
 #define LATEST_MAX 8u /* must fit on one screen */
 
-#define GET(j, key) codec_json_get(j, key)
-
-static uint64_t number_of(const struct codec_json *j, const char *key)
+/* Returns the item of an array that has this id, or NULL. */
+static const struct codec_json *node_find(const struct codec_json *nodes, struct str id)
 {
-    return codec_json_u64(GET(j, key));
-}
-
-/* Returns the node in the list of members, or NULL. */
-static const struct codec_json *member_find(const struct codec_json *status, struct str id)
-{
-    const struct codec_json *nodes = GET(GET(status, "cluster"), "nodes");
     for (size_t i = 0; i < codec_json_count(nodes); i++)
-        if (str_eq(codec_json_text(GET(codec_json_at(nodes, i), "id")), id))
+        if (str_eq(text_of(codec_json_at(nodes, i), "id"), id))
             return codec_json_at(nodes, i);
     return NULL;
+}
+
+static const struct codec_json *member_find(const struct codec_json *status, struct str id)
+{
+    return node_find(GET(GET(status, "cluster"), "nodes"), id);
 }
 
 /* Older nodes do not send lastBackup. */
@@ -44,12 +41,12 @@ static void show_summary(const struct codec_json *status, struct buf *out)
 {
     const struct codec_json *nodes = GET(status, "nodes"), *ranges = GET(status, "ranges"),
                             *members = GET(GET(status, "cluster"), "nodes");
-    struct str env = codec_json_text(GET(GET(status, "cluster"), "env"));
+    struct str env = text_of(GET(status, "cluster"), "env");
     size_t ready = 0, count = codec_json_count(members) ? 0 : 1;
     for (size_t i = 0; i < codec_json_count(nodes); i++)
         ready += codec_json_bool(GET(codec_json_at(nodes, i), "ready"));
     for (size_t i = 0; i < codec_json_count(members); i++)
-        count += !str_eq(codec_json_text(GET(codec_json_at(members, i), "state")), STR("left"));
+        count += !str_eq(text_of(codec_json_at(members, i), "state"), STR("left"));
     if (codec_json_count(members))
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else
@@ -62,14 +59,12 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         return;
     }
     buf_printf(out, "ranges: %llu, %llu have a leader", (unsigned long long)total,
-               (unsigned long long)number_of(ranges, "led"));
+               number_of(ranges, "led"));
     buf_printf(out, "; %llu under-replicated, %llu without quorum; largest lag %llu entries",
-               (unsigned long long)number_of(ranges, "underReplicated"),
-               (unsigned long long)number_of(ranges, "withoutQuorum"),
-               (unsigned long long)number_of(ranges, "lagMax"));
+               number_of(ranges, "underReplicated"), number_of(ranges, "withoutQuorum"),
+               number_of(ranges, "lagMax"));
     if (number_of(ranges, "catchingUp"))
-        buf_printf(out, "; new replicas catching up: %llu",
-                   (unsigned long long)number_of(ranges, "catchingUp"));
+        buf_printf(out, "; new replicas catching up: %llu", number_of(ranges, "catchingUp"));
     buf_put_u8(out, '\n');
     show_last_backup(GET(status, "lastBackup"), out);
 }
@@ -79,12 +74,12 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
                          const struct codec_json *node)
 {
     char text[24];
-    struct str id = codec_json_text(GET(node, "id"));
+    struct str id = text_of(node, "id");
     const struct codec_json *member = member_find(status, id), *kv = GET(node, "stores");
-    struct str state = codec_json_text(GET(member, "state"));
+    struct str state = text_of(member, "state");
     bool is_silent = codec_json_bool(GET(node, "silent"));
     ctl_table_put(t, ctl_node_name(id));
-    ctl_table_put(t, codec_json_text(GET(member, "address")));
+    ctl_table_put(t, text_of(member, "address"));
     if (is_silent)
         ctl_table_put(t, str_eq(state, STR("dead")) ? state : STR("no answer"));
     else if (codec_json_bool(GET(member, "draining")))
@@ -98,10 +93,9 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
             ctl_table_put(t, STR(""));
         return;
     }
-    ctl_table_printf(t, "%llu", (unsigned long long)number_of(node, "clients"));
+    ctl_table_printf(t, "%llu", number_of(node, "clients"));
     if (kv)
-        ctl_table_printf(t, "%llu/%llu", (unsigned long long)number_of(kv, "leaders"),
-                         (unsigned long long)number_of(kv, "replicas"));
+        ctl_table_printf(t, "%llu/%llu", number_of(kv, "leaders"), number_of(kv, "replicas"));
     else
         ctl_table_put(t, STR(""));
     ctl_table_put(t, ctl_format_size(number_of(node, "memoryBytes"), text));
@@ -109,30 +103,21 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
                          ? ctl_format_size(number_of(node, "diskFreeBytes"), text)
                          : STR(""));
     ctl_table_put(t, ctl_format_duration(number_of(node, "uptimeSeconds"), text));
-    ctl_table_put(t, codec_json_text(GET(node, "version")));
-}
-
-/* Returns the facts of a node, or NULL. */
-static const struct codec_json *facts_find(const struct codec_json *nodes, struct str id)
-{
-    for (size_t i = 0; i < codec_json_count(nodes); i++)
-        if (str_eq(codec_json_text(GET(codec_json_at(nodes, i), "id")), id))
-            return codec_json_at(nodes, i);
-    return NULL;
+    ctl_table_put(t, text_of(node, "version"));
 }
 
 /* Adds a row for a dead member.  Dead members are not asked, so they are usually not in `nodes`. */
 static void put_dead_row(struct ctl_table *t, const struct codec_json *m)
 {
-    struct str id = codec_json_text(GET(m, "id")), state = codec_json_text(GET(m, "state"));
+    struct str id = text_of(m, "id"), state = text_of(m, "state");
     if (!str_eq(state, STR("dead")))
         return; /* nodes that left are not shown */
     ctl_table_put(t, ctl_node_name(id));
-    ctl_table_put(t, codec_json_text(GET(m, "address")));
+    ctl_table_put(t, text_of(m, "address"));
     ctl_table_put(t, state);
     for (unsigned i = 3; i < 8; i++)
         ctl_table_put(t, STR(""));
-    ctl_table_put(t, codec_json_text(GET(m, "release")));
+    ctl_table_put(t, text_of(m, "release"));
 }
 
 /* The latest steps of all balancers, newest first. */
@@ -172,14 +157,13 @@ static void show_latest_steps(const struct codec_json *nodes, struct buf *out)
     ctl_table_begin(&t, "AGO|STORE|STEP|WHY");
     for (size_t i = 0; i < l.count; i++) {
         const struct codec_json *s = l.step[i];
-        struct str step = codec_json_text(GET(s, "step")), why = codec_json_text(GET(s, "why")),
-                   failed = codec_json_text(GET(s, "failed"));
+        struct str step = text_of(s, "step"), why = text_of(s, "why"),
+                   failed = text_of(s, "failed");
         char text[24];
         ctl_table_put(&t, ctl_format_duration(number_of(s, "secondsAgo"), text));
-        ctl_table_put(&t, codec_json_text(GET(s, "store")));
+        ctl_table_put(&t, text_of(s, "store"));
         if (GET(s, "node") && !failed.n)
-            ctl_table_printf(&t, "led by node %.*s",
-                             STR_ARG(ctl_node_name(codec_json_text(GET(s, "node")))));
+            ctl_table_printf(&t, "led by node %.*s", STR_ARG(ctl_node_name(text_of(s, "node"))));
         else if (failed.n)
             ctl_table_printf(&t, "failed (%.*s): %.*s", STR_ARG(failed), STR_ARG(step));
         else
@@ -203,9 +187,9 @@ static void show_addresses(const struct codec_json *status, struct buf *out)
         const struct codec_json *a = codec_json_at(all, i), *holders = GET(a, "holders");
         for (size_t k = 0; k < codec_json_count(holders) || k == 0; k++) {
             struct str id = codec_json_text(codec_json_at(holders, k));
-            ctl_table_put(&t, codec_json_text(GET(a, "address")));
+            ctl_table_put(&t, text_of(a, "address"));
             ctl_table_put(&t, id.n ? ctl_node_name(id) : STR("none"));
-            ctl_table_put(&t, codec_json_text(GET(member_find(status, id), "address")));
+            ctl_table_put(&t, text_of(member_find(status, id), "address"));
         }
     }
     ctl_table_end(&t, out);
@@ -223,14 +207,14 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
     ctl_table_begin(&t, "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|VERSION");
     for (size_t i = 0; i < codec_json_count(members); i++) { /* they are sorted by name */
         const struct codec_json *m = codec_json_at(members, i),
-                                *facts = facts_find(nodes, codec_json_text(GET(m, "id")));
+                                *facts = node_find(nodes, text_of(m, "id"));
         if (facts)
             put_node_row(&t, status, facts);
         else
             put_dead_row(&t, m);
     }
     for (size_t i = 0; i < codec_json_count(nodes); i++)
-        if (!member_find(status, codec_json_text(GET(codec_json_at(nodes, i), "id"))))
+        if (!member_find(status, text_of(codec_json_at(nodes, i), "id")))
             put_node_row(&t, status, codec_json_at(nodes, i));
     ctl_table_end(&t, out);
     show_addresses(status, out);
@@ -238,14 +222,14 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
     buf_put_str(out, codec_json_count(alarms) ? STR("\nalarms:\n") : STR("\nno alarms\n"));
     for (size_t i = 0; i < codec_json_count(alarms); i++) {
         const struct codec_json *a = codec_json_at(alarms, i);
-        struct str level = codec_json_text(GET(a, "level"));
+        struct str level = text_of(a, "level");
         is_critical |= str_eq(level, STR("critical"));
         buf_printf(out, "  %.*s: ", STR_ARG(level));
         if (GET(a, "cause")) /* it names clients */
-            buf_put_str(out, codec_json_text(GET(a, "what")));
+            buf_put_str(out, text_of(a, "what"));
         else
-            ctl_node_names_put(out, codec_json_text(GET(a, "what")));
-        buf_printf(out, "\n    -> %.*s\n", STR_ARG(codec_json_text(GET(a, "do"))));
+            ctl_node_names_put(out, text_of(a, "what"));
+        buf_printf(out, "\n    -> %.*s\n", STR_ARG(text_of(a, "do")));
     }
     return is_critical;
 }

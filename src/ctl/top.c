@@ -1,11 +1,9 @@
 /* Shows the answer of /top.  SPDX-License-Identifier: Apache-2.0 */
 #include "ctl/top.h"
 
-#include "codec/json.h"
+#include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/table.h"
-
-#define GET(j, key) codec_json_get(j, key)
 
 static void put_rate(struct ctl_table *t, const struct codec_json *row, const char *key)
 {
@@ -14,7 +12,7 @@ static void put_rate(struct ctl_table *t, const struct codec_json *row, const ch
 
 static void put_node(struct ctl_table *t, const struct codec_json *row)
 {
-    struct str id = codec_json_text(GET(row, "node"));
+    struct str id = text_of(row, "node");
     ctl_table_put(t, ctl_node_name(id));
 }
 
@@ -30,8 +28,8 @@ static void show_rates(const struct codec_json *j, const char *list_key, const c
     ctl_table_begin(&t, heads);
     for (size_t i = 0; i < codec_json_count(rows); i++) {
         const struct codec_json *r = codec_json_at(rows, i);
-        ctl_table_put(&t, codec_json_text(GET(r, name_key)));
-        ctl_table_put(&t, codec_json_text(GET(r, "tenantId")));
+        ctl_table_put(&t, text_of(r, name_key));
+        ctl_table_put(&t, text_of(r, "tenantId"));
         put_rate(&t, r, "perSecond");
         if (GET(r, "node"))
             put_node(&t, r);
@@ -51,10 +49,10 @@ static void show_slowest(const struct codec_json *rows, struct buf *out)
     ctl_table_begin(&t, "SLOWEST SUBSCRIBER|TENANT|QUEUED|OLDEST|NODE");
     for (size_t i = 0; i < codec_json_count(rows); i++) {
         const struct codec_json *r = codec_json_at(rows, i);
-        ctl_table_put(&t, codec_json_text(GET(r, "clientId")));
-        ctl_table_put(&t, codec_json_text(GET(r, "tenantId")));
-        ctl_table_printf(&t, "%llu", (unsigned long long)codec_json_u64(GET(r, "queued")));
-        ctl_table_put(&t, ctl_format_duration(codec_json_u64(GET(r, "ageSeconds")), text));
+        ctl_table_put(&t, text_of(r, "clientId"));
+        ctl_table_put(&t, text_of(r, "tenantId"));
+        ctl_table_printf(&t, "%llu", number_of(r, "queued"));
+        ctl_table_put(&t, ctl_format_duration(number_of(r, "ageSeconds"), text));
         put_node(&t, r);
     }
     ctl_table_end(&t, out);
@@ -62,7 +60,7 @@ static void show_slowest(const struct codec_json *rows, struct buf *out)
 
 static size_t rank_of(const struct codec_json *nodes, size_t i)
 {
-    struct str id = codec_json_text(GET(codec_json_at(nodes, i), "node"));
+    struct str id = text_of(codec_json_at(nodes, i), "node");
     return ctl_node_position(id) * codec_json_count(nodes) + i;
 }
 

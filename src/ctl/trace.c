@@ -7,10 +7,9 @@
 #include <time.h>
 
 #include "base/escape.h"
-#include "codec/json.h"
+#include "ctl/json.h"
 #include "ctl/node_name.h"
 
-#define GET(j, key) codec_json_get(j, key)
 #define VALUE_LEN_MAX 256
 
 static bool is_shown_in_prefix(struct str key)
@@ -34,11 +33,10 @@ static void put_field(struct buf *out, struct str key, const struct codec_json *
 /* Formats one event: time, node, type and packet or event, then the other members as key=value. */
 static void put_line(const struct codec_json *j, struct buf *out)
 {
-    uint64_t ms = codec_json_u64(GET(j, "at"));
+    uint64_t ms = number_of(j, "at");
     time_t sec = (time_t)(ms / 1000);
     struct tm tm;
-    struct str node = codec_json_text(GET(j, "node")), packet = codec_json_text(GET(j, "packet")),
-               key;
+    struct str node = text_of(j, "node"), packet = text_of(j, "packet"), key;
     const struct codec_json *v;
     char clock[16];
     void *at = NULL;
@@ -46,11 +44,11 @@ static void put_line(const struct codec_json *j, struct buf *out)
     strftime(clock, sizeof clock, "%T", &tm);
     buf_printf(out, "%s.%03u %.*s ", clock, (unsigned)(ms % 1000),
                STR_ARG(node.n ? ctl_node_name(node) : STR("-")));
-    escape_put(out, codec_json_text(GET(j, "type")));
+    escape_put(out, text_of(j, "type"));
     buf_put_u8(out, ' ');
-    escape_put(out, packet.n ? packet : codec_json_text(GET(j, "event")));
+    escape_put(out, packet.n ? packet : text_of(j, "event"));
     if (GET(j, "what"))
-        buf_printf(out, " (%.*s)", STR_ARG(codec_json_text(GET(j, "what"))));
+        buf_printf(out, " (%.*s)", STR_ARG(text_of(j, "what")));
     while (codec_json_next(j, &at, &key, &v))
         if (!is_shown_in_prefix(key))
             put_field(out, key, v);
