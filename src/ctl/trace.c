@@ -78,7 +78,8 @@ void ctl_trace_part(void *arg, struct str bytes)
             break;
     }
     buf_drop(&t->rest, done);
-    fwrite(out.p, 1, out.n, stdout);
+    if (out.n > 0)
+        fwrite(out.p, 1, out.n, stdout);
     fflush(stdout);
     buf_deinit(&out);
 }
