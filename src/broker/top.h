@@ -31,7 +31,7 @@ struct broker_top_row {
 /* A connected subscriber with messages that wait for it. */
 struct broker_top_slow {
     struct str tenant;
-    struct str_owned client;
+    struct str_owned client_id;
     uint64_t queued;
     usec_t age_usec; /* of the oldest waiting message; an estimate */
 };

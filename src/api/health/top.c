@@ -39,7 +39,7 @@ static void put_slowest(struct buf *b, const struct broker_top *t)
     for (size_t i = 0; i < t->slow_count; i++) {
         api_put_object(b, NULL);
         api_put_text(b, "tenantId", t->slow[i].tenant);
-        api_put_text(b, "clientId", t->slow[i].client.view);
+        api_put_text(b, "clientId", t->slow[i].client_id.view);
         api_put_number(b, "queued", t->slow[i].queued);
         api_put_number(b, "ageSeconds", t->slow[i].age_usec / USEC_SEC);
         buf_put_u8(b, '}');

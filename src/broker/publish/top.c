@@ -226,7 +226,7 @@ static int by_queue(const void *a, const void *b)
     const struct broker_top_slow *x = a, *y = b;
     return x->queued < y->queued   ? 1
            : x->queued > y->queued ? -1
-                                   : str_cmp(x->client.view, y->client.view);
+                                   : str_cmp(x->client_id.view, y->client_id.view);
 }
 
 static void slow_sort_and_trim(struct top_request *req)
@@ -234,7 +234,7 @@ static void slow_sort_and_trim(struct top_request *req)
     if (req->top.slow_count > 1)
         qsort(req->slow, req->top.slow_count, sizeof *req->slow, by_queue);
     while (req->top.slow_count > req->count_max)
-        str_free(&req->slow[--req->top.slow_count].client);
+        str_free(&req->slow[--req->top.slow_count].client_id);
 }
 
 static void slow_add(void *arg, const struct broker_conn *c)
