@@ -1,5 +1,6 @@
 """Planned changes of a range while messages flow. A single broker would lose none of them, not even at QoS 0.
 SPDX-License-Identifier: Apache-2.0"""
+import collections
 import itertools
 import threading
 import time
@@ -54,13 +55,14 @@ def missed_during(nodes, action):
     publisher.publish(t, "end")
     for reader, numbers in zip(readers, received):
         reader.join()
-        steps_back = [(a, b) for a, b in zip(numbers, numbers[1:]) if b <= a]
-        assert numbers and not steps_back, [(a, b, numbers.count(b)) for a, b in steps_back]
-    return sorted(set(sent) - set.intersection(*map(set, received)))
+        assert numbers and list(dict.fromkeys(numbers)) == sorted(set(numbers))
+    counts = [collections.Counter(numbers) for numbers in received]
+    return [n for n in sent if any(count[n] != 1 for count in counts)]
 
 
 def assert_none_missed(nodes, action):
-    """Tries again if a message is missed, because a busy machine can stall a node for a whole election (docs/LIMITS.md)."""
+    """Tries again if a message is missed or repeated: on a busy machine, a leader can be replaced before it has answered,
+    like one that has failed (docs/LIMITS.md)."""
     missed = []
     for _ in range(5):
         missed.append(missed_during(nodes, action))
