@@ -731,7 +731,7 @@ START_TEST(split_sessions_match_their_rows)
         struct inbox_attach a = attach_of(name, 1);
         attach(&w, &a);
     }
-    w.r.ops->split_key(w.r.m, w.r.row[100].key, &key);
+    w.r.ops->split_key(w.r.m, w.r.row[100].key.view, &key);
     ck_assert_uint_eq(key.n, 3);
     ck_assert_uint_eq(key.p[2] & 0x0F, 0);
     buf_put_str(&w.r.end, buf_str(&key));
