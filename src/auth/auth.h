@@ -115,9 +115,9 @@ struct auth_enhanced;
 struct auth_request {
     struct str user; /* p == NULL: the client sent none */
     struct str password;
-    struct str certificate;                /* the name in the verified certificate; empty: none */
-    struct str client_id;                  /* for plugins and tokens */
-    struct str tenant, address;            /* for plugins */
+    struct str certificate;      /* the name in the verified certificate; empty: none */
+    struct str client_id;        /* for plugins and tokens */
+    struct str tenant, address;  /* for plugins */
     const struct stores *stores; /* has the users of the cluster; NULL: only the files do */
     struct auth_login_cache *login_cache; /* NULL: none */
     /* where the caller keeps the files, which a reload may replace during the login; NULL: nowhere */
@@ -138,26 +138,26 @@ struct auth_request {
     bool out_uses_http_access; /* with OK: the service decides about each topic (access.c) */
     usec_t out_ends_at;  /* with OK: when the login expires, by the clock of the loop; 0: never */
     const char *out_why; /* after a refusal: a static text for the operator; NULL: none */
-    struct auth_login out_login;   /* of a password */
-    bool out_is_new_login;         /* out_login is right and new in the cache */
-    struct net_worker_job job; /* This and the following fields are internal. */
+    struct auth_login out_login; /* of a password */
+    bool out_is_new_login;       /* out_login is right and new in the cache */
+    struct net_worker_job job;   /* This and the following fields are internal. */
     /* copies for the worker, as the caller may end first */
     struct str_owned secret, token_client_id;
     struct auth_jwt_login token;
     struct auth_files *files;
     const struct auth_enhanced *enhanced;
-    void *exchange; /* state of the method */
-    struct str hash;                /* the password hash to compare with */
-    struct auth_account *account;   /* the last user of the cluster that was read; NULL: none */
-    bool is_unknown_user;           /* hash is of another user */
-    bool is_hashing;                /* the password is at the workers */
+    void *exchange;               /* state of the method */
+    struct str hash;              /* the password hash to compare with */
+    struct auth_account *account; /* the last user of the cluster that was read; NULL: none */
+    bool is_unknown_user;         /* hash is of another user */
+    bool is_hashing;              /* the password is at the workers */
     _Atomic bool is_abandoned;
     int result;                  /* of crypto_password_check */
     struct net_timer wait_timer; /* until the users of the cluster are up to date */
     usec_t wait_until;
     bool is_waiting;
     struct auth_plugin_request plugin;
-    struct buf plugin_user; /* the user name that a plugin returned */
+    struct buf plugin_user;       /* the user name that a plugin returned */
     struct auth_http_login *http; /* NULL: the service has not been asked */
     const struct auth_chain *chain;
     struct net_worker *worker;

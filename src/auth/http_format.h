@@ -32,10 +32,10 @@ enum auth_http_endpoint {
 
 struct auth_http_conf {
     const char *format;
-    const char *endpoint[AUTH_HTTP_ENDPOINT_COUNT];   /* empty: not asked */
-    const char *header_file;                          /* "NAME: VALUE" lines; empty: none */
-    const char *ca_file;                              /* empty: the CA certificates of the system */
-    const char *cert_file, *key_file;                 /* of this client; empty: none */
+    const char *endpoint[AUTH_HTTP_ENDPOINT_COUNT]; /* empty: not asked */
+    const char *header_file;                        /* "NAME: VALUE" lines; empty: none */
+    const char *ca_file;                            /* empty: the CA certificates of the system */
+    const char *cert_file, *key_file;               /* of this client; empty: none */
     usec_t timeout_usec, cache_usec;
     struct auth_http *service; /* outlives the format; NULL: only check the configuration */
 };

@@ -67,12 +67,12 @@ enum auth_plugin_outcome {
 
 /* Further results of a plugin. The views are valid during done. */
 struct auth_plugin_result {
-    struct str user;        /* OK: the user name; p == NULL: the name that the client sent */
-    struct auth_acl *acl;   /* OK: access rules, owned by the caller; NULL: none */
-    struct str tenant;      /* OK: empty: none */
-    struct str data;        /* OK and MORE: for the client */
-    struct str state;       /* MORE: for the next step */
-    size_t plugin_index;    /* MORE: index of the plugin */
+    struct str user;      /* OK: the user name; p == NULL: the name that the client sent */
+    struct auth_acl *acl; /* OK: access rules, owned by the caller; NULL: none */
+    struct str tenant;    /* OK: empty: none */
+    struct str data;      /* OK and MORE: for the client */
+    struct str state;     /* MORE: for the next step */
+    size_t plugin_index;  /* MORE: index of the plugin */
 };
 
 /* One request, embedded in a structure of the caller. done is called once, and may be called
@@ -90,7 +90,7 @@ struct auth_plugin_client {
 /* A step of enhanced authentication; views, copied. */
 struct auth_plugin_step {
     struct str method, data;
-    struct str state; /* from the last MORE; p == NULL: the first step */
+    struct str state;    /* from the last MORE; p == NULL: the first step */
     size_t plugin_index; /* from the last MORE */
     bool is_reauth;
 };

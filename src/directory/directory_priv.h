@@ -39,15 +39,15 @@ struct directory_loop {
         bool is_responsive; /* it answers, but is not used as a registrar */
         bool has_refused;   /* it has said that it does not act as a registrar */
     } avoid[DIRECTORY_AVOID_MAX];
-    unsigned avoid_next;          /* the entry to replace next, round robin */
-    usec_t last_run_at;           /* when this loop last ran */
-    bool is_minority;             /* this node had no majority at the last check */
-    bool is_no_registrar;         /* this node did not act as a registrar at the last check */
-    bool is_stopped;              /* the loops have ended */
-    usec_t await_owners_until;    /* see directory_is_awaiting_owners */
+    unsigned avoid_next;           /* the entry to replace next, round robin */
+    usec_t last_run_at;            /* when this loop last ran */
+    bool is_minority;              /* this node had no majority at the last check */
+    bool is_no_registrar;          /* this node did not act as a registrar at the last check */
+    bool is_stopped;               /* the loops have ended */
+    usec_t await_owners_until;     /* see directory_is_awaiting_owners */
     usec_t registrar_failed_until; /* see directory_has_registrar_failed */
-    struct net_timer avoid_timer; /* fires when `avoid` has changed, or one of its entries ends */
-    struct net_timer probe_timer; /* runs while another process is avoided */
+    struct net_timer avoid_timer;  /* fires when `avoid` has changed, or one of its entries ends */
+    struct net_timer probe_timer;  /* runs while another process is avoided */
 
     /* ---- send.c ---- */
 

@@ -14,7 +14,7 @@
 
 #define PROBE_USEC (250 * USEC_MSEC)
 #define AWAIT_OWNERS_USEC (100 * USEC_MSEC) /* for an AVOID and the REGISTERs that it causes */
-#define HASH_SEED 0x5e55                /* the same on all nodes, as it selects the registrar */
+#define HASH_SEED 0x5e55                    /* the same on all nodes, as it selects the registrar */
 
 struct cluster_view *directory_cluster_view(const struct directory_loop *d)
 {

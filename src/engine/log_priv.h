@@ -166,7 +166,7 @@ struct engine_group {
     size_t head, count, cap;
     struct engine_piece piece[PIECES];
     struct str_owned meta, config;
-    uint64_t bytes;          /* size of the data of all entries */
+    uint64_t bytes; /* size of the data of all entries */
     bool is_damaged;
     bool has_meta;     /* the meta of the group is known; always true after recovery */
     bool is_uncertain; /* during recovery: the group may have lost records in a gap */

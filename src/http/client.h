@@ -50,9 +50,9 @@ struct http_client_request {
 struct http_client_job {
     enum http_client_outcome outcome;
     int status;
-    struct buf answer;                 /* freed by http_client_job_deinit */
-    char why[HTTP_CLIENT_WHY_MAX];     /* one sentence when the outcome is not OK */
-    struct net_message message;        /* This and the following fields are internal. */
+    struct buf answer;             /* freed by http_client_job_deinit */
+    char why[HTTP_CLIENT_WHY_MAX]; /* one sentence when the outcome is not OK */
+    struct net_message message;    /* This and the following fields are internal. */
     struct list link;
     struct net_loop *loop;
     void (*done)(struct http_client_job *job);

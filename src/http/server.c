@@ -63,9 +63,9 @@ struct conn {
     struct list link;
     struct http_server *http;
     struct bufferevent *bev;
-    struct evhttp_connection *ev;     /* NULL while in `accepted` */
-    struct http_request *request;     /* while busy */
-    const struct list *list;          /* the list that contains this connection */
+    struct evhttp_connection *ev; /* NULL while in `accepted` */
+    struct http_request *request; /* while busy */
+    const struct list *list;      /* the list that contains this connection */
     usec_t since;                 /* when the connection entered that list */
     bool has_partial_request;     /* in waiting: a part of a request has arrived */
     bool has_error_page;          /* in waiting: libevent has written a response itself */

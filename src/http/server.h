@@ -15,8 +15,8 @@ struct http_request;
 
 /* An invalid request that the server has answered itself.  The server closes the connection. */
 struct http_refusal {
-    int status;      /* 400, 408 or 413 */
-    struct str body; /* the body of the response: one sentence */
+    int status;       /* 400, 408 or 413 */
+    struct str body;  /* the body of the response: one sentence */
     const char *peer; /* the address of the peer; "uid N" on a unix socket */
 };
 

@@ -169,8 +169,8 @@ struct kv_client {
     struct list in_flight;            /* batches that were sent */
     struct list spare;                /* unused batches */
     size_t spare_count;
-    uint64_t order_last;  /* `order` of the newest batch */
-    uint64_t hang_order;  /* order_last when this process was last found to have hung */
+    uint64_t order_last; /* `order` of the newest batch */
+    uint64_t hang_order; /* order_last when this process was last found to have hung */
     /* Identifies this client to leaders; last number that its routes used. */
     uint64_t sender, sequence_last;
     struct { /* set while the callback of an ended command may propose replacements */

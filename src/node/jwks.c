@@ -28,8 +28,8 @@ struct node_jwks {
     usec_t requested_at; /* 0: never */
     usec_t read_at;      /* when the keys were last read, or else when the first try began */
     bool is_fetching;
-    bool is_removed;                 /* from the configuration; freed when its request has ended */
-    char why[AUTH_ERROR_MAX];        /* the last failure; empty: none */
+    bool is_removed;          /* from the configuration; freed when its request has ended */
+    char why[AUTH_ERROR_MAX]; /* the last failure; empty: none */
     struct http_client_job job;
 };
 

@@ -38,8 +38,8 @@ struct node {
     unsigned running_count; /* loops that node_run has started, including loop 0 */
     struct net_worker *worker;
     struct auth_plugins *plugins;
-    struct auth_http *http;   /* asks services about logins */
-    struct list jwks;         /* jwks.c: URLs with keys for tokens */
+    struct auth_http *http; /* asks services about logins */
+    struct list jwks;       /* jwks.c: URLs with keys for tokens */
     struct net_timer jwks_timer;
     struct auth_files *auth;
     uint64_t auth_secret[4]; /* random; stays the same across reloads */

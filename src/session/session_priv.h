@@ -197,7 +197,7 @@ struct session {
      * messages */
     bool is_bridge;
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
-    bool wants_problem_info;   /* Request Problem Information */
+    bool wants_problem_info;         /* Request Problem Information */
     bool is_utf8_strict;
     bool awaits_auth_packet; /* the client must send AUTH */
     bool is_auth_running;    /* the host is processing an AUTH */

@@ -27,7 +27,7 @@ struct explain {
     bool is_stored;
     struct stores_session_info stored;
     struct str_owned filters, user; /* of the stored session */
-    uint64_t oldest_ms;       /* when the oldest message of the queue was published; 0: unknown */
+    uint64_t oldest_ms; /* when the oldest message of the queue was published; 0: unknown */
     struct codec_json *connection; /* from the client's node; NULL: not connected */
     bool is_unanswered;            /* the node of the client did not answer */
     struct buf key;                /* of the session in the inbox store */

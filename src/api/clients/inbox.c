@@ -143,7 +143,7 @@ static bool reply_if_clean_session(struct api_request *req, struct str session)
 struct user_check {
     struct api_request *request;
     struct str tenant, client, user;
-    bool accepts_clean;              /* a clean session is a valid result too */
+    bool accepts_clean; /* a clean session is a valid result too */
     void (*next)(struct api_request *req, struct str tenant, struct str client);
 };
 

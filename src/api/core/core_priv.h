@@ -20,7 +20,7 @@ struct api_route {
     enum api_role role;
     bool is_open; /* needs no token if api_conf.is_metrics_open is set */
     void (*fn)(struct api_request *req);
-    const char *headers; /* separated by spaces; "!" marks a required one, "*" a prefix */
+    const char *headers;     /* separated by spaces; "!" marks a required one, "*" a prefix */
     const char *body, *what; /* descriptions of the body and of the endpoint, for docs/API.md */
 };
 
@@ -51,14 +51,14 @@ struct api {
 /* An open request. */
 struct api_request {
     struct list link;
-    struct api *api;            /* NULL: the API was freed, so responses are dropped */
-    struct http_request *http;  /* NULL if api is NULL, and in requests of the node itself */
+    struct api *api;           /* NULL: the API was freed, so responses are dropped */
+    struct http_request *http; /* NULL if api is NULL, and in requests of the node itself */
     enum api_role role;
     char who[128];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
     uint64_t id;                   /* req_id of the client, or a generated one */
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
-    struct buf audit; /* text for the audit log */
+    struct buf audit;              /* text for the audit log */
 };
 
 /* The endpoints: all functions of routes.def. */

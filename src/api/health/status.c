@@ -27,9 +27,9 @@
 
 struct status {
     struct api_request *request;
-    unsigned pending_parts;               /* of the sources: the nodes, their drops, the ranges */
-    usec_t started_at;                    /* wall clock at the start of the request */
-    struct buf nodes;                     /* their facts, as elements of a JSON array */
+    unsigned pending_parts; /* of the sources: the nodes, their drops, the ranges */
+    usec_t started_at;      /* wall clock at the start of the request */
+    struct buf nodes;       /* their facts, as elements of a JSON array */
     struct api_alarms alarms;
     /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
     unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,

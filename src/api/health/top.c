@@ -91,7 +91,7 @@ struct row {
 struct top {
     struct api_request *request;
     uint64_t limit;
-    uint64_t now_ms;              /* since 1970 */
+    uint64_t now_ms; /* since 1970 */
     struct buf nodes,
         unanswered; /* elements of JSON arrays: rates by node; nodes that did not answer */
     struct row *row[KIND_COUNT];

@@ -9,8 +9,8 @@
 #include "base/mem.h"
 #include "cluster/cluster.h"
 
-#define CALL_USEC (5 * USEC_SEC)          /* how long a hanging node delays a response */
-#define KILL_USEC (30 * USEC_SEC)         /* enough to close all clients of a node */
+#define CALL_USEC (5 * USEC_SEC)  /* how long a hanging node delays a response */
+#define KILL_USEC (30 * USEC_SEC) /* enough to close all clients of a node */
 
 /* ---- answering ---- */
 

@@ -33,7 +33,7 @@ struct broker_batch {
 struct record {
     struct broker_loop_link_send send;
     struct codec_msg *msg_ref;
-    uint32_t len;         /* length including the texts */
+    uint32_t len; /* length including the texts */
     /* without `msg_ref`: the receiver sets its views to the texts that follow */
     struct codec_msg msg;
 };

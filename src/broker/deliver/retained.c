@@ -30,7 +30,7 @@
 #include "codec/cursor.h"
 #include "dist/index.h"
 
-#define PAGE_MAX 64 /* messages per page */
+#define PAGE_MAX 64                        /* messages per page */
 #define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
 #define STORED_MAX 1000 /* retained messages in an inbox that the session has not got yet */
 #define RETRY_USEC (500 * USEC_MSEC)
@@ -40,15 +40,15 @@
 /* What all replays of a connection share, mainly the topics of live messages that were delivered
  * meanwhile. */
 struct broker_overtaken {
-    uint32_t refs;     /* SUBSCRIBE packets and filters that still read retained messages */
-    uint32_t replays;  /* retained messages on their way through the inbox */
-    uint64_t bytes;    /* of the retained messages stored since the inbox was empty */
+    uint32_t refs;       /* SUBSCRIBE packets and filters that still read retained messages */
+    uint32_t replays;    /* retained messages on their way through the inbox */
+    uint64_t bytes;      /* of the retained messages stored since the inbox was empty */
     uint32_t read_count; /* pages that are being read */
     bool has_later_page; /* a page other than a first one is in progress */
     /* Stored messages below these numbers were queued before the SUBSCRIBE. */
     uint64_t backlog_seq, qos0_backlog_seq;
-    uint64_t since_hlc; /* the client's own messages up to this time came before the SUBSCRIBE */
-    struct map topics; /* the items are hashes of topics */
+    uint64_t since_hlc;   /* the client's own messages up to this time came before the SUBSCRIBE */
+    struct map topics;    /* the items are hashes of topics */
     struct map by_filter; /* the replays that are not cancelled */
     /* Retained messages in the queue of the connection: their cost, and deliver.total after
      * the last one. */

@@ -128,7 +128,8 @@ static void on_reply(void *arg, int outcome, struct str reply)
 static void header_put(struct batch *b)
 {
     struct broker_forward *f = b->to;
-    const struct batch *first = list_empty(&f->sent) ? b : container_of(f->sent.next, struct batch, link);
+    const struct batch *first =
+        list_empty(&f->sent) ? b : container_of(f->sent.next, struct batch, link);
     struct broker_peer_header header = {.epoch = cluster_epoch(broker_peer_view(f->loop)),
                                         .to_epoch = f->epoch,
                                         .loop = f->loop->index,
@@ -271,10 +272,8 @@ static void send_missed_report(struct broker_forward *f)
     static const struct broker_forward_ops ops = {.done = missed_report_done};
     struct buf ago = {0};
     buf_put_u64(&ago, usec_until(f->missed_at, net_clock_now()));
-    struct codec_msg msg = {.topic = STR("missed"),
-                            .payload = buf_str(&ago),
-                            .props = STR(""),
-                            .publisher = STR("")};
+    struct codec_msg msg = {
+        .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
     f->missed_at = 0;
     add_to_batch(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg}, &ops,
                  f);

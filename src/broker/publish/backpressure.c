@@ -22,7 +22,7 @@
 #include "dist/index.h"
 
 #define REPEAT_USEC_MIN (5 * USEC_MSEC)
-#define REPEAT_USEC_PER_PUBLISHER 100 /* limits a loop to 10,000 repeated questions per second */
+#define REPEAT_USEC_PER_PUBLISHER 100   /* limits a loop to 10,000 repeated questions per second */
 #define CREDIT_BYTES ((size_t)32 << 10) /* of a publisher whose subscriber keeps up */
 
 /* A publisher that has asked at least once. */

@@ -66,37 +66,36 @@ END_TEST
 
 /* Each answer is that of mosquitto 2.0.11 with these rules: MQTT 5 clients of these names published
  * to the topic or were sent a message of it. */
-static const char mosquitto_rules[] =
-    "# anonymous\n"
-    "topic read public/#\n"
-    "topic write up/+/x\n"
-    "user alice\n"
-    "topic readwrite a/b\n"
-    "topic write w/+/x\n"
-    "topic a/#\n"
-    "topic deny a/b/secret\n"
-    "topic deny own/alice/no/#\n"
-    "user bob smith\n"
-    "topic read #\n"
-    "topic write write\n"
-    "topic deny deny\n"
-    "user alice\n"
-    "topic read late/#\n"
-    "user carl\n"
-    "topic deny own/carl/c/blocked\n"
-    "topic readwrite own/carl/c/free/#\n"
-    "topic write mail/%u\n"
-    "pattern readwrite own/%u/%c/#\n"
-    "pattern deny own/%u/c/blocked\n"
-    "pattern deny a/c\n"
-    "pattern deny own/carl/c/free/x\n"
-    "pattern read all/#\n"
-    "pattern write dev/%c\n"
-    "pattern write $dollar/%c\n"
-    "topic read after-pattern/#\n"
-    "user sys\n"
-    "topic read $SYS/#\n"
-    "topic read +/x\n";
+static const char mosquitto_rules[] = "# anonymous\n"
+                                      "topic read public/#\n"
+                                      "topic write up/+/x\n"
+                                      "user alice\n"
+                                      "topic readwrite a/b\n"
+                                      "topic write w/+/x\n"
+                                      "topic a/#\n"
+                                      "topic deny a/b/secret\n"
+                                      "topic deny own/alice/no/#\n"
+                                      "user bob smith\n"
+                                      "topic read #\n"
+                                      "topic write write\n"
+                                      "topic deny deny\n"
+                                      "user alice\n"
+                                      "topic read late/#\n"
+                                      "user carl\n"
+                                      "topic deny own/carl/c/blocked\n"
+                                      "topic readwrite own/carl/c/free/#\n"
+                                      "topic write mail/%u\n"
+                                      "pattern readwrite own/%u/%c/#\n"
+                                      "pattern deny own/%u/c/blocked\n"
+                                      "pattern deny a/c\n"
+                                      "pattern deny own/carl/c/free/x\n"
+                                      "pattern read all/#\n"
+                                      "pattern write dev/%c\n"
+                                      "pattern write $dollar/%c\n"
+                                      "topic read after-pattern/#\n"
+                                      "user sys\n"
+                                      "topic read $SYS/#\n"
+                                      "topic read +/x\n";
 
 static const struct {
     const char *user, *client;
@@ -182,10 +181,14 @@ START_TEST(acl_lines_that_mosquitto_rejects)
         {"pattern ", "a topic filter is missing"},
         {"user", "user needs a name"},
         {"Topic read x", "\"Topic\" is not user, topic or pattern"},
-        {"topic read\xC2\xA0" "a/b", "column 11 has a no-break space"},
+        {"topic read\xC2\xA0"
+         "a/b",
+         "column 11 has a no-break space"},
         {"topic deny\xC2\xA0 a/b", "column 11 has a no-break space"},
         {"user alice\xC2\xA0", "column 11 has a no-break space"},
-        {"user \xE2\x80\x9C" "alice\xE2\x80\x9D", "column 6 has a typographic quote"},
+        {"user \xE2\x80\x9C"
+         "alice\xE2\x80\x9D",
+         "column 6 has a typographic quote"},
         {"topic read caf\xE9/#", "column 15 has a byte that is not UTF-8"},
         {"user jos\xE9", "column 9 has a byte that is not UTF-8"},
         {"topic read", NULL},
@@ -245,7 +248,10 @@ START_TEST(invalid_acl_names_the_line)
     static const struct {
         const char *text;
         size_t line;
-    } c[] = {{"topic read a\nuser\n", 2}, {"nonsense a\n", 1}, {"topic read\ntopic\n", 2}, {"\n\npattern \n", 3}};
+    } c[] = {{"topic read a\nuser\n", 2},
+             {"nonsense a\n", 1},
+             {"topic read\ntopic\n", 2},
+             {"\n\npattern \n", 3}};
     for (size_t i = 0; i < countof(c); i++) {
         struct auth_acl *acl = NULL;
         size_t line = 0;

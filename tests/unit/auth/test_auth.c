@@ -104,10 +104,14 @@ START_TEST(password_file_encodings)
     static const struct {
         const char *before, *name, *after, *user;
     } c[] = {
-        {"\xEF\xBB\xBF", "alice", "\n", "alice"}, {"", "alice", "\r\n", "alice"},
-        {"", "alice", "\r\r\n", "alice"},        {" ", "alice", "\n", "alice"},
-        {"", "alice ", "\n", "alice"},           {"\t", "alice", "  \n", "alice"},
-        {"", " alice", "\n", " alice"},          {"", "alice ", "\n", "alice "},
+        {"\xEF\xBB\xBF", "alice", "\n", "alice"},
+        {"", "alice", "\r\n", "alice"},
+        {"", "alice", "\r\r\n", "alice"},
+        {" ", "alice", "\n", "alice"},
+        {"", "alice ", "\n", "alice"},
+        {"\t", "alice", "  \n", "alice"},
+        {"", " alice", "\n", " alice"},
+        {"", "alice ", "\n", "alice "},
         {"# caf\xE9\n  # people\n", "alice", "", "alice"},
     };
     char hash[CRYPTO_PASSWORD_TEXT_MAX], error[AUTH_ERROR_MAX], text[512], path[32];
@@ -166,7 +170,8 @@ START_TEST(invalid_password_lines_are_rejected)
     ck_assert_int_eq(crypto_password_hash(STR("secret"), 8192, 1, hash), 0);
     for (size_t i = 0; i < countof(c); i++) {
         int n = (int)strcspn(c[i].text, "@");
-        snprintf(text, sizeof text, "%.*s%s%s", n, c[i].text, c[i].text[n] ? hash : "", c[i].text[n] ? "\n" : "");
+        snprintf(text, sizeof text, "%.*s%s%s", n, c[i].text, c[i].text[n] ? hash : "",
+                 c[i].text[n] ? "\n" : "");
         temp_file_write(path, text);
         int r = auth_files_new(&(struct auth_conf){.password_file = path}, error, &f);
         ck_assert_msg(r < 0 && strstr(error, c[i].want_error), "case %zu: %d %s", i, r,

@@ -103,7 +103,8 @@ START_TEST(events_are_counted_and_logged)
                            ""); /* info: counted, below the level */
     ck_assert_uint_eq(line.n, 0);
     telemetry_event_report(&e, EVENT_QOS1_DROPPED, &client, "%s", "Overflow");
-    ck_str(buf_str(&line), STR("5 QOS1_DROPPED [QoS 1 message dropped: Overflow] tenant=t client_id=c"));
+    ck_str(buf_str(&line),
+           STR("5 QOS1_DROPPED [QoS 1 message dropped: Overflow] tenant=t client_id=c"));
     ck_assert_uint_eq(e.count[EVENT_BY_CLIENT], 1);
     ck_assert_uint_eq(e.count[EVENT_QOS1_DROPPED], 1);
     ck_assert_int_eq(TELEMETRY_EVENT_COUNT, 86);
