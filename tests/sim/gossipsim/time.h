@@ -22,7 +22,7 @@ static bool clocks_agree(void *arg)
 /* Runs for some seconds, in which the cluster time of no node but `except` may jump. */
 static void run_checking_time(struct gossip_net *n, double seconds, unsigned except)
 {
-    for (usec_t end = n->w->now + sec(seconds); n->w->now < end;) {
+    for (usec_t end = n->w->now + sec(seconds); n->w->now < end && !n->w->failure[0];) {
         run_for(n, 0.1);
         for (unsigned i = 0; i < n->count; i++)
             if (i != except && llabs(time_error(n, i)) > (int64_t)(200 * USEC_MSEC))
