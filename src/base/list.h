@@ -60,3 +60,24 @@ static inline struct list *list_pop_front(struct list *head)
 #define list_each(head, it)                                                                          \
     for (struct list *it = (head)->next, *it##_next = it->next; it != (head);                        \
          it = it##_next, it##_next = it->next)
+
+/* ---- items of `type`, linked by its `member` ---- */
+
+static inline void *list_item(const struct list *head, struct list *x, size_t offset)
+{
+    return x == head || x == NULL ? NULL : (char *)x - offset;
+}
+
+/* NULL when the list is empty. */
+#define list_first(head, type, member)                                                             \
+    ((type *)list_item(head, (head)->next, offsetof(type, member)))
+
+/* Like list_each, with x as the item. */
+#define list_each_item(x, head, type, member)                                                      \
+    for (type *x = list_first(head, type, member), *x##_next;                                      \
+         x && (x##_next = list_item(head, x->member.next, offsetof(type, member)), true);          \
+         x = x##_next)
+
+/* Removes each item and then runs the body, until the list is empty. */
+#define list_pop_each(x, head, type, member)                                                       \
+    for (type * x; (x = list_item(head, list_pop_front(head), offsetof(type, member))) != NULL;)

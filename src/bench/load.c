@@ -189,11 +189,9 @@ static void schedule_publisher(struct bench_load *l, struct bench_client *p)
 static void run_publishers(void *arg)
 {
     struct bench_load *l = arg;
-    for (struct list *x; (x = list_pop_front(&l->runnable)) != NULL;) {
-        struct bench_client *p = container_of(x, struct bench_client, runnable_link);
+    list_pop_each (p, &l->runnable, struct bench_client, runnable_link)
         while (may_publish(l, p))
             publish(l, p);
-    }
 }
 
 /* Sends the messages that are due by --rate, from the publishers in turn.  A publisher that may not

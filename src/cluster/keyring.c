@@ -487,8 +487,7 @@ void cluster_keyring_deinit(struct cluster *c)
 {
     if (c->keyring.pending_change.next == NULL)
         return;
-    for (struct list *it; (it = list_pop_front(&c->keyring.pending_change)) != NULL;) {
-        struct pending_change *pending = container_of(it, struct pending_change, link);
+    list_pop_each (pending, &c->keyring.pending_change, struct pending_change, link) {
         net_defer_del(&pending->end);
         mem_free(pending);
     }

@@ -358,10 +358,8 @@ void cluster_request_refuse(struct cluster_request *rq)
 /* The connection has ended.  Its requests stay valid until their handlers answer them. */
 void cluster_requests_detach(struct link_conn *c)
 {
-    list_each(&c->requests, it)
-    {
-        struct cluster_request *rq = container_of(it, struct cluster_request, link);
-        list_del(it);
+    list_each_item (rq, &c->requests, struct cluster_request, link) {
+        list_del(&rq->link);
         rq->conn = NULL; /* the reply will be dropped */
     }
     c->request_count = 0;

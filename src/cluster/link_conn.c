@@ -373,19 +373,13 @@ void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer)
     for (struct link_conn *c; (c = map_next(&l->conns, &at)) != NULL;)
         if (uuid_eq(&c->peer, peer))
             list_push_back(&outgoing, &c->link);
-    list_each(&outgoing, it)
-    {
-        struct link_conn *c = container_of(it, struct link_conn, link);
+    list_each_item (c, &outgoing, struct link_conn, link)
         (void)map_del(&l->conns, conn_hash(&c->peer, c->priority, c->loop), c);
-    }
     while (!list_empty(&outgoing))
         cluster_conn_free(container_of(outgoing.next, struct link_conn, link));
-    list_each(&l->accepted, it)
-    {
-        struct link_conn *c = container_of(it, struct link_conn, link);
+    list_each_item (c, &l->accepted, struct link_conn, link)
         if (uuid_eq(&c->peer, peer))
             cluster_conn_end(c, NULL);
-    }
 }
 
 /* --- keepalive --- */

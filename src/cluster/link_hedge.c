@@ -49,8 +49,7 @@ static void on_reply(void *arg, int outcome, struct str reply)
 static void send_copies(struct link_conn *direct)
 {
     struct net_loop *loop = direct->l->conf.loop;
-    for (struct list *it; (it = list_pop_front(&direct->relay.uncopied)) != NULL;) {
-        struct hedged_call *h = container_of(it, struct hedged_call, link);
+    list_pop_each (h, &direct->relay.uncopied, struct hedged_call, link) {
         net_timer_del(loop, &h->timer);
         h->call.timeout = usec_until(net_loop_now(loop), h->deadline);
         if (h->call.timeout > 0 && direct->relay.request_count < COPIES_MAX &&

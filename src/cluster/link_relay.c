@@ -126,8 +126,7 @@ int cluster_relay_send(struct link_conn *direct, const struct cluster_call *c,
 
 void cluster_relay_detach(struct link_conn *direct)
 {
-    list_each(&direct->relay.requests, it)
-    {
+    list_each (&direct->relay.requests, it) {
         container_of(it, struct relayed, link)->direct = NULL;
         list_del(it);
     }

@@ -54,12 +54,10 @@ static void watch_call(struct cluster_watch *w, const struct cluster_event *ev)
 
 static void dead_watches_free(struct cluster_view *s)
 {
-    list_each(&s->watchers, it)
-    {
-        struct cluster_watch *w = container_of(it, struct cluster_watch, link);
+    list_each_item (w, &s->watchers, struct cluster_watch, link) {
         if (!w->is_dead)
             continue;
-        list_del(it);
+        list_del(&w->link);
         mem_free(w);
     }
 }
@@ -88,12 +86,9 @@ static void new_watch_start(struct cluster_view *s, struct cluster_watch *w)
 static void new_watches_start(void *arg)
 {
     struct cluster_view *s = arg;
-    list_each(&s->watchers, it)
-    {
-        struct cluster_watch *w = container_of(it, struct cluster_watch, link);
+    list_each_item (w, &s->watchers, struct cluster_watch, link)
         if (w->is_new && !w->is_dead)
             new_watch_start(s, w);
-    }
     dead_watches_free(s);
 }
 
@@ -184,12 +179,9 @@ static void update_apply(struct cluster_view *s, const struct shared_update *upd
             cluster_link_disconnect(s->link, &change->member->pub.uuid);
         if (change->kind == CLUSTER_EV_ROW)
             handle_revoked_row(s, &change->row->pub);
-        list_each(&s->watchers, it)
-        {
-            struct cluster_watch *w = container_of(it, struct cluster_watch, link);
+        list_each_item (w, &s->watchers, struct cluster_watch, link)
             if (!w->is_new)
                 watch_call(w, &ev);
-        }
     }
     dead_watches_free(s);
 }

@@ -329,12 +329,9 @@ static void on_accepted(void *arg, struct net_loop *here, struct net_stream *s)
 
 static struct wire *wire_find(struct cluster *c, uint64_t id)
 {
-    list_each(&c->wire.open, it)
-    {
-        struct wire *w = container_of(it, struct wire, link);
+    list_each_item (w, &c->wire.open, struct wire, link)
         if (w->id == id)
             return w;
-    }
     return NULL;
 }
 

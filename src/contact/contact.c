@@ -108,11 +108,8 @@ static void detect_absence(struct contact *c, usec_t now)
 static void on_reached(struct contact *c, const struct contact_event *ev)
 {
     size_t done = 1; /* this node */
-    list_each(&c->peers, it)
-    {
-        const struct contact_peer *p = container_of(it, struct contact_peer, link);
+    list_each_item (p, &c->peers, const struct contact_peer, link)
         done += p->reported_round == c->round || p->has_ended;
-    }
     c->reached_at = ev->now;
     if (c->absence.ended_at == 0)
         c->absence.ended_at = ev->now;
@@ -136,8 +133,7 @@ usec_t contact_ask(const struct contact *c, struct contact_peer *p, usec_t now)
 static bool has_enough_answers(const struct contact *c, const struct contact_event *ev)
 {
     size_t heard = 1; /* this node */
-    list_each(&c->peers, it)
-    {
+    list_each (&c->peers, it) {
         usec_t at = container_of(it, struct contact_peer, link)->answered_at;
         heard += at != 0 && usec_until(at, ev->now) < CONTACT_TAKEOVER_USEC;
     }

@@ -198,8 +198,7 @@ static void on_retry_timer(void *arg, usec_t now)
     for (struct list *it; (it = list_pop_front(&d->retries)) != NULL;)
         list_push_back(&due, it);
     d->retry_count = 0;
-    for (struct list *it; (it = list_pop_front(&due)) != NULL;) {
-        struct unacked *r = container_of(it, struct unacked, link);
+    list_pop_each (r, &due, struct unacked, link) {
         struct directory_message m = {.kind = r->kind,
                                       .tenant = r->tenant,
                                       .client = r->client,

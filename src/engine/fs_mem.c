@@ -158,12 +158,9 @@ static void change_finish(const struct change *c, bool is_kept)
 static void free_unused_names(struct engine_fs_mem *m)
 {
     must(m->change_count == 0);
-    list_each(&m->names, l)
-    {
-        struct name *n = container_of(l, struct name, link);
+    list_each_item (n, &m->names, struct name, link)
         if (n->now == NULL && n->disk == NULL)
             name_free(n);
-    }
 }
 
 static bool is_below(const struct name *n, const struct name *dir)
@@ -182,23 +179,15 @@ static void names_crash(struct engine_fs_mem *m, uint32_t keep_per_million, bool
         change_finish(&m->change[i], is_kept);
     }
     m->change_count = 0;
-    list_each(&m->names, l)
-    {
-        struct name *dir = container_of(l, struct name, link);
+    list_each_item (dir, &m->names, struct name, link) {
         if (!dir->is_dir || dir->disk != NULL)
             continue;
-        list_each(&m->names, k)
-        {
-            struct name *n = container_of(k, struct name, link);
+        list_each_item (n, &m->names, struct name, link)
             if (is_below(n, dir))
                 name_set(&n->disk, NULL);
-        }
     }
-    list_each(&m->names, l)
-    {
-        struct name *n = container_of(l, struct name, link);
+    list_each_item (n, &m->names, struct name, link)
         name_set(&n->now, n->disk);
-    }
     free_unused_names(m);
 }
 
@@ -229,12 +218,9 @@ static int begin_operation(struct engine_fs_mem *m)
 
 static struct name *name_find(struct engine_fs_mem *m, const char *path)
 {
-    list_each(&m->names, l)
-    {
-        struct name *n = container_of(l, struct name, link);
+    list_each_item (n, &m->names, struct name, link)
         if (strcmp(n->path, path) == 0)
             return n;
-    }
     return NULL;
 }
 
@@ -575,9 +561,7 @@ static int disk_list(void *fs, const char *path, struct buf *out)
 {
     struct engine_fs_mem *m = fs;
     pthread_mutex_lock(&m->mutex);
-    list_each(&m->names, l)
-    {
-        struct name *n = container_of(l, struct name, link);
+    list_each_item (n, &m->names, struct name, link) {
         struct str in = n->now != NULL ? child_name(n->path, path) : (struct str){0};
         if (in.n > 0 && !is_listed(out, in)) {
             buf_put_str(out, in);

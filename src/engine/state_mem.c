@@ -176,11 +176,8 @@ static const struct version *visible_version(const struct row *r, uint64_t seq)
 static uint64_t settled_seq(const struct engine_mem *m)
 {
     uint64_t seq = m->synced;
-    list_each(&m->snaps, l)
-    {
-        const struct snap *s = container_of(l, struct snap, link);
+    list_each_item (s, &m->snaps, const struct snap, link)
         seq = s->seq < seq ? s->seq : seq;
-    }
     return seq;
 }
 

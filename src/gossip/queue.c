@@ -125,9 +125,7 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
         struct list sent; /* kept separately, so that no rumour is sent twice */
         list_init(&sent);
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each(&q->queue[rank][t], it)
-            {
-                struct rumour *r = container_of(it, struct rumour, link);
+            list_each_item (r, &q->queue[rank][t], struct rumour, link) {
                 if (room < ROOM_MIN || missed == MISS_MAX)
                     break;
                 if (r->n + OVERHEAD > room) {
@@ -137,8 +135,8 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
                 }
                 put(arg, str_view(r->bytes, r->n));
                 room -= r->n + OVERHEAD;
-                list_del(it);
-                list_push_back(&sent, it);
+                list_del(&r->link);
+                list_push_back(&sent, &r->link);
             }
         list_each(&sent, it) count_transmit(q, container_of(it, struct rumour, link), rank_limit);
     }
@@ -149,9 +147,7 @@ void gossip_queue_check(const struct gossip_queue *q)
     size_t count = 0;
     for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each(&q->queue[r][t], it)
-            {
-                const struct rumour *m = container_of(it, struct rumour, link);
+            list_each_item (m, &q->queue[r][t], const struct rumour, link) {
                 must(m->rank == r && m->transmits == t); /* Q2 */
                 must(rumour_find(q, m->subject) == m);   /* Q1 */
                 count++;

@@ -152,8 +152,7 @@ static bool add_delta(struct gossip *g, const struct table_owner *o, uint64_t af
     size_t n = 0;
     uint64_t upto = o->upto;
     bool is_truncated = false;
-    list_each(&((struct table_owner *)(uintptr_t)o)->by_seq, it)
-    {
+    list_each (&((struct table_owner *)(uintptr_t)o)->by_seq, it) {
         const struct gossip_row *r = &container_of(it, struct table_row, by_seq)->pub;
         if (r->seq <= after || r->seq > o->upto)
             continue;
@@ -167,8 +166,7 @@ static bool add_delta(struct gossip *g, const struct table_owner *o, uint64_t af
     if (upto <= after)
         return is_truncated;
     add_delta_head(g, o, after, upto);
-    list_each(&((struct table_owner *)(uintptr_t)o)->by_seq, it)
-    {
+    list_each (&((struct table_owner *)(uintptr_t)o)->by_seq, it) {
         const struct gossip_row *r = &container_of(it, struct table_row, by_seq)->pub;
         if (r->seq <= after || r->seq > upto)
             continue;

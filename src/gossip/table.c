@@ -445,12 +445,9 @@ void gossip_table_set_visible(struct gossip_table *t, const struct uuid *uuid, u
     t->hash -= owner_hash(o);
     o->is_visible = visible;
     t->hash += owner_hash(o);
-    list_each(&o->by_seq, it)
-    {
-        struct table_row *r = container_of(it, struct table_row, by_seq);
+    list_each_item (r, &o->by_seq, struct table_row, by_seq)
         if (!r->pub.is_tombstone)
             emit_row_effect(out, GOSSIP_OUT_ROW, &r->pub, !visible);
-    }
 }
 
 void gossip_table_forget(struct gossip_table *t, const struct uuid *uuid, struct gossip_out *out)
@@ -528,9 +525,8 @@ void gossip_table_check(const struct gossip_table *t)
     for (const struct table_owner *o; (o = map_next(&t->owners, &at)) != NULL;) {
         uint64_t seq = 0;
         hash += owner_hash(o);
-        list_each(&((struct table_owner *)(uintptr_t)o)->by_seq, it)
-        {
-            const struct table_row *r = container_of(it, struct table_row, by_seq);
+        list_each_item (r, &((struct table_owner *)(uintptr_t)o)->by_seq, const struct table_row,
+                        by_seq) {
             must(r->pub.seq > seq);         /* T2 */
             must(r->pub.epoch == o->epoch); /* T2 */
             seq = r->pub.seq;

@@ -242,7 +242,7 @@ static void end_finished_jobs(struct http_client *c)
 
 static struct http_client_job *first_job(const struct list *jobs)
 {
-    return list_empty(jobs) ? NULL : container_of(jobs->next, struct http_client_job, link);
+    return list_first(jobs, struct http_client_job, link);
 }
 
 static void job_start(struct http_client *c, struct http_client_job *job, usec_t now)

@@ -98,7 +98,7 @@ static void request_free(struct http_request *q)
 
 static struct conn *first_conn(const struct list *list)
 {
-    return list_empty(list) ? NULL : container_of(list->next, struct conn, link);
+    return list_first(list, struct conn, link);
 }
 
 /* Sets the timer to the earliest timeout of a connection. Both lists have the oldest first. */
@@ -531,8 +531,7 @@ struct http_server *http_server_free(struct http_server *h)
 {
     if (!h)
         return NULL;
-    for (struct list *x; (x = list_pop_front(&h->requests)) != NULL;) {
-        struct http_request *q = container_of(x, struct http_request, link);
+    list_pop_each (q, &h->requests, struct http_request, link) {
         if (q->is_streamed)
             http_reply_end(q);
         else

@@ -188,9 +188,7 @@ uint64_t inbox_dedup_hash(const struct inbox_dedup *d)
     uint64_t h = 0;
     if (d == NULL)
         return 0;
-    list_each(&d->by_age, it)
-    {
-        const struct exchange *x = container_of(it, struct exchange, by_age);
+    list_each_item (x, &d->by_age, const struct exchange, by_age) {
         const uint64_t v[] = {x->publisher->id, x->publisher->floor, x->number, x->ms, x->stamp};
         h = hash_bytes(v, sizeof v, h);
     }

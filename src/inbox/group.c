@@ -64,8 +64,7 @@ struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str 
 static void return_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
                           struct inbox_member *member, uint64_t from)
 {
-    list_each(&member->leases, it)
-    {
+    list_each (&member->leases, it) {
         if (inbox_lease_of_member(it)->number >= from)
             inbox_lease_return(st, s, inbox_lease_of_member(it));
     }
@@ -161,8 +160,7 @@ void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 /* Members mostly finish their first lease. */
 static struct inbox_lease *lease_find(const struct inbox_member *member, uint64_t number)
 {
-    list_each(&member->leases, it)
-    {
+    list_each (&member->leases, it) {
         struct inbox_lease *l = inbox_lease_of_member(it);
         if (l->number >= number)
             return l->number == number ? l : NULL;

@@ -54,12 +54,9 @@ void inbox_machine_each_idle_group(const void *m,
                                    void (*fn)(void *arg, struct str tenant, struct str group),
                                    void *arg)
 {
-    list_each(&((const struct inbox_machine *)m)->groups, it)
-    {
-        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+    list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link)
         if (g->member_count == 0)
             fn(arg, inbox_session_tenant(g->session), inbox_session_client(g->session));
-    }
 }
 
 struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,
@@ -197,8 +194,7 @@ void inbox_group_loaded(struct inbox_group *g)
     g->session->next = 1;
     for (size_t i = 0; i < g->lane_count; i++) {
         g->session->next += g->lane[i].next - ((uint64_t)i << INBOX_LANE_SHIFT | 1);
-        list_each(&g->lane[i].leases, it)
-        {
+        list_each (&g->lane[i].leases, it) {
             struct inbox_lease *l = inbox_lease_of_lane(it);
             l->member = inbox_member_find(g, l->attach_seq);
             if (l->member == NULL) {
@@ -232,8 +228,7 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
         const struct inbox_lane *lane = &g->lane[i];
         const uint64_t v[] = {lane->taken, lane->next, lane->has_qos0, lane->out_count};
         h = hash_bytes(v, sizeof v, h);
-        list_each(&lane->leases, it)
-        {
+        list_each (&lane->leases, it) {
             const struct inbox_lease *l = inbox_lease_of_lane(it);
             const uint64_t w[] = {l->seq, l->member != NULL ? l->member->attach_seq : 0,
                                   l->member != NULL ? l->number : 0};
@@ -252,8 +247,7 @@ void inbox_group_check(const struct inbox_group *g)
         size_t out_count = 0;
         must(lane->taken <= lane->next && !lane->is_dirty);
         count += lane->next - lane->taken;
-        list_each(&lane->leases, it)
-        {
+        list_each (&lane->leases, it) {
             const struct inbox_lease *l = inbox_lease_of_lane(it);
             must(l->seq < lane->taken);
             must(l->member == NULL || l->number <= l->member->last_number);

@@ -211,8 +211,7 @@ static void add_to_push(struct insert *insert, struct inbox_session *s, uint64_t
 static void flush_pushes(struct insert *insert)
 {
     struct inbox_machine *m = insert->st->m;
-    for (struct list *l; (l = list_pop_front(&m->pushing)) != NULL;) {
-        struct inbox_owner_entry *entry = container_of(l, struct inbox_owner_entry, push_link);
+    list_pop_each (entry, &m->pushing, struct inbox_owner_entry, push_link) {
         m->value.n = 0;
         codec_record_begin(&m->value, INBOX_K_EFFECT, INBOX_VERSION);
         inbox_put_u64(&m->value, INBOX_T_OUTCOME, INBOX_EFFECT_PUSH);

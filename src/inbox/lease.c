@@ -242,8 +242,7 @@ static void select_leases(struct inbox_machine *m, const struct inbox_session *s
                           const struct inbox_member *member, const struct inbox_fields *f)
 {
     uint64_t count = 0, shared_bytes = 0, end = 0;
-    list_each(&member->leases, it)
-    {
+    list_each (&member->leases, it) {
         const struct inbox_lease *l = inbox_lease_of_member(it);
         if (l->number < f->u[INBOX_T_SEQ])
             continue;

@@ -130,8 +130,7 @@ static bool select_lane(struct inbox_machine *m, const struct inbox_session *s, 
     for (size_t i = seq >> INBOX_LANE_SHIFT; i < g->lane_count; i++) {
         const struct inbox_lane *lane = &g->lane[i];
         uint64_t first = seq > lane->taken ? seq : lane->taken;
-        list_each(&lane->leases, it)
-        {
+        list_each (&lane->leases, it) {
             uint64_t leased = inbox_lease_of_lane(it)->seq;
             first = leased >= seq && leased < first ? leased : first;
         }
@@ -307,9 +306,7 @@ next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct in
 static void put_dead_members(struct inbox_machine *m, const struct inbox_owner *process,
                              uint64_t dead_hlc, uint64_t latest, uint64_t left)
 {
-    list_each(&m->groups, it)
-    {
-        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+    list_each_item (g, &m->groups, const struct inbox_group, link) {
         const struct inbox_session *s = g->session;
         for (size_t i = 0; i < g->member_count && left > 0; i++) {
             const struct inbox_member *x = g->member[i];
@@ -365,9 +362,7 @@ static void query_owners(const struct inbox_machine *m, struct buf *reply)
     size_t at = 0;
     for (const struct inbox_owner_entry *entry; (entry = map_next(&m->owners, &at)) != NULL;)
         put_owner_count(reply, &entry->owner, entry->session_count);
-    list_each(&m->groups, it)
-    {
-        const struct inbox_group *g = container_of(it, struct inbox_group, link);
+    list_each_item (g, &m->groups, const struct inbox_group, link) {
         for (size_t i = 0; i < g->member_count; i++)
             put_owner_count(reply, &g->member[i]->owner, 1);
     }

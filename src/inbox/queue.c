@@ -93,9 +93,7 @@ void inbox_notify_stalled(struct inbox_apply_ctx *st)
     uint64_t now = hlc_ms(st->in->hlc);
     if (!st->in->has_host || m->next_reminder_ms > now)
         return;
-    list_each(&m->waiting, l)
-    {
-        struct inbox_live *live = container_of(l, struct inbox_live, waiting);
+    list_each_item (live, &m->waiting, struct inbox_live, waiting) {
         if (live->group != NULL)
             inbox_lease_remind(st, live->session);
         else if (!m->has_notified_owners || live->acked_at_reminder == live->session->acked)

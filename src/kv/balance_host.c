@@ -89,9 +89,7 @@ static void add_range(struct view *v, const struct range_descriptor *d)
 /* Adds replicas of this loop: either the leaders without a running command, or all others. */
 static void add_local(struct kv_loop *l, struct kv_store *s, struct view *v, bool can_take_command)
 {
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
         struct range_descriptor d;
         bool is_leader = r->is_leader_announced && kv_replica_is_leader(r);
         if (r->home->store != s || r->life.is_closed ||
@@ -266,12 +264,9 @@ static void balance_store(struct kv_loop *l, struct kv_store *s)
 /* True if all replicas of this store on this loop hibernate. */
 static bool is_asleep(const struct kv_home *h)
 {
-    list_each(&h->loop->replicas, x)
-    {
-        const struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &h->loop->replicas, const struct kv_replica, link)
         if (r->home == h && !r->life.is_closed && !r->raft.is_quiet)
             return false;
-    }
     return true;
 }
 

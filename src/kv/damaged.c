@@ -21,12 +21,9 @@ struct damaged {
 
 static struct damaged *damaged_find(const struct kv_home *h, uint64_t tag)
 {
-    list_each(&h->damaged_replicas, x)
-    {
-        struct damaged *damaged = container_of(x, struct damaged, link);
+    list_each_item (damaged, &h->damaged_replicas, struct damaged, link)
         if (damaged->tag == tag)
             return damaged;
-    }
     return NULL;
 }
 

@@ -168,12 +168,9 @@ static void visit_loop(struct net_loop *here, struct net_message *message)
         if (d->phase == AWAIT_QUORUM)
             start_quorum_checks(d, l);
         else
-            list_each(&l->replicas, x)
-            {
-                struct kv_replica *r = container_of(x, struct kv_replica, link);
+            list_each_item (r, &l->replicas, struct kv_replica, link)
                 if (!r->life.is_closed)
                     d->transferable_count += hand_over(r);
-            }
         net_loop_post(here, d->kv->loop[d->next_loop < d->kv->loop_count ? d->next_loop : 0].net,
                       &d->message, visit_loop);
         return;
@@ -201,12 +198,9 @@ static void collect_quorum_checks(struct net_loop *here, struct net_message *mes
         return;
     }
     struct kv_loop *l = &d->kv->loop[d->next_loop++];
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link)
         if (!r->life.is_closed && r->is_ready)
             add_quorum_check(d, r);
-    }
     if (d->next_loop < d->kv->loop_count) {
         net_loop_post(here, d->kv->loop[d->next_loop].net, &d->message, collect_quorum_checks);
         return;

@@ -258,12 +258,9 @@ int kv_start(struct kv *kv)
         kv_balance_init(l);
         for (unsigned k = 0; k < kv->store_count; k++)
             kv_safe_time_start(&kv->store[k]->home[i]);
-        list_each(&l->replicas, x)
-        {
-            struct kv_replica *r = container_of(x, struct kv_replica, link);
+        list_each_item (r, &l->replicas, struct kv_replica, link)
             if (!r->life.is_closed)
                 kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
-        }
     }
     return 0;
 }
@@ -297,9 +294,7 @@ static void stop_serving(struct kv_loop *l)
  * must stay unchanged. */
 static void close_replicas(struct kv_loop *l)
 {
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
         kv_replica_close(r, /*should_wipe=*/false);
         r->life.should_wipe = r->life.should_wipe && l->kv->is_started;
     }

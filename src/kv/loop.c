@@ -179,8 +179,7 @@ static void on_log_written(struct net_loop *here, struct net_message *message)
         list_push_back(&ready, &w.replica->log.persisted_link);
         w.replica->life.ref_count--;
     }
-    for (struct list *x; (x = list_pop_front(&ready));) {
-        struct kv_replica *r = container_of(x, struct kv_replica, log.persisted_link);
+    list_pop_each (r, &ready, struct kv_replica, log.persisted_link) {
         if (r->life.is_closed)
             kv_replica_reap(r);
         else
@@ -222,8 +221,7 @@ void kv_state_write(struct kv_store *s, struct engine_batch *b, struct kv_state_
 /* The loops have stopped. Waits for the remaining jobs and drops their results. */
 void kv_loop_drop_jobs(struct kv_loop *l)
 {
-    for (struct list *x; (x = list_pop_front(&l->state_jobs));) {
-        struct kv_state_job *job = container_of(x, struct kv_state_job, link);
+    list_pop_each (job, &l->state_jobs, struct kv_state_job, link) {
         while (!atomic_load_explicit(&job->is_done, memory_order_acquire))
             if (!l->kv->conf.is_inline)
                 usleep(1000);
@@ -254,8 +252,7 @@ struct engine_batch *kv_home_batch(struct kv_home *h)
  * and syncs that must include them. */
 void kv_home_flush(struct kv_home *h)
 {
-    for (struct list *x; (x = list_pop_front(&h->rows.dirty));) {
-        struct kv_replica *r = container_of(x, struct kv_replica, applied.link);
+    list_pop_each (r, &h->rows.dirty, struct kv_replica, applied.link) {
         if (r->applied.is_meta_dirty)
             kv_meta_put(r, kv_home_batch(h));
         kv_meta_put_applied(r, kv_home_batch(h));

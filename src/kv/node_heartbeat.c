@@ -82,9 +82,7 @@ void kv_node_heartbeat_update_watches(struct kv_replica *r)
 /* Wakes all replicas that rely on this peer. */
 static void wake_watchers(struct kv_loop *l, const struct kv_peer *p)
 {
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
         for (size_t i = 0; i < r->watched.count && !r->life.is_closed; i++)
             if (r->watched.peer[i] == p) {
                 kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_WAKE});
@@ -110,9 +108,7 @@ void kv_node_heartbeat_received(struct kv_loop *l, const struct uuid *node, uint
 
 void kv_node_heartbeat_down(struct kv_loop *l, const struct uuid *node)
 {
-    list_each(&l->peers, x)
-    {
-        struct kv_peer *p = container_of(x, struct kv_peer, link);
+    list_each_item (p, &l->peers, struct kv_peer, link) {
         if (!uuid_eq(&p->node, node))
             continue;
         p->heartbeat.incarnation = 0;
@@ -141,9 +137,7 @@ static void on_heartbeat_timer(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
     usec_t timeout = l->kv->conf.election_usec;
-    list_each(&l->peers, x)
-    {
-        struct kv_peer *p = container_of(x, struct kv_peer, link);
+    list_each_item (p, &l->peers, struct kv_peer, link) {
         if (p->heartbeat.watcher_count > 0 && now >= usec_add(p->heartbeat.received_at, timeout))
             wake_watchers(l, p);
         bool is_needed = p->heartbeat.watcher_count > 0 || now < usec_add(p->used_at, 3 * timeout);

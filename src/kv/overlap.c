@@ -29,9 +29,7 @@ enum kv_overlap kv_overlap_of_snapshot(const struct kv_replica *r, const struct 
         return KV_OVERLAP_NONE;
     if (r->home->right_half_count > 0)
         return KV_OVERLAP_BLOCKED;
-    list_each(&r->loop->replicas, x)
-    {
-        const struct kv_replica *other = container_of(x, struct kv_replica, link);
+    list_each_item (other, &r->loop->replicas, const struct kv_replica, link) {
         if (!is_overlapping(other, r, snapshot))
             continue;
         if (!is_merged_into(other, snapshot))
@@ -45,10 +43,7 @@ void kv_overlap_delete_merged(const struct kv_replica *r, const struct range *sn
 {
     if (kv_overlap_of_snapshot(r, snapshot) != KV_OVERLAP_MERGED)
         return;
-    list_each(&r->loop->replicas, x)
-    {
-        struct kv_replica *other = container_of(x, struct kv_replica, link);
+    list_each_item (other, &r->loop->replicas, struct kv_replica, link)
         if (is_overlapping(other, r, snapshot) && !other->life.is_closed)
             kv_merge_delete_replica(other);
-    }
 }

@@ -26,12 +26,9 @@ static uint32_t peer_loop_of(struct kv_loop *l, const struct uuid *node, uint32_
 
 struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_t loop)
 {
-    list_each(&l->peers, x)
-    {
-        struct kv_peer *p = container_of(x, struct kv_peer, link);
+    list_each_item (p, &l->peers, struct kv_peer, link)
         if (p->loop == loop && uuid_eq(&p->node, node))
             return p;
-    }
     return NULL;
 }
 
@@ -97,9 +94,7 @@ void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p)
 
 void kv_peer_flush(struct kv_loop *l)
 {
-    list_each(&l->peers, x)
-    {
-        struct kv_peer *p = container_of(x, struct kv_peer, link);
+    list_each_item (p, &l->peers, struct kv_peer, link) {
         if (p->frame.n == 0)
             continue;
         kv_node_heartbeat_piggyback(l, p);
@@ -109,8 +104,7 @@ void kv_peer_flush(struct kv_loop *l)
 
 void kv_peer_deinit(struct kv_loop *l)
 {
-    for (struct list *x; (x = list_pop_front(&l->peers));) {
-        struct kv_peer *p = container_of(x, struct kv_peer, link);
+    list_pop_each (p, &l->peers, struct kv_peer, link) {
         buf_deinit(&p->frame);
         mem_free(p);
     }

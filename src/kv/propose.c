@@ -121,8 +121,7 @@ void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
 
 static void entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
-    for (struct list *x; (x = list_pop_front(&e->batches));) {
-        struct kv_batch *b = container_of(x, struct kv_batch, link);
+    list_pop_each (b, &e->batches, struct kv_batch, link) {
         b->answer = (struct kv_wire_answer){.status = status,
                                             .leader = kv_replica_leader(r),
                                             .term = raft_status_get(&r->raft).term};

@@ -133,14 +133,11 @@ void kv_read_request_index(struct kv_replica *r)
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_READ, .read = {.ctx = ctx}});
     if (r->last.outcome == RAFT_OK)
         return;
-    list_each(&r->reads.waiting, x)
-    {
-        struct pending_read *p = container_of(x, struct pending_read, link);
+    list_each_item (p, &r->reads.waiting, struct pending_read, link)
         if (p->ctx == ctx)
             kv_replica_answer(r, pending_free(p),
                               r->last.outcome == RAFT_E_NOT_LEADER ? OUTCOME_E_NO_LEADER
                                                                    : OUTCOME_E_FULL);
-    }
 }
 
 /* Handles the answers to ReadIndex requests: each read learns the index that it must wait for, or
@@ -149,9 +146,7 @@ void kv_read_on_index(struct kv_replica *r, const struct raft_out *out)
 {
     for (size_t i = 0; i < out->read_count; i++) {
         kv_safe_time_on_read_index(r, &out->read[i]);
-        list_each(&r->reads.waiting, x)
-        {
-            struct pending_read *p = container_of(x, struct pending_read, link);
+        list_each_item (p, &r->reads.waiting, struct pending_read, link) {
             if (p->ctx != out->read[i].ctx || p->index != 0)
                 continue;
             if (out->read[i].outcome == RAFT_OK)
@@ -167,12 +162,9 @@ void kv_read_on_applied(struct kv_replica *r)
 {
     if (list_empty(&r->reads.waiting) || !r->is_ready)
         return;
-    list_each(&r->reads.waiting, x)
-    {
-        struct pending_read *p = container_of(x, struct pending_read, link);
+    list_each_item (p, &r->reads.waiting, struct pending_read, link)
         if (p->index != 0 && p->index <= r->applied.index)
             run_query(r, pending_free(p));
-    }
 }
 
 void kv_read_fail(struct kv_replica *r, enum outcome status)
@@ -246,8 +238,7 @@ static void scan_end(struct scan_job *j)
 {
     struct kv_home *h = j->home;
     engine_view_free(h->store->state, j->view.view);
-    for (struct list *x; (x = list_pop_front(&j->reads));) {
-        struct pending_read *p = container_of(x, struct pending_read, link);
+    list_pop_each (p, &j->reads, struct pending_read, link) {
         bool is_ok = !j->job.is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
         kv_request_done(h->loop->net, pending_free(p), is_ok ? OUTCOME_OK : OUTCOME_E_FULL);
     }

@@ -25,9 +25,7 @@ static bool has_current_replica(const void *arg, const struct kv_route *r)
 static void update_loop_time(struct kv_home *h)
 {
     uint64_t oldest = UINT64_MAX;
-    list_each(&h->loop->replicas, x)
-    {
-        const struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &h->loop->replicas, const struct kv_replica, link) {
         if (r->home != h || r->life.is_closed)
             continue;
         uint64_t at = r->is_ready ? r->safe_time.at : 0;
@@ -111,9 +109,7 @@ static void on_tick(void *arg, usec_t now)
         h->safe_time.read_at = now;
     bool is_idle = now >= usec_add(h->safe_time.read_at, CONTACT_RENEW_IDLE_USEC);
     usec_t next = usec_add(now, is_idle ? CONTACT_RENEW_IDLE_USEC : CONTACT_RENEW_USEC);
-    list_each(&h->loop->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (r->home != h)
             continue;
         if (!is_recent(r, is_idle ? CONTACT_RENEW_IDLE_USEC + CONTACT_RENEW_LATE_USEC : 0))

@@ -149,15 +149,13 @@ static bool has_room_for_reply(const struct kv_loop *l, size_t bytes)
 static void start_large_queries(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
-    list_each(&l->replies.waiting, x)
-    {
-        struct remote_request *remote = container_of(x, struct remote_request, request.link);
+    list_each_item (remote, &l->replies.waiting, struct remote_request, request.link) {
         size_t bytes = remote->request.size.bytes;
         if (!has_room_for_reply(l, bytes))
             break;
         if (cluster_request_backlog(remote->rq) > BACKLOG_BYTES_MAX)
             continue;
-        list_del(x);
+        list_del(&remote->request.link);
         remote->charged = l;
         l->replies.bytes += bytes;
         budget_force_charge(l->kv->conf.memory, bytes);

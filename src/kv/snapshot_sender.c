@@ -103,12 +103,9 @@ static void sender_finish(struct kv_snapshot_sender *s, bool ok)
 
 static struct kv_snapshot_sender *sender_find(struct kv_replica *r, uint64_t peer)
 {
-    list_each(&r->snapshot.senders, x)
-    {
-        struct kv_snapshot_sender *s = container_of(x, struct kv_snapshot_sender, link);
+    list_each_item (s, &r->snapshot.senders, struct kv_snapshot_sender, link)
         if (s->peer == peer)
             return s;
-    }
     return NULL;
 }
 

@@ -195,9 +195,7 @@ unsigned kv_status_members(const struct kv_replica *r, struct kv_member out[KV_M
 /* Adds the replicas of one loop to the report. */
 static void add_local(struct report *report, struct kv_loop *l)
 {
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
         struct range_descriptor d;
         if (r->life.is_closed)
             continue;

@@ -44,9 +44,7 @@ static void on_rows_synced(struct kv_state_job *job)
     struct kv_home *h = sync->home;
     h->sync.is_running = false;
     mem_free(sync);
-    list_each(&h->loop->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (r->home != h || r->life.is_closed || r->applied.syncing == 0)
             continue;
         r->applied.durable = r->applied.syncing;
@@ -67,9 +65,7 @@ static void sync_rows(struct kv_home *h, usec_t now)
     if (h->sync.is_running || now < h->sync.at)
         return;
     kv_home_flush(h);
-    list_each(&h->loop->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (r->home != h || r->life.is_closed || r->applied.index == r->applied.durable ||
             r->log.bytes < compact_threshold(r))
             continue;
@@ -168,12 +164,9 @@ static void log_leader_change(struct kv_replica *r, usec_t now, unsigned *lines_
 /* True if the machines contain everything that was known to be committed when this node started. */
 static bool is_replayed(const struct kv_loop *l)
 {
-    list_each(&l->replicas, x)
-    {
-        const struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, const struct kv_replica, link)
         if (!r->life.is_closed && r->applied.index < r->applied.boot_commit)
             return false;
-    }
     return true;
 }
 
@@ -185,9 +178,7 @@ static void on_upkeep(void *arg, usec_t now)
     for (unsigned i = 0; i < l->kv->store_count; i++)
         sync_rows(&l->kv->store[i]->home[l->index], now);
     unsigned lines = LINES_MAX;
-    list_each(&l->replicas, x)
-    {
-        struct kv_replica *r = container_of(x, struct kv_replica, link);
+    list_each_item (r, &l->replicas, struct kv_replica, link) {
         if (!r->life.is_closed)
             log_leader_change(r, now, &lines);
         r->rate.per_sec = (uint32_t)(r->rate.count - r->rate.count_before);

@@ -410,12 +410,9 @@ static void requeue_calls(struct kv_client *c, struct kv_client_batch *b, bool m
 
 static bool has_batch_in_flight(const struct kv_client *c, uint64_t tag)
 {
-    list_each(&c->in_flight, x)
-    {
-        const struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
+    list_each_item (b, &c->in_flight, const struct kv_client_batch, in_flight_link)
         if (b->sent.tag == tag && !b->is_superseded)
             return true;
-    }
     return false;
 }
 
@@ -444,9 +441,7 @@ void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
         r->has_failed_batch = true; /* the new leader (or term) starts with the oldest batch */
     else
         kv_client_start_sequence(c, r);
-    list_each(&c->in_flight, x)
-    {
-        struct kv_client_batch *b = container_of(x, struct kv_client_batch, in_flight_link);
+    list_each_item (b, &c->in_flight, struct kv_client_batch, in_flight_link) {
         if (b->sent.tag != r->info.tag || b->is_superseded ||
             kv_client_route_is_leader(c, r, &b->peer, b->sent.sequence.term))
             continue;

@@ -89,9 +89,7 @@ void kv_client_host_end_calls(struct kv_client_host *h)
     bool had_calls;
     do {
         had_calls = false;
-        list_each(&h->stores, x)
-        {
-            struct kv_client_store *s = container_of(x, struct kv_client_store, link);
+        list_each_item (s, &h->stores, struct kv_client_store, link) {
             for (unsigned i = 0; i < h->loop_count; i++)
                 had_calls = kv_client_end_calls(&s->client[i]) || had_calls;
         }
@@ -100,8 +98,7 @@ void kv_client_host_end_calls(struct kv_client_host *h)
 
 void kv_client_host_free(struct kv_client_host *h)
 {
-    for (struct list *x; (x = list_pop_front(&h->stores));) {
-        struct kv_client_store *s = container_of(x, struct kv_client_store, link);
+    list_pop_each (s, &h->stores, struct kv_client_store, link) {
         for (unsigned i = 0; i < h->loop_count; i++)
             kv_client_deinit(&s->client[i]);
         mem_free(s->client);

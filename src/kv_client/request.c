@@ -183,9 +183,7 @@ void kv_client_query(struct kv_client *c, const struct kv_query *q, kv_reply_cb 
  * call's answer is ignored. Queries to this node stay, because a local replica always answers. */
 void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_client_route *r)
 {
-    list_each(&c->requests.in_flight, x)
-    {
-        struct call *call = container_of(x, struct call, in_flight_link);
+    list_each_item (call, &c->requests.in_flight, struct call, in_flight_link) {
         if (!call->cb || call->sent.is_command || call->sent.tag != r->info.tag ||
             uuid_is_zero(&call->peer) || kv_client_route_is_leader(c, r, &call->peer, call->term) ||
             uuid_eq(&call->peer, &c->store->host->conf.node))
@@ -295,8 +293,7 @@ void kv_client_requests_tick(struct kv_client *c)
     list_init(&todo);
     for (struct list *x; (x = list_pop_front(&c->requests.waiting));)
         list_push_back(&todo, x);
-    for (struct list *x; (x = list_pop_front(&todo));) {
-        struct call *call = container_of(x, struct call, sent.link);
+    list_pop_each (call, &todo, struct call, sent.link) {
         if (!is_overdue(call)) {
             send_call(call);
             continue;
@@ -305,12 +302,9 @@ void kv_client_requests_tick(struct kv_client *c)
         run_callback(call, is_known ? OUTCOME_E_NO_LEADER : OUTCOME_E_NO_RANGE);
         call_free(call);
     }
-    list_each(&c->requests.in_flight, x)
-    {
-        struct call *call = container_of(x, struct call, in_flight_link);
+    list_each_item (call, &c->requests.in_flight, struct call, in_flight_link)
         if (call->cb && is_overdue(call))
             run_callback(call, call->sent.is_command ? OUTCOME_E_UNKNOWN : OUTCOME_E_UNAVAILABLE);
-    }
 }
 
 void kv_client_requests_abort(struct kv_client *c)

@@ -141,13 +141,11 @@ bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_
 {
     if (likely(r->moved_order == 0))
         return false;
-    list_each(&c->in_flight, x)
-    {
+    list_each (&c->in_flight, x) {
         if (has_older_call(container_of(x, struct kv_client_batch, in_flight_link), r))
             return true;
     }
-    list_each(&c->waiting, x)
-    {
+    list_each (&c->waiting, x) {
         if (has_older_call(container_of(x, struct kv_client_batch, sent.link), r))
             return true;
     }

@@ -108,8 +108,7 @@ void net_loop_unowned_free(struct net_loop *l)
 {
     for (struct list *x; (x = list_pop_front(&l->unowned)) != NULL;)
         stream_free(container_of(x, struct net_stream, flush));
-    for (struct list *x; (x = list_pop_front(&l->later)) != NULL;) {
-        struct net_stream *s = container_of(x, struct net_stream, later);
+    list_pop_each (s, &l->later, struct net_stream, later) {
         must(!s->ops);
         stream_free(s);
     }
@@ -629,8 +628,7 @@ static void deliver_buffered_input(struct net_stream *s)
 
 void net_loop_run_stream_callbacks(struct net_loop *l)
 {
-    for (struct list *x; (x = list_pop_front(&l->later)) != NULL;) {
-        struct net_stream *s = container_of(x, struct net_stream, later);
+    list_pop_each (s, &l->later, struct net_stream, later) {
         unsigned todo = s->todo;
         s->todo = 0;
         if (todo & NET_STREAM_TODO_CLOSED) {

@@ -287,8 +287,7 @@ void net_stream_write(struct net_stream *s)
  * its socket becomes writable. */
 void net_loop_flush(struct net_loop *l)
 {
-    for (struct list *x; (x = list_pop_front(&l->flush)) != NULL;) {
-        struct net_stream *s = container_of(x, struct net_stream, flush);
+    list_pop_each (s, &l->flush, struct net_stream, flush) {
         if (s->is_blocked) {
             watermarks_check(s);
             net_stream_update_charge(s);

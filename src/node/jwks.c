@@ -71,11 +71,8 @@ static void log_skipped_keys(const struct node_jwks *k)
 static void publish_current_at(struct node *n)
 {
     usec_t at = USEC_NEVER;
-    list_each(&n->jwks, it)
-    {
-        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, const struct node_jwks, link)
         at = k->is_removed ? at : usec_min(at, k->current_at);
-    }
     auth_jwt_set_current(auth_files_jwt(n->auth), at);
 }
 
@@ -148,9 +145,7 @@ static void on_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
     bool is_key_missing = false;
-    list_each(&n->jwks, it)
-    {
-        struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, struct node_jwks, link) {
         usec_t age = now - k->requested_at;
         bool is_due =
             k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
@@ -171,12 +166,9 @@ void node_jwks_init(struct node *n)
 
 static bool is_name_taken(const struct node *n, struct str name)
 {
-    list_each(&n->jwks, it)
-    {
-        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, const struct node_jwks, link)
         if (!k->is_removed && str_eq(buf_str(&k->name), name))
             return true;
-    }
     return false;
 }
 
@@ -194,12 +186,9 @@ static void name_set(struct node_jwks *k)
 
 static struct node_jwks *jwks_ensure(struct node *n, struct str url)
 {
-    list_each(&n->jwks, it)
-    {
-        struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, struct node_jwks, link)
         if (str_eq(k->url.view, url))
             return k;
-    }
     struct node_jwks *k = mem_new(sizeof *k);
     k->node = n;
     k->url = str_dup(url);
@@ -213,8 +202,7 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
 void node_jwks_configure(struct node *n, const struct node_conf *c)
 {
     struct str all = str_of(c->jwt_keys), one;
-    list_each(&n->jwks, it)
-    {
+    list_each (&n->jwks, it) {
         container_of(it, struct node_jwks, link)->is_removed = true;
     }
     while (all.n && str_next(&all, ',', &one))
@@ -226,12 +214,9 @@ void node_jwks_configure(struct node *n, const struct node_conf *c)
             if (k->text.n) /* the reload has read the files, but not the URL */
                 apply_keys(k, buf_str(&k->text));
         }
-    list_each(&n->jwks, it)
-    {
-        struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, struct node_jwks, link)
         if (k->is_removed && !k->is_fetching)
             jwks_free(k);
-    }
     if (!list_empty(&n->jwks))
         net_timer_set(n->loop[0], &n->jwks_timer, net_clock_now());
 }
@@ -239,17 +224,14 @@ void node_jwks_configure(struct node *n, const struct node_conf *c)
 void node_jwks_free(struct node *n)
 {
     net_timer_del(n->loop[0], &n->jwks_timer);
-    list_each(&n->jwks, it)
-    {
+    list_each (&n->jwks, it) {
         jwks_free(container_of(it, struct node_jwks, link));
     }
 }
 
 void node_jwks_warnings_put(const struct node *n, struct buf *out)
 {
-    list_each(&n->jwks, it)
-    {
-        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, const struct node_jwks, link) {
         if (k->why[0])
             buf_printf(out, "auth.jwt_keys: %.*s: %s; %s\n", STR_ARG(buf_str(&k->name)), k->why,
                        failure_consequence(k));
@@ -263,9 +245,7 @@ void node_jwks_metrics_put(const struct node *n, struct buf *out)
                "# HELP %s time since the keys at a URL of auth.jwt_keys were last read\n"
                "# TYPE %s gauge\n",
                name, name);
-    list_each(&n->jwks, it)
-    {
-        const struct node_jwks *k = container_of(it, struct node_jwks, link);
+    list_each_item (k, &n->jwks, const struct node_jwks, link) {
         buf_printf(out, "%s{url=", name);
         codec_json_put(
             out, buf_str(&k->name)); /* labels escape quotes and backslashes in the same way */

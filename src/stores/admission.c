@@ -41,9 +41,7 @@ static struct stores_lane *lane_of(struct stores_admission *a, size_t bytes)
 
 static struct stores_ticket *first_of(const struct stores_lane *lane)
 {
-    return list_empty(&lane->waiting)
-               ? NULL
-               : container_of(lane->waiting.next, struct stores_ticket, link);
+    return list_first(&lane->waiting, struct stores_ticket, link);
 }
 
 static bool has_share(const struct stores_client *c, const struct stores_lane *lane, size_t bytes)

@@ -121,8 +121,7 @@ struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
 static bool measure(struct stores_client *c)
 {
     uint64_t used = 0;
-    list_each(&c->disk.replicas, it)
-    {
+    list_each (&c->disk.replicas, it) {
         used += inbox_machine_disk_bytes(container_of(it, struct replica, link)->machine);
     }
     atomic_store_explicit(&c->disk.grown_bytes, (int64_t)used - c->disk.loaded_bytes,
@@ -156,9 +155,7 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
 {
     struct stores *s = arg;
     struct stores_client *c = &s->client[r->loop];
-    list_each(&c->disk.replicas, it)
-    {
-        struct replica *replica = container_of(it, struct replica, link);
+    list_each_item (replica, &c->disk.replicas, struct replica, link) {
         if (replica->id.epoch != r->id.epoch || replica->id.id != r->id.id)
             continue;
         c->disk.loaded_bytes -= (int64_t)inbox_machine_disk_bytes(replica->machine);

@@ -85,10 +85,8 @@ void stores_ops_stop(struct stores_client *c)
 {
     struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_STOPPED, .bytes = STR(""), .range_end = STR("")};
-    for (struct list *link; (link = list_pop_front(&c->retrying)) != NULL;) {
-        struct stores_op *op = container_of(link, struct stores_op, retrying);
+    list_pop_each (op, &c->retrying, struct stores_op, retrying)
         op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
-    }
 }
 
 /* Advances a query that visits all ranges up to the key `to`. Returns false after the last one. */

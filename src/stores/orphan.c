@@ -260,9 +260,7 @@ void stores_orphans_schedule_search(struct stores_client *c)
 void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table table,
                                      const struct kv_range_view *r, bool is_leader)
 {
-    list_each(&c->orphans.led_ranges, it)
-    {
-        struct led_range *range = container_of(it, struct led_range, link);
+    list_each_item (range, &c->orphans.led_ranges, struct led_range, link) {
         if (range->table != table || range->id.epoch != r->id.epoch || range->id.id != r->id.id ||
             range->is_former_leader)
             continue;
@@ -286,13 +284,10 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
 uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,
                           uint64_t will_id)
 {
-    list_each(&c->orphans.led_ranges, it)
-    {
-        const struct led_range *range = container_of(it, struct led_range, link);
+    list_each_item (range, &c->orphans.led_ranges, const struct led_range, link)
         if (range->table == STORES_TABLE_INBOX && !range->is_former_leader &&
             inbox_machine_has_will(range->machine, tenant, client, will_id))
             return range->term;
-    }
     return 0;
 }
 

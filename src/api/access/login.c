@@ -89,9 +89,7 @@ static void session_end(struct api *api, struct session *s)
 
 static struct session *least_recent_session(const struct api *api)
 {
-    return list_empty(&api->logins->sessions)
-               ? NULL
-               : container_of(api->logins->sessions.next, struct session, link);
+    return list_first(&api->logins->sessions, struct session, link);
 }
 
 void api_logins_open(struct api *api)
@@ -465,8 +463,7 @@ static void sign_in_user(struct api_request *req, struct str user, struct str pa
 
 void api_logins_close(struct api *api)
 {
-    for (struct list *it; (it = list_pop_front(&api->logins->waiting)) != NULL;) {
-        struct login *l = container_of(it, struct login, link);
+    list_pop_each (l, &api->logins->waiting, struct login, link) {
         net_timer_del(api->conf.loop, &l->wait);
         l->job.is_cancelled = true;
         login_end(l);

@@ -303,8 +303,7 @@ void api_traces_open(struct api *api)
 
 void api_traces_close(struct api *api)
 {
-    for (struct list *it; (it = list_pop_front(&api->traces->open)) != NULL;) {
-        struct trace *trace = container_of(it, struct trace, link);
+    list_pop_each (trace, &api->traces->open, struct trace, link) {
         net_timer_del(api->conf.loop, &trace->timer);
         api_stream_end(trace->request);
         trace->request = NULL;

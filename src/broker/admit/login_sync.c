@@ -149,9 +149,7 @@ static void on_member(void *arg, struct cluster_view *view, const struct cluster
     struct broker *b = arg;
     if (ev->kind != CLUSTER_EV_UP || !has_service(view, ev->member))
         return;
-    list_each(&b->login_readers, it)
-    {
-        struct reader *r = container_of(it, struct reader, link);
+    list_each_item (r, &b->login_readers, struct reader, link) {
         if (uuid_eq(&r->node, &ev->member->uuid)) {
             r->pages_left = AUTH_LOGIN_CACHE_PAGES;
             return;
@@ -187,8 +185,7 @@ void broker_login_sync_stop(struct broker *b)
         return;
     b->login_watch = cluster_watch_free(b->login_watch);
     serve(b, NULL);
-    list_each(&b->login_readers, it)
-    {
+    list_each (&b->login_readers, it) {
         reader_end(container_of(it, struct reader, link));
     }
 }

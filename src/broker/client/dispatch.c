@@ -525,8 +525,7 @@ void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_
 
 void broker_dispatch_turn_end(struct broker_loop *l)
 {
-    for (struct list *it; (it = list_pop_front(&l->dirty)) != NULL;) {
-        struct broker_conn *c = container_of(it, struct broker_conn, dirty);
+    list_pop_each (c, &l->dirty, struct broker_conn, dirty) {
         c->is_dirty = false;
         if (broker_inbox_reader_exists(c))
             broker_inbox_reader_commit(c);

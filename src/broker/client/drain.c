@@ -110,9 +110,7 @@ static void on_timer(void *arg, usec_t now)
     struct broker_drain *d = &l->client.drain;
     uint64_t allowed_count = (now - d->began) * d->per_sec / USEC_SEC / l->broker->loop_count + 1;
     bool is_past_deadline = now >= d->deadline;
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &l->conns, struct broker_conn, link) {
         enum session_state st = session_state_get(c->session);
         c->client.was_connecting_at_drain |= st != SESSION_ST_OPEN;
         bool is_in_grace =

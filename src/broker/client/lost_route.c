@@ -96,9 +96,7 @@ void broker_lost_route_init(struct broker_loop *l)
 
 void broker_lost_route_deinit(struct broker_loop *l)
 {
-    list_each(&l->client.lost_routes, it)
-    {
-        struct lost_route *r = container_of(it, struct lost_route, link);
+    list_each_item (r, &l->client.lost_routes, struct lost_route, link) {
         if (r->is_in_flight) {
             r->is_dropped = true;
             list_del(&r->link);

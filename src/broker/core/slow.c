@@ -55,9 +55,7 @@ static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     usec_t next = USEC_NEVER;
-    list_each(&l->slow, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, slow.link);
+    list_each_item (c, &l->slow, struct broker_conn, slow.link) {
         if (c->slow.until <= now)
             try_resume(c);
         if (c->is_slowed)
@@ -119,12 +117,9 @@ static void on_resume_message(struct net_loop *here, struct net_message *message
 {
     struct resume_message *m = container_of(message, struct resume_message, message);
     struct broker_loop *l = &m->broker->loop[net_loop_index(here)];
-    list_each(&l->slow, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, slow.link);
+    list_each_item (c, &l->slow, struct broker_conn, slow.link)
         if (c->slow.key == m->key)
             try_resume(c);
-    }
     mem_free(m);
 }
 

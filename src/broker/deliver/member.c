@@ -109,7 +109,7 @@ static void retry_later(struct broker_member *m)
 
 static struct job *first_job(const struct list *jobs)
 {
-    return list_empty(jobs) ? NULL : container_of(jobs->next, struct job, link);
+    return list_first(jobs, struct job, link);
 }
 
 static void job_move(struct job *job, struct list *to)

@@ -39,16 +39,12 @@ static void on_shed_timer(void *arg, usec_t now)
         return;
     }
     size_t largest = 0;
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &l->conns, struct broker_conn, link) {
         size_t n = session_queue_bytes(c->session);
         largest = n > largest ? n : largest;
     }
     l->deliver.qos0_bytes_max = l->pressure == BROKER_PRESSURE_FULL ? 1 : largest / 2 + 1;
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &l->conns, struct broker_conn, link) {
         if (largest == 0 || session_queue_bytes(c->session) < largest / 2 ||
             session_queue_shed(c->session, &l->deliver.out) == 0)
             continue;
@@ -75,9 +71,7 @@ size_t broker_output_release(void *arg, unsigned loop)
 {
     struct broker *b = arg;
     size_t sum = 0;
-    list_each(&b->loop[loop].conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &b->loop[loop].conns, struct broker_conn, link) {
         size_t bytes =
             c->deliver.large_output.is_present && c->stream ? net_stream_out_len(c->stream) : 0;
         c->deliver.large_output.is_present = bytes > 0;

@@ -47,9 +47,7 @@ static void disconnect_clients_before(struct broker_loop *l, usec_t before)
                                         .reason = CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR,
                                         .reason_string = STR(MISSED),
                                         .why = MISSED}};
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &l->conns, struct broker_conn, link) {
         if (!c->is_open || c->opened_at >= before || !l->conn_ops->has_qos_subscription(c))
             continue;
         broker_conn_step(c, &ev);
@@ -83,9 +81,7 @@ static void end_moved_conns(struct broker_loop *l, struct str report, usec_t rep
 {
     struct broker_arrivals_index arrivals;
     broker_arrivals_index_init(&arrivals, report);
-    list_each(&l->conns, it)
-    {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    list_each_item (c, &l->conns, struct broker_conn, link) {
         if (c->opened_at == 0 || c->peer.has_moved)
             continue;
         usec_t age =
@@ -123,12 +119,9 @@ static void observe(struct broker_loop *l, struct contact_event *ev)
         if (m->state > CLUSTER_ST_SUSPECT)
             ev->last_end_at = usec_max(ev->last_end_at, m->since);
     }
-    list_each(&l->peer.contact.peers, it)
-    {
-        struct source *s = container_of(it, struct source, peer.link);
+    list_each_item (s, &l->peer.contact.peers, struct source, peer.link)
         s->peer.has_ended = cluster_is_live(view, &s->node, 0) &&
                             cluster_link_is_refused(cluster_view_link(view), &s->node);
-    }
 }
 
 static struct contact_out step(struct broker_loop *l, struct contact_event ev)
@@ -186,12 +179,9 @@ static void on_answer(void *arg, int outcome, struct str answer)
 
 static struct source *source_ensure(struct broker_loop *l, const struct uuid *node)
 {
-    list_each(&l->peer.contact.peers, it)
-    {
-        struct source *s = container_of(it, struct source, peer.link);
+    list_each_item (s, &l->peer.contact.peers, struct source, peer.link)
         if (uuid_eq(&s->node, node))
             return s;
-    }
     struct source *s = mem_new(sizeof *s);
     *s = (struct source){.loop = l, .node = *node};
     list_push_back(&l->peer.contact.peers, &s->peer.link);
@@ -219,8 +209,7 @@ static void ask(struct broker_loop *l, struct source *s, usec_t now)
 /* The answer to an open request frees its source. */
 static void sources_drop(struct broker_loop *l)
 {
-    for (struct list *it; (it = list_pop_front(&l->peer.contact.peers)) != NULL;) {
-        struct source *s = container_of(it, struct source, peer.link);
+    list_pop_each (s, &l->peer.contact.peers, struct source, peer.link) {
         s->loop = NULL;
         if (!s->is_asked)
             mem_free(s);

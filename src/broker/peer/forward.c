@@ -206,8 +206,7 @@ static void end_expired_batches(struct broker_forward *f)
     bool is_dead = is_process_dead(f);
     struct list ended;
     list_init(&ended);
-    list_each(&f->sent, it)
-    {
+    list_each (&f->sent, it) {
         usec_t since = container_of(it, struct batch, link)->first_sent_at;
         if (!is_dead && !broker_contact_is_overdue(f->loop, since))
             break;
@@ -318,8 +317,7 @@ static void resend_batches(struct broker_forward *f)
     f->is_broken = false;
     if (!list_empty(&f->sent) && broker_contact_is_absent(f->loop))
         mark_broken(f);
-    list_each(&f->sent, it)
-    {
+    list_each (&f->sent, it) {
         if (f->is_broken)
             break;
         batch_send(container_of(it, struct batch, link));
@@ -348,12 +346,9 @@ static void on_retry_timer(void *arg, usec_t now)
 
 static struct broker_forward *forward_find(struct broker_loop *l, const struct dist_node *to)
 {
-    list_each(&l->peer.forwards, it)
-    {
-        struct broker_forward *f = container_of(it, struct broker_forward, link);
+    list_each_item (f, &l->peer.forwards, struct broker_forward, link)
         if (f->epoch == to->epoch && uuid_eq(&f->node, &to->uuid))
             return f;
-    }
     return NULL;
 }
 
@@ -449,12 +444,9 @@ void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *t
 
 void broker_forward_flush(struct broker_loop *l)
 {
-    list_each(&l->peer.forwards, it)
-    {
-        struct broker_forward *f = container_of(it, struct broker_forward, link);
+    list_each_item (f, &l->peer.forwards, struct broker_forward, link)
         if (f->open)
             send_open_batch(f);
-    }
 }
 
 void broker_forward_init(struct broker_loop *l)
@@ -469,8 +461,7 @@ void broker_forward_deinit(struct broker_loop *l)
         struct broker_forward *f = container_of(l->peer.forwards.next, struct broker_forward, link);
         if (f->open)
             batch_free(f->open);
-        for (struct list *it; (it = list_pop_front(&f->sent)) != NULL;) {
-            struct batch *b = container_of(it, struct batch, link);
+        list_pop_each (b, &f->sent, struct batch, link) {
             b->to = NULL;
             if (!b->is_in_flight) /* otherwise its reply frees it */
                 batch_free(b);

@@ -129,12 +129,9 @@ static struct sender *sender_ensure(struct broker_loop *l, const struct uuid *no
                                     const struct broker_peer_header *h)
 {
     struct sender *s = NULL;
-    list_each(&l->peer.senders, it)
-    {
-        struct sender *x = container_of(it, struct sender, link);
+    list_each_item (x, &l->peer.senders, struct sender, link)
         if (x->loop == h->loop && uuid_eq(&x->node, node))
             s = x;
-    }
     if (!s) {
         s = mem_new(sizeof(*s));
         s->node = *node;

@@ -126,8 +126,7 @@ void broker_held_publish_refuse(struct broker_conn *c)
     struct broker_loop *l = c->loop;
     struct list refused;
     list_init(&refused);
-    list_each(&l->publish.held.waiting, it)
-    {
+    list_each (&l->publish.held.waiting, it) {
         if (container_of(it, struct broker_waiting, link)->conn != c)
             continue;
         list_del(it);
@@ -140,12 +139,9 @@ void broker_held_publish_refuse(struct broker_conn *c)
 /* Starts lookups for messages that came before the index lost a range. */
 static void hold_start_lookups(struct broker_loop *l)
 {
-    list_each(&l->publish.held.waiting, it)
-    {
-        struct broker_waiting *w = container_of(it, struct broker_waiting, link);
+    list_each_item (w, &l->publish.held.waiting, struct broker_waiting, link)
         if (!w->held.lookup)
             w->held.lookup = broker_lookup_ensure(l, w->tenant, w->msg->topic);
-    }
 }
 
 /* Continues the messages that no longer have to wait, for example after a lookup. */
@@ -184,8 +180,7 @@ void broker_held_publish_init(struct broker_loop *l)
 void broker_held_publish_deinit(struct broker_loop *l)
 {
     net_timer_del(l->net, &l->publish.held.timer);
-    for (struct list *x; (x = list_pop_front(&l->publish.held.waiting));) {
-        struct broker_waiting *w = container_of(x, struct broker_waiting, link);
+    list_pop_each (w, &l->publish.held.waiting, struct broker_waiting, link) {
         broker_lookup_unref(w->held.lookup);
         codec_msg_unref(w->msg);
         mem_free(w);

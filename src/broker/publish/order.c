@@ -126,8 +126,7 @@ static void try_deliver(struct broker_waiting *w)
 /* Tells whether the connection has sent the retained message with this time. */
 static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
 {
-    list_each(&c->publish.ordered, it)
-    {
+    list_each (&c->publish.ordered, it) {
         if (container_of(it, struct broker_waiting, link)->ordered.sent_at == sent_at)
             return true;
     }

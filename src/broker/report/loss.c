@@ -211,7 +211,7 @@ static bool take_line(const struct broker_loop *l, const struct entry *e)
 
 static struct entry *first_waiting(const struct ledger *g)
 {
-    return list_empty(&g->waiting) ? NULL : container_of(g->waiting.next, struct entry, link);
+    return list_first(&g->waiting, struct entry, link);
 }
 
 static void on_timer(void *arg, usec_t now)

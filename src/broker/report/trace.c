@@ -67,9 +67,7 @@ static bool has_room(const struct trace *t)
 static bool admit_line(const struct broker_loop *l, const struct subject *s)
 {
     bool is_admitted = false;
-    list_each(&l->report.traces, it)
-    {
-        struct trace *t = container_of(it, struct trace, link);
+    list_each_item (t, &l->report.traces, struct trace, link) {
         if (!is_wanted(t, s))
             continue;
         is_admitted |= has_room(t);
@@ -126,9 +124,7 @@ static struct buf *line_begin(struct broker_loop *l, const char *type, const str
 static void line_end(struct broker_loop *l, const struct subject *s)
 {
     buf_put_str(&l->report.trace_line, STR("}\n"));
-    list_each(&l->report.traces, it)
-    {
-        struct trace *t = container_of(it, struct trace, link);
+    list_each_item (t, &l->report.traces, struct trace, link) {
         if (!is_wanted(t, s) || !has_room(t))
             continue;
         t->messages += s->is_message;
@@ -380,12 +376,9 @@ static void on_idle_timeout(void *arg, usec_t now)
 
 static struct trace *trace_find(const struct broker_loop *l, uint64_t id)
 {
-    list_each(&l->report.traces, it)
-    {
-        struct trace *t = container_of(it, struct trace, link);
+    list_each_item (t, &l->report.traces, struct trace, link)
         if (t->query.id == id)
             return t;
-    }
     return NULL;
 }
 
