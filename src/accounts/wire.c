@@ -15,8 +15,7 @@ void accounts_value_encode(struct buf *out, const struct accounts_record *r)
     codec_record_begin(out, ACCOUNTS_KIND_VALUE, ACCOUNTS_VERSION);
     codec_record_bytes(out, ACCOUNTS_TAG_VALUE, r->value);
     codec_record_u64(out, ACCOUNTS_TAG_RECORD_VERSION, r->version);
-    if (r->until_ms != 0)
-        codec_record_u64(out, ACCOUNTS_TAG_UNTIL, r->until_ms);
+    codec_record_opt_u64(out, ACCOUNTS_TAG_UNTIL, r->until_ms);
 }
 
 bool accounts_value_decode(struct str value, struct accounts_record *out)
@@ -58,8 +57,7 @@ void accounts_command_put(struct buf *out, const struct accounts_record *r)
     put_key(out, r->kind, r->name);
     codec_record_bytes(out, ACCOUNTS_TAG_VALUE, r->value);
     codec_record_u64(out, ACCOUNTS_TAG_EXPECTED, r->version);
-    if (r->until_ms != 0)
-        codec_record_u64(out, ACCOUNTS_TAG_UNTIL, r->until_ms);
+    codec_record_opt_u64(out, ACCOUNTS_TAG_UNTIL, r->until_ms);
     codec_record_close(out, change);
 }
 

@@ -30,8 +30,8 @@ static void arm_deadline_timer(struct cluster_link *l)
     usec_t at = heap_deadline(&l->deadlines);
     if (at == USEC_NEVER)
         net_timer_del(l->conf.loop, &l->deadline_timer);
-    else if (!net_timer_is_set(&l->deadline_timer) || l->deadline_timer.node.at > at)
-        net_timer_set(l->conf.loop, &l->deadline_timer, at);
+    else
+        net_timer_set_by(l->conf.loop, &l->deadline_timer, at);
 }
 
 static void call_unlink(struct cluster_link *l, struct link_call *pending)

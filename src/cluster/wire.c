@@ -257,7 +257,9 @@ static bool on_frame(struct wire *w, struct str encrypted)
     struct gossip_event ev = {
         .kind = GOSSIP_EV_STREAM, .stream = id, .addr = w->addr, .bytes = buf_str(&c->wire.plain)};
     cluster_step(c, &ev);
-    list_each(&c->wire.open, it) if (container_of(it, struct wire, link)->id == id) return true;
+    list_each (&c->wire.open, it)
+        if (container_of(it, struct wire, link)->id == id)
+            return true;
     return false;
 }
 

@@ -3,8 +3,7 @@
 
 static void put_nonzero(struct buf *out, uint32_t tag, uint64_t v)
 {
-    if (v > 0)
-        codec_record_u64(out, tag, v);
+    codec_record_opt_u64(out, tag, v);
 }
 
 static void put_member(struct buf *out, uint32_t tag, enum codec_layout_type type, const void *from)

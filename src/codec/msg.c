@@ -88,37 +88,26 @@ uint32_t codec_msg_left_sec(const struct codec_msg *m, uint64_t wall_ms)
     return left > m->expiry_sec ? m->expiry_sec : (uint32_t)left;
 }
 
-static void put_bytes(struct buf *b, enum tag tag, struct str s)
-{
-    if (s.n > 0)
-        codec_record_bytes(b, tag, s);
-}
-
-static void put_u64(struct buf *b, enum tag tag, uint64_t v)
-{
-    if (v != 0)
-        codec_record_u64(b, tag, v);
-}
-
 void codec_msg_encode(struct buf *b, const struct codec_msg *m)
 {
     (void)buf_reserve(b, codec_msg_cost(m));
     codec_record_begin(b, CODEC_MSG_RECORD_KIND, RECORD_VERSION);
-    put_bytes(b, TAG_TOPIC, m->topic);
-    put_bytes(b, TAG_PAYLOAD, m->payload);
-    put_bytes(b, TAG_PROPS, m->props);
-    put_bytes(b, TAG_PUBLISHER, m->publisher);
-    put_u64(b, TAG_HLC, m->hlc);
-    put_u64(b, TAG_INCARNATION, m->incarnation);
-    put_u64(b, TAG_EXCHANGE, m->exchange);
-    put_u64(b, TAG_EXPIRY, m->has_expiry ? (uint64_t)m->expiry_sec + 1 : 0);
-    put_u64(b, TAG_FLAGS, m->qos | (m->is_retain ? FLAG_RETAIN : 0u) | (m->is_utf8 ? FLAG_UTF8 : 0u));
+    codec_record_opt_bytes(b, TAG_TOPIC, m->topic);
+    codec_record_opt_bytes(b, TAG_PAYLOAD, m->payload);
+    codec_record_opt_bytes(b, TAG_PROPS, m->props);
+    codec_record_opt_bytes(b, TAG_PUBLISHER, m->publisher);
+    codec_record_opt_u64(b, TAG_HLC, m->hlc);
+    codec_record_opt_u64(b, TAG_INCARNATION, m->incarnation);
+    codec_record_opt_u64(b, TAG_EXCHANGE, m->exchange);
+    codec_record_opt_u64(b, TAG_EXPIRY, m->has_expiry ? (uint64_t)m->expiry_sec + 1 : 0);
+    codec_record_opt_u64(
+        b, TAG_FLAGS, m->qos | (m->is_retain ? FLAG_RETAIN : 0u) | (m->is_utf8 ? FLAG_UTF8 : 0u));
 }
 
 void codec_msg_encode_origin(struct buf *b, struct str user, struct str address)
 {
-    put_bytes(b, TAG_USER, user);
-    put_bytes(b, TAG_ADDRESS, address);
+    codec_record_opt_bytes(b, TAG_USER, user);
+    codec_record_opt_bytes(b, TAG_ADDRESS, address);
 }
 
 /* Reads one field.  Returns false when its value is invalid. */

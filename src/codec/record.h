@@ -22,6 +22,17 @@ void codec_record_begin(struct buf *b, uint8_t kind, uint8_t version);
 /* A missing field means 0, so the caller may omit fields with the value 0. */
 void codec_record_u64(struct buf *b, uint32_t tag, uint64_t v);
 void codec_record_bytes(struct buf *b, uint32_t tag, struct str v);
+/* These leave out 0 and the empty string, which readers assume for a missing field. */
+static inline void codec_record_opt_u64(struct buf *b, uint32_t tag, uint64_t v)
+{
+    if (v != 0)
+        codec_record_u64(b, tag, v);
+}
+static inline void codec_record_opt_bytes(struct buf *b, uint32_t tag, struct str v)
+{
+    if (v.n > 0)
+        codec_record_bytes(b, tag, v);
+}
 /* Begins a field of n bytes. The caller appends them. */
 void codec_record_bytes_begin(struct buf *b, uint32_t tag, size_t n);
 

@@ -44,14 +44,6 @@ static bool is_avoided(const struct directory_loop *d, enum avoided_as as, const
     return false;
 }
 
-/* Makes on_avoid_timer run at this time at the latest. */
-static void schedule_avoid_check(struct directory_loop *d, usec_t at)
-{
-    struct net_timer *t = &d->avoid_timer;
-    if (!net_timer_is_set(t) || at < t->node.at)
-        net_timer_set(d->net, t, at);
-}
-
 bool directory_is_awaiting_owners(const struct directory_loop *d)
 {
     return net_loop_now(d->net) < d->await_owners_until;
@@ -60,7 +52,7 @@ bool directory_is_awaiting_owners(const struct directory_loop *d)
 void directory_await_owners(struct directory_loop *d)
 {
     d->await_owners_until = usec_add(net_loop_input_now(d->net), AWAIT_OWNERS_USEC);
-    schedule_avoid_check(d, d->await_owners_until);
+    net_timer_set_by(d->net, &d->avoid_timer, d->await_owners_until);
 }
 
 /* Avoids this process until gossip has decided whether it is dead, as clients must not wait for
@@ -70,7 +62,7 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
 {
     if (!is_avoided(d, AVOIDED_AS_REGISTRAR, node, epoch)) {
         directory_await_owners(d);
-        schedule_avoid_check(d, net_loop_now(d->net));
+        net_timer_set_by(d->net, &d->avoid_timer, net_loop_now(d->net));
         net_timer_set(d->net, &d->probe_timer, net_loop_now(d->net));
     }
     unsigned i = 0;
@@ -84,7 +76,7 @@ static void avoid_process(struct directory_loop *d, const struct uuid *node, uin
     d->avoid[i].has_refused = has_refused;
     d->avoid[i].until = usec_add(net_loop_input_now(d->net), CONTACT_GOSSIP_USEC);
     d->registrar_failed_until = d->avoid[i].until;
-    schedule_avoid_check(d, d->avoid[i].until);
+    net_timer_set_by(d->net, &d->avoid_timer, d->avoid[i].until);
 }
 
 /* Sends AVOID for this process to all other loops of the live members. The loops of the avoided
@@ -148,7 +140,7 @@ void directory_member_answered(struct directory_loop *d, const struct directory_
         if (d->avoid[i].until > now && !d->avoid[i].is_responsive &&
             d->avoid[i].epoch == o->epoch && uuid_eq(&d->avoid[i].node, &o->node)) {
             d->avoid[i].is_responsive = true;
-            schedule_avoid_check(d, now);
+            net_timer_set_by(d->net, &d->avoid_timer, now);
         }
 }
 
@@ -352,7 +344,7 @@ void directory_registrar_announced(struct directory_loop *d,
     for (unsigned i = 0; i < DIRECTORY_AVOID_MAX; i++)
         if (d->avoid[i].is_responsive && uuid_eq(&d->avoid[i].node, &registrar->node))
             d->avoid[i].until = 0;
-    schedule_avoid_check(d, net_loop_now(d->net));
+    net_timer_set_by(d->net, &d->avoid_timer, net_loop_now(d->net));
 }
 
 /* The avoid list has changed or an entry has expired. Moves claims to their current registrars, and

@@ -243,7 +243,8 @@ static bool is_stale(const struct engine_file *f)
 static uint64_t space_used(const struct engine_fs_mem *m)
 {
     uint64_t sum = 0;
-    list_each(&m->inodes, l) sum += container_of(l, struct inode, link)->now.n;
+    list_each (&m->inodes, l)
+        sum += container_of(l, struct inode, link)->now.n;
     return sum;
 }
 
@@ -670,7 +671,8 @@ void engine_fs_mem_crash(struct engine_fs_mem *m, uint32_t keep_per_million)
     m->generation++;
     names_crash(m, keep_per_million, m->fault.has_loose_names);
     m->fault = (struct engine_fs_mem_fault){0};
-    list_each(&m->inodes, l) inode_crash(m, container_of(l, struct inode, link), keep_per_million);
+    list_each (&m->inodes, l)
+        inode_crash(m, container_of(l, struct inode, link), keep_per_million);
     pthread_mutex_unlock(&m->mutex);
 }
 
@@ -680,7 +682,8 @@ void engine_fs_mem_kill(struct engine_fs_mem *m)
     m->is_off = false;
     m->generation++;
     m->fault = (struct engine_fs_mem_fault){0};
-    list_each(&m->inodes, l) container_of(l, struct inode, link)->is_locked = false;
+    list_each (&m->inodes, l)
+        container_of(l, struct inode, link)->is_locked = false;
     pthread_mutex_unlock(&m->mutex);
 }
 

@@ -325,22 +325,15 @@ void engine_record_group_list_put(struct buf *b, const struct engine_listed_grou
 void engine_record_encode(struct buf *b, const struct engine_record *r)
 {
     codec_record_begin(b, (uint8_t)r->kind, 1);
-    if (r->meta.n > 0)
-        codec_record_bytes(b, TAG_META, r->meta);
-    if (r->hard.term > 0)
-        codec_record_u64(b, TAG_TERM, r->hard.term);
-    if (r->hard.commit > 0)
-        codec_record_u64(b, TAG_COMMIT, r->hard.commit);
+    codec_record_opt_bytes(b, TAG_META, r->meta);
+    codec_record_opt_u64(b, TAG_TERM, r->hard.term);
+    codec_record_opt_u64(b, TAG_COMMIT, r->hard.commit);
     if (r->hard.vote_n > 0)
         codec_record_bytes(b, TAG_VOTE, str_view(r->hard.vote, r->hard.vote_n));
-    if (r->index > 0)
-        codec_record_u64(b, TAG_INDEX, r->index);
-    if (r->term > 0)
-        codec_record_u64(b, TAG_FLOOR_TERM, r->term);
-    if (r->config.n > 0)
-        codec_record_bytes(b, TAG_CONFIG, r->config);
-    if (r->last > 0)
-        codec_record_u64(b, TAG_LAST, r->last);
+    codec_record_opt_u64(b, TAG_INDEX, r->index);
+    codec_record_opt_u64(b, TAG_FLOOR_TERM, r->term);
+    codec_record_opt_bytes(b, TAG_CONFIG, r->config);
+    codec_record_opt_u64(b, TAG_LAST, r->last);
     if (r->is_damaged)
         codec_record_u64(b, TAG_DAMAGED, 1);
 }

@@ -46,12 +46,6 @@ void gossip_head_encode(struct buf *b, const struct gossip_head *h)
     codec_record_u64(b, HEAD_TIME, h->time << 1 | h->is_settled);
 }
 
-static void put_nonzero_u64(struct buf *b, uint32_t tag, uint64_t v)
-{
-    if (v != 0)
-        codec_record_u64(b, tag, v);
-}
-
 static void put_nonzero_uuid(struct buf *b, uint32_t tag, const struct uuid *u)
 {
     if (!uuid_is_zero(u))
@@ -64,10 +58,10 @@ void gossip_msg_encode_bare(struct buf *b, const struct gossip_msg *m)
 {
     codec_record_begin(b, m->kind, 1);
     put_nonzero_uuid(b, TAG_UUID, &m->uuid);
-    put_nonzero_u64(b, TAG_EPOCH, m->epoch);
-    put_nonzero_u64(b, TAG_INC, m->incarnation);
+    codec_record_opt_u64(b, TAG_EPOCH, m->epoch);
+    codec_record_opt_u64(b, TAG_INC, m->incarnation);
     put_nonzero_uuid(b, TAG_FROM, &m->from);
-    put_nonzero_u64(b, TAG_SEQ, m->seq);
+    codec_record_opt_u64(b, TAG_SEQ, m->seq);
     if (m->addr.port != 0) {
         uint8_t a[ADDR_LEN];
         memcpy(a, m->addr.ip, 16);
@@ -75,17 +69,15 @@ void gossip_msg_encode_bare(struct buf *b, const struct gossip_msg *m)
         a[17] = (uint8_t)m->addr.port;
         codec_record_bytes(b, TAG_ADDR, str_view(a, sizeof a));
     }
-    put_nonzero_u64(b, TAG_FLAGS, m->flags);
-    put_nonzero_u64(b, TAG_VERSION_MIN, m->version_min);
-    put_nonzero_u64(b, TAG_VERSION_MAX, m->version_max);
-    if (m->bytes.n > 0)
-        codec_record_bytes(b, TAG_BYTES, m->bytes);
-    put_nonzero_u64(b, TAG_SPACE, m->space);
-    if (m->key.n > 0)
-        codec_record_bytes(b, TAG_KEY, m->key);
-    put_nonzero_u64(b, TAG_VERSION, m->version);
-    put_nonzero_u64(b, TAG_REPLACES, m->replaces);
-    put_nonzero_u64(b, TAG_STATE, m->state);
+    codec_record_opt_u64(b, TAG_FLAGS, m->flags);
+    codec_record_opt_u64(b, TAG_VERSION_MIN, m->version_min);
+    codec_record_opt_u64(b, TAG_VERSION_MAX, m->version_max);
+    codec_record_opt_bytes(b, TAG_BYTES, m->bytes);
+    codec_record_opt_u64(b, TAG_SPACE, m->space);
+    codec_record_opt_bytes(b, TAG_KEY, m->key);
+    codec_record_opt_u64(b, TAG_VERSION, m->version);
+    codec_record_opt_u64(b, TAG_REPLACES, m->replaces);
+    codec_record_opt_u64(b, TAG_STATE, m->state);
 }
 
 void gossip_msg_encode(struct buf *b, const struct gossip_msg *m)

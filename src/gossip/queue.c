@@ -52,7 +52,8 @@ void gossip_queue_deinit(struct gossip_queue *q)
 {
     for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each(&q->queue[r][t], it) rumour_free(q, container_of(it, struct rumour, link));
+            list_each (&q->queue[r][t], it)
+                rumour_free(q, container_of(it, struct rumour, link));
     map_deinit(&q->by_subject);
 }
 
@@ -138,7 +139,8 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
                 list_del(&r->link);
                 list_push_back(&sent, &r->link);
             }
-        list_each(&sent, it) count_transmit(q, container_of(it, struct rumour, link), rank_limit);
+        list_each (&sent, it)
+            count_transmit(q, container_of(it, struct rumour, link), rank_limit);
     }
 }
 

@@ -179,7 +179,7 @@ void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_sess
 {
     if (s->live->dedup == NULL)
         return;
-    list_each(&s->live->dedup->by_age, it)
+    list_each (&s->live->dedup->by_age, it)
         range_out_del(st->out, exchange_key(st->m, s, container_of(it, struct exchange, by_age)));
 }
 
@@ -200,7 +200,8 @@ void inbox_dedup_free(struct inbox_dedup *d)
     size_t at = 0;
     if (d == NULL)
         return;
-    list_each(&d->by_age, it) mem_free(container_of(it, struct exchange, by_age));
+    list_each (&d->by_age, it)
+        mem_free(container_of(it, struct exchange, by_age));
     for (struct publisher *p; (p = map_next(&d->publishers, &at)) != NULL;)
         mem_free(p);
     map_deinit(&d->publishers);

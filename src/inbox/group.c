@@ -249,7 +249,8 @@ void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
     struct inbox_group *g = s->live->group;
     for (size_t i = 0; i < g->lane_count; i++) {
         struct inbox_lane *lane = &g->lane[i];
-        list_each(&lane->leases, it) inbox_lease_finish(st, s, inbox_lease_of_lane(it), 0);
+        list_each (&lane->leases, it)
+            inbox_lease_finish(st, s, inbox_lease_of_lane(it), 0);
         if (lane->taken == lane->next)
             continue;
         inbox_backlog_remove(st, s, lane->taken, lane->next, 0);

@@ -32,7 +32,8 @@ void inbox_group_free(struct inbox_group *g)
     if (g == NULL)
         return;
     for (size_t i = 0; i < g->lane_count; i++)
-        list_each(&g->lane[i].leases, it) inbox_lease_free(inbox_lease_of_lane(it));
+        list_each (&g->lane[i].leases, it)
+            inbox_lease_free(inbox_lease_of_lane(it));
     for (size_t i = 0; i < g->member_count; i++)
         mem_free(g->member[i]);
     list_del(&g->link);

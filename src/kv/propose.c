@@ -219,8 +219,8 @@ void kv_propose_tick_soon(struct kv_replica *r)
 {
     bool is_slow = engine_state_backpressure(r->home->store->state) >= SLOW_TICK_PRESSURE;
     usec_t at = kv_loop_now(r->loop) + (is_slow ? SLOW_TICK_USEC : MACHINE_TICK_USEC);
-    if (r->is_leader_announced && (!net_timer_is_set(&r->tick) || r->tick.node.at > at))
-        net_timer_set(r->loop->net, &r->tick, at);
+    if (r->is_leader_announced)
+        net_timer_set_by(r->loop->net, &r->tick, at);
 }
 
 /* Lets the leader's machine propose a command of its own, for example to expire data. If it has

@@ -231,7 +231,8 @@ static void scan_spans(struct scan_job *j, struct pending_read *p)
 static void scan_work(struct net_worker_job *job)
 {
     struct scan_job *j = container_of(job, struct scan_job, job);
-    list_each(&j->reads, x) scan_spans(j, container_of(x, struct pending_read, link));
+    list_each (&j->reads, x)
+        scan_spans(j, container_of(x, struct pending_read, link));
 }
 
 static void scan_end(struct scan_job *j)

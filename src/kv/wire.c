@@ -153,8 +153,7 @@ void kv_wire_replica_encode(const struct kv_wire_replica *r, struct buf *out)
     codec_layout_encode(out, KIND_REPLICA, replica_layout, countof(replica_layout), r);
     uint64_t flags =
         (r->is_first_replica ? FLAG_FIRST_REPLICA : 0) | (r->is_from_split ? FLAG_FROM_SPLIT : 0);
-    if (flags)
-        codec_record_u64(out, TAG_FLAGS, flags);
+    codec_record_opt_u64(out, TAG_FLAGS, flags);
 }
 
 int kv_wire_replica_decode(struct str s, struct kv_wire_replica *out)

@@ -34,8 +34,7 @@ void kv_client_init(struct kv_client *c, struct kv_client_store *s, struct kv_cl
 void kv_client_schedule_tick(struct kv_client *c, usec_t wait)
 {
     usec_t at = kv_client_now(c) + wait;
-    if (!net_timer_is_set(&c->tick) || c->tick.node.at > at)
-        net_timer_set(c->loop->conf.net, &c->tick, at);
+    net_timer_set_by(c->loop->conf.net, &c->tick, at);
 }
 
 static void schedule_flush(struct kv_client *c)
@@ -593,10 +592,10 @@ static void cancel_groups_flush(struct kv_client *c)
     }
     for (size_t i = 0; i < c->routes.count; i++)
         cancel_open_calls(c, c->routes.all[i]);
-    list_each(&c->waiting, x)(void)
-        cancel_calls(c, container_of(x, struct kv_client_batch, sent.link));
-    list_each(&c->in_flight, x)(void)
-        cancel_calls(c, container_of(x, struct kv_client_batch, in_flight_link));
+    list_each (&c->waiting, x)
+        (void)cancel_calls(c, container_of(x, struct kv_client_batch, sent.link));
+    list_each (&c->in_flight, x)
+        (void)cancel_calls(c, container_of(x, struct kv_client_batch, in_flight_link));
     c->cancel_groups.count = 0;
 }
 
@@ -731,8 +730,9 @@ static void on_tick(void *arg, usec_t now)
     struct kv_client *c = arg;
     detect_hang(c, c->tick.node.at, now);
     retry_waiting(c);
-    list_each(&c->in_flight, x)(void)
-        expire_calls(c, container_of(x, struct kv_client_batch, in_flight_link), OUTCOME_E_UNKNOWN);
+    list_each (&c->in_flight, x)
+        (void)expire_calls(c, container_of(x, struct kv_client_batch, in_flight_link),
+                           OUTCOME_E_UNKNOWN);
     kv_client_requests_tick(c);
     if (!list_empty(&c->waiting) || !list_empty(&c->requests.waiting))
         kv_client_schedule_tick(c, KV_CLIENT_RETRY_USEC);

@@ -123,6 +123,13 @@ static inline bool net_timer_is_set(const struct net_timer *t)
     return t->node.position != 0;
 }
 
+/* Makes the timer fire at this time at the latest. */
+static inline void net_timer_set_by(struct net_loop *l, struct net_timer *t, usec_t at)
+{
+    if (!net_timer_is_set(t) || at < t->node.at)
+        net_timer_set(l, t, at);
+}
+
 /* Deferred work runs once, later in this turn, before the loop writes and sleeps.  Embed the
  * structure.  Deferring it again before it runs has no effect.  Work that is deferred by deferred
  * work still runs in this turn. */

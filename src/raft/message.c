@@ -34,31 +34,24 @@ enum flag {
     FLAG_QUIET = 2,
 };
 
-static void put_nonzero(struct buf *b, uint32_t tag, uint64_t v)
-{
-    if (v != 0)
-        codec_record_u64(b, tag, v);
-}
-
 void raft_message_encode(const struct raft_message *m, struct buf *b)
 {
     codec_record_begin(b, RECORD_KIND, RECORD_VERSION);
-    put_nonzero(b, TAG_TYPE, m->type);
-    put_nonzero(b, TAG_TO, m->to);
-    put_nonzero(b, TAG_FROM, m->from);
-    put_nonzero(b, TAG_TERM, m->term);
-    put_nonzero(b, TAG_INDEX, m->index);
-    put_nonzero(b, TAG_LOG_TERM, m->log_term);
-    put_nonzero(b, TAG_COMMIT, m->commit);
-    put_nonzero(b, TAG_ROUND, m->round);
-    put_nonzero(b, TAG_STAMP, m->stamp);
-    put_nonzero(b, TAG_EPOCH, m->epoch);
-    put_nonzero(b, TAG_HINT, m->hint);
-    put_nonzero(b, TAG_HINT_TERM, m->hint_term);
-    put_nonzero(b, TAG_FLAGS,
-                (m->is_refused ? FLAG_REFUSED : 0u) | (m->is_quiet ? FLAG_QUIET : 0u));
-    if (m->config.n > 0)
-        codec_record_bytes(b, TAG_CONFIG, m->config);
+    codec_record_opt_u64(b, TAG_TYPE, m->type);
+    codec_record_opt_u64(b, TAG_TO, m->to);
+    codec_record_opt_u64(b, TAG_FROM, m->from);
+    codec_record_opt_u64(b, TAG_TERM, m->term);
+    codec_record_opt_u64(b, TAG_INDEX, m->index);
+    codec_record_opt_u64(b, TAG_LOG_TERM, m->log_term);
+    codec_record_opt_u64(b, TAG_COMMIT, m->commit);
+    codec_record_opt_u64(b, TAG_ROUND, m->round);
+    codec_record_opt_u64(b, TAG_STAMP, m->stamp);
+    codec_record_opt_u64(b, TAG_EPOCH, m->epoch);
+    codec_record_opt_u64(b, TAG_HINT, m->hint);
+    codec_record_opt_u64(b, TAG_HINT_TERM, m->hint_term);
+    codec_record_opt_u64(b, TAG_FLAGS,
+                         (m->is_refused ? FLAG_REFUSED : 0u) | (m->is_quiet ? FLAG_QUIET : 0u));
+    codec_record_opt_bytes(b, TAG_CONFIG, m->config);
     for (uint32_t i = 0; i < m->entry_count; i++) {
         const struct raft_entry *e = &m->entry[i];
         must(e->index == m->index + 1 + i);

@@ -232,8 +232,7 @@ void range_encode(const struct range *r, struct buf *out)
     codec_record_u64(out, TAG_VERSION, range_version_pack(r->version));
     range_bounds_encode(out, TAG_START, &r->bounds);
     codec_record_u64(out, TAG_HLC, r->hlc);
-    if (r->frozen != 0)
-        codec_record_u64(out, TAG_FROZEN, r->frozen);
+    codec_record_opt_u64(out, TAG_FROZEN, r->frozen);
     if (r->merge.state == RANGE_MERGE_NONE)
         return;
     codec_record_u64(out, TAG_MERGE_STATE, r->merge.state);

@@ -32,15 +32,12 @@ static void row_encode(struct buf *out, uint8_t kind, const struct retain_messag
 {
     codec_record_begin(out, kind, RETAIN_VERSION);
     codec_record_bytes(out, TAG_PAYLOAD, m->payload);
-    if (m->props.n > 0)
-        codec_record_bytes(out, TAG_PROPS, m->props);
-    if (m->publisher.n > 0)
-        codec_record_bytes(out, TAG_PUBLISHER, m->publisher);
+    codec_record_opt_bytes(out, TAG_PROPS, m->props);
+    codec_record_opt_bytes(out, TAG_PUBLISHER, m->publisher);
     codec_record_u64(out, TAG_HLC, m->hlc);
     if (m->expiry_sec != UINT32_MAX)
         codec_record_u64(out, TAG_EXPIRY, m->expiry_sec);
-    if (m->qos != 0)
-        codec_record_u64(out, TAG_QOS, m->qos);
+    codec_record_opt_u64(out, TAG_QOS, m->qos);
 }
 
 static bool row_decode(struct str value, uint8_t expected_kind, struct retain_message *out)
@@ -127,10 +124,8 @@ void retain_command_set(struct buf *out, struct str tenant, const struct retain_
                         uint64_t topic_max, uint64_t byte_max)
 {
     size_t set = set_open(out, tenant, m);
-    if (topic_max != 0)
-        codec_record_u64(out, RETAIN_TAG_TOPIC_MAX, topic_max);
-    if (byte_max != 0)
-        codec_record_u64(out, RETAIN_TAG_BYTE_MAX, byte_max);
+    codec_record_opt_u64(out, RETAIN_TAG_TOPIC_MAX, topic_max);
+    codec_record_opt_u64(out, RETAIN_TAG_BYTE_MAX, byte_max);
     codec_record_close(out, set);
 }
 

@@ -102,8 +102,8 @@ static void grant(struct stores_client *c, struct stores_ticket *t)
 static void run_at(struct stores_client *c, usec_t at)
 {
     struct net_timer *timer = &c->admission.timer;
-    if (!c->stores->is_stopping && (!net_timer_is_set(timer) || timer->node.at > at))
-        net_timer_set(c->net, timer, at);
+    if (!c->stores->is_stopping)
+        net_timer_set_by(c->net, timer, at);
 }
 
 static void on_timer(void *arg, usec_t now)

@@ -180,5 +180,6 @@ void stores_disk_budget_init(struct stores_client *c)
 void stores_disk_budget_deinit(struct stores_client *c)
 {
     net_timer_del(c->net, &c->disk.timer);
-    list_each(&c->disk.replicas, it) replica_free(container_of(it, struct replica, link));
+    list_each (&c->disk.replicas, it)
+        replica_free(container_of(it, struct replica, link));
 }

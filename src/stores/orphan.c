@@ -228,7 +228,8 @@ static void search_range(struct led_range *range)
 static void on_search_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
-    list_each(&c->orphans.led_ranges, it) search_range(container_of(it, struct led_range, link));
+    list_each (&c->orphans.led_ranges, it)
+        search_range(container_of(it, struct led_range, link));
     net_timer_set(c->net, &c->orphans.search_timer, now + SEARCH_USEC);
 }
 
@@ -309,5 +310,6 @@ void stores_orphans_deinit(struct stores_client *c)
 {
     net_timer_del(c->net, &c->orphans.search_timer);
     net_timer_del(c->net, &c->orphans.sweep_timer);
-    list_each(&c->orphans.led_ranges, it) led_range_free(container_of(it, struct led_range, link));
+    list_each (&c->orphans.led_ranges, it)
+        led_range_free(container_of(it, struct led_range, link));
 }

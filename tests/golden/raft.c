@@ -306,8 +306,7 @@ static bool command_world(struct scenario *s, const struct str *w, size_t n)
     } else if (str_eq(w[0], STR("send"))) {
         cmd_send(s, w, n);
     } else if (str_eq(w[0], STR("show"))) {
-        list_each(&s->in_flight, x)
-        {
+        list_each (&s->in_flight, x) {
             struct scenario_message *l = container_of(x, struct scenario_message, link);
             struct raft_message m;
             must(raft_message_decode(buf_str(&l->record), &s->store, &m) == 0);

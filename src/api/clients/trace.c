@@ -256,7 +256,8 @@ static void trace_begin(struct api_request *req, bool is_messages)
     struct api *api = req->api;
     uint64_t duration_sec;
     unsigned count = 0;
-    list_each(&api->traces->open, it) count++;
+    list_each (&api->traces->open, it)
+        count++;
     if (str_eq(http_method(req->http), STR("HEAD"))) { /* has no body that could show the end */
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;

@@ -40,14 +40,12 @@ enum {
 
 static void put_nonempty(struct buf *b, uint32_t tag, struct str s)
 {
-    if (s.n)
-        codec_record_bytes(b, tag, s);
+    codec_record_opt_bytes(b, tag, s);
 }
 
 static void put_nonzero(struct buf *b, uint32_t tag, uint64_t v)
 {
-    if (v)
-        codec_record_u64(b, tag, v);
+    codec_record_opt_u64(b, tag, v);
 }
 
 void api_peer_request_encode(struct buf *b, const struct api_peer_request *request)

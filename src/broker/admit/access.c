@@ -166,7 +166,8 @@ void broker_access_end(struct broker_conn *c)
     broker_question_deinit(&a->question);
     auth_acl_free(a->rules);
     buf_deinit(&a->tags);
-    list_each(&a->filters, it) mem_free(container_of(it, struct filter, link));
+    list_each (&a->filters, it)
+        mem_free(container_of(it, struct filter, link));
     mem_free(a->answer);
     c->admit.access = mem_free(a);
 }

@@ -45,8 +45,8 @@ usec_t broker_conn_deadline(const struct broker_conn *c)
 void broker_conn_arm_timer(struct broker_conn *c)
 {
     usec_t at = broker_conn_deadline(c);
-    if (at != USEC_NEVER && (!net_timer_is_set(&c->timer) || at < c->timer.node.at))
-        net_timer_set(c->loop->net, &c->timer, at);
+    if (at != USEC_NEVER)
+        net_timer_set_by(c->loop->net, &c->timer, at);
 }
 
 void broker_conn_resume_reading(struct broker_conn *c)

@@ -13,12 +13,6 @@
 #define REFUSED_USEC (5 * USEC_MSEC)
 #define POSITION_UNKNOWN UINT64_MAX /* the refusal has not been written to the socket yet */
 
-static void arm_timer(struct broker_loop *l, usec_t at)
-{
-    if (!net_timer_is_set(&l->slow_timer) || at < l->slow_timer.node.at)
-        net_timer_set(l->net, &l->slow_timer, at);
-}
-
 bool broker_slow_has_unconfirmed_refusal(const struct broker_conn *c)
 {
     return c->slow.refused_position > 0;
@@ -48,7 +42,7 @@ static void try_resume(struct broker_conn *c)
     }
     c->slow.key = 0;
     c->slow.until = usec_add(net_loop_now(c->loop->net), REFUSED_USEC);
-    arm_timer(c->loop, c->slow.until);
+    net_timer_set_by(c->loop->net, &c->loop->slow_timer, c->slow.until);
 }
 
 static void on_timer(void *arg, usec_t now)
@@ -84,7 +78,7 @@ void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
     c->is_slowed = true;
     c->slow.key = key;
     c->slow.until = usec_add(net_loop_now(l->net), span);
-    arm_timer(l, c->slow.until);
+    net_timer_set_by(l->net, &l->slow_timer, c->slow.until);
     net_stream_pause(c->stream);
     broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
 }

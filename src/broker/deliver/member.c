@@ -95,8 +95,7 @@ static bool member_eq(const void *item, const void *key)
 static void timer_arm(struct broker_loop *l, usec_t span)
 {
     usec_t at = usec_add(broker_loop_now(l), span);
-    if (!net_timer_is_set(&l->deliver.members.timer) || at < l->deliver.members.timer.node.at)
-        net_timer_set(l->net, &l->deliver.members.timer, at);
+    net_timer_set_by(l->net, &l->deliver.members.timer, at);
 }
 
 static void retry_later(struct broker_member *m)
@@ -137,7 +136,8 @@ static void job_free(struct job *job)
 
 static void jobs_free(struct list *jobs)
 {
-    list_each(jobs, it) job_free(container_of(it, struct job, link));
+    list_each (jobs, it)
+        job_free(container_of(it, struct job, link));
 }
 
 static void job_take(struct broker_member *m, const struct stores_delivery *d)
@@ -593,7 +593,7 @@ static void claims_put(struct broker_member *m, struct buf *pinned)
 {
     for (struct job *job; (job = first_job(&m->to_claim)) != NULL;)
         job_move(job, &m->claimed);
-    list_each(&m->claimed, it)
+    list_each (&m->claimed, it)
         stores_group_put_pinned(pinned, container_of(it, struct job, link)->number);
 }
 

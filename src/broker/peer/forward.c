@@ -195,7 +195,9 @@ static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uin
 
 static bool has_batch_in_flight(const struct broker_forward *f)
 {
-    list_each(&f->sent, it) if (container_of(it, struct batch, link)->is_in_flight) return true;
+    list_each (&f->sent, it)
+        if (container_of(it, struct batch, link)->is_in_flight)
+            return true;
     return false;
 }
 
@@ -306,7 +308,8 @@ static void end_obsolete_messages(struct broker_forward *f)
 {
     struct batch *ended = mem_new(sizeof(*ended));
     list_init(&ended->link);
-    list_each(&f->sent, it) batch_drop_obsolete(container_of(it, struct batch, link), ended);
+    list_each (&f->sent, it)
+        batch_drop_obsolete(container_of(it, struct batch, link), ended);
     batch_end(ended, BROKER_E_DISCARDED);
 }
 

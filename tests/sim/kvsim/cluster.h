@@ -502,8 +502,7 @@ static void call_timeout(struct world_event *ev)
 /* Sends the missing copies of all hedged calls to the peer of this one, in order. */
 static void send_copies(struct sim_call *like)
 {
-    list_each(&like->from->calls, x)
-    {
+    list_each (&like->from->calls, x) {
         struct sim_call *c = container_of(x, struct sim_call, link);
         if (!c->hedge || !uuid_eq(&c->copy.peer, &like->copy.peer))
             continue;

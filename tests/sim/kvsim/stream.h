@@ -231,8 +231,7 @@ static void stream_process_soon(struct net_stream *s)
 
 static void streams_flush(struct net_loop *l)
 {
-    list_each(&l->written, x)
-    {
+    list_each (&l->written, x) {
         struct net_stream *s = container_of(x, struct net_stream, written);
         if (!s->is_open)
             continue; /* sent once it is connected */

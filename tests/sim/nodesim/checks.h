@@ -52,8 +52,7 @@ static void owners_check(struct world *w)
         const struct mqtt *m = w->node[i].app;
         if (!w->node[i].is_up)
             continue;
-        list_each(&m->broker->loop[0].conns, x)
-        {
+        list_each (&m->broker->loop[0].conns, x) {
             const struct broker_conn *conn = container_of(x, struct broker_conn, link);
             if (conn->is_open)
                 owners_add(w, &o, session_client_id(conn->session));
@@ -205,8 +204,7 @@ static void retained_check(struct workload *c)
 static void exchanges_check(struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
-        list_each(&w->node[i].kv->loop[0].replicas, x)
-        {
+        list_each (&w->node[i].kv->loop[0].replicas, x) {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             if (r->home->store->conf.ops != inbox_machine() || !r->is_ready)
                 continue;
@@ -297,8 +295,7 @@ static void expect_none(struct world *w, unsigned node, const char *what, uint64
 
 static bool has_group_queue(const struct sim_node *n)
 {
-    list_each(&n->kv->loop[0].replicas, x)
-    {
+    list_each (&n->kv->loop[0].replicas, x) {
         const struct kv_replica *r = container_of(x, struct kv_replica, link);
         const struct inbox_machine *m = r->machine;
         if (r->home->store->conf.ops == inbox_machine() && r->is_ready && !list_empty(&m->groups))
@@ -369,6 +366,6 @@ static void check_node_empty(struct world *w, unsigned i, bool keeps_tombstones)
     expect_none(w, i, "groups", st.groups);
     kv_stats_get(n->kv, &kv);
     expect_none(w, i, "pending proposals", kv.pending_count + kv.pending_bytes);
-    list_each(&n->kv->loop[0].replicas, x)
+    list_each (&n->kv->loop[0].replicas, x)
         check_replica_empty(w, i, container_of(x, struct kv_replica, link), keeps_tombstones);
 }

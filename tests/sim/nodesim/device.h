@@ -286,7 +286,7 @@ static bool conn_on_connack(struct device_conn *l, struct codec_mqtt_packet *p)
     if (m.reason != 0 || d->conn != l)
         return m.reason == 0;
     l->is_confirmed = true;
-    list_each(&d->conns, x) /* mute all older connections */
+    list_each (&d->conns, x) /* mute all older connections */
     {
         struct device_conn *older = container_of(x, struct device_conn, link);
         older->is_mute = older->is_mute || older != l;
@@ -469,8 +469,8 @@ static size_t conn_on_read(void *arg, struct net_stream *s, const uint8_t *p, si
         struct device *d = l->device;
         bool is_ok = r == 0 && conn_on_packet(l, &packet);
         bool is_alive = false; /* the callback may have ended it */
-        list_each(&d->conns, x) is_alive =
-            is_alive || container_of(x, struct device_conn, link) == l;
+        list_each (&d->conns, x)
+            is_alive = is_alive || container_of(x, struct device_conn, link) == l;
         if (is_alive && !is_ok)
             conn_abort(l);
         if (!is_alive || !is_ok)

@@ -40,8 +40,7 @@ struct failing {
 
 static const struct kv_replica *replica_find(const struct sim_node *n, uint64_t tag)
 {
-    list_each(&n->kv->loop[0].replicas, x)
-    {
+    list_each (&n->kv->loop[0].replicas, x) {
         const struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (r->tag == tag && !r->life.is_closed && r->is_ready)
             return r;
@@ -64,8 +63,9 @@ static bool is_replicated(const struct world *w, const struct kv_replica *r)
 static bool is_all_replicated(const struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
-        list_each(&w->node[i].kv->loop[0].replicas,
-                  x) if (!is_replicated(w, container_of(x, struct kv_replica, link))) return false;
+        list_each (&w->node[i].kv->loop[0].replicas, x)
+            if (!is_replicated(w, container_of(x, struct kv_replica, link)))
+                return false;
     return true;
 }
 

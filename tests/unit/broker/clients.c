@@ -32,8 +32,7 @@ static struct broker_conn *conn_find(unsigned id)
 {
     char name[] = {(char)('0' + id), 0};
     for (unsigned i = 0; i < 2; i++)
-        list_each(&fixture_broker->loop[i].conns, it)
-        {
+        list_each (&fixture_broker->loop[i].conns, it) {
             struct broker_conn *c = container_of(it, struct broker_conn, link);
             if (c->is_open && str_eq(session_client_id(c->session), str_of(name)))
                 return c;

@@ -328,8 +328,7 @@ static void on_split(void *arg, const struct kv_reply *r)
 static struct kv_replica *inbox_replica_find(struct str key)
 {
     for (unsigned i = 0; i < 2; i++)
-        list_each(&tables.kv->loop[i].replicas, x)
-        {
+        list_each (&tables.kv->loop[i].replicas, x) {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             if (r->home->store == stores->store[STORES_TABLE_INBOX] &&
                 str_eq(r->range.bounds.start, key))
