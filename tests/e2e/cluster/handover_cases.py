@@ -74,7 +74,8 @@ def assert_none_missed(nodes, action):
 def last_range(nodes):
     """The range with the highest keys, as soon as it has a leader."""
     def led():
-        r = next(r for r in api_get(nodes[0].api, "/store/ranges", **STORE) if r["boundary"]["endKey"] is None)
+        ranges = api_get(nodes[0].api, "/store/ranges", **STORE)  # right after a split, the new range may be missing
+        r = next((r for r in ranges if r["boundary"]["endKey"] is None), {})
         assert "leader" in r
         return r
     return retry(led)
