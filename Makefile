@@ -1,7 +1,7 @@
 # Bilrost.  `make help` is the index; the layers of the code are in src/LAYERS.
 # This file builds the programs; mk/ has the tests, the benchmarks and the installation.
-# The version is that of the newest entry in debian/changelog.
-VERSION := $(shell sed -n '1s/^[^(]*(\([^)]*\)).*/\1/p' debian/changelog)
+VERSION := $(shell scripts/package/version)
+COMMIT  := $(shell scripts/package/version commit)
 ABI     := $(shell sed -n 's/^.define BILROST_PLUGIN_ABI //p' include/bilrost/plugin.h)
 CC      ?= cc
 CXX     ?= c++
@@ -19,7 +19,9 @@ CXXWARN := -Wall -Wextra $(WERROR) -Wshadow
 LOW_OPT := $(if $(findstring clang,$(CC)),,-Wno-format-truncation -Wno-maybe-uninitialized)
 SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED \
            -g1 $(LOW_OPT))
-HARDEN  := $(if $(SAN),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2) -fstack-protector-strong -fPIE
+# A distribution may ask for a higher level.
+FORTIFY := $(if $(SAN)$(findstring _FORTIFY_SOURCE,$(CFLAGS)),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+HARDEN  := $(FORTIFY) -fstack-protector-strong -fPIE
 # On x86, gcc clears a struct of 100 bytes with `rep stos`, which is slow to start: 5 % of the time of a QoS 0 publish.
 TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 # Lists link items of different types. With strict aliasing, -flto and a profile, gcc 12 dropped the second read of a
@@ -28,13 +30,12 @@ COMMON   = $(OPT) -fno-strict-aliasing -g -pthread -D_GNU_SOURCE -include src/ba
 override CFLAGS   += -std=c11 $(COMMON) $(TUNE) $(WARN)
 override CXXFLAGS += -std=c++17 $(COMMON) $(CXXWARN)
 override LDFLAGS  += -pthread -pie -Wl,-z,relro,-z,now $(SANFLAG)
+# Debian keeps the headers of libpq in a directory of their own.
+PQ_CFLAGS := $(patsubst -I%,-isystem %,$(shell pkg-config --cflags-only-I libpq 2>/dev/null))
+$(B)/connect/postgresql.o: override CFLAGS += $(PQ_CFLAGS)
 
 # V=1 shows each command.
 Q := $(if $(V),,@)
-# Files that contain the version, and are compiled again when it changes.
-VERSIONED := $(B)/node/main.o $(B)/ctl/main.o $(B)/bench/conf.o
-$(VERSIONED): debian/changelog
-$(VERSIONED): override CFLAGS += -DBILROST_VERSION='"$(VERSION)"'
 
 CORES := $(shell nproc)
 MODULES := $(shell awk '/^[0-9]/{print $$2}' src/LAYERS)
@@ -47,13 +48,15 @@ LIBS   = $(MODULES:%=$(B)/lib%.a)
 # The link options of each external library; the module that may use it is in src/LAYERS.
 SYSLIBS_base    :=
 SYSLIBS_codec   := -ljansson
-SYSLIBS_net     := -levent_core -levent_extra -lssl -lcrypto -lwslay -lresolv
+SYSLIBS_net     := -levent_core -levent_extra -lssl -lcrypto -lresolv
 SYSLIBS_crypto  := -lcrypto -lsodium
 SYSLIBS_http    := -levent_openssl -Wl,--as-needed -lcurl -Wl,--no-as-needed
-SYSLIBS_engine  := -lleveldb -lstdc++
+LEVELDB_LIBS    ?= -lleveldb
+SYSLIBS_engine  := $(LEVELDB_LIBS) -lstdc++
 SYSLIBS_ctl     := -lzstd
+SYSLIBS_connect := -lpq -lrdkafka
 SYSLIBS_node    := -lconfig -lsystemd
-SYSLIBS := $(foreach r,$(MODULES),$(SYSLIBS_$(r))) -lm
+SYSLIBS := $(foreach r,$(filter-out connect,$(MODULES)),$(SYSLIBS_$(r))) -lm
 
 MAKEFLAGS += --no-builtin-rules
 .DEFAULT_GOAL := all
@@ -83,23 +86,31 @@ define module
 $(eval $(call directory,$(1),$(1),build/include/$(1),$$(call link_module_itself,$(1))))
 $(foreach p,$(call parts,$(1)),$(eval $(call directory,$(1),$(1)/$(p),build/include/$(1).$(p),$$(call link_parts,$(1),$(p)))))
 $(B)/lib$(1).a: $(call objects,$(1))
-	@mkdir -p $$(@D) && rm -f $$@ && ar qcs $$@ $$^
+	@mkdir -p $$(@D) && rm -f $$@ && $(AR) qcs $$@ $$^
 endef
 $(foreach r,$(MODULES),$(eval $(call module,$(r))))
 
-# Programs: bilrostd = node, bilrostctl = ctl, bilrost-bench = bench.
-PROGS := $(B)/bilrostd $(B)/bilrostctl $(B)/bilrost-bench
+# Programs: bilrostd = node, bilrostctl = ctl, bilrost-connect = connect, bilrost-bench = bench.
+PROGS := $(B)/bilrostd $(B)/bilrostctl $(B)/bilrost-connect $(B)/bilrost-bench
 # A module and all that it may use, also through others.
 reach = $(shell tac src/LAYERS | awk '/^[0-9]/&&($$2=="$(1)"||$$2 in used){print $$2; for(i=4;i<=NF;i++)used[$$i]}' | tac)
 link_module = -Wl,--start-group $(foreach r,$(call reach,$(1)),$(B)/lib$(r).a) -Wl,--end-group \
             $(foreach r,$(call reach,$(1)),$(SYSLIBS_$(r))) -lm
 JEMALLOC := $(if $(SAN),,-ljemalloc)
-$(B)/bilrostd: $(LIBS)
-	$(CXX) $(LDFLAGS) -o $@ $(call link_module,node) $(JEMALLOC)
-$(B)/bilrostctl: $(LIBS)
-	$(CC) $(LDFLAGS) -o $@ $(call link_module,ctl)
-$(B)/bilrost-bench: $(LIBS)
-	$(CC) $(LDFLAGS) -o $@ $(call link_module,bench)
+# Only this object changes with each commit. It replaces base/version.o of the library.
+VERSION_FLAGS := -DBILROST_VERSION=\"$(VERSION)\" -DBILROST_COMMIT=\"$(COMMIT)\"
+$(B)/version.txt: $(if $(filter-out $(file <$(B)/version.txt),$(VERSION) $(COMMIT)),FORCE)
+	@mkdir -p $(@D) && echo '$(VERSION) $(COMMIT)' >$@
+$(B)/version.o: src/base/version.c src/base/version.h $(B)/version.txt | build/include/base/.made
+	$(Q)$(CC) $(CFLAGS) $(VERSION_FLAGS) -Ibuild/include/base -c $< -o $@
+$(B)/bilrostd: $(B)/version.o $(LIBS)
+	$(CXX) $(LDFLAGS) -o $@ $< $(call link_module,node) $(JEMALLOC)
+$(B)/bilrostctl: $(B)/version.o $(LIBS)
+	$(CC) $(LDFLAGS) -o $@ $< $(call link_module,ctl)
+$(B)/bilrost-connect: $(B)/version.o $(LIBS)
+	$(CC) $(LDFLAGS) -o $@ $< $(call link_module,connect)
+$(B)/bilrost-bench: $(B)/version.o $(LIBS)
+	$(CC) $(LDFLAGS) -o $@ $< $(call link_module,bench)
 
 all: $(LIBS) $(PROGS) ## build the libraries of all modules and the programs into build/
 libs: $(LIBS)
@@ -109,5 +120,5 @@ clean: ## remove build/
 	rm -rf build
 .PHONY: all libs help clean
 
-include mk/tests.mk mk/canary.mk mk/lint.mk mk/bench.mk mk/install.mk
+include mk/tests.mk mk/canary.mk mk/lint.mk mk/bench.mk mk/install.mk mk/container.mk
 -include $(wildcard $(addsuffix .d,$(basename $(foreach r,$(MODULES),$(call objects,$(r))))))

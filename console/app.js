@@ -7,8 +7,9 @@
 //
 // route: {page, path, query}.  #/clients/a%2Fb?filter=x gives page 'clients', path ['a/b'] and query {filter: 'x'}.
 // context: {
-//   session            {name, role, env, version, node}
+//   session            {name, role, env, version, commit, node}
 //   tenant             the chosen tenant
+//   learnTenants(list) updates the choice of tenants from the list of /tenants, or asks the node for it
 //   may(role)          whether the operator has this role: 'read', 'operate' or 'admin'
 //   refresh(s, load)   calls the async function load now and every s seconds while the page is visible, and shows its
 //                      errors; ends with the page.  Returns a function that calls load at once.
@@ -20,30 +21,32 @@ import {consoleOf} from './nodes.js';
 import {button, el, fill, learnMembers, nodeText, toast} from './ui.js';
 
 const pages = [
-    ['overview', 'Overview'],
-    ['clients', 'Clients'],
-    ['topics', 'Topics'],
-    ['cluster', 'Cluster'],
-    ['users', 'Users'],
-    ['tenants', 'Tenants'],
+    [ 'overview', 'Overview' ],
+    [ 'clients', 'Clients' ],
+    [ 'topics', 'Topics' ],
+    [ 'queues', 'Queues' ],
+    [ 'cluster', 'Cluster' ],
+    [ 'users', 'Users' ],
+    [ 'tenants', 'Tenants' ],
 ];
-const roles = ['read', 'operate', 'admin'];
+const roles = [ 'read', 'operate', 'admin' ];
 
-let session,
-    tenant = 'default',
-    endPage = () => {},
-    shown = 0;
+let session, tenant = 'default', endPage = () => {}, shown = 0;
 
 // ---- routes
 
-function link(page, path = [], query = {}) {
-    const search = new URLSearchParams(
-        Object.entries(query).filter(([, v]) => v !== undefined && v !== null && v !== ''),
-    ).toString();
+function link(page, path = [], query = {})
+{
+    const search =
+        new URLSearchParams(
+            Object.entries(query).filter(([, v ]) => v !== undefined && v !== null && v !== ''),
+            )
+            .toString();
     return `#/${[page, ...path].map(encodeURIComponent).join('/')}${search ? `?${search}` : ''}`;
 }
 
-function routeOf(hash) {
+function routeOf(hash)
+{
     const [path, search = ''] = hash.replace(/^#\/?/, '').split(/\?(.*)/s);
     const parts = path.split('/').map((part) => {
         try {
@@ -52,20 +55,26 @@ function routeOf(hash) {
             return part;
         }
     });
-    return {page: parts[0] || 'overview', path: parts.slice(1), query: Object.fromEntries(new URLSearchParams(search))};
+    return {
+        page : parts[0] || 'overview',
+        path : parts.slice(1),
+        query : Object.fromEntries(new URLSearchParams(search))
+    };
 }
 
 // ---- refresh
 
-function refresher(banner) {
+function refresher(banner)
+{
     const jobs = new Set();
-    function add(seconds, load) {
+    function add(seconds, load)
+    {
         let timer,
-            running = false,
-            again = false,
-            ended = false,
-            pause = Math.min(seconds, 2); // rates need a second answer: do not let the operator wait for it
-        async function run() {
+            running = false, again = false, ended = false,
+            pause = Math.min(seconds,
+                             2); // rates need a second answer: do not let the operator wait for it
+        async function run()
+        {
             clearTimeout(timer);
             if (running) {
                 again = true;
@@ -74,12 +83,15 @@ function refresher(banner) {
             running = true;
             try {
                 await load();
-                if (!ended) banner(null);
+                if (!ended)
+                    banner(null);
             } catch (e) {
-                if (!ended && e.name !== 'AbortError') banner(e);
+                if (!ended && e.name !== 'AbortError')
+                    banner(e);
             }
             running = false;
-            if (ended) return;
+            if (ended)
+                return;
             if (again) {
                 again = false;
                 run();
@@ -90,8 +102,8 @@ function refresher(banner) {
         }
         const job = {
             run,
-            pause: () => clearTimeout(timer),
-            end: () => {
+            pause : () => clearTimeout(timer),
+            end : () => {
                 ended = true;
                 clearTimeout(timer);
             },
@@ -104,7 +116,7 @@ function refresher(banner) {
     document.addEventListener('visibilitychange', wake);
     return {
         add,
-        end: () => {
+        end : () => {
             document.removeEventListener('visibilitychange', wake);
             jobs.forEach((job) => job.end());
         },
@@ -113,29 +125,26 @@ function refresher(banner) {
 
 // ---- the frame
 
-let main,
-    banner,
-    nav,
-    tenantChoice,
-    tenantCount = 1,
-    members = [];
+let main, banner, nav, tenantChoice, tenantCount = 1, members = [];
 
 // error: null when all is well again.  The consoles of other nodes go on when this node does not answer.
-function showBanner(error) {
+function showBanner(error)
+{
     banner.hidden = !error;
-    const others = error?.status === 0 ? members.filter((m) => m.id !== session.node && consoleOf(m)) : [];
+    const others =
+        error?.status === 0 ? members.filter((m) => m.id !== session.node && consoleOf(m)) : [];
     fill(
         banner,
         error?.message,
         others.length > 0 && ' The consoles of the other nodes: ',
-        others.map((m) => [
-            el('a', {href: consoleOf(m)}, nodeText(m.id)),
-            ' ',
-        ]),
+        others.map((m) => [el('a', {href : consoleOf(m)}, nodeText(m.id)),
+                           ' ',
+    ]),
     );
 }
 
-async function signOut() {
+async function signOut()
+{
     try {
         await api('DELETE', '/console/session');
     } catch (e) {
@@ -144,101 +153,111 @@ async function signOut() {
     location.reload();
 }
 
-function setTenant(name) {
+function setTenant(name)
+{
     tenant = name;
     localStorage.setItem('tenant', name);
     showRoute();
 }
 
-async function loadMembers() {
+async function loadMembers()
+{
     members = (await api('GET', '/cluster')).nodes;
     learnMembers(members);
     const own = document.getElementById('own-node');
-    if (own && session) own.textContent = nodeText(session.node);
+    if (own && session)
+        own.textContent = nodeText(session.node);
 }
 
 // Overview, Cluster and Tenants show the same for each tenant.
-function showTenantChoice() {
+function showTenantChoice()
+{
     const {page} = routeOf(location.hash);
-    tenantChoice.parentElement.hidden = tenantCount < 2 || !['clients', 'topics', 'users'].includes(page);
+    tenantChoice.parentElement.hidden =
+        tenantCount < 2 || !['clients', 'topics', 'queues', 'users'].includes(page);
 }
 
-async function loadTenants() {
-    const names = (await api('GET', '/tenants')).tenants.map((t) => t.tenantId);
-    if (!names.includes(tenant)) tenant = 'default';
+async function loadTenants(known)
+{
+    const names = (known ?? (await api('GET', '/tenants')).tenants).map((t) => t.tenantId);
+    if (!names.includes(tenant))
+        tenant = 'default';
     fill(
         tenantChoice,
-        names.map((name) => el('option', {value: name, selected: name === tenant}, name)),
+        names.map((name) => el('option', {value : name, selected : name === tenant}, name)),
     );
     tenantCount = names.length;
     showTenantChoice();
 }
 
-function showFrame() {
-    main = el('main', {id: 'main', tabindex: '-1'});
-    banner = el('div', {class: 'banner', role: 'alert', hidden: true});
+function showFrame()
+{
+    main = el('main', {id : 'main', tabindex : '-1'});
+    banner = el('div', {class : 'banner', role : 'alert', hidden : true});
     nav = el(
         'nav',
-        {'aria-label': 'Pages'},
-        pages.map(([page, title]) => el('a', {href: link(page), 'data-page': page}, title)),
+        {'aria-label' : 'Pages'},
+        pages.map(([ page, title ]) => el('a', {href : link(page), 'data-page' : page}, title)),
     );
-    tenantChoice = el('select', {onchange: () => setTenant(tenantChoice.value)});
+    tenantChoice = el('select', {onchange : () => setTenant(tenantChoice.value)});
     document.body.replaceChildren(
         el(
             'a',
             {
-                class: 'skip',
-                href: '#main',
-                onclick: (e) => {
+                class : 'skip',
+                href : '#main',
+                onclick : (e) => {
                     e.preventDefault();
                     main.focus();
                 },
             },
             'Skip to the content',
-        ),
+            ),
         el(
             'header',
             null,
             el(
                 'a',
-                {class: 'brand', href: link('overview')},
-                el('img', {src: 'icon.svg', alt: '', width: 28, height: 28}),
+                {class : 'brand', href : link('overview')},
+                el('img', {src : 'icon.svg', alt : '', width : 28, height : 28}),
                 'Bilrost',
-                session.env && el('span', {class: 'env'}, session.env),
-            ),
-            el('label', {class: 'tenant', hidden: true}, el('span', null, 'Tenant'), tenantChoice),
+                session.env && el('span', {class : 'env'}, session.env),
+                ),
+            el('label', {class : 'tenant', hidden : true}, el('span', null, 'Tenant'),
+               tenantChoice),
             el(
                 'span',
-                {class: 'who', title: `role: ${session.role}`},
+                {class : 'who', title : `role: ${session.role}`},
                 session.name === 'token' ? `token (${session.role})` : session.name,
+                ),
+            button('Sign out', signOut, {class : 'quiet'}),
             ),
-            button('Sign out', signOut, {class: 'quiet'}),
-        ),
         nav,
         el(
             'div',
-            {class: 'content'},
+            {class : 'content'},
             banner,
             main,
             el(
                 'footer',
-                {class: 'dim'},
-                `Bilrost ${session.version}, node `,
-                el('code', {id: 'own-node'}, nodeText(session.node)),
+                {class : 'dim'},
+                `Bilrost ${session.version} (commit ${session.commit}), node `,
+                el('code', {id : 'own-node'}, nodeText(session.node)),
                 ` at ${location.host}`,
+                ),
             ),
-        ),
     );
     loadTenants().catch((e) => toast(e.message, 'bad'));
 }
 
-async function showRoute() {
-    const route = routeOf(location.hash),
-        mine = ++shown;
-    const known = pages.find(([page]) => page === route.page);
+async function showRoute()
+{
+    const route = routeOf(location.hash), mine = ++shown;
+    const known = pages.find(([ page ]) => page === route.page);
     endPage();
     endPage = () => {};
-    for (const a of nav.children) a.toggleAttribute('aria-current', a.dataset.page === route.page);
+    for (const a of nav.children)
+        a.toggleAttribute('aria-current', a.dataset.page === route.page);
     showBanner(null);
     showTenantChoice();
     const named = loadMembers().catch(() => {}); // the page shows the error
@@ -249,7 +268,8 @@ async function showRoute() {
     let page;
     try {
         page = await import(`./pages/${route.page}.js`);
-        if (!members.length) await named;
+        if (!members.length)
+            await named;
     } catch {
         // A browser does not repeat a failed import until the document is loaded again.
         main.replaceChildren(
@@ -262,19 +282,17 @@ async function showRoute() {
     if (mine !== shown)
         // another page was chosen meanwhile
         return;
-    const jobs = refresher(showBanner),
-        root = el('div', {class: `page ${route.page}`});
+    const jobs = refresher(showBanner), root = el('div', {class : `page ${route.page}`});
     document.title = `${page.title} – ${session.env || 'Bilrost'}`;
     main.replaceChildren(el('h1', null, page.title), root);
     const end = page.show(root, route, {
         session,
         tenant,
         link,
-        may: (role) => roles.indexOf(role) <= roles.indexOf(session.role),
-        refresh: jobs.add,
-        go: (...to) => {
-            location.hash = link(...to);
-        },
+        learnTenants : (list) => loadTenants(list).catch((e) => toast(e.message, 'bad')),
+        may : (role) => roles.indexOf(role) <= roles.indexOf(session.role),
+        refresh : jobs.add,
+        go : (...to) => { location.hash = link(...to); },
     });
     endPage = () => {
         jobs.end();
@@ -284,16 +302,21 @@ async function showRoute() {
 
 // ---- sign-in
 
-function showSignIn(why) {
+function showSignIn(why)
+{
     endPage();
     endPage = () => {};
     session = null;
-    const say = el('p', {class: 'error', role: 'alert'}, why ?? '');
-    const user = el('input', {name: 'user', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false'});
-    const password = el('input', {name: 'password', type: 'password', autocomplete: 'current-password'});
-    const token = el('input', {name: 'token', type: 'password', autocomplete: 'off'});
-    const submit = el('button', {class: 'primary'}, 'Sign in');
-    async function signIn(e) {
+    const say = el('p', {class : 'error', role : 'alert'}, why ?? '');
+    const user = el(
+        'input',
+        {name : 'user', autocomplete : 'username', autocapitalize : 'none', spellcheck : 'false'});
+    const password =
+        el('input', {name : 'password', type : 'password', autocomplete : 'current-password'});
+    const token = el('input', {name : 'token', type : 'password', autocomplete : 'off'});
+    const submit = el('button', {class : 'primary'}, 'Sign in');
+    async function signIn(e)
+    {
         e.preventDefault();
         submit.disabled = true;
         try {
@@ -301,7 +324,8 @@ function showSignIn(why) {
                 'POST',
                 '/console/session',
                 null,
-                token.value ? {token: token.value.trim()} : {user: user.value, password: password.value},
+                token.value ? {token : token.value.trim()}
+                            : {user : user.value, password : password.value},
             );
             start();
         } catch (error) {
@@ -313,8 +337,9 @@ function showSignIn(why) {
     document.body.replaceChildren(
         el(
             'form',
-            {class: 'sign-in card', onsubmit: signIn},
-            el('h1', null, el('img', {src: 'icon.svg', alt: '', width: 36, height: 36}), 'Bilrost'),
+            {class : 'sign-in card', onsubmit : signIn},
+            el('h1', null, el('img', {src : 'icon.svg', alt : '', width : 36, height : 36}),
+               'Bilrost'),
             say,
             el('label', null, 'Name', user),
             el('label', null, 'Password', password),
@@ -323,38 +348,44 @@ function showSignIn(why) {
                 null,
                 el('summary', null, 'Use a token instead'),
                 el('label', null, 'Token', token),
-                el('p', {class: 'dim'}, 'One of the tokens of apiServerConfig.tokenFile.'),
-            ),
+                el('p', {class : 'dim'}, 'One of the tokens of apiServerConfig.tokenFile.'),
+                ),
             submit,
             el(
                 'details',
-                {class: 'dim'},
+                {class : 'dim'},
                 el('summary', null, 'How do I get a name?'),
                 el('p', null, 'On a host of the cluster, as root:'),
                 el('pre', null, 'bilrostctl user add ann\nbilrostctl user operator ann admin'),
+                ),
             ),
-        ),
     );
     user.focus();
 }
 
-function start() {
+function start()
+{
     tenant = localStorage.getItem('tenant') || 'default';
     showFrame();
     showRoute();
 }
 
 whenSignedOut(() => {
-    if (session) showSignIn('You have been signed out.');
+    if (session)
+        showSignIn('You have been signed out.');
 });
 window.addEventListener('hashchange', () => {
-    if (session) showRoute();
+    if (session)
+        showRoute();
 });
-api('GET', '/console/session').then(
-    (s) => {
-        session = s;
-        if (s.role) start();
-        else showSignIn();
-    },
-    (e) => showSignIn(e.message),
-);
+api('GET', '/console/session')
+    .then(
+        (s) => {
+            session = s;
+            if (s.role)
+                start();
+            else
+                showSignIn();
+        },
+        (e) => showSignIn(e.message),
+    );

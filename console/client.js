@@ -24,91 +24,95 @@ import {
     time,
 } from './ui.js';
 
-export function stateOf(s) {
-    if (!s.online) return badge('idle', 'away', 'A stored session: it keeps messages until the client returns.');
-    return s.stalled
-        ? badge('warn', 'slow', 'The client does not take its messages fast enough.')
-        : badge('good', 'connected');
+export function stateOf(s)
+{
+    if (!s.online)
+        return badge('idle', 'away',
+                     'A stored session: it keeps messages until the client returns.');
+    return s.stalled ? badge('warn', 'slow', 'The client does not take its messages fast enough.')
+                     : badge('good', 'connected');
 }
 
 // Messages that wait for a client: in its stored session and on its connection.
 export const queueOf = (s) => (s.inbox ? s.inbox.queued + s.inbox.queuedQos0 : s.queued) ?? 0;
 
 // Rates between two looks at the counters of a connection.
-function rates() {
+function rates()
+{
     let before;
     return (s) => {
         const now = {
-            at: performance.now(),
-            session: s.connectedAt,
-            published: s.published,
-            delivered: s.delivered,
-            receivedBytes: s.receivedBytes,
-            sentBytes: s.sentBytes,
+            at : performance.now(),
+            session : s.connectedAt,
+            published : s.published,
+            delivered : s.delivered,
+            receivedBytes : s.receivedBytes,
+            sentBytes : s.sentBytes,
         };
         const old = before?.session === now.session ? before : undefined;
         before = now;
-        return (key, format = rate) => (old ? `${format((now[key] - old[key]) / ((now.at - old.at) / 1000))}/s` : '…');
+        return (key, format = rate) =>
+                   (old ? `${format((now[key] - old[key]) / ((now.at - old.at) / 1000))}/s` : '…');
     };
 }
 
-function connectionFacts(s) {
+function connectionFacts(s)
+{
     return facts([
-        ['User', s.userId ? name(s.userId) : el('span', {class: 'dim'}, 'none')],
-        ['Address', s.address],
-        ['Node', el('span', null, nodeName(s.node), ` ${s.listener}`)],
-        ['Connected', ago(s.connectedAt)],
-        ['Protocol', `MQTT ${s.protocol}`],
-        ['Keep alive', s.keepAliveSeconds ? duration(s.keepAliveSeconds) : 'off'],
-        ['Memory', bytes(s.memoryBytes)],
+        [ 'User', s.userId ? name(s.userId) : el('span', {class : 'dim'}, 'none') ],
+        [ 'Address', s.address ],
+        [ 'Node', el('span', null, nodeName(s.node), ` ${s.listener}`) ],
+        [ 'Connected', ago(s.connectedAt) ],
+        [ 'Protocol', `MQTT ${s.protocol}` ],
+        [ 'Keep alive', s.keepAliveSeconds ? duration(s.keepAliveSeconds) : 'off' ],
+        [ 'Memory', bytes(s.memoryBytes) ],
     ]);
 }
 
-function messageFacts(s, per) {
+function messageFacts(s, per)
+{
     return facts([
-        ['From the client', `${per('published')} · ${number(s.published)} in all`],
-        ['To the client', `${per('delivered')} · ${number(s.delivered)} in all`],
-        ['Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}`],
-        ['Not acknowledged', number(s.inflight)],
+        [ 'From the client', `${per('published')} · ${number(s.published)} in all` ],
+        [ 'To the client', `${per('delivered')} · ${number(s.delivered)} in all` ],
+        [ 'Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}` ],
+        [ 'Not acknowledged', number(s.inflight) ],
     ]);
 }
 
-function queueFacts(s, inbox, drops) {
-    const waiting = queueOf(s),
-        oldest = inbox?.oldestAt ?? s.oldestAt,
-        limit = s.inbox?.limit;
+function queueFacts(s, inbox, drops)
+{
+    const waiting = queueOf(s), oldest = inbox?.oldestAt ?? s.oldestAt, limit = s.inbox?.limit;
     return facts([
         [
             'Waiting',
             el(
                 'span',
-                {class: limit > 0 && waiting >= limit ? 'error' : null},
+                {class : limit > 0 && waiting >= limit ? 'error' : null},
                 number(waiting),
                 limit > 0 && ` of ${number(limit)}`,
-            ),
+                ),
         ],
-        ['Oldest', waiting && oldest ? ago(oldest) : null],
-        ['Bytes', s.inbox && bytes(s.inbox.queuedBytes)],
-        ['Dropped', droppedText(drops, s.inbox?.dropped, s.dropped)],
-        ['Session since', s.inbox && ago(s.inbox.createdAt)],
-        ['User', !s.online && inbox?.userId ? name(inbox.userId) : null],
-        ['Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt)],
+        [ 'Oldest', waiting && oldest ? ago(oldest) : null ],
+        [ 'Bytes', s.inbox && bytes(s.inbox.queuedBytes) ],
+        [ 'Dropped', droppedText(drops, s.inbox?.dropped, s.dropped) ],
+        [ 'Session since', s.inbox && ago(s.inbox.createdAt) ],
+        [ 'User', !s.online && inbox?.userId ? name(inbox.userId) : null ],
+        [ 'Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt) ],
         [
             'Expires',
             s.inbox &&
-                (s.inbox.expirySeconds >= 4294967295
-                    ? 'never'
-                    : s.inbox.detachedAt
-                      ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
-                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
+                (s.inbox.expirySeconds >= 4294967295 ? 'never'
+                 : s.inbox.detachedAt ? time(s.inbox.detachedAt + s.inbox.expirySeconds * 1000)
+                                      : `${duration(s.inbox.expirySeconds)} after it leaves`),
         ],
-        ['Will', inbox?.will && name(inbox.will.topic)],
+        [ 'Will', inbox?.will && name(inbox.will.topic) ],
     ]);
 }
 
-function subscriptions(id, context, getSession) {
+function subscriptions(id, context, getSession)
+{
     let rows = [];
-    const tenant = {tenant_id: context.tenant, client_id: id};
+    const tenant = {tenant_id : context.tenant, client_id : id};
     const list = table({
         columns: [
             {title: 'Topic filter', value: (s) => name(s.topicFilter)},
@@ -158,44 +162,51 @@ function subscriptions(id, context, getSession) {
         }),
         empty: 'The client has no subscriptions.',
     });
-    async function load() {
+    async function load()
+    {
         rows = (await api('GET', '/subs', tenant)).subscriptions;
         await list.reload();
     }
     const reload = context.refresh(15, load);
-    const add = () =>
-        ask({
-            title: 'Subscribe for the client',
-            action: 'Subscribe',
-            text: 'The client gets these messages as if it had subscribed itself. Its access rules apply.',
-            fields: [
-                {name: 'filter', label: 'Topic filter', required: true, placeholder: 'plant/+/state'},
-                {
-                    name: 'qos',
-                    label: 'QoS',
-                    value: '1',
-                    options: [
-                        ['0', '0'],
-                        ['1', '1'],
-                        ['2', '2'],
-                    ],
-                },
-            ],
-            submit: async ({filter, qos}) => {
-                await api('PUT', '/sub', {...tenant, topic_filter: filter, sub_qos: qos});
-                reload();
+    const add = () => ask({
+        title : 'Subscribe for the client',
+        action : 'Subscribe',
+        text :
+            'The client gets these messages as if it had subscribed itself. Its access rules apply.',
+        fields : [
+            {
+                name : 'filter',
+                label : 'Topic filter',
+                required : true,
+                placeholder : 'plant/+/state'
             },
-        });
-    const more = context.may('operate') && button('Subscribe…', add, {class: 'subscribe'});
-    if (more) more.hidden = true;
+            {
+                name : 'qos',
+                label : 'QoS',
+                value : '1',
+                options : [
+                    [ '0', '0' ],
+                    [ '1', '1' ],
+                    [ '2', '2' ],
+                ],
+            },
+        ],
+        submit : async ({filter, qos}) => {
+            await api('PUT', '/sub', {...tenant, topic_filter : filter, sub_qos : qos});
+            reload();
+        },
+    });
+    const more = context.may('operate') && button('Subscribe…', add, {class : 'subscribe'});
+    if (more)
+        more.hidden = true;
     return {
-        element: el(
+        element : el(
             'section',
-            {class: 'card'},
-            el('div', {class: 'head'}, el('h2', null, 'Subscriptions'), more),
+            {class : 'card'},
+            el('div', {class : 'head'}, el('h2', null, 'Subscriptions'), more),
             list.element,
-        ),
-        show: async (s) => {
+            ),
+        show : async (s) => {
             if (more && more.hidden === Boolean(s?.online)) {
                 // connected or away since the last look
                 more.hidden = !s?.online;
@@ -205,53 +216,57 @@ function subscriptions(id, context, getSession) {
     };
 }
 
-function explanation(id, context) {
+function explanation(id, context)
+{
     const topic = el('input', {
-        placeholder: 'plant/hall/state',
-        'aria-label': 'Topic',
-        required: true,
-        autocapitalize: 'none',
-        spellcheck: 'false',
+        placeholder : 'plant/hall/state',
+        'aria-label' : 'Topic',
+        required : true,
+        autocapitalize : 'none',
+        spellcheck : 'false',
     });
-    const said = el('div', {role: 'status'});
+    const said = el('div', {role : 'status'});
     const kinds = {
-        now: ['good', 'yes'],
-        later: ['warn', 'later'],
-        maybe: ['warn', 'perhaps'],
-        no: ['bad', 'no'],
-        unknown: ['idle', 'unknown'],
+        now : [ 'good', 'yes' ],
+        later : [ 'warn', 'later' ],
+        maybe : [ 'warn', 'perhaps' ],
+        no : [ 'bad', 'no' ],
+        unknown : [ 'idle', 'unknown' ],
     };
-    async function explain(e) {
+    async function explain(e)
+    {
         e.preventDefault();
         try {
-            const x = await api('GET', '/explain', {tenant_id: context.tenant, client_id: id, topic: topic.value});
+            const x = await api('GET', '/explain',
+                                {tenant_id : context.tenant, client_id : id, topic : topic.value});
             const range = x.queue?.range;
             fill(
                 said,
-                el('p', null, badge(...(kinds[x.reaches] ?? ['idle', x.reaches])), ' ', x.why, '.'),
-                range &&
-                    el(
-                        'p',
-                        {class: 'dim'},
-                        'The range of its queue is led by ',
-                        nodeName(range.leader),
-                        ', with replicas on ',
-                        range.replicas.map((n, i) => [i > 0 && ', ', nodeName(n)]),
-                        '.',
-                    ),
+                el('p', null, badge(...(kinds[x.reaches] ?? [ 'idle', x.reaches ])), ' ', x.why,
+                   '.'),
+                range && el(
+                             'p',
+                             {class : 'dim'},
+                             'The range of its queue is led by ',
+                             nodeName(range.leader),
+                             ', with replicas on ',
+                             range.replicas.map((n, i) => [i > 0 && ', ', nodeName(n)]),
+                             '.',
+                             ),
             );
         } catch (error) {
-            fill(said, el('p', {class: 'error'}, error.message));
+            fill(said, el('p', {class : 'error'}, error.message));
         }
     }
     return card(
         'Does a message reach this client?',
-        el('form', {class: 'line', onsubmit: explain}, topic, el('button', null, 'Check')),
+        el('form', {class : 'line', onsubmit : explain}, topic, el('button', null, 'Check')),
         said,
     );
 }
 
-export function failures(context, client) {
+export function failures(context, client)
+{
     const list = table({
         columns: [
             {title: 'When', value: (f) => ago(f.at)},
@@ -288,65 +303,62 @@ export function failures(context, client) {
     return card('Recent errors', list.element);
 }
 
-function groupFacts(q, drops) {
+function groupFacts(q, drops)
+{
     return facts([
-        ['Waiting', number(q.queued)],
-        ['Oldest', q.oldestAt && ago(q.oldestAt)],
-        ['Connected members', number(q.members)],
-        ['Bytes', bytes(q.queuedBytes)],
-        ['Dropped', droppedText(drops, q.dropped)],
+        [ 'Waiting', number(q.queued) ],
+        [ 'Oldest', q.oldestAt && ago(q.oldestAt) ],
+        [ 'Connected members', number(q.members) ],
+        [ 'Bytes', bytes(q.queuedBytes) ],
+        [ 'Dropped', droppedText(drops, q.dropped) ],
     ]);
 }
 
-export function showClient(root, id, context, back) {
-    const tenant = {tenant_id: context.tenant, client_id: id},
-        state = el('span'),
-        actions = el('div', {class: 'bar'});
-    const connection = el('div'),
-        messages = el('div'),
-        queue = el('div');
+export function showClient(root, id, context, back)
+{
+    const tenant = {tenant_id : context.tenant, client_id : id}, state = el('span'),
+          actions = el('div', {class : 'bar'});
+    const connection = el('div'), messages = el('div'), queue = el('div');
     const cards = el(
         'div',
-        {class: 'grid', hidden: true},
+        {class : 'grid', hidden : true},
         card('Connection', connection),
         card('Messages', messages),
         card('Queue', queue),
     );
-    const nobody = el('div', {class: 'card', hidden: true}),
-        check = explanation(id, context),
-        errors = failures(context, id),
-        queued = queuedMessages(id, context, () => load());
+    const nobody = el('div', {class : 'card', hidden : true}), check = explanation(id, context),
+          errors = failures(context, id), queued = queuedMessages(id, context, () => load());
     let session, ban;
-    const subs = subscriptions(id, context, () => session),
-        sample = rates();
-    titleBar(root, actions, el('a', {href: back}, 'Clients'), ' / ', name(id, 160), ' ', state);
+    const subs = subscriptions(id, context, () => session), sample = rates();
+    titleBar(root, actions, el('a', {href : back}, 'Clients'), ' / ', name(id, 160), ' ', state);
     root.append(nobody, cards, queued.element, subs.element, check, errors);
 
-    const disconnect = () =>
-        act(
-            {
-                title: 'Disconnect this client?',
-                action: 'Disconnect',
-                text: 'Most clients connect again at once. Ban the client to keep it away.',
-            },
-            () => api('DELETE', '/kill', {...tenant, client_type: 'console'}),
-            'Disconnected the client.',
-            load,
-        );
-    const remove = () =>
-        act(
-            {
-                title: 'Delete this session?',
-                danger: true,
-                action: 'Delete',
-                text: `Its ${number(queueOf(session))} waiting messages and its subscriptions are lost. A connected client is disconnected.`,
-            },
-            () => api('DELETE', '/session/inbox', tenant),
-            'Deleted the session.',
-            load,
-        );
+    const disconnect = () => act(
+        {
+            title : 'Disconnect this client?',
+            action : 'Disconnect',
+            text : 'Most clients connect again at once. Ban the client to keep it away.',
+        },
+        () => api('DELETE', '/kill', {...tenant, client_type : 'console'}),
+        'Disconnected the client.',
+        load,
+    );
+    const remove = () => act(
+        {
+            title : 'Delete this session?',
+            danger : true,
+            action : 'Delete',
+            text : `Its ${
+                number(queueOf(
+                    session))} waiting messages and its subscriptions are lost. A connected client is disconnected.`,
+        },
+        () => api('DELETE', '/session/inbox', tenant),
+        'Deleted the session.',
+        load,
+    );
 
-    async function showGroup(group, drops) {
+    async function showGroup(group, drops)
+    {
         nobody.hidden = connection.parentElement.hidden = messages.parentElement.hidden = true;
         cards.hidden = false;
         fill(state, badge('idle', 'shared subscription'));
@@ -357,49 +369,58 @@ export function showClient(root, id, context, back) {
 
     const load = context.refresh(3, async () => {
         const {drops} = await api('GET', '/drops', tenant);
-        const group = isShared(id) ? await readQueue(context, id, {limit: 1}) : undefined;
+        const group = isShared(id) ? await readQueue(context, id, {limit : 1}) : undefined;
         subs.element.hidden = check.hidden = errors.hidden = group?.kind === 'shared';
-        if (group?.kind === 'shared') return showGroup(group, drops);
+        if (group?.kind === 'shared')
+            return showGroup(group, drops);
         // the identifier itself is the first one that begins with it
-        const found = (await api('GET', '/sessions', {tenant_id: context.tenant, prefix: id, limit: 1})).sessions[0];
+        const found =
+            (await api('GET', '/sessions', {tenant_id : context.tenant, prefix : id, limit : 1}))
+                .sessions[0];
         session = found?.clientId === id ? found : undefined;
         let inbox;
         if (session?.inbox)
             inbox = await api('GET', '/session/inbox', tenant).catch((e) => {
-                if (e.status !== 404) throw e;
+                if (e.status !== 404)
+                    throw e;
             });
-        const bans = (await api('GET', '/bans', {contains: id, limit: 100})).bans;
+        const bans = (await api('GET', '/bans', {contains : id, limit : 100})).bans;
         ban = bans.find((b) => b.kind === 'client' && b.name === id && b.tenant === context.tenant);
         nobody.hidden = Boolean(session);
         fill(
             nobody,
-            isShared(id)
-                ? 'This shared subscription has no queue.'
-                : 'This client is not connected and has no stored session.',
-            drops.length > 0 && facts([['Dropped', droppedText(drops)]]),
+            isShared(id) ? 'This shared subscription has no queue.'
+                         : 'This client is not connected and has no stored session.',
+            drops.length > 0 && facts([ [ 'Dropped', droppedText(drops) ] ]),
         );
         cards.hidden = !session;
         fill(
             state,
             session && stateOf(session),
-            session?.persistent && [' ', badge('idle', 'persistent')],
-            ban && [' ', badge('bad', 'banned', ban.why)],
+            session?.persistent && [ ' ', badge('idle', 'persistent') ],
+            ban && [ ' ', badge('bad', 'banned', ban.why) ],
         );
         fill(
             actions,
-            context.may('operate') && [
-                session?.online && button('Disconnect', disconnect),
-                ban
-                    ? button('End the ban', () => endBan(ban, load))
-                    : button('Ban…', () =>
-                          askBan(context, {client: id, user: session?.userId, address: session?.address}, load),
-                      ),
-            ],
-            context.may('admin') && session?.inbox && button('Delete the session…', remove, {class: 'warns'}),
+            context.may('operate') &&
+                [
+                    session?.online && button('Disconnect', disconnect),
+                    ban ? button('End the ban', () => endBan(ban, load))
+                        : button(
+                              'Ban…',
+                              () => askBan(
+                                  context,
+                                  {client : id, user : session?.userId, address : session?.address},
+                                  load),
+                              ),
+                ],
+            context.may('admin') && session?.inbox &&
+                button('Delete the session…', remove, {class : 'warns'}),
         );
         await subs.show(session);
         await queued.show(session?.inbox ? queueOf(session) : 0);
-        if (!session) return;
+        if (!session)
+            return;
         connection.parentElement.hidden = messages.parentElement.hidden = !session.online;
         if (session.online) {
             fill(connection, connectionFacts(session));

@@ -5,82 +5,83 @@ import {badge, bytes, el, fill, nodeName, nodeText, number} from './ui.js';
 
 const rowsMax = 100;
 
-export function showLive(root, route, context) {
+export function showLive(root, route, context)
+{
     const filter = el('input', {
-        value: route.query.live ?? '#',
-        'aria-label': 'Topic filter',
-        required: true,
-        autocapitalize: 'none',
-        spellcheck: 'false',
+        value : route.query.live ?? '#',
+        'aria-label' : 'Topic filter',
+        required : true,
+        autocapitalize : 'none',
+        spellcheck : 'false',
     });
-    const go = el('button', {class: 'primary'}, 'Watch'),
-        state = el('span', {class: 'dim', role: 'status'});
-    const rows = el('tbody'),
-        scroll = el(
-            'div',
-            {class: 'scroll limited', hidden: true},
-            el(
-                'table',
-                {class: 'live'},
-                el(
-                    'thead',
-                    null,
-                    el(
-                        'tr',
-                        null,
-                        el('th', {scope: 'col', class: 'wide'}, 'Time'),
-                        el('th', {scope: 'col'}, 'Topic'),
-                        el('th', {scope: 'col'}, 'Message'),
-                        el('th', {scope: 'col', class: 'wide'}, 'Client'),
-                        el('th', {scope: 'col', class: 'wide'}, 'Node'),
-                    ),
-                ),
-                rows,
-            ),
-        );
-    let ending,
-        waiting = [],
-        drawing,
-        seen = 0,
-        missed = 0;
+    const go = el('button', {class : 'primary'}, 'Watch'),
+          state = el('span', {class : 'dim', role : 'status'});
+    const rows = el('tbody'), scroll = el(
+                                  'div',
+                                  {class : 'scroll limited', hidden : true},
+                                  el(
+                                      'table',
+                                      {class : 'live'},
+                                      el(
+                                          'thead',
+                                          null,
+                                          el(
+                                              'tr',
+                                              null,
+                                              el('th', {scope : 'col', class : 'wide'}, 'Time'),
+                                              el('th', {scope : 'col'}, 'Topic'),
+                                              el('th', {scope : 'col'}, 'Message'),
+                                              el('th', {scope : 'col', class : 'wide'}, 'Client'),
+                                              el('th', {scope : 'col', class : 'wide'}, 'Node'),
+                                              ),
+                                          ),
+                                      rows,
+                                      ),
+                              );
+    let ending, waiting = [], drawing, seen = 0, missed = 0;
     const silent = new Set();
     root.append(
         el(
             'section',
-            {class: 'card'},
-            el('div', {class: 'head'}, el('h2', null, 'Live messages'), state),
-            el('form', {class: 'line', onsubmit: toggle}, filter, go),
+            {class : 'card'},
+            el('div', {class : 'head'}, el('h2', null, 'Live messages'), state),
+            el('form', {class : 'line', onsubmit : toggle}, filter, go),
             el(
                 'p',
-                {class: 'dim'},
-                `Shows the last ${rowsMax} messages that clients publish on a topic filter, on all nodes, also without subscribers.`,
-            ),
+                {class : 'dim'},
+                `Shows the last ${
+                    rowsMax} messages that clients publish on a topic filter, on all nodes, also without subscribers.`,
+                ),
             scroll,
-        ),
+            ),
     );
 
-    function row(m) {
-        const time = new Date(m.at).toLocaleTimeString('sv') + '.' + String(m.at % 1000).padStart(3, '0');
+    function row(m)
+    {
+        const time =
+            new Date(m.at).toLocaleTimeString('sv') + '.' + String(m.at % 1000).padStart(3, '0');
         const small = preview(m, 200),
-            more = el(
-                'button',
-                {
-                    type: 'button',
-                    class: 'payload-open',
-                    'aria-expanded': 'false',
-                    onclick: () => {
-                        const isOpen = more.getAttribute('aria-expanded') === 'true';
-                        more.setAttribute('aria-expanded', String(!isOpen));
-                        if (isOpen) more.nextSibling.remove();
-                        else more.after(payloadView(m));
-                    },
-                },
-                small,
-            );
+              more = el(
+                  'button',
+                  {
+                      type : 'button',
+                      class : 'payload-open',
+                      'aria-expanded' : 'false',
+                      onclick : () => {
+                          const isOpen = more.getAttribute('aria-expanded') === 'true';
+                          more.setAttribute('aria-expanded', String(!isOpen));
+                          if (isOpen)
+                              more.nextSibling.remove();
+                          else
+                              more.after(payloadView(m));
+                      },
+                  },
+                  small,
+              );
         return el(
             'tr',
             null,
-            el('td', {class: 'wide number'}, time),
+            el('td', {class : 'wide number'}, time),
             el('td', null, name(m.topic, 200)),
             el(
                 'td',
@@ -88,33 +89,38 @@ export function showLive(root, route, context) {
                 more,
                 el(
                     'div',
-                    {class: 'dim small'},
+                    {class : 'dim small'},
                     `QoS ${m.qos} · ${bytes(m.bytes)}`,
-                    m.retain && [' ', badge('idle', 'retained')],
+                    m.retain && [ ' ', badge('idle', 'retained') ],
+                    ),
                 ),
-            ),
             el(
                 'td',
-                {class: 'wide'},
-                m.clientId ? el('a', {href: context.link('clients', [m.clientId])}, name(m.clientId, 60)) : '–',
-            ),
-            el('td', {class: 'wide'}, nodeName(m.node)),
+                {class : 'wide'},
+                m.clientId ? el('a', {href : context.link('clients', [ m.clientId ])},
+                                name(m.clientId, 60))
+                           : '–',
+                ),
+            el('td', {class : 'wide'}, nodeName(m.node)),
         );
     }
-    function draw() {
+    function draw()
+    {
         drawing = undefined;
         rows.prepend(...waiting.splice(0).slice(-rowsMax).reverse().map(row));
-        while (rows.childElementCount > rowsMax) rows.lastChild.remove();
+        while (rows.childElementCount > rowsMax)
+            rows.lastChild.remove();
         scroll.hidden = !rows.childElementCount;
         fill(
             state,
             ending ? `${number(seen)} messages` : 'stopped',
             missed > 0 && `, ${number(missed)} more were too many to show`,
-            silent.size > 0 &&
-                el('span', {class: 'error'}, `, no answer from ${[...silent].map(nodeText).join(', ')}`),
+            silent.size > 0 && el('span', {class : 'error'},
+                                  `, no answer from ${[...silent].map(nodeText).join(', ')}`),
         );
     }
-    function onLine(line) {
+    function onLine(line)
+    {
         if (line.type === 'message') {
             seen++;
             waiting.push(line);
@@ -128,13 +134,15 @@ export function showLive(root, route, context) {
         }
         drawing ??= setTimeout(draw, 100);
     }
-    function stop() {
+    function stop()
+    {
         ending?.abort();
         ending = undefined;
         go.textContent = 'Watch';
         filter.disabled = false;
     }
-    async function toggle(e) {
+    async function toggle(e)
+    {
         e?.preventDefault();
         if (ending) {
             stop();
@@ -154,29 +162,30 @@ export function showLive(root, route, context) {
                 // the node ends each answer after an hour
                 await stream(
                     '/messages',
-                    {tenant_id: context.tenant, topic_filter: filter.value, seconds: 3600},
+                    {tenant_id : context.tenant, topic_filter : filter.value, seconds : 3600},
                     onLine,
                     mine.signal,
                 );
-                await new Promise((resolve) => {
-                    setTimeout(resolve, 1000);
-                });
+                await new Promise((resolve) => { setTimeout(resolve, 1000); });
             }
         } catch (error) {
-            if (ending !== mine) return;
+            if (ending !== mine)
+                return;
             stop();
             draw();
             fill(
                 state,
                 el(
                     'span',
-                    {class: 'error'},
-                    error.status === undefined ? 'The connection to the node broke.' : error.message,
-                ),
+                    {class : 'error'},
+                    error.status === undefined ? 'The connection to the node broke.'
+                                               : error.message,
+                    ),
             );
         }
     }
-    if (route.query.live) toggle();
+    if (route.query.live)
+        toggle();
     return () => {
         clearTimeout(drawing);
         stop();

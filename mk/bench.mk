@@ -7,16 +7,18 @@ bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, ope
 	$<
 bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
 	$<
-bench-memory: all ## resident memory of a node per connection, subscription, session and retained topic
-	@scripts/bench/memory
+bench-items: all $(B)/bench/floor ## memory and processor time per subscription, retained topic, connection and message, beside mosquitto and the targets
+	@scripts/bench/items
+bench-route-rows: $(B)/bench/route_rows ## the least processor time of a subscription: the index and LevelDB alone
+	@dir=$$(mktemp -d) && trap 'rm -r "$$dir"' EXIT && $< "$$dir"
+bench-growth: all ## processor time per publish with ten times the subscriptions, and ten times the stored sessions
+	@scripts/bench/items --growth
 bench-failover: all ## how long clients wait when one of three nodes is killed, hangs or is cut off (root)
 	@scripts/bench/failover
 bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
 	@scripts/bench/sites
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
 	@for b in $^; do $$b || exit 1; done
-bench-idle: all ## memory and processor time of 20000 idle connections
-	@scripts/bench/idle
 bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes (NODES=50: of fifty)
 	@scripts/bench/idle-cluster 60 $(or $(NODES),3)
 bench-logins: all $(B)/bench/login ## processor time of logins and access checks; users on three nodes
@@ -25,10 +27,16 @@ bench-burst: all ## what a node keeps after 2000000 queued messages were deliver
 	@scripts/bench/burst
 bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
 	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
+bench-connect: all ## messages per second of each connector on three nodes, and the bridge beside that of mosquitto
+	@tests/e2e/run -v -j 1 test_speed_of
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
+bench-fleet: all $(B)/bench/floor ## 5000 devices with one message per second each: one node and three nodes beside mosquitto
+	@scripts/bench/fleet
+bench-scaling: all ## processor time per message of the busiest node, with 1, 3, 6 and 9 nodes
+	@scripts/bench/scaling
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
 	@scripts/bench/versions $(TREE)
 
-.PHONY: bench-log bench-kv bench-tables bench-idle bench-idle-cluster bench-logins bench-burst bench-queue \
-  bench-peers bench-versions bench-memory bench-failover bench-sites
+.PHONY: bench-log bench-kv bench-tables bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
+  bench-peers bench-fleet bench-scaling bench-versions bench-items bench-route-rows bench-growth bench-failover bench-sites

@@ -11,9 +11,10 @@ FUZZ   := $(patsubst tests/fuzz/fuzz_%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 # Modules with threads, whose unit tests also run under ThreadSanitizer (make SAN=thread tsan); their deadlines: tests/lib/slow.h.
 THREADED := $(filter net http engine accounts cluster directory kv dist stores auth broker store_faults,$(notdir $(UNITS:.test=)))
 # Their tests need no module of a program, so these are not compiled for that sanitizer.
-unit_libs = $(filter-out $(if $(filter $(1),$(THREADED)),$(patsubst %,$(B)/lib%.a,api node ctl bench)),$(LIBS))
+unit_libs = $(filter-out $(if $(filter $(1),$(THREADED)),$(patsubst %,$(B)/lib%.a,api node ctl bench connect)),$(LIBS))
 # gold needs half the time for a test program.
 FAST_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
+CHECK_LIBS := -lcheck -lsubunit -lrt
 ALLLIBS = $(FAST_LINKER) -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(SYSLIBS)
 $(B)/t/%.o: tests/%.c
 	@mkdir -p $(@D) && $(CC) $(TCFLAGS) -c $< -o $@
@@ -22,7 +23,7 @@ $(B)/t/unit/%.o $(B)/t/golden/%.o: TCFLAGS += -O0 -U_FORTIFY_SOURCE $(LOW_OPT)
 define unit
 $(B)/unit/$(1).test: $$(patsubst tests/%.c,$(B)/t/%.o,$$(wildcard tests/unit/$(1)/*.c) tests/unit/main.c tests/unit/cert.c) \
     $(call unit_libs,$(1))
-	@mkdir -p $$(@D) && $$(CXX) $$(LDFLAGS) -o $$@ $$(filter %.o,$$^) $$(ALLLIBS) -lcheck -lsubunit -lrt
+	@mkdir -p $$(@D) && $$(CXX) $$(LDFLAGS) -o $$@ $$(filter %.o,$$^) $$(ALLLIBS) $(CHECK_LIBS)
 endef
 $(foreach u,$(notdir $(UNITS:.test=)),$(eval $(call unit,$(u))))
 $(B)/golden/%.test: $(B)/t/golden/%.o $(patsubst tests/%.c,$(B)/t/%.o,$(wildcard tests/golden/lib/*.c)) $(LIBS)
@@ -69,7 +70,13 @@ sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "$(MAKE) -s sim-long" "scripts/ci/check-canaries" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
-	  "tests/e2e/run test_scale_to_five test_lost_node test_old_data" tests/lab/run "$(MAKE) -s fuzz-million"
+	  "tests/e2e/run test_scale_to_five test_lost_node test_founding_load test_24_nodes test_sharding test_old_data" \
+	  "tests/e2e/run test_scripted_balancer test_plugins_of_released test_mixed_cluster test_million_wait" tests/lab/run "$(MAKE) -s fuzz-million" \
+	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest
+check-arm64: ## the packages for arm64 under qemu-user, also in a cluster with nodes of this host (root)
+	@scripts/ci/check-arm64
+check-newest: ## a build with the newest gcc, libconfig and OpenSSL of conda-forge, and Fedora's hardening flags
+	@scripts/ci/check-newest
 canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
 	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
@@ -94,6 +101,6 @@ torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILL
 	@scripts/torture $${KILLS:-10}
 
 FORCE:
-.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check canaries unit-programs \
+.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest canaries unit-programs \
   tsan-programs tsan check lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)

@@ -16,33 +16,39 @@ import {
     tableHead,
     toast,
 } from '../ui.js';
-import {consoleOf, nodeState, storeName} from '../nodes.js';
+import {consoleOf, nodeState, storeName, survivalKind} from '../nodes.js';
 
 export const title = 'Cluster';
 
 const RANGES_MAX = 200; // shown at once
+const LOAD_MEANING = 'commands, written rows and written KiB per second; 0 below 1,000';
 
 // Why a range needs attention: the kind, text and title of its badge.
-function rangeState(r) {
-    if (!r.reason) return ['good', 'healthy'];
+function rangeState(r)
+{
+    if (!r.reason)
+        return [ 'good', 'healthy' ];
     const kind = r.liveVoters * 2 <= r.voterCount || !r.leader ? 'bad' : 'warn';
-    return [kind, r.reason.split(';')[0], r.reason]; // the replicas beside it show which nodes are missing
+    return [
+        kind, r.reason.split(';')[0], r.reason
+    ]; // the replicas beside it show which nodes are missing
 }
 
 // What a node that was taken out of service still has.  It keeps its replicas, unless it leaves for good.
-function remainder({mark, left}) {
+function remainder({mark, left})
+{
     const rest = [
-        [left.clients, 'clients'],
-        [left.leaders, 'leaderships'],
-        [mark === 'remove' ? left.replicas : 0, 'replicas'],
-    ].filter(([n]) => n);
-    return rest.length
-        ? `${rest.map(([n, what]) => `${number(n)} ${what}`).join(', ')} left`
-        : 'It can be stopped now.';
+        [ left.clients, 'clients' ],
+        [ left.leaders, 'leaderships' ],
+        [ mark === 'remove' ? left.replicas : 0, 'replicas' ],
+    ].filter(([ n ]) => n);
+    return rest.length ? `${rest.map(([ n, what ]) => `${number(n)} ${what}`).join(', ')} left`
+                       : 'It can be stopped now.';
 }
 
 // Which node has a virtual address at the moment.
-function virtualAddress({address, holders}) {
+function virtualAddress({address, holders})
+{
     return el(
         'p',
         null,
@@ -50,178 +56,211 @@ function virtualAddress({address, holders}) {
         el('strong', null, address),
         ': ',
         holders.length === 1
-            ? ['on node ', nodeName(holders[0])]
+            ? [ 'on node ', nodeName(holders[0]) ]
             : badge('bad', holders.length ? `on ${holders.length} nodes` : 'on no node'),
     );
 }
 
-export function show(root, route, context) {
-    const nodes = el('tbody'),
-        addresses = el('div', {class: 'addresses'}),
-        ranges = el('tbody'),
-        more = el('p', {class: 'dim'});
-    const onlyIll = el('input', {type: 'checkbox', onchange: () => reload()});
+// Which further failures the cluster survives.  Zones matter only if a node has one.
+function survival(s)
+{
+    const line = (kind, name, text) =>
+        el('p', null, badge(kind, name), ' ', text[0].toUpperCase(), text.slice(1), '.');
+    return [
+        line(survivalKind(s), 'nodes', s.nodeText),
+        s.zones.length > 0 && line(s.zoneFailure ? 'good' : 'warn', 'zones', s.zoneText),
+    ];
+}
+
+const otherLabels = (member) => (member.labels ?? []).filter((l) => !l.startsWith('zone='));
+
+export function show(root, route, context)
+{
+    const nodes = el('tbody'), survives = el('div', {class : 'survives'}),
+          addresses = el('div', {class : 'addresses'}), ranges = el('tbody'),
+          more = el('p', {class : 'dim'});
+    const onlyIll = el('input', {type : 'checkbox', onchange : () => reload()});
     root.append(
         card(
             'Nodes',
+            survives,
             el(
                 'div',
-                {class: 'scroll'},
+                {class : 'scroll'},
                 el(
                     'table',
                     null,
                     tableHead(
-                        ['Node'],
-                        ['Address', 'wide'],
-                        ['State'],
-                        ['Since', 'number wide'],
-                        ['Round trip', 'number wide'],
-                        ['Version', 'wide'],
-                        [''],
-                    ),
+                        [ 'Node' ],
+                        [ 'Address', 'wide' ],
+                        [ 'Zone and labels', 'wide' ],
+                        [ 'State' ],
+                        [ 'Since', 'number wide' ],
+                        [ 'Round trip', 'number wide' ],
+                        [ 'Version', 'wide' ],
+                        [ '' ],
+                        ),
                     nodes,
+                    ),
                 ),
-            ),
             addresses,
-        ),
+            ),
         el(
             'section',
-            {class: 'card'},
+            {class : 'card'},
             el(
                 'div',
-                {class: 'head'},
+                {class : 'head'},
                 el('h2', null, 'Ranges'),
                 el(
                     'span',
-                    {class: 'replicas'},
-                    el('span', {class: 'replica leader'}, 'leader'),
-                    el('span', {class: 'replica'}, 'replica'),
-                    el('span', {class: 'replica learner'}, 'catches up'),
-                    el('span', {class: 'replica down'}, 'down'),
+                    {class : 'replicas'},
+                    el('span', {class : 'replica leader'}, 'leader'),
+                    el('span', {class : 'replica'}, 'replica'),
+                    el('span', {class : 'replica learner'}, 'catches up'),
+                    el('span', {class : 'replica down'}, 'down'),
+                    ),
+                el('label', {class : 'check'}, onlyIll,
+                   el('span', null, 'only those with a problem')),
                 ),
-                el('label', {class: 'check'}, onlyIll, el('span', null, 'only those with a problem')),
-            ),
             el(
                 'div',
-                {class: 'scroll'},
+                {class : 'scroll'},
                 el(
                     'table',
                     null,
                     tableHead(
-                        ['Data'],
-                        ['State'],
-                        ['Replicas'],
-                        ['Lag', 'number wide'],
-                        ['Size', 'number wide'],
-                        ['Range', 'wide'],
-                    ),
+                        [ 'Data' ],
+                        [ 'State' ],
+                        [ 'Replicas' ],
+                        [ 'Lag', 'number wide' ],
+                        [ 'Size', 'number wide' ],
+                        [ 'Load', 'number wide' ],
+                        [ 'Range', 'wide' ],
+                        ),
                     ranges,
+                    ),
                 ),
-            ),
             more,
-        ),
+            ),
     );
 
-    async function change(method, member, question, done) {
-        if (!(await confirm(question))) return;
+    async function change(method, member, question, done)
+    {
+        if (!(await confirm(question)))
+            return;
         try {
-            await api(method, '/drain', {node_id: member.id});
+            await api(method, '/drain', {node_id : member.id});
             toast(done);
         } catch (e) {
             toast(e.message, 'bad');
         }
         reload();
     }
-    function drain(member) {
+    function drain(member)
+    {
         return change(
             'PUT',
             member,
             {
-                title: `Drain node ${nodeText(member.id)}?`,
-                action: 'Drain',
-                text:
+                title : `Drain node ${nodeText(member.id)}?`,
+                action : 'Drain',
+                text :
                     'Its clients are sent to other nodes, and other nodes take over its ranges. ' +
-                    'It stays drained, also after a restart, until you undrain it.',
+                        'It stays drained, also after a restart, until you undrain it.',
             },
             `Node ${nodeText(member.id)} hands over its clients and ranges.`,
         );
     }
-    function undrain(member) {
+    function undrain(member)
+    {
         return change(
             'DELETE',
             member,
             {
-                title: `Undrain node ${nodeText(member.id)}?`,
-                action: 'Undrain',
-                text: 'It accepts clients again and gets its share of the ranges.',
+                title : `Undrain node ${nodeText(member.id)}?`,
+                action : 'Undrain',
+                text : 'It accepts clients again and gets its share of the ranges.',
             },
             `Node ${nodeText(member.id)} is back in service.`,
         );
     }
-    function nodeRow(m, drained, facts) {
+    function nodeRow(m, drained, facts)
+    {
         const there = consoleOf(m);
         return el(
             'tr',
-            {'data-key': m.id},
+            {'data-key' : m.id},
             el(
                 'td',
                 null,
                 there
-                    ? el('a', {href: there, title: `the console of node ${m.id}`}, nodeName(m.id))
+                    ? el('a', {href : there, title : `the console of node ${m.id}`}, nodeName(m.id))
                     : nodeName(m.id),
-            ),
-            el('td', {class: 'wide'}, `${m.address}:${m.port}`),
+                ),
+            el('td', {class : 'wide'}, `${m.address}:${m.port}`),
+            el('td', {class : 'wide'}, m.zone || '–',
+               el('div', {class : 'dim small'}, otherLabels(m).join(', '))),
             el(
                 'td',
                 null,
-                drained ? badge('warn', drained.mark === 'remove' ? 'leaves for good' : 'drained') : null,
+                drained ? badge('warn', drained.mark === 'remove' ? 'leaves for good' : 'drained')
+                        : null,
                 drained && m.state === 'alive' ? null : nodeState(m, facts),
-                drained?.left && el('div', {class: 'dim'}, remainder(drained)),
-            ),
-            el('td', {class: 'number wide'}, duration(m.sinceSeconds)),
-            el('td', {class: 'number wide'}, m.rttMicroseconds ? `${(m.rttMicroseconds / 1000).toFixed(2)} ms` : '–'),
-            el('td', {class: 'wide'}, m.release),
+                drained?.left && el('div', {class : 'dim'}, remainder(drained)),
+                ),
+            el('td', {class : 'number wide'}, duration(m.sinceSeconds)),
+            el('td', {class : 'number wide'},
+               m.rttMicroseconds ? `${(m.rttMicroseconds / 1000).toFixed(2)} ms` : '–'),
+            el('td', {class : 'wide'}, m.release, el('div', {class : 'dim small'}, m.commit ?? '')),
             el(
                 'td',
-                {class: 'number'},
-                !context.may('admin')
-                    ? null
-                    : drained
-                      ? button('Undrain…', () => undrain(m), {class: 'quiet'})
-                      : m.state === 'alive' && button('Drain…', () => drain(m), {class: 'quiet'}),
-            ),
+                {class : 'number'},
+                !context.may('admin') ? null
+                : drained
+                    ? button('Undrain…', () => undrain(m), {class : 'quiet'})
+                    : m.state === 'alive' && button('Drain…', () => drain(m), {class : 'quiet'}),
+                ),
         );
     }
-    function replicas(r, members) {
+    function replicas(r, members)
+    {
         const {voters, learners} = r.clusterConfig;
         return el(
             'span',
-            {class: 'replicas'},
-            [...voters, ...learners].sort(byName).map((id) => {
+            {class : 'replicas'},
+            [...voters, ...learners ].sort(byName).map((id) => {
                 const alive = members.get(id)?.state === 'alive' || members.size === 0,
-                    kind = id === r.leader ? 'leader' : learners.includes(id) ? 'learner' : '',
-                    role = id === r.leader ? 'leads' : learners.includes(id) ? 'catches up' : 'follows';
+                      kind = id === r.leader         ? 'leader'
+                             : learners.includes(id) ? 'learner'
+                                                     : '',
+                      role = id === r.leader         ? 'leads'
+                             : learners.includes(id) ? 'catches up'
+                                                     : 'follows';
                 return el(
                     'span',
                     {
-                        class: `replica ${alive ? kind : 'down'}`,
-                        title: `${id} ${alive ? role : 'is down'}`,
+                        class : `replica ${alive ? kind : 'down'}`,
+                        title : `${id} ${alive ? role : 'is down'}`,
                     },
                     nodeText(id),
                 );
             }),
         );
     }
-    function rangeRow(r, members) {
+    function rangeRow(r, members)
+    {
         return el(
             'tr',
             null,
-            el('td', {class: 'words'}, storeName(r.store), el('div', {class: 'dim small wide'}, r.store)),
+            el('td', {class : 'words'}, storeName(r.store),
+               el('div', {class : 'dim small wide'}, r.store)),
             el('td', null, badge(...rangeState(r))),
             el('td', null, replicas(r, members)),
-            el('td', {class: 'number wide'}, number(r.lag)),
-            el('td', {class: 'number wide'}, bytes(r.bytes)),
-            el('td', {class: 'wide'}, el('code', {class: 'dim'}, r.id)),
+            el('td', {class : 'number wide'}, number(r.lag)),
+            el('td', {class : 'number wide'}, bytes(r.bytes)),
+            el('td', {class : 'number wide', title : LOAD_MEANING}, number(r.load)),
+            el('td', {class : 'wide'}, el('code', {class : 'dim'}, r.id)),
         );
     }
     const reload = context.refresh(2, async () => {
@@ -232,17 +271,18 @@ export function show(root, route, context) {
             api('GET', '/status'),
         ]);
         const members = new Map(cluster.nodes.map((m) => [m.id, m])),
-            drained = new Map(drains.map((d) => [d.node, d])),
-            facts = new Map(status.nodes.map((n) => [n.id, n]));
-        const wanted = all
-            .filter((r) => r.reason || !onlyIll.checked)
-            .sort((a, b) => Boolean(b.reason) - Boolean(a.reason));
+              drained = new Map(drains.map((d) => [d.node, d])),
+              facts = new Map(status.nodes.map((n) => [n.id, n]));
+        const wanted = all.filter((r) => r.reason || !onlyIll.checked)
+                           .sort((a, b) => Boolean(b.reason) - Boolean(a.reason));
         fill(
             nodes,
-            members.size
-                ? cluster.nodes.map((m) => nodeRow(m, drained.get(m.id), facts.get(m.id)))
-                : el('tr', null, el('td', {colspan: 7, class: 'empty'}, 'This node is not part of a cluster.')),
+            members.size ? cluster.nodes.map((m) => nodeRow(m, drained.get(m.id), facts.get(m.id)))
+                         : el('tr', null,
+                              el('td', {colspan : 8, class : 'empty'},
+                                 'This node is not part of a cluster.')),
         );
+        fill(survives, members.size ? survival(status.survives) : []);
         fill(addresses, (cluster.virtualAddresses ?? []).map(virtualAddress));
         fill(
             ranges,
@@ -253,12 +293,13 @@ export function show(root, route, context) {
                       null,
                       el(
                           'td',
-                          {colspan: 6, class: 'empty'},
+                          {colspan : 7, class : 'empty'},
                           all.length ? 'All ranges are healthy.' : 'This node has no ranges.',
+                          ),
                       ),
-                  ),
         );
-        more.textContent =
-            wanted.length > RANGES_MAX ? `${number(wanted.length - RANGES_MAX)} more ranges are not shown.` : '';
+        more.textContent = wanted.length > RANGES_MAX
+                               ? `${number(wanted.length - RANGES_MAX)} more ranges are not shown.`
+                               : '';
     });
 }

@@ -1,7 +1,7 @@
 // Alarms, rates, nodes and what the balancers did.  SPDX-License-Identifier: Apache-2.0
 import {api} from '../api.js';
 import {showBusy} from '../busy.js';
-import {nodeState, storeName} from '../nodes.js';
+import {nodeState, storeName, survivalKind} from '../nodes.js';
 import {plot} from '../plot.js';
 import {name as clientName} from '../text.js';
 import {
@@ -25,55 +25,64 @@ import {
 
 export const title = 'Overview';
 
-const HOUR = 3600e3,
-    SHORTEST = 600e3,
-    STEPS_MAX = 12;
+const HOUR = 3600e3, SHORTEST = 600e3, STEPS_MAX = 12;
 const milliseconds = (usec) =>
     usec < 10000 ? `${Number((usec / 1000).toPrecision(2))} ms` : `${Math.round(usec / 1000)} ms`;
 
 // Short enough for an axis
-const compact = (v) => (v < 1e5 ? number(Math.round(v)) : v.toLocaleString('en', {notation: 'compact'}));
+const compact = (v) =>
+    (v < 1e5 ? number(Math.round(v)) : v.toLocaleString('en', {notation : 'compact'}));
 
 // The samples of all nodes.  Those of a node that has died stay as long as the page is open.
-class History {
+class History
+{
     period = 5000;
     nodes = new Map(); // id: Map of period number to sample
-    async load() {
-        const first = this.nodes.size === 0,
-            now = Date.now();
-        const missed = first ? 720 : Math.min(720, Math.ceil((now - this.loaded) / this.period) + 2);
-        const answer = await api('GET', '/history', {limit: missed});
+    async load()
+    {
+        const first = this.nodes.size === 0, now = Date.now();
+        const missed =
+            first ? 720 : Math.min(720, Math.ceil((now - this.loaded) / this.period) + 2);
+        const answer = await api('GET', '/history', {limit : missed});
         this.loaded = now;
         this.period = answer.periodSeconds * 1000;
         for (const n of answer.nodes) {
             const known = this.nodes.get(n.node) ?? new Map();
             this.nodes.set(n.node, known);
             n.connections.forEach((connections, i) => {
-                const t = Math.floor((now - n.ageMs) / this.period) - (n.connections.length - 1 - i);
+                const t =
+                    Math.floor((now - n.ageMs) / this.period) - (n.connections.length - 1 - i);
                 known.set(t, {
                     connections,
-                    published: n.publishedPerSecond[i],
-                    sent: n.sentPerSecond[i],
-                    stored: n.storedPerSecond[i],
-                    acknowledged: (n.acknowledgedPerSecond ?? n.storedPerSecond)[i],
-                    latency: n.latencyMicroseconds[i],
-                    queued: n.queued?.[i] ?? 0, // older versions have neither
-                    dropped: n.dropped?.[i] ?? 0,
+                    published : n.publishedPerSecond[i],
+                    sent : n.sentPerSecond[i],
+                    stored : n.storedPerSecond[i],
+                    acknowledged : (n.acknowledgedPerSecond ?? n.storedPerSecond)[i],
+                    latency : n.latencyMicroseconds[i],
+                    queued : n.queued?.[i] ?? 0, // older versions have neither
+                    dropped : n.dropped?.[i] ?? 0,
                 });
             });
-            for (const t of known.keys()) if (t * this.period < now - HOUR - this.period) known.delete(t);
+            for (const t of known.keys())
+                if (t * this.period < now - HOUR - this.period)
+                    known.delete(t);
         }
     }
     // [{t, nodes: {id: sample}}] in the order of time
-    points() {
+    points()
+    {
         const last = Math.max(...[...this.nodes.values()].flatMap((n) => [...n.keys()])),
-            points = [];
+              points = [];
         for (let t = last - HOUR / this.period + 1; t <= last; t++) {
             // the period of one node may begin a moment later than that of another
-            const samples = [...this.nodes]
-                .map(([id, known]) => [id, known.get(t) ?? (known.has(t - 1) && {...known.get(t - 1), dropped: 0})])
-                .filter(([, s]) => s);
-            if (samples.length) points.push({t: t * this.period, nodes: Object.fromEntries(samples)});
+            const samples =
+                [...this.nodes ]
+                    .map(([ id,
+                            known ]) => [id, known.get(t) ?? (known.has(t - 1) &&
+                                                              {...known.get(t - 1), dropped : 0})])
+                    .filter(([, s ]) => s);
+            if (samples.length)
+                points.push({t : t * this.period, nodes : Object.fromEntries(samples)});
         }
         return points;
     }
@@ -83,70 +92,89 @@ const sum = (nodes, key) => Object.values(nodes).reduce((total, s) => total + s[
 
 // The mean of all publishes with QoS 1 or 2, not of the nodes; null when there was none.  Those that wait for no store and no
 // other node are acknowledged at once.
-function latencyOf(nodes) {
-    const all = Object.values(nodes),
-        acknowledged = sum(nodes, 'acknowledged');
-    return acknowledged
-        ? all.reduce((total, s) => total + s.latency * s.stored, 0) / acknowledged
-        : all.some((s) => s.latency)
-          ? Math.max(...all.map((s) => s.latency))
-          : null;
+function latencyOf(nodes)
+{
+    const all = Object.values(nodes), acknowledged = sum(nodes, 'acknowledged');
+    return acknowledged ? all.reduce((total, s) => total + s.latency * s.stored, 0) / acknowledged
+           : all.some((s) => s.latency) ? Math.max(...all.map((s) => s.latency))
+                                        : null;
 }
 
-function tile(name, value, more, kind) {
+function tile(name, value, more, kind)
+{
     return el(
         'div',
-        {class: `tile ${kind ?? ''}`},
-        el('span', {class: 'dim'}, name),
+        {class : `tile ${kind ?? ''}`},
+        el('span', {class : 'dim'}, name),
         el('strong', null, value),
         el('small', null, more),
     );
 }
 
 // A range serves while it has a leader and a quorum, also when a copy is missing.
-function rangesTile({total, led, healthy, withoutQuorum, underReplicated}) {
+function rangesTile({total, led, healthy, withoutQuorum, underReplicated})
+{
     const serving = Math.min(led, total - withoutQuorum);
     return tile(
         'Ranges',
         `${serving} of ${total}`,
-        underReplicated && serving === total ? `serving, ${underReplicated} lack a copy` : 'serving',
-        serving < total ? 'bad' : healthy < total ? 'warn' : 'good',
+        underReplicated && serving === total ? `serving, ${underReplicated} lack a copy`
+                                             : 'serving',
+        serving < total   ? 'bad'
+        : healthy < total ? 'warn'
+                          : 'good',
+    );
+}
+
+// survives: false without a cluster
+function nodesTile({ready, members, survives})
+{
+    const state = ready === members ? 'all ready' : 'ready';
+    return tile(
+        'Nodes',
+        `${ready} of ${members}`,
+        survives ? `${state}, ${survives.nodeFailures || 'none'} may fail` : state,
+        ready < members ? 'bad'
+        : survives      ? survivalKind(survives)
+                        : 'good',
     );
 }
 
 // Identifiers of nodes as on the rest of the page.  Commands keep all of them.
-const withNames = (text) => text.replace(/\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b/g, nodeText);
+const withNames = (text) =>
+    text.replace(/\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b/g, nodeText);
 
 // Links to the clients of an alarm about dropped messages, and the way to end it.
-function dropActions(alarm, context, changed) {
-    const acknowledge = () =>
-        act(
-            {
-                title: 'Acknowledge the dropped messages?',
-                action: 'Acknowledge',
-                text: 'This ends all alarms about dropped messages. The next drop raises one again.',
-            },
-            () => api('DELETE', '/drops/alarms'),
-            'Ended the alarms.',
-            changed,
-        );
+function dropActions(alarm, context, changed)
+{
+    const acknowledge = () => act(
+        {
+            title : 'Acknowledge the dropped messages?',
+            action : 'Acknowledge',
+            text : 'This ends all alarms about dropped messages. The next drop raises one again.',
+        },
+        () => api('DELETE', '/drops/alarms'),
+        'Ended the alarms.',
+        changed,
+    );
     return el(
         'div',
-        {class: 'bar'},
-        alarm.clients
-            .filter((c) => c.tenantId === context.tenant)
-            .map((c) => el('a', {href: context.link('clients', [c.clientId])}, clientName(c.clientId, 40))),
+        {class : 'bar'},
+        alarm.clients.filter((c) => c.tenantId === context.tenant)
+            .map((c) => el('a', {href : context.link('clients', [ c.clientId ])},
+                           clientName(c.clientId, 40))),
         context.may('operate') && button('Acknowledge…', acknowledge),
     );
 }
 
 // Alarms with the same remedy belong together.
-function alarmRows(alarms, context, changed) {
+function alarmRows(alarms, context, changed)
+{
     const groups = Object.values(Object.groupBy(alarms, (a) => `${a.level} ${a.cause} ${a.do}`));
-    return groups.map((group) =>
-        el(
+    return groups.map(
+        (group) => el(
             'div',
-            {class: `alarm ${group[0].level}`},
+            {class : `alarm ${group[0].level}`},
             badge(group[0].level === 'critical' ? 'bad' : 'warn', group[0].level),
             el(
                 'div',
@@ -158,78 +186,86 @@ function alarmRows(alarms, context, changed) {
                         null,
                         el('summary', null, `and ${group.length - 1} more`),
                         group.slice(1).map((a) => el('div', null, withNames(a.what))),
-                    ),
+                        ),
                 el('p', null, group[0].do),
                 group[0].cause && dropActions(group[0], context, changed),
+                ),
             ),
-        ),
     );
 }
 
-function pastAlarmRows({alarms, startedAt}) {
+function pastAlarmRows({alarms, startedAt})
+{
     if (!alarms.length)
-        return el('tr', null, el('td', {colspan: 4, class: 'empty'}, 'No alarms since this node started, ', ago(startedAt), '.'));
-    return alarms.map((a) =>
-        el(
+        return el('tr', null,
+                  el('td', {colspan : 4, class : 'empty'}, 'No alarms since this node started, ',
+                     ago(startedAt), '.'));
+    return alarms.map(
+        (a) => el(
             'tr',
             null,
-            el('td', {class: 'name'}, ago(a.raisedAt)),
-            el('td', {class: 'name'}, a.endedAt ? duration(Math.max(0, a.endedAt - a.raisedAt) / 1000) : 'active'),
-            el('td', {class: 'wide'}, badge(a.level === 'critical' ? 'bad' : 'warn', a.level)),
-            el('td', {class: 'words'}, withNames(a.what)),
-        ),
+            el('td', {class : 'name'}, ago(a.raisedAt)),
+            el('td', {class : 'name'},
+               a.endedAt ? duration(Math.max(0, a.endedAt - a.raisedAt) / 1000) : 'active'),
+            el('td', {class : 'wide'}, badge(a.level === 'critical' ? 'bad' : 'warn', a.level)),
+            el('td', {class : 'words'}, withNames(a.what)),
+            ),
     );
 }
 
-export function show(root, route, context) {
+export function show(root, route, context)
+{
     const history = new History(),
-        busy = new Map(); // id: {cpu, at, share}
-    const alarms = el('div', {class: 'alarms'}),
-        tiles = el('div', {class: 'tiles'}),
-        nodes = el('tbody'),
-        pastAlarms = el('tbody'),
-        steps = el('tbody');
-    const messages = plot({title: 'Messages per second', format: rate, least: 10});
-    const clients = plot({title: 'Connected clients', format: (v) => number(Math.round(v)), stack: true, least: 10});
+          busy = new Map(); // id: {cpu, at, share}
+    const alarms = el('div', {class : 'alarms'}), tiles = el('div', {class : 'tiles'}),
+          nodes = el('tbody'), pastAlarms = el('tbody'), steps = el('tbody');
+    const messages = plot({title : 'Messages per second', format : rate, least : 10});
+    const clients = plot({
+        title : 'Connected clients',
+        format : (v) => number(Math.round(v)),
+        stack : true,
+        least : 10
+    });
     const latency = plot({
-        title: 'Time to acknowledge a publish',
-        format: milliseconds,
-        least: 1000,
-        empty: 'no publish with QoS 1 or 2',
+        title : 'Time to acknowledge a publish',
+        format : milliseconds,
+        least : 1000,
+        empty : 'no publish with QoS 1 or 2',
     });
     const backlog = plot({
-        title: el('a', {href: context.link('clients', [], {sort: 'backlog'})}, 'Queued messages'),
-        format: compact,
-        least: 10,
+        title :
+            el('a', {href : context.link('clients', [], {sort : 'backlog'})}, 'Queued messages'),
+        format : compact,
+        least : 10,
     });
-    const drops = plot({title: 'Dropped messages of QoS 1 and 2', format: compact, least: 10});
+    const drops = plot({title : 'Dropped messages of QoS 1 and 2', format : compact, least : 10});
     root.append(
         alarms,
         tiles,
-        el('div', {class: 'grid plots rates'}, messages.element, clients.element, latency.element),
-        el('div', {class: 'grid plots backlog'}, backlog.element, drops.element),
+        el('div', {class : 'grid plots rates'}, messages.element, clients.element, latency.element),
+        el('div', {class : 'grid plots backlog'}, backlog.element, drops.element),
         card(
             'Nodes',
             el(
                 'div',
-                {class: 'scroll'},
+                {class : 'scroll'},
                 el(
                     'table',
                     null,
                     tableHead(
-                        ['Node'],
-                        ['State'],
-                        ['Clients', 'number'],
-                        ['CPU', 'number wide'],
-                        ['Memory', 'number'],
-                        ['Disk free', 'number wide'],
-                        ['Leads', 'number wide'],
-                        ['Uptime', 'number wide'],
-                    ),
+                        [ 'Node' ],
+                        [ 'State' ],
+                        [ 'Clients', 'number' ],
+                        [ 'CPU', 'number wide' ],
+                        [ 'Memory', 'number' ],
+                        [ 'Disk free', 'number wide' ],
+                        [ 'Leads', 'number wide' ],
+                        [ 'Uptime', 'number wide' ],
+                        ),
                     nodes,
+                    ),
                 ),
             ),
-        ),
     );
     showBusy(root, context);
     root.append(
@@ -237,140 +273,148 @@ export function show(root, route, context) {
             'Alarm history',
             el(
                 'div',
-                {class: 'scroll limited alarm-history', tabindex: 0},
-                el('table', null, tableHead(['Raised'], ['Lasted'], ['Level', 'wide'], ['Alarm']), pastAlarms),
+                {class : 'scroll limited alarm-history', tabindex : 0},
+                el('table', null,
+                   tableHead([ 'Raised' ], [ 'Lasted' ], [ 'Level', 'wide' ], [ 'Alarm' ]),
+                   pastAlarms),
+                ),
             ),
-        ),
         card(
             'Recent steps of the balancers',
             el(
                 'div',
-                {class: 'scroll'},
-                el('table', null, tableHead(['When'], ['Data'], ['Step'], ['Reason', 'wide'], ['Balancer', 'wide']), steps),
+                {class : 'scroll'},
+                el('table', null,
+                   tableHead([ 'When' ], [ 'Data' ], [ 'Step' ], [ 'Reason', 'wide' ],
+                             [ 'Balancer', 'wide' ]),
+                   steps),
+                ),
             ),
-        ),
     );
 
-    function cpu(n) {
+    function cpu(n)
+    {
         // of one core, since the last answer
-        const was = busy.get(n.id),
-            now = {cpu: n.cpuSeconds, at: n.timeMs};
-        if (was && now.at > was.at && now.cpu >= was.cpu) now.share = ((now.cpu - was.cpu) * 1000) / (now.at - was.at);
+        const was = busy.get(n.id), now = {cpu : n.cpuSeconds, at : n.timeMs};
+        if (was && now.at > was.at && now.cpu >= was.cpu)
+            now.share = ((now.cpu - was.cpu) * 1000) / (now.at - was.at);
         busy.set(n.id, now);
         return now.share === undefined ? '–' : `${Math.round(now.share * 100)} %`;
     }
-    function nodeRow(member, n) {
+    function nodeRow(member, n)
+    {
         return el(
             'tr',
-            {'data-key': member?.id ?? n.id},
+            {'data-key' : member?.id ?? n.id},
             el(
                 'td',
                 null,
                 nodeName(member?.id ?? n.id),
-                member &&
-                    nodeText(member.id) !== member.address &&
-                    el('span', {class: 'dim wide'}, ' ', member.address),
-            ),
+                member && nodeText(member.id) !== member.address &&
+                    el('span', {class : 'dim wide'}, ' ', member.address),
+                ),
             el('td', null, nodeState(member, n)),
-            el('td', {class: 'number'}, number(n?.clients)),
-            el('td', {class: 'number wide'}, n?.cpuSeconds === undefined ? '–' : cpu(n)),
-            el('td', {class: 'number'}, bytes(n?.memoryBytes)),
-            el('td', {class: 'number wide'}, bytes(n?.diskFreeBytes)),
-            el('td', {class: 'number wide'}, n?.stores ? `${n.stores.leaders} of ${n.stores.replicas}` : '–'),
-            el('td', {class: 'number wide'}, duration(n?.uptimeSeconds)),
+            el('td', {class : 'number'}, number(n?.clients)),
+            el('td', {class : 'number wide'}, n?.cpuSeconds === undefined ? '–' : cpu(n)),
+            el('td', {class : 'number'}, bytes(n?.memoryBytes)),
+            el('td', {class : 'number wide'}, bytes(n?.diskFreeBytes)),
+            el('td', {class : 'number wide'},
+               n?.stores ? `${n.stores.leaders} of ${n.stores.replicas}` : '–'),
+            el('td', {class : 'number wide'}, duration(n?.uptimeSeconds)),
         );
     }
-    function showStatus(status) {
-        const facts = new Map(status.nodes.map((n) => [n.id, n])),
-            members = status.cluster.nodes;
+    function showStatus(status)
+    {
+        const facts = new Map(status.nodes.map((n) => [n.id, n])), members = status.cluster.nodes;
         const critical = status.alarms.filter((a) => a.level === 'critical').length,
-            ready = status.nodes.filter((n) => n.ready).length;
+              ready = status.nodes.filter((n) => n.ready).length;
         learnMembers(members);
         fill(alarms, alarmRows(status.alarms, context, reload));
         fill(
             nodes,
-            members.length
-                ? members.map((m) => nodeRow(m, facts.get(m.id)))
-                : status.nodes.map((n) => nodeRow(null, n)),
+            members.length ? members.map((m) => nodeRow(m, facts.get(m.id)))
+                           : status.nodes.map((n) => nodeRow(null, n)),
         );
-        const all = status.nodes
-            .flatMap((n) => n.steps ?? [])
-            .sort((a, b) => a.secondsAgo - b.secondsAgo)
-            .slice(0, STEPS_MAX);
+        const all = status.nodes.flatMap((n) => n.steps ?? [])
+                        .sort((a, b) => a.secondsAgo - b.secondsAgo)
+                        .slice(0, STEPS_MAX);
         fill(
             steps,
             all.length
-                ? all.map((s) =>
-                      el(
+                ? all.map(
+                      (s) => el(
                           'tr',
                           null,
-                          el('td', {class: 'name'}, `${duration(s.secondsAgo)} ago`),
-                          el('td', {class: 'words'}, storeName(s.store)),
+                          el('td', {class : 'name'}, `${duration(s.secondsAgo)} ago`),
+                          el('td', {class : 'words'}, storeName(s.store)),
                           el(
                               'td',
-                              {class: 'words'},
+                              {class : 'words'},
                               s.node ? `led by node ${nodeText(s.node)}` : s.step,
                               s.times && ` (${s.times} times)`,
-                              s.failed && [' ', badge('bad', s.failed)],
+                              s.failed && [ ' ', badge('bad', s.failed) ],
+                              ),
+                          el('td', {class : 'wide'}, s.why),
+                          el('td', {class : 'name wide'}, s.balancer),
                           ),
-                          el('td', {class: 'wide'}, s.why),
-                          el('td', {class: 'name wide'}, s.balancer),
-                      ),
-                  )
-                : el('tr', null, el('td', {colspan: 5, class: 'empty'}, 'The balancers had nothing to do.')),
+                      )
+                                     : el('tr', null,
+                                          el('td', {colspan : 5, class : 'empty'}, 'The balancers had nothing to do.')),
         );
         return {
             critical,
             ready,
-            members: members.length || status.nodes.length,
-            ranges: status.ranges,
-            warnings: status.alarms.length - critical,
+            members : members.length || status.nodes.length,
+            ranges : status.ranges,
+            survives : members.length > 0 && status.survives,
+            warnings : status.alarms.length - critical,
         };
     }
-    function showRates(s) {
-        const points = history.points(),
-            now = points.at(-1)?.nodes ?? {},
-            ids = [...history.nodes.keys()].sort(byName);
-        const span = Math.min(HOUR, Math.max(SHORTEST, (points.at(-1)?.t ?? 0) - (points[0]?.t ?? 0)));
+    function showRates(s)
+    {
+        const points = history.points(), now = points.at(-1)?.nodes ?? {},
+              ids = [...history.nodes.keys() ].sort(byName);
+        const span =
+            Math.min(HOUR, Math.max(SHORTEST, (points.at(-1)?.t ?? 0) - (points[0]?.t ?? 0)));
         messages.update(
             span,
-            ['published', 'delivered'],
-            points.map(({t, nodes: n}) => ({t, values: [sum(n, 'published'), sum(n, 'sent')]})),
+            [ 'published', 'delivered' ],
+            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'published'), sum(n, 'sent') ]})),
         );
         clients.update(
             span,
             ids.map(nodeText),
-            points.map(({t, nodes: n}) => ({t, values: ids.map((id) => n[id]?.connections ?? null)})),
+            points.map(({t, nodes : n}) =>
+                           ({t, values : ids.map((id) => n[id]?.connections ?? null)})),
         );
         latency.update(
             span,
-            ['mean'],
-            points.map(({t, nodes: n}) => ({t, values: [latencyOf(n)]})),
+            [ 'mean' ],
+            points.map(({t, nodes : n}) => ({t, values : [ latencyOf(n) ]})),
         );
         backlog.update(
             span,
-            ['waiting'],
-            points.map(({t, nodes: n}) => ({t, values: [sum(n, 'queued')]})),
+            [ 'waiting' ],
+            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'queued') ]})),
         );
         drops.update(
             span,
-            [`in ${history.period / 1000} s`],
-            points.map(({t, nodes: n}) => ({t, values: [sum(n, 'dropped')]})),
+            [ `in ${history.period / 1000} s` ],
+            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'dropped') ]})),
         );
         fill(
             tiles,
-            tile(
-                'Nodes',
-                `${s.ready} of ${s.members}`,
-                s.ready === s.members ? 'all ready' : 'ready',
-                s.ready === s.members ? 'good' : 'bad',
-            ),
+            nodesTile(s),
             tile(
                 'Alarms',
                 number(s.critical + s.warnings),
-                s.critical ? `${s.critical} critical` : s.warnings ? 'warnings' : 'all is well',
-                s.critical ? 'bad' : s.warnings ? 'warn' : 'good',
-            ),
+                s.critical ? `${s.critical} critical`
+                : s.warnings ? 'warnings'
+                             : 'all is well',
+                s.critical   ? 'bad'
+                : s.warnings ? 'warn'
+                             : 'good',
+                ),
             tile('Clients', number(sum(now, 'connections')), 'connected'),
             tile('Published', rate(sum(now, 'published')), 'messages/s'),
             tile('Delivered', rate(sum(now, 'sent')), 'messages/s'),
@@ -378,7 +422,7 @@ export function show(root, route, context) {
         );
     }
     const reload = context.refresh(5, async () => {
-        const [status] = await Promise.all([api('GET', '/status'), history.load()]);
+        const [status] = await Promise.all([ api('GET', '/status'), history.load() ]);
         showRates(showStatus(status));
         fill(pastAlarms, pastAlarmRows(await api('GET', '/alarms')));
     });

@@ -7,12 +7,13 @@ import {button} from '../ui.js';
 
 export const title = 'Topics';
 
-export function show(root, route, context) {
+export function show(root, route, context)
+{
     const find = showTree(root, context);
     if (context.may('operate'))
         titleBar(
             root,
-            button('Publish a message…', () => publish(context, {}, find), {class: 'primary'}),
+            button('Publish a message…', () => publish(context, {}, find), {class : 'primary'}),
         );
     return showLive(root, route, context);
 }

@@ -31,12 +31,12 @@ groups:
           summary: "other nodes keep suspecting {{ $labels.instance }}"
           description: "The node answers late or its packets are lost: look at its load, its network and bilrost_gossip_health_score."
       - alert: BilrostMajorityAtRisk
-        expr: min(bilrost_cluster_live_members{job="bilrost"}) < 3
+        expr: min(bilrost_cluster_survives_node_failures{job="bilrost"}) < 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "fewer than three nodes are alive"
-          description: "Another node failure stops all operations that need a majority."
+          summary: "the cluster survives no further node failure"
+          description: "Another node failure can stop operations that need a quorum. bilrostctl status names the reason."
       - alert: BilrostNoLeaders
         expr: sum(bilrost_store_leaders{job="bilrost"}) == 0
         for: 30s

@@ -1,8 +1,8 @@
 /* The plugin interface of the Bilrost MQTT broker.  SPDX-License-Identifier: Apache-2.0
  *
  * A plugin is one shared object that exports one constant, `bilrost_plugin`.  It can authenticate
- * clients by user name and password or by enhanced authentication, give them access rules, and receive
- * events.  Build it with
+ * clients by user name and password or by enhanced authentication, give them access rules, receive
+ * events, and add a balancer.  Build it with
  *
  *     cc -shared -fPIC $(pkg-config --cflags bilrost) -o door.so door.c
  *
@@ -12,7 +12,7 @@
  * BILROST_PLUGIN_ABI is the version of the interface.  A broker loads plugins of the versions from
  * BILROST_PLUGIN_ABI_MIN to its own.  It refuses others with a one-sentence error at startup, in
  * --test-config and before a package upgrade.  Version 2 added step, reply and BILROST_CONTINUE.
- * Version 3 allows reply for any request, and added the tenant to it.
+ * Version 3 allows reply for any request, and added the tenant to it.  Version 4 added balancer.
  *
  * Threads: the thread that starts and stops the broker calls open and close.  The event loops call
  * authenticate, step and event concurrently.  These three delay all clients of the calling loop, so they
@@ -30,7 +30,7 @@
 extern "C" {
 #endif
 
-#define BILROST_PLUGIN_ABI 3
+#define BILROST_PLUGIN_ABI 4
 #define BILROST_PLUGIN_ABI_MIN 1
 #define BILROST_PLUGIN_ERROR_MAX 256
 #define BILROST_PLUGIN_DATA_MAX 65535
@@ -131,6 +131,41 @@ struct bilrost_event {
     struct bilrost_bytes text;                             /* details of the event */
 };
 
+/* The duties of a balancer.  While it is enabled for a store, it replaces the built-in balancers in
+ * these duties, and may give only their commands.  The broker still repairs ranges, keeps the
+ * number of voters, adds missing learners, and moves leaders away from a draining node. */
+enum bilrost_duty {
+    BILROST_BALANCES_LEADERS = 1,  /* "transfer"; replaces RangeLeaderBalancer */
+    BILROST_BALANCES_REPLICAS = 2, /* "configure"; replaces the moves of ReplicaCntBalancer */
+    BILROST_BALANCES_BOUNDS = 4,   /* "split", "merge"; replaces the balancers that do this */
+};
+
+/* One call of a balancer.  Valid until the call returns.  PLUGINS.md describes the JSON; later
+ * versions may add members to the view. */
+struct bilrost_round {
+    const char *view;  /* JSON: the nodes, and the ranges of one store */
+    const char *rules; /* JSON: all rules of the balancer for this store */
+    int is_dry_run;    /* 1: the broker only shows the commands */
+
+    /* Appends n bytes to the answer, which is JSON.  No answer means that there is nothing to do. */
+    void (*write)(struct bilrost_round *round, const char *json, size_t n);
+};
+
+struct bilrost_balancer {
+    const char *name; /* for bilrostctl balancer: 1 to 63 letters and digits */
+    uint32_t duties;  /* enum bilrost_duty, combined with | */
+
+    /* A JSON object with all rules and their defaults; NULL: none.  The broker refuses other names
+     * and other types, and adds the rule "disable". */
+    const char *rules;
+
+    /* Decides on the next commands.  Each balancer has a thread of its own, so this function may
+     * block.  The broker discards an answer after 10 s, and waits as long for a call when it stops.
+     * Apart from dry runs, one node of the cluster calls it; another node can take over after any
+     * call.  The broker tries new rules in a dry run, and refuses them if the answer has an "error". */
+    void (*balance)(void *self, struct bilrost_round *round);
+};
+
 struct bilrost_plugin {
     uint32_t abi;     /* BILROST_PLUGIN_ABI it was built with */
     uint32_t size;    /* sizeof(struct bilrost_plugin) */
@@ -159,6 +194,9 @@ struct bilrost_plugin {
      * the first step to each plugin in turn, and later steps to the plugin that answered CONTINUE. */
     void (*step)(void *self, const struct bilrost_client *client, const struct bilrost_step *step,
                  struct bilrost_ask *ask);
+
+    /* Since version 4.  NULL: the plugin has no balancer. */
+    const struct bilrost_balancer *balancer;
 };
 
 #if defined(__GNUC__)

@@ -1,4 +1,4 @@
-/* Users, roles and bans: records, and the commands and queries for their state machine (machine.h).
+/* Users, roles, bans, tenants and connectors: records, and the commands and queries for them.
  * SPDX-License-Identifier: Apache-2.0
  *
  * A record has a kind, a name and a value. The value is JSON, which this directory does not read.
@@ -15,6 +15,8 @@ enum accounts_kind {
     ACCOUNTS_USER = 'u',
     ACCOUNTS_ROLE = 'r',
     ACCOUNTS_BAN = 'b',
+    ACCOUNTS_TENANT = 't',
+    ACCOUNTS_CONNECTOR = 'c',
 };
 
 #define ACCOUNTS_NAME_MAX 65535

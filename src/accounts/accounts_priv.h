@@ -4,6 +4,7 @@
 #include "accounts/index.h"
 #include "accounts/machine.h"
 #include "base/heap.h"
+#include "base/list.h"
 #include "base/skip.h"
 
 enum { /* first byte of commands and requests */
@@ -13,6 +14,8 @@ enum { /* first byte of commands and requests */
        ACCOUNTS_KIND_LIST,
        ACCOUNTS_KIND_VALUE,
        ACCOUNTS_KIND_BARRIER,
+       ACCOUNTS_KIND_CHANGES, /* for mirrors: the rows that have changed since a digest */
+       ACCOUNTS_KIND_ROWS,    /* for mirrors: all rows after a key */
        ACCOUNTS_VERSION = 1,
 };
 
@@ -29,26 +32,57 @@ enum { /* tags of fields */
        ACCOUNTS_TAG_MAX,
        ACCOUNTS_TAG_BARRIER,
        ACCOUNTS_TAG_NAME,
+       ACCOUNTS_TAG_DIGEST,
+};
+
+/* A reply to CHANGES or ROWS is this byte, a digest, and keys with their rows; a deleted row is
+ * empty. The digest is that of the replica, or the state from which further CHANGES follow. */
+enum accounts_rows_status {
+    ACCOUNTS_ROWS_LAST,
+    ACCOUNTS_ROWS_MORE,
+    ACCOUNTS_ROWS_UNKNOWN, /* the replica does not remember a state with this digest */
 };
 
 /* A record, shared by the machine and the index. It never changes. */
 struct accounts_item {
     struct accounts_record record;
     struct str key;
-    uint64_t hash;
-    unsigned refs; /* used by the loop of the machine only */
-    char bytes[];  /* the key, then the value */
+    uint64_t hash;   /* of the key, for the index */
+    uint64_t digest; /* of key and row; that of several records is the sum of theirs */
+    unsigned refs;   /* used by the loop of the machine only */
+    char bytes[];    /* the key, then the value */
 };
 
+/* Copies the record into one allocation. key is the byte of the kind, followed by the name. */
+struct accounts_item *accounts_item_new(struct str key, const struct accounts_record *r);
 void accounts_item_unref(struct accounts_item *item);
 
-/* Changes by the machine. */
+/* Changes by the machine or the mirror. */
 void accounts_index_put(struct accounts_index *index, struct accounts_item *item);
 void accounts_index_del(struct accounts_index *index, struct str key);
 void accounts_index_barrier_set(struct accounts_index *index, uint64_t barrier);
 /* Replaces all records at once by `count` others. */
 void accounts_index_replace(struct accounts_index *index, struct accounts_item *const *item,
                             size_t count);
+
+struct accounts_past_change {
+    struct list link;
+    uint64_t digest_before; /* of all records */
+    struct str key;
+};
+
+struct accounts_history {
+    struct list changes; /* the oldest first */
+    size_t bytes;
+};
+
+void accounts_history_add(struct accounts_history *h, uint64_t digest_before, struct str key);
+void accounts_history_clear(struct accounts_history *h);
+/* The latest change of a state with this digest, and the change after c. NULL: there is none. */
+const struct accounts_past_change *accounts_history_find(const struct accounts_history *h,
+                                                         uint64_t digest);
+const struct accounts_past_change *accounts_history_next(const struct accounts_history *h,
+                                                         const struct accounts_past_change *c);
 
 /* One change in a command. */
 struct accounts_change {

@@ -18,11 +18,17 @@ struct table {
     struct accounts_item *_Atomic slot[];
 };
 
-enum { KIND_COUNT = 3 };
+static const enum accounts_kind kinds[] = {ACCOUNTS_USER, ACCOUNTS_ROLE, ACCOUNTS_TENANT,
+                                           ACCOUNTS_CONNECTOR, ACCOUNTS_BAN};
+enum { KIND_COUNT = countof(kinds) };
 
+/* Kinds of later versions count as the last one. */
 static unsigned kind_index(enum accounts_kind kind)
 {
-    return kind == ACCOUNTS_USER ? 0 : kind == ACCOUNTS_ROLE ? 1 : 2;
+    unsigned i = 0;
+    while (i < KIND_COUNT - 1 && kinds[i] != kind)
+        i++;
+    return i;
 }
 
 struct accounts_index {
@@ -31,6 +37,7 @@ struct accounts_index {
     _Atomic uint64_t version[KIND_COUNT];
     _Atomic size_t count[KIND_COUNT];
     _Atomic uint64_t barrier;
+    uint64_t digest;
 };
 
 /* Returns an empty table that `count` items fill at most by half. */
@@ -81,8 +88,10 @@ static void table_reclaimed(void *ptr)
 /* Releases an item that has left the table, once no reader can still use it. */
 static void retire_item(struct accounts_index *index, struct accounts_item *item)
 {
-    if (item && item != TOMBSTONE)
-        index->conf.reclaim(index->conf.arg, item, item_reclaimed);
+    if (!item || item == TOMBSTONE)
+        return;
+    index->digest -= item->digest;
+    index->conf.reclaim(index->conf.arg, item, item_reclaimed);
 }
 
 struct accounts_index *accounts_index_free(struct accounts_index *index)
@@ -131,6 +140,23 @@ const struct accounts_record *accounts_index_find(const struct accounts_index *i
     return item != TOMBSTONE ? &item->record : NULL;
 }
 
+const struct accounts_record **accounts_index_list(const struct accounts_index *index,
+                                                   enum accounts_kind kind, size_t *out_count)
+{
+    struct table *t = atomic_load_explicit(&index->table, memory_order_acquire);
+    const struct accounts_record **found = NULL;
+    size_t cap = 0;
+    *out_count = 0;
+    for (size_t i = 0; i <= t->mask; i++) {
+        const struct accounts_item *item = atomic_load_explicit(&t->slot[i], memory_order_acquire);
+        if (!item || item == TOMBSTONE || item->record.kind != kind)
+            continue;
+        found = mem_grow(found, &cap, *out_count + 1, sizeof(const struct accounts_record *));
+        found[(*out_count)++] = &item->record;
+    }
+    return found;
+}
+
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind)
 {
     return atomic_load_explicit(&index->version[kind_index(kind)], memory_order_acquire);
@@ -144,6 +170,11 @@ size_t accounts_index_count(const struct accounts_index *index, enum accounts_ki
 uint64_t accounts_index_barrier(const struct accounts_index *index)
 {
     return atomic_load_explicit(&index->barrier, memory_order_acquire);
+}
+
+uint64_t accounts_index_digest(const struct accounts_index *index)
+{
+    return index->digest;
 }
 
 void accounts_index_barrier_set(struct accounts_index *index, uint64_t barrier)
@@ -167,9 +198,10 @@ static void reserve_slot(struct accounts_index *index)
     struct table *old = atomic_load_explicit(&index->table, memory_order_relaxed);
     if ((old->used + 1) * 4 <= (old->mask + 1) * 3)
         return;
-    struct table *t = table_new(accounts_index_count(index, ACCOUNTS_USER) +
-                                accounts_index_count(index, ACCOUNTS_ROLE) +
-                                accounts_index_count(index, ACCOUNTS_BAN) + 1);
+    size_t count = 1;
+    for (unsigned i = 0; i < KIND_COUNT; i++)
+        count += accounts_index_count(index, kinds[i]);
+    struct table *t = table_new(count);
     for (size_t i = 0; i <= old->mask; i++) {
         struct accounts_item *item = atomic_load_explicit(&old->slot[i], memory_order_relaxed);
         if (item && item != TOMBSTONE)
@@ -182,6 +214,7 @@ static void reserve_slot(struct accounts_index *index)
 void accounts_index_put(struct accounts_index *index, struct accounts_item *item)
 {
     item->refs++;
+    index->digest += item->digest;
     item->hash = hash_of(item->record.kind, item->record.name);
     struct table *t = atomic_load_explicit(&index->table, memory_order_relaxed);
     struct accounts_item *_Atomic *slot =
@@ -222,6 +255,7 @@ void accounts_index_replace(struct accounts_index *index, struct accounts_item *
     for (size_t i = 0; i < count; i++) {
         counts[kind_index(item[i]->record.kind)]++;
         item[i]->refs++;
+        index->digest += item[i]->digest;
         item[i]->hash = hash_of(item[i]->record.kind, item[i]->record.name);
         table_add(t, item[i]);
     }
@@ -229,7 +263,6 @@ void accounts_index_replace(struct accounts_index *index, struct accounts_item *
     for (size_t i = 0; i <= old->mask; i++)
         retire_item(index, atomic_load_explicit(&old->slot[i], memory_order_relaxed));
     index->conf.reclaim(index->conf.arg, old, table_reclaimed);
-    announce_change(index, ACCOUNTS_USER, counts[kind_index(ACCOUNTS_USER)]);
-    announce_change(index, ACCOUNTS_ROLE, counts[kind_index(ACCOUNTS_ROLE)]);
-    announce_change(index, ACCOUNTS_BAN, counts[kind_index(ACCOUNTS_BAN)]);
+    for (unsigned i = 0; i < KIND_COUNT; i++)
+        announce_change(index, kinds[i], counts[i]);
 }

@@ -22,9 +22,16 @@ struct accounts_index *accounts_index_free(struct accounts_index *index);
 const struct accounts_record *accounts_index_find(const struct accounts_index *index,
                                                   enum accounts_kind kind, struct str name);
 
+/* All records of a kind in no order, in an array that the caller frees.  Visits the records of all
+ * kinds.  A record that changes meanwhile may be missing or appear twice. */
+const struct accounts_record **accounts_index_list(const struct accounts_index *index,
+                                                   enum accounts_kind kind, size_t *out_count);
+
 /* Grows with every change of a record of this kind. */
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind);
 /* The number of records of this kind. */
 size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind);
 /* The barrier of the last accounts_command_barrier that this node has applied. */
 uint64_t accounts_index_barrier(const struct accounts_index *index);
+/* Equal records have equal digests. Call it on the loop that writes. */
+uint64_t accounts_index_digest(const struct accounts_index *index);

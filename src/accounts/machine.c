@@ -2,9 +2,10 @@
  *
  * 1. There is one item for each row.
  * 2. The index has the items of the machine, except between reset and loaded: then it still has the
- *    former ones, so that clients can log in while a replica loads a snapshot.
+ *    former ones, so that clients can log in while a replica loads a snapshot. The machine leaves
+ *    the records of the index alone while a mirror writes them.
  * 3. An item is in the heap exactly when it has an expiry time.
- * 4. The hash of the machine is the sum of the hashes of its items, independent of their order. */
+ * 4. The digest of the machine is the sum of those of its items, independent of their order. */
 #include "accounts/accounts_priv.h"
 #include "base/hash.h"
 #include "base/hlc.h"
@@ -15,21 +16,27 @@
 #define EXPIRE_MAX 1000u      /* limit for the expired records that one command removes */
 #define LIST_STEPS_MAX 20000u /* records that one page may visit */
 #define LIST_BYTES_MAX (1u << 20)
+#define MIRROR_BYTES_MAX (128u << 10) /* of a reply, which shares a link with heartbeats */
 
 struct entry {
     struct heap_node expiry;
     struct accounts_item *item;
-    uint64_t hash;
     struct skip_node node; /* must be last, because its pointers follow */
 };
 
 struct machine {
-    struct accounts_index *index;
+    const struct accounts_conf *conf;
     struct skip entries;
     struct heap expiry; /* entries by expiry time */
-    uint64_t count, hash;
+    struct accounts_history history;
+    uint64_t count, digest;
     bool is_loading; /* between reset and loaded */
 };
+
+static bool writes_index(const struct machine *m)
+{
+    return m->conf->index && !m->conf->is_mirrored && !m->is_loading;
+}
 
 static struct entry *entry_find(const struct machine *m, struct str key)
 {
@@ -42,14 +49,13 @@ static void entry_free(struct machine *m, struct entry *e)
 {
     skip_del(&m->entries, &e->node);
     heap_del(&m->expiry, &e->expiry);
-    m->hash -= e->hash;
+    m->digest -= e->item->digest;
     m->count--;
     accounts_item_unref(e->item);
     mem_free(e);
 }
 
-/* Copies the record into one allocation.  key is the byte of the kind, followed by the name. */
-static struct accounts_item *item_new(struct str key, const struct accounts_record *r)
+struct accounts_item *accounts_item_new(struct str key, const struct accounts_record *r)
 {
     struct accounts_item *i = mem_new(sizeof *i + key.n + r->value.n);
     i->refs = 1;
@@ -61,29 +67,31 @@ static struct accounts_item *item_new(struct str key, const struct accounts_reco
     i->record.kind = (enum accounts_kind)(unsigned char)key.p[0];
     i->record.name = str_view(i->bytes + 1, key.n - 1);
     i->record.value = str_view(i->bytes + key.n, r->value.n);
+    struct buf row = {0};
+    accounts_value_encode(&row, r);
+    i->digest = hash_str(buf_str(&row), hash_str(key, STATE_SEED));
+    buf_deinit(&row);
     return i;
 }
 
-/* Sets or replaces the record of a key in memory.  row is its stored form, for the state hash. */
-static void entry_set(struct machine *m, struct str key, const struct accounts_record *r,
-                      struct str row)
+/* Sets or replaces the record of a key in memory. */
+static void entry_set(struct machine *m, struct str key, const struct accounts_record *r)
 {
     struct entry *old = entry_find(m, key);
     if (old)
         entry_free(m, old);
     unsigned height = skip_height(&m->entries);
     struct entry *e = mem_new(sizeof *e + height * sizeof e->node.next[0]);
-    e->item = item_new(key, r);
+    e->item = accounts_item_new(key, r);
     e->node.key = e->item->key;
     e->node.height = height;
-    e->hash = hash_str(row, hash_str(key, STATE_SEED));
-    m->hash += e->hash;
+    m->digest += e->item->digest;
     m->count++;
     skip_put(&m->entries, &e->node);
     if (r->until_ms != 0)
         heap_put(&m->expiry, &e->expiry, r->until_ms);
-    if (m->index && !m->is_loading)
-        accounts_index_put(m->index, e->item);
+    if (writes_index(m))
+        accounts_index_put(m->conf->index, e->item);
 }
 
 /* ---- applying ---- */
@@ -91,8 +99,9 @@ static void entry_set(struct machine *m, struct str key, const struct accounts_r
 static void delete_record(struct machine *m, struct entry *e, struct range_out *out)
 {
     range_out_del(out, e->node.key);
-    if (m->index)
-        accounts_index_del(m->index, e->node.key);
+    accounts_history_add(&m->history, m->digest, e->node.key);
+    if (writes_index(m))
+        accounts_index_del(m->conf->index, e->node.key);
     entry_free(m, e);
 }
 
@@ -120,7 +129,8 @@ static uint8_t apply_change(struct machine *m, const struct accounts_change *c, 
     struct buf row = {0};
     accounts_value_encode(&row, &r);
     range_out_put(out, c->key, buf_str(&row));
-    entry_set(m, c->key, &r, buf_str(&row));
+    accounts_history_add(&m->history, m->digest, c->key);
+    entry_set(m, c->key, &r);
     buf_deinit(&row);
     return 0;
 }
@@ -177,8 +187,8 @@ static void apply_barrier(const struct machine *m, struct codec_cursor c)
 {
     struct codec_field f;
     while (codec_record_next(&c, &f))
-        if (f.tag == ACCOUNTS_TAG_BARRIER && m->index)
-            accounts_index_barrier_set(m->index, f.u64);
+        if (f.tag == ACCOUNTS_TAG_BARRIER && m->conf->index)
+            accounts_index_barrier_set(m->conf->index, f.u64);
 }
 
 static void machine_apply(void *arg, const struct range_apply *in, struct range_out *out)
@@ -201,6 +211,7 @@ static void machine_apply(void *arg, const struct range_apply *in, struct range_
 struct query {
     struct str kind, name, after, contains;
     uint32_t count_max;
+    uint64_t digest;
 };
 
 static bool contains_text(struct str name, struct str text)
@@ -259,13 +270,57 @@ static void query_page(const struct machine *m, const struct query *query, uint6
     buf_deinit(&rows);
 }
 
+static void put_mirror_reply(struct buf *reply, enum accounts_rows_status status, uint64_t digest,
+                             struct buf *rows)
+{
+    buf_put_u8(reply, (uint8_t)status);
+    buf_put_u64(reply, digest);
+    buf_put_str(reply, buf_str(rows));
+    buf_deinit(rows);
+}
+
+/* Replies with the present rows of the keys that have changed since the state with this digest. */
+static void query_changes(const struct machine *m, uint64_t since, struct buf *reply)
+{
+    struct buf rows = {0};
+    const struct accounts_past_change *c =
+        since != m->digest ? accounts_history_find(&m->history, since) : NULL;
+    if (since != m->digest && !c) {
+        put_mirror_reply(reply, ACCOUNTS_ROWS_UNKNOWN, m->digest, &rows);
+        return;
+    }
+    for (; c && rows.n < MIRROR_BYTES_MAX; c = accounts_history_next(&m->history, c)) {
+        const struct entry *e = entry_find(m, c->key);
+        if (e) {
+            put_row(&rows, c->key, &e->item->record);
+        } else {
+            buf_put_sized(&rows, c->key);
+            buf_put_sized(&rows, STR(""));
+        }
+    }
+    put_mirror_reply(reply, c ? ACCOUNTS_ROWS_MORE : ACCOUNTS_ROWS_LAST,
+                     c ? c->digest_before : m->digest, &rows);
+}
+
+/* Replies with the next rows of any kind, also expired ones: they count in the digest. */
+static void query_rows(const struct machine *m, struct str after, struct buf *reply)
+{
+    struct buf rows = {0};
+    struct skip_node *n = skip_seek(&m->entries, after);
+    if (n && str_eq(n->key, after))
+        n = n->next[0];
+    for (; n && rows.n < MIRROR_BYTES_MAX; n = n->next[0])
+        put_row(&rows, n->key, &container_of(n, struct entry, node)->item->record);
+    put_mirror_reply(reply, n ? ACCOUNTS_ROWS_MORE : ACCOUNTS_ROWS_LAST, m->digest, &rows);
+}
+
 static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                          struct range_scan *scan)
 {
     struct codec_cursor c = codec_cursor_of(request);
     struct codec_field f;
     uint8_t kind, version;
-    struct query query = {STR(""), STR(""), STR(""), STR(""), 1};
+    struct query query = {STR(""), STR(""), STR(""), STR(""), .count_max = 1};
     (void)scan;
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f)) {
@@ -279,10 +334,18 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
             query.contains = f.bytes;
         else if (f.tag == ACCOUNTS_TAG_MAX && f.u64 > 0)
             query.count_max = f.u64 < ACCOUNTS_PAGE_MAX ? (uint32_t)f.u64 : ACCOUNTS_PAGE_MAX;
+        else if (f.tag == ACCOUNTS_TAG_DIGEST)
+            query.digest = f.u64;
     }
-    if (c.bad || version != ACCOUNTS_VERSION || kind != ACCOUNTS_KIND_LIST || query.kind.n != 1)
+    if (c.bad || version != ACCOUNTS_VERSION)
         return RANGE_QUERY_E_INVALID;
-    if (query.name.n)
+    if (kind == ACCOUNTS_KIND_CHANGES)
+        query_changes(arg, query.digest, reply);
+    else if (kind == ACCOUNTS_KIND_ROWS)
+        query_rows(arg, query.after, reply);
+    else if (kind != ACCOUNTS_KIND_LIST || query.kind.n != 1)
+        return RANGE_QUERY_E_INVALID;
+    else if (query.name.n)
         query_record(arg, &query, reply);
     else
         query_page(arg, &query, hlc_ms(hlc), reply);
@@ -293,9 +356,10 @@ static int machine_query(void *arg, uint64_t hlc, struct str request, struct buf
 
 static void *machine_new(void *arg)
 {
-    const struct accounts_conf *conf = arg;
+    static const struct accounts_conf without_index;
     struct machine *m = mem_new(sizeof *m);
-    m->index = conf ? conf->index : NULL;
+    m->conf = arg ? arg : &without_index;
+    list_init(&m->history.changes);
     skip_init(&m->entries, STATE_SEED);
     return m;
 }
@@ -304,6 +368,7 @@ static void free_entries(struct machine *m)
 {
     for (struct skip_node *n; (n = skip_first(&m->entries)) != NULL;)
         entry_free(m, container_of(n, struct entry, node));
+    accounts_history_clear(&m->history);
 }
 
 static void machine_free(void *arg)
@@ -326,7 +391,18 @@ static void machine_load(void *arg, struct str key, struct str value)
 {
     struct accounts_record r;
     if (key.n > 1 && accounts_value_decode(value, &r))
-        entry_set(arg, key, &r, value);
+        entry_set(arg, key, &r);
+}
+
+void accounts_machine_fill_index(void *machine)
+{
+    const struct machine *m = machine;
+    struct accounts_item **all = mem_new((m->count + 1) * sizeof(struct accounts_item *));
+    size_t count = 0;
+    for (struct skip_node *n = skip_first(&m->entries); n; n = n->next[0])
+        all[count++] = container_of(n, struct entry, node)->item;
+    accounts_index_replace(m->conf->index, all, count);
+    mem_free(all);
 }
 
 /* All rows are loaded: replaces the records of the index in one step. */
@@ -334,14 +410,8 @@ static void machine_loaded(void *arg)
 {
     struct machine *m = arg;
     m->is_loading = false;
-    if (!m->index)
-        return;
-    struct accounts_item **all = mem_new((m->count + 1) * sizeof(struct accounts_item *));
-    size_t count = 0;
-    for (struct skip_node *n = skip_first(&m->entries); n; n = n->next[0])
-        all[count++] = container_of(n, struct entry, node)->item;
-    accounts_index_replace(m->index, all, count);
-    mem_free(all);
+    if (writes_index(m))
+        accounts_machine_fill_index(m);
 }
 
 /* Requests a command that removes expired records, if there are any.  Returns the earliest expiry
@@ -358,7 +428,12 @@ static uint64_t machine_tick(void *arg, uint64_t hlc, struct buf *out_command)
 static uint64_t machine_state_hash(void *arg)
 {
     const struct machine *m = arg;
-    return hash_u64(m->hash + m->count);
+    return hash_u64(m->digest + m->count);
+}
+
+static uint64_t machine_item_count(void *arg)
+{
+    return ((const struct machine *)arg)->count;
 }
 
 /* There is no split_key: the index needs all records in one range. */
@@ -373,6 +448,7 @@ const struct range_machine_ops *accounts_machine(void)
                                                  .apply = machine_apply,
                                                  .query = machine_query,
                                                  .tick = machine_tick,
+                                                 .item_count = machine_item_count,
                                                  .state_hash = machine_state_hash};
     return &ops;
 }

@@ -8,8 +8,10 @@
 #include <stdio.h>
 
 #include "api/access/access_priv.h"
+#include "api/accounts/accounts_priv.h"
 #include "api/clients/clients_priv.h"
 #include "api/cluster/cluster_priv.h"
+#include "api/connectors/connectors_priv.h"
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
 #include "api/route_priv.h"
@@ -75,7 +77,7 @@ static void on_request(void *arg, struct http_request *http)
         api_reply_text(
             req, 400,
             "header_encoding is percent, but a header has a % without two hexadecimal digits");
-    } else if (api_params_check(req)) {
+    } else if (api_params_check(req) && api_route_check_versions(req)) {
         r->fn(req);
     }
 }
@@ -97,7 +99,8 @@ static void serve(struct api *api, const struct api_peer_request *request, struc
         [API_PEER_FAILURES] = api_serve_failures, [API_PEER_TENANTS] = api_serve_tenants,
         [API_PEER_HISTORY] = api_serve_history,   [API_PEER_DROPS] = api_serve_drops,
         [API_PEER_DROP_ALARMS] = api_serve_drops, [API_PEER_ACKNOWLEDGE] = api_serve_drops,
-        [API_PEER_RESTORED] = api_serve_restore,
+        [API_PEER_RESTORED] = api_serve_restore,  [API_PEER_TENANT_WAIT] = api_serve_tenant_wait,
+        [API_PEER_MOVE] = api_serve_move,         [API_PEER_CONNECTORS] = api_serve_connectors,
     };
     static_assert(countof(table) == API_PEER_OP_END, "every request has a row");
     table[request->op](api, request, job);
@@ -134,7 +137,9 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
     api->conf = *conf;
     api->started_at = net_clock_now();
     list_init(&api->requests);
+    api_tenant_waits_open(api);
     api_traces_open(api);
+    api_connector_hosts_open(api);
     api_logins_open(api);
     api_console_reload(api);
     int r = api_tokens_open(api, out_error);
@@ -161,6 +166,8 @@ struct api *api_free(struct api *api)
     api_history_close(api);
     api_alarm_history_close(api);
     api_traces_close(api);
+    api_connector_hosts_close(api);
+    api_tenant_waits_close(api);
     api_logins_close(api);
     for (struct list *it; (it = list_pop_front(&api->requests)) != NULL;) { /* invariant 2 */
         struct api_request *request = container_of(it, struct api_request, link);

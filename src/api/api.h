@@ -8,6 +8,7 @@
 #include "base/uuid.h"
 
 struct api;
+struct api_tenant_host;
 struct broker;
 struct cluster_view;
 struct kv;
@@ -70,6 +71,7 @@ struct api_conf {
     void (*metrics)(void *arg, struct buf *out);
     /* Describes the i-th virtual address; false after the last. */
     bool (*address_at)(void *arg, size_t i, struct api_local_address *out);
+    const struct api_tenant_host *tenant_host; /* borrowed */
     void *arg;
 };
 

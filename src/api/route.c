@@ -36,6 +36,51 @@ const struct api_route *api_route_find(struct str method, struct str path)
     return NULL;
 }
 
+/* Other routes work beside all releases, or their need depends on the request. */
+static const struct {
+    void (*fn)(struct api_request *req);
+    enum api_need need;
+} needs[] = {
+    {api_users, API_NEEDS_ACCOUNTS},
+    {api_user_find, API_NEEDS_ACCOUNTS},
+    {api_user_put, API_NEEDS_ACCOUNTS},
+    {api_user_rules_put, API_NEEDS_ACCOUNTS},
+    {api_user_delete, API_NEEDS_ACCOUNTS},
+    {api_roles, API_NEEDS_ACCOUNTS},
+    {api_role_find, API_NEEDS_ACCOUNTS},
+    {api_role_put, API_NEEDS_ACCOUNTS},
+    {api_role_delete, API_NEEDS_ACCOUNTS},
+    {api_bans, API_NEEDS_ACCOUNTS},
+    {api_ban, API_NEEDS_ACCOUNTS},
+    {api_unban, API_NEEDS_ACCOUNTS},
+    {api_backup_take, API_NEEDS_BACKUPS},
+    {api_backup_read, API_NEEDS_BACKUPS},
+    {api_backup_renew, API_NEEDS_BACKUPS},
+    {api_backup_end, API_NEEDS_BACKUPS},
+    {api_restore_begin, API_NEEDS_BACKUPS},
+    {api_tenant_put, API_NEEDS_PROTOCOL_4},
+    {api_tenant_delete, API_NEEDS_PROTOCOL_4},
+    {api_rebalance, API_NEEDS_PROTOCOL_4},
+    {api_queue_purge, API_NEEDS_LONG_QUEUES},
+    {api_named_queue_put, API_NEEDS_LONG_QUEUES},
+    {api_named_queue, API_NEEDS_LONG_QUEUES},
+    {api_named_queue_delete, API_NEEDS_LONG_QUEUES},
+    {api_named_queue_rewind, API_NEEDS_LONG_QUEUES},
+    {api_connectors, API_NEEDS_LONG_QUEUES},
+    {api_connector, API_NEEDS_LONG_QUEUES},
+    {api_connector_put, API_NEEDS_LONG_QUEUES},
+    {api_connector_delete, API_NEEDS_LONG_QUEUES},
+    {api_connector_test, API_NEEDS_LONG_QUEUES},
+};
+
+bool api_route_check_versions(struct api_request *req)
+{
+    for (size_t i = 0; i < countof(needs); i++)
+        if (needs[i].fn == req->route->fn)
+            return api_require_upgraded(req, needs[i].need);
+    return true;
+}
+
 /* When a required header is missing, sends a 400 and returns false. */
 static bool check_required(struct api_request *req)
 {

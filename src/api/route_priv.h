@@ -17,3 +17,6 @@ must_use bool api_params_check(struct api_request *req);
 /* Decodes the parameters of a request with "header_encoding: percent", which can have any text.  On
  * an error, returns false. */
 must_use bool api_params_decode(struct api_request *req);
+
+/* If the route needs all nodes upgraded and they are not, sends a 409 and returns false. */
+must_use bool api_route_check_versions(struct api_request *req);

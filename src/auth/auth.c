@@ -208,7 +208,8 @@ struct str auth_files_warnings(const struct auth_files *f)
 
 struct auth_files *auth_files_ref(struct auth_files *f)
 {
-    atomic_fetch_add_explicit(&f->refs, 1, memory_order_relaxed);
+    if (f)
+        atomic_fetch_add_explicit(&f->refs, 1, memory_order_relaxed);
     return f;
 }
 
@@ -452,15 +453,8 @@ static void token_begin(struct auth_request *req, struct auth_files *files,
 
 /* ---- after a start ---- */
 
-static void try_remaining_methods(struct auth_request *req, const struct auth_chain *chain,
-                                  struct auth_files *files, struct net_worker *worker,
-                                  struct net_loop *here);
-static void enhanced_begin(struct auth_request *req, const struct auth_chain *chain,
-                           struct auth_files *files, struct net_worker *worker,
-                           struct net_loop *here);
-
 /* Polls until the users of the cluster are up to date, then continues the login. A node that has
- * just started may not know yet that a user was removed. */
+ * just started may not know yet that a user was removed or a client banned. */
 static void on_accounts_wait(void *arg, usec_t now)
 {
     struct auth_request *req = arg;
@@ -472,12 +466,12 @@ static void on_accounts_wait(void *arg, usec_t now)
     }
     req->files = NULL;
     req->is_waiting = false;
-    if (is_current && req->method.p)
-        enhanced_begin(req, req->chain, files, req->worker, req->loop);
-    else if (is_current)
-        try_remaining_methods(req, req->chain, files, req->worker, req->loop);
-    else
+    if (is_current) {
+        auth_begin(req, req->chain, files, req->worker, req->loop);
+    } else {
+        req->out_why = "this node does not know all users and bans yet";
         req->done(req, AUTH_E_ERROR);
+    }
     auth_files_unref(files);
 }
 
@@ -541,11 +535,6 @@ static void enhanced_begin(struct auth_request *req, const struct auth_chain *ch
         req->done(req, AUTH_E_BAD_METHOD);
         return;
     }
-    if (req->enhanced == &auth_scram && req->stores && !stores_accounts_are_current(req->stores)) {
-        req->enhanced = NULL;
-        accounts_wait(req, chain, files, worker, here);
-        return;
-    }
     req->files = auth_files_ref(files);
     req->enhanced->step(req, worker, here);
 }
@@ -595,14 +584,11 @@ static void try_remaining_methods(struct auth_request *req, const struct auth_ch
     /* A client without a user name is anonymous where that is allowed. */
     bool is_http = (chain->methods & AUTH_HTTP) && !is_token && !req->http &&
                    (req->user.n || !(chain->methods & AUTH_ANONYMOUS));
-    bool needs_accounts = is_token || is_http || ((chain->methods & AUTH_PASSWORD) && req->user.n);
-    if (needs_accounts && req->stores && !stores_accounts_are_current(req->stores)) {
-        accounts_wait(req, chain, files, worker, here);
-    } else if (is_token) {
+    if (is_token) {
         token_begin(req, files, worker, here);
     } else if (is_http) {
         auth_http_login_begin(req, chain, files, worker, here);
-    } else if (needs_accounts) {
+    } else if ((chain->methods & AUTH_PASSWORD) && req->user.n) {
         password_begin(req, files, worker, here);
     } else if ((chain->methods & AUTH_ANONYMOUS) && req->user.n == 0) {
         req->done(req, AUTH_OK);
@@ -711,7 +697,9 @@ void auth_begin(struct auth_request *req, const struct auth_chain *chain, struct
                 struct net_worker *worker, struct net_loop *here)
 {
     req->out_user = str_view("", 0);
-    if (req->method.p) {
+    if (req->stores && !stores_accounts_are_current(req->stores)) {
+        accounts_wait(req, chain, files, worker, here); /* bans apply to every method */
+    } else if (req->method.p) {
         enhanced_begin(req, chain, files, worker, here);
     } else if ((chain->methods & AUTH_CERTIFICATE) && req->certificate.n) {
         req->out_user = req->certificate;

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #include "auth/rules.h"
+#include "base/escape.h"
 #include "base/mem.h"
 #include "base/text.h"
 #include "codec/json.h"
@@ -158,23 +159,6 @@ static struct str value_of(const struct auth_http_values *v, enum value which, s
     return STR("");
 }
 
-static void percent_put(struct buf *b, struct str s)
-{
-    static const char hex[] = "0123456789ABCDEF";
-    for (size_t i = 0; i < s.n; i++) {
-        uint8_t c = (uint8_t)s.p[i];
-        bool is_plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-                        (c >= '0' && c <= '9') || (c && strchr("-._~", c));
-        if (is_plain) {
-            buf_put_u8(b, c);
-            continue;
-        }
-        buf_put_u8(b, '%');
-        buf_put_u8(b, (uint8_t)hex[c >> 4]);
-        buf_put_u8(b, (uint8_t)hex[c & 15]);
-    }
-}
-
 /* Appends s as a JSON string without the quotes. Returns false for bytes that are not UTF-8, as
  * JSON has no form for them. */
 static bool json_put(struct buf *b, struct str s)
@@ -206,7 +190,7 @@ static bool expand_template(struct str template, const struct auth_http_values *
         if (is_json)
             is_valid = json_put(out, value);
         else
-            percent_put(out, value);
+            escape_put_percent(out, value);
     }
     buf_deinit(&scratch);
     return is_valid;

@@ -18,6 +18,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "auth/balancer.h"
 #include "base/buf.h"
 #include "base/list.h"
 #include "base/mem.h"
@@ -38,6 +39,7 @@ struct auth_plugins {
     struct auth_plugins_conf conf;
     struct list *asks; /* [loop_count]: open requests of each loop */
     _Atomic size_t ask_count;
+    struct buf balancer_names; /* each followed by a comma; also those of trials */
     bool has_auth_hook, has_step_hook, has_event_hook, is_closed;
 };
 
@@ -85,9 +87,10 @@ static void host_reply(struct bilrost_ask *ask, const struct bilrost_reply *r);
 /* The size of struct bilrost_plugin in a version of the interface. 0: not supported. */
 static size_t ops_size_of_abi(uint32_t abi)
 {
-    return abi == 1                                ? offsetof(struct bilrost_plugin, step)
-           : abi >= 2 && abi <= BILROST_PLUGIN_ABI ? sizeof(struct bilrost_plugin)
-                                                   : 0;
+    return abi == 1                    ? offsetof(struct bilrost_plugin, step)
+           : abi == 2 || abi == 3      ? offsetof(struct bilrost_plugin, balancer)
+           : abi == BILROST_PLUGIN_ABI ? sizeof(struct bilrost_plugin)
+                                       : 0;
 }
 
 static int ops_check(const struct bilrost_plugin *ops, const char *file,
@@ -104,6 +107,26 @@ static int ops_check(const struct bilrost_plugin *ops, const char *file,
     if (ops->size != ops_size_of_abi(ops->abi) || !ops->name || !ops->open || !ops->close)
         return load_error(error, file,
                           "its bilrost_plugin lacks a valid size, name, open or close");
+    return 0;
+}
+
+/* Also reserves the name of the balancer. */
+static int balancer_check(struct auth_plugins *p, const struct bilrost_balancer *b,
+                          const char *file, char error[AUTH_PLUGIN_ERROR_MAX])
+{
+    const char *why = auth_balancer_error(b);
+    struct str names = buf_str(&p->balancer_names), other;
+    size_t count = 0;
+    if (why)
+        return load_error(error, file, why);
+    bool is_taken = p->conf.is_builtin_balancer && p->conf.is_builtin_balancer(str_of(b->name));
+    for (; names.n > 0 && str_next(&names, ',', &other); count++)
+        is_taken = is_taken || str_eq(other, str_of(b->name));
+    if (count == AUTH_BALANCER_MAX)
+        return load_error(error, file, "at most 8 plugins can have a balancer");
+    if (is_taken)
+        return load_error(error, file, "another balancer has the name of its balancer");
+    buf_printf(&p->balancer_names, "%s,", b->name);
     return 0;
 }
 
@@ -134,7 +157,9 @@ int auth_plugins_add_loaded(struct auth_plugins *p, const struct bilrost_plugin 
                                          .reply = host_reply};
     plugin->log = p->conf.log;
     memcpy(&plugin->ops, ops, ops->size);
-    r = plugin_start(plugin, name, settings, is_trial, out_error);
+    r = plugin->ops.balancer ? balancer_check(p, plugin->ops.balancer, name, out_error) : 0;
+    if (r == 0)
+        r = plugin_start(plugin, name, settings, is_trial, out_error);
     if (r || is_trial) {
         mem_free(plugin);
         return r;
@@ -217,6 +242,7 @@ struct auth_plugins *auth_plugins_free(struct auth_plugins *p)
         mem_free(p->plugin[i]);
     mem_free(p->plugin);
     mem_free(p->asks);
+    buf_deinit(&p->balancer_names);
     return mem_free(p);
 }
 
@@ -233,6 +259,18 @@ bool auth_plugins_have_step_hook(const struct auth_plugins *p)
 bool auth_plugins_have_event_hook(const struct auth_plugins *p)
 {
     return p && p->has_event_hook;
+}
+
+bool auth_plugins_next_balancer(const struct auth_plugins *p, size_t *at, struct auth_balancer *out)
+{
+    while (*at < p->count) {
+        const struct plugin *plugin = p->plugin[(*at)++];
+        if (plugin->ops.balancer) {
+            *out = auth_balancer_of(plugin->ops.balancer, plugin->self);
+            return true;
+        }
+    }
+    return false;
 }
 
 /* ---- requests ---- */

@@ -1,4 +1,4 @@
-/* Plugins: shared objects that authenticate clients and receive events.
+/* Plugins: shared objects that authenticate clients, receive events and add balancers.
  *
  * include/bilrost/plugin.h defines the interface for plugins. Thread: auth_plugins_* functions
  * run on the thread that creates and ends the broker. A request and its answer belong to one loop.
@@ -24,6 +24,7 @@ struct auth_plugins_conf {
     const struct log *log; /* log and version outlive the plugins; NULL: no log */
     /* a plugin that does not answer in this time has refused the client; 0: 30 s */
     usec_t answer_usec_max;
+    bool (*is_builtin_balancer)(struct str name); /* may be NULL */
 };
 
 struct auth_plugins *auth_plugins_new(const struct auth_plugins_conf *conf) must_use;
@@ -50,6 +51,11 @@ struct auth_plugins *auth_plugins_free(struct auth_plugins *p);
 bool auth_plugins_have_auth_hook(const struct auth_plugins *p);
 bool auth_plugins_have_step_hook(const struct auth_plugins *p);
 bool auth_plugins_have_event_hook(const struct auth_plugins *p);
+
+/* Iterates over the balancers of the plugins, with *at = 0 at the start. */
+struct auth_balancer;
+bool auth_plugins_next_balancer(const struct auth_plugins *p, size_t *at,
+                                struct auth_balancer *out);
 
 /* A telemetry_event_listener. */
 void auth_plugins_send_event(void *plugins, enum telemetry_event_id id, enum log_level level,

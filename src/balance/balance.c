@@ -35,6 +35,8 @@ enum balance_kind balance_kind_of(struct str name)
         ;
     if (part.n > 7 && str_eq(str_view(part.p + part.n - 7, 7), STR("Factory")))
         part.n -= 7;
+    if (str_eq(part, STR("RedundantRangeRemovalBalancer"))) /* its name since BifroMQ 4 */
+        return BALANCE_REDUNDANT;
     int k = 0;
     while (k < BALANCE_KIND_COUNT && !str_eq(part, str_of(kind_name[k])))
         k++;
@@ -133,7 +135,7 @@ unsigned balance_gain(unsigned here, unsigned here_before, unsigned there, unsig
 }
 
 /* Counts the replicas, votes and leaderships of each node, and finds the moves that spread them
- * more evenly. */
+ * more evenly. Zones come first, then the load, then the counts. */
 static void analysis_init(struct balance_analysis *s, const struct balance_view *v)
 {
     *s = (struct balance_analysis){.view = v};
@@ -141,6 +143,7 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
     for (size_t i = 0; i < s->node_count; i++) {
         s->tally[i].votes_before = v->node[i].votes_before;
         s->tally[i].leads_before = v->node[i].leads_before;
+        s->has_zones = s->has_zones || v->node[i].zone != v->node[0].zone;
     }
     for (size_t i = 0; i < v->range_count; i++) {
         const struct range_descriptor *d = &v->range[i];
@@ -158,8 +161,21 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
         if (at < s->node_count)
             s->tally[at].leads++;
     }
+    balance_count_load(s);
+    balance_find_range_load(s);
+    balance_find_begun_moves(s);
+    if (!balance_find_zone_moves(s) && balance_find_load_moves(s))
+        return;
     balance_find_leader_moves(s);
     balance_find_vote_moves(s);
+}
+
+bool balance_may_move(const struct balance_analysis *s, const struct range_descriptor *d)
+{
+    for (unsigned i = 0; i < s->leader_move_count; i++)
+        if (s->leader_move[i].range == d)
+            return false;
+    return !balance_find_vote_move(s, d) && balance_part_count(s, d) < 2;
 }
 
 /* ---- plans ----------------------------------------------------------------------------------- */
@@ -287,20 +303,22 @@ bool balance_unreachable(const struct balance_analysis *s, const struct range_de
 
 /* ---- all balancers --------------------------------------------------------------------------- */
 
+static balance_fn *const balancer[] = {
+    [BALANCE_UNREACHABLE] = balance_unreachable,
+    [BALANCE_REPLICAS] = balance_replicas,
+    [BALANCE_LEADER] = balance_leader,
+    [BALANCE_SPLIT] = balance_split,
+    [BALANCE_MERGE] = balance_merge,
+};
+
 /* Asks the balancers in a fixed order. The first one that has a command ends the search. */
 unsigned balance_next(const struct balance_view *v, struct balance_step out[BALANCE_STEP_MAX])
 {
-    static balance_fn *const balancer[] = {
-        [BALANCE_UNREACHABLE] = balance_unreachable,
-        [BALANCE_REPLICAS] = balance_replicas,
-        [BALANCE_LEADER] = balance_leader,
-        [BALANCE_SPLIT] = balance_split,
-        [BALANCE_MERGE] = balance_merge,
-    };
     struct balance_analysis s;
     analysis_init(&s, v);
     for (size_t k = 0; k < countof(balancer); k++) {
-        bool allows_many = k == BALANCE_LEADER && balance_is_usable(&s, &v->self);
+        bool allows_many =
+            (k == BALANCE_LEADER || k == BALANCE_SPLIT) && balance_is_usable(&s, &v->self);
         unsigned n = 0, max = allows_many ? BALANCE_STEP_MAX : 1;
         for (size_t i = 0; i < v->led_count && n < max && !v->rule.is_off[k]; i++) {
             const struct range_descriptor *d = &v->range[i];
@@ -310,4 +328,18 @@ unsigned balance_next(const struct balance_view *v, struct balance_step out[BALA
             return n;
     }
     return 0;
+}
+
+size_t balance_preview(const struct balance_view *v, enum balance_kind k, struct balance_step *out)
+{
+    struct balance_view seen = *v;
+    struct balance_analysis s;
+    size_t n = 0;
+    seen.rule.is_off[k] = false;
+    analysis_init(&s, &seen);
+    for (size_t i = 0; i < v->range_count; i++) {
+        seen.self = v->range[i].leader;
+        n += !v->range[i].is_joint && balancer[k](&s, &v->range[i], &out[n]);
+    }
+    return n;
 }

@@ -8,10 +8,10 @@
  *                                      live
  *   ReplicaCntBalancer                 sets the wanted numbers of voters (odd) and learners;
  *                                      replaces dead members after a grace period and removed ones
- *                                      at once; spreads voters evenly
- *   RangeLeaderBalancer                spreads leaders evenly; moves them away from a draining node
- *   RangeSplitBalancer                 splits a range that is too large, has too many commands, or
- *                                      has a filter with too many receivers
+ *                                      at once; spreads voters over zones and nodes
+ *   RangeLeaderBalancer                spreads leaders; moves them away from a draining node
+ *   RangeSplitBalancer                 splits a range that is too large, has too much load, or has
+ *                                      a filter with too many receivers
  *   RangeMergeBalancer                 merges two small neighbours with few commands
  * RangeBootstrapBalancer belongs to kv, because it needs to read the disk. */
 #pragma once
@@ -21,6 +21,11 @@
 
 #define BALANCE_NODE_MAX 256 /* further nodes of a view are ignored */
 
+/* Limits for the load (range/descriptor.h). One event loop handles about ten times the first. */
+#define BALANCE_BUSY_LOAD 50000     /* a store with less load is neither split nor moved for it */
+#define BALANCE_RANGE_LOAD_MIN 4000 /* no split for load aims at smaller parts */
+#define BALANCE_RANGE_BYTES_MAX (UINT64_C(512) << 20) /* of the predefined policy */
+
 struct balance_node {
     struct uuid node;
     bool is_live;     /* alive or suspected */
@@ -29,6 +34,8 @@ struct balance_node {
     bool is_removed;
     usec_t dead_usec; /* time since the node died or left */
     usec_t live_usec; /* time since the node was last suspected; 0: it never was */
+    uint64_t zone;    /* the same for nodes that can fail together */
+    unsigned loop_count;
     /* votes and leaderships of the node in the stores whose names sort before this one */
     unsigned votes_before, leads_before;
 };
@@ -52,12 +59,14 @@ struct balance_rule {
     usec_t dead_usec;     /* grace period before a dead member is replaced */
     /* time without an answer before a member on a live node is removed */
     usec_t unreachable_usec;
+    bool is_automatic;     /* ranges are also split by the predefined policy (size.c) */
     uint64_t split_bytes;  /* 0: no split because of the size */
     uint64_t split_rate;   /* commands per second; 0: no split because of the load */
     uint64_t split_fanout; /* receivers of one filter; 0: no split because of receivers */
     uint64_t merge_bytes;  /* limit for the size of both ranges together; 0: no merges */
     uint64_t merge_rate;   /* limit for the commands per second of both ranges together */
     bool is_off[BALANCE_KIND_COUNT];
+    bool has_custom_placement; /* a custom balancer moves the votes, with learners of its own */
 };
 
 /* The state of one store: the descriptors of the leaders (one for each range), and all known
@@ -71,6 +80,7 @@ struct balance_view {
     size_t led_count; /* the first led_count ranges are led by this node, which acts on them */
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
+    bool is_one_loop; /* all ranges of the store are on one event loop of a node */
     struct balance_rule rule;
 };
 
@@ -89,16 +99,23 @@ struct balance_step {
     struct range_id neighbour; /* DO_MERGE */
     /* DO_SPLIT: split next to the filter with the most receivers, not in the middle */
     bool is_beside_hotspot;
+    /* DO_SPLIT, unless 0: split by load. The range is to become so many equal parts, and the left
+     * half gets half of them, rounded down. */
+    unsigned part_count;
     struct uuid node[RANGE_MEMBER_MAX];
     unsigned node_count, voter_count;
     const char *why; /* reason for the log */
 };
 
 /* Returns the next commands for the first led_count ranges, and their number. 0: nothing is to be
- * done, or only waiting helps. There are several commands only when leaderships move. Each is for
- * another range, and each is useful even if the others fail. */
+ * done, or only waiting helps. There are several commands only when leaderships move or ranges
+ * are split. Each is for another range, and each is useful even if the others fail. */
 #define BALANCE_STEP_MAX 16
 unsigned balance_next(const struct balance_view *v, struct balance_step out[BALANCE_STEP_MAX]);
+
+/* For a dry run: the next command of balancer k for each range, as its leader would decide, also if
+ * k is disabled. `out` has room for all ranges. Returns the number of commands. */
+size_t balance_preview(const struct balance_view *v, enum balance_kind k, struct balance_step *out);
 
 /* The defaults of all rules except the numbers of voters and learners and split_bytes. */
 struct balance_rule balance_rule_default(void);

@@ -9,6 +9,7 @@
 struct balance_tally { /* the totals of one node in this store */
     unsigned votes, leads, replicas;
     unsigned votes_before, leads_before; /* in the stores whose names sort before this one */
+    uint64_t load;                       /* see load.c */
 };
 
 /* The benefit of moving one vote or leadership from `here` to `there`; 0: none. The spread within
@@ -26,6 +27,7 @@ struct balance_vote_move {                /* a vote that should move to another 
     const struct range_descriptor *range; /* NULL: none */
     struct uuid from, to;
     unsigned gain; /* see balance_gain */
+    const char *why;
 };
 
 /* The nodes that give or get a vote or leadership in moves that run at the same time. No node does
@@ -40,15 +42,54 @@ struct balance_analysis {
     size_t node_count;
     struct balance_tally tally[BALANCE_NODE_MAX]; /* indexed like the nodes of the view */
     unsigned catching_up;                         /* lagging members on live nodes */
+    bool has_zones;                               /* the nodes are in at least two zones */
+    uint64_t load;                                /* of all ranges */
+    uint64_t range_load;    /* that each should have; 0: the load is no reason for a split */
+    bool has_enough_ranges; /* for all nodes and event loops */
     struct balance_leader_move leader_move[BALANCE_STEP_MAX];
     unsigned leader_move_count;
     struct balance_vote_move vote_move[BALANCE_STEP_MAX];
     unsigned vote_move_count;
+    struct balance_move_sides vote_sides;
+    unsigned planned_votes[BALANCE_NODE_MAX]; /* after these moves */
 };
 
 /* All nodes with the same view find the same moves. */
 void balance_find_leader_moves(struct balance_analysis *s);
 void balance_find_vote_moves(struct balance_analysis *s);
+void balance_find_begun_moves(struct balance_analysis *s);
+/* These two return true if they have planned a move. */
+bool balance_find_zone_moves(struct balance_analysis *s);
+bool balance_find_load_moves(struct balance_analysis *s);
+/* Adds the move to the plan, and counts it as made. */
+void balance_plan_vote_move(struct balance_analysis *s, const struct balance_vote_move *move);
+const struct balance_vote_move *balance_find_vote_move(const struct balance_analysis *s,
+                                                       const struct range_descriptor *d);
+/* No move is planned for this range, and it does not wait for a split. */
+bool balance_may_move(const struct balance_analysis *s, const struct range_descriptor *d);
+/* No range needs a repair, and the rules let votes move. */
+bool balance_may_move_votes(const struct balance_analysis *s);
+
+/* load.c */
+void balance_count_load(struct balance_analysis *s);
+/* The load that moves with the leadership of d, and with one of its other votes. */
+uint64_t balance_leader_load(const struct balance_analysis *s, const struct range_descriptor *d);
+uint64_t balance_vote_load(const struct balance_analysis *s, const struct range_descriptor *d);
+/* Moving this load between two nodes of the view does not make their loads less even. */
+bool balance_load_allows(const struct balance_analysis *s, uint64_t load, size_t from, size_t to);
+
+/* size.c */
+void balance_find_range_load(struct balance_analysis *s);
+/* The number of ranges that the load of d asks for. With two or more, d is split before it moves. */
+unsigned balance_part_count(const struct balance_analysis *s, const struct range_descriptor *d);
+
+/* zone.c. How a move of one vote of d changes its spread over the zones: positive if it gets more
+ * even, negative if less. */
+int balance_zone_gain(const struct balance_analysis *s, const struct range_descriptor *d,
+                      size_t from, size_t to);
+/* The number of these nodes that are in the zone of `node_id`. */
+unsigned balance_zone_count(const struct balance_analysis *s, const struct uuid *node,
+                            unsigned count, const struct uuid *node_id);
 
 /* One balancer. Returns true and fills *out when it has a command for the range d. */
 typedef bool balance_fn(const struct balance_analysis *s, const struct range_descriptor *d,
@@ -87,3 +128,8 @@ void balance_plan_drop(struct balance_plan *p, const struct uuid *node_id);
  * allowed. */
 bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, const char *why,
                        struct balance_step *out);
+
+/* Why the range takes no command of a custom balancer now; NULL: it does. Needs only the view and
+ * node_count of s. */
+const char *balance_custom_why_busy(const struct balance_analysis *s,
+                                    const struct range_descriptor *d);

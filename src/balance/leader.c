@@ -12,16 +12,19 @@ static bool has_fewer_leaderships(const struct balance_tally *a, const struct ba
     return a->leads != b->leads ? a->leads < b->leads : a->leads_before < b->leads_before;
 }
 
-/* Returns the voter with the fewest leaderships that could lead at once. */
+/* Returns the voter with the fewest leaderships that could lead at once, and could take this load
+ * from the leader. */
 static const struct range_member *best_successor(const struct balance_analysis *s,
-                                                 const struct range_descriptor *d)
+                                                 const struct range_descriptor *d, uint64_t load)
 {
     const struct range_member *best = NULL;
     struct balance_tally least = {0};
     for (unsigned i = 0; i < d->member_count; i++) {
         const struct range_member *m = &d->member[i];
         struct balance_tally t = balance_tally_of(s, &m->node);
-        if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_ready(s, m))
+        if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_ready(s, m) ||
+            !balance_load_allows(s, load, balance_node_index(s, &d->leader),
+                                 balance_node_index(s, &m->node)))
             continue;
         if (!best || has_fewer_leaderships(&t, &least) ||
             (!has_fewer_leaderships(&least, &t) && uuid_cmp(&m->node, &best->node) < 0)) {
@@ -66,11 +69,14 @@ static unsigned find_best_direct_move(const struct balance_analysis *s,
     *out = (struct balance_leader_move){.range = NULL};
     for (size_t i = 0; i < s->view->range_count; i++) {
         const struct range_descriptor *d = &s->view->range[i];
-        struct balance_leader_move move = {d, d->is_joint ? NULL : best_successor(s, d),
-                                           "the new leader leads fewer ranges"};
+        struct balance_leader_move move = {
+            d, d->is_joint ? NULL : best_successor(s, d, balance_leader_load(s, d)),
+            "the new leader leads fewer ranges"};
         unsigned gain = move.to ? move_gain(s, d, move.to) : 0;
         if (gain < best || gain == 0 || (gain == best && !is_move_before(&move, out)) ||
-            find_planned_move(s, d) || sides->gets[balance_node_index(s, &d->leader)] ||
+            find_planned_move(s, d) || balance_part_count(s, d) >= 2 ||
+            (balance_leader_load(s, d) > 0 && balance_find_vote_move(s, d)) ||
+            sides->gets[balance_node_index(s, &d->leader)] ||
             sides->gives[balance_node_index(s, &move.to->node)])
             continue;
         best = gain;
@@ -87,6 +93,9 @@ static void tally_move(struct balance_analysis *s, const struct balance_leader_m
                          *to = &s->tally[balance_node_index(s, &move->to->node)];
     from->leads += is_made ? -1u : 1u;
     to->leads += is_made ? 1u : -1u;
+    uint64_t load = balance_leader_load(s, move->range);
+    from->load += is_made ? -load : load;
+    to->load += is_made ? load : -load;
 }
 
 /* Finds all moves that improve the spread of this store, one after the other, up to the limit. If
@@ -128,7 +137,7 @@ static bool extend_detour(const struct balance_analysis *s, struct detour_search
 {
     size_t at = balance_node_index(s, &d->leader);
     bool is_new = false;
-    if (d->is_joint || !balance_is_usable(s, &d->leader) ||
+    if (d->is_joint || !balance_is_usable(s, &d->leader) || balance_leader_load(s, d) > 0 ||
         (search->hops[at] && search->hops[at] <= hops))
         return false;
     for (unsigned i = 0; i < d->member_count; i++) {
@@ -200,7 +209,9 @@ bool balance_leader(const struct balance_analysis *s, const struct range_descrip
 {
     bool is_leaving = !balance_is_usable(s, &s->view->self);
     const struct balance_leader_move *move = find_planned_move(s, d);
-    const struct range_member *target = is_leaving ? best_successor(s, d) : move ? move->to : NULL;
+    const struct range_member *target = is_leaving ? best_successor(s, d, /*load=*/0)
+                                        : move     ? move->to
+                                                   : NULL;
     if (!target)
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_TRANSFER,

@@ -5,27 +5,46 @@
  * on a removed node waits for its successor, and while a silent voter is replaced.
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
- * 3. Voters move for an even spread only when the difference is at least two, and only as many at a
- * time as may catch up. */
+ * 3. A new voter is in the zone that has the fewest voters of the range. */
 #include "balance/balance_priv.h"
 
 #define VOTERS_SAFE 3 /* below this number no voter is dropped only because its node is dead */
 
-/* Returns the usable node without a replica that has the fewest votes; then the fewest replicas;
- * then the smallest id. */
+/* The members of the plan that are in the zone of this node and stay. */
+static unsigned members_in_zone(const struct balance_plan *p, const struct uuid *node_id)
+{
+    const struct balance_analysis *s = p->analysis;
+    unsigned n = 0;
+    for (unsigned i = 0; i < p->voters; i++)
+        if (!balance_is_lost(s, &p->voter[i]) && !balance_is_removed(s, &p->voter[i]))
+            n += balance_zone_count(s, &p->voter[i], 1, node_id);
+    return n + balance_zone_count(s, p->learner, p->learners, node_id);
+}
+
+/* Tells whether node a should get a new replica before node b. */
+static bool is_better_node(const struct balance_plan *p, size_t a, size_t b)
+{
+    const struct balance_analysis *s = p->analysis;
+    const struct uuid *id_a = &s->view->node[a].node, *id_b = &s->view->node[b].node;
+    unsigned zone_a = members_in_zone(p, id_a), zone_b = members_in_zone(p, id_b);
+    if (zone_a != zone_b)
+        return zone_a < zone_b;
+    if (s->tally[a].votes != s->tally[b].votes)
+        return s->tally[a].votes < s->tally[b].votes;
+    if (s->tally[a].replicas != s->tally[b].replicas)
+        return s->tally[a].replicas < s->tally[b].replicas;
+    return uuid_cmp(id_a, id_b) < 0;
+}
+
+/* Returns the best of the usable nodes without a replica. */
 static const struct balance_node *pick_new_node(const struct balance_plan *p)
 {
     const struct balance_analysis *s = p->analysis;
     size_t best = s->node_count;
     for (size_t i = 0; i < s->node_count; i++) {
         const struct uuid *node_id = &s->view->node[i].node;
-        if (!balance_is_usable(s, node_id) || balance_plan_has_member(p, node_id))
-            continue;
-        const struct balance_tally *t = &s->tally[i], *b = &s->tally[best];
-        if (best == s->node_count || t->votes < b->votes ||
-            (t->votes == b->votes &&
-             (t->replicas < b->replicas ||
-              (t->replicas == b->replicas && uuid_cmp(node_id, &s->view->node[best].node) < 0))))
+        if (balance_is_usable(s, node_id) && !balance_plan_has_member(p, node_id) &&
+            (best == s->node_count || is_better_node(p, i, best)))
             best = i;
     }
     return best < s->node_count ? &s->view->node[best] : NULL;
@@ -86,18 +105,29 @@ static unsigned target_voter_count(const struct balance_plan *p, unsigned dead)
     return want > least ? want : least;
 }
 
-/* Returns the learner that should become a voter next: it keeps up, and its node has the fewest
- * votes. */
+/* Orders nodes as voters of the plan: by the voters in their zone, by their votes, by their ids.
+ * Negative: a is the better one. */
+static int compare_voters(const struct balance_plan *p, const struct uuid *a, const struct uuid *b)
+{
+    const struct balance_analysis *s = p->analysis;
+    unsigned zone_a = balance_zone_count(s, p->voter, p->voters, a),
+             zone_b = balance_zone_count(s, p->voter, p->voters, b);
+    unsigned votes_a = balance_tally_of(s, a).votes, votes_b = balance_tally_of(s, b).votes;
+    if (zone_a != zone_b)
+        return zone_a < zone_b ? -1 : 1;
+    if (votes_a != votes_b)
+        return votes_a < votes_b ? -1 : 1;
+    return uuid_cmp(a, b);
+}
+
+/* Returns the best of the learners that keep up. */
 static const struct uuid *pick_learner_to_promote(const struct balance_plan *p)
 {
     const struct uuid *best = NULL;
     for (unsigned i = 0; i < p->learners; i++) {
         const struct uuid *node_id = &p->learner[i];
-        if (!balance_is_ready(p->analysis, balance_member_of(p->range, node_id)))
-            continue;
-        unsigned votes = balance_tally_of(p->analysis, node_id).votes;
-        unsigned least = best ? balance_tally_of(p->analysis, best).votes : 0;
-        if (!best || votes < least || (votes == least && uuid_cmp(node_id, best) < 0))
+        if (balance_is_ready(p->analysis, balance_member_of(p->range, node_id)) &&
+            (!best || compare_voters(p, node_id, best) < 0))
             best = node_id;
     }
     return best;
@@ -116,15 +146,11 @@ static void promote_learners(struct balance_plan *p, unsigned want)
     }
 }
 
-/* Tells whether a should be dropped before b: a dead node first, then the node with more votes. */
-static bool is_worse_voter(const struct balance_analysis *s, const struct uuid *a,
-                           const struct uuid *b)
+/* Tells whether a should be dropped before b. A dead node comes first. */
+static bool is_worse_voter(const struct balance_plan *p, const struct uuid *a, const struct uuid *b)
 {
-    bool live_a = balance_is_live(s, a), live_b = balance_is_live(s, b);
-    unsigned votes_a = balance_tally_of(s, a).votes, votes_b = balance_tally_of(s, b).votes;
-    if (live_a != live_b)
-        return !live_a;
-    return votes_a != votes_b ? votes_a > votes_b : uuid_cmp(a, b) > 0;
+    bool live_a = balance_is_live(p->analysis, a), live_b = balance_is_live(p->analysis, b);
+    return live_a != live_b ? !live_a : compare_voters(p, a, b) > 0;
 }
 
 static void drop_surplus_voters(struct balance_plan *p, unsigned want)
@@ -133,110 +159,12 @@ static void drop_surplus_voters(struct balance_plan *p, unsigned want)
         const struct uuid *worst = NULL;
         for (unsigned i = 0; i < p->voters; i++)
             if (!uuid_eq(&p->voter[i], &p->range->leader) &&
-                (!worst || is_worse_voter(p->analysis, &p->voter[i], worst)))
+                (!worst || is_worse_voter(p, &p->voter[i], worst)))
                 worst = &p->voter[i];
         if (!worst)
             return;
         balance_plan_drop(p, worst);
     }
-}
-
-/* ---- even spread of voters ------------------------------------------------------------------- */
-
-static const struct balance_vote_move *find_planned_move(const struct balance_analysis *s,
-                                                         const struct range_descriptor *d)
-{
-    for (unsigned i = 0; i < s->vote_move_count; i++)
-        if (s->vote_move[i].range == d)
-            return &s->vote_move[i];
-    return NULL;
-}
-
-/* Finds the vote of this range whose move to another node makes the distribution most even. Ties
- * are decided by ids, so that all nodes find the same move. */
-static void find_best_move_in_range(const struct balance_analysis *s,
-                                    const struct balance_move_sides *sides,
-                                    const struct range_descriptor *d,
-                                    struct balance_vote_move *best)
-{
-    for (unsigned i = 0; i < d->member_count; i++) {
-        const struct range_member *m = &d->member[i];
-        if (!m->is_voter || uuid_eq(&m->node, &d->leader) || !balance_is_usable(s, &m->node) ||
-            sides->gets[balance_node_index(s, &m->node)])
-            continue;
-        struct balance_tally t = balance_tally_of(s, &m->node);
-        for (size_t k = 0; k < s->node_count; k++) {
-            const struct uuid *to = &s->view->node[k].node;
-            const struct range_member *existing = balance_member_of(d, to);
-            unsigned gain =
-                balance_gain(t.votes, t.votes_before, s->tally[k].votes, s->tally[k].votes_before);
-            if (!balance_is_usable(s, to) || (existing && existing->is_voter) || gain == 0 ||
-                sides->gives[k])
-                continue;
-            int order = best->range ? range_id_cmp(d->id, best->range->id) : -1;
-            int node_order = uuid_cmp(to, &best->to);
-            if (gain > best->gain ||
-                (gain == best->gain && (order < 0 || (order == 0 && node_order < 0))))
-                *best = (struct balance_vote_move){d, m->node, *to, gain};
-        }
-    }
-}
-
-/* Tells whether the range needs no repair: an odd number of voters that are all live and keep up,
- * and no change in progress. */
-static bool is_steady(const struct balance_analysis *s, const struct range_descriptor *d)
-{
-    unsigned voters = 0;
-    for (unsigned i = 0; i < d->member_count; i++) {
-        const struct range_member *m = &d->member[i];
-        voters += m->is_voter;
-        if (m->is_voter && (!m->is_current || !balance_is_live(s, &m->node)))
-            return false;
-    }
-    return !d->is_joint && voters % 2 == 1;
-}
-
-static struct balance_vote_move find_best_move(const struct balance_analysis *s,
-                                               const struct balance_move_sides *sides)
-{
-    struct balance_vote_move best = {.range = NULL};
-    for (size_t i = 0; i < s->view->range_count; i++)
-        if (!find_planned_move(s, &s->view->range[i]))
-            find_best_move_in_range(s, sides, &s->view->range[i], &best);
-    return best;
-}
-
-/* Counts a vote as moved, or undoes this. */
-static void tally_move(struct balance_analysis *s, const struct balance_vote_move *move,
-                       bool is_made)
-{
-    s->tally[balance_node_index(s, &move->from)].votes += is_made ? -1u : 1u;
-    s->tally[balance_node_index(s, &move->to)].votes += is_made ? 1u : -1u;
-}
-
-/* Plans the vote moves that make this store more even, at most move_max. Without such a move, plans
- * one that evens out the sum with the earlier stores. */
-void balance_find_vote_moves(struct balance_analysis *s)
-{
-    struct balance_move_sides sides = {.gives = {false}};
-    struct balance_vote_move move;
-    unsigned count = 0, max = s->view->rule.move_max;
-    for (size_t i = 0; i < s->view->range_count; i++)
-        if (!is_steady(s, &s->view->range[i]))
-            return; /* broken ranges are repaired first */
-    for (move = find_best_move(s, &sides);
-         move.gain >= 2 && count < max && count < BALANCE_STEP_MAX;
-         move = find_best_move(s, &sides)) {
-        sides.gives[balance_node_index(s, &move.from)] = true;
-        sides.gets[balance_node_index(s, &move.to)] = true;
-        tally_move(s, &move, true);
-        s->vote_move[count++] = move;
-        s->vote_move_count = count;
-    }
-    for (unsigned i = 0; i < count; i++)
-        tally_move(s, &s->vote_move[i], false);
-    if (count == 0 && move.gain == 1)
-        s->vote_move[s->vote_move_count++] = move;
 }
 
 /* Moves a vote in two steps: the new node first becomes a learner, and replaces the old voter when
@@ -252,7 +180,7 @@ static bool vote_move_step(const struct balance_analysis *s, const struct balanc
             return false;
         p.learner[p.learners++] = to;
         return balance_plan_step(&p, BALANCE_REPLICAS,
-                                 "a node with fewer votes gets a learner first", out);
+                                 "the node that will take a vote gets a learner first", out);
     }
     if (!balance_is_ready(s, balance_member_of(move->range, &to)))
         return false;
@@ -261,7 +189,7 @@ static bool vote_move_step(const struct balance_analysis *s, const struct balanc
     p.voter[p.voters++] = to;
     if (s->view->rule.learner_count != 0)
         p.learner[p.learners++] = move->from;
-    return balance_plan_step(&p, BALANCE_REPLICAS, "votes are spread evenly", out);
+    return balance_plan_step(&p, BALANCE_REPLICAS, move->why, out);
 }
 
 /* ---- one range ------------------------------------------------------------------------------- */
@@ -290,8 +218,7 @@ static void make_room_for_successor(struct balance_plan *p)
         const struct uuid *node_id = &p->voter[i];
         if (balance_is_usable(p->analysis, node_id))
             return;
-        if (!uuid_eq(node_id, &p->range->leader) &&
-            (!worst || is_worse_voter(p->analysis, node_id, worst)))
+        if (!uuid_eq(node_id, &p->range->leader) && (!worst || is_worse_voter(p, node_id, worst)))
             worst = node_id;
     }
     if (worst)
@@ -311,6 +238,8 @@ static unsigned unusable_learner_count(const struct balance_plan *p)
 /* Drops learners above `want`, but not `keep`. */
 static void drop_surplus_learners(struct balance_plan *p, unsigned want, const struct uuid *keep)
 {
+    if (p->analysis->view->rule.has_custom_placement)
+        return;
     for (unsigned i = p->learners; i-- > 0 && p->learners > want;)
         if (!keep || !uuid_eq(&p->learner[i], keep))
             balance_plan_drop(p, &p->learner[i]);
@@ -364,7 +293,7 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     if (learner_rule < 0)
         keep_dropped_as_learners(&p);
     add_learners(&p, want_learners);
-    const struct balance_vote_move *move = find_planned_move(s, d);
+    const struct balance_vote_move *move = balance_find_vote_move(s, d);
     drop_surplus_learners(&p, want_learners, move ? &move->to : NULL);
     if (balance_plan_step(&p, BALANCE_REPLICAS,
                           dead ? "lost members are replaced" : "members adjusted to the rules",

@@ -3,7 +3,10 @@
  *
  * 1. No accepted rule can break a quorum: the number of voters is odd and at least one.
  * 2. Unknown names, values outside the limits and other types are refused; the message names the
- * rule. */
+ * rule.
+ * 3. A limit of RangeSplitBalancer turns its predefined policy off, unless the same text names
+ * "automatic". So rules of older versions keep their meaning, and those versions can read all
+ * printed rules without the policy. */
 #include "balance/rule.h"
 
 #include <stdio.h>
@@ -14,6 +17,7 @@
 struct reader {
     struct str rest; /* the text that is not parsed yet */
     char *why;       /* gets the error message */
+    bool has_automatic;
 };
 
 enum field {
@@ -181,6 +185,12 @@ static int refuse_bounds(struct reader *c, size_t i)
     return BALANCE_RULE_E_BAD;
 }
 
+static int parse_flag(struct reader *c, const char *error, bool *out)
+{
+    *out = consume_word(c, "true");
+    return *out || consume_word(c, "false") ? 0 : refuse(c, error);
+}
+
 /* Parses the value of the rule `name` of balancer k, checks its limits and stores it in *r. */
 static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
                       struct balance_rule *r)
@@ -188,11 +198,11 @@ static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
     int64_t v;
     size_t i = 0;
     skip_space(c);
-    if (str_eq(name, STR("disable"))) {
-        r->is_off[k] = consume_word(c, "true");
-        return r->is_off[k] || consume_word(c, "false")
-                   ? 0
-                   : refuse(c, "disable must be true or false");
+    if (str_eq(name, STR("disable")))
+        return parse_flag(c, "disable must be true or false", &r->is_off[k]);
+    if (k == BALANCE_SPLIT && str_eq(name, STR("automatic"))) {
+        c->has_automatic = true;
+        return parse_flag(c, "automatic must be true or false", &r->is_automatic);
     }
     while (i < countof(rules) && (rules[i].kind != k || !str_eq(name, str_of(rules[i].name))))
         i++;
@@ -207,6 +217,8 @@ static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
         return refuse(c, "votersPerRange must be odd: with an even number, no more nodes may fail "
                          "than with one voter less");
     value_set(r, rules[i].field, v);
+    if (k == BALANCE_SPLIT && !c->has_automatic)
+        r->is_automatic = false;
     return 0;
 }
 
@@ -214,7 +226,7 @@ static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
 int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str text,
                      char out_why[BALANCE_RULE_WHY_MAX])
 {
-    struct reader c = {text, out_why};
+    struct reader c = {.rest = text, .why = out_why};
     struct balance_rule updated = *r;
     struct str name;
     out_why[0] = 0;
@@ -242,6 +254,8 @@ int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str tex
 void balance_rule_print(const struct balance_rule *r, enum balance_kind k, struct buf *out)
 {
     buf_printf(out, "{\"disable\":%s", r->is_off[k] ? "true" : "false");
+    if (k == BALANCE_SPLIT && r->is_automatic)
+        buf_put_str(out, STR(",\"automatic\":true"));
     for (size_t i = 0; i < countof(rules); i++)
         if (rules[i].kind == k)
             buf_printf(out, ",\"%s\":%lld", rules[i].name, (long long)value_get(r, rules[i].field));

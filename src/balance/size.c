@@ -4,8 +4,13 @@
  * 1. A range is neither split nor merged while a member lags or its node is dead.
  * 2. A merged range is far below the limits of a split: at most half the size, load and receivers.
  * 3. A filter with many receivers is split off as far as possible. Then has_hotspot is false, and
- * no further split is requested. */
+ * no further split is requested.
+ * 4. The predefined policy splits a busy store into ranges of equal load, as many as its nodes and
+ * event loops can use. It leaves a small idle store as it is. */
 #include "balance/balance_priv.h"
+
+/* Load that wanders over the keys causes new splits, up to so many times the useful ranges. */
+#define SPARE_FACTOR 16
 
 static bool are_members_healthy(const struct balance_analysis *s, const struct range_descriptor *d)
 {
@@ -15,25 +20,81 @@ static bool are_members_healthy(const struct balance_analysis *s, const struct r
     return !d->is_joint;
 }
 
-/* Splits a range that exceeds the limit for its size, its command rate, or the receivers of one
- * filter. */
+/* ---- the predefined policy ---- */
+
+/* The number of equally busy ranges that give work to all nodes and event loops. More ranges would
+ * only make the batches smaller. */
+static uint64_t useful_range_count(const struct balance_analysis *s)
+{
+    const struct balance_view *v = s->view;
+    uint64_t nodes = 0, loops = 0;
+    for (size_t i = 0; i < s->node_count; i++)
+        if (balance_is_usable(s, &v->node[i].node)) {
+            nodes++;
+            loops += v->node[i].loop_count > 0 ? v->node[i].loop_count : 1;
+        }
+    if (nodes == 0 || v->is_one_loop)
+        return 1;
+    if (v->rule.learner_count < 0) /* each node applies all commands */
+        return (loops + nodes - 1) / nodes;
+    uint64_t replicas = nodes * balance_odd_voter_count(v->rule.voter_count, (unsigned)nodes);
+    return nodes * ((loops + replicas - 1) / replicas); /* each node leads the same number */
+}
+
+void balance_find_range_load(struct balance_analysis *s)
+{
+    const struct balance_rule *r = &s->view->rule;
+    if (!r->is_automatic || r->is_off[BALANCE_SPLIT] || s->load < BALANCE_BUSY_LOAD)
+        return;
+    uint64_t useful = useful_range_count(s), load = s->load / useful, busy = 0;
+    if (s->view->range_count >= useful * SPARE_FACTOR)
+        return;
+    s->range_load = load > BALANCE_RANGE_LOAD_MIN ? load : BALANCE_RANGE_LOAD_MIN;
+    for (size_t i = 0; i < s->view->range_count; i++)
+        busy += s->view->range[i].load >= s->range_load / 3;
+    s->has_enough_ranges = busy >= useful;
+}
+
+unsigned balance_part_count(const struct balance_analysis *s, const struct range_descriptor *d)
+{
+    if (s->range_load == 0 || d->is_load_indivisible)
+        return 1;
+    /* With enough busy ranges, moves even out the smaller differences. */
+    uint64_t rounding = s->has_enough_ranges ? 0 : s->range_load / 2;
+    return (unsigned)((d->load + rounding) / s->range_load);
+}
+
+/* The size above which a range is split; 0: none. */
+static uint64_t bytes_max(const struct balance_rule *r)
+{
+    return r->split_bytes == 0 && r->is_automatic ? BALANCE_RANGE_BYTES_MAX : r->split_bytes;
+}
+
+/* ---- the balancers ---- */
+
+/* Splits a range that has more than its share of the load, or exceeds the limit for its size, its
+ * command rate, or the receivers of one filter. */
 bool balance_split(const struct balance_analysis *s, const struct range_descriptor *d,
                    struct balance_step *out)
 {
     const struct balance_rule *r = &s->view->rule;
-    bool is_large = r->split_bytes > 0 && d->bytes > r->split_bytes;
-    bool is_busy = r->split_rate > 0 && d->rate > r->split_rate;
-    bool has_high_fanout = r->split_fanout > 0 && d->fanout > r->split_fanout && d->has_hotspot;
-    if ((!is_large && !is_busy && !has_high_fanout) || !are_members_healthy(s, d))
+    unsigned part_count = d->can_share_load ? balance_part_count(s, d) : 1;
+    struct balance_step step = {
+        .action = BALANCE_DO_SPLIT, .kind = BALANCE_SPLIT, .id = d->id, .version = d->version};
+    if (part_count >= 2) {
+        step.why = "the range has more than its share of the load";
+        step.part_count = part_count;
+    } else if (bytes_max(r) > 0 && d->bytes > bytes_max(r) && d->has_middle) {
+        step.why = "the range is too large";
+    } else if (r->split_rate > 0 && d->rate > r->split_rate && d->has_middle) {
+        step.why = "the range has too many commands";
+    } else if (r->split_fanout > 0 && d->fanout > r->split_fanout && d->has_hotspot) {
+        step.why = "a filter of the range has too many receivers";
+        step.is_beside_hotspot = true;
+    }
+    if (!step.why || !are_members_healthy(s, d))
         return false;
-    *out = (struct balance_step){.action = BALANCE_DO_SPLIT,
-                                 .kind = BALANCE_SPLIT,
-                                 .id = d->id,
-                                 .version = d->version,
-                                 .is_beside_hotspot = !is_large && !is_busy,
-                                 .why = is_large  ? "the range is too large"
-                                        : is_busy ? "the range has too many commands"
-                                                  : "a filter of the range has too many receivers"};
+    *out = step;
     return true;
 }
 
@@ -52,8 +113,10 @@ static bool has_same_members(const struct range_descriptor *a, const struct rang
 static bool fits_merge_limits(const struct balance_rule *r, const struct range_descriptor *a,
                               const struct range_descriptor *b)
 {
+    if (r->is_automatic && a->load + b->load > BALANCE_RANGE_LOAD_MIN / 2)
+        return false;
     uint64_t bytes = a->bytes + b->bytes, rate = (uint64_t)a->rate + b->rate;
-    if (r->split_bytes > 0 && bytes > r->split_bytes / 2)
+    if (bytes_max(r) > 0 && bytes > bytes_max(r) / 2)
         return false;
     if (r->split_rate > 0 && rate > r->split_rate / 2)
         return false;

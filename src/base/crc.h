@@ -6,3 +6,5 @@
 
 /* Continues crc (0 to start) over n bytes: crc_update(crc_update(0, a), b) is the CRC of a then b. */
 uint32_t crc_update(uint32_t crc, const void *p, size_t n);
+/* The same, as crc_update computes it on a processor without the instructions. */
+uint32_t crc_update_by_table(uint32_t crc, const void *p, size_t n);

@@ -94,3 +94,20 @@ void escape_put_value(struct buf *b, struct str s, size_t len_max)
     if (s.n > len_max)
         buf_put_str(b, STR("..."));
 }
+
+void escape_put_percent(struct buf *b, struct str s)
+{
+    static const char hex[] = "0123456789ABCDEF";
+    for (size_t i = 0; i < s.n; i++) {
+        uint8_t c = (uint8_t)s.p[i];
+        bool is_plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
+                        (c >= '0' && c <= '9') || (c && strchr("-._~", c));
+        if (is_plain) {
+            buf_put_u8(b, c);
+            continue;
+        }
+        buf_put_u8(b, '%');
+        buf_put_u8(b, (uint8_t)hex[c >> 4]);
+        buf_put_u8(b, (uint8_t)hex[c & 15]);
+    }
+}

@@ -17,3 +17,6 @@ void escape_put(struct buf *b, struct str s);
 /* Appends s as the value of a field: also escapes backslashes and quotes, and puts the value in
  * quotes when it could be read as several fields.  Writes at most len_max bytes of s, then "...". */
 void escape_put_value(struct buf *b, struct str s, size_t len_max);
+
+/* Appends s for any part of a URL: %NN replaces each byte but letters, digits and - . _ ~ */
+void escape_put_percent(struct buf *b, struct str s);

@@ -6,6 +6,7 @@
 #include <sysexits.h>
 
 #include "base/quantity.h"
+#include "base/version.h"
 #include "bench/payload.h"
 
 #define BENCH_SIZE_MAX 268000000 /* the remaining length of a packet has 28 bits */
@@ -82,7 +83,7 @@ static void usage(FILE *f)
     fprintf(f,
             "bilrost-bench %s: load generator for any MQTT broker\n\nusage: bilrost-bench SCENARIO "
             "[options]\n\n",
-            BILROST_VERSION);
+            version_number);
     for (size_t i = 0; i < countof(scenario); i++)
         fprintf(f, "  %-12s %s\n", scenario[i].name, scenario[i].meaning);
     fprintf(f, "\n  --host HOST[:PORT]  may be given several times; default 127.0.0.1, 1883 (TLS "
@@ -252,7 +253,7 @@ int bench_conf_parse(int argc, char **argv, struct bench_conf *c)
             return 0;
         }
         if (o == OPT_VERSION) {
-            printf("bilrost-bench %s\n", BILROST_VERSION);
+            printf("bilrost-bench %s\n", version_text);
             return 0;
         }
         if (!ok) {

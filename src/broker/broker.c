@@ -16,6 +16,7 @@
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
 #include "broker/client/lost_route_priv.h"
+#include "broker/client/move_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/core/visit_priv.h"
@@ -36,6 +37,7 @@
 #include "broker/report/trace_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "broker/route/pending_priv.h"
+#include "net/pace.h"
 
 #define CLIENT_ID_MAX 65000 /* bytes; with the name of its tenant it is a key of the stores */
 #define OUT_BYTES_MAX ((size_t)1 << 20) /* may wait for one client before deliveries to it stop */
@@ -65,10 +67,16 @@ static void host_backlog(void *arg, unsigned loop, uint64_t conn_id, uint64_t ne
 }
 
 /* The client has closed this connection before it opened the next one. Its last packets are read in
- * this turn. A DISCONNECT among them discards the will, which a takeover would publish. */
+ * this turn or at the next tick. A DISCONNECT among them discards the will, which a takeover would publish. */
 static bool is_closing_by_client(const struct broker_conn *c)
 {
     return c->stream && !c->is_slowed && !c->is_waiting && net_stream_is_closed_by_peer(c->stream);
+}
+
+static void take_over(struct broker_conn *c)
+{
+    if (!is_closing_by_client(c))
+        broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
 }
 
 /* Callback of the stores: the session of this connection must end. */
@@ -81,9 +89,12 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
         return;
     switch (why) {
     case DIRECTORY_DISCONNECT_TAKEOVER:
-        if (is_closing_by_client(c))
-            return;
-        broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_SESSION_TAKEN_OVER);
+        /* Packets that arrived before the new connection may wait for the tick. */
+        if (c->is_open && c->stream && net_stream_has_unread(c->stream) &&
+            net_pace_defer_to_tick(c->loop->net, &c->loop->tick))
+            buf_put(&c->loop->taken_over, &conn_id, sizeof conn_id);
+        else
+            take_over(c);
         break;
     case DIRECTORY_DISCONNECT_KILL:
         broker_conn_kick(c, SESSION_END_KICKED, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
@@ -139,6 +150,21 @@ const struct stores_host *broker_stores_host(struct broker *b)
 
 /* ---- loops ---- */
 
+static void loop_tick(void *arg)
+{
+    struct broker_loop *l = arg;
+    for (size_t at = 0; at < l->taken_over.n; at += sizeof(uint64_t)) {
+        uint64_t conn_id;
+        memcpy(&conn_id, l->taken_over.p + at, sizeof conn_id);
+        struct broker_conn *c = broker_conn_find(l, conn_id);
+        if (c && c->is_open)
+            take_over(c);
+    }
+    buf_deinit(&l->taken_over);
+    list_pop_each (c, &l->dirty_at_tick, struct broker_conn, dirty)
+        broker_conn_mark_dirty(c);
+}
+
 static void loop_turn_end(void *arg)
 {
     struct broker_loop *l = arg;
@@ -162,11 +188,13 @@ static void loop_init(struct broker *b, unsigned i)
     broker_member_init(l);
     broker_pending_init(l);
     net_defer_init(&l->turn_end, loop_turn_end, l);
+    net_defer_init(&l->tick, loop_tick, l);
     broker_slow_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
     broker_output_init(l);
     broker_drain_init(l);
+    broker_move_init(l);
     broker_settings_update_init(l);
     broker_lost_route_init(l);
     broker_trace_init(l);
@@ -190,8 +218,11 @@ static void loop_deinit(struct broker_loop *l)
     broker_top_deinit(l);
     broker_contact_deinit(l);
     broker_settings_update_deinit(l);
+    broker_move_deinit(l);
     broker_output_deinit(l);
     net_defer_del(&l->turn_end);
+    net_defer_del(&l->tick);
+    buf_deinit(&l->taken_over);
     broker_targets_deinit(l);
     broker_loop_link_deinit(l);
     broker_forward_deinit(l);
@@ -324,6 +355,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
         .mqtt5_client_id_len_max = CLIENT_ID_MAX,
     };
     struct net_listener_conf net = conf->net;
+    net.limits.may_pace = true;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
     net.accepted = broker_dispatch_accept;

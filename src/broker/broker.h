@@ -52,6 +52,9 @@ struct broker_conf {
     const char *version;                  /* for $SYS; may be NULL */
     usec_t sys_interval_usec;             /* 0: no $SYS topics */
     enum broker_durability durability;    /* the level that the stores provide */
+    /* Called on loop 0 after records of accounts.store have changed. May be NULL. */
+    void (*accounts_changed)(void *arg);
+    void *arg;
 };
 
 /* The caller owns it: broker_free. */
@@ -74,7 +77,10 @@ void broker_start(struct broker *b, struct stores *s);
 void broker_tenant_set(struct broker *b, struct str name, struct broker_settings *settings,
                        const struct broker_tenant_limits *limits);
 
-/* Returns NULL when there is no tenant of this name. Any loop. */
+/* Disconnects the clients of a tenant and refuses new ones, until the next broker_tenant_set. */
+void broker_tenant_remove(struct broker *b, struct broker_tenant *t);
+
+/* Returns NULL when there has been no tenant of this name since the start. Any loop. */
 struct broker_tenant *broker_tenant_find(struct broker *b, struct str name);
 /* Iterates over the tenants from i = 0. Returns NULL at the end. Any loop. */
 struct broker_tenant *broker_tenant_at(struct broker *b, size_t i);

@@ -14,6 +14,7 @@
 /* Selects clients. The views are copied before the call returns. */
 struct broker_clients_query {
     struct str tenant;
+    bool is_any_tenant;
     struct str user;     /* p NULL: any user */
     struct str client;   /* p NULL: any client */
     struct str prefix;   /* of the client identifier; empty: any */

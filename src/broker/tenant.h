@@ -65,6 +65,7 @@ struct broker_tenant {
     struct str_owned name;
     uint32_t index; /* dense, in this node only */
     struct broker_tenant_limits limits;
+    _Atomic bool is_removed;
     _Atomic int durability; /* last logged enum broker_durability */
     _Atomic uint64_t connection_count;
     struct broker_rate connects;
@@ -73,6 +74,12 @@ struct broker_tenant {
     size_t loop_count;
     struct broker_tenant_loop *loop;
 };
+
+/* A removed tenant has no clients. It stays in memory for the messages and wills on their way. */
+static inline bool broker_tenant_is_removed(const struct broker_tenant *t)
+{
+    return atomic_load_explicit(&t->is_removed, memory_order_relaxed);
+}
 
 /* Each loop takes its own reference to settings. memory may be NULL. */
 struct broker_tenant *broker_tenant_new(struct str name, uint32_t index,

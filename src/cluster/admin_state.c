@@ -13,6 +13,7 @@
 #define DRAIN "drain/"
 #define REVOKED "revoked/"
 #define LOST "lost/"
+#define REPLACED STR("replaced") /* value of a "lost" row for all epochs */
 #define KEY_MAX (sizeof REVOKED + UUID_TEXT)
 #define EPOCH_TEXT 24
 
@@ -29,10 +30,10 @@ const char *cluster_admin_state_name(enum cluster_admin_state state)
 
 static struct str row_key(const char *prefix, const struct uuid *node, char out[KEY_MAX])
 {
-    char id[UUID_TEXT];
-    uuid_format(node, id);
-    snprintf(out, KEY_MAX, "%s%s", prefix, id);
-    return str_of(out);
+    size_t n = strlen(prefix); /* without snprintf, because each message to a node needs a key */
+    memcpy(out, prefix, n + 1);
+    uuid_format(node, out + n);
+    return str_view(out, n + UUID_TEXT - 1);
 }
 
 enum cluster_admin_state cluster_admin_state_get(const struct cluster_view *s,
@@ -73,7 +74,7 @@ bool cluster_is_lost(const struct cluster_view *s, const struct cluster_member *
         m->state <= CLUSTER_ST_SUSPECT
             ? NULL
             : cluster_row_find(s, CLUSTER_SPACE_SETTING, row_key(LOST, &m->uuid, key), NULL);
-    return row && str_eq(row->value, epoch_text(m, epoch));
+    return row && (str_eq(row->value, epoch_text(m, epoch)) || str_eq(row->value, REPLACED));
 }
 
 void cluster_lost_put(struct cluster_view *s, const struct cluster_member *m)
@@ -81,6 +82,27 @@ void cluster_lost_put(struct cluster_view *s, const struct cluster_member *m)
     char key[KEY_MAX], epoch[EPOCH_TEXT];
     must(cluster_row_put(s, CLUSTER_SPACE_SETTING, row_key(LOST, &m->uuid, key),
                          epoch_text(m, epoch)));
+}
+
+void cluster_replaced_put(struct cluster_view *s, const struct uuid *node, bool is_replaced)
+{
+    char key[KEY_MAX];
+    struct str k = row_key(LOST, node, key);
+    if (is_replaced)
+        must(cluster_row_put(s, CLUSTER_SPACE_SETTING, k, REPLACED));
+    else if (cluster_row_find(s, CLUSTER_SPACE_SETTING, k, NULL))
+        cluster_row_del(s, CLUSTER_SPACE_SETTING, k);
+}
+
+bool cluster_replaced_next(const struct cluster_view *s, size_t *at, struct uuid *out_node)
+{
+    const struct str prefix = STR(LOST);
+    const struct cluster_row *row;
+    while ((row = cluster_row_next(s, CLUSTER_SPACE_SETTING, prefix, at)))
+        if (str_eq(row->value, REPLACED) &&
+            uuid_parse(str_view(row->key.p + prefix.n, row->key.n - prefix.n), out_node))
+            return true;
+    return false;
 }
 
 bool cluster_has_removed_nodes(const struct cluster_view *s)

@@ -288,28 +288,40 @@ static int read_unencrypted(struct str encrypted, struct buf *out)
     return 0;
 }
 
-/* *aead is the cached key of the sender.  If it is NULL, a new one is derived, which the caller
- * then owns, also after a failure. */
-static int decrypt(struct cluster_cipher *s, const struct head *h, struct str encrypted,
-                   struct crypto_aead **aead, struct buf *out)
+static bool decrypt_with(struct crypto_aead *aead, const struct head *h, struct str encrypted,
+                         struct buf *out)
 {
-    const struct cluster_key *k = NULL;
-    for (size_t i = 0; i < s->key_count; i++)
-        if (s->key[i].id == h->key_id)
-            k = &s->key[i];
-    if (k == NULL)
-        return CLUSTER_CIPHER_E_KEY;
-    if (*aead == NULL)
-        *aead = sender_aead_new(k, &h->uuid, h->epoch);
     struct str body =
         str_view(encrypted.p + CLUSTER_CIPHER_HEAD_LEN, encrypted.n - CLUSTER_CIPHER_HEAD_LEN);
     out->n = 0;
     (void)buf_reserve(out, body.n);
-    if (crypto_aead_decrypt(*aead, h->counter, str_view(encrypted.p, CLUSTER_CIPHER_HEAD_LEN), body,
+    if (crypto_aead_decrypt(aead, h->counter, str_view(encrypted.p, CLUSTER_CIPHER_HEAD_LEN), body,
                             out->p) != 0)
-        return CLUSTER_CIPHER_E_FORGED;
+        return false;
     out->n = body.n - TAG_LEN;
-    return 0;
+    return true;
+}
+
+/* *aead is the cached key of the sender, or NULL. If another key decrypts the packet, *aead is that
+ * key, and the caller owns it. An ID has one byte, so several keys may have it. */
+static int decrypt(struct cluster_cipher *s, const struct head *h, struct str encrypted,
+                   struct crypto_aead **aead, struct buf *out)
+{
+    if (*aead != NULL && decrypt_with(*aead, h, encrypted, out))
+        return 0;
+    int r = CLUSTER_CIPHER_E_KEY;
+    for (size_t i = 0; i < s->key_count; i++) {
+        if (s->key[i].id != h->key_id)
+            continue;
+        struct crypto_aead *derived = sender_aead_new(&s->key[i], &h->uuid, h->epoch);
+        if (decrypt_with(derived, h, encrypted, out)) {
+            *aead = derived;
+            return 0;
+        }
+        crypto_aead_free(derived);
+        r = CLUSTER_CIPHER_E_FORGED;
+    }
+    return r;
 }
 
 /* Changes the stored sender only after the packet is authenticated. */
@@ -333,11 +345,8 @@ int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struc
         aead = is_same_key ? sender->aead : NULL;
         r = decrypt(s, &h, encrypted, &aead, out);
     }
-    if (r != 0) {
-        if (sender == NULL || aead != sender->aead)
-            crypto_aead_free(aead);
+    if (r != 0)
         return r;
-    }
     sender = sender_ensure(s, &h);
     if (sender->aead != aead) {
         crypto_aead_free(sender->aead);

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/mem.h"
+#include "base/version.h"
 #include "cluster/cluster_priv.h"
 #include "net/random.h"
 
@@ -355,7 +356,9 @@ static int advertised_addresses_init(struct cluster *c, const struct cluster_hos
         .loops = c->loop_count,
         .api = str_of(conf->api != NULL ? conf->api : ""),
         .release = str_of(conf->release != NULL ? conf->release : ""),
+        .commit = str_of(version_commit),
         .host_name = str_of(conf->host_name != NULL ? conf->host_name : ""),
+        .labels = conf->labels,
         .pid = (uint64_t)getpid(),
     };
     cluster_addr_from_net(&rpc, &meta->rpc);

@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/usec.h"
 #include "base/uuid.h"
+#include "cluster/label.h"
 #include "cluster/link.h"
 #include "contact/contact.h"
 
@@ -61,9 +62,17 @@ struct cluster_member {
     uint16_t rpc_port;
     const char *api;     /* "host:port" of the admin API, or "" */
     const char *release; /* its program version */
+    const char *commit;  /* of that program; "" for older versions */
     const char *host_name; /* "" for older versions */
+    struct str labels;     /* for cluster_label_next */
     uint64_t pid;
 };
+
+/* The value of a label of the member; empty if it has no such label. */
+static inline struct str cluster_member_label(const struct cluster_member *m, struct str name)
+{
+    return cluster_label_value(m->labels, name);
+}
 
 /* Spaces of the replicated table.  A row of a space below 128 is written by a node about itself and
  * is visible while that node is alive.  A row of a space from 128 on can be written by any node;
@@ -113,8 +122,8 @@ unsigned cluster_common_protocol(const struct cluster_view *s);
  * then on, and do not accept this node either. */
 void cluster_protocol_min_raise(struct cluster_view *s, uint16_t version);
 
-/* True if too few members have failed to take the quorum from a range with three voters. */
-static inline bool cluster_ranges_have_quorum(const struct cluster_view *s)
+/* See contact_ranges_have_quorum. */
+static inline bool cluster_ranges_have_quorum(const struct cluster_view *s, bool are_all_led)
 {
     const struct cluster_member *m;
     size_t alive = 0, failed = 0;
@@ -122,7 +131,7 @@ static inline bool cluster_ranges_have_quorum(const struct cluster_view *s)
         alive += m->state == CLUSTER_ST_ALIVE;
         failed += m->state == CLUSTER_ST_SUSPECT || m->state == CLUSTER_ST_DEAD;
     }
-    return contact_ranges_have_quorum(alive, failed);
+    return contact_ranges_have_quorum(alive, failed, are_all_led);
 }
 
 /* Appends one sentence, without a full stop, that explains the state of a member. */

@@ -77,7 +77,7 @@ const struct shared_member *cluster_shared_member_find(const struct shared_list 
 struct meta {
     uint32_t loops;
     struct gossip_addr rpc;
-    struct str api, release, host_name;
+    struct str api, release, commit, host_name, labels;
     uint64_t pid;
 };
 

@@ -46,6 +46,7 @@ struct cluster_host_conf {
     const char *api;     /* announced to other nodes: "host:port" of the admin API; may be NULL */
     const char *release; /* program version */
     const char *host_name; /* may be NULL */
+    struct str labels;     /* they have passed cluster_labels_check */
     uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: all versions */
     const struct log *log;
     /* Called on loop 0 when the node cannot continue because another process uses its identity. */
@@ -84,3 +85,6 @@ uint16_t cluster_port(const struct cluster *c);
 /* Sets the configured keys after a reload.  If they have not changed, changes made at run time
  * (keyring.h) are kept; otherwise the configured keys replace the ring.  On loop 0. */
 void cluster_keys_set(struct cluster *c, const struct cluster_host_key *key, size_t key_count);
+
+/* Announces the labels of this node after a reload.  On loop 0. */
+void cluster_labels_set(struct cluster *c, struct str labels);

@@ -10,8 +10,8 @@
  * "origin" has the fingerprints of the configured keys at that time.  When the configured keys have
  * changed since then, they are newer, and the file is ignored.
  *
- * Invariant: when keys are configured, the keyring is never empty, and its key numbers are
- * distinct. Keys never appear in log lines or rows. */
+ * Invariant: when keys are configured, the keyring is never empty. Keys never appear in log lines
+ * or rows. */
 #include "cluster/keyring_priv.h"
 
 #include <errno.h>
@@ -108,17 +108,14 @@ static void on_ring_changed(struct cluster *c)
     cluster_persist_keyring(c);
 }
 
-/* Adds a key.  The ID of a key has one byte, so two keys may clash. */
 static int ring_add(struct keyring *k, const uint8_t *bytes)
 {
-    uint8_t id = cluster_key_id(bytes);
     for (size_t i = 0; i < k->count; i++)
-        if (k->key[i].id == id)
-            return memcmp(k->key[i].bytes, bytes, CLUSTER_KEY_LEN) == 0 ? 0
-                                                                        : CLUSTER_KEYRING_E_CLASH;
+        if (memcmp(k->key[i].bytes, bytes, CLUSTER_KEY_LEN) == 0)
+            return 0;
     if (k->count == CLUSTER_KEYRING_MAX)
         return CLUSTER_KEYRING_E_FULL;
-    k->key[k->count].id = id;
+    k->key[k->count].id = cluster_key_id(bytes);
     memcpy(k->key[k->count++].bytes, bytes, CLUSTER_KEY_LEN);
     return 0;
 }

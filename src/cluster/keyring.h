@@ -50,7 +50,7 @@ enum cluster_keyring_outcome {
     CLUSTER_KEYRING_E_MISSING,     /* use: a live member does not have the key yet */
     CLUSTER_KEYRING_E_USED,        /* remove: a live member still encrypts with the key */
     CLUSTER_KEYRING_E_FULL,        /* add: the keyring already has CLUSTER_KEYRING_MAX keys */
-    /* add: another key of the keyring has the same number; generate a new key */
+    /* add: a node of the versions 0.1 has another key with the same number */
     CLUSTER_KEYRING_E_CLASH,
     /* the cluster runs without keys: the first key needs a restart */
     CLUSTER_KEYRING_E_UNENCRYPTED,

@@ -8,7 +8,16 @@
 
 #define META_KIND 1
 
-enum { META_LOOPS = 1, META_RPC, META_API, META_RELEASE, META_PID, META_HOST_NAME };
+enum {
+    META_LOOPS = 1,
+    META_RPC,
+    META_API,
+    META_RELEASE,
+    META_PID,
+    META_HOST_NAME,
+    META_LABELS,
+    META_COMMIT
+};
 
 /* Gossip stores an IPv4 address in its IPv6 form, ::ffff:a.b.c.d. */
 void cluster_addr_from_net(const struct net_address *a, struct gossip_addr *out)
@@ -49,6 +58,9 @@ void cluster_meta_put(struct buf *b, const struct meta *m)
     codec_record_bytes(b, META_RELEASE, m->release);
     codec_record_u64(b, META_PID, m->pid);
     codec_record_bytes(b, META_HOST_NAME, m->host_name);
+    if (m->labels.n > 0)
+        codec_record_bytes(b, META_LABELS, m->labels);
+    codec_record_bytes(b, META_COMMIT, m->commit);
 }
 
 /* Names appear in terminals and in commands, so other characters are not accepted. */
@@ -65,7 +77,12 @@ void cluster_meta_get(struct str s, struct meta *out)
     struct codec_cursor c = codec_cursor_of(s);
     struct codec_field f;
     uint8_t kind, version;
-    *out = (struct meta){.api = STR(""), .release = STR(""), .host_name = STR("")};
+    char error[CLUSTER_LABELS_ERROR_MAX];
+    *out = (struct meta){.api = STR(""),
+                         .release = STR(""),
+                         .commit = STR(""),
+                         .host_name = STR(""),
+                         .labels = STR("")};
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &f)) {
         if (f.tag == META_LOOPS && f.u64 <= UINT16_MAX)
@@ -77,9 +94,26 @@ void cluster_meta_get(struct str s, struct meta *out)
             out->api = f.bytes;
         else if (f.tag == META_RELEASE)
             out->release = f.bytes;
+        else if (f.tag == META_COMMIT)
+            out->commit = f.bytes;
         else if (f.tag == META_PID)
             out->pid = f.u64;
         else if (f.tag == META_HOST_NAME && is_host_name(f.bytes))
             out->host_name = f.bytes;
+        else if (f.tag == META_LABELS && cluster_labels_check(f.bytes, error))
+            out->labels = f.bytes;
     }
+}
+
+void cluster_labels_set(struct cluster *c, struct str labels)
+{
+    struct meta meta;
+    struct buf b = {0};
+    cluster_meta_get(gossip_self(c->gossip)->meta, &meta);
+    if (str_eq(meta.labels, labels))
+        return;
+    meta.labels = labels;
+    cluster_meta_put(&b, &meta);
+    cluster_step(c, &(struct gossip_event){.kind = GOSSIP_EV_META, .bytes = buf_str(&b)});
+    buf_deinit(&b);
 }

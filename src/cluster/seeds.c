@@ -9,6 +9,7 @@
 
 #include "base/mem.h"
 #include "cluster/cluster_priv.h"
+#include "cluster/domain.h"
 
 #define RESOLVE_EVERY (30 * USEC_SEC)
 #define RESOLVE_EVERY_ALONE (5 * USEC_SEC)
@@ -200,6 +201,17 @@ static void results_format(const struct cluster *c, struct buf *out)
 void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out)
 {
     results_format(s->c, out);
+}
+
+enum cluster_domain cluster_domain_get(const struct cluster_view *s)
+{
+    const struct cluster *c = s->c;
+    const struct seed *domain = &c->seeds.seed[c->seeds.count - 1];
+    struct gossip_addr own;
+    cluster_addr_from_net(&c->addr, &own);
+    return domain->addr_count == 0                                 ? CLUSTER_DOMAIN_EMPTY
+           : contains_addr(domain->addr, domain->addr_count, &own) ? CLUSTER_DOMAIN_HAS_SELF
+                                                                   : CLUSTER_DOMAIN_LACKS_SELF;
 }
 
 /* Logs regularly why this node cannot join, while it knows no other member. */

@@ -66,7 +66,9 @@ struct shared_member *cluster_shared_member_new(const struct gossip_member *g,
     m->pub.rpc_host = copy_text(m, &at, str_of(host));
     m->pub.api = copy_text(m, &at, meta.api);
     m->pub.release = copy_text(m, &at, meta.release);
+    m->pub.commit = copy_text(m, &at, meta.commit);
     m->pub.host_name = copy_text(m, &at, meta.host_name);
+    m->pub.labels = str_of(copy_text(m, &at, meta.labels));
     return m;
 }
 

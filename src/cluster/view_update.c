@@ -117,7 +117,8 @@ static void member_down(struct cluster *c, const struct gossip_effect *e)
     dead->refs = 1;
     dead->pub.state = CLUSTER_ST_DEAD;
     dead->pub.host = dead->pub.rpc_host = dead->pub.api = dead->pub.release = "";
-    dead->pub.host_name = "";
+    dead->pub.commit = dead->pub.host_name = "";
+    dead->pub.labels = STR("");
     cluster_shared_member_unref(old);
     cluster_view_update_queue(c, CLUSTER_EV_DOWN, dead, NULL);
 }

@@ -115,14 +115,24 @@ bool codec_json_next(const struct codec_json *j, void **at, struct str *out_key,
     return true;
 }
 
+static bool is_plain(uint8_t c)
+{
+    return c >= ' ' && c <= '~' && c != '"' && c != '\\';
+}
+
 void codec_json_put(struct buf *b, struct str s)
 {
     uint32_t code;
     buf_put_u8(b, '"');
     for (size_t i = 0, n; i < s.n; i += n) {
+        for (n = 0; i + n < s.n && is_plain((uint8_t)s.p[i + n]);)
+            n++;
+        buf_put(b, s.p + i, n);
+        if (n > 0)
+            continue;
         n = escape_next(str_view(s.p + i, s.n - i), &code);
         if (code == '"' || code == '\\')
-            buf_printf(b, "\\%c", (char)code);
+            buf_put(b, (char[]){'\\', (char)code}, 2);
         else if (escape_is_safe(code))
             buf_put(b, s.p + i, n);
         else

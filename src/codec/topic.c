@@ -7,6 +7,8 @@
 
 #define SHARE STR("$share/")
 #define OSHARE STR("$oshare/")
+#define QUEUE STR(CODEC_TOPIC_QUEUE)
+#define QUEUE_NAME_MAX 128
 
 enum byte_class {
     PLAIN,
@@ -118,8 +120,8 @@ const char *codec_topic_unsupported(struct str text)
     static const struct {
         const char *prefix, *why;
     } reserved[] = {
-        {"$queue/", "$queue/ is not supported: use $share/GROUP/"},
-        {"$stream/", "$stream/ is not supported: use a persistent session"},
+        {CODEC_TOPIC_QUEUE, "$queue/ is only for subscriptions to $queue/NAME, a named queue"},
+        {"$stream/", "$stream/ is not supported: use a named queue with keep"},
         {"$exclusive/", "$exclusive/ is not supported"},
         {"$delayed/", "$delayed/ is not supported"},
     };
@@ -129,6 +131,17 @@ const char *codec_topic_unsupported(struct str text)
         if (str_has_prefix(text, str_of(reserved[i].prefix)))
             return reserved[i].why;
     return NULL;
+}
+
+bool codec_topic_is_queue_name(struct str name)
+{
+    for (size_t i = 0; i < name.n; i++) {
+        char c = name.p[i];
+        if (!(c >= 'a' && c <= 'z') && !(c >= 'A' && c <= 'Z') && !(c >= '0' && c <= '9') &&
+            c != '_' && c != '-' && c != '.')
+            return false;
+    }
+    return name.n > 0 && name.n <= QUEUE_NAME_MAX;
 }
 
 int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *limits,
@@ -143,6 +156,8 @@ int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *l
     } else if (str_has_prefix(text, OSHARE)) {
         out->kind = CODEC_TOPIC_OSHARE;
         prefix = OSHARE.n;
+    } else if (str_has_prefix(text, QUEUE)) {
+        out->is_queue = codec_topic_is_queue_name(str_view(text.p + QUEUE.n, text.n - QUEUE.n));
     }
     if (prefix > 0) {
         struct str rest = str_view(text.p + prefix, text.n - prefix);

@@ -27,6 +27,10 @@ must_use int codec_topic_name_check(struct str name, const struct codec_topic_li
  * subscriptions and messages may have these prefixes, so the checks of the syntax accept them. */
 const char *codec_topic_unsupported(struct str text);
 
+/* A subscription to this prefix and a name reads the named queue. */
+#define CODEC_TOPIC_QUEUE "$queue/"
+bool codec_topic_is_queue_name(struct str name);
+
 /* Not a filter of MQTT: in a search for retained messages, all topics that begin with $. */
 #define CODEC_TOPIC_ALL_DOLLAR "$#"
 
@@ -44,7 +48,14 @@ struct codec_topic_filter {
     struct str filter;    /* the filter without the share prefix */
     struct str text;      /* the filter as subscribed */
     bool has_wildcard;
+    bool is_queue; /* $queue/NAME; no message has this topic */
 };
+
+/* As codec_topic_unsupported, for a subscription. */
+static inline const char *codec_topic_filter_unsupported(const struct codec_topic_filter *f)
+{
+    return f->is_queue ? NULL : codec_topic_unsupported(f->filter);
+}
 
 /* Parses and checks a filter.  limits may be NULL. */
 must_use int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *limits,

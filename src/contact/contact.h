@@ -12,10 +12,13 @@ static inline bool contact_is_majority(size_t part, size_t all)
     return 2 * part > all;
 }
 
-/* Does a range with three voters have its quorum, even if the failed members are among them? */
-static inline bool contact_ranges_have_quorum(size_t alive, size_t failed)
+/* Do all ranges have their quorum? One failed member cannot take it from three voters, also while
+ * they elect a leader. More can, unless the ranges have more voters or these are spread over zones;
+ * their leaders show that. A node in a minority may not have noticed the loss of a leader yet. */
+static inline bool contact_ranges_have_quorum(size_t alive, size_t failed, bool are_all_led)
 {
-    return contact_is_majority(alive, 3) && !contact_is_majority(failed, 3);
+    return alive > 1 &&
+           (failed <= 1 || (are_all_led && contact_is_majority(alive, alive + failed)));
 }
 
 /* Is this node more likely cut off than the others dead? One dead member says nothing about that. */

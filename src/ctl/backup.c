@@ -27,7 +27,6 @@
 #define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
 #define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
 #define CHUNK_BYTES ((size_t)128 << 10) /* below the default of apiServerConfig.maxContentLength */
-#define EXIT_DAMAGED 65
 
 /* Prints the error and returns the exit code. */
 static int report_errno(const char *file, int error)
@@ -47,7 +46,7 @@ static int verify_archive(int fd, const char *file, const char *consequence,
                        : r == CTL_ARCHIVE_E_VERSION ? "a newer version of Bilrost wrote this backup"
                                                     : "this backup is truncated or damaged";
     fprintf(stderr, "bilrostctl: %s: %s. %s\n", file, what, consequence);
-    return EXIT_DAMAGED;
+    return CTL_EXIT_DAMAGED;
 }
 
 /* ---- backup ---- */
@@ -56,7 +55,7 @@ struct backup {
     const struct ctl_options *options;
     const char *file;
     struct ctl_archive *archive;
-    char id[64]; /* the header backup_id */
+    struct ctl_backup_source *source;
     struct buf page;
     struct buf after; /* the header that asks for the next page */
     usec_t started_at, renewed_at;
@@ -94,7 +93,9 @@ static int throttle_and_renew(struct backup *b)
     if (net_clock_now() < b->renewed_at + RENEW_USEC)
         return 0;
     b->renewed_at = net_clock_now();
-    int r = ctl_call(b->options, &(struct ctl_call){"PUT", "/backup", {b->id}, STR("")}, &ignored);
+    const struct ctl_backup_source *s = b->source;
+    int r = ctl_call(b->options, &(struct ctl_call){"PUT", s->path, {s->id, s->founding}, STR("")},
+                     &ignored);
     buf_deinit(&ignored);
     return r;
 }
@@ -109,9 +110,10 @@ static int copy_range(struct backup *b, struct str store, struct str range)
     b->after.n = 0;
     for (;;) {
         const char *after = b->after.n ? (const char *)b->after.p : NULL;
-        int r = ctl_call(b->options,
-                         &(struct ctl_call){"GET", "/backup", {b->id, name, id, after}, STR("")},
-                         &b->page);
+        int r = ctl_call(
+            b->options,
+            &(struct ctl_call){"GET", "/backup", {b->source->id, name, id, after}, STR("")},
+            &b->page);
         if (r || b->page.n == 0)
             return r;
         if (!advance_cursor(b)) {
@@ -171,13 +173,16 @@ static int try_backup(struct backup *b, int fd)
 {
     char why[CODEC_JSON_ERROR_MAX];
     struct buf description = {0}, ignored = {0};
-    int r = ctl_call(b->options, &(struct ctl_call){"POST", "/backup", {0}, STR("")}, &description);
+    struct ctl_backup_source *s = b->source;
+    int r = ctl_call(b->options,
+                     &(struct ctl_call){"POST", s->path, {s->founding, s->survivor}, STR("")},
+                     &description);
     if (r) {
         buf_deinit(&description);
         return -r; /* the node has already retried */
     }
     struct codec_json *j = codec_json_parse(buf_str(&description), why);
-    snprintf(b->id, sizeof b->id, "backup_id: %.*s",
+    snprintf(s->id, sizeof s->id, "backup_id: %.*s",
              STR_ARG(codec_json_text(codec_json_get(j, "id"))));
     b->archive = archive_begin(fd, j);
     b->started_at = b->renewed_at = net_clock_now();
@@ -189,8 +194,8 @@ static int try_backup(struct backup *b, int fd)
     }
     b->archive = ctl_archive_free(b->archive);
     /* Otherwise the nodes end it after a minute. */
-    if (r == 0)
-        (void)ctl_call(b->options, &(struct ctl_call){"DELETE", "/backup", {b->id}, STR("")},
+    if (r == 0 && !s->founding)
+        (void)ctl_call(b->options, &(struct ctl_call){"DELETE", s->path, {s->id}, STR("")},
                        &ignored);
     codec_json_free(j);
     buf_deinit(&description);
@@ -199,9 +204,10 @@ static int try_backup(struct backup *b, int fd)
 }
 
 /* Repeats a failed backup from the start, except on standard output.  Returns an exit code. */
-static int backup_to_fd(const struct ctl_options *o, const char *file, int fd)
+static int backup_to_fd(const struct ctl_options *o, struct ctl_backup_source *source,
+                        const char *file, int fd)
 {
-    struct backup b = {.options = o, .file = file};
+    struct backup b = {.options = o, .source = source, .file = file};
     bool is_file = strcmp(file, "-") != 0;
     int r = 1;
     for (int i = 0; r > 0 && i < ATTEMPT_MAX; i++) {
@@ -231,7 +237,7 @@ static void report_saved(const struct ctl_options *o)
 
 static int backup_to_stdout(const struct ctl_options *o)
 {
-    int r = backup_to_fd(o, "-", STDOUT_FILENO);
+    int r = backup_to_fd(o, &(struct ctl_backup_source){.path = "/backup"}, "-", STDOUT_FILENO);
     if (r == 0)
         report_saved(o);
     return r;
@@ -274,7 +280,7 @@ static int commit_file(int fd, const char *part, const char *file)
 }
 
 /* Writes FILE.part, and renames it when it is complete. */
-static int backup_to_file(const struct ctl_options *o, const char *file)
+int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *source, const char *file)
 {
     struct buf part = {0};
     buf_printf(&part, "%s.part", file);
@@ -282,15 +288,21 @@ static int backup_to_file(const struct ctl_options *o, const char *file)
     const char *path = (const char *)part.p;
     /* Messages and client identifiers are not for other users. */
     int fd = open(path, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int r = fd < 0 ? report_errno(path, errno) : backup_to_fd(o, file, fd);
+    int r = fd < 0 ? report_errno(path, errno) : backup_to_fd(o, source, file, fd);
     r = r ? r : commit_file(fd, path, file);
-    if (r == 0)
-        report_saved(o);
-    else if (fd >= 0)
+    if (r != 0 && fd >= 0)
         (void)unlink(path);
     if (fd >= 0)
         close(fd);
     buf_deinit(&part);
+    return r;
+}
+
+static int backup_to_file(const struct ctl_options *o, const char *file)
+{
+    int r = ctl_backup_save(o, &(struct ctl_backup_source){.path = "/backup"}, file);
+    if (r == 0)
+        report_saved(o);
     return r;
 }
 

@@ -16,7 +16,7 @@ static const struct {
 } stores[] = {
     {"inbox.store", "sessions and queues"},
     {"retain.store", "retained messages"},
-    {"accounts.store", "users, roles and bans"},
+    {"accounts.store", "accounts and tenants"},
     {"settings", "settings"},
 };
 

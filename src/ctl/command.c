@@ -24,6 +24,9 @@ static const struct {
     {"--ca", "FILE", "CA certificates for https"},
     {"--limit", "N", "maximum number of rows in a list"},
     {"--for", "TIME", "how long a trace (5m) or a ban (for ever) lasts: 90s, 5m, 1h or 7d"},
+    {"--to", "TIME",
+     "where a rewind begins: 2h (ago), 2026-05-01, or 2026-05-01T14:30:00 with Z, +02:00 or local "
+     "time"},
     {"--why", "TEXT", "the reason of a ban"},
     {"--json", "", "print the JSON answer unchanged; long lists have one line per page"},
     {"--yes", "", "do not ask for confirmation"},
@@ -66,7 +69,7 @@ const struct ctl_command *ctl_command_find(int argc, char *const *argv, int *out
     return found;
 }
 
-/* Counts the words of c->args: [WORD] is optional, and "..." allows any number. */
+/* Counts the words of c->args: [WORD] is optional, and "..." at its end allows any number. */
 void ctl_command_arity(const struct ctl_command *c, int *out_min, int *out_max)
 {
     struct str rest = str_of(c->args), word;
@@ -74,7 +77,7 @@ void ctl_command_arity(const struct ctl_command *c, int *out_min, int *out_max)
     while (rest.n && str_next(&rest, ' ', &word)) {
         ++*out_max;
         *out_min += word.p[0] != '[' && word.p[0] != '.';
-        if (word.p[0] == '.')
+        if (word.p[word.n - 1] == '.')
             *out_max = 1000;
     }
 }
@@ -240,7 +243,7 @@ static bool put_subcommands(const char *name, struct buf *out)
 }
 
 static const char long_options[] =
-    "--host --token --tenant --qos --ca --limit --for --why --json --yes --version --help";
+    "--host --token --tenant --qos --ca --limit --for --to --why --json --yes --version --help";
 
 static void complete_bash(struct buf *out)
 {
@@ -251,7 +254,7 @@ static void complete_bash(struct buf *out)
                          "        word=${COMP_WORDS[i]}\n"
                          "        case $word in\n"
                          "        -H | -t | -T | -q | --host | --token | --tenant | --qos | --ca | "
-                         "--limit | --for | --why) ((i++)) ;;\n"
+                         "--limit | --for | --to | --why) ((i++)) ;;\n"
                          "        -*) ;;\n"
                          "        *) cmd=$word; break ;;\n"
                          "        esac\n"
@@ -302,7 +305,7 @@ static void complete_zsh(struct buf *out)
             "'(-q --qos)'{-q,--qos}'[quality of service]:qos:(0 1 2)' "
             "'--ca[CA certificates]:file:_files' '--limit[maximum number of rows]:number:' "
             "'--for[how long a trace or a ban lasts]:time:' "
-            "'--why[the reason of a ban]:text:' "
+            "'--why[the reason of a ban]:text:' '--to[the time of a rewind]:time:' "
             "'--json[print JSON]' '--yes[no confirmation]' '1:command:->name' "
             "'*::argument:->rest'\n"
             "    case $state in\n    name) _describe command names ;;\n    rest)\n"

@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "codec/json.h"
+#include "ctl/json.h"
 
 /* Copies a member of a row from the admin API to the line, unless it is missing or null. */
 static void put_field(struct buf *line, const struct codec_json *row, const char *name)
@@ -125,9 +125,53 @@ static int export_page(const struct ctl_options *o, size_t source_index, struct 
     return r;
 }
 
+/* Prints the values that the cluster stores for a tenant.  Those of files belong to their nodes. */
+static int export_tenant(const struct ctl_options *o, struct str name)
+{
+    char header[256], why[CODEC_JSON_ERROR_MAX];
+    struct buf body = {0}, line = {0};
+    snprintf(header, sizeof header, "tenant_id: %.*s", STR_ARG(name));
+    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenant", {header}, STR("")}, &body);
+    struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
+    const struct codec_json *settings = GET(j, "settings");
+    buf_put_str(&line, STR("{\"kind\":\"tenant\",\"name\":"));
+    codec_json_put(&line, name);
+    buf_put_str(&line, STR(",\"settings\":{"));
+    for (size_t i = 0, count = 0; i < codec_json_count(settings); i++) {
+        const struct codec_json *s = codec_json_at(settings, i);
+        if (!str_eq(text_of(s, "source"), STR("cluster")) || codec_json_bool(GET(s, "inherited")))
+            continue;
+        buf_put_str(&line, count++ ? STR(",") : STR(""));
+        codec_json_put(&line, text_of(s, "name"));
+        buf_put_u8(&line, ':');
+        codec_json_print(GET(s, "value"), &line);
+    }
+    if (r == 0)
+        printf("%.*s}}\n", STR_ARG(buf_str(&line)));
+    codec_json_free(j);
+    buf_deinit(&body);
+    buf_deinit(&line);
+    return r;
+}
+
+static int export_tenants(const struct ctl_options *o)
+{
+    char why[CODEC_JSON_ERROR_MAX];
+    struct buf body = {0};
+    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenants", {0}, STR("")}, &body);
+    struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
+    const struct codec_json *tenants = GET(j, "tenants");
+    for (size_t i = 0; r == 0 && i < codec_json_count(tenants); i++)
+        if (codec_json_bool(GET(codec_json_at(tenants, i), "inCluster")))
+            r = export_tenant(o, text_of(codec_json_at(tenants, i), "tenantId"));
+    codec_json_free(j);
+    buf_deinit(&body);
+    return r;
+}
+
 int ctl_export(const struct ctl_options *o, const char *kind)
 {
-    bool is_known = false;
+    bool has_tenants = !kind || strcmp(kind, "tenant") == 0, is_known = has_tenants;
     int r = 0;
     for (size_t i = 0; r == 0 && i < countof(source); i++) {
         struct buf after = {0};
@@ -139,8 +183,10 @@ int ctl_export(const struct ctl_options *o, const char *kind)
         while (r == 0 && after.n > 0);
         buf_deinit(&after);
     }
+    if (r == 0 && has_tenants)
+        r = export_tenants(o);
     if (!is_known)
-        fputs("bilrostctl: KIND is retained, subscription, role or user\n", stderr);
+        fputs("bilrostctl: KIND is retained, subscription, role, user or tenant\n", stderr);
     else if (fflush(stdout) != 0) {
         fputs("bilrostctl: standard output cannot be written\n", stderr);
         return CTL_EXIT_REFUSED;

@@ -18,7 +18,6 @@
 #include "ctl/export.h"
 #include "ctl/import_line.h"
 
-#define EXIT_DAMAGED 65
 #define FILE_BYTES_MAX ((size_t)1 << 30)
 /* Processes that send at the same time. Most of the time, each waits for the disks of the nodes. */
 #define SENDERS_MAX 32
@@ -39,7 +38,7 @@ static int report_invalid_line(const struct import *import, const char *why)
 {
     fprintf(stderr, "bilrostctl: %s: line %u: %s. Nothing was changed\n", import->file,
             import->line, why);
-    return EXIT_DAMAGED;
+    return CTL_EXIT_DAMAGED;
 }
 
 /* Validates a line and assigns it to a sender.  Lines about the same name, topic or client get the
@@ -69,10 +68,9 @@ static int line_send(struct import *import, struct str line)
         return 0;
     struct codec_json *j = codec_json_parse(line, why);
     int r = ctl_import_line_send(import->options, j, import->is_check_only);
-    if (r && import->is_check_only) {
+    if (r && import->is_check_only)
         (void)report_invalid_line(import, "the node does not accept it");
-        r = r == CTL_EXIT_REFUSED ? EXIT_DAMAGED : r;
-    } else if (r)
+    else if (r)
         fprintf(stderr,
                 "bilrostctl: %s: line %u was refused, and other lines may be missing: import the "
                 "file again when it is corrected\n",
@@ -181,7 +179,7 @@ int ctl_import(const struct ctl_options *o, const char *file)
         r = CTL_EXIT_REFUSED;
     } else if (text_decode(buf_str(&bytes), &text, why)) {
         fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, why);
-        r = EXIT_DAMAGED;
+        r = CTL_EXIT_DAMAGED;
     } else {
         r = for_each_line(&import, buf_str(&text), line_check);
         r = r ? r : check_and_send(&import, buf_str(&text));

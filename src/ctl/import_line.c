@@ -161,6 +161,25 @@ static void role_build(const struct codec_json *j, struct line_request *req)
         buf_printf(&req->body, "%.*s\n", STR_ARG(codec_json_text(codec_json_at(rules, i))));
 }
 
+/* ---- tenants ---- */
+
+static const struct codec_json_member tenant_schema[] = {
+    {"kind", CODEC_JSON_T_IGNORED, 0},
+    {"name", CODEC_JSON_T_TEXT, 0},
+    {"settings", CODEC_JSON_T_OBJECT, 0},
+    {0},
+};
+
+/* Values that the line does not have are reset. */
+static void tenant_build(const struct codec_json *j, struct line_request *req)
+{
+    buf_put_str(header_begin(req, "tenant_id"), text_of(j, "name"));
+    buf_put_str(header_begin(req, "create"), STR("if-missing"));
+    buf_put_str(header_begin(req, "replace"), STR("true"));
+    if (codec_json_count(GET(j, "settings")) > 0)
+        codec_json_print(GET(j, "settings"), &req->body);
+}
+
 /* ---- lines ---- */
 
 static const struct kind {
@@ -174,6 +193,7 @@ static const struct kind {
      subscription_build},
     {"role", "PUT", "/role", role_schema, account_check, role_build},
     {"user", "PUT", "/user", user_schema, account_check, user_build},
+    {"tenant", "PUT", "/tenant", tenant_schema, account_check, tenant_build},
 };
 
 static const struct kind *kind_find(const struct codec_json *line)
@@ -188,7 +208,7 @@ bool ctl_import_line_check(const struct codec_json *line, char why[CODEC_JSON_ER
 {
     const struct kind *kind = kind_find(line);
     if (!kind)
-        return FAIL(why, "\"kind\" must be retained, subscription, role or user");
+        return FAIL(why, "\"kind\" must be retained, subscription, role, user or tenant");
     return codec_json_check(line, kind->schema, why) && kind->check(line, why);
 }
 
@@ -199,7 +219,8 @@ int ctl_import_line_send(const struct ctl_options *o, const struct codec_json *l
     struct line_request req = {.header_count = 0};
     struct buf answer = {0};
     must(kind != NULL);
-    buf_put_str(header_begin(&req, "tenant_id"), str_of(o->tenant));
+    if (kind->build != tenant_build)
+        buf_put_str(header_begin(&req, "tenant_id"), str_of(o->tenant));
     if (is_check_only)
         buf_put_str(header_begin(&req, "check_only"), STR("true"));
     kind->build(line, &req);
@@ -209,6 +230,10 @@ int ctl_import_line_send(const struct ctl_options *o, const struct codec_json *l
         c.header[i] = (const char *)req.header[i].p;
     }
     int r = ctl_call(o, &c, &answer);
+    /* A line that only has to wait for the end of an upgrade is not invalid. */
+    if (r == CTL_EXIT_REFUSED && is_check_only &&
+        !str_has_prefix(buf_str(&answer), STR("this needs all nodes upgraded")))
+        r = CTL_EXIT_DAMAGED;
     for (size_t i = 0; i < req.header_count; i++)
         buf_deinit(&req.header[i]);
     buf_deinit(&req.body);

@@ -5,12 +5,18 @@
 #include <unistd.h>
 
 #include "base/quantity.h"
+#include "base/version.h"
 #include "ctl/request.h"
 #include "ctl/backup.h"
+#include "ctl/connector.h"
 #include "ctl/daemon.h"
+#include "ctl/definition.h"
 #include "ctl/enrol.h"
 #include "ctl/export.h"
+#include "ctl/founding.h"
+#include "ctl/mosquitto.h"
 #include "ctl/passwd.h"
+#include "ctl/rebalance.h"
 #include "ctl/trace.h"
 
 #define DURATION_SEC_MAX ((uint64_t)3650 * 86400) /* ten years */
@@ -68,9 +74,15 @@ static int print_manual(void)
  * script may be unset. */
 static const char *confirmation_of(const struct ctl_command *c, int argc)
 {
-    if ((strcmp(c->name, "kill") == 0 && strcmp(c->sub, "all") == 0) ||
-        strcmp(c->sub, "recover") == 0 || strcmp(c->sub, "purge") == 0 ||
-        strcmp(c->name, "restore") == 0)
+    if (strcmp(c->sub, "all") == 0 || strcmp(c->sub, "recover") == 0 ||
+        strcmp(c->sub, "purge") == 0 || strcmp(c->name, "restore") == 0 ||
+        strcmp(c->sub, "keep") == 0)
+        return c->more;
+    if ((strcmp(c->name, "queue") == 0 || strcmp(c->name, "connector") == 0) &&
+        strcmp(c->sub, "remove") == 0)
+        return c->more;
+    if (strcmp(c->name, "tenant") == 0 &&
+        (strcmp(c->sub, "remove") == 0 || (strcmp(c->sub, "reset") == 0 && argc == 1)))
         return c->more;
     if (argc == 0 && c->sub[0] == 0 &&
         (strcmp(c->name, "drain") == 0 || strcmp(c->name, "undrain") == 0))
@@ -104,12 +116,22 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_passwd(argv[0], argv[1], o->request.passwd);
     if (strcmp(c->name, "backup") == 0)
         return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
+    if (strcmp(c->name, "connector") == 0)
+        return strcmp(c->sub, "test") == 0 ? ctl_connector_test(&o->request, argv[0])
+                                           : ctl_mosquitto_convert(argv[0]);
     if (strcmp(c->name, "export") == 0)
         return ctl_export(&o->request, argc > 0 ? argv[0] : NULL);
     if (strcmp(c->name, "import") == 0)
         return ctl_import(&o->request, argv[0]);
     if (strcmp(c->name, "restore") == 0)
         return confirm_command(o, c, argc) ? ctl_restore(&o->request, argv[0]) : CTL_EXIT_USAGE;
+    if (strcmp(c->name, "founding") == 0)
+        return confirm_command(o, c, argc) ? ctl_founding_keep(&o->request, argv[0], argv[1])
+                                           : CTL_EXIT_USAGE;
+    if (strcmp(c->name, "rebalance") == 0)
+        return confirm_command(o, c, argc) ? ctl_rebalance(&o->request, argc ? argv[0] : NULL,
+                                                           /*includes_kept=*/c->sub[0] != 0)
+                                           : CTL_EXIT_USAGE;
     if (strcmp(c->name, "config") == 0 || strcmp(c->name, "store") == 0)
         return ctl_daemon_exec(c->sub, argc, argv);
     if (strcmp(c->name, "help") == 0)
@@ -182,6 +204,10 @@ static int command_run(const struct options *o, int argc, char **argv)
         fputs("bilrostctl: a trace runs for at most 1h\n", stderr);
         return CTL_EXIT_USAGE;
     }
+    if (strcmp(c->sub, "rewind") == 0 && !o->request.time_ms[0]) {
+        fputs("bilrostctl: queue rewind needs --to TIME, such as --to 2h\n", stderr);
+        return CTL_EXIT_USAGE;
+    }
     return check_names_not_empty(c, argc, argv + used) && confirm_command(o, c, argc)
                ? ctl_request_run(&o->request, c, argc, argv + used)
                : CTL_EXIT_USAGE;
@@ -211,21 +237,15 @@ static bool parse_duration(const char *text, char out[24])
 /* Returns 0 or an exit code.  Options may follow the command; "--" ends them. */
 static int options_read(int argc, char **argv, struct options *o)
 {
-    enum { CA = 256, JSON, LIMIT, YES, FOR, WHY };
+    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY };
     static const struct option long_options[] = {
-        {"host", required_argument, NULL, 'H'},
-        {"token", required_argument, NULL, 't'},
-        {"tenant", required_argument, NULL, 'T'},
-        {"qos", required_argument, NULL, 'q'},
-        {"ca", required_argument, NULL, CA},
-        {"limit", required_argument, NULL, LIMIT},
-        {"for", required_argument, NULL, FOR},
-        {"why", required_argument, NULL, WHY},
-        {"json", no_argument, NULL, JSON},
-        {"yes", no_argument, NULL, YES},
-        {"version", no_argument, NULL, 'V'},
-        {"help", no_argument, NULL, 'h'},
-        {NULL, 0, NULL, 0},
+        {"host", required_argument, NULL, 'H'},   {"token", required_argument, NULL, 't'},
+        {"tenant", required_argument, NULL, 'T'}, {"qos", required_argument, NULL, 'q'},
+        {"ca", required_argument, NULL, CA},      {"limit", required_argument, NULL, LIMIT},
+        {"for", required_argument, NULL, FOR},    {"to", required_argument, NULL, TO},
+        {"why", required_argument, NULL, WHY},    {"json", no_argument, NULL, JSON},
+        {"yes", no_argument, NULL, YES},          {"version", no_argument, NULL, 'V'},
+        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0},
     };
     for (int c; (c = getopt_long(argc, argv, "-H:t:T:q:sxVh", long_options, NULL)) != -1;) {
         if (c == 1)
@@ -254,12 +274,11 @@ static int options_read(int argc, char **argv, struct options *o)
         else if (c == 'h')
             o->is_help = true;
         else if (c == 'V') {
-            puts("bilrostctl " BILROST_VERSION);
+            printf("bilrostctl %s\n", version_text);
             exit(CTL_EXIT_OK);
-        } else if (c == FOR) {
-            if (!parse_duration(optarg, o->request.seconds))
-                return CTL_EXIT_USAGE;
-        } else if (c != LIMIT || !parse_limit(optarg, &o->request.limit))
+        } else if (!(c == FOR && parse_duration(optarg, o->request.seconds)) &&
+                   !(c == TO && ctl_time_parse(optarg, o->request.time_ms)) &&
+                   !(c == LIMIT && parse_limit(optarg, &o->request.limit)))
             return CTL_EXIT_USAGE;
     }
     o->is_name_verbatim = o->word_count == 1;

@@ -11,8 +11,10 @@
 
 #include "base/escape.h"
 #include "codec/json.h"
+#include "ctl/definition.h"
 #include "ctl/node_name.h"
 #include "ctl/show.h"
+#include "ctl/tenant.h"
 #include "ctl/trace.h"
 #include "http/server.h"
 #include "net/clock.h"
@@ -212,6 +214,7 @@ static struct str expand_placeholder(const struct ctl_options *o, struct str v)
            : str_eq(v, STR("@Q")) ? str_of(o->qos)
            : str_eq(v, STR("@F")) ? str_of(o->seconds[0] ? o->seconds : TRACE_SECONDS)
            : str_eq(v, STR("@S")) ? str_of(o->seconds[0] ? o->seconds : "0")
+           : str_eq(v, STR("@R")) ? str_of(o->time_ms)
            : str_eq(v, STR("@W")) ? str_of(o->why)
                                   : v;
 }
@@ -227,6 +230,13 @@ static int request_build(struct request *req, int argc, char *const *arg)
         const char *eq = memchr(word.p, '=', word.n);
         if (str_eq(word, STR("@=password"))) {
             r = password_read(req);
+        } else if (str_eq(word, STR("@=keys")) && at == argc) {
+            header_add(req, "replace", STR("true"));
+        } else if (str_eq(word, STR("@=keys")) || str_eq(word, STR("@=values"))) {
+            bool is_reset = str_eq(word, STR("@=keys"));
+            r = ctl_tenant_body(argc - at, arg + at, is_reset, &req->body) ? 0 : CTL_EXIT_USAGE;
+        } else if (str_has_prefix(word, STR("@="))) {
+            r = ctl_definition_body(word, argc - at, arg + at, &req->body) ? 0 : CTL_EXIT_USAGE;
         } else if (eq) {
             struct str value = str_view(eq + 1, word.n - (size_t)(eq + 1 - word.p));
             name = str_view(word.p, (size_t)(eq - word.p));
@@ -412,7 +422,8 @@ static int run_request(struct request *req)
     if (rows_key_of(req->command))
         return run_paged(req);
     enum ctl_show show = req->command->show;
-    bool is_one_page = show == CTL_SHOW_QUEUES || show == CTL_SHOW_QUEUE || show == CTL_SHOW_DROPS;
+    bool is_one_page = show == CTL_SHOW_QUEUES || show == CTL_SHOW_QUEUE ||
+                       show == CTL_SHOW_DROPS || show == CTL_SHOW_NAMED_QUEUES;
     uint64_t limit = req->options->limit < ONE_PAGE_ROWS ? req->options->limit : ONE_PAGE_ROWS;
     int r = fetch(req, STR(""), is_one_page ? limit : 0, &body);
     if (r == 0 && show != CTL_SHOW_TRACE && print_answer(req, buf_str(&body)))

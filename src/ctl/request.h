@@ -9,6 +9,7 @@ enum ctl_exit {
     CTL_EXIT_OK = 0,
     CTL_EXIT_REFUSED = 1, /* the node rejected the request */
     CTL_EXIT_USAGE = 64,
+    CTL_EXIT_DAMAGED = 65,     /* an invalid file */
     CTL_EXIT_UNAVAILABLE = 69, /* no answer */
     CTL_EXIT_PROTOCOL = 76,    /* not an admin API, or another version */
     CTL_EXIT_PERMISSION = 77,
@@ -18,6 +19,7 @@ struct ctl_options {
     const char *target, *token, *tenant, *qos, *ca;
     uint64_t limit;                /* 0: no limit */
     char seconds[24];              /* of --for; empty: not given */
+    char time_ms[24];              /* of --to; empty: not given */
     const char *why;               /* the reason of a ban */
     bool has_tenant;               /* --tenant was given */
     enum ctl_passwd_action passwd; /* -s or -x */

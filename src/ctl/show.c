@@ -4,12 +4,15 @@
  * printed unchanged. */
 #include "ctl/show.h"
 
+#include "ctl/balancer.h"
+#include "ctl/connector.h"
 #include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/explain.h"
 #include "ctl/print.h"
 #include "ctl/status.h"
 #include "ctl/table.h"
+#include "ctl/tenant.h"
 #include "ctl/top.h"
 
 static void put_number(struct ctl_table *t, const struct codec_json *j, const char *key)
@@ -81,12 +84,33 @@ static void show_alarms(const struct codec_json *j, uint64_t now_ms, struct buf 
     ctl_table_end(&t, out);
 }
 
+static bool has_labels(const struct codec_json *nodes)
+{
+    for (size_t i = 0; i < codec_json_count(nodes); i++)
+        if (codec_json_count(GET(codec_json_at(nodes, i), "labels")))
+            return true;
+    return false;
+}
+
+static void put_labels(struct ctl_table *t, const struct codec_json *labels)
+{
+    struct buf text = {0};
+    for (size_t i = 0; i < codec_json_count(labels); i++)
+        buf_printf(&text, "%s%.*s", i ? "," : "",
+                   STR_ARG(codec_json_text(codec_json_at(labels, i))));
+    ctl_table_put(t, buf_str(&text));
+    buf_deinit(&text);
+}
+
+#define MEMBER_COLUMNS "ID|ADDRESS|STATE|NODE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|"
+
 static void show_members(const struct codec_json *j, struct buf *out)
 {
     const struct codec_json *nodes = GET(j, "nodes");
     struct ctl_table t;
     char span[24];
     struct str env = text_of(j, "env");
+    bool is_labelled = has_labels(nodes);
     ctl_node_names_set(j);
     buf_printf(
         out, "cluster%s%.*s, seen by %.*s%s\n\n", env.n ? " " : "", STR_ARG(env),
@@ -97,7 +121,7 @@ static void show_members(const struct codec_json *j, struct buf *out)
     if (codec_json_count(nodes) == 0)
         return;
     /* Scripts read the first three columns by their position. */
-    ctl_table_begin(&t, "ID|ADDRESS|STATE|NODE|SINCE|ROUND TRIP|RELEASE|PROTOCOL|API|WHY");
+    ctl_table_begin(&t, is_labelled ? MEMBER_COLUMNS "LABELS|WHY" : MEMBER_COLUMNS "WHY");
     for (size_t i = 0; i < codec_json_count(nodes); i++) {
         const struct codec_json *n = codec_json_at(nodes, i);
         ctl_table_put(&t, text_of(n, "id"));
@@ -116,6 +140,8 @@ static void show_members(const struct codec_json *j, struct buf *out)
         ctl_table_put(&t, text_of(n, "release"));
         ctl_table_printf(&t, "%llu-%llu", number_of(n, "protocolMin"), number_of(n, "protocolMax"));
         ctl_table_put(&t, text_of(n, "api"));
+        if (is_labelled)
+            put_labels(&t, GET(n, "labels"));
         put_sentence(&t, text_of(n, "why"));
     }
     ctl_table_end(&t, out);
@@ -320,6 +346,27 @@ static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf 
         buf_put_str(out, STR("a node runs an older version: queues may be missing\n"));
 }
 
+static void show_named_queues(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    const struct codec_json *list = GET(j, "queues");
+    struct ctl_table t;
+    char text[24];
+    ctl_table_begin(&t, "QUEUE|READERS|MESSAGES|SIZE|OLDEST|REPEATS|DEAD LETTERS|KEPT|FILTERS");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *q = codec_json_at(list, i);
+        ctl_table_put(&t, text_of(q, "name"));
+        put_number(&t, q, "members");
+        put_number(&t, q, "queued");
+        ctl_table_put(&t, ctl_format_size(number_of(q, "queuedBytes"), text));
+        put_age(&t, GET(q, "oldestAt"), now_ms);
+        put_number(&t, q, "repeats");
+        put_number(&t, q, "deadLetters");
+        put_number(&t, q, "kept");
+        put_texts(&t, GET(GET(q, "definition"), "filter"));
+    }
+    ctl_table_end(&t, out);
+}
+
 static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *out)
 {
     const struct codec_json *list = GET(j, "messages");
@@ -371,8 +418,9 @@ static void show_unanswered_nodes(enum ctl_show how, const struct codec_json *j,
     for (size_t i = 0; i < codec_json_count(list); i++)
         buf_printf(out, "node %.*s did not answer%s are missing\n",
                    STR_ARG(ctl_node_name(codec_json_text(codec_json_at(list, i)))),
-                   how == CTL_SHOW_DROPS ? " or runs an older version: its drops"
-                                         : ": its connected clients");
+                   how == CTL_SHOW_DROPS   ? " or runs an older version: its drops"
+                   : how == CTL_SHOW_STEPS ? ": its steps"
+                                           : ": its connected clients");
 }
 
 static void show_servers(const struct codec_json *j, struct buf *out)
@@ -413,67 +461,48 @@ static void show_drains(const struct codec_json *j, struct buf *out)
     ctl_table_end(&t, out);
 }
 
+static void show_connectors(const struct codec_json *j, uint64_t now_ms, struct buf *out)
+{
+    ctl_show_connectors(GET(j, "connectors"), now_ms, out);
+}
+
 /* Returns true if the answer has a critical alarm. */
 static bool show_parsed(enum ctl_show how, const struct codec_json *j, uint64_t now_ms,
                         struct buf *out)
 {
-    switch (how) {
-    case CTL_SHOW_STATUS:
-        return ctl_show_status(j, out);
-    case CTL_SHOW_MEMBERS:
-        show_members(j, out);
-        break;
-    case CTL_SHOW_KEYS:
-        show_keys(j, out);
-        break;
-    case CTL_SHOW_RANGES:
-        show_ranges(j, out);
-        break;
-    case CTL_SHOW_SESSIONS:
-        show_sessions(j, now_ms, out);
-        break;
-    case CTL_SHOW_SUBS:
-        show_subs(j, out);
-        break;
-    case CTL_SHOW_ACCOUNTS:
-        show_accounts(j, out);
-        break;
-    case CTL_SHOW_BANS:
-        show_bans(j, now_ms, out);
-        break;
-    case CTL_SHOW_RETAINED:
-        show_retained(j, now_ms, out);
-        break;
-    case CTL_SHOW_SERVERS:
-        show_servers(j, out);
-        break;
-    case CTL_SHOW_DRAINS:
-        show_drains(j, out);
-        break;
-    case CTL_SHOW_EXPLAIN:
-        ctl_show_explain(j, now_ms, out);
-        break;
-    case CTL_SHOW_TOP:
-        ctl_show_top(j, out);
-        break;
-    case CTL_SHOW_QUEUES:
-        show_queues(j, now_ms, out);
-        break;
-    case CTL_SHOW_QUEUE:
-        show_queue(j, now_ms, out);
-        break;
-    case CTL_SHOW_DROPS:
-        show_drops(j, now_ms, out);
-        break;
-    case CTL_SHOW_ALARMS:
-        show_alarms(j, now_ms, out);
-        break;
-    case CTL_SHOW_TEXT:
-    case CTL_SHOW_ROWS:
-    case CTL_SHOW_TRACE:
-        break;
-    }
-    return false;
+    static const struct {
+        enum ctl_show how;
+        void (*plain)(const struct codec_json *j, struct buf *out);
+        void (*with_ages)(const struct codec_json *j, uint64_t now_ms, struct buf *out);
+    } row[] = {
+        {CTL_SHOW_MEMBERS, show_members, NULL},
+        {CTL_SHOW_KEYS, show_keys, NULL},
+        {CTL_SHOW_RANGES, show_ranges, NULL},
+        {CTL_SHOW_SUBS, show_subs, NULL},
+        {CTL_SHOW_ACCOUNTS, show_accounts, NULL},
+        {CTL_SHOW_SERVERS, show_servers, NULL},
+        {CTL_SHOW_DRAINS, show_drains, NULL},
+        {CTL_SHOW_STEPS, ctl_show_balancer_steps, NULL},
+        {CTL_SHOW_TOP, ctl_show_top, NULL},
+        {CTL_SHOW_TENANTS, ctl_show_tenants, NULL},
+        {CTL_SHOW_TENANT, ctl_show_tenant, NULL},
+        {CTL_SHOW_SESSIONS, NULL, show_sessions},
+        {CTL_SHOW_BANS, NULL, show_bans},
+        {CTL_SHOW_RETAINED, NULL, show_retained},
+        {CTL_SHOW_EXPLAIN, NULL, ctl_show_explain},
+        {CTL_SHOW_QUEUES, NULL, show_queues},
+        {CTL_SHOW_QUEUE, NULL, show_queue},
+        {CTL_SHOW_NAMED_QUEUES, NULL, show_named_queues},
+        {CTL_SHOW_CONNECTORS, NULL, show_connectors},
+        {CTL_SHOW_DROPS, NULL, show_drops},
+        {CTL_SHOW_ALARMS, NULL, show_alarms},
+    };
+    for (size_t i = 0; i < countof(row); i++)
+        if (row[i].how == how && row[i].plain)
+            row[i].plain(j, out);
+        else if (row[i].how == how)
+            row[i].with_ages(j, now_ms, out);
+    return how == CTL_SHOW_STATUS && ctl_show_status(j, out);
 }
 
 bool ctl_show(enum ctl_show how, struct str answer, uint64_t now_ms, struct buf *out)

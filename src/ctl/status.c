@@ -4,11 +4,14 @@
  * Every node and every alarm is shown. */
 #include "ctl/status.h"
 
+#include "ctl/connector.h"
 #include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/table.h"
 
 #define OLD_DATA_FORMAT 1u
+/* UP has a varying number of words, so scripts read VERSION as the last word of a row. */
+#define NODE_COLUMNS "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|COMMIT|VERSION"
 #define RECENT_SEC 600u
 #define LATEST_MAX 8u /* must fit on one screen */
 
@@ -35,6 +38,15 @@ static void show_last_backup(const struct codec_json *backup, struct buf *out)
                    STR_ARG(ctl_format_duration(number_of(backup, "secondsAgo"), text)));
     else if (backup)
         buf_put_str(out, STR("last backup: none recorded\n"));
+}
+
+/* Older nodes do not send `survives`. */
+static void show_survival(const struct codec_json *survives, struct buf *out)
+{
+    if (survives)
+        buf_printf(out, "%.*s\n", STR_ARG(text_of(survives, "nodeText")));
+    if (codec_json_count(GET(survives, "zones")))
+        buf_printf(out, "%.*s\n", STR_ARG(text_of(survives, "zoneText")));
 }
 
 static void show_summary(const struct codec_json *status, struct buf *out)
@@ -66,10 +78,36 @@ static void show_summary(const struct codec_json *status, struct buf *out)
     if (number_of(ranges, "catchingUp"))
         buf_printf(out, "; new replicas catching up: %llu", number_of(ranges, "catchingUp"));
     buf_put_u8(out, '\n');
+    if (codec_json_count(members))
+        show_survival(GET(status, "survives"), out);
     show_last_backup(GET(status, "lastBackup"), out);
 }
 
-/* Adds the nine cells of a live node, from its own report and from its entry in the member list. */
+static bool has_zones(const struct codec_json *status)
+{
+    return codec_json_count(GET(GET(status, "survives"), "zones")) > 0;
+}
+
+/* The last cell of a row, so that the others have the same position without zones. */
+static void put_zone(struct ctl_table *t, const struct codec_json *status,
+                     const struct codec_json *member)
+{
+    if (has_zones(status))
+        ctl_table_put(t, text_of(member, "zone"));
+}
+
+/* The cells after STATE for a node without a report: only gossip knows something about it. */
+static void put_member_cells(struct ctl_table *t, const struct codec_json *status,
+                             const struct codec_json *member)
+{
+    for (unsigned i = 3; i < 8; i++)
+        ctl_table_put(t, STR(""));
+    ctl_table_put(t, text_of(member, "commit"));
+    ctl_table_put(t, text_of(member, "release"));
+    put_zone(t, status, member);
+}
+
+/* Adds the cells of a live node, from its own report and from its entry in the member list. */
 static void put_node_row(struct ctl_table *t, const struct codec_json *status,
                          const struct codec_json *node)
 {
@@ -89,8 +127,7 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
     else
         ctl_table_put(t, codec_json_bool(GET(node, "ready")) ? STR("ready") : STR("not ready"));
     if (is_silent) {
-        for (unsigned i = 3; i < 9; i++)
-            ctl_table_put(t, STR(""));
+        put_member_cells(t, status, member);
         return;
     }
     ctl_table_printf(t, "%llu", number_of(node, "clients"));
@@ -103,11 +140,14 @@ static void put_node_row(struct ctl_table *t, const struct codec_json *status,
                          ? ctl_format_size(number_of(node, "diskFreeBytes"), text)
                          : STR(""));
     ctl_table_put(t, ctl_format_duration(number_of(node, "uptimeSeconds"), text));
+    ctl_table_put(t, text_of(node, "commit"));
     ctl_table_put(t, text_of(node, "version"));
+    put_zone(t, status, member);
 }
 
 /* Adds a row for a dead member.  Dead members are not asked, so they are usually not in `nodes`. */
-static void put_dead_row(struct ctl_table *t, const struct codec_json *m)
+static void put_dead_row(struct ctl_table *t, const struct codec_json *status,
+                         const struct codec_json *m)
 {
     struct str id = text_of(m, "id"), state = text_of(m, "state");
     if (!str_eq(state, STR("dead")))
@@ -115,9 +155,7 @@ static void put_dead_row(struct ctl_table *t, const struct codec_json *m)
     ctl_table_put(t, ctl_node_name(id));
     ctl_table_put(t, text_of(m, "address"));
     ctl_table_put(t, state);
-    for (unsigned i = 3; i < 8; i++)
-        ctl_table_put(t, STR(""));
-    ctl_table_put(t, text_of(m, "release"));
+    put_member_cells(t, status, m);
 }
 
 /* The latest steps of all balancers, newest first. */
@@ -204,20 +242,24 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
     ctl_node_names_set(GET(status, "cluster"));
     show_summary(status, out);
     buf_put_u8(out, '\n');
-    ctl_table_begin(&t, "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|VERSION");
+    ctl_table_begin(&t, has_zones(status) ? NODE_COLUMNS "|ZONE" : NODE_COLUMNS);
     for (size_t i = 0; i < codec_json_count(members); i++) { /* they are sorted by name */
         const struct codec_json *m = codec_json_at(members, i),
                                 *facts = node_find(nodes, text_of(m, "id"));
         if (facts)
             put_node_row(&t, status, facts);
         else
-            put_dead_row(&t, m);
+            put_dead_row(&t, status, m);
     }
     for (size_t i = 0; i < codec_json_count(nodes); i++)
         if (!member_find(status, text_of(codec_json_at(nodes, i), "id")))
             put_node_row(&t, status, codec_json_at(nodes, i));
     ctl_table_end(&t, out);
     show_addresses(status, out);
+    if (codec_json_count(GET(status, "connectors")) > 0) {
+        buf_put_u8(out, '\n');
+        ctl_show_connectors(GET(status, "connectors"), number_of(status, "timeMs"), out);
+    }
     show_latest_steps(nodes, out);
     buf_put_str(out, codec_json_count(alarms) ? STR("\nalarms:\n") : STR("\nno alarms\n"));
     for (size_t i = 0; i < codec_json_count(alarms); i++) {

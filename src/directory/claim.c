@@ -19,22 +19,40 @@ enum claim_state {
     CLAIM_ST_QUERY, /* not a claim, but a FIND or KILL that waits for its answer */
 };
 
-struct claim {
-    uint64_t conn_id;
-    uint64_t number;  /* the time of the claim, then as given by its registrar */
-    uint32_t attempt; /* counts the registrars to which the CLAIM was sent */
-    enum claim_state state;
-    bool is_closed; /* the client has closed the connection: do not disconnect an owner for it */
-    struct str tenant, client;
-    struct directory_owner registrar; /* node, epoch and loop where it is registered */
-    /* with REGISTER: the previous registrar until the new one has confirmed; epoch 0: none */
-    struct directory_owner former_registrar;
-    struct heap_node due; /* in directory_loop.deadlines until the claim is granted */
-    usec_t deadline;
+/* The caller of a pending claim or a query. */
+struct caller {
+    struct heap_node due; /* in directory_loop.deadlines */
+    struct claim *claim;
     directory_done *done;
     directory_found *found; /* set instead of `done` by directory_find */
     void *arg;
 };
+
+/* Each connection keeps one, so the fields that it needs only for a moment are separate. */
+struct claim {
+    uint64_t conn_id;
+    uint64_t number; /* the time of the claim, then as given by its registrar */
+    usec_t deadline;
+    struct directory_owner registrar; /* node, epoch and loop where it is registered */
+    struct caller *caller;            /* NULL: granted */
+    /* with REGISTER: the previous registrar until the new one has confirmed; NULL: none */
+    struct directory_owner *former_registrar;
+    uint32_t attempt; /* counts the registrars to which the CLAIM was sent */
+    uint32_t tenant_len, client_len;
+    uint8_t state;  /* enum claim_state */
+    bool is_closed; /* the client has closed the connection: do not disconnect an owner for it */
+    char text[];    /* the tenant and the client */
+};
+
+static struct str claim_tenant(const struct claim *claim)
+{
+    return str_view(claim->text, claim->tenant_len);
+}
+
+static struct str claim_client(const struct claim *claim)
+{
+    return str_view(claim->text + claim->tenant_len, claim->client_len);
+}
 
 static bool claim_eq(const void *item, const void *key)
 {
@@ -51,29 +69,47 @@ static void arm_deadline_timer(struct directory_loop *d)
     net_timer_set(d->net, &d->deadline_timer, heap_deadline(&d->deadlines));
 }
 
+static struct claim *claim_alloc(struct str tenant, struct str client, uint64_t conn_id)
+{
+    struct claim *claim = mem_new(sizeof *claim + tenant.n + client.n);
+    claim->conn_id = conn_id;
+    claim->tenant_len = (uint32_t)tenant.n;
+    claim->client_len = (uint32_t)client.n;
+    directory_names_copy(claim->text, tenant, client);
+    return claim;
+}
+
 /* Creates a pending claim, chooses its registrar and starts its timeout. Sends nothing. */
 static struct claim *claim_new(struct directory_loop *d, struct str tenant, struct str client,
                                uint64_t conn_id)
 {
-    struct claim init = {.tenant = tenant, .client = client};
-    struct claim *claim = STR_PACK(&init, &init.tenant, &init.client);
     must(conn_id != 0 && claim_find(d, conn_id) == NULL);
-    claim->conn_id = conn_id;
+    struct claim *claim = claim_alloc(tenant, client, conn_id);
+    claim->caller = mem_new(sizeof *claim->caller);
+    claim->caller->claim = claim;
     claim->attempt = 1;
     claim->number = directory_number_next(d);
     directory_tick(d);
     claim->registrar = directory_registrar_choose(d, tenant, client);
     map_put(&d->claim, hash_u64(conn_id), claim);
     claim->deadline = usec_add(net_loop_now(d->net), d->directory->conf.connect_usec);
-    heap_put(&d->deadlines, &claim->due, claim->deadline);
+    heap_put(&d->deadlines, &claim->caller->due, claim->deadline);
     arm_deadline_timer(d);
     return claim;
+}
+
+static void caller_free(struct directory_loop *d, struct claim *claim)
+{
+    if (claim->caller != NULL)
+        heap_del(&d->deadlines, &claim->caller->due);
+    claim->caller = mem_free(claim->caller);
 }
 
 static void claim_free(struct directory_loop *d, struct claim *claim)
 {
     map_del(&d->claim, hash_u64(claim->conn_id), claim);
-    heap_del(&d->deadlines, &claim->due);
+    caller_free(d, claim);
+    mem_free(claim->former_registrar);
     mem_free(claim);
 }
 
@@ -83,8 +119,8 @@ static struct directory_message claim_message(const struct directory_loop *d,
 {
     const struct directory_conf *conf = &d->directory->conf;
     return (struct directory_message){.kind = kind,
-                                      .tenant = claim->tenant,
-                                      .client = claim->client,
+                                      .tenant = claim_tenant(claim),
+                                      .client = claim_client(claim),
                                       .owner = {.node = conf->node,
                                                 .epoch = conf->epoch,
                                                 .loop = d->index,
@@ -156,9 +192,9 @@ bool directory_claim_is_registered_at(struct directory_loop *d, const struct dir
 /* Sends a RELEASE to the registrar from which the claim has moved, if it still holds the claim. */
 static void release_former_registrar(struct directory_loop *d, struct claim *claim, bool is_moved)
 {
-    if (claim->former_registrar.epoch != 0)
-        claim_send_flagged(d, claim, &claim->former_registrar, DIRECTORY_RELEASE, is_moved);
-    claim->former_registrar.epoch = 0;
+    if (claim->former_registrar != NULL)
+        claim_send_flagged(d, claim, claim->former_registrar, DIRECTORY_RELEASE, is_moved);
+    claim->former_registrar = mem_free(claim->former_registrar);
 }
 
 void directory_claim_registered(struct directory_loop *d, uint64_t conn_id,
@@ -185,13 +221,13 @@ static void claim_move_to(struct directory_loop *d, struct claim *claim,
         send_claim_request(d, claim, 0);
         return;
     }
-    if (claim->former_registrar.epoch == 0)
-        claim->former_registrar = previous;
+    if (claim->former_registrar == NULL)
+        claim->former_registrar = mem_dup(&previous, sizeof previous);
     else
         claim_send_flagged(d, claim, &previous, DIRECTORY_RELEASE, true);
     /* also if that node has restarted, as its new process would get the RELEASE */
-    if (uuid_eq(&claim->former_registrar.node, &registrar->node))
-        claim->former_registrar.epoch = 0;
+    if (uuid_eq(&claim->former_registrar->node, &registrar->node))
+        claim->former_registrar = mem_free(claim->former_registrar);
     claim_send(d, claim, DIRECTORY_REGISTER);
     if (uuid_eq(&registrar->node, &d->directory->conf.node))
         release_former_registrar(d, claim, true);
@@ -203,7 +239,8 @@ bool directory_claim_move(struct directory_loop *d, uint64_t conn_id)
     struct claim *claim = claim_find(d, conn_id);
     if (claim == NULL)
         return true;
-    struct directory_owner registrar = directory_registrar_choose(d, claim->tenant, claim->client);
+    struct directory_owner registrar =
+        directory_registrar_choose(d, claim_tenant(claim), claim_client(claim));
     if (is_same_process(&registrar, &claim->registrar))
         return false;
     claim_move_to(d, claim, &registrar);
@@ -214,10 +251,10 @@ bool directory_claim_move(struct directory_loop *d, uint64_t conn_id)
 static void claim_complete(struct directory_loop *d, struct claim *claim, enum outcome outcome,
                            const struct directory_owner *owner)
 {
-    struct claim copy = *claim;
+    struct caller copy = *claim->caller;
     if (outcome == OUTCOME_OK && claim->state == CLAIM_ST_PENDING) {
         claim->state = CLAIM_ST_GRANTED;
-        heap_del(&d->deadlines, &claim->due);
+        caller_free(d, claim);
     } else {
         claim_free(d, claim);
     }
@@ -234,7 +271,7 @@ static void on_deadline(void *arg, usec_t now)
 {
     struct directory_loop *d = arg;
     for (struct heap_node *n; (n = heap_top(&d->deadlines)) != NULL && n->at <= now;) {
-        struct claim *claim = container_of(n, struct claim, due);
+        struct claim *claim = container_of(n, struct caller, due)->claim;
         if (claim->state == CLAIM_ST_PENDING)
             claim_send(d, claim, DIRECTORY_RELEASE);
         claim_complete(d, claim, OUTCOME_E_UNAVAILABLE, NULL);
@@ -247,9 +284,10 @@ static void on_deadline(void *arg, usec_t now)
 static void release_unknown(struct directory_loop *d, const struct uuid *from,
                             const struct directory_message *m)
 {
-    struct claim unknown = {.conn_id = m->token, .tenant = m->tenant, .client = m->client};
-    unknown.registrar = directory_registrar_at(d, from, m->tenant, m->client);
-    claim_send(d, &unknown, DIRECTORY_RELEASE);
+    struct claim *unknown = claim_alloc(m->tenant, m->client, m->token);
+    unknown->registrar = directory_registrar_at(d, from, m->tenant, m->client);
+    claim_send(d, unknown, DIRECTORY_RELEASE);
+    mem_free(unknown);
 }
 
 /* Ignores a grant for an earlier attempt: the current registrar may know an owner for which the
@@ -372,7 +410,7 @@ void directory_claims_move(struct directory_loop *d)
     size_t at = 0;
     for (struct claim *claim; (claim = map_next(&d->claim, &at)) != NULL;) {
         struct directory_owner registrar =
-            directory_registrar_choose(d, claim->tenant, claim->client);
+            directory_registrar_choose(d, claim_tenant(claim), claim_client(claim));
         if (claim->state == CLAIM_ST_QUERY || (is_same_process(&registrar, &claim->registrar) &&
                                                registrar.loop == claim->registrar.loop))
             continue;
@@ -388,8 +426,8 @@ void directory_claim(struct directory_loop *d, struct str tenant, struct str cli
 {
     struct claim *claim = claim_new(d, tenant, client, conn_id);
     claim->is_closed = is_closed;
-    claim->done = done;
-    claim->arg = arg;
+    claim->caller->done = done;
+    claim->caller->arg = arg;
     send_claim_request(d, claim, 0);
 }
 
@@ -412,7 +450,8 @@ void directory_release(struct directory_loop *d, struct str tenant, struct str c
                        uint64_t conn_id)
 {
     struct claim *claim = claim_find(d, conn_id);
-    must(claim != NULL && str_eq(claim->tenant, tenant) && str_eq(claim->client, client));
+    must(claim != NULL && str_eq(claim_tenant(claim), tenant) &&
+         str_eq(claim_client(claim), client));
     claim_send(d, claim, DIRECTORY_RELEASE);
     release_former_registrar(d, claim, false);
     claim_free(d, claim);
@@ -438,16 +477,16 @@ void directory_kill(struct directory_loop *d, struct str tenant, struct str clie
                     directory_done *done, void *arg)
 {
     struct claim *claim = query_start(d, tenant, client, DIRECTORY_KILL);
-    claim->done = done;
-    claim->arg = arg;
+    claim->caller->done = done;
+    claim->caller->arg = arg;
 }
 
 void directory_find(struct directory_loop *d, struct str tenant, struct str client,
                     directory_found *cb, void *arg)
 {
     struct claim *claim = query_start(d, tenant, client, DIRECTORY_FIND);
-    claim->found = cb;
-    claim->arg = arg;
+    claim->caller->found = cb;
+    claim->caller->arg = arg;
 }
 
 void directory_claims_init(struct directory_loop *d)

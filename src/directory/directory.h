@@ -26,12 +26,12 @@ struct directory_owner {
     struct uuid node;
     uint64_t epoch;
     uint32_t loop;
+    /* counts the registrars to which the CLAIM was sent; 0: unknown */
+    uint32_t attempt;
     uint64_t conn_id; /* unique in (node, epoch); 0: no owner */
     /* The claim number, a time of the cluster (base/hlc.h). The owner with the higher number
      * connected later. 0: unknown. */
     uint64_t number;
-    /* counts the registrars to which the CLAIM was sent; 0: unknown */
-    uint32_t attempt;
 };
 
 enum directory_disconnect {

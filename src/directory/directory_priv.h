@@ -73,6 +73,15 @@ struct directory {
     struct directory_loop *loop; /* [loop_count] */
 };
 
+/* Writes the tenant and the client one after the other. */
+static inline void directory_names_copy(char *dst, struct str tenant, struct str client)
+{
+    if (tenant.n > 0)
+        memcpy(dst, tenant.p, tenant.n);
+    if (client.n > 0)
+        memcpy(dst + tenant.n, client.p, client.n);
+}
+
 /* ---- directory.c ---- */
 
 /* Returns a number for a claim: the time of the cluster, but above all numbers that this loop

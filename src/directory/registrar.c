@@ -30,14 +30,32 @@ struct kill_request {
 
 /* A client that has an owner, and at most one claim that waits to replace the owner. */
 struct entry {
-    uint64_t hash;
-    struct str tenant, client;
-    struct directory_owner owner, waiting; /* conn_id 0: none */
-    bool is_waiting_closed;                /* the client has closed the waiting connection */
-    bool is_delayed;      /* the owner has no GRANT yet; is_waiting_closed then applies to it */
+    struct directory_owner owner;
+    struct directory_owner *waiting; /* NULL: none */
     uint64_t takeover_at; /* when the latest claim with an open connection first arrived, or 0 */
     struct kill_request *kill_request;
+    uint16_t tenant_len, client_len;
+    bool is_waiting_closed; /* the client has closed the waiting connection */
+    bool is_delayed;        /* the owner has no GRANT yet; is_waiting_closed then applies to it */
+    char text[];            /* the tenant and the client */
 };
+
+static struct str entry_tenant(const struct entry *e)
+{
+    return str_view(e->text, e->tenant_len);
+}
+
+static struct str entry_client(const struct entry *e)
+{
+    return str_view(e->text + e->tenant_len, e->client_len);
+}
+
+/* Copies the claim that waits. NULL: none waits any more. */
+static void waiting_set(struct entry *e, const struct directory_owner *claim)
+{
+    mem_free(e->waiting);
+    e->waiting = claim != NULL ? mem_dup(claim, sizeof *claim) : NULL;
+}
 
 struct entry_key {
     struct str tenant, client;
@@ -47,7 +65,7 @@ static bool entry_eq(const void *item, const void *key)
 {
     const struct entry *e = item;
     const struct entry_key *k = key;
-    return str_eq(e->client, k->client) && str_eq(e->tenant, k->tenant);
+    return str_eq(entry_client(e), k->client) && str_eq(entry_tenant(e), k->tenant);
 }
 
 static struct entry *entry_find(struct directory_loop *d, struct str tenant, struct str client)
@@ -58,10 +76,13 @@ static struct entry *entry_find(struct directory_loop *d, struct str tenant, str
 
 static struct entry *entry_new(struct directory_loop *d, const struct directory_message *m)
 {
-    struct entry init = {.tenant = m->tenant, .client = m->client, .owner = m->owner};
-    struct entry *e = STR_PACK(&init, &init.tenant, &init.client);
-    e->hash = directory_client_hash(m->tenant, m->client);
-    map_put(&d->entry, e->hash, e);
+    size_t size = offsetof(struct entry, text) + m->tenant.n + m->client.n;
+    struct entry *e = mem_new(size > sizeof *e ? size : sizeof *e);
+    e->owner = m->owner;
+    e->tenant_len = (uint16_t)m->tenant.n;
+    e->client_len = (uint16_t)m->client.n;
+    directory_names_copy(e->text, m->tenant, m->client);
+    map_put(&d->entry, directory_client_hash(m->tenant, m->client), e);
     return e;
 }
 
@@ -70,8 +91,8 @@ static void send_about_entry(struct directory_loop *d, const struct directory_ow
                              enum directory_kind kind, const struct entry *e, uint64_t value)
 {
     struct directory_message m = {.kind = kind,
-                                  .tenant = e->tenant,
-                                  .client = e->client,
+                                  .tenant = entry_tenant(e),
+                                  .client = entry_client(e),
                                   .owner = e->owner,
                                   .token = to->conn_id,
                                   .value = value};
@@ -96,8 +117,9 @@ static void kills_end(struct directory_loop *d, struct entry *e, bool should_ans
 
 static void entry_free(struct directory_loop *d, struct entry *e)
 {
-    map_del(&d->entry, e->hash, e);
+    map_del(&d->entry, directory_client_hash(entry_tenant(e), entry_client(e)), e);
     kills_end(d, e, true);
+    mem_free(e->waiting);
     mem_free(e);
 }
 
@@ -105,12 +127,13 @@ static void entry_free(struct directory_loop *d, struct entry *e)
 static void entry_promote_waiting(struct directory_loop *d, struct entry *e)
 {
     kills_end(d, e, true);
-    e->owner = e->waiting;
-    e->waiting.conn_id = 0;
-    if (e->owner.conn_id == 0)
+    if (e->waiting == NULL) {
         entry_free(d, e);
-    else
-        entry_grant(d, e);
+        return;
+    }
+    e->owner = *e->waiting;
+    waiting_set(e, NULL);
+    entry_grant(d, e);
 }
 
 /* Replaces an owner that did not release the client. If its process is alive, it is told to
@@ -125,6 +148,11 @@ static void entry_replace_owner(struct directory_loop *d, struct entry *e)
 static bool owner_eq(const struct directory_owner *a, const struct directory_owner *b)
 {
     return a->conn_id == b->conn_id && a->epoch == b->epoch && uuid_eq(&a->node, &b->node);
+}
+
+static bool is_waiting(const struct entry *e, const struct directory_owner *claim)
+{
+    return e->waiting != NULL && owner_eq(e->waiting, claim);
 }
 
 /* This owner did not confirm a DISCONNECT, so the waiting claim no longer waits for it. */
@@ -174,9 +202,9 @@ static void request_repetition(struct directory_loop *d, const struct directory_
  * is a repetition and the other claim has arrived since we asked for it. */
 static bool is_superseded(const struct entry *e, const struct directory_message *m)
 {
-    if (owner_eq(&e->waiting, &m->owner))
+    if (is_waiting(e, &m->owner))
         return false;
-    return (e->waiting.conn_id != 0 && (m->value & DIRECTORY_IS_CLOSED)) ||
+    return (e->waiting != NULL && (m->value & DIRECTORY_IS_CLOSED)) ||
            (m->token != 0 && m->token < e->takeover_at);
 }
 
@@ -194,9 +222,9 @@ static uint64_t number_of_claim(struct directory_loop *d, const struct directory
 /* Tells whether a claim that has waited began before the owner or an open waiting connection. */
 static bool is_overtaken(const struct entry *e, const struct directory_message *m)
 {
-    return m->waited > CONTACT_CLOCK_ERROR_USEC && !owner_eq(&e->waiting, &m->owner) &&
+    return m->waited > CONTACT_CLOCK_ERROR_USEC && !is_waiting(e, &m->owner) &&
            (is_later(&e->owner, &m->owner) ||
-            (e->waiting.conn_id != 0 && !e->is_waiting_closed && is_later(&e->waiting, &m->owner)));
+            (e->waiting != NULL && !e->is_waiting_closed && is_later(e->waiting, &m->owner)));
 }
 
 static void note_arrival(struct directory_loop *d, struct entry *e,
@@ -245,9 +273,9 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
     }
     if (e->is_delayed) /* only a granted connection can be told to disconnect */
         entry_grant(d, e);
-    if (e->waiting.conn_id != 0 && !owner_eq(&e->waiting, &m->owner))
-        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
-    e->waiting = numbered.owner;
+    if (e->waiting != NULL && !is_waiting(e, &m->owner))
+        send_about_entry(d, e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+    waiting_set(e, &numbered.owner);
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
     note_arrival(d, e, m);
     if (!directory_is_responsive(d, &e->owner))
@@ -259,9 +287,9 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
 /* A new owner has registered while a claim waits. The later of them stays. */
 static void entry_resolve_waiting(struct directory_loop *d, struct entry *e)
 {
-    if (is_later(&e->owner, &e->waiting)) {
-        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
-        e->waiting.conn_id = 0;
+    if (is_later(&e->owner, e->waiting)) {
+        send_about_entry(d, e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        waiting_set(e, NULL);
     } else if (!e->is_waiting_closed) {
         send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
     }
@@ -283,13 +311,13 @@ static void on_register(struct directory_loop *d, const struct directory_message
     }
     if (e->is_delayed) {
         e->is_delayed = false;
-        e->waiting = e->owner;
+        waiting_set(e, &e->owner);
         e->owner = m->owner;
         entry_resolve_waiting(d, e);
         return;
     }
-    if (owner_eq(&e->waiting, &m->owner))
-        e->waiting.conn_id = 0;
+    if (is_waiting(e, &m->owner))
+        waiting_set(e, NULL);
     if (m->owner.number == 0 || !is_later(&m->owner, &e->owner)) {
         send_about_entry(d, &m->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
         return;
@@ -297,7 +325,7 @@ static void on_register(struct directory_loop *d, const struct directory_message
     if (directory_is_live(d, &e->owner))
         send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);
     e->owner = m->owner;
-    if (e->waiting.conn_id != 0)
+    if (e->waiting != NULL)
         entry_resolve_waiting(d, e);
 }
 
@@ -309,15 +337,15 @@ static void on_release(struct directory_loop *d, const struct directory_message 
     struct entry *e = entry_find(d, m->tenant, m->client);
     if (e == NULL)
         return;
-    if (owner_eq(&e->waiting, &m->owner)) {
-        e->waiting.conn_id = 0;
+    if (is_waiting(e, &m->owner)) {
+        waiting_set(e, NULL);
         return;
     }
     if (!owner_eq(&e->owner, &m->owner))
         return;
-    if ((m->value & DIRECTORY_IS_MOVED) && e->waiting.conn_id != 0 && e->is_waiting_closed) {
-        send_about_entry(d, &e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
-        e->waiting.conn_id = 0;
+    if ((m->value & DIRECTORY_IS_MOVED) && e->waiting != NULL && e->is_waiting_closed) {
+        send_about_entry(d, e->waiting, DIRECTORY_REFUSE, e, DIRECTORY_REFUSED);
+        waiting_set(e, NULL);
     }
     entry_promote_waiting(d, e);
 }
@@ -325,9 +353,15 @@ static void on_release(struct directory_loop *d, const struct directory_message 
 static void on_find(struct directory_loop *d, const struct directory_message *m)
 {
     struct entry *e = entry_find(d, m->tenant, m->client);
-    struct entry ownerless = {.tenant = m->tenant, .client = m->client};
-    send_about_entry(d, &m->owner, DIRECTORY_FOUND, e != NULL ? e : &ownerless,
-                     e != NULL ? DIRECTORY_HAS_OWNER : DIRECTORY_NO_OWNER);
+    struct directory_message no_owner = {.kind = DIRECTORY_FOUND,
+                                         .tenant = m->tenant,
+                                         .client = m->client,
+                                         .token = m->owner.conn_id,
+                                         .value = DIRECTORY_NO_OWNER};
+    if (e != NULL)
+        send_about_entry(d, &m->owner, DIRECTORY_FOUND, e, DIRECTORY_HAS_OWNER);
+    else
+        directory_send(d, &m->owner, &no_owner);
 }
 
 /* Tells the owner to disconnect. The answer follows when it is gone. */
@@ -352,8 +386,7 @@ static void on_kill(struct directory_loop *d, const struct directory_message *m)
 static void on_out_of_order(struct directory_loop *d, const struct directory_message *m)
 {
     const struct entry *e = entry_find(d, m->tenant, m->client);
-    bool is_known =
-        e != NULL && (owner_eq(&e->owner, &m->owner) || owner_eq(&e->waiting, &m->owner));
+    bool is_known = e != NULL && (owner_eq(&e->owner, &m->owner) || is_waiting(e, &m->owner));
     bool is_release = m->kind == DIRECTORY_RELEASE;
     if (is_release)
         on_release(d, m);
@@ -364,6 +397,8 @@ static void on_out_of_order(struct directory_loop *d, const struct directory_mes
 void directory_registrar_receive(struct directory_loop *d, const struct directory_message *m)
 {
     bool is_query = m->kind == DIRECTORY_FIND || m->kind == DIRECTORY_KILL;
+    if (!is_query && (m->tenant.n > UINT16_MAX || m->client.n > UINT16_MAX))
+        return; /* no connection has such a name */
     if (!is_query && !directory_check_order(d, m))
         on_out_of_order(d, m);
     else if (m->kind == DIRECTORY_CLAIM)
@@ -394,8 +429,8 @@ void directory_registrar_drop_dead_owners(struct directory_loop *d)
         arena_alloc(net_loop_arena(d->net), (d->entry.count + 1) * sizeof *stale);
     size_t at = 0, count = 0;
     for (struct entry *e; (e = map_next(&d->entry, &at)) != NULL;)
-        if (e->waiting.conn_id != 0 ? !directory_is_responsive(d, &e->owner)
-                                    : !directory_is_live(d, &e->owner))
+        if (e->waiting != NULL ? !directory_is_responsive(d, &e->owner)
+                               : !directory_is_live(d, &e->owner))
             stale[count++] = e;
     for (size_t i = 0; i < count; i++)
         entry_replace_owner(d, stale[i]);

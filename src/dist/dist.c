@@ -35,14 +35,15 @@ enum { /* field tags of all record kinds */
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
 #define COLLECT_FILTERS 16384 /* filters visited by one query, which takes some milliseconds */
+#define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
 #define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */
 
 struct machine {
     struct dist_index *index;
     uint16_t owner; /* marks the routes of this range in the index */
     struct str_owned start, end;
-    bool is_open; /* the range has no upper bound */
-    struct buf scratch;
+    bool is_open;          /* the range has no upper bound */
+    struct buf key, value; /* scratch space */
 };
 
 /* ---- keys ---- */
@@ -69,11 +70,10 @@ void dist_key_tenant(struct buf *from, struct buf *to, struct str tenant)
     buf_put_u8(to, 1);
 }
 
-/* Appends the key of a route's row. The letters: 's' for $share and 'o' for $oshare; 'n' for a
- * node, 'p' for a persistent session and 't' for a clean session in a group. */
-static void row_key(struct buf *out, const struct dist_route *r)
+/* Appends the part of a row's key that follows dist_key. The letters: 's' for $share and 'o' for
+ * $oshare; 'n' for a node, 'p' for a persistent session and 't' for a clean session in a group. */
+static void row_key_finish(struct buf *out, const struct dist_route *r)
 {
-    dist_key(out, r->tenant, r->filter);
     if (r->share != DIST_SHARE_NONE) {
         buf_put_u8(out, r->share == DIST_SHARE_UNORDERED ? 's' : 'o');
         buf_put_str(out, r->group);
@@ -87,11 +87,12 @@ static void row_key(struct buf *out, const struct dist_route *r)
     buf_put_str(out, r->client);
 }
 
+/* Leaves the result of dist_key in m->key. */
 static bool is_in_range(struct machine *m, struct str tenant, struct str filter)
 {
-    m->scratch.n = 0;
-    dist_key(&m->scratch, tenant, filter);
-    struct str key = buf_str(&m->scratch);
+    m->key.n = 0;
+    dist_key(&m->key, tenant, filter);
+    struct str key = buf_str(&m->key);
     return str_cmp(m->start.view, key) <= 0 && (m->is_open || str_cmp(key, m->end.view) < 0);
 }
 
@@ -99,6 +100,7 @@ static bool is_in_range(struct machine *m, struct str tenant, struct str filter)
 
 void dist_command_begin(struct buf *out)
 {
+    (void)buf_reserve(out, COMMAND_BYTES_USUAL);
     codec_record_begin(out, KIND_COMMAND, VERSION);
 }
 
@@ -157,17 +159,15 @@ static uint8_t apply_operation(struct machine *m, const struct codec_field *f,
                                    : dist_index_del(m->index, m->owner, &r);
     if (result != 0)
         return (uint8_t)result;
-    struct buf key = {0}, value = {0};
-    row_key(&key, &r);
+    row_key_finish(&m->key, &r);
     if (f->tag == TAG_ADD) {
-        codec_record_begin(&value, KIND_ROW, VERSION);
-        dist_wire_put(&value, TAG_ADD, &r, /*member_max=*/0);
-        range_out_put(out, buf_str(&key), buf_str(&value));
+        m->value.n = 0;
+        codec_record_begin(&m->value, KIND_ROW, VERSION);
+        dist_wire_put(&m->value, TAG_ADD, &r, /*member_max=*/0);
+        range_out_put(out, buf_str(&m->key), buf_str(&m->value));
     } else {
-        range_out_del(out, buf_str(&key));
+        range_out_del(out, buf_str(&m->key));
     }
-    buf_deinit(&key);
-    buf_deinit(&value);
     return 0;
 }
 
@@ -213,7 +213,8 @@ static void machine_free(void *arg)
     struct machine *m = arg;
     dist_index_owner_free(m->index, m->owner);
     free_bounds(m);
-    buf_deinit(&m->scratch);
+    buf_deinit(&m->key);
+    buf_deinit(&m->value);
     mem_free(m);
 }
 

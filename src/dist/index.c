@@ -74,6 +74,7 @@ static void table_grow(struct dist_index *index, struct dist_edges *e)
     e->used = 0;
     for (size_t i = 0; old != NULL && i <= old->mask; i++) {
         uint64_t v = atomic_load_explicit(&old->slot[i], memory_order_relaxed);
+        dist_table_prefetch(old, i);
         if (v > DIST_SLOT_TOMBSTONE) {
             const struct dist_trie *c =
                 (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);

@@ -88,6 +88,13 @@ struct dist_index {
 #define DIST_SLOT_TOMBSTONE 1u
 #define DIST_SLOT_ADDRESS_MASK ((UINT64_C(1) << 48) - 1)
 
+/* For a visit of all slots. Their nodes are scattered in memory, so it loads them ahead. */
+static inline void dist_table_prefetch(const struct dist_table *t, size_t slot)
+{
+    uint64_t v = atomic_load_explicit(&t->slot[(slot + 32) & t->mask], memory_order_relaxed);
+    __builtin_prefetch((const void *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK));
+}
+
 uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,
                         struct str level);
 struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,

@@ -15,18 +15,20 @@
 
 static bool is_valid_filter(struct str f)
 {
-    if (f.n == 0 || f.n > DIST_TEXT_MAX || memchr(f.p, '\0', f.n) != NULL)
+    if (f.n == 0 || f.n > DIST_TEXT_MAX)
         return false;
-    struct str level;
-    for (unsigned n = 0; str_next(&f, '/', &level); n++) {
-        bool has_wildcard =
-            level.n > 0 && (memchr(level.p, '#', level.n) || memchr(level.p, '+', level.n));
-        if (n == DIST_LEVEL_MAX || (has_wildcard && level.n > 1))
+    unsigned level_count = 1;
+    for (size_t i = 0; i < f.n; i++) {
+        if (f.p[i] > '/')
+            continue;
+        bool is_last = i + 1 == f.n;
+        bool is_whole_level = (i == 0 || f.p[i - 1] == '/') && (is_last || f.p[i + 1] == '/');
+        if (f.p[i] == '\0' || (f.p[i] == '+' && !is_whole_level) ||
+            (f.p[i] == '#' && !(is_whole_level && is_last))) /* [MQTT-4.7.1-1] */
             return false;
-        if (has_wildcard && level.p[0] == '#' && f.p != NULL) /* [MQTT-4.7.1-1] */
-            return false;
+        level_count += f.p[i] == '/';
     }
-    return true;
+    return level_count <= DIST_LEVEL_MAX;
 }
 
 /* Checks the lengths and values of the fields, and that they fit the kind of the route. Texts must

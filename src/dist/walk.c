@@ -83,6 +83,7 @@ static void visit_node(struct visitor *v, const struct dist_trie *n)
 /* Returns NULL for a free slot or a tombstone. */
 static const struct dist_trie *slot_get(const struct dist_table *t, uint64_t i)
 {
+    dist_table_prefetch(t, i);
     uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
     return v > DIST_SLOT_TOMBSTONE
                ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK)

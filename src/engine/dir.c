@@ -326,8 +326,6 @@ int engine_dir_open(const struct engine_dir_conf *conf, struct engine_dir **out,
     struct engine_dir *d = dir_new(conf->fs, conf->path);
     int r = open_dir(d, conf, out_why);
     if (r != 0) {
-        if (r < 0)
-            log_line(conf->log, LOG_LEVEL_ERROR, "engine.dir.open", "%s: errno %d", conf->path, -r);
         engine_dir_close(d);
         return r;
     }

@@ -324,7 +324,8 @@ Status engine_level_env::NewRandomAccessFile(const std::string &path,
 Status engine_level_env::NewWritableFile(const std::string &path, leveldb::WritableFile **out)
 {
     struct engine_file *f;
-    Status s = engine_level_status(path, fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_TRUNCATE, &f));
+    Status s =
+        engine_level_status(path, fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_TRUNCATE, &f));
     if (s.ok())
         *out = new writable_file(this, path, f);
     return s;

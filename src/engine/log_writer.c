@@ -391,7 +391,8 @@ void engine_log_submit(struct engine_log *log, struct engine_log_batch *b, bool 
     bool was_empty = log->queue_first == NULL;
     *log->queue_last = b;
     log->queue_last = &b->next;
+    pthread_mutex_unlock(&log->queue_mutex);
+    /* The writer may run at once, and must not find the mutex locked. */
     if (was_empty && log->has_thread)
         pthread_cond_signal(&log->queue_cond);
-    pthread_mutex_unlock(&log->queue_mutex);
 }

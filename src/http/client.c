@@ -111,7 +111,8 @@ static struct curl_slist *headers_of(const struct http_client_job *job)
         return list;
     char type[128];
     snprintf(type, sizeof type, "Content-Type: %s", job->content_type);
-    list = curl_slist_append(list, type);
+    if (job->content_type[0])
+        list = curl_slist_append(list, type);
     return curl_slist_append(list, "Expect:"); /* no extra round trip for long bodies */
 }
 
@@ -226,9 +227,13 @@ static void end_finished_jobs(struct http_client *c)
         struct http_client_job *job = NULL;
         CURLcode r = m->data.result; /* m is invalid after the removal */
         long status = 0;
+        curl_off_t wait_sec = 0;
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_PRIVATE, &job);
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_RESPONSE_CODE, &status);
+        (void)curl_easy_getinfo(m->easy_handle, CURLINFO_RETRY_AFTER, &wait_sec);
         job->status = (int)status;
+        job->retry_after_usec =
+            wait_sec > 0 && wait_sec < INT32_MAX ? (usec_t)wait_sec * USEC_SEC : 0;
         job_remove(c, job);
         note_finished(c, usec_until(job->since, net_clock_now()));
         if (r == CURLE_WRITE_ERROR)

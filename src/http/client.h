@@ -33,7 +33,7 @@ struct http_client_conf {
 
 struct http_client_request {
     struct str url;           /* http or https, encoded */
-    const char *content_type; /* static; NULL: GET without a body */
+    const char *content_type; /* static; NULL: GET without a body; "": `headers` has it */
     struct str body;
     struct str headers;   /* additional headers "NAME: VALUE", each ending with a NUL */
     struct str ca_file;   /* PEM; empty: the CA certificates of the system */
@@ -49,7 +49,8 @@ struct http_client_request {
  * done(). */
 struct http_client_job {
     enum http_client_outcome outcome;
-    int status;
+    int status;                    /* also after E_ANSWER, unless it is 0 */
+    usec_t retry_after_usec;       /* from the header Retry-After; 0: none */
     struct buf answer;             /* freed by http_client_job_deinit */
     char why[HTTP_CLIENT_WHY_MAX]; /* one sentence when the outcome is not OK */
     struct net_message message;    /* This and the following fields are internal. */

@@ -46,11 +46,11 @@ struct http_server {
     struct http_server_conf conf;
     struct evhttp *server;
     struct evhttp_bound_socket *bound;
-    struct list requests; /* that have no complete response yet */
-    struct list accepted; /* libevent has not created its evhttp_connection yet */
-    struct list waiting; /* for a complete request */
-    struct list busy;    /* the request is being answered */
-    struct list sending; /* the response is being sent */
+    struct list requests;        /* that have no complete response yet */
+    struct list accepted;        /* libevent has not created its evhttp_connection yet */
+    struct list waiting;         /* for a complete request */
+    struct list busy;            /* the request is being answered */
+    struct list sending;         /* the response is being sent */
     struct net_defer adopt;      /* runs on_adopt */
     struct net_defer error_page; /* runs on_error_page */
     struct net_timer timer;

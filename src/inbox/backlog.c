@@ -6,10 +6,11 @@
  *
  * 1. The offset of a message is the number of bytes up to its end, counted from the time when the
  *    backlog was last empty. A commit names the offset of its last message, so the machine knows the
- *    size of the backlog without knowing the size of any message.
+ *    size of the backlog without knowing the size of any message. The offsets of a named queue never
+ *    begin again.
  * 2. A message has a note, in memory and in a row 'n', only if it refers to a shared message or has
  *    a phase. Notes are ordered by seq. */
-#include "inbox/inbox_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/mem.h"
 
@@ -70,8 +71,7 @@ void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t 
 {
     struct inbox_note *note = note_ensure(inbox_live_ensure(s), seq);
     note->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
-    note->shared = inbox_shared_find(m, inbox_session_tenant(s), inbox_bucket_group(s->bucket),
-                                     f->s[INBOX_T_SHARED]);
+    note->shared = inbox_shared_find(m, inbox_session_tenant(s), s->bucket, f->s[INBOX_T_SHARED]);
     inbox_shared_ref(s->live, note->shared);
 }
 
@@ -93,7 +93,8 @@ void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s
 bool inbox_backlog_may_share(const struct inbox_session *s, size_t size)
 {
     size_t count = s->live != NULL ? s->live->note_count : 0;
-    return count < NOTES_MAX || count * sizeof(struct inbox_note) < size;
+    return inbox_session_named(s) == NULL && /* a kept message has no note */
+           (count < NOTES_MAX || count * sizeof(struct inbox_note) < size);
 }
 
 uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
@@ -110,6 +111,8 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
     inbox_put_u64(v, INBOX_T_OFFSET, l->end_offset);
+    if (inbox_session_named(s) != NULL)
+        inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
     if (shared != NULL)
         inbox_put_str(v, INBOX_T_SHARED, str_view(shared->id, INBOX_SHARED_ID_LEN));
     else
@@ -136,10 +139,16 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
     if (end > first)
         memmove(l->note + first, l->note + end, (l->note_count - end) * sizeof *l->note);
     l->note_count -= end - first;
-    inbox_garbage_add(st, s, from, to, bytes);
+    struct inbox_named *named = inbox_session_named(s);
+    bool is_kept = inbox_kept_has(named, from);
+    if (!is_kept)
+        inbox_garbage_add(st, s, from, to, bytes);
     s->acked += to - from;
     uint64_t left = l->end_offset - l->acked_offset;
-    l->acked_offset += bytes < left ? bytes : left;
-    if (inbox_queue_count(s) == 0)
+    bytes = bytes < left && inbox_queue_count(s) > 0 ? bytes : left;
+    l->acked_offset += bytes;
+    if (named != NULL)
+        named->kept_offset += is_kept ? 0 : bytes;
+    else if (inbox_queue_count(s) == 0)
         l->acked_offset = l->end_offset = 0;
 }

@@ -1,6 +1,6 @@
 /* The state hash and the invariants of a machine.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/hash.h"
 
@@ -82,6 +82,8 @@ static uint64_t hash_session(const struct inbox_session *s)
         hash_mix(&h, s->will->delay_sec);
         hash_mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
     }
+    if (s->presence != NULL)
+        hash_mix(&h, hash_bytes(s->presence->message, s->presence->len, STATE_SEED));
     struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     uint64_t sum = 0;
@@ -103,7 +105,7 @@ uint64_t inbox_state_hash(void *arg)
     at = 0;
     for (const struct inbox_pending_will *w; (w = map_next(&m->wills, &at)) != NULL;)
         sum += hash_str(w->message.view, hash_str(w->client.view, w->id ^ w->incarnation)) ^
-               hash_bytes(w->assigned.p, w->assigned.n, w->id);
+               hash_bytes(w->assigned.p, w->assigned.n, w->id) ^ w->event.n;
     at = 0;
     for (const struct inbox_shared_message *shared;
          (shared = map_next(&m->shared_messages, &at)) != NULL;)
@@ -127,7 +129,11 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
     must(l->queue.count <= inbox_queue_count(s)); /* 1 */
     must(l->qos0.count == s->qos0_next - s->qos0_acked - 1);
     must(l->acked_offset <= l->end_offset);
-    must(l->queue.count < inbox_queue_count(s) || l->end_offset + l->note_count == 0);
+    if (inbox_session_named(s) == NULL)
+        must(l->queue.count < inbox_queue_count(s) || l->end_offset + l->note_count == 0);
+    else
+        must(inbox_session_named(s)->kept_offset <= l->acked_offset &&
+             (inbox_queue_count(s) > 0 || l->acked_offset == l->end_offset));
     for (size_t k = 0; k < countof(rings); k++)
         for (size_t i = 0; i < rings[k]->count; i++) {
             const struct inbox_item *item = inbox_ring_at(rings[k], i);
@@ -156,7 +162,7 @@ static void check_session(const struct inbox_session *s, struct totals *sum)
         check_queues(s, sum);
     else
         must(inbox_queue_count(s) == 0 && s->qos0_acked + 1 == s->qos0_next);
-    bool is_due = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)) != USEC_NEVER;
+    bool is_due = inbox_session_due_ms(s) != USEC_NEVER;
     must(is_due == (s->due.position != 0)); /* 3 */
     if (inbox_session_group(s) != NULL)
         inbox_group_check(s->live->group);

@@ -1,6 +1,6 @@
 /* The commands for the queue of a shared subscription.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/mem.h"
 
@@ -15,6 +15,7 @@ void inbox_command_join(struct buf *out, const struct inbox_join *j)
     inbox_put_u64(out, INBOX_T_PUBLISHER, j->client_hash);
     inbox_put_u64(out, INBOX_T_TOKEN, j->token);
     inbox_put_u64(out, INBOX_T_WINDOW, j->credit);
+    inbox_put_u64(out, INBOX_T_INFO, j->version);
 }
 
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
@@ -33,6 +34,12 @@ void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
 {
     buf_put_varint(list, number);
     buf_put_varint(list, size);
+}
+
+/* No lease has the number 0. */
+void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict)
+{
+    inbox_finished_put(list, 0, verdict);
 }
 
 void inbox_pinned_put(struct buf *list, uint64_t number)
@@ -61,7 +68,18 @@ struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str 
     return s;
 }
 
-static void return_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
+/* The client may have got the message, and will get it again. */
+static void return_for_repeat(struct inbox_apply_ctx *st, struct inbox_session *s,
+                              struct inbox_lease *l)
+{
+    if (inbox_session_named(s) != NULL) {
+        inbox_session_named(s)->repeats++;
+        l->repeats++;
+    }
+    inbox_lease_return(st, s, l);
+}
+
+static void return_unused(struct inbox_apply_ctx *st, struct inbox_session *s,
                           struct inbox_member *member, uint64_t from)
 {
     list_each (&member->leases, it) {
@@ -75,7 +93,10 @@ static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
 {
     struct inbox_group *g = s->live->group;
     size_t kept = 0;
-    return_leases(st, s, member, 0);
+    list_each (&member->leases, it)
+        return_for_repeat(st, s, inbox_lease_of_member(it));
+    if (g->named != NULL && member == g->member[0]) /* the next one gets its full time */
+        g->named->heard_ms = hlc_ms(st->in->hlc);
     range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq));
     for (size_t i = 0; i < g->member_count; i++)
         if (g->member[i] != member)
@@ -89,12 +110,24 @@ static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
     inbox_session_write(st, s);
 }
 
-/* Ends each command that has changed members or leases. */
-static void group_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
+void inbox_group_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     inbox_lease_waiting(st, s);
     inbox_lanes_write(st, s);
+    if (inbox_session_named(s) != NULL) {
+        inbox_kept_update(st, s);
+        inbox_named_write_counters(st, s);
+    }
     inbox_queue_changed(st->m, s);
+}
+
+void inbox_group_remove_members(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    const struct inbox_group *g = s->live->group;
+    while (g->member_count > 0) {
+        inbox_lease_notify(st, s, g->member[g->member_count - 1], /*is_removed=*/true);
+        member_remove(st, s, g->member[g->member_count - 1]);
+    }
 }
 
 void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -105,7 +138,7 @@ void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session 
         return;
     inbox_lease_notify(st, s, member, /*is_removed=*/true);
     member_remove(st, s, member);
-    group_changed(st, s);
+    inbox_group_changed(st, s);
 }
 
 /* Adds a member. Those of earlier connections of its client may be on a node that has just died, and
@@ -122,11 +155,13 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         member_remove(st, s, g->member[i]);
     }
+    if (g->named != NULL && g->member_count == 1)
+        g->named->heard_ms = hlc_ms(st->in->hlc);
     inbox_lease_assign_lanes(g);
     s->detached_hlc = 0;
     inbox_session_write(st, s);
     inbox_member_write(st, s, member);
-    group_changed(st, s);
+    inbox_group_changed(st, s);
     return member;
 }
 
@@ -140,6 +175,12 @@ void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
         return;
     }
     struct inbox_session *s = inbox_session_find(st->m, tenant, name);
+    if (inbox_is_named(name) &&
+        (s == NULL ||
+         inbox_named_version(inbox_session_named(s)->definition.view) != f->u[INBOX_T_INFO])) {
+        inbox_reply_outcome(st, s == NULL ? INBOX_E_NONE : INBOX_E_CONFLICT);
+        return;
+    }
     if (s == NULL)
         s = inbox_group_create(st, tenant, name);
     const struct inbox_group *g = s->live->group;
@@ -168,15 +209,35 @@ static struct inbox_lease *lease_find(const struct inbox_member *member, uint64_
     return NULL;
 }
 
+/* verdict: 0, or an enum inbox_verdict. */
+static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
+                      uint64_t size, uint64_t verdict, struct inbox_run *run)
+{
+    if (verdict == INBOX_VERDICT_FAILED) {
+        l->failures++;
+        return_for_repeat(st, s, l);
+    } else if (verdict == INBOX_VERDICT_DECLINED) {
+        inbox_lease_decline(st, s, l);
+    } else {
+        if (verdict == INBOX_VERDICT_DEAD && inbox_session_named(s) != NULL)
+            inbox_session_named(s)->dead_letters++;
+        inbox_lease_finish(st, s, l, size, run);
+    }
+}
+
 static void finish_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
                           const struct inbox_member *member, struct str list)
 {
+    struct inbox_run run = {0, 0, 0};
+    uint64_t verdict = 0;
     for (struct codec_cursor c = codec_cursor_of(list); codec_cursor_left(&c) > 0;) {
-        struct inbox_lease *l = lease_find(member, codec_cursor_varint(&c));
-        uint64_t size = codec_cursor_varint(&c);
+        uint64_t number = codec_cursor_varint(&c), size = codec_cursor_varint(&c);
+        struct inbox_lease *l = lease_find(member, number);
         if (l != NULL && !c.bad)
-            inbox_lease_finish(st, s, l, size);
+            lease_end(st, s, l, size, verdict, &run);
+        verdict = number == 0 ? size : 0;
     }
+    inbox_run_end(st, s, &run);
     if (list.n > 0)
         inbox_counters_write(st, s);
 }
@@ -194,9 +255,8 @@ static void pin_leases(struct inbox_apply_ctx *st, const struct inbox_session *s
     }
 }
 
-/* Returns the queue that a command names. Otherwise writes the reply and returns NULL. */
-static struct inbox_session *group_of_command(struct inbox_apply_ctx *st,
-                                              const struct inbox_fields *f)
+struct inbox_session *inbox_group_of_command(struct inbox_apply_ctx *st,
+                                             const struct inbox_fields *f)
 {
     struct inbox_session *s = inbox_session_of_command(st, f);
     if (s == NULL || (s->incarnation == f->u[INBOX_T_INCARNATION] && inbox_session_group(s)))
@@ -207,38 +267,41 @@ static struct inbox_session *group_of_command(struct inbox_apply_ctx *st,
 
 void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = group_of_command(st, f);
+    struct inbox_session *s = inbox_group_of_command(st, f);
     if (s == NULL)
         return;
     struct inbox_member *member = inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ]);
     inbox_reply_outcome(st, member != NULL ? INBOX_OK : INBOX_E_CONFLICT);
     if (member == NULL)
         return;
+    if (inbox_session_named(s) != NULL && member == s->live->group->member[0])
+        inbox_session_named(s)->heard_ms = hlc_ms(st->in->hlc);
     finish_leases(st, s, member, f->s[INBOX_T_LIST]);
     pin_leases(st, s, member, f);
     if (member->credit < f->u[INBOX_T_WINDOW])
         member->credit = f->u[INBOX_T_WINDOW];
     if (f->u[INBOX_T_SEQ] != 0 && !member->is_stopped) {
         member->is_stopped = true;
-        return_leases(st, s, member, f->u[INBOX_T_SEQ]);
+        return_unused(st, s, member, f->u[INBOX_T_SEQ]);
         inbox_lease_assign_lanes(s->live->group);
     }
     if (f->u[INBOX_T_GONE] != 0)
         member_remove(st, s, member);
     else
         inbox_member_write(st, s, member);
-    group_changed(st, s);
+    inbox_group_changed(st, s);
 }
 
 /* --- the end */
 
 void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 {
-    struct inbox_session *s = group_of_command(st, f);
+    struct inbox_session *s = inbox_group_of_command(st, f);
     if (s == NULL)
         return;
     bool is_unchanged = s->attach_seq == f->u[INBOX_T_ATTACH_SEQ] &&
-                        s->next == f->u[INBOX_T_NEXT] && !inbox_session_is_connected(s);
+                        s->next == f->u[INBOX_T_NEXT] && !inbox_session_is_connected(s) &&
+                        inbox_session_named(s) == NULL;
     if (is_unchanged)
         inbox_session_end(st, s, INBOX_DROP_GROUP_ENDED);
     inbox_reply_outcome(st, is_unchanged ? INBOX_OK : INBOX_E_CONFLICT);
@@ -246,11 +309,15 @@ void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields
 
 void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
+    struct inbox_run run = {0, 0, 0};
     struct inbox_group *g = s->live->group;
+    if (g->named != NULL)
+        inbox_kept_restart(st, s, g->lane[0].next);
     for (size_t i = 0; i < g->lane_count; i++) {
         struct inbox_lane *lane = &g->lane[i];
         list_each (&lane->leases, it)
-            inbox_lease_finish(st, s, inbox_lease_of_lane(it), 0);
+            inbox_lease_finish(st, s, inbox_lease_of_lane(it), 0, &run);
+        inbox_run_end(st, s, &run);
         if (lane->taken == lane->next)
             continue;
         inbox_backlog_remove(st, s, lane->taken, lane->next, 0);
@@ -261,6 +328,8 @@ void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_lanes_write(st, s);
     for (size_t i = 0; i < g->member_count; i++)
         inbox_member_write(st, s, g->member[i]);
+    if (g->named != NULL)
+        inbox_named_write_counters(st, s);
 }
 
 void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s)
@@ -273,4 +342,8 @@ void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s
     for (size_t i = 0; i < g->lane_count; i++)
         if (g->lane[i].next != ((uint64_t)i << INBOX_LANE_SHIFT | 1))
             range_out_del(st->out, inbox_row_key_seq(st->m, s, 'c', i));
+    if (g->named == NULL)
+        return;
+    range_out_del(st->out, inbox_row_key(st->m, s, 'j'));
+    range_out_del(st->out, inbox_row_key(st->m, s, 'o'));
 }

@@ -25,6 +25,7 @@ struct inbox_join {
     /* When the connection began. Members of earlier connections of the client are removed. */
     uint64_t token;
     uint64_t credit;
+    uint64_t version; /* of a named queue: INBOX_E_CONFLICT if it has another one */
 };
 /* The reply has incarnation and attach_seq, and in `next` the number of the next lease. */
 void inbox_command_join(struct buf *out, const struct inbox_join *j);
@@ -43,13 +44,21 @@ struct inbox_progress {
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p);
 /* size: the length of the encoded message. */
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size);
+/* The other ways in which a lease of a named queue ends. */
+enum inbox_verdict {
+    INBOX_VERDICT_DEAD = 1, /* finished as a dead letter */
+    INBOX_VERDICT_FAILED,   /* it returns, and counts as a failure */
+    INBOX_VERDICT_DECLINED, /* it returns for the other members */
+};
+/* Applies to the next inbox_finished_put. */
+void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict);
 void inbox_pinned_put(struct buf *list, uint64_t number);
 
 /* Ends a queue, unless a member has joined or a message has come since inbox_query_state returned
  * ref and next. */
 void inbox_command_end_group(struct buf *out, const struct inbox_ref *ref, uint64_t next);
 
-/* Calls fn for each queue of the machine that has no member. */
+/* Calls fn for each shared subscription of the machine that has no member. */
 void inbox_machine_each_idle_group(const void *m,
                                    void (*fn)(void *arg, struct str tenant, struct str group),
                                    void *arg);

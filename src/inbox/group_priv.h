@@ -9,8 +9,9 @@ struct inbox_member {
     struct list leases; /* by number */
     struct inbox_owner owner;
     uint64_t attach_seq, id, client_hash, token;
-    uint64_t last_number, credit; /* it gets leases while last_number < credit */
-    uint64_t announced;           /* not replicated: last_number as its owner was told */
+    uint64_t last_number, credit;     /* it gets leases while last_number < credit */
+    uint64_t announced;               /* not replicated: last_number as its owner was told */
+    uint64_t beat_ms, heard_since_ms; /* not replicated: its last beat, and the first of a series */
     bool is_stopped;
 };
 
@@ -20,8 +21,10 @@ struct inbox_lease {
     struct list member_link;     /* in member->leases, or in lane.returned */
     struct inbox_member *member; /* NULL: returned */
     uint64_t seq, number;
-    uint64_t attach_seq; /* of the member; used while the machine is loaded */
-    struct buf holder;   /* empty: not pinned */
+    uint64_t attach_seq;        /* of the member; used while the machine is loaded */
+    struct buf holder;          /* empty: not pinned */
+    uint64_t repeats, failures; /* as in struct inbox_lease_info */
+    struct buf declined;        /* the attach_seq of each member that has declined it, as varints */
 };
 
 struct inbox_lane {
@@ -39,7 +42,8 @@ struct inbox_group {
     struct inbox_session *session;
     struct inbox_member **member; /* by attach_seq */
     size_t member_count, member_cap;
-    uint64_t qos0_turn; /* not replicated */
+    uint64_t qos0_turn;        /* not replicated */
+    struct inbox_named *named; /* NULL: a shared subscription */
     size_t lane_count;
     struct inbox_lane lane[];
 };
@@ -65,6 +69,12 @@ struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str 
 void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f);
 void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f);
 void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+/* Returns the queue that a command names. Otherwise writes the reply and returns NULL. */
+struct inbox_session *inbox_group_of_command(struct inbox_apply_ctx *st,
+                                             const struct inbox_fields *f);
+/* Ends each command that has changed members or leases. */
+void inbox_group_changed(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_group_remove_members(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Removes a member whose process is dead, if it is still there. */
 void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
                                uint64_t attach_seq);
@@ -86,9 +96,19 @@ void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint
                        struct str message);
 /* Leases waiting messages as far as the credits allow. */
 void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Consecutive finished messages. They leave the backlog together, so that the rows of a long queue
+ * can be deleted later. */
+struct inbox_run {
+    uint64_t from, to, bytes;
+};
+/* inbox_run_end must follow the last call. */
 void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
-                        uint64_t size);
+                        uint64_t size, struct inbox_run *run);
+void inbox_run_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_run *run);
 void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
+/* Returns a lease, which its member does not get again. */
+void inbox_lease_decline(struct inbox_apply_ctx *st, struct inbox_session *s,
+                         struct inbox_lease *l);
 /* Puts a lease into the list of a member, behind its other ones. */
 void inbox_lease_link(struct inbox_group *g, struct inbox_lease *l, struct inbox_member *member);
 /* Call it when the members have changed. */
@@ -119,7 +139,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
                        const struct inbox_lease *l, bool is_new);
 /* Writes the lanes with is_dirty. */
 void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* Loads a row 'c', 'l' or 'u'. */
+/* Loads a row 'c', 'l' or 'u', or one of a named queue. */
 void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
                       const struct inbox_fields *f);
 void inbox_group_loaded(struct inbox_group *g);

@@ -4,7 +4,7 @@
  * A new message or lease writes only its own row. Loading takes the end of a lane from its last row
  * 't', and the positions of lanes and members from the rows 'l'. So the row of a lane or member is
  * written when a lease ends. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include <stdlib.h>
 
@@ -18,6 +18,8 @@ struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_sessio
     struct inbox_group *g = mem_new(sizeof *g + count * sizeof *g->lane);
     g->session = s;
     g->lane_count = count;
+    if (inbox_is_named(inbox_session_client(s)))
+        g->named = mem_new(sizeof *g->named);
     for (size_t i = 0; i < count; i++) {
         list_init(&g->lane[i].leases);
         list_init(&g->lane[i].returned);
@@ -37,6 +39,7 @@ void inbox_group_free(struct inbox_group *g)
     for (size_t i = 0; i < g->member_count; i++)
         mem_free(g->member[i]);
     list_del(&g->link);
+    inbox_named_free(g->named);
     mem_free(g->member);
     mem_free(g);
 }
@@ -56,7 +59,7 @@ void inbox_machine_each_idle_group(const void *m,
                                    void *arg)
 {
     list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link)
-        if (g->member_count == 0)
+        if (g->member_count == 0 && g->named == NULL)
             fn(arg, inbox_session_tenant(g->session), inbox_session_client(g->session));
 }
 
@@ -99,22 +102,16 @@ void inbox_lease_free(struct inbox_lease *l)
     list_del(&l->lane_link);
     list_del(&l->member_link);
     buf_deinit(&l->holder);
+    buf_deinit(&l->declined);
     mem_free(l);
 }
 
 /* --- writing */
 
-static struct buf *row_begin(struct inbox_apply_ctx *st)
-{
-    st->m->value.n = 0;
-    codec_record_begin(&st->m->value, INBOX_K_ROW, INBOX_VERSION);
-    return &st->m->value;
-}
-
 void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                         const struct inbox_member *member)
 {
-    struct buf *v = row_begin(st);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_owner(v, &member->owner);
     inbox_put_u64(v, INBOX_T_MEMBER, member->id);
     inbox_put_u64(v, INBOX_T_PUBLISHER, member->client_hash);
@@ -128,12 +125,15 @@ void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *
 void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                        const struct inbox_lease *l, bool is_new)
 {
-    struct buf *v = row_begin(st);
+    struct buf *v = inbox_row_begin(st);
     if (l->member != NULL) {
         inbox_put_u64(v, INBOX_T_ATTACH_SEQ, l->member->attach_seq);
         inbox_put_u64(v, INBOX_T_SEQ, l->number);
     }
     inbox_put_str(v, INBOX_T_CLIENT, buf_str(&l->holder));
+    inbox_put_u64(v, INBOX_T_SENT, l->repeats);
+    inbox_put_u64(v, INBOX_T_DROPPED, l->failures);
+    inbox_put_str(v, INBOX_T_LIST, buf_str(&l->declined));
     struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
@@ -149,7 +149,7 @@ void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s)
         if (!lane->is_dirty)
             continue;
         lane->is_dirty = false;
-        struct buf *v = row_begin(st);
+        struct buf *v = inbox_row_begin(st);
         inbox_put_u64(v, INBOX_T_SEQ, lane->taken);
         inbox_put_u64(v, INBOX_T_NEXT, lane->next);
         inbox_put_u64(v, INBOX_T_FLAGS, lane->has_qos0);
@@ -171,12 +171,17 @@ void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
         l->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
         l->number = f->u[INBOX_T_SEQ];
         buf_put_str(&l->holder, f->s[INBOX_T_CLIENT]);
+        l->repeats = f->u[INBOX_T_SENT];
+        l->failures = f->u[INBOX_T_DROPPED];
+        buf_put_str(&l->declined, f->s[INBOX_T_LIST]);
         if (inbox_lane_of(g, number)->taken <= number)
             inbox_lane_of(g, number)->taken = number + 1;
     } else if (letter == 'u') {
         struct inbox_member *member = inbox_member_new(g, number, f);
         member->last_number = f->u[INBOX_T_SEQ];
         member->is_stopped = f->u[INBOX_T_FLAGS] != 0;
+    } else if (g->named != NULL) {
+        inbox_named_load(g->named, letter, number, f);
     }
 }
 
@@ -218,7 +223,7 @@ void inbox_group_loaded(struct inbox_group *g)
 
 uint64_t inbox_group_hash(const struct inbox_group *g)
 {
-    uint64_t h = 0;
+    uint64_t h = g->named != NULL ? inbox_named_hash(g->named) : 0;
     for (size_t i = 0; i < g->member_count; i++) {
         const struct inbox_member *x = g->member[i];
         const uint64_t v[] = {x->attach_seq, x->id,          x->client_hash, x->token,
@@ -231,8 +236,12 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
         h = hash_bytes(v, sizeof v, h);
         list_each (&lane->leases, it) {
             const struct inbox_lease *l = inbox_lease_of_lane(it);
-            const uint64_t w[] = {l->seq, l->member != NULL ? l->member->attach_seq : 0,
-                                  l->member != NULL ? l->number : 0};
+            const uint64_t w[] = {l->seq,
+                                  l->member != NULL ? l->member->attach_seq : 0,
+                                  l->member != NULL ? l->number : 0,
+                                  l->repeats,
+                                  l->failures,
+                                  hash_str(buf_str(&l->declined), 0)};
             h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));
         }
     }

@@ -7,7 +7,7 @@
  * 3. has_host only decides about effects.
  *
  * The machine never reads the engine. Its only clock is the time of the command. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -208,6 +208,7 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
         old = s->owner_entry->owner;
         if (st->in->has_host)
             notify_taken_over(st, s, &old);
+        inbox_presence_end(st, s, STR("KICKED"));
     }
     /* A session without expiry ends with its connection, also when that is taken over now. */
     bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
@@ -245,6 +246,7 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
     inbox_session_write(st, s);
     range_out_put(st->out, inbox_row_key(m, s, 'i'), f->s[INBOX_T_INFO]);
     write_will(st, s, f);
+    inbox_presence_begin(st, s, f->s[INBOX_T_PRESENCE]);
 }
 
 /* --- the other commands */
@@ -263,6 +265,7 @@ static void apply_detach(struct inbox_apply_ctx *st, const struct inbox_fields *
         inbox_session_drop_will(st, s);
     s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
     s->sent = f->u[INBOX_T_SENT];
+    inbox_presence_end(st, s, f->s[INBOX_T_PRESENCE]);
     inbox_session_detach(st, s);
     inbox_reply_outcome(st, INBOX_OK);
 }
@@ -296,6 +299,7 @@ static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f
     uint64_t count = inbox_queue_clear(st, s, INBOX_DROP_PURGED);
     s->dropped += count;
     inbox_counters_write(st, s);
+    inbox_session_schedule(st->m, s);
     inbox_queue_changed(st->m, s);
     inbox_reply_outcome(st, INBOX_OK);
     inbox_put_u64(&st->out->reply, INBOX_T_DROPPED, count + qos0_count);
@@ -344,6 +348,8 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
         return;
     if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
         inbox_group_remove_orphan(st, s, e->attach_seq);
+    else if (inbox_session_named(s) != NULL)
+        inbox_group_changed(st, s);
     if (inbox_session_group(s) != NULL || s->attach_seq != e->attach_seq)
         return;
     if (kind == INBOX_K_ORPHAN) {
@@ -418,6 +424,12 @@ static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, const struct
     case INBOX_K_END_GROUP:
         inbox_apply_end_group(st, f);
         break;
+    case INBOX_K_DECLARE:
+        inbox_apply_declare(st, f);
+        break;
+    case INBOX_K_REWIND:
+        inbox_apply_rewind(st, f);
+        break;
     case INBOX_K_PURGE:
         apply_purge(st, f);
         break;
@@ -455,7 +467,7 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
 void *inbox_machine_new(void *conf)
 {
     struct inbox_machine *m = mem_new(sizeof *m);
-    (void)conf;
+    m->conf = conf;
     m->is_open = true;
     list_init(&m->pushing);
     list_init(&m->waiting);
@@ -513,7 +525,7 @@ static void machine_reset(void *arg, const struct range_bounds *b)
     m->has_notified_owners = false;
 }
 
-/* Returns the start of the bucket group that contains `hint`. If the range begins there, returns
+/* Returns the start of the bucket that contains `hint`. If the range begins there, returns
  * the next one. Returns nothing if that key is not inside the range. */
 static void split_key(void *arg, struct str hint, struct buf *out_key)
 {
@@ -524,13 +536,21 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     struct buf key = {0};
     buf_put(&key, hint.p, (size_t)(nul - hint.p) + 2);
     uint8_t *bucket = &key.p[key.n - 1];
-    *bucket &= 0xF0;
-    if (str_cmp(buf_str(&key), buf_str(&m->start)) <= 0 && *bucket < 0xF0)
-        *bucket = (uint8_t)(*bucket + 0x10);
+    unsigned step = m->conf && *m->conf->has_old_format ? 16 : 1;
+    *bucket = (uint8_t)(*bucket / step * step);
+    if (str_cmp(buf_str(&key), buf_str(&m->start)) <= 0 && *bucket + step < INBOX_BUCKETS)
+        *bucket = (uint8_t)(*bucket + step);
     if (str_cmp(buf_str(&m->start), buf_str(&key)) < 0 &&
         (m->is_open || str_cmp(buf_str(&key), buf_str(&m->end)) < 0))
         buf_put_str(out_key, buf_str(&key));
     buf_deinit(&key);
+}
+
+/* A will can outlive its session. */
+static uint64_t item_count(void *arg)
+{
+    const struct inbox_machine *m = arg;
+    return m->sessions.count > 0 ? m->sessions.count : m->wills.count;
 }
 
 const struct range_machine_ops *inbox_machine(void)
@@ -547,6 +567,7 @@ const struct range_machine_ops *inbox_machine(void)
                                                  .query = inbox_query,
                                                  .split_key = split_key,
                                                  .tick = inbox_tick,
+                                                 .item_count = item_count,
                                                  .state_hash = inbox_state_hash};
     return &ops;
 }

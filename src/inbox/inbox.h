@@ -3,10 +3,8 @@
  *
  * A session is identified by (tenant, client), where client is the inbox id that the broker builds
  * from user and client identifier. The rows of a session share the prefix: tenant 00 bucket client
- * 00. The bucket is one byte of a CRC of the client. A range is split only where the upper four
- * bits of the bucket change. Sessions with the same upper four bits are a bucket group and stay
- * together. So a message that is stored once for many sessions stays with all of them: a
- * tenant has at most 16 copies of a shared message, however many receivers it has.
+ * 00. The bucket is one byte of a CRC of the client. A range is split only between two buckets. So
+ * a message that is stored once for many sessions stays with all of them: a range has one copy.
  *
  * A session lives from the attach that created it to its end. Its incarnation is a number that no
  * other session ever has. Every attach increments `attach_seq`. Commands of the owner carry both, and are
@@ -44,7 +42,7 @@
 #define INBOX_SUBS_MAX 65535u
 /* exchanges of publishers that are remembered after their messages left the queue */
 #define INBOX_DEDUP_MAX 1024u
-#define INBOX_BUCKET_GROUPS 16u /* number of bucket groups of a tenant */
+#define INBOX_BUCKETS 256u /* of a tenant */
 /* An owner is reminded of a queue that did not move for this long. */
 #define INBOX_REMINDER_MS 3000u
 /* A pending will is published again when it was not confirmed after this time. */
@@ -82,6 +80,11 @@ enum inbox_phase {
 
 const struct range_machine_ops *inbox_machine(void);
 
+struct inbox_conf { /* for inbox_machine()->new; may be NULL */
+    /* While this is true, ranges begin only at each sixteenth bucket, as older versions expect. */
+    const _Atomic bool *has_old_format;
+};
+
 /* Asserts the invariants of README.md for a machine that inbox_machine()->new created; for
  * tests. */
 void inbox_machine_check(const void *m);
@@ -104,11 +107,10 @@ static inline bool inbox_is_group(struct str client)
 
 /* The key of a session, by which its commands and queries are routed. */
 void inbox_key(struct buf *out, struct str tenant, struct str client);
-/* The bucket group of a session, below INBOX_BUCKET_GROUPS. A split never divides a bucket group.
- * The keys of its sessions begin with the key of the bucket group, which can also be used for
- * routing. */
-uint8_t inbox_bucket_group_of(struct str client);
-void inbox_key_bucket_group(struct buf *out, struct str tenant, uint8_t bucket_group);
+/* The bucket of a session. A split never divides a bucket. The keys of its sessions begin with the
+ * key of the bucket, which can also be used for routing. */
+uint8_t inbox_bucket(struct str client);
+void inbox_key_bucket(struct buf *out, struct str tenant, uint8_t bucket);
 /* The span [from, to) of all sessions of a tenant. */
 void inbox_key_tenant(struct buf *from, struct buf *to, struct str tenant);
 
@@ -144,6 +146,9 @@ struct inbox_attach {
     struct str user; /* user name of the client, for operators */
     struct str will; /* encoded will message; empty: none */
     uint32_t will_delay_sec;
+    /* Not empty: INBOX_EFFECT_WILL reports the beginning and the end of the connection with these
+     * bytes. Needs format 3. */
+    struct str presence;
 };
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a);
 /* Appends a fencing token to an attach. Each attach of a client has a larger one. An attach that
@@ -156,6 +161,7 @@ struct inbox_detach {
     uint32_t expiry_sec;
     bool keep_will; /* false: a normal DISCONNECT, so the will is discarded */
     uint64_t sent; /* all QoS 1 and 2 messages below this seq were sent to the client; 0: unknown */
+    struct str reason; /* for inbox_attach.presence */
 };
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d);
 
@@ -352,6 +358,8 @@ struct inbox_drop {
     struct str user;
 };
 
+#define INBOX_EVENT_CONNECTED "CONNECTED"
+
 struct inbox_effect {
     enum inbox_effect_kind kind;
     struct inbox_owner owner; /* PUSH, MORE, TAKEN: the receiver of the effect */
@@ -369,6 +377,9 @@ struct inbox_effect {
     struct str rest;    /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
     struct inbox_drop drop; /* DROPPED */
     uint64_t member_id;     /* LEASE */
+    /* WILL: if this is not empty, `message` is inbox_attach.presence. INBOX_EVENT_CONNECTED, or why the
+     * connection has ended. */
+    struct str event;
 };
 must_use bool inbox_effect_decode(struct str bytes, struct inbox_effect *out);
 void inbox_effect_encode_more(struct buf *out, const struct inbox_owner *owner,
@@ -388,10 +399,11 @@ must_use bool inbox_effect_push(struct str *rest, struct inbox_push *out);
 must_use bool inbox_effect_filter(struct str *rest, struct inbox_sub *out);
 
 struct inbox_lease_info {
-    uint64_t number;   /* among the leases of the member; 0: this is no lease */
-    uint64_t seq;      /* of the message */
-    uint64_t floor;    /* the messages of its lane below this seq are finished */
-    struct str holder; /* empty: it is not pinned */
+    uint64_t number;            /* among the leases of the member; 0: this is no lease */
+    uint64_t seq;               /* of the message */
+    uint64_t floor;             /* the messages of its lane below this seq are finished */
+    struct str holder;          /* empty: it is not pinned */
+    uint64_t repeats, failures; /* in a named queue: earlier deliveries, and the failed ones */
 };
 must_use bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out);
 
@@ -407,6 +419,7 @@ struct inbox_fetched {
     struct str message;     /* empty when `shared` is set */
     struct str shared;      /* id of a shared message; inbox_query_shared returns the message */
     struct inbox_lease_info lease;
+    uint64_t hlc; /* in a named queue: the time of its insert */
 };
 struct inbox_fetch {
     uint8_t outcome; /* INBOX_OK, _E_NONE, _E_MOVED; for a member also _E_CONFLICT */
@@ -415,10 +428,18 @@ struct inbox_fetch {
 };
 must_use bool inbox_fetch_begin(struct str reply, struct inbox_fetch *out);
 must_use bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out);
-/* Returns a shared message by its id. It is routed by the key of the session, because a bucket group is in
+/* Returns a shared message by its id. It is routed by the key of the session, because a bucket is in
  * one range. */
 void inbox_query_shared(struct buf *out, struct str tenant, struct str client, struct str shared);
 must_use bool inbox_reply_shared(struct str reply, struct str *out_message);
+
+/* Describes a named queue (inbox/named.h). */
+struct inbox_named_state {
+    struct str tenant, definition;
+    uint64_t repeats, dead_letters, leased_count;
+    uint64_t kept_seq, taken_seq; /* a rewind can return to the messages between them */
+    uint64_t kept_count, kept_bytes;
+};
 
 /* Describes a session. */
 struct inbox_state {
@@ -435,6 +456,7 @@ struct inbox_state {
     struct inbox_owner owner;
     struct str filters; /* inbox_effect_filter */
     struct str user;    /* leaders of older versions omit it in lists */
+    struct inbox_named_state named;
 };
 void inbox_query_state(struct buf *out, struct str tenant, struct str client);
 must_use bool inbox_reply_state(struct str reply, struct inbox_state *out);
@@ -502,6 +524,10 @@ struct inbox_restore {
     /* A restored subscription needs its route. */
     void (*subscribe)(void *arg, struct str tenant, struct str client, uint64_t incarnation,
                       const struct inbox_sub *sub);
+    /* Keeps a shared message. It replaces an earlier one with this name. */
+    void (*keep_shared)(void *arg, struct str name, struct str message);
+    /* A session refers to it. Unless the range of `key` has it already, it must get this row. */
+    void (*put_shared)(void *arg, struct str name, struct str key);
     void *arg;
     uint64_t incarnation; /* of the session of the last row */
 };

@@ -16,9 +16,9 @@
 struct inbox_tenant {
     struct inbox_stat stat;
     uint64_t refs; /* number of sessions, shared messages and wills that refer to this tenant */
-    /* its first bucket group in this range, where shared messages are stored */
-    uint8_t shared_group;
-    uint16_t shared_groups; /* bit n: bucket group n may have shared messages */
+    /* its first bucket in this range, where shared messages are stored */
+    uint8_t shared_bucket;
+    uint64_t shared_buckets[INBOX_BUCKETS / 64]; /* bit n: bucket n may have shared messages */
     uint16_t len;
     char name[];
 };
@@ -34,13 +34,13 @@ struct inbox_owner_entry {
 };
 
 /* A message that is stored once for several sessions of this range. They all belong to its bucket
- * group `shared_group` or to later ones. */
+ * `shared_bucket` or to later ones. */
 struct inbox_shared_message {
     struct inbox_shared_message *right_copy; /* only during a split: the copy for the right half */
     struct inbox_tenant *tenant;
     uint64_t refs;
     uint32_t size;
-    uint8_t shared_group; /* bucket group of its row */
+    uint8_t shared_bucket; /* bucket of its row */
     uint8_t id[INBOX_SHARED_ID_LEN];
 };
 
@@ -122,6 +122,7 @@ struct inbox_pending_will {
     uint64_t id;
     uint64_t incarnation;
     struct str_owned client, message;
+    struct str_owned event; /* as in struct inbox_effect */
     struct inbox_assigned assigned;
 };
 
@@ -132,6 +133,7 @@ struct inbox_session {
     struct inbox_owner_entry *owner_entry; /* NULL: detached */
     struct inbox_live *live;
     struct inbox_will *will;
+    struct inbox_will *presence; /* inbox_attach.presence of its owner; NULL: none */
     /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
     char *subs;
     struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
@@ -163,7 +165,8 @@ struct inbox_orphan {
 
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
-    uint64_t disk_bytes; /* of all queues and shared messages */
+    const struct inbox_conf *conf; /* may be NULL */
+    uint64_t disk_bytes;           /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
@@ -243,6 +246,7 @@ enum inbox_tag {
     INBOX_T_DROPPED,
     INBOX_T_GARBAGE,
     INBOX_T_REPLAY,
+    INBOX_T_PRESENCE,
     INBOX_T_COUNT,
 };
 
@@ -292,6 +296,11 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_JOIN,
                   INBOX_K_PROGRESS,
                   INBOX_K_END_GROUP,
+                  INBOX_K_DECLARE,
+                  INBOX_K_REWIND,
+                  INBOX_K_Q_KEPT,
+                  INBOX_K_Q_BEAT,
+                  INBOX_K_Q_NAMED,
 };
 #define INBOX_VERSION 1
 
@@ -347,6 +356,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
 /* Answers inbox_query_list. */
 void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
                         struct buf *reply);
+/* Answers inbox_query_named. */
+void inbox_named_list(const struct inbox_machine *m, struct buf *reply);
 
 /* --- keys */
 
@@ -357,12 +368,7 @@ struct row_key {
 };
 must_use bool inbox_key_decode(struct str key, struct row_key *out);
 
-uint8_t inbox_bucket(struct str client);
-static inline uint8_t inbox_bucket_group(uint8_t bucket)
-{
-    return bucket >> 4;
-}
-void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, struct str id);
+void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket, struct str id);
 /* The key of a row of a session. The letter is the kind of the row:
  *
  *   G incarnation seq     rows t to be deleted      p seq     format 2: the phase that replaces q
@@ -374,7 +380,10 @@ void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, 
  *   k                     the counters of queues    w         the will
  *   l seq                 a lease                   x         the next exchange number
  *   m                     identity, owner, limits   y filter  the position of a replay
- *   n seq                 the note of a row t       z seq     a queued QoS 0 message */
+ *   n seq                 the note of a row t       z seq     a queued QoS 0 message
+ *   v                     the presence of the owner
+ *
+ * A named queue also has 'o', its options; 'j', its counters; and 'h' seq, a mark (kept.c). */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
 
 /* --- sessions: session.c */
@@ -423,6 +432,8 @@ void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s);
 /* Time at which the will is published, and at which the session ends; in ms, or USEC_NEVER. */
 uint64_t inbox_session_will_ms(const struct inbox_session *s);
 uint64_t inbox_session_end_ms(const struct inbox_session *s);
+/* The earlier one of these, or the time for the kept messages of a named queue. */
+uint64_t inbox_session_due_ms(const struct inbox_session *s);
 /* Writes the row with identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Ends a session: removes its rows, asks the host to remove its routes, and publishes its will. */
@@ -437,7 +448,13 @@ uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, st
 void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s);
 
+/* Asks the host to remove the routes of these subscriptions. */
+void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              struct str subs);
+
 /* Wills that are being published. */
+void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                            struct str message, struct str event);
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
                                                   const struct inbox_fields *f, struct str client,
                                                   uint64_t id);
@@ -454,6 +471,8 @@ void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *t
 void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w);
 void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending_will *w);
 
+/* Begins the value of a row in the buffer of the machine. */
+struct buf *inbox_row_begin(struct inbox_apply_ctx *st);
 /* These build a key in the buffer of the machine, which is valid until the next call. */
 struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter);
 struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session *s, char letter,
@@ -499,11 +518,11 @@ static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_
 }
 void inbox_ring_pop(struct inbox_ring *r);
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
-                                              uint8_t shared_group, struct str id, uint32_t size);
-/* Finds the shared message that a session of this bucket group refers to. After a merge, each of
+                                              uint8_t shared_bucket, struct str id, uint32_t size);
+/* Finds the shared message that a session of this bucket refers to. After a merge, each of
  * the former ranges has its own copy. */
 struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,
-                                               uint8_t bucket_group, struct str id);
+                                               uint8_t bucket, struct str id);
 /* The key of the shared message, in the buffer of the machine. */
 struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *b);
 /* Moves a shared message to another machine; t is its tenant there, with a reference for the shared
@@ -587,6 +606,12 @@ void inbox_replay_load(struct inbox_session *s, struct str filter, struct str po
 uint64_t inbox_replay_hash(const struct inbox_session *s);
 void inbox_replay_free_all(struct inbox_session *s);
 
+/* --- the beginning and end of connections: presence.c */
+
+void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, struct str presence);
+void inbox_presence_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct str reason);
+void inbox_presence_load(struct inbox_session *s, struct str presence);
+
 /* --- commands */
 
 void inbox_apply_insert(struct inbox_apply_ctx *st);
@@ -617,8 +642,12 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
+/* These two also change the row. The filter must be new, or present. */
+void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
+                      const struct inbox_sub *sub);
+void inbox_subs_delete(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter);
 bool inbox_subs_has(struct inbox_session *s, struct str filter);
-/* Appends the shared subscriptions, for inbox_sub_next. */
+/* Appends the subscriptions to shared subscriptions and named queues, for inbox_sub_next. */
 void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s);
 void inbox_subs_free(struct inbox_session *s);
 /* all subscriptions, for inbox_sub_next; valid until the next change */

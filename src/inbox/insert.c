@@ -7,7 +7,7 @@
  * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
@@ -89,9 +89,9 @@ static struct inbox_shared_message *shared_ensure(struct insert *insert,
     buf_put_u64(&id, insert->st->in->index);
     buf_put_u32(&id, insert->st->in->sub);
     /* several messages of one command differ in the last bytes */
-    while (inbox_shared_find(m, insert->tenant, t->shared_group, buf_str(&id)) != NULL)
+    while (inbox_shared_find(m, insert->tenant, t->shared_bucket, buf_str(&id)) != NULL)
         id.p[INBOX_SHARED_ID_LEN - 4]++;
-    insert->shared = inbox_shared_new(m, insert->tenant, t->shared_group, buf_str(&id),
+    insert->shared = inbox_shared_new(m, insert->tenant, t->shared_bucket, buf_str(&id),
                                       (uint32_t)insert->message.n);
     range_out_put_new(insert->st->out, inbox_shared_key(m, insert->shared), insert->message);
     buf_deinit(&id);
@@ -377,6 +377,36 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     return INBOX_OK;
 }
 
+static bool fits_named(const struct insert *insert, const struct inbox_session *s)
+{
+    uint64_t max = inbox_session_named(s)->byte_max;
+    return (max == 0 || inbox_queue_bytes(s) + inbox_kept_bytes(s) + insert->message.n <= max) &&
+           is_within_budget(insert, s);
+}
+
+/* Queues a message of any QoS in a named queue. Its limit replaces those of the tenant, and finished
+ * messages make room for new ones. Returns an enum inbox_outcome. */
+static uint8_t store_for_named(struct insert *insert, struct inbox_session *s,
+                               const struct inbox_receiver *r)
+{
+    while (!fits_named(insert, s)) {
+        if (inbox_kept_give_up(insert->st, s))
+            continue;
+        if (r->qos > 0 && !inbox_session_named(s)->is_dropping)
+            return INBOX_E_REFUSED;
+        inbox_notify_dropped(insert->st, s,
+                             is_within_budget(insert, s) ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
+                             r->qos == 0, 1);
+        s->dropped++;
+        inbox_counters_write(insert->st, s);
+        return INBOX_E_DROPPED;
+    }
+    uint64_t seq = s->live->group->lane[0].next++;
+    (void)backlog_store(insert, s, seq, r);
+    inbox_lease_offer(insert->st, s, seq, insert->message);
+    return INBOX_OK;
+}
+
 /* Remembers the exchange of a message that the session has got. In format 2 an item does that. */
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
@@ -397,7 +427,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
     if (name_error != 0)
         return name_error == INBOX_E_MOVED ? name_error : (uint8_t)INBOX_E_NONE;
     struct inbox_session *s = inbox_session_find(m, insert->tenant, r->client);
-    bool is_group = inbox_is_group(r->client);
+    bool is_named = inbox_is_named(r->client), is_group = inbox_is_group(r->client) && !is_named;
     if (s == NULL && is_group)
         s = inbox_group_create(insert->st, insert->tenant, r->client);
     if (s == NULL || (!is_group && s->incarnation != r->incarnation))
@@ -406,7 +436,8 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_DUPLICATE;
     if (s->owner_entry == NULL && insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
-    uint8_t outcome = is_group      ? store_for_group(insert, s, r)
+    uint8_t outcome = is_named      ? store_for_named(insert, s, r)
+                      : is_group    ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);
     if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED &&

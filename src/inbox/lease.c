@@ -6,8 +6,9 @@
  * 3. $oshare: a lane belongs to the member with the highest hash for it (rendezvous hashing), so few
  *    lanes move when members come and go. It moves when the former member has finished or returned all
  *    its leases of the lane.
- * 4. After each command, no message waits that a member may take. */
-#include "inbox/group_priv.h"
+ * 4. A named queue is like $share, or gives all messages to its oldest member.
+ * 5. After each command, no message waits that a member may take. */
+#include "inbox/named_priv.h"
 
 #include "base/hash.h"
 
@@ -33,18 +34,45 @@ void inbox_lease_assign_lanes(struct inbox_group *g)
     }
 }
 
+static bool has_declined(const struct inbox_member *member, const struct inbox_lease *l)
+{
+    for (struct codec_cursor c = codec_cursor_of(buf_str(&l->declined)); codec_cursor_left(&c) > 0;)
+        if (codec_cursor_varint(&c) == member->attach_seq)
+            return true;
+    return false;
+}
+
+/* Tells whether the member can take a message of the lane. *out is a returned one, or NULL for the
+ * next new one. */
+static bool can_take(const struct inbox_lane *lane, const struct inbox_member *member,
+                     struct inbox_lease **out)
+{
+    size_t declined_count = 0;
+    if (!has_credit(member))
+        return false;
+    list_each (&lane->returned, it) {
+        *out = inbox_lease_of_member(it);
+        if (!has_declined(member, *out))
+            return true;
+        declined_count++;
+    }
+    *out = NULL;
+    return lane->taken < lane->next && declined_count < INBOX_DECLINED_MAX;
+}
+
 /* The member that takes the next message of the lane, or NULL. `turn` selects among several. */
 static struct inbox_member *taker_of(const struct inbox_group *g, const struct inbox_lane *lane,
-                                     uint64_t turn)
+                                     uint64_t turn, struct inbox_lease **out_returned)
 {
     if (g->lane_count > 1) {
         struct inbox_member *member = lane->preferred;
-        bool may_take = member != NULL && has_credit(member);
+        bool may_take = member != NULL && can_take(lane, member, out_returned);
         return may_take && (lane->out_count == 0 || lane->holder == member) ? member : NULL;
     }
-    for (size_t i = 0; i < g->member_count; i++)
-        if (has_credit(g->member[(turn + i) % g->member_count]))
-            return g->member[(turn + i) % g->member_count];
+    bool is_single = g->named != NULL && g->named->is_single && g->member_count > 0;
+    for (size_t i = 0, count = is_single ? 1 : g->member_count; i < count; i++)
+        if (can_take(lane, g->member[(turn + i) % count], out_returned))
+            return g->member[(turn + i) % count];
     return NULL;
 }
 
@@ -56,6 +84,8 @@ static void lease_info_put(struct buf *b, struct inbox_group *g, const struct in
     buf_put_varint(b, l->seq);
     buf_put_varint(b, inbox_lease_of_lane(inbox_lane_of(g, l->seq)->leases.next)->seq);
     buf_put_sized(b, buf_str(&l->holder));
+    buf_put_varint(b, l->repeats);
+    buf_put_varint(b, l->failures);
 }
 
 static struct buf *effect_begin(struct inbox_apply_ctx *st, const struct inbox_session *s,
@@ -129,12 +159,14 @@ static bool has_waiting(const struct inbox_lane *lane)
     return !list_empty(&lane->returned) || lane->taken < lane->next;
 }
 
+/* returned: from can_take. */
 static struct inbox_lease *lease_next(struct inbox_apply_ctx *st, struct inbox_session *s,
-                                      struct inbox_lane *lane, struct inbox_member *member)
+                                      struct inbox_lane *lane, struct inbox_member *member,
+                                      struct inbox_lease *returned)
 {
-    struct list *returned = list_pop_front(&lane->returned);
-    struct inbox_lease *l = returned != NULL ? inbox_lease_of_member(returned)
-                                             : inbox_lease_new(s->live->group, lane->taken++);
+    struct inbox_lease *l =
+        returned != NULL ? returned : inbox_lease_new(s->live->group, lane->taken++);
+    list_del(&l->member_link);
     l->number = member->last_number + 1;
     inbox_lease_link(s->live->group, l, member);
     inbox_lease_write(st, s, l, /*is_new=*/returned == NULL);
@@ -175,11 +207,11 @@ void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint
                        struct str message)
 {
     struct inbox_lane *lane = inbox_lane_of(s->live->group, seq);
-    if (lane->taken != seq || !list_empty(&lane->returned))
-        return;
-    struct inbox_member *member = taker_of(s->live->group, lane, seq);
-    if (member != NULL)
-        push(st, s, member, lease_next(st, s, lane, member), message);
+    struct inbox_lease *returned;
+    struct inbox_member *member =
+        lane->taken == seq ? taker_of(s->live->group, lane, seq, &returned) : NULL;
+    if (member != NULL && returned == NULL)
+        push(st, s, member, lease_next(st, s, lane, member, NULL), message);
 }
 
 /* A member gets consecutive messages of a backlog, so that it can fetch them together. */
@@ -189,11 +221,12 @@ void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s)
     uint64_t turn = hash_u64(s->acked) >> 1;
     for (size_t idle_lanes = 0; idle_lanes < g->lane_count; turn++) {
         struct inbox_lane *lane = &g->lane[turn % g->lane_count];
-        struct inbox_member *member = has_waiting(lane) ? taker_of(g, lane, turn) : NULL;
+        struct inbox_lease *returned;
+        struct inbox_member *member = has_waiting(lane) ? taker_of(g, lane, turn, &returned) : NULL;
         idle_lanes = member == NULL ? idle_lanes + 1 : 0;
         for (unsigned i = 0;
-             member != NULL && i < LANE_TURN_MAX && has_credit(member) && has_waiting(lane); i++)
-            (void)lease_next(st, s, lane, member);
+             member != NULL && i < LANE_TURN_MAX && can_take(lane, member, &returned); i++)
+            (void)lease_next(st, s, lane, member, returned);
     }
     for (size_t i = 0; i < g->member_count; i++)
         if (g->member[i]->announced != g->member[i]->last_number)
@@ -202,12 +235,25 @@ void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 /* --- ending a lease */
 
-void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
-                        uint64_t size)
+void inbox_run_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_run *run)
 {
+    if (run->from < run->to)
+        inbox_backlog_remove(st, s, run->from, run->to, run->bytes);
+    *run = (struct inbox_run){0, 0, 0};
+}
+
+void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
+                        uint64_t size, struct inbox_run *run)
+{
+    const struct inbox_named *named = inbox_session_named(s);
     struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
     range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
-    inbox_backlog_remove(st, s, l->seq, l->seq + 1, size);
+    if (l->seq != run->to || inbox_kept_has(named, l->seq) != inbox_kept_has(named, run->from)) {
+        inbox_run_end(st, s, run);
+        run->from = l->seq;
+    }
+    run->to = l->seq + 1;
+    run->bytes = usec_add(run->bytes, size);
     lane->out_count -= l->member != NULL;
     inbox_lease_free(l);
     if (list_empty(&lane->leases) && lane->taken == lane->next)
@@ -226,6 +272,18 @@ void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, str
     l->member = NULL;
     lane->out_count--;
     inbox_lease_write(st, s, l, /*is_new=*/false);
+}
+
+void inbox_lease_decline(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
+{
+    const struct inbox_group *g = s->live->group;
+    struct buf declined = {0};
+    for (size_t i = 0; i < g->member_count; i++)
+        if (g->member[i] == l->member || has_declined(g->member[i], l))
+            buf_put_varint(&declined, g->member[i]->attach_seq);
+    buf_deinit(&l->declined);
+    l->declined = declined;
+    inbox_lease_return(st, s, l);
 }
 
 /* --- fetching */
@@ -290,6 +348,8 @@ bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out)
     out->seq = codec_cursor_varint(&c);
     out->floor = codec_cursor_varint(&c);
     out->holder = codec_cursor_sized(&c);
+    out->repeats = codec_cursor_varint(&c);
+    out->failures = codec_cursor_varint(&c);
     *rest = str_view(c.p, codec_cursor_left(&c));
     return !c.bad;
 }

@@ -1,11 +1,11 @@
 /* Loads a machine from its rows.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Rows come in the order of their keys: the shared messages of a bucket group before its sessions; for each
+ * Rows come in the order of their keys: the shared messages of a bucket before its sessions; for each
  * session in the order of their letters. So the counters in 'k' are known before the queued
  * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/mem.h"
 
@@ -91,8 +91,7 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
         item->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
         return;
     }
-    item->shared =
-        inbox_shared_find(m, r->tenant, inbox_bucket_group(s->bucket), f->s[INBOX_T_SHARED]);
+    item->shared = inbox_shared_find(m, r->tenant, s->bucket, f->s[INBOX_T_SHARED]);
     item->size = item->shared != NULL ? item->shared->size : (uint32_t)f->s[INBOX_T_MESSAGE].n;
     inbox_shared_ref(s->live, item->shared);
     s->live->item_bytes += item->size;
@@ -129,7 +128,7 @@ static void load_counters(struct inbox_session *s, const struct inbox_fields *f)
     s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
     s->qos0_next = f->u[INBOX_T_QOS0_NEXT];
     s->dropped = f->u[INBOX_T_DROPPED];
-    if (inbox_queue_count(s) == 0)
+    if (inbox_queue_count(s) == 0 && inbox_session_named(s) == NULL)
         return;
     inbox_live_ensure(s)->acked_offset = f->u[INBOX_T_OFFSET];
     s->live->end_offset = f->u[INBOX_T_BYTES];
@@ -208,6 +207,9 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     case 'y':
         inbox_replay_load(s, r->rest, f->s[INBOX_T_REPLAY]);
         break;
+    case 'v':
+        inbox_presence_load(s, f->s[INBOX_T_MESSAGE]);
+        break;
     case 'w': /* will */
         mem_free(s->will);
         s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], f->s[INBOX_T_MESSAGE]);
@@ -230,8 +232,8 @@ void inbox_load(void *arg, struct str key, struct str value)
         return;
     if (r.letter == 0) {
         if (r.rest.n == INBOX_SHARED_ID_LEN)
-            (void)inbox_shared_new(m, r.tenant, inbox_bucket_group((uint8_t)key.p[r.tenant.n + 1]),
-                                   r.rest, (uint32_t)value.n);
+            (void)inbox_shared_new(m, r.tenant, (uint8_t)key.p[r.tenant.n + 1], r.rest,
+                                   (uint32_t)value.n);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, r.tenant, r.client);
@@ -282,11 +284,11 @@ void inbox_loaded(void *arg)
     size_t at = 0;
     free_unused_shared(m);
     for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
-        inbox_session_schedule(m, s);
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);
         if (inbox_session_group(s) != NULL)
             inbox_group_loaded(s->live->group);
+        inbox_session_schedule(m, s);
         inbox_queue_changed(m, s);
     }
 }

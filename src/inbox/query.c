@@ -3,7 +3,7 @@
  *
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
  * the two keys of a scan, and the host appends the rows. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
@@ -193,6 +193,25 @@ static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, st
     return request_scan(m, reply, scan);
 }
 
+static int query_kept(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
+                      struct range_scan *scan)
+{
+    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    uint8_t outcome = inbox_validate_name(m, tenant, client);
+    const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
+    if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
+        outcome = INBOX_E_NONE;
+    buf_put_u8(reply, outcome);
+    if (outcome != 0 || f->u[INBOX_T_SEQ] >= s->next)
+        return reply_without_scan(reply);
+    m->text.n = 0;
+    buf_put_str(&m->text, inbox_backlog_key(m, s, s->next));
+    (void)inbox_backlog_key(m, s, f->u[INBOX_T_SEQ]);
+    scan->row_max = 1;
+    scan->byte_max = UINT32_MAX;
+    return request_scan(m, reply, scan);
+}
+
 /* Answers with a message that is stored once for many sessions: a scan of its one row. */
 static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
                         struct range_scan *scan)
@@ -203,9 +222,8 @@ static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, s
         outcome = INBOX_E_INVALID;
     buf_put_u8(reply, outcome);
     const struct inbox_shared_message *shared =
-        outcome == 0
-            ? inbox_shared_find(m, tenant, inbox_bucket_group_of(client), f->s[INBOX_T_SHARED])
-            : NULL;
+        outcome == 0 ? inbox_shared_find(m, tenant, inbox_bucket(client), f->s[INBOX_T_SHARED])
+                     : NULL;
     if (shared == NULL)
         return reply_without_scan(reply);
     m->text.n = 0;
@@ -484,6 +502,14 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     case INBOX_K_Q_STAT:
         query_stat(m, f.s[INBOX_T_TENANT], reply);
         return 0;
+    case INBOX_K_Q_KEPT:
+        return query_kept(m, &f, reply, scan);
+    case INBOX_K_Q_BEAT:
+        inbox_named_beat(m, hlc, &f, reply);
+        return 0;
+    case INBOX_K_Q_NAMED:
+        inbox_named_list(m, reply);
+        return 0;
     case INBOX_K_Q_LIST:
         inbox_session_list(m, &f, reply);
         return 0;
@@ -534,6 +560,7 @@ bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
         c = codec_cursor_of(str_view(key.p + key.n - 8, 8));
         out->head.seq = codec_cursor_u64(&c);
         out->head.offset = v.u[INBOX_T_OFFSET];
+        out->hlc = v.u[INBOX_T_HLC];
         out->message = v.s[INBOX_T_MESSAGE];
         out->shared = v.s[INBOX_T_SHARED];
     }

@@ -11,7 +11,7 @@
  * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -168,7 +168,9 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
     uint64_t count = inbox_queue_count(s) + l->qos0.count, bytes = inbox_queue_bytes(s);
     uint64_t own_bytes = bytes > l->shared_bytes ? bytes - l->shared_bytes : 0;
     inbox_queue_count_usage(m, s, UINT64_MAX);
-    l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD};
+    l->counted = (struct inbox_usage){count, bytes,
+                                      own_bytes + inbox_kept_bytes(s) +
+                                          (count + inbox_kept_count(s)) * ROW_OVERHEAD};
     inbox_queue_count_usage(m, s, 1);
     inbox_update_waiting_list(m, s);
     inbox_live_free_if_empty(s);
@@ -183,7 +185,7 @@ uint64_t inbox_machine_disk_bytes(const void *m)
 
 struct shared_key {
     const struct inbox_tenant *tenant;
-    uint8_t shared_group;
+    uint8_t shared_bucket;
     const char *id;
 };
 
@@ -191,29 +193,35 @@ static bool shared_eq(const void *item, const void *key)
 {
     const struct inbox_shared_message *shared = item;
     const struct shared_key *k = key;
-    return shared->tenant == k->tenant && shared->shared_group == k->shared_group &&
+    return shared->tenant == k->tenant && shared->shared_bucket == k->shared_bucket &&
            memcmp(shared->id, k->id, INBOX_SHARED_ID_LEN) == 0;
 }
 
 static uint64_t shared_hash(const struct shared_key *k)
 {
     return hash_bytes(k->id, INBOX_SHARED_ID_LEN,
-                      k->shared_group); /* few tenants share an identifier */
+                      k->shared_bucket); /* few tenants share an identifier */
 }
 
-/* Searches from the bucket group of the session downwards, as the nearest copy is the one that it
+/* Searches from the bucket of the session downwards, as the nearest copy is the one that it
  * refers to. */
 struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,
-                                               uint8_t bucket_group, struct str id)
+                                               uint8_t bucket, struct str id)
 {
-    struct shared_key k = {inbox_tenant_find(m, tenant), bucket_group, id.p};
+    struct shared_key k = {inbox_tenant_find(m, tenant), bucket, id.p};
     struct inbox_shared_message *shared = NULL;
     if (id.n != INBOX_SHARED_ID_LEN || k.tenant == NULL)
         return NULL;
-    for (int shared_group = bucket_group; shared == NULL && shared_group >= 0; shared_group--) {
-        k.shared_group = (uint8_t)shared_group;
-        if (k.tenant->shared_groups >> shared_group & 1)
+    for (int word = bucket / 64; shared == NULL && word >= 0; word--) {
+        uint64_t bits = k.tenant->shared_buckets[word];
+        if (word == bucket / 64)
+            bits &= UINT64_MAX >> (63 - bucket % 64);
+        while (shared == NULL && bits != 0) {
+            int bit = 63 - __builtin_clzll(bits);
+            bits ^= UINT64_C(1) << bit;
+            k.shared_bucket = (uint8_t)(word * 64 + bit);
             shared = map_find(&m->shared_messages, shared_hash(&k), shared_eq, &k);
+        }
     }
     return shared;
 }
@@ -221,28 +229,28 @@ struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, st
 static void shared_link(struct inbox_machine *m, struct inbox_shared_message *shared,
                         struct inbox_tenant *t)
 {
-    struct shared_key k = {t, shared->shared_group, (const char *)shared->id};
+    struct shared_key k = {t, shared->shared_bucket, (const char *)shared->id};
     shared->tenant = t;
     map_put(&m->shared_messages, shared_hash(&k), shared);
     t->stat.shared_messages++;
     m->disk_bytes += shared->size;
-    t->shared_groups |= (uint16_t)(1u << shared->shared_group);
+    t->shared_buckets[shared->shared_bucket / 64] |= UINT64_C(1) << shared->shared_bucket % 64;
 }
 
 static void shared_unlink(struct inbox_machine *m, struct inbox_shared_message *shared)
 {
-    struct shared_key k = {shared->tenant, shared->shared_group, (const char *)shared->id};
+    struct shared_key k = {shared->tenant, shared->shared_bucket, (const char *)shared->id};
     must(map_del(&m->shared_messages, shared_hash(&k), shared));
     shared->tenant->stat.shared_messages--;
     m->disk_bytes -= shared->size;
 }
 
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
-                                              uint8_t shared_group, struct str id, uint32_t size)
+                                              uint8_t shared_bucket, struct str id, uint32_t size)
 {
     struct inbox_shared_message *shared = mem_new(sizeof *shared);
     shared->size = size;
-    shared->shared_group = shared_group;
+    shared->shared_bucket = shared_bucket;
     memcpy(shared->id, id.p, INBOX_SHARED_ID_LEN);
     shared_link(m, shared, inbox_tenant_ref(m, tenant));
     return shared;
@@ -266,7 +274,7 @@ struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_m
 {
     m->key.n = 0;
     inbox_key_shared(&m->key, str_view(shared->tenant->name, shared->tenant->len),
-                     shared->shared_group, str_view(shared->id, INBOX_SHARED_ID_LEN));
+                     shared->shared_bucket, str_view(shared->id, INBOX_SHARED_ID_LEN));
     return buf_str(&m->key);
 }
 

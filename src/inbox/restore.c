@@ -9,7 +9,9 @@
  * 3. It has no open exchanges (rows 'r'). The client has probably ended them, and its next message
  *    with such a packet identifier would count as a repetition.
  * 4. A shared subscription has no members (rows 'u'), so its leases return. It has a new
- *    incarnation, as the inboxes of its members recognise repetitions by that and the seq. */
+ *    incarnation, as the inboxes of its members recognise repetitions by that and the seq.
+ * 5. The cluster may have other ranges than the backup. So a shared message is written into the
+ *    bucket of the first session in each range that refers to it. */
 #include "inbox/inbox_priv.h"
 
 #include "base/hash.h"
@@ -93,15 +95,40 @@ static void backlog_row_restore(struct inbox_restore *restore, struct str key, s
     buf_deinit(&new_key);
 }
 
+/* The name of a shared message is its key in the first bucket. */
+static void shared_keep(struct inbox_restore *restore, const struct row_key *r, struct str message)
+{
+    struct buf name = {0};
+    inbox_key_shared(&name, r->tenant, 0, r->rest);
+    restore->keep_shared(restore->arg, buf_str(&name), message);
+    buf_deinit(&name);
+}
+
+static void shared_put(struct inbox_restore *restore, const struct row_key *r, struct str id)
+{
+    struct buf name = {0}, key = {0};
+    inbox_key_shared(&name, r->tenant, 0, id);
+    inbox_key_shared(&key, r->tenant, inbox_bucket(r->client), id);
+    restore->put_shared(restore->arg, buf_str(&name), buf_str(&key));
+    buf_deinit(&name);
+    buf_deinit(&key);
+}
+
 void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value)
 {
     struct row_key r;
     struct inbox_fields f;
     uint8_t kind;
-    char letter = inbox_key_decode(key, &r) ? r.letter : '\0';
-    if (letter == 'r' || letter == 'u')
+    bool is_known = inbox_key_decode(key, &r);
+    char letter = is_known ? r.letter : '\0';
+    if (letter == 'r' || letter == 'u' || letter == 'v')
         return;
-    if ((letter == 't' || letter == 'G') && inbox_is_group(r.client)) {
+    if ((letter == 'n' || letter == 'q' || letter == 'z') &&
+        inbox_record_decode(value, &kind, &f) && f.s[INBOX_T_SHARED].n > 0)
+        shared_put(restore, &r, f.s[INBOX_T_SHARED]);
+    if (is_known && letter == '\0') {
+        shared_keep(restore, &r, value);
+    } else if ((letter == 't' || letter == 'G') && inbox_is_group(r.client)) {
         backlog_row_restore(restore, key, value, &r);
     } else if (letter == 'm' && inbox_record_decode(value, &kind, &f)) {
         meta_restore(restore, key, value, &r, &f);

@@ -9,7 +9,7 @@
  * 3. Tenants, owners and shared messages are freed when nothing refers to them any more.
  *
  * The machine does not publish a will. It asks the host with an effect. */
-#include "inbox/group_priv.h"
+#include "inbox/named_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -27,14 +27,14 @@ struct inbox_tenant *inbox_tenant_find(const struct inbox_machine *m, struct str
     return map_find(&m->tenants, hash_str(name, 0), tenant_eq, &name);
 }
 
-/* The first bucket group of the tenant in this range: 0, unless the range begins inside the
+/* The first bucket of the tenant in this range: 0, unless the range begins inside the
  * tenant. */
-static uint8_t first_group_of(const struct inbox_machine *m, struct str tenant)
+static uint8_t first_bucket_of(const struct inbox_machine *m, struct str tenant)
 {
     struct str start = buf_str(&m->start);
     bool starts_in_tenant =
         start.n >= tenant.n + 2 && start.p[tenant.n] == 0 && str_has_prefix(start, tenant);
-    return starts_in_tenant ? inbox_bucket_group((uint8_t)start.p[tenant.n + 1]) : 0;
+    return starts_in_tenant ? (uint8_t)start.p[tenant.n + 1] : 0;
 }
 
 struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name)
@@ -43,7 +43,7 @@ struct inbox_tenant *inbox_tenant_ref(struct inbox_machine *m, struct str name)
     if (t == NULL) {
         t = mem_new(sizeof *t + name.n);
         t->len = (uint16_t)name.n;
-        t->shared_group = first_group_of(m, name);
+        t->shared_bucket = first_bucket_of(m, name);
         if (name.n > 0)
             memcpy(t->name, name.p, name.n);
         map_put(&m->tenants, hash_str(name, 0), t);
@@ -210,6 +210,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     inbox_queue_count_usage(m, s, UINT64_MAX);
     inbox_live_free(s->live);
     mem_free(s->will);
+    mem_free(s->presence);
     inbox_subs_free(s);
     inbox_replay_free_all(s);
     inbox_tenant_unref(m, s->tenant);
@@ -249,10 +250,15 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s)
     return usec_min(deadline_ms(s->detached_hlc, s->will->delay_sec), inbox_session_end_ms(s));
 }
 
-/* Sets the timer of the session to the time of its will or its expiry, whichever is first. */
+uint64_t inbox_session_due_ms(const struct inbox_session *s)
+{
+    return usec_min(usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)),
+                    inbox_kept_deadline(s));
+}
+
 void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)
 {
-    uint64_t at = usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s));
+    uint64_t at = inbox_session_due_ms(s);
     if (at == USEC_NEVER)
         heap_del(&m->due, &s->due);
     else
@@ -260,6 +266,13 @@ void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)
 }
 
 /* --- rows */
+
+struct buf *inbox_row_begin(struct inbox_apply_ctx *st)
+{
+    st->m->value.n = 0;
+    codec_record_begin(&st->m->value, INBOX_K_ROW, INBOX_VERSION);
+    return &st->m->value;
+}
 
 struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter)
 {
@@ -373,6 +386,7 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     w->incarnation = f->u[INBOX_T_INCARNATION];
     w->client = str_dup(client);
     w->message = str_dup(f->s[INBOX_T_MESSAGE]);
+    str_set(&w->event, f->s[INBOX_T_PRESENCE]);
     inbox_assigned_set(&w->assigned, f->s[INBOX_T_LIST]);
     map_put(&m->wills, session_hash(tenant, client), w);
     heap_put(&m->retry, &w->retry, 0);
@@ -387,6 +401,7 @@ void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will 
     inbox_tenant_unref(m, w->tenant);
     str_free(&w->client);
     str_free(&w->message);
+    str_free(&w->event);
     mem_free(w->assigned.p);
     mem_free(w);
 }
@@ -400,6 +415,7 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
     codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(&m->value, INBOX_T_INCARNATION, w->incarnation);
     inbox_put_str(&m->value, INBOX_T_MESSAGE, w->message.view);
+    inbox_put_str(&m->value, INBOX_T_PRESENCE, w->event.view);
     inbox_put_str(&m->value, INBOX_T_LIST, str_view(w->assigned.p, w->assigned.n));
     range_out_put(st->out, buf_str(&m->key), buf_str(&m->value));
 }
@@ -436,6 +452,7 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
     inbox_put_u64(v, INBOX_T_INCARNATION, w->incarnation);
     inbox_put_u64(v, INBOX_T_WILL_ID, w->id);
     inbox_put_str(v, INBOX_T_MESSAGE, w->message.view);
+    inbox_put_str(v, INBOX_T_PRESENCE, w->event.view);
     range_out_effect(st->out, buf_str(v));
 }
 
@@ -457,15 +474,14 @@ void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s
     s->will = mem_free(s->will);
 }
 
-/* Turns the will of the session into a pending will, which stays until its publish is confirmed. */
-void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s)
+void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                            struct str message, struct str event)
 {
-    if (s->will == NULL)
-        return;
     struct inbox_machine *m = st->m;
     struct inbox_fields f = {{0}, {{0}}};
     f.u[INBOX_T_INCARNATION] = s->incarnation;
-    f.s[INBOX_T_MESSAGE] = str_view(s->will->message, s->will->len);
+    f.s[INBOX_T_MESSAGE] = message;
+    f.s[INBOX_T_PRESENCE] = event;
     struct str tenant = inbox_session_tenant(s), client = inbox_session_client(s);
     /* a time is far above the exchange numbers of any session, with which it must not collide */
     uint64_t id = st->in->hlc;
@@ -473,16 +489,26 @@ void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session
         id++;
     struct inbox_pending_will *w = inbox_pending_will_new(m, tenant, &f, client, id);
     inbox_pending_will_write(st, w);
-    inbox_session_drop_will(st, s);
     inbox_pending_will_publish(st, w);
+}
+
+/* Turns the will of the session into a pending will, which stays until its publish is confirmed. */
+void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    if (s->will == NULL)
+        return;
+    inbox_pending_will_add(st, s, str_view(s->will->message, s->will->len), STR(""));
+    inbox_session_drop_will(st, s);
 }
 
 /* --- the end */
 
-/* Asks the host to remove the routes of the session's subscriptions. */
-static void notify_ended(struct inbox_apply_ctx *st, const struct inbox_session *s)
+void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              struct str subs)
 {
     struct buf *v = &st->m->value;
+    if (!st->in->has_host)
+        return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
     inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_GONE);
@@ -491,7 +517,7 @@ static void notify_ended(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
-    inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
+    inbox_put_str(v, INBOX_T_LIST, subs);
     range_out_effect(st->out, buf_str(v));
 }
 
@@ -501,9 +527,9 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause)
 {
     struct inbox_machine *m = st->m;
+    inbox_presence_end(st, s, cause == INBOX_DROP_DELETED ? STR("BY_SERVER") : STR("KICKED"));
     inbox_session_publish_will(st, s);
-    if (st->in->has_host)
-        notify_ended(st, s);
+    inbox_notify_routes_gone(st, s, inbox_subs_encoded(s));
     struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     while (inbox_sub_next(&rest, &sub)) {
@@ -551,6 +577,7 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
 void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_machine *m = st->m;
+    inbox_presence_end(st, s, STR("NODE_FAILED"));
     if (s->expiry_sec == 0 && s->will != NULL) {
         struct inbox_orphan o = {session_hash(inbox_session_tenant(s), inbox_session_client(s)),
                                  s->token};

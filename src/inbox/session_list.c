@@ -4,7 +4,7 @@
  * Sessions are in a hash table. One pass over it finds the smallest client identifiers after the
  * last one of the previous page, or the longest queues. */
 #include "base/mem.h"
-#include "inbox/inbox_priv.h"
+#include "inbox/named_priv.h"
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
@@ -34,6 +34,8 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
         inbox_put_owner(v, &s->owner_entry->owner);
     inbox_put_str(v, INBOX_T_USER, inbox_session_user(s));
     inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
+    if (inbox_session_named(s) != NULL)
+        inbox_named_state_put(v, s);
 }
 
 /* The inverse of inbox_state_put, which gives the tags WINDOW, PACKET_ID and DELAY another
@@ -61,6 +63,7 @@ bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
     out->will = f->s[INBOX_T_WILL];
     out->filters = f->s[INBOX_T_LIST];
     out->user = f->s[INBOX_T_USER];
+    inbox_named_state_decode(f, &out->named);
     return inbox_fields_owner(f, &out->owner);
 }
 
@@ -136,6 +139,24 @@ static bool is_listed(const struct inbox_fields *f, const struct inbox_session *
            (has_substring(client, part) || has_substring(user, part));
 }
 
+static void entry_put(struct buf *reply, const struct inbox_session *s, struct buf *scratch)
+{
+    scratch->n = 0;
+    inbox_put_str(scratch, INBOX_T_CLIENT, inbox_session_client(s));
+    inbox_state_put(scratch, s);
+    buf_put_sized(reply, buf_str(scratch));
+}
+
+void inbox_named_list(const struct inbox_machine *m, struct buf *reply)
+{
+    struct buf entry = {0};
+    buf_put_u8(reply, 0);
+    list_each_item (g, &m->groups, const struct inbox_group, link)
+        if (g->named != NULL)
+            entry_put(reply, g->session, &entry);
+    buf_deinit(&entry);
+}
+
 /* Answers with one page of a tenant's sessions. */
 void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
                         struct buf *reply)
@@ -151,12 +172,8 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
             page_put(&p, s);
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};
-    for (size_t i = 0; i < p.count; i++) {
-        entry.n = 0;
-        inbox_put_str(&entry, INBOX_T_CLIENT, inbox_session_client(p.session[i]));
-        inbox_state_put(&entry, p.session[i]);
-        buf_put_sized(reply, buf_str(&entry));
-    }
+    for (size_t i = 0; i < p.count; i++)
+        entry_put(reply, p.session[i], &entry);
     buf_deinit(&entry);
     mem_free(p.session);
 }

@@ -1,7 +1,7 @@
 /* Splits a machine into two in memory.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A range is split between two bucket groups of a tenant. So a session, its queue and its wills go
+ * A range is split between two buckets of a tenant. So a session, its queue and its wills go
  * to the same half. Both halves may need the same tenants, owners and shared messages. Each half gets its
  * own, and each shared message its own row.
  *
@@ -69,7 +69,7 @@ static struct inbox_shared_message *right_copy_ensure(struct split *split,
 {
     if (shared->right_copy == NULL) {
         shared->right_copy =
-            inbox_shared_new(split->right, split->tenant, inbox_bucket_group(split->bucket),
+            inbox_shared_new(split->right, split->tenant, split->bucket,
                              str_view(shared->id, INBOX_SHARED_ID_LEN), shared->size);
         split->copied = mem_grow(split->copied, &split->copied_cap, split->copied_count + 1,
                                  sizeof(struct inbox_shared_message *));
@@ -82,7 +82,7 @@ static struct inbox_shared_message *right_copy_ensure(struct split *split,
  * half. */
 static void copy_shared(struct split *split, struct inbox_shared_message **ref)
 {
-    if (*ref == NULL || (*ref)->shared_group >= inbox_bucket_group(split->bucket))
+    if (*ref == NULL || (*ref)->shared_bucket >= split->bucket)
         return;
     (*ref)->refs--;
     *ref = right_copy_ensure(split, *ref);
@@ -161,7 +161,7 @@ static void move_shared(struct split *split)
     struct inbox_shared_message **moving = NULL, *shared;
     size_t n = 0, cap = 0, at = 0;
     while ((shared = map_next(&split->left->shared_messages, &at)) != NULL)
-        if (goes_right(split, shared->tenant, (uint8_t)(shared->shared_group << 4))) {
+        if (goes_right(split, shared->tenant, shared->shared_bucket)) {
             moving = mem_grow(moving, &cap, n + 1, sizeof(struct inbox_shared_message *));
             moving[n++] = shared;
         }
@@ -192,20 +192,21 @@ static void move_wills(struct split *split)
 }
 
 /* Keeps the left half in this machine and returns a new one with the right half. Returns NULL if
- * the right half does not begin with a bucket group. */
+ * the right half does not begin with a bucket. */
 void *inbox_split(void *arg, const struct range_bounds *left, const struct range_bounds *right,
                   struct range_out *out)
 {
     struct inbox_machine *m = arg;
     struct str key = right->start;
     const char *nul = key.n > 1 ? memchr(key.p, 0, key.n - 1) : NULL;
-    bool is_bucket_group = nul != NULL && nul + 2 == key.p + key.n && (nul[1] & 0x0F) == 0;
-    if (!is_bucket_group || !list_empty(&m->pushing))
+    bool is_bucket = nul != NULL && nul + 2 == key.p + key.n;
+    if (!is_bucket || !list_empty(&m->pushing))
         return NULL;
     struct split split = {.left = m,
                           .right = inbox_machine_new(NULL),
                           .tenant = str_view(key.p, (size_t)(nul - key.p)),
                           .bucket = (uint8_t)nul[1]};
+    split.right->conf = m->conf;
     inbox_machine_set_bounds(split.left, left);
     inbox_machine_set_bounds(split.right, right);
     map_split(&m->sessions, &split.right->sessions, move_session, &split);

@@ -93,7 +93,8 @@ void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s)
     struct inbox_sub sub;
     for (struct str rest = inbox_subs_encoded(s); inbox_sub_next(&rest, &sub);)
         if (str_has_prefix(sub.filter, STR("$share/")) ||
-            str_has_prefix(sub.filter, STR("$oshare/")))
+            str_has_prefix(sub.filter, STR("$oshare/")) ||
+            str_has_prefix(sub.filter, STR("$queue/")))
             inbox_sub_put(b, &sub);
 }
 
@@ -181,6 +182,26 @@ static struct str sub_key(struct inbox_apply_ctx *st, const struct inbox_session
     return buf_str(&st->m->key);
 }
 
+void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
+                      const struct inbox_sub *sub)
+{
+    inbox_subs_add(s, sub);
+    struct buf *v = inbox_row_begin(st);
+    inbox_put_u64(v, INBOX_T_OPTIONS, sub->options);
+    inbox_put_u64(v, INBOX_T_SUB_ID, sub->sub_id);
+    range_out_put(st->out, sub_key(st, s, sub->filter), buf_str(v));
+}
+
+void inbox_subs_delete(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter)
+{
+    struct inbox_sub old;
+    size_t at, len;
+    must(find_sub(s, filter, &at, &len, &old));
+    range_out_del(st->out, sub_key(st, s, filter));
+    inbox_replay_set(st, s, filter, STR(""));
+    remove_sub(s, at, len, filter);
+}
+
 static void reply_with_old_options(struct inbox_apply_ctx *st, uint8_t outcome,
                                    const struct inbox_sub *old)
 {
@@ -217,13 +238,7 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     reply_with_old_options(st, exists ? INBOX_E_EXISTS : INBOX_OK, exists ? &old : NULL);
     if (exists)
         remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
-    inbox_subs_add(s, &sub);
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OPTIONS, sub.options);
-    inbox_put_u64(v, INBOX_T_SUB_ID, sub.sub_id);
-    range_out_put(st->out, sub_key(st, s, sub.filter), buf_str(v));
+    inbox_subs_store(st, s, &sub);
     if (f->s[INBOX_T_REPLAY].n > 0 && !(exists && (f->u[INBOX_T_FLAGS] & INBOX_FLAG_IF_NEW)))
         inbox_replay_set(st, s, sub.filter, f->s[INBOX_T_REPLAY]);
 }
@@ -240,7 +255,5 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
         return;
     }
     reply_with_old_options(st, INBOX_OK, &old);
-    range_out_del(st->out, sub_key(st, s, f->s[INBOX_T_FILTER]));
-    inbox_replay_set(st, s, f->s[INBOX_T_FILTER], STR(""));
-    remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
+    inbox_subs_delete(st, s, f->s[INBOX_T_FILTER]);
 }

@@ -126,16 +126,11 @@ uint8_t inbox_bucket(struct str client)
     return (uint8_t)(crc_update(0, client.p, client.n) >> 24);
 }
 
-uint8_t inbox_bucket_group_of(struct str client)
-{
-    return inbox_bucket_group(inbox_bucket(client));
-}
-
-void inbox_key_bucket_group(struct buf *out, struct str tenant, uint8_t bucket_group)
+void inbox_key_bucket(struct buf *out, struct str tenant, uint8_t bucket)
 {
     buf_put_str(out, tenant);
     buf_put_u8(out, 0);
-    buf_put_u8(out, (uint8_t)(bucket_group << 4));
+    buf_put_u8(out, bucket);
 }
 
 void inbox_key(struct buf *out, struct str tenant, struct str client)
@@ -153,10 +148,10 @@ void inbox_key_row(struct buf *out, struct str tenant, struct str client, char l
     buf_put_u8(out, (uint8_t)letter);
 }
 
-/* Client identifiers are not empty, so this key is before all sessions of the bucket group. */
-void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_group, struct str id)
+/* Client identifiers are not empty, so this key is before all sessions of the bucket. */
+void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket, struct str id)
 {
-    inbox_key_bucket_group(out, tenant, shared_group);
+    inbox_key_bucket(out, tenant, shared_bucket);
     buf_put_u8(out, 0);
     buf_put_str(out, id);
 }
@@ -200,6 +195,7 @@ void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
     inbox_put_str(out, INBOX_T_INFO, a->user);
     inbox_put_str(out, INBOX_T_WILL, a->will);
     inbox_put_u64(out, INBOX_T_DELAY, a->will_delay_sec);
+    inbox_put_str(out, INBOX_T_PRESENCE, a->presence);
 }
 
 void inbox_command_attach_token(struct buf *out, uint64_t token)
@@ -214,6 +210,7 @@ void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
     inbox_put_u64(out, INBOX_T_EXPIRY, d->expiry_sec);
     inbox_put_u64(out, INBOX_T_FLAGS, d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
     inbox_put_u64(out, INBOX_T_SENT, d->sent);
+    inbox_put_str(out, INBOX_T_PRESENCE, d->reason);
 }
 
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
@@ -494,6 +491,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
     out->next = f.u[INBOX_T_NEXT];
     out->member_id = f.u[INBOX_T_MEMBER];
+    out->event = f.s[INBOX_T_PRESENCE];
     out->will_id = f.u[INBOX_T_WILL_ID];
     out->hlc = f.u[INBOX_T_HLC];
     out->message = f.s[INBOX_T_MESSAGE];

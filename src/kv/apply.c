@@ -62,6 +62,8 @@ static void put_rows(struct kv_replica *r, const struct range_out *out)
     for (size_t i = 0; i < out->row_count; i++) {
         struct range_write w = range_out_row(out, i);
         r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n);
+        r->size.added_rows += w.is_new;
+        r->size.deleted_rows += w.is_del;
         uint64_t space = kv_space_map_lookup(&r->spaces, w.key);
         if (w.is_del)
             engine_batch_del(rows, space, w.key);
@@ -119,11 +121,13 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
         struct kv_batch *b = batch_at(proposal, &at, in.sub);
         if (b)
             buf_put_sized(&b->reply, buf_str(&out->reply));
-        if (in.has_host)
+        if (in.has_host) {
+            kv_meter_count(r, out);
             emit_effects(r, out);
+        }
         in.sub++;
     }
-    r->rate.count += in.sub;
+    r->meter.command_count += in.sub;
     kv_counter_add(&r->loop->count.apply_count, in.sub);
 }
 
@@ -176,7 +180,9 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
     } else if (c.kind == RANGE_CMD_WRITE) {
         apply_commands(r, entry, &c, proposal);
         kv_cut_apply(r, entry->index, &c);
-    } else if (c.kind >= RANGE_CMD_RESTORE_BEGIN)
+    } else if (c.kind >= RANGE_CMD_SEAL)
+        kv_seal_apply(r, proposal);
+    else if (c.kind >= RANGE_CMD_RESTORE_BEGIN)
         kv_restore_apply(r, &c);
     else {
         r->applied.is_meta_dirty = r->is_route_dirty = true;

@@ -5,9 +5,11 @@
 #include <stdatomic.h>
 
 #include "balance/balance.h"
+#include "base/map.h"
 #include "kv/kv.h"
 #include "net/loop.h"
 
+struct kv_home;
 struct kv_loop;
 
 #define KV_BALANCER_ENTRY_WORDS (sizeof(struct kv_balancer_entry) / sizeof(uint64_t))
@@ -15,36 +17,63 @@ struct kv_balancer_log {    /* balancer_log.c: written by its loop, read by any 
     _Atomic uint64_t seq;   /* sequence lock: odd during a write */
     _Atomic uint64_t count; /* entries that were ever added */
     _Atomic uint64_t word[KV_BALANCER_LOG_MAX][KV_BALANCER_ENTRY_WORDS];
-    struct kv_balancer_entry last; /* newest entry; used only by the loop */
 };
-void kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry);
+/* Returns how often the entry was added: 1 if it is new. */
+uint64_t kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry);
+struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
+                                              const struct balance_step *step, const char *why);
 
 struct kv_balancer_command {
-    struct kv_loop *loop;
+    struct kv_home *home;
     struct kv_balancer_entry entry;
 };
 
-/* The balancers of one loop. */
+/* What the balancers of all stores on one loop share. */
 struct kv_balancing {
-    struct net_timer timer;
     usec_t joined_at;      /* when this node joined the cluster */
     uint64_t change_count; /* counts changes of members and range descriptors */
-    /* The running commands, which come from one view of the cluster: the first `running`. */
-    struct kv_balancer_command command[BALANCE_STEP_MAX];
-    unsigned running, succeeded;
     struct kv_balancer_log log;
 };
 
-/* The last check of one store. */
-struct kv_balance_check {
-    uint64_t change_count; /* value of kv_balancing.change_count */
-    usec_t at;
-    bool was_balanced; /* there was nothing to do */
+/* The balancers of one store on one loop. */
+struct kv_store_balancing {
+    struct net_timer timer;
+    usec_t at;             /* of the last check */
+    uint64_t change_count; /* value of kv_balancing.change_count at that time */
+    bool was_balanced;     /* there was nothing to do */
+    /* The commands of that check, of which `running` have not ended. */
+    struct kv_balancer_command command[BALANCE_STEP_MAX];
+    unsigned running;
+    usec_t pause;      /* between their end and the next check */
+    usec_t soon_until; /* checks are more frequent until then */
 };
 
+/* balance_host.c */
 void kv_balance_init(struct kv_loop *l);
 void kv_balance_deinit(struct kv_loop *l);
+void kv_balance_check_at(struct kv_loop *l, usec_t at); /* all stores */
+/* Sends the command of a balancer to the leader of its range. key: for a split; may be empty. */
+void kv_balance_run(struct kv_home *h, const struct balance_step *step, struct str key,
+                    const struct kv_balancer_entry *entry, kv_reply_cb *cb, void *arg);
+
+/* balance_view.c: the input of the balancers, and its memory. It is valid until the turn ends. */
+struct kv_balance_view {
+    struct balance_view view;
+    struct balance_node *node;
+    size_t node_count, node_cap;
+    struct range_descriptor *range;
+    size_t range_count, range_cap;
+    size_t led_count; /* the first ranges: this loop leads them, and they can take a command */
+    struct map index; /* range id -> position in `range` plus one */
+};
+/* Returns false if no range on this loop can take a command. *v needs deinit in both cases. */
+bool kv_balance_view_init(struct kv_balance_view *v, struct kv_home *h);
+/* The view also if this loop leads no range, and without regard to custom balancers. */
+void kv_balance_view_init_all(struct kv_balance_view *v, struct kv_home *h);
+void kv_balance_view_deinit(struct kv_balance_view *v);
 
 /* rule.c */
+#define KV_RULE_KEY_MAX 96
+struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX]);
 void kv_rule_init(struct kv *kv);
 void kv_rule_of(const struct kv_loop *l, const struct kv_store *entry, struct balance_rule *out);

@@ -3,9 +3,30 @@
  *
  * 1. Each loop has a ring buffer that only this loop writes. Readers copy the whole ring. They
  * repeat the copy if a write happened in the meantime; the sequence number is odd during a write.
- * 2. If the same command ends the same way again, its entry's count increases instead of a new
- * entry being added. */
+ * 2. If the newest command ends the same way again, its entry's count increases instead of a new
+ * entry being added. A rejection counts as repeated as long as it is in the ring, because a custom
+ * balancer repeats all commands of its answer in each round. */
 #include "kv/loop_priv.h"
+
+struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
+                                              const struct balance_step *step, const char *why)
+{
+    static const enum kv_command_kind kind[] = {
+        [BALANCE_DO_CONFIG] = KV_CMD_CONFIG,
+        [BALANCE_DO_TRANSFER] = KV_CMD_TRANSFER,
+        [BALANCE_DO_SPLIT] = KV_CMD_SPLIT,
+        [BALANCE_DO_MERGE] = KV_CMD_MERGE,
+    };
+    struct kv_balancer_entry entry = {.store = s->name,
+                                      .balancer = balancer,
+                                      .id = {step->id.epoch, step->id.id},
+                                      .kind = kind[step->action],
+                                      .node_count = step->node_count,
+                                      .voter_count = step->voter_count};
+    str_copy(entry.why, sizeof entry.why, str_of(why));
+    memcpy(entry.node, step->node, step->node_count * sizeof *entry.node);
+    return entry;
+}
 
 /* Writes entry number `at` into the ring. The sequence number is odd meanwhile, so readers
  * retry. */
@@ -19,25 +40,18 @@ static void write_entry(struct kv_balancer_log *log, uint64_t at,
     for (size_t i = 0; i < KV_BALANCER_ENTRY_WORDS; i++)
         atomic_store_explicit(&log->word[at % KV_BALANCER_LOG_MAX][i], word[i],
                               memory_order_release);
-    atomic_store_explicit(&log->count, at + 1, memory_order_release);
+    if (at == atomic_load_explicit(&log->count, memory_order_relaxed))
+        atomic_store_explicit(&log->count, at + 1, memory_order_release);
     atomic_store_explicit(&log->seq, seq + 2, memory_order_release);
 }
 
 static bool is_same_command(const struct kv_balancer_entry *a, const struct kv_balancer_entry *b)
 {
-    return a->store == b->store && a->id.epoch == b->id.epoch && a->id.id == b->id.id &&
-           a->why == b->why && a->outcome == b->outcome && uuid_eq(&a->node, &b->node) &&
-           a->node_count == b->node_count && a->voter_count == b->voter_count;
-}
-
-/* Adds an entry. A repetition of the newest entry only increases its count. */
-void kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry)
-{
-    struct kv_balancer_entry fresh = *entry;
-    bool is_repeat = log->last.times > 0 && is_same_command(&log->last, entry);
-    fresh.times = is_repeat ? log->last.times + 1 : 1;
-    log->last = fresh;
-    write_entry(log, atomic_load_explicit(&log->count, memory_order_relaxed) - is_repeat, &fresh);
+    return a->store == b->store && a->balancer == b->balancer && a->id.epoch == b->id.epoch &&
+           a->id.id == b->id.id && a->kind == b->kind && strcmp(a->why, b->why) == 0 &&
+           a->outcome == b->outcome && a->is_rejected == b->is_rejected &&
+           a->node_count == b->node_count && a->voter_count == b->voter_count &&
+           memcmp(a->node, b->node, sizeof a->node) == 0;
 }
 
 /* Copies the ring from any thread, and retries if a write interferes. Returns the number of
@@ -56,6 +70,35 @@ static size_t copy_entries(struct kv_balancer_log *log,
     size_t n = count < KV_BALANCER_LOG_MAX ? (size_t)count : KV_BALANCER_LOG_MAX;
     memcpy(out, word, n * sizeof *out);
     return n;
+}
+
+/* Only for the loop that writes the log. */
+static struct kv_balancer_entry own_entry_at(struct kv_balancer_log *log, uint64_t at)
+{
+    struct kv_balancer_entry entry;
+    uint64_t word[KV_BALANCER_ENTRY_WORDS];
+    for (size_t i = 0; i < KV_BALANCER_ENTRY_WORDS; i++)
+        word[i] =
+            atomic_load_explicit(&log->word[at % KV_BALANCER_LOG_MAX][i], memory_order_relaxed);
+    memcpy(&entry, word, sizeof entry);
+    return entry;
+}
+
+uint64_t kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry)
+{
+    struct kv_balancer_entry fresh = *entry;
+    uint64_t count = atomic_load_explicit(&log->count, memory_order_relaxed), at = count;
+    uint64_t age_max = entry->is_rejected ? KV_BALANCER_LOG_MAX : 1;
+    fresh.times = 1;
+    for (uint64_t age = 1; age <= age_max && age <= count && at == count; age++) {
+        struct kv_balancer_entry earlier = own_entry_at(log, count - age);
+        if (is_same_command(&earlier, entry)) {
+            at = count - age;
+            fresh.times += earlier.times;
+        }
+    }
+    write_entry(log, at, &fresh);
+    return fresh.times;
 }
 
 static int compare_newest_first(const void *a, const void *b)

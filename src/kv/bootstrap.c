@@ -3,14 +3,22 @@
  *
  * 1. A node creates a store only if no other node is known to have it, and this node never had it.
  * The store's group is written to the log before anything else.
- * 2. The bootstrap node creates all stores of a new cluster after it has joined.
+ * 2. The bootstrap node creates all stores of a new cluster after it has joined. Each node tells in
+ * a row whether it may be this node. Of several that may, the one with the lowest UUID is.
  * 3. A store that came with a later version of the program is created when every live node knows
  * it, by the node that has led the first store for a while. All members that could have created it
  * must be alive, so that two nodes do not create the same store. */
+#include "kv/bootstrap.h"
+
 #include "kv/meta_priv.h"
 
 /* Time after joining in which range descriptors can arrive. */
 #define GRACE_USEC (2 * USEC_SEC)
+/* The nodes of a new cluster do not start at the same moment. */
+#define BLOCKED_USEC (5 * USEC_SEC)
+#define ROW_KEY STR("bootstrap") /* in CLUSTER_SPACE_NODE */
+#define ROW_MAY STR("1")
+#define ROW_MAY_NOT STR("0")
 
 /* True if a route, tombstone, local replica or gossiped descriptor shows that the store was
  * created. */
@@ -29,16 +37,106 @@ static bool is_store_known(struct kv_loop *l, struct kv_store *s)
            NULL;
 }
 
+static bool is_allowed_to_found(const struct kv_loop *l)
+{
+    const struct kv_conf *c = &l->kv->conf;
+    return c->may_bootstrap || (c->may_bootstrap_now && atomic_load(c->may_bootstrap_now)) ||
+           (c->may_bootstrap_by_seeds && cluster_may_bootstrap(l->cluster_view));
+}
+
+static bool has_announced(const struct kv_loop *l, const struct uuid *node, struct str value)
+{
+    const struct cluster_row *row =
+        cluster_row_find(l->cluster_view, CLUSTER_SPACE_NODE, ROW_KEY, node);
+    return row && str_eq(row->value, value);
+}
+
+static bool has_lower_founder(const struct kv_loop *l)
+{
+    const struct cluster_member *m;
+    for (size_t i = 0; (m = cluster_member_at(l->cluster_view, i)); i++)
+        if (uuid_cmp(&m->uuid, &l->kv->conf.node) < 0 && has_announced(l, &m->uuid, ROW_MAY))
+            return true;
+    return false;
+}
+
+/* Nodes of older versions have no row, and may be founders. */
+static bool may_have_founder(const struct kv_loop *l)
+{
+    const struct cluster_member *m;
+    for (size_t i = 0; (m = cluster_member_at(l->cluster_view, i)); i++)
+        if (m->state <= CLUSTER_ST_SUSPECT && !has_announced(l, &m->uuid, ROW_MAY_NOT))
+            return true;
+    return false;
+}
+
+/* On loop 0: announces whether this node may found the stores, and logs once that no node may. */
+static void announce(struct kv_loop *l, usec_t now, bool is_new_cluster)
+{
+    struct str value = is_allowed_to_found(l) ? ROW_MAY : ROW_MAY_NOT;
+    if (!has_announced(l, &l->kv->conf.node, value))
+        must(cluster_row_put(l->cluster_view, CLUSTER_SPACE_NODE, ROW_KEY, value));
+    if (!is_new_cluster || !cluster_is_joined(l->cluster_view) || may_have_founder(l))
+        l->bootstrap.no_founder_at = 0;
+    else if (l->bootstrap.no_founder_at == 0)
+        l->bootstrap.no_founder_at = now;
+    bool is_blocked =
+        l->bootstrap.no_founder_at != 0 && now >= l->bootstrap.no_founder_at + BLOCKED_USEC;
+    /* an owner that decides about the founding knows the reason, and logs it */
+    if (is_blocked && !l->bootstrap.is_blocked && !l->kv->conf.may_bootstrap_now)
+        log_line(l->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.no_founder",
+                 KV_BOOTSTRAP_BLOCKED ": " KV_BOOTSTRAP_REMEDY);
+    l->bootstrap.is_blocked = is_blocked;
+}
+
+bool kv_bootstrap_is_blocked(const struct kv *kv)
+{
+    return kv->loop[0].bootstrap.is_blocked;
+}
+
+bool kv_bootstrap_is_done(struct kv *kv)
+{
+    for (unsigned i = 0; i < kv->store_count; i++)
+        if (kv->store[i]->conf.protocol == 0 && !is_store_known(&kv->loop[0], kv->store[i]))
+            return false;
+    return true;
+}
+
+/* The number of voters that the leader of a range of this store reports; 0 without a leader. */
+static unsigned reported_voter_count(const struct kv_loop *l, const struct kv_store *s)
+{
+    char prefix[KV_STORE_NAME_MAX + 2];
+    const struct cluster_row *row;
+    size_t at = 0;
+    unsigned count = 0;
+    snprintf(prefix, sizeof prefix, "%s/", s->name);
+    while (count == 0 && (row = cluster_row_next(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY,
+                                                 str_of(prefix), &at))) {
+        struct range_descriptor d;
+        if (range_descriptor_decode(row->value, &d) != 0 || d.role != RANGE_ROLE_LEADER)
+            continue;
+        for (unsigned i = 0; i < d.member_count; i++)
+            count += d.member[i].is_voter;
+    }
+    return count;
+}
+
+bool kv_bootstrap_is_replicated(const struct kv *kv)
+{
+    for (unsigned i = 0; i < kv->store_count; i++)
+        if (kv->store[i]->conf.voter_count != 1 &&
+            reported_voter_count(&kv->loop[0], kv->store[i]) < 3)
+            return false;
+    return true;
+}
+
 /* True if this node bootstraps the cluster, and joined it at least GRACE_USEC ago. Records when it
  * joined. */
 static bool poll_may_bootstrap(struct kv_loop *l, usec_t now)
 {
-    const struct kv_conf *c = &l->kv->conf;
     if (!l->cluster_view)
         return true;
-    if (!(c->may_bootstrap ||
-          (c->may_bootstrap_by_seeds && cluster_may_bootstrap(l->cluster_view))) ||
-        !cluster_is_joined(l->cluster_view)) {
+    if (!is_allowed_to_found(l) || has_lower_founder(l) || !cluster_is_joined(l->cluster_view)) {
         l->bootstrap.joined_at = 0;
         return false;
     }
@@ -89,6 +187,8 @@ void kv_bootstrap_stores(struct kv_loop *l)
     bool may_bootstrap = poll_may_bootstrap(l, now);
     bool is_new_cluster = !is_store_known(l, kv->store[0]);
     bool as_leader = !is_new_cluster && l->cluster_view && poll_may_add_stores(l, now);
+    if (l->index == 0 && l->cluster_view)
+        announce(l, now, is_new_cluster);
     for (unsigned i = 0; i < kv->store_count; i++) {
         struct kv_store *s = kv->store[i];
         unsigned shard = s->conf.is_one_loop ? kv_shard_of(s, 0) : i;
@@ -100,8 +200,10 @@ void kv_bootstrap_stores(struct kv_loop *l)
         if (is_store_known(l, s) || (s->conf.protocol == 0 && !as_bootstrap_node) ||
             !all_nodes_support(l, s->conf.protocol))
             continue;
-        /* Choose an epoch that places the first range on this loop. */
-        uint64_t epoch = kv_loop_hlc(l);
+        /* Choose an epoch that places the first range on this loop. Nodes that found a store in
+         * the same millisecond must not get the same one. */
+        uint64_t epoch =
+            kv_loop_hlc(l) + hash_bytes(kv->conf.node.b, sizeof kv->conf.node.b, 0) % UINT16_MAX;
         while (kv_shard(s, (struct range_id){epoch, 0}) % kv->loop_count != l->index)
             epoch++;
         s->is_created = true;

@@ -79,7 +79,8 @@ static void run_config(struct kv_replica *r, struct kv_request *req, bool is_rec
         return;
     }
     /* A newly elected leader does not know yet which of its log entries are committed. */
-    if (r->range.frozen != 0 || r->range.merge.state == RANGE_MERGE_BEGUN ||
+    if ((r->range.frozen != 0 && r->range.seal.state == RANGE_SEAL_OPEN) ||
+        r->range.merge.state == RANGE_MERGE_BEGUN ||
         (is_recover ? is_majority_live(r) : !r->is_leader_announced)) {
         kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
         return;
@@ -185,6 +186,8 @@ void kv_command_run(struct kv_replica *r, struct kv_request *req)
         kv_cut_run(r, req);
     else if (cmd->kind == KV_CMD_RESTORE)
         kv_restore_run(r, req);
+    else if (cmd->kind == KV_CMD_SEAL)
+        kv_seal_run(r, req);
     else if (r->command.request || r->command.entry)
         kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
     else if (cmd->kind == KV_CMD_CONFIG || cmd->kind == KV_CMD_RECOVER)
@@ -206,6 +209,8 @@ static bool poll_command(struct kv_replica *r, enum outcome *out)
     struct kv_request *req = r->command.request;
     if (req->command.kind == KV_CMD_CUT || req->command.kind == KV_CMD_RESTORE)
         return kv_copy_poll(r, out);
+    if (req->command.kind == KV_CMD_SEAL)
+        return kv_seal_poll(r, out);
     if (req->command.kind == KV_CMD_FREEZE)
         return kv_merge_poll_freeze(r, req, out);
     if (req->command.kind == KV_CMD_MERGE && kv_merge_has_ended(r, out))

@@ -17,6 +17,7 @@ struct kv_copying {             /* of a replica */
     /* Of the running r->command: its operation, and restore_count when it began. */
     enum kv_copy_op op;
     uint64_t restore_count_before;
+    bool is_seal_applied; /* the entry of the running r->command */
 };
 
 /* Start the command in req. They answer it at once, or keep it as r->command. */

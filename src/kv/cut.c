@@ -180,6 +180,11 @@ static void read_done(struct net_worker_job *job)
 static void read_begin(struct kv_replica *r, const struct kv_copy_command *cmd,
                        struct kv_request *req)
 {
+    const struct range_seal *seal = &r->range.seal;
+    /* The rows of a sealed range do not change, so its view needs no marker. */
+    if (seal->state == RANGE_SEAL_ON && seal->serial == cmd->id &&
+        (!r->copying.cut || r->copying.cut->id != cmd->id))
+        create_cut(r, cmd->id);
     struct kv_cut *c = r->copying.cut;
     if (!c || c->id != cmd->id || (c->is_ready && !c->view.view)) {
         kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);

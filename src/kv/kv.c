@@ -5,6 +5,7 @@
  * the loops run.
  * 2. kv_free is called after the loops have stopped. It ends all calls and closes the replicas and
  * the engine. */
+#include "kv/custom_priv.h"
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
@@ -13,9 +14,9 @@
 
 #define MEM_SEGMENT_BYTES (1u << 20) /* segment size of a log that is kept in memory */
 /* How long rows stay in memory before they are written. Most messages are delivered and
- * acknowledged within 100 ms, so their rows are deleted before they reach the disk. The cost is
- * that a restart replays this much more of the log. */
-#define STATE_HOLD_USEC USEC_SEC
+ * acknowledged within 100 ms, so their rows are deleted before they reach the disk. Those in flight
+ * at each write do reach it. The cost is that a restart replays this much more of the log. */
+#define STATE_HOLD_USEC (4 * USEC_SEC)
 
 static uint64_t name_hash(struct str name)
 {
@@ -81,7 +82,7 @@ static void init_raft_conf(struct kv *kv)
 static bool has_quorum(void *kv, unsigned loop)
 {
     const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
-    return view && cluster_ranges_have_quorum(view);
+    return view && cluster_ranges_have_quorum(view, kv_is_ready(kv));
 }
 
 static void create_clients(struct kv *kv)
@@ -262,6 +263,7 @@ int kv_start(struct kv *kv)
             if (!r->life.is_closed)
                 kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
     }
+    kv_custom_start(kv);
     return 0;
 }
 
@@ -327,6 +329,7 @@ struct kv *kv_free(struct kv *kv)
         return NULL;
     kv->is_stopping = true;
     kv_client_host_stop(kv->clients);
+    kv_custom_stop(kv);
     for (unsigned i = 0; i < kv->loop_count; i++) {
         if (kv->is_started)
             stop_serving(&kv->loop[i]);
@@ -355,6 +358,7 @@ struct kv *kv_free(struct kv *kv)
     }
     kv_client_host_free(kv->clients);
     kv_drain_deinit(kv);
+    kv_custom_free_all(kv);
     for (unsigned i = 0; i < kv->loop_count; i++) {
         kv_peer_deinit(&kv->loop[i]);
         kv_loop_deinit(&kv->loop[i]);

@@ -71,6 +71,7 @@ struct kv_conf {
      * has joined the cluster and found that the stores are missing. */
     bool may_bootstrap;
     bool may_bootstrap_by_seeds; /* cluster_may_bootstrap decides instead of may_bootstrap */
+    const _Atomic bool *may_bootstrap_now; /* the owner decides instead; may be NULL */
     struct kv_limits limits;
     /* A follower starts an election after this silence, or up to twice as long; default 1 s. */
     usec_t election_usec;
@@ -156,6 +157,9 @@ struct kv_store_conf {
     unsigned voter_count; /* wanted number of voters for each range: odd; default 3 */
     int learner_count;    /* wanted number of learners; -1: one on every other live node */
     uint64_t split_bytes; /* a range that is larger than this is split; 0: never split by size */
+    bool is_sharded;      /* by default, RangeSplitBalancer uses its own policy for this store */
+    /* While this is true, older nodes may be members, and that policy waits. May be NULL. */
+    const _Atomic bool *is_upgrading;
     /* Enables kv_safe_time_get. A proposal is then answered only when every node that may read its
      * local machines has applied it. This costs one ReadIndex to each leader 20 times a second, or
      * 3 times when idle. */
@@ -227,6 +231,7 @@ struct kv_range_status {
     uint64_t term, commit, applied;
     uint64_t bytes; /* size of the rows, approximately */
     uint64_t log_bytes;
+    uint64_t load; /* lasting operations per second (range/descriptor.h) */
     struct kv_member member[KV_MEMBER_MAX];
     unsigned member_count;
     unsigned voters_configured; /* number of voters that the rules ask for */
@@ -271,16 +276,21 @@ void kv_stats_get(const struct kv *kv, struct kv_stats *out);
 
 /* --- history of the balancers */
 
+#define KV_BALANCER_WHY_MAX 200
+
 /* A command that a balancer of this node gave, and its outcome. */
 struct kv_balancer_entry {
     uint64_t at_ms; /* when the command ended: milliseconds since 1970 */
-    const char *store, *balancer, *why;
-    struct kv_range_id id;
-    struct uuid node; /* TRANSFER: the new leader */
+    const char *store, *balancer;
+    char why[KV_BALANCER_WHY_MAX]; /* the reason for the command, or for its rejection */
+    struct kv_range_id id;         /* zero: an invalid answer that names no range */
     enum kv_command_kind kind;
     enum outcome outcome;
-    uint32_t node_count, voter_count; /* CONFIG: number of members, and how many of them vote */
-    uint64_t times;                   /* how often the same command ended the same way in a row */
+    struct uuid node[KV_MEMBER_MAX]; /* as in kv_command */
+    uint32_t node_count, voter_count;
+    bool is_rejected;  /* the command of a custom balancer was not started */
+    bool is_malformed; /* kind and node have no meaning */
+    uint64_t times;    /* how often the same command ended the same way */
 };
 #define KV_BALANCER_LOG_MAX 16
 /* Copies the last entries, newest first, and returns their number. Call it from any loop. */
@@ -295,6 +305,7 @@ enum kv_rule_outcome {
     KV_RULE_E_UNKNOWN = 1, /* no balancer has this name */
     KV_RULE_E_BAD,         /* the rules are refused; out_why contains the reason */
     KV_RULE_E_NO_CLUSTER,  /* this node has no cluster that could store rules */
+    KV_RULE_E_OLD_NODE,    /* the balancers of an older node would undo the work of this one */
 };
 #define KV_RULE_WHY_MAX 240
 
@@ -310,7 +321,7 @@ must_use int kv_rule_put(struct kv_client *c, struct str balancer, struct str ru
 /* Removes all changes: the configured rules apply again. */
 must_use int kv_rule_reset(struct kv_client *c, struct str balancer);
 
-/* The names of the balancers in the order in which they run; NULL after the last one. */
+/* The names of the built-in balancers in the order in which they run; NULL after the last one. */
 const char *kv_balancer_at(size_t i);
 /* True if an operator has disabled balancer i for this store. */
 bool kv_balancer_is_disabled(struct kv_client *c, size_t i);

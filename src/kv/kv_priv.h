@@ -58,6 +58,8 @@ struct kv {
     _Atomic usec_t snapshot_busy_until;
     struct kv_drain *drain; /* the running drain; owned by loop 0 */
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
+    struct kv_custom *custom;                 /* array of custom_count */
+    unsigned custom_count;
 };
 
 /* The tag identifies a range in messages and maps: a hash of the store's name and the range id. */

@@ -12,9 +12,16 @@
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
+#include "net/pace.h"
 
 static void on_turn_end(void *arg);
 static void on_log_written(struct net_loop *here, struct net_message *message);
+
+static void on_turn_timer(void *arg, usec_t now)
+{
+    (void)now;
+    kv_loop_wake(arg);
+}
 
 int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
 {
@@ -30,6 +37,8 @@ int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
     net_defer_init(&l->turn.end, on_turn_end, l);
+    net_defer_init(&l->turn.gathered, on_turn_end, l);
+    net_timer_init(&l->turn.timer, on_turn_timer, l);
     l->log.done = mem_new(sizeof *l->log.done);
     l->log.done->loop = l;
     return 0;
@@ -38,6 +47,8 @@ int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
 void kv_loop_deinit(struct kv_loop *l)
 {
     net_defer_del(&l->turn.end);
+    net_defer_del(&l->turn.gathered);
+    net_timer_del(l->net, &l->turn.timer);
     if (l->log.done && atomic_load_explicit(&l->log.done->is_posted, memory_order_acquire))
         l->log.done->loop = NULL; /* the stopped loop still has the message in its queue */
     else
@@ -168,7 +179,8 @@ static void on_log_written(struct net_loop *here, struct net_message *message)
         return;
     }
     list_init(&ready);
-    atomic_store_explicit(&m->is_posted, false, memory_order_release);
+    /* After a plain store, the tag could be read first: a newer one would then get no message. */
+    (void)atomic_exchange_explicit(&m->is_posted, false, memory_order_acq_rel);
     uint64_t tag = atomic_load_explicit(&m->tag, memory_order_acquire);
     while (l->log.submitted_count > 0 && l->log.submitted[l->log.submitted_head].tag <= tag) {
         struct kv_log_wait w = l->log.submitted[l->log.submitted_head];
@@ -314,6 +326,10 @@ void kv_state_done(void *arg, const struct engine_state_done *done, size_t count
 static void flush_calls(struct kv_loop *l)
 {
     kv_client_host_send(l->kv->clients, l->index);
+    /* The batches of a tick come from all loops of the cluster, and should share one entry. */
+    if (!list_empty(&l->turn.proposing) && !list_empty(&l->peers) &&
+        net_pace_defer_gathering(l->net, &l->turn.gathered))
+        return;
     for (struct list *x; (x = list_pop_front(&l->turn.proposing));)
         kv_propose_flush(container_of(x, struct kv_replica, proposals.link));
 }

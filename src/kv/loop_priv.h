@@ -9,6 +9,7 @@
 #include "cluster/cluster.h"
 #include "cluster/link.h"
 #include "kv/balance_priv.h"
+#include "kv/founding_priv.h"
 #include "kv/kv_priv.h"
 #include "kv_client/host.h"
 #include "net/loop.h"
@@ -75,13 +76,16 @@ struct kv_loop {
     struct list state_jobs; /* kv_state_job: submitted, `done` not yet called */
     struct kv_log_writes log;
     struct kv_balancing balance;
+    struct kv_founding_state founding;
 
     struct { /* work for the end of the turn */
         struct net_defer end;
-        struct list proposing; /* replicas with commands or reads to propose */
-        struct list written;   /* homes with rows to write */
-        struct list scans;     /* homes with queries that need rows */
-        struct list closed;    /* replicas to free */
+        struct net_defer gathered; /* the same work, when proposals have waited (net/pace.h) */
+        struct net_timer timer;    /* the same work, when a frame has waited (peer.c) */
+        struct list proposing;     /* replicas with commands or reads to propose */
+        struct list written;       /* homes with rows to write */
+        struct list scans;         /* homes with queries that need rows */
+        struct list closed;        /* replicas to free */
     } turn;
     struct { /* kv_replica_step */
         bool is_running;
@@ -97,6 +101,8 @@ struct kv_loop {
     } replies;
     struct { /* bootstrap.c */
         usec_t joined_at, leads_at;
+        usec_t no_founder_at; /* since then no live node has the stores or may found them */
+        bool is_blocked;
     } bootstrap;
     struct { /* upkeep.c */
         struct net_timer timer;
@@ -133,7 +139,7 @@ struct kv_home {
         _Atomic bool is_read; /* kv_safe_time_get was called since the last tick */
         usec_t read_at;       /* when the tick noticed the call */
     } safe_time;
-    struct kv_balance_check balance;
+    struct kv_store_balancing balance;
     unsigned
         right_half_count; /* is_one_loop: applied splits whose right replica is not created yet */
     struct map tombstone; /* range tag -> largest replica id that was destroyed here */

@@ -19,6 +19,7 @@
 #define SAMPLE_MAX 64   /* number of sampled keys: the middle is accurate to 1/32 of the bytes */
 #define STRIDE_BYTES 64 /* initial distance between samples */
 #define SLACK_BYTES (1u << 20)    /* bytes written to a small range before it is measured again */
+#define CHANGE_PARTS 64           /* one of them counts even if rows are deleted as fast as added */
 #define PAUSE_USEC (5 * USEC_SEC) /* shortest time between two measurements of a range */
 #define REPEAT_USEC (600 * USEC_SEC) /* after this time, any write causes a measurement */
 
@@ -217,19 +218,28 @@ static void measure_done(struct net_worker_job *job)
         measure_free(m); /* the worker queue is full: try again later */
 }
 
+/* Estimates how much the writes since the last measurement have changed the size. Queues delete as
+ * many rows as they add, which changes little. These rows may differ in size, so a part counts. */
+static uint64_t changed_bytes(const struct kv_size *size)
+{
+    uint64_t rows = size->added_rows + size->deleted_rows;
+    uint64_t pairs = size->added_rows < size->deleted_rows ? size->added_rows : size->deleted_rows;
+    uint64_t parts = rows > 0 ? CHANGE_PARTS - 2 * pairs * CHANGE_PARTS / rows : CHANGE_PARTS;
+    return size->written_bytes * (parts > 0 ? parts : 1) / CHANGE_PARTS;
+}
+
 /* True if the size is unknown, or if the writes since the last measurement may have changed it
  * noticeably or made the range large enough for a split. */
-static bool is_due(const struct kv_replica *r, usec_t now)
+bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now)
 {
-    uint64_t split = r->home->store->conf.split_bytes;
-    if (!r->size.is_known)
+    if (!size->is_known)
         return true;
-    if (now < r->size.at + PAUSE_USEC || r->size.written_bytes == 0)
+    if (now < size->at + PAUSE_USEC || size->written_bytes == 0)
         return false;
-    if (now >= r->size.at + REPEAT_USEC || r->size.written_bytes > SLACK_BYTES + r->size.bytes / 4)
+    uint64_t changed = changed_bytes(size);
+    if (now >= size->at + REPEAT_USEC || changed > SLACK_BYTES + size->bytes / 4)
         return true;
-    return split > 0 && r->size.bytes + r->size.written_bytes > split &&
-           r->size.written_bytes > split / 8;
+    return split_bytes > 0 && size->bytes + changed > split_bytes && changed > split_bytes / 8;
 }
 
 /* Starts measuring a leader's rows in the background. A loop measures one range at a time. */
@@ -238,7 +248,8 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     struct kv_loop *l = r->loop;
     const struct range_bounds *b = &r->range.bounds;
     if (l->upkeep.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
-        !kv_replica_is_leader(r) || !is_due(r, now))
+        !kv_replica_is_leader(r) ||
+        !kv_measure_is_due(&r->size, r->home->store->conf.split_bytes, now))
         return;
     struct measure *m = mem_new(sizeof *m);
     m->replica = r;
@@ -247,15 +258,8 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     m->spans = kv_spans_all(&r->spaces, b);
     r->life.ref_count++;
     r->size.at = now;
-    r->size.written_bytes = 0;
+    r->size.written_bytes = r->size.added_rows = r->size.deleted_rows = 0;
     l->upkeep.is_measuring = true;
     if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)
         measure_free(m);
-}
-
-/* Caps the size of a range without a split key, so that the balancer does not try to split it. */
-uint64_t kv_measure_bytes(const struct kv_replica *r)
-{
-    uint64_t split = r->home->store->conf.split_bytes;
-    return split > 0 && !r->size.has_middle && r->size.bytes > split ? split : r->size.bytes;
 }

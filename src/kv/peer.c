@@ -10,6 +10,7 @@
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
+#include "net/pace.h"
 
 #define FRAME_BYTES (1u << 20) /* a larger frame is sent before the turn ends */
 
@@ -70,6 +71,7 @@ void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
         return;
     struct kv_peer *p = kv_peer_ensure(l, node, shard);
     p->used_at = kv_loop_now(l);
+    p->send_at = 0;
     size_t at;
     if (p->frame.n == 0) {
         at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_FROM, l->index);
@@ -85,6 +87,21 @@ void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
     kv_loop_wake(l);
 }
 
+/* While the loop has ticks, the next tick probably brings an append, which then shares the write and
+ * the wake-up of the follower. */
+void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
+                         const struct raft_message *m)
+{
+    struct kv_loop *l = r->loop;
+    uint32_t shard = kv_shard(r->home->store, r->range_id);
+    struct kv_peer *p =
+        l->link && net_pace_has_ticks(l->net) ? kv_peer_ensure(l, node, shard) : NULL;
+    usec_t send_at = p && p->frame.n > 0 ? p->send_at : kv_loop_now(l) + NET_PACE_TICK_USEC;
+    kv_peer_send(l, node, shard, KV_WIRE_FRAME_RAFT, r->tag, m, STR(""));
+    if (p)
+        p->send_at = send_at;
+}
+
 void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p)
 {
     size_t at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_NODE_HEARTBEAT, l->incarnation);
@@ -97,6 +114,10 @@ void kv_peer_flush(struct kv_loop *l)
     list_each_item (p, &l->peers, struct kv_peer, link) {
         if (p->frame.n == 0)
             continue;
+        if (kv_loop_now(l) < p->send_at) {
+            net_timer_set_by(l->net, &l->turn.timer, p->send_at);
+            continue;
+        }
         kv_node_heartbeat_piggyback(l, p);
         send_frame(l, p);
     }
@@ -194,7 +215,7 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
         return;
     struct kv_home *h = &s->home[l->index];
     struct kv_replica *r = kv_replica_find(l, tag);
-    if (kv_meta_has_tombstone(h, tag, e.replica) ||
+    if (!kv_founding_accepts(h, e.id.epoch) || kv_meta_has_tombstone(h, tag, e.replica) ||
         (!is_from_leader && (r || kv_damaged_has(h, tag))) || kv_damaged_destroy(h, tag))
         return;
     /* The leader has given this node a new replica id, so the old replica is obsolete. Close it

@@ -12,6 +12,7 @@ struct kv_peer { /* one loop of another node */
     struct uuid node;
     uint32_t loop; /* index of the loop on that node */
     struct buf frame;
+    usec_t send_at;           /* the frame may wait until then for further pieces */
     usec_t used_at;           /* when it was last sent something about a range */
     struct {                  /* node_heartbeat.c */
         uint64_t incarnation; /* identifies the start of the peer's loop; 0: unknown */
@@ -23,6 +24,9 @@ struct kv_peer { /* one loop of another node */
 void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
                   enum kv_wire_frame kind, uint64_t tag, const struct raft_message *m,
                   struct str body);
+/* For a COMMIT message that no caller waits for. */
+void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
+                         const struct raft_message *m);
 /* The peer loop that serves a shard; created if it is new. */
 struct kv_peer *kv_peer_ensure(struct kv_loop *l, const struct uuid *node, uint32_t shard);
 struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_t loop);

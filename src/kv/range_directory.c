@@ -87,8 +87,12 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
         .commit = st.commit,
         .applied = r->applied.index,
         .log_bytes = r->log.bytes,
-        .bytes = kv_measure_bytes(r),
-        .rate = r->rate.per_sec,
+        .bytes = r->size.bytes,
+        .rate = r->meter.command_rate,
+        .load = r->meter.load,
+        .has_middle = r->size.is_known && r->size.has_middle,
+        .can_share_load = r->meter.can_share,
+        .is_load_indivisible = r->meter.is_indivisible,
         .fanout = r->size.fanout,
         .has_hotspot = r->size.is_known && r->size.hotspot.n > 0,
         .is_ready = r->is_ready,
@@ -113,6 +117,7 @@ static uint64_t hash_key_fields(const struct range_descriptor *d)
 {
     uint64_t h = hash_u64(d->role * 2 + d->is_ready) + hash_u64(range_version_pack(d->version) + 3);
     h ^= hash_bytes(d->leader.b, sizeof d->leader.b, 7) + d->term;
+    h += d->role == RANGE_ROLE_LEADER ? hash_u64(d->load * 2 + d->is_load_indivisible) : 0;
     for (unsigned i = 0; i < d->member_count; i++)
         h = hash_u64(
             h ^ (d->member[i].replica * 4 + d->member[i].is_current * 2ul + d->member[i].is_voter));
@@ -162,8 +167,8 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
                                       buf_str(&row));
         r->reason = is_put ? NULL : "its descriptor is too large for the cluster's shared table";
     }
-    r->announced.is_quiet =
-        r->raft.is_quiet && r->announced.applied == r->applied.index && r->announced.lag == 0;
+    r->announced.is_quiet = r->raft.is_quiet && r->announced.applied == r->applied.index &&
+                            r->announced.lag == 0 && r->meter.load == 0;
     buf_deinit(&row);
 }
 
@@ -213,7 +218,7 @@ static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row
     return s ? &s->home[l->index] : NULL;
 }
 
-/* Updates the route of this loop's client from a gossiped descriptor. */
+/* Updates the route of this loop's client, and the load of a follower, from a descriptor. */
 static void update_route(struct kv_loop *l, const struct cluster_row *row)
 {
     struct range_descriptor d;
@@ -222,11 +227,16 @@ static void update_route(struct kv_loop *l, const struct cluster_row *row)
     if (!h || range_descriptor_decode(row->value, &d) != 0 || d.version.boundary == 0 ||
         !range_id_eq(d.id, id))
         return;
+    struct kv_replica *r = kv_replica_find(l, kv_tag(h->store, id));
+    if (r && d.role == RANGE_ROLE_LEADER)
+        kv_meter_follow(r, &d);
     kv_client_update_route(h->client, &(struct kv_route_update){.id = d.id,
                                                                 .version = d.version,
                                                                 .bounds = d.bounds,
                                                                 .leader = d.leader,
                                                                 .term = d.term});
+    if (d.role == RANGE_ROLE_LEADER)
+        kv_client_update_replicas(h->client, &d);
 }
 
 /* Keeps the routes up to date with gossiped descriptors and dead nodes. */
@@ -238,7 +248,7 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     l->balance.change_count++;
     /* writes of the nodes that cannot reach a leader wait for its transfer */
     if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
-        net_timer_set(l->net, &l->balance.timer, kv_loop_now(l));
+        kv_balance_check_at(l, kv_loop_now(l));
     if (!is_relevant)
         return; /* a changed rule or administrative state: the balancers check again */
     if (ev->kind == CLUSTER_EV_ROW)

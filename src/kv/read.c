@@ -2,10 +2,13 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A linear read is served at an index that was committed after the read was requested. Its rows
- * come from a view that contains this index.
+ * come from a view that contains this index. A follower or learner gets the index from the leader.
  * 2. The loop thread never reads rows.
  * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large. */
 #include "kv/replica_priv.h"
+
+/* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
+#define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
 
 /* A query that cannot be answered at once. */
 struct pending_read {
@@ -14,6 +17,7 @@ struct pending_read {
     /* Number of its ReadIndex request. */
     uint64_t ctx;
     uint64_t index;        /* the answer, which must be applied first; 0: unknown */
+    usec_t give_up_at;     /* 0: it began at the leader */
     struct kv_spans spans; /* rows to read, and the rest of the limits */
     uint32_t row_max, byte_max;
     bool has_rows;
@@ -101,6 +105,36 @@ static void run_query(struct kv_replica *r, struct kv_request *req)
         kv_request_done(r->loop->net, req, result == 0 ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
+/* Ends the reads of a follower that have waited too long. The oldest come first in the lists. */
+static void on_follower_timer(void *arg, usec_t now)
+{
+    struct kv_replica *r = arg;
+    struct list *lists[] = {&r->reads.waiting, &r->reads.new};
+    for (size_t i = 0; i < countof(lists); i++)
+        list_each_item (p, lists[i], struct pending_read, link) {
+            if (p->give_up_at > now) {
+                net_timer_set(r->loop->net, &r->reads.timer, p->give_up_at);
+                return;
+            }
+            if (p->give_up_at != 0)
+                kv_replica_answer(r, pending_free(p), OUTCOME_E_NO_LEADER);
+        }
+}
+
+/* A follower or learner asks its leader for the read index. */
+static void start_at_follower(struct kv_replica *r, struct kv_request *req)
+{
+    if (req->read != KV_READ_REPLICA || raft_status_get(&r->raft).leader == 0) {
+        kv_replica_answer(r, req, OUTCOME_E_NO_LEADER);
+        return;
+    }
+    usec_t give_up_at = usec_add(kv_loop_input_now(r->loop), FOLLOWER_WAIT_USEC);
+    pending_new(req, &r->reads.new)->give_up_at = give_up_at;
+    if (!net_timer_is_set(&r->reads.timer))
+        net_timer_set(r->loop->net, &r->reads.timer, give_up_at);
+    kv_propose_soon(r);
+}
+
 /* Runs a stale read at once, and also a linearizable read if the leader has its lease and has
  * applied all committed entries. Other reads wait for a ReadIndex. */
 void kv_read_start(struct kv_replica *r, struct kv_request *req)
@@ -110,7 +144,7 @@ void kv_read_start(struct kv_replica *r, struct kv_request *req)
     else if (req->read == KV_READ_STALE)
         run_query(r, req);
     else if (!kv_replica_is_leader(r))
-        kv_replica_answer(r, req, OUTCOME_E_NO_LEADER);
+        start_at_follower(r, req);
     else if (raft_has_lease(&r->raft, kv_loop_input_now(r->loop)) &&
              r->applied.index >= raft_status_get(&r->raft).commit)
         run_query(r, req);
@@ -167,12 +201,21 @@ void kv_read_on_applied(struct kv_replica *r)
             run_query(r, pending_free(p));
 }
 
-void kv_read_fail(struct kv_replica *r, enum outcome status)
+void kv_read_init(struct kv_replica *r)
 {
+    list_init(&r->reads.new);
+    list_init(&r->reads.waiting);
+    net_timer_init(&r->reads.timer, on_follower_timer, r);
+}
+
+void kv_read_deinit(struct kv_replica *r)
+{
+    net_timer_del(r->loop->net, &r->reads.timer);
     struct list *lists[] = {&r->reads.waiting, &r->reads.new};
     for (size_t i = 0; i < countof(lists); i++)
         for (struct list *x; (x = list_pop_front(lists[i]));)
-            kv_replica_answer(r, pending_free(container_of(x, struct pending_read, link)), status);
+            kv_replica_answer(r, pending_free(container_of(x, struct pending_read, link)),
+                              OUTCOME_E_NO_RANGE);
 }
 
 /* --- rows */

@@ -92,7 +92,10 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
             to = raft_config_find(r->applied.config, m->to);
         /* Not a member: answer the sender of the message. */
         const struct uuid *node = to ? &to->store : r->loop->step.from;
-        if (node)
+        /* With read leases, answers to writes wait until the followers have applied them. */
+        if (node && m->type == RAFT_MSG_COMMIT && !r->home->store->conf.has_safe_time)
+            kv_peer_send_commit(r, node, m);
+        else if (node)
             kv_peer_send(r->loop, node, shard, KV_WIRE_FRAME_RAFT, r->tag, m, STR(""));
         if (m->type == RAFT_MSG_READ_REPLY && !m->is_refused)
             kv_lease_grant(r, m->to);
@@ -413,9 +416,8 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
 {
     struct kv_replica *r = mem_new(sizeof *r);
     struct kv_loop *l = home->loop;
-    struct list *heads[] = {&r->reads.waiting, &r->reads.new, &r->snapshot.senders,
-                            &r->applied.link,  &r->link,      &r->log.persisted_link,
-                            &r->life.link};
+    struct list *heads[] = {&r->snapshot.senders, &r->applied.link, &r->link,
+                            &r->log.persisted_link, &r->life.link};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
     r->home = home;
@@ -436,6 +438,7 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
         r->machine = init->machine ? init->machine
                                    : home->store->conf.ops->new (home->store->conf.machine_conf);
     }
+    kv_read_init(r);
     kv_lease_init(r);
     net_timer_init(&r->timer, on_raft_timer, r);
     kv_propose_init(r);
@@ -553,7 +556,7 @@ static void replica_end(struct kv_replica *r)
     kv_apply_fail_proposals(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
     kv_cut_close(r);
     kv_lease_deinit(r);
-    kv_read_fail(r, OUTCOME_E_NO_RANGE);
+    kv_read_deinit(r);
     kv_command_finish_if_done(r);
     kv_snapshot_sender_stop(r);
     kv_snapshot_receiver_stop(r);
@@ -587,6 +590,7 @@ void kv_replica_reap(struct kv_replica *r)
     raft_deinit(&r->raft);
     kv_apply_drop_deferred(r);
     mem_free(r->applied.config);
+    kv_meter_deinit(&r->meter);
     buf_deinit(&r->size.middle);
     buf_deinit(&r->size.hotspot);
     kv_sequence_reset(r);

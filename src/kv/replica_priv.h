@@ -6,6 +6,7 @@
 #include "kv/lease_priv.h"
 #include "kv/loop_priv.h"
 #include "kv/merge_priv.h"
+#include "kv/meter_priv.h"
 #include "kv/span_priv.h"
 #include "kv/status_priv.h"
 #include "kv/time_priv.h"
@@ -74,18 +75,20 @@ struct kv_running_command {
     uint64_t serial;        /* FREEZE: the merge */
     struct kv_entry *entry; /* its log entry, until that is applied, refused or lost */
     struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
+    usec_t balance_at; /* after a failure, the balancers give no command before this time */
 };
 
 /* Size of the rows (measure.c). */
 struct kv_size {
     bool is_known;
-    usec_t at;              /* time of the last measurement */
-    uint64_t bytes;         /* result of that measurement */
-    uint64_t written_bytes; /* since then */
-    struct buf middle;      /* key in the middle of the rows' bytes */
-    bool has_middle;        /* the machine can be split there */
-    struct buf hotspot;     /* split key beside the busiest key; empty: none */
-    uint64_t fanout;        /* receivers of the busiest key */
+    usec_t at;                         /* time of the last measurement */
+    uint64_t bytes;                    /* result of that measurement */
+    uint64_t written_bytes;            /* since then */
+    uint64_t added_rows, deleted_rows; /* the same */
+    struct buf middle;                 /* key in the middle of the rows' bytes */
+    bool has_middle;                   /* the machine can be split there */
+    struct buf hotspot;                /* split key beside the busiest key; empty: none */
+    uint64_t fanout;                   /* receivers of the busiest key */
 };
 
 enum kv_leaderless {
@@ -136,10 +139,11 @@ struct kv_replica {
         struct list persisted_link; /* used by on_log_written */
         uint64_t bytes;             /* appended since the last compaction */
     } log;
-    struct {                 /* read.c: linear reads */
-        struct list new;     /* of this turn */
-        struct list waiting; /* for raft, or until the index is applied */
-        uint64_t ctx;        /* number of the last READ */
+    struct {                    /* read.c: linear reads */
+        struct list new;        /* of this turn */
+        struct list waiting;    /* for raft, or until the index is applied */
+        uint64_t ctx;           /* number of the last READ */
+        struct net_timer timer; /* ends the reads that wait too long at a follower */
     } reads;
     struct {
         uint64_t index; /* of the last snapshot that was installed */
@@ -151,10 +155,6 @@ struct kv_replica {
         struct kv_peer **peer;
         size_t count;
     } watched;
-    struct { /* applied commands */
-        uint64_t count, count_before;
-        uint32_t per_sec;
-    } rate;
     struct {
         usec_t since; /* no living node is known as leader; 0: there is one */
         enum kv_leaderless reported;
@@ -169,6 +169,7 @@ struct kv_replica {
     struct kv_merging merge;
     struct kv_copying copying;
     struct kv_size size;
+    struct kv_meter meter;
     struct kv_announced announced;
 };
 
@@ -226,11 +227,12 @@ void kv_apply_resume(struct kv_replica *r); /* after a pause: applies the deferr
 void kv_apply_drop_deferred(struct kv_replica *r);
 
 /* read.c */
+void kv_read_init(struct kv_replica *r);
 void kv_read_start(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
 void kv_read_request_index(struct kv_replica *r); /* asks the quorum for all new reads */
 void kv_read_on_index(struct kv_replica *r, const struct raft_out *out);
 void kv_read_on_applied(struct kv_replica *r);
-void kv_read_fail(struct kv_replica *r, enum outcome status);
+void kv_read_deinit(struct kv_replica *r);   /* fails the reads that wait */
 void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
 
 /* load.c */
@@ -243,9 +245,8 @@ void kv_load_begin(struct kv_replica *r, void (*fn)(struct kv_replica *r));
 void kv_load_finish(struct kv_replica *r, void (*fn)(struct kv_replica *r));
 
 /* measure.c */
+bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now);
 void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */
-/* Size for the descriptor. A range that cannot be split never reports more than the split limit. */
-uint64_t kv_measure_bytes(const struct kv_replica *r);
 
 /* command.c */
 void kv_command_run(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */

@@ -61,6 +61,8 @@ static enum outcome check_command(const struct kv_replica *r, const struct kv_co
     bool is_this_restore = r->range.frozen == cmd->id;
     if (!range_serial_is_restore(cmd->id))
         return OUTCOME_E_INVALID;
+    if (r->range.seal.state != RANGE_SEAL_OPEN)
+        return OUTCOME_E_CONFLICT;
     if (cmd->op == KV_COPY_BEGIN && r->range.frozen != 0 &&
         !range_serial_is_restore(r->range.frozen))
         return OUTCOME_E_CONFLICT; /* a merge */

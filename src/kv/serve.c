@@ -125,7 +125,9 @@ static struct kv_request *remote_request_new(struct cluster_request *rq,
     list_init(&req->link);
     if (w->kind == KV_WIRE_QUERY) {
         req->tag = w->query.tag;
-        req->read = w->query.is_stale ? KV_READ_STALE : KV_READ_LINEAR;
+        req->read = w->query.is_stale         ? KV_READ_STALE
+                    : w->query.is_for_replica ? KV_READ_REPLICA
+                                              : KV_READ_LINEAR;
         req->size = w->query.size;
         buf_put_str(&req->key, w->query.key);
         buf_put_str(&req->query, w->query.request);

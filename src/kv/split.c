@@ -31,15 +31,28 @@ static bool can_split(const struct kv_replica *r, struct str key)
            r->range.merge.state == RANGE_MERGE_NONE;
 }
 
-/* Proposes the split. The new range's id includes the range's tag, because two ranges may be split
- * at the same time. */
+/* Chooses the id of the right half, which decides about its loop. The id includes the range's tag,
+ * because two ranges may be split at the same time. */
+static struct range_id new_range_id(struct kv_replica *r, struct str key)
+{
+    const struct kv_store *s = r->home->store;
+    unsigned loop_count = r->loop->kv->loop_count;
+    struct range_id id = {r->range_id.epoch, kv_command_new_serial(r)};
+    if (s->conf.is_one_loop || !str_eq(key, buf_str(&r->meter.split_key)))
+        return id;
+    /* The left half uses the next loops for its own parts. */
+    while (kv_shard(s, id) % loop_count != (r->loop->index + r->meter.left_part_count) % loop_count)
+        id.id += 2;
+    return id;
+}
+
 static void propose_split(struct kv_replica *r, struct str key)
 {
     struct buf payload = {0};
     struct range_command c = {.version = r->range.version,
                               .hlc = kv_replica_hlc(r),
                               .key = key,
-                              .new_id = {r->range_id.epoch, kv_command_new_serial(r)}};
+                              .new_id = new_range_id(r, key)};
     range_command_split(&payload, &c);
     kv_propose_command(r, buf_str(&payload));
     buf_deinit(&payload);
@@ -135,6 +148,7 @@ struct right_half { /* The future right half. It waits for the sync and is then 
     struct range range;
     struct raft_config *config;
     bool is_leader;
+    uint64_t load;
 };
 
 /* On the node that led the old range, the new range starts an election at once. */
@@ -172,6 +186,7 @@ static void on_right_half(struct net_loop *here, struct net_message *message)
         struct kv_replica *r = kv_meta_create_right(half->home, &half->init);
         r->life.should_campaign = half->is_leader;
         r->life.split_at = kv_loop_now(r->loop);
+        kv_meter_set(&r->meter, half->load);
         if (half->init.machine)
             kv_load_finish(r, on_right_loaded);
         else
@@ -245,6 +260,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     half->range.bounds = range_bounds_dup(&right->bounds);
     half->config = raft_config_dup(r->applied.config);
     half->is_leader = r->is_leader_announced;
+    half->load = kv_meter_split(&r->meter, right->bounds.start);
     half->init = (struct kv_replica_init){.group = group,
                                           .id = r->id,
                                           .range_id = right->id,

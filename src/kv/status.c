@@ -150,6 +150,7 @@ static void item_set_descriptor(const struct kv_loop *l, struct item *item,
         .applied = d->applied,
         .bytes = d->bytes,
         .log_bytes = d->log_bytes,
+        .load = d->load,
         .member_count = d->member_count,
         .voters_configured = item->voters_configured,
     };
@@ -208,6 +209,8 @@ static void add_local(struct report *report, struct kv_loop *l)
             buf_printf(&item->reason, "%s", r->reason);
         else
             set_health_reason(l, item);
+        if (item->reason.n == 0 && r->range.seal.state != RANGE_SEAL_OPEN)
+            buf_printf(&item->reason, "it is sealed while its founding is being removed");
         if (item->reason.n == 0 && range_serial_is_restore(r->range.frozen))
             buf_printf(&item->reason, "a restore has not ended");
     }

@@ -175,14 +175,14 @@ static void on_upkeep(void *arg, usec_t now)
 {
     struct kv_loop *l = arg;
     kv_bootstrap_stores(l);
+    kv_founding_upkeep(l);
     for (unsigned i = 0; i < l->kv->store_count; i++)
         sync_rows(&l->kv->store[i]->home[l->index], now);
     unsigned lines = LINES_MAX;
     list_each_item (r, &l->replicas, struct kv_replica, link) {
         if (!r->life.is_closed)
             log_leader_change(r, now, &lines);
-        r->rate.per_sec = (uint32_t)(r->rate.count - r->rate.count_before);
-        r->rate.count_before = r->rate.count;
+        kv_meter_tick(r, now);
         kv_measure_if_due(r, now);
         kv_merge_continue(r);
         kv_merge_close_orphan(r);

@@ -88,12 +88,18 @@ bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t gra
  * loop turn. */
 struct str kv_client_find_boundary(const struct kv_client *c, struct str from, struct str to);
 
+/* The epoch of the ranges that get the calls. 0: the oldest one that exists. */
+uint64_t kv_client_epoch_get(const struct kv_client *c);
+
 /* --- queries */
 
 enum kv_read {
     KV_READ_LINEAR, /* sees every proposal that was answered before; asks the leader */
     /* Sees whatever the replica has applied; prefers a local replica that is ready. */
     KV_READ_STALE,
+    /* Sees the same as KV_READ_LINEAR, but any replica does the work: the local one, otherwise a
+     * random one. The leader answers if that replica is behind or gone. */
+    KV_READ_REPLICA,
 };
 
 /* A reply of at most this size never waits for memory. */
@@ -146,6 +152,7 @@ enum kv_command_kind {
     KV_CMD_THAW,
     KV_CMD_CUT, /* CUT and RESTORE: backups and restores, see copy.h */
     KV_CMD_RESTORE,
+    KV_CMD_SEAL, /* internal: removes a second founding */
 };
 
 struct kv_command {

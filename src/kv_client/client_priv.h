@@ -115,6 +115,11 @@ bool kv_client_batch_is_held(const struct kv_client_batch *b);
 
 /* --- routes (router.c) */
 
+struct kv_client_replica {
+    struct uuid node;
+    usec_t avoid_until;
+};
+
 struct kv_client_route {
     struct kv_route info;
     usec_t back_off_until; /* the leader was unreachable: do not use it until then */
@@ -126,6 +131,12 @@ struct kv_client_route {
     struct kv_sequence sequence; /* for the next batch */
     /* Batches with this order or an earlier one may hold keys that another range owned; 0: none. */
     uint64_t moved_order;
+    struct {                              /* replicas.c */
+        struct kv_client_replica *remote; /* members on other nodes that keep up with the leader */
+        unsigned count;
+        uint64_t term; /* of that leader */
+        usec_t avoid_local_until;
+    } replicas;
 };
 
 struct kv_client_route *kv_client_route_find(const struct kv_client *c, struct str key);
@@ -149,6 +160,14 @@ bool kv_client_route_is_local_term(const struct kv_client *c, struct str key, ui
 bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_route *r);
 void kv_client_routes_free(struct kv_client *c);
 
+/* --- replicas (replicas.c) */
+
+/* The node for a query of KV_READ_REPLICA. It may be the leader, or zero if none is known. */
+struct uuid kv_client_replica_choose(struct kv_client *c, const struct kv_client_route *r);
+/* The replica on this node has failed a query, or the node is down. */
+void kv_client_replica_avoid(struct kv_client *c, struct kv_client_route *r,
+                             const struct uuid *node);
+
 /* --- one client */
 
 struct kv_client {
@@ -160,6 +179,7 @@ struct kv_client {
         size_t count, cap;
         struct kv_client_route **chain; /* the valid ones by start key, without overlaps */
         size_t chain_count, chain_cap;
+        uint64_t epoch; /* of the routes in `chain`; 0: the oldest */
     } routes;
 
     struct list open_link;            /* of loop.open */

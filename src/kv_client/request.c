@@ -3,8 +3,11 @@
  *
  * 1. Every call has exactly one callback, on the loop that made the call, as in client.c.
  * 2. A query may always be repeated. A command is repeated only if the answer says that it was not
- * executed. */
+ * executed.
+ * 3. A query of KV_READ_REPLICA has one attempt at a replica other than the leader. */
 #include "kv_client/client_priv.h"
+
+#define REPLICA_ATTEMPT_USEC USEC_SEC /* then the node of the replica probably hangs */
 
 struct call {
     struct kv_request sent; /* sent to the replica; its link is also for client.requests.waiting */
@@ -19,6 +22,7 @@ struct call {
     struct uuid peer; /* the node it was sent to; zero: the call waits */
     uint64_t term;    /* of the route at that time */
     bool is_bulk;
+    bool is_at_replica; /* KV_READ_REPLICA, and the peer is not the leader */
 };
 
 static void on_answer(struct kv_request *sent, struct net_loop *here);
@@ -108,25 +112,45 @@ static void send_remote(struct kv_client *c, struct call *call)
         sent->command.tag = sent->tag;
         kv_client_wire_command_encode(&sent->command, out);
     } else {
-        struct kv_wire_query q = {
-            c->store->hash,        sent->tag, sent->read == KV_READ_STALE, buf_str(&sent->key),
-            buf_str(&sent->query), sent->size};
+        struct kv_wire_query q = {.store = c->store->hash,
+                                  .tag = sent->tag,
+                                  .is_stale = sent->read == KV_READ_STALE,
+                                  .is_for_replica = sent->read == KV_READ_REPLICA,
+                                  .key = buf_str(&sent->key),
+                                  .request = buf_str(&sent->query),
+                                  .size = sent->size};
         kv_client_wire_query_encode(&q, out);
     }
+    usec_t timeout = kv_client_attempt_timeout(c, call->deadline, call->grace);
     struct cluster_call link_call = {
         .peer = call->peer,
         .service = CLUSTER_SERVICE_KV,
         .priority = call->is_bulk ? CLUSTER_PRIORITY_BULK : CLUSTER_PRIORITY_CONTROL,
         .shard = call->shard,
-        .timeout = kv_client_attempt_timeout(c, call->deadline, call->grace),
+        .timeout = call->is_at_replica ? usec_min(timeout, REPLICA_ATTEMPT_USEC) : timeout,
         .payload = buf_str(out),
     };
     if (cluster_link_call(c->loop->conf.link, &link_call, on_remote_reply, call, NULL) != 0)
         kv_request_done(c->loop->conf.net, sent, OUTCOME_E_NO_RANGE);
 }
 
-/* Sends a query or command to the range's leader. A local replica serves stale reads and RECOVER.
- * Without a route or leader, the call waits. */
+/* Returns the node that gets the call; zero: none yet. That is the leader, except for stale reads,
+ * RECOVER and KV_READ_REPLICA. */
+static struct uuid choose_peer(struct call *call, const struct kv_client_route *r)
+{
+    struct kv_client *c = call->client;
+    const struct kv_request *sent = &call->sent;
+    if (r->info.is_local && (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
+                                              : sent->read == KV_READ_STALE && r->info.is_ready))
+        return c->store->host->conf.node;
+    if (sent->read != KV_READ_REPLICA)
+        return kv_client_route_leader(c, r);
+    struct uuid replica = kv_client_replica_choose(c, r);
+    call->is_at_replica = !uuid_eq(&replica, &r->info.leader);
+    return call->is_at_replica ? replica : kv_client_route_leader(c, r);
+}
+
+/* Sends a query or command. Without a route or a node for it, the call waits. */
 static void send_call(struct call *call)
 {
     struct kv_client *c = call->client;
@@ -135,18 +159,14 @@ static void send_call(struct call *call)
     const struct kv_client_route *r = sent->is_command
                                           ? kv_client_route_of_id(c, call->range)
                                           : kv_client_route_find(c, buf_str(&sent->key));
-    bool is_local = r && r->info.is_local &&
-                    (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
-                                      : sent->read == KV_READ_STALE && r->info.is_ready);
-    struct uuid leader = r ? kv_client_route_leader(c, r) : (struct uuid){{0}};
-    if (!r || (!is_local && uuid_is_zero(&leader)) || kv_client_is_stopping(c)) {
+    call->peer = r ? choose_peer(call, r) : (struct uuid){{0}};
+    if (!r || uuid_is_zero(&call->peer) || kv_client_is_stopping(c)) {
         queue_for_retry(call);
         return;
     }
     sent->tag = r->info.tag;
     sent->reply.n = sent->range_end.n = sent->answer.refused_bytes = 0;
     call->shard = r->shard;
-    call->peer = is_local ? h->conf.node : r->info.leader;
     call->term = r->info.term;
     if (!uuid_eq(&call->peer, &h->conf.node)) {
         send_remote(c, call);
@@ -184,8 +204,9 @@ void kv_client_query(struct kv_client *c, const struct kv_query *q, kv_reply_cb 
 void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_client_route *r)
 {
     list_each_item (call, &c->requests.in_flight, struct call, in_flight_link) {
-        if (!call->cb || call->sent.is_command || call->sent.tag != r->info.tag ||
-            uuid_is_zero(&call->peer) || kv_client_route_is_leader(c, r, &call->peer, call->term) ||
+        if (!call->cb || call->sent.is_command || call->is_at_replica ||
+            call->sent.tag != r->info.tag || uuid_is_zero(&call->peer) ||
+            kv_client_route_is_leader(c, r, &call->peer, call->term) ||
             uuid_eq(&call->peer, &c->store->host->conf.node))
             continue;
         struct kv_query q = {buf_str(&call->sent.key),
@@ -263,6 +284,16 @@ static void run_callback(struct call *call, enum outcome outcome)
                   });
 }
 
+/* The replica has not answered the query. It gets a pause, and the next attempt goes to the leader. */
+static void fall_back_to_leader(struct call *call)
+{
+    struct kv_client_route *r = kv_client_route_of_tag(call->client, call->sent.tag);
+    if (r)
+        kv_client_replica_avoid(call->client, r, &call->peer);
+    call->is_at_replica = false;
+    call->sent.read = KV_READ_LINEAR;
+}
+
 /* Handles an answer on the loop of the caller: either retries or calls the callback. */
 void kv_client_request_deliver(struct kv_request *sent)
 {
@@ -273,7 +304,9 @@ void kv_client_request_deliver(struct kv_request *sent)
         status == OUTCOME_E_NO_RANGE || status == OUTCOME_E_NO_LEADER || status == OUTCOME_E_LOST ||
         (!sent->is_command &&
          (status == OUTCOME_E_UNKNOWN || status == OUTCOME_E_VERSION || status == OUTCOME_E_FULL));
-    if (status == OUTCOME_E_NO_LEADER)
+    if (can_retry && call->is_at_replica)
+        fall_back_to_leader(call);
+    else if (status == OUTCOME_E_NO_LEADER)
         kv_client_route_redirect(c, sent->tag, &call->peer, &sent->answer);
     if (can_retry && call->cb && !is_overdue(call) && !kv_client_is_stopping(c)) {
         kv_client_counter_add(&c->loop->count.retry_count, 1);

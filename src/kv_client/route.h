@@ -9,6 +9,7 @@
 #include "range/range.h"
 
 struct kv_client;
+struct range_descriptor;
 
 struct kv_route {
     uint64_t tag;
@@ -19,6 +20,8 @@ struct kv_route {
     uint64_t term;
     bool is_local; /* this node has a replica */
     bool is_ready; /* the machine of the local replica may be read */
+    /* The leader does not list this node as a member. A replica that was cut off may not know. */
+    bool is_excluded;
     void *machine;
     uint32_t local_boundary; /* boundary version and bounds of the local replica */
     struct range_bounds local_bounds;
@@ -60,6 +63,8 @@ struct kv_route_update {
     void *machine;
 };
 void kv_client_update_route(struct kv_client *c, const struct kv_route_update *update);
+/* Takes the members of a known range from the descriptor of its leader. */
+void kv_client_update_replicas(struct kv_client *c, const struct range_descriptor *of_leader);
 
 /* Tells the clients of all loops, this one first. If fn is not NULL, it is called on this loop
  * after all loops have processed the update, so that no loop uses update->machine any more. */
@@ -69,6 +74,8 @@ void kv_client_update_route_on_all_loops(struct kv_client *c, const struct kv_ro
 /* The machine of the local replica is no longer complete. kv_client_update_route_on_all_loops
  * follows. */
 void kv_client_route_set_unready(struct kv_client *c, uint64_t tag);
+/* Keys belong only to the ranges of this epoch. 0: to those of the oldest one. */
+void kv_client_epoch_set(struct kv_client *c, uint64_t epoch);
 void kv_client_node_down(struct kv_client *c, const struct uuid *node);
 /* No node describes the range any more. */
 void kv_client_remove_route(struct kv_client *c, struct range_id id);

@@ -5,7 +5,7 @@
  * leader of the highest term with a known leader. A later term without a leader is ignored, because
  * its only source may be a node that is gone. Only the local replica can remove a leader this way.
  * 2. routes.chain contains routes without overlap. If routes overlap, the oldest epoch wins, then
- * the highest boundary version.
+ * the highest boundary version. If an epoch is set, routes of other epochs are left out.
  * 3. A wrong route does no harm: the range checks the version in each call, and Raft confirms its
  * leader. */
 #include "kv_client/client_priv.h"
@@ -106,6 +106,8 @@ static void rebuild_chain(struct kv_client *c)
     for (size_t i = 0; i < c->routes.count; i++) {
         struct kv_client_route *r = c->routes.all[i];
         size_t at = upper_bound(c, r->info.bounds.start);
+        if (c->routes.epoch != 0 && r->info.id.epoch != c->routes.epoch)
+            continue;
         if (at > 0 && range_bounds_overlap(&c->routes.chain[at - 1]->info.bounds, &r->info.bounds))
             continue;
         if (at < c->routes.chain_count &&
@@ -117,6 +119,21 @@ static void rebuild_chain(struct kv_client *c)
         r->moved_order = c->order_last;
         c->routes.chain_count++;
     }
+}
+
+void kv_client_epoch_set(struct kv_client *c, uint64_t epoch)
+{
+    if (c->routes.epoch == epoch)
+        return;
+    c->routes.epoch = epoch;
+    if (c->routes.count > 0)
+        rebuild_chain(c);
+    kv_client_routes_changed(c);
+}
+
+uint64_t kv_client_epoch_get(const struct kv_client *c)
+{
+    return c->routes.epoch;
 }
 
 /* True if this batch was meant for another range and has an older call for a key that r owns
@@ -217,6 +234,8 @@ static bool update_bounds(struct kv_route *r, const struct kv_route_update *upda
         range_bounds_free(&r->local_bounds);
         r->local_bounds = range_bounds_dup(&update->bounds);
     }
+    if (update->version.config > r->version.config)
+        r->is_excluded = false; /* until the leader lists these members */
     if (update->version.boundary > r->version.boundary) {
         range_bounds_free(&r->bounds);
         r->bounds = range_bounds_dup(&update->bounds);
@@ -307,9 +326,11 @@ void kv_client_route_set_unready(struct kv_client *c, uint64_t tag)
 
 void kv_client_node_down(struct kv_client *c, const struct uuid *node)
 {
-    for (size_t i = 0; i < c->routes.count; i++)
+    for (size_t i = 0; i < c->routes.count; i++) {
+        kv_client_replica_avoid(c, c->routes.all[i], node);
         if (uuid_eq(&c->routes.all[i]->info.leader, node))
             c->routes.all[i]->info.leader = (struct uuid){{0}};
+    }
 }
 
 static void route_free(struct kv_client_route *r)
@@ -317,6 +338,7 @@ static void route_free(struct kv_client_route *r)
     must(!r->open_batch);
     range_bounds_free(&r->info.bounds);
     range_bounds_free(&r->info.local_bounds);
+    mem_free(r->replicas.remote);
     mem_free(r);
 }
 

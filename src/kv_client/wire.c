@@ -67,6 +67,7 @@ static const struct codec_layout query_layout[] = {
     CODEC_LAYOUT(struct kv_wire_query, 5, request),
     CODEC_LAYOUT(struct kv_wire_query, 6, size.bytes),
     CODEC_LAYOUT(struct kv_wire_query, 7, size.is_strict),
+    CODEC_LAYOUT(struct kv_wire_query, 8, is_for_replica),
 };
 
 void kv_client_wire_query_encode(const struct kv_wire_query *q, struct buf *out)

@@ -53,6 +53,7 @@ struct kv_wire_query {
     bool is_stale;
     struct str key, request;
     struct kv_query_size size;
+    bool is_for_replica; /* KV_READ_REPLICA; in older versions, only a leader answers it */
 };
 void kv_client_wire_query_encode(const struct kv_wire_query *q, struct buf *out);
 

@@ -3,7 +3,8 @@
  * Invariants:
  * 1. is_in_turn is true from net_loop_begin_turn to the end of the turn.  Within a turn, `now`
  *    does not change.
- * 2. While the loop sleeps, alarm_at is not later than the earliest timer.
+ * 2. While the loop sleeps, alarm_at is not later than the next tick or, without ticks, than the
+ *    millisecond of the earliest timer.
  * 3. A sender wakes the loop only if it saw is_asleep, and only one sender does.  The loop checks
  *    inbound after it has set is_asleep.
  * 4. grace->turn[i] only grows, and is odd while loop i is within a turn.
@@ -13,6 +14,7 @@
 
 #include <errno.h>
 #include <sys/eventfd.h>
+#include <sys/timerfd.h>
 #include <unistd.h>
 
 #include "base/err.h"
@@ -53,12 +55,12 @@ static inline void full_fence(void)
 #endif
 }
 
+/* The messages are in inbound; the eventfd only ends the sleep.  It is edge-triggered, so it need
+ * not be read. */
 static void on_wake(evutil_socket_t fd, short what, void *arg)
 {
+    (void)fd;
     (void)what;
-    uint64_t n;
-    ssize_t r = read(fd, &n, sizeof n);
-    (void)r; /* the messages are in inbound; the eventfd only ends the sleep */
     net_loop_begin_turn(arg);
 }
 
@@ -67,7 +69,7 @@ static void on_alarm(evutil_socket_t fd, short what, void *arg)
     (void)fd;
     (void)what;
     struct net_loop *l = arg;
-    l->alarm_at = USEC_NEVER;
+    l->alarm_at = 0;
     net_loop_begin_turn(l);
 }
 
@@ -80,6 +82,7 @@ static struct event_base *base_new(void)
     event_config_set_flag(c, EVENT_BASE_FLAG_NOLOCK);
     event_config_set_flag(c, EVENT_BASE_FLAG_EPOLL_USE_CHANGELIST);
     event_config_set_flag(c, EVENT_BASE_FLAG_IGNORE_ENV);
+    event_config_require_features(c, EV_FEATURE_ET);
     struct event_base *b = event_base_new_with_config(c);
     event_config_free(c);
     return b;
@@ -95,13 +98,17 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     l->index = conf->index;
     atomic_store_explicit(&l->current_thread, pthread_self(), memory_order_relaxed);
     l->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    l->alarm_fd = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     l->base = base_new();
-    if (l->wake_fd < 0 || !l->base) {
-        int r = errno ? -errno : -ENOMEM;
+    bool has_all = l->wake_fd >= 0 && l->alarm_fd >= 0 && l->base;
+    int r = has_all ? net_pace_init(l) : errno ? -errno : -ENOMEM;
+    if (r < 0) {
         if (l->base)
             event_base_free(l->base);
         if (l->wake_fd >= 0)
             close(l->wake_fd);
+        if (l->alarm_fd >= 0)
+            close(l->alarm_fd);
         mem_free(l);
         return err_trace(r);
     }
@@ -118,9 +125,10 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     l->alarm_at = USEC_NEVER;
     l->now = net_clock_now();
     atomic_store(&l->time_offset, (int64_t)(net_clock_wall() - l->now));
-    must(event_assign(&l->alarm, l->base, -1, 0, on_alarm, l) == 0);
-    must(event_assign(&l->wake, l->base, l->wake_fd, EV_READ | EV_PERSIST, on_wake, l) == 0);
-    must(event_add(&l->wake, NULL) == 0);
+    must(event_assign(&l->alarm, l->base, l->alarm_fd, EV_READ | EV_PERSIST, on_alarm, l) == 0);
+    must(event_assign(&l->wake, l->base, l->wake_fd, EV_READ | EV_ET | EV_PERSIST, on_wake, l) ==
+         0);
+    must(event_add(&l->wake, NULL) == 0 && event_add(&l->alarm, NULL) == 0);
     *out_loop = l;
     return 0;
 }
@@ -135,10 +143,12 @@ struct net_loop *net_loop_free(struct net_loop *l)
     must(l->stream_count == 0);
     reclaim_all(l);
     net_resolve_loop_deinit(l);
+    net_pace_deinit(l);
     event_del(&l->wake);
     event_del(&l->alarm);
     event_base_free(l->base);
     close(l->wake_fd);
+    close(l->alarm_fd);
     net_loop_block_pool_free(l);
     heap_deinit(&l->timers);
     arena_deinit(&l->arena);
@@ -389,30 +399,49 @@ static void reclaim_all(struct net_loop *l)
 
 /* The turn. */
 
+/* Makes the alarm expire at `at` or earlier.  Returns false if that time has come. */
+static bool alarm_set_by(struct net_loop *l, usec_t at)
+{
+    if (l->alarm_at != 0 && l->alarm_at <= at)
+        return true;
+    struct itimerspec t = {0}; /* stops the alarm */
+    if (at != USEC_NEVER) {
+        usec_t wait = usec_until(net_clock_now(), at);
+        if (wait == 0)
+            return false;
+        t.it_value = (struct timespec){(time_t)(wait / USEC_SEC), (long)(wait % USEC_SEC * 1000)};
+    }
+    must(timerfd_settime(l->alarm_fd, 0, &t, NULL) == 0);
+    l->alarm_at = at;
+    return true;
+}
+
+/* When the loop must wake for its timers.  Timers share a wake-up: the next tick, or else the next
+ * full millisecond. */
+static usec_t timers_wake_at(const struct net_loop *l)
+{
+    usec_t at = heap_deadline(&l->timers), tick_at = net_pace_deadline(l);
+    if (at <= l->now)
+        return at;
+    if (tick_at != USEC_NEVER || at == USEC_NEVER)
+        return tick_at;
+    return usec_add(at, (USEC_MSEC - at % USEC_MSEC) % USEC_MSEC);
+}
+
 /* Returns whether the loop may sleep.  If so, the alarm is set. */
 static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
 {
     if (sleep_usec_max == 0 || l->has_message || !list_empty(&l->deferred) ||
         !list_empty(&l->later) || !list_empty(&l->flush))
         return false;
-    usec_t at = heap_deadline(&l->timers);
+    usec_t at = timers_wake_at(l);
     if (sleep_usec_max != USEC_NEVER || l->batch_first) {
         usec_t sleep_usec =
             l->batch_first ? usec_min(sleep_usec_max, GRACE_RETRY_USEC) : sleep_usec_max;
         at = usec_min(at, usec_add(net_clock_now(), sleep_usec));
     }
-    if (at < l->alarm_at) {
-        usec_t wait = usec_until(net_clock_now(), at);
-        if (wait == 0)
-            return false;
-        /* libevent counts in coarse milliseconds.  Round up, or the loop would wake before the
-         * timer is due. */
-        wait = (wait + USEC_MSEC - 1) / USEC_MSEC * USEC_MSEC;
-        struct timeval tv = {.tv_sec = (time_t)(wait / USEC_SEC),
-                             .tv_usec = (suseconds_t)(wait % USEC_SEC)};
-        must(event_add(&l->alarm, &tv) == 0);
-        l->alarm_at = at;
-    }
+    if (!alarm_set_by(l, at))
+        return false;
     atomic_store(&l->is_asleep, 1);
     full_fence();
     return !atomic_load(&l->inbound);
@@ -440,6 +469,7 @@ static void turn_end(struct net_loop *l)
     reclaim_seal_batch(l);
     outboxes_send(l);
     net_loop_flush(l);
+    l->pace.is_tick = false;
     arena_reset(&l->arena);
     l->discarded.n = 0;
     if (unlikely(l->discarded.cap > DISCARDED_BYTES_MAX))
@@ -456,6 +486,7 @@ void net_loop_turn(struct net_loop *l, usec_t sleep_usec_max)
     int r = event_base_loop(l->base, may_sleep ? EVLOOP_ONCE : EVLOOP_ONCE | EVLOOP_NONBLOCK);
     must(r >= 0);
     net_loop_begin_turn(l);
+    net_pace_step(l);
     inbound_receive(l);
     timers_fire(l);
     reclaim_run(l);

@@ -26,6 +26,18 @@ struct net_reclaim_batch {
     uint64_t turn[]; /* by loop index */
 };
 
+/* The state of pace.c. */
+struct net_pace {
+    int poll_fd;        /* an epoll instance with the paced streams */
+    struct event ready; /* of poll_fd */
+    usec_t tick_at;     /* the next one; USEC_NEVER: the loop has no ticks */
+    usec_t gather_until;
+    bool is_tick;                         /* in this turn */
+    struct list at_tick, after_gathering; /* net_defer */
+    usec_t span_began;
+    uint64_t input_count; /* sparse inputs since span_began */
+};
+
 struct net_loop {
     struct event_base *base;
     const struct log *log;
@@ -39,9 +51,11 @@ struct net_loop {
     usec_t input_now; /* net_loop_input_now; 0: not read since the last input */
 
     struct heap timers;
-    struct event alarm; /* the only timer that is registered with libevent */
-    usec_t alarm_at;
+    struct event alarm;
+    int alarm_fd;    /* a timerfd: the timers of libevent can be several milliseconds late */
+    usec_t alarm_at; /* 0: it has expired, and alarm_fd is readable until it is set again */
     struct list deferred;
+    struct net_pace pace;
 
     struct list flush;    /* streams with output (net_stream.flush) */
     struct list later;    /* streams with pending callbacks (net_stream.later) */
@@ -88,3 +102,9 @@ void net_loop_run_stream_callbacks(struct net_loop *l);
 void net_loop_flush(struct net_loop *l);
 void net_loop_unowned_free(struct net_loop *l);
 void net_loop_block_pool_free(struct net_loop *l);
+
+/* pace.c */
+must_use int net_pace_init(struct net_loop *l);
+void net_pace_deinit(struct net_loop *l);
+void net_pace_step(struct net_loop *l);             /* reads the paced streams if a tick is due */
+usec_t net_pace_deadline(const struct net_loop *l); /* USEC_NEVER: the loop has no ticks */

@@ -38,7 +38,21 @@
 #define RATE_BURST_USEC (250 * USEC_MSEC)
 #define DIRECT_BYTES ((size_t)64 * 1024) /* size of one read into the buffer of the stream itself */
 
-static void on_event(evutil_socket_t fd, short what, void *arg);
+static void on_event(evutil_socket_t fd, short what, void *arg)
+{
+    (void)fd;
+    struct net_stream *s = arg;
+    net_loop_begin_turn(s->loop);
+    net_stream_handle_events(s, what);
+}
+
+static void unwatch(struct net_stream *s)
+{
+    if (s->watched_events == NET_STREAM_WATCH_PACED)
+        net_pace_del(s);
+    else if (s->watched_events)
+        event_del(&s->ev);
+}
 
 /* Returns s->extra, which is allocated on first use. */
 struct net_stream_extra *net_stream_extra(struct net_stream *s)
@@ -83,8 +97,7 @@ static void extra_free(struct net_stream *s)
 static void stream_free(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
-    if (s->watched_events)
-        event_del(&s->ev);
+    unwatch(s);
     list_del(&s->flush);
     list_del(&s->later);
     extra_free(s);
@@ -160,12 +173,13 @@ static short wanted_events(const struct net_stream *s)
 void net_stream_update_events(struct net_stream *s)
 {
     short events = wanted_events(s);
-    if (likely(events == s->watched_events))
+    bool is_paced = s->is_quiet && s->stage == NET_STREAM_OPEN && events == (EV_READ | EV_PERSIST);
+    if (likely(s->watched_events == (is_paced ? NET_STREAM_WATCH_PACED : events)))
         return;
-    if (s->watched_events)
-        event_del(&s->ev);
-    s->watched_events = events;
-    if (events) {
+    unwatch(s);
+    is_paced = is_paced && net_pace_add(s);
+    s->watched_events = is_paced ? NET_STREAM_WATCH_PACED : events;
+    if (events && !is_paced) {
         must(event_assign(&s->ev, s->loop->base, s->fd, events, on_event, s) == 0);
         must(event_add(&s->ev, NULL) == 0);
     }
@@ -400,6 +414,8 @@ static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_
     if (s->ops && s->ops->on_transfer)
         s->ops->on_transfer(s->arg, n, 0);
     if (n > 0) {
+        if (s->limits && s->limits->may_pace)
+            net_pace_note_input(s, n);
         s->input_at = s->loop->now;
         deliver_input(s, base, kept + n, is_in_own_buffer);
     }
@@ -509,11 +525,8 @@ static void tls_step(struct net_stream *s)
     net_stream_update_events(s);
 }
 
-static void on_event(evutil_socket_t fd, short what, void *arg)
+void net_stream_handle_events(struct net_stream *s, short what)
 {
-    (void)fd;
-    struct net_stream *s = arg;
-    net_loop_begin_turn(s->loop);
     switch ((enum net_stream_stage)s->stage) {
     case NET_STREAM_OPEN:
         if ((what & EV_READ) && s->pause_count > 0) {

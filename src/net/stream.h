@@ -70,6 +70,7 @@ struct net_stream_limits {
      * unused input.  May be NULL.  Must live longer than the owner of the stream (net_stream_detach
      * ends the charge). */
     struct budget *budget;
+    bool may_pace; /* the input of a quiet stream may wait for a tick (net/pace.h) */
 };
 
 /* Sets the owner.  Called once, before the turn in which the stream was accepted or connected

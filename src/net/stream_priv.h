@@ -31,6 +31,8 @@ enum net_stream_todo {
     NET_STREAM_TODO_CLOSED = 4,
 };
 
+#define NET_STREAM_WATCH_PACED (-1) /* pace.c watches for input */
+
 /* The output, or the unused input, of one stream while there is any.  Taken from the pool of the
  * loop. */
 struct net_stream_block {
@@ -63,7 +65,8 @@ struct net_stream {
     struct list flush;               /* link in loop->flush, or in loop->unowned without an owner */
     uint8_t stage, todo, end_reason; /* enum net_stream_stage, net_stream_todo, net_stream_end */
     uint16_t pause_count;
-    short watched_events;             /* the events that libevent watches */
+    short watched_events;             /* by libevent, or NET_STREAM_WATCH_PACED */
+    uint8_t burst_reads;              /* of a quiet stream, since its last silence */
     const struct net_stream_ops *ops; /* NULL: no owner */
     void *arg;
     const struct net_stream_limits *limits;
@@ -91,6 +94,7 @@ struct net_stream {
     bool tls_wants_write : 1;  /* the handshake waits until the socket is writable */
     bool has_unread_input : 1; /* input has arrived during a pause */
     bool is_uncounted : 1;     /* the listener no longer counts this stream */
+    bool is_quiet : 1;         /* its input may wait for a tick (net/pace.h) */
 };
 
 /* stream.c */
@@ -99,6 +103,7 @@ struct net_stream_extra *net_stream_extra(struct net_stream *s);
 void net_stream_advance(struct net_stream *s); /* enters the next stage, up to OPEN */
 void net_stream_end(struct net_stream *s, enum net_stream_end why, int err);
 void net_stream_update_events(struct net_stream *s);
+void net_stream_handle_events(struct net_stream *s, short what); /* EV_READ, EV_WRITE */
 void net_stream_schedule(struct net_stream *s, unsigned todo);
 void net_stream_all_written(struct net_stream *s); /* all output is written */
 /* Handles bytes of the peer that were read together with the end of a handshake. */
@@ -117,6 +122,11 @@ void net_stream_write(struct net_stream *s);
 
 /* Appends bytes that are not payload (WebSocket control frames) after all output so far. */
 void net_stream_out_raw(struct net_stream *s, const void *p, size_t n);
+
+/* pace.c */
+must_use bool net_pace_add(struct net_stream *s); /* false if the kernel refuses */
+void net_pace_del(struct net_stream *s);
+void net_pace_note_input(struct net_stream *s, size_t n); /* before s->input_at is set */
 
 /* stream_ws.c */
 void net_stream_ws_begin(struct net_stream *s);

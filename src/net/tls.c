@@ -174,7 +174,9 @@ static SSL_CTX *ctx_new(struct net_tls *t, const char *cert, const char *key, ch
     SSL_CTX *ctx = SSL_CTX_new(t->conf.is_server ? TLS_server_method() : TLS_client_method());
     must(ctx != NULL);
     int r = ctx_configure(t, ctx, out_error);
-    if (r == 0 && cert)
+    if (r == 0 && cert && t->conf.issued_names)
+        r = net_tls_pair_issue(ctx, cert, key ? key : cert, t->conf.issued_names, out_error);
+    else if (r == 0 && cert)
         r = net_tls_pair_load(ctx, cert, key ? key : cert, out_error);
     *out_r = r;
     if (r == 0)
@@ -239,6 +241,7 @@ static void conf_dup(struct net_tls *t, const struct net_tls_conf *conf)
     t->conf = *conf;
     t->conf.cert_file = arena_dup(&t->texts, str_of(conf->cert_file)).p;
     t->conf.key_file = arena_dup(&t->texts, str_of(conf->key_file)).p;
+    t->conf.issued_names = arena_dup(&t->texts, str_of(conf->issued_names)).p;
     t->conf.alt_cert_file = arena_dup(&t->texts, str_of(conf->alt_cert_file)).p;
     t->conf.alt_key_file = arena_dup(&t->texts, str_of(conf->alt_key_file)).p;
     t->conf.ca_file = arena_dup(&t->texts, str_of(conf->ca_file)).p;

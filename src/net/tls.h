@@ -30,6 +30,9 @@ struct net_tls_conf {
     bool is_server;
     const char *cert_file,
         *key_file; /* PEM files; the issuers follow the certificate.  Client: may be NULL */
+    /* Not NULL: these files are those of a CA.  Each load issues a certificate with these subject
+     * alternative names, such as "URI:a:b,DNS:c". */
+    const char *issued_names;
     const char *alt_cert_file, *alt_key_file; /* with another type of key; may be NULL */
     /* PEM file; NULL: the CA certificates of the system (client), or none (server) */
     const char *ca_file;

@@ -188,8 +188,32 @@ static int use_chain_and_key(SSL_CTX *ctx, const struct pem *key_file, STACK_OF(
     return r;
 }
 
+/* Puts a new certificate before the chain of a CA, and replaces *key by its key. */
+static int issue(const struct pem *cert_file, STACK_OF(X509) * chain, EVP_PKEY **key,
+                 const char *names)
+{
+    X509 *ca = sk_X509_value(chain, 0);
+    if (X509_check_ca(ca) == 0)
+        return file_error(cert_file, -EINVAL, "is not the certificate of a CA");
+    EVP_PKEY *own_key = EVP_EC_gen("P-256");
+    must(own_key != NULL);
+    X509 *own = net_tls_issue(ca, *key, own_key, names);
+    EVP_PKEY_free(*key);
+    *key = own_key;
+    if (!own)
+        return file_error(cert_file, -EINVAL, "its key cannot sign certificates");
+    must(sk_X509_unshift(chain, own) > 0);
+    return 0;
+}
+
 int net_tls_pair_load(void *ctx, const char *cert, const char *key,
                       char out_error[NET_TLS_ERROR_MAX])
+{
+    return net_tls_pair_issue(ctx, cert, key, /*names=*/NULL, out_error);
+}
+
+int net_tls_pair_issue(void *ctx, const char *cert, const char *key, const char *names,
+                       char out_error[NET_TLS_ERROR_MAX])
 {
     struct pem cert_pem = {.what = "certificate", .path = cert, .error = out_error};
     struct pem key_pem = {.what = "private key", .path = key, .error = out_error};
@@ -202,6 +226,10 @@ int net_tls_pair_load(void *ctx, const char *cert, const char *key,
         r = read_certificates(&cert_pem, &chain);
     if (r == 0)
         r = read_private_key(&key_pem, &pkey);
+    if (r == 0 && names)
+        r = check_key_matches(&key_pem, chain, pkey);
+    if (r == 0 && names)
+        r = issue(&cert_pem, chain, &pkey, names);
     if (r == 0)
         r = use_chain_and_key(ctx, &key_pem, chain, pkey);
     EVP_PKEY_free(pkey);

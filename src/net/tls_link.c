@@ -26,6 +26,8 @@ struct identity {
     char text[]; /* its strings */
 };
 
+#define RECORD_LAYER_FAILURE 313 /* SSL_R_RECORD_LAYER_FAILURE, from OpenSSL 3.2 on */
+
 struct net_tls_link {
     SSL *ssl;
     struct net_tls *tls;
@@ -66,7 +68,7 @@ struct net_tls_link *net_tls_link_new(struct net_tls *t, int fd, const char *nam
         if (is_ip)
             (void)X509_VERIFY_PARAM_set1_ip_asc(SSL_get0_param(k->ssl), name);
         else
-            (void)SSL_set1_host(k->ssl, name);
+            (void)X509_VERIFY_PARAM_set1_host(SSL_get0_param(k->ssl), name, 0);
     }
     return k;
 }
@@ -105,7 +107,10 @@ static int result_of(struct net_tls_link *k, int r, unsigned *out_events)
         break;
     }
     long verify = SSL_get_verify_result(k->ssl);
-    const char *reason = ERR_reason_error_string(ERR_peek_last_error());
+    unsigned long last =
+        ERR_peek_last_error(); /* for a bad record, only the first one has the cause */
+    const char *reason = ERR_reason_error_string(
+        ERR_GET_REASON(last) == RECORD_LAYER_FAILURE ? ERR_peek_error() : last);
     if (!k->error[0])
         k->error = verify != X509_V_OK ? X509_verify_cert_error_string(verify)
                    : reason            ? reason
@@ -216,7 +221,7 @@ static struct str put_text(char **at, const void *p, int n)
 /* The first value of this kind in the subject. */
 static struct str put_name(char **at, X509 *x, int kind)
 {
-    X509_NAME *name = X509_get_subject_name(x);
+    const X509_NAME *name = X509_get_subject_name(x);
     int i = X509_NAME_get_index_by_NID(name, kind, -1);
     if (i < 0)
         return (struct str){0};

@@ -22,6 +22,14 @@ void net_tls_resume_release(void *ssl);
  * Returns 0, or -EINVAL, -ENOENT or -EACCES with one sentence in out_error. */
 must_use int net_tls_pair_load(void *ctx, const char *cert, const char *key, char out_error[NET_TLS_ERROR_MAX]);
 
+/* The same with the files of a CA, which issues a new certificate with these names. */
+must_use int net_tls_pair_issue(void *ctx, const char *cert, const char *key, const char *names,
+                                char out_error[NET_TLS_ERROR_MAX]);
+
+/* tls_issue.c: returns an X509 for an EVP_PKEY, valid as long as its issuer; NULL if the key of the
+ * issuer cannot sign. */
+void *net_tls_issue(void *issuer, void *issuer_key, void *key, const char *names) must_use;
+
 /* Adds the certificates of a PEM file to the trusted ones.  A server also sends their names to its
  * clients.  Returns as net_tls_pair_load. */
 must_use int net_tls_ca_load(void *ctx, const char *path, bool is_server,

@@ -106,6 +106,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .warnings = put_warnings,
         .metrics = put_metrics,
         .address_at = get_address,
+        .tenant_host = &node_tenant_host,
         .arg = n,
     };
     r = api_new(&conf, why, &n->api);

@@ -1,4 +1,4 @@
-/* Passes the users, access rules and tenants of the configuration to the broker.
+/* Passes the users and access rules of the configuration to the broker.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
 
@@ -71,61 +71,4 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
         return 0;
     snprintf(error, NODE_ERROR_MAX, "%s", why);
     return NODE_E_CONFIG;
-}
-
-/* Passes the settings and limits of the tenants to the broker.  is_new_only skips tenants that the
- * broker already has. */
-static void tenants_put(struct node *n, const struct node_conf *c, bool is_new_only)
-{
-    for (size_t i = 0; i < c->tenant_count; i++) {
-        const struct node_conf_tenant *t = &c->tenant[i];
-        if (is_new_only && broker_tenant_find(n->broker, str_of(t->name)))
-            continue;
-        struct session_settings value = *t->settings;
-        session_settings_clamp(&value);
-        struct broker_settings *s = broker_settings_new(&value);
-        s->response_info = str_dup(str_of(t->response_info));
-        s->login_name = str_dup(str_of(t->login_name));
-        struct broker_tenant_limits limits = {
-            .connection_max = (uint64_t)t->connection_max,
-            .connect_per_sec_max = (uint64_t)t->connect_per_sec,
-            .in = {(uint64_t)t->in_bytes_per_sec, (uint64_t)t->in_msgs_per_sec},
-            .memory_max = (uint64_t)t->memory_max,
-            .queue_bytes_max = (uint64_t)t->queue_bytes_max,
-            .session_max = (uint64_t)t->session_max,
-            .subscription_max = (uint64_t)t->subscription_max,
-            .retained_max = (uint64_t)t->retained_max,
-            .retained_bytes_max = (uint64_t)t->retained_bytes_max,
-        };
-        broker_tenant_set(n->broker, str_of(t->name), s, &limits);
-        broker_settings_unref(s);
-    }
-}
-
-/* The broker keeps removed tenants until a restart, so they count against the limit too. */
-int node_tenants_check_count(const struct node *n, const struct node_conf *c,
-                             char error[NODE_ERROR_MAX])
-{
-    size_t count = 0;
-    while (broker_tenant_at(n->broker, count))
-        count++;
-    for (size_t i = 0; i < c->tenant_count; i++)
-        count += broker_tenant_find(n->broker, str_of(c->tenant[i].name)) == NULL;
-    if (count <= BROKER_TENANT_COUNT_MAX)
-        return 0;
-    snprintf(error, NODE_ERROR_MAX,
-             "together with the tenants removed since the start there are %zu, but a node can "
-             "have %d: restart the node",
-             count, BROKER_TENANT_COUNT_MAX);
-    return NODE_E_CONFIG;
-}
-
-void node_tenants_put(struct node *n, const struct node_conf *c)
-{
-    tenants_put(n, c, false);
-}
-
-void node_tenants_add_new(struct node *n, const struct node_conf *c)
-{
-    tenants_put(n, c, true);
 }

@@ -75,14 +75,17 @@ static int gossip_keys_read(const char *path, struct cluster_host_key key[KEYS_M
 }
 
 /* Creates one side of the mutual TLS between nodes.  *out is NULL if TLS is disabled. */
-static int rpc_tls_new(const struct node_conf *c, bool is_server, char error[NODE_ERROR_MAX],
-                       struct net_tls **out)
+static int rpc_tls_new(const struct node_conf *c, const struct uuid *node, bool is_server,
+                       char error[NODE_ERROR_MAX], struct net_tls **out)
 {
-    char why[NET_TLS_ERROR_MAX];
+    char why[NET_TLS_ERROR_MAX], id[UUID_TEXT], names[16 + 2 * UUID_TEXT];
+    uuid_format(node, id);
+    snprintf(names, sizeof names, "URI:node:%s,DNS:%s", id, id);
     struct net_tls_conf conf = {
         .is_server = is_server,
         .cert_file = node_null_if_empty(c->rpc_cert),
         .key_file = node_null_if_empty(c->rpc_key),
+        .issued_names = c->rpc_issue ? names : NULL,
         .ca_file = node_null_if_empty(c->rpc_ca),
         .verify = NET_TLS_VERIFY_REQUIRED,
         .version_min = "1.3",
@@ -100,7 +103,7 @@ static void on_fatal(void *arg, const char *why)
 {
     struct node *n = arg;
     if (n->events.failed)
-        n->events.failed(n->events.arg, why);
+        n->events.failed(n->events.arg, NODE_E_SYSTEM, why);
 }
 
 /* Splits a comma-separated list in place.  out has room for SEEDS_MAX parts. */
@@ -151,16 +154,16 @@ struct cluster_settings {
     struct node_name host, rpc_host;
 };
 
-static int secrets_open(const struct node_conf *c, struct cluster_settings *s,
-                        char error[NODE_ERROR_MAX])
+static int secrets_open(const struct node_conf *c, const struct uuid *node,
+                        struct cluster_settings *s, char error[NODE_ERROR_MAX])
 {
     int r = c->cluster_key_file[0]
                 ? gossip_keys_read(c->cluster_key_file, s->key, &s->conf.key_count, error)
                 : 0;
     if (r == 0)
-        r = rpc_tls_new(c, true, error, &s->server);
+        r = rpc_tls_new(c, node, true, error, &s->server);
     if (r == 0)
-        r = rpc_tls_new(c, false, error, &s->client);
+        r = rpc_tls_new(c, node, false, error, &s->client);
     return r;
 }
 
@@ -185,8 +188,8 @@ static int hosts_resolve(const struct node_conf *c, struct cluster_settings *s,
 
 /* Derives the settings of the cluster from the configuration, with keys and certificates from their
  * files. */
-static int cluster_settings_open(const struct node_conf *c, struct cluster_settings *s,
-                                 char error[NODE_ERROR_MAX])
+static int cluster_settings_open(const struct node_conf *c, const struct uuid *node,
+                                 struct cluster_settings *s, char error[NODE_ERROR_MAX])
 {
     char why[CLUSTER_HOST_ERROR_MAX] = "";
     *s = (struct cluster_settings){.seeds = mem_dup_text(c->cluster_seeds)};
@@ -206,7 +209,7 @@ static int cluster_settings_open(const struct node_conf *c, struct cluster_setti
     if (r == 0)
         r = seeds_split(s->seeds, s->seed, &s->conf.seed_count, error);
     if (r == 0)
-        r = secrets_open(c, s, error);
+        r = secrets_open(c, node, s, error);
     s->conf.tls_server = s->server;
     s->conf.tls_client = s->client;
     if (r == 0 && cluster_host_check(&s->conf, why) != 0) {
@@ -230,7 +233,7 @@ int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     struct cluster_settings s;
     if (!c->cluster_enable)
         return 0;
-    int r = cluster_settings_open(c, &s, error);
+    int r = cluster_settings_open(c, &(struct uuid){0}, &s, error);
     cluster_settings_close(&s);
     return r;
 }
@@ -257,7 +260,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
         snprintf(error, NODE_ERROR_MAX, "%.200s/cluster: cannot be created", c->data_dir);
         return NODE_E_DATA;
     }
-    int r = cluster_settings_open(c, &s, error);
+    int r = cluster_settings_open(c, &n->uuid, &s, error);
     s.conf.loop = n->loop;
     s.conf.loop_count = n->loop_count;
     s.conf.worker = n->worker;
@@ -265,6 +268,9 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
     s.conf.identity = &identity;
     s.conf.release = n->version;
     s.conf.host_name = gethostname(host_name, sizeof host_name) == 0 ? host_name : NULL;
+    struct buf labels = {0};
+    node_conf_labels_format(c, &labels);
+    s.conf.labels = buf_str(&labels);
     s.conf.protocol_min = node_format_protocol_min(n);
     s.conf.log = n->log;
     s.conf.fatal = on_fatal;
@@ -273,6 +279,7 @@ int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX])
         store_secrets(n, &s);
         r = cluster_create(n, &s.conf, error);
     }
+    buf_deinit(&labels);
     mem_free(path);
     cluster_settings_close(&s);
     return r;
@@ -323,6 +330,12 @@ void node_cluster_reload_finish(struct node *n, const struct node_conf *c, bool 
     if (is_applied && n->cluster && gossip_keys_reread(n, c, key, &key_count, report) == 0)
         cluster_keys_set(n->cluster, key, key_count);
     explicit_bzero(key, sizeof key);
+    if (is_applied && n->cluster) {
+        struct buf labels = {0};
+        node_conf_labels_format(c, &labels);
+        cluster_labels_set(n->cluster, buf_str(&labels));
+        buf_deinit(&labels);
+    }
 }
 
 void node_cluster_announce_ready(struct node *n)

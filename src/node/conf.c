@@ -17,6 +17,7 @@
 #include "base/mem.h"
 #include "base/text.h"
 #include "broker/broker.h"
+#include "cluster/label.h"
 #include "kv/kv.h"
 #include "net/address.h"
 #include "node/conf_priv.h"
@@ -62,6 +63,24 @@ void node_conf_check_text(struct node_conf *c, const char *where, const struct n
                lookalike.at ? "ends" : "begins", name);
 }
 
+void node_conf_tenant_init(struct node_conf_tenant *t, struct str name, const char *where)
+{
+    memset(t, 0, sizeof *t);
+    t->name = mem_dup(name.p, name.n);
+    t->origin = mem_dup_text(where);
+    node_keys_init(&node_keys_tenant, t);
+    t->settings = mem_new(sizeof *t->settings);
+    session_settings_init(t->settings);
+}
+
+void node_conf_tenant_deinit(struct node_conf_tenant *t)
+{
+    node_keys_deinit(&node_keys_tenant, t);
+    mem_free(t->settings);
+    mem_free(t->name);
+    mem_free(t->origin);
+}
+
 struct node_conf_tenant *node_conf_tenant_ensure(struct node_conf *c, struct str name,
                                                  const char *where)
 {
@@ -70,12 +89,7 @@ struct node_conf_tenant *node_conf_tenant_ensure(struct node_conf *c, struct str
             return &c->tenant[i];
     c->tenant = mem_grow(c->tenant, &c->tenant_cap, c->tenant_count + 1, sizeof *c->tenant);
     struct node_conf_tenant *t = &c->tenant[c->tenant_count++];
-    memset(t, 0, sizeof *t);
-    t->name = mem_dup(name.p, name.n);
-    t->origin = mem_dup_text(where);
-    node_keys_init(&node_keys_tenant, t);
-    t->settings = mem_new(sizeof *t->settings);
-    session_settings_init(t->settings);
+    node_conf_tenant_init(t, name, where);
     return t;
 }
 
@@ -144,12 +158,8 @@ struct node_conf *node_conf_free(struct node_conf *c)
     for (size_t i = 0; i < c->listener_count; i++)
         listener_deinit(&c->listener[i]);
     mem_free(c->listener);
-    for (size_t i = 0; i < c->tenant_count; i++) {
-        node_keys_deinit(&node_keys_tenant, &c->tenant[i]);
-        mem_free(c->tenant[i].settings);
-        mem_free(c->tenant[i].name);
-        mem_free(c->tenant[i].origin);
-    }
+    for (size_t i = 0; i < c->tenant_count; i++)
+        node_conf_tenant_deinit(&c->tenant[i]);
     mem_free(c->tenant);
     for (size_t i = 0; i < node_keys_root.count; i++)
         mem_free(c->origin[i]);
@@ -177,19 +187,11 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
     c->rank[i] = (uint8_t)rank;
 }
 
-/* Describes the tenant setting as a temporary key, so that node_key_set can parse it. */
 void node_conf_setting_put(struct node_conf *c, struct node_conf_tenant *t,
                            const struct session_setting *s, struct str text, const char *where)
 {
     size_t count, row = (size_t)(s - session_settings_table(&count));
-    struct node_key k = {.path = s->name,
-                         .kind = s->kind == SESSION_SETTING_BOOL ? NODE_KEY_BOOL : NODE_KEY_NUM,
-                         .min = s->value_min,
-                         .max = s->value_max,
-                         .unit = s->kind == SESSION_SETTING_BYTES     ? "bytes"
-                                 : s->kind == SESSION_SETTING_SECONDS ? "s"
-                                                                      : "number",
-                         .offset = s->offset};
+    struct node_key k = node_key_of_setting(s);
     char why[256];
     must(count <= NODE_CONF_SETTINGS_MAX);
     const char *problem = node_key_set(&k, t->settings, text, why);
@@ -224,6 +226,20 @@ static void inherit_default_settings(struct node_conf *c)
                        (char *)c->tenant[0].settings + s[j].offset, sizeof(int64_t));
 }
 
+/* Shells allow no dots in the names of variables, so each dot of a key is an underscore there. */
+static const struct node_key *key_of_variable(struct str name)
+{
+    for (size_t i = 0; i < node_keys_root.count; i++) {
+        const char *path = node_keys_root.key[i].path;
+        size_t at = 0;
+        while (at < name.n && path[at] && name.p[at] == (path[at] == '.' ? '_' : path[at]))
+            at++;
+        if (at == name.n && !path[at])
+            return &node_keys_root.key[i];
+    }
+    return NULL;
+}
+
 void node_conf_read_environment(struct node_conf *c, char *const *environment)
 {
     for (; *environment; environment++) {
@@ -233,7 +249,7 @@ void node_conf_read_environment(struct node_conf *c, char *const *environment)
             continue;
         while (rest.n && rest.p[rest.n - 1] == '\r') /* from a file that was saved on Windows */
             rest.n--;
-        const struct node_key *k = node_key_find(&node_keys_root, name);
+        const struct node_key *k = key_of_variable(name);
         if (k)
             node_conf_put(c, k, rest, "environment", NODE_RANK_ENVIRONMENT);
         else
@@ -274,8 +290,13 @@ const char *node_conf_origin(const struct node_conf *c, const char *path)
 static void check_file_readable(struct node_conf *c, const char *where, const char *key,
                                 const char *file)
 {
-    if (file[0] && access(file, R_OK) < 0)
-        node_conf_error(c, where, "%s: cannot read \"%s\": %s", key, file, strerrordesc_np(errno));
+    char problem[512];
+    if (!file[0] || access(file, R_OK) == 0)
+        return;
+    snprintf(problem, sizeof problem, "cannot read \"%.400s\": %s", file, strerrordesc_np(errno));
+    /* a file that several keys name is one mistake */
+    if (!c->errors.n || !memmem(c->errors.p, c->errors.n, problem, strlen(problem)))
+        node_conf_error(c, where, "%s: %s", key, problem);
 }
 
 static void check_voters(struct node_conf *c, const char *path, int64_t count)
@@ -445,8 +466,34 @@ static void check_listener(struct node_conf *c, const struct node_conf_listener 
     check_auth(c, l);
 }
 
+void node_conf_labels_format(const struct node_conf *c, struct buf *out)
+{
+    if (c->cluster_zone[0])
+        buf_printf(out, CLUSTER_LABEL_ZONE "=%s%s", c->cluster_zone,
+                   c->cluster_labels[0] ? "," : "");
+    buf_put_str(out, str_of(c->cluster_labels));
+}
+
+static void check_labels(struct node_conf *c)
+{
+    char why[CLUSTER_LABELS_ERROR_MAX];
+    struct buf labels = {0};
+    node_conf_labels_format(c, &labels);
+    if (c->cluster_zone[0] && !cluster_label_part_is_valid(str_of(c->cluster_zone)))
+        node_conf_error(c, node_conf_origin(c, "clusterConfig.zone"),
+                        "clusterConfig.zone must have " CLUSTER_LABEL_PART_RULE);
+    else if (!cluster_labels_check(buf_str(&labels), why))
+        node_conf_error(c, node_conf_origin(c, "clusterConfig.labels"), "clusterConfig.labels: %s",
+                        why);
+    buf_deinit(&labels);
+}
+
 static void check_cluster(struct node_conf *c)
 {
+    if (!c->cluster_enable && strcmp(c->bootstrap, "false") == 0)
+        node_conf_error(c, node_conf_origin(c, "bootstrap"),
+                        "bootstrap = false needs clusterConfig.enable: without a cluster, no "
+                        "other node can found the stores");
     if (!c->cluster_enable)
         return;
     if (!c->cluster_env[0] || strlen(c->cluster_env) > 63)
@@ -455,6 +502,12 @@ static void check_cluster(struct node_conf *c)
     if (c->rpc_ssl && (!c->rpc_cert[0] || !c->rpc_key[0] || !c->rpc_ca[0]))
         node_conf_error(c, node_conf_origin(c, "rpcConfig.enableSSL"),
                         "rpcConfig.enableSSL needs sslConfig.certFile, keyFile and trustCertsFile");
+    if (c->cluster_founders[0] && strcmp(c->bootstrap, "true") == 0)
+        node_conf_error(c, node_conf_origin(c, "bootstrap"),
+                        "bootstrap = true contradicts clusterConfig.founders: remove one of them");
+    if (c->cluster_founders[0] && !c->cluster_seeds[0] && !c->cluster_domain[0])
+        node_conf_error(c, node_conf_origin(c, "clusterConfig.founders"),
+                        "clusterConfig.founders needs clusterDomainName or seedEndpoints");
     struct str all = str_of(c->cluster_seeds), one, host;
     uint16_t port;
     while (all.n && str_next(&all, ',', &one))
@@ -506,6 +559,7 @@ size_t node_conf_check(struct node_conf *c)
                        "apiServerConfig.unixGroup", c->api_group);
     check_tenant_exists(c, node_conf_origin(c, "sys_tenant"), "sys_tenant", c->sys_tenant);
     check_cluster(c);
+    check_labels(c);
     for (size_t i = 0; i < c->listener_count; i++)
         check_listener(c, &c->listener[i]);
     node_conf_check_ports(c);

@@ -30,6 +30,7 @@ struct node_conf_tenant {
     struct session_settings *settings;   /* owned */
     /* for each row of settings.def; other settings have the value of the tenant "default" */
     bool is_set[NODE_CONF_SETTINGS_MAX];
+    bool is_key_set[NODE_CONF_SETTINGS_MAX]; /* for each row of conf_tenant.def */
 #define X(field, path, KIND, def, min, max, unit, meaning) NODE_CONF_TYPE_##KIND field;
 #include "node/conf_tenant.def"
 #undef X
@@ -58,7 +59,7 @@ struct node_conf *node_conf_free(struct node_conf *c);
 void node_conf_read_file(struct node_conf *c, const char *path);
 /* Reads all files of dir that end in .conf, ordered by name.  The directory may be missing. */
 void node_conf_read_dir(struct node_conf *c, const char *dir);
-/* Reads the environment variables that are named like a key without a dot, or like a tenant setting
+/* Reads the environment variables that are named like a key with _ for dots, or like a tenant setting
  * (for the tenant "default"). */
 void node_conf_read_environment(struct node_conf *c, char *const *environment);
 /* Reads a "name=value" of the command line. */
@@ -96,3 +97,6 @@ bool node_conf_explain(struct str key, struct buf *out);
 
 /* Writes docs/CONFIG.md. */
 void node_conf_document(struct buf *out);
+
+/* Appends all labels of the node, the zone included, in the form of cluster/label.h. */
+void node_conf_labels_format(const struct node_conf *c, struct buf *out);

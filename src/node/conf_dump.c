@@ -254,7 +254,8 @@ void node_conf_document(struct buf *out)
                  "added, and tenants are merged.\n\n"
                  "A value on the command line (`-D name=value`) takes precedence over the "
                  "environment (`/etc/default/bilrostd`), the files and the defaults, in this "
-                 "order. The environment can set keys without a dot, and settings of the tenant "
+                 "order. The environment can set all keys, with an underscore for each dot "
+                 "(`clusterConfig_host`), and settings of the tenant "
                  "`default`. An unknown key is an error.\n\n"
                  "A size may be a string with K, M, G or T for powers of 1024: `\"1.5G\"`, "
                  "`\"1536 MB\"` and `\"1536MiB\"` are the same. A duration may be a string with "
@@ -274,16 +275,17 @@ void node_conf_document(struct buf *out)
     document_keys(&node_keys_listener, out);
     buf_put_str(out,
                 STR("## tenants\n\nOne section per tenant: `tenants: { NAME: { maxConnections = "
-                    "1000; }; };`. Where a tenant sets nothing, the value of the tenant `default` "
-                    "applies.\n\n"));
+                    "1000; }; };`. Values that `bilrostctl tenant` has "
+                    "[set for the cluster](OPERATE.md#tenants) take precedence.\n\n"));
     document_keys(&node_keys_tenant, out);
-    buf_put_str(
-        out, STR("### Tenant settings\n\nThese keys stand in the same sections. A reload changes "
-                 "some of them for new connections only, as CONNACK announces them. "
-                 "`SessionInboxSize` and `QoS0DropOldest` of a persistent session change when "
-                 "its client connects again.\n\n"
-                 "| setting | from | to | default | a reload changes it for | meaning "
-                 "|\n|---|---|---|---|---|---|\n"));
+    buf_put_str(out,
+                STR("### Tenant settings\n\nThese keys stand in the same sections. Where a tenant "
+                    "sets nothing, the value of the tenant `default` applies. A reload changes "
+                    "some of them for new connections only, as CONNACK announces them. "
+                    "`SessionInboxSize` and `QoS0DropOldest` of a persistent session change when "
+                    "its client connects again.\n\n"
+                    "| setting | from | to | default | a reload changes it for | meaning "
+                    "|\n|---|---|---|---|---|---|\n"));
     size_t count;
     const struct session_setting *s = session_settings_table(&count);
     for (size_t i = 0; i < count; i++)

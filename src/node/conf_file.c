@@ -185,6 +185,7 @@ static void read_tenant(struct file_reader *r, const config_setting_t *s)
             read_setting(r, v, setting, t);
         } else if (k) {
             read_value(r, v, k, t);
+            t->is_key_set[k - node_keys_tenant.key] = true;
         } else {
             report_unknown_key(r, v, &node_keys_tenant, key, true);
         }

@@ -28,6 +28,8 @@ extern const struct node_keys node_keys_root, node_keys_listener, node_keys_tena
 enum node_rank { NODE_RANK_DEFAULT, NODE_RANK_FILE, NODE_RANK_ENVIRONMENT, NODE_RANK_ARGUMENT };
 
 const struct node_key *node_key_find(const struct node_keys *t, struct str path);
+/* Describes a tenant setting as a key of struct session_settings. */
+struct node_key node_key_of_setting(const struct session_setting *s);
 
 /* Parses text and sets key k in the struct at base.  Returns NULL, or the rest of an error sentence
  * in `why`. */
@@ -65,6 +67,8 @@ void node_conf_put(struct node_conf *c, const struct node_key *k, struct str tex
 /* Parses a tenant setting.  A mistake is added to the errors. */
 void node_conf_setting_put(struct node_conf *c, struct node_conf_tenant *t,
                            const struct session_setting *s, struct str text, const char *where);
+void node_conf_tenant_init(struct node_conf_tenant *t, struct str name, const char *where);
+void node_conf_tenant_deinit(struct node_conf_tenant *t);
 struct node_conf_tenant *node_conf_tenant_ensure(struct node_conf *c, struct str name,
                                                  const char *where);
 struct node_conf_listener *node_conf_listener_add(struct node_conf *c, const char *where);

@@ -6,6 +6,7 @@
  * Damaged or unknown data is never repaired here: the node does not start. */
 #include <errno.h>
 #include <stdio.h>
+#include <unistd.h>
 
 #include "base/mem.h"
 #include "engine/dir.h"
@@ -91,7 +92,11 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %.*s", n->conf->data_dir,
                  (int)(why.n ? why.n : 0), why.n ? (const char *)why.p : "");
-        if (!why.n)
+        if (r == -EACCES || r == -EROFS)
+            snprintf(error, NODE_ERROR_MAX,
+                     "data_dir \"%s\": %s; user %u must be able to write there", n->conf->data_dir,
+                     strerrordesc_np(-r), (unsigned)geteuid());
+        else if (!why.n)
             snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %s", n->conf->data_dir,
                      r < 0 ? strerrordesc_np(-r) : "not a data directory");
         buf_deinit(&why);
@@ -112,7 +117,8 @@ static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
     bool is_memory = strcmp(c->durability, "memory") == 0;
     /* All nodes have the same seeds, so exactly one node is the first of them.  That node creates
      * the stores only after it has met another node, and only those that do not exist. */
-    bool has_seeds = c->cluster_seeds[0] || c->cluster_domain[0];
+    bool has_seeds = c->cluster_enable && (c->cluster_seeds[0] || c->cluster_domain[0]);
+    bool is_auto = strcmp(c->bootstrap, "auto") == 0;
     struct kv_conf conf = {
         .node = n->uuid,
         .loop = n->loop,
@@ -122,14 +128,18 @@ static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
         .memory = broker_stores_host(n->broker)->memory,
         .log_path = is_memory ? NULL : n->log_path,
         .state_path = is_memory ? NULL : n->state_path,
-        .may_bootstrap = !c->cluster_enable || !has_seeds,
-        .may_bootstrap_by_seeds = c->cluster_enable && has_seeds,
+        .may_bootstrap = is_auto ? !has_seeds : strcmp(c->bootstrap, "true") == 0,
+        .may_bootstrap_by_seeds = is_auto && has_seeds && !node_founders_are_set(c),
+        .may_bootstrap_now = is_auto && node_founders_are_set(c) ? &n->founders.may_found : NULL,
         .balancers = c->balancers,
         .seed = net_random_u64(),
         .log = n->log,
     };
     int r = kv_new(&conf, &n->kv);
-    return r ? open_error(error, r, "cannot open the replicated tables") : 0;
+    if (r)
+        return open_error(error, r, "cannot open the replicated tables");
+    r = node_balancers_open(n);
+    return r ? open_error(error, r, "cannot start the threads of the balancers") : 0;
 }
 
 /* Creates the stores for subscriptions, sessions and retained messages, and starts the broker. */
@@ -145,6 +155,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .loop = n->loop,
         .loop_count = n->loop_count,
         .kv = n->kv,
+        .data_dir = c->data_dir,
         .cluster_view = n->cluster_view,
         .host = *broker_stores_host(n->broker),
         .seed = net_random_u64(),
@@ -165,7 +176,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     if (r)
         return r;
     node_disk_budget_apply(n);
-    node_tenants_put(n, c);
+    node_tenants_apply(n);
     broker_start(n->broker, n->stores);
     r = n->kv ? kv_start(n->kv) : 0;
     return r ? open_error(error, r, "cannot start the replicated tables") : 0;

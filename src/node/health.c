@@ -16,8 +16,10 @@
 
 #include "cluster/cluster.h"
 #include "cluster/time.h"
+#include "kv/bootstrap.h"
 #include "net/clock.h"
 #include "node/node_priv.h"
+#include "stores/accounts.h"
 
 #define CHECK_USEC (100 * USEC_MSEC) /* interval of checks until the node is ready */
 /* A node must also start while all other nodes are down, so that they find it when they start. A
@@ -54,10 +56,16 @@ void node_health_reasons(const struct node *n, struct buf *why)
         buf_put_str(why, STR("draining\n"));
     if (n->is_out_of_service && !n->is_draining)
         buf_put_str(why, STR("out of service: an operator has it drained (bilrostctl undrain)\n"));
-    if (n->kv && !kv_is_ready(n->kv))
+    if (n->kv && kv_bootstrap_is_blocked(n->kv))
+        buf_put_str(why, STR(KV_BOOTSTRAP_BLOCKED "\n"));
+    else if (n->kv && !kv_is_ready(n->kv))
         buf_put_str(
             why,
             STR("some ranges have no leader: persistent sessions and retained messages wait\n"));
+    else if (n->founders.unreplicated_until != 0)
+        buf_put_str(why, STR("the new stores wait for their replicas\n"));
+    if (n->kv && kv_is_ready(n->kv) && !stores_accounts_are_current(n->stores))
+        buf_put_str(why, STR("users and bans are not up to date: logins wait\n"));
     if (n->is_disk_bad)
         buf_put_str(why, STR("the disk is full or is too slow: new data are rejected\n"));
     if (n->cluster_view && !cluster_is_joined(n->cluster_view[0]))
@@ -159,7 +167,11 @@ static void on_health_timer(void *arg, usec_t now)
     node_tickets_update(n, now);
     cluster_time_save(n->time);
     node_address_publish(n);
+    node_usage_update(n, now);
     node_format_update(n, now);
+    node_founding_update(n);
+    node_founders_update(n, now);
+    node_name_check_domain(n, now);
     node_health_reasons(n, &reasons);
     if (reasons.n == 0)
         node_cluster_announce_serving(n);

@@ -54,6 +54,19 @@ const struct node_key *node_key_find(const struct node_keys *t, struct str path)
     return NULL;
 }
 
+struct node_key node_key_of_setting(const struct session_setting *s)
+{
+    return (struct node_key){.path = s->name,
+                             .kind = s->kind == SESSION_SETTING_BOOL ? NODE_KEY_BOOL : NODE_KEY_NUM,
+                             .min = s->value_min,
+                             .max = s->value_max,
+                             .unit = s->kind == SESSION_SETTING_BYTES     ? "bytes"
+                                     : s->kind == SESSION_SETTING_SECONDS ? "s"
+                                                                          : "number",
+                             .meaning = s->meaning,
+                             .offset = s->offset};
+}
+
 static bool is_number(const struct node_key *k)
 {
     return k->kind == NODE_KEY_NUM || k->kind == NODE_KEY_BOOL;
@@ -304,8 +317,8 @@ static bool is_same_value(const struct node_key *k, const struct node_conf *a,
     return same;
 }
 
-/* Swaps the changed values and the listeners into `running`, and reports keys that need a
- * restart. */
+/* Swaps the changed values, the listeners and the tenants into `running`, and reports keys that need
+ * a restart. */
 void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fresh,
                                 struct buf *report)
 {
@@ -332,6 +345,12 @@ void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fre
     fresh->listener = old.listener;
     fresh->listener_count = old.listener_count;
     fresh->listener_cap = old.listener_cap;
+    running->tenant = fresh->tenant;
+    running->tenant_count = fresh->tenant_count;
+    running->tenant_cap = fresh->tenant_cap;
+    fresh->tenant = old.tenant;
+    fresh->tenant_count = old.tenant_count;
+    fresh->tenant_cap = old.tenant_cap;
 }
 
 const char *node_key_kind_name(const struct node_key *k)

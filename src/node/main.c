@@ -18,12 +18,14 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "node/cgroup_priv.h"
 #include "node/memory_priv.h"
 #include "node/reload_priv.h"
 #include "node/service_priv.h"
 #include "node/sink_priv.h"
 #include "net/clock.h"
 #include "net/loop.h"
+#include "base/version.h"
 #include "node/node.h"
 
 #define CONF_FILE "/etc/bilrost/bilrostd.conf"
@@ -133,7 +135,7 @@ static int options_read(int argc, char **argv, struct options *o)
             o->reload = optarg;
             break;
         case 'V':
-            printf("bilrostd %s\n", BILROST_VERSION);
+            printf("bilrostd %s\n", version_text);
             exit(EX_OK);
         case 'h':
             fputs(usage, stdout);
@@ -254,7 +256,7 @@ static void on_ready(void *arg, const char *status)
 {
     struct process *proc = arg;
     proc->is_ready = true;
-    log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.ready", "bilrostd %s %s", BILROST_VERSION,
+    log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.ready", "bilrostd %s %s", version_number,
              status);
     sd_notifyf(0, "READY=1\nSTATUS=%s", status);
 }
@@ -266,12 +268,20 @@ static void on_status(void *arg, const char *status)
     sd_notifyf(0, "STATUS=%s%s", status, is_starting_or_stopping ? "\n" EXTEND_TIMEOUT : "");
 }
 
-static void on_failed(void *arg, const char *why)
+static void on_failed(void *arg, enum node_outcome outcome, const char *why)
 {
     struct process *proc = arg;
     log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
-    proc->exit_code = EX_OSERR;
+    proc->exit_code = exit_code_of(outcome);
     node_stop(proc->node);
+}
+
+static void on_hangs(void *arg, const char *balancer)
+{
+    struct process *proc = arg;
+    log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed",
+             "the balancer %s does not return: the process ends without it", balancer);
+    _exit(EX_SOFTWARE);
 }
 
 /* Notifies the watchdog of systemd, but only while all event loops answer. */
@@ -339,7 +349,7 @@ static int serve(struct process *proc, struct node_conf *conf)
     struct node_passed_socket passed[PASSED_SOCKETS_MAX];
     char **names = NULL, error[NODE_ERROR_MAX] = "";
     uint64_t watchdog = 0;
-    node_sink_init(&proc->sink, conf->log_level);
+    node_sink_init(&proc->sink, conf->log_level, conf->log_output);
     proc->signal_fd = signals_open();
     raise_open_files_limit(&proc->sink.log);
     use_batch_scheduling();
@@ -349,9 +359,10 @@ static int serve(struct process *proc, struct node_conf *conf)
         .log = &proc->sink.log,
         .passed_socket = passed,
         .passed_socket_count = passed_sockets_take(passed, &names),
-        .events = {on_ready, on_status, on_failed, proc},
-        .version = BILROST_VERSION,
+        .events = {on_ready, on_status, on_failed, on_hangs, proc},
+        .version = version_number,
         .memory_limit = node_memory_limit(NODE_CGROUP_PROC, NODE_CGROUP_SYS),
+        .processor_count = node_processor_count(NODE_CGROUP_PROC, NODE_CGROUP_SYS),
     };
     sd_notify(0, "STATUS=opening the data\n" EXTEND_TIMEOUT_OPENING);
     int outcome = node_new(&params, error, &proc->node);
@@ -509,8 +520,8 @@ int main(int argc, char **argv)
     }
     if (node_conf_check(conf) > 0) {
         fwrite(conf->errors.p, 1, conf->errors.n, stderr);
-        fprintf(stderr, "bilrostd: %zu mistake%s in the configuration\n", conf->error_count,
-                conf->error_count == 1 ? "" : "s");
+        if (conf->error_count > 1)
+            fprintf(stderr, "bilrostd: %zu mistakes in the configuration\n", conf->error_count);
         node_conf_free(conf);
         return EX_CONFIG;
     }

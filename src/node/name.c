@@ -6,6 +6,8 @@
 #include <netdb.h>
 #include <stdio.h>
 
+#include "cluster/cluster.h"
+#include "cluster/domain.h"
 #include "net/address.h"
 #include "node/node_priv.h"
 
@@ -58,4 +60,29 @@ int node_name_resolve(const char *key, const char *host, struct node_name *out,
     out->listen = a.sa.sa_family == AF_INET ? "0.0.0.0" : "::";
     (void)net_address_format_host(&a, out->address);
     return 0;
+}
+
+/* A name with the address of this node is right, even if no other node runs yet. */
+void node_name_check_domain(struct node *n, usec_t now)
+{
+    const struct node_conf *c = n->conf;
+    char why[NODE_ERROR_MAX];
+    if (!n->cluster_view || !c->cluster_domain[0] || !c->cluster_domain_timeout || n->is_draining)
+        return;
+    const struct cluster_view *v = n->cluster_view[0];
+    enum cluster_domain domain = cluster_domain_get(v);
+    if (domain == CLUSTER_DOMAIN_HAS_SELF || cluster_is_joined(v))
+        n->domain_deadline = USEC_NEVER;
+    else if (n->domain_deadline == 0)
+        n->domain_deadline = usec_add(now, (usec_t)c->cluster_domain_timeout * USEC_SEC);
+    if (now < n->domain_deadline)
+        return;
+    n->domain_deadline = USEC_NEVER;
+    snprintf(why, sizeof why,
+             "clusterConfig.clusterDomainName: after %lld s, the name \"%.253s\" has %s, and no "
+             "other node was reached; correct the name or DNS",
+             (long long)c->cluster_domain_timeout, c->cluster_domain,
+             domain == CLUSTER_DOMAIN_EMPTY ? "no address" : "only addresses of other hosts");
+    if (n->events.failed)
+        n->events.failed(n->events.arg, NODE_E_ADDRESS, why);
 }

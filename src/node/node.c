@@ -6,7 +6,6 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/mem.h"
 #include "cluster/time.h"
@@ -26,16 +25,15 @@ static int system_error(char error[NODE_ERROR_MAX], int r, const char *what)
     return NODE_E_SYSTEM;
 }
 
-static unsigned configured_loop_count(const struct node_conf *c)
+static unsigned configured_loop_count(const struct node_params *params)
 {
-    long n = c->workers ? (long)c->workers : sysconf(_SC_NPROCESSORS_ONLN);
-    return n < 1 ? 1 : n > LOOPS_MAX ? LOOPS_MAX : (unsigned)n;
+    unsigned n = params->conf->workers ? (unsigned)params->conf->workers : params->processor_count;
+    return n < 1 ? 1 : n > LOOPS_MAX ? LOOPS_MAX : n;
 }
 
 /* Creates the event loops and the worker threads and, with a data directory, the cluster time. */
-static int threads_new(struct node *n, char error[NODE_ERROR_MAX])
+static int threads_new(struct node *n, unsigned count, char error[NODE_ERROR_MAX])
 {
-    unsigned count = configured_loop_count(n->conf);
     n->grace = net_grace_new();
     n->loop = mem_new(count * sizeof(struct net_loop *));
     n->heartbeat = mem_new(count * sizeof *n->heartbeat);
@@ -98,6 +96,8 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .sys_interval_tenant = c->sys_tenant,
         .durability = node_durability(c),
         .sys_interval_usec = (usec_t)c->sys_interval_seconds * USEC_SEC,
+        .accounts_changed = node_tenants_update,
+        .arg = n,
     };
     n->broker = broker_new(&conf);
     apply_limits(n);
@@ -121,8 +121,11 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     node_jwks_init(n);
     n->tickets = net_tls_tickets_new(net_clock_now());
     int r = node_listeners_prepare(n, out_error);
-    n->plugins = auth_plugins_new(&(struct auth_plugins_conf){
-        .loop_count = configured_loop_count(n->conf), .version = n->version, .log = n->log});
+    n->plugins =
+        auth_plugins_new(&(struct auth_plugins_conf){.loop_count = configured_loop_count(params),
+                                                     .version = n->version,
+                                                     .log = n->log,
+                                                     .is_builtin_balancer = kv_balancer_is_known});
     if (r == 0)
         r = node_plugins_open(n->conf, n->plugins, /*is_trial=*/false, out_error);
     if (r == 0)
@@ -130,7 +133,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     if (r == 0)
         r = node_data_open(n, out_error);
     if (r == 0)
-        r = threads_new(n, out_error);
+        r = threads_new(n, configured_loop_count(params), out_error);
     if (r == 0)
         r = node_cluster_open(n, out_error);
     if (r == 0)
@@ -174,6 +177,7 @@ struct node *node_free(struct node *n)
     /* Stop the workers first: their jobs use the rows of kv and the passwords of connections. */
     if (n->worker)
         net_worker_stop(n->worker);
+    node_balancers_stop(n);
     auth_http_stop(n->http);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
@@ -183,6 +187,7 @@ struct node *node_free(struct node *n)
     flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);
+    node_balancers_free(n);
     auth_http_free(n->http); /* before the last turn, which receives its cancelled requests */
     auth_plugins_close(n->plugins);
     /* Receives the results of the worker threads, so that they are freed. */
@@ -203,6 +208,7 @@ struct node *node_free(struct node *n)
     net_tls_tickets_free(n->tickets);
     node_data_close(n);
     node_warnings_deinit(n);
+    node_tenants_free(n);
     node_conf_free(n->conf);
     return mem_free(n);
 }
@@ -216,7 +222,7 @@ void node_run(struct node *n)
         if (r) {
             snprintf(text, sizeof text, "cannot start a thread: %s", strerrordesc_np(-r));
             if (n->events.failed)
-                n->events.failed(n->events.arg, text);
+                n->events.failed(n->events.arg, NODE_E_SYSTEM, text);
             break;
         }
     }
@@ -296,9 +302,9 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     auth_files_unref(n->auth);
     n->auth = auth;
     node_jwks_configure(n, conf);
-    node_tenants_put(n, conf);
     struct buf pending = {0};
     node_conf_apply_reloadable(n->conf, conf, &pending);
+    node_tenants_apply(n);
     node_restart_warnings_save(n, buf_str(&pending));
     buf_put_str(report, buf_str(&pending));
     buf_deinit(&pending);

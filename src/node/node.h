@@ -38,7 +38,10 @@ struct node_events {
      * passed, and `status` says what is missing. */
     void (*ready)(void *arg, const char *status);
     void (*status)(void *arg, const char *status); /* one line, several times per minute */
-    void (*failed)(void *arg, const char *why);    /* the node cannot continue: end the process */
+    /* The node cannot continue: end the process. */
+    void (*failed)(void *arg, enum node_outcome outcome, const char *why);
+    /* node_free would wait for this balancer of a plugin for ever: end the process at once. */
+    void (*hangs)(void *arg, const char *balancer);
     void *arg;
 };
 
@@ -51,6 +54,7 @@ struct node_params {
     struct node_events events;
     const char *version;
     uint64_t memory_limit; /* memory limit of the service; 0: none */
+    unsigned processor_count; /* that the service may use */
 };
 
 /* Checks everything that node_new reads: files, certificates and the format of the data.  Nothing

@@ -27,6 +27,12 @@ struct node_format {
     usec_t retry_at, pending_until;
 };
 
+/* The last measurement for custom balancers (balancer.c). */
+struct node_usage {
+    usec_t at, cpu;
+    bool is_shared;
+};
+
 struct node {
     struct node_conf *conf;
     const struct log *log;
@@ -38,18 +44,25 @@ struct node {
     unsigned running_count; /* loops that node_run has started, including loop 0 */
     struct net_worker *worker;
     struct auth_plugins *plugins;
+    struct node_balancers *balancers; /* of the plugins */
+    struct node_usage usage;
     struct auth_http *http; /* asks services about logins */
     struct list jwks;       /* jwks.c: URLs with keys for tokens */
     struct net_timer jwks_timer;
     struct auth_files *auth;
     uint64_t auth_secret[4]; /* random; stays the same across reloads */
     struct broker *broker;
+    struct {
+        struct node_tenant_set *set; /* what the broker has */
+        uint64_t version;            /* of the records in it */
+    } tenants;
     struct api *api; /* NULL: disabled */
     struct net_tls *api_tls;
     struct net_tls_tickets *tickets; /* of all listeners */
     struct stores *stores;
     struct engine_dir *dir; /* NULL: no data directory */
     struct node_format format;
+    uint64_t founding; /* of the stores that the clients use; 0: none yet */
     char *log_path, *state_path;
     struct kv *kv;                      /* NULL: stores in memory, without cluster */
     struct cluster_time *time;          /* NULL: no data directory */
@@ -67,6 +80,13 @@ struct node {
         bool is_wanted;      /* the configuration of the current reload has it */
     } * listener;
     size_t listener_count, listener_cap;
+    struct {
+        _Atomic bool may_found; /* read by all loops */
+        bool has_started;
+        usec_t report_at;
+        usec_t unreplicated_until; /* 0: new stores do not wait for their voters */
+    } founders;                    /* founders.c */
+    usec_t domain_deadline;        /* name.c; 0: not set yet; USEC_NEVER: the check has ended */
     struct net_timer health_timer;
     struct {
         struct net_worker_job job;
@@ -114,6 +134,17 @@ void node_health_reasons(const struct node *n, struct buf *why);
 
 /* disk_budget.c: passes queue_disk_max to the stores, with the present size of the disk. */
 void node_disk_budget_apply(struct node *n);
+
+/* founding.c */
+void node_founding_update(struct node *n);
+
+/* founders.c: clusters whose nodes are known by their host names. */
+bool node_founders_are_set(const struct node_conf *c);
+void node_founders_update(struct node *n, usec_t now);
+/* Tells whether the node `self` may found the stores, if the hosts in `fresh` are live and have
+ * never had stores.  The lists have commas.  Appends the other founders to `missing`. */
+bool node_founders_decide(struct str founders, struct str self, struct str fresh,
+                          struct buf *missing);
 
 /* format.c. A node without a cluster switches when it opens its stores. */
 must_use int node_format_open(struct node *n, char error[NODE_ERROR_MAX]);
@@ -166,17 +197,32 @@ must_use int node_listen_reload(struct node *n, struct node_conf *c, struct buf 
 must_use int node_listen(struct node *n, const struct node_params *params,
                          char error[NODE_ERROR_MAX]);
 
+/* balancer.c: the balancers of plugins. Open them before kv starts, and stop them before it ends. */
+must_use int node_balancers_open(struct node *n); /* returns 0 or -errno */
+void node_balancers_stop(struct node *n);
+void node_balancers_free(struct node *n);
+void node_usage_update(struct node *n, usec_t now);
+
 /* auth.c: users, access rules and plugins. */
 /* is_trial: only check whether the plugins can be loaded. */
 must_use int node_plugins_open(const struct node_conf *c, struct auth_plugins *plugins,
                                bool is_trial, char error[NODE_ERROR_MAX]);
 must_use int node_auth_open(const struct node *n, const struct node_conf *c,
                             char error[NODE_ERROR_MAX], struct auth_files **out_files);
+
+/* tenant.c: the tenants of the files and of the cluster. */
 /* Checks before a reload that the number of tenants is within the limit. */
 must_use int node_tenants_check_count(const struct node *n, const struct node_conf *c,
                                       char error[NODE_ERROR_MAX]);
-void node_tenants_put(struct node *n, const struct node_conf *c);
+/* Adds the tenants that the new listeners of a reload may need. */
 void node_tenants_add_new(struct node *n, const struct node_conf *c);
+/* Passes the tenants of n->conf and of the cluster to the broker. */
+void node_tenants_apply(struct node *n);
+/* The same if the tenants of the cluster have changed.  arg is the node. */
+void node_tenants_update(void *arg);
+void node_tenants_warnings_put(const struct node *n, struct buf *out);
+void node_tenants_free(struct node *n);
+extern const struct api_tenant_host node_tenant_host; /* its arg is the node */
 
 /* jwks.c: keys for tokens that are at a URL. */
 void node_jwks_init(struct node *n);
@@ -202,6 +248,9 @@ struct node_name {
 /* key: the configuration key, for the error.  The result points to host. */
 must_use int node_name_resolve(const char *key, const char *host, struct node_name *out,
                                char error[NODE_ERROR_MAX]);
+
+/* Ends the node if clusterDomainName is still wrong after domainTimeoutSec. */
+void node_name_check_domain(struct node *n, usec_t now);
 
 /* cluster.c: membership and links; opened before the stores. */
 must_use int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX]);

@@ -1,7 +1,7 @@
 /* The log output.  SPDX-License-Identifier: Apache-2.0
  *
  * Under systemd, each line goes to the journal with its fields in upper case, for filters such as
- * `journalctl CLIENT_ID=x`.  Otherwise it is printed as text to standard error.  Any thread. */
+ * `journalctl CLIENT_ID=x`.  Otherwise it is printed as text.  Any thread. */
 #include "node/sink_priv.h"
 
 #define SD_JOURNAL_SUPPRESS_LOCATION
@@ -86,7 +86,7 @@ static void write_journal(void *arg, enum log_level level, const char *event, st
 static void write_text(void *arg, enum log_level level, const char *event, struct str text,
                        const struct log_field *field, size_t field_count)
 {
-    (void)arg;
+    const struct node_sink *sink = arg;
     struct buf b = {0};
     struct timespec t;
     struct tm tm;
@@ -99,7 +99,7 @@ static void write_text(void *arg, enum log_level level, const char *event, struc
     put_text(&b, text, field, field_count);
     buf_put_u8(&b, '\n');
     /* one call, so that lines of several threads do not mix */
-    ssize_t r = write(STDERR_FILENO, b.p, b.n);
+    ssize_t r = write(sink->fd, b.p, b.n);
     (void)r;
     buf_deinit(&b);
 }
@@ -122,9 +122,10 @@ void node_sink_level_set(struct node_sink *s, const char *level)
             s->log.level_max = levels[i].level;
 }
 
-void node_sink_init(struct node_sink *s, const char *level)
+void node_sink_init(struct node_sink *s, const char *level, const char *output)
 {
     memset(s, 0, sizeof *s);
+    s->fd = strcmp(output, "stdout") == 0 ? STDOUT_FILENO : STDERR_FILENO;
     s->is_journal = is_journal();
     s->log.write = s->is_journal ? write_journal : write_text;
     s->log.arg = s;

@@ -32,7 +32,8 @@ static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX]
 int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
 {
     struct node n = {.conf = c};
-    struct auth_plugins *plugins = auth_plugins_new(&(struct auth_plugins_conf){.version = ""});
+    struct auth_plugins *plugins = auth_plugins_new(
+        &(struct auth_plugins_conf){.version = "", .is_builtin_balancer = kv_balancer_is_known});
     int r = node_listeners_prepare(&n, error);
     if (r == 0)
         r = node_plugins_open(c, plugins, /*is_trial=*/true, error);

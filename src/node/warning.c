@@ -251,4 +251,5 @@ void node_warnings_put(const struct node *n, struct buf *out)
     buf_put_str(out, buf_str(&n->warnings));
     auth_http_warnings_put(n->http, out);
     node_jwks_warnings_put(n, out);
+    node_tenants_warnings_put(n, out);
 }

@@ -132,6 +132,9 @@ static bool has_required_fields(const struct range_command *cmd, bool has_key)
 {
     switch (cmd->kind) {
     case RANGE_CMD_WRITE:
+    case RANGE_CMD_SEAL:
+    case RANGE_CMD_UNSEAL:
+    case RANGE_CMD_SEAL_FINAL:
         return true;
     case RANGE_CMD_RESTORE_BEGIN:
     case RANGE_CMD_RESTORE_ROWS:
@@ -162,7 +165,7 @@ int range_command_decode(struct str entry, struct range_command *out)
 
     codec_record_head(&c, &kind, &version);
     if (c.bad || version != RANGE_CMD_VERSION || kind < RANGE_CMD_WRITE ||
-        kind > RANGE_CMD_RESTORE_END)
+        kind > RANGE_CMD_SEAL_FINAL)
         return RANGE_COMMAND_E_BAD;
     cmd.kind = (enum range_command_kind)kind;
     cmd.writes = c;

@@ -24,6 +24,10 @@ enum range_command_kind {
     RANGE_CMD_RESTORE_BEGIN = 9, /* delete all rows, and refuse other changes from now on */
     RANGE_CMD_RESTORE_ROWS = 10, /* add these rows */
     RANGE_CMD_RESTORE_END = 11,  /* load the machine from the rows, and accept changes again */
+    /* A seal stops all changes, so that a second founding can be removed. See range.h. */
+    RANGE_CMD_SEAL = 12,
+    RANGE_CMD_UNSEAL = 13,
+    RANGE_CMD_SEAL_FINAL = 14, /* the seal stays for ever */
 };
 
 /* A write batch without commands can carry a marker for a backup (kv/cut.c). */
@@ -53,7 +57,7 @@ struct range_command {
     struct codec_cursor writes;
     enum range_marker marker; /* WRITE */
     uint64_t cut;             /* WRITE: identifies the cut of the marker */
-    /* MERGE_ and RESTORE_: identifies the merge or the restore */
+    /* identifies the merge, the restore or the seal */
     uint64_t serial;
     struct range_id other; /* BEGIN, COMMIT: the mergee; FREEZE: the merger */
     /* BEGIN, THAW: version of the mergee before FREEZE; COMMIT: after it */
@@ -74,7 +78,8 @@ void range_command_set_time(struct buf *out, uint64_t hlc);
 /* Appends a write batch without commands, with a marker. Older versions ignore the marker. */
 void range_command_marker(struct buf *out, const struct range_command *c);
 
-/* Appends the header of a RESTORE_ command. Add the rows with range_command_add. */
+/* Appends a command of a seal, or the header of a RESTORE_ command. Add the rows with
+ * range_command_add. */
 void range_command_restore(struct buf *out, const struct range_command *c);
 
 /* Appends a SPLIT command. */

@@ -23,8 +23,9 @@ enum {
     TAG_RATE = 14,
     TAG_FLAGS = 15,
     TAG_MEMBER = 16,
+    TAG_LOAD = 20,
 };
-enum { RANGE_DESCRIPTOR = 17, FLAG_READY = 1, FLAG_JOINT = 2 };
+enum { RANGE_DESCRIPTOR = 17, FLAG_READY = 1, FLAG_JOINT = 2, FLAG_INDIVISIBLE = 64 };
 enum { MEMBER_NODE = 1, MEMBER_REPLICA = 2, MEMBER_LAG = 3, MEMBER_SILENT = 4, MEMBER_ROLE = 5 };
 enum { IS_VOTER = 1, IS_LEARNER = 2, IS_NEXT_VOTER = 4, IS_NEXT_LEARNER = 8, IS_CURRENT = 16 };
 
@@ -60,9 +61,12 @@ void range_descriptor_encode(const struct range_descriptor *d, struct buf *out)
     codec_record_u64(out, TAG_LOG_BYTES, d->log_bytes);
     codec_record_u64(out, TAG_RATE, d->rate);
     codec_record_u64(out, TAG_FLAGS,
-                     (d->is_ready ? FLAG_READY : 0u) | (d->is_joint ? FLAG_JOINT : 0u));
+                     (d->is_ready ? FLAG_READY : 0u) | (d->is_joint ? FLAG_JOINT : 0u) |
+                         (d->is_load_indivisible ? FLAG_INDIVISIBLE : 0u));
     for (unsigned i = 0; i < d->member_count; i++)
         encode_member(&d->member[i], out);
+    if (d->load > 0)
+        codec_record_u64(out, TAG_LOAD, d->load);
 }
 
 static bool decode_member(struct str s, struct range_member *out)
@@ -144,9 +148,13 @@ static bool decode_field(struct range_descriptor *d, const struct codec_field *f
     case TAG_RATE:
         d->rate = (uint32_t)f->u64;
         break;
+    case TAG_LOAD:
+        d->load = (uint32_t)f->u64;
+        break;
     case TAG_FLAGS:
         d->is_ready = f->u64 & FLAG_READY;
         d->is_joint = f->u64 & FLAG_JOINT;
+        d->is_load_indivisible = f->u64 & FLAG_INDIVISIBLE;
         break;
     case TAG_MEMBER:
         return d->member_count < RANGE_MEMBER_MAX &&

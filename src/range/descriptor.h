@@ -11,6 +11,10 @@
 
 #define RANGE_MEMBER_MAX 16
 
+/* The load of a range counts operations: each command, each row that it writes or deletes, and each
+ * KiB of these rows. */
+#define RANGE_LOAD_MIN 1000
+
 enum range_replica_role {
     RANGE_ROLE_NONE = 0,
     RANGE_ROLE_LEARNER = 1,
@@ -40,10 +44,13 @@ struct range_descriptor {
     uint64_t commit, applied;
     uint64_t bytes, log_bytes;
     uint32_t rate; /* commands per second, averaged over a short time */
+    uint64_t load; /* lasting operations per second; 0: below RANGE_LOAD_MIN */
+    bool is_load_indivisible; /* no split would give both halves a part of it */
     /* Known only to the node itself, not distributed: the largest number of receivers of one filter
-     * at the last check, and whether the range can be split next to this filter. */
+     * at the last check; whether the range can be split next to this filter, and near the middle of
+     * its bytes; whether the leader knows where to divide the load. */
     uint64_t fanout;
-    bool has_hotspot;
+    bool has_hotspot, has_middle, can_share_load;
     bool is_ready; /* the state machine is loaded */
     bool is_joint;
     struct range_member member[RANGE_MEMBER_MAX];

@@ -138,6 +138,10 @@ struct range_machine_ops {
      * next call in hlc milliseconds; UINT64_MAX: never. */
     uint64_t (*tick)(void *m, uint64_t hlc, struct buf *out_command);
 
+    /* The number of items that clients and operators have stored; 0 only if deleting the range
+     * loses nothing. NULL: the machine has only what follows from other stores. */
+    uint64_t (*item_count)(void *m);
+
     /* A hash of the whole state. It is the same on all replicas at the same index; used by
      * checks. */
     uint64_t (*state_hash)(void *m);

@@ -8,7 +8,8 @@
  * 3. The time never goes back.
  * 4. The first of COMMIT and CANCEL of a merge counts. A frozen range changes only by THAW. A
  * FREEZE that comes after the THAW of its merge finds another version and has no effect. A range
- * that is being restored changes only by the commands of that restore.
+ * that is being restored changes only by the commands of that restore. A sealed range
+ * changes only by the commands of seals.
  *
  * The commands for the state machine are opaque here. */
 #include "range/range.h"
@@ -26,8 +27,10 @@ enum {
     TAG_MERGEE_ID = 10,
     TAG_MERGEE_VERSION = 11,
     TAG_FROZEN = 12,
+    TAG_SEAL_STATE = 13,
+    TAG_SEAL_SERIAL = 14,
 };
-enum { RANGE_RECORD = 16 };
+enum { RANGE_RECORD = 16, FROZEN_BY_SEAL = 4 };
 
 void range_init(struct range *r, struct range_id id)
 {
@@ -55,6 +58,7 @@ static int apply_split(struct range *r, const struct range_command *c, struct ra
     r->version.boundary++;
     *out_right = (struct range){
         .id = c->new_id, .version = r->version, .bounds = range_bounds_dup(&right), .hlc = r->hlc};
+    out_right->seal = r->seal;
     left = range_bounds_dup(&left);
     range_bounds_free(&r->bounds);
     r->bounds = left;
@@ -155,6 +159,8 @@ static int apply_merge_end(struct range *r, const struct range_command *c)
  * accepted only from the same restore, and END unfreezes the range. */
 static int apply_restore(struct range *r, const struct range_command *c)
 {
+    if (r->seal.state != RANGE_SEAL_OPEN)
+        return RANGE_E_BUSY;
     if (c->kind == RANGE_CMD_RESTORE_BEGIN) {
         if (r->merge.state != RANGE_MERGE_NONE ||
             (r->frozen != 0 && !range_serial_is_restore(r->frozen)))
@@ -167,6 +173,22 @@ static int apply_restore(struct range *r, const struct range_command *c)
     if (c->kind == RANGE_CMD_RESTORE_END)
         r->frozen = 0;
     return RANGE_OK;
+}
+
+static void apply_seal(struct range *r, const struct range_command *c)
+{
+    bool is_on = r->seal.state == RANGE_SEAL_ON;
+    bool is_free = r->frozen == 0 && r->merge.state == RANGE_MERGE_NONE;
+    if (r->seal.state == RANGE_SEAL_FINAL || c->serial < r->seal.serial)
+        return;
+    if (c->kind == RANGE_CMD_UNSEAL) {
+        r->seal = (struct range_seal){RANGE_SEAL_OPEN, c->serial};
+        r->frozen = is_on ? 0 : r->frozen;
+    } else if (c->kind == RANGE_CMD_SEAL && c->serial > r->seal.serial && (is_on || is_free)) {
+        r->seal = (struct range_seal){RANGE_SEAL_ON, c->serial};
+        r->frozen = FROZEN_BY_SEAL;
+    } else if (c->kind == RANGE_CMD_SEAL_FINAL && is_on && c->serial == r->seal.serial)
+        r->seal.state = RANGE_SEAL_FINAL;
 }
 
 int range_apply(struct range *r, struct range_command *c, struct range *out_right)
@@ -196,6 +218,11 @@ int range_apply(struct range *r, struct range_command *c, struct range *out_righ
     case RANGE_CMD_RESTORE_ROWS:
     case RANGE_CMD_RESTORE_END:
         return apply_restore(r, c);
+    case RANGE_CMD_SEAL:
+    case RANGE_CMD_UNSEAL:
+    case RANGE_CMD_SEAL_FINAL:
+        apply_seal(r, c);
+        return RANGE_OK;
     }
     return RANGE_E_VERSION;
 }
@@ -222,6 +249,7 @@ void range_check(const struct range *r)
     must(r->bounds.start.n <= RANGE_KEY_MAX);
     must(r->frozen == 0 || r->merge.state == RANGE_MERGE_NONE);
     must(r->merge.state == RANGE_MERGE_NONE || !r->bounds.is_open);
+    must(r->seal.state == RANGE_SEAL_OPEN || r->frozen != 0);
 }
 
 void range_encode(const struct range *r, struct buf *out)
@@ -233,6 +261,8 @@ void range_encode(const struct range *r, struct buf *out)
     range_bounds_encode(out, TAG_START, &r->bounds);
     codec_record_u64(out, TAG_HLC, r->hlc);
     codec_record_opt_u64(out, TAG_FROZEN, r->frozen);
+    codec_record_opt_u64(out, TAG_SEAL_STATE, r->seal.state);
+    codec_record_opt_u64(out, TAG_SEAL_SERIAL, r->seal.serial);
     if (r->merge.state == RANGE_MERGE_NONE)
         return;
     codec_record_u64(out, TAG_MERGE_STATE, r->merge.state);
@@ -242,11 +272,17 @@ void range_encode(const struct range *r, struct buf *out)
     codec_record_u64(out, TAG_MERGEE_VERSION, range_version_pack(r->merge.version));
 }
 
-/* Stores a field of the merge or freeze state in r. Returns false if its value is invalid. */
+/* Stores a field of the merge, freeze or seal in r. Returns false if its value is invalid. */
 static bool decode_merge_field(struct range *r, const struct codec_field *f)
 {
     if (f->tag == TAG_FROZEN)
         r->frozen = f->u64;
+    else if (f->tag == TAG_SEAL_STATE && f->u64 > RANGE_SEAL_FINAL)
+        return false;
+    else if (f->tag == TAG_SEAL_STATE)
+        r->seal.state = (enum range_seal_state)f->u64;
+    else if (f->tag == TAG_SEAL_SERIAL)
+        r->seal.serial = f->u64;
     else if (f->tag == TAG_MERGE_STATE)
         r->merge.state = (enum range_merge_state)f->u64;
     else if (f->tag == TAG_MERGE_SERIAL)
@@ -302,8 +338,8 @@ int range_decode(struct str record, struct range *out)
             break;
         }
     if (c.bad || !is_merge_state_valid(&r) || r.version.boundary == 0 ||
-        !range_bounds_is_valid(&r.bounds) || r.bounds.start.n > RANGE_KEY_MAX ||
-        r.bounds.end.n > RANGE_KEY_MAX)
+        (r.seal.state != RANGE_SEAL_OPEN && r.frozen == 0) || !range_bounds_is_valid(&r.bounds) ||
+        r.bounds.start.n > RANGE_KEY_MAX || r.bounds.end.n > RANGE_KEY_MAX)
         return RANGE_DECODE_E_BAD;
     r.bounds = range_bounds_dup(&r.bounds);
     *out = r;

@@ -20,6 +20,17 @@ enum range_merge_state {
 /* A restore freezes the range in the same way, from RESTORE_BEGIN to RESTORE_END. Only its own rows
  * are accepted meanwhile. A later restore can take the place of one that was interrupted. */
 
+/* A seal freezes the range too, and keeps its rows. The serials of seals grow. SEAL needs a higher
+ * serial than the range has seen, so a delayed one cannot undo UNSEAL. UNSEAL ends the seals up to
+ * its serial. Of UNSEAL and SEAL_FINAL, the first one counts. These commands are never refused:
+ * their proposer reads the state afterwards. */
+enum range_seal_state { RANGE_SEAL_OPEN, RANGE_SEAL_ON, RANGE_SEAL_FINAL };
+
+struct range_seal {
+    enum range_seal_state state;
+    uint64_t serial; /* the highest one so far */
+};
+
 struct range_merge {
     enum range_merge_state state;
     uint64_t serial;
@@ -33,7 +44,9 @@ struct range {
     struct range_bounds bounds; /* a copy on the heap */
     uint64_t hlc; /* the latest applied time; the time of a command is never before it */
     struct range_merge merge; /* state as the merger */
-    uint64_t frozen; /* serial of the merge (as its mergee) or of the restore; 0: not frozen */
+    /* serial of the merge (as its mergee) or of the restore; even during a seal; 0: not frozen */
+    uint64_t frozen;
+    struct range_seal seal;
 };
 
 /* Initializes a range that covers the whole key space, with the version 1|0. */

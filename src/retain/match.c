@@ -16,6 +16,7 @@ enum verdict { VERDICT_MATCH, VERDICT_NEXT, VERDICT_SEEK, VERDICT_END };
  * character after '/' is '0'. */
 static enum verdict seek_past_prefix(struct buf *seek_key, struct str prefix)
 {
+    must(prefix.n > 0);
     buf_put(seek_key, prefix.p, prefix.n - 1);
     buf_put_u8(seek_key, '/' + 1);
     return VERDICT_SEEK;
@@ -79,7 +80,7 @@ static void put_match(const struct retain_item *item, struct buf *out)
 {
     struct str topic = retain_item_topic(item);
     buf_put_sized(out, topic);
-    buf_put_sized(out, item->inline_value);
+    buf_put_sized(out, retain_item_value(item));
 }
 
 /* Scans the tenant's topics in order, and skips branches that cannot match, until a limit of the

@@ -99,7 +99,7 @@ static void item_set(struct retain_machine *m, struct str tenant, struct str key
     item->hlc = msg->hlc;
     item->bytes = (uint32_t)(key.n + value.n);
     item->tenant_len = (uint32_t)tenant.n;
-    item->inline_value = str_view(memcpy(text + key.n, value.p, inline_len), inline_len);
+    memcpy(text + key.n, value.p, inline_len);
     m->hash += item->hash;
     m->count++;
     skip_put(&m->items, &item->node);
@@ -338,7 +338,7 @@ static int query_get(const struct retain_machine *m, struct str tenant, struct s
     struct buf key = {0};
     retain_key(&key, tenant, topic);
     const struct retain_item *item = item_find(m, buf_str(&key));
-    if (item != NULL && item->inline_value.n == 0) {
+    if (item != NULL && retain_item_value(item).n == 0) {
         /* the reply begins with the key, because the bounds of the scan point to it */
         buf_put_varint(reply, key.n + 1);
         buf_put_str(reply, buf_str(&key));
@@ -354,7 +354,7 @@ static int query_get(const struct retain_machine *m, struct str tenant, struct s
     buf_put_varint(reply, 0);
     if (item != NULL) {
         buf_put_sized(reply, buf_str(&key));
-        buf_put_sized(reply, item->inline_value);
+        buf_put_sized(reply, retain_item_value(item));
     }
     buf_deinit(&key);
     return 0;
@@ -544,6 +544,31 @@ static uint64_t machine_state_hash(void *arg)
     return hash_u64(m->hash + m->count);
 }
 
+/* The messages of a tenant whose topics begin with this prefix. */
+static uint64_t count_below(struct retain_machine *m, struct str tenant, struct str prefix)
+{
+    uint64_t count = 0;
+    m->scratch.n = 0;
+    retain_key(&m->scratch, tenant, prefix);
+    struct str from = buf_str(&m->scratch);
+    for (struct skip_node *n = skip_seek(&m->items, from); n && str_has_prefix(n->key, from);
+         n = n->next[0])
+        count += container_of(n, struct retain_item, node)->tenant != NULL;
+    return count;
+}
+
+/* Leaves out the statistics, which the broker itself writes. Bridges write their own state. */
+static uint64_t machine_item_count(void *arg)
+{
+    struct retain_machine *m = arg;
+    uint64_t count = 0;
+    size_t at = 0;
+    for (const struct retain_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;)
+        count += t->topics - count_below(m, t->name.view, STR("$SYS/broker/")) +
+                 count_below(m, t->name.view, STR("$SYS/broker/connection/"));
+    return count;
+}
+
 const struct range_machine_ops *retain_machine(void)
 {
     static const struct range_machine_ops ops = {.name = "retain",
@@ -557,6 +582,7 @@ const struct range_machine_ops *retain_machine(void)
                                                  .query = machine_query,
                                                  .split_key = machine_split_key,
                                                  .tick = machine_tick,
+                                                 .item_count = machine_item_count,
                                                  .state_hash = machine_state_hash};
     return &ops;
 }

@@ -21,8 +21,6 @@ struct retain_item {
     uint64_t hlc;
     uint32_t bytes;        /* size of key and value */
     uint32_t tenant_len;   /* length of the tenant in the key (tenant 00 topic) */
-    struct str
-        inline_value;      /* the row value of a small message; empty: the value is only on disk */
     struct skip_node node; /* must be last, because its pointers, the key and the value follow */
 };
 
@@ -41,6 +39,13 @@ struct retain_machine {
 static inline struct str retain_item_topic(const struct retain_item *i)
 {
     return str_view(i->node.key.p + i->tenant_len + 1, i->node.key.n - i->tenant_len - 1);
+}
+
+/* The row value of a small message, which follows the key. Empty: the value is only on disk. */
+static inline struct str retain_item_value(const struct retain_item *i)
+{
+    size_t n = i->bytes - i->node.key.n;
+    return str_view(i->node.key.p + i->node.key.n, n <= RETAIN_INLINE_MAX ? n : 0);
 }
 
 /* Encode and decode the row value of a message; decoded strings point into the value. */

@@ -465,12 +465,14 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     session_outgoing_send_queued(s, out);
 }
 
-static void leased_done(struct session *s, uint16_t packet_id, struct session_out *out)
+static void leased_done(struct session *s, const struct codec_mqtt_ack *a, struct session_out *out)
 {
     struct session_flow *f = s->flow;
     uint64_t bytes = f->leased_bytes / f->leased_count;
     f->leased_bytes -= bytes;
-    session_effect_put(out, SESSION_FX_LEASE_DONE)->lease = session_leased_take(f, packet_id);
+    struct session_effect *fx = session_effect_put(out, SESSION_FX_LEASE_DONE);
+    fx->lease = session_leased_take(f, a->packet_id);
+    fx->lease_reason = a->reason;
     COUNT(&out->counts, confirmed[1], 1);
     out->counts.confirmed_bytes[1] += bytes;
     f->progress_at = out->now;
@@ -554,7 +556,7 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
         return;
     }
     if (is_leased)
-        leased_done(s, a.packet_id, out);
+        leased_done(s, &a, out);
     else if (packet->type == CODEC_MQTT_PUBREC)
         on_pubrec(s, seq, &a, out);
     else
@@ -562,6 +564,12 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
 }
 
 /* ---- Commits ---- */
+
+bool session_commit_may_wait(const struct session *s)
+{
+    const struct session_flow *f = s->flow;
+    return s->state == SESSION_ST_OPEN && f != NULL && f->is_dirty && f->pubrec_count == 0;
+}
 
 /* Begins a commit of the acknowledgements of a persistent session to its inbox. Returns false if no
  * commit is due. After the end of the session, always returns the final state. */
@@ -695,6 +703,11 @@ void session_outgoing_check(const struct session *s)
     must(f->pubrec_committing <= f->pubrec_count);
     must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
     session_window_check(s);                        /* invariant 10 */
+}
+
+uint32_t session_send_len_max(const struct session *s)
+{
+    return s->packet_len_max;
 }
 
 size_t session_queue_bytes(const struct session *s)

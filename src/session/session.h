@@ -71,7 +71,7 @@ enum session_effect_type {
     SESSION_FX_RELEASE,
     SESSION_FX_SUBSCRIBE,   /* -> SUBSCRIBED */
     SESSION_FX_UNSUBSCRIBE, /* -> UNSUBSCRIBED */
-    /* persistent session: call session_commit_take, at the latest at the end of the turn */
+    /* persistent session: call session_commit_take; in this turn unless session_commit_may_wait */
     SESSION_FX_COMMIT,
     SESSION_FX_LEASE_DONE, /* the client has acknowledged the message with this lease */
     SESSION_FX_RESUME,     /* session_is_ready has become true: process the waiting bytes */
@@ -106,6 +106,7 @@ struct session_subscribe {
     uint32_t sub_id;             /* Subscription Identifier; 0: none */
     struct session_sub *sub; /* views into the packet, valid until the next call with this out */
     uint32_t count;
+    struct str user_props; /* for codec_mqtt_user_next */
 };
 
 struct session_attach {
@@ -164,7 +165,10 @@ struct session_effect {
         struct { uint16_t packet_id; } release;
         struct { bool is_session_present; uint16_t keep_alive_sec; } connected;
         struct session_end end;
-        void *lease;
+        struct {
+            void *lease;
+            uint8_t lease_reason; /* of the PUBACK */
+        };
         /* topic: the refused topic or filter, or empty; why: a static string, or NULL */
         struct {
             enum session_note_type type;
@@ -417,6 +421,8 @@ struct session_commit {
  * if a commit is in progress (SESSION_EV_COMMITTED ends it). Also works after SESSION_FX_END, for
  * the last commit before the detach. */
 bool session_commit_take(struct session *s, struct session_commit *out_commit);
+/* True if there is progress to commit, but no packet waits for the commit. */
+bool session_commit_may_wait(const struct session *s);
 /* Sends PUBREL for every QoS 2 message in flight, so that the client forgets its packet identifier.
  * Call it just before the end of a session whose stored state is given up. */
 void session_release_all(struct session *s, struct session_out *out);
@@ -426,6 +432,7 @@ void session_release_all(struct session *s, struct session_out *out);
 enum session_state session_state_get(const struct session *s);
 bool session_is_ready(const struct session *s);         /* a packet may be passed to it */
 size_t session_packet_len_max(const struct session *s); /* for codec_mqtt_frame */
+uint32_t session_send_len_max(const struct session *s); /* its Maximum Packet Size; 0: none */
 /* Also of a client that was refused. */
 struct str session_client_id(const struct session *s);
 /* The topic that this alias stands for, of the client (is_in) or of the server; empty: none. */

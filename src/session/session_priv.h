@@ -179,7 +179,11 @@ struct session {
     uint16_t receive_max; /* Receive Maximum of the client */
     uint16_t alias_max;   /* Topic Alias Maximum of the client */
     uint8_t version;
-    uint8_t state; /* enum session_state */
+    uint8_t state;           /* enum session_state */
+    bool wants_problem_info; /* Request Problem Information */
+    bool is_utf8_strict;
+    bool awaits_auth_packet; /* the client must send AUTH */
+    bool is_auth_running;    /* the host is processing an AUTH */
     /* Each delivery reads the fields above, so they share one cache line. */
 
     struct budget *budget;
@@ -197,10 +201,6 @@ struct session {
      * messages */
     bool is_bridge;
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
-    bool wants_problem_info;         /* Request Problem Information */
-    bool is_utf8_strict;
-    bool awaits_auth_packet; /* the client must send AUTH */
-    bool is_auth_running;    /* the host is processing an AUTH */
 };
 
 /* ---- session.c */

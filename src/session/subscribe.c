@@ -39,8 +39,10 @@ static uint8_t filter_check(const struct session *s, unsigned type, const struct
         return RC(TOPIC_FILTER_INVALID);
     if (type == CODEC_MQTT_UNSUBSCRIBE)
         return SESSION_SUB_PERFORM;
-    if (codec_topic_unsupported(sub->filter.filter))
+    if (codec_topic_filter_unsupported(&sub->filter))
         return RC(TOPIC_FILTER_INVALID);
+    if (sub->filter.is_queue && sub->qos == 2) /* QoS 2 would tie a message to one reader */
+        sub->qos = 1;
     if (is_shared && !settings->shared_subscription_enabled)
         return RC(SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
     if (sub->filter.has_wildcard && !settings->wildcard_subscription_enabled)
@@ -77,7 +79,7 @@ static int64_t parse_filters(struct session *s, unsigned type,
         }
         if (sub->reason == RC(TOPIC_FILTER_INVALID))
             session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter,
-                         codec_topic_unsupported(sub->filter.filter));
+                         codec_topic_filter_unsupported(&sub->filter));
         if (type == CODEC_MQTT_SUBSCRIBE && accepted == count_max &&
             sub->reason == SESSION_SUB_PERFORM) {
             if (!is_limit_reported)
@@ -109,7 +111,7 @@ static void refuse_all(struct session *s, unsigned type, const struct codec_mqtt
     for (uint32_t i = 0; i < req->count; i++) {
         buf_put_u8(&out->scratch, code != 0 ? code : out->sub[i].reason);
         if (code == 0 && why == NULL)
-            why = codec_topic_unsupported(out->sub[i].filter.filter);
+            why = codec_topic_filter_unsupported(&out->sub[i].filter);
     }
     struct codec_mqtt_suback a = {.packet_id = req->packet_id, .codes = str_view(out->scratch.p + at, req->count)};
     session_problem_info_set(s, &a.props, str_of(why), STR(""));
@@ -162,7 +164,7 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
     must(in->sub_pending_count < SUBS_PENDING_MAX);
     in->sub_pending[in->sub_pending_count++] = req.packet_id;
     session_effect_put(out, is_sub ? SESSION_FX_SUBSCRIBE : SESSION_FX_UNSUBSCRIBE)->subscribe =
-        (struct session_subscribe){req.packet_id, sub_id, out->sub, req.count};
+        (struct session_subscribe){req.packet_id, sub_id, out->sub, req.count, req.props.user};
 }
 
 /* The host has finished a request. Sends its SUBACK or UNSUBACK (`type`). */

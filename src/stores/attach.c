@@ -439,6 +439,7 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .owner = {conf->node, conf->epoch, c->loop},
                                    .user = a->user,
                                    .will = buf_str(&c->scratch),
+                                   .presence = a->presence,
                                    .will_delay_sec = a->will_delay_sec};
     inbox_command_attach(&attach->command, &command);
     if (directory_has_registrar_failed(c->directory))

@@ -36,7 +36,7 @@ static void on_session_deleted(void *arg, enum outcome outcome)
 
 static void query_again(struct clear *clear, bool allows_stale_read, usec_t until)
 {
-    clear->op.allows_stale_read = allows_stale_read;
+    clear->op.read = allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR;
     clear->op.deadline = until < clear->deadline ? until : clear->deadline;
     stores_op_send_again(&clear->op);
 }
@@ -57,9 +57,9 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
         clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
     else if (outcome == OUTCOME_OK && !has_state)
         stores_op_send_again(op);
-    else if (!has_state && !op->allows_stale_read)
+    else if (!has_state && op->read != KV_READ_STALE)
         query_again(clear, true, usec_add(now, USEC_SEC));
-    else if (op->allows_stale_read ||
+    else if (op->read == KV_READ_STALE ||
              /* only a leader can delete the session, or knows whether the will has been
               * published */
              has_no_session ||

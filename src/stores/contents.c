@@ -11,7 +11,8 @@
 
 #include "base/mem.h"
 #include "codec/msg.h"
-#include "inbox/group.h"
+#include "inbox/named.h"
+#include "stores/contents_priv.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
@@ -35,7 +36,26 @@ static uint64_t date_ms(struct net_loop *l, uint64_t hlc)
     return net_loop_to_wall_time(l, hlc_ms(hlc) * USEC_MSEC) / USEC_MSEC;
 }
 
-static struct stores_session_info session_info_of(struct net_loop *l, struct str client,
+static struct stores_named_info named_info_of(struct str client, const struct inbox_state *s)
+{
+    const struct inbox_named_state *n = &s->named;
+    size_t skip = strlen(INBOX_NAMED_PREFIX);
+    if (!inbox_is_named(client))
+        return (struct stores_named_info){.repeats = 0};
+    return (struct stores_named_info){.tenant = n->tenant,
+                                      .name = str_view(client.p + skip, client.n - skip),
+                                      .definition = n->definition,
+                                      .repeats = n->repeats,
+                                      .dead_letters = n->dead_letters,
+                                      .in_flight_count = n->leased_count,
+                                      .kept_count = n->kept_count,
+                                      .kept_bytes = n->kept_bytes,
+                                      .kept_seq = n->kept_seq,
+                                      .taken_seq = n->taken_seq,
+                                      .last_seq = s->next - 1};
+}
+
+struct stores_session_info stores_session_info_of(struct net_loop *l, struct str client,
                                                   const struct inbox_state *s)
 {
     return (struct stores_session_info){
@@ -59,6 +79,7 @@ static struct stores_session_info session_info_of(struct net_loop *l, struct str
         .node = s->owner.node,
         .filters = s->filters,
         .user = s->user,
+        .named = named_info_of(client, s),
     };
 }
 
@@ -84,7 +105,8 @@ static void find_done(struct stores_op *op, enum outcome outcome, const struct k
     }
     if (outcome == OUTCOME_OK)
         outcome = stores_inbox_outcome(s.outcome);
-    struct stores_session_info stored = session_info_of(op->client->net, find->client.view, &s);
+    struct stores_session_info stored =
+        stores_session_info_of(op->client->net, find->client.view, &s);
     struct codec_msg message;
     stored.will_delay_sec = s.will_delay_sec;
     if (outcome == OUTCOME_OK && s.will.n && codec_msg_decode(s.will, &message) == 0)
@@ -113,39 +135,38 @@ struct str stores_queue_name(const struct stores_session_info *s)
     return str_view(s->client.p + skip, s->client.n - skip);
 }
 
-struct group_search {
+struct queue_search {
     struct stores_client *client;
-    struct buf tenant, group;
+    struct str tenant, fallback; /* the name to try next; empty: none */
     stores_session_info_cb *cb;
     void *arg;
 };
 
-static void group_search_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
+static void queue_search_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
 {
-    struct group_search *search = arg;
-    if (outcome == OUTCOME_E_NO_SESSION)
-        stores_session_info_read(search->client, buf_str(&search->tenant), stores_queue_name(s),
-                                 search->cb, search->arg);
+    struct queue_search *search = arg;
+    if (outcome == OUTCOME_E_NO_SESSION && search->fallback.n > 0)
+        stores_session_info_read(search->client, search->tenant, search->fallback, search->cb,
+                                 search->arg);
     else
         search->cb(search->arg, outcome, s);
-    buf_deinit(&search->tenant);
-    buf_deinit(&search->group);
     mem_free(search);
 }
 
 void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
                        stores_session_info_cb *cb, void *arg)
 {
-    if (!str_has_prefix(name, STR("$share/")) && !str_has_prefix(name, STR("$oshare/"))) {
-        stores_session_info_read(c, tenant, name, cb, arg);
-        return;
+    bool is_group = str_has_prefix(name, STR("$share/")) || str_has_prefix(name, STR("$oshare/")) ||
+                    str_has_prefix(name, STR(CODEC_TOPIC_QUEUE));
+    struct buf group = {0};
+    if (is_group || codec_topic_is_queue_name(name)) {
+        buf_put_str(&group, is_group ? STR(INBOX_GROUP_PREFIX) : STR(INBOX_NAMED_PREFIX));
+        buf_put_str(&group, name);
     }
-    struct group_search *search = mem_new(sizeof *search);
-    *search = (struct group_search){.client = c, .cb = cb, .arg = arg};
-    buf_put_str(&search->tenant, tenant);
-    buf_put_str(&search->group, STR(INBOX_GROUP_PREFIX));
-    buf_put_str(&search->group, name);
-    stores_session_info_read(c, tenant, buf_str(&search->group), group_search_done, search);
+    struct queue_search init = {c, tenant, is_group ? name : buf_str(&group), cb, arg};
+    stores_session_info_read(c, tenant, is_group ? buf_str(&group) : name, queue_search_done,
+                             STR_PACK(&init, &init.tenant, &init.fallback));
+    buf_deinit(&group);
 }
 
 void stores_session_key(struct buf *out, struct str tenant, struct str client)
@@ -272,7 +293,7 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
     bool is_valid = inbox_list_begin(buf_str(copy), &list);
     while (is_valid && inbox_list_next(&list, &client, &state)) {
         page->session = mem_grow(page->session, &page->cap, page->count + 1, sizeof *page->session);
-        page->session[page->count++] = session_info_of(op->client->net, client, &state);
+        page->session[page->count++] = stores_session_info_of(op->client->net, client, &state);
     }
     page->is_more |= list.is_more;
     page->is_partial |= page->is_ranked && !list.is_ranked && list.is_more;

@@ -13,7 +13,14 @@
 
 struct codec_msg;
 
-/* A persistent session, connected or not, or the queue of a shared subscription. */
+/* What only a named queue has (stores/queue.h). */
+struct stores_named_info {
+    struct str tenant, name, definition; /* definition: empty for all other sessions */
+    uint64_t repeats, dead_letters, in_flight_count, kept_count, kept_bytes;
+    uint64_t kept_seq, taken_seq, last_seq; /* a rewind returns to [kept_seq, taken_seq) */
+};
+
+/* A persistent session, connected or not, the queue of a shared subscription, or a named queue. */
 struct stores_session_info {
     struct str client;
     uint64_t incarnation, attach_seq;
@@ -33,6 +40,7 @@ struct stores_session_info {
     const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
     uint32_t member_count; /* connected members of a shared subscription */
+    struct stores_named_info named;
 };
 
 /* The client identifier, or the filter of a shared subscription as in SUBSCRIBE. */
@@ -53,7 +61,8 @@ typedef void stores_session_info_cb(void *arg, enum outcome outcome,
 void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
                               stores_session_info_cb *cb, void *arg);
 
-/* The same for a stores_queue_name. A shared subscription comes before a client of the same name. */
+/* The same for a stores_queue_name. Other queues come before a client of the same name. NAME also
+ * stands for $queue/NAME, unless a client has it. */
 void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
                        stores_session_info_cb *cb, void *arg);
 

@@ -120,7 +120,7 @@ static void fetch_deliver(struct stores_fetch *fetch)
             continue; /* acknowledged between the two steps, so that its shared message was deleted */
         deliveries[count++] =
             (struct stores_delivery){.seq = row.lease.number ? row.lease.number : row.head.seq,
-                                     .lease = stores_group_lease(&row.lease, bytes),
+                                     .lease = stores_group_lease(&row.lease, bytes, row.hlc),
                                      .offset = row.head.offset,
                                      .qos = row.head.qos,
                                      .options = row.head.options,

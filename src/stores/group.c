@@ -10,7 +10,7 @@
 
 #include "codec/cursor.h"
 #include "codec/msg.h"
-#include "inbox/group.h"
+#include "inbox/named.h"
 #include "stores/op_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
@@ -70,13 +70,20 @@ void stores_group_join(struct stores_client *c, const struct stores_join *j, sto
                                             .id = j->member_id,
                                             .client_hash = hash_str(j->client, 0),
                                             .token = j->connected_at,
-                                            .credit = j->credit});
+                                            .credit = j->credit,
+                                            .version = inbox_named_version(j->definition)});
     stores_op_send(&request->op);
 }
 
 void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)
 {
     inbox_finished_put(list, number, size);
+}
+
+void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict)
+{
+    static_assert((int)STORES_VERDICT_DECLINED == (int)INBOX_VERDICT_DECLINED, "the same verdicts");
+    inbox_verdict_put(list, (enum inbox_verdict)verdict);
 }
 
 void stores_group_put_pinned(struct buf *list, uint64_t number)
@@ -126,10 +133,16 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
     stores_op_send(&request->op);
 }
 
-struct stores_lease stores_group_lease(const struct inbox_lease_info *info, struct str message)
+struct stores_lease stores_group_lease(const struct inbox_lease_info *info, struct str message,
+                                       uint64_t hlc)
 {
-    return (struct stores_lease){
-        .seq = info->seq, .floor = info->floor, .size = message.n, .holder = info->holder};
+    return (struct stores_lease){.seq = info->seq,
+                                 .floor = info->floor,
+                                 .size = message.n,
+                                 .holder = info->holder,
+                                 .hlc = hlc,
+                                 .repeats = info->repeats,
+                                 .failures = info->failures};
 }
 
 /* A member that the broker does not know has joined by a delayed command. It must leave, or it would
@@ -144,8 +157,9 @@ void stores_group_receive(struct stores_client *c, const struct inbox_effect *e)
     struct stores_delivery d;
     if (e->message.n > 0 && codec_msg_decode(e->message, &msg) == 0 &&
         (rest.n == 0 || inbox_lease_info_next(&rest, &info))) {
-        d = (struct stores_delivery){
-            .seq = info.number, .msg = &msg, .lease = stores_group_lease(&info, e->message)};
+        d = (struct stores_delivery){.seq = info.number,
+                                     .msg = &msg,
+                                     .lease = stores_group_lease(&info, e->message, e->hlc)};
         if (info.number == 0 || stores_admission_admit_push(c, e->message.n))
             leased.delivery = &d; /* otherwise the member fetches it */
     }
@@ -192,8 +206,8 @@ static void on_member_reply(struct stores_op *op, enum outcome outcome, const st
     bool has_ended = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
                      (state.outcome == INBOX_E_NONE ||
                       (state.outcome == INBOX_OK && state.incarnation != request->route.session));
-    if (has_ended && op->allows_stale_read) {
-        op->allows_stale_read = false;
+    if (has_ended && op->read == KV_READ_STALE) {
+        op->read = KV_READ_LINEAR;
         stores_op_send_again(op);
         return;
     }
@@ -217,7 +231,8 @@ static void member_check(struct stores_client *c, struct str tenant, struct str 
                                        .incarnation = r->incarnation}};
     struct member_op *request = stores_op_init(
         c, STORES_TABLE_INBOX, STR_PACK(&init, DIST_ROUTE_TEXTS(init.route)), on_member_reply);
-    request->op.is_query = request->op.allows_stale_read = true;
+    request->op.is_query = true;
+    request->op.read = KV_READ_STALE;
     inbox_key(&request->op.key, tenant, request->route.client);
     inbox_query_state(&request->op.bytes, tenant, request->route.client);
     stores_op_send(&request->op);
@@ -277,7 +292,8 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
 
 void stores_group_end_if_unused(struct stores_client *c, struct str tenant, struct str group)
 {
-    if (c->stores->is_stopping || group_find(c->stores->index, tenant, group) != NULL)
+    if (c->stores->is_stopping || inbox_is_named(group) ||
+        group_find(c->stores->index, tenant, group) != NULL)
         return;
     struct group_op *request = group_op_new(c, tenant, group, on_state_reply);
     request->op.is_query = true;

@@ -28,6 +28,7 @@ struct stores_join {
     uint64_t member_id;    /* unique in the cluster; the same if the join is repeated */
     uint64_t connected_at; /* time of the cluster */
     uint64_t credit;
+    struct str definition; /* of a named queue; E_CONFLICT: it has another one by now */
 };
 /* joined has no delivery. Its incarnation and attach_seq name the member from now on. */
 typedef void stores_joined_cb(void *arg, enum outcome outcome, const struct stores_leased *joined);
@@ -43,6 +44,10 @@ struct stores_progress {
     bool is_leaving;
 };
 void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size);
+/* The other ways to end a lease of a named queue, in the order of enum inbox_verdict. */
+enum stores_verdict { STORES_VERDICT_DEAD = 1, STORES_VERDICT_FAILED, STORES_VERDICT_DECLINED };
+/* Applies to the next stores_group_put_finished. */
+void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict);
 void stores_group_put_pinned(struct buf *list, uint64_t number);
 /* E_NO_SESSION, E_CONFLICT: the queue no longer has this member. done may be NULL. */
 void stores_group_progress(struct stores_client *c, const struct stores_session *member,

@@ -10,7 +10,8 @@
 /* Passes an effect for a member of this loop to the broker. */
 void stores_group_receive(struct stores_client *c, const struct inbox_effect *e);
 
-struct stores_lease stores_group_lease(const struct inbox_lease_info *info, struct str message);
+struct stores_lease stores_group_lease(const struct inbox_lease_info *info, struct str message,
+                                       uint64_t hlc);
 
 /* Ends the queue with this name if no session subscribes to it any more. */
 void stores_group_end_if_unused(struct stores_client *c, struct str tenant, struct str group);

@@ -6,13 +6,14 @@
  *
  * 1. The insert ends when every receiver has answered, or a command has failed.
  * 2. Messages for one receiver stay in order, even if their other receivers differ and ranges change.
- * 3. A message of QoS 2 is stored once, although a new leader may get its command again. If no inbox
- *    of its publisher has numbered it, this loop does.
+ * 3. A message of QoS 2, or for a named queue, is stored once, although a new leader may get its
+ *    command again. If no inbox of its publisher has numbered it, this loop does.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/msg.h"
+#include "inbox/named.h"
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
@@ -151,18 +152,12 @@ static struct batch *batch_new(struct stores_client *c, struct insert *insert,
  * a new batch with the others. */
 static struct batch *batch_split(struct batch *batch, struct str border)
 {
-    struct buf key = {0};
-    uint8_t bucket_group = 0;
+    /* The border lies between two buckets of this tenant. */
+    must(border.n > batch->insert->tenant.n + 1);
+    uint8_t border_bucket = (uint8_t)border.p[batch->insert->tenant.n + 1];
     size_t n = 0;
-    for (; bucket_group < INBOX_BUCKET_GROUPS; bucket_group++) {
-        key.n = 0;
-        inbox_key_bucket_group(&key, buf_str(&batch->insert->tenant), bucket_group);
-        if (str_cmp(buf_str(&key), border) >= 0)
-            break;
-    }
-    buf_deinit(&key);
     for (size_t i = 0; i < batch->count; i++)
-        if (inbox_bucket_group_of(batch->receiver[i].client) < bucket_group) {
+        if (inbox_bucket(batch->receiver[i].client) < border_bucket) {
             struct inbox_receiver r = batch->receiver[i];
             batch->receiver[i] = batch->receiver[n];
             batch->receiver[n++] = r;
@@ -182,16 +177,16 @@ static struct batch *batch_split(struct batch *batch, struct str border)
 static void batch_set_keys(struct batch *batch)
 {
     struct str tenant = buf_str(&batch->insert->tenant);
-    uint8_t first = INBOX_BUCKET_GROUPS - 1, last = 0;
+    uint8_t first = INBOX_BUCKETS - 1, last = 0;
     for (size_t i = 0; i < batch->count; i++) {
-        uint8_t bucket_group = inbox_bucket_group_of(batch->receiver[i].client);
-        first = bucket_group < first ? bucket_group : first;
-        last = bucket_group > last ? bucket_group : last;
+        uint8_t bucket = inbox_bucket(batch->receiver[i].client);
+        first = bucket < first ? bucket : first;
+        last = bucket > last ? bucket : last;
     }
     batch->op.key.n = batch->op.last_key.n = 0;
-    inbox_key_bucket_group(&batch->op.key, tenant, first);
+    inbox_key_bucket(&batch->op.key, tenant, first);
     if (last > first)
-        inbox_key_bucket_group(&batch->op.last_key, tenant, last);
+        inbox_key_bucket(&batch->op.last_key, tenant, last);
 }
 
 /* Sends the batch as one command. If its receivers are in several ranges, splits it first. */
@@ -243,10 +238,11 @@ static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, siz
     return copy;
 }
 
-static bool has_qos2_receiver(const struct stores_receiver *r, size_t count)
+/* Readers of a named queue recognise a repeat by its seq, so it must not get a second one. */
+static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
 {
     for (size_t i = 0; i < count; i++)
-        if (r[i].qos == 2)
+        if (r[i].qos == 2 || inbox_is_named(r[i].client))
             return true;
     return false;
 }
@@ -296,7 +292,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
                    .is_rejecting = from->limits.is_rejecting},
     };
-    if (m.publisher == 0 && has_qos2_receiver(r, count))
+    if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
     inbox_command_insert(command);
     struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);

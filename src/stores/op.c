@@ -127,7 +127,7 @@ void stores_op_send(struct stores_op *op)
     }
     struct kv_query q = {.key = buf_str(&op->key),
                          .request = buf_str(&op->bytes),
-                         .read = op->allows_stale_read ? KV_READ_STALE : KV_READ_LINEAR,
+                         .read = op->read,
                          .deadline = op->deadline,
                          .grace = op->grace,
                          .size = op->size};
@@ -141,5 +141,7 @@ void stores_cancel(struct stores_client *c, uint64_t cancel_group)
 
 void stores_hold_after(struct stores_client *c, usec_t time)
 {
+    if (c->stores->is_stopping)
+        return;
     kv_client_hold_after(c->kv[STORES_TABLE_INBOX], time);
 }

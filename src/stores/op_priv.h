@@ -17,8 +17,8 @@ struct stores_op {
     struct stores_client *client;
     enum stores_table table;
     bool is_query;
-    bool allows_stale_read; /* queries: any replica may answer */
-    bool is_at_most_once;   /* commands: do not repeat them if they may have been executed */
+    enum kv_read read;     /* queries */
+    bool is_at_most_once;  /* commands: do not repeat them if they may have been executed */
     usec_t deadline;       /* 0: the default timeout from now */
     usec_t grace;          /* kv_proposal.grace; set with the default timeout */
     bool is_will;          /* no grace, as the next connection of its client waits only so long */

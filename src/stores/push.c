@@ -88,12 +88,15 @@ static void forward_push(struct stores *s, unsigned loop, const struct inbox_eff
 /* Passes a will that has become due to the broker, which publishes it. */
 static void publish_will(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
-    struct codec_msg msg;
+    struct codec_msg msg = {.qos = 1};
     struct stores_will will = {
-        .tenant = e->tenant, .client = e->client, .msg = &msg, .id = e->will_id};
-    if (codec_msg_decode(e->message, &msg) != 0)
+        .tenant = e->tenant, .client = e->client, .msg = &msg, .id = e->will_id, .event = e->event};
+    if (e->event.n > 0)
+        will.presence = e->message;
+    else if (codec_msg_decode(e->message, &msg) == 0)
+        codec_msg_decode_origin(e->message, &will.user, &will.address);
+    else
         return;
-    codec_msg_decode_origin(e->message, &will.user, &will.address);
     msg.incarnation = e->incarnation;
     msg.exchange = e->will_id;
     msg.hlc = e->will_id; /* the time when it became due, also if it is published again */

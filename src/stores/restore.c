@@ -14,22 +14,26 @@
 #include "kv_client/copy.h"
 #include "kv_client/route.h"
 #include "stores/op_priv.h"
+#include "stores/restore_shared_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
 #define CALL_USEC (30 * USEC_SEC) /* long enough for a new leader on a busy disk */
 #define ROUTES_MAX 1000u          /* routes that one command removes */
 #define ROW_BYTES_MAX ((size_t)16 << 20)
+#define PUT_BYTES ((size_t)2 << 20) /* no further row is added to a command of this size */
 
 struct stores_restore {
     struct stores_client *client;
     struct kv_copy_stores stores;
     uint64_t id;
-    uint64_t hlc;           /* when the stores were frozen */
-    struct buf partial_row; /* received bytes that are not yet a complete row */
-    struct buf rows;        /* those of the running call, as they are to be written */
+    uint64_t hlc;        /* when the stores were frozen */
+    struct buf received; /* and not yet written; it may end within a row */
+    struct buf rows;     /* those of the running command, as they are to be written */
     struct inbox_restore inbox;
+    struct stores_shared_spool shared;
     /* the running call */
+    struct kv_client *put_client; /* the store that gets its rows */
     size_t pending_count;
     enum outcome outcome;
     usec_t deadline;
@@ -80,6 +84,7 @@ struct stores_restore *stores_restore_new(struct stores_client *c, struct str na
     struct stores_restore *restore = mem_new(sizeof *restore);
     struct str name;
     restore->client = c;
+    restore->shared.dir = c->stores->conf.data_dir;
     restore->id = kv_client_restore_id(c->kv[STORES_TABLE_INBOX]);
     while (names.n && str_next(&names, ' ', &name)) {
         size_t k = 0;
@@ -96,7 +101,8 @@ struct stores_restore *stores_restore_free(struct stores_restore *restore)
 {
     if (restore == NULL)
         return NULL;
-    buf_deinit(&restore->partial_row);
+    buf_deinit(&restore->received);
+    stores_shared_spool_deinit(&restore->shared);
     buf_deinit(&restore->rows);
     return mem_free(restore);
 }
@@ -301,43 +307,77 @@ static void row_put(void *arg, struct str key, struct str value)
     kv_client_row_put(&restore->rows, key, value);
 }
 
-/* Moves the complete rows from partial_row to `rows`. Starts to add the routes of the subscriptions
- * among them. */
-static void take_rows(struct stores_restore *restore, bool is_inbox)
+static void keep_shared(void *arg, struct str name, struct str message)
 {
-    struct str rest = buf_str(&restore->partial_row), key, value;
+    struct stores_restore *restore = arg;
+    stores_shared_spool_put(&restore->shared, name, message);
+}
+
+/* The ranges are frozen, so their routes stay as they are. */
+static void put_shared(void *arg, struct str name, struct str key)
+{
+    struct stores_restore *restore = arg;
+    const struct kv_route *route = kv_client_route_of(restore->put_client, key);
+    struct buf message = {0};
+    if (route == NULL)
+        restore->outcome = OUTCOME_E_UNAVAILABLE;
+    else if (stores_shared_spool_get(&restore->shared, name, route->tag, &message))
+        row_put(restore, key, buf_str(&message));
+    buf_deinit(&message);
+}
+
+/* Moves complete rows from `received` to `rows`. Starts to add the routes of the subscriptions
+ * among them. */
+static void take_rows(struct stores_restore *restore)
+{
+    struct str rest = buf_str(&restore->received), key, value;
+    bool is_inbox = restore->put_client == restore->client->kv[STORES_TABLE_INBOX];
     restore->rows.n = 0;
-    restore->inbox =
-        (struct inbox_restore){restore->id, stores_time(restore->client), row_put, restore_route,
-                               restore,     restore->inbox.incarnation};
-    while (kv_client_row_next(&rest, &key, &value))
+    restore->inbox = (struct inbox_restore){.id = restore->id,
+                                            .hlc = stores_time(restore->client),
+                                            .put = row_put,
+                                            .subscribe = restore_route,
+                                            .keep_shared = keep_shared,
+                                            .put_shared = put_shared,
+                                            .arg = restore,
+                                            .incarnation = restore->inbox.incarnation};
+    while (restore->rows.n < PUT_BYTES && kv_client_row_next(&rest, &key, &value))
         if (is_inbox)
             inbox_row_restore(&restore->inbox, key, value);
         else
             row_put(restore, key, value);
-    buf_drop(&restore->partial_row, restore->partial_row.n - rest.n);
+    buf_drop(&restore->received, restore->received.n - rest.n);
+}
+
+/* Writes the next rows, and is the callback of that. Shared messages can make the rows much larger
+ * than their piece of the backup. */
+static void put_next_rows(void *arg, enum outcome outcome)
+{
+    struct stores_restore *restore = arg;
+    if (outcome != OUTCOME_OK) {
+        kv_restore_done(restore, outcome);
+        return;
+    }
+    take_rows(restore);
+    restore->deadline = usec_add(net_loop_now(restore->client->net), CALL_USEC);
+    if (restore->shared.error != 0)
+        pending_done(restore, OUTCOME_E_FULL);
+    else if (restore->rows.n == 0)
+        pending_done(restore, OUTCOME_OK);
+    else if (!kv_client_restore_put(restore->put_client, restore->id, buf_str(&restore->rows),
+                                    restore->deadline, put_next_rows, restore))
+        pending_done(restore, OUTCOME_E_UNAVAILABLE);
 }
 
 /* Writes the rows that this piece of the backup completes. */
 void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg)
 {
-    bool is_inbox = str_eq(store, STR("inbox.store"));
-    struct kv_client *c = find_store_client(restore, store);
+    restore->put_client = find_store_client(restore, store);
     call_begin(restore, done, arg);
-    buf_put_str(&restore->partial_row, piece);
-    if (!c || restore->partial_row.n > ROW_BYTES_MAX) {
-        pending_done(restore, OUTCOME_E_INVALID);
-        return;
-    }
-    take_rows(restore, is_inbox);
-    if (restore->rows.n > 0) {
-        restore->pending_count++;
-        if (!kv_client_restore_put(c, restore->id, buf_str(&restore->rows), restore->deadline,
-                                   kv_restore_done, restore))
-            pending_done(restore, OUTCOME_E_UNAVAILABLE);
-    }
-    pending_done(restore, OUTCOME_OK);
+    buf_put_str(&restore->received, piece);
+    bool is_valid = restore->put_client && restore->received.n <= ROW_BYTES_MAX;
+    put_next_rows(restore, is_valid ? OUTCOME_OK : OUTCOME_E_INVALID);
 }
 
 /* --- the end */
@@ -387,7 +427,7 @@ static void on_former_routes_removed(void *arg, enum outcome outcome)
 void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg)
 {
     call_begin(restore, done, arg);
-    if (restore->partial_row.n > 0)
+    if (restore->received.n > 0)
         pending_done(restore, OUTCOME_E_INVALID);
     else if (stores_restore_has_sessions(restore))
         remove_routes(restore, 0, restore->hlc - 1, on_former_routes_removed);

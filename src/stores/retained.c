@@ -430,6 +430,7 @@ void stores_retain_match(struct stores_client *c, struct str tenant, struct str 
     match->arg = arg;
     match->count_max = count_max;
     match->op.is_query = true;
+    match->op.read = KV_READ_REPLICA;
     match->next_after = STR("");
     retain_key_tenant(&match->op.key, &match->end_key, match->tenant);
     buf_put_str(&match->op.key, is_exact ? match->filter : match->after);

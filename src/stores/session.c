@@ -197,7 +197,8 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
     struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
     if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
         stores_live_session_free(c, live);
-    struct inbox_detach detach = {ref_of(s), d->expiry_sec, !d->is_will_discarded, d->sent_seq};
+    struct inbox_detach detach = {ref_of(s), d->expiry_sec, !d->is_will_discarded, d->sent_seq,
+                                  d->reason};
     inbox_command_detach(&request->op.bytes, &detach);
     stores_op_send(&request->op);
 }

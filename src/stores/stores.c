@@ -173,6 +173,7 @@ static int tables_open(struct stores *s)
     static const struct retain_conf retain;
     struct dist_conf dist = {s->index};
     s->dist = dist;
+    s->inbox.has_old_format = &s->has_old_format;
     const struct stores_conf *c = &s->conf;
     struct kv_store_conf conf[STORES_TABLE_COUNT] = {
         [STORES_TABLE_DIST] = {.name = "dist.worker",
@@ -187,6 +188,9 @@ static int tables_open(struct stores *s)
                                .is_one_loop = true}, /* the index has one writer */
         [STORES_TABLE_INBOX] = {.name = "inbox.store",
                                 .ops = inbox_machine(),
+                                .machine_conf = &s->inbox,
+                                .is_sharded = true,
+                                .is_upgrading = &s->has_old_format,
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
                                          .leader = on_inbox_leader_change,
@@ -195,6 +199,8 @@ static int tables_open(struct stores *s)
         [STORES_TABLE_RETAIN] = {.name = "retain.store",
                                  .ops = retain_machine(),
                                  .machine_conf = (void *)(uintptr_t)&retain,
+                                 .is_sharded = true,
+                                 .is_upgrading = &s->has_old_format,
                                  .voter_count = c->retain_voter_count,
                                  .learner_count = -1},
         [STORES_TABLE_ACCOUNTS] = {.name = "accounts.store",
@@ -306,7 +312,7 @@ struct stores *stores_free(struct stores *s)
     s->client = mem_free(s->client);
     s->directory = directory_free(s->directory);
     dist_index_free(s->index);
-    accounts_index_free(s->accounts.index);
+    stores_accounts_deinit(s);
     return mem_free(s);
 }
 
@@ -321,11 +327,17 @@ struct directory_loop *stores_directory(struct stores_client *c)
     return c->directory;
 }
 
+bool stores_are_all_led(const struct stores_client *c)
+{
+    return !c->stores->is_stopping && kv_is_ready(c->stores->conf.kv);
+}
+
 /* The index has all changes up to the safe time of the dist store, which is 0 while ranges are
  * missing. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
-    usec_t safe_time = kv_safe_time_get(c->stores->store[STORES_TABLE_DIST]);
+    const struct stores *s = c->stores;
+    usec_t safe_time = s->is_stopping ? 0 : kv_safe_time_get(s->store[STORES_TABLE_DIST]);
     if (safe_time == 0)
         return STORES_INDEX_PARTIAL;
     return usec_until(safe_time, net_loop_input_now(c->net)) <= CONTACT_STALENESS_USEC

@@ -39,6 +39,8 @@ struct stores_lease {
     uint64_t seq, floor; /* in its lane, which is the top byte; all below floor are finished */
     uint64_t size;       /* for stores_group_put_finished */
     struct str holder;   /* not empty: only this session may get it (stores_group_holder) */
+    /* in a named queue: the time of its insert, its earlier deliveries, and the failed ones */
+    uint64_t hlc, repeats, failures;
 };
 
 /* A message for a session that is attached on this node. Deliveries of one session come in the
@@ -63,7 +65,11 @@ struct stores_will {
     struct str user, address;
     const struct codec_msg *msg; /* its incarnation and exchange identify repetitions */
     uint64_t id;
+    /* Not empty: this is no will, and msg has only the numbers. STORES_EVENT_CONNECTED, or why the
+     * connection with this stores_attach.presence has ended. */
+    struct str event, presence;
 };
+#define STORES_EVENT_CONNECTED "CONNECTED"
 
 enum stores_drop_cause {                      /* in the order of enum inbox_drop_cause */
                          STORES_DROP_LIMIT,   /* stores_queue_limits */
@@ -130,6 +136,7 @@ struct stores_conf {
     struct net_loop **loop;
     unsigned loop_count;
     struct kv *kv;
+    const char *data_dir;               /* for the temporary file of a restore */
     struct cluster_view **cluster_view; /* one per loop; NULL: no cluster */
     struct stores_host host;
     uint64_t seed;
@@ -156,6 +163,9 @@ struct stores_client *stores_client_get(struct stores *s, unsigned loop);
 /* The session directory of this loop. The stores create it, as an inbox accepts the owner with the
  * highest claim number only. */
 struct directory_loop *stores_directory(struct stores_client *c);
+
+/* True if every range has a leader, as far as this node knows. */
+bool stores_are_all_led(const struct stores_client *c);
 
 /* The result of an operation without a reply. */
 typedef void stores_done(void *arg, enum outcome outcome);
@@ -236,6 +246,7 @@ struct stores_attach {
     struct str address;           /* address of the client; stored with the will */
     const struct codec_msg *will; /* NULL: none */
     uint32_t will_delay_sec;
+    struct str presence; /* for stores_will; empty: the connection is not reported */
 };
 
 enum stores_phase {
@@ -294,6 +305,7 @@ struct stores_detach {
     bool is_will_discarded; /* DISCONNECT with reason 0 */
     /* all messages that were sent to the client are below this number; 0: unknown */
     uint64_t sent_seq;
+    struct str reason; /* stores_will.event */
 };
 /* Ends the ownership. No deliveries come after the call. E_CONFLICT, E_NO_SESSION. */
 void stores_detach(struct stores_client *c, const struct stores_session *s,

@@ -67,12 +67,13 @@ struct stores {
     struct stores_conf conf;
     struct directory *directory;
     struct stores_client *client; /* [loop_count] */
-    bool is_stopping;             /* the loops have stopped */
+    bool is_stopping;             /* the loops have stopped; kv is freed, but timers still fire */
     struct kv_store *store[STORES_TABLE_COUNT];
     struct dist_index *index;
     unsigned dist_loop;    /* the loop that writes the index and has all ranges of dist */
     struct stores_accounts_state accounts;
     struct dist_conf dist; /* configuration of the dist state machines, which it must outlive */
+    struct inbox_conf inbox;
     _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;

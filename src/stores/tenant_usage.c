@@ -86,7 +86,8 @@ static void query_send(struct usage_request *request, enum stores_table table, s
         stores_op_new(request->client, table, sizeof *query, usage_query_done);
     query->request = request;
     query->sum = &request->sum[i];
-    query->op.is_query = query->op.allows_stale_read = true;
+    query->op.is_query = true;
+    query->op.read = KV_READ_STALE;
     buf_put_str(&query->op.key, key);
     table_ops[table].query(&query->op.bytes, request->tenant[i].view);
     request->pending_count++;

@@ -89,6 +89,9 @@ def test_stored_session_is_shown_and_deleted(w):
     w.wait_text("its session stores the message until it returns")
     w.wait_text("is led by")
     w.picture("client-away")
+    # a refresh that has begun before the deletion asks for the session after it
+    w.expected = [route + " - Failed to load resource: the server responded with a status of 404"
+                  for route in ("/queue", "/session/inbox")]
     w.click(".title button", "Delete the session…")
     confirm(w, "Delete")
     w.wait_text("This client is not connected and has no stored session")

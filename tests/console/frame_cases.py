@@ -7,6 +7,8 @@ from world import Keys
 def test_sign_in_and_sign_out(w):
     w.sign_in("ann")
     w.wait_text("Overview", "main h1")
+    w.wait_text(" (commit ", "footer")
+    assert "undefined" not in w.js("return document.querySelector('footer').textContent")
     w.driver.refresh()
     w.wait_text("Overview", "main h1")  # the session stays
     w.expected = ["401"]  # for a refresh between the end of the session and the reload

@@ -39,12 +39,14 @@ def test_overview_during_a_node_failure(w):
     w.until(lambda: len(w.all("td .replica.down")) == 4, "no node is shown as down")
     w.until(lambda: len(w.all("td .replica.leader")) == 4, "no new leaders")
     w.wait_text("dead")
+    w.wait_text("The cluster survives no further node failure, 1 wanted", ".survives")
     w.picture("cluster")
     w.open("#/overview")
     w.wait_text("Start it again, or, if it is permanently lost")
     w.wait_text("2 of 3")
     w.wait_text("serving, 4 lack a copy", ".tiles")
     assert "4 of 4" in w.text(".tiles")
+    w.wait_text("ready, none may fail", ".tiles")
     w.wait_text("node %s/" % socket.gethostname(), ".alarm-history")
     w.picture("overview-alarm")
     w.cluster.run("start", "3")
@@ -111,17 +113,40 @@ def test_read_role_has_no_cluster_actions(w):
         assert not w.all("td button")
 
 
+def reconfigure(cluster, node, old, new):
+    home = "%s/n%d/" % (cluster.dir, node)
+    with open(home + "bilrostd.conf") as f:
+        text = f.read()
+    with open(home + "bilrostd.conf", "w") as f:
+        f.write(text.replace(old, new))
+    with open(home + "pid") as f:
+        os.kill(int(f.read()), signal.SIGHUP)
+
+
+def test_zones_and_labels_are_shown(w):
+    w.sign_in(route="#/cluster")
+    w.wait_text("The cluster survives 1 node failure, as wanted.", ".survives")
+    labelled = {i: 'clusterConfig: { zone = "fra-%d"; labels = ["rack=r%d", "disk=ssd"];' % (i, i) for i in (1, 2, 3)}
+    try:
+        reconfigure(w.cluster, 1, "clusterConfig: {", labelled[1])
+        w.wait_text("The cluster does not survive the loss of the nodes without a zone", ".survives")
+        for i in (2, 3):
+            reconfigure(w.cluster, i, "clusterConfig: {", labelled[i])
+        w.wait_text("The cluster survives the loss of any one of its 3 zones.", ".survives")
+        w.wait_text("rack=r2, disk=ssd")
+        w.picture("cluster-zones")
+        w.open("#/overview")
+        w.wait_text("all ready, 1 may fail", ".tiles")
+    finally:
+        for i, text in labelled.items():
+            reconfigure(w.cluster, i, text, "clusterConfig: {")
+
+
 def test_virtual_address_owner_is_shown(w):
     own = Cluster(1)
     try:
         own.start()
-        path = own.dir + "/n1/bilrostd.conf"
-        with open(path) as f:
-            text = f.read()
-        with open(path, "w") as f:
-            f.write(text.replace("clusterConfig: {", 'clusterConfig: { virtualAddresses = ["127.0.0.9"];'))
-        with open(own.dir + "/n1/pid") as f:
-            os.kill(int(f.read()), signal.SIGHUP)
+        reconfigure(own, 1, "clusterConfig: {", 'clusterConfig: { virtualAddresses = ["127.0.0.9"];')
         all_nodes, w.cluster = w.cluster, own
         w.sign_in(route="#/cluster")
         w.wait_text("Virtual address 127.0.0.9: on node " + socket.gethostname())

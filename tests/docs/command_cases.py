@@ -101,17 +101,22 @@ def test_documented_certificate_commands():
         out(BROKER, "-c", f.name, "--test-config")
 
 
-def test_documented_plugin_example():
-    """PLUGINS: the example is built, installed, and accepted in a configuration."""
+def check_plugin_example(heading, name):
     if not shutil.which("pkg-config"):
         raise Skip("pkg-config is not installed")
-    lines = commands("docs/PLUGINS.md", "Build and load a plugin")
+    lines = [x for x in commands("docs/PLUGINS.md", heading) if not x.startswith("bilrostctl")]
     with tempfile.TemporaryDirectory(prefix="bilrost-docs-") as d:
         out("make", "-s", "-C", TOP, "install-dev", "PREFIX=" + d, "DEVDOCDIR=%s/doc" % d)
         script = "\n".join(lines[1:3]).replace("/usr/share/doc/bilrost-dev", d + "/doc")
         sh(d, script, PKG_CONFIG_PATH=d + "/share/pkgconfig")
-        made = sh(d, "pkg-config --variable=plugindir bilrost", PKG_CONFIG_PATH=d + "/share/pkgconfig").strip() + "/door.so"
+        made = sh(d, "pkg-config --variable=plugindir bilrost", PKG_CONFIG_PATH=d + "/share/pkgconfig").strip() + "/" + name
         with open(d + "/c.conf", "w") as f:
             f.write('data_dir = ""; apiServerConfig: { host = ""; unixSocket = ""; };\n')
-            f.write("\n".join(lines[3:]).replace("/usr/lib/bilrost/plugins/door.so", made).replace(":1884", ":%d" % free_port()) + "\n")
+            f.write("\n".join(lines[3:]).replace("/usr/lib/bilrost/plugins/" + name, made).replace(":1884", ":%d" % free_port()) + "\n")
         out(BROKER, "-c", f.name, "--test-config")
+
+
+def test_documented_plugin_examples():
+    """PLUGINS: the examples are built from the installed files, installed, and accepted in a configuration."""
+    check_plugin_example("Build and load a plugin", "door.so")
+    check_plugin_example("Custom balancers", "leader_zone.so")

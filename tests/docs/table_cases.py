@@ -121,10 +121,24 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "messages in flight to one client": ("session/session.h", "SESSION_WINDOW_MAX"),
          "Subscription Identifiers on a queued message": ("inbox/inbox.h", "INBOX_SUB_IDS_MAX"),
          "bytes of QoS 0 messages that wait for a CONNACK, per event loop": ("stores/push.c", "DEFERRED_BYTES_MAX"),
-         "tenants": ("broker/broker.h", "BROKER_TENANT_COUNT_MAX"),
+         "tenants, with those removed since the node started": ("broker/broker.h", "BROKER_TENANT_COUNT_MAX"),
+         "characters in the name of a tenant of the cluster": ("node/tenant_set_priv.h", "NODE_TENANT_NAME_MAX"),
+         "bytes of a text that `bilrostctl tenant set` stores": ("node/tenant_set_priv.h", "NODE_TENANT_TEXT_MAX"),
+         "clients per second of `bilrostctl rebalance`": ("api/clients/rebalance.c", "MOVE_COUNT_MAX"),
          "cleared retained topics that a range remembers for a minute": ("retain/retain.h", "RETAIN_TOMBSTONES_MAX"),
          "connections that a node remembers for nodes that hung or were cut off": ("broker/peer/arrivals_priv.h", "BROKER_ARRIVALS_MAX"),
+         "ranges with the sessions of one tenant": ("inbox/inbox.h", "INBOX_BUCKETS"),
+         "characters in the name of a named queue": ("definition/keys.h", "DEFINITION_NAME_MAX"),
+         "filters of a named queue; rules of a bridge": ("definition/keys.h", "DEFINITION_LIST_MAX"),
+         "messages that a reader may not get, before it gets no further ones": ("inbox/named.h", "INBOX_DECLINED_MAX"),
+         "connectors": ("api/connectors/change.c", "CONNECTORS_MAX"),
+         "characters in the name of a connector": ("definition/connector.h", "DEFINITION_CONNECTOR_NAME_MAX"),
          "replicas of a range": ("range/descriptor.h", "RANGE_MEMBER_MAX"),
+         "custom balancers of a node": ("kv/balancer.h", "KV_CUSTOM_MAX"),
+         "bytes of the rules of a custom balancer": ("balance/custom.h", "BALANCE_CUSTOM_RULES_MAX"),
+         "bytes in the answer of a custom balancer": ("balance/custom.h", "BALANCE_ANSWER_BYTES_MAX"),
+         "commands in the answer of a custom balancer": ("balance/custom.h", "BALANCE_ANSWER_COMMAND_MAX"),
+         "ranges of a store that a custom balancer may split it into": ("balance/custom.h", "BALANCE_CUSTOM_RANGE_MAX"),
          "members of a cluster, with the dead ones that gossip remembers": ("gossip/gossip.h", "GOSSIP_MEMBER_MAX"),
          "keys of gossip at one time": ("cluster/keyring.h", "CLUSTER_KEYRING_MAX")}
 
@@ -138,6 +152,26 @@ def test_limits_match_the_program():
     for what, (path, name) in FIXED.items():
         value = re.search(r"^#define %s +(\d+)u?\b" % name, text("src/" + path), re.M).group(1)
         assert rows[what] == "{:,}".format(int(value)), (what, value)
+
+
+def documented_keys(path, heading):
+    """Key: default, of the tables of keys in this section."""
+    rows = [row for row in table(path, heading) if len(row) >= 2 and re.fullmatch(r"(`[a-zA-Z]+`(, )?)+", row[0])]
+    return {key: "" if row[1].startswith("| ") else row[1] for row in rows for key in re.findall(r"\w+", row[0])}
+
+
+def test_keys_and_metrics_of_queues_and_connectors_are_documented():
+    keys = re.findall(r'KEY\("(\w+)", \w+, \w+, "(\w*)"', text("src/definition/queue.c"))
+    assert documented_keys("docs/QUEUES.md", "Named queues") == dict(keys)
+    keys = re.findall(r'^X\("(\w+)", \w+, \w+, ([A-Z |]+), "(\w*)"', text("src/definition/connector.def"), re.M)
+    for kind in ("PostgreSQL", "HTTP", "Kafka", "MQTT"):
+        own = {key: default for key, kinds, default in keys if kinds == "ALL" or kind.upper() in kinds}
+        got = {**documented_keys("docs/CONNECTORS.md", "Commands"), **documented_keys("docs/CONNECTORS.md", kind)}
+        unset = {"kind", "tenant", "id", "formerFilter", "filter"}
+        assert {k: got[k] for k in got.keys() - unset} == {k: own[k] for k in own.keys() - unset}, (kind, got, own)
+    for page, source in [("QUEUES", "messages/named_metrics.c"), ("CONNECTORS", "connectors/hosts.c")]:
+        names = set(re.findall(r'"(bilrost_\w+)"', text("src/api/" + source)))
+        assert names and names == set(re.findall(r"`(bilrost_(?:named|connector)_\w+)`", text("docs/%s.md" % page)))
 
 
 def test_architecture_names_exist():
@@ -156,7 +190,8 @@ def test_architecture_names_exist():
 
 def test_runbook_alarms_exist():
     """The program has each alarm text in the table of OPERATE."""
-    source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/health/drop.c", "api/health/disk_alarm.c", "node/health.c", "kv/status.c"))
+    source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/cluster/founding.c", "api/health/drop.c",
+                                                "api/health/disk_alarm.c", "api/connectors/view.c", "node/health.c", "kv/bootstrap.h", "kv/status.c"))
     said_there = re.sub(r'"\s*\n\s*"', "", source)
     for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):
         for phrase in re.findall("`([^`]+)`", phrases):
@@ -165,7 +200,9 @@ def test_runbook_alarms_exist():
 
 def test_runbook_has_all_balancer_rules():
     named = re.findall(r"^\| \w* ?\| `(\w+)` \|", text("docs/OPERATE.md"), re.M)
-    assert named == re.findall(r'^    \{"(\w+)", BALANCE_', text("src/balance/rule.c"), re.M)
+    source = text("src/balance/rule.c")
+    flags = re.findall(r'k == BALANCE_\w+ && str_eq\(name, STR\("(\w+)"\)', source)
+    assert sorted(named) == sorted(flags + re.findall(r'^    \{"(\w+)", BALANCE_', source, re.M))
 
 
 def test_guarantees_name_every_cause_of_a_drop():

@@ -1,8 +1,27 @@
 /* Commands, requests, replies and rows of accounts.  SPDX-License-Identifier: Apache-2.0 */
 #include "accounts/machine.h"
+#include "accounts/mirror.h"
 #include "base/buf.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
+
+static void free_now(void *arg, void *ptr, void (*fn)(void *ptr))
+{
+    (void)arg;
+    fn(ptr);
+}
+
+/* The first reply can start a copy, of which the second one is a page. */
+static void feed_mirror(struct str reply)
+{
+    struct accounts_index *index =
+        accounts_index_new(&(struct accounts_index_conf){.reclaim = free_now});
+    struct accounts_mirror *m = accounts_mirror_new(index);
+    for (int i = 0; i < 3; i++)
+        (void)accounts_mirror_apply(m, reply);
+    accounts_mirror_free(m);
+    accounts_index_free(index);
+}
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
 {
@@ -23,6 +42,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         while (accounts_reply_next(&r, &record))
             ;
     ops->load(m, str_view(p, n / 2), str_view(p + n / 2, n - n / 2));
+    feed_mirror(str_view(p, n));
     range_out_deinit(&out);
     buf_deinit(&reply);
     ops->free(m);

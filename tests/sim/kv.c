@@ -11,7 +11,7 @@
  * acknowledged append once, every refused one never, every unknown one at most once. In half of the
  * worlds idle ranges hibernate, and wake when a node fails. In every fourth, clocks differ by an
  * hour and drift, disks are slow or fail once, one is lost and one damaged later. In every tenth,
- * an idle hour follows. */
+ * an idle hour follows. Every fifth ends with five nodes, whose reads go to any replica. */
 #include "lib/kv_machine.h"
 #include "sim/kvsim/disks.h"
 #include "sim/kvsim/main.h"
@@ -53,6 +53,9 @@ struct kv_app {
     usec_t idle_usec;       /* time without load and faults */
     bool has_safe_time;     /* the store tracks its safe time */
     unsigned safe_checks;   /* checks of the safe time */
+    int learner_count;
+    enum kv_read read;
+    bool has_follower_read, has_learner_read; /* such a replica was seen with a read */
 };
 
 static struct kv_app *app_of(struct world *w)
@@ -70,6 +73,11 @@ static void check_state(struct sim_node *n, struct kv_replica *r)
     if (first_seen(&w->hashes, r->tag, r->applied.index, h) != h)
         fail(w, "replicas differ at one index");
     w->trace = hash_u64(w->trace ^ h ^ r->applied.index ^ w->now);
+    if (!list_empty(&r->reads.waiting) && r->raft.role == RAFT_FOLLOWER) {
+        bool is_voter = raft_config_is_voter(raft_config_get(&r->raft), r->id);
+        app_of(w)->has_follower_read |= is_voter;
+        app_of(w)->has_learner_read |= !is_voter;
+    }
 }
 
 /* Some nodes split the machine in memory and others load the rows, with the same result. */
@@ -85,7 +93,7 @@ static void add_store(struct sim_node *n)
     struct kv_store_conf conf = {.name = "s",
                                  .ops = ops_of(w, n),
                                  .voter_count = 3,
-                                 .learner_count = 0,
+                                 .learner_count = app_of(w)->learner_count,
                                  .split_bytes = app_of(w)->split_bytes,
                                  .has_safe_time = app_of(w)->has_safe_time,
                                  .is_one_loop = w->seed % 3 != 0,
@@ -140,7 +148,8 @@ static void op_start(struct sim_node *n, struct op *o, usec_t timeout)
     } else {
         buf_printf(&cmd, "g%s", key);
         kv_client_query(c,
-                        &(struct kv_query){str_of(key), buf_str(&cmd), KV_READ_LINEAR,
+                        &(struct kv_query){str_of(key), buf_str(&cmd),
+                                           app_of(n->cluster_view.world)->read,
                                            n->loop->now + timeout, .grace = 0},
                         on_reply, o);
     }
@@ -294,7 +303,7 @@ static bool is_size_ok(const struct world *w, const struct kv_replica *r)
 {
     uint64_t split = container_of(w, struct kv_app, world)->split_bytes;
     return !kv_replica_is_leader(r) ||
-           (r->size.is_known && (split == 0 || kv_measure_bytes(r) <= split));
+           (r->size.is_known && (split == 0 || r->size.bytes <= split || !r->size.has_middle));
 }
 
 /* Ranges that a merge left behind may still block those that have their keys now. */
@@ -560,6 +569,8 @@ static void start_faults(struct world *w)
         world_at(w, w->now + 1, safe_time_tick, NULL, w);
 }
 
+#include "sim/kvsim/replica_reads.h"
+
 /* A node restarts with a damaged log, and the faults begin again. The others have all of its
  * entries: damage to the last ones looks like a torn write. */
 static void damage_disk(struct world *w)
@@ -686,6 +697,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     }
     if (!w->failed)
         check_history(w);
+    if (!w->failed && seed % 5 == 1)
+        read_at_replicas(w);
     w->is_over = true;
     if (is_verbose)
         printf("seed %llu: %u acked, %u unknown, %u refused, %u crashes, %u commands, %u merges, "

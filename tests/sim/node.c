@@ -477,6 +477,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     workload_begin(workload, clients, conf.qos, kind == FAULT_CLIENTS);
     failing = failing_new(workload);
     world_at(w, w->now + WARMUP_USEC, begin_chaos, failing, w);
+    if (kind == FAULT_ONE)
+        world_at(w, w->now + WARMUP_USEC / 2, residents_tick, &failing->residents, w);
     if (has_range_changes(w))
         range_changes = range_changes_new(w, workload);
     status_begin(status, workload);

@@ -47,8 +47,10 @@ void cert_make_for(const char *dir, const char *name, const char *cn, const char
     ASN1_INTEGER_set(X509_get_serialNumber(x), serial++);
     X509_gmtime_adj(X509_getm_notBefore(x), valid.from);
     X509_gmtime_adj(X509_getm_notAfter(x), valid.to);
-    X509_NAME_add_entry_by_txt(X509_get_subject_name(x), "CN", MBSTRING_UTF8,
-                               (const unsigned char *)cn, -1, -1, 0);
+    X509_NAME *subject = X509_NAME_new();
+    X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_UTF8, (const unsigned char *)cn, -1, -1, 0);
+    X509_set_subject_name(x, subject);
+    X509_NAME_free(subject);
     X509_set_pubkey(x, key);
     if (issuer) {
         snprintf(path, sizeof path, "%s/%s.crt", dir, issuer);

@@ -33,19 +33,15 @@ find_host() { # sets the address of this node: --host, or the source address of 
     fi
 }
 
-hex_of() { # an IPv4 address as the kernel writes it
-    local a b c d
-    IFS=. read -r a b c d <<<"$1"
-    printf '%02X%02X%02X%02X' "$d" "$c" "$b" "$a"
-}
 port_taken() { # tcp|udp ADDRESS PORT
-    local mine=any
-    [[ $2 == *:* || $2 == '*' ]] || mine=$(hex_of "$2")
-    cat "/proc/net/$1" "/proc/net/${1}6" 2>/dev/null | awk -v port="$(printf '%04X' "$3")" -v mine="$mine" -v proto="$1" '
-        {n = split($2, a, ":")}
-        n == 2 && a[2] == port && (proto == "udp" || $4 == "0A") &&
-            (mine == "any" || a[1] == mine || a[1] ~ /^0+$/ || substr(a[1], 25) == mine) {found = 1}
-        END {exit !found}'
+    local at which=--listening
+    [ "$1" = tcp ] || which=--all
+    while read -r _ _ _ at _; do
+        at=${at%:*} at=${at%\%*}
+        case $at in '*' | 0.0.0.0 | '[::]' | "$2" | "[::ffff:$2]") return 0 ;; esac
+        [[ $2 != *:* && $2 != '*' && $2 != 0.0.0.0 ]] || return 0
+    done < <(ss -Hn "--$1" $which "sport = :$3")
+    return 1
 }
 need_cluster_ports() {
     need_port udp "$host_address" "$port" --port

@@ -191,12 +191,14 @@ run_check() {
         done
         check_links_in "$list"
         check_addresses "$list"
+        check_survival "$list"
         check_certificate node "$(conf_get rpcConfig.sslConfig.certFile)"
     else
         hint "cluster: this host is not a node of a cluster: bilrost-setup init, or join LINE"
     fi
     check_certificate client "$etc/tls/server.pem"
     [ -f "$listeners_conf" ] || hint "clients: bilrost-setup has opened no listener to the network: bilrost-setup expose opens listeners for remote clients"
+    check_firewall
     check_clock
     check_disk
     check_limits

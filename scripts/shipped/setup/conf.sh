@@ -25,6 +25,7 @@ conf_load() {
         while IFS=$'\t' read -r name value; do conf_value[$name]=$value; done
 }
 conf_get() { printf '%s\n' "${conf_value[$1]:-}"; }
+public_sockets() { systemctl show -p Listen --value bilrostd.socket 2>/dev/null | grep -vE '^(/|127\.|\[::1\]|$)'; }
 # The listeners that other hosts can reach, a line each: kind, address, name.
 public_listeners() {
     local kind at name
@@ -32,11 +33,12 @@ public_listeners() {
         /^listeners = / {on = 1}
         /^\);/ {on = 0}
         on && /^ *name = / {name = $2}
+        on && /^ *enable = / {is_enabled = /true/}
         on && /^ *kind = / {kind = $2}
-        on && /^ *address = / && kind != "unix" {print kind, $2, name}' |
+        on && /^ *address = / && is_enabled && kind != "unix" {print kind, $2, name}' |
         while read -r kind at name; do
             if [ "$kind" = systemd ]; then
-                systemctl show -p Listen --value bilrostd.socket 2>/dev/null | grep -qvE '^(/|127\.|\[::1\]|$)' || continue
+                [ -n "$(public_sockets)" ] || continue
             elif [[ $at =~ ^(127\.|\[::1\]:|localhost:) ]]; then
                 continue
             fi
@@ -46,7 +48,7 @@ public_listeners() {
 need_tools() {
     local t
     [ -x "$bilrostd" ] && [ -x "$bilrostctl" ] || fail 78 "bilrostd or bilrostctl is missing: install the package bilrost"
-    for t in openssl flock timeout ip; do
+    for t in openssl flock timeout ip ss; do
         command -v $t >/dev/null || fail 69 "the program $t is missing: install it (packages openssl, util-linux, coreutils, iproute2)"
     done
 }

@@ -4,11 +4,15 @@
 # SPDX-License-Identifier: Apache-2.0
 
 stage_dir='' is_committed='' keep_new_data='' was_running='' disabled_units=()
-can_set_group() { getent group bilrost >/dev/null 2>&1 && [ "$(id -u)" = 0 ]; }
+has_group=''
+can_set_group() {
+    [ -n "$has_group" ] || if getent group bilrost >/dev/null 2>&1; then has_group=yes; else has_group=no; fi
+    [ $has_group = yes ] && [ $EUID = 0 ]
+}
 
 write() { # PATH: writes standard input to PATH, or fails with the reason
     local error
-    error=$({ cat >"$1"; } 2>&1) && return
+    error=$(exec cat 2>&1 >"$1") && return
     case $error in
     *'No space'* | *'quota'*) fail 73 "no space left for $1: free some on $(df -P "${1%/*}" | awk 'NR == 2 {print $6}'), then run the command again" ;;
     *'Read-only'*) fail 73 "${1%/*} is read-only: mount it read-write, then run the command again" ;;
@@ -70,12 +74,14 @@ clean_up_on_exit() {
 
 # stage PATH MODE: standard input becomes PATH with this mode (0640: the service can read it).
 stage() {
-    local number
-    number=$(($(wc -l <"$stage_dir/plan") + 1))
+    local plan lines number
+    mapfile -t plan <"$stage_dir/plan"
+    number=$((${#plan[@]} + 1))
     write "$stage_dir/new/$number"
     chmod "$2" "$stage_dir/new/$number"
     if [ "$2" = 0640 ] && can_set_group; then chgrp bilrost "$stage_dir/new/$number"; fi
-    printf '%s %s\n' "$2" "$1" | cat "$stage_dir/plan" - | write "$stage_dir/plan.new"
+    printf -v lines '%s\n' "${plan[@]}" "$2 $1"
+    write "$stage_dir/plan.new" <<<"${lines%$'\n'}"
     mv "$stage_dir/plan.new" "$stage_dir/plan"
 }
 staged() { # PATH: prints the path of its staged content
@@ -91,7 +97,7 @@ show_plan() {
     local n=0 mode path
     while read -r mode path; do
         n=$((n + 1))
-        if cmp -s "$path" "$stage_dir/new/$n"; then
+        if [ -e "$path" ] && cmp -s "$path" "$stage_dir/new/$n"; then
             say "  keeps     $path"
         elif [ -e "$path" ]; then
             say "  replaces  $path (mode $mode)"
@@ -108,7 +114,7 @@ commit() {
     sync "$stage_dir"/new/* "$stage_dir" 2>/dev/null
     while read -r mode path; do
         n=$((n + 1))
-        mkdir -p "${path%/*}" 2>/dev/null || fail 73 "cannot create ${path%/*}"
+        [ -d "${path%/*}" ] || mkdir -p "${path%/*}" 2>/dev/null || fail 73 "cannot create ${path%/*}"
         case ${path%/*} in "$etc/ca" | "$etc/ca/tokens") ;; *) grant_service_access "${path%/*}" ;; esac
         [ ! -e "$path" ] || cp -a "$path" "$stage_dir/old/$n" || fail 73 "no space left to keep the old $path"
     done <"$stage_dir/plan"

@@ -31,6 +31,8 @@ run_init() {
         local now_env
         now_env=$(conf_get clusterConfig.env)
         [ -z "$env" ] || [ "$env" = "$now_env" ] || fail 78 "this host is a node of the cluster \"$now_env\" already, not of \"$env\": bilrost-setup leave first"
+        [ -z "$zone" ] || [ "$zone" = "$(conf_get clusterConfig.zone)" ] ||
+            fail 78 "this host is a node already, and is in zone \"$(conf_get clusterConfig.zone)\": bilrost-setup zone $zone changes that"
         say "This host is a node of the cluster \"$now_env\" already: nothing was changed.  Another join line: bilrost-setup token"
         return 0
     fi
@@ -54,9 +56,11 @@ run_init() {
     random_hex 32 | stage "$etc/cluster/gossip.keys" 0640
     stage_users
     stage_cluster_conf "$env" '' ''
+    [ -z "$zone" ] || stage_zone_conf
     show_plan
     [ -z "$dry" ] || return 0
     commit
+    [ -z "$zone" ] || need_zone_in_effect
     service_restart
     wait_joined
     add_first_user

@@ -89,7 +89,7 @@ run_join() {
     fi
     if [ -n "$dry" ]; then
         say "Would ask $first to add $host as a node, and would then create or replace these files:"
-        printf '  %s\n' "$cluster_conf" "$users_conf" "$etc"/cluster/{ca.pem,node.pem,node.key,gossip.keys} "$etc/api-tokens" >&2
+        printf '  %s\n' "$cluster_conf" ${zone:+"$zone_conf"} "$users_conf" "$etc"/cluster/{ca.pem,node.pem,node.key,gossip.keys} "$etc/api-tokens" >&2
         return 0
     fi
     [ -n "$was_node" ] || back_up_data_dir
@@ -106,8 +106,11 @@ run_join() {
     stage_shared_users
     env=$(answer env) seeds=$(answer seeds)
     stage_cluster_conf "$env" "$seeds" "$(answer domain)"
+    [ -z "$zone" ] || stage_zone_conf
     show_plan
     commit
+    [ -z "$zone" ] || need_zone_in_effect
+    follow_firewall
     service_restart
     wait_joined
     keep_new_data=1

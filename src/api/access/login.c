@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/mem.h"
+#include "base/version.h"
 #include "codec/json_schema.h"
 #include "contact/times.h"
 #include "crypto/password.h"
@@ -341,6 +342,7 @@ static void reply_identity(struct api_request *req, enum api_role role, struct s
         api_put_text(&b, "role", str_of(role_name[role]));
         api_put_text(&b, "env", str_of(req->api->conf.env));
         api_put_text(&b, "version", str_of(req->api->conf.version));
+        api_put_text(&b, "commit", str_of(version_commit));
         api_put_uuid(&b, "node", &req->api->conf.node);
     }
     buf_put_u8(&b, '}');

@@ -92,16 +92,6 @@ static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT
         text_character_describe(line, lookalike.at, error);
         return false;
     }
-    if (role != API_ROLE_NONE &&
-        (api_bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))) {
-        snprintf(error, TEXT_ERROR_MAX, "write the token alone: \"Bearer\" belongs to the request");
-        return false;
-    }
-    if (token.n > 1 && (token.p[0] == '"' || token.p[0] == '\'') &&
-        memchr(token.p + 1, token.p[0], token.n - 1)) {
-        snprintf(error, TEXT_ERROR_MAX, "write the token without quotes");
-        return false;
-    }
     if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->count + 1 >= TOKENS_MAX) {
         snprintf(
             error, TEXT_ERROR_MAX,
@@ -115,22 +105,40 @@ static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT
     return true;
 }
 
-static int parse_tokens(struct str text, struct api_tokens *into, char out_error[API_ERROR_MAX])
+/* A probable mistake, or NULL. Released versions accept such tokens as they are written. */
+static const char *mistake_in(struct str token)
+{
+    if (api_bearer_token(token).p || api_has_prefix_nocase(token, STR("Authorization:")))
+        return "\"Bearer\" counts as a part of the token: write the token alone";
+    if ((token.p[0] == '"' || token.p[0] == '\'') && memchr(token.p + 1, token.p[0], token.n - 1))
+        return "the quotes count as a part of the token: write it without them";
+    return NULL;
+}
+
+static int parse_tokens(struct str text, const struct log *log, struct api_tokens *into,
+                        char out_error[API_ERROR_MAX])
 {
     struct str line, trimmed;
     for (unsigned number = 1; str_next(&text, '\n', &line); number++) {
         char why[TEXT_ERROR_MAX];
         trimmed = text_trim(line);
-        if (trimmed.n == 0 || trimmed.p[0] == '#' || parse_line(line, into, why))
+        size_t first = into->count;
+        if (trimmed.n == 0 || trimmed.p[0] == '#')
             continue;
-        snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", into->file, number, why);
-        return -EINVAL;
+        if (!parse_line(line, into, why)) {
+            snprintf(out_error, API_ERROR_MAX, "%s:%u: %s", into->file, number, why);
+            return -EINVAL;
+        }
+        const char *mistake = mistake_in(str_of(into->token[first].text));
+        if (mistake && log)
+            log_line(log, LOG_LEVEL_WARN, "node.warning", "%s:%u: %s", into->file, number, mistake);
     }
     return 0;
 }
 
-/* Replaces *tokens if the file is valid. */
-static int load_tokens(const char *file, struct api_tokens **tokens, char out_error[API_ERROR_MAX])
+/* Replaces *tokens if the file is valid. log may be NULL. */
+static int load_tokens(const char *file, const struct log *log, struct api_tokens **tokens,
+                       char out_error[API_ERROR_MAX])
 {
     struct api_tokens *fresh = mem_new(sizeof *fresh);
     struct buf text = {0};
@@ -140,7 +148,7 @@ static int load_tokens(const char *file, struct api_tokens **tokens, char out_er
     if (r)
         snprintf(out_error, API_ERROR_MAX, "cannot read \"%s\": %s", file, why);
     else
-        r = parse_tokens(buf_str(&text), fresh, out_error);
+        r = parse_tokens(buf_str(&text), log, fresh, out_error);
     buf_wipe(&text);
     tokens_free(r ? fresh : *tokens);
     if (r == 0)
@@ -151,19 +159,21 @@ static int load_tokens(const char *file, struct api_tokens **tokens, char out_er
 int api_tokens_check(const char *file, char out_error[API_ERROR_MAX])
 {
     struct api_tokens *tokens = NULL;
-    int r = load_tokens(file, &tokens, out_error);
+    int r = load_tokens(file, /*log=*/NULL, &tokens, out_error);
     tokens_free(tokens);
     return r;
 }
 
 int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX])
 {
-    return api->conf.token_file ? load_tokens(api->conf.token_file, &api->tokens, out_error) : 0;
+    return api->conf.token_file
+               ? load_tokens(api->conf.token_file, api->conf.log, &api->tokens, out_error)
+               : 0;
 }
 
 int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX])
 {
-    return api->tokens ? load_tokens(api->tokens->file, &api->tokens, out_error) : 0;
+    return api->tokens ? load_tokens(api->tokens->file, api->conf.log, &api->tokens, out_error) : 0;
 }
 
 void api_tokens_close(struct api *api)

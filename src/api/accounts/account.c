@@ -5,18 +5,16 @@
  * are all kept. */
 #include <stdio.h>
 
-#include "api/core/core_priv.h"
+#include "api/accounts/accounts_priv.h"
 #include "auth/account.h"
 #include "base/mem.h"
 #include "base/text.h"
-#include "broker/broker.h"
 #include "codec/json_schema.h"
 #include "crypto/password.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
 
 #define LIMIT_MAX 1000u
-#define TRIES_MAX 100 /* each retry means that another operator has changed the record */
 
 /* True for the members that an answer adds to a record.  A change ignores them. */
 static bool is_derived(struct str key)
@@ -137,59 +135,15 @@ void api_role_find(struct api_request *req)
 
 /* ---- changing ---- */
 
-/* A change of a user or role: hash a new password, read the record, then write it if its version is
- * still the same. */
+/* A change of a user or role.  It begins with the hash of a new password. */
 struct change {
-    struct api_request *request;
+    struct api_record_change record;
     struct stores_client *stores;
     enum accounts_kind kind;
-    struct str_owned name;
-    struct codec_json *patch; /* NULL: remove the record */
-    bool must_be_new, must_exist, is_check_only;
-    unsigned tries;
     struct net_worker_job job; /* hashes newPassword */
     char hash[CRYPTO_PASSWORD_TEXT_MAX];
     int hash_result;
 };
-
-/* Sends the response and frees the change. */
-static void change_end(struct change *c, int status, const char *text)
-{
-    if (status == 200 && c->is_check_only)
-        api_reply_valid(c->request);
-    else
-        api_reply_text(c->request, status, text);
-    str_free(&c->name);
-    codec_json_free(c->patch);
-    mem_free(c);
-}
-
-static void put_member(struct buf *b, struct str key, const struct codec_json *value)
-{
-    buf_put_u8(b, b->n > 1 ? ',' : ' ');
-    codec_json_put(b, key);
-    buf_put_u8(b, ':');
-    codec_json_print(value, b);
-}
-
-/* Merges the patch into the members of a record (RFC 7396, first level only). */
-static void merge_patch(const struct codec_json *old, const struct codec_json *patch,
-                        struct buf *out)
-{
-    const struct codec_json *value;
-    struct str key;
-    buf_put_u8(out, '{');
-    for (void *at = NULL; codec_json_next(old, &at, &key, &value);) {
-        char key_text[64];
-        str_copy(key_text, sizeof key_text, key);
-        if (!codec_json_get(patch, key_text))
-            put_member(out, key, value);
-    }
-    for (void *at = NULL; codec_json_next(patch, &at, &key, &value);)
-        if (codec_json_kind(value) != CODEC_JSON_NULL && !is_derived(key))
-            put_member(out, key, value);
-    buf_put_u8(out, '}');
-}
 
 /* Checks the names and types in a patch.  Another version may have stored an unknown member in the
  * old record, which GET then returns: the patch may repeat or remove it. */
@@ -203,16 +157,16 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
         {"operator", CODEC_JSON_T_TEXT, 0},       {"name", CODEC_JSON_T_IGNORED, 0},
         {"hasPassword", CODEC_JSON_T_IGNORED, 0}, {0},
     };
-    const struct codec_json *value, *name = codec_json_get(c->patch, "name");
+    const struct codec_json *value, *name = codec_json_get(c->record.patch, "name");
     struct str key;
-    for (void *at = NULL; codec_json_next(c->patch, &at, &key, &value);) {
+    for (void *at = NULL; codec_json_next(c->record.patch, &at, &key, &value);) {
         const struct codec_json *stored = codec_json_get(old, key.p);
         bool is_stored =
             stored && (codec_json_kind(value) == CODEC_JSON_NULL || codec_json_eq(stored, value));
         if (!is_stored && !codec_json_check_member(key, value, schema, error))
             return false;
     }
-    if (!old || !name || str_eq(codec_json_text(name), c->name.view))
+    if (!old || !name || str_eq(codec_json_text(name), c->record.name.view))
         return true;
     snprintf(error, CODEC_JSON_ERROR_MAX,
              "\"name\" differs from user_id: a user cannot be renamed");
@@ -233,34 +187,16 @@ static void restrict_new_operator(const struct codec_json *old, const struct cod
         struct codec_json *role =
             api_json_parse(STR("{\"roles\":[\"" AUTH_ACCOUNT_CONSOLE_ROLE "\"]}"));
         value->n = 0;
-        merge_patch(user, role, value);
+        api_json_merge(user, role, is_derived, value);
         codec_json_free(role);
     }
     codec_json_free(user);
 }
 
-static void change_read_record(struct change *c);
-
-/* result has one byte: 0, or enum accounts_outcome.  After a conflict, the change starts again. */
 static void change_write_done(void *arg, enum outcome outcome, struct str result)
 {
-    struct change *c = arg;
-    uint8_t rejection = outcome == OUTCOME_OK && result.n == 1 ? (uint8_t)result.p[0] : 0;
-    if (outcome == OUTCOME_E_UNAVAILABLE || outcome == OUTCOME_E_FULL)
-        change_end(c, 503, "TRY_LATER");
-    else if (outcome != OUTCOME_OK)
-        change_end(c, 500,
-                   "the change may have been made or not: look, and repeat it if necessary");
-    else if (rejection == ACCOUNTS_E_CONFLICT && ++c->tries < TRIES_MAX)
-        change_read_record(c);
-    else if (rejection == ACCOUNTS_E_CONFLICT)
-        change_end(c, 409, "CONFLICT");
-    else if (rejection == ACCOUNTS_E_NONE)
-        change_end(c, 404, "there is no such name");
-    else if (rejection)
-        change_end(c, 400, "the name or the value is too long");
-    else
-        change_end(c, 200, "OK");
+    if (api_record_change_written(arg, outcome, result))
+        api_record_change_end(arg, 200, "OK");
 }
 
 /* Deletes the record, or writes it with the patch applied.  old: NULL if there is no record. */
@@ -270,27 +206,28 @@ static void change_write_record(struct change *c, const struct accounts_record *
     struct buf command = {0}, value = {0};
     bool is_valid = true;
     accounts_command_begin(&command);
-    if (!c->patch) {
-        accounts_command_del(&command, c->kind, c->name.view, ACCOUNTS_ANY);
+    if (!c->record.patch) {
+        accounts_command_del(&command, c->kind, c->record.name.view, ACCOUNTS_ANY);
     } else {
         struct codec_json *old_json = old ? codec_json_parse(old->value, error) : NULL;
-        merge_patch(old_json, c->patch, &value);
-        restrict_new_operator(old_json, c->patch, &value);
+        api_json_merge(old_json, c->record.patch, is_derived, &value);
+        restrict_new_operator(old_json, c->record.patch, &value);
         is_valid =
             patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);
         struct accounts_record new = {.kind = c->kind,
-                                      .name = c->name.view,
+                                      .name = c->record.name.view,
                                       .value = buf_str(&value),
                                       .version = old ? old->version : 0};
         accounts_command_put(&command, &new);
     }
     if (!is_valid)
-        change_end(c, 400, error);
-    else if (c->is_check_only && (c->name.n > ACCOUNTS_NAME_MAX || value.n > ACCOUNTS_VALUE_MAX))
-        change_end(c, 400, "the name or the value is too long");
-    else if (c->is_check_only)
-        change_end(c, 200, "OK");
+        api_record_change_end(&c->record, 400, error);
+    else if (c->record.is_check_only &&
+             (c->record.name.n > ACCOUNTS_NAME_MAX || value.n > ACCOUNTS_VALUE_MAX))
+        api_record_change_end(&c->record, 400, "the name or the value is too long");
+    else if (c->record.is_check_only)
+        api_record_change_end(&c->record, 200, "OK");
     else
         stores_accounts_change(c->stores, buf_str(&command), change_write_done, c);
     buf_deinit(&command);
@@ -303,18 +240,19 @@ static void change_read_done(void *arg, enum outcome outcome, struct accounts_re
     struct accounts_record old;
     bool exists = outcome == OUTCOME_OK && accounts_reply_next(reply, &old);
     if (outcome != OUTCOME_OK)
-        change_end(c, 503, "TRY_LATER");
-    else if (exists && c->must_be_new)
-        change_end(c, 409, "this name exists already");
-    else if (!exists && c->must_exist)
-        change_end(c, 404, "there is no such name");
+        api_record_change_end(&c->record, 503, "TRY_LATER");
+    else if (exists && c->record.must_be_new)
+        api_record_change_end(&c->record, 409, "this name exists already");
+    else if (!exists && c->record.must_exist)
+        api_record_change_end(&c->record, 404, "there is no such name");
     else
         change_write_record(c, exists ? &old : NULL);
 }
 
-static void change_read_record(struct change *c)
+static void change_read_record(struct api_record_change *record)
 {
-    struct accounts_page page = {.kind = c->kind, .name = c->name.view, .count_max = 1};
+    struct change *c = container_of(record, struct change, record);
+    struct accounts_page page = {.kind = c->kind, .name = c->record.name.view, .count_max = 1};
     stores_accounts_list(c->stores, &page, change_read_done, c);
 }
 
@@ -322,7 +260,7 @@ static void change_read_record(struct change *c)
 static void password_hash(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
-    struct str password = codec_json_text(codec_json_get(c->patch, "newPassword"));
+    struct str password = codec_json_text(codec_json_get(c->record.patch, "newPassword"));
     c->hash_result = crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, c->hash);
 }
 
@@ -331,21 +269,21 @@ static void password_hash_done(struct net_worker_job *job)
 {
     struct change *c = container_of(job, struct change, job);
     struct buf hash = {0}, text = {0};
-    if (job->is_cancelled || c->hash_result || !c->request->api) {
-        change_end(c, 503, "TRY_LATER");
+    if (job->is_cancelled || c->hash_result || !c->record.request->api) {
+        api_record_change_end(&c->record, 503, "TRY_LATER");
         return;
     }
     buf_put_str(&hash, STR("{\"newPassword\":null,\"password\":"));
     codec_json_put(&hash, str_of(c->hash));
     buf_put_u8(&hash, '}');
     struct codec_json *j = api_json_parse(buf_str(&hash));
-    merge_patch(c->patch, j, &text);
+    api_json_merge(c->record.patch, j, is_derived, &text);
     codec_json_free(j);
-    codec_json_free(c->patch);
-    c->patch = api_json_parse(buf_str(&text));
+    codec_json_free(c->record.patch);
+    c->record.patch = api_json_parse(buf_str(&text));
     buf_deinit(&hash);
     buf_deinit(&text);
-    change_read_record(c);
+    change_read_record(&c->record);
 }
 
 /* Takes ownership of patch; NULL removes the record.  Without the header "create", a user must
@@ -354,22 +292,23 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
                          struct codec_json *patch)
 {
     struct change *c = mem_new(sizeof *c);
-    c->request = req;
+    c->record.request = req;
     c->stores = api_stores_client(req->api);
+    c->record.read = change_read_record;
     c->kind = kind;
-    c->name = str_dup(name);
-    c->patch = patch;
-    c->must_be_new = str_eq(api_header(req, "create"), STR("true"));
-    c->must_exist = patch && kind == ACCOUNTS_USER && !c->must_be_new &&
-                    !str_eq(api_header(req, "create"), STR("if-missing"));
-    c->is_check_only = api_is_check_only(req);
+    c->record.name = str_dup(name);
+    c->record.patch = patch;
+    c->record.must_be_new = str_eq(api_header(req, "create"), STR("true"));
+    c->record.must_exist = patch && kind == ACCOUNTS_USER && !c->record.must_be_new &&
+                           !str_eq(api_header(req, "create"), STR("if-missing"));
+    c->record.is_check_only = api_is_check_only(req);
     if (kind != ACCOUNTS_USER || !codec_json_get(patch, "newPassword"))
-        change_read_record(c);
+        change_read_record(&c->record);
     else if (codec_json_text(codec_json_get(patch, "newPassword")).n == 0)
-        change_end(c, 400, "newPassword must be a text that is not empty");
+        api_record_change_end(&c->record, 400, "newPassword must be a text that is not empty");
     else if (net_worker_push(req->api->conf.worker, req->api->conf.loop, &c->job, password_hash,
                              password_hash_done))
-        change_end(c, 503, "TRY_LATER");
+        api_record_change_end(&c->record, 503, "TRY_LATER");
 }
 
 /* Writes null for an empty value, so that the patch removes the member. */
@@ -436,7 +375,7 @@ static struct codec_json *parse_patch(struct api_request *req)
     }
     for (void *at = NULL; codec_json_next(body, &at, &key, &value);)
         if (!is_set_by_header(req, key))
-            put_member(&b, key, value);
+            api_put_member(&b, key, value);
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
     codec_json_free(body);
@@ -477,8 +416,8 @@ void api_user_put(struct api_request *req)
 {
     struct codec_json *patch = parse_patch(req);
     struct str tenant = codec_json_text(codec_json_get(patch, "tenant"));
-    if (tenant.n && !broker_tenant_find(req->api->conf.broker, tenant)) {
-        api_reply_text(req, 400, "there is no such tenant in the configuration of this node");
+    if (tenant.n && !api_tenant_find(req->api, tenant)) {
+        api_reply_text(req, 400, "there is no such tenant");
         codec_json_free(patch);
     } else if (patch) {
         change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), patch);

@@ -5,8 +5,10 @@
 #include "broker/tenant.h"
 
 #include "api/peer/peer_priv.h"
+#include "api/tenant.h"
 #include "base/mem.h"
 #include "broker/broker.h"
+#include "stores/accounts.h"
 #include "stores/contents.h"
 
 /* The counters of a tenant, in the order of the answer. */
@@ -110,7 +112,8 @@ void api_serve_tenants(struct api *api, const struct api_peer_request *request,
     size_t cap = 0;
     local->job = job;
     for (size_t i = 0; (t = broker_tenant_at(api->conf.broker, i)) != NULL; i++) {
-        if (request->tenant.n && !str_eq(request->tenant, t->name.view))
+        if (broker_tenant_is_removed(t) ||
+            (request->tenant.n && !str_eq(request->tenant, t->name.view)))
             continue;
         local->tenant = mem_grow(local->tenant, &cap, local->count + 1, sizeof *local->tenant);
         local->tenant[local->count++] = t;
@@ -164,11 +167,21 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
     codec_json_free(j);
 }
 
-static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b)
+static void put_value(struct buf *b, const char *name, const struct api_tenant_key *k,
+                      int64_t number, const char *text)
 {
-    size_t count;
-    const struct session_setting *s = session_settings_table(&count);
-    const struct session_settings *current = &t->loop[0].settings->value;
+    if (k->kind == API_TENANT_KEY_TEXT)
+        api_put_text(b, name, str_of(text));
+    else if (k->kind == API_TENANT_KEY_BOOL)
+        api_put_bool(b, name, number != 0);
+    else
+        api_put_number(b, name, (uint64_t)number);
+}
+
+static void put_limits_and_settings(const struct api *api, const struct broker_tenant *t,
+                                    struct buf *b)
+{
+    struct api_tenant_key k;
     api_put_object(b, "limits");
     api_put_number(b, "maxConnections", t->limits.connection_max);
     api_put_number(b, "maxConnPerSec", t->limits.connect_per_sec_max);
@@ -182,20 +195,16 @@ static void put_limits_and_settings(const struct broker_tenant *t, struct buf *b
     api_put_number(b, "maxRetainedBytes", t->limits.retained_bytes_max);
     buf_put_u8(b, '}');
     api_put_array(b, "settings");
-    for (size_t i = 0; i < count; i++) {
-        int64_t value = *(const int64_t *)(const void *)((const char *)current + s[i].offset);
+    for (size_t i = 0; api->conf.tenant_host->key_at(api->conf.arg, t->name.view, i, &k); i++) {
         api_put_object(b, NULL);
-        api_put_text(b, "name", str_of(s[i].name));
-        api_put_text(b, "meaning", str_of(s[i].meaning));
-        if (s[i].kind == SESSION_SETTING_BOOL) {
-            api_put_bool(b, "value", value != 0);
-            api_put_bool(b, "default", s[i].value_default != 0);
-        } else {
-            api_put_key(b, "value");
-            buf_printf(b, "%lld", (long long)value);
-            api_put_key(b, "default");
-            buf_printf(b, "%lld", (long long)s[i].value_default);
-        }
+        api_put_text(b, "name", str_of(k.name));
+        api_put_text(b, "meaning", str_of(k.meaning));
+        put_value(b, "value", &k, k.value, k.text);
+        put_value(b, "default", &k, k.value_default, "");
+        api_put_text(b, "source", str_of(k.source));
+        api_put_bool(b, "inherited", k.is_inherited);
+        api_put_bool(b, "forNewConnections", k.is_for_new_connections);
+        api_put_bool(b, "fileOnly", k.is_file_only);
         buf_put_u8(b, '}');
     }
     buf_put_u8(b, ']');
@@ -209,12 +218,19 @@ static int compare_names(const void *a, const void *b)
 /* Writes the totals of a tenant.  The caller closes the object. */
 static void put_row(const struct cluster_totals *totals, const struct row *r, struct buf *b)
 {
+    const struct api *api = totals->request->api;
     api_put_object(b, NULL);
     api_put_text(b, "tenantId", r->name.view);
     for (size_t i = 0; i < COUNTER_COUNT; i++)
         api_put_number(b, counter_name[i], r->value[i]);
+    if (!api)
+        return;
+    api_put_bool(b, "inFile", api->conf.tenant_host->is_in_file(api->conf.arg, r->name.view));
+    api_put_bool(b, "inCluster",
+                 accounts_index_find(stores_accounts(api->conf.stores), ACCOUNTS_TENANT,
+                                     r->name.view) != NULL);
     if (totals->single)
-        put_limits_and_settings(totals->single, b);
+        put_limits_and_settings(api, totals->single, b);
 }
 
 /* Sends the list of tenants, or the object of the single one, and frees the totals. */
@@ -261,8 +277,7 @@ void api_tenants(struct api_request *req)
 
 void api_tenant(struct api_request *req)
 {
-    const struct broker_tenant *t =
-        broker_tenant_find(req->api->conf.broker, api_header(req, "tenant_id"));
+    const struct broker_tenant *t = api_tenant_find(req->api, api_header(req, "tenant_id"));
     if (t)
         tenants_begin(req, t);
     else

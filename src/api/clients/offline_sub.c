@@ -195,7 +195,7 @@ static bool require_valid_subs(struct api_request *req, const struct offline_sub
 void api_inbox_sub(struct api_request *req)
 {
     struct str tenant = api_header(req, "tenant_id"), client = api_header(req, "client_id");
-    const struct broker_tenant *t = broker_tenant_find(req->api->conf.broker, tenant);
+    const struct broker_tenant *t = api_tenant_find(req->api, tenant);
     if (!t) {
         api_reply_text(req, 404, "no such tenant");
         return;

@@ -275,8 +275,8 @@ static void change_subscription(struct api_request *req, bool is_unsubscribe)
         return;
     if (codec_topic_filter_parse(peer_request.filter, NULL, &f))
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
-    else if (!is_unsubscribe && codec_topic_unsupported(f.filter))
-        api_reply_text(req, 400, codec_topic_unsupported(f.filter));
+    else if (!is_unsubscribe && codec_topic_filter_unsupported(&f))
+        api_reply_text(req, 400, codec_topic_filter_unsupported(&f));
     else
         session_request_run(req, &peer_request, subscription_done);
 }

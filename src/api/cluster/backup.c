@@ -54,7 +54,7 @@ static void reply_backup_outcome(struct api_request *req, enum outcome o)
             "another backup, a restore or a change of ranges is running, or this backup has "
             "ended: try again");
     else if (o == OUTCOME_E_INVALID)
-        api_reply_text(req, 409, "a node runs an older version: upgrade all nodes first");
+        api_reply_old_nodes(req, API_NEEDS_BACKUPS);
     else
         api_reply_text(req, 503, "a range does not answer: see bilrostctl status");
 }
@@ -72,21 +72,49 @@ struct backup_description {
     struct buf json;
 };
 
+void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
+{
+    char text[16];
+    hex_format_u64(id, text);
+    buf_put_u8(b, '{');
+    api_put_text(b, "id", str_view(text, sizeof text));
+    api_put_number(b, "createdAt", api_wall_time(api) / USEC_MSEC);
+    api_put_text(b, "cluster", str_of(api->conf.env));
+    api_put_text(b, "version", str_of(api->conf.version));
+    api_put_key(b, "ranges");
+    buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
+    if (api->conf.data_format->is_recorded) /* another node may write the format already */
+        buf_put_str(b, STR(",{\"store\":\"" FORMAT_MARK "\",\"id\":\"all\"}"));
+}
+
+void api_backup_put_range(const char *store, const struct kv_range_id *id, struct buf *b)
+{
+    char text[API_RANGE_TEXT];
+    api_range_format(id, text);
+    api_put_object(b, NULL);
+    api_put_text(b, "store", str_of(store));
+    api_put_text(b, "id", str_of(text));
+    buf_put_u8(b, '}');
+}
+
+/* The cut leaves out the ranges of a second founding. */
+static bool is_served(const struct api *api, const struct kv_range_status *r)
+{
+    struct kv_client *c =
+        kv_client_get(kv_store_of_name(api->conf.kv, str_of(r->store)), /*loop=*/0);
+    uint64_t epoch = kv_client_epoch_get(c);
+    return epoch == 0 || epoch == r->id.epoch;
+}
+
 /* Adds a range if its store is part of a backup.  r is NULL after the last: sends the response. */
 static void on_range(void *arg, const struct kv_range_status *r)
 {
     struct backup_description *description = arg;
-    char id[API_RANGE_TEXT];
+    const struct api *api = description->request->api;
     const char *name;
-    for (size_t i = 0; r && (name = stores_restore_store_name(i)) != NULL; i++) {
-        if (strcmp(r->store, name) != 0)
-            continue;
-        api_range_format(&r->id, id);
-        api_put_object(&description->json, NULL);
-        api_put_text(&description->json, "store", str_of(r->store));
-        api_put_text(&description->json, "id", str_of(id));
-        buf_put_u8(&description->json, '}');
-    }
+    for (size_t i = 0; r && api && (name = stores_restore_store_name(i)) != NULL; i++)
+        if (strcmp(r->store, name) == 0 && is_served(api, r))
+            api_backup_put_range(r->store, &r->id, &description->json);
     if (r)
         return;
     buf_put_str(&description->json, STR("]}"));
@@ -99,7 +127,6 @@ static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
 {
     struct api_request *req = arg;
     struct kv_copy_stores stores;
-    char text[20];
     if (outcome != OUTCOME_OK || !req->api) {
         reply_backup_outcome(req, outcome);
         return;
@@ -108,16 +135,7 @@ static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
         return;
     struct backup_description *description = mem_new(sizeof *description);
     description->request = req;
-    snprintf(text, sizeof text, "%016llx", (unsigned long long)id);
-    buf_put_u8(&description->json, '{');
-    api_put_text(&description->json, "id", str_of(text));
-    api_put_number(&description->json, "createdAt", api_wall_time(req->api) / USEC_MSEC);
-    api_put_text(&description->json, "cluster", str_of(req->api->conf.env));
-    api_put_text(&description->json, "version", str_of(req->api->conf.version));
-    api_put_key(&description->json, "ranges");
-    buf_put_str(&description->json, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
-    if (req->api->conf.data_format->is_recorded) /* another node may write the format already */
-        buf_put_str(&description->json, STR(",{\"store\":\"" FORMAT_MARK "\",\"id\":\"all\"}"));
+    api_backup_put_head(req->api, id, &description->json);
     kv_status(stores.client[0], on_range, description);
 }
 
@@ -265,6 +283,10 @@ static void restore_step_done(void *arg, enum outcome outcome)
         api_reply(req, 200, "application/json", str_of(text));
     else if (outcome == OUTCOME_E_INVALID)
         api_reply_text(req, 400, "these are not rows of a backup");
+    else if (outcome == OUTCOME_E_FULL)
+        api_reply_text(req, 503,
+                       "this node cannot write a temporary file in data_dir: free space there, "
+                       "then begin the restore again");
     else if (outcome == OUTCOME_E_CONFLICT)
         api_reply_text(req, 409,
                        "another restore or a change of ranges is running: begin the restore again");
@@ -338,8 +360,7 @@ static void restore_check_done(void *arg)
     }
     req->api->restore = restore_free(r);
     api_reply_text(
-        req, 409,
-        "a node does not answer or runs an older version, which cannot take part in a restore");
+        req, 409, "a node does not answer, and a restore needs all of them: see bilrostctl status");
 }
 
 /* Copies the names of the stores without FORMAT_MARK.  Returns whether it was among them. */
@@ -372,9 +393,7 @@ static struct stores_restore *restore_new(struct api_request *req)
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
     else if (has_new_format && !api->conf.data_format->is_in_use)
-        api_reply_text(
-            req, 409,
-            "the backup has a newer data format than the cluster: upgrade all nodes first");
+        api_reply_old_nodes(req, API_NEEDS_LONG_QUEUES);
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");

@@ -21,8 +21,7 @@
 static const char *const services[] = {"mqtt.broker", "dist.server", "inbox.server",
                                        "retain.server", "session.dict"};
 
-/* If this node is not part of a cluster, sends a 409, which frees req, and returns false. */
-static bool require_cluster(struct api_request *req)
+bool api_require_cluster(struct api_request *req)
 {
     if (req->api->conf.cluster_view)
         return true;
@@ -31,6 +30,17 @@ static bool require_cluster(struct api_request *req)
 }
 
 /* ---- members ---- */
+
+/* Labels are texts of the form NAME=VALUE, because scripts look for the keys of this object in
+ * its text. */
+static void put_labels(const struct cluster_member *m, struct buf *b)
+{
+    api_put_text(b, "zone", cluster_member_label(m, STR(CLUSTER_LABEL_ZONE)));
+    api_put_array(b, "labels");
+    for (struct str rest = m->labels, label; rest.n > 0 && str_next(&rest, ',', &label);)
+        api_put_text(b, NULL, label);
+    buf_put_u8(b, ']');
+}
 
 static void put_member(const struct api *api, const struct cluster_member *m, struct buf *b)
 {
@@ -68,8 +78,11 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     api_put_text(b, "rpc", str_of(rpc));
     api_put_text(b, "api", str_of(m->api));
     api_put_text(b, "release", str_of(m->release));
+    if (m->commit[0])
+        api_put_text(b, "commit", str_of(m->commit));
     api_put_number(b, "protocolMin", m->version_min);
     api_put_number(b, "protocolMax", m->version_max);
+    put_labels(m, b);
     buf_put_u8(b, '}');
     buf_deinit(&why);
 }
@@ -101,7 +114,7 @@ void api_cluster(struct api_request *req)
 void api_cluster_forget(struct api_request *req)
 {
     struct uuid node;
-    if (!require_cluster(req) || !api_header_node(req, "node_id", &node))
+    if (!api_require_cluster(req) || !api_header_node(req, "node_id", &node))
         return;
     struct cluster_view *view = req->api->conf.cluster_view;
     if (cluster_member_find(view, &node)) {
@@ -122,7 +135,7 @@ void api_cluster_forget(struct api_request *req)
 static void set_revoked(struct api_request *req, bool is_revoked)
 {
     struct uuid node;
-    if (!require_cluster(req) || !api_header_node(req, "node_id", &node))
+    if (!api_require_cluster(req) || !api_header_node(req, "node_id", &node))
         return;
     if (is_revoked && uuid_eq(&node, &req->api->conf.node)) {
         api_reply_text(req, 409, "a node cannot revoke itself: ask another one");
@@ -148,7 +161,7 @@ void api_keyring(struct api_request *req)
 {
     struct cluster_keyring_key key[CLUSTER_KEYRING_LIST_MAX];
     struct buf b = {0};
-    if (!require_cluster(req))
+    if (!api_require_cluster(req))
         return;
     size_t n = cluster_keyring_list(req->api->conf.cluster_view, key);
     buf_put_str(&b, STR("{\"keys\":["));
@@ -217,7 +230,7 @@ void api_keyring_change(struct api_request *req)
     struct buf text = {0};
     uint8_t key[CLUSTER_KEY_LEN];
     struct cluster_keyring_change c = {.fingerprint = api_header(req, "key")};
-    if (!require_cluster(req))
+    if (!api_require_cluster(req))
         return;
     if (str_eq(order, STR("add"))) {
         c.op = CLUSTER_KEYRING_ADD;
@@ -254,7 +267,7 @@ void api_authorities(struct api_request *req)
     const struct cluster_row *row;
     struct buf b = {0};
     size_t at = 0;
-    if (!require_cluster(req))
+    if (!api_require_cluster(req))
         return;
     while ((row = cluster_row_next(req->api->conf.cluster_view, CLUSTER_SPACE_SETTING,
                                    STR(AUTHORITY_PREFIX), &at)))
@@ -268,7 +281,7 @@ void api_authority_put(struct api_request *req)
 {
     struct str body = http_body(req->http);
     char key[sizeof AUTHORITY_PREFIX + 16];
-    if (!require_cluster(req))
+    if (!api_require_cluster(req))
         return;
     snprintf(key, sizeof key, AUTHORITY_PREFIX "%016llx",
              (unsigned long long)hash_bytes(body.p, body.n, 0));
@@ -430,7 +443,7 @@ void api_traffic_put(struct api_request *req)
     void *at = NULL;
     bool is_valid = true;
     struct codec_json *j = NULL;
-    if (!require_cluster(req) || !require_service(req, &service) ||
+    if (!api_require_cluster(req) || !require_service(req, &service) ||
         !(j = api_body_parse(req, CODEC_JSON_OBJECT)))
         return;
     while (codec_json_next(j, &at, &prefix, &v)) /* check everything before changing anything */
@@ -452,7 +465,7 @@ void api_traffic_delete(struct api_request *req)
 {
     struct str service;
     struct codec_json *j = NULL;
-    if (!require_cluster(req) || !require_service(req, &service) ||
+    if (!api_require_cluster(req) || !require_service(req, &service) ||
         !(j = api_body_parse(req, CODEC_JSON_ARRAY)))
         return;
     bool is_valid = is_string_array(j);
@@ -472,7 +485,7 @@ void api_group_put(struct api_request *req)
     struct str service, group[CLUSTER_TRAFFIC_GROUPS_MAX];
     struct uuid node;
     struct codec_json *j = NULL;
-    if (!require_cluster(req) || !require_service(req, &service) ||
+    if (!api_require_cluster(req) || !require_service(req, &service) ||
         !api_header_node(req, "server_id", &node))
         return;
     if (!cluster_member_find(req->api->conf.cluster_view, &node)) {

@@ -5,6 +5,8 @@
 
 /* ---- cluster.c ---- */
 
+/* If this node is not part of a cluster, sends a 409, which frees req, and returns false. */
+must_use bool api_require_cluster(struct api_request *req);
 /* Writes the object of GET /cluster, which GET /status contains too. */
 void api_put_members(const struct api *api, struct buf *b);
 /* Begins the object of a server, in the format of BifroMQ. m: NULL for an unknown node. */
@@ -15,9 +17,34 @@ void api_put_server(const struct uuid *node, const struct cluster_member *m, str
 /* The i-th store name; NULL after the last. */
 const char *api_store_at(size_t i);
 
+/* ---- placement.c ---- */
+
+/* Counts the live nodes that are neither drained nor removed, without `except`. */
+unsigned api_in_service_count(const struct cluster_view *cluster_view,
+                              const struct cluster_member *except);
+
+/* ---- survive.c ---- */
+
+struct api_survival;
+struct kv_range_status;
+
+/* Takes each call of a kv_status_cb, also the last one. */
+void api_survival_collect(struct api_survival *s, const struct api *api,
+                          const struct kv_range_status *r);
+/* Adds the member "survives" of GET /status. */
+void api_put_survival(const struct api_survival *s, struct buf *b);
+
 /* ---- backup.c ---- */
 
 void api_restore_free(struct api *api);
+/* The description of a backup: up to the open list of its ranges, and one of these. */
+void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b);
+void api_backup_put_range(const char *store, const struct kv_range_id *id, struct buf *b);
+
+/* ---- founding.c ---- */
+
+/* Adds an alarm and returns true if the cluster has several foundings. */
+bool api_founding_alarm(const struct api *api, struct api_alarms *alarms);
 
 /* ---- last_backup.c ---- */
 
@@ -36,3 +63,13 @@ void api_put_unserved_addresses(const struct api *api, struct buf *text);
 /* Adds the alarms about virtual addresses.  nodes: the JSON array of facts. */
 void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
                         struct api_alarms *alarms);
+
+/* placement.c.  Returns the store of the request.  On an error, sends the response and returns
+ * NULL. */
+struct kv_client *api_require_balanced_store(struct api_request *req);
+/* Sends the response for a kv_rule_outcome. */
+void api_reply_rule_error(struct api_request *req, int outcome, const char *why);
+
+/* balancer_step.c: writes the members of an object. */
+struct kv_balancer_entry;
+void api_put_balancer_step(struct buf *b, const struct kv_balancer_entry *s);

@@ -4,18 +4,17 @@
  * survive restarts.  Requests that would break a quorum or leave no node in service are rejected
  * with the reason. */
 
-#include "api/core/core_priv.h"
+#include "api/cluster/cluster_priv.h"
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "cluster/admin_state.h"
-#include "kv/kv.h"
+#include "kv/balancer.h"
 
 #define NODES_SAFE 3 /* nodes needed for three voters */
 
 /* ---- balancers ---- */
 
-/* Returns the store of the request.  On an error, sends the response and returns NULL. */
-static struct kv_client *require_store(struct api_request *req)
+struct kv_client *api_require_balanced_store(struct api_request *req)
 {
     struct kv *kv = req->api->conf.kv;
     struct kv_store *s = kv ? kv_store_of_name(kv, api_header(req, "store_name")) : NULL;
@@ -26,7 +25,7 @@ static struct kv_client *require_store(struct api_request *req)
     return NULL;
 }
 
-static void reply_rule_error(struct api_request *req, int outcome, const char *why)
+void api_reply_rule_error(struct api_request *req, int outcome, const char *why)
 {
     switch ((enum kv_rule_outcome)outcome) {
     case KV_RULE_E_UNKNOWN:
@@ -34,6 +33,9 @@ static void reply_rule_error(struct api_request *req, int outcome, const char *w
         break;
     case KV_RULE_E_BAD:
         api_reply_text(req, 409, why);
+        break;
+    case KV_RULE_E_OLD_NODE:
+        api_reply_old_nodes(req, API_NEEDS_PROTOCOL_4);
         break;
     case KV_RULE_E_NO_CLUSTER:
         api_reply_text(req, 409, "this node is not part of a cluster: nothing is balanced");
@@ -52,7 +54,7 @@ static void put_balancer(struct kv_client *c, const char *name, struct buf *b)
 void api_balancers(struct api_request *req)
 {
     struct str name = api_header(req, "balancer_factory_class");
-    struct kv_client *c = require_store(req); /* NULL: req is freed */
+    struct kv_client *c = api_require_balanced_store(req); /* NULL: req is freed */
     struct buf b = {0};
     int r = 0;
     if (!c)
@@ -64,25 +66,64 @@ void api_balancers(struct api_request *req)
         const char *balancer;
         for (size_t i = 0; (balancer = kv_balancer_at(i)); i++)
             put_balancer(c, balancer, &b);
+        for (size_t i = 0; (balancer = kv_custom_name_at(req->api->conf.kv, i)); i++)
+            put_balancer(c, balancer, &b);
         buf_put_u8(&b, '}');
     }
     if (r)
-        reply_rule_error(req, r, "");
+        api_reply_rule_error(req, r, "");
     else
         api_reply_json(req, &b);
 }
 
+static void put_rules(struct api_request *req, struct kv_client *c, struct str rules)
+{
+    char why[KV_RULE_WHY_MAX];
+    int r = kv_rule_put(c, api_header(req, "balancer_factory_class"), rules, why);
+    if (r)
+        api_reply_rule_error(req, r, why);
+    else
+        api_reply_text(req, 200, why[0] ? why : "OK");
+}
+
+struct rule_trial {
+    struct api_request *request;
+    struct kv_client *client;
+    struct str_owned rules;
+};
+
+static void trial_done(void *arg, const struct kv_dry_run *result)
+{
+    struct rule_trial *t = arg;
+    if (result->error || !t->request->api)
+        api_reply_text(t->request, 409, result->error ? result->error : "");
+    else
+        put_rules(t->request, t->client, t->rules.view);
+    str_free(&t->rules);
+    mem_free(t);
+}
+
+/* Only a custom balancer knows which values its rules may have, so it must pass a dry run with
+ * them. It can be disabled also when it is broken. */
 static void set_rules(struct api_request *req, struct str rules)
 {
     char why[KV_RULE_WHY_MAX];
-    struct kv_client *c = require_store(req);
+    struct kv_client *c = api_require_balanced_store(req);
     if (!c)
         return;
-    int r = kv_rule_put(c, api_header(req, "balancer_factory_class"), rules, why);
-    if (r)
-        reply_rule_error(req, r, why);
-    else
-        api_reply_text(req, 200, why[0] ? why : "OK");
+    struct str name = api_header(req, "balancer_factory_class");
+    if (!kv_balancer_is_custom(req->api->conf.kv, name) || str_eq(rules, KV_RULE_DISABLE)) {
+        put_rules(req, c, rules);
+        return;
+    }
+    struct rule_trial *t = mem_new(sizeof *t);
+    *t = (struct rule_trial){req, c, str_dup(rules)};
+    int r = kv_dry_run(c, name, rules, why, trial_done, t);
+    if (r) {
+        api_reply_rule_error(req, r, why);
+        str_free(&t->rules);
+        mem_free(t);
+    }
 }
 
 void api_balancer_enable(struct api_request *req)
@@ -92,7 +133,7 @@ void api_balancer_enable(struct api_request *req)
 
 void api_balancer_disable(struct api_request *req)
 {
-    set_rules(req, STR("{\"disable\":true}"));
+    set_rules(req, KV_RULE_DISABLE);
 }
 
 void api_balancer_rules_put(struct api_request *req)
@@ -109,12 +150,12 @@ void api_balancer_rules_put(struct api_request *req)
 
 void api_balancer_reset(struct api_request *req)
 {
-    struct kv_client *c = require_store(req);
+    struct kv_client *c = api_require_balanced_store(req);
     if (!c)
         return;
     int r = kv_rule_reset(c, api_header(req, "balancer_factory_class"));
     if (r)
-        reply_rule_error(req, r, "");
+        api_reply_rule_error(req, r, "");
     else
         api_reply_text(req, 200, "OK");
 }
@@ -171,9 +212,8 @@ static const struct cluster_member *require_node(struct api_request *req)
     return m;
 }
 
-/* Counts the live nodes that are neither drained nor removed, without `except`. */
-static unsigned count_in_service(const struct cluster_view *cluster_view,
-                                 const struct cluster_member *except)
+unsigned api_in_service_count(const struct cluster_view *cluster_view,
+                              const struct cluster_member *except)
 {
     const struct cluster_member *m;
     unsigned count = 0;
@@ -191,7 +231,7 @@ void api_drain(struct api_request *req)
         return;
     bool is_remove = str_eq(api_header(req, "remove"), STR("true"));
     bool is_confirmed = str_eq(api_header(req, "confirm"), STR("fewer-replicas"));
-    unsigned remaining = count_in_service(req->api->conf.cluster_view, m);
+    unsigned remaining = api_in_service_count(req->api->conf.cluster_view, m);
     if (remaining == 0)
         api_reply_text(req, 409, "no other node is in service");
     else if (is_remove && remaining < NODES_SAFE && !is_confirmed)

@@ -35,8 +35,9 @@ struct api {
     struct api_conf conf;
     struct http_server *tcp, *local; /* the servers on TCP and on the unix socket */
     api_peer_serve_fn *serve;
-    struct list requests;  /* open requests */
-    struct hlc request_id; /* the last generated request ID */
+    struct list requests;     /* open requests */
+    struct list tenant_waits; /* tenant_change.c */
+    struct hlc request_id;    /* the last generated request ID */
     usec_t started_at;
     /* Each of these types is private to one file. */
     struct api_tokens *tokens;   /* NULL: no token file */
@@ -46,6 +47,7 @@ struct api {
     struct api_restore *restore; /* NULL: none */
     struct api_history *history;
     struct api_alarm_history *alarm_history;
+    struct api_connector_hosts *connector_hosts;
 };
 
 /* An open request. */
@@ -72,6 +74,8 @@ struct api_request {
 struct api_request *api_request_new(struct api *api, struct http_request *http);
 
 struct stores_client *api_stores_client(const struct api *api);
+/* NULL: there is no such tenant, or it was removed. */
+struct broker_tenant *api_tenant_find(const struct api *api, struct str name);
 /* The time of the cluster, since 1970. */
 usec_t api_wall_time(const struct api *api);
 
@@ -86,6 +90,8 @@ bool api_route_header_next(struct str *list, struct str *out, char *out_mark);
 void api_who_append_address(struct api_request *req);
 /* Copies the request line and the parameters to req->audit, unless that was done already. */
 void api_audit_begin(struct api_request *req);
+/* Adds a part of the body, which must not contain secrets. */
+void api_audit_put_json(struct api_request *req, const char *name, const struct codec_json *j);
 void api_audit_log(const struct api *api, struct str what, const char *who, int status);
 
 /* Sends the response and frees the request. */
@@ -135,6 +141,21 @@ must_use bool api_require_word(struct api_request *req, const char *name, const 
 bool api_is_check_only(const struct api_request *req);
 void api_reply_valid(struct api_request *req);
 
+/* ---- upgrade.c ---- */
+
+/* What a request needs from all nodes, in the order in which releases have gained it. */
+enum api_need {
+    API_NEEDS_ACCOUNTS,
+    API_NEEDS_BACKUPS,
+    API_NEEDS_PROTOCOL_4, /* and no older node can return */
+    API_NEEDS_LONG_QUEUES,
+};
+
+/* Sends a 409 that names the nodes without it. */
+void api_reply_old_nodes(struct api_request *req, enum api_need need);
+/* While a node lacks it, does the same and returns false. */
+must_use bool api_require_upgraded(struct api_request *req, enum api_need need);
+
 /* ---- json.c ---- */
 
 /* Begins a member of an object, or an element of an array if name is NULL.  Writes a comma first
@@ -150,12 +171,22 @@ void api_put_text(struct buf *b, const char *name, struct str v);
 void api_put_number(struct buf *b, const char *name, uint64_t v);
 void api_put_bool(struct buf *b, const char *name, bool v);
 void api_put_uuid(struct buf *b, const char *name, const struct uuid *v);
+/* Appends NAME="VALUE" for a metric, with a comma unless it is the first label. */
+void api_put_label(struct buf *b, const char *name, struct str value);
 /* Adds the list of the nodes that did not answer, unless it is empty. */
 void api_put_incomplete(struct buf *b, const struct buf *unanswered);
 /* Parses JSON of a node or a store; NULL if it is invalid.  The caller frees the result. */
 struct codec_json *api_json_parse(struct str text);
+/* Appends a member to an object that begins at the start of b. */
+void api_put_member(struct buf *b, struct str key, const struct codec_json *value);
+/* Merges a patch into an object (RFC 7396, first level only).  old and is_ignored may be NULL. */
+void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
+                    bool (*is_ignored)(struct str key), struct buf *out);
 
 /* ---- name.c ---- */
+
+/* True for a dead member that was removed or forgotten. */
+bool api_node_is_gone(const struct cluster_view *v, const struct cluster_member *m);
 
 #define API_NODE_NAME 80
 void api_node_name(const struct cluster_view *v, const struct cluster_member *m,

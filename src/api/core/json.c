@@ -66,3 +66,40 @@ struct codec_json *api_json_parse(struct str text)
     char why[CODEC_JSON_ERROR_MAX];
     return codec_json_parse(text, why);
 }
+
+void api_put_member(struct buf *b, struct str key, const struct codec_json *value)
+{
+    buf_put_u8(b, b->n > 1 ? ',' : ' ');
+    codec_json_put(b, key);
+    buf_put_u8(b, ':');
+    codec_json_print(value, b);
+}
+
+void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
+                    bool (*is_ignored)(struct str key), struct buf *out)
+{
+    const struct codec_json *value;
+    struct str key;
+    buf_put_u8(out, '{');
+    for (void *at = NULL; codec_json_next(old, &at, &key, &value);) {
+        char key_text[64];
+        str_copy(key_text, sizeof key_text, key);
+        if (!codec_json_get(patch, key_text))
+            api_put_member(out, key, value);
+    }
+    for (void *at = NULL; codec_json_next(patch, &at, &key, &value);)
+        if (codec_json_kind(value) != CODEC_JSON_NULL && !(is_ignored && is_ignored(key)))
+            api_put_member(out, key, value);
+    buf_put_u8(out, '}');
+}
+
+void api_put_label(struct buf *b, const char *name, struct str value)
+{
+    buf_printf(b, "%s%s=\"", b->n > 0 && b->p[b->n - 1] != '{' ? "," : "", name);
+    for (size_t i = 0; i < value.n; i++) {
+        if (value.p[i] == '"' || value.p[i] == '\\' || value.p[i] == '\n')
+            buf_put_u8(b, '\\');
+        buf_put_u8(b, value.p[i] == '\n' ? 'n' : (uint8_t)value.p[i]);
+    }
+    buf_put_u8(b, '"');
+}

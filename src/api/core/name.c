@@ -15,13 +15,13 @@
 
 #define ID_PREFIX_MIN 4 /* prevents a short typo from matching a node by chance */
 
-/* A node that was removed passes its name on to a new node on the same host. */
-static bool is_gone(const struct cluster_view *v, const struct cluster_member *m)
+bool api_node_is_gone(const struct cluster_view *v, const struct cluster_member *m)
 {
     return m->state > CLUSTER_ST_SUSPECT &&
            (cluster_is_lost(v, m) || cluster_admin_state_get(v, &m->uuid) == CLUSTER_ADMIN_REMOVE);
 }
 
+/* A node that was removed passes its name on to a new node on the same host. */
 void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
                    char out[API_NODE_NAME])
 {
@@ -30,7 +30,7 @@ void api_node_name(const struct cluster_view *v, const struct cluster_member *m,
     bool is_shared = false;
     for (size_t i = 0; !is_shared && (other = cluster_member_at(v, i)); i++)
         is_shared = other != m && strcmp(other->host_name, m->host_name) == 0 &&
-                    (is_gone(v, m) || !is_gone(v, other));
+                    (api_node_is_gone(v, m) || !api_node_is_gone(v, other));
     uuid_format(&m->uuid, id);
     if (m->host_name[0] && !is_shared)
         snprintf(out, API_NODE_NAME, "%s", m->host_name);

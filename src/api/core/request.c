@@ -7,10 +7,12 @@
 
 #include "api/core/core_priv.h"
 #include "base/mem.h"
+#include "broker/broker.h"
 #include "net/loop.h"
 #include "stores/stores.h"
 
 #define AUDIT_VALUE_MAX 256 /* longest part of a header value in an audit line */
+#define AUDIT_JSON_MAX 640  /* the caller and the status must fit into the line as well */
 
 struct api_request *api_request_new(struct api *api, struct http_request *http)
 {
@@ -45,6 +47,12 @@ bool api_route_header_next(struct str *list, struct str *out, char *out_mark)
 struct stores_client *api_stores_client(const struct api *api)
 {
     return stores_client_get(api->conf.stores, /*loop=*/0);
+}
+
+struct broker_tenant *api_tenant_find(const struct api *api, struct str name)
+{
+    struct broker_tenant *t = broker_tenant_find(api->conf.broker, name);
+    return t && !broker_tenant_is_removed(t) ? t : NULL;
 }
 
 usec_t api_wall_time(const struct api *api)
@@ -96,6 +104,14 @@ void api_audit_begin(struct api_request *req)
             audit_put(&req->audit, name, v);
     }
     buf_printf(&req->audit, " req_id=%llu", (unsigned long long)req->id);
+}
+
+void api_audit_put_json(struct api_request *req, const char *name, const struct codec_json *j)
+{
+    size_t end_max = req->audit.n + AUDIT_JSON_MAX;
+    buf_printf(&req->audit, " %s=", name);
+    codec_json_print(j, &req->audit);
+    req->audit.n = req->audit.n < end_max ? req->audit.n : end_max;
 }
 
 void api_audit_log(const struct api *api, struct str what, const char *who, int status)

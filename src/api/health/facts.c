@@ -14,6 +14,7 @@
 #include "net/clock.h"
 #include "net/loop.h"
 #include "net/random.h"
+#include "base/version.h"
 #include "stores/disk_budget.h"
 
 uint64_t api_memory_used(void)
@@ -67,18 +68,6 @@ static void put_store_stats(const struct kv *kv, struct buf *b)
     buf_put_u8(b, '}');
 }
 
-static void put_step_description(const struct kv_balancer_entry *s, struct buf *out)
-{
-    char node[UUID_TEXT];
-    uuid_format(&s->node, node);
-    if (s->kind == KV_CMD_TRANSFER)
-        buf_printf(out, "led by node %.8s", node);
-    else if (s->kind == KV_CMD_CONFIG)
-        buf_printf(out, "%u members, %u of them vote", s->node_count, s->voter_count);
-    else
-        buf_printf(out, "%s", s->kind == KV_CMD_SPLIT ? "split" : "merged with the next one");
-}
-
 /* The latest steps of the balancers on this node, newest first. */
 static void put_balancer_steps(const struct api_conf *c, struct buf *b)
 {
@@ -88,25 +77,10 @@ static void put_balancer_steps(const struct api_conf *c, struct buf *b)
     api_put_array(b, "steps");
     for (size_t i = 0; i < n; i++) {
         const struct kv_balancer_entry *s = &step[i];
-        struct buf description = {0};
-        char id[API_RANGE_TEXT];
-        put_step_description(s, &description);
-        api_range_format(&s->id, id);
         api_put_object(b, NULL);
         api_put_number(b, "secondsAgo", now > s->at_ms ? (now - s->at_ms) / 1000 : 0);
-        api_put_text(b, "store", str_of(s->store));
-        api_put_text(b, "range", str_of(id));
-        api_put_text(b, "balancer", str_of(s->balancer));
-        api_put_text(b, "step", buf_str(&description));
-        api_put_text(b, "why", str_of(s->why));
-        if (s->kind == KV_CMD_TRANSFER)
-            api_put_uuid(b, "node", &s->node);
-        if (s->outcome != OUTCOME_OK)
-            api_put_text(b, "failed", str_of(outcome_name(s->outcome)));
-        if (s->times > 1)
-            api_put_number(b, "times", s->times);
+        api_put_balancer_step(b, s);
         buf_put_u8(b, '}');
-        buf_deinit(&description);
     }
     buf_put_u8(b, ']');
 }
@@ -167,6 +141,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     buf_put_u8(b, '{');
     api_put_uuid(b, "id", &c->node);
     api_put_text(b, "version", str_of(c->version));
+    api_put_text(b, "commit", str_of(version_commit));
     api_put_text(b, "durability", str_of(c->durability));
     api_put_number(b, "dataFormat",
                    c->data_format->is_in_use ? API_DATA_FORMAT : API_DATA_FORMAT_OLD);

@@ -1,8 +1,13 @@
 /* /metrics: the metrics of this node, as Prometheus text.  SPDX-License-Identifier: Apache-2.0 */
 #include <sys/statvfs.h>
 
+#include "api/cluster/cluster_priv.h"
+#include "api/cluster/survival_priv.h"
+#include "api/connectors/connectors_priv.h"
 #include "api/health/health_priv.h"
+#include "api/messages/messages_priv.h"
 #include "base/mem.h"
+#include "base/version.h"
 #include "broker/broker.h"
 #include "broker/top.h"
 #include "cluster/cluster.h"
@@ -205,28 +210,59 @@ static void put_gossip_metrics(const struct cluster_view *cluster_view, struct b
     put_round_trips(&s, b);
 }
 
-/* GET /metrics: first gets the age of the oldest queued message, then the stored totals. */
+static void put_survival_metrics(const struct api_survival *s, struct buf *b)
+{
+    put_gauge(b, "bilrost_cluster_survives_node_failures",
+              "further nodes that may fail while every range keeps its quorum", s->node_failures);
+    put_gauge(b, "bilrost_cluster_wanted_node_failures",
+              "nodes that may fail when all ranges have their wanted voters",
+              s->wanted_node_failures);
+    put_gauge(b, "bilrost_cluster_survives_zone_failure",
+              "1 when nodes have zones and any one zone may fail", api_survival_is_zone_safe(s));
+}
+
+/* GET /metrics: gets the ranges, the named queues, the age of the oldest queued message, then the
+ * stored totals. */
 struct metrics_request {
     struct api_request *request;
     size_t tenant_count;
     usec_t queue_age_usec;
+    struct api_survival survival;
+    struct buf queues;
 };
+
+static void metrics_request_free(struct metrics_request *m)
+{
+    api_survival_deinit(&m->survival);
+    buf_deinit(&m->queues);
+    mem_free(m);
+}
+
+/* Ends the request if the API was freed meanwhile. */
+static bool end_if_abandoned(struct metrics_request *m)
+{
+    if (m->request->api)
+        return false;
+    api_reply_text(m->request, 503, "");
+    metrics_request_free(m);
+    return true;
+}
 
 /* The last step of GET /metrics.  `usage` has the stored totals of each tenant. */
 static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
-    if (!req->api) {
-        api_reply_text(req, 503, "");
-        mem_free(m);
+    if (end_if_abandoned(m))
         return;
-    }
     const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
     broker_metrics_format(c->broker, usage, m->tenant_count, &b);
     put_condition_metrics(req->api, m->queue_age_usec, &b);
-    mem_free(m);
+    put_metric_header(&b, "bilrost_build_info", "always 1; the labels are version and commit",
+                      "gauge");
+    buf_printf(&b, "bilrost_build_info{version=\"%s\",commit=\"%s\"} 1\n", c->version,
+               version_commit);
     put_metric(&b, "process_cpu_seconds_total", "processor time used by the process", "counter",
                (double)net_clock_cpu() / 1e6);
     put_metric(&b, "process_resident_memory_bytes", "resident memory of the process", "gauge",
@@ -239,10 +275,14 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
     put_metric(&b, "bilrost_connections", "connected clients", "gauge",
                (double)broker_connection_count(c->broker));
     put_http_metrics(req->api, &b);
+    buf_put_str(&b, buf_str(&m->queues));
+    api_connector_metrics(req->api, &b);
     if (c->cluster_view) {
         put_member_metrics(c->cluster_view, &b);
+        put_survival_metrics(&m->survival, &b);
         put_gossip_metrics(c->cluster_view, &b);
     }
+    metrics_request_free(m);
     if (c->kv)
         put_kv_metrics(c->kv, &b);
     api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
@@ -255,11 +295,8 @@ static void queue_age_found(void *arg, const struct broker_top *t)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
-    if (!req->api) {
-        api_reply_text(req, 503, "");
-        mem_free(m);
+    if (end_if_abandoned(m))
         return;
-    }
     const struct api_conf *c = &req->api->conf;
     m->queue_age_usec = t->age_usec;
     while (broker_tenant_at(c->broker, m->tenant_count))
@@ -271,9 +308,31 @@ static void queue_age_found(void *arg, const struct broker_top *t)
     mem_free(name);
 }
 
+static void on_named_queues(void *arg)
+{
+    struct metrics_request *m = arg;
+    if (!end_if_abandoned(m))
+        broker_top_get(m->request->api->conf.broker, /*count_max=*/0, queue_age_found, m);
+}
+
+/* r is NULL after the last range. */
+static void on_range(void *arg, const struct kv_range_status *r)
+{
+    struct metrics_request *m = arg;
+    const struct api *api = m->request->api;
+    if (api)
+        api_survival_collect(&m->survival, api, r);
+    if (!r && !end_if_abandoned(m))
+        api_named_queue_metrics(m->request, &m->queues, on_named_queues, m);
+}
+
 void api_metrics(struct api_request *req)
 {
     struct metrics_request *m = mem_new(sizeof *m);
+    struct kv *kv = req->api->conf.kv;
     m->request = req;
-    broker_top_get(req->api->conf.broker, /*count_max=*/0, queue_age_found, m);
+    if (kv && req->api->conf.cluster_view)
+        kv_status(kv_client_get(kv_store_of_name(kv, STR("dist.worker")), /*loop=*/0), on_range, m);
+    else
+        on_range(m, NULL);
 }

@@ -5,6 +5,8 @@
 #include <stdio.h>
 
 #include "api/cluster/cluster_priv.h"
+#include "api/cluster/survival_priv.h"
+#include "api/connectors/connectors_priv.h"
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/hex.h"
@@ -12,6 +14,7 @@
 #include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 #include "codec/json.h"
+#include "kv/bootstrap.h"
 #include "kv/kv.h"
 #include "net/clock.h"
 #include "net/loop.h"
@@ -27,14 +30,16 @@
 
 struct status {
     struct api_request *request;
-    unsigned pending_parts; /* of the sources: the nodes, their drops, the ranges */
+    unsigned pending_parts; /* of the sources: the nodes, their drops, the connectors, the ranges */
     usec_t started_at;      /* wall clock at the start of the request */
     struct buf nodes;       /* their facts, as elements of a JSON array */
+    struct buf connectors;  /* likewise */
     struct api_alarms alarms;
     /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
     unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,
         range_alarms;
     uint64_t lag_max;
+    struct api_survival survival;
     struct api_disk_node fullest_node;
     struct bootstrap { /* the epoch of the first range seen of each store */
         const char *store;
@@ -42,6 +47,7 @@ struct status {
         bool is_reported;
     } bootstrap[API_STORES_MAX];
     unsigned bootstrap_count;
+    bool has_foundings; /* several, which have their own alarm */
     struct {
         char durability[DURABILITY_MAX], node[UUID_TEXT];
         bool is_reported;
@@ -98,7 +104,7 @@ static void range_alarm(struct status *s, const struct kv_range_status *r, unsig
 }
 
 /* All ranges of a store have the epoch of its creation.  Two epochs mean that the store was created
- * twice, and only the operator can decide which data are valid. */
+ * twice.  This alarm is for ranges of no recorded founding, as those of older versions. */
 static void double_bootstrap_alarm(struct status *s, const struct kv_range_status *r)
 {
     char what[256];
@@ -110,7 +116,7 @@ static void double_bootstrap_alarm(struct status *s, const struct kv_range_statu
     if (i == s->bootstrap_count)
         s->bootstrap[s->bootstrap_count++] = (struct bootstrap){r->store, r->id.epoch, false};
     struct bootstrap *f = &s->bootstrap[i];
-    if (f->epoch == r->id.epoch || f->is_reported)
+    if (f->epoch == r->id.epoch || f->is_reported || s->has_foundings)
         return;
     f->is_reported = true;
     snprintf(
@@ -120,8 +126,8 @@ static void double_bootstrap_alarm(struct status *s, const struct kv_range_statu
         r->store, (unsigned long long)f->epoch, (unsigned long long)r->id.epoch);
     api_alarm_add(
         &s->alarms, "critical", what,
-        "bilrostctl range shows the nodes of each; stop the nodes whose data are not needed, "
-        "empty their data_dir, start them again with seedEndpoints");
+        "wait some seconds; if it stays, upgrade and start all nodes: bilrostctl founding then "
+        "lists both");
 }
 
 static void status_part_done(void *arg);
@@ -153,6 +159,8 @@ static void count_range(struct status *s, const struct kv_range_status *r)
 static void on_range(void *arg, const struct kv_range_status *r)
 {
     struct status *s = arg;
+    if (s->request->api)
+        api_survival_collect(&s->survival, s->request->api, r);
     if (r)
         count_range(s, r);
     else
@@ -172,6 +180,7 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
         {"some ranges have no leader", "warning",
          "wait some seconds; if it stays, start the nodes that are missing, then look at its "
          "journal"},
+        {KV_BOOTSTRAP_BLOCKED, "critical", KV_BOOTSTRAP_REMEDY},
         {"the disk is full", "critical",
          "free space under data_dir, or enlarge the disk: with 128 MiB free, "
          "the node continues automatically"},
@@ -615,6 +624,7 @@ static void status_end(struct status *s)
         api_put_key(&b, "cluster");
         api_put_members(api, &b);
         api_put_list(&b, "nodes", &s->nodes);
+        api_put_list(&b, "connectors", &s->connectors);
         api_put_object(&b, "ranges");
         api_put_number(&b, "total", s->ranges);
         api_put_number(&b, "led", s->led);
@@ -624,6 +634,7 @@ static void status_end(struct status *s)
         api_put_number(&b, "lagMax", s->lag_max);
         api_put_number(&b, "catchingUp", s->catching_up);
         buf_put_u8(&b, '}');
+        api_put_survival(&s->survival, &b);
         api_put_key(&b, "alarms");
         const char *comma = s->alarms.critical.n && s->alarms.warnings.n ? "," : "";
         /* critical alarms first */
@@ -634,7 +645,9 @@ static void status_end(struct status *s)
         buf_put_u8(&b, '}');
     }
     api_reply_json(s->request, &b);
+    api_survival_deinit(&s->survival);
     buf_deinit(&s->nodes);
+    buf_deinit(&s->connectors);
     buf_deinit(&s->alarms.critical);
     buf_deinit(&s->alarms.warnings);
     mem_free(s);
@@ -668,8 +681,10 @@ void api_status(struct api_request *req)
     struct api_peer_request peer_request = {.op = API_PEER_FACTS};
     s->request = req;
     s->started_at = net_clock_wall();
-    s->pending_parts = store ? 3 : 2;
+    s->pending_parts = store ? 4 : 3;
+    s->has_foundings = api_founding_alarm(req->api, &s->alarms);
     api_drop_alarms_read(req->api, drops_done, s);
+    api_connector_status(req, &s->connectors, &s->alarms, status_part_done, s);
     if (store)
         kv_status(kv_client_get(store, /*loop=*/0), on_range, s);
     api_peer_call_all(req->api, &peer_request, on_node_facts, nodes_done, s);

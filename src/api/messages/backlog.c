@@ -6,7 +6,7 @@
 #include "api/messages/messages_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
-#include "stores/contents.h"
+#include "stores/queue.h"
 
 #define GET(j, key) codec_json_get(j, key)
 #define LIMIT_DEFAULT 50u
@@ -34,7 +34,10 @@ struct ranking {
 void api_put_queue(struct buf *b, const struct stores_session_info *s)
 {
     api_put_text(b, "clientId", stores_queue_name(s));
-    api_put_text(b, "kind", s->is_group ? STR("shared") : STR("persistent"));
+    api_put_text(b, "kind",
+                 s->named.name.n ? STR("named")
+                 : s->is_group   ? STR("shared")
+                                 : STR("persistent"));
     if (s->user.n)
         api_put_text(b, "userId", s->user);
     if (s->is_group)
@@ -45,6 +48,16 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
     api_put_number(b, "queuedBytes", s->bytes);
     if (s->dropped) /* the old data format does not count them */
         api_put_number(b, "dropped", s->dropped);
+    if (s->named.name.n == 0)
+        return;
+    api_put_text(b, "name", s->named.name);
+    api_put_json(b, "definition", s->named.definition);
+    api_put_number(b, "inFlight", s->named.in_flight_count);
+    api_put_number(b, "repeats", s->named.repeats);
+    api_put_number(b, "deadLetters", s->named.dead_letters);
+    api_put_number(b, "kept", s->named.kept_count);
+    api_put_number(b, "keptBytes", s->named.kept_bytes);
+    api_put_number(b, "lastSeq", s->named.last_seq);
 }
 
 static int compare_longest_first(const void *a, const void *b)
@@ -173,18 +186,23 @@ void api_queue_list(struct api_request *req)
                                        .contains = api_header(req, "contains"),
                                        .is_ranked = true};
     if (!api_header_number(req, "limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT,
-                           &request.count_max))
+                           &request.count_max) ||
+        !api_require_word(req, "kind", "named"))
         return;
+    bool is_named = api_header(req, "kind").n > 0;
     struct ranking *r = mem_new(sizeof *r);
     *r = (struct ranking){.request = req,
                           .tenant = str_dup(request.tenant),
                           .limit = request.count_max,
-                          .pending_parts = 2};
-    stores_list_sessions(api_stores_client(req->api),
-                         &(struct stores_session_query){.tenant = request.tenant,
-                                                        .contains = request.contains,
-                                                        .count_max = (uint32_t)request.count_max,
-                                                        .is_ranked = true},
-                         on_stored_page, r);
-    api_peer_call_all(req->api, &request, on_node_answer, part_done, r);
+                          .pending_parts = is_named ? 1 : 2};
+    stores_list_sessions(
+        api_stores_client(req->api),
+        &(struct stores_session_query){.tenant = request.tenant,
+                                       .prefix = is_named ? STR(STORES_QUEUE_PREFIX) : STR(""),
+                                       .contains = request.contains,
+                                       .count_max = (uint32_t)request.count_max,
+                                       .is_ranked = true},
+        on_stored_page, r);
+    if (!is_named)
+        api_peer_call_all(req->api, &request, on_node_answer, part_done, r);
 }

@@ -22,3 +22,30 @@ void api_put_retained(const struct api *api, const struct codec_msg *m, size_t p
 /* Adds the fields of a stored queue to an open object. */
 struct stores_session_info;
 void api_put_queue(struct buf *b, const struct stores_session_info *s);
+
+/* ---- named.c ---- */
+
+enum api_queue_mode { API_QUEUE_NEW, API_QUEUE_OLD, API_QUEUE_ANY };
+
+struct api_queue_change {
+    struct str tenant, name;
+    struct codec_json *patch; /* owned by the change */
+    enum api_queue_mode mode;
+    bool needs_dead_queue; /* even if the queue has no limit of attempts */
+    void (*done)(void *arg, int status, const char *text);
+    void *arg;
+};
+/* Merges the patch into the definition and declares the queue. Copies the names. */
+void api_queue_change(struct api_request *req, const struct api_queue_change *change);
+
+/* Appends the members of api_put_queue and oldestAt to the open object b. done: OK, E_NO_SESSION, or a
+ * failure. */
+void api_named_queue_describe(struct api_request *req, struct str tenant, struct str name,
+                              struct buf *b, void (*done)(void *arg, enum outcome outcome),
+                              void *arg);
+
+/* ---- named_metrics.c ---- */
+
+/* Appends the metrics of the named queues that this node leads. */
+void api_named_queue_metrics(struct api_request *req, struct buf *b, void (*done)(void *arg),
+                             void *arg);

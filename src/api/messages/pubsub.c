@@ -104,8 +104,7 @@ static struct broker_tenant *parse_message(struct api_request *req, struct buf *
         props->n > 0 && props->p[0] == CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR && props->p[1];
     out->has_expiry = seconds > 0;
     out->expiry_sec = (uint32_t)seconds;
-    struct broker_tenant *t =
-        broker_tenant_find(req->api->conf.broker, api_header(req, "tenant_id"));
+    struct broker_tenant *t = api_tenant_find(req->api, api_header(req, "tenant_id"));
     const char *error = NULL;
     int status = 400;
     if (qos.n != 1 || qos.p[0] < '0' || qos.p[0] > '2') {

@@ -43,8 +43,8 @@ static void request_end(struct queue_request *q, enum outcome o)
         api_reply_json(q->request, &q->json);
     else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(q->request, 404,
-                       "no stored queue has this name; only persistent sessions and shared "
-                       "subscriptions have one");
+                       "no stored queue has this name; besides named queues, only persistent "
+                       "sessions and shared subscriptions have one");
     else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN)
         api_reply_text(q->request, 409, "TRY_LATER");
     else
@@ -191,10 +191,6 @@ static void purge_found(void *arg, enum outcome o, const struct stores_session_i
 
 void api_queue_purge(struct api_request *req)
 {
-    if (!stores_has_long_queues(api_stores_client(req->api))) {
-        api_reply_text(req, 409, "a node may run an older version, which cannot purge a queue");
-        return;
-    }
     struct queue_request *q = request_new(req);
     stores_queue_find(q->stores, q->session.tenant, api_header(req, "client_id"), purge_found, q);
 }

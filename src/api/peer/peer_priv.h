@@ -23,6 +23,9 @@ enum api_peer_op {
     API_PEER_DROP_ALARMS, /* those of them that raise an alarm */
     API_PEER_ACKNOWLEDGE, /* the same, and ends the alarms */
     API_PEER_RESTORED, /* a restore has replaced the stored sessions: disconnects their clients */
+    API_PEER_TENANT_WAIT, /* answers when the record of the tenant no longer has `version` */
+    API_PEER_MOVE,        /* broker_move; reference has the targets */
+    API_PEER_CONNECTORS,  /* the reports of bilrost-connect; `version` begins a test of `topic` */
     API_PEER_OP_END,
 };
 
@@ -37,6 +40,9 @@ struct api_peer_request {
     uint64_t conn_id, loop; /* SUB: the connection and its event loop */
     uint64_t qos;           /* SUB */
     uint64_t reason;        /* KILL: the Reason Code for DISCONNECT */
+    uint64_t version;       /* TENANT_WAIT; 0: no record */
+    uint64_t connected_ms;  /* MOVE */
+    bool includes_kept;     /* MOVE */
 };
 
 struct api_peer_answer {
@@ -85,4 +91,4 @@ void api_peer_job_end_json(struct api_peer_job *job, struct buf *json);
 /* The later parts answer the requests. */
 api_peer_serve_fn api_serve_list, api_serve_kill, api_serve_sub, api_serve_facts, api_serve_trace,
     api_serve_restore, api_serve_top, api_serve_failures, api_serve_tenants, api_serve_history,
-    api_serve_drops;
+    api_serve_drops, api_serve_tenant_wait, api_serve_move, api_serve_connectors;

@@ -35,6 +35,9 @@ enum {
     TAG_ADDRESS,
     TAG_CONTAINS,
     TAG_RANKED,
+    TAG_RECORD_VERSION,
+    TAG_CONNECTED_MS,
+    TAG_INCLUDES_KEPT,
     TAG_END,
 };
 
@@ -72,6 +75,9 @@ void api_peer_request_encode(struct buf *b, const struct api_peer_request *reque
     put_nonempty(b, TAG_ADDRESS, request->address);
     put_nonempty(b, TAG_CONTAINS, request->contains);
     put_nonzero(b, TAG_RANKED, request->is_ranked);
+    put_nonzero(b, TAG_RECORD_VERSION, request->version);
+    put_nonzero(b, TAG_CONNECTED_MS, request->connected_ms);
+    put_nonzero(b, TAG_INCLUDES_KEPT, request->includes_kept);
 }
 
 /* Fields by tag.  If a field is repeated, the last one counts. */
@@ -128,6 +134,9 @@ bool api_peer_request_decode(struct str bytes, struct api_peer_request *out)
         .loop = f.number[TAG_LOOP],
         .qos = f.number[TAG_QOS],
         .reason = f.number[TAG_REASON],
+        .version = f.number[TAG_RECORD_VERSION],
+        .connected_ms = f.number[TAG_CONNECTED_MS],
+        .includes_kept = f.number[TAG_INCLUDES_KEPT] != 0,
     };
     return out->op != 0;
 }

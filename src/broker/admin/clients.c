@@ -98,7 +98,7 @@ static bool client_contains(const struct broker_conn *c, struct str client, stru
 static bool matches_query(const struct search *search, const struct broker_conn *c)
 {
     const struct broker_clients_query *q = &search->query;
-    if (!c->is_open || !str_eq(c->tenant->name.view, q->tenant))
+    if (!c->is_open || !(q->is_any_tenant || str_eq(c->tenant->name.view, q->tenant)))
         return false;
     if (q->is_ranked && (session_is_persistent(c->session) || session_queue_count(c->session) == 0))
         return false;
@@ -138,9 +138,7 @@ static void text_views_set(struct entry *entry)
 static void subs_put(struct entry *entry, const struct broker_conn *c)
 {
     entry->sub = mem_new((entry->info.sub_count + 1) * sizeof *entry->sub);
-    entry->info.sub_count = broker_subscribe_list(c, entry->sub);
-    for (uint32_t i = 0; i < entry->info.sub_count; i++)
-        entry->sub[i].filter = text_put(entry, entry->sub[i].filter);
+    entry->info.sub_count = broker_subscribe_list(c, entry->sub, &entry->text);
 }
 
 static struct entry *entry_new(const struct search *search, struct broker_conn *c)

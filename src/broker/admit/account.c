@@ -1,7 +1,7 @@
 /* Users of the cluster: their rules, and changes while they are connected.
  *
  * 1. A client that is connected when its user is removed or disabled, or gets another password or
- *    tenant, is disconnected.
+ *    tenant, is disconnected. So is a client whose tenant is removed.
  * 2. After a change of rules, each message for an ordinary subscription is checked again. A client
  *    with a shared subscription that is no longer allowed is disconnected, as a message that the
  *    chosen member may not read would be lost to all members. A persistent session stays, and
@@ -17,6 +17,7 @@
 #include "auth/ban.h"
 #include "auth/http_login.h"
 #include "base/hash.h"
+#include "base/mem.h"
 #include "broker/admit/access_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
@@ -58,8 +59,7 @@ static const char *unknown_tenant_text(struct broker_conn *c, struct str tenant)
 {
     size_t size = tenant.n + 80;
     char *text = arena_alloc(net_loop_arena(c->loop->net), size);
-    snprintf(text, size, "its tenant \"%.*s\" is not in the configuration of this node",
-             STR_ARG(tenant));
+    snprintf(text, size, "its tenant \"%.*s\" does not exist", STR_ARG(tenant));
     return text;
 }
 
@@ -70,8 +70,8 @@ static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, str
     struct str name;
     struct broker_tenant *t =
         broker_join_find_tenant(c, buf_str(&auth->out_tenant), user_tenant, &name);
-    if (!t) {
-        auth->out_why = unknown_tenant_text(c, name);
+    if (!t || broker_tenant_is_removed(t)) {
+        auth->out_why = unknown_tenant_text(c, t ? t->name.view : name);
         return CODEC_MQTT_RC_NOT_AUTHORIZED;
     }
     if (!broker_limit_join_tenant(c, t))
@@ -90,11 +90,14 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
     if (auth->out_uses_http_access)
         broker_access_begin(c, auth_http_login_answer(auth->http));
     c->admit.acl_version = c->loop->acl_version;
-    c->admit.account.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
-    c->admit.account.version = a->version;
-    c->admit.account.roles_version = a->roles_version;
-    c->admit.account.password_digest = password_digest(a);
-    c->admit.account.has_fixed_tenant = auth->out_tenant.n > 0;
+    c->admit.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
+    if (is_known) {
+        struct broker_conn_account account = {.version = a->version,
+                                              .roles_version = a->roles_version,
+                                              .password_digest = password_digest(a),
+                                              .has_fixed_tenant = auth->out_tenant.n > 0};
+        c->admit.account = mem_dup(&account, sizeof(account));
+    }
     if (a->is_console_only && !c->admit.acl) {
         auth->out_why = "the user is for the web console only: give it roles or rules";
         return CODEC_MQTT_RC_NOT_AUTHORIZED;
@@ -103,7 +106,7 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
         c->admit.acl = a->acl;
         a->acl = NULL;
         a->version = 0; /* the cached account has lost its rules: do not reuse it */
-        c->admit.account.has_rules = true;
+        c->admit.account->has_rules = true;
     }
     return a->is_disabled ? CODEC_MQTT_RC_NOT_AUTHORIZED
                           : tenant_join(c, auth, buf_str(&a->tenant));
@@ -115,20 +118,20 @@ static bool account_refresh(struct broker_conn *c)
 {
     const struct accounts_index *index = accounts_of(c);
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user.view);
-    if (r && r->version == c->admit.account.version &&
-        accounts_index_version(index, ACCOUNTS_ROLE) == c->admit.account.roles_version)
+    if (r && r->version == c->admit.account->version &&
+        accounts_index_version(index, ACCOUNTS_ROLE) == c->admit.account->roles_version)
         return true;
     struct auth_account a = {0};
     struct str name;
     if (!auth_account_read(index, c->user.view, &a))
         return false;
-    bool may_stay = !a.is_disabled && !(a.is_console_only && c->admit.account.has_rules) &&
-                    password_digest(&a) == c->admit.account.password_digest &&
-                    (c->admit.account.has_fixed_tenant ||
+    bool may_stay = !a.is_disabled && !(a.is_console_only && c->admit.account->has_rules) &&
+                    password_digest(&a) == c->admit.account->password_digest &&
+                    (c->admit.account->has_fixed_tenant ||
                      broker_join_find_tenant(c, STR(""), buf_str(&a.tenant), &name) == c->tenant);
-    c->admit.account.version = a.version;
-    c->admit.account.roles_version = a.roles_version;
-    if (c->admit.account.has_rules) {
+    c->admit.account->version = a.version;
+    c->admit.account->roles_version = a.roles_version;
+    if (c->admit.account->has_rules) {
         auth_acl_free(c->admit.acl);
         c->admit.acl = a.acl;
         a.acl = NULL;
@@ -144,14 +147,14 @@ bool broker_account_update(struct broker_conn *c)
     if (!c->stream || (st != SESSION_ST_ATTACH && st != SESSION_ST_OPEN))
         return false;
     uint64_t bans = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
-    if (bans != c->admit.account.bans_version &&
+    if (bans != c->admit.bans_version &&
         broker_ban_applies(c, session_client_id(c->session), c->user.view)) {
         broker_conn_kick(c, SESSION_END_UNAUTHENTICATED_CLIENT,
                          CODEC_MQTT_RC_ADMINISTRATIVE_ACTION);
         return false;
     }
-    c->admit.account.bans_version = bans;
-    if (c->admit.account.version && !account_refresh(c)) {
+    c->admit.bans_version = bans;
+    if (broker_tenant_is_removed(c->tenant) || (c->admit.account && !account_refresh(c))) {
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return false;
     }
@@ -178,5 +181,6 @@ void broker_account_leave(struct broker_conn *c)
 {
     broker_limit_leave(c);
     broker_access_end(c);
+    mem_free(c->admit.account);
     auth_acl_free(c->admit.acl);
 }

@@ -17,8 +17,9 @@ static bool tenant_has_name(const void *item, const void *key)
 {
     const struct broker_tenant *t = item;
     const struct key *k = key;
-    return str_eq(t->name.view, k->name) ||
-           str_eq(t->loop[k->loop].settings->login_name.view, k->name);
+    return !broker_tenant_is_removed(t) &&
+           (str_eq(t->name.view, k->name) ||
+            str_eq(t->loop[k->loop].settings->login_name.view, k->name));
 }
 
 static struct broker_tenant *tenant_find_cached(struct broker_loop *l, struct str name)

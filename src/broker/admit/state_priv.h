@@ -5,20 +5,23 @@
 
 #include "base/map.h"
 
+/* The user of a connection, as last applied. */
+struct broker_conn_account {
+    uint64_t version, roles_version, password_digest;
+    bool has_rules;        /* broker_admit_conn.acl has its rules */
+    bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
+};
+
 struct broker_admit_conn {
     struct auth_acl *acl;         /* of its login or user; NULL: the rules of the files */
     struct broker_access *access; /* answers of a service; NULL: the access rules decide */
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
     uint64_t acl_version;         /* of the loop, when the subscriptions were last checked */
-    struct
-        broker_conn_account { /* the user as last applied; version 0: not a user of the cluster */
-        uint64_t version, roles_version, password_digest, bans_version;
-        bool has_rules;        /* acl has its rules */
-        bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
-    } account;
-    const char *refused_why; /* the limit that refuses this connection; NULL: none */
-    uint8_t refused_reason;  /* with refused_why: the reason code for CONNACK */
-    bool is_counted;         /* in connection_count of the process and the listener */
+    uint64_t bans_version;        /* when the bans were last checked */
+    struct broker_conn_account *account; /* NULL: not a user of the cluster */
+    const char *refused_why;             /* the limit that refuses this connection; NULL: none */
+    uint8_t refused_reason;              /* with refused_why: the reason code for CONNACK */
+    bool is_counted;                     /* in connection_count of the process and the listener */
 };
 
 struct broker_admit_loop {

@@ -32,6 +32,7 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/presence_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/clock.h"
@@ -417,7 +418,8 @@ void broker_connect_detach(struct broker_conn *c)
     state_set(c, BROKER_CONN_DETACHING);
     struct stores_session s = broker_inbox_of(c);
     struct stores_detach d = {c->client.detach_expiry_sec, !c->client.is_will_due,
-                              broker_inbox_reader_commit_last(c)};
+                              broker_inbox_reader_commit_last(c),
+                              broker_presence_reason(c->client.end_cause)};
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
 }
@@ -428,6 +430,7 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     if (c->client.connecting) /* a password that still waits is not hashed */
         auth_abandon(&c->client.connecting->auth);
     c->client.detach_expiry_sec = end->expiry_sec;
+    c->client.end_cause = (uint8_t)end->cause;
     c->client.is_will_due = end->will == SESSION_WILL_DUE;
     if (c->state == BROKER_CONN_ATTACHING)
         stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
@@ -484,7 +487,8 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         struct stores_session s = {c->tenant->name.view, session_client_id(c->session),
                                    a->incarnation, a->attach_seq};
         struct stores_detach d = {session_expiry_sec(c->session), false,
-                                  broker_inbox_reader_sent_before(a)};
+                                  broker_inbox_reader_sent_before(a),
+                                  broker_presence_reason(c->client.end_cause)};
         state_set(c, BROKER_CONN_DETACHING);
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
         return;
@@ -512,10 +516,12 @@ static void connect_cleared(void *arg, enum outcome outcome)
     broker_conn_unref(c);
 }
 
-/* Whether the session or the will must outlive the connection, or an older session may exist. */
-static bool needs_inbox(const struct session_attach *a)
+/* Whether the session, the will or the presence must outlive the connection, or an older session may
+ * exist. */
+static bool needs_inbox(const struct broker_conn *c)
 {
-    return a->is_persistent || a->will || !a->is_clean_start;
+    const struct session_attach *a = &c->client.connecting->attach;
+    return a->is_persistent || a->will || !a->is_clean_start || broker_presence_is_on(c);
 }
 
 static uint32_t receive_max(const struct codec_mqtt_connect *connect)
@@ -573,13 +579,16 @@ static void inbox_attach(struct broker_conn *c)
     const struct session_attach *a = &c->client.connecting->attach;
     const struct session_settings *s = &c->settings->value;
     state_set(c, BROKER_CONN_ATTACHING);
-    if (!needs_inbox(a)) {
+    if (!needs_inbox(c)) {
         stores_clean_start(c->loop->stores, c->tenant->name.view, a->client_id, c->conn_id,
                            connect_cleared, c);
         return;
     }
     char address[NET_ADDRESS_TEXT];
     (void)net_address_format(net_stream_peer(c->stream), address);
+    struct buf presence = {0};
+    if (broker_presence_is_on(c))
+        broker_presence_put(c, a, str_of(address), &presence);
     struct stores_attach at = {
         .tenant = c->tenant->name.view,
         .client = a->client_id,
@@ -594,8 +603,10 @@ static void inbox_attach(struct broker_conn *c)
         .address = str_of(address),
         .will = a->will,
         .will_delay_sec = a->will_delay_sec,
+        .presence = buf_str(&presence),
     };
     stores_attach(c->loop->stores, &at, connect_attached, c);
+    buf_deinit(&presence);
 }
 
 static void on_subscriptions_checked(struct broker_conn *c, enum outcome outcome,
@@ -680,7 +691,7 @@ static void attach_begin(struct broker_conn *c)
         refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
-    if (c->tenant->limits.session_max == 0 || !needs_inbox(&c->client.connecting->attach)) {
+    if (c->tenant->limits.session_max == 0 || !needs_inbox(c)) {
         claim_client_id(c);
         return;
     }

@@ -43,12 +43,13 @@ static void conn_free(struct broker_conn *c)
     must(!c->stream && c->refs == 0 && !c->is_open); /* invariant 3 */
     struct broker_loop *l = c->loop;
     list_del(&c->link);
-    list_del(&c->slow.link);
+    broker_slow_drop(c);
     list_del(&c->dirty);
     net_timer_del(l->net, &c->timer);
     l->conn_count--;
     broker_backpressure_drop(c);
     broker_account_leave(c);
+    broker_publish_conn_deinit(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
     broker_deliver_conn_deinit(c);
@@ -79,6 +80,14 @@ static bool is_connection_lost(enum session_end_cause cause)
            cause != SESSION_END_INBOX_TRANSIENT_ERROR;
 }
 
+/* The client has left or failed. The server has not chosen to end the connection. */
+static bool is_end_by_client(enum session_end_cause cause)
+{
+    return cause == SESSION_END_BY_CLIENT ||
+           (is_connection_lost(cause) && cause != SESSION_END_NOT_AUTHORIZED_CLIENT &&
+            cause != SESSION_END_UNAUTHENTICATED_CLIENT);
+}
+
 /* Ends a connection after the session has ended. */
 static void conn_end(struct broker_conn *c, const struct session_end *end)
 {
@@ -102,7 +111,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
     broker_inbox_reader_stop(c);
     broker_subscribe_drop(c);
-    broker_member_conn_ended(c);
+    broker_member_conn_ended(c, is_end_by_client(end->cause));
     broker_connect_end(c, end);
     broker_deliver_update_backpressure(c);
     if (c->is_open) {
@@ -225,7 +234,7 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         broker_conn_mark_dirty(c);
         break;
     case SESSION_FX_LEASE_DONE:
-        broker_member_acknowledged(fx->lease);
+        broker_member_acknowledged(fx->lease, fx->lease_reason);
         break;
     case SESSION_FX_RESUME:
         broker_conn_resume_reading(c);
@@ -324,6 +333,13 @@ static void conn_published(struct broker_conn *c, uint64_t token, uint8_t reason
     struct session_out *out = out_begin(c);
     session_published(c->session, token, reason, out);
     out_end(c, out);
+}
+
+static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
+                             void (*done)(void *arg, uint8_t reason), void *arg)
+{
+    broker_publish_message(c->loop, c->tenant, msg,
+                           &(struct broker_publish_done){.fn = done, .arg = arg});
 }
 
 /* ---- the stream ---- */
@@ -490,10 +506,8 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
     c->stream = s;
     c->session = session_new(&listener->session_conf, net_loop_now(here));
     net_timer_init(&c->timer, on_timer, c);
-    list_init(&c->slow.link);
     list_init(&c->dirty);
     broker_deliver_conn_init(c);
-    broker_publish_conn_init(c);
     list_push_back(&l->conns, &c->link);
     l->conn_count++;
     net_stream_set_owner(s, &ops, c);
@@ -536,11 +550,13 @@ void broker_dispatch_turn_end(struct broker_loop *l)
 
 void broker_dispatch_init(struct broker_loop *l)
 {
-    static const struct broker_conn_ops ops = {conn_step, conn_published, broker_subscribe_has_qos,
-                                               broker_connect_detach, conn_free};
+    static const struct broker_conn_ops ops = {
+        conn_step, conn_published,  broker_subscribe_has_qos, broker_connect_detach,
+        conn_free, publish_for_conn};
     l->conn_ops = &ops;
     list_init(&l->conns);
     list_init(&l->dirty);
+    list_init(&l->dirty_at_tick);
 }
 
 void broker_dispatch_deinit(struct broker_loop *l)

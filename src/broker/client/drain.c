@@ -14,7 +14,6 @@
 #include "broker/client/redirect_priv.h"
 #include "broker/core/conn_priv.h"
 
-#define DRAIN_TICK (50 * USEC_MSEC) /* interval in which clients are disconnected */
 /* time for clients that were connecting when the drain began, in which they may finish their
  * work */
 #define CONNECTING_GRACE_USEC USEC_SEC
@@ -46,7 +45,7 @@ struct session_refused broker_drain_refusal(struct broker_conn *c,
                                       .reason = is_connected ? CODEC_MQTT_RC_SERVER_SHUTTING_DOWN
                                                              : CODEC_MQTT_RC_SERVER_UNAVAILABLE};
     if (session_version(c->session) == CODEC_MQTT_V5 &&
-        broker_redirect_next(c->loop, c->listener, reference)) {
+        broker_redirect_next(c->loop, c->listener, /*nodes=*/STR(""), reference)) {
         refusal.reason = CODEC_MQTT_RC_USE_ANOTHER_SERVER;
         refusal.server_reference = str_of(reference);
     }
@@ -72,6 +71,19 @@ static void disconnect_client(struct broker_conn *c)
     char reference[BROKER_REFERENCE_MAX];
     struct session_event ev = {.type = SESSION_EV_KICK, .kick = broker_drain_refusal(c, reference)};
     broker_conn_step(c, &ev);
+}
+
+void broker_drain_move(struct broker_conn *c, struct str nodes)
+{
+    char reference[BROKER_REFERENCE_MAX];
+    bool has_reference = broker_redirect_next(c->loop, c->listener, nodes, reference);
+    broker_conn_kick_with_reference(c, SESSION_END_BY_SERVER, CODEC_MQTT_RC_USE_ANOTHER_SERVER,
+                                    has_reference ? str_of(reference) : STR(""));
+}
+
+usec_t broker_drain_next_tick(struct broker_loop *l, usec_t now)
+{
+    return now + BROKER_DRAIN_TICK / 2 + rng_below(net_loop_rng(l->net), BROKER_DRAIN_TICK);
 }
 
 /* Frees the request of one loop. The last one completes the drain of the node. */
@@ -126,9 +138,7 @@ static void on_timer(void *arg, usec_t now)
     if (l->conn_count == 0 || is_past_deadline)
         report_drained(l);
     else
-        net_timer_set(l->net, &d->timer,
-                      usec_min(now + DRAIN_TICK / 2 + rng_below(net_loop_rng(l->net), DRAIN_TICK),
-                               d->deadline));
+        net_timer_set(l->net, &d->timer, usec_min(broker_drain_next_tick(l, now), d->deadline));
 }
 
 /* Begins, changes or ends the drain of one loop. */

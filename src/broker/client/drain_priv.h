@@ -6,6 +6,15 @@
 #include "broker/client/redirect_priv.h"
 #include "broker/core/conn_priv.h"
 
+#define BROKER_DRAIN_TICK (50 * USEC_MSEC) /* mean interval in which clients are disconnected */
+
+/* The time of the next disconnects. It is random, so that loops and nodes do not keep step. */
+usec_t broker_drain_next_tick(struct broker_loop *l, usec_t now);
+
+/* Disconnects a client as a drain does, although the node stays in service. nodes: as for
+ * broker_redirect_next. */
+void broker_drain_move(struct broker_conn *c, struct str nodes);
+
 /* The reason code and texts for a client of a draining node. `reference` has room for the server
  * reference. */
 struct session_refused broker_drain_refusal(struct broker_conn *c,

@@ -65,22 +65,31 @@ static bool is_redirect_target(const struct cluster_view *view, const struct uui
            !(m->flags & excluded_flags) && !uuid_eq(node, cluster_self(view));
 }
 
+static bool is_among(struct str nodes, const struct uuid *node)
+{
+    for (size_t at = 0; at + sizeof *node <= nodes.n; at += sizeof *node)
+        if (memcmp(nodes.p + at, node, sizeof *node) == 0)
+            return true;
+    return nodes.n == 0;
+}
+
 /* Returns the address row of a node that may take clients, after skipping `skip` such nodes, or
  * NULL. */
 static const struct cluster_row *nth_target_row(const struct cluster_view *view, struct str key,
-                                                uint32_t excluded_flags, size_t skip)
+                                                struct str nodes, uint32_t excluded_flags,
+                                                size_t skip)
 {
     const struct cluster_row *row;
     size_t at = 0;
     while ((row = cluster_row_next(view, CLUSTER_SPACE_NODE, key, &at)))
         if (str_eq(row->key, key) && is_redirect_target(view, &row->owner, excluded_flags) &&
-            skip-- == 0)
+            is_among(nodes, &row->owner) && skip-- == 0)
             return row;
     return NULL;
 }
 
 bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *listener,
-                          char out[BROKER_REFERENCE_MAX])
+                          struct str nodes, char out[BROKER_REFERENCE_MAX])
 {
     char key[KEY_MAX];
     if (!l->broker->conf.cluster_view || !row_key_of(listener, key))
@@ -88,13 +97,13 @@ bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *l
     const struct cluster_view *view = l->broker->conf.cluster_view[l->index];
     uint32_t never = CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED;
     uint32_t excluded_flags = never | CLUSTER_FLAG_DEGRADED;
-    if (!nth_target_row(view, str_of(key), excluded_flags, 0))
+    if (!nth_target_row(view, str_of(key), nodes, excluded_flags, 0))
         excluded_flags = never; /* invariant 2 */
     const struct cluster_row *row =
-        nth_target_row(view, str_of(key), excluded_flags, l->client.redirect_round_robin++);
+        nth_target_row(view, str_of(key), nodes, excluded_flags, l->client.redirect_round_robin++);
     if (!row) { /* every node has had its turn: start again */
         l->client.redirect_round_robin = 1;
-        row = nth_target_row(view, str_of(key), excluded_flags, 0);
+        row = nth_target_row(view, str_of(key), nodes, excluded_flags, 0);
     }
     if (!row || row->value.n >= BROKER_REFERENCE_MAX)
         return false;

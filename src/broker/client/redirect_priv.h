@@ -18,6 +18,7 @@ void broker_redirect_advertise(struct broker *b, const struct broker_listener *l
  * the same name. Loop 0. */
 void broker_redirect_withdraw(struct broker *b, const struct broker_listener *listener);
 
-/* Chooses another node for a client of this listener, in turn. Returns false when there is none. */
+/* Chooses another node for a client of this listener, in turn. Returns false when there is none.
+ * nodes: the struct uuid of each node to choose from; empty: all. */
 bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *listener,
-                          char out[BROKER_REFERENCE_MAX]);
+                          struct str nodes, char out[BROKER_REFERENCE_MAX]);

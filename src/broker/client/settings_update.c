@@ -226,6 +226,7 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
 {
     struct broker_tenant *t = broker_tenant_find(b, name);
     if (t) {
+        atomic_store_explicit(&t->is_removed, false, memory_order_relaxed);
         for (unsigned i = 0; i < b->loop_count; i++)
             update_send(b, i, t, settings, NULL);
     } else {
@@ -246,12 +247,22 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
                           memory_order_relaxed);
 }
 
+void broker_tenant_remove(struct broker *b, struct broker_tenant *t)
+{
+    atomic_store_explicit(&t->is_removed, true, memory_order_relaxed);
+    broker_settings_update_on_accounts(b);
+}
+
 static void on_accounts_changed(struct net_loop *here, struct net_message *message)
 {
     struct broker_loop *l = container_of(message, struct broker_loop, client.accounts_message);
+    const struct broker_conf *conf = &l->broker->conf;
     (void)here;
-    atomic_store_explicit(&l->client.is_accounts_message_sent, false, memory_order_release);
+    (void)atomic_exchange_explicit(&l->client.is_accounts_message_sent, false,
+                                   memory_order_acq_rel);
     update_begin(l);
+    if (l->index == 0 && conf->accounts_changed)
+        conf->accounts_changed(conf->arg);
 }
 
 /* Notifies each loop, with at most one message on its way to it. */

@@ -20,6 +20,7 @@ struct broker_client_conn {
     uint32_t sub_count;                      /* of subs and shared */
     uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
     uint32_t detach_expiry_sec;   /* after its end: expiry interval of the session */
+    uint8_t end_cause;            /* after its end: enum session_end_cause */
     bool is_will_due;             /* after its end: the inbox must publish the will */
     bool was_connecting_at_drain; /* the connection was being established when the drain began */
     bool is_probe;                /* the client disconnected before it sent a byte */
@@ -49,4 +50,12 @@ struct broker_client_loop {
         usec_t deadline, began;
         uint64_t disconnected; /* clients disconnected since the drain began */
     } drain;
+    struct broker_moves { /* the clients that move.c has chosen */
+        struct net_timer timer;
+        uint64_t *conn_id;
+        size_t count, cap, next;
+        usec_t ends_at;
+        struct str_owned targets;
+        bool includes_kept;
+    } moves;
 };

@@ -1,6 +1,7 @@
 /* Processes SUBSCRIBE and UNSUBSCRIBE.
  *
  *   subscribe_admit     checks the access rules
+ *   subscribe_queue     joins a named queue; the rest is as for an ordinary filter, which no message has
  *   subscribe_one       adds the subscription to the inbox, the shared subscription or local_subs
  *   subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
  *   subscribe_retained  sends the retained messages for new subscriptions (retained.c)
@@ -23,7 +24,11 @@
 #include "broker/report/report_priv.h"
 #include "broker/route/pending_priv.h"
 #include "broker/route/target_priv.h"
+#include "definition/queue.h"
 #include "dist/index.h"
+
+/* With fewer filters, a query for all of them saves too little for its additional round trip. */
+#define COVERED_FILTERS_MIN 8
 
 /* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
 struct filter_item {
@@ -32,10 +37,10 @@ struct filter_item {
     /* for a shared subscription of a clean session: number of its broker_shared_sub */
     uint64_t shared_number;
     struct str text; /* the filter as received, for reports; in the memory of `request` */
-    struct str_owned retained_filter; /* set when retained messages are wanted */
+    bool may_get_retained;
     uint8_t qos;
     uint8_t retain_handling;
-    bool is_shared;
+    bool is_shared, is_queue;
     bool needs_acl_check;
     bool is_new;
     enum broker_result result; /* of the stores or the access service */
@@ -60,19 +65,79 @@ struct subscribe_request {
     struct filter_item item[];
 };
 
-/* Starts the retained messages for each granted filter, as its Retain Handling option demands. */
-static void subscribe_retained(struct subscribe_request *s)
+/* ---- retained messages, and the end of a request ---- */
+
+/* Tells whether a filter is granted and its Retain Handling option demands retained messages. */
+static bool wants_retained(const struct filter_item *item)
+{
+    return item->may_get_retained && item->request->code[item->index] <= 2 &&
+           (item->retain_handling == 0 || item->is_new);
+}
+
+/* Starts the retained messages of the filters, unless none exist, and frees the request. */
+static void request_end(struct subscribe_request *s, bool may_have_retained)
 {
     struct broker_conn *c = s->conn;
     for (uint32_t i = 0; i < s->count && broker_conn_has_session(c); i++) {
-        struct filter_item *item = &s->item[i];
-        if (!item->retained_filter.p || s->code[i] > 2 ||
-            (item->retain_handling == 1 && !item->is_new))
-            continue;
+        const struct filter_item *item = &s->item[i];
         struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
-        broker_retained_begin(c, item->retained_filter, &sub);
-        item->retained_filter = (struct str_owned){0};
+        if (wants_retained(item) && may_have_retained)
+            broker_retained_begin(c, str_dup(item->text), &sub);
+        else if (wants_retained(item))
+            broker_retained_skip(c, item->text);
     }
+    if (!s->is_unsubscribe)
+        broker_retained_unwatch(c);
+    if (!s->done) {
+        *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
+        broker_conn_resume_reading(c);
+    }
+    mem_free(s->code);
+    mem_free(s);
+    broker_conn_packet_end(c);
+}
+
+static void on_covered_retained(void *arg, const struct stores_retained *page)
+{
+    request_end(arg, page->outcome != OUTCOME_OK || page->msg_count > 0 || page->after.n > 0);
+}
+
+/* Appends a filter that covers all filters that want retained messages: their common levels and #.
+ * Returns false if these are few, or if one begins with $ and # would not cover it. */
+static bool covering_filter_put(const struct subscribe_request *s, struct buf *out)
+{
+    struct str common = {0};
+    uint32_t count = 0;
+    bool has_dollar = false;
+    for (uint32_t i = 0; i < s->count; i++) {
+        struct str text = s->item[i].text;
+        if (!wants_retained(&s->item[i]))
+            continue;
+        if (count++ == 0)
+            common = text;
+        while (common.n > 0 && (common.p[common.n - 1] != '/' || !str_has_prefix(text, common)))
+            common.n--;
+        has_dollar |= text.p[0] == '$';
+    }
+    if (count < COVERED_FILTERS_MIN || (common.n == 0 && has_dollar))
+        return false;
+    buf_put_str(out, common);
+    buf_put_u8(out, '#');
+    return true;
+}
+
+/* One query tells whether any of many filters can have a retained message. A persistent session
+ * needs a replay for each filter anyway, which removes its position from the inbox. */
+static void subscribe_retained(struct subscribe_request *s)
+{
+    struct broker_conn *c = s->conn;
+    struct buf cover = {0};
+    if (c->is_open && !session_is_persistent(c->session) && covering_filter_put(s, &cover))
+        stores_retain_match(c->loop->stores, c->tenant->name.view, buf_str(&cover), STR(""),
+                            /*count_max=*/1, on_covered_retained, s);
+    else
+        request_end(s, true);
+    buf_deinit(&cover);
 }
 
 /* ---- results for the filters of one packet ---- */
@@ -142,6 +207,8 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         broker_retained_cancel(c, s->item[index].text);
     if (index < s->count && code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
         broker_access_filter_end(c, s->item[index].text);
+    if (index < s->count && s->item[index].is_queue && (s->is_unsubscribe ? code == 0 : code > 2))
+        broker_member_unsubscribe(c, s->item[index].text, NULL, NULL);
     if (index < s->count && s->item[index].pending)
         broker_pending_end(c->loop, s->item[index].pending);
     must(s->filters_left > 0);
@@ -152,19 +219,7 @@ static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, u
         s->done(s->arg, s->code[0], s->item[0].is_new);
     else
         subscribe_answer(s);
-    if (!s->is_unsubscribe) {
-        subscribe_retained(s);
-        broker_retained_unwatch(c);
-    }
-    if (!s->done) {
-        *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
-        broker_conn_resume_reading(c);
-    }
-    for (uint32_t i = 0; i < s->count; i++)
-        str_free(&s->item[i].retained_filter);
-    mem_free(s->code);
-    mem_free(s);
-    broker_conn_packet_end(c);
+    subscribe_retained(s);
 }
 
 static void member_done(void *arg)
@@ -178,7 +233,7 @@ static void member_done(void *arg)
 static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
 {
     struct subscribe_request *s = item->request;
-    struct broker_member_options options = {item->qos, item->is_as_published, s->sub_id};
+    struct broker_member_options options = {item->qos, item->is_as_published, s->sub_id, false};
     item->code = code;
     if (!item->is_shared || code >= 0x80)
         member_done(item);
@@ -208,11 +263,11 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     for (uint32_t i = 0; i < in->count; i++) {
         struct str from = in->sub[i].filter.text;
         memcpy(text, from.p, from.n);
-        s->item[i] =
-            (struct filter_item){.request = s,
-                                 .index = i,
-                                 .text = str_view(text, from.n),
-                                 .is_shared = in->sub[i].filter.kind != CODEC_TOPIC_NORMAL};
+        s->item[i] = (struct filter_item){.request = s,
+                                          .index = i,
+                                          .text = str_view(text, from.n),
+                                          .is_shared = in->sub[i].filter.kind != CODEC_TOPIC_NORMAL,
+                                          .is_queue = in->sub[i].filter.is_queue};
         text += from.n;
     }
     broker_conn_packet_begin(c);
@@ -230,22 +285,14 @@ static void request_all_started(struct subscribe_request *s)
 
 /* ---- ordinary subscriptions of clean sessions ---- */
 
-static bool sub_has_filter(const struct broker_conn *c, const struct broker_sub *sub,
-                           struct str text)
-{
-    return sub->filter && str_eq(broker_filter_text(c->loop->broker, sub->filter), text);
-}
-
 /* Finds a subscription of c to this filter other than `except`, or returns NULL. Searches the
- * subscribers of the filter or the subscriptions of c, whichever list is shorter. */
-static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
+ * subscribers of the filter or the subscriptions of c, whichever list is shorter. f may be NULL. */
+static struct broker_sub *sub_find(struct broker_conn *c, struct broker_filter *f,
                                    const struct broker_sub *except)
 {
-    struct dist_filter *entry = dist_index_find(c->loop->routes, c->tenant->name.view, text);
-    struct broker_filter *f = entry ? dist_filter_host(entry) : NULL;
-    if (!f)
+    const struct broker_members *m = f ? broker_filter_members(c->loop, f) : NULL;
+    if (!m)
         return NULL;
-    const struct broker_members *m = &f->loop[c->loop->index];
     if (m->count < c->client.sub_count) {
         for (uint32_t i = 0; i < m->count; i++)
             if (m->sub[i]->conn == c && m->sub[i] != except)
@@ -253,7 +300,7 @@ static struct broker_sub *sub_find(struct broker_conn *c, struct str text,
         return NULL;
     }
     for (struct broker_sub *s = c->client.subs; s; s = s->next)
-        if (s != except && sub_has_filter(c, s, text))
+        if (s != except && s->filter == f)
             return s;
     return NULL;
 }
@@ -267,7 +314,7 @@ static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
             break;
         }
     if (sub->filter)
-        broker_local_subs_leave(c->loop, sub);
+        broker_local_subs_leave(sub);
     telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
     mem_free(sub);
 }
@@ -284,7 +331,7 @@ static void sub_set_options(const struct filter_item *item, struct broker_sub *s
 }
 
 /* Callback of broker_local_subs_join. The connection may have ended in the meantime. */
-static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
+static void join_done(struct broker_sub *sub, int outcome, void *arg)
 {
     struct filter_item *item = arg;
     struct broker_conn *c = sub->conn;
@@ -295,7 +342,7 @@ static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome
                                       : 0);
         return;
     }
-    struct broker_sub *duplicate = sub_find(c, broker_filter_text(l->broker, sub->filter), sub);
+    struct broker_sub *duplicate = sub_find(c, sub->filter, sub);
     /* The client subscribed to the filter twice, and the second SUBSCRIBE came before the first was
      * done. The second one counts. */
     if (duplicate)
@@ -307,7 +354,8 @@ static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome
 static void subscribe_local(struct broker_conn *c, struct filter_item *item,
                             const struct session_sub *in)
 {
-    struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
+    struct broker_filter *found = broker_filter_find(c->loop, c->tenant, in->filter.filter);
+    struct broker_sub *sub = sub_find(c, found, NULL);
     if (sub) {
         sub_set_options(item, sub, in);
         subscribe_filter_done(item->request, item->index, in->qos);
@@ -325,7 +373,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
     c->client.sub_count++;
     item->is_new = true;
     broker_count(c->loop, c->tenant, METRIC_TSUB_NUM, 1);
-    broker_local_subs_join(c->loop, c->tenant, in->filter.filter, sub, join_done, item);
+    broker_local_subs_join(sub, in->filter.filter, found, join_done, item);
 }
 
 /* ---- shared subscriptions of clean sessions ---- */
@@ -532,6 +580,8 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return in->reason;
     if (item->is_shared && item->text.n > STORES_GROUP_FILTER_MAX)
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
+    if (item->is_queue && !broker_access_has_service(c)) /* its reader applies the rules */
+        return SESSION_SUB_PERFORM;
     enum auth_acl_cover cover = broker_access_is_used(c)
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
                                     : broker_rights_covers(c, in->filter.filter, in->qos);
@@ -545,18 +595,14 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
 static void subscribe_one(struct broker_conn *c, struct filter_item *item,
                           const struct session_sub *in)
 {
-    item->qos = in->qos;
-    item->retain_handling = in->retain_handling;
-    item->no_local = in->is_no_local;
-    item->is_as_published = in->is_retain_as_published;
-    if (!item->is_shared && in->retain_handling < 2 && c->settings->value.retain_enabled)
-        item->retained_filter = str_dup(in->filter.filter);
+    item->may_get_retained = !item->is_shared && !item->is_queue && in->retain_handling < 2 &&
+                             c->settings->value.retain_enabled;
     if (session_is_persistent(c->session)) {
         struct stores_session s = broker_inbox_of(c);
         struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
         struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
         struct buf position = {0};
-        if (item->retained_filter.p)
+        if (item->may_get_retained)
             broker_retained_prepare_sub(c, &retained, &position, &sub);
         sub.is_replay_only_if_new = position.n > 0 && in->retain_handling == 1;
         stores_sub(c->loop->stores, &s, &sub, stored_subscribe_done, item);
@@ -566,6 +612,28 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     } else {
         subscribe_local(c, item, in);
     }
+}
+
+static void queue_joined(void *arg)
+{
+    struct filter_item *item = arg;
+    struct broker_conn *c = item->request->conn;
+    struct session_sub in = {.qos = item->qos, .is_retain_as_published = item->is_as_published};
+    uint8_t code = broker_member_refusal(c, item->text);
+    must(codec_topic_filter_parse(item->text, NULL, &in.filter) == 0);
+    if (code != 0)
+        subscribe_filter_done(item->request, item->index, code);
+    else
+        subscribe_one(c, item, &in);
+}
+
+static void subscribe_queue(struct broker_conn *c, struct filter_item *item, struct str user_props)
+{
+    struct broker_member_options options = {item->qos, item->is_as_published, item->request->sub_id,
+                                            false};
+    for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);)
+        options.wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
+    broker_member_subscribe(c, item->text, &options, queue_joined, item);
 }
 
 static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
@@ -584,7 +652,15 @@ static void subscribe_all(struct subscribe_request *s, const struct session_subs
             subscribe_filter_done(s, i, code);
             continue;
         }
-        s->item[i].pending = broker_pending_begin(c->loop, c->tenant, in->sub[i].filter.filter);
+        s->item[i].qos = in->sub[i].qos;
+        s->item[i].retain_handling = in->sub[i].retain_handling;
+        s->item[i].no_local = in->sub[i].is_no_local;
+        s->item[i].is_as_published = in->sub[i].is_retain_as_published;
+        if (s->item[i].is_queue) {
+            subscribe_queue(c, &s->item[i], in->user_props);
+            continue;
+        }
+        s->item[i].pending = broker_pending_begin(c->loop, c->tenant, &in->sub[i].filter);
         subscribe_one(c, &s->item[i], &in->sub[i]);
     }
     request_all_started(s);
@@ -609,7 +685,8 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
                                   CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
         return;
     }
-    struct broker_sub *sub = sub_find(c, in->filter.filter, NULL);
+    struct broker_sub *sub =
+        sub_find(c, broker_filter_find(c->loop, c->tenant, in->filter.filter), NULL);
     if (sub)
         sub_remove(c, sub);
     subscribe_filter_done(item->request, item->index,
@@ -667,7 +744,7 @@ void broker_subscribe_drop(struct broker_conn *c)
             joining = s;
             continue;
         }
-        broker_local_subs_leave(c->loop, s);
+        broker_local_subs_leave(s);
         telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
         mem_free(s);
         c->client.sub_count--;
@@ -676,49 +753,4 @@ void broker_subscribe_drop(struct broker_conn *c)
     while (c->client.shared)
         shared_remove(c, c->client.shared, NULL);
     broker_retained_drop(c);
-}
-
-bool broker_subscribe_has_qos(const struct broker_conn *c)
-{
-    for (const struct broker_sub *s = c->client.subs; s; s = s->next)
-        if (s->qos > 0 && s->filter)
-            return true;
-    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
-        if (s->qos > 0 && s->has_route)
-            return true;
-    return false;
-}
-
-void broker_subscribe_reauthorize(struct broker_conn *c)
-{
-    bool has_rules = broker_access_is_used(c) || broker_rights_acl(c);
-    broker_targets_invalidate(c->loop); /* targets depend on the access rules */
-    for (struct broker_sub *s = c->client.subs; s; s = s->next)
-        s->needs_acl_check =
-            has_rules &&
-            (!s->filter || broker_rights_covers(c, broker_filter_text(c->loop->broker, s->filter),
-                                                s->qos) != AUTH_ACL_ALL);
-    if (c->is_open && session_is_persistent(c->session))
-        broker_member_reauthorize(c);
-    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
-        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
-            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
-            broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
-            return;
-        }
-}
-
-uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out)
-{
-    uint32_t n = 0;
-    for (const struct broker_sub *s = c->client.subs; s && n < c->client.sub_count; s = s->next)
-        if (s->filter)
-            out[n++] =
-                (struct broker_client_filter){broker_filter_text(c->loop->broker, s->filter),
-                                              s->qos, s->no_local, s->as_published, s->sub_id};
-    for (const struct broker_shared_sub *s = c->client.shared; s && n < c->client.sub_count;
-         s = s->next)
-        out[n++] =
-            (struct broker_client_filter){s->text, s->qos, false, s->is_as_published, s->sub_id};
-    return n;
 }

@@ -49,5 +49,7 @@ bool broker_subscribe_has_qos(const struct broker_conn *c);
  * persistent session are checked for each message. This may end the connection. */
 void broker_subscribe_reauthorize(struct broker_conn *c);
 
-/* Lists the subscriptions of a clean session, and returns their number. out has room for sub_count. */
-uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out);
+/* Lists the subscriptions of a clean session, and returns their number. out has room for sub_count.
+ * Its filters have only their lengths; their bytes are appended to `texts` in the same order. */
+uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out,
+                               struct buf *texts);

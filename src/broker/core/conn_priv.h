@@ -39,6 +39,7 @@ struct broker_conn {
     bool is_slowed;         /* in loop->slow: reading is paused */
     bool is_dirty;          /* in loop->dirty */
     bool has_joined_tenant; /* authenticated, and in connection_count of its tenant */
+    uint8_t state;          /* enum broker_conn_state */
 
     /* Only the part of that name uses each of these. */
     struct broker_peer_conn peer;
@@ -47,7 +48,6 @@ struct broker_conn {
     struct broker_publish_conn publish;
     struct broker_client_conn client;
 
-    enum broker_conn_state state;
     uint32_t refs; /* requests whose completion refers to this connection */
     /* requests among them that are packets of the client which have not taken effect yet */
     uint32_t packets_in_progress;
@@ -58,15 +58,10 @@ struct broker_conn {
     struct net_address *closed_address; /* the address of the client after its stream has ended */
     usec_t opened_at;                   /* monotonic clock at CONNACK */
     uint64_t opened_hlc;                /* time of the cluster at CONNACK */
-    struct {                            /* slow.c */
-        struct list link;               /* in loop->slow while this publisher waits */
-        uint64_t key;                   /* identifies what it waits for */
-        usec_t until;                   /* the latest end of the wait */
-        /* the client may not have received the refusal of a publish before this byte position; 0: it has */
-        uint64_t refused_position;
-        uint64_t refused_token; /* token of the last refused publish */
-    } slow;
+    struct broker_slow *slow;           /* NULL: it never had to wait (slow.c) */
 };
+
+_Static_assert(sizeof(struct broker_conn) <= 448, "the next size class of jemalloc is 512 bytes");
 
 /* The only way up: client/dispatch.c provides these functions for all parts below it. */
 struct broker_conn_ops {
@@ -77,6 +72,9 @@ struct broker_conn_ops {
     bool (*has_qos_subscription)(const struct broker_conn *c);
     void (*detach)(struct broker_conn *c); /* its last packet has taken effect after its end */
     void (*free)(struct broker_conn *c);
+    /* Publishes a message of the broker in the tenant of c. done may be called at once. */
+    void (*publish)(struct broker_conn *c, const struct codec_msg *msg,
+                    void (*done)(void *arg, uint8_t reason), void *arg);
 };
 
 /* Passes one event to the session and carries out its effects. This may end the connection, which
@@ -148,3 +146,5 @@ static inline void broker_conn_request_drained(struct broker_conn *c, const stru
 
 /* Adds c to the connections with work at the end of the turn. */
 void broker_conn_mark_dirty(struct broker_conn *c);
+/* The same in the turn of the next tick. False if there is no tick to wait for (net/pace.h). */
+must_use bool broker_conn_mark_dirty_at_tick(struct broker_conn *c);

@@ -10,6 +10,20 @@
 
 #include "broker/core/conn_priv.h"
 
+/* The wait of one publisher. */
+struct broker_slow {
+    struct list link; /* in loop->slow while the publisher waits */
+    struct broker_conn *conn;
+    uint64_t key; /* identifies what it waits for */
+    usec_t until; /* the latest end of the wait */
+    /* the client may not have received the refusal of a publish before this byte position; 0: it has */
+    uint64_t refused_position;
+    uint64_t refused_token; /* token of the last refused publish */
+};
+
+/* Call it when the connection is freed. */
+void broker_slow_drop(struct broker_conn *c);
+
 #define BROKER_SLOW_USEC (100 * USEC_MSEC)
 #define BROKER_SLOW_KEY_UNFINISHED UINT64_MAX
 

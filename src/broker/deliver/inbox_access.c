@@ -16,6 +16,7 @@
 struct broker_topic_question {
     struct broker_question question;
     struct net_timer retry_timer;
+    void (*resume)(struct broker_conn *c);
     bool has_answer;
     bool has_failed;   /* the last question has, and that is reported */
     usec_t expires_at; /* of the answer; USEC_NEVER until a message has used it */
@@ -23,10 +24,9 @@ struct broker_topic_question {
 
 static void on_retry(void *arg, usec_t now)
 {
-    struct broker_conn *c = arg;
+    struct broker_topic_question *t = arg;
     (void)now;
-    if (c->is_open)
-        broker_inbox_reader_fetch(c);
+    t->resume(t->question.conn);
 }
 
 static void topic_answer_take(struct broker_topic_question *t)
@@ -45,44 +45,45 @@ static void topic_answer_take(struct broker_topic_question *t)
 
 static void on_topic_answer(struct broker_question *q)
 {
-    topic_answer_take(container_of(q, struct broker_topic_question, question));
-    if (q->conn->is_open)
-        broker_inbox_reader_fetch(q->conn);
+    struct broker_topic_question *t = container_of(q, struct broker_topic_question, question);
+    topic_answer_take(t);
+    t->resume(q->conn);
 }
 
-static struct broker_topic_question *topic_question_ensure(struct broker_conn *c, bool is_qos0)
+struct broker_topic_question *broker_topic_question_new(struct broker_conn *c,
+                                                        void (*resume)(struct broker_conn *c))
 {
-    struct broker_topic_question **t = &c->deliver.reader->topic_question[is_qos0];
-    if (*t)
-        return *t;
-    *t = mem_new(sizeof **t);
-    (*t)->question.conn = c;
-    (*t)->question.done = on_topic_answer;
-    net_timer_init(&(*t)->retry_timer, on_retry, c);
-    return *t;
+    struct broker_topic_question *t = mem_new(sizeof *t);
+    t->question.conn = c;
+    t->question.done = on_topic_answer;
+    t->resume = resume;
+    net_timer_init(&t->retry_timer, on_retry, t);
+    return t;
 }
 
-bool broker_inbox_access_is_waiting(const struct broker_conn *c, bool is_qos0)
+void broker_topic_question_free(struct broker_topic_question *t)
 {
-    const struct broker_topic_question *t = c->deliver.reader->topic_question[is_qos0];
+    if (!t)
+        return;
+    net_timer_del(t->question.conn->loop->net, &t->retry_timer);
+    broker_question_deinit(&t->question);
+    mem_free(t);
+}
+
+bool broker_topic_question_is_waiting(const struct broker_topic_question *t)
+{
     return t && (t->question.is_waiting || net_timer_is_set(&t->retry_timer));
 }
 
-enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
-                                                     const struct stores_delivery *d)
+enum broker_access_verdict broker_topic_question_ask(struct broker_topic_question *t,
+                                                     struct str topic, uint8_t qos)
 {
-    struct str topic = d->msg->topic;
-    enum broker_access_verdict known = broker_access_read(c, topic);
-    if (known != BROKER_ACCESS_UNKNOWN)
-        return known;
-    if (d->seq == 0) /* QoS 0 without a queue, for a subscription that was denied */
-        return BROKER_ACCESS_DENIED;
-    if (broker_inbox_access_is_waiting(c, d->qos == 0))
+    struct broker_conn *c = t->question.conn;
+    if (broker_topic_question_is_waiting(t))
         return BROKER_ACCESS_UNKNOWN;
-    struct broker_topic_question *t = topic_question_ensure(c, d->qos == 0);
     usec_t now = broker_loop_now(c->loop);
     if (!t->has_answer || t->expires_at <= now || !str_eq(buf_str(&t->question.topic), topic)) {
-        struct auth_http_values v = broker_access_values(c, AUTH_HTTP_READ, topic, d->qos);
+        struct auth_http_values v = broker_access_values(c, AUTH_HTTP_READ, topic, qos);
         t->has_answer = false;
         if (broker_question_ask(&t->question, &v))
             topic_answer_take(t);
@@ -95,14 +96,35 @@ enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
                : BROKER_ACCESS_DENIED;
 }
 
+/* ---- the queues of a session ---- */
+
+static void resume_inbox(struct broker_conn *c)
+{
+    if (c->is_open)
+        broker_inbox_reader_fetch(c);
+}
+
+bool broker_inbox_access_is_waiting(const struct broker_conn *c, bool is_qos0)
+{
+    return broker_topic_question_is_waiting(c->deliver.reader->topic_question[is_qos0]);
+}
+
+enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
+                                                     const struct stores_delivery *d)
+{
+    struct broker_topic_question **t = &c->deliver.reader->topic_question[d->qos == 0];
+    enum broker_access_verdict known = broker_access_read(c, d->msg->topic);
+    if (known != BROKER_ACCESS_UNKNOWN)
+        return known;
+    if (d->seq == 0) /* QoS 0 without a queue, for a subscription that was denied */
+        return BROKER_ACCESS_DENIED;
+    if (!*t)
+        *t = broker_topic_question_new(c, resume_inbox);
+    return broker_topic_question_ask(*t, d->msg->topic, d->qos);
+}
+
 void broker_inbox_access_free(struct broker_conn *c)
 {
-    for (size_t i = 0; i < countof(c->deliver.reader->topic_question); i++) {
-        struct broker_topic_question *t = c->deliver.reader->topic_question[i];
-        if (!t)
-            continue;
-        net_timer_del(c->loop->net, &t->retry_timer);
-        broker_question_deinit(&t->question);
-        mem_free(t);
-    }
+    for (size_t i = 0; i < countof(c->deliver.reader->topic_question); i++)
+        broker_topic_question_free(c->deliver.reader->topic_question[i]);
 }

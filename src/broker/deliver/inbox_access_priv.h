@@ -5,6 +5,16 @@
 
 #include "broker/admit/access_priv.h"
 
+/* Asks the service about the next message of one queue. UNKNOWN: resume is called when it can be asked
+ * again. */
+struct broker_topic_question *broker_topic_question_new(struct broker_conn *c,
+                                                        void (*resume)(struct broker_conn *c));
+enum broker_access_verdict broker_topic_question_ask(struct broker_topic_question *t,
+                                                     struct str topic, uint8_t qos);
+/* These two accept NULL. */
+bool broker_topic_question_is_waiting(const struct broker_topic_question *t);
+void broker_topic_question_free(struct broker_topic_question *t);
+
 /* Decides about the next message of a queue. UNKNOWN: it must stay there, and
  * broker_inbox_reader_fetch is called when it can be offered again. */
 enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,

@@ -19,6 +19,7 @@
 #include "dist/index.h"
 
 #define QOS0_FETCH_COUNT_MAX 256
+#define LATE_ACKS_MAX 64     /* acknowledgements whose commit may wait for a tick */
 #define READ_AHEAD_WINDOWS 3 /* send windows that a fetch reads in advance */
 
 /* The messages below this number may have been sent before. After a crash of the previous node the
@@ -368,6 +369,11 @@ void broker_inbox_reader_commit(struct broker_conn *c)
     struct broker_inbox_reader *reader = c->deliver.reader;
     struct session_commit commit;
     if (reader->is_committing || !session_is_persistent(c->session))
+        return;
+    /* A few acknowledgements share a log entry with the messages of the tick. */
+    if (session_commit_may_wait(c->session) &&
+        session_head_seq(c->session) <= reader->head_seq + LATE_ACKS_MAX &&
+        broker_conn_mark_dirty_at_tick(c))
         return;
     reader->is_committing_session = session_commit_take(c->session, &commit);
     if (!reader->is_committing_session && reader->qos0_acked_seq == reader->qos0_committed_seq)

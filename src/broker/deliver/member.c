@@ -1,15 +1,12 @@
-/* Takes the messages of a shared subscription from its queue (inbox/group.h) for one connection.
+/* Takes the messages of a shared subscription or a named queue (inbox/group.h) for one connection.
  *
  * A leased message is a job. What happens to it depends on the QoS at which the client gets it:
  *
  *   QoS 0   waiting -> written, and finished
  *   QoS 1   waiting -> in flight -> finished by PUBACK
- *   QoS 2   waiting -> claimed -> passed on to the session
+ *   QoS 2   waiting -> claimed -> passed on to the session (member_qos2.c)
  *
- * No other member may get a QoS 2 message once its delivery has begun [MQTT-4.8.2-4, -5]. So the queue
- * first pins the lease to the session. A persistent session gets the message through its inbox. The
- * job is finished when the client has the message, so it counts against the window, and no other
- * member overtakes it in a lane of $oshare.
+ * queue_reader.c has what differs for a named queue.
  *
  * 1. A member has at most one command and one fetch in progress. A failed command is repeated.
  * 2. It takes its leases in the order of their numbers.
@@ -17,7 +14,7 @@
  * 4. The next connection of the client waits until the queue knows what this one has acknowledged.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/deliver/member_priv.h"
+#include "broker/deliver/job_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -25,9 +22,8 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/report/loss_priv.h"
+#include "broker/deliver/queue_reader_priv.h"
 #include "broker/report/report_priv.h"
-#include "dist/index.h"
 
 /* A member holds this many jobs, and as many more as it has recently finished in PERIOD_USEC. So a
  * slow member leaves the backlog to others, even if its Receive Maximum is large. */
@@ -35,61 +31,24 @@
 #define PERIOD_USEC (500 * USEC_MSEC)
 #define BYTES_MAX                                                                                  \
     ((size_t)256 << 10) /* of the messages in memory; further leases are fetched later */
+/* A single reader takes nothing from others. It holds more, so that it does not wait for the log. */
+#define SINGLE_FACTOR 16u
 #define RETRY_USEC (200 * USEC_MSEC)
 #define VERIFY_USEC (10 * USEC_SEC) /* the queue cannot tell a node that it takes for dead */
-
-struct job {
-    struct list link;
-    struct broker_member *member;
-    struct codec_msg *msg; /* NULL: in flight */
-    uint64_t number;
-    uint64_t end_seq; /* QoS 2: behind its seq in the session; 0: not read from the inbox yet */
-    struct stores_lease lease; /* its holder points to holder_bytes */
-    char holder_bytes[];
-};
-
-struct broker_member {
-    struct broker_member *next; /* of the connection */
-    struct broker_conn *conn;   /* referenced */
-    struct broker_member_options options;
-    uint64_t id;
-    uint64_t incarnation, attach_seq;    /* 0: it has not joined */
-    uint64_t next_number, known_number;  /* the next lease to take; the queue has those below */
-    uint64_t fetch_known_number, credit; /* known_number when the fetch began; as last sent */
-    /* Jobs. to_claim: for the next command. claimed: in a command. storing: passed on to a session. */
-    struct list waiting, in_flight, to_claim, claimed, storing;
-    size_t job_count, bytes;
-    struct buf finished;  /* leases that the queue has not confirmed as finished */
-    size_t finished_sent; /* bytes of them in the current command */
-    uint64_t passed_on;   /* jobs of earlier connections that the session may still have */
-    uint64_t session_head;
-    uint32_t recent[2]; /* jobs that were finished in this and the previous period */
-    usec_t period_start;
-    uint64_t return_from; /* with is_stopping: the first lease that it has not used */
-    void (*done)(void *arg);
-    void *arg;
-    bool is_stopping, is_stop_sent, is_leave_sent, is_removed;
-    bool is_busy, is_fetching, is_join_sent;
-    bool has_failed, must_verify; /* both are for the timer */
-    bool delays_detach;
-    size_t name_len;
-    char name[]; /* of the queue */
-};
-
-static struct str filter_of(const struct broker_member *m)
-{
-    return str_view(m->name + 1, m->name_len - 1);
-}
-
-static struct stores_session ref_of(const struct broker_member *m)
-{
-    return (struct stores_session){m->conn->tenant->name.view, str_view(m->name, m->name_len),
-                                   m->incarnation, m->attach_seq};
-}
 
 static bool member_eq(const void *item, const void *key)
 {
     return ((const struct broker_member *)item)->id == *(const uint64_t *)key;
+}
+
+static bool is_single(const struct broker_member *m)
+{
+    return m->reader && broker_queue_reader_is_single(m->reader);
+}
+
+static bool has_room(const struct broker_member *m)
+{
+    return m->bytes < BYTES_MAX * (is_single(m) ? SINGLE_FACTOR : 1);
 }
 
 static void timer_arm(struct broker_loop *l, usec_t span)
@@ -98,7 +57,7 @@ static void timer_arm(struct broker_loop *l, usec_t span)
     net_timer_set_by(l->net, &l->deliver.members.timer, at);
 }
 
-static void retry_later(struct broker_member *m)
+void broker_member_retry_later(struct broker_member *m)
 {
     m->has_failed = true;
     timer_arm(m->conn->loop, RETRY_USEC);
@@ -106,18 +65,7 @@ static void retry_later(struct broker_member *m)
 
 /* ---- jobs ---- */
 
-static struct job *first_job(const struct list *jobs)
-{
-    return list_first(jobs, struct job, link);
-}
-
-static void job_move(struct job *job, struct list *to)
-{
-    list_del(&job->link);
-    list_push_back(to, &job->link);
-}
-
-static void job_release_message(struct job *job)
+void broker_job_release_message(struct broker_job *job)
 {
     if (!job->msg)
         return;
@@ -126,9 +74,9 @@ static void job_release_message(struct job *job)
     job->msg = codec_msg_unref(job->msg);
 }
 
-static void job_free(struct job *job)
+void broker_job_free(struct broker_job *job)
 {
-    job_release_message(job);
+    broker_job_release_message(job);
     job->member->job_count--;
     list_del(&job->link);
     mem_free(job);
@@ -137,13 +85,13 @@ static void job_free(struct job *job)
 static void jobs_free(struct list *jobs)
 {
     list_each (jobs, it)
-        job_free(container_of(it, struct job, link));
+        broker_job_free(container_of(it, struct broker_job, link));
 }
 
 static void job_take(struct broker_member *m, const struct stores_delivery *d)
 {
-    struct job *job = mem_alloc(sizeof(*job) + d->lease.holder.n);
-    *job = (struct job){
+    struct broker_job *job = mem_alloc(sizeof(*job) + d->lease.holder.n);
+    *job = (struct broker_job){
         .member = m, .msg = codec_msg_keep(d->msg), .number = d->seq, .lease = d->lease};
     if (d->lease.holder.n)
         memcpy(job->holder_bytes, d->lease.holder.p, d->lease.holder.n);
@@ -155,20 +103,12 @@ static void job_take(struct broker_member *m, const struct stores_delivery *d)
     m->next_number = d->seq + 1;
 }
 
-static void job_finish(struct job *job)
+void broker_job_finish(struct broker_job *job)
 {
     struct broker_member *m = job->member;
     stores_group_put_finished(&m->finished, job->number, job->lease.size);
     m->recent[0]++;
-    job_free(job);
-}
-
-static void record_loss(const struct broker_member *m, struct str client)
-{
-    broker_loss_record(m->conn->loop, &(struct broker_loss){.tenant = m->conn->tenant->name.view,
-                                                            .client = client,
-                                                            .count = 1,
-                                                            .cause = BROKER_LOSS_SESSION_ENDED});
+    broker_job_free(job);
 }
 
 /* ---- beginning and ending ---- */
@@ -194,6 +134,8 @@ static struct broker_member *member_new(struct broker_conn *c, struct str filter
     m->name_len = 1 + filter.n;
     m->name[0] = STORES_GROUP_PREFIX[0];
     memcpy(m->name + 1, filter.p, filter.n);
+    if (str_has_prefix(filter, STR(CODEC_TOPIC_QUEUE)))
+        m->reader = broker_queue_reader_new(m);
     m->next = c->deliver.members;
     c->deliver.members = m;
     map_put(&l->deliver.members.by_id, m->id, m);
@@ -204,7 +146,7 @@ static struct broker_member *member_new(struct broker_conn *c, struct str filter
 }
 
 /* Ends the waits of SUBACK, UNSUBACK and the detach. */
-static void end_waits(struct broker_member *m)
+void broker_member_end_waits(struct broker_member *m)
 {
     void (*done)(void *) = m->done;
     m->done = NULL;
@@ -223,6 +165,7 @@ static void member_free(struct broker_member *m)
     while (*at != m)
         at = &(*at)->next;
     *at = m->next;
+    broker_queue_reader_free(m->reader);
     struct list *lists[] = {&m->waiting, &m->in_flight, &m->to_claim, &m->claimed, &m->storing};
     for (size_t i = 0; i < countof(lists); i++)
         jobs_free(lists[i]);
@@ -232,11 +175,11 @@ static void member_free(struct broker_member *m)
 }
 
 /* Takes no further jobs, and gives up those that have not begun. */
-static void member_stop(struct broker_member *m)
+void broker_member_stop(struct broker_member *m)
 {
     if (m->is_stopping)
         return;
-    const struct job *unused = first_job(&m->waiting);
+    const struct broker_job *unused = broker_job_first(&m->waiting);
     m->return_from = unused ? unused->number : m->next_number;
     m->is_stopping = true;
     jobs_free(&m->waiting);
@@ -244,19 +187,21 @@ static void member_stop(struct broker_member *m)
 }
 
 /* The leases of the member return to the group when it has left, and a new one takes its place. */
-static void member_replace(struct broker_member *m)
+void broker_member_replace(struct broker_member *m)
 {
     if (!m->is_stopping)
-        (void)member_new(m->conn, filter_of(m), &m->options);
-    member_stop(m);
+        (void)member_new(m->conn, broker_member_filter(m), &m->options);
+    broker_member_stop(m);
 }
 
 /* The queue no longer has the member. It may have executed an earlier attempt to claim jobs. */
-static void member_removed(struct broker_member *m)
+void broker_member_removed(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
+    if (m->reader)
+        broker_queue_reader_removed(m->reader);
     m->is_removed = true;
-    member_replace(m);
+    broker_member_replace(m);
     jobs_free(&m->to_claim);
     broker_conn_mark_dirty(c);
     if (m->is_busy)
@@ -268,9 +213,8 @@ static void member_removed(struct broker_member *m)
 
 /* ---- passing jobs on ---- */
 
-/* Returns the result of session_deliver. job: NULL unless the message has QoS 1 for this client. */
-static int send_to_client(struct broker_member *m, const struct codec_msg *msg, uint8_t qos,
-                          struct job *job)
+int broker_member_send(struct broker_member *m, const struct codec_msg *msg, uint8_t qos,
+                       struct broker_job *job)
 {
     struct broker_conn *c = m->conn;
     struct session_delivery d = {.msg = msg,
@@ -284,131 +228,20 @@ static int send_to_client(struct broker_member *m, const struct codec_msg *msg, 
     return broker_deliver_to(c, &d);
 }
 
-/* The lane of the queue acts as the publisher of a stored job, so that the inbox recognises a
- * repetition by another member. */
-static uint64_t publisher_of(const struct job *job)
-{
-    return hash_u64(job->member->incarnation + (job->lease.seq >> 56)) | 1;
-}
-
-static bool is_session_idle(const struct broker_conn *c)
-{
-    const struct broker_inbox_reader *reader = c->deliver.reader;
-    return session_head_seq(c->session) == session_offered_seq(c->session) &&
-           session_queue_count(c->session) == 0 &&
-           (!reader || reader->next_seq >= reader->known_seq);
-}
-
-static void store_done(void *arg, const struct stores_inserted *r)
-{
-    struct job *job = arg;
-    struct broker_member *m = job->member;
-    struct stores_receiver holder;
-    uint32_t sub_id;
-    broker_conn_mark_dirty(m->conn);
-    if (r->outcome != OUTCOME_OK) {
-        job_free(job);
-        member_replace(m);
-        return;
-    }
-    if (r->gone)
-        record_loss(m, stores_group_holder(job->lease.holder, &holder, &sub_id)
-                           ? holder.client
-                           : session_client_id(m->conn->session));
-    if (r->stored && job->lease.holder.n == 0)
-        job_release_message(job); /* finish_stored continues */
-    else
-        job_finish(job);
-}
-
-/* Finishes the stored jobs that the session has delivered, or that it will not deliver now. */
-static void finish_stored(struct broker_member *m)
-{
-    const struct broker_conn *c = m->conn;
-    for (struct job *job; (job = first_job(&m->storing)) != NULL && !job->msg; job_finish(job)) {
-        bool is_unread = job->end_seq == 0 && c->deliver.reader != NULL;
-        bool is_over = is_unread
-                           ? m->must_verify && is_session_idle(c) /* purged */
-                           : job->end_seq <= session_head_seq(c->session) || is_session_idle(c);
-        if (!is_over && c->is_open && !m->is_removed)
-            return;
-    }
-}
-
-/* The session reads its jobs in order, so the unread ones are at the end of the list. */
-void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
-{
-    for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        for (struct list *it = m->storing.prev; it != &m->storing; it = it->prev) {
-            struct job *job = container_of(it, struct job, link);
-            if (job->end_seq != 0)
-                break;
-            if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
-                job->end_seq = d->seq + 1;
-        }
-}
-
-static struct stores_receiver own_session_of(const struct broker_member *m)
-{
-    const struct broker_conn *c = m->conn;
-    return (struct stores_receiver){
-        .client = session_client_id(c->session),
-        .incarnation = c->deliver.reader ? c->deliver.reader->incarnation : 0,
-        .qos = 2,
-        .options = m->options.is_as_published ? 2 | DIST_OPTION_AS_PUBLISHED : 2,
-        .sub_id_count = m->options.sub_id != 0,
-        .sub_id = &m->options.sub_id};
-}
-
-/* Stores a pinned job in the inbox of its holder. */
-static void store_for(struct job *job, const struct stores_receiver *holder)
-{
-    struct broker_member *m = job->member;
-    struct codec_msg copy;
-    memcpy(&copy, job->msg, sizeof(copy));
-    atomic_init(&copy.refs, 0);
-    copy.incarnation = publisher_of(job);
-    copy.exchange = job->lease.seq;
-    job_move(job, &m->storing);
-    stores_insert(m->conn->loop->stores, m->conn->tenant->name.view, &copy,
-                  &(struct stores_origin){.floor = job->lease.floor, .is_moved = true}, holder, 1,
-                  store_done, job);
-}
-
-/* The queue has recorded that the delivery of these jobs begins. */
-static void pass_claimed_on(struct broker_member *m)
-{
-    struct broker_conn *c = m->conn;
-    struct stores_receiver own = own_session_of(m);
-    for (struct job *job; (job = first_job(&m->claimed)) != NULL;) {
-        if (session_is_persistent(c->session)) {
-            store_for(job, &own);
-            continue;
-        }
-        job_move(job, &m->storing);
-        if (c->is_open)
-            (void)send_to_client(m, job->msg, 2, NULL);
-        else
-            record_loss(m, own.client);
-        job->end_seq = session_offered_seq(c->session);
-        job_release_message(job);
-    }
-}
-
 /* Begins the first waiting job. Returns false if it must go on waiting. */
-static bool job_begin(struct broker_member *m, struct job *job)
+static bool job_begin(struct broker_member *m, struct broker_job *job)
 {
     struct broker_conn *c = m->conn;
     struct stores_receiver holder;
     uint32_t sub_id;
     uint8_t qos = job->msg->qos < m->options.qos ? job->msg->qos : m->options.qos;
     if (stores_group_holder(job->lease.holder, &holder, &sub_id)) {
-        store_for(job, &holder);
+        broker_job_store_for(job, &holder);
         return true;
     }
     if (!broker_rights_may_read(c, job->msg->topic)) { /* the rules have changed: others take it */
-        broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter_of(m), "");
-        member_stop(m);
+        broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, broker_member_filter(m), "");
+        broker_member_stop(m);
         return false;
     }
     struct session_out *out = broker_output_prepare(c);
@@ -417,27 +250,30 @@ static bool job_begin(struct broker_member *m, struct job *job)
         return false;
     }
     if (qos == 2) {
-        job_move(job, &m->to_claim);
+        broker_job_move(job, &m->to_claim);
         return true;
     }
-    job_move(job, &m->in_flight);
-    int r = send_to_client(m, job->msg, qos, qos == 1 ? job : NULL);
+    broker_job_move(job, &m->in_flight);
+    int r = broker_member_send(m, job->msg, qos, qos == 1 ? job : NULL);
     if (r == SESSION_DELIVER_E_FULL) {
         list_del(&job->link);
         list_push_front(&m->waiting, &job->link);
     } else if (r == 0 && qos == 1) {
-        job_release_message(job);
+        broker_job_release_message(job);
     } else {
-        job_finish(job);
+        broker_job_finish(job);
     }
     return r != SESSION_DELIVER_E_FULL;
 }
 
-void broker_member_acknowledged(void *lease)
+void broker_member_acknowledged(void *lease, uint8_t reason)
 {
-    struct job *job = lease;
+    struct broker_job *job = lease;
     broker_conn_mark_dirty(job->member->conn);
-    job_finish(job);
+    if (job->member->reader && reason >= 0x80)
+        broker_queue_reader_refused(job->member->reader, job, reason);
+    else
+        broker_job_finish(job);
 }
 
 /* ---- fetching ---- */
@@ -448,9 +284,9 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
     m->is_fetching = false;
     broker_conn_mark_dirty(m->conn);
     if (r->outcome == OUTCOME_E_NO_SESSION || r->outcome == OUTCOME_E_CONFLICT)
-        member_removed(m);
+        broker_member_removed(m);
     else if (r->outcome != OUTCOME_OK)
-        retry_later(m);
+        broker_member_retry_later(m);
     if (r->outcome != OUTCOME_OK || m->is_stopping)
         return;
     m->must_verify = false;
@@ -462,10 +298,10 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
 
 static void fetch_if_needed(struct broker_member *m)
 {
-    if (m->is_fetching || m->is_stopping || m->bytes >= BYTES_MAX ||
+    if (m->is_fetching || m->is_stopping || !has_room(m) ||
         (m->next_number >= m->known_number && !m->must_verify))
         return;
-    struct stores_session ref = ref_of(m);
+    struct stores_session ref = broker_member_ref(m);
     m->is_fetching = true;
     m->fetch_known_number = m->known_number;
     stores_fetch(m->conn->loop->stores, &ref, /*is_qos0=*/false, m->next_number, SESSION_WINDOW_MAX,
@@ -483,21 +319,20 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
         return false;
     if (d && d->seq == 0) {
         if (m->conn->is_open && broker_rights_may_read(m->conn, d->msg->topic))
-            (void)send_to_client(m, d->msg, 0, NULL);
+            (void)broker_member_send(m, d->msg, 0, NULL);
         else if (m->conn->is_open)
             broker_inbox_reader_record_denied(m->conn, /*is_qos0=*/true);
         return true;
     }
     if (leased->next_number == 0 && m->attach_seq != 0) {
-        member_removed(m);
+        broker_member_removed(m);
         return true;
     }
     if (m->known_number < leased->next_number)
         m->known_number = leased->next_number;
     if (m->attach_seq == 0) /* it fetches when the answer to its join has come */
         m->must_verify = true;
-    else if (d && d->seq == m->next_number && !m->is_fetching && !m->is_stopping &&
-             m->bytes < BYTES_MAX)
+    else if (d && d->seq == m->next_number && !m->is_fetching && !m->is_stopping && has_room(m))
         job_take(m, d);
     broker_conn_mark_dirty(m->conn);
     return true;
@@ -512,7 +347,7 @@ static void passed_on_update(struct broker_member *m)
     const struct broker_conn *c = m->conn;
     uint64_t head = session_head_seq(c->session);
     uint64_t finished = head > m->session_head ? head - m->session_head : 0;
-    bool is_idle = is_session_idle(c);
+    bool is_idle = broker_member_is_session_idle(c);
     m->passed_on = is_idle || finished > m->passed_on ? 0 : m->passed_on - finished;
     m->session_head += finished;
 }
@@ -529,7 +364,7 @@ static uint64_t credit_of(struct broker_member *m)
     passed_on_update(m);
     uint64_t window = session_window_size(m->conn->session), held = m->job_count + m->passed_on;
     uint64_t by_rate = WINDOW_MIN + (m->recent[0] > m->recent[1] ? m->recent[0] : m->recent[1]);
-    window = by_rate < window ? by_rate : window;
+    window = is_single(m) ? window * SINGLE_FACTOR : by_rate < window ? by_rate : window;
     return m->next_number - 1 + (window > held ? window - held : 0);
 }
 
@@ -540,17 +375,17 @@ static void command_done(void *arg, enum outcome outcome)
     broker_conn_mark_dirty(m->conn);
     if (outcome == OUTCOME_OK) {
         buf_drop(&m->finished, m->finished_sent);
-        pass_claimed_on(m);
+        broker_member_pass_claimed_on(m);
         m->is_removed |= m->is_leave_sent;
     } else if (outcome_is_temporary(outcome) && !m->is_removed) {
         m->credit = 0;
         m->is_stop_sent = m->is_leave_sent = false;
-        retry_later(m);
+        broker_member_retry_later(m);
     } else {
-        member_removed(m);
+        broker_member_removed(m);
     }
     if (!m->is_stopping || m->is_stop_sent || outcome != OUTCOME_OK)
-        end_waits(m);
+        broker_member_end_waits(m);
 }
 
 static void join_done(void *arg, enum outcome outcome, const struct stores_leased *joined)
@@ -563,18 +398,23 @@ static void join_done(void *arg, enum outcome outcome, const struct stores_lease
         m->attach_seq = joined->attach_seq;
         m->known_number = joined->next_number;
     } else {
-        retry_later(m);
+        broker_member_retry_later(m);
     }
+    if (m->reader)
+        broker_queue_reader_joined(m->reader, outcome);
     if (!m->is_stopping || outcome != OUTCOME_OK)
-        end_waits(m);
+        broker_member_end_waits(m);
 }
 
 static void send_join(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
+    struct str definition = {0};
+    if (m->reader && !broker_queue_reader_may_join(m->reader, &definition))
+        return;
     if (!stores_has_long_queues(c->loop->stores)) { /* publishers choose a member themselves */
-        retry_later(m);
-        end_waits(m);
+        broker_member_retry_later(m);
+        broker_member_end_waits(m);
         return;
     }
     m->is_busy = m->is_join_sent = true;
@@ -584,29 +424,42 @@ static void send_join(struct broker_member *m)
                                .client = session_client_id(c->session),
                                .member_id = m->id,
                                .connected_at = c->opened_hlc,
-                               .credit = m->credit};
+                               .credit = m->credit,
+                               .definition = definition};
     stores_group_join(c->loop->stores, &join, join_done, m);
 }
 
 /* Claims the jobs that wait for it, and repeats the claims of a failed command. */
 static void claims_put(struct broker_member *m, struct buf *pinned)
 {
-    for (struct job *job; (job = first_job(&m->to_claim)) != NULL;)
-        job_move(job, &m->claimed);
+    for (struct broker_job *job; (job = broker_job_first(&m->to_claim)) != NULL;)
+        broker_job_move(job, &m->claimed);
     list_each (&m->claimed, it)
-        stores_group_put_pinned(pinned, container_of(it, struct job, link)->number);
+        stores_group_put_pinned(pinned, container_of(it, struct broker_job, link)->number);
+}
+
+/* True while the queue knows at least half of the credit that the member has left. */
+static bool has_ample_credit(const struct broker_member *m, uint64_t credit)
+{
+    uint64_t taken = m->next_number - 1;
+    return m->credit > taken && credit <= m->credit + (m->credit - taken);
 }
 
 static void send_progress_if_any(struct broker_member *m)
 {
     uint64_t credit = m->is_stopping ? 0 : credit_of(m);
     bool is_leaving = m->is_stopping && m->job_count == 0;
-    if (credit <= m->credit && m->finished.n == 0 && list_empty(&m->to_claim) &&
-        list_empty(&m->claimed) && m->is_stopping == m->is_stop_sent && !is_leaving)
+    bool is_routine = list_empty(&m->to_claim) && list_empty(&m->claimed) &&
+                      m->is_stopping == m->is_stop_sent && !is_leaving;
+    if (is_routine && credit <= m->credit && m->finished.n == 0)
+        return;
+    /* shares a log entry with the messages of the tick */
+    if (is_routine && !m->is_stopping && has_ample_credit(m, credit) &&
+        broker_conn_mark_dirty_at_tick(m->conn))
         return;
     struct buf pinned = {0};
-    struct stores_session ref = ref_of(m);
-    struct stores_receiver own = own_session_of(m);
+    struct stores_session ref = broker_member_ref(m);
+    struct stores_receiver own = broker_member_own_session(m);
     claims_put(m, &pinned);
     m->finished_sent = m->finished.n;
     m->credit = credit > m->credit ? credit : m->credit;
@@ -637,15 +490,18 @@ static bool member_advance(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
     bool may_begin = c->subscribing == 0 && !may_have_older_messages(c);
-    for (struct job *job; may_begin && (job = first_job(&m->waiting)) != NULL;)
-        if (!job_begin(m, job))
+    for (struct broker_job *job; may_begin && (job = broker_job_first(&m->waiting)) != NULL;)
+        if (m->reader ? !broker_queue_reader_begin(m->reader, job) : !job_begin(m, job))
             break;
-    finish_stored(m);
+    if (m->reader && may_begin)
+        broker_queue_reader_notify(m->reader);
+    broker_member_finish_stored(m);
     if (m->is_stopping && !m->is_join_sent)
         m->is_removed = true;
     if (m->is_removed) {
-        end_waits(m);
-        return m->is_busy || m->is_fetching || m->job_count > 0;
+        broker_member_end_waits(m);
+        return m->is_busy || m->is_fetching || m->job_count > 0 ||
+               (m->reader && broker_queue_reader_is_busy(m->reader));
     }
     if (m->has_failed)
         return true;
@@ -677,7 +533,7 @@ void broker_member_turn_end(struct broker_conn *c)
 static struct broker_member *member_find(const struct broker_conn *c, struct str filter)
 {
     struct broker_member *m = c->deliver.members;
-    while (m && (m->is_stopping || !str_eq(filter_of(m), filter)))
+    while (m && (m->is_stopping || !str_eq(broker_member_filter(m), filter)))
         m = m->next;
     return m;
 }
@@ -702,7 +558,19 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
     c->deliver.member_changes++;
     if (m)
         m->options = *options;
+    if (m && m->reader && m->attach_seq == 0) { /* the SUBACK needs its result */
+        m->has_failed = false;
+        broker_conn_mark_dirty(c);
+        wait_for(m, done, arg);
+        return;
+    }
     wait_for(m || !c->is_open ? NULL : member_new(c, filter, options), done, arg);
+}
+
+uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
+{
+    const struct broker_member *m = member_find(c, filter);
+    return m ? broker_queue_reader_refusal(m->reader) : CODEC_MQTT_RC_UNSPECIFIED_ERROR;
 }
 
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),
@@ -711,24 +579,32 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
     struct broker_member *m = member_find(c, filter);
     c->deliver.member_changes++;
     if (m)
-        member_stop(m);
+        broker_member_stop(m);
     wait_for(m, done, arg);
 }
 
 void broker_member_reauthorize(struct broker_conn *c)
 {
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        if (m->reader && !m->is_stopping)
+            broker_queue_reader_reauthorize(m->reader);
+    if (!c->is_open || !session_is_persistent(c->session))
+        return;
     if (c->deliver.reader->has_denied_group)
         broker_member_resume_later(c);
     c->deliver.reader->has_denied_group = false;
     for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        if (!m->is_stopping && !broker_member_is_allowed(c, filter_of(m), m->options.qos))
-            member_stop(m);
+        if (!m->reader && !m->is_stopping &&
+            !broker_member_is_allowed(c, broker_member_filter(m), m->options.qos))
+            broker_member_stop(m);
 }
 
-void broker_member_conn_ended(struct broker_conn *c)
+void broker_member_conn_ended(struct broker_conn *c, bool is_by_client)
 {
     for (struct broker_member *m = c->deliver.members; m; m = m->next) {
-        member_stop(m);
+        broker_member_stop(m);
+        if (m->reader)
+            broker_queue_reader_conn_ended(m->reader, is_by_client);
         jobs_free(&m->in_flight);
         jobs_free(&m->to_claim);
         broker_conn_mark_dirty(c);

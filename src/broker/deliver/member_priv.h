@@ -1,4 +1,4 @@
-/* A connection as a member of a shared subscription: it takes messages from the queue of the group.
+/* A connection as a member of a shared subscription or a named queue: it takes messages from that queue.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -10,6 +10,7 @@ struct broker_member_options {
     uint8_t qos;
     bool is_as_published;
     uint32_t sub_id;
+    bool wants_notice; /* DEFINITION_PROP_NOTIFY */
 };
 
 /* Makes c a member, or changes its options. filter: as in SUBSCRIBE. done (may be NULL) is called
@@ -17,6 +18,8 @@ struct broker_member_options {
 void broker_member_subscribe(struct broker_conn *c, struct str filter,
                              const struct broker_member_options *options, void (*done)(void *arg),
                              void *arg);
+/* After that, for a named queue: 0, or the reason code that refuses the subscription. */
+uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter);
 /* c gets no further messages of the group. It may still acknowledge those in flight. */
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),
                                void *arg);
@@ -28,15 +31,17 @@ void broker_member_resume_later(struct broker_conn *c);
 /* Tells whether the access rules allow all topics of a shared subscription of a persistent session.
  * Reports it if not. */
 bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos);
-/* The access rules have changed: a persistent session leaves and joins its groups accordingly. */
+/* The access rules have changed: c leaves and joins its named queues, and with a persistent session its
+ * groups. */
 void broker_member_reauthorize(struct broker_conn *c);
-/* The connection has ended: its unacknowledged messages return to their groups. */
-void broker_member_conn_ended(struct broker_conn *c);
+/* The connection has ended: its unacknowledged messages return to their groups. is_by_client: the
+ * server has not chosen to end it. */
+void broker_member_conn_ended(struct broker_conn *c, bool is_by_client);
 
 /* The session has read this message of QoS 2 from its inbox. */
 void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d);
 /* SESSION_FX_LEASE_DONE */
-void broker_member_acknowledged(void *lease);
+void broker_member_acknowledged(void *lease, uint8_t reason);
 static inline bool broker_member_exists(const struct broker_conn *c)
 {
     return c->deliver.members != NULL;

@@ -26,12 +26,14 @@ void broker_member_resume(struct broker_conn *c, struct str filters)
     struct stores_session_filter sub;
     struct codec_topic_filter f;
     while (stores_session_filter(&filters, &sub))
-        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 && f.kind != CODEC_TOPIC_NORMAL &&
-            broker_member_is_allowed(c, sub.filter, sub.qos))
+        if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 &&
+            (f.is_queue ||
+             (f.kind != CODEC_TOPIC_NORMAL && broker_member_is_allowed(c, sub.filter, sub.qos))))
             broker_member_subscribe(
                 c, sub.filter,
-                &(struct broker_member_options){sub.qos, sub.is_as_published, sub.sub_id}, NULL,
-                NULL);
+                &(struct broker_member_options){
+                    .qos = sub.qos, .is_as_published = sub.is_as_published, .sub_id = sub.sub_id},
+                NULL, NULL);
 }
 
 struct resume {

@@ -593,6 +593,12 @@ void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
     request_page(r);
 }
 
+void broker_retained_skip(struct broker_conn *c, struct str filter)
+{
+    broker_retained_cancel(c, filter);
+    broker_count(c->loop, c->tenant, METRIC_RETAIN_MATCH, 1);
+}
+
 void broker_retained_resume(struct broker_conn *c, const struct stores_attached *a)
 {
     for (size_t i = 0; i < a->replay_count; i++) {

@@ -17,6 +17,9 @@ struct broker_retained_sub {
 void broker_retained_begin(struct broker_conn *c, struct str_owned filter,
                            const struct broker_retained_sub *sub);
 
+/* Does the same for a filter that is known to match no message. */
+void broker_retained_skip(struct broker_conn *c, struct str filter);
+
 /* Sets the fields of `out` with which the inbox stores the start of the replay. position is the
  * memory for them. */
 void broker_retained_prepare_sub(const struct broker_conn *c, const struct broker_retained_sub *sub,

@@ -241,7 +241,9 @@ static void on_check_timer(void *arg, usec_t now)
 
 bool broker_contact_is_overdue(const struct broker_loop *l, usec_t since)
 {
-    bool has_quorum = broker_peer_view(l) && cluster_ranges_have_quorum(broker_peer_view(l));
+    bool has_quorum =
+        broker_peer_view(l) &&
+        cluster_ranges_have_quorum(broker_peer_view(l), stores_are_all_led(l->stores));
     return contact_is_overdue(&l->peer.contact, usec_until(since, broker_loop_now(l)), has_quorum,
                               net_clock_now());
 }

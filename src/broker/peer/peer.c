@@ -55,10 +55,8 @@ void broker_peer_header_put(struct buf *b, const struct broker_peer_header *h)
     buf_put_u64(&payload, h->epoch);
     buf_put_u64(&payload, h->number);
     buf_put_u64(&payload, h->first);
-    struct codec_msg msg = {.topic = STR("head"),
-                            .payload = buf_str(&payload),
-                            .props = STR(""),
-                            .publisher = STR("")};
+    struct codec_msg msg = {
+        .topic = STR("head"), .payload = buf_str(&payload), .props = STR(""), .publisher = STR("")};
     struct broker_peer_record r = {
         .tenant = HEADER_TENANT, .conn_id = h->to_epoch, .sub_id = h->loop, .msg = &msg};
     broker_peer_record_put(b, &r);

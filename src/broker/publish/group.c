@@ -32,6 +32,7 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/loop_link_priv.h"
+#include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "codec/cursor.h"
@@ -337,7 +338,7 @@ static void exchange_assigned(struct shared_delivery *delivery, enum outcome out
         exchange_deliver_or_reassign(delivery);
         return;
     }
-    struct list *queue = &c->publish.assigning;
+    struct list *queue = &c->publish.queues->assigning;
     broker_conn_ref(c);
     while (!list_empty(queue) &&
            (delivery = container_of(queue->next, struct shared_delivery, link))->is_assigned) {
@@ -419,7 +420,7 @@ static void exchange_begin(struct broker_publishing *p, const struct broker_targ
     struct shared_delivery *delivery = shared_delivery_new(p, g);
     p->receiver_count++;
     if (p->conn)
-        list_push_back(&p->conn->publish.assigning, &delivery->link);
+        list_push_back(&broker_order_queues_ensure(p->conn)->assigning, &delivery->link);
     exchange_choose(delivery);
 }
 
@@ -432,7 +433,8 @@ bool broker_publishing_is_for_queue(const struct broker_publishing *p,
         return true;
     /* A will does not know whether it is repeated. Later exchanges keep their order (invariant 3). */
     return p->conn && !p->waiting->exchange.is_repeated &&
-           list_empty(&p->conn->publish.assigning) && !stores_has_just_switched(p->loop->stores);
+           list_empty(&broker_order_queues_ensure(p->conn)->assigning) &&
+           !stores_has_just_switched(p->loop->stores);
 }
 
 /* Returns a persistent member that needs no online check, so that the caller stores the message for

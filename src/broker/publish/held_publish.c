@@ -16,6 +16,7 @@
 
 #include "base/mem.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/order_priv.h"
 #include "broker/route/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
@@ -66,7 +67,7 @@ void broker_held_publish_put(struct broker_publishing *p)
     usec_t now = broker_loop_now(l);
     struct broker_waiting *w = broker_publishing_wait(p);
     if (p->conn)
-        p->conn->publish.held_count++;
+        broker_order_queues_ensure(p->conn)->held_count++;
     w->held.since = now;
     if (is_index_partial)
         w->held.lookup = broker_lookup_ensure(l, p->tenant, p->msg->topic);
@@ -107,7 +108,7 @@ static void hold_end(struct broker_waiting *w, enum hold_verdict verdict)
 {
     struct broker_publishing p = broker_publishing_resume(w);
     struct broker_lookup *lookup = w->held.lookup;
-    if (p.conn && --p.conn->publish.held_count == 0)
+    if (p.conn && --p.conn->publish.queues->held_count == 0)
         broker_conn_resume_reading(p.conn); /* its next SUBSCRIBE may take effect */
     p.loop->publish.held.qos0_count -= w->qos == 0;
     p.lookup = verdict == HOLD_USE_LOOKUP ? lookup : NULL;

@@ -14,6 +14,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/order_priv.h"
 
+#include "base/mem.h"
 #include "broker/core/slow_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/route/pending_priv.h"
@@ -22,6 +23,22 @@
 #define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
 #define BYTES_MAX ((size_t)1 << 20) /* of messages of one client that wait here */
 
+struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c)
+{
+    if (!c->publish.queues) {
+        c->publish.queues = mem_new(sizeof(*c->publish.queues));
+        list_init(&c->publish.queues->receiving);
+        list_init(&c->publish.queues->ordered);
+        list_init(&c->publish.queues->assigning);
+    }
+    return c->publish.queues;
+}
+
+static size_t ordered_bytes(const struct broker_conn *c)
+{
+    return c->publish.queues ? c->publish.queues->ordered_bytes : 0;
+}
+
 /* A packet waits for earlier packets of another kind. Packets of the same kind may overlap. */
 bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
 {
@@ -29,7 +46,7 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
     switch (type) {
     case CODEC_MQTT_PUBLISH:
         return c->subscribing + c->unsubscribing + broker_retained_first_pages(c) > 0 ||
-               c->publish.ordered_bytes > BYTES_MAX;
+               ordered_bytes(c) > BYTES_MAX;
     case CODEC_MQTT_SUBSCRIBE:
         return c->unsubscribing > 0 || has_unmatched;
     case CODEC_MQTT_UNSUBSCRIBE:
@@ -42,7 +59,7 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
 bool broker_order_is_needed(const struct broker_publishing *p)
 {
     const struct broker *b = p->loop->broker;
-    return p->msg->is_retain || (p->conn && !list_empty(&p->conn->publish.ordered)) ||
+    return p->msg->is_retain || (p->conn && ordered_bytes(p->conn) > 0) ||
            broker_pending_matches(b, p->tenant, p->msg->topic, broker_pending_last(b));
 }
 
@@ -96,13 +113,13 @@ static bool check_ready(struct broker_waiting *w)
 /* Delivers the messages of a client in order, up to the first one that still has to wait. */
 static void deliver_ready(struct broker_conn *c)
 {
-    while (!list_empty(&c->publish.ordered)) {
+    while (!list_empty(&c->publish.queues->ordered)) {
         struct broker_waiting *w =
-            container_of(c->publish.ordered.next, struct broker_waiting, link);
+            container_of(c->publish.queues->ordered.next, struct broker_waiting, link);
         if (!check_ready(w))
             break;
         list_del(&w->link);
-        c->publish.ordered_bytes -= size_of(w);
+        c->publish.queues->ordered_bytes -= size_of(w);
         deliver_or_refuse(w);
         broker_conn_packet_end(c);
     }
@@ -126,7 +143,7 @@ static void try_deliver(struct broker_waiting *w)
 /* Tells whether the connection has sent the retained message with this time. */
 static bool is_sent_by_conn(const struct broker_conn *c, uint64_t sent_at)
 {
-    list_each (&c->publish.ordered, it) {
+    list_each (&c->publish.queues->ordered, it) {
         if (container_of(it, struct broker_waiting, link)->ordered.sent_at == sent_at)
             return true;
     }
@@ -206,9 +223,9 @@ static uint64_t sent_time(const struct broker_publishing *p, bool *out_has_hung)
     usec_t now = net_clock_now();
     usec_t at = contact_sent_at(broker_contact_get(p->loop), p->conn->opened_at, now, out_has_hung);
     uint64_t hlc = hlc_of_ms((net_loop_time(p->loop->net) - usec_until(at, now)) / USEC_MSEC);
-    if (at == 0 || p->conn->publish.retained_hlc < hlc)
-        p->conn->publish.retained_hlc = at == 0 ? p->msg->hlc : hlc;
-    return p->conn->publish.retained_hlc;
+    if (at == 0 || p->conn->publish.queues->retained_hlc < hlc)
+        p->conn->publish.queues->retained_hlc = at == 0 ? p->msg->hlc : hlc;
+    return p->conn->publish.queues->retained_hlc;
 }
 
 void broker_order_put(struct broker_publishing *p)
@@ -219,8 +236,8 @@ void broker_order_put(struct broker_publishing *p)
     list_init(&w->ordered.unmatched);
     if (p->conn) {
         broker_conn_packet_begin(p->conn);
-        p->conn->publish.ordered_bytes += size_of(w);
-        list_push_back(&p->conn->publish.ordered, &w->link);
+        broker_order_queues_ensure(p->conn)->ordered_bytes += size_of(w);
+        list_push_back(&p->conn->publish.queues->ordered, &w->link);
     }
     if (!p->msg->is_retain) {
         schedule_retry(w);

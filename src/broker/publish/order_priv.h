@@ -14,19 +14,21 @@
 /* Tells whether the next packet must stay unread until earlier ones have taken effect. type:
  * codec_mqtt_type. */
 bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type);
-static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t type)
-{
-    return unlikely(c->subscribing | c->unsubscribing | broker_retained_first_pages(c) |
-                    c->publish.held_count | c->publish.receiving_count |
-                    c->publish.ordered_bytes) &&
-           broker_order_is_blocked(c, type);
-}
 
 static inline bool broker_order_has_unmatched(const struct broker_conn *c)
 {
-    return c->publish.ordered_bytes > 0 || c->publish.held_count > 0 ||
-           c->publish.receiving_count > 0;
+    const struct broker_publish_queues *q = c->publish.queues;
+    return q && (q->ordered_bytes | q->held_count | q->receiving_count);
 }
+
+static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t type)
+{
+    return unlikely((c->subscribing | c->unsubscribing | broker_retained_first_pages(c)) ||
+                    broker_order_has_unmatched(c)) &&
+           broker_order_is_blocked(c, type);
+}
+
+struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c);
 
 /* Tells whether broker_order_put must take the message. That is so for a retained message, for a
  * message behind a waiting one of the same client, and for a message that matches a pending

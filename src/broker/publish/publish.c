@@ -673,20 +673,20 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
 {
     struct broker_waiting *w = arg;
     struct broker_conn *c = w->conn;
-    struct list *queue = &c->publish.receiving;
+    struct list *queue = &c->publish.queues->receiving;
     w->exchange = *exchange;
     w->is_ready = true;
     broker_conn_ref(c);
     while (!list_empty(queue) &&
            (w = container_of(queue->next, struct broker_waiting, link))->is_ready) {
         list_del(&w->link);
-        c->publish.receiving_count--;
+        c->publish.queues->receiving_count--;
         if (w->qos == 2)
             route_exchange(w);
         else
             route_queued(w);
     }
-    if (c->publish.receiving_count == 0 && session_is_ready(c->session))
+    if (c->publish.queues->receiving_count == 0 && session_is_ready(c->session))
         broker_conn_resume_reading(c); /* a SUBSCRIBE or UNSUBSCRIBE may have waited */
     broker_conn_unref(c);
 }
@@ -695,8 +695,8 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
 static struct broker_waiting *receiving_append(struct broker_publishing *p)
 {
     struct broker_waiting *w = broker_publishing_wait(p);
-    list_push_back(&p->conn->publish.receiving, &w->link);
-    p->conn->publish.receiving_count++;
+    list_push_back(&broker_order_queues_ensure(p->conn)->receiving, &w->link);
+    p->conn->publish.queues->receiving_count++;
     return w;
 }
 
@@ -739,7 +739,8 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .may_be_delivered = in->is_dup};
     if (in->is_stored) {
         publish_receive(&p, in);
-    } else if (unlikely(c->publish.receiving_count > 0)) { /* it must not overtake one of QoS 2 */
+    } else if (unlikely(c->publish.queues && c->publish.queues->receiving_count > 0)) {
+        /* it must not overtake one of QoS 2 */
         broker_conn_packet_begin(c);
         receiving_append(&p)->is_ready = true;
     } else {

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/mem.h"
 #include "broker/core/conn_priv.h"
 
 enum broker_publish_outcome {
@@ -30,9 +31,7 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
 /* stores_host.will; arg is the broker. */
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
 
-static inline void broker_publish_conn_init(struct broker_conn *c)
+static inline void broker_publish_conn_deinit(struct broker_conn *c)
 {
-    list_init(&c->publish.receiving);
-    list_init(&c->publish.ordered);
-    list_init(&c->publish.assigning);
+    c->publish.queues = mem_free(c->publish.queues);
 }

@@ -29,14 +29,18 @@ struct broker_top_state {
     struct buf text;                     /* scratch space for a topic prefix */
 };
 
-struct broker_publish_conn {
-    /* Its publishes that wait, in their order: until a packet identifier is stored (publish.c), until they
-     * can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
+/* The publishes of a client that wait, in their order: until a packet identifier is stored (publish.c),
+ * until they can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
+struct broker_publish_queues {
     struct list receiving, ordered, assigning;
     uint32_t receiving_count;
     uint32_t held_count; /* its messages in held_publish.c */
     size_t ordered_bytes;
-    uint64_t retained_hlc;                    /* when the client sent its latest retained message */
+    uint64_t retained_hlc; /* when the client sent its latest retained message */
+};
+
+struct broker_publish_conn {
+    struct broker_publish_queues *queues;     /* NULL: none of its publishes had to wait yet */
     struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
 };
 

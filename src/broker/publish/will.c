@@ -1,9 +1,10 @@
-/* Publishes the wills that the inbox store reports as due.
+/* Publishes the wills and presence messages that the inbox store reports as due.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/publish_priv.h"
 
 #include "base/mem.h"
+#include "broker/publish/presence_priv.h"
 #include "broker/report/failure_priv.h"
 
 /* A will that is being published. */
@@ -11,6 +12,7 @@ struct will {
     struct broker_loop *loop;
     struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
     uint64_t id;
+    bool is_presence;
     bool is_obsolete; /* another node has published it, or will do so */
 };
 
@@ -34,7 +36,7 @@ static void will_done(void *arg, uint8_t reason)
     bool was_sent = is_published && !w->is_obsolete;
     /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
     bool is_still_due = !w->is_obsolete && will_is_needed(w);
-    if (was_sent || is_still_due)
+    if ((was_sent || is_still_due) && !(w->is_presence && is_published))
         broker_loop_report(w->loop, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
                            is_published ? "" : codec_mqtt_reason_text(reason));
     if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
@@ -48,12 +50,23 @@ void broker_will_publish(void *arg, unsigned loop, const struct stores_will *wil
     struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
     if (!tenant)
         return;
+    struct buf topic = {0}, payload = {0};
+    struct codec_msg msg;
+    memcpy(&msg, will->msg, sizeof(msg));
+    if (will->event.n > 0) {
+        broker_presence_format(&b->loop[loop], will, &topic, &payload);
+        msg.topic = buf_str(&topic);
+        msg.payload = buf_str(&payload);
+    }
     struct will init = {
         .loop = &b->loop[loop],
         .id = will->id,
-        .from = {tenant->name.view, will->user, will->client, will->address, will->msg->topic}};
+        .is_presence = will->event.n > 0,
+        .from = {tenant->name.view, will->user, will->client, will->address, msg.topic}};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
                               &init.from.topic);
     struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
-    broker_publish_message(w->loop, tenant, will->msg, &done);
+    broker_publish_message(w->loop, tenant, &msg, &done);
+    buf_deinit(&topic);
+    buf_deinit(&payload);
 }

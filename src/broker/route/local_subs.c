@@ -9,7 +9,8 @@
  *
  * 1. Only the home loop sets bits of the mask. Only loop j clears bit j.
  * 2. The list of loop j is empty when bit j is clear.
- * 3. sub->filter->loop[j].sub[sub->member_index] == sub.
+ * 3. broker_filter_members(l, sub->filter)->sub[sub->member_index] == sub. The home loop links that
+ *    list before it sets the bit.
  * 4. A filter is freed when all bits are clear and every loop has ended its turn.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -17,7 +18,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
-#include "dist/index.h"
+#include "broker/core/conn_priv.h"
 
 enum route_change_state { ADDING, REMOVING };
 
@@ -46,22 +47,10 @@ struct route_change {
     struct str text;
 };
 
-/* A filter without subscribers. It is freed when no loop can read it any more. */
-struct retired_filter {
-    struct net_reclaim reclaim;
-    struct broker_filter *filter;
-    unsigned loop_count; /* a copy, as the broker may be freed first */
-};
-
 struct filter_key {
     struct broker_tenant *tenant;
     struct str text;
 };
-
-struct str broker_filter_text(const struct broker *b, const struct broker_filter *f)
-{
-    return str_view(&f->loop[b->loop_count], f->text_len);
-}
 
 static uint64_t hash_of(const struct broker *b, const struct broker_tenant *t, struct str text)
 {
@@ -75,51 +64,67 @@ static bool route_change_eq(const void *item, const void *key)
     return t->tenant == k->tenant && str_eq(t->text, k->text);
 }
 
-/* Finds the entry of a filter in the index, and returns its host slot. */
-static struct broker_filter *filter_find(const struct broker_loop *l, struct str tenant,
-                                         struct str text, struct dist_filter **out_entry)
+struct broker_filter *broker_filter_find(const struct broker_loop *l,
+                                         const struct broker_tenant *tenant, struct str text)
 {
-    *out_entry = dist_index_find(l->routes, tenant, text);
-    return *out_entry ? dist_filter_host(*out_entry) : NULL;
+    const struct dist_filter *entry = dist_index_find(l->routes, tenant->name.view, text);
+    return entry ? dist_filter_host(entry) : NULL;
 }
 
-static struct broker_filter *filter_new(const struct broker *b, struct broker_tenant *t,
-                                        struct str text)
+static struct broker_members *members_next(const struct broker_members *m)
 {
-    size_t lists = b->loop_count * sizeof(struct broker_members);
-    struct broker_filter *f = mem_new(sizeof(*f) + lists + text.n);
-    f->tenant = t;
-    f->text_len = (uint32_t)text.n;
-    memcpy(&f->loop[b->loop_count], text.p, text.n);
-    return f;
+    return atomic_load_explicit(&m->next, memory_order_acquire);
 }
 
-static void filter_reclaim(struct net_reclaim *item, void *arg)
+struct broker_members *broker_filter_members(const struct broker_loop *l, struct broker_filter *f)
 {
-    struct retired_filter *r = container_of(item, struct retired_filter, reclaim);
-    (void)arg;
-    for (unsigned i = 0; i < r->loop_count; i++)
-        mem_free(r->filter->loop[i].sub);
-    mem_free(r->filter);
-    mem_free(r);
+    if (!(atomic_load_explicit(&f->mask, memory_order_acquire) >> l->index & 1))
+        return NULL;
+    struct broker_members *m = &f->members;
+    while (m->loop_index != l->index)
+        m = members_next(m);
+    return m;
 }
 
-static void member_add(struct broker_loop *l, struct broker_filter *f, struct broker_sub *sub)
+static void members_init(struct broker_members *m, const struct broker_loop *l)
 {
-    struct broker_members *m = &f->loop[l->index];
-    if (m->count == m->cap) {
-        m->cap = m->cap ? m->cap * 2 : 1;
-        m->sub = mem_resize(m->sub, m->cap * sizeof(struct broker_sub *));
+    m->sub = &m->only;
+    m->loop_index = (uint8_t)l->index;
+}
+
+/* Frees a filter whose loops have all left. */
+static void filter_free(void *p)
+{
+    struct broker_filter *f = p;
+    for (struct broker_members *m = members_next(&f->members), *next; m; m = next) {
+        next = members_next(m);
+        mem_free(m);
+    }
+    mem_free(f);
+}
+
+/* Adds sub to the list of its loop. Returns false if that loop has not joined the filter. */
+static bool member_add(struct broker_filter *f, struct broker_sub *sub)
+{
+    struct broker_loop *l = sub->conn->loop;
+    struct broker_members *m = f ? broker_filter_members(l, f) : NULL;
+    if (!m)
+        return false;
+    if (m->count == 1u << m->cap_log2) {
+        size_t size = 2 * sizeof(struct broker_sub *) * m->count;
+        m->sub = m->cap_log2++ ? mem_resize(m->sub, size)
+                               : memcpy(mem_alloc(size), &m->only, sizeof(struct broker_sub *));
     }
     sub->filter = f;
     sub->member_index = m->count & 0x7fffffffu;
     m->sub[m->count++] = sub;
     l->route.member_version++;
+    return true;
 }
 
 /* ---- on the home loop ---- */
 
-static void join_reply(struct local_subs_message *m, int outcome);
+static void join_reply(struct local_subs_message *m, struct broker_filter *f, int outcome);
 static void route_done(void *arg, enum outcome outcome);
 
 static void route_start(struct route_change *change, enum route_change_state state)
@@ -148,20 +153,46 @@ static void route_change_free(struct route_change *change)
     mem_free(change);
 }
 
+/* Gives the loop of a JOIN its list and its bit. */
+static void join_grant(struct local_subs_message *m, struct broker_filter *f)
+{
+    struct broker_members *last = &f->members;
+    while (last->loop_index != m->from->index && members_next(last))
+        last = members_next(last);
+    if (last->loop_index != m->from->index) {
+        struct broker_members *added = mem_new(sizeof(*added));
+        members_init(added, m->from);
+        atomic_store_explicit(&last->next, added, memory_order_release);
+    }
+    atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
+    atomic_fetch_add_explicit(&m->home->broker->local_subs_version, 1, memory_order_release);
+    join_reply(m, f, 0);
+}
+
+/* Takes a filter without subscribers out of its host slot, and removes its route. */
+static void filter_remove(struct broker_filter *f, struct route_change *change)
+{
+    must(dist_filter_host_set(f->entry, f, NULL) == 0);
+    net_loop_free_later(change->home->net, f, filter_free);
+    if (change->home->broker->is_stopping) /* the other nodes remove all routes of this process */
+        route_change_free(change);
+    else
+        route_start(change, REMOVING);
+}
+
 /* The index has the route. Fills its host slot and completes the JOINs that wait. */
 static void route_added(struct route_change *change)
 {
-    struct broker *b = change->home->broker;
-    struct dist_filter *entry;
-    struct broker_filter *f =
-        filter_find(change->home, change->tenant->name.view, change->text, &entry);
-    must(f == NULL);
+    struct dist_filter *entry =
+        dist_index_find(change->home->routes, change->tenant->name.view, change->text);
+    struct broker_filter *f = NULL;
     if (entry) {
-        f = filter_new(b, change->tenant, change->text);
-        if (dist_filter_host_set(entry, NULL, f)) {
-            mem_free(f);
-            f = NULL;
-        }
+        must(dist_filter_host(entry) == NULL);
+        f = mem_new(sizeof(*f));
+        f->entry = entry;
+        members_init(&f->members, change->first->from);
+        if (dist_filter_host_set(entry, NULL, f))
+            f = mem_free(f);
     }
     if (!f) { /* The route was removed in the meantime: add it again. */
         route_start(change, ADDING);
@@ -170,11 +201,15 @@ static void route_added(struct route_change *change)
     while (change->first) {
         struct local_subs_message *m = change->first;
         change->first = m->next;
-        atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
-        join_reply(m, 0);
+        if (!change->first)
+            change->last = &change->first;
+        join_grant(m, f);
     }
-    atomic_fetch_add_explicit(&b->local_subs_version, 1, memory_order_release);
-    route_change_free(change);
+    /* Subscribers of this loop may have left at once, and home_leave has ignored that. */
+    if (atomic_load_explicit(&f->mask, memory_order_acquire) == 0)
+        filter_remove(f, change);
+    else
+        route_change_free(change);
 }
 
 /* Callback of the stores for the route of a filter. New JOINs during a removal add the route
@@ -190,7 +225,7 @@ static void route_done(void *arg, enum outcome outcome)
         while (change->first) {
             struct local_subs_message *m = change->first;
             change->first = m->next;
-            join_reply(m, (int)outcome);
+            join_reply(m, NULL, (int)outcome);
         }
         route_change_free(change);
     }
@@ -203,12 +238,9 @@ static void home_join(struct broker_loop *home, struct local_subs_message *m)
     struct route_change *change =
         map_find(&home->route.route_changes, m->hash, route_change_eq, &key);
     if (!change) {
-        struct dist_filter *entry;
-        struct broker_filter *f = filter_find(home, m->tenant->name.view, m->text, &entry);
+        struct broker_filter *f = broker_filter_find(home, m->tenant, m->text);
         if (f) {
-            atomic_fetch_or_explicit(&f->mask, (uint64_t)1 << m->from->index, memory_order_release);
-            atomic_fetch_add_explicit(&home->broker->local_subs_version, 1, memory_order_release);
-            join_reply(m, 0);
+            join_grant(m, f);
             return;
         }
         change = route_change_new(home, m->tenant, m->text, m->hash);
@@ -223,21 +255,12 @@ static void home_join(struct broker_loop *home, struct local_subs_message *m)
 static void home_leave(struct broker_loop *home, struct local_subs_message *m)
 {
     struct filter_key key = {m->tenant, m->text};
-    struct dist_filter *entry;
-    struct broker_filter *f = filter_find(home, m->tenant->name.view, m->text, &entry);
+    struct broker_filter *f = broker_filter_find(home, m->tenant, m->text);
     bool is_changing = map_find(&home->route.route_changes, m->hash, route_change_eq, &key) != NULL;
     /* Several loops may have sent a LEAVE, so that the filter can already be gone or have new
      * subscribers. */
-    if (f && !is_changing && atomic_load_explicit(&f->mask, memory_order_acquire) == 0) {
-        must(dist_filter_host_set(entry, f, NULL) == 0);
-        struct retired_filter *r = mem_new(sizeof(*r));
-        r->filter = f;
-        r->loop_count = home->broker->loop_count;
-        net_loop_reclaim(home->net, &r->reclaim, filter_reclaim, NULL);
-        /* otherwise the other nodes remove all routes of this process */
-        if (!home->broker->is_stopping)
-            route_start(route_change_new(home, m->tenant, m->text, m->hash), REMOVING);
-    }
+    if (f && !is_changing && atomic_load_explicit(&f->mask, memory_order_acquire) == 0)
+        filter_remove(f, route_change_new(home, m->tenant, m->text, m->hash));
     mem_free(m);
 }
 
@@ -258,33 +281,28 @@ static void message_send(struct local_subs_message *m);
 /* Completes a JOIN on the loop of the subscriber. While the reply was on its way, the last
  * subscriber of this loop may have left and the filter may be gone. Then the JOIN is sent again,
  * behind that LEAVE. */
-static void join_finish(struct local_subs_message *m)
+static void join_finish(struct local_subs_message *m, struct broker_filter *f)
 {
-    struct broker_loop *l = m->from;
-    if (m->outcome == 0) {
-        struct dist_filter *entry;
-        struct broker_filter *f = filter_find(l, m->tenant->name.view, m->text, &entry);
-        if (!f || !(atomic_load_explicit(&f->mask, memory_order_acquire) >> l->index & 1)) {
-            message_send(m);
-            return;
-        }
-        member_add(l, f, m->sub);
+    if (m->outcome == 0 && !member_add(f, m->sub)) {
+        message_send(m);
+        return;
     }
-    m->done(l, m->sub, m->outcome, m->arg);
+    m->done(m->sub, m->outcome, m->arg);
     mem_free(m);
 }
 
 static void on_join_reply(struct net_loop *here, struct net_message *message)
 {
+    struct local_subs_message *m = container_of(message, struct local_subs_message, message);
     (void)here;
-    join_finish(container_of(message, struct local_subs_message, message));
+    join_finish(m, broker_filter_find(m->from, m->tenant, m->text));
 }
 
-static void join_reply(struct local_subs_message *m, int outcome)
+static void join_reply(struct local_subs_message *m, struct broker_filter *f, int outcome)
 {
     m->outcome = outcome;
     if (m->from == m->home)
-        join_finish(m);
+        join_finish(m, f);
     else
         net_loop_post(m->home->net, m->from->net, &m->message, on_join_reply);
 }
@@ -309,17 +327,14 @@ static void message_send(struct local_subs_message *m)
         net_loop_post(m->from->net, m->home->net, &m->message, on_home_message);
 }
 
-void broker_local_subs_join(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
-                            struct broker_sub *sub, broker_local_subs_done *done, void *arg)
+void broker_local_subs_join(struct broker_sub *sub, struct str filter, struct broker_filter *found,
+                            broker_local_subs_done *done, void *arg)
 {
-    struct dist_filter *entry;
-    struct broker_filter *f = filter_find(l, tenant->name.view, filter, &entry);
-    if (f && (atomic_load_explicit(&f->mask, memory_order_acquire) >> l->index & 1)) {
-        member_add(l, f, sub);
-        done(l, sub, 0, arg);
+    if (member_add(found, sub)) {
+        done(sub, 0, arg);
         return;
     }
-    struct local_subs_message *m = message_new(l, tenant, filter);
+    struct local_subs_message *m = message_new(sub->conn->loop, sub->conn->tenant, filter);
     m->sub = sub;
     m->done = done;
     m->arg = arg;
@@ -336,17 +351,16 @@ bool broker_local_subs_needs_route(struct broker_loop *home, struct broker_tenan
                                    struct str filter)
 {
     struct filter_key key = {tenant, filter};
-    struct dist_filter *entry;
     const struct route_change *change = map_find(
         &home->route.route_changes, hash_of(home->broker, tenant, filter), route_change_eq, &key);
-    return (change && change->state == ADDING) ||
-           filter_find(home, tenant->name.view, filter, &entry) != NULL;
+    return (change && change->state == ADDING) || broker_filter_find(home, tenant, filter) != NULL;
 }
 
-void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub)
+void broker_local_subs_leave(struct broker_sub *sub)
 {
+    struct broker_loop *l = sub->conn->loop;
     struct broker_filter *f = sub->filter;
-    struct broker_members *m = &f->loop[l->index];
+    struct broker_members *m = broker_filter_members(l, f);
     must(sub->member_index < m->count && m->sub[sub->member_index] == sub);
     struct broker_sub *moved = m->sub[--m->count];
     m->sub[sub->member_index] = moved;
@@ -355,10 +369,13 @@ void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub)
     l->route.member_version++;
     if (m->count > 0)
         return;
-    m->sub = mem_free(m->sub);
-    m->cap = 0;
+    if (m->cap_log2 > 0)
+        mem_free(m->sub);
+    m->sub = &m->only;
+    m->cap_log2 = 0;
+    char text[DIST_TEXT_MAX];
     struct local_subs_message *message =
-        message_new(l, f->tenant, broker_filter_text(l->broker, f));
+        message_new(l, sub->conn->tenant, broker_filter_text(f, text));
     message->is_leave = true;
     atomic_fetch_and_explicit(&f->mask, ~((uint64_t)1 << l->index), memory_order_release);
     atomic_fetch_add_explicit(&l->broker->local_subs_version, 1, memory_order_release);

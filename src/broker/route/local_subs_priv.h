@@ -11,49 +11,65 @@
 #pragma once
 
 #include "broker/core/loop_priv.h"
+#include "dist/index.h"
 
 /* One subscription of one connected clean session. */
 struct broker_sub {
     struct broker_filter *filter; /* NULL: a subscription that is still being added */
-    struct broker_conn *conn;     /* NULL: the client left while the subscription was being added */
-    struct broker_sub *next;      /* the next subscription of the same connection */
-    uint32_t member_index : 31;   /* index in the list of the filter for this loop */
+    struct broker_conn *conn;
+    struct broker_sub *next;    /* the next subscription of the same connection */
+    uint32_t member_index : 31; /* index in the list of the filter for this loop */
     /* access rules allow only a part of the topics: check each message */
     uint32_t needs_acl_check : 1;
-    uint32_t sub_id : 28;         /* Subscription Identifier, 0: none */
+    uint32_t sub_id : 28; /* Subscription Identifier, 0: none */
     uint32_t qos : 2;
     uint32_t no_local : 1;
     uint32_t as_published : 1; /* Retain As Published */
 };
 
-/* The subscribers of one filter on one loop. Only that loop uses the list. */
+/* The subscribers of one filter on one loop. The home loop sets `next` and `loop_index`, and the
+ * other fields belong to that loop. */
 struct broker_members {
-    struct broker_sub **sub;
-    uint32_t count, cap;
+    struct broker_members *_Atomic next; /* those of another loop */
+    struct broker_sub **sub;             /* &only while cap_log2 is 0 */
+    struct broker_sub *only;
+    uint32_t count;
+    uint8_t cap_log2;
+    uint8_t loop_index;
 };
 
+/* Most filters have one subscriber, so the size does not depend on the number of loops. */
 struct broker_filter {
-    _Atomic uint64_t mask; /* loops with subscribers */
-    struct broker_tenant *tenant;
-    uint32_t text_len;
-    struct broker_members loop[]; /* [loop_count], followed by the text of the filter */
+    _Atomic uint64_t mask;         /* loops with subscribers */
+    struct dist_filter *entry;     /* its entry in the index, which has the text */
+    struct broker_members members; /* the first of a list: one for each loop that has joined */
 };
 
-struct str broker_filter_text(const struct broker *b, const struct broker_filter *f);
+/* The subscribers of this node to a filter, or NULL. Valid until the end of the turn. */
+struct broker_filter *broker_filter_find(const struct broker_loop *l,
+                                         const struct broker_tenant *tenant, struct str text);
+
+/* The subscribers on l, or NULL if l has not joined the filter. */
+struct broker_members *broker_filter_members(const struct broker_loop *l, struct broker_filter *f);
+
+static inline struct str broker_filter_text(const struct broker_filter *f, char dst[DIST_TEXT_MAX])
+{
+    return str_view(dst, dist_filter_text(f->entry, dst));
+}
 
 /* The result of a subscription: 0 or a value of enum outcome. With 0, sub is in the list of
  * the filter. */
-typedef void broker_local_subs_done(struct broker_loop *l, struct broker_sub *sub, int outcome,
-                                    void *arg);
+typedef void broker_local_subs_done(struct broker_sub *sub, int outcome, void *arg);
 
-/* Subscribes `sub`, which belongs to a connection of l. done is called now or in a later turn, when
- * the index of this node matches the subscription. */
-void broker_local_subs_join(struct broker_loop *l, struct broker_tenant *tenant, struct str filter,
-                            struct broker_sub *sub, broker_local_subs_done *done, void *arg);
+/* Subscribes `sub` on the loop of its connection. found: the result of broker_filter_find in this
+ * turn. done is called now or in a later turn, when the index of this node matches the
+ * subscription. */
+void broker_local_subs_join(struct broker_sub *sub, struct str filter, struct broker_filter *found,
+                            broker_local_subs_done *done, void *arg);
 
 /* Removes sub from the list of its filter. The last subscriber of a loop informs the home loop. The
  * caller then owns sub. */
-void broker_local_subs_leave(struct broker_loop *l, struct broker_sub *sub);
+void broker_local_subs_leave(struct broker_sub *sub);
 
 /* The loop that adds and removes the route of this filter. Any thread. */
 struct broker_loop *broker_local_subs_home(struct broker *b, const struct broker_tenant *tenant,

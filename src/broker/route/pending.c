@@ -1,19 +1,27 @@
 /* Pending subscriptions: the match index does not have them yet.
  *
- * 1. The index of a loop has one route for each pending subscription of its clients, and nothing
- *    else.
+ * 1. Each pending subscription of a loop has one route in its index if the filter has a wildcard,
+ *    and else one link in its hash table. They have nothing else.
+ * 2. Other loops read both, so a removed part stays unchanged until they have ended their turn.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/route/pending_priv.h"
 
+#include "base/hash.h"
 #include "base/hex.h"
 #include "base/mem.h"
 #include "dist/index.h"
 
+/* The table cannot grow under its readers. Clients with 50,000 pending filters make chains of 12. */
+#define EXACT_SLOTS 4096
+
 struct broker_pending {
-    uint64_t number;
-    struct str tenant, filter;
-    char name[16]; /* the number in hexadecimal, which makes each route unique */
+    struct broker_pending *_Atomic next;  /* in its slot of the hash table */
+    struct broker_pending *_Atomic *link; /* points to it; NULL: the filter has a wildcard */
+    uint64_t hash, number;
+    const struct broker_tenant *tenant;
+    struct str filter;
+    struct net_reclaim reclaim;
 };
 
 /* Delays the free, as other loops may be matching against the index. */
@@ -23,41 +31,90 @@ static void reclaim(void *arg, void *ptr, void (*fn)(void *ptr))
     net_loop_free_later(l->net, ptr, fn);
 }
 
-/* A pending subscription is indexed as the route of a made-up persistent session, whose incarnation
- * is the number of the subscription. */
-static struct dist_route route_of(const struct broker_pending *p)
+/* A filter with a wildcard is indexed as the route of a made-up persistent session. Its client
+ * identifier and its incarnation are the number of the subscription. */
+static void index_change(struct broker_loop *l, const struct broker_pending *p, bool is_add)
 {
-    return (struct dist_route){.tenant = p->tenant,
-                               .filter = p->filter,
-                               .group = STR(""),
-                               .kind = DIST_KIND_INBOX,
-                               .client = str_view(p->name, sizeof(p->name)),
-                               .incarnation = p->number};
+    char name[16];
+    hex_format_u64(p->number, name);
+    struct dist_route r = {.tenant = p->tenant->name.view,
+                           .filter = p->filter,
+                           .group = STR(""),
+                           .kind = DIST_KIND_INBOX,
+                           .client = str_view(name, sizeof(name)),
+                           .incarnation = p->number};
+    /* Fails for an invalid filter, which matches nothing. */
+    int ignored = is_add ? dist_index_add(l->route.pending_wildcards, DIST_OWNER_HOST, &r,
+                                          /*member_max=*/0)
+                         : dist_index_del(l->route.pending_wildcards, DIST_OWNER_HOST, &r);
+    (void)ignored;
 }
 
-struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct broker_tenant *tenant,
-                                            struct str filter)
+static uint64_t hash_of(const struct broker *b, const struct broker_tenant *tenant, struct str text)
+{
+    return hash_str(text, b->seed + tenant->index);
+}
+
+static void exact_link(struct broker_loop *l, struct broker_pending *p)
+{
+    p->hash = hash_of(l->broker, p->tenant, p->filter);
+    p->link = &l->route.pending_exact[p->hash % EXACT_SLOTS];
+    struct broker_pending *next = atomic_load_explicit(p->link, memory_order_relaxed);
+    atomic_init(&p->next, next);
+    if (next)
+        next->link = &p->next;
+    atomic_store_explicit(p->link, p, memory_order_release);
+}
+
+static void pending_free(struct net_reclaim *item, void *arg)
+{
+    (void)item;
+    mem_free(arg);
+}
+
+static void exact_unlink(struct broker_pending *p)
+{
+    struct broker_pending *next = atomic_load_explicit(&p->next, memory_order_relaxed);
+    if (next)
+        next->link = p->link;
+    atomic_store_explicit(p->link, next, memory_order_release);
+}
+
+struct broker_pending *broker_pending_begin(struct broker_loop *l,
+                                            const struct broker_tenant *tenant,
+                                            const struct codec_topic_filter *f)
 {
     struct broker *b = l->broker;
-    struct broker_pending init = {.tenant = tenant->name.view, .filter = filter};
+    struct broker_pending init = {.tenant = tenant, .filter = f->filter};
     struct broker_pending *p = STR_PACK(&init, &init.filter);
     p->number = atomic_fetch_add_explicit(&b->pending_last, 1, memory_order_acq_rel) + 1;
-    hex_format_u64(p->number, p->name);
-    struct dist_route r = route_of(p);
-    /* Fails for an invalid filter, which matches nothing. */
-    int ignored = dist_index_add(l->route.pending_subs, DIST_OWNER_HOST, &r, /*member_max=*/0);
-    (void)ignored;
+    if (f->has_wildcard)
+        index_change(l, p, true);
+    else
+        exact_link(l, p);
     atomic_fetch_add_explicit(&b->pending_count, 1, memory_order_release);
     return p;
 }
 
 void broker_pending_end(struct broker_loop *l, struct broker_pending *p)
 {
-    struct dist_route r = route_of(p);
-    int ignored = dist_index_del(l->route.pending_subs, DIST_OWNER_HOST, &r);
-    (void)ignored;
+    if (p->link)
+        exact_unlink(p);
+    else
+        index_change(l, p, false);
     atomic_fetch_sub_explicit(&l->broker->pending_count, 1, memory_order_release);
-    mem_free(p);
+    net_loop_reclaim(l->net, &p->reclaim, pending_free, p);
+}
+
+static bool has_exact_up_to(const struct broker_loop *l, const struct broker_pending *key)
+{
+    struct broker_pending *_Atomic const *link = &l->route.pending_exact[key->hash % EXACT_SLOTS];
+    for (const struct broker_pending *p; (p = atomic_load_explicit(link, memory_order_acquire));
+         link = &p->next)
+        if (p->hash == key->hash && p->number <= key->number && p->tenant == key->tenant &&
+            str_eq(p->filter, key->filter))
+            return true;
+    return false;
 }
 
 static bool has_sub_up_to(const struct dist_filter *f, uint64_t last)
@@ -71,10 +128,13 @@ static bool has_sub_up_to(const struct dist_filter *f, uint64_t last)
 bool broker_pending_search(const struct broker *b, const struct broker_tenant *tenant,
                            struct str topic, uint64_t last)
 {
+    struct broker_pending key = {
+        .hash = hash_of(b, tenant, topic), .number = last, .tenant = tenant, .filter = topic};
     struct dist_match m = {0};
     bool is_found = false;
     for (unsigned i = 0; i < b->loop_count && !is_found; i++) {
-        dist_index_match(b->loop[i].route.pending_subs, tenant->name.view, topic, &m);
+        is_found = has_exact_up_to(&b->loop[i], &key);
+        dist_index_match(b->loop[i].route.pending_wildcards, tenant->name.view, topic, &m);
         for (size_t k = 0; k < m.count && !is_found; k++)
             is_found = has_sub_up_to(m.filter[k], last);
     }
@@ -85,10 +145,12 @@ bool broker_pending_search(const struct broker *b, const struct broker_tenant *t
 void broker_pending_init(struct broker_loop *l)
 {
     struct dist_index_conf conf = {.seed = l->broker->seed, .reclaim = reclaim, .arg = l};
-    l->route.pending_subs = dist_index_new(&conf);
+    l->route.pending_wildcards = dist_index_new(&conf);
+    l->route.pending_exact = mem_new(EXACT_SLOTS * sizeof(*l->route.pending_exact));
 }
 
 void broker_pending_deinit(struct broker_loop *l)
 {
-    dist_index_free(l->route.pending_subs);
+    dist_index_free(l->route.pending_wildcards);
+    mem_free(l->route.pending_exact);
 }

@@ -14,8 +14,9 @@
 struct broker_pending;
 
 /* Adds a filter that a client of l subscribes to, until broker_pending_end. */
-struct broker_pending *broker_pending_begin(struct broker_loop *l, const struct broker_tenant *tenant,
-                                            struct str filter) must_use;
+struct broker_pending *broker_pending_begin(struct broker_loop *l,
+                                            const struct broker_tenant *tenant,
+                                            const struct codec_topic_filter *f) must_use;
 void broker_pending_end(struct broker_loop *l, struct broker_pending *p);
 
 /* The number of the last subscription that began. broker_pending_matches ignores subscriptions with
@@ -28,8 +29,9 @@ static inline uint64_t broker_pending_last(const struct broker *b)
 /* Tells whether a pending subscription of any loop matches the topic. */
 bool broker_pending_search(const struct broker *b, const struct broker_tenant *tenant,
                            struct str topic, uint64_t last);
-static inline bool broker_pending_matches(const struct broker *b, const struct broker_tenant *tenant,
-                                          struct str topic, uint64_t last)
+static inline bool broker_pending_matches(const struct broker *b,
+                                          const struct broker_tenant *tenant, struct str topic,
+                                          uint64_t last)
 {
     return unlikely(atomic_load_explicit(&b->pending_count, memory_order_acquire) > 0) &&
            broker_pending_search(b, tenant, topic, last);

@@ -16,12 +16,15 @@ struct broker_route_loop {
     struct broker_target_cache {
         struct map by_topic;
         struct net_timer sweep;
-        struct dist_match *match;           /* scratch space for one match */
+        uint64_t *seen;           /* one bit for the hash of each topic since the last sweep */
+        struct dist_match *match; /* scratch space for one match */
         struct broker_targets *from_lookup; /* the result of broker_targets_from_lookup */
     } targets;
-    struct dist_index *pending_subs; /* those of this loop that the index does not have yet */
-    struct broker_lookups {          /* topics that other nodes match for this one (lookup.c) */
-        struct map by_topic;         /* lookups that have not been sent */
+    /* subscriptions of this loop that the index does not have yet (pending.c) */
+    struct dist_index *pending_wildcards;
+    struct broker_pending *_Atomic *pending_exact;
+    struct broker_lookups {  /* topics that other nodes match for this one (lookup.c) */
+        struct map by_topic; /* lookups that have not been sent */
         struct list unsent, in_flight;
         unsigned in_flight_count;
         void (*done)(struct broker_loop *l);

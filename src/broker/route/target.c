@@ -4,6 +4,7 @@
  * 2. An entry names each connection once.
  * 3. The cache has at most BROKER_TARGETS_MAX entries.
  * 4. An entry that was not used for IDLE_USEC is freed at the next sweep.
+ * 5. A topic without receivers gets an entry only with its second publish between two sweeps.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/route/target_priv.h"
@@ -17,6 +18,7 @@
 #include "dist/index.h"
 
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
+#define SEEN_BITS (1u << 20)      /* topics that share a bit only get their entry earlier */
 
 struct topic_key {
     struct broker_tenant *tenant;
@@ -71,6 +73,7 @@ static void sweep(void *arg, usec_t now)
     struct map idle = {0};
     map_split(&l->route.targets.by_topic, &idle, check_idle, NULL);
     entries_free(l, &idle);
+    l->route.targets.seen = mem_free(l->route.targets.seen);
     if (l->route.targets.by_topic.count > 0)
         net_timer_set(l->net, &l->route.targets.sweep, usec_add(now, IDLE_USEC));
     else
@@ -89,6 +92,7 @@ void broker_targets_deinit(struct broker_loop *l)
     map_deinit(&l->route.route_changes);
     net_timer_del(l->net, &l->route.targets.sweep);
     entries_free(l, &l->route.targets.by_topic);
+    l->route.targets.seen = mem_free(l->route.targets.seen);
     l->route.targets.from_lookup = targets_free(l->route.targets.from_lookup);
     if (l->route.targets.match)
         dist_match_deinit(l->route.targets.match);
@@ -137,13 +141,13 @@ static void add_node(struct broker_loop *l, struct broker_targets *t, const stru
         return;
     }
     if (atomic_load_explicit(&n->is_local, memory_order_relaxed)) {
-        const struct broker_filter *local_subs = dist_filter_host(f);
+        struct broker_filter *local_subs = dist_filter_host(f);
         if (!local_subs)
             return;
         uint64_t mask = atomic_load_explicit(&local_subs->mask, memory_order_acquire);
         t->loops |= mask & ~((uint64_t)1 << l->index);
         if (mask >> l->index & 1)
-            add_members(t, &local_subs->loop[l->index]);
+            add_members(t, broker_filter_members(l, local_subs));
         return;
     }
     add_node_once(&t->node, &t->node_count, &t->node_cap, n);
@@ -333,14 +337,36 @@ const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
     return t;
 }
 
+static void sweep_ensure(struct broker_loop *l)
+{
+    if (!net_timer_is_set(&l->route.targets.sweep))
+        net_timer_set(l->net, &l->route.targets.sweep, usec_add(broker_loop_now(l), IDLE_USEC));
+}
+
+/* Many retained topics are set once and have no subscriber. Their entries would need more memory
+ * than the messages. */
+static bool is_new_and_unwanted(struct broker_loop *l, const struct topic_key *key, uint64_t hash)
+{
+    struct broker_target_cache *c = &l->route.targets;
+    if (!c->seen) {
+        c->seen = mem_new(SEEN_BITS / 8);
+        sweep_ensure(l);
+    }
+    uint64_t *word = &c->seen[hash % SEEN_BITS / 64], bit = (uint64_t)1 << hash % 64;
+    if (*word & bit)
+        return false;
+    *word |= bit;
+    dist_index_match(l->routes, key->tenant->name.view, key->topic, c->match);
+    return c->match->count == 0;
+}
+
 static struct broker_targets *targets_new(struct broker_loop *l, const struct topic_key *key,
                                           uint64_t hash)
 {
     struct broker_target_cache *c = &l->route.targets;
     if (c->by_topic.count >= BROKER_TARGETS_MAX)
         entries_free(l, &c->by_topic);
-    if (!net_timer_is_set(&c->sweep))
-        net_timer_set(l->net, &c->sweep, usec_add(broker_loop_now(l), IDLE_USEC));
+    sweep_ensure(l);
     struct broker_targets *t = mem_new(sizeof(*t) + key->topic.n);
     memcpy(t->text, key->topic.p, key->topic.n);
     t->topic = str_view(t->text, key->topic.n);
@@ -363,8 +389,12 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
                         atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
     struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
     telemetry_metric_add(m, is_fresh ? METRIC_ROUTE_CACHE_HIT : METRIC_ROUTE_CACHE_MISS, 1);
-    if (unlikely(!t))
+    if (unlikely(!t)) {
+        static const struct broker_targets none;
+        if (is_new_and_unwanted(l, &key, hash))
+            return &none;
         t = targets_new(l, &key, hash);
+    }
     t->is_used = true;
     if (likely(is_fresh))
         return t;

@@ -46,10 +46,10 @@ struct broker_target_group broker_target_group_of(const struct dist_group *g,
                                                   const struct dist_filter *f);
 
 struct broker_targets {
-    struct broker_tenant *tenant;
+    struct broker_tenant *tenant; /* it and the topic may be missing if there are no receivers */
     struct str topic;
     uint64_t index_version, local_subs_version, member_version;
-    uint64_t loops; /* other loops of this node with live subscribers */
+    uint64_t loops;              /* other loops of this node with live subscribers */
     struct broker_target *local; /* the live subscribers on this loop */
     size_t local_count, local_cap;
     /* for sessions with No Local and other subscriptions: the merge of the other ones */

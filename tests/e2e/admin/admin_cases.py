@@ -11,36 +11,11 @@ from clusters import assert_all_ready, assert_voter_count, disable_balancer
 from logs import log_of
 from mqtt import PUBLISH, Client
 from paths import TOP
+from routes import BODY, endpoints, valid_headers
 from waiting import assert_equal, retry
 
 ROLES = ["", "read", "operate", "admin"]
 TOKEN = {"read": READ, "operate": OPERATE, "admin": ADMIN}
-NOBODY = "00000000-0000-0000-0000-00000000000a"
-
-
-def endpoints():
-    """The rows of routes.def: method, path, role, is it open, {header: is it required}."""
-    with open(os.path.join(TOP, "src/api/routes.def")) as f:
-        text = f.read()
-    row = r'^X\((\w+), "([^"]+)", (\w+), (\d),\s*\w+,\s*"([^"]*)"'
-    for method, path, role, is_open, headers in re.findall(row, text, re.M):
-        yield method, path, role.lower(), is_open == "1", {h.rstrip("!*"): h.endswith("!") for h in headers.split()}
-
-
-# A request that succeeds with the right role. So only the role, or the part that a case changes, can be the reason for
-# a refusal.
-VALUE = dict(tenant_id="default", topic="roles/set", qos="1", client_type="test", client_id="kept", expiry_seconds="0",
-             topic_filter="roles/more", sub_qos="1", node_id=NOBODY, order="add", service_name="session.dict", server_id=NOBODY,
-             store_name="inbox.store", range_id="0" * 16 + "-" + "0" * 16, voters=NOBODY, confirm="may-lose-data",
-             balancer_factory_class="ReplicaCntBalancer", backup_id="0" * 16, restore_id="0" * 16,
-             user_id="nobody", role_id="none", kind="client", name="nobody")
-BODY = {"POST /pub": b"x", "POST /retain": b"x", "PUT /cluster/keyring": b"0" * 64, "PUT /cluster/ca": b"-----BEGIN CMS-----\n", "PUT /service/traffic": b'{"":{"":2}}',
-        "DELETE /service/traffic": b'[""]', "PUT /service/group": b'["g"]',
-        "PUT /store/balancer/rules": b'{"votersPerRange":1}'}
-
-
-def valid_headers(path, headers):
-    return {h: VALUE[h] for h, is_required in headers.items() if is_required}
 
 
 class SeededCluster:
@@ -72,6 +47,7 @@ class SeededCluster:
         for s in sessions["sessions"]:
             s.pop("memoryBytes", None)
         return {"sessions": sessions, "subs": get("/subs", tenant_id="default"), "retained": get("/retain", tenant_id="default"),
+                "tenant": get("/tenant", tenant_id="default")["settings"],
                 "drains": get("/drain"), "traffic": get("/service/traffic", service_name="session.dict"),
                 "rules": get("/store/balancer", store_name="inbox.store"),
                 "groups": [s["groups"] for s in get("/service/landscape", service_name="session.dict")],

@@ -95,6 +95,8 @@ def test_runbook_commands_work(w):
         for title in ("The cluster shrinks", "The first host is lost", "The address of a host changes"):
             assert book.pop(title), title
         assert len(book.pop("Web console")) == 2  # covered by tests/setup and tests/console
+        assert book.pop("More nodes must be allowed to fail") == ["bilrostctl cluster survive 2"]  # covered by survival_cases.py
+        assert len(book.pop("Two clusters have met")) == 1  # covered by founding_cases.py
         book.pop("A message does not arrive")  # trace runs until it is stopped: covered by observability_cases.py
         s.send(node_at[2], "at first", within=0)
         run_section("Check the cluster")
@@ -105,8 +107,10 @@ def test_runbook_commands_work(w):
         run_section("A queue grows", lambda: expect("backend" in d.sh("bilrostctl drops")))
         run_section("Messages were dropped", lambda: expect("dropped" not in d.sh("bilrostctl status")))
         run_section("The configuration changes")
+        run_section("Tenants")
         run_section("A node must restart", d.assert_healthy)
         run_section("A host needs maintenance", d.assert_healthy)
+        run_section("The clients are spread unevenly")
         s.send(node_at[3], "after the stop")
         n.run("kill", "3")
         s.send(node_at[2], "one is lost")

@@ -8,13 +8,11 @@ import socket
 import subprocess
 
 from api import with_api
-from clients import connected, small_buffer_client
-from clusters import STORES, assert_voter_count, cluster_with_api, gossip_port, wait_three_voters
+from clients import small_buffer_client
+from clusters import assert_voter_count, cluster_with_api, wait_three_voters
 from ctl import ctl, wait_for_status
-from logs import log_count
-from mqtt import PUBLISH, Client
-from ports import free_port
-from waiting import RECOVERY_TIMEOUT, assert_equal, retry
+from mqtt import Client
+from waiting import assert_equal, retry
 
 
 def test_status_reports_a_stalled_node(w):
@@ -177,47 +175,6 @@ def test_status_reports_a_wrong_clock(w):
     assert nodes[2].terminate(60) == 0
     nodes[2].start()
     wait_for_status(w, nodes[0], "3 of 3 nodes are ready", "^no alarms$", code=0)
-
-
-def assert_ranges_merged(w, n):
-    """All ranges exist, and the balancers of both clusters know the node of the other one: dist and retain add it as
-    a learner."""
-    ranges = json.loads(ctl(w, n, "--json", "range")[1])
-    assert len({(r["store"], r["id"]) for r in ranges}) == 8, ranges
-    assert all(r["ver"] & 0xffffffff for r in ranges if r["store"] != "inbox.store"), ranges
-
-
-def test_status_reports_merged_clusters(w):
-    """Each one created its own stores. No node may delete the data of one, so the operator is informed, and nothing is
-    deleted."""
-    first = w.cluster(1, prepare=with_api)[0]
-    wait_for_status(w, first, "^no alarms$", code=0)
-    seed = gossip_port(first)
-    env = re.search(r'env = "(\w+)"', open(first.conf).read()).group(1)
-    lone = w.node(data=True, config='clusterConfig : { enable = true; env = "%s"; host = "127.0.0.1"; port = %d; };\n'
-                  'rpcConfig : { host = "127.0.0.1"; port = %d; };\n' % (env, free_port(), free_port()))
-    lone.start()
-    for n, payload in ((first, b"first"), (lone, b"lone")):
-        retry(lambda n=n: assert_equal(log_count(n, "this node created store"), len(STORES)))
-        c = retry(lambda: connected(n), within=RECOVERY_TIMEOUT)
-        assert c.publish("founded/by", payload, 1, retain=True) in (0, 0x10)
-    assert lone.terminate(60) == 0
-    lone.edit('env = ', 'seedEndpoints = "127.0.0.1:%d"; env = ' % seed)
-    lone.start()
-    out = wait_for_status(w, first, *(r"^  critical: store %s was founded twice \(ranges (\w{16})-... and (?!\1)\w{16}-...\): two clusters"
-                                      r".*\n    -> bilrostctl range shows" % re.escape(store)
-                                      for store in ("dist.worker", "inbox.store", "retain.store", "accounts.store")), code=1)
-    assert out.count("was founded twice") == 4, out
-    retry(lambda: assert_ranges_merged(w, first))
-    assert lone.terminate(60) == 0 and first.terminate(60) == 0
-    lone.edit('seedEndpoints = "127.0.0.1:%d"; ' % seed, '')
-    for n, payload in ((first, b"first"), (lone, b"lone")):  # partitioned again, each has its own data
-        n.start()
-        c = retry(lambda: connected(n), within=RECOVERY_TIMEOUT)
-        c.subscribe(("founded/by", 1))
-        got = c.expect(PUBLISH)
-        assert got.payload == payload, got
-        assert n.terminate(60) == 0
 
 
 def assert_status(w, n, pattern):

@@ -1,11 +1,7 @@
 """Authentication and authorization of clients.  SPDX-License-Identifier: Apache-2.0"""
-import base64
-import hashlib
-import hmac
-
 from clients import assert_connect_refused
-from mqtt import AUTH, CONNACK, DISCONNECT, Client
-from passwords import DATA, METHOD, auth_send, password_node
+from mqtt import AUTH, DISCONNECT, Client
+from passwords import DATA, METHOD, Scram, auth_send, password_node, scram_connect
 
 
 def test_password_and_acl(w):
@@ -60,41 +56,6 @@ def test_shutdown_during_password_checks(w):
     n.process.terminate()
     n.process.terminate()
     assert n.process.wait(60) == 0
-
-
-class Scram:
-    """The client's side of RFC 7677."""
-
-    def __init__(self, user, password):
-        self.password, self.first = password.encode(), "n=%s,r=fyko+d2lbbFgONRv9qkxdawL" % user
-
-    def begin(self):
-        return ("n,," + self.first).encode()
-
-    def proof(self, challenge):
-        self.nonce, salt, count = [x[2:] for x in challenge.decode().split(",")]
-        salted = hashlib.pbkdf2_hmac("sha256", self.password, base64.b64decode(salt), int(count))
-        key = hmac.new(salted, b"Client Key", "sha256").digest()
-        last = "c=biws,r=" + self.nonce
-        self.text = (self.first + "," + challenge.decode() + "," + last).encode()
-        sign = hmac.new(hashlib.sha256(key).digest(), self.text, "sha256").digest()
-        self.server = hmac.new(hmac.new(salted, b"Server Key", "sha256").digest(), self.text, "sha256").digest()
-        return last.encode() + b",p=" + base64.b64encode(bytes(a ^ b for a, b in zip(key, sign)))
-
-    def is_server(self, last):
-        return last == b"v=" + base64.b64encode(self.server)
-
-
-def scram_connect(port, user, password):
-    """The client and the answer to its CONNECT."""
-    c, s = Client(port, 5), Scram(user, password)
-    c.connect("scram-" + user, ok=False, p=[(METHOD, "SCRAM-SHA-256"), (DATA, s.begin())])
-    ask = c.expect(AUTH)
-    assert ask.reason == 0x18 and ask.prop(METHOD) == "SCRAM-SHA-256"
-    auth_send(c, 0x18, s.proof(ask.prop(DATA)))
-    ack = c.expect(CONNACK)
-    assert ack.reason or (s.is_server(ack.prop(DATA)) and ack.prop(METHOD) == "SCRAM-SHA-256")
-    return c, ack
 
 
 def test_scram_authenticates_client_and_server(w):

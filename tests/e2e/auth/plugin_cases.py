@@ -76,7 +76,7 @@ def test_invalid_plugin_files_are_rejected(w):
         text = f.read()
     n.file("other.c", text.replace(".abi = BILROST_PLUGIN_ABI", ".abi = 99"))
     build_plugin(w, source, so)
-    assert_config_error(so, "interface 99", "this broker supports 1 to 3")
+    assert_config_error(so, "interface 99", "this broker supports 1 to 4")
     build_plugin(w, DOOR, so)
     assert check_config(w, n)[0] == 0
     n.edit("door.so=swordfish", "door.so")

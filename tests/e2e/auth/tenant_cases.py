@@ -76,7 +76,7 @@ def test_limits_and_bans_of_the_users_tenant(w):
     n.edit("red :", "green :")
     n.start()
     retry(lambda: assert_refused(n, "ann", "x", 0x87), CHANGE_TIMEOUT)
-    wait_logged(n, 'its tenant "red" is not in the configuration of this node')
+    wait_logged(n, 'its tenant "red" does not exist')
 
 
 def assert_refused_as(n, user, cid, want):
@@ -122,7 +122,7 @@ def test_tenant_is_chosen_by_token(w):
         c.connect("w", user="ignored", password=password)
         assert only_receiver(readers, c, "x") == want
     assert jwt_login(n.port, token(org="green"))[1] == 0x87
-    wait_logged(n, 'its tenant "green" is not in the configuration')
+    wait_logged(n, 'its tenant "green" does not exist')
     assert jwt_login(n.port, token(org=7))[1] == 0x86
     n.edit("Red Ltd.", "Red Inc.")
     n.reload()

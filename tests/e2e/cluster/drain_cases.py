@@ -143,9 +143,10 @@ def test_balancer_rules_apply_to_all_nodes_and_persist(w):
                                  balancer_factory_class="RangeBootstrapBalancer")
     assert status == 409 and "cannot be disabled" in text
     for switch, code in (("enable", 200), ("disable", 409)):
-        status, text = admin_request(nodes[0], "PUT", "/store/balancer/" + switch, store_name="inbox.store",
-                                     balancer_factory_class="RedundantEpochRemovalBalancer")
-        assert status == code and "deletes nothing by itself" in text, (status, text)
+        for name in ("RedundantEpochRemovalBalancer", "RedundantRangeRemovalBalancer"):
+            status, text = admin_request(nodes[0], "PUT", "/store/balancer/" + switch, store_name="inbox.store",
+                                         balancer_factory_class=name)
+            assert status == code, (status, text)
     status, text = admin_request(nodes[0], "PUT", "/store/balancer/enable", store_name="dist.worker",
                                  balancer_factory_class="RecoveryBalancer")
     assert status == 200 and "deprecated" in text and "bilrostctl store recover" in text, (status, text)

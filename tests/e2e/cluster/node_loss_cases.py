@@ -4,10 +4,12 @@ import os
 import shutil
 import time
 
-from api import ADMIN, api_get, api_request
-from clusters import assert_voter_count, cluster_with_api
+from api import ADMIN, api_get, api_request, expect_ok, with_api
+from balancers import balancer
+from clients import connected, offline_session, publish_acked
+from clusters import STORES, assert_voter_count, cluster_with_api, disable_balancer, even_voters
 from ctl import wait_for_status
-from waiting import assert_equal, retry
+from waiting import assert_equal, retry, until
 
 MINUTE = 60
 
@@ -53,6 +55,44 @@ def test_forgotten_node_is_replaced_within_a_minute(w):
     nodes[gone[0]].start()
     retry(lambda: assert_equal(state(ports[0], ids[gone[0]]), "alive"), within=90)
     retry(lambda: assert_equal(member(ports[0], ids[gone[0]]).get("removed"), None))
+
+
+def test_range_that_cannot_be_split_delays_no_repair(w):
+    """One session makes its range too large. The event loop that leads it must also repair ranges of other stores."""
+    def prepare(n):
+        n.api = with_api(n)
+        n.edit("workers = %d;" % n.args.workers, "workers = 1;")
+    nodes = w.cluster(4, prepare=prepare)
+    ports = [n.api for n in nodes]
+    members = dict(zip(STORES, retry(lambda: even_voters(nodes[0]), within=90)))
+    for store in STORES:
+        disable_balancer(ports, store, "RangeLeaderBalancer")
+    by_id = {api_get(p, "/cluster")["local"]: x for x, p in zip(nodes, ports)}
+    lost, = set(by_id) - set(members["inbox.store"])
+    leader = members["inbox.store"][0]
+    n, port = by_id[leader], ports[nodes.index(by_id[leader])]
+
+    def lead(store):
+        r, = api_get(port, "/store/ranges", store_name=store)
+        if r["leader"] != leader:
+            api_request(port, "PUT", "/store/range/transfer", token=ADMIN, store_name=store, range_id=r["id"], node_id=leader)
+        assert_equal(r["leader"], leader)
+    for store in STORES:
+        if leader in members[store]:
+            retry(lambda: lead(store))
+    balancer(w, n, "rules", "inbox.store", "RangeSplitBalancer", '{"maxBytesPerRange": 1000000}')
+    retry(lambda: offline_session(n.port, "away", "t", 1))
+    p = connected(n)
+    for _ in range(40):
+        publish_acked(p, "t", os.urandom(50000).hex())
+
+    def largest():
+        return max(r["bytes"] for r in api_get(port, "/store/ranges", store_name="inbox.store"))
+    until(lambda: largest() > 1000000)
+    by_id[lost].kill()
+    retry(lambda: expect_ok(api_request(port, "DELETE", "/cluster", token=ADMIN, node_id=lost)), within=90)
+    retry(lambda: assert_replaced(port, lost), within=MINUTE)
+    assert largest() > 1000000
 
 
 def test_status_reports_a_stopped_node(w):

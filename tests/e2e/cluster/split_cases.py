@@ -1,25 +1,11 @@
 """Stores with several ranges behave like stores with one range.  SPDX-License-Identifier: Apache-2.0"""
 import random
 
-from api import ADMIN, api_get, api_request, with_api
+from api import api_get, with_api
 from clients import connected, publish_acked, subscribed
-from clusters import STORES
+from clusters import STORES, split
 from names import topic
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
-
-
-def split(port, store, keys):
-    """Splits at each of these keys, in order."""
-    for i, key in enumerate(keys):
-        def attempt():
-            last = max(api_get(port, "/store/ranges", store_name=store), key=lambda r: r["boundary"]["startKey"] or "")
-            answer = api_request(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=last["id"], key=key.hex())
-            assert answer == (200, "OK"), answer
-        retry(attempt)
-
-        def assert_split_visible():
-            assert len(api_get(port, "/store/ranges", store_name=store)) == i + 2
-        retry(assert_split_visible)
 
 
 def test_stores_with_many_ranges(w):

@@ -11,7 +11,10 @@ CHANGE_TIMEOUT = 30  # s: changes arrive within milliseconds, but the machine ma
 
 
 def account_cluster(w, count=3, config=""):
-    nodes = w.cluster(count, prepare=lambda n: (with_api(n), n.edit("apiServerConfig", config + "apiServerConfig")), auth="password")
+    def prepare(n):
+        n.api = with_api(n)
+        n.edit("apiServerConfig", config + "apiServerConfig")
+    nodes = w.cluster(count, prepare=prepare, auth="password")
     retry(lambda: [checked_output(ctl(w, n, "ready")) for n in nodes])
     if count == 3:
         wait_three_voters(nodes, ["accounts.store"])  # a node is ready before it has a copy of the users

@@ -13,7 +13,7 @@ PERSISTENT = dict(clean=False, p=[(0x11, 3600)])
 
 def connected(node, cid="", **kw):
     """Connects a client of MQTT 5. Tries once, because a healthy cluster must not refuse it."""
-    c = Client(node.port, 5)
+    c = node.open_client() if hasattr(node, "open_client") else Client(node.port, 5)
     c.connect(cid, **kw)
     return c
 
@@ -28,7 +28,7 @@ def subscribed(node, flt, qos, cid="", **kw):
     """Connects a client and subscribes. Tries once."""
     c = connected(node, cid, **kw)
     codes = c.subscribe((flt, qos))
-    assert codes == [qos], codes
+    assert codes == [qos & 3], codes
     return c
 
 

@@ -1,4 +1,5 @@
 """Starts clusters, and waits for their nodes and replicas.  SPDX-License-Identifier: Apache-2.0"""
+import json
 import os
 import re
 import signal
@@ -86,6 +87,32 @@ def disable_balancer(ports, store, balancer):
         retry(lambda: assert_equal(api_get(p, "/store/balancer", **head)["disable"], True))
 
 
+def place_replicas(nodes, store, voters, learners):
+    """Sets the numbers of voters and learners of a store with one range, and waits until every node has followed."""
+    body = json.dumps({"votersPerRange": voters, "learnersPerRange": learners}).encode()
+    head = dict(store_name=store, balancer_factory_class="ReplicaCntBalancer")
+    retry(lambda: expect_ok(api_request(nodes[0].api, "PUT", "/store/balancer/rules", token=ADMIN, body=body, **head)))
+
+    def check(n):
+        assert_equal(api_get(n.api, "/store/balancer/rules", **head)["learnersPerRange"], learners)
+        c = api_get(n.api, "/store/ranges", store_name=store)[0]["clusterConfig"]
+        assert_equal((len(c["voters"]), len(c["learners"]), c["nextVoters"]), (voters, learners, []))
+    for n in nodes:
+        retry(lambda: check(n))
+
+
+def roles(nodes, store):
+    """For a store with one range: the node of its leader, those of its other replicas, and the other nodes."""
+    by_id = {api_get(n.api, "/cluster")["local"]: n for n in nodes}
+
+    def attempt():
+        r = api_get(nodes[0].api, "/store/ranges", store_name=store)[0]
+        assert r["leader"] in by_id, r
+        members = [by_id[x] for x in r["clusterConfig"]["voters"] + r["clusterConfig"]["learners"]]
+        return by_id[r["leader"]], [n for n in members if n is not by_id[r["leader"]]], [n for n in nodes if n not in members]
+    return retry(attempt)
+
+
 def gossip_port(node):
     with open(node.conf) as f:
         return int(f.read().split("port = ")[1].split(";")[0])
@@ -97,3 +124,13 @@ def pause(nodes):
         n.process.send_signal(signal.SIGSTOP)
     for n in nodes:
         os.waitid(os.P_PID, n.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
+def split(port, store, keys):
+    """Splits the last range of the store at each of these keys, in order."""
+    def attempt(key):
+        last = max(api_get(port, "/store/ranges", store_name=store), key=lambda r: r["boundary"]["startKey"] or "")
+        expect_ok(api_request(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=last["id"], key=key.hex()))
+    for i, key in enumerate(keys):
+        retry(lambda: attempt(key))
+        retry(lambda: assert_equal(len(api_get(port, "/store/ranges", store_name=store)), i + 2))

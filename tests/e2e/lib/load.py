@@ -85,3 +85,11 @@ class Subscriber(LoadClient):
 def wait_progress(publishers):
     before = [len(p.acknowledged) for p in publishers]
     retry(lambda: assert_equal([len(p.acknowledged) > count + 10 for p, count in zip(publishers, before)], [True, True]))
+
+
+def assert_nothing_lost(publishers, subscribers):
+    """The subscribers together get each acknowledged message, and those of QoS 2 once."""
+    acknowledged = {body for p in publishers for body in p.acknowledged}
+    retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=30)
+    qos2 = [body for s in subscribers for body in s.received if body.startswith("2 ")]
+    assert len(qos2) == len(set(qos2)), sorted(body for body in set(qos2) if qos2.count(body) > 1)

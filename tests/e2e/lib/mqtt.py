@@ -83,7 +83,7 @@ class Reader:
 class Packet:
     def __init__(self, kind, flags, body, version):
         r = Reader(body)
-        self.kind, self.flags, self.props, self.reason, self.pid = kind, flags, [], 0, 0
+        self.kind, self.flags, self.body, self.props, self.reason, self.pid = kind, flags, body, [], 0, 0
         if kind == CONNACK:
             self.present, self.reason = r.number(1) == 1, r.number(1)
         elif kind == PUBLISH:
@@ -110,6 +110,10 @@ class Packet:
 
     def prop(self, key):
         return next((v for k, v in self.props if k == key), None)
+
+    def user(self):
+        """The last User Property of each name."""
+        return dict(v for k, v in self.props if k == 0x26)
 
 
 def gather(clients, count, within=DEADLINE):

@@ -1,4 +1,5 @@
 """The nodes of a case, and the argument that every case gets.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import os
 import re
 import shutil
@@ -153,6 +154,24 @@ class World:
     def __init__(self, args, port):
         self.args, self.port, self.nodes, self.tools = args, port, [], []
         self.skip = Skip
+        self.exits, self.logs = contextlib.ExitStack(), []  # of other servers
+
+    def directory(self):
+        """A temporary directory that servers without root's rights can enter."""
+        path = self.exits.enter_context(tempfile.TemporaryDirectory(prefix="bilrost-e2e-"))
+        os.chmod(path, 0o755)
+        return path
+
+    def server(self, log, *argv, **kw):
+        """Starts a program that appends its output to this file. It is killed at the end of the case."""
+        program = shutil.which(argv[0], path=os.environ.get("PATH", "") + ":/usr/sbin")
+        if program is None:
+            raise Skip("%s is not installed" % argv[0])
+        with open(log, "a") as f:
+            p = subprocess.Popen([program, *argv[1:]], **{"stdin": subprocess.DEVNULL, "stdout": f, "stderr": f, **kw})
+        self.exits.callback(lambda: (p.kill(), p.communicate()))
+        self.logs += [log] * (log not in self.logs)
+        return p
 
     def node(self, **kw):
         if self.args.port:
@@ -209,9 +228,14 @@ class World:
 
     def diagnostics(self):
         """The end of the logs of all nodes, for a failed case."""
-        return "".join("the log of node %d ends with\n%s\n" % (i, n.tail(1500)) for i, n in enumerate(self.nodes))
+        text = "".join("the log of node %d ends with\n%s\n" % (i, n.tail(1500)) for i, n in enumerate(self.nodes))
+        for path in self.logs:
+            with open(path, errors="replace") as f:
+                text += "%s ends with\n%s\n" % (os.path.basename(path), f.read()[-1000:])
+        return text
 
     def close(self):
+        self.exits.close()
         for p in self.tools:
             if p.poll() is None:
                 p.kill()

@@ -1,4 +1,5 @@
 """Ports for the nodes of a test.  SPDX-License-Identifier: Apache-2.0"""
+import collections
 import functools
 import random
 import socket
@@ -43,12 +44,13 @@ def cluster_base():
 
 def ports():
     """Returns ports in turn. Some are not used immediately, so the same one is returned as late as possible."""
-    mine = []
+    mine, latest = [], collections.deque(maxlen=BLOCK // 4)  # the node that got the latest ones may not listen yet
     while True:
         free = 0
         for port in mine:
-            if is_free(port):
+            if port not in latest and is_free(port):
                 free += 1
+                latest.append(port)
                 yield port
         if free <= len(mine) // 2:
             mine += take_block()

@@ -15,9 +15,11 @@ from mqtt import CONNACK, Client
 class Service:
     """answer(path, fields): what a request gets: a dict (as JSON), a text, a status, (status, text), or a function that
     gets the handler and writes what it likes.  asked: (path, fields) of all requests, in their order.  headers: of the
-    last one.  client_ca: the service demands a certificate that this one has signed."""
+    last one.  client_ca: the service demands a certificate that this one has signed.  is_raw: the path includes the query, and
+    the fields are the headers and the bytes of the body."""
 
-    def __init__(self, answer, port=0, certificate=None, client_ca=None):
+    def __init__(self, answer, port=0, certificate=None, client_ca=None, is_raw=False):
+        self.is_raw = is_raw
         self.answer, self.asked, self.certificate, self.client_ca, self.headers = answer, [], certificate, client_ca, None
         self.start(port)
 
@@ -35,7 +37,12 @@ class Service:
                 self.take("")
 
             def do_POST(self):
-                self.take(self.rfile.read(int(self.headers["Content-Length"])).decode())
+                body = self.rfile.read(length := int(self.headers["Content-Length"]))
+                if not service.is_raw:
+                    self.take(body.decode())
+                elif len(body) == length:
+                    service.asked.append((self.path, (self.headers, body)))
+                    self.reply(service.answer(self.path, (self.headers, body)))
 
             def take(self, body):
                 path, _, query = self.path.partition("?")

@@ -292,6 +292,11 @@ def retained(port, other):
     return codes(port, lambda c: c.publish("kept", "", 1, retain=True), 0x10, 0x10)
 
 
+@fixed_at_connect("PresenceEnabled")
+def presence(port, other):
+    return stays(port, 5)
+
+
 @fixed_at_connect("WildcardSubscriptionEnabled")
 def wildcards(port, other):
     return codes(port, lambda c: c.subscribe(("a/+", 0)), [0], [0])

@@ -123,6 +123,16 @@ def retain_enabled(port, other):
     assert disconnect_reason(port, topic("r"), "x", 1, retain=True) == 0x9A
 
 
+@case(PresenceEnabled="true")
+def presence(port, other):
+    cid, watchers = unique_id(), [connected_to(p) for p in (port, other)]
+    for p, watcher in zip((port, other), watchers):
+        watcher.subscribe(("$SYS/clients/%s/connected" % cid, 1))
+        connected_to(p, cid=cid).disconnect(wait=True)
+    assert cid in watchers[0].message()[1]
+    watchers[1].nothing()
+
+
 @case(WildcardSubscriptionEnabled="false")
 def wildcards(port, other):
     assert (connack_property(port, 0x28), subscribe(port, ("wild/+", 0)), subscribe(other, ("wild/+", 0))) == (0, [0xA2], [0])

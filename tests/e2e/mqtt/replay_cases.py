@@ -83,3 +83,18 @@ def test_retained_messages_continue_after_a_reconnect_and_a_node_failure(w):
     s = retry(lambda: connected(nodes[2], "reader", clean=False, p=SESSION))
     receive(s, got, len(topics))
     assert set(got) == topics and len(got) < len(topics) + 200  # only windows and one page come twice
+
+
+def test_each_of_many_filters_of_a_packet_gets_its_retained_message(w):
+    """The node first asks whether the common levels of the filters have any retained message."""
+    p = connected(w)
+    for odd_filter, name in (("{t}/ab/x", "{t}/ab/x"), ("{t}/a/#", "{t}/a"), ("{t}/a", "{t}/a"), ("{t}/+/x", "{t}/b/x"),
+                             ("other{t}", "other{t}"), ("$other{t}", "$other{t}"), ("{t}/a/7", "{t}/a/7")):
+        t = topic("cover")
+        filters = [("%s/a/%d" % (t, i), 1) for i in range(10, 30)] + [(odd_filter.format(t=t), 1)]
+        p.publish(name.format(t=t), "kept", 1, retain=True)
+        for ordered in (filters, filters[::-1]):
+            c = connected(w)
+            assert c.subscribe(*ordered) == [1] * len(filters)
+            assert c.message()[0] == name.format(t=t)
+        p.publish(name.format(t=t), "", 1, retain=True)

@@ -97,7 +97,7 @@ def test_prefixes_of_other_brokers_are_refused(w):
         assert c.subscribe((prefix + "a", 1), ("$share/g/" + prefix + "#", 1), (prefix[:-1] + "s/a", 1)) == [0x8F, 0x8F, 1]
         assert c.publish(prefix + "5/a", "x", 1) == 0x90 and old.subscribe((prefix + "a", 1)) == [0x80]
         status, why = api_request(api, "POST", "/pub", OPERATE, b"x", tenant_id="default", topic=prefix + "a", qos=1, client_type="t")
-        assert status == 403 and prefix + " is not supported" in why
+        assert status == 403 and prefix + (" is only for subscriptions" if prefix == "$queue/" else " is not supported") in why
 
 
 def test_sys_topics_of_a_cluster(w):

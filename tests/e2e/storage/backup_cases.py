@@ -8,10 +8,10 @@ import time
 
 from api import OPERATE, api_node, api_request, wait_detached
 from clients import PERSISTENT, connected, publish_acked, subscribed
-from clusters import assert_voter_count, cluster_with_api
+from clusters import assert_voter_count, cluster_with_api, split
 from ctl import checked_output, ctl, ctl_path, run_relayed
 from mqtt import PUBLISH, Client
-from queues import BIG
+from queues import BIG, resume
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
@@ -130,6 +130,24 @@ def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
         assert_restored(w, others[-1], before)
         for n in others:
             n.kill()
+
+
+def test_shared_messages_are_restored_into_other_ranges(w):
+    """A long message is stored once for all sessions of a range. Together the messages exceed one command of a restore."""
+    n, port = api_node(w, data=True)
+    names, bodies = ["fleet-%d" % i for i in range(24)], [str(i) * 900000 for i in range(6)]
+    for name in names:
+        subscribed(n, "firmware", 1, name, **PERSISTENT).disconnect(wait=True)
+    for body in bodies:
+        publish_acked(connected(n), "firmware", body)
+    path = os.path.join(n.dir, "backup")
+    checked_output(ctl(w, n, "backup", path))
+    split(port, "inbox.store", [b"default\0" + bytes([b]) for b in (0x47, 0xA0)])
+    checked_output(ctl(w, n, "--yes", "restore", path))
+    for name in names:
+        c = resume(n, name)
+        assert [c.message(CLUSTER_TIMEOUT)[1] for _ in bodies] == bodies, name
+        c.drop()
 
 
 def test_damaged_backup_is_rejected(w):

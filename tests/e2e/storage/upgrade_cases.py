@@ -2,7 +2,7 @@
 from api import api_get, with_api
 from clients import PERSISTENT, connected, subscribed
 from ctl import ctl
-from load import Publisher, Subscriber, wait_progress
+from load import Publisher, Subscriber, assert_nothing_lost, wait_progress
 from logs import log_of
 from queues import numbers, publish_all, read_to_end
 from releases import PREVIOUS, format_on_disk, install, old_cluster, release, restart_with, wait_switched
@@ -10,14 +10,6 @@ from waiting import assert_equal, retry
 
 EXIT_CONFIG = 78
 RECEIVE_MAXIMUM = 0x21
-
-
-def assert_nothing_lost(publishers, subscribers):
-    """The subscribers together get each acknowledged message, and those of QoS 2 once."""
-    acknowledged = {body for p in publishers for body in p.acknowledged}
-    retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=30)
-    qos2 = [body for s in subscribers for body in s.received if body.startswith("2 ")]
-    assert len(qos2) == len(set(qos2)), sorted(body for body in set(qos2) if qos2.count(body) > 1)
 
 
 def test_previous_release_is_upgraded_under_load(w):
@@ -36,6 +28,8 @@ def test_previous_release_is_upgraded_under_load(w):
     wait_progress(publishers)
     assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
     assert "old data format: queues stay short" in ctl(w, nodes[0], "status")[1]
+    for command in ("tenant", "add", "acme"), ("rebalance",):
+        assert "needs all nodes upgraded" in ctl(w, nodes[0], *command)[2]
 
     assert nodes[2].terminate() == 0
     retry(lambda: assert_equal("is down and may run an older version" in ctl(w, nodes[0], "status")[1], True))
@@ -44,6 +38,7 @@ def test_previous_release_is_upgraded_under_load(w):
     install(nodes[2], new)
     nodes[2].start().wait_ready()
     wait_switched(nodes, ports)
+    assert_equal(ctl(w, nodes[0], "tenant", "add", "acme")[0], 0)
     wait_progress(publishers)
     for p in publishers:
         p.end()

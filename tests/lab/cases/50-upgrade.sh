@@ -15,7 +15,7 @@ for h in h1 h2 h3; do
 done
 for h in h1 h2 h3; do
     check "$h: downgrade at the same time as the others" wait "${downs[${h#h}]}"
-    check "$h: ready with the older version" soon 60 on $h "bilrostctl ready && bilrostd --version | grep -q '$version$'"
+    check "$h: ready with the older version" soon 60 on $h "bilrostctl ready && bilrostd --version | grep -qF ' $version '"
 done
 cat "$work"/down-h? | grep '^bilrost: waiting' | sort | uniq -c
 for h in h1 h2 h3; do

@@ -20,7 +20,7 @@ check "an invalid configuration: not restarted, with the reason" grep '70-lab.co
 show
 check "the old process keeps running" on h1 "test \$(systemctl show -p MainPID --value bilrostd) = $before && bilrostctl ready"
 on h1 'rm /etc/bilrost/conf.d/70-lab.conf'
-check "corrected, it can be restarted with the older version" on h1 "systemctl restart bilrostd && bilrostd --version | grep -q '$version\$' && bilrostctl ready"
+check "corrected, it can be restarted with the older version" on h1 "systemctl restart bilrostd && bilrostd --version | grep -qF ' $version ' && bilrostctl ready"
 on h1 'echo "# mine" >>/etc/bilrost/bilrostd.conf'
 check "dnf upgrade keeps an edited configuration" on h1 "dnf -y -q install /lab/new/bilrost-$newer-*.rpm && grep -q mine /etc/bilrost/bilrostd.conf && bilrostctl ready"
 check "dnf remove stops and disables it; data and edited files stay" on h1 'dnf -y -q remove bilrost; ! systemctl is-active bilrostd && ! ls /etc/systemd/system/*.wants/bilrost* 2>/dev/null &&

@@ -17,10 +17,10 @@ for h in h1 h2 h3; do
     check "$h: dnf install the newer version; ready" on $h "dnf -y -q install /lab/new/bilrost-$newer-*.rpm && bilrostd --version | grep -q '$newer'"
     check "$h is ready" soon 60 is_serving $h
 done
-check "h1: dnf downgrade" on h1 "dnf -y -q downgrade bilrost && bilrostd --version | grep -q '$version\$'"
+check "h1: dnf downgrade" on h1 "dnf -y -q downgrade bilrost && bilrostd --version | grep -qF ' $version '"
 check "h1 is ready" soon 60 is_serving h1
 check "no acknowledged message was lost" bench_good rpm
 show
-check "h3 leaves" on h3 'bilrost-setup leave'
+check "h3 leaves" on h3 'bilrost-setup leave --fewer-replicas'
 check "h3 is gone" soon 40 on h1 '! bilrostctl cluster | grep "10.77.0.13" | grep -q alive'
 for h in h1 h2; do check "$h is ready" soon 40 is_serving $h; done

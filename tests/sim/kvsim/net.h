@@ -1,12 +1,13 @@
 /* The event loop of net without threads, clocks and descriptors: the world runs the turns.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Bodies of net/loop.h and net/worker.h for one simulated process per loop. */
+ * Bodies of net/loop.h, net/pace.h and net/worker.h for one simulated process per loop. */
 #pragma once
 
 #include "base/heap.h"
 #include "base/mem.h"
 #include "net/loop.h"
+#include "net/pace.h"
 #include "net/worker.h"
 #include "sim/lib/faults.h"
 
@@ -54,6 +55,13 @@ struct net_loop {
     void *before_turn_arg;
     struct heap timers;
     struct list defers;
+    bool has_ticks; /* as if it had many quiet clients; their input does not wait here */
+    struct sim_paced_work {
+        struct net_timer timer;
+        struct list defers;
+        struct net_loop *loop;
+        uint64_t turn; /* in which the timer has fired */
+    } at_tick, after_gathering;
     struct net_message *message, **message_tail;
     struct arena arena;
     struct rng rng;
@@ -154,6 +162,50 @@ static void loop_turn(struct world_event *ev)
         loop_schedule(l, loop_true_time(l, heap_deadline(&l->timers)));
 }
 
+static void paced_work_run(void *arg, usec_t now)
+{
+    struct sim_paced_work *work = arg;
+    (void)now;
+    work->turn = work->loop->turns;
+    for (struct list *x; (x = list_pop_front(&work->defers));)
+        list_push_back(&work->loop->defers, x);
+}
+
+static void paced_work_init(struct sim_paced_work *work, struct net_loop *l)
+{
+    work->loop = l;
+    list_init(&work->defers);
+    net_timer_init(&work->timer, paced_work_run, work);
+}
+
+/* Defers d until `offset` after the beginning of the present tick. */
+static bool paced_work_add(struct sim_paced_work *work, struct net_defer *d, usec_t offset)
+{
+    struct net_loop *l = work->loop;
+    usec_t at = l->now - l->now % NET_PACE_TICK_USEC + offset;
+    if (!l->has_ticks || at <= l->now || work->turn == l->turns)
+        return false;
+    if (list_empty(&d->link))
+        list_push_back(&work->defers, &d->link);
+    net_timer_set_by(l, &work->timer, at);
+    return true;
+}
+
+bool net_pace_has_ticks(const struct net_loop *l)
+{
+    return l->has_ticks;
+}
+
+bool net_pace_defer_to_tick(struct net_loop *l, struct net_defer *d)
+{
+    return paced_work_add(&l->at_tick, d, NET_PACE_TICK_USEC);
+}
+
+bool net_pace_defer_gathering(struct net_loop *l, struct net_defer *d)
+{
+    return paced_work_add(&l->after_gathering, d, NET_PACE_GATHER_USEC);
+}
+
 static struct net_loop *sim_loop_new(struct world *w, unsigned index, uint64_t seed)
 {
     struct net_loop *l = mem_new(sizeof *l);
@@ -163,6 +215,9 @@ static struct net_loop *sim_loop_new(struct world *w, unsigned index, uint64_t s
     list_init(&l->defers);
     list_init(&l->streams);
     list_init(&l->written);
+    l->has_ticks = seed % 3 == 0;
+    paced_work_init(&l->at_tick, l);
+    paced_work_init(&l->after_gathering, l);
     rng_init(&l->rng, seed);
     l->now = world_now(w);
     l->time_offset = SIM_SINCE_1970;

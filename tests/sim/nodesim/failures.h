@@ -4,7 +4,8 @@
  * its clients. The next failure comes when every range has all its replicas again. Clients may expect more of
  * the nodes that did not fail: see conn_fail_if_healthy in device.h.
  *
- * If only the link between two nodes fails, all clients may expect this.
+ * If only the link between two nodes fails, all clients may expect this. If the leader of sessions alone takes
+ * a node for dead, the sessions of that node must stay.
  *
  * Sometimes all links between nodes fail instead. Soon after they work again, each node must accept a new client,
  * and of two connections of a client one must have ended.
@@ -12,7 +13,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "sim/nodesim/checks.h"
+#include "sim/nodesim/residents.h"
 
 #define FAILING_SEC 50              /* the fault phase of such worlds */
 #define FAILING_REST (5 * USEC_SEC) /* then a returned node counts as healthy */
@@ -30,12 +31,14 @@ enum failure {
     FAILURE_PEER_LINKS, /* from the other nodes only */
     FAILURE_ALL_LINKS,
     FAILURE_ONE_LINK, /* between two nodes: no node has failed */
+    FAILURE_RUMOUR,   /* one node takes another for dead */
     FAILURE_COUNT
 };
 
 struct failing {
     struct workload *workload;
     struct device newcomer[SIM_NODE_MAX]; /* one for each node, after all links have failed */
+    struct residents residents;
 };
 
 static const struct kv_replica *replica_find(const struct sim_node *n, uint64_t tag)
@@ -103,6 +106,7 @@ static struct failing *failing_new(struct workload *c)
 {
     struct failing *f = mem_new(sizeof *f);
     f->workload = c;
+    residents_init(&f->residents, c);
     for (unsigned i = 0; i < SIM_NODE_MAX; i++) {
         struct device *d = &f->newcomer[i];
         device_init(d, c->loop, &newcomer_ops);
@@ -116,6 +120,7 @@ static struct failing *failing_free(struct failing *f)
 {
     for (unsigned i = 0; i < SIM_NODE_MAX; i++)
         device_deinit(&f->newcomer[i]);
+    residents_deinit(&f->residents);
     return mem_free(f);
 }
 
@@ -148,6 +153,38 @@ static void end_failure(struct world_event *ev)
     world_at(w, w->now + 1, await_replication, ev->a, w)->u = w->now;
 }
 
+static bool leads_sessions(const struct sim_node *n)
+{
+    const struct mqtt *m = n->app;
+    list_each_item (r, &n->kv->loop[0].replicas, const struct kv_replica, link)
+        if (r->home->store == m->stores->store[STORES_TABLE_INBOX] && r->is_ready &&
+            raft_status_get(&r->raft).role == RAFT_LEADER)
+            return true;
+    return false;
+}
+
+static void end_rumour(struct world_event *ev)
+{
+    struct failing *f = ev->a;
+    resident_resume(&f->residents, (unsigned)ev->u);
+    end_failure(ev);
+}
+
+/* The first leader of sessions from node i on takes the next node for dead. */
+static void start_rumour(struct failing *f, unsigned i, usec_t lasts)
+{
+    struct world *w = f->workload->world;
+    for (unsigned k = 0; k < w->node_count && !leads_sessions(&w->node[i]); k++)
+        i = (i + 1) % w->node_count;
+    unsigned victim = (i + 1) % w->node_count;
+    usec_t ends_at = w->now + lasts;
+    if (w->is_verbose)
+        printf("%10.3f node %u takes node %u for dead\n", (double)w->now / 1e6, i, victim);
+    w->false_death_until[i][victim] = ends_at;
+    w->node[victim].healthy_since = w->node[victim].in_touch_since = ends_at + FAILING_REST;
+    world_at(w, ends_at, end_rumour, f, w)->u = victim;
+}
+
 /* Starts a random failure, and schedules its end. */
 static void start_failure(struct world_event *ev)
 {
@@ -156,12 +193,16 @@ static void start_failure(struct world_event *ev)
     unsigned i = (unsigned)rng_below(&w->rng, w->node_count);
     enum failure how = (enum failure)rng_below(&w->rng, FAILURE_COUNT);
     bool is_long = rng_chance(&w->rng, 750000), is_all = how == FAILURE_ALL_LINKS;
-    usec_t lasts = (is_all    ? FAILING_NOTICED
-                    : is_long ? FAILING_LONG
-                              : 0) +
+    usec_t lasts = (is_all || how == FAILURE_RUMOUR ? FAILING_NOTICED
+                    : is_long                       ? FAILING_LONG
+                                                    : 0) +
                    1 + rng_below(&w->rng, 4 * USEC_SEC);
     if (!w->is_chaos || w->now + lasts > w->heals_at)
         return;
+    if (how == FAILURE_RUMOUR) {
+        start_rumour(ev->a, i, lasts);
+        return;
+    }
     if (w->is_verbose)
         printf("%10.3f node %u fails as %d for %.3f s\n", (double)w->now / 1e6, i, (int)how,
                (double)lasts / 1e6);

@@ -189,6 +189,14 @@ static bool may_have_stayed(const struct member *m, const struct job *j)
     return c->qos == 2 && m->team->kind != TEAM_SERVICE && m->lost_at && j->sent <= noticed;
 }
 
+/* Since when the session of a clean member exists; 0: it has none. Its node may have ended the
+ * connection before the member notices. */
+static usec_t clean_session_since(const struct member *m)
+{
+    const struct net_stream *at_node = m->device.conn ? m->device.conn->stream->peer : NULL;
+    return at_node && !at_node->is_ended ? m->ready_at : 0;
+}
+
 static void member_message(struct device *d, const struct codec_mqtt_publish *p, uint32_t id)
 {
     struct member *m = d->arg;
@@ -201,7 +209,7 @@ static void member_message(struct device *d, const struct codec_mqtt_publish *p,
     j->is_seen[team->kind] = true;
     t->data_seen += is_first && j->is_data;
     /* Without a persistent member the subscription may end, and a new one may get a repetition. */
-    usec_t since = team->member[0].ready_at;
+    usec_t since = clean_session_since(&team->member[0]);
     bool is_same_queue = team->kind != TEAM_CLEAN || (since && j->sent > since);
     if (!is_first && p->qos == 2 && is_queued && is_same_queue)
         job_fail(team, id, "a team got a QoS 2 message twice");

@@ -6,6 +6,7 @@
 
 #include "accounts/index.h"
 #include "accounts/machine.h"
+#include "accounts/mirror.h"
 #include "base/hlc.h"
 #include "base/rng.h"
 #include "unit/replica.h"
@@ -336,6 +337,118 @@ START_TEST(index_is_read_without_locks)
 }
 END_TEST
 
+/* ---- mirrors ---- */
+
+static enum accounts_mirror_state mirror_step(struct accounts_mirror *m, struct fixture *source)
+{
+    struct buf request = {0}, reply = {0};
+    accounts_mirror_request(m, &request);
+    ck_assert_int_eq(replica_query(&source->replica, hlc_of_ms(NOW), buf_str(&request), &reply), 0);
+    enum accounts_mirror_state state = accounts_mirror_apply(m, buf_str(&reply));
+    ck_assert_int_ne(state, ACCOUNTS_MIRROR_E_BAD);
+    buf_deinit(&request);
+    buf_deinit(&reply);
+    return state;
+}
+
+/* The values are so large that replies have several parts. */
+static void change_random_user(struct fixture *f, struct rng *rng)
+{
+    static const char value[ACCOUNTS_VALUE_MAX / 2];
+    char name[16];
+    snprintf(name, sizeof name, "u%u", (unsigned)rng_below(rng, NAMES));
+    if (rng_chance(rng, 400000))
+        (void)user_del(f, str_of(name), ACCOUNTS_ANY);
+    else
+        ck_assert_int_eq(user_put(f, str_of(name), str_view(value, rng_below(rng, sizeof value)),
+                                  ACCOUNTS_ANY, rng_below(rng, 2) * NOW),
+                         0);
+}
+
+/* No record of the mirror is older than it was before, and a current mirror has all records. */
+static void check_mirror(const struct fixture *copy, const struct fixture *source, bool is_current,
+                         uint64_t seen[NAMES])
+{
+    for (unsigned i = 0; i < NAMES; i++) {
+        char name[16];
+        snprintf(name, sizeof name, "u%u", i);
+        const struct accounts_record *got = user_find(copy, name), *want = user_find(source, name);
+        ck_assert(!got || got->version >= seen[i]);
+        seen[i] = got ? got->version : seen[i];
+        ck_assert(!is_current || !got == !want);
+        ck_assert(!is_current || !got ||
+                  (got->version == want->version && got->until_ms == want->until_ms &&
+                   str_eq(got->value, want->value)));
+    }
+}
+
+/* Records change between the requests, and the replica sometimes loses its history. */
+START_TEST(mirror_follows_random_changes)
+{
+    struct fixture source, copy;
+    struct rng rng;
+    uint64_t seen[NAMES] = {0};
+    unsigned count[ACCOUNTS_MIRROR_E_BAD] = {0};
+    rng_init(&rng, (uint64_t)_i);
+    fixture_open(&source);
+    fixture_open(&copy);
+    struct accounts_mirror *m = accounts_mirror_new(copy.index);
+    for (unsigned k = 0; k < 400; k++) {
+        for (uint64_t n = rng_below(&rng, k % 10 == 0 ? 40 : 3); n > 0; n--)
+            change_random_user(&source, &rng);
+        if (rng_chance(&rng, 20000))
+            replica_reload(&source.replica);
+        enum accounts_mirror_state state = mirror_step(m, &source);
+        count[state]++;
+        check_mirror(&copy, &source, state == ACCOUNTS_MIRROR_CURRENT, seen);
+    }
+    for (size_t i = 0; i < countof(count); i++)
+        ck_assert_uint_gt(count[i], 0);
+    accounts_mirror_free(m);
+    fixture_close(&copy);
+    fixture_close(&source);
+}
+END_TEST
+
+START_TEST(mirror_reads_all_rows_after_more_changes_than_the_history_keeps)
+{
+    struct fixture source, copy;
+    fixture_open(&source);
+    fixture_open(&copy);
+    struct accounts_mirror *m = accounts_mirror_new(copy.index);
+    for (unsigned i = 0; i < 30000; i++)
+        ck_assert_int_eq(user_put(&source, STR("ann"), STR("1"), ACCOUNTS_ANY, 0), 0);
+    ck_assert_int_eq(mirror_step(m, &source), ACCOUNTS_MIRROR_COPYING);
+    ck_assert_int_eq(mirror_step(m, &source), ACCOUNTS_MIRROR_COPYING);
+    ck_assert_int_eq(user_put(&source, STR("ben"), STR("2"), 0, 0), 0);
+    ck_assert_int_eq(mirror_step(m, &source), ACCOUNTS_MIRROR_CURRENT);
+    ck_assert_uint_eq(accounts_index_count(copy.index, ACCOUNTS_USER), 2);
+    accounts_mirror_free(m);
+    fixture_close(&copy);
+    fixture_close(&source);
+}
+END_TEST
+
+START_TEST(replica_leaves_the_index_to_a_mirror)
+{
+    struct fixture f;
+    fixture_open(&f);
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("1"), 0, 0), 0);
+    f.conf.is_mirrored = true;
+    ck_assert_int_eq(user_del(&f, STR("ann"), ACCOUNTS_ANY), 0);
+    ck_assert_int_eq(user_put(&f, STR("ben"), STR("2"), 0, 0), 0);
+    replica_reload(&f.replica);
+    ck_assert(user_find(&f, "ann") && !user_find(&f, "ben"));
+    f.conf.is_mirrored = false;
+    accounts_machine_fill_index(f.replica.m);
+    ck_assert(!user_find(&f, "ann") && user_find(&f, "ben"));
+    struct accounts_mirror *m = accounts_mirror_new(f.index);
+    ck_assert_int_eq(mirror_step(m, &f), ACCOUNTS_MIRROR_CURRENT); /* nothing is read again */
+    accounts_mirror_free(m);
+    fixture_close(&f);
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i != 0)
@@ -348,6 +461,9 @@ Suite *unit_suites(int i)
     tcase_add_test(t, paging_returns_each_record_once);
     tcase_add_loop_test(t, random_changes_match_a_model, 1, 11);
     tcase_add_test(t, index_is_read_without_locks);
+    tcase_add_loop_test(t, mirror_follows_random_changes, 1, 4);
+    tcase_add_test(t, mirror_reads_all_rows_after_more_changes_than_the_history_keeps);
+    tcase_add_test(t, replica_leaves_the_index_to_a_mirror);
     suite_add_tcase(s, t);
     return s;
 }

@@ -3,6 +3,7 @@
 
 Suite *unit_suites(int i)
 {
-    static Suite *(*const suite[])(void) = {routes_suite, list_suite, token_suite};
+    static Suite *(*const suite[])(void) = {routes_suite, list_suite, token_suite, survival_suite,
+                                            rebalance_suite};
     return i < (int)countof(suite) ? suite[i]() : NULL;
 }

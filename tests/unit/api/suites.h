@@ -6,3 +6,5 @@
 Suite *routes_suite(void);
 Suite *list_suite(void);
 Suite *token_suite(void);
+Suite *survival_suite(void);
+Suite *rebalance_suite(void);

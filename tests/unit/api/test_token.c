@@ -40,6 +40,8 @@ START_TEST(token_file_encodings)
         CASE("admin " TOKEN " # ops\n", TOKEN),
         CASE("admin " TOKEN " # ops\n", TOKEN " # ops"), /* as it was written, too */
         CASE("admin correct horse battery staple\n", "correct horse battery staple"),
+        CASE("admin Bearer " TOKEN "\n", "Bearer " TOKEN),
+        CASE("admin \"" TOKEN "\"\n", "\"" TOKEN "\""),
         CASE("\xFF\xFE"
              "a\0d\0m\0i\0n\0 \0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0a\0\r\0\n\0",
              TOKEN),
@@ -62,9 +64,6 @@ START_TEST(invalid_token_lines_are_rejected)
     } c[] = {
         {"\nadmin short\n", ":2: needs ROLE TOKEN"},
         {"root " TOKEN "\n", ":1: needs ROLE TOKEN"},
-        {"admin Bearer " TOKEN "\n", ":1: write the token alone"},
-        {"admin \"" TOKEN "\"\n", ":1: write the token without quotes"},
-        {"admin '" TOKEN "' # ops\n", ":1: write the token without quotes"},
         {"admin\n", ":1: needs ROLE TOKEN"},
         {"admin\xC2\xA0" TOKEN "\n", ":1: column 6 has a no-break space (U+00A0)"},
         {"admin " TOKEN "\xE2\x80\x8B\n", ":1: column 23 has an invisible character (U+200B)"},

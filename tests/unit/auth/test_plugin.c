@@ -178,11 +178,12 @@ START_TEST(plugin_interface_versions)
     static const struct {
         uint32_t abi, extra_size; /* bytes added to the true size */
         const char *want_error;
-    } bad[] = {{0, 0, "interface 0, but this broker supports 1 to 3"},
-               {4, 0, "interface 4, but this broker supports 1 to 3"},
+    } bad[] = {{0, 0, "interface 0, but this broker supports 1 to 4"},
+               {5, 0, "interface 5, but this broker supports 1 to 4"},
                {1, 8, "lacks a valid size"},
                {2, 0, "lacks a valid size"},
-               {3, 0, "lacks a valid size"}};
+               {3, 0, "lacks a valid size"},
+               {4, 0, "lacks a valid size"}};
     for (size_t i = 0; i < countof(bad); i++) {
         old.abi = bad[i].abi;
         old.size = (uint32_t)sizeof old + bad[i].extra_size;
@@ -200,7 +201,8 @@ START_TEST(the_tenant)
     struct net_loop *loop = loop_new();
     for (uint32_t abi = 2; abi <= 3; abi++) {
         struct bilrost_plugin ops = {.abi = abi,
-                                     .size = sizeof ops,
+                                     .size = offsetof(struct bilrost_plugin, balancer),
+                                     .balancer = (const void *)1, /* any memory after it */
                                      .name = "tenant",
                                      .open = plugin_open,
                                      .close = plugin_close,
@@ -225,6 +227,58 @@ START_TEST(the_tenant)
 }
 END_TEST
 
+static void balance_nothing(void *self, struct bilrost_round *round)
+{
+    (void)self;
+    (void)round;
+}
+
+static bool is_builtin(struct str name)
+{
+    return str_eq(name, STR("Builtin"));
+}
+
+/* Returns the error; empty: none. */
+static const char *add_balancer(struct auth_plugins *p, const struct bilrost_balancer *b)
+{
+    static char error[AUTH_PLUGIN_ERROR_MAX];
+    const struct bilrost_plugin ops = {.abi = BILROST_PLUGIN_ABI,
+                                       .size = sizeof ops,
+                                       .name = "b",
+                                       .open = plugin_open,
+                                       .close = plugin_close,
+                                       .balancer = b};
+    return auth_plugins_add_loaded(p, &ops, "b.so", "", /*is_trial=*/true, error) ? error : "";
+}
+
+START_TEST(invalid_balancers_are_refused)
+{
+    static const struct {
+        struct bilrost_balancer balancer;
+        const char *want_error;
+    } bad[] = {{{NULL, 1, NULL, balance_nothing}, "letters and digits"},
+               {{"a/b", 1, NULL, balance_nothing}, "letters and digits"},
+               {{"A", 0, NULL, balance_nothing}, "valid duties"},
+               {{"A", 8, NULL, balance_nothing}, "valid duties"},
+               {{"A", 1, NULL, NULL}, "function balance"},
+               {{"A", 1, "[]", balance_nothing}, "JSON object"},
+               {{"A", 1, "{\"disable\":true}", balance_nothing}, "JSON object"},
+               {{"Builtin", 1, NULL, balance_nothing}, "another balancer has the name"},
+               {{"B0", 1, NULL, balance_nothing}, "another balancer has the name"}};
+    char name[] = "B0";
+    const struct bilrost_balancer good = {name, 7, "{}", balance_nothing};
+    struct auth_plugins *p = auth_plugins_new(&(struct auth_plugins_conf){
+        .loop_count = 1, .version = "1", .is_builtin_balancer = is_builtin});
+    ck_assert_str_eq(add_balancer(p, &good), "");
+    for (size_t i = 0; i < countof(bad); i++)
+        ck_assert_msg(strstr(add_balancer(p, &bad[i].balancer), bad[i].want_error), "case %zu", i);
+    for (name[1] = '1'; name[1] < '8'; name[1]++)
+        ck_assert_str_eq(add_balancer(p, &good), "");
+    ck_assert(strstr(add_balancer(p, &good), "at most 8"));
+    auth_plugins_free(p);
+}
+END_TEST
+
 Suite *suite_plugin(void)
 {
     Suite *s = suite_create("plugin");
@@ -233,6 +287,7 @@ Suite *suite_plugin(void)
     tcase_add_test(t, unanswered_plugin_request_times_out);
     tcase_add_test(t, plugin_interface_versions);
     tcase_add_test(t, the_tenant);
+    tcase_add_test(t, invalid_balancers_are_refused);
     suite_add_tcase(s, t);
     return s;
 }

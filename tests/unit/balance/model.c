@@ -32,9 +32,20 @@ void model_init(struct model *m, size_t nodes, size_t ranges)
                                                 .version = {1, 1},
                                                 .bounds = range_bounds_all(),
                                                 .role = RANGE_ROLE_LEADER,
+                                                .has_middle = true,
                                                 .leader = model_node_id(0)};
         model_member_put(&m->range[i], model_node_id(0), true);
     }
+}
+
+static void split_by_load(struct model *m, struct range_descriptor *d, unsigned part_count)
+{
+    ck_assert(m->ranges < RANGES && part_count >= 2);
+    struct range_descriptor *right = &m->range[m->ranges];
+    *right = *d;
+    right->id.id = m->ranges++;
+    d->load = d->load * (part_count / 2) / part_count;
+    right->load -= d->load;
 }
 
 void model_apply_step(struct model *m, const struct balance_step *s)
@@ -46,6 +57,10 @@ void model_apply_step(struct model *m, const struct balance_step *s)
     if (s->action == BALANCE_DO_TRANSFER) {
         ck_assert(model_is_live(m, &s->node[0]));
         d->leader = s->node[0];
+        return;
+    }
+    if (s->action == BALANCE_DO_SPLIT) {
+        split_by_load(m, d, s->part_count);
         return;
     }
     ck_assert_int_eq(s->action, BALANCE_DO_CONFIG);

@@ -5,3 +5,6 @@
 Suite *suite_balance(void);
 Suite *suite_rule(void);
 Suite *suite_settle(void);
+Suite *suite_zone(void);
+Suite *suite_load(void);
+Suite *suite_custom(void);

@@ -136,15 +136,44 @@ START_TEST(buf_puts)
 }
 END_TEST
 
+static uint32_t (*const crc_variants[])(uint32_t, const void *, size_t) = {crc_update,
+                                                                           crc_update_by_table};
+
 START_TEST(crc32c_known_answers)
 {
     /* RFC 3720 B.4 */
-    uint8_t zero[32] = {0}, ones[32];
-    memset(ones, 0xFF, sizeof ones);
-    ck_assert_uint_eq(crc_update(0, zero, 32), 0x8A9136AAu);
-    ck_assert_uint_eq(crc_update(0, ones, 32), 0x62A8AB43u);
-    ck_assert_uint_eq(crc_update(0, "123456789", 9), 0xE3069283u);
-    ck_assert_uint_eq(crc_update(crc_update(0, "1234", 4), "56789", 5), 0xE3069283u);
+    uint8_t zero[32] = {0}, ones[32], rising[32], falling[32];
+    for (uint8_t i = 0; i < 32; i++) {
+        ones[i] = 0xFF;
+        rising[i] = falling[31 - i] = i;
+    }
+    uint32_t (*crc)(uint32_t, const void *, size_t) = crc_variants[_i];
+    ck_assert_uint_eq(crc(0, zero, 32), 0x8A9136AAu);
+    ck_assert_uint_eq(crc(0, ones, 32), 0x62A8AB43u);
+    ck_assert_uint_eq(crc(0, rising, 32), 0x46DD794Eu);
+    ck_assert_uint_eq(crc(0, falling, 32), 0x113FDB5Cu);
+    ck_assert_uint_eq(crc(0, "123456789", 9), 0xE3069283u);
+    ck_assert_uint_eq(crc(crc(0, "1234", 4), "56789", 5), 0xE3069283u);
+}
+END_TEST
+
+static uint32_t crc_by_definition(uint32_t crc, const uint8_t *p, size_t n)
+{
+    crc = ~crc;
+    for (size_t bit = 0; bit < 8 * n; bit++)
+        crc = crc >> 1 ^ ((crc ^ (uint32_t)p[bit / 8] >> bit % 8) & 1 ? 0x82F63B78u : 0);
+    return ~crc;
+}
+
+START_TEST(crc32c_of_every_byte_length_and_alignment)
+{
+    uint8_t bytes[256 + 32];
+    for (size_t i = 0; i < sizeof bytes; i++)
+        bytes[i] = (uint8_t)i;
+    for (size_t at = 0; at < 256; at++)
+        for (size_t n = 0; n < 32; n++)
+            if (crc_variants[_i](7, bytes + at, n) != crc_by_definition(7, bytes + at, n))
+                ck_abort_msg("%zu bytes at %zu", n, at);
 }
 END_TEST
 
@@ -192,7 +221,8 @@ Suite *suite_bytes(void)
     tcase_add_test(t, packed_struct_holds_its_strings);
     tcase_add_test(t, texts_are_copied);
     tcase_add_test(t, buf_puts);
-    tcase_add_test(t, crc32c_known_answers);
+    tcase_add_loop_test(t, crc32c_known_answers, 0, 2);
+    tcase_add_loop_test(t, crc32c_of_every_byte_length_and_alignment, 0, 2);
     tcase_add_test(t, hex_digits);
     tcase_add_test(t, uuid_text);
     suite_add_tcase(s, t);

@@ -10,6 +10,7 @@ void suites_skip_time(usec_t time);
 Suite *suite_arrivals(void);
 Suite *suite_forward(void);
 Suite *suite_loss(void);
+Suite *suite_local_subs(void);
 Suite *suite_lost_route(void);
 Suite *suite_slow(void);
 Suite *suite_limit(void);

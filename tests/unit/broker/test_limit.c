@@ -219,7 +219,7 @@ START_TEST(listener_rate_is_shared_by_its_clients)
     FIXTURE_UNTIL(first->is_slowed);
     clients_send(other, p, sizeof p);
     FIXTURE_UNTIL(second->is_slowed);
-    ck_assert_uint_ge(second->slow.until, first->slow.until + sizeof p * USEC_SEC);
+    ck_assert_uint_ge(second->slow->until, first->slow->until + sizeof p * USEC_SEC);
     broker_slow_resume(first);
     broker_slow_resume(second);
 }

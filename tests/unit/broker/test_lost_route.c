@@ -35,9 +35,8 @@ static void route_done(void *arg, enum outcome outcome)
     done_count++;
 }
 
-static void join_done(struct broker_loop *l, struct broker_sub *sub, int outcome, void *arg)
+static void join_done(struct broker_sub *sub, int outcome, void *arg)
 {
-    (void)l;
     (void)sub;
     (void)arg;
     ck_assert_int_eq(outcome, 0);
@@ -72,8 +71,9 @@ START_TEST(removed_route_with_subscribers_is_restored)
     struct broker_sub sub[2] = {0};
     for (unsigned i = 0; i < 2; i++) { /* each filter belongs to another loop */
         static const char *const filter[] = {"a/+", "b/#"};
-        broker_local_subs_join(&fixture_broker->loop[i], tenant, str_of(filter[i]), &sub[i],
-                               join_done, NULL);
+        struct broker_conn conn = {.loop = &fixture_broker->loop[i], .tenant = tenant};
+        sub[i].conn = &conn;
+        broker_local_subs_join(&sub[i], str_of(filter[i]), NULL, join_done, NULL);
         wait_until_done();
         ck_assert(has_route(filter[i]));
         remove_route_as_dead(filter[i]);
@@ -81,7 +81,7 @@ START_TEST(removed_route_with_subscribers_is_restored)
              !has_route(filter[i]) && net_clock_now() < end;)
             fixture_turn();
         ck_assert(has_route(filter[i]));
-        broker_local_subs_leave(&fixture_broker->loop[i], &sub[i]);
+        broker_local_subs_leave(&sub[i]);
         for (usec_t end = net_clock_now() + FIXTURE_WAIT_USEC;
              has_route(filter[i]) && net_clock_now() < end;)
             fixture_turn();

@@ -182,8 +182,8 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     atomic_fetch_add(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     for (unsigned i = 1; i <= 100 && !clients_conn[other_loop_pub]->is_slowed; i++)
         publish_one(other_loop_pub, i);
-    clients_conn[other_loop_pub]->slow.until = USEC_NEVER;
-    ck_assert_uint_eq(clients_conn[other_loop_pub]->slow.key, broker_slow_key_of_loop(to->index));
+    clients_conn[other_loop_pub]->slow->until = USEC_NEVER;
+    ck_assert_uint_eq(clients_conn[other_loop_pub]->slow->key, broker_slow_key_of_loop(to->index));
     atomic_fetch_sub(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     unsigned other = clients_new_on_loop(clients_conn[other_loop_pub], true, 0);
     publish_one(other, 1);

@@ -155,14 +155,12 @@ START_TEST(test_invalid_key_commands_are_refused)
     nodes_start(&node[0], "test", &nodes_key_a);
     nodes_run(0.2);
     for (unsigned i = 1; i < CLUSTER_KEYRING_MAX; i++) {
-        do
-            k.bytes[1]++; /* until its number is free */
-        while (run_key_command(CLUSTER_KEYRING_ADD, &k) != 0 || result.done == 0);
+        k.bytes[1]++;
+        ck_assert_int_eq(run_key_command(CLUSTER_KEYRING_ADD, &k), 0);
+        ck_assert_uint_eq(result.done, 1);
     }
-    do
-        k.bytes[2]++;
-    while (run_key_command(CLUSTER_KEYRING_ADD, &k) != 0 ||
-           result.outcome == CLUSTER_KEYRING_E_CLASH);
+    k.bytes[1]++;
+    ck_assert_int_eq(run_key_command(CLUSTER_KEYRING_ADD, &k), 0);
     ck_assert_uint_eq(result.done, 0);
     ck_assert_int_eq(result.outcome, CLUSTER_KEYRING_E_FULL);
     nodes_start(&node[1], "open", NULL);

@@ -139,6 +139,37 @@ START_TEST(test_server_certificate_is_refused)
 }
 END_TEST
 
+/* Node 1 has a certificate from a file. */
+START_TEST(test_node_issues_its_own_certificate)
+{
+    char cert[96], key[96], text[UUID_TEXT], names[128], error[NET_TLS_ERROR_MAX];
+    struct net_tls *refused;
+    uuid_format(&id[0].uuid, text);
+    snprintf(names, sizeof names, "URI:node:%s,DNS:%s", text, text);
+    snprintf(cert, sizeof cert, "%s/ca.crt", dir);
+    snprintf(key, sizeof key, "%s/ca.key", dir);
+    struct net_tls_conf conf = {.cert_file = cert,
+                                .key_file = key,
+                                .issued_names = names,
+                                .ca_file = cert,
+                                .verify = NET_TLS_VERIFY_REQUIRED};
+    ck_assert_int_eq(net_tls_new(&conf, error, &node[0].tls_client), 0);
+    conf.is_server = true;
+    ck_assert_int_eq(net_tls_new(&conf, error, &node[0].tls_server), 0);
+    enable_tls(1, "ca");
+    start_both_nodes();
+    ck_assert_int_eq(call(0, 1), 0);
+    ck_assert_int_eq(call(1, 0), 0);
+
+    snprintf(key, sizeof key, "%s/node1.key", dir);
+    ck_assert_int_ne(net_tls_new(&conf, error, &refused), 0);
+    ck_assert_ptr_nonnull(strstr(error, "does not belong to the certificate"));
+    snprintf(cert, sizeof cert, "%s/node1.crt", dir);
+    ck_assert_int_ne(net_tls_new(&conf, error, &refused), 0);
+    ck_assert_ptr_nonnull(strstr(error, "is not the certificate of a CA"));
+}
+END_TEST
+
 START_TEST(test_plain_and_tls_nodes_refuse_each_other)
 {
     enable_tls(0, "ca");
@@ -242,6 +273,7 @@ Suite *suite_tls(void)
     tcase_add_test(t, test_another_ca_is_refused);
     tcase_add_test(t, test_another_nodes_certificate_is_refused);
     tcase_add_test(t, test_server_certificate_is_refused);
+    tcase_add_test(t, test_node_issues_its_own_certificate);
     tcase_add_test(t, test_plain_and_tls_nodes_refuse_each_other);
     tcase_add_test(t, test_certificate_is_reloaded);
     tcase_add_test(t, test_revoked_node_is_disconnected);

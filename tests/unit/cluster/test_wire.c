@@ -11,6 +11,7 @@
 
 #include "base/rng.h"
 #include "cluster/cipher_priv.h"
+#include "cluster/cluster_priv.h"
 
 #define SOURCES 64
 
@@ -128,6 +129,30 @@ static void encrypt_as(const struct uuid *uuid, uint64_t epoch, const struct clu
     cluster_cipher_encrypt(s, STR("\x47\x01 not much of a packet"), &encrypted);
     cluster_cipher_free(s);
 }
+
+START_TEST(test_keys_with_the_same_number_work_together)
+{
+    struct cluster_host_key both[2] = {nodes_key_a, nodes_key_b};
+    for (uint32_t i = 0; cluster_key_id(both[1].bytes) != cluster_key_id(both[0].bytes); i++)
+        memcpy(both[1].bytes, &i, sizeof i);
+    nodes_start(&node[0], "test", &both[0]);
+    cluster_keys_set(node[0].c, both, 2);
+    ck_assert_uint_eq(node[0].c->keyring.count, 2);
+
+    const struct cluster_key *key = node[0].c->keyring.key;
+    struct cluster_cipher *sender = cluster_cipher_new(&(struct uuid){{1}}, 1, STR("test"), key, 1);
+    struct buf plain = {0};
+    for (size_t i = 0; i < 4; i++) {
+        cluster_cipher_keys_set(sender, &key[i % 2], 1);
+        encrypted.n = 0;
+        cluster_cipher_encrypt(sender, STR("text"), &encrypted);
+        ck_assert_int_eq(cluster_cipher_decrypt(node[0].c->cipher, buf_str(&encrypted), &plain), 0);
+        ck_assert(str_eq(buf_str(&plain), STR("text")));
+    }
+    buf_deinit(&plain);
+    cluster_cipher_free(sender);
+}
+END_TEST
 
 START_TEST(test_a_million_random_packets_change_nothing)
 {
@@ -402,6 +427,7 @@ Suite *suite_wire(void)
     TCase *t = tcase_create("wire");
     tcase_set_timeout(t, TEST_PATIENCE(120));
     tcase_add_checked_fixture(t, setup, teardown);
+    tcase_add_test(t, test_keys_with_the_same_number_work_together);
     tcase_add_test(t, test_a_million_random_packets_change_nothing);
     tcase_add_test(t, test_modified_and_truncated_packets_are_rejected);
     tcase_add_test(t, test_replayed_packets_are_rejected);

@@ -89,8 +89,9 @@ START_TEST(majorities)
 {
     ck_assert(contact_is_majority(1, 1) && contact_is_majority(2, 3) && contact_is_majority(3, 4));
     ck_assert(!contact_is_majority(1, 2) && !contact_is_majority(2, 4));
-    ck_assert(contact_ranges_have_quorum(2, 0) && contact_ranges_have_quorum(2, 1));
-    ck_assert(!contact_ranges_have_quorum(1, 0) && !contact_ranges_have_quorum(7, 2));
+    ck_assert(contact_ranges_have_quorum(2, 0, false) && contact_ranges_have_quorum(2, 1, false));
+    ck_assert(!contact_ranges_have_quorum(1, 0, true) && !contact_ranges_have_quorum(7, 2, false));
+    ck_assert(contact_ranges_have_quorum(3, 2, true) && !contact_ranges_have_quorum(2, 3, true));
     ck_assert(contact_is_minority(1, 2) && contact_is_minority(2, 2));
     ck_assert(!contact_is_minority(1, 1) && !contact_is_minority(3, 2));
 }

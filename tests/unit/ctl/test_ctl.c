@@ -63,8 +63,13 @@ START_TEST(command_table_is_valid)
         struct str rest = str_of(c->headers), word;
         int min, max, argument_headers = 0;
         ctl_command_arity(c, &min, &max);
-        while (rest.n && str_next(&rest, ' ', &word))
+        while (rest.n && str_next(&rest, ' ', &word)) {
             argument_headers += memchr(word.p, '=', word.n) == NULL;
+            if (str_eq(word, STR("@=values")) || str_eq(word, STR("@=keys")) ||
+                str_eq(word, STR("@=definition")) || str_eq(word, STR("@=filters")) ||
+                str_eq(word, STR("@=kind")))
+                argument_headers = max; /* takes the remaining arguments */
+        }
         if (strcmp(c->method, "NONE") == 0)
             ck_assert_msg(c->path[0] == 0, "%s %s", c->name, c->sub);
         else
@@ -112,11 +117,11 @@ START_TEST(backup_that_lists_many_ranges_is_read)
     ctl_archive_free(a);
     ck_assert_int_eq(ctl_backup_check(fileno(f), &summary), 0);
     ck_str(buf_str(&summary.text), STR("state of cluster c at 1970-01-02 00:00:00 UTC\n"
-                                       "CONTENT                ROWS  SIZE\n"
-                                       "sessions and queues    0     0 B\n"
-                                       "retained messages      2     8 B\n"
-                                       "users, roles and bans  0     0 B\n"
-                                       "settings               0     0 B\n"));
+                                       "CONTENT               ROWS  SIZE\n"
+                                       "sessions and queues   0     0 B\n"
+                                       "retained messages     2     8 B\n"
+                                       "accounts and tenants  0     0 B\n"
+                                       "settings              0     0 B\n"));
     ck_assert_int_eq(ftruncate(fileno(f), lseek(fileno(f), 0, SEEK_END) - 1), 0);
     ck_assert_int_eq(ctl_backup_check(fileno(f), &summary), CTL_ARCHIVE_E_DAMAGED);
     ctl_backup_summary_deinit(&summary);

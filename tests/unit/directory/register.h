@@ -8,10 +8,11 @@ static inline void directory_register(struct directory_loop *d, struct str tenan
                                       struct str client, uint64_t conn_id, uint64_t number)
 {
     struct buf b = {0};
-    struct directory_message m = {.kind = DIRECTORY_REGISTER,
-                                  .tenant = tenant,
-                                  .client = client,
-                                  .owner = {{{9}}, 3, 0, conn_id, number}};
+    struct directory_message m = {
+        .kind = DIRECTORY_REGISTER,
+        .tenant = tenant,
+        .client = client,
+        .owner = {.node = {{9}}, .epoch = 3, .conn_id = conn_id, .number = number}};
     directory_encode(&b, &m);
     directory_receive(d, &m.owner.node, buf_str(&b));
     buf_deinit(&b);

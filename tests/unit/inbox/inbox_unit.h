@@ -10,12 +10,14 @@ Suite *inbox_backlog_suite(void);
 Suite *inbox_old_rows_suite(void);
 Suite *inbox_replay_suite(void);
 Suite *inbox_group_suite(void);
+Suite *inbox_named_suite(void);
 Suite *model_suite(void);
 
 /* A replica, its clock, and the last reply with its references. */
 struct fixture {
     struct replica r;
     uint64_t ms;
+    uint64_t queue_incarnation; /* of the named queue */
     struct buf command, query, answer;
     struct inbox_reply reply;
 };

@@ -18,6 +18,8 @@ Suite *unit_suites(int i)
         return inbox_group_suite();
     case 6:
         return inbox_replay_suite();
+    case 7:
+        return inbox_named_suite();
     default:
         return NULL;
     }

@@ -97,8 +97,9 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
         put_attach(r, out, c);
         break;
     case 2:
-        inbox_command_detach(out, &(struct inbox_detach){ref, (uint32_t)rng_below(r, 100),
-                                                         rng_below(r, 2), rng_below(r, 9)});
+        inbox_command_detach(
+            out, &(struct inbox_detach){
+                     ref, (uint32_t)rng_below(r, 100), rng_below(r, 2), rng_below(r, 9), {0}});
         break;
     case 3:
         inbox_command_sub(out, &ref, &sub, 3);
@@ -204,7 +205,7 @@ static void check_splits(struct rng *r, const struct replica *of)
     struct replica left, right;
     replica_copy(&left, of, NULL);
     for (int round = 0; round < 3; round++) {
-        char key[3] = {(char)('s' + rng_below(r, 3)), 0, (char)(rng_below(r, 16) << 4)};
+        char key[3] = {(char)('s' + rng_below(r, 3)), 0, (char)rng_below(r, INBOX_BUCKETS)};
         if (round > 0)
             key[0] = 't';
         replica_split(&left, &right, str_view(key, sizeof key));

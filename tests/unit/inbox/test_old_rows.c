@@ -69,11 +69,23 @@ static void record_subscription(void *arg, struct str tenant, struct str client,
                (unsigned long long)incarnation, STR_ARG(sub->filter), sub->options);
 }
 
+static void keep_shared(void *arg, struct str name, struct str message)
+{
+    row_put(arg, name, message); /* the name is a valid key in a single range */
+}
+
+static void put_shared(void *arg, struct str name, struct str key)
+{
+    (void)arg;
+    ck_assert_uint_eq(name.n, key.n);
+}
+
 static void open_old_rows(struct fixture *w, bool is_restore)
 {
     fixture_open(w);
     w->ms = BACKUP_MS;
-    struct inbox_restore restore = {1, hlc_of_ms(w->ms), row_put, record_subscription, w, 0};
+    struct inbox_restore restore = {1,           hlc_of_ms(w->ms), row_put, record_subscription,
+                                    keep_shared, put_shared,       w,       0};
     for (size_t i = 0; i < countof(old_rows); i++) {
         struct buf key = {0}, value = {0};
         (void)from_hex(&key, old_rows[i].key);

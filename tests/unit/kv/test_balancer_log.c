@@ -50,6 +50,20 @@ START_TEST(repeated_entries_are_counted)
 }
 END_TEST
 
+START_TEST(repeated_rejections_do_not_fill_the_log)
+{
+    struct kv_loop loop = {.index = 0};
+    struct kv kv = {.loop = &loop, .loop_count = 1};
+    struct kv_balancer_entry got[KV_BALANCER_LOG_MAX];
+    for (uint64_t i = 0; i < 30; i++) {
+        struct kv_balancer_entry rejected = make_entry(i % 3);
+        rejected.is_rejected = true;
+        ck_assert_uint_eq(kv_balancer_log_put(&loop.balance.log, &rejected), i / 3 + 1);
+    }
+    ck_assert_uint_eq(kv_balancer_log_read(&kv, got), 3);
+}
+END_TEST
+
 static void *write_entries(void *arg)
 {
     struct kv_loop *l = arg;
@@ -87,6 +101,7 @@ Suite *suite_balancer_log(void)
     TCase *t = tcase_create("balancer log");
     tcase_add_test(t, log_returns_the_newest_first);
     tcase_add_test(t, repeated_entries_are_counted);
+    tcase_add_test(t, repeated_rejections_do_not_fill_the_log);
     tcase_add_test(t, concurrent_reader_sees_whole_entries);
     suite_add_tcase(s, t);
     return s;

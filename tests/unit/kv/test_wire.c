@@ -27,9 +27,9 @@ START_TEST(request_records)
 
     b.n = 0;
     kv_client_wire_query_encode(
-        &(struct kv_wire_query){1, 2, true, STR("k"), STR("req"), {70000, true}}, &b);
+        &(struct kv_wire_query){1, 2, true, STR("k"), STR("req"), {70000, true}, true}, &b);
     ck_assert_int_eq(kv_client_wire_request_decode(buf_str(&b), &w), 0);
-    ck_assert(w.kind == KV_WIRE_QUERY && w.query.is_stale);
+    ck_assert(w.kind == KV_WIRE_QUERY && w.query.is_stale && w.query.is_for_replica);
     ck_assert(w.query.size.bytes == 70000 && w.query.size.is_strict);
     ck_str(w.query.request, STR("req"));
 

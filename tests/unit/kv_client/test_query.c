@@ -4,7 +4,7 @@
 #include "net/clock.h"
 #include "unit/kv_client/replicas.h"
 
-#define CALLS_MAX 8
+#define CALLS_MAX 64
 
 static const struct uuid node_c = {{3}};
 
@@ -164,6 +164,81 @@ START_TEST(query_without_an_answer_ends_as_unavailable)
 }
 END_TEST
 
+/* ---- queries to any replica ---- */
+
+static const struct uuid node_d = {{4}};
+
+/* B leads. C keeps up with it, D does not, and this node has no replica. */
+static void report_members(struct replicas *s)
+{
+    struct range_descriptor d = {
+        .id = replicas_report_leader(s, &node_b, 1, false)->id,
+        .version = {1, 1},
+        .term = 1,
+        .member = {{node_b, .is_current = true}, {node_c, .is_current = true}, {.node = node_d}},
+        .member_count = 3};
+    kv_client_update_replicas(s->client, &d);
+}
+
+/* Sends queries, and returns how many of them go to C. The others must go to B. */
+static unsigned query_replicas(struct replicas *s, unsigned count, struct replies *replies)
+{
+    struct kv_query q = {.key = STR("k"),
+                         .request = STR("?"),
+                         .read = KV_READ_REPLICA,
+                         .deadline = net_loop_now(s->net) + TEST_PATIENCE(10 * USEC_SEC)};
+    unsigned at_c = 0;
+    call_count = 0;
+    for (unsigned i = 0; i < count; i++) {
+        kv_client_query(s->client, &q, on_reply, replies);
+        ck_assert(uuid_eq(&call[i].peer, &node_b) || uuid_eq(&call[i].peer, &node_c));
+        at_c += uuid_eq(&call[i].peer, &node_c);
+    }
+    return at_c;
+}
+
+START_TEST(queries_are_spread_over_the_replicas_that_keep_up)
+{
+    struct replicas s;
+    struct replies replies = {0};
+    replicas_init(&s);
+    report_members(&s);
+    ck_assert(kv_client_route_at(s.client, 0)->is_excluded);
+    unsigned at_c = query_replicas(&s, 60, &replies);
+    ck_assert(at_c >= 20 && at_c <= 40);
+    for (unsigned i = 0; i < 60; i++)
+        call_answer(&s, i, OUTCOME_OK, "any");
+    ck_assert_uint_eq(replies.count, 60);
+    replicas_deinit(&s);
+}
+END_TEST
+
+/* The replica is behind or has an older version (_i 0), or its node hangs. */
+START_TEST(leader_answers_for_a_replica_that_fails)
+{
+    struct replicas s;
+    struct replies replies = {0};
+    replicas_init(&s);
+    report_members(&s);
+    while (query_replicas(&s, 1, &replies) == 0)
+        call_answer(&s, 0, OUTCOME_OK, "b");
+    replies = (struct replies){0};
+    if (_i == 0)
+        call_answer(&s, 0, OUTCOME_E_NO_LEADER, "");
+    else
+        call[0].fn(call[0].arg, CLUSTER_LINK_E_TIMEOUT, STR(""));
+    while (call_count < 2)
+        net_loop_turn(s.net, 5 * USEC_MSEC);
+    ck_assert(uuid_eq(&call[1].peer, &node_b));
+    call_answer(&s, 1, OUTCOME_OK, "leader");
+    ck_assert_uint_eq(replies.count, 1);
+    ck_assert_str_eq(replies.text, "leader");
+    report_members(&s); /* does not end the pause */
+    ck_assert_uint_eq(query_replicas(&s, 20, &replies), 0);
+    replicas_deinit(&s);
+}
+END_TEST
+
 enum grace_end { LEADER_APPEARS, QUORUM_IS_LOST, GRACE_ENDS, GRACE_END_COUNT };
 
 /* A query (odd _i) or command waits for a leader beyond its deadline. */
@@ -213,6 +288,8 @@ Suite *suite_query(void)
     tcase_add_test(t, refused_query_is_repeated_once);
     tcase_add_loop_test(t, call_waits_longer_while_there_is_a_quorum, 0, 2 * GRACE_END_COUNT);
     tcase_add_test(t, query_without_an_answer_ends_as_unavailable);
+    tcase_add_test(t, queries_are_spread_over_the_replicas_that_keep_up);
+    tcase_add_loop_test(t, leader_answers_for_a_replica_that_fails, 0, 2);
     suite_add_tcase(s, t);
     return s;
 }

@@ -447,6 +447,17 @@ START_TEST(websocket_frames)
          "",
          {0x88, 2, 0x03, 0xea}},                                         /* 1005 is never sent */
         {"\x88\x81\0\0\0\0\x03", 7, -EPROTO, "", {0x88, 2, 0x03, 0xea}}, /* half a code */
+        {"\x82\x8b\1\2\3\4`````````hh", 17, 0, "abcdabcdajk", {0}},      /* longer than a word */
+        {"\x82\x80\0\0\0\0\x82\x81\0\0\0\0z", 13, 0, "z", {0}},          /* an empty frame */
+        /* lengths with too many bytes, and with the highest bit */
+        {"\x82\xfe\0\x7d\0\0\0\0", 8, -EPROTO, "", {0x88, 2, 0x03, 0xea}},
+        {"\x82\xff\0\0\0\0\0\0\xff\xff\0\0\0\0", 14, -EPROTO, "", {0x88, 2, 0x03, 0xea}},
+        {"\x82\xff\x80\0\0\0\0\0\0\0\0\0\0\0", 14, -EPROTO, "", {0x88, 2, 0x03, 0xea}},
+        /* a ping that is too long, and a fragmented one */
+        {"\x89\xfe\0\x7e\0\0\0\0", 8, -EPROTO, "", {0x88, 2, 0x03, 0xea}},
+        {"\x09\x80\0\0\0\0", 6, -EPROTO, "", {0x88, 2, 0x03, 0xea}},
+        /* a new message within a message */
+        {"\x02\x81\0\0\0\0z\x82\x80\0\0\0\0", 13, -EPROTO, "z", {0x88, 2, 0x03, 0xea}},
     };
     for (size_t i = 0; i < countof(table); i++)
         for (size_t chunk_len = 1; chunk_len <= table[i].n;

@@ -3,7 +3,7 @@
 
 Suite *unit_suites(int i)
 {
-    static Suite *(*const suite[])(void) = {conf_suite, conf_text_suite, health_suite,
-                                            memory_suite};
+    static Suite *(*const suite[])(void) = {conf_suite, conf_text_suite, health_suite, memory_suite,
+                                            tenant_set_suite};
     return i < (int)countof(suite) ? suite[i]() : NULL;
 }

@@ -7,3 +7,4 @@ Suite *conf_suite(void);
 Suite *conf_text_suite(void);
 Suite *health_suite(void);
 Suite *memory_suite(void);
+Suite *tenant_set_suite(void);

@@ -379,6 +379,34 @@ START_TEST(sources_have_precedence)
 }
 END_TEST
 
+START_TEST(environment_has_underscores_for_dots)
+{
+    struct node_conf *c = node_conf_new();
+    char one[] = "clusterConfig_port=7", two[] = "rpcConfig_sslConfig_certFile=a",
+         three[] = "auth_jwt_issuer=b", four[] = "clusterConfig_por=8",
+         five[] = "clusterConfig_ports=9", six[] = "clusterConfig.port=10";
+    node_conf_read_environment(c, (char *[]){one, two, three, four, five, six, NULL});
+    ck_assert_int_eq(c->cluster_port, 7);
+    ck_assert_str_eq(c->rpc_cert, "a");
+    ck_assert_str_eq(c->jwt_issuer, "b");
+    ck_assert_uint_eq(c->error_count, 0);
+    node_conf_free(c);
+}
+END_TEST
+
+START_TEST(founders_need_seeds_and_no_other_founder)
+{
+    struct node_conf *c =
+        read_text("bootstrap = true;\n"
+                  "clusterConfig: { enable = true; env = \"x\"; founders = [\"a\", \"b\"]; };");
+    ck_assert_uint_eq(node_conf_check(c), 2);
+    buf_put_u8(&c->errors, 0);
+    ck_assert_ptr_nonnull(strstr((char *)c->errors.p, "bootstrap = true contradicts"));
+    ck_assert_ptr_nonnull(strstr((char *)c->errors.p, "founders needs clusterDomainName"));
+    node_conf_free(c);
+}
+END_TEST
+
 /* The dumped configuration can be read, and has the same values. */
 START_TEST(dump_is_a_configuration)
 {
@@ -445,6 +473,8 @@ Suite *conf_suite(void)
     tcase_add_test(t, reload_checks_the_durability_of_the_running_node);
     tcase_add_test(t, missing_file_is_reported);
     tcase_add_test(t, sources_have_precedence);
+    tcase_add_test(t, environment_has_underscores_for_dots);
+    tcase_add_test(t, founders_need_seeds_and_no_other_founder);
     tcase_add_test(t, dump_is_a_configuration);
     tcase_add_test(t, keys_are_explained);
     suite_add_tcase(s, t);

@@ -114,6 +114,28 @@ START_TEST(configuration_check_finds_start_failures)
 }
 END_TEST
 
+START_TEST(first_founder_waits_for_all_founders)
+{
+    static const struct {
+        const char *self, *fresh, *missing;
+        bool may_found;
+    } table[] = {
+        {"n-0", "n-0,n-1,n-2,", "", true},         {"n-0", "n-4,n-2,n-1,n-0,", "", true},
+        {"n-1", "n-0,n-1,n-2,", "", false},        {"n-0", "n-0,", "n-1, n-2", false},
+        {"n-0", "n-0,n-1,n-3,n-4,", "n-2", false}, {"n-0", "n-0,n-1,n-1,n-20,", "n-2", false},
+        {"", "", "n-0, n-1, n-2", false},
+    };
+    for (size_t i = 0; i < countof(table); i++) {
+        struct buf missing = {0};
+        ck_assert_int_eq(node_founders_decide(STR("n-0,n-1, n-2"), str_of(table[i].self),
+                                              str_of(table[i].fresh), &missing),
+                         table[i].may_found);
+        ck_str(buf_str(&missing), str_of(table[i].missing));
+        buf_deinit(&missing);
+    }
+}
+END_TEST
+
 Suite *health_suite(void)
 {
     Suite *s = suite_create("health");
@@ -121,6 +143,7 @@ Suite *health_suite(void)
     tcase_set_timeout(t, 20);
     tcase_add_test(t, stalled_event_loop_is_detected);
     tcase_add_test(t, configuration_check_finds_start_failures);
+    tcase_add_test(t, first_founder_waits_for_all_founders);
     suite_add_tcase(s, t);
     return s;
 }

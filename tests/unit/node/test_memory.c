@@ -1,10 +1,10 @@
-/* The memory limit of a control group in both versions.  SPDX-License-Identifier: Apache-2.0 */
+/* The limits of a control group in both versions.  SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "node/memory_priv.h"
+#include "node/cgroup_priv.h"
 #include "unit/node/suites.h"
 
 static char cgroup_root[64], proc_file[128];
@@ -33,6 +33,7 @@ static void setup(void)
     snprintf(proc_file, sizeof proc_file, "%s/proc", cgroup_root);
     make_dir("s.slice");
     make_dir("s.slice/b.service");
+    make_dir("cpu");
     make_dir("memory");
     make_dir("memory/s.slice");
 }
@@ -40,6 +41,11 @@ static void setup(void)
 static void teardown(void)
 {
     static const char *const file[] = {"proc",
+                                       "cpu.max",
+                                       "s.slice/cpu.max",
+                                       "cpu/cpu.cfs_quota_us",
+                                       "cpu/cpu.cfs_period_us",
+                                       "cpu",
                                        "s.slice/memory.max",
                                        "s.slice/b.service/memory.max",
                                        "memory/memory.limit_in_bytes",
@@ -93,6 +99,31 @@ START_TEST(missing_cgroup_limit)
 }
 END_TEST
 
+START_TEST(processor_limit_is_rounded_up)
+{
+    write_file("proc", "0::/s.slice/b.service\n");
+    write_file("s.slice/cpu.max", "max 100000\n");
+    ck_assert_uint_eq(node_processor_limit(proc_file, cgroup_root), 0);
+    ck_assert_uint_ge(node_processor_count(proc_file, cgroup_root), 1);
+    write_file("s.slice/cpu.max", "250000 100000\n");
+    ck_assert_uint_eq(node_processor_limit(proc_file, cgroup_root), 3);
+    write_file("proc", "0::/\n"); /* a container sees its own group as the root */
+    write_file("cpu.max", "20000 100000\n");
+    ck_assert_uint_eq(node_processor_count(proc_file, cgroup_root), 1);
+}
+END_TEST
+
+START_TEST(processor_limit_of_version_1)
+{
+    write_file("proc", "3:cpuset:/\n2:cpu,cpuacct:/docker/1\n");
+    write_file("cpu/cpu.cfs_period_us", "50000\n");
+    write_file("cpu/cpu.cfs_quota_us", "-1\n");
+    ck_assert_uint_eq(node_processor_limit(proc_file, cgroup_root), 0);
+    write_file("cpu/cpu.cfs_quota_us", "100000\n");
+    ck_assert_uint_eq(node_processor_limit(proc_file, cgroup_root), 2);
+}
+END_TEST
+
 Suite *memory_suite(void)
 {
     Suite *s = suite_create("memory");
@@ -102,6 +133,8 @@ Suite *memory_suite(void)
     tcase_add_test(t, limit_of_a_parent_slice_counts);
     tcase_add_test(t, cgroup_version_1_limit);
     tcase_add_test(t, missing_cgroup_limit);
+    tcase_add_test(t, processor_limit_is_rounded_up);
+    tcase_add_test(t, processor_limit_of_version_1);
     suite_add_tcase(s, t);
     return s;
 }

@@ -246,6 +246,43 @@ START_TEST(restore_refuses_other_changes)
 }
 END_TEST
 
+static enum range_seal_state seal_step(struct pair *p, enum range_command_kind kind,
+                                       uint64_t serial)
+{
+    struct range stored;
+    ck_assert_int_eq(restore_step(p, kind, serial), RANGE_OK);
+    p->entry.n = 0;
+    range_encode(&p->right, &p->entry);
+    ck_assert_int_eq(range_decode(buf_str(&p->entry), &stored), 0);
+    ck_assert_uint_eq(stored.seal.serial, p->right.seal.serial);
+    range_deinit(&stored);
+    return stored.seal.state;
+}
+
+START_TEST(seal_ends_or_becomes_final)
+{
+    struct pair p;
+    pair_init(&p);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_BEGIN, 20), RANGE_OK);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL, 1), RANGE_SEAL_OPEN);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_UNSEAL, 1), RANGE_SEAL_OPEN);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_END, 20), RANGE_OK);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL, 1), RANGE_SEAL_OPEN); /* delayed */
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL_FINAL, 1), RANGE_SEAL_OPEN);
+    ck_assert_int_eq(write_to(&p, &p.right), RANGE_OK);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL, 2), RANGE_SEAL_ON);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_UNSEAL, 1), RANGE_SEAL_ON);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL_FINAL, 3), RANGE_SEAL_ON);
+    ck_assert_int_eq(write_to(&p, &p.right), RANGE_E_VERSION);
+    ck_assert_int_eq(restore_step(&p, RANGE_CMD_RESTORE_BEGIN, 22), RANGE_E_BUSY);
+    ck_assert_int_eq(merge_freeze(&p, 0x51, p.right.version), RANGE_E_BUSY);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_SEAL_FINAL, 2), RANGE_SEAL_FINAL);
+    ck_assert_int_eq(seal_step(&p, RANGE_CMD_UNSEAL, 9), RANGE_SEAL_FINAL);
+    ck_assert_int_eq(write_to(&p, &p.right), RANGE_E_VERSION);
+    pair_deinit(&p);
+}
+END_TEST
+
 START_TEST(adjacent_ranges_merge)
 {
     struct pair p;
@@ -393,6 +430,7 @@ Suite *suite_range(void)
     tcase_add_test(t, writes_are_fenced_by_the_boundary_version);
     tcase_add_test(t, split_gives_two_halves);
     tcase_add_test(t, restore_refuses_other_changes);
+    tcase_add_test(t, seal_ends_or_becomes_final);
     tcase_add_test(t, adjacent_ranges_merge);
     tcase_add_test(t, cancelled_merge_unfreezes_the_range);
     tcase_add_test(t, thaw_before_its_freeze);

@@ -70,6 +70,20 @@ START_TEST(older_message_does_not_undo_a_clear)
 }
 END_TEST
 
+START_TEST(only_messages_of_clients_are_items)
+{
+    static const struct {
+        const char *topic;
+        uint64_t count;
+    } row[] = {{"a", 1}, {"$SYS/broker/uptime", 0}, {"$SYS/broker/connection/b/state", 1}};
+    ck_assert_uint_eq(write_at("$SYS/broker/cleared", "", now), 0);
+    ck_assert_uint_eq(write_at(row[_i].topic, "x", now), 0);
+    ck_assert_uint_eq(retain_machine()->item_count(machine), row[_i].count);
+    ck_assert_uint_eq(write_at(row[_i].topic, "", now + 1), 0);
+    ck_assert_uint_eq(retain_machine()->item_count(machine), 0);
+}
+END_TEST
+
 START_TEST(tombstone_is_neither_matched_nor_counted)
 {
     struct buf messages = {0}, after = {0};
@@ -167,6 +181,7 @@ Suite *tombstones_suite(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, older_message_does_not_undo_a_clear);
     tcase_add_test(t, tombstone_is_neither_matched_nor_counted);
+    tcase_add_loop_test(t, only_messages_of_clients_are_items, 0, 3);
     tcase_add_loop_test(t, tombstone_expires, 0, 2);
     tcase_add_test(t, row_of_a_tombstone_is_loaded_and_is_no_message);
     tcase_add_test(t, row_of_a_released_version_is_a_message);

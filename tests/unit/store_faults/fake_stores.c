@@ -11,7 +11,7 @@
 #include "net/loop.h"
 #include "stores/accounts.h"
 #include "stores/contents.h"
-#include "stores/group.h"
+#include "stores/queue.h"
 
 struct stores {
     struct net_loop *loop;
@@ -283,6 +283,12 @@ struct dist_index *stores_index(struct stores *s)
     return s->index;
 }
 
+bool stores_are_all_led(const struct stores_client *c)
+{
+    (void)c;
+    return true;
+}
+
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
     return c->stores.index_state;
@@ -485,6 +491,30 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
 {
     (void)c, (void)member, (void)p, (void)done, (void)arg;
     must(false);
+}
+
+void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
+                       stores_session_info_cb *cb, void *arg)
+{
+    stores_session_info_read(c, tenant, name, cb, arg);
+}
+
+void stores_queue_beat(struct stores_client *c, const struct stores_session *member,
+                       stores_beat_cb *cb, void *arg)
+{
+    (void)c, (void)member, (void)cb, (void)arg;
+    must(false);
+}
+
+uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc)
+{
+    (void)c;
+    return hlc;
+}
+
+void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict)
+{
+    (void)list, (void)verdict;
 }
 
 void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)

@@ -129,8 +129,8 @@ START_TEST(session_keeps_its_messages)
     CALL_AND_WAIT(
         a, stores_commit(client[1], &s, &(struct stores_commit){.acked_seq = 1}, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    CALL_AND_WAIT(
-        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
+                                   answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("passed by"), .qos = 1};
     struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation, .qos = 1};
@@ -288,7 +288,7 @@ static struct stores_session attach_many(struct stores_receiver r[SESSION_COUNT]
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
         s = (struct stores_session){TENANT, at.client, a.attached.incarnation,
                                     a.attached.attach_seq};
-        CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0},
+        CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
                                        answer_done, &a));
         r[i] = (struct stores_receiver){.client = s.client, .incarnation = s.incarnation, .qos = 1};
     }
@@ -337,15 +337,15 @@ static struct kv_replica *inbox_replica_find(struct str key)
     return NULL;
 }
 
-/* Splits the inboxes before this bucket group, and returns the replica that begins there. */
-static struct kv_replica *split_inboxes_at(uint8_t bucket_group)
+/* Splits the inboxes before this bucket, and returns the replica that begins there. */
+static struct kv_replica *split_inboxes_at(uint8_t bucket)
 {
     struct answer a;
     struct buf key = {0};
     struct kv_replica *r;
     struct kv_client *c = kv_client_get(stores->store[STORES_TABLE_INBOX], 0);
     const struct kv_route *all = &c->routes.chain[0]->info;
-    inbox_key_bucket_group(&key, TENANT, bucket_group);
+    inbox_key_bucket(&key, TENANT, bucket);
     struct kv_command split = {.kind = KV_CMD_SPLIT,
                                .id = {all->id.epoch, all->id.id},
                                .key = buf_str(&key),
@@ -366,7 +366,7 @@ START_TEST(insert_is_unsure_if_only_one_range_has_the_message)
     struct stores_receiver r[SESSION_COUNT];
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("x"), .qos = 2};
     (void)attach_many(r);
-    struct kv_replica *other = split_inboxes_at(INBOX_BUCKET_GROUPS / 2);
+    struct kv_replica *other = split_inboxes_at(INBOX_BUCKETS / 2);
     if (_i == 0)
         kv_replica_close(other, false);
     else
@@ -399,8 +399,8 @@ START_TEST(clean_start_removes_the_session)
     struct answer a;
     struct stores_session s = attach(1, false, &a);
     subscribe(&s, OUTCOME_OK);
-    CALL_AND_WAIT(
-        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
+                                   answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     CALL_AND_WAIT(a, stores_clean_start(client[1], STR("t"), STR("nobody"), 1, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
@@ -421,8 +421,8 @@ START_TEST(large_payloads_are_returned_whole)
     char *big = mem_new(100000);
     memset(big, 'x', 100000);
     struct stores_session s = attach(1, false, &a);
-    CALL_AND_WAIT(
-        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
+                                   answer_done, &a));
     insert(&s, str_view(big, 100000), &a);
     s = attach(2, false, &a);
     CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &a));
@@ -543,8 +543,8 @@ START_TEST(will_of_a_lost_session_is_published_once)
                                .will = &will};
     CALL_AND_WAIT(a, stores_attach(client[1], &at, on_attached, &a));
     struct stores_session s = {TENANT, CLIENT_ID, a.attached.incarnation, a.attached.attach_seq};
-    CALL_AND_WAIT(
-        a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0, {0}},
+                                   answer_done, &a));
     usec_t end = net_clock_now() + WAIT_USEC;
     while (observed.wills == 0 && net_clock_now() < end)
         turn();
@@ -661,8 +661,8 @@ START_TEST(sessions_are_listed_and_expired)
     ck_assert(a.is_last);
     CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* it is connected */
-    CALL_AND_WAIT(
-        a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0}, answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
+                                   answer_done, &a));
     CALL_AND_WAIT(a, stores_list_sessions(client[1], &q, on_session_page, &a));
     ck_str(buf_str(&page_text), STR("sensor-a/#"));
     CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, on_count, &a));

@@ -1,0 +1,137 @@
+// Named queues and connectors.  SPDX-License-Identifier: Apache-2.0
+import {api} from '../api.js';
+import {askAddQueue, askChangeQueue, askRemoveQueue, askRewindQueue} from '../named.js';
+import {queuedMessages} from '../queue.js';
+import {name} from '../text.js';
+import {titleBar} from '../title.js';
+import {ago, badge, button, bytes, card, duration, el, facts, fill, number, table} from '../ui.js';
+
+export const title = 'Queues';
+
+const CONNECTOR = 'connector.', ROWS_MAX = 1000;
+const badges = {
+    running : 'good',
+    retrying : 'warn',
+    inactive : 'warn',
+    paused : 'bad'
+};
+const oldest = (q) => (q.oldestAt ? ago(q.oldestAt) : '–');
+
+function connectorTable(context)
+{
+    return table({
+        columns : [
+            {
+                title : 'Connector',
+                value : (c) =>
+                    [el('a',
+                        {href : context.link('queues', [ CONNECTOR + c.name ]), class : 'main'},
+                        name(c.name)),
+                     el('div', {class : 'dim small'}, c.kind)],
+            },
+            {
+                title : 'State',
+                value : (c) => [badge(badges[c.state] ?? 'idle', c.state),
+                                c.error && el('div', {class : 'dim small'}, ago(c.errorAt), ': ',
+                                              name(c.error, 400))],
+                words : true,
+            },
+            {title : 'Host', value : (c) => (c.host ? name(c.host) : '–'), wide : true},
+            {title : 'Oldest', value : (c) => oldest(c.queue), wide : true},
+            {title : 'Waiting', value : (c) => number(c.queue.queued), number : true},
+        ],
+        load : async () => {
+            const {connectors} = await api('GET', '/connectors');
+            return {rows : connectors.filter((c) => c.definition.tenant === context.tenant)};
+        },
+        empty : 'There is no connector. bilrostctl connector add defines a bridge or an export.',
+    });
+}
+
+function showAll(root, context)
+{
+    const count = (text, key) =>
+        ({title : text, value : (q) => number(q[key]), number : true, wide : true});
+    const connectors = connectorTable(context),
+          queues = table({
+              columns : [
+                  {
+                      title : 'Queue',
+                      value : (q) =>
+                          el('a', {href : context.link('queues', [ q.name ]), class : 'main'},
+                             name(q.name)),
+                  },
+                  count('Readers', 'members'),
+                  count('Repeats', 'repeats'),
+                  count('Dead letters', 'deadLetters'),
+                  {title : 'Oldest', value : oldest},
+                  {...count('Waiting', 'queued'), wide : false},
+              ],
+              load : async () => {
+                  const page =
+                      await api('GET', '/queues',
+                                {tenant_id : context.tenant, kind : 'named', limit : ROWS_MAX});
+                  return {rows : page.queues.filter((q) => !q.name.startsWith(CONNECTOR))};
+              },
+              empty : 'There is no named queue.',
+          });
+    const add = () => askAddQueue(context.tenant, (id) => context.go('queues', [ id ]));
+    if (context.may('admin'))
+        titleBar(root, button('Add a queue…', add, {class : 'primary'}));
+    root.append(card('Named queues', queues.element), card('Connectors', connectors.element));
+    context.refresh(5, () => Promise.all([ queues.reload(), connectors.reload() ]));
+}
+
+function definitionFacts({definition : d})
+{
+    return facts([
+        [ 'Filters', d.filter?.map((f) => el('div', null, name(f))) ],
+        [ 'Limit', d.maxBytes ? `${bytes(d.maxBytes)}, then ${d.whenFull ?? 'refuse'}` : 'none' ],
+        [ 'Readers', d.singleReader ? 'one at a time' : 'share the messages' ],
+        [ 'Attempts', d.attempts ? number(d.attempts) : 'no limit' ],
+        [ 'Dead-letter topic', d.deadLetterTopic && name(d.deadLetterTopic) ],
+        [ 'Keeps finished messages', d.keep ? duration(d.keep) : 'no' ],
+        [ 'Only for the user', d.user && name(d.user) ],
+    ]);
+}
+
+function showOne(root, id, context)
+{
+    const now = el('div'), definition = el('div'), actions = el('div', {class : 'bar'});
+    const messages = queuedMessages(`$queue/${id}`, context, () => reload());
+    const {tenant} = context, isAdmin = context.may('admin'), isOwn = !id.startsWith(CONNECTOR);
+    titleBar(root, actions, el('a', {href : context.link('queues')}, 'Queues'), ' / ', name(id));
+    root.append(el('div', {class : 'grid'}, card('Now', now), card('Definition', definition)),
+                messages.element);
+    let queue;
+    const remove = () => askRemoveQueue(tenant, id, () => context.go('queues'));
+    const reload = context.refresh(5, async () => {
+        const q = queue = await api('GET', '/queue/named', {tenant_id : tenant, name : id});
+        fill(actions,
+             isAdmin && q.definition.keep > 0 &&
+                 button('Rewind…', () => askRewindQueue(tenant, id, reload)),
+             isAdmin && isOwn && button('Change…', () => askChangeQueue(tenant, queue, reload)),
+             isAdmin && isOwn && button('Remove…', remove, {class : 'danger'}));
+        fill(
+            now, facts([
+                [ 'Waiting', `${number(q.queued)} · ${bytes(q.queuedBytes)}` ],
+                [ 'Oldest', oldest(q) ],
+                [
+                    'Readers', `${number(q.members)}, with ${number(q.inFlight)} messages in flight`
+                ],
+                [ 'Repeats', number(q.repeats) ],
+                [ 'Dead letters', isOwn ? number(q.deadLetters) : null ],
+                [ 'Kept', `${number(q.kept)} · ${bytes(q.keptBytes)}` ],
+            ]));
+        fill(definition, definitionFacts(q));
+        await messages.show(q.queued);
+    });
+}
+
+export function show(root, route, context)
+{
+    if (route.path.length)
+        showOne(root, route.path[0], context);
+    else
+        showAll(root, context);
+}

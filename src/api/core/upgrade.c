@@ -1,0 +1,88 @@
+/* Refuses a request while nodes of older releases cannot take part in it, and names them.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "api/core/core_priv.h"
+#include "base/mem.h"
+#include "cluster/admin_state.h"
+#include "cluster/cluster.h"
+
+static const uint16_t first_protocol[] = {
+    [API_NEEDS_ACCOUNTS] = 2,
+    [API_NEEDS_BACKUPS] = 3,
+    [API_NEEDS_PROTOCOL_4] = 4,
+    [API_NEEDS_LONG_QUEUES] = 4,
+};
+
+/* A node that is down delays the switch of the data format, but nothing else. */
+static bool depends_on_format(enum api_need need)
+{
+    return need >= API_NEEDS_PROTOCOL_4;
+}
+
+static bool is_too_old(const struct cluster_view *v, const struct cluster_member *m,
+                       enum api_need need)
+{
+    if (m->version_max >= first_protocol[need])
+        return false;
+    return cluster_is_live(v, &m->uuid, /*epoch=*/0) ||
+           (depends_on_format(need) && !api_node_is_gone(v, m));
+}
+
+static void put_old_nodes(const struct api *api, enum api_need need, struct buf *out)
+{
+    const struct cluster_view *v = api->conf.cluster_view;
+    const struct cluster_member **all = api_members_sorted(v);
+    const struct uuid *awaited = &api->conf.data_format->awaited_node;
+    char name[API_NODE_NAME];
+    for (size_t i = 0; all[i]; i++) {
+        if (!is_too_old(v, all[i], need))
+            continue;
+        api_node_name(v, all[i], name);
+        buf_printf(out, "%s%s (%s, %s%s)", out->n ? ", " : "", name, all[i]->host, all[i]->release,
+                   cluster_is_live(v, &all[i]->uuid, /*epoch=*/0) ? "" : ", down");
+    }
+    mem_free(all);
+    /* Gossip forgets dead members when all nodes restart. */
+    if (depends_on_format(need) && !uuid_is_zero(awaited) && !cluster_member_find(v, awaited)) {
+        uuid_format(awaited, name);
+        buf_printf(out, "%s%s (down)", out->n ? ", " : "", name);
+    }
+}
+
+void api_reply_old_nodes(struct api_request *req, enum api_need need)
+{
+    struct buf nodes = {0}, text = {0};
+    if (req->api)
+        put_old_nodes(req->api, need, &nodes);
+    if (nodes.n > 0)
+        buf_printf(&text, "this needs all nodes upgraded; an older version is on %.*s",
+                   STR_ARG(buf_str(&nodes)));
+    else
+        buf_put_str(&text, STR("this needs all nodes upgraded, and the cluster has not yet "
+                               "confirmed that: try again in some seconds"));
+    buf_put_u8(&text, '\0');
+    api_reply_text(req, 409, buf_str(&text).p);
+    buf_deinit(&nodes);
+    buf_deinit(&text);
+}
+
+static bool is_met(const struct api *api, enum api_need need)
+{
+    const struct cluster_view *v = api->conf.cluster_view;
+    const struct cluster_member *m;
+    if (need == API_NEEDS_LONG_QUEUES)
+        return api->conf.data_format->is_in_use;
+    if (need == API_NEEDS_PROTOCOL_4)
+        return api->conf.data_format->is_recorded;
+    for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++)
+        if (is_too_old(v, m, need))
+            return false;
+    return true;
+}
+
+bool api_require_upgraded(struct api_request *req, enum api_need need)
+{
+    if (is_met(req->api, need))
+        return true;
+    api_reply_old_nodes(req, need);
+    return false;
+}

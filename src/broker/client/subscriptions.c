@@ -1,0 +1,65 @@
+/* Goes through the subscriptions that a connection has.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/subscribe_priv.h"
+
+#include "broker/admit/access_priv.h"
+#include "broker/admit/rights_priv.h"
+#include "broker/deliver/member_priv.h"
+#include "broker/report/report_priv.h"
+#include "broker/route/target_priv.h"
+#include "dist/index.h"
+
+bool broker_subscribe_has_qos(const struct broker_conn *c)
+{
+    for (const struct broker_sub *s = c->client.subs; s; s = s->next)
+        if (s->qos > 0 && s->filter)
+            return true;
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
+        if (s->qos > 0 && s->has_route)
+            return true;
+    return false;
+}
+
+void broker_subscribe_reauthorize(struct broker_conn *c)
+{
+    bool has_rules = broker_access_is_used(c) || broker_rights_acl(c);
+    broker_targets_invalidate(c->loop); /* targets depend on the access rules */
+    char text[DIST_TEXT_MAX];
+    for (struct broker_sub *s = c->client.subs; s; s = s->next)
+        s->needs_acl_check =
+            has_rules && (!s->filter || broker_rights_covers(c, broker_filter_text(s->filter, text),
+                                                             s->qos) != AUTH_ACL_ALL);
+    if (c->is_open)
+        broker_member_reauthorize(c);
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
+        if (broker_rights_covers(c, s->filter, s->qos) != AUTH_ACL_ALL) {
+            broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
+            broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
+            return;
+        }
+}
+
+/* Appends a filter to the texts, and returns its length without an address. */
+static struct str list_text_put(struct buf *texts, struct str filter)
+{
+    buf_put_str(texts, filter);
+    return str_view(NULL, filter.n);
+}
+
+uint32_t broker_subscribe_list(const struct broker_conn *c, struct broker_client_filter *out,
+                               struct buf *texts)
+{
+    char text[DIST_TEXT_MAX];
+    uint32_t n = 0;
+    for (const struct broker_sub *s = c->client.subs; s && n < c->client.sub_count; s = s->next)
+        if (s->filter)
+            out[n++] = (struct broker_client_filter){
+                list_text_put(texts, broker_filter_text(s->filter, text)), s->qos, s->no_local,
+                s->as_published, s->sub_id};
+    for (const struct broker_shared_sub *s = c->client.shared; s && n < c->client.sub_count;
+         s = s->next)
+        out[n++] = (struct broker_client_filter){list_text_put(texts, s->text), s->qos, false,
+                                                 s->is_as_published, s->sub_id};
+    return n;
+}

@@ -1,0 +1,134 @@
+/* Passes the QoS 2 jobs of a member on to its session.
+ *
+ * No other member may get a QoS 2 message once its delivery has begun [MQTT-4.8.2-4, -5]. So the queue
+ * first pins the lease to the session. A persistent session gets the message through its inbox. The
+ * job is finished when the client has the message, so it counts against the window, and no other
+ * member overtakes it in a lane of $oshare.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/deliver/job_priv.h"
+
+#include "base/hash.h"
+#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/report/loss_priv.h"
+#include "dist/index.h"
+
+static void record_loss(const struct broker_member *m, struct str client)
+{
+    broker_loss_record(m->conn->loop, &(struct broker_loss){.tenant = m->conn->tenant->name.view,
+                                                            .client = client,
+                                                            .count = 1,
+                                                            .cause = BROKER_LOSS_SESSION_ENDED});
+}
+
+/* The lane of the queue acts as the publisher of a stored job, so that the inbox recognises a
+ * repetition by another member. */
+static uint64_t publisher_of(const struct broker_job *job)
+{
+    return hash_u64(job->member->incarnation + (job->lease.seq >> 56)) | 1;
+}
+
+bool broker_member_is_session_idle(const struct broker_conn *c)
+{
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    return session_head_seq(c->session) == session_offered_seq(c->session) &&
+           session_queue_count(c->session) == 0 &&
+           (!reader || reader->next_seq >= reader->known_seq);
+}
+
+static void store_done(void *arg, const struct stores_inserted *r)
+{
+    struct broker_job *job = arg;
+    struct broker_member *m = job->member;
+    struct stores_receiver holder;
+    uint32_t sub_id;
+    broker_conn_mark_dirty(m->conn);
+    if (r->outcome != OUTCOME_OK) {
+        broker_job_free(job);
+        broker_member_replace(m);
+        return;
+    }
+    if (r->gone)
+        record_loss(m, stores_group_holder(job->lease.holder, &holder, &sub_id)
+                           ? holder.client
+                           : session_client_id(m->conn->session));
+    if (r->stored && job->lease.holder.n == 0)
+        broker_job_release_message(job); /* broker_member_finish_stored continues */
+    else
+        broker_job_finish(job);
+}
+
+/* Finishes the stored jobs that the session has delivered, or that it will not deliver now. */
+void broker_member_finish_stored(struct broker_member *m)
+{
+    const struct broker_conn *c = m->conn;
+    for (struct broker_job *job; (job = broker_job_first(&m->storing)) != NULL && !job->msg;
+         broker_job_finish(job)) {
+        bool is_unread = job->end_seq == 0 && c->deliver.reader != NULL;
+        bool is_over = is_unread ? m->must_verify && broker_member_is_session_idle(c) /* purged */
+                                 : job->end_seq <= session_head_seq(c->session) ||
+                                       broker_member_is_session_idle(c);
+        if (!is_over && c->is_open && !m->is_removed)
+            return;
+    }
+}
+
+/* The session reads its jobs in order, so the unread ones are at the end of the list. */
+void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
+{
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        for (struct list *it = m->storing.prev; it != &m->storing; it = it->prev) {
+            struct broker_job *job = container_of(it, struct broker_job, link);
+            if (job->end_seq != 0)
+                break;
+            if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
+                job->end_seq = d->seq + 1;
+        }
+}
+
+struct stores_receiver broker_member_own_session(const struct broker_member *m)
+{
+    const struct broker_conn *c = m->conn;
+    return (struct stores_receiver){
+        .client = session_client_id(c->session),
+        .incarnation = c->deliver.reader ? c->deliver.reader->incarnation : 0,
+        .qos = 2,
+        .options = m->options.is_as_published ? 2 | DIST_OPTION_AS_PUBLISHED : 2,
+        .sub_id_count = m->options.sub_id != 0,
+        .sub_id = &m->options.sub_id};
+}
+
+/* Stores a pinned job in the inbox of its holder. */
+void broker_job_store_for(struct broker_job *job, const struct stores_receiver *holder)
+{
+    struct broker_member *m = job->member;
+    struct codec_msg copy;
+    memcpy(&copy, job->msg, sizeof(copy));
+    atomic_init(&copy.refs, 0);
+    copy.incarnation = publisher_of(job);
+    copy.exchange = job->lease.seq;
+    broker_job_move(job, &m->storing);
+    stores_insert(m->conn->loop->stores, m->conn->tenant->name.view, &copy,
+                  &(struct stores_origin){.floor = job->lease.floor, .is_moved = true}, holder, 1,
+                  store_done, job);
+}
+
+/* The queue has recorded that the delivery of these jobs begins. */
+void broker_member_pass_claimed_on(struct broker_member *m)
+{
+    struct broker_conn *c = m->conn;
+    struct stores_receiver own = broker_member_own_session(m);
+    for (struct broker_job *job; (job = broker_job_first(&m->claimed)) != NULL;) {
+        if (session_is_persistent(c->session)) {
+            broker_job_store_for(job, &own);
+            continue;
+        }
+        broker_job_move(job, &m->storing);
+        if (c->is_open)
+            (void)broker_member_send(m, job->msg, 2, NULL);
+        else
+            record_loss(m, own.client);
+        job->end_seq = session_offered_seq(c->session);
+        broker_job_release_message(job);
+    }
+}

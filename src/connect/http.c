@@ -1,0 +1,185 @@
+/* The sink for HTTP.  SPDX-License-Identifier: Apache-2.0 */
+#include "base/mem.h"
+#include "connect/webhook.h"
+#include "http/client.h"
+#include "net/clock.h"
+
+#define FILES_USEC USEC_SEC /* then they are read again */
+#define WAIT_USEC_MAX (3600 * USEC_SEC)
+#define ANSWER_LEN_SHOWN 160u
+
+struct sink {
+    struct connect_setup *setup;
+    struct http_client *client; /* NULL: closed */
+    struct str_owned ca_file, cert_file, key_file;
+    struct connect_webhook_secrets secrets;
+    usec_t secrets_until;
+    size_t request_count;
+};
+
+struct request {
+    struct http_client_job job;
+    struct net_message message; /* ends a request that was not sent */
+    struct sink *sink;
+    struct connect_batch *batch;
+};
+
+static void sink_release(struct sink *s)
+{
+    if (s->client || s->request_count > 0)
+        return;
+    s->setup->env->closing_count--;
+    connect_setup_unref(s->setup);
+    connect_webhook_secrets_deinit(&s->secrets);
+    str_free(&s->ca_file);
+    str_free(&s->cert_file);
+    str_free(&s->key_file);
+    mem_free(s);
+}
+
+static void request_end(struct request *r)
+{
+    struct sink *s = r->sink;
+    if (s->client)
+        r->batch->done(r->batch);
+    http_client_job_deinit(&r->job);
+    mem_free(r);
+    s->request_count--;
+    sink_release(s);
+}
+
+/* With the topic in the URL, one publisher could otherwise stop all messages. */
+static enum connect_fault fault_of(const struct sink *s, int status)
+{
+    bool has_topic = strstr(s->setup->def.url.p, CONNECT_WEBHOOK_TOPIC) != NULL;
+    if (status / 100 == 2)
+        return CONNECT_OK;
+    if (status == 400 || status == 413 || status == 414 || status == 415 || status == 422 ||
+        status == 431 || (status == 404 && has_topic))
+        return CONNECT_REJECTED;
+    return status / 100 == 3 || status == 401 || status == 403 || status == 404 || status == 405 ||
+                   status == 407 || status == 410
+               ? CONNECT_SETUP
+               : CONNECT_PASSING;
+}
+
+static const char *hint_of(int status)
+{
+    return status / 100 == 3                ? " (redirects are not followed: change the url)"
+           : status == 401 || status == 403 ? " (check headersFile and secretFile)"
+                                            : "";
+}
+
+static void on_answer(struct http_client_job *job)
+{
+    struct request *r = container_of(job, struct request, job);
+    struct connect_batch *b = r->batch;
+    struct str text = str_view(job->answer.p, usec_min(job->answer.n, ANSWER_LEN_SHOWN));
+    if (!r->sink->client) {
+        request_end(r);
+        return;
+    }
+    enum connect_fault fault = fault_of(r->sink, job->status);
+    if (job->outcome == HTTP_CLIENT_E_TLS) {
+        connect_result_set(&b->result, CONNECT_SETUP, "TLS fails: %s", job->why);
+        http_client_reload(r->sink->client);
+    } else if (job->status < 200) {
+        connect_result_set(&b->result, CONNECT_PASSING, "%s", job->why);
+    } else if (b->count == 0 && fault == CONNECT_REJECTED && job->status != 404) {
+        connect_result_set(&b->result, CONNECT_OK,
+                           "the server is reached; it rejects the empty "
+                           "request of the test with status %d",
+                           job->status);
+    } else {
+        connect_result_set(&b->result, fault, "the server answers with status %d%s%s%.*s",
+                           job->status, hint_of(job->status), text.n > 0 ? ": " : "",
+                           STR_ARG(text));
+        b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
+    }
+    request_end(r);
+}
+
+static void on_unsent(struct net_loop *here, struct net_message *message)
+{
+    (void)here;
+    request_end(container_of(message, struct request, message));
+}
+
+static bool file_parse(struct sink *s, struct str file,
+                       const char *(*parse)(struct str, struct connect_webhook_secrets *),
+                       struct connect_result *out)
+{
+    struct buf text = {0};
+    if (!connect_setup_read(s->setup, file, &text, out))
+        return false;
+    const char *why = file.n > 0 ? parse(buf_str(&text), &s->secrets) : NULL;
+    buf_wipe(&text);
+    return !why || connect_result_set(out, CONNECT_SETUP, "%s: %s", file.p, why);
+}
+
+static bool secrets_refresh(struct sink *s, struct connect_result *out)
+{
+    usec_t now = net_loop_now(s->setup->env->loop);
+    if (now < s->secrets_until)
+        return true;
+    connect_webhook_secrets_deinit(&s->secrets);
+    if (!file_parse(s, s->setup->def.secret_file, connect_webhook_keys_parse, out) ||
+        !file_parse(s, s->setup->def.headers_file, connect_webhook_headers_parse, out))
+        return false;
+    s->secrets_until = now + FILES_USEC;
+    return true;
+}
+
+static bool request_send(struct request *r)
+{
+    struct sink *s = r->sink;
+    struct connect_webhook w;
+    bool is_valid = connect_webhook_init(&w, &s->setup->def, &s->secrets, r->batch,
+                                         net_clock_wall() / USEC_SEC);
+    struct http_client_request request = {.url = buf_str(&w.url),
+                                          .content_type = "",
+                                          .body = w.body,
+                                          .headers = buf_str(&w.headers),
+                                          .ca_file = s->ca_file.view,
+                                          .cert_file = s->cert_file.view,
+                                          .key_file = s->key_file.view,
+                                          .timeout_usec = s->setup->timeout_usec};
+    if (is_valid)
+        must(http_client_push(s->client, s->setup->env->loop, &r->job, &request, on_answer) == 0);
+    connect_webhook_deinit(&w);
+    return is_valid || connect_result_set(&r->batch->result, CONNECT_REJECTED,
+                                          "a URL cannot hold a topic with the level . or ..");
+}
+
+static void sink_write(void *sink, struct connect_batch *b)
+{
+    struct sink *s = sink;
+    struct request *r = mem_new(sizeof *r);
+    r->sink = s;
+    r->batch = b;
+    s->request_count++;
+    if (!secrets_refresh(s, &b->result) || !request_send(r))
+        net_loop_post(NULL, s->setup->env->loop, &r->message, on_unsent);
+}
+
+static void *sink_open(struct connect_setup *setup)
+{
+    struct sink *s = mem_new(sizeof *s);
+    s->setup = connect_setup_ref(setup);
+    s->client = http_client_new(
+        &(struct http_client_conf){.connection_count_max = (unsigned)setup->def.connection_max});
+    s->ca_file = connect_setup_path(setup, setup->def.ca_file);
+    s->cert_file = connect_setup_path(setup, setup->def.cert_file);
+    s->key_file = connect_setup_path(setup, setup->def.key_file);
+    return s;
+}
+
+static void sink_close(void *sink)
+{
+    struct sink *s = sink;
+    s->client = http_client_free(s->client);
+    s->setup->env->closing_count++;
+    sink_release(s);
+}
+
+const struct connect_sink_ops connect_http_ops = {sink_open, sink_write, sink_close};

@@ -1,0 +1,171 @@
+/* The messages that a link has received.  SPDX-License-Identifier: Apache-2.0 */
+#include "connect/receiver.h"
+
+#include "base/hex.h"
+#include "base/mem.h"
+
+#define BYTES_MAX ((size_t)2 << 20)
+
+/* Each write of acknowledgements costs the cluster a replicated command. */
+#define ACKS_USEC (20 * USEC_MSEC)
+#define ACKS_BYTES ((size_t)256 * 4) /* a quarter of the window of a queue */
+
+static void acks_write(void *arg, usec_t now)
+{
+    struct connect_receiver *r = arg;
+    (void)now;
+    if (r->acks.n > 0 && r->link->is_open)
+        buf_put_str(connect_link_out(r->link), buf_str(&r->acks));
+    if (r->link)
+        net_timer_del(r->link->loop, &r->timer);
+    r->acks.n = 0;
+}
+
+void connect_receiver_init(struct connect_receiver *r, struct connect_link *link)
+{
+    *r = (struct connect_receiver){.link = link};
+    list_init(&r->items);
+    net_timer_init(&r->timer, acks_write, r);
+}
+
+static void item_free(struct connect_item *item)
+{
+    item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg);
+    list_del(&item->link);
+    codec_msg_unref(item->msg);
+    codec_msg_unref(item->out);
+    mem_free(item);
+}
+
+void connect_receiver_deinit(struct connect_receiver *r)
+{
+    list_each_item (item, &r->items, struct connect_item, link)
+        item_free(item);
+    acks_write(r, 0);
+    buf_deinit(&r->acks);
+    buf_deinit(&r->scratch);
+}
+
+static void pace(struct connect_receiver *r)
+{
+    if (r->is_ignoring && list_empty(&r->items))
+        connect_link_fail(r->link, CONNECT_PASSING,
+                          "connecting again for the messages that had to wait");
+    else if (r->link)
+        connect_link_set_paused(r->link, r->bytes > BYTES_MAX && !r->is_ignoring);
+}
+
+void connect_receiver_ignore(struct connect_receiver *r)
+{
+    r->is_ignoring = true;
+    pace(r);
+}
+
+struct connect_item *connect_receiver_add(struct connect_receiver *r, const struct codec_msg *m)
+{
+    struct connect_item *item = mem_new(sizeof *item);
+    item->receiver = r;
+    item->msg = codec_msg_dup(m);
+    list_init(&item->stage);
+    list_push_back(&r->items, &item->link);
+    r->bytes += sizeof *item + codec_msg_cost(item->msg);
+    pace(r);
+    return item;
+}
+
+static void message_init(struct connect_receiver *r, const struct codec_mqtt_publish *p,
+                         struct codec_msg *out)
+{
+    r->scratch.n = 0;
+    *out = (struct codec_msg){.topic = p->topic,
+                              .payload = p->payload,
+                              .props = codec_mqtt_publish_props(p, &r->scratch),
+                              .expiry_sec = p->expiry_sec,
+                              .has_expiry = p->has_expiry,
+                              .qos = p->qos,
+                              .is_retain = p->is_retain,
+                              .is_utf8 = p->is_utf8};
+}
+
+static struct connect_item *take(struct connect_receiver *r, const struct codec_mqtt_publish *p,
+                                 const struct codec_msg *m)
+{
+    struct connect_item *item = connect_receiver_add(r, m);
+    item->packet_id = p->packet_id;
+    item->ack_type = p->qos == 0 ? 0 : p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
+    return item;
+}
+
+struct connect_item *connect_receiver_take(struct connect_receiver *r,
+                                           const struct codec_mqtt_publish *p)
+{
+    struct codec_msg m;
+    message_init(r, p, &m);
+    return take(r, p, &m);
+}
+
+/* A publisher may use the same names, so the last ones count. */
+struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
+                                                  const struct codec_mqtt_publish *p)
+{
+    enum { ID, SEQ, TIME, ATTEMPT, QOS, CLIENT, FIELD_COUNT, HEAD_LEN = 3 };
+    struct str name, value, field[FIELD_COUNT] = {{0}};
+    struct codec_msg m;
+    uint64_t id, seq, time_ms, qos;
+    size_t count = FIELD_COUNT, own_len = 0;
+    message_init(r, p, &m);
+    for (struct str rest = m.props; codec_mqtt_user_next(&rest, &name, &value);) {
+        if (str_eq(name, STR(DEFINITION_PROP_ID))) {
+            own_len = (size_t)(name.p - m.props.p) - HEAD_LEN;
+            count = 0;
+        }
+        if (count < FIELD_COUNT)
+            field[count++] = value;
+    }
+    if (!hex_parse_u64(field[ID], &id) || !str_to_u64(field[SEQ], &seq) ||
+        !str_to_u64(field[TIME], &time_ms) || !str_to_u64(field[QOS], &qos) || qos > 2)
+        return NULL;
+    m.props.n = own_len;
+    m.publisher = field[CLIENT];
+    m.qos = (uint8_t)qos;
+    struct connect_item *item = take(r, p, &m);
+    item->queue_id = id;
+    item->seq = seq;
+    item->time_ms = time_ms;
+    return item;
+}
+
+void connect_receiver_link_ended(struct connect_receiver *r)
+{
+    r->is_ignoring = false;
+    list_each_item (item, &r->items, struct connect_item, link)
+        item->ack_type = 0;
+}
+
+void connect_item_finish(struct connect_item *item)
+{
+    struct connect_receiver *r = item->receiver;
+    bool is_queued = item->seq != 0;
+    if (item->on_finish)
+        item->on_finish(item->arg);
+    item->is_finished = true;
+    list_each_item (first, &r->items, struct connect_item, link) {
+        if (!first->is_finished)
+            break;
+        if (first->ack_type)
+            codec_mqtt_ack_put(&r->acks, first->ack_type, first->packet_id);
+        item_free(first);
+    }
+    if (!is_queued || list_empty(&r->items) || r->acks.n >= ACKS_BYTES)
+        acks_write(r, 0);
+    else
+        net_timer_set_by(r->link->loop, &r->timer, net_loop_now(r->link->loop) + ACKS_USEC);
+    pace(r);
+}
+
+struct str connect_item_id(const struct connect_item *item, char out[CONNECT_ID_MAX])
+{
+    int n = snprintf(out, CONNECT_ID_MAX, "%016llx-%llu", (unsigned long long)item->queue_id,
+                     (unsigned long long)item->seq);
+    return str_view(out, (size_t)n);
+}

@@ -1,0 +1,61 @@
+/* The messages that a link has received and not yet acknowledged.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Messages finish in any order, and are acknowledged in the order of their arrival. The link reads no
+ * more while they take too much memory. */
+#pragma once
+
+#include "connect/link.h"
+
+struct connect_item {
+    struct list link;  /* in its receiver */
+    struct list stage; /* in a lane or a sender */
+    struct connect_receiver *receiver;
+    struct codec_msg *msg;           /* as it was published */
+    struct codec_msg *out;           /* for a sender; NULL: none yet */
+    uint64_t queue_id, seq, time_ms; /* 0: the message is not from the queue */
+    void (*on_finish)(void *arg);    /* may be NULL */
+    void *arg;
+    uint16_t packet_id;
+    uint8_t ack_type; /* 0: no acknowledgement */
+    bool is_finished;
+    bool is_dead_letter; /* `out` is one */
+    struct {
+        uint16_t id;
+        uint8_t step, strike_count;
+    } sending; /* of its sender */
+};
+
+struct connect_receiver {
+    struct connect_link *link; /* NULL: the messages are our own */
+    struct list items;
+    size_t bytes;
+    /* The link reads on, and its owner ignores messages. When the items are finished, the link ends, so
+     * that the broker sends these messages again. */
+    bool is_ignoring;
+    struct buf scratch;
+    struct buf acks; /* for the queue: they wait for further ones */
+    struct net_timer timer;
+};
+
+void connect_receiver_init(struct connect_receiver *r, struct connect_link *link);
+/* Frees the items, whatever their stage. */
+void connect_receiver_deinit(struct connect_receiver *r);
+
+/* Copies the message. */
+struct connect_item *connect_receiver_add(struct connect_receiver *r, const struct codec_msg *m);
+struct connect_item *connect_receiver_take(struct connect_receiver *r,
+                                           const struct codec_mqtt_publish *p);
+/* The same for a message of a named queue. NULL: it lacks the properties of one. */
+struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
+                                                  const struct codec_mqtt_publish *p);
+void connect_receiver_ignore(struct connect_receiver *r);
+/* The items stay, but their packet identifiers mean nothing on the next connection. */
+void connect_receiver_link_ended(struct connect_receiver *r);
+
+/* The item must be in no stage. It may be freed at once. */
+void connect_item_finish(struct connect_item *item);
+
+/* The identifier of a message of the queue: the same on each host and in each attempt. */
+#define CONNECT_ID_MAX 40
+struct str connect_item_id(const struct connect_item *item, char out[CONNECT_ID_MAX]);

@@ -1,0 +1,160 @@
+/* How a bridge connects to the other broker.  SPDX-License-Identifier: Apache-2.0 */
+#include "connect/remote.h"
+
+#include "base/mem.h"
+
+#define BACKOFF_USEC_MAX (5 * USEC_SEC)
+
+/* Only a refusal leads to the next one. A silent close may come from a proxy without a backend, and
+ * the bridge would lose the properties of its messages for no reason. */
+enum dialect { V5, V311_PRIVATE, V311, DIALECT_COUNT };
+
+static bool is_allowed(const struct definition_connector *def, unsigned dialect)
+{
+    if (dialect == V5)
+        return !str_eq(def->protocol, STR("3.1.1"));
+    return !str_eq(def->protocol, STR("5")) && (dialect == V311 || def->tries_private);
+}
+
+static unsigned dialect_from(const struct definition_connector *def, unsigned dialect)
+{
+    while (dialect < DIALECT_COUNT && !is_allowed(def, dialect))
+        dialect++;
+    return dialect;
+}
+
+void connect_remote_init(struct connect_remote *r, const struct connect_setup *s,
+                         const struct connect_link_ops *ops, void *arg)
+{
+    *r = (struct connect_remote){.setup = s, .dialect = dialect_from(&s->def, V5)};
+    connect_link_init(&r->link, s->env->loop, ops, arg, BACKOFF_USEC_MAX);
+}
+
+enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum connect_link_end end)
+{
+    const struct definition_connector *def = &r->setup->def;
+    r->dialect = dialect_from(def, r->dialect + 1);
+    if (end == CONNECT_LINK_VERSION && r->dialect < DIALECT_COUNT) {
+        connect_link_hurry(&r->link);
+        return CONNECT_REMOTE_DIALECT;
+    }
+    r->dialect = dialect_from(def, V5);
+    r->url_index = r->was_open ? 0 : (r->url_index + 1) % codec_json_count(def->urls);
+    r->was_open = false;
+    if (r->url_index == 0)
+        return CONNECT_REMOTE_AGAIN;
+    connect_link_hurry(&r->link);
+    return CONNECT_REMOTE_URL;
+}
+
+static void dial_with(struct connect_remote *r, const struct codec_mqtt_connect *c)
+{
+    const struct connect_setup *s = r->setup;
+    struct str_owned ca = connect_setup_path(s, s->def.ca_file);
+    struct str_owned cert = connect_setup_path(s, s->def.cert_file);
+    struct str_owned key = connect_setup_path(s, s->def.key_file);
+    connect_link_dial(&r->link,
+                      &(struct connect_dial){.url = definition_item(s->def.urls, r->url_index),
+                                             .tls = {.ca_file = ca.p,
+                                                     .cert_file = cert.p,
+                                                     .key_file = key.p ? key.p : cert.p,
+                                                     .alpn = s->def.alpn.p},
+                                             .tls_name = s->def.server_name,
+                                             .connect = c,
+                                             .timeout_usec = s->timeout_usec});
+    str_free(&ca);
+    str_free(&cert);
+    str_free(&key);
+}
+
+/* A broker that needs a certain identifier would disconnect the bridge for a trial. */
+void connect_remote_dial(struct connect_remote *r, bool is_trial)
+{
+    const struct definition_connector *def = &r->setup->def;
+    struct buf id = {0}, password = {0};
+    struct connect_result result;
+    if (!connect_setup_read(r->setup, def->password_file, &password, &result)) {
+        connect_link_fail(&r->link, result.fault, "%s", result.text);
+        return;
+    }
+    if (is_trial)
+        buf_printf(&id, "bilrost-test-%08x", (unsigned)rng_u64(net_loop_rng(r->link.loop)));
+    else
+        buf_printf(&id, "bilrost-%s-%.8s", r->setup->name.p, def->id.p);
+    struct codec_mqtt_connect c = {.version = r->dialect == V5 ? CODEC_MQTT_V5 : CODEC_MQTT_V311,
+                                   .is_bridge = r->dialect == V311_PRIVATE,
+                                   .is_clean = def->is_clean || is_trial,
+                                   .keep_alive_sec = (uint16_t)def->keep_alive_sec,
+                                   .client_id = def->client_id.n ? def->client_id : buf_str(&id),
+                                   .has_username = def->user.n > 0,
+                                   .username = def->user,
+                                   .has_password = def->password_file.n > 0,
+                                   .password = buf_str(&password)};
+    if (!c.is_clean)
+        CODEC_MQTT_SET(&c.props, SESSION_EXPIRY_INTERVAL, session_expiry_sec,
+                       (uint32_t)def->session_expiry_sec);
+    dial_with(r, is_trial && def->client_id.n > 0 ? NULL : &c);
+    buf_deinit(&id);
+    buf_wipe(&password);
+}
+
+/* ---- tests ---- */
+
+struct trial {
+    struct connect_remote remote;
+    struct connect_test *test; /* NULL: it has ended */
+};
+
+static void trial_end(struct trial *t, const struct connect_result *r)
+{
+    if (t->test)
+        t->test->done(t->test, r);
+    t->test = NULL;
+}
+
+static void trial_dial(void *arg)
+{
+    connect_remote_dial(&((struct trial *)arg)->remote, /*is_trial=*/true);
+}
+
+static void trial_on_open(void *arg, const struct codec_mqtt_connack *ack)
+{
+    struct trial *t = arg;
+    const struct connect_link *l = &t->remote.link;
+    struct connect_result r;
+    connect_result_set(&r, CONNECT_OK, "%s: %s", l->url.p,
+                       !ack ? "the broker is reached; only the active host uses the clientId"
+                       : l->peer.version == CODEC_MQTT_V5 ? "the login works with MQTT 5"
+                                                          : "the login works with MQTT 3.1.1");
+    trial_end(t, &r);
+}
+
+static bool trial_on_packet(void *arg, struct codec_mqtt_packet *p)
+{
+    (void)arg;
+    (void)p;
+    return true;
+}
+
+static void trial_on_end(void *arg, enum connect_link_end end, const struct connect_result *r)
+{
+    struct trial *t = arg;
+    if (connect_remote_ended(&t->remote, end) == CONNECT_REMOTE_AGAIN)
+        trial_end(t, r);
+}
+
+void *connect_remote_test_open(struct connect_test *test)
+{
+    static const struct connect_link_ops ops = {trial_dial, trial_on_open, trial_on_packet, NULL,
+                                                trial_on_end};
+    struct trial *t = mem_new(sizeof *t);
+    t->test = test;
+    connect_remote_init(&t->remote, test->setup, &ops, t);
+    return t;
+}
+
+void connect_remote_test_close(void *state)
+{
+    connect_link_deinit(&((struct trial *)state)->remote.link, /*has_will=*/false);
+    mem_free(state);
+}

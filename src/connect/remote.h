@@ -1,0 +1,29 @@
+/* How a bridge connects to the other broker.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "connect/run.h"
+
+/* Chooses the address and the version of MQTT for each attempt. */
+struct connect_remote {
+    const struct connect_setup *setup;
+    struct connect_link link;
+    size_t url_index;
+    unsigned dialect;
+    bool was_open;
+};
+
+void connect_remote_init(struct connect_remote *r, const struct connect_setup *s,
+                         const struct connect_link_ops *ops, void *arg);
+/* A trial leaves the session of the bridge alone. */
+void connect_remote_dial(struct connect_remote *r, bool is_trial);
+
+enum connect_remote_next {
+    CONNECT_REMOTE_DIALECT, /* the same address again; the failure needs no report */
+    CONNECT_REMOTE_URL,
+    CONNECT_REMOTE_AGAIN, /* from the beginning */
+};
+enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum connect_link_end end);
+
+/* For struct connect_target_ops. */
+void *connect_remote_test_open(struct connect_test *test);
+void connect_remote_test_close(void *state);

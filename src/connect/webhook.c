@@ -1,0 +1,205 @@
+/* The format of HTTP requests.  SPDX-License-Identifier: Apache-2.0 */
+#include "connect/webhook.h"
+
+#include <ctype.h>
+#include <strings.h>
+
+#include "base/escape.h"
+#include "base/text.h"
+#include "codec/props_json.h"
+#include "crypto/hmac.h"
+
+#define KEY_PREFIX "whsec_"
+#define KEY_LEN_MIN 16u
+#define CONTENT_TYPE_LEN_MAX 200u
+
+/* ---- files ---- */
+
+const char *connect_webhook_keys_parse(struct str text, struct connect_webhook_secrets *out)
+{
+    for (struct str line; connect_line_next(&text, &line);) {
+        size_t skip = str_has_prefix(line, STR(KEY_PREFIX)) ? strlen(KEY_PREFIX) : 0;
+        size_t at = out->keys.n;
+        buf_put_u8(&out->keys, 0);
+        if (!codec_json_base64_decode(str_view(line.p + skip, line.n - skip), &out->keys))
+            return "each line must be " KEY_PREFIX " and a key in Base64";
+        size_t len = out->keys.n - at - 1;
+        if (len < KEY_LEN_MIN || len > UINT8_MAX)
+            return "a key must have 16 to 255 bytes";
+        out->keys.p[at] = (uint8_t)len;
+    }
+    return out->keys.n > 0 ? NULL : "it has no key";
+}
+
+static bool is_printable(struct str s)
+{
+    for (size_t i = 0; i < s.n; i++)
+        if ((uint8_t)s.p[i] < ' ' || (uint8_t)s.p[i] > '~')
+            return false;
+    return true;
+}
+
+const char *connect_webhook_headers_parse(struct str text, struct connect_webhook_secrets *out)
+{
+    for (struct str line; connect_line_next(&text, &line);) {
+        size_t n = 0;
+        while (n < line.n && (isalnum((uint8_t)line.p[n]) || line.p[n] == '-' || line.p[n] == '_'))
+            n++;
+        if (n == 0 || n + 1 >= line.n || line.p[n] != ':' || !is_printable(line))
+            return "each line must be NAME: VALUE, in ASCII";
+        out->has_content_type |= strncasecmp(line.p, "content-type:", n + 1) == 0;
+        buf_put_str(&out->headers, line);
+        buf_put_u8(&out->headers, 0);
+    }
+    return NULL;
+}
+
+void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s)
+{
+    buf_wipe(&s->keys);
+    buf_wipe(&s->headers);
+    s->has_content_type = false;
+}
+
+/* ---- requests ---- */
+
+/* Servers would resolve a level of dots, however it is encoded. */
+static bool url_put(struct buf *out, struct str url, struct str topic)
+{
+    const size_t len = strlen(CONNECT_WEBHOOK_TOPIC);
+    bool has_dots = false, has_topic = false;
+    for (struct str rest = topic, level; str_next(&rest, '/', &level);)
+        has_dots |= str_eq(level, STR(".")) || str_eq(level, STR(".."));
+    for (const char *at; (at = memmem(url.p, url.n, CONNECT_WEBHOOK_TOPIC, len)) != NULL;) {
+        buf_put(out, url.p, (size_t)(at - url.p));
+        escape_put_percent(out, topic);
+        url = str_view(at + len, url.n - (size_t)(at - url.p) - len);
+        has_topic = true;
+    }
+    buf_put_str(out, url);
+    return !(has_topic && has_dots);
+}
+
+static void line_put(struct buf *b, const struct connect_item *item)
+{
+    const struct codec_msg *m = item->msg;
+    char id[CONNECT_ID_MAX];
+    buf_printf(b, "{\"id\":\"%s\",\"time\":%llu,\"topic\":", connect_item_id(item, id).p,
+               (unsigned long long)item->time_ms);
+    codec_json_put(b, m->topic);
+    buf_put_str(b, STR(",\"client\":"));
+    codec_json_put(b, m->publisher);
+    buf_put_str(b, STR(",\"qos\":"));
+    buf_put_u8(b, (uint8_t)('0' + m->qos));
+    buf_put_str(b, m->is_retain ? STR(",\"retain\":true,") : STR(",\"retain\":false,"));
+    if (m->props.n > 0) {
+        buf_put_str(b, STR("\"properties\":"));
+        codec_props_to_json(m->props, b);
+        buf_put_u8(b, ',');
+    }
+    codec_json_put_payload(b, m->payload, SIZE_MAX);
+    buf_put_str(b, STR("}\n"));
+}
+
+static void header_put_encoded(struct buf *b, const char *name, struct str value)
+{
+    if (value.n == 0)
+        return;
+    buf_printf(b, "%s: ", name);
+    escape_put_percent(b, value);
+    buf_put_u8(b, 0);
+}
+
+/* Returns the Content Type of the message if a header can hold it. It points into *scratch. */
+static struct str message_headers_put(struct buf *b, const struct connect_item *item,
+                                      struct buf *scratch)
+{
+    const struct codec_msg *m = item->msg;
+    char ignored[CODEC_JSON_ERROR_MAX];
+    header_put_encoded(b, "mqtt-topic", m->topic);
+    header_put_encoded(b, "mqtt-client", m->publisher);
+    buf_printf(b, "mqtt-time: %llu%cmqtt-qos: %u%cmqtt-retain: %s%c",
+               (unsigned long long)item->time_ms, 0, m->qos, 0, m->is_retain ? "true" : "false", 0);
+    if (m->props.n == 0)
+        return STR("");
+    codec_props_to_json(m->props, scratch);
+    header_put_encoded(b, "mqtt-properties", buf_str(scratch));
+    struct codec_json *props = codec_json_parse(buf_str(scratch), ignored);
+    struct str type = codec_json_text(codec_json_get(props, "contentType"));
+    scratch->n = 0;
+    if (type.n > 0 && type.n <= CONTENT_TYPE_LEN_MAX && is_printable(type))
+        buf_put_str(scratch, text_trim(type));
+    codec_json_free(props);
+    return buf_str(scratch);
+}
+
+static void signatures_put(struct buf *b, struct str keys, struct str head, struct str body)
+{
+    uint8_t mac[CRYPTO_HMAC_LEN];
+    struct buf quoted = {0};
+    buf_put_str(b, STR("webhook-signature:"));
+    for (size_t at = 0, len; at < keys.n; at += 1 + len) {
+        len = (uint8_t)keys.p[at];
+        crypto_hmac(str_view(keys.p + at + 1, len), head, body, mac);
+        quoted.n = 0;
+        codec_json_put_base64(&quoted, str_view(mac, sizeof mac));
+        buf_printf(b, " v1,%.*s", (int)quoted.n - 2, (const char *)quoted.p + 1);
+    }
+    buf_put_u8(b, 0);
+    buf_deinit(&quoted);
+}
+
+/* A batch that is cut differently has another identifier. */
+static void identity_put(struct connect_webhook *w, const struct connect_batch *b, struct str keys,
+                         uint64_t now_sec)
+{
+    char text[CONNECT_ID_MAX];
+    struct buf id = {0};
+    if (b->count == 0)
+        buf_printf(&id, "test-%llu", (unsigned long long)now_sec);
+    else
+        buf_put_str(&id, connect_item_id(b->item[0], text));
+    if (b->count > 1)
+        buf_printf(&id, "-%llu-%zu", (unsigned long long)b->item[b->count - 1]->seq, b->count);
+    buf_printf(&w->headers, "webhook-id: %.*s%cwebhook-timestamp: %llu%c", STR_ARG(buf_str(&id)), 0,
+               (unsigned long long)now_sec, 0);
+    buf_printf(&id, ".%llu.", (unsigned long long)now_sec);
+    if (keys.n > 0)
+        signatures_put(&w->headers, keys, buf_str(&id), w->body);
+    buf_deinit(&id);
+}
+
+bool connect_webhook_init(struct connect_webhook *w, const struct definition_connector *def,
+                          const struct connect_webhook_secrets *secrets,
+                          const struct connect_batch *b, uint64_t now_sec)
+{
+    struct buf scratch = {0};
+    struct str type = def->batch_max > 1 ? STR("application/x-ndjson") : STR("");
+    *w = (struct connect_webhook){.body = STR("")};
+    if (!url_put(&w->url, def->url, b->count > 0 ? b->item[0]->msg->topic : STR("test")))
+        return false;
+    if (b->count == 0) {
+        buf_printf(&w->headers, "bilrost-test: true%c", 0);
+    } else if (def->batch_max == 1) {
+        type = message_headers_put(&w->headers, b->item[0], &scratch);
+        w->body = b->item[0]->msg->payload;
+    } else {
+        for (size_t i = 0; i < b->count; i++)
+            line_put(&w->lines, b->item[i]);
+        w->body = buf_str(&w->lines);
+    }
+    type = type.n > 0 ? type : STR("application/octet-stream");
+    if (!secrets->has_content_type)
+        buf_printf(&w->headers, "Content-Type: %.*s%c", STR_ARG(type), 0);
+    buf_put_str(&w->headers, buf_str(&secrets->headers));
+    identity_put(w, b, buf_str(&secrets->keys), now_sec);
+    buf_deinit(&scratch);
+    return true;
+}
+
+void connect_webhook_deinit(struct connect_webhook *w)
+{
+    buf_deinit(&w->url);
+    buf_wipe(&w->headers);
+    buf_deinit(&w->lines);
+}

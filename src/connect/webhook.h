@@ -1,0 +1,31 @@
+/* The format of HTTP requests, with the signatures of Standard Webhooks.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "connect/sink.h"
+
+#define CONNECT_WEBHOOK_TOPIC "{topic}" /* in a URL */
+
+/* The content of the files of a connector. */
+struct connect_webhook_secrets {
+    struct buf keys;    /* each with a byte for its length */
+    struct buf headers; /* each ends with a NUL */
+    bool has_content_type;
+};
+
+/* Each appends to *out, and returns NULL or what is wrong with the text. */
+const char *connect_webhook_keys_parse(struct str text, struct connect_webhook_secrets *out);
+const char *connect_webhook_headers_parse(struct str text, struct connect_webhook_secrets *out);
+void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s);
+
+struct connect_webhook {
+    struct buf url, headers, lines;
+    struct str body; /* `lines`, or the payload of the item */
+};
+
+/* Returns false for a topic that the URL cannot hold. Call connect_webhook_deinit in both cases. */
+must_use bool connect_webhook_init(struct connect_webhook *w,
+                                   const struct definition_connector *def,
+                                   const struct connect_webhook_secrets *secrets,
+                                   const struct connect_batch *b, uint64_t now_sec);
+void connect_webhook_deinit(struct connect_webhook *w);

@@ -1,0 +1,5 @@
+/* Converts the bridges of a mosquitto.conf.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Prints a shell script of `bilrostctl connector add` commands. Returns an exit code. */
+int ctl_mosquitto_convert(const char *path);

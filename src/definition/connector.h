@@ -1,0 +1,57 @@
+/* The definition of a connector. connector.def has its keys.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "definition/queue.h"
+#include "definition/rule.h"
+
+#define DEFINITION_CONNECTOR_NAME_MAX 64
+
+enum definition_kind {
+    DEFINITION_MQTT = 1,
+    DEFINITION_HTTP = 2,
+    DEFINITION_KAFKA = 4,
+    DEFINITION_POSTGRESQL = 8,
+};
+
+struct definition_connector {
+    struct codec_json *json; /* owned; the other fields point into it */
+    unsigned kind;           /* enum definition_kind; 0: one of a later version */
+    struct str kind_name, tenant;
+    struct str id; /* random; tells connectors with the same name in different clusters apart */
+    const struct codec_json *filters, *urls, *rules;
+    const struct codec_json
+        *former_filters; /* of removed rules: the other broker may still have them */
+    struct str local_user, local_password_file, dead_letter_topic, url;
+    struct str password_file, ca_file, cert_file, key_file, secret_file, headers_file;
+    struct str brokers, topic, properties_file, table, payload_type;
+    struct str protocol, client_id, user, alpn, server_name, state_topic;
+    uint64_t timeout_sec, batch_max, connection_max, keep_alive_sec, session_expiry_sec;
+    uint64_t qos_max, packet_len_max, per_sec_max, in_flight_max, hop_max;
+    bool is_disabled, is_clean, tries_private, sends_retain;
+};
+
+struct definition_change {
+    struct str name;
+    struct str old; /* empty for a new connector, which gets this tenant and id */
+    struct str tenant;
+    uint64_t id;
+    const struct codec_json *patch;
+};
+/* Appends the changed definition. */
+must_use bool definition_connector_merge(const struct definition_change *change, struct buf *out,
+                                         char out_error[DEFINITION_ERROR_MAX]);
+/* Reads a result of definition_connector_merge. */
+void definition_connector_init(struct definition_connector *c, struct str text);
+void definition_connector_deinit(struct definition_connector *c);
+
+/* Appends the keys of its queue that follow from the connector, for definition_queue_merge. */
+void definition_connector_queue_put(const struct definition_connector *c, struct buf *out);
+
+/* mqtt://HOST[:PORT], mqtts://..., ws://HOST[:PORT]/PATH or wss://... */
+struct definition_address {
+    struct str host, ws_path; /* ws_path: to the end of the text; empty: no WebSocket */
+    uint16_t port;
+    bool is_tls;
+};
+must_use bool definition_address_parse(struct str url, struct definition_address *out);

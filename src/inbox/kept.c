@@ -1,0 +1,210 @@
+/* Keeps the rows of the finished messages of a named queue, and rewinds to them.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * The machine has no memory for a message. It marks now and then how far the queue is finished, and
+ * deletes the rows up to a mark when that is keep_sec old. */
+#include "inbox/named_priv.h"
+
+#include "base/mem.h"
+
+#define MARKS_PER_KEEP 64u /* so a message stays at most 1/64 longer */
+#define MARK_MS_MIN 1000u
+/* A full queue gives up its kept messages from mark to mark, in about so many steps. */
+#define MARKS_PER_SIZE 16u
+#define MARK_BYTES_MIN 16384u
+
+uint64_t inbox_kept_count(const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    uint64_t rows = n != NULL && n->keep_sec > 0 ? s->next - n->kept_seq : 0;
+    return rows > inbox_queue_count(s) ? rows - inbox_queue_count(s) : 0;
+}
+
+uint64_t inbox_kept_bytes(const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    return n != NULL ? s->live->acked_offset - n->kept_offset : 0;
+}
+
+/* All messages below this seq are finished. */
+static uint64_t floor_of(const struct inbox_session *s)
+{
+    const struct inbox_lane *lane = &s->live->group->lane[0];
+    return list_empty(&lane->leases) ? lane->taken : inbox_lease_of_lane(lane->leases.next)->seq;
+}
+
+/* Removes the marks [from, to). */
+static void marks_remove(struct inbox_apply_ctx *st, struct inbox_session *s, size_t from,
+                         size_t to)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    for (size_t i = from; i < to; i++)
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'h', n->mark[i].seq));
+    if (to > from)
+        memmove(n->mark + from, n->mark + to, (n->mark_count - to) * sizeof *n->mark);
+    n->mark_count -= to - from;
+}
+
+/* Deletes the kept rows below `to`, which is at most lane.taken. The row of a lease stays until that
+ * is finished. */
+static void trim(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t to, uint64_t offset)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    uint64_t from = n->kept_seq;
+    size_t passed = 0;
+    list_each (&s->live->group->lane[0].leases, it) {
+        uint64_t leased = inbox_lease_of_lane(it)->seq;
+        if (leased < from || leased >= to)
+            continue;
+        inbox_garbage_add(st, s, from, leased, UINT64_MAX);
+        from = leased + 1;
+    }
+    if (from < to)
+        inbox_garbage_add(st, s, from, to, UINT64_MAX);
+    while (passed < n->mark_count && n->mark[passed].seq <= to)
+        passed++;
+    marks_remove(st, s, 0, passed);
+    n->kept_seq = to;
+    n->kept_offset = usec_max(n->kept_offset, usec_min(offset, s->live->acked_offset));
+    inbox_named_write_counters(st, s);
+}
+
+void inbox_kept_restart(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    if (n->keep_sec > 0)
+        trim(st, s, s->live->group->lane[0].taken, UINT64_MAX);
+    n->kept_seq = seq;
+    inbox_named_write_counters(st, s);
+}
+
+bool inbox_kept_give_up(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    if (n->mark_count > 0)
+        trim(st, s, n->mark[0].seq, n->mark[0].offset);
+    else if (inbox_kept_bytes(s) > 0)
+        inbox_kept_restart(st, s, s->live->group->lane[0].taken);
+    else
+        return false;
+    inbox_session_schedule(st->m, s);
+    inbox_queue_changed(st->m, s);
+    return true;
+}
+
+/* The time for the next mark, or USEC_NEVER. */
+static uint64_t next_mark_ms(const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    struct inbox_mark last =
+        n->mark_count > 0 ? n->mark[n->mark_count - 1] : (struct inbox_mark){n->kept_seq, 0, 0};
+    uint64_t bytes = usec_until(last.offset, s->live->acked_offset);
+    if (n->keep_sec == 0 || floor_of(s) <= last.seq)
+        return USEC_NEVER;
+    if (bytes >= usec_max(MARK_BYTES_MIN, inbox_kept_bytes(s) / MARKS_PER_SIZE))
+        return 0;
+    return last.ms + usec_max(MARK_MS_MIN, (uint64_t)n->keep_sec * 1000 / MARKS_PER_KEEP);
+}
+
+static uint64_t next_trim_ms(const struct inbox_named *n)
+{
+    return n->mark_count > 0 ? n->mark[0].ms + (uint64_t)n->keep_sec * 1000 : USEC_NEVER;
+}
+
+uint64_t inbox_kept_deadline(const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    return n != NULL ? usec_min(next_mark_ms(s), next_trim_ms(n)) : USEC_NEVER;
+}
+
+static void mark_add(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    struct inbox_mark mark = {floor_of(s), s->live->acked_offset, hlc_ms(st->in->hlc)};
+    n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
+    n->mark[n->mark_count++] = mark;
+    struct buf *v = inbox_row_begin(st);
+    inbox_put_u64(v, INBOX_T_OFFSET, mark.offset);
+    inbox_put_u64(v, INBOX_T_HLC, mark.ms);
+    range_out_put(st->out, inbox_row_key_seq(st->m, s, 'h', mark.seq), buf_str(v));
+}
+
+void inbox_kept_update(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    uint64_t now = hlc_ms(st->in->hlc);
+    while (next_trim_ms(n) <= now)
+        trim(st, s, n->mark[0].seq, n->mark[0].offset);
+    if (next_mark_ms(s) <= now)
+        mark_add(st, s);
+    inbox_session_schedule(st->m, s);
+}
+
+/* --- rewinding */
+
+void inbox_command_rewind(struct buf *out, const struct inbox_ref *ref, uint64_t seq,
+                          uint64_t offset)
+{
+    codec_record_begin(out, INBOX_K_REWIND, INBOX_VERSION);
+    inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_T_SEQ, seq);
+    inbox_put_u64(out, INBOX_T_OFFSET, offset);
+}
+
+void inbox_query_kept(struct buf *out, const struct inbox_ref *ref, uint64_t seq)
+{
+    codec_record_begin(out, INBOX_K_Q_KEPT, INBOX_VERSION);
+    inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_T_SEQ, seq);
+}
+
+/* The leases from seq on end too, so that these messages come again in their order. Returns the
+ * number of finished messages that wait again. */
+static uint64_t rewind_to(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                          uint64_t offset)
+{
+    struct inbox_group *g = s->live->group;
+    struct inbox_named *n = g->named;
+    struct inbox_lane *lane = &g->lane[0];
+    uint64_t count = lane->taken - seq;
+    size_t first_mark = n->mark_count;
+    list_each (&lane->leases, it) {
+        struct inbox_lease *l = inbox_lease_of_lane(it);
+        if (l->seq < seq)
+            continue;
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
+        lane->out_count -= l->member != NULL;
+        inbox_lease_free(l);
+        count--;
+    }
+    for (size_t i = 0; i < g->member_count; i++)
+        inbox_member_write(st, s, g->member[i]);
+    while (first_mark > 0 && n->mark[first_mark - 1].seq > seq)
+        first_mark--;
+    marks_remove(st, s, first_mark, n->mark_count);
+    lane->taken = seq;
+    lane->is_dirty = true;
+    s->acked -= count;
+    s->live->acked_offset = usec_min(s->live->acked_offset, offset);
+    n->kept_offset = usec_min(n->kept_offset, s->live->acked_offset);
+    inbox_counters_write(st, s);
+    inbox_group_changed(st, s);
+    return count;
+}
+
+void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct inbox_session *s = inbox_group_of_command(st, f);
+    if (s == NULL)
+        return;
+    const struct inbox_named *n = inbox_session_named(s);
+    uint64_t count = 0;
+    if (n != NULL && n->keep_sec > 0) {
+        uint64_t seq = usec_max(f->u[INBOX_T_SEQ], n->kept_seq);
+        uint64_t offset = seq == f->u[INBOX_T_SEQ] ? f->u[INBOX_T_OFFSET] : n->kept_offset;
+        if (seq < s->live->group->lane[0].taken)
+            count = rewind_to(st, s, seq, offset);
+    }
+    inbox_reply_outcome(st, INBOX_OK);
+    inbox_put_u64(&st->out->reply, INBOX_T_DROPPED, count);
+}

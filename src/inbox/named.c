@@ -1,0 +1,262 @@
+/* Declares named queues, and decides when the active member has been silent for too long.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "inbox/named_priv.h"
+
+#include "base/hash.h"
+#include "base/mem.h"
+
+/* A new leader has not heard the active member either. It listens for so long. */
+#define LISTEN_MS (3 * INBOX_BEAT_MS - 50)
+
+enum { FLAG_SINGLE = 1, FLAG_DROPPING = 2 };
+
+/* --- rows */
+
+static void options_put(struct buf *b, const struct inbox_declaration *d)
+{
+    inbox_put_str(b, INBOX_T_INFO, d->definition);
+    inbox_put_u64(b, INBOX_T_BYTE_MAX, d->byte_max);
+    inbox_put_u64(b, INBOX_T_EXPIRY, d->keep_sec);
+    inbox_put_u64(b, INBOX_T_FLAGS,
+                  (d->is_single ? FLAG_SINGLE : 0u) | (d->is_dropping ? FLAG_DROPPING : 0u));
+}
+
+static void options_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    struct buf *v = inbox_row_begin(st);
+    options_put(v, &(struct inbox_declaration){.definition = n->definition.view,
+                                               .byte_max = n->byte_max,
+                                               .keep_sec = n->keep_sec,
+                                               .is_single = n->is_single,
+                                               .is_dropping = n->is_dropping});
+    range_out_put(st->out, inbox_row_key(st->m, s, 'o'), buf_str(v));
+}
+
+void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    struct buf *v = inbox_row_begin(st);
+    inbox_put_u64(v, INBOX_T_SENT, n->repeats);
+    inbox_put_u64(v, INBOX_T_GONE, n->dead_letters);
+    inbox_put_u64(v, INBOX_T_SEQ, n->kept_seq);
+    inbox_put_u64(v, INBOX_T_OFFSET, n->kept_offset);
+    range_out_put(st->out, inbox_row_key(st->m, s, 'j'), buf_str(v));
+}
+
+void inbox_named_load(struct inbox_named *n, char letter, uint64_t number,
+                      const struct inbox_fields *f)
+{
+    if (letter == 'o') {
+        str_set(&n->definition, f->s[INBOX_T_INFO]);
+        n->byte_max = f->u[INBOX_T_BYTE_MAX];
+        n->keep_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
+        n->is_single = f->u[INBOX_T_FLAGS] & FLAG_SINGLE;
+        n->is_dropping = f->u[INBOX_T_FLAGS] & FLAG_DROPPING;
+    } else if (letter == 'j') {
+        n->repeats = f->u[INBOX_T_SENT];
+        n->dead_letters = f->u[INBOX_T_GONE];
+        n->kept_seq = f->u[INBOX_T_SEQ];
+        n->kept_offset = f->u[INBOX_T_OFFSET];
+    } else if (letter == 'h') {
+        n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
+        n->mark[n->mark_count++] =
+            (struct inbox_mark){number, f->u[INBOX_T_OFFSET], f->u[INBOX_T_HLC]};
+    }
+}
+
+void inbox_named_free(struct inbox_named *n)
+{
+    if (n == NULL)
+        return;
+    str_free(&n->definition);
+    mem_free(n->mark);
+    mem_free(n);
+}
+
+uint64_t inbox_named_hash(const struct inbox_named *n)
+{
+    const uint64_t v[] = {n->byte_max, n->keep_sec,     n->is_single, n->is_dropping,
+                          n->repeats,  n->dead_letters, n->kept_seq,  n->kept_offset};
+    uint64_t h = hash_bytes(v, sizeof v, hash_str(n->definition.view, 0));
+    return n->mark_count > 0 ? hash_bytes(n->mark, n->mark_count * sizeof *n->mark, h) : h;
+}
+
+/* --- declaring */
+
+uint64_t inbox_named_version(struct str definition)
+{
+    return definition.n > 0 ? hash_str(definition, 0) | 1 : 0;
+}
+
+void inbox_command_declare(struct buf *out, const struct inbox_declaration *d)
+{
+    codec_record_begin(out, INBOX_K_DECLARE, INBOX_VERSION);
+    inbox_put_ref(out, &(struct inbox_ref){.tenant = d->tenant, .client = d->queue});
+    inbox_put_u64(out, INBOX_T_TOKEN, inbox_named_version(d->replaced));
+    options_put(out, d);
+    size_t opened = codec_record_open(out, INBOX_T_LIST);
+    for (size_t i = 0; i < d->filter_count; i++)
+        inbox_sub_put(out, &(struct inbox_sub){d->filter[i], INBOX_FILTER_OPTIONS, 0});
+    codec_record_close(out, opened);
+}
+
+static bool has_filter(struct str list, struct str filter)
+{
+    for (struct inbox_sub sub; inbox_sub_next(&list, &sub);)
+        if (str_eq(sub.filter, filter))
+            return true;
+    return false;
+}
+
+/* The host removes the routes of the former filters. */
+static void filters_replace(struct inbox_apply_ctx *st, struct inbox_session *s, struct str list)
+{
+    struct buf gone = {0};
+    struct inbox_sub sub;
+    for (struct str rest = inbox_subs_encoded(s); inbox_sub_next(&rest, &sub);)
+        if (!has_filter(list, sub.filter))
+            inbox_sub_put(&gone, &sub);
+    for (struct str rest = buf_str(&gone); inbox_sub_next(&rest, &sub);)
+        inbox_subs_delete(st, s, sub.filter);
+    if (gone.n > 0)
+        inbox_notify_routes_gone(st, s, buf_str(&gone));
+    buf_deinit(&gone);
+    while (inbox_sub_next(&list, &sub))
+        if (sub.filter.n > 0 && sub.filter.n <= UINT16_MAX && !inbox_subs_has(s, sub.filter))
+            inbox_subs_store(st, s, &sub);
+}
+
+static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
+                               const struct inbox_fields *f)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    inbox_group_remove_members(st, s);
+    if (n->keep_sec == 0 || f->u[INBOX_T_EXPIRY] == 0)
+        inbox_kept_restart(st, s, s->live->group->lane[0].taken);
+    inbox_named_load(n, 'o', 0, f);
+    options_write(st, s);
+    filters_replace(st, s, f->s[INBOX_T_LIST]);
+    inbox_group_changed(st, s);
+}
+
+void inbox_apply_declare(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+{
+    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    uint8_t error = inbox_validate_name(st->m, tenant, name);
+    if (error == 0 &&
+        (!inbox_is_named(name) || f->s[INBOX_T_INFO].n == 0 || f->u[INBOX_T_EXPIRY] > UINT32_MAX))
+        error = INBOX_E_INVALID;
+    struct inbox_session *s = error == 0 ? inbox_session_find(st->m, tenant, name) : NULL;
+    struct str old = s != NULL ? inbox_session_named(s)->definition.view : STR("");
+    bool is_same = str_eq(old, f->s[INBOX_T_INFO]);
+    if (error == 0 && !is_same && inbox_named_version(old) != f->u[INBOX_T_TOKEN])
+        error = INBOX_E_CONFLICT;
+    inbox_reply_outcome(st, error);
+    if (error != 0)
+        return;
+    if (s == NULL)
+        s = inbox_group_create(st, tenant, name);
+    if (!is_same)
+        definition_replace(st, s, f);
+    inbox_put_u64(&st->out->reply, INBOX_T_INCARNATION, s->incarnation);
+    inbox_put_u64(&st->out->reply, INBOX_T_HLC, st->in->hlc);
+}
+
+/* --- the description */
+
+void inbox_named_state_put(struct buf *v, const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    const struct inbox_lane *lane = &s->live->group->lane[0];
+    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
+    inbox_put_str(v, INBOX_T_INFO, n->definition.view);
+    inbox_put_u64(v, INBOX_T_SENT, n->repeats);
+    inbox_put_u64(v, INBOX_T_GONE, n->dead_letters);
+    inbox_put_u64(v, INBOX_T_RECEIVED, lane->out_count);
+    inbox_put_u64(v, INBOX_T_FLOOR, n->keep_sec > 0 ? n->kept_seq : lane->taken);
+    inbox_put_u64(v, INBOX_T_SEQ, lane->taken);
+    inbox_put_u64(v, INBOX_T_GARBAGE, inbox_kept_count(s));
+    inbox_put_u64(v, INBOX_T_OFFSET, inbox_kept_bytes(s));
+}
+
+void inbox_named_state_decode(const struct inbox_fields *f, struct inbox_named_state *out)
+{
+    *out = (struct inbox_named_state){.tenant = f->s[INBOX_T_TENANT],
+                                      .definition = f->s[INBOX_T_INFO],
+                                      .repeats = f->u[INBOX_T_SENT],
+                                      .dead_letters = f->u[INBOX_T_GONE],
+                                      .leased_count = f->u[INBOX_T_RECEIVED],
+                                      .kept_seq = f->u[INBOX_T_FLOOR],
+                                      .taken_seq = f->u[INBOX_T_SEQ],
+                                      .kept_count = f->u[INBOX_T_GARBAGE],
+                                      .kept_bytes = f->u[INBOX_T_OFFSET]};
+}
+
+void inbox_query_named(struct buf *out)
+{
+    codec_record_begin(out, INBOX_K_Q_NAMED, INBOX_VERSION);
+}
+
+/* --- the active member */
+
+void inbox_query_beat(struct buf *out, const struct inbox_ref *member)
+{
+    codec_record_begin(out, INBOX_K_Q_BEAT, INBOX_VERSION);
+    inbox_put_ref(out, member);
+}
+
+/* Tells whether the leader has heard this member for a while, and not the active one. A gap in its
+ * beats means that this replica has not led or not run. */
+static bool outlasts_active(const struct inbox_named *n, struct inbox_member *standby, uint64_t now)
+{
+    if (now > standby->beat_ms + INBOX_SILENCE_MS - INBOX_BEAT_MS)
+        standby->heard_since_ms = now;
+    standby->beat_ms = now;
+    return now >= standby->heard_since_ms + LISTEN_MS && now >= n->heard_ms + INBOX_SILENCE_MS;
+}
+
+/* Other members on the node of the active one would be as silent. */
+static void put_removal(struct buf *out, const struct inbox_session *s,
+                        const struct inbox_member *standby)
+{
+    const struct inbox_group *g = s->live->group;
+    const struct uuid *node = &g->member[0]->owner.node;
+    codec_record_begin(out, INBOX_K_ORPHAN, INBOX_VERSION);
+    size_t opened = codec_record_open(out, INBOX_T_LIST);
+    for (size_t i = 0; i < g->member_count; i++)
+        if (i == 0 ||
+            (uuid_eq(&g->member[i]->owner.node, node) && !uuid_eq(&standby->owner.node, node)))
+            inbox_element_put(out, &(struct inbox_element){inbox_session_tenant(s),
+                                                           inbox_session_client(s), s->incarnation,
+                                                           g->member[i]->attach_seq, false});
+    codec_record_close(out, opened);
+}
+
+void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
+                      struct buf *reply)
+{
+    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    uint8_t outcome = inbox_validate_name(m, tenant, name);
+    const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, name) : NULL;
+    struct inbox_named *n = s != NULL ? inbox_session_named(s) : NULL;
+    struct inbox_member *member = n != NULL && s->incarnation == f->u[INBOX_T_INCARNATION]
+                                      ? inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ])
+                                      : NULL;
+    bool is_active = member != NULL && member == s->live->group->member[0];
+    buf_put_u8(reply, outcome == 0 && member == NULL ? (uint8_t)INBOX_E_CONFLICT : outcome);
+    buf_put_u8(reply, is_active);
+    if (is_active)
+        n->heard_ms = hlc_ms(hlc);
+    else if (member != NULL && n->is_single && outlasts_active(n, member, hlc_ms(hlc)))
+        put_removal(reply, s, member);
+}
+
+bool inbox_reply_beat(struct str reply, struct inbox_beat *out)
+{
+    struct codec_cursor c = codec_cursor_of(reply);
+    out->outcome = codec_cursor_u8(&c);
+    out->is_active = codec_cursor_u8(&c) != 0;
+    out->command = codec_cursor_bytes(&c, codec_cursor_left(&c));
+    return !c.bad;
+}

@@ -1,0 +1,46 @@
+/* Named queues (inbox/named.h). Their readers are members as in stores/group.h.
+ *
+ * Threads and lifetime are those of stores.h. All of this needs stores_has_long_queues. E_NO_SESSION:
+ * there is no such queue.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "stores/contents.h"
+#include "stores/group.h"
+
+/* The session of a queue has this prefix and its name. */
+#define STORES_QUEUE_PREFIX STORES_GROUP_PREFIX CODEC_TOPIC_QUEUE
+#define STORES_BEAT_USEC (250 * USEC_MSEC)
+
+struct stores_declaration {
+    struct str tenant, name;
+    struct str definition; /* from definition_queue_merge */
+    struct str replaced;   /* E_CONFLICT unless the queue has this one; empty: unless it is new */
+};
+/* OK: all nodes route messages to the queue. After another outcome, a repetition completes it. */
+void stores_queue_declare(struct stores_client *c, const struct stores_declaration *d,
+                          stores_done *done, void *arg);
+void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
+                       stores_session_info_cb *cb, void *arg);
+void stores_queue_delete(struct stores_client *c, struct str tenant, struct str name,
+                         stores_done *done, void *arg);
+
+/* The time of a message (stores_lease.hlc) in milliseconds since 1970. It is the same on all nodes whose
+ * clocks are right. */
+uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc);
+
+/* Makes the kept messages from this time on wait again, and passes on their number. */
+void stores_queue_rewind(struct stores_client *c, const struct stores_session_info *queue,
+                         uint64_t time_ms, stores_purged_cb *cb, void *arg);
+
+/* Each member of a queue with a single reader calls this every STORES_BEAT_USEC. It removes an active
+ * member that has stopped doing so. E_CONFLICT: the queue no longer has this member. */
+typedef void stores_beat_cb(void *arg, enum outcome outcome, bool is_active);
+void stores_queue_beat(struct stores_client *c, const struct stores_session *member,
+                       stores_beat_cb *cb, void *arg);
+
+/* Calls cb for each named queue in the ranges that this node leads, and then with NULL. Does not
+ * depend on other nodes. */
+typedef void stores_led_queue_cb(void *arg, const struct stores_session_info *queue);
+void stores_queues_led(struct stores_client *c, stores_led_queue_cb *cb, void *arg);

@@ -1,0 +1,184 @@
+"""What Helm and Kubernetes do with the rendered chart.  SPDX-License-Identifier: Apache-2.0"""
+import base64
+import concurrent.futures
+import http.client
+import json
+import os
+import ssl
+import time
+
+import yaml
+from engine import Container, output, write
+from paths import TOP
+from traffic import Entrance
+from waiting import retry
+
+CHART = TOP + "/container/chart"
+NAMESPACE = "iot"
+RESOLVER = "search {0}.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n".format(NAMESPACE)
+UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # as the probes of Kubernetes
+UNVERIFIED.check_hostname, UNVERIFIED.verify_mode = False, ssl.CERT_NONE
+
+
+def render(values, chart=CHART):
+    text = output("helm", "template", "mq", chart, "--namespace", NAMESPACE, "--values", "-", input=json.dumps(values))
+    return {(o["kind"], o["metadata"]["name"]): o for o in yaml.safe_load_all(text) if o}
+
+
+def selects(selector, template):
+    return selector.items() <= template["metadata"]["labels"].items()
+
+
+def parse_limits(limits):
+    cpu = limits["cpu"]
+    return int(limits["memory"][:-2]) << {"Mi": 20, "Gi": 30}[limits["memory"][-2:]], int(cpu[:-1]) / 1000 if cpu.endswith("m") else int(cpu)
+
+
+class Pod(Container):
+    def __init__(self, release, name, template, claims=(), address=None):
+        self.pod, (self.spec,) = template["spec"], template["spec"]["containers"]
+        self.template, self.is_terminating = template, False
+        engine, security = release.engine, self.pod["securityContext"]
+        address = address or engine.new_address()
+        volumes = {**dict(claims), **{v["name"]: release.volume(v, security["fsGroup"]) for v in self.pod["volumes"]}}
+        fields = {"status.podIP": address, "metadata.labels['topology.kubernetes.io/zone']": release.zones.get(name, "")}
+        env = {e["name"]: e["value"] if "value" in e else fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in self.spec.get("env", [])}
+        mounts = [(volumes[m["name"]], m["mountPath"], m.get("readOnly", m["name"] in release.read_only)) for m in self.spec["volumeMounts"]]
+        super().__init__(engine, name, self.spec.get("command", engine.image.config["Entrypoint"]) + self.spec.get("args", []), env, mounts,
+                         address, "%(runAsUser)d:%(runAsGroup)d" % security, self.spec["securityContext"]["readOnlyRootFilesystem"],
+                         release.has_limits and parse_limits(self.spec["resources"]["limits"]), RESOLVER)
+
+    def port(self, name):
+        return {p["name"]: p["containerPort"] for p in self.spec["ports"]}[name]
+
+    def get(self, port, path, timeout=30, **headers):
+        connection = http.client.HTTPSConnection(self.address, self.port(port), timeout=timeout, context=UNVERIFIED)
+        try:
+            connection.request("GET", path, headers=headers)
+            answer = connection.getresponse()
+            return answer.status, answer.read().decode()
+        finally:
+            connection.close()
+
+    def probe(self, kind):
+        probe = self.spec[kind + "Probe"]
+        assert probe["httpGet"]["scheme"] == "HTTPS"
+        status, text = self.get(probe["httpGet"]["port"], probe["httpGet"]["path"], probe["timeoutSeconds"])
+        assert status == 200, (self.name, text)
+
+    def terminate(self):
+        self.is_terminating, began = True, time.monotonic()
+        self.run(*self.spec["lifecycle"]["preStop"]["exec"]["command"])
+        self.stop(self.pod["terminationGracePeriodSeconds"] - (time.monotonic() - began))
+        assert "node.drain" in self.log() and "node.stopped" in self.log()
+
+
+class Release(Entrance):
+    """An installed chart. Its pods start when a case says so."""
+
+    def __init__(self, engine, **values):
+        self.engine, self.values, self.objects = engine, values, render(values)
+        self.pods, self.claims, self.zones, self.read_only = {}, {}, {}, set()
+        self.has_limits, self.is_dns_current = False, True
+        services = [o for (kind, _), o in self.objects.items() if kind == "Service" and selects(o["spec"]["selector"], self.set()["template"])]
+        self.headless, = [s for s in services if s["spec"].get("clusterIP") == "None"]
+        self.service, = [s for s in services if s is not self.headless]
+        assert self.headless["spec"]["publishNotReadyAddresses"] and self.headless["metadata"]["name"] == self.set()["serviceName"]
+        self.domain = "%s.%s.svc.cluster.local" % (self.set()["serviceName"], NAMESPACE)
+        self.host_name = "%s.%s.svc" % (self.service["metadata"]["name"], NAMESPACE)
+
+    def only(self, wanted):
+        found, = [o for (kind, _), o in self.objects.items() if kind == wanted]
+        return found
+
+    def set(self):
+        return self.only("StatefulSet")["spec"]
+
+    def secret(self, key, name="mq-bilrost"):
+        return base64.b64decode(self.objects["Secret", name]["data"][key]).decode()
+
+    def ca(self):
+        return self.secret("ca.crt", self.values.get("tls", {}).get("existingSecret", "mq-bilrost"))
+
+    def volume(self, volume, group):
+        path = self.engine.directory(0, group, 0o2777 if "emptyDir" in volume else 0o755)
+        if "configMap" in volume:
+            for name, text in self.objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
+                write("%s/%s" % (path, name), text)
+        elif "secret" in volume:
+            source = volume["secret"]
+            data = self.objects["Secret", source["secretName"]]["data"]
+            for item in source.get("items", [{"key": key, "path": key} for key in data]):
+                file = write("%s/%s" % (path, item["path"]), base64.b64decode(data[item["key"]]).decode())
+                os.chown(file, 0, group)
+                os.chmod(file, source["defaultMode"])
+        return path
+
+    def claim(self, ordinal):
+        if ordinal not in self.claims:
+            self.claims[ordinal] = self.engine.directory(0, self.set()["template"]["spec"]["securityContext"]["fsGroup"], 0o2775)
+            os.mkdir(self.claims[ordinal] + "/lost+found", 0o700)
+        return self.claims[ordinal]
+
+    def publish(self, *ordinals):
+        """Puts the addresses of these pods into DNS."""
+        pods = [self.pods[i] for i in ordinals]
+        self.engine.set_names([(name, p.address) for p in pods for name in (self.domain, "%s.%s" % (p.name, self.domain))])
+
+    def update_dns(self):
+        if self.is_dns_current:
+            self.publish(*self.pods)
+
+    def start(self, *ordinals, addresses=None):
+        assert self.set()["podManagementPolicy"] == "Parallel"
+        claim, = self.set()["volumeClaimTemplates"]
+        for i in ordinals:
+            self.pods[i] = Pod(self, "%s-%d" % (self.only("StatefulSet")["metadata"]["name"], i), self.set()["template"],
+                               {claim["metadata"]["name"]: self.claim(i)}, addresses and addresses[i])
+            self.update_dns()
+        return self
+
+    def kill(self, *ordinals):
+        for i in ordinals:
+            self.pods.pop(i).remove()
+        self.update_dns()
+
+    def delete(self, *ordinals):
+        """Terminates these pods at the same time."""
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(Pod.terminate, [self.pods[i] for i in ordinals]))
+        self.kill(*ordinals)
+
+    def wait_ready(self):
+        for pod in self.pods.values():
+            for kind in ("startup", "readiness", "liveness"):
+                retry(lambda: pod.probe(kind))
+        return self
+
+    def run_hook(self):
+        job = self.only("Job")
+        assert "pre-upgrade" in job["metadata"]["annotations"]["helm.sh/hook"]
+        assert not any(selects(s["spec"]["selector"], job["spec"]["template"]) for s in (self.service, self.headless))
+        assert Pod(self, job["metadata"]["name"], job["spec"]["template"]).wait(240) == 0
+
+    def upgrade(self, **values):
+        """As `helm upgrade`: the hook, then the number of pods, then a rolling update. The chart looks its secret up."""
+        self.values.update(values)
+        self.objects = {**render(self.values), **{key: o for key, o in self.objects.items() if key[0] == "Secret"}}
+        self.run_hook()
+        wanted = range(self.set()["replicas"])
+        self.delete(*[i for i in self.pods if i not in wanted])
+        self.start(*[i for i in wanted if i not in self.pods]).wait_ready()
+        for i in reversed(wanted):
+            if self.pods[i].template != self.set()["template"]:
+                self.delete(i)
+                self.start(i).wait_ready()
+                time.sleep(self.set()["minReadySeconds"])
+
+    def nodes(self):
+        return list(self.pods.values())
+
+    def endpoint(self, pod):
+        assert not pod.is_terminating
+        pod.probe("readiness")
+        return pod.port(self.service["spec"]["ports"][0]["targetPort"])

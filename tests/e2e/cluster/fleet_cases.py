@@ -1,0 +1,51 @@
+"""Many devices that each send little, so that the nodes read them in ticks (src/net/pace.h).  SPDX-License-Identifier: Apache-2.0"""
+import json
+import time
+
+from clients import answers_ping, connected, subscribed
+from load import wait_for_load
+from mqtt import PUBLISH
+from names import topic, unique_id
+from paths import BENCH
+
+
+def start_fleet(w, nodes, scenario, *options):
+    """Each event loop gets 600 messages per second, from devices that send every 250 ms."""
+    rate = 600 * w.args.workers * len(nodes)
+    hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
+    return w.spawn(BENCH, scenario, "--json", "--mqtt", "5", "--publishers", str(rate // 4), "--rate", str(rate), "--drain", "60",
+                   *hosts, *options)
+
+
+def assert_complete(fleet):
+    out, _ = fleet.communicate(timeout=150)
+    report = json.loads(out)
+    assert fleet.returncode == 0 and report["received"] == report["acknowledged"] == report["published"] > 0, report
+    assert (report["lost"], report["duplicate"], report["connections_lost"]) == (0, 0, 0), report
+
+
+def test_fleet_reaches_persistent_sessions(w):
+    nodes = w.cluster(3)
+    for scenario, qos, options in (("shared", "1", ("--subscribers", "6")), ("fanin", "1", ()), ("fanin", "2", ())):
+        assert_complete(start_fleet(w, nodes, scenario, "--qos", qos, "--persistent", "--prefix", topic("fleet"), "--seconds", "1", *options))
+
+
+def test_takeover_reads_the_last_packet_of_a_quiet_client(w):
+    """The old connection stays open, as after a change of the client's network."""
+    n = w.node()
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")  # two loops may read two connections in either order
+    n.start()
+    prefix, t = topic("fleet"), topic("last")
+    fleet = start_fleet(w, [n], "fanin", "--qos", "1", "--prefix", prefix, "--seconds", "900")
+    receiver = subscribed(n, t, 0)
+    clients = {cid: connected(n, cid) for cid in (unique_id() for _ in range(20))}
+    wait_for_load(n, prefix)
+    for _ in range(4):  # a client counts as quiet after a silence during the load
+        time.sleep(0.2)
+        assert all(answers_ping(c) for c in clients.values())
+    for cid, old in clients.items():
+        old.publish(t, cid)
+        connected(n, cid).disconnect()
+        assert receiver.expect(PUBLISH).payload == cid.encode()
+    fleet.terminate()
+    assert_complete(fleet)

@@ -1,0 +1,14 @@
+"""The failures of outage_cases.py, while a million messages queue.  SPDX-License-Identifier: Apache-2.0"""
+from outage import survive
+
+ONLY_WHEN_NAMED = True
+
+
+def with_a_million(kind):
+    return lambda w: survive(w, kind, 1_000_000)
+
+
+test_million_wait_for_http = with_a_million("http")
+test_million_wait_for_kafka = with_a_million("kafka")
+test_million_wait_for_postgresql = with_a_million("postgresql")
+test_million_wait_for_a_bridge = with_a_million("mqtt")

@@ -1,0 +1,185 @@
+"""The systems that connectors write to.  SPDX-License-Identifier: Apache-2.0
+
+Each has: keys, for `connector add`; stop() and start(); hang() and resume(), between which it accepts connections without
+answering; and received(), the topics and payloads of Flood in the order of their arrival."""
+import glob
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+
+from clients import connected
+from ports import free_port
+from service import Service
+from waiting import retry
+
+
+class Process:
+    """A target whose kernel goes on accepting connections while it is stopped."""
+
+    def signal(self, number):
+        self.process.send_signal(number)
+
+    def hang(self):
+        self.signal(signal.SIGSTOP)
+
+    def resume(self):
+        self.signal(signal.SIGCONT)
+
+
+def pairs_of(text):
+    return [tuple(line.split(" ", 1)) for line in text[:text.rfind("\n") + 1].splitlines()]
+
+
+def pairs_in(path):
+    with open(path) as f:
+        return pairs_of(f.read())
+
+
+class Webhook(Service):
+    """answer(path, (headers, body)) as in Service."""
+
+    def __init__(self, w, answer=lambda *_: 204, batch=500, **kw):
+        self.awake, self.decide = threading.Event(), answer
+        self.resume()
+        super().__init__(lambda *request: self.awake.wait() and self.decide(*request), port=free_port(), is_raw=True, **kw)
+        self.keys = ["http", "url=" + self.url("/in"), "batch=%d" % batch]
+        w.exits.callback(lambda: (self.resume(), self.stop()))
+
+    def start(self, port=None):
+        super().start(port or self.port)
+
+    def hang(self):
+        self.awake.clear()
+
+    def resume(self):
+        self.awake.set()
+
+    def lines(self):
+        return (json.loads(line) for _, (_, body) in list(self.asked) for line in body.splitlines())
+
+    def received(self):
+        return [(x["topic"], x["payload"]) for x in self.lines()]
+
+
+class Postgres(Process):
+    """The user `app` owns the database `iot`; `ann` needs a password."""
+
+    def __init__(self, w):
+        self.bin = max(glob.glob("/usr/lib/postgresql/*/bin"), default=None)
+        if self.bin is None:
+            raise w.skip("postgresql is not installed")
+        self.w, self.dir, self.port = w, w.directory(), free_port()
+        self.owner = {"user": "nobody", "cwd": "/"} if os.getuid() == 0 else {}
+        if self.owner:
+            shutil.chown(self.dir, "nobody")
+        subprocess.run([self.bin + "/initdb", "-D", self.dir + "/data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale",
+                        "--no-sync"], check=True, capture_output=True, **self.owner)
+        with open(self.dir + "/data/pg_hba.conf", "w") as f:
+            f.write("host all ann 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
+        self.start()
+        self.sql("CREATE ROLE app LOGIN", "CREATE DATABASE iot OWNER app", database="postgres")
+        self.keys = ["postgresql", "url=" + self.url("app")]
+
+    def url(self, user, database="iot"):
+        return "postgresql://%s@127.0.0.1:%d/%s" % (user, self.port, database)
+
+    def start(self):
+        self.process = self.w.server(self.dir + "/postgresql.log", self.bin + "/postgres", "-D", self.dir + "/data", "-p", str(self.port),
+                                     "-h", "127.0.0.1", "-k", "", "-c", "log_min_error_statement=panic",
+                                     "-c", "recovery_init_sync_method=syncfs", **self.owner)
+        self.w.exits.callback(self.stop)
+        retry(lambda: self.sql("SELECT 1", database="postgres"))
+
+    def stop(self):
+        """Like a crash, but it frees its shared memory."""
+        if self.process.poll() is None:
+            self.resume()
+            self.process.send_signal(signal.SIGQUIT)
+            self.process.wait()
+
+    def signal(self, number):
+        self.process.send_signal(number)
+        subprocess.run(["pkill", "--signal", str(int(number)), "--parent", str(self.process.pid)], check=False)
+
+    def sql(self, *statements, database="iot"):
+        r = subprocess.run([self.bin + "/psql", "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", self.url("postgres", database),
+                            *("--command=" + s for s in statements)], capture_output=True, text=True, check=False,
+                           env={"PGCLIENTENCODING": "UTF8"})
+        assert r.returncode == 0, r.stderr
+        return r.stdout
+
+    def received(self):
+        """Rows have no order but that of their transactions and identifiers."""
+        return pairs_of(self.sql("SELECT topic, convert_from(payload, 'UTF8') FROM mqtt_messages "
+                                 "ORDER BY xmin::text::bigint, split_part(id, '-', 2)::bigint"))
+
+
+class Kafka(Process):
+    """The mock keeps only 5 MiB for each partition, so kcat reads all the time."""
+
+    def __init__(self, w, partitions=8, form="%k %s\n"):
+        home = w.directory()
+        self.process = w.server(home + "/kafka.log", sys.executable, os.path.join(os.path.dirname(__file__), "kafka_mock.py"),
+                                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.brokers, self.file = self.process.stdout.readline().strip(), home + "/records"
+        if not self.brokers:
+            raise w.skip("librdkafka is not installed")
+        self.tell("topic mqtt %d" % partitions)
+        self.keys = ["kafka", "brokers=" + self.brokers, "topic=mqtt"]
+        if form:
+            with open(self.file, "w") as f:
+                w.server(home + "/kcat.log", "kcat", "-C", "-b", self.brokers, "-t", "mqtt", "-o", "beginning", "-uqEZ", "-f", form,
+                         "-X", "fetch.wait.max.ms=20", "-X", "reconnect.backoff.max.ms=200", "-X", "fetch.error.backoff.ms=20",
+                         "-X", "topic.metadata.refresh.interval.ms=500", stdout=f)
+
+    def tell(self, line):
+        print(line, file=self.process.stdin, flush=True)
+        assert self.process.stdout.readline() == "done\n"
+
+    def stop(self):
+        self.tell("down")
+
+    def start(self):
+        self.tell("up")
+
+    def received(self):
+        return pairs_in(self.file)
+
+
+class Mosquitto(Process):
+    """Keeps its sessions over stop() and start()."""
+
+    def __init__(self, w, *lines):
+        self.w, self.dir, self.port = w, w.directory(), free_port()
+        self.conf, self.file = self.dir + "/mosquitto.conf", self.dir + "/messages"
+        with open(self.conf, "w") as f:
+            f.write("user root\nlistener %d 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\npersistence true\n"
+                    "persistence_location %s/\nset_tcp_nodelay true\n%s\n" % (self.port, self.dir, "\n".join(lines)))
+        self.url = "url=mqtt://127.0.0.1:%d" % self.port
+        self.keys = ["mqtt", self.url]
+        self.start()
+
+    def start(self):
+        self.process = self.w.server(self.dir + "/mosquitto.log", "mosquitto", "-c", self.conf)
+        retry(lambda: connected(self).disconnect())
+
+    def stop(self):
+        self.process.terminate()
+        self.process.wait()
+
+    def record(self, topic_filter):
+        """For received(). The session exists before the subscriber connects."""
+        c = connected(self, "recorder", clean=False, p=[(0x11, 3600)])
+        c.subscribe((topic_filter, 1))
+        c.disconnect(wait=True)
+        with open(self.file, "w") as f:
+            self.w.server(self.dir + "/subscriber.log", "mosquitto_sub", "-p", str(self.port), "-h", "127.0.0.1", "-c", "-i", "recorder",
+                          "-q", "1", "-v", "-t", topic_filter, stdout=f)
+        return self
+
+    def received(self):
+        return pairs_in(self.file)
