@@ -6,6 +6,7 @@
 #include "base/buf.h"
 #include "base/log.h"
 #include "base/uuid.h"
+#include "stores/format.h"
 
 struct api;
 struct api_tenant_host;
@@ -19,14 +20,12 @@ struct stores;
 
 #define API_ERROR_MAX 320
 
-/* How far this node is in the switch to the data format with long queues. */
+/* How far this node is in the switch to the newest data format. */
 struct api_data_format {
-    bool is_recorded;         /* older versions refuse its data and its membership */
-    bool is_in_use;           /* it writes that format */
-    struct uuid awaited_node; /* may run an older version and prevents the switch; zero: none */
+    enum stores_format recorded; /* versions without it refuse the node's data and membership */
+    enum stores_format in_use;   /* the node writes this one */
+    struct uuid awaited_node;    /* may run an older version and prevents the switch; zero: none */
 };
-#define API_DATA_FORMAT_OLD 1
-#define API_DATA_FORMAT 3
 
 /* A virtual IP address that this node is configured with. */
 struct api_local_address {
@@ -42,21 +41,21 @@ struct api_conf {
     struct stores *stores;
     struct kv *kv;                     /* NULL: stores in memory, without cluster */
     struct cluster_view *cluster_view; /* of loop 0; NULL: no cluster */
-    const char *env;           /* name of the cluster */
+    const char *env;                   /* name of the cluster */
     const char *version;
     struct uuid node;      /* UUID of this node */
     const char *data_path; /* the data directory; NULL: none */
     /* the durability of this node: quorum_fsync, quorum or memory; borrowed */
     const char *durability;
     const struct api_data_format *data_format; /* borrowed */
-    uint64_t memory_limit;  /* memory limit of the service; 0: none */
-    const char *address;    /* "host:port"; NULL: no TCP port */
-    const char *unix_path;  /* NULL: no unix socket */
-    const char *unix_group; /* may be NULL */
-    const char *token_file; /* one "ROLE TOKEN" per line; NULL: none */
-    struct net_tls *tls;    /* NULL: no TLS */
-    struct net_worker *worker; /* for passwords of operators */
-    const char *console_dir;   /* files of the web console; NULL: none */
+    uint64_t memory_limit;                     /* memory limit of the service; 0: none */
+    const char *address;                       /* "host:port"; NULL: no TCP port */
+    const char *unix_path;                     /* NULL: no unix socket */
+    const char *unix_group;                    /* may be NULL */
+    const char *token_file;                    /* one "ROLE TOKEN" per line; NULL: none */
+    struct net_tls *tls;                       /* NULL: no TLS */
+    struct net_worker *worker;                 /* for passwords of operators */
+    const char *console_dir;                   /* files of the web console; NULL: none */
     const char *console_names; /* host names of the console, with commas between them; borrowed */
     size_t body_bytes_max;
     size_t connection_count_max; /* over TCP, and the same number over the unix socket; 0: 256 */

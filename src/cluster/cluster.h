@@ -39,19 +39,19 @@ enum cluster_flag {
 #define CLUSTER_HOST_NAME_MAX 64
 
 /* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
- * tombstones of retained messages, version 4 long queues and those of shared subscriptions. */
-#define CLUSTER_PROTOCOL 4
+ * tombstones of retained messages, version 4 data format 3, and version 5 data format 4. */
+#define CLUSTER_PROTOCOL 5
 
 struct cluster_member {
     struct uuid uuid;
-    uint64_t epoch; /* grows with every start of the node */
+    uint64_t epoch;       /* grows with every start of the node */
     uint32_t incarnation; /* SWIM incarnation within the epoch */
     enum cluster_state state;
     uint32_t flags; /* cluster_flag */
     uint16_t version_min, version_max;
-    uint32_t loops; /* number of event loops, which are the shards of its link */
+    uint32_t loops;    /* number of event loops, which are the shards of its link */
     usec_t since, rtt; /* time of the last change of state; smoothed round-trip time */
-    uint32_t flaps; /* how often the member returned from SUSPECT or DEAD in this epoch */
+    uint32_t flaps;    /* how often the member returned from SUSPECT or DEAD in this epoch */
     uint32_t accusers; /* SUSPECT: number of nodes that suspect the member */
     /* SUSPECT: the first nodes that suspect the member, possibly this one */
     struct uuid accuser[CLUSTER_ACCUSERS_MAX];
@@ -60,9 +60,9 @@ struct cluster_member {
     uint16_t port;
     const char *rpc_host; /* link address as text */
     uint16_t rpc_port;
-    const char *api;     /* "host:port" of the admin API, or "" */
-    const char *release; /* its program version */
-    const char *commit;  /* of that program; "" for older versions */
+    const char *api;       /* "host:port" of the admin API, or "" */
+    const char *release;   /* its program version */
+    const char *commit;    /* of that program; "" for older versions */
     const char *host_name; /* "" for older versions */
     struct str labels;     /* for cluster_label_next */
     uint64_t pid;
@@ -230,9 +230,9 @@ struct cluster_stats {
     uint64_t junk, foreign, unkeyed, forged, replayed, flooded,
         malformed; /* dropped packets, by reason */
     uint64_t probes, probes_failed, suspicions, refutes, false_deaths, syncs;
-    unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
-    size_t queue_len; /* updates waiting to be gossiped */
-    size_t rows;      /* in the table */
+    unsigned score;        /* local health score of Lifeguard: 0 (healthy) to 7 */
+    size_t queue_len;      /* updates waiting to be gossiped */
+    size_t rows;           /* in the table */
     size_t indirect_count; /* live members that answer only through others */
     /* number of probes by round-trip time, see cluster_rtt_limit */
     uint64_t rtt[CLUSTER_RTT_COUNT];

@@ -9,7 +9,8 @@
 #include "ctl/node_name.h"
 #include "ctl/table.h"
 
-#define OLD_DATA_FORMAT 1u
+#define FORMAT_SHORT_QUEUES 1u
+#define FORMAT_NO_NAMED_QUEUES 3u
 /* UP has a varying number of words, so scripts read VERSION as the last word of a row. */
 #define NODE_COLUMNS "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|COMMIT|VERSION"
 #define RECENT_SEC 600u
@@ -63,8 +64,10 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else
         buf_printf(out, "one node alone, %s\n", ready ? "ready" : "not ready");
-    if (number_of(status, "dataFormat") == OLD_DATA_FORMAT)
+    if (number_of(status, "dataFormat") == FORMAT_SHORT_QUEUES)
         buf_put_str(out, STR("old data format: queues stay short until all nodes are upgraded\n"));
+    if (number_of(status, "dataFormat") == FORMAT_NO_NAMED_QUEUES)
+        buf_put_str(out, STR("old data format: new features wait until all nodes are upgraded\n"));
     uint64_t total = number_of(ranges, "total");
     if (total == 0) {
         buf_put_str(out, STR("stores in memory: nothing is replicated\n"));

@@ -397,9 +397,9 @@ unsigned engine_dir_format(const struct engine_dir *d)
     return d->format;
 }
 
-int engine_dir_format_raise(const struct engine_dir *d)
+int engine_dir_format_raise(const struct engine_dir *d, unsigned format)
 {
-    return err_trace(write_format(d, ENGINE_DIR_FORMAT));
+    return err_trace(write_format(d, format));
 }
 
 uint64_t engine_dir_epoch(const struct engine_dir *d)

@@ -15,9 +15,9 @@
 #include "engine/fs.h"
 
 /* A new directory has the first format, so that its node can join a cluster of older versions and
- * be replaced by one. Format 3 has long queues. */
+ * be replaced by one. */
 #define ENGINE_DIR_FORMAT_FIRST 1u
-#define ENGINE_DIR_FORMAT 3u
+#define ENGINE_DIR_FORMAT 4u
 
 struct engine_dir;
 
@@ -40,7 +40,7 @@ struct engine_dir_conf {
      * one directory get different epochs. */
     uint64_t epoch_min;
     uint64_t reserve_bytes; /* largest size of RESERVE; 0: none */
-    uint8_t random[16]; /* a new directory without `node` gets a node id made of these bits */
+    uint8_t random[16];     /* a new directory without `node` gets a node id made of these bits */
     const struct log *log;
 };
 
@@ -71,8 +71,8 @@ struct uuid engine_dir_node(const struct engine_dir *d);
 /* The format that the directory had when it was opened. */
 unsigned engine_dir_format(const struct engine_dir *d);
 
-/* Records ENGINE_DIR_FORMAT durably. May be called on any thread. Returns 0 or -errno. */
-must_use int engine_dir_format_raise(const struct engine_dir *d);
+/* Records a later format durably. May be called on any thread. Returns 0 or -errno. */
+must_use int engine_dir_format_raise(const struct engine_dir *d, unsigned format);
 
 /* Counts the opens of this directory, including this one. Peers use it to tell a restarted node
  * from its former process. */

@@ -96,8 +96,8 @@ void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint
                        struct str message);
 /* Leases waiting messages as far as the credits allow. */
 void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* Consecutive finished messages. They leave the backlog together, so that the rows of a long queue
- * can be deleted later. */
+/* Consecutive finished messages of a named queue. They leave the backlog together, so that the rows
+ * of a long queue can be deleted later. */
 struct inbox_run {
     uint64_t from, to, bytes;
 };

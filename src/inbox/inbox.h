@@ -147,7 +147,7 @@ struct inbox_attach {
     struct str will; /* encoded will message; empty: none */
     uint32_t will_delay_sec;
     /* Not empty: INBOX_EFFECT_WILL reports the beginning and the end of the connection with these
-     * bytes. Needs format 3. */
+     * bytes. Needs format 4. */
     struct str presence;
 };
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a);
@@ -307,7 +307,7 @@ struct inbox_reply {
     struct str results; /* insert: one byte for each receiver */
     /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
     struct str user;
-    struct str member;  /* assign */
+    struct str member; /* assign */
 };
 must_use bool inbox_reply_decode(struct str bytes, struct inbox_reply *out);
 must_use bool inbox_reply_replay(struct str *rest, struct str *out_filter,
@@ -373,8 +373,8 @@ struct inbox_effect {
     uint64_t hlc;
     /* WILL: with the incarnation, the exchange number for the detection of duplicates */
     uint64_t will_id;
-    struct str message; /* PUSH, WILL */
-    struct str rest;    /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
+    struct str message;     /* PUSH, WILL */
+    struct str rest;        /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
     struct inbox_drop drop; /* DROPPED */
     uint64_t member_id;     /* LEASE */
     /* WILL: if this is not empty, `message` is inbox_attach.presence. INBOX_EVENT_CONNECTED, or why the

@@ -78,14 +78,19 @@ static struct inbox_member *taker_of(const struct inbox_group *g, const struct i
 
 /* --- effects */
 
+/* Only leases of named queues count repeats, so nodes of protocol 4 can read all others. No lease
+ * has the number 0. */
 static void lease_info_put(struct buf *b, struct inbox_group *g, const struct inbox_lease *l)
 {
+    if (l->repeats > 0) {
+        buf_put_varint(b, 0);
+        buf_put_varint(b, l->repeats);
+        buf_put_varint(b, l->failures);
+    }
     buf_put_varint(b, l->number);
     buf_put_varint(b, l->seq);
     buf_put_varint(b, inbox_lease_of_lane(inbox_lane_of(g, l->seq)->leases.next)->seq);
     buf_put_sized(b, buf_str(&l->holder));
-    buf_put_varint(b, l->repeats);
-    buf_put_varint(b, l->failures);
 }
 
 static struct buf *effect_begin(struct inbox_apply_ctx *st, const struct inbox_session *s,
@@ -254,6 +259,8 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
     }
     run->to = l->seq + 1;
     run->bytes = usec_add(run->bytes, size);
+    if (named == NULL) /* replicas of protocol 4 delete each row at once, and all must agree */
+        inbox_run_end(st, s, run);
     lane->out_count -= l->member != NULL;
     inbox_lease_free(l);
     if (list_empty(&lane->leases) && lane->taken == lane->next)
@@ -344,12 +351,15 @@ bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out)
     struct codec_cursor c = codec_cursor_of(*rest);
     if (rest->n == 0)
         return false;
-    out->number = codec_cursor_varint(&c);
+    *out = (struct inbox_lease_info){.number = codec_cursor_varint(&c)};
+    if (out->number == 0) {
+        out->repeats = codec_cursor_varint(&c);
+        out->failures = codec_cursor_varint(&c);
+        out->number = codec_cursor_varint(&c);
+    }
     out->seq = codec_cursor_varint(&c);
     out->floor = codec_cursor_varint(&c);
     out->holder = codec_cursor_sized(&c);
-    out->repeats = codec_cursor_varint(&c);
-    out->failures = codec_cursor_varint(&c);
     *rest = str_view(c.p, codec_cursor_left(&c));
     return !c.bad;
 }

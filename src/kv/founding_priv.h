@@ -10,7 +10,7 @@
 #include "kv_client/request.h"
 #include "range/range.h"
 
-#define KV_SEAL_PROTOCOL 4 /* the first protocol version of nodes that know seals */
+#define KV_SEAL_PROTOCOL 5 /* the first protocol version of nodes that know seals */
 
 struct kv_entry;
 struct kv_home;

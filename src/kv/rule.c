@@ -8,7 +8,7 @@
 #include "codec/json.h"
 #include "kv/custom_priv.h"
 
-#define CUSTOM_PROTOCOL 4 /* nodes of this version leave duties to custom balancers */
+#define CUSTOM_PROTOCOL 5 /* nodes of this version leave duties to custom balancers */
 
 struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX])
 {

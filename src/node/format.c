@@ -1,7 +1,7 @@
-/* Switches a node and its cluster to the data format with long queues.
+/* Switches a node and its cluster to a later data format.
  * SPDX-License-Identifier: Apache-2.0
  *
- * An older version would apply the commands of this format differently, so the switch has two
+ * An older version would apply the commands of such a format differently, so the switch has two
  * steps. Neither is ever undone.
  *
  * 1. The node records the format in its data directory, which older versions then refuse. It raises
@@ -9,6 +9,8 @@
  *    does so when all members and all holders of replicas know the format, or when another node has
  *    recorded it. Holders count because gossip forgets dead members when all nodes restart.
  * 2. The node writes the format when all live members have recorded it.
+ *
+ * A node begins only the switch to its newest format. It follows older nodes to theirs.
  *
  * Everything here runs on loop 0. */
 #include <stdio.h>
@@ -20,25 +22,26 @@
 #include "node/node_priv.h"
 #include "stores/stores.h"
 
-#define FORMAT_PROTOCOL 4 /* the first protocol version of nodes that know the format */
+static_assert(STORES_FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts each format");
+
 /* A starting node waits this long for a switch that no known node prevents. */
 #define PENDING_USEC_MAX (5 * USEC_SEC)
 #define RETRY_USEC (10 * USEC_SEC) /* after the disk has refused the file */
 
 /* ---- step 1 ---- */
 
-static void set_recorded(struct node *n)
+static void set_recorded(struct node *n, enum stores_format format)
 {
-    n->format.state.is_recorded = true;
+    n->format.state.recorded = format;
     n->format.state.awaited_node = (struct uuid){{0}};
     if (n->cluster_view)
-        cluster_protocol_min_raise(n->cluster_view[0], FORMAT_PROTOCOL);
+        cluster_protocol_min_raise(n->cluster_view[0], (uint16_t)stores_format_protocol(format));
 }
 
 static void record_on_worker(struct net_worker_job *job)
 {
     struct node *n = container_of(job, struct node, format.job);
-    n->format.result = engine_dir_format_raise(n->dir);
+    n->format.result = engine_dir_format_raise(n->dir, n->format.next);
 }
 
 static void record_done(struct net_worker_job *job)
@@ -48,7 +51,7 @@ static void record_done(struct net_worker_job *job)
     if (job->is_cancelled || n->is_freeing)
         return;
     if (n->format.result == 0) {
-        set_recorded(n);
+        set_recorded(n, n->format.next);
         return;
     }
     log_line(n->log, LOG_LEVEL_ERROR, "node.format", "%s/FORMAT cannot be written: %s",
@@ -56,20 +59,21 @@ static void record_done(struct net_worker_job *job)
     n->format.retry_at = usec_add(net_loop_now(n->loop[0]), RETRY_USEC);
 }
 
-static void record(struct node *n)
+static void record(struct node *n, enum stores_format format)
 {
+    n->format.next = format;
     if (n->dir)
         n->format.is_busy = net_worker_push(n->worker, n->loop[0], &n->format.job, record_on_worker,
                                             record_done) == 0;
     else
-        set_recorded(n);
+        set_recorded(n, format);
 }
 
 /* True if this node may run an older version and may still take part in the cluster. */
 static bool prevents_switch(const struct cluster_view *v, const struct uuid *node)
 {
     const struct cluster_member *m = cluster_member_find(v, node);
-    if (m && m->version_max >= FORMAT_PROTOCOL)
+    if (m && m->version_max >= stores_format_protocol(STORES_FORMAT_NEWEST))
         return false;
     return cluster_is_live(v, node, /*epoch=*/0) ||
            !(cluster_admin_state_get(v, node) == CLUSTER_ADMIN_REMOVE ||
@@ -101,44 +105,55 @@ static void on_range(void *arg, const struct kv_range_status *r)
     n->format.is_busy = false;
     n->format.state.awaited_node = n->format.found;
     if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv))
-        record(n);
+        record(n, STORES_FORMAT_NEWEST);
 }
 
-/* Counts the live members that have recorded the format. */
-static size_t recorded_count(const struct cluster_view *v)
+/* Counts the live members that have recorded this format or a later one. */
+static size_t recorded_count(const struct cluster_view *v, enum stores_format format)
 {
     const struct cluster_member *m;
     size_t count = 0;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= FORMAT_PROTOCOL;
+        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= stores_format_protocol(format);
     return count;
+}
+
+static enum stores_format latest_recorded(const struct cluster_view *v)
+{
+    for (unsigned format = STORES_FORMAT_NEWEST; format >= STORES_FORMAT_LONG_QUEUES; format--)
+        if (recorded_count(v, format) > 0)
+            return format;
+    return STORES_FORMAT_FIRST;
 }
 
 /* ---- step 2 ---- */
 
 static void set_in_use(struct node *n)
 {
-    n->format.state.is_in_use = true;
-    stores_long_queues_enable(n->stores);
+    n->format.state.in_use = n->format.state.recorded;
+    stores_format_raise(n->stores, n->format.state.in_use);
+}
+
+static enum stores_format format_at_start(const struct node *n)
+{
+    return n->dir ? engine_dir_format(n->dir) : STORES_FORMAT_FIRST;
 }
 
 uint16_t node_format_protocol_min(const struct node *n)
 {
-    return n->dir && engine_dir_format(n->dir) >= ENGINE_DIR_FORMAT ? FORMAT_PROTOCOL : 0;
+    return (uint16_t)stores_format_protocol(format_at_start(n));
 }
 
 int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
 {
-    bool is_recorded = node_format_protocol_min(n) != 0;
-    if (n->cluster_view && !is_recorded)
-        return 0;
-    int r = n->dir && !is_recorded ? engine_dir_format_raise(n->dir) : 0;
+    enum stores_format format = n->cluster_view ? format_at_start(n) : STORES_FORMAT_NEWEST;
+    int r = n->dir && format > format_at_start(n) ? engine_dir_format_raise(n->dir, format) : 0;
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "%.200s/FORMAT: %s", n->conf->data_dir,
                  strerrordesc_np(-r));
         return node_outcome_from_errno(r);
     }
-    set_recorded(n);
+    n->format.state.recorded = format;
     set_in_use(n);
     return 0;
 }
@@ -146,21 +161,21 @@ int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
 void node_format_update(struct node *n, usec_t now)
 {
     struct node_format *f = &n->format;
-    if (f->state.is_in_use || f->is_busy || now < f->retry_at)
+    if (f->state.in_use == STORES_FORMAT_NEWEST || f->is_busy || now < f->retry_at)
         return;
     const struct cluster_view *v = n->cluster_view[0];
     bool knows_ranges = cluster_is_joined(v) && kv_is_ready(n->kv);
     if (knows_ranges && f->pending_until == 0)
         f->pending_until = usec_add(now, PENDING_USEC_MAX);
-    if (f->state.is_recorded) {
-        if (recorded_count(v) < cluster_live_count(v))
+    if (f->state.in_use < f->state.recorded) {
+        if (recorded_count(v, f->state.recorded) < cluster_live_count(v))
             return;
         set_in_use(n);
         log_line(n->log, LOG_LEVEL_NOTICE, "node.format",
                  "the cluster uses data format %u; older versions can no longer join it",
-                 ENGINE_DIR_FORMAT);
-    } else if (recorded_count(v) > 0) {
-        record(n);
+                 f->state.in_use);
+    } else if (latest_recorded(v) > f->state.recorded) {
+        record(n, latest_recorded(v));
     } else if (knows_ranges) {
         f->is_busy = true;
         f->found = (struct uuid){{0}};
@@ -172,7 +187,7 @@ void node_format_update(struct node *n, usec_t now)
 bool node_format_is_pending(const struct node *n, usec_t now)
 {
     const struct node_format *f = &n->format;
-    return !f->state.is_in_use &&
+    return f->state.in_use < STORES_FORMAT_NEWEST &&
            !cluster_member_find(n->cluster_view[0], &f->state.awaited_node) &&
            (f->pending_until == 0 || now < f->pending_until);
 }

@@ -26,7 +26,7 @@
  * rolling upgrade waits this long for a node that does not find its cluster. */
 #define READY_USEC_MAX (30 * USEC_SEC)
 #define STATUS_USEC (20 * USEC_SEC)
-#define DISK_BUSY_USEC_MAX (5 * USEC_SEC) /* must be longer than a burst of writes */
+#define DISK_BUSY_USEC_MAX (5 * USEC_SEC)   /* must be longer than a burst of writes */
 #define LEADER_TRANSFER_USEC (5 * USEC_SEC) /* after this time the balancers move the rest */
 /* clients notice turns of this length */
 #define SLOW_TURN_USEC (2 * USEC_SEC)
@@ -195,7 +195,8 @@ static void on_health_timer(void *arg, usec_t now)
     }
     buf_deinit(&reasons);
     node_data_keep_reserve(n, now);
-    bool is_switching = !n->format.state.is_in_use && uuid_is_zero(&n->format.state.awaited_node);
+    bool is_switching = n->format.state.in_use < STORES_FORMAT_NEWEST &&
+                        uuid_is_zero(&n->format.state.awaited_node);
     net_timer_set(n->loop[0], &n->health_timer,
                   usec_add(now, n->is_ready && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));
 }

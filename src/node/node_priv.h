@@ -21,6 +21,7 @@ struct node_loop_heartbeat {
 struct node_format {
     struct api_data_format state;
     struct net_worker_job job; /* writes the file FORMAT */
+    enum stores_format next;   /* what the job writes */
     int result;                /* of the job */
     bool is_busy;              /* the job runs, or the ranges are being checked */
     struct uuid found;         /* during that check: a node that prevents the switch */
@@ -90,16 +91,16 @@ struct node {
     struct net_timer health_timer;
     struct {
         struct net_worker_job job;
-        usec_t due_at;     /* 0: before the first check; USEC_NEVER: the job runs */
-    } reserve;             /* of the data directory (data.c) */
-    usec_t disk_good_at;   /* when the disk last accepted all data */
-    usec_t slow_at;        /* when a loop last hung or probes were late; 0: never */
-    usec_t apart_at;       /* when a live node last answered only through others; 0: never */
+        usec_t due_at;   /* 0: before the first check; USEC_NEVER: the job runs */
+    } reserve;           /* of the data directory (data.c) */
+    usec_t disk_good_at; /* when the disk last accepted all data */
+    usec_t slow_at;      /* when a loop last hung or probes were late; 0: never */
+    usec_t apart_at;     /* when a live node last answered only through others; 0: never */
     bool is_disk_bad, is_slow, is_apart;   /* see the head of health.c */
     struct node_loop_heartbeat *heartbeat; /* by loop */
     usec_t ready_deadline;                 /* the node reports `ready` at this time at the latest */
     usec_t status_reported_at;
-    uint64_t memory_limit;                           /* memory limit of the service; 0: none */
+    uint64_t memory_limit; /* memory limit of the service; 0: none */
     /* warning.c; lines of text */
     struct buf warnings;             /* about certificates, followed by value_warnings */
     struct buf reload_warning;       /* why the last reload was refused; empty: it was not */

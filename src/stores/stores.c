@@ -223,7 +223,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 {
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
-    s->has_old_format = conf->has_old_format;
+    s->has_short_queues = s->has_old_format = conf->has_old_format;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
     if (s->conf.connect_usec == 0)
@@ -347,13 +347,22 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
 
 bool stores_has_long_queues(const struct stores_client *c)
 {
+    return !atomic_load_explicit(&c->stores->has_short_queues, memory_order_relaxed);
+}
+
+bool stores_has_named_queues(const struct stores_client *c)
+{
     return !atomic_load_explicit(&c->stores->has_old_format, memory_order_relaxed);
 }
 
-void stores_long_queues_enable(struct stores *s)
+void stores_format_raise(struct stores *s, enum stores_format format)
 {
-    atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
-    atomic_store(&s->has_old_format, false);
+    if (format >= STORES_FORMAT_LONG_QUEUES && atomic_load(&s->has_short_queues)) {
+        atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
+        atomic_store(&s->has_short_queues, false);
+    }
+    if (format >= STORES_FORMAT_NAMED_QUEUES)
+        atomic_store(&s->has_old_format, false);
 }
 
 bool stores_has_just_switched(const struct stores_client *c)

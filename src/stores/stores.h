@@ -19,6 +19,7 @@
 #include "codec/topic.h"
 #include "contact/times.h"
 #include "directory/directory.h"
+#include "stores/format.h"
 
 struct budget;
 struct codec_msg;
@@ -145,7 +146,7 @@ struct stores_conf {
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
-    bool has_old_format; /* no long queues until stores_long_queues_enable */
+    bool has_old_format; /* STORES_FORMAT_FIRST until stores_format_raise */
 };
 
 /* Returns 0 or -errno. With kv: call it before kv_start. */
@@ -219,9 +220,11 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 
 /* Tells whether all nodes know data format 3, in which queues are limited by bytes on disk. */
 bool stores_has_long_queues(const struct stores_client *c);
-/* Switches to that format for good. Call it on any loop. */
-void stores_long_queues_enable(struct stores *s);
-/* Tells whether the switch is so recent that other nodes may still use the old format. */
+/* The same for data format 4. */
+bool stores_has_named_queues(const struct stores_client *c);
+/* Switches to a later format for good. Call it on any loop. */
+void stores_format_raise(struct stores *s, enum stores_format format);
+/* Tells whether the switch to long queues is so recent that other nodes may not have made it. */
 bool stores_has_just_switched(const struct stores_client *c);
 
 /* One session of a client under one of its owners. */
@@ -237,11 +240,11 @@ struct stores_attach {
     uint64_t conn_id;    /* of the owner on this loop, as used in deliver() and disconnect() */
     bool is_clean;       /* Clean Start: delete an existing session, after its will was published */
     uint32_t expiry_sec; /* 0: the session ends with the connection; UINT32_MAX: never */
-    uint32_t receive_max;         /* Receive Maximum of the client: limits unacknowledged pushes */
+    uint32_t receive_max; /* Receive Maximum of the client: limits unacknowledged pushes */
     /* As in stores_queue_limits, until stores_has_long_queues. A queue then has at most
      * INBOX_LIMIT_MAX messages. */
     uint64_t queue_len_max, queue_byte_max;
-    bool is_drop_oldest;          /* QoS0DropOldest */
+    bool is_drop_oldest; /* QoS0DropOldest */
     struct str user;
     struct str address;           /* address of the client; stored with the will */
     const struct codec_msg *will; /* NULL: none */

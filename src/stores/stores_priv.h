@@ -59,8 +59,8 @@ struct stores_client {
     struct list retrying;               /* struct stores_op that are repeated without a deadline */
     struct list numbered_inserts;       /* those in progress, oldest first (insert.c) */
     uint64_t last_insert_number;
-    struct cluster_watch *watch;        /* NULL: no cluster */
-    struct buf scratch;                 /* valid during one call */
+    struct cluster_watch *watch; /* NULL: no cluster */
+    struct buf scratch;          /* valid during one call */
 };
 
 struct stores {
@@ -70,16 +70,16 @@ struct stores {
     bool is_stopping;             /* the loops have stopped; kv is freed, but timers still fire */
     struct kv_store *store[STORES_TABLE_COUNT];
     struct dist_index *index;
-    unsigned dist_loop;    /* the loop that writes the index and has all ranges of dist */
+    unsigned dist_loop; /* the loop that writes the index and has all ranges of dist */
     struct stores_accounts_state accounts;
     struct dist_conf dist; /* configuration of the dist state machines, which it must outlive */
     struct inbox_conf inbox;
-    _Atomic uint64_t hlc;  /* the last incarnation that any loop has used */
+    _Atomic uint64_t hlc; /* the last incarnation that any loop has used */
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
     struct stores_disk_budget disk;
-    _Atomic bool has_old_format;
-    _Atomic usec_t all_switched_at; /* by then all nodes have left that format too */
+    _Atomic bool has_short_queues, has_old_format; /* before the formats 3 and 4 */
+    _Atomic usec_t all_switched_at;                /* by then all nodes have left that format too */
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays

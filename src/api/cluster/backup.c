@@ -6,7 +6,7 @@
  *
  * The settings are rows as well: the traffic rules and the rules of the balancers.
  *
- * A backup in the data format with long queues has one more store, without rows.  Every version of
+ * A backup in data format 3 or later has one more store, without rows.  Every version of
  * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
  * anything is changed. */
 #include <stdio.h>
@@ -24,9 +24,17 @@
 #define TAKE_USEC (20 * USEC_SEC) /* for repeated attempts while leaders change */
 #define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
 #define SETTINGS "settings"
-#define FORMAT_MARK "format.3"
+#define FORMAT_MARK "format." /* and its number */
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
+
+/* The format that a name marks; 0 for other names, also for the marks of newer versions. */
+static unsigned format_of_mark(struct str name)
+{
+    if (str_eq(name, STR(FORMAT_MARK "3")))
+        return STORES_FORMAT_LONG_QUEUES;
+    return str_eq(name, STR(FORMAT_MARK "4")) ? STORES_FORMAT_NAMED_QUEUES : 0;
+}
 
 /* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
  * be missing.  If there are none, sends a 409 and returns false. */
@@ -83,8 +91,9 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
     api_put_text(b, "version", str_of(api->conf.version));
     api_put_key(b, "ranges");
     buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
-    if (api->conf.data_format->is_recorded) /* another node may write the format already */
-        buf_put_str(b, STR(",{\"store\":\"" FORMAT_MARK "\",\"id\":\"all\"}"));
+    unsigned format = api->conf.data_format->recorded; /* another node may write it already */
+    if (format >= STORES_FORMAT_LONG_QUEUES)
+        buf_printf(b, ",{\"store\":\"" FORMAT_MARK "%u\",\"id\":\"all\"}", format);
 }
 
 void api_backup_put_range(const char *store, const struct kv_range_id *id, struct buf *b)
@@ -224,8 +233,8 @@ void api_backup_read(struct api_request *req)
     struct buf after = {0};
     if (!require_backup(req, &stores, &q.id))
         return;
-    if (str_eq(store, STR(SETTINGS)) || str_eq(store, STR(FORMAT_MARK))) {
-        if (hex.n > 0 || str_eq(store, STR(FORMAT_MARK)))
+    if (str_eq(store, STR(SETTINGS)) || format_of_mark(store) != 0) {
+        if (hex.n > 0 || format_of_mark(store) != 0)
             api_reply(req, 200, "application/octet-stream", STR(""));
         else
             reply_settings(req);
@@ -363,17 +372,17 @@ static void restore_check_done(void *arg)
         req, 409, "a node does not answer, and a restore needs all of them: see bilrostctl status");
 }
 
-/* Copies the names of the stores without FORMAT_MARK.  Returns whether it was among them. */
-static bool take_format_mark(struct str names, struct buf *out_stores)
+/* Copies the names of the stores without FORMAT_MARK.  Returns the format. */
+static unsigned take_format_mark(struct str names, struct buf *out_stores)
 {
     struct str name;
-    bool has_mark = false;
+    unsigned format = STORES_FORMAT_FIRST;
     while (names.n && str_next(&names, ' ', &name))
-        if (str_eq(name, STR(FORMAT_MARK)))
-            has_mark = true;
+        if (format_of_mark(name) != 0)
+            format = format_of_mark(name);
         else
             buf_printf(out_stores, "%s%.*s", out_stores->n ? " " : "", STR_ARG(name));
-    return has_mark;
+    return format;
 }
 
 /* Checks the request and prepares the restore.  On an error, sends the response and returns
@@ -385,15 +394,16 @@ static struct stores_restore *restore_new(struct api_request *req)
     if (!require_stores(req, &stores))
         return NULL;
     struct buf names = {0};
-    bool has_new_format = take_format_mark(api_header(req, "store_name"), &names);
+    unsigned format = take_format_mark(api_header(req, "store_name"), &names);
     struct stores_restore *r = stores_restore_new(api_stores_client(api), buf_str(&names));
     buf_deinit(&names);
     bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
     if (!r)
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
-    else if (has_new_format && !api->conf.data_format->is_in_use)
-        api_reply_old_nodes(req, API_NEEDS_LONG_QUEUES);
+    else if (format > api->conf.data_format->in_use)
+        api_reply_old_nodes(req, format == STORES_FORMAT_LONG_QUEUES ? API_NEEDS_FORMAT_3
+                                                                     : API_NEEDS_FORMAT_4);
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");

@@ -147,8 +147,8 @@ void api_reply_valid(struct api_request *req);
 enum api_need {
     API_NEEDS_ACCOUNTS,
     API_NEEDS_BACKUPS,
-    API_NEEDS_PROTOCOL_4, /* and no older node can return */
-    API_NEEDS_LONG_QUEUES,
+    API_NEEDS_FORMAT_3, /* from here on, no older node may return */
+    API_NEEDS_FORMAT_4,
 };
 
 /* Sends a 409 that names the nodes without it. */

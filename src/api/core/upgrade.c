@@ -8,14 +8,14 @@
 static const uint16_t first_protocol[] = {
     [API_NEEDS_ACCOUNTS] = 2,
     [API_NEEDS_BACKUPS] = 3,
-    [API_NEEDS_PROTOCOL_4] = 4,
-    [API_NEEDS_LONG_QUEUES] = 4,
+    [API_NEEDS_FORMAT_3] = 4,
+    [API_NEEDS_FORMAT_4] = 5,
 };
 
 /* A node that is down delays the switch of the data format, but nothing else. */
 static bool depends_on_format(enum api_need need)
 {
-    return need >= API_NEEDS_PROTOCOL_4;
+    return need >= API_NEEDS_FORMAT_3;
 }
 
 static bool is_too_old(const struct cluster_view *v, const struct cluster_member *m,
@@ -69,10 +69,10 @@ static bool is_met(const struct api *api, enum api_need need)
 {
     const struct cluster_view *v = api->conf.cluster_view;
     const struct cluster_member *m;
-    if (need == API_NEEDS_LONG_QUEUES)
-        return api->conf.data_format->is_in_use;
-    if (need == API_NEEDS_PROTOCOL_4)
-        return api->conf.data_format->is_recorded;
+    if (need == API_NEEDS_FORMAT_3)
+        return api->conf.data_format->in_use >= STORES_FORMAT_LONG_QUEUES;
+    if (need == API_NEEDS_FORMAT_4)
+        return api->conf.data_format->in_use >= STORES_FORMAT_NAMED_QUEUES;
     for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++)
         if (is_too_old(v, m, need))
             return false;

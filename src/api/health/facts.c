@@ -143,8 +143,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_text(b, "version", str_of(c->version));
     api_put_text(b, "commit", str_of(version_commit));
     api_put_text(b, "durability", str_of(c->durability));
-    api_put_number(b, "dataFormat",
-                   c->data_format->is_in_use ? API_DATA_FORMAT : API_DATA_FORMAT_OLD);
+    api_put_number(b, "dataFormat", c->data_format->in_use);
     put_readiness(c, b);
     api_put_local_addresses(api, b);
     put_auth_file_tags(api, b);

@@ -578,8 +578,7 @@ static void data_format_alarm(struct status *s)
         return;
     uuid_format(node, id);
     snprintf(what, sizeof what,
-             "the cluster keeps the old data format, with short queues: node %s is down and may "
-             "run an older version",
+             "the cluster keeps the old data format: node %s is down and may run an older version",
              id);
     snprintf(remedy, sizeof remedy,
              "upgrade and start it, or, if it never returns: bilrostctl cluster forget %s", id);

@@ -112,7 +112,7 @@ size_t cluster_live_count(const struct cluster_view *s)
 
 unsigned cluster_common_protocol(const struct cluster_view *s)
 {
-    return world_is_upgraded(s->world, s->node) ? CLUSTER_PROTOCOL : CLUSTER_PROTOCOL - 1;
+    return world_is_upgraded(s->world, s->node) ? CLUSTER_PROTOCOL : 3; /* short queues */
 }
 
 bool cluster_is_joined(const struct cluster_view *s)
@@ -186,8 +186,7 @@ struct cluster_link *cluster_view_link(struct cluster_view *s)
 
 static void cluster_view_emit(struct cluster_view *s, const struct cluster_event *ev)
 {
-    list_each(&s->watches, x)
-    {
+    list_each (&s->watches, x) {
         struct cluster_watch *w = container_of(x, struct cluster_watch, link);
         w->cb(w->arg, s, ev);
     }
@@ -269,9 +268,9 @@ struct sim_packet {
     struct uuid sender;
     uint32_t shard;
     uint16_t service;
-    uint64_t call; /* 0: a cast */
+    uint64_t call;    /* 0: a cast */
     uint64_t boot_id; /* of the sender */
-    uint32_t loop; /* of the sender */
+    uint32_t loop;    /* of the sender */
     struct buf payload;
     int outcome;
     usec_t sent;
@@ -324,8 +323,7 @@ static void link_call_end(struct cluster_link *l, uint64_t boot_id, uint64_t cal
 {
     if (!l || l->boot_id != boot_id)
         return;
-    list_each(&l->calls, x)
-    {
+    list_each (&l->calls, x) {
         struct sim_call *c = container_of(x, struct sim_call, link);
         if (c->id != call)
             continue;
@@ -620,8 +618,7 @@ static void stream_timeout_tick(struct world_event *ev)
                  NULL);
         return;
     }
-    list_each(&l->streams, x)
-    {
+    list_each (&l->streams, x) {
         struct cluster_stream *s = container_of(x, struct cluster_stream, link);
         if (s->is_ended && !s->is_writer)
             continue;
@@ -724,8 +721,7 @@ static void stream_arrives(struct world_event *ev)
     if (l && p->kind == PACKET_OPEN)
         stream_accept(l, p);
     else if (l)
-        list_each(&l->streams, x)
-        {
+        list_each (&l->streams, x) {
             struct cluster_stream *s = container_of(x, struct cluster_stream, link);
             if (s->id != p->id || s->peer != p->from)
                 continue;
