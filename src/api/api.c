@@ -21,7 +21,7 @@
 #include "net/loop.h"
 
 #define HEAD_BYTES_MAX ((size_t)400 << 10) /* two MQTT strings of 64 KiB, percent-encoded */
-#define IDLE_USEC_MAX (10 * USEC_SEC) /* how long a slow client may hold a connection */
+#define IDLE_USEC_MAX (10 * USEC_SEC)      /* how long a slow client may hold a connection */
 
 /* ---- requests ---- */
 

@@ -57,8 +57,8 @@ static inline struct list *list_pop_front(struct list *head)
 }
 
 /* The body may delete the current item, and nothing else. */
-#define list_each(head, it)                                                                          \
-    for (struct list *it = (head)->next, *it##_next = it->next; it != (head);                        \
+#define list_each(head, it)                                                                        \
+    for (struct list *it = (head)->next, *it##_next = it->next; it != (head);                      \
          it = it##_next, it##_next = it->next)
 
 /* ---- items of `type`, linked by its `member` ---- */

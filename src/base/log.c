@@ -8,7 +8,8 @@
 
 /* NOLINTNEXTLINE(readability-function-size): the parameters of log_line and log_fields together */
 static void write_line(const struct log *log, enum log_level level, const char *event,
-                       const struct log_field *field, size_t field_count, const char *fmt, va_list ap)
+                       const struct log_field *field, size_t field_count, const char *fmt,
+                       va_list ap)
 {
     char text[LOG_TEXT_MAX];
     int n = vsnprintf(text, sizeof text, fmt, ap);

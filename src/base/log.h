@@ -35,7 +35,8 @@ void log_line(const struct log *log, enum log_level level, const char *event, co
 
 /* Also writes fields for programs (CLIENT_ID, TENANT, RANGE). */
 void log_fields(const struct log *log, enum log_level level, const char *event,
-                const struct log_field *field, size_t field_count, const char *fmt, ...) print_like(6, 7);
+                const struct log_field *field, size_t field_count, const char *fmt, ...)
+    print_like(6, 7);
 
 /* The same with a text that is not a format. */
 void log_text(const struct log *log, enum log_level level, const char *event,

@@ -21,4 +21,4 @@
 _Noreturn void must_fail(const char *file, int line, const char *what);
 
 #define countof(a) (sizeof(a) / sizeof((a)[0]))
-#define container_of(p, type, member) ((type *)(void *)((char *)(p) - offsetof(type, member)))
+#define container_of(p, type, member) ((type *)(void *)((char *)(p)-offsetof(type, member)))

@@ -66,19 +66,19 @@ struct bench_client {
     /* bit set of QoS 2 packet ids received and not yet released; allocated on first use */
     uint8_t *qos2_ids;
     uint32_t qos2_id_count;
-    bool was_ready;       /* has been ready before, so the broker must have its session */
-    uint32_t connects;    /* number of connections opened so far; selects the host */
+    bool was_ready;    /* has been ready before, so the broker must have its session */
+    uint32_t connects; /* number of connections opened so far; selects the host */
     usec_t connect_began;
     bool is_session_present; /* Session Present of the last CONNACK */
     /* publisher */
     /* enum bench_publish_state by packet id; NULL: messages are never sent again */
     uint8_t *publish_state;
-    uint64_t oldest_unacked; /* a message number (only with publish_state) */
-    uint64_t seq;         /* number of the next message */
-    uint64_t acked;       /* number of acknowledged messages */
-    uint64_t refused;     /* number of refused messages (only with publish_state) */
-    uint16_t receive_max; /* Receive Maximum of the broker */
-    uint64_t delivered;   /* how many times subscribers received messages of this client */
+    uint64_t oldest_unacked;   /* a message number (only with publish_state) */
+    uint64_t seq;              /* number of the next message */
+    uint64_t acked;            /* number of acknowledged messages */
+    uint64_t refused;          /* number of refused messages (only with publish_state) */
+    uint16_t receive_max;      /* Receive Maximum of the broker */
+    uint64_t delivered;        /* how many times subscribers received messages of this client */
     struct list runnable_link; /* member of bench_load.runnable */
 };
 

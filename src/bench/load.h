@@ -67,10 +67,10 @@ struct bench_load {
     usec_t started;     /* first connection attempt */
     usec_t run_began, run_ends; /* of publishing; run_ends is USEC_NEVER with a message count */
     usec_t drain_deadline;
-    uint64_t rate_allowed;        /* number of messages that --rate has allowed so far */
-    uint32_t rate_next;           /* index of the next publisher */
+    uint64_t rate_allowed; /* number of messages that --rate has allowed so far */
+    uint32_t rate_next;    /* index of the next publisher */
     uint64_t cpu_at_start, cpu_self_at_start; /* CPU times of the broker and of this process */
-    uint8_t *payload;             /* scratch buffer of conf->size bytes */
+    uint8_t *payload;                         /* scratch buffer of conf->size bytes */
     /* offline, backlog: 0 subscribe and disconnect, 1 fill the queues, 2 read;
      * retain: 0 publish, 1 read; subscribe: 0 connect, 1 subscribe */
     uint32_t round;

@@ -36,22 +36,22 @@ enum broker_durability {
 
 struct broker_conf {
     struct uuid node;
-    uint64_t epoch;                   /* of this process */
-    struct net_loop *const *loop;     /* copied */
-    unsigned loop_count;              /* 1..64 */
-    struct net_worker *worker;        /* for password hashing */
+    uint64_t epoch;               /* of this process */
+    struct net_loop *const *loop; /* copied */
+    unsigned loop_count;          /* 1..64 */
+    struct net_worker *worker;    /* for password hashing */
     /* [loop_count], outlives the broker; NULL: no cluster */
     struct cluster_view *const *cluster_view;
-    uint64_t seed;                    /* from a random source */
+    uint64_t seed; /* from a random source */
     const struct log *log;
     struct auth_plugins *plugins; /* receive the events; outlive the broker; NULL: none */
     /* host name of this node for clients that other nodes redirect; outlives the broker */
     const char *reference_host;
-    struct auth_files *auth_files;        /* a reference is taken */
-    const char *sys_interval_tenant;      /* tenant with the $SYS topics; NULL: "default" */
-    const char *version;                  /* for $SYS; may be NULL */
-    usec_t sys_interval_usec;             /* 0: no $SYS topics */
-    enum broker_durability durability;    /* the level that the stores provide */
+    struct auth_files *auth_files;     /* a reference is taken */
+    const char *sys_interval_tenant;   /* tenant with the $SYS topics; NULL: "default" */
+    const char *version;               /* for $SYS; may be NULL */
+    usec_t sys_interval_usec;          /* 0: no $SYS topics */
+    enum broker_durability durability; /* the level that the stores provide */
     /* Called on loop 0 after records of accounts.store have changed. May be NULL. */
     void (*accounts_changed)(void *arg);
     void *arg;

@@ -16,7 +16,7 @@
 
 struct broker_settings {
     _Atomic uint32_t refs;
-    struct session_settings value; /* session/settings.h: names, defaults and bounds */
+    struct session_settings value;  /* session/settings.h: names, defaults and bounds */
     struct str_owned response_info; /* %c and %u stand for client identifier and user name */
     struct str_owned login_name;    /* a second name of the tenant in logins; empty: none */
 };

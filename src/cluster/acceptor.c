@@ -172,7 +172,8 @@ struct cluster_acceptor *cluster_acceptor_free(struct cluster_acceptor *a)
 {
     if (a == NULL)
         return NULL;
-    list_each(&a->pending, it) pending_free(container_of(it, struct pending, link), true);
+    list_each (&a->pending, it)
+        pending_free(container_of(it, struct pending, link), true);
     net_watch_free(a->watch);
     close(a->fd);
     return mem_free(a);

@@ -138,7 +138,7 @@ struct seed {
     char *text; /* as configured */
     struct str host;
     uint16_t port;
-    bool is_srv; /* host is the name of SRV records */
+    bool is_srv;               /* host is the name of SRV records */
     struct net_resolve *query; /* the running DNS query, or NULL */
     struct gossip_addr addr[NET_RESOLVE_COUNT_MAX];
     unsigned addr_count;

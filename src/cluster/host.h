@@ -34,7 +34,7 @@ struct cluster_host_conf {
     /* A host name whose A and AAAA records are seeds, with our port.  If it begins with '_', the
      * targets and ports of its SRV records are seeds (this needs worker).  May be NULL. */
     const char *domain_name;
-    const char *const *seed;    /* "host:port" */
+    const char *const *seed; /* "host:port" */
     size_t seed_count;
     const char *rpc_host;                    /* numeric; NULL: host */
     uint16_t rpc_port;                       /* 0: any free port */
@@ -42,9 +42,9 @@ struct cluster_host_conf {
     const struct cluster_host_key *key;      /* the first key encrypts, all keys decrypt */
     /* 0: packets are neither encrypted nor authenticated */
     size_t key_count;
-    bool is_insecure;    /* the configuration allows an unprotected address other than loopback */
-    const char *api;     /* announced to other nodes: "host:port" of the admin API; may be NULL */
-    const char *release; /* program version */
+    bool is_insecure;      /* the configuration allows an unprotected address other than loopback */
+    const char *api;       /* announced to other nodes: "host:port" of the admin API; may be NULL */
+    const char *release;   /* program version */
     const char *host_name; /* may be NULL */
     struct str labels;     /* they have passed cluster_labels_check */
     uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: all versions */

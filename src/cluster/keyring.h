@@ -27,9 +27,9 @@ void cluster_key_fingerprint(const uint8_t key[CLUSTER_KEY_LEN], char out[CLUSTE
 
 struct cluster_keyring_key {
     char fingerprint[CLUSTER_KEY_FINGERPRINT]; /* hexadecimal, with a NUL */
-    unsigned holders; /* live members that can decrypt with the key */
-    unsigned users;   /* live members that encrypt with the key */
-    bool is_ours;     /* this node has the key */
+    unsigned holders;                          /* live members that can decrypt with the key */
+    unsigned users;                            /* live members that encrypt with the key */
+    bool is_ours;                              /* this node has the key */
 };
 
 #define CLUSTER_KEYRING_LIST_MAX 64
@@ -58,15 +58,15 @@ enum cluster_keyring_outcome {
 
 struct cluster_keyring_change {
     enum cluster_keyring_op op;
-    const uint8_t *key; /* ADD: CLUSTER_KEY_LEN bytes */
+    const uint8_t *key;     /* ADD: CLUSTER_KEY_LEN bytes */
     struct str fingerprint; /* USE, REMOVE */
 };
 
 struct cluster_keyring_result {
     unsigned asked, done; /* number of members, including this node */
-    struct uuid failed;            /* a member that did not apply the change, when done < asked */
-    int outcome;                   /* result of that member: a keyring or link outcome */
-    bool is_link_error;            /* outcome is a link outcome: the member did not answer */
+    struct uuid failed;   /* a member that did not apply the change, when done < asked */
+    int outcome;          /* result of that member: a keyring or link outcome */
+    bool is_link_error;   /* outcome is a link outcome: the member did not answer */
 };
 
 typedef void cluster_keyring_cb(void *arg, const struct cluster_keyring_result *r);

@@ -110,7 +110,8 @@ void cluster_link_stop(struct cluster_link *l)
         size_t at = 0;
         cluster_conn_free(map_next(&l->conns, &at));
     }
-    list_each(&l->accepted, it) cluster_conn_free(container_of(it, struct link_conn, link));
+    list_each (&l->accepted, it)
+        cluster_conn_free(container_of(it, struct link_conn, link));
     while (l->calls.count > 0) {
         size_t at = 0;
         cluster_call_end(l, map_next(&l->calls, &at), CLUSTER_LINK_E_UNREACHABLE, STR(""));

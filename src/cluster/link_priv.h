@@ -110,8 +110,8 @@ struct link_conn {
     struct map streams;       /* struct cluster_stream by id */
     usec_t received_at;       /* when the last bytes arrived */
     usec_t retry_at, backoff; /* outgoing: earliest next attempt to connect, and its delay */
-    struct net_timer timer; /* keepalive */
-    struct list link;       /* accepted: link in l->accepted */
+    struct net_timer timer;   /* keepalive */
+    struct list link;         /* accepted: link in l->accepted */
     struct link_relay relay;
 };
 

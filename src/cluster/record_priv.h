@@ -37,8 +37,8 @@ must_use bool cluster_record_row_next(struct codec_cursor *c, struct gossip_even
 
 /* A change of the keyring as it is sent to one member. */
 struct cluster_keyring_request {
-    uint32_t op;      /* enum cluster_keyring_op */
-    struct str key;   /* ADD: 32 bytes */
+    uint32_t op;            /* enum cluster_keyring_op */
+    struct str key;         /* ADD: 32 bytes */
     struct str fingerprint; /* USE, REMOVE */
     struct uuid target;
     uint64_t epoch; /* epoch of the target */

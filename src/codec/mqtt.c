@@ -18,8 +18,8 @@ const char *codec_mqtt_type_name(unsigned type)
 const char *codec_mqtt_reason_text(unsigned reason)
 {
     switch (reason) {
-#define X(NAME, code, text, packets) \
-    case code: \
+#define X(NAME, code, text, packets)                                                               \
+    case code:                                                                                     \
         return text;
 #include "codec/reason.def"
 #undef X
@@ -154,7 +154,8 @@ static int publish_props_decode(struct codec_mqtt_packet *p, struct codec_cursor
     return 0;
 }
 
-int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_publish *out)
+int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version,
+                              struct codec_mqtt_publish *out)
 {
     const uint8_t *at = (const uint8_t *)p->body.p, *end = at + p->body.n;
     *out = (struct codec_mqtt_publish){

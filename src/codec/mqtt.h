@@ -15,7 +15,7 @@
 #include "codec/msg.h"
 
 enum codec_mqtt_version {
-    CODEC_MQTT_V31 = 3,  /* MQIsdp */
+    CODEC_MQTT_V31 = 3, /* MQIsdp */
     CODEC_MQTT_V311 = 4,
     CODEC_MQTT_V5 = 5,
 };
@@ -50,9 +50,9 @@ bool codec_mqtt_reason_is_allowed(unsigned reason, unsigned type);
 /* ---- Frames ---------------------------------------------------------------------------------------------------- */
 
 struct codec_mqtt_packet {
-    uint8_t type;     /* codec_mqtt_type */
-    uint8_t flags;    /* lower 4 bits of the first byte */
-    struct str body;  /* the bytes after the fixed header; points into the input */
+    uint8_t type;    /* codec_mqtt_type */
+    uint8_t flags;   /* lower 4 bits of the first byte */
+    struct str body; /* the bytes after the fixed header; points into the input */
     /* the remaining length was not in its shortest form [MQTT-1.5.5-1]; decoders for 5.0 reject
      * this */
     bool is_padded;
@@ -110,7 +110,7 @@ struct codec_mqtt_props {
 #define CODEC_MQTT_BIT(NAME) ((uint64_t)1 << CODEC_MQTT_P_##NAME)
 #define CODEC_MQTT_HAS(props, NAME) (((props)->has & CODEC_MQTT_BIT(NAME)) != 0)
 /* Sets one property for an encoder. */
-#define CODEC_MQTT_SET(props, NAME, field_, value) \
+#define CODEC_MQTT_SET(props, NAME, field_, value)                                                 \
     ((props)->field_ = (value), (void)((props)->has |= CODEC_MQTT_BIT(NAME)))
 
 /* Iterates over the User Properties, with *rest = props.user at the start.  Returns false at the
@@ -131,18 +131,18 @@ struct codec_mqtt_publish {
     /* not checked (see codec_topic_name_check); may be empty if there is an alias */
     struct str topic;
     struct str payload;
-    uint16_t packet_id;      /* 0 for QoS 0 */
+    uint16_t packet_id; /* 0 for QoS 0 */
     uint8_t qos;
     bool is_dup;
     bool is_retain;
     bool has_props;
     bool has_expiry;
     bool has_alias;
-    bool is_utf8;            /* Payload Format Indicator 1 */
-    uint16_t topic_alias;    /* if has_alias; the decoder rejects 0 (0x94) */
-    uint32_t expiry_sec;     /* if has_expiry */
-    struct str block;        /* the property block */
-    size_t forwarded_len;    /* length of the properties that are forwarded with the message */
+    bool is_utf8;              /* Payload Format Indicator 1 */
+    uint16_t topic_alias;      /* if has_alias; the decoder rejects 0 (0x94) */
+    uint32_t expiry_sec;       /* if has_expiry */
+    struct str block;          /* the property block */
+    size_t forwarded_len;      /* length of the properties that are forwarded with the message */
     struct str response_topic; /* p NULL: none; checked only for UTF-8 */
     /* the first Subscription Identifier, which only servers send; 0: none */
     uint32_t sub_id;
@@ -170,7 +170,7 @@ struct codec_mqtt_will {
 struct codec_mqtt_connect {
     /* a codec_mqtt_version, or the received number if the version is not supported */
     uint8_t version;
-    bool is_clean;           /* Clean Session, Clean Start */
+    bool is_clean; /* Clean Session, Clean Start */
     bool has_will, has_username, has_password;
     bool is_bridge; /* MQTT 3: the protocol level has the bit that bridges of mosquitto set */
     uint16_t keep_alive_sec;
@@ -232,12 +232,16 @@ must_use int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *
 
 /* Decoders accept packets of both directions; the caller checks the direction.  Properties and
  * flags that the packet type does not allow are rejected. */
-must_use int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_connack *out);
-must_use int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_publish *out);
-must_use int codec_mqtt_ack_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_ack *out);
+must_use int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version,
+                                       struct codec_mqtt_connack *out);
+must_use int codec_mqtt_publish_decode(struct codec_mqtt_packet *p, unsigned version,
+                                       struct codec_mqtt_publish *out);
+must_use int codec_mqtt_ack_decode(struct codec_mqtt_packet *p, unsigned version,
+                                   struct codec_mqtt_ack *out);
 must_use int codec_mqtt_subscribe_decode(struct codec_mqtt_packet *p, unsigned version,
                                          struct codec_mqtt_subscribe *out);
-must_use int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_suback *out);
+must_use int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version,
+                                      struct codec_mqtt_suback *out);
 must_use int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version,
                                         struct codec_mqtt_reasoned *out);
 /* PINGREQ, PINGRESP: must have no body. */
@@ -268,15 +272,16 @@ must_use int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_pe
                                        const struct codec_mqtt_connack *c);
 must_use int codec_mqtt_ack_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
                                    const struct codec_mqtt_ack *a);
-must_use int codec_mqtt_suback_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
-                                      const struct codec_mqtt_suback *s);
-must_use int codec_mqtt_reasoned_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
-                                        const struct codec_mqtt_reasoned *r);
+must_use int codec_mqtt_suback_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                                      unsigned type, const struct codec_mqtt_suback *s);
+must_use int codec_mqtt_reasoned_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                                        unsigned type, const struct codec_mqtt_reasoned *r);
 /* CONNECT for clients.  The will properties come from c->will.props, .delay_sec and .expiry_sec. */
 must_use int codec_mqtt_connect_encode(struct buf *b, const struct codec_mqtt_connect *c);
 /* SUBSCRIBE or UNSUBSCRIBE for clients, with s->count filters in sub. */
-must_use int codec_mqtt_subscribe_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
-                                         const struct codec_mqtt_subscribe *s, const struct codec_mqtt_sub *sub);
+must_use int codec_mqtt_subscribe_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                                         unsigned type, const struct codec_mqtt_subscribe *s,
+                                         const struct codec_mqtt_sub *sub);
 void codec_mqtt_ping_encode(struct buf *b, unsigned type);
 
 /* Appends an acknowledgement with reason 0 and no properties: four bytes, the same in all
@@ -294,14 +299,15 @@ struct codec_mqtt_delivery {
     bool is_dup, is_retain;
     bool is_topic_omitted; /* the alias replaces the topic */
     bool has_expiry;
-    uint16_t packet_id;        /* if qos > 0 */
-    uint16_t topic_alias;      /* 0: none */
-    uint32_t expiry_sec;       /* remaining time, if has_expiry */
-    const uint32_t *sub_id;    /* Subscription Identifiers */
+    uint16_t packet_id;     /* if qos > 0 */
+    uint16_t topic_alias;   /* 0: none */
+    uint32_t expiry_sec;    /* remaining time, if has_expiry */
+    const uint32_t *sub_id; /* Subscription Identifiers */
     size_t sub_id_count;
 };
 
-must_use int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer, const struct codec_msg *m,
+must_use int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                                       const struct codec_msg *m,
                                        const struct codec_mqtt_delivery *d);
 
 /* Encodes a message once for all receivers that get the same bytes.  There is one image for each
@@ -309,8 +315,8 @@ must_use int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_pe
  * resets for each message.  Receivers with a topic alias or Subscription Identifiers need their own
  * encoding. */
 struct codec_mqtt_image {
-    uint32_t at, n;    /* position in `bytes`; n 0: not created yet */
-    uint32_t id_at;    /* offset of the packet identifier in the packet; 0: QoS 0 */
+    uint32_t at, n; /* position in `bytes`; n 0: not created yet */
+    uint32_t id_at; /* offset of the packet identifier in the packet; 0: QoS 0 */
 };
 
 struct codec_mqtt_images {
@@ -322,13 +328,15 @@ struct codec_mqtt_images {
 
 /* Starts a new message and keeps the memory of the last one.  msg must live as long as the set is
  * in use. */
-void codec_mqtt_images_begin(struct codec_mqtt_images *s, const struct codec_msg *msg, uint64_t wall_ms);
+void codec_mqtt_images_begin(struct codec_mqtt_images *s, const struct codec_msg *msg,
+                             uint64_t wall_ms);
 void codec_mqtt_images_deinit(struct codec_mqtt_images *s);
 
 /* Creates a missing image; separate from codec_mqtt_images_ensure to keep that function fast.  n stays
  * 0 when the packet would exceed the limit of MQTT.  For a single receiver,
  * codec_mqtt_publish_encode saves a copy. */
-void codec_mqtt_images_make(struct codec_mqtt_images *s, unsigned version, unsigned qos, bool is_retain);
+void codec_mqtt_images_make(struct codec_mqtt_images *s, unsigned version, unsigned qos,
+                            bool is_retain);
 
 static inline struct codec_mqtt_image codec_mqtt_images_ensure(struct codec_mqtt_images *s,
                                                                unsigned version, unsigned qos,
@@ -341,8 +349,8 @@ static inline struct codec_mqtt_image codec_mqtt_images_ensure(struct codec_mqtt
 }
 
 /* Appends an image, with packet_id if its QoS needs one. */
-static inline void codec_mqtt_images_put(struct buf *b, const struct codec_mqtt_images *s, struct codec_mqtt_image i,
-                                         uint16_t packet_id)
+static inline void codec_mqtt_images_put(struct buf *b, const struct codec_mqtt_images *s,
+                                         struct codec_mqtt_image i, uint16_t packet_id)
 {
     buf_put(b, s->bytes.p + i.at, i.n);
     if (i.id_at != 0) {

@@ -40,8 +40,8 @@ static void props_clear(struct codec_mqtt_props *out)
 }
 
 /* Reads the will of a CONNECT into out->will. flags are the Connect Flags. */
-static int will_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, struct buf *scratch, unsigned flags,
-                       struct codec_mqtt_connect *out)
+static int will_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, struct buf *scratch,
+                       unsigned flags, struct codec_mqtt_connect *out)
 {
     struct codec_mqtt_will *w = &out->will;
     const uint8_t *at = c->p;
@@ -71,7 +71,8 @@ static int will_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, stru
 
 /* Reads the protocol name and level.  For an unsupported version, out->version is the received
  * number. */
-static int version_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, struct codec_mqtt_connect *out)
+static int version_decode(struct codec_mqtt_packet *p, struct codec_cursor *c,
+                          struct codec_mqtt_connect *out)
 {
     struct str name = codec_cursor_str16(c);
     uint8_t level = codec_cursor_u8(c);
@@ -86,7 +87,8 @@ static int version_decode(struct codec_mqtt_packet *p, struct codec_cursor *c, s
     if (out->is_bridge)
         out->version = level = (uint8_t)(level & ~BRIDGE_BIT);
     if (is_v31_name ? level != CODEC_MQTT_V31 : level != CODEC_MQTT_V311 && level != CODEC_MQTT_V5)
-        return refuse(p, CODEC_MQTT_RC_UNSUPPORTED_PROTOCOL_VERSION, "MQTT-3.1.2-2: protocol level");
+        return refuse(p, CODEC_MQTT_RC_UNSUPPORTED_PROTOCOL_VERSION,
+                      "MQTT-3.1.2-2: protocol level");
     return 0;
 }
 
@@ -100,15 +102,18 @@ static int connect_flags_check(struct codec_mqtt_packet *p, unsigned version, un
     if ((flags & 0x01) != 0)
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.1.2-3: reserved connect flag");
     if ((flags & 0x04) == 0 && (flags & 0x38) != 0)
-        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.1.2-11: will flags without a will");
+        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET,
+                      "MQTT-3.1.2-11: will flags without a will");
     if ((flags & 0x18) == 0x18)
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.1.2-12: will QoS 3");
     if (version < CODEC_MQTT_V5 && (flags & 0xC0) == 0x40)
-        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.1.2-22: password without user name");
+        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET,
+                      "MQTT-3.1.2-22: password without user name");
     return 0;
 }
 
-int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, struct codec_mqtt_connect *out)
+int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch,
+                              struct codec_mqtt_connect *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
     size_t forwarded_len;
@@ -148,7 +153,8 @@ int codec_mqtt_connect_decode(struct codec_mqtt_packet *p, struct buf *scratch, 
     return c.bad || c.p != c.end ? malformed(p) : 0;
 }
 
-int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_connack *out)
+int codec_mqtt_connack_decode(struct codec_mqtt_packet *p, unsigned version,
+                              struct codec_mqtt_connack *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
     size_t forwarded_len;
@@ -199,13 +205,15 @@ static int options_check(struct codec_mqtt_packet *p, unsigned version, unsigned
     if ((options & 3) == 3)
         return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.8.3-4: QoS 3");
     if ((options & (version == CODEC_MQTT_V5 ? 0xC0u : 0xFCu)) != 0)
-        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET, "MQTT-3.8.3-5: reserved subscription options");
+        return refuse(p, CODEC_MQTT_RC_MALFORMED_PACKET,
+                      "MQTT-3.8.3-5: reserved subscription options");
     if ((options >> 4 & 3) == 3)
         return refuse(p, CODEC_MQTT_RC_PROTOCOL_ERROR, "MQTT5 3.8.3.1: Retain Handling 3");
     return 0;
 }
 
-int codec_mqtt_subscribe_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_subscribe *out)
+int codec_mqtt_subscribe_decode(struct codec_mqtt_packet *p, unsigned version,
+                                struct codec_mqtt_subscribe *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
     size_t forwarded_len;
@@ -255,7 +263,8 @@ bool codec_mqtt_sub_next(struct str *rest, unsigned type, struct codec_mqtt_sub 
     return !c.bad;
 }
 
-int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_suback *out)
+int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version,
+                             struct codec_mqtt_suback *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
     size_t forwarded_len;
@@ -282,7 +291,8 @@ int codec_mqtt_suback_decode(struct codec_mqtt_packet *p, unsigned version, stru
 }
 
 /* Decodes DISCONNECT or AUTH. The reason code and the properties are optional. */
-int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version, struct codec_mqtt_reasoned *out)
+int codec_mqtt_reasoned_decode(struct codec_mqtt_packet *p, unsigned version,
+                               struct codec_mqtt_reasoned *out)
 {
     struct codec_cursor c = codec_cursor_of(p->body);
     size_t forwarded_len;

@@ -70,7 +70,8 @@ static void props_put(struct buf *b, const struct codec_mqtt_props *p,
     codec_mqtt_props_put(b, p, plan->mask, plan->has_user);
 }
 
-int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_peer *peer, const struct codec_mqtt_connack *c)
+int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                              const struct codec_mqtt_connack *c)
 {
     struct props_plan plan;
     int r = plan_fit(peer, &c->props, 2, &plan);
@@ -86,7 +87,10 @@ int codec_mqtt_connack_encode(struct buf *b, const struct codec_mqtt_peer *peer,
 
 static unsigned required_flags(unsigned type)
 {
-    return type == CODEC_MQTT_PUBREL || type == CODEC_MQTT_SUBSCRIBE || type == CODEC_MQTT_UNSUBSCRIBE ? 2 : 0;
+    return type == CODEC_MQTT_PUBREL || type == CODEC_MQTT_SUBSCRIBE ||
+                   type == CODEC_MQTT_UNSUBSCRIBE
+               ? 2
+               : 0;
 }
 
 static bool has_props(const struct codec_mqtt_props *p)
@@ -191,7 +195,8 @@ static void will_props_put(struct buf *b, const struct codec_mqtt_will *w)
 static void connect_body_put(struct buf *b, const struct codec_mqtt_connect *c)
 {
     bool is_v5 = c->version == CODEC_MQTT_V5;
-    unsigned flags = (c->is_clean ? 0x02u : 0) | (c->has_username ? 0x80u : 0) | (c->has_password ? 0x40u : 0);
+    unsigned flags =
+        (c->is_clean ? 0x02u : 0) | (c->has_username ? 0x80u : 0) | (c->has_password ? 0x40u : 0);
     if (c->has_will)
         flags |= 0x04u | (unsigned)c->will.qos << 3 | (c->will.is_retain ? 0x20u : 0);
     str16_put(b, c->version == CODEC_MQTT_V31 ? STR("MQIsdp") : STR("MQTT"));
@@ -231,7 +236,8 @@ int codec_mqtt_connect_encode(struct buf *b, const struct codec_mqtt_connect *c)
 }
 
 int codec_mqtt_subscribe_encode(struct buf *b, const struct codec_mqtt_peer *peer, unsigned type,
-                                const struct codec_mqtt_subscribe *s, const struct codec_mqtt_sub *sub)
+                                const struct codec_mqtt_subscribe *s,
+                                const struct codec_mqtt_sub *sub)
 {
     struct props_plan plan;
     bool has_options = type == CODEC_MQTT_SUBSCRIBE, is_v5 = peer->version == CODEC_MQTT_V5;
@@ -304,8 +310,8 @@ static uint8_t *delivery_props_put(uint8_t *at, const struct codec_mqtt_delivery
     return at;
 }
 
-int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer, const struct codec_msg *m,
-                              const struct codec_mqtt_delivery *d)
+int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
+                              const struct codec_msg *m, const struct codec_mqtt_delivery *d)
 {
     bool is_v5 = peer->version == CODEC_MQTT_V5;
     struct str topic = d->is_topic_omitted ? str_view("", 0) : m->topic;
@@ -331,7 +337,8 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
     return 0;
 }
 
-void codec_mqtt_images_begin(struct codec_mqtt_images *s, const struct codec_msg *msg, uint64_t wall_ms)
+void codec_mqtt_images_begin(struct codec_mqtt_images *s, const struct codec_msg *msg,
+                             uint64_t wall_ms)
 {
     s->bytes.n = 0;
     memset(s->image, 0, sizeof s->image);
@@ -347,7 +354,8 @@ void codec_mqtt_images_deinit(struct codec_mqtt_images *s)
 
 /* Encodes the PUBLISH once for all receivers with this version, QoS and RETAIN, and records where
  * each receiver's packet identifier goes. */
-void codec_mqtt_images_make(struct codec_mqtt_images *s, unsigned version, unsigned qos, bool is_retain)
+void codec_mqtt_images_make(struct codec_mqtt_images *s, unsigned version, unsigned qos,
+                            bool is_retain)
 {
     bool is_v5 = version == CODEC_MQTT_V5;
     struct codec_mqtt_peer unlimited_peer = {.version = (uint8_t)version};

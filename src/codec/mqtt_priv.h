@@ -57,4 +57,5 @@ bool codec_mqtt_props_forwarded_check(struct str block);
 /* Returns the length of the properties in `mask`, with User Properties if has_user, without the
  * length field. */
 size_t codec_mqtt_props_len(const struct codec_mqtt_props *p, uint64_t mask, bool has_user);
-void codec_mqtt_props_put(struct buf *b, const struct codec_mqtt_props *p, uint64_t mask, bool has_user);
+void codec_mqtt_props_put(struct buf *b, const struct codec_mqtt_props *p, uint64_t mask,
+                          bool has_user);

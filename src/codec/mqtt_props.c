@@ -5,7 +5,8 @@
 #include "codec/mqtt_priv.h"
 
 const struct prop_row codec_mqtt_prop_row[PROP_ID_MAX + 1] = {
-#define X(NAME, field, id, KIND, packets) [id] = {PROP_##KIND, (packets), offsetof(struct codec_mqtt_props, field)},
+#define X(NAME, field, id, KIND, packets)                                                          \
+    [id] = {PROP_##KIND, (packets), offsetof(struct codec_mqtt_props, field)},
 #include "codec/prop.def"
 #undef X
     [CODEC_MQTT_P_USER_PROPERTY] = {PROP_PAIR, 0xFFFF & ~(IN(PINGREQ) | IN(PINGRESP)), 0},
@@ -90,8 +91,8 @@ static void read_value(struct codec_cursor *c, enum prop_kind kind, void *to)
 static const char *find_forbidden_value(const struct codec_mqtt_props *p, int *out_reason)
 {
     *out_reason = CODEC_MQTT_RC_PROTOCOL_ERROR;
-#define FLAG_ONLY(NAME, field) \
-    if (CODEC_MQTT_HAS(p, NAME) && p->field > 1) \
+#define FLAG_ONLY(NAME, field)                                                                     \
+    if (CODEC_MQTT_HAS(p, NAME) && p->field > 1)                                                   \
         return #NAME " other than 0 or 1";
     FLAG_ONLY(REQUEST_RESPONSE_INFORMATION, request_response_info)
     FLAG_ONLY(REQUEST_PROBLEM_INFORMATION, request_problem_info)
@@ -256,7 +257,8 @@ static void value_put(struct buf *b, const struct prop_row *row, const struct co
         buf_put_u32(b, *(const uint32_t *)from);
         return;
     case PROP_VARINT:
-        buf_put(b, varint, (size_t)(codec_mqtt_varint_put(varint, *(const uint32_t *)from) - varint));
+        buf_put(b, varint,
+                (size_t)(codec_mqtt_varint_put(varint, *(const uint32_t *)from) - varint));
         return;
     case PROP_STR:
     case PROP_BIN:
@@ -288,7 +290,8 @@ size_t codec_mqtt_props_len(const struct codec_mqtt_props *p, uint64_t mask, boo
     return n;
 }
 
-void codec_mqtt_props_put(struct buf *b, const struct codec_mqtt_props *p, uint64_t mask, bool has_user)
+void codec_mqtt_props_put(struct buf *b, const struct codec_mqtt_props *p, uint64_t mask,
+                          bool has_user)
 {
     for (size_t i = 0; i < countof(prop_order); i++) {
         if ((p->has & mask & (uint64_t)1 << prop_order[i]) != 0) {

@@ -21,7 +21,8 @@ struct codec_msg {
      * be appended unchanged.  Topic Alias, Subscription Identifier and Message Expiry Interval are
      * not included.  Empty for publishers with MQTT 3. */
     struct str props;
-    struct str publisher;     /* client identifier of the publisher within its tenant; empty: not a client */
+    struct str
+        publisher; /* client identifier of the publisher within its tenant; empty: not a client */
     /* when the server received the message (base/hlc.h); the expiry counts from here */
     uint64_t hlc;
     /* of the publisher's persistent session; identifies duplicates together with `exchange` */
@@ -29,10 +30,10 @@ struct codec_msg {
     uint64_t exchange;   /* number of the QoS 2 exchange of the publisher; 0: none */
     uint32_t expiry_sec; /* Message Expiry Interval, if has_expiry */
     bool has_expiry;
-    uint8_t qos;              /* as published */
-    bool is_retain;           /* RETAIN as published */
-    bool is_utf8;             /* Payload Format Indicator is 1 */
-    _Atomic uint32_t refs;    /* 0: borrowed */
+    uint8_t qos;           /* as published */
+    bool is_retain;        /* RETAIN as published */
+    bool is_utf8;          /* Payload Format Indicator is 1 */
+    _Atomic uint32_t refs; /* 0: borrowed */
 };
 
 /* Copies m to a kept message with refs 1. */

@@ -36,7 +36,7 @@ static size_t character_len(const char *p, size_t left)
 /* Counts levels and characters. */
 struct topic_counts {
     uint32_t levels;
-    size_t level_at;  /* first byte of the level */
+    size_t level_at;          /* first byte of the level */
     size_t level_extra_bytes; /* UTF-8 continuation bytes in the level */
     size_t extra_bytes;       /* the same in the whole topic */
     bool exceeds_limit;
@@ -147,8 +147,8 @@ bool codec_topic_is_queue_name(struct str name)
 int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *limits,
                              struct codec_topic_filter *out)
 {
-    *out = (struct codec_topic_filter){.kind = CODEC_TOPIC_NORMAL, .group = str_view("", 0), .filter = text,
-                                       .text = text};
+    *out = (struct codec_topic_filter){
+        .kind = CODEC_TOPIC_NORMAL, .group = str_view("", 0), .filter = text, .text = text};
     size_t prefix = 0;
     if (str_has_prefix(text, SHARE)) {
         out->kind = CODEC_TOPIC_SHARE;
@@ -165,7 +165,8 @@ int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *l
             return CODEC_TOPIC_E_MALFORMED;
         if (!codec_topic_next(&rest, &out->group) || out->group.n == 0 || rest.p == NULL)
             return CODEC_TOPIC_E_INVALID; /* [MQTT-4.8.2-1] [MQTT-4.8.2-2] */
-        if (memchr(out->group.p, '+', out->group.n) != NULL || memchr(out->group.p, '#', out->group.n) != NULL)
+        if (memchr(out->group.p, '+', out->group.n) != NULL ||
+            memchr(out->group.p, '#', out->group.n) != NULL)
             return CODEC_TOPIC_E_INVALID;
         out->filter = rest;
     }
@@ -175,7 +176,8 @@ int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *l
 bool codec_topic_match(struct str filter, struct str name)
 {
     struct str filter_level, name_level, filter_rest = filter, name_rest = name;
-    if (name.n > 0 && name.p[0] == '$' && filter.n > 0 && (filter.p[0] == '+' || filter.p[0] == '#'))
+    if (name.n > 0 && name.p[0] == '$' && filter.n > 0 &&
+        (filter.p[0] == '+' || filter.p[0] == '#'))
         return false;
     while (codec_topic_next(&filter_rest, &filter_level)) {
         if (filter_level.n == 1 && filter_level.p[0] == '#')

@@ -44,9 +44,9 @@ enum codec_topic_kind {
 /* The parts of a topic filter; they point into the text. */
 struct codec_topic_filter {
     enum codec_topic_kind kind;
-    struct str group;     /* ShareName; empty when NORMAL */
-    struct str filter;    /* the filter without the share prefix */
-    struct str text;      /* the filter as subscribed */
+    struct str group;  /* ShareName; empty when NORMAL */
+    struct str filter; /* the filter without the share prefix */
+    struct str text;   /* the filter as subscribed */
     bool has_wildcard;
     bool is_queue; /* $queue/NAME; no message has this topic */
 };

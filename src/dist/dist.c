@@ -34,9 +34,9 @@ enum { /* field tags of all record kinds */
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
-#define COLLECT_FILTERS 16384 /* filters visited by one query, which takes some milliseconds */
+#define COLLECT_FILTERS 16384   /* filters visited by one query, which takes some milliseconds */
 #define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
-#define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */
+#define STATE_SEED 0x64697374   /* fixed, as state hashes of different processes are compared */
 
 struct machine {
     struct dist_index *index;

@@ -28,7 +28,7 @@
 
 /* levels in a filter or topic; a longer filter is refused, and a longer topic matches nothing */
 #define DIST_LEVEL_MAX 256
-#define DIST_TEXT_MAX 65535 /* bytes of a filter */
+#define DIST_TEXT_MAX 65535        /* bytes of a filter */
 #define DIST_SUB_ID_MAX 268435455u /* MQTT5 3.8.2.1.2 */
 
 enum dist_outcome {
@@ -68,15 +68,15 @@ struct dist_route {
     enum dist_share share;
     struct str group; /* share name; empty when share is NONE */
     enum dist_kind kind;
-    struct uuid node;  /* NODE, MEMBER */
-    uint64_t epoch;    /* of the process on that node */
+    struct uuid node; /* NODE, MEMBER */
+    uint64_t epoch;   /* of the process on that node */
     /* INBOX: client identifier; MEMBER: name of the session on its node; at most 65535 bytes */
     struct str client;
-    uint64_t session;  /* INBOX: incarnation of the session */
+    uint64_t session; /* INBOX: incarnation of the session */
     /* orders additions and removals; a hybrid logical clock, the larger value wins */
     uint64_t incarnation;
-    uint8_t options;      /* INBOX, MEMBER */
-    uint32_t sub_id;      /* INBOX, MEMBER: Subscription Identifier; 0: none */
+    uint8_t options; /* INBOX, MEMBER */
+    uint32_t sub_id; /* INBOX, MEMBER: Subscription Identifier; 0: none */
 };
 #define DIST_ROUTE_TEXTS(r) &(r).tenant, &(r).filter, &(r).group, &(r).client /* for STR_PACK */
 

@@ -9,10 +9,10 @@
 /* A node of the trie is one level of filters. Children with a name are in the edge table of the
  * tenant. */
 struct dist_trie {
-    struct dist_trie *parent;           /* NULL: the root of a tenant */
+    struct dist_trie *parent;               /* NULL: the root of a tenant */
     struct dist_children *_Atomic children; /* NULL: no children */
-    struct dist_filter *_Atomic filter; /* the filter that ends here */
-    uint32_t hash;                      /* low bits of the edge's hash */
+    struct dist_filter *_Atomic filter;     /* the filter that ends here */
+    uint32_t hash;                          /* low bits of the edge's hash */
     uint16_t len;
     bool is_plus;
     char text[]; /* the text of the level; in a root, the name of the tenant */

@@ -197,7 +197,8 @@ struct engine_fs_mem *engine_fs_mem_free(struct engine_fs_mem *m)
         return NULL;
     names_crash(m, 0, false);
     mem_free(m->change);
-    list_each(&m->names, l) name_free(container_of(l, struct name, link));
+    list_each (&m->names, l)
+        name_free(container_of(l, struct name, link));
     must(list_empty(&m->inodes)); /* fails when an open file outlives its disk */
     pthread_mutex_destroy(&m->mutex);
     return mem_free(m);

@@ -7,11 +7,11 @@
 namespace
 {
 
-constexpr uint64_t OWED_MIN = 4 << 20; /* fewer written bytes are not worth a compaction */
-constexpr uint64_t CALM_MAX = 1 << 20; /* writes during the calm time that are ignored */
-constexpr uint64_t CALM_FRACTION = 32; /* so is this fraction of a large burst */
-constexpr uint64_t PIECE = 32 << 20;   /* size of the files that one step compacts */
-constexpr size_t KEY_WIDTH = 256;      /* length of the keys between two steps */
+constexpr uint64_t OWED_MIN = 4 << 20;   /* fewer written bytes are not worth a compaction */
+constexpr uint64_t CALM_MAX = 1 << 20;   /* writes during the calm time that are ignored */
+constexpr uint64_t CALM_FRACTION = 32;   /* so is this fraction of a large burst */
+constexpr uint64_t PIECE = 32 << 20;     /* size of the files that one step compacts */
+constexpr size_t KEY_WIDTH = 256;        /* length of the keys between two steps */
 constexpr uint64_t SAMPLE_DISTANCE = 64; /* deletions */
 
 /* The key half-way between two keys, read as binary fractions. */

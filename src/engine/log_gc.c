@@ -16,8 +16,8 @@
 #include "base/mem.h"
 #include "engine/log_priv.h"
 
-#define STEP_BYTES (256u << 10)  /* bytes moved between two checks of the queue */
-#define RUN_MAX 1024u            /* entries in one MOVED record */
+#define STEP_BYTES (256u << 10) /* bytes moved between two checks of the queue */
+#define RUN_MAX 1024u           /* entries in one MOVED record */
 
 /* One step of moving live records out of the oldest segment. */
 struct gc {
@@ -25,7 +25,7 @@ struct gc {
     struct engine_log_batch *batch;
     struct buf bytes;
     struct engine_log_entry *entry;
-    size_t *at; /* offset of the data of each entry in bytes */
+    size_t *at;       /* offset of the data of each entry in bytes */
     uint32_t segment; /* number of the segment that is being emptied */
 };
 

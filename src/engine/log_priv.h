@@ -168,10 +168,10 @@ struct engine_group {
     struct str_owned meta, config;
     uint64_t bytes; /* size of the data of all entries */
     bool is_damaged;
-    bool has_meta;     /* the meta of the group is known; always true after recovery */
-    bool is_uncertain; /* during recovery: the group may have lost records in a gap */
+    bool has_meta;         /* the meta of the group is known; always true after recovery */
+    bool is_uncertain;     /* during recovery: the group may have lost records in a gap */
     uint8_t listed_pieces; /* during recovery: a bit for each piece that a group list names */
-    uint64_t frame;    /* the last frame with a record of this group */
+    uint64_t frame;        /* the last frame with a record of this group */
 };
 
 struct engine_segment {

@@ -30,8 +30,8 @@
 /* the same while a queue only fills or only drains, so that holding saves no writes */
 #define HOLD_BYTES_ONE_WAY (1u << 20)
 #define HOLD_BYTES_FIRST (4u << 20) /* before the first write */
-#define COPY_BYTES (1u << 20) /* bytes of copied rows in one write */
-#define DROP_ROWS 512u        /* rows removed by one write */
+#define COPY_BYTES (1u << 20)       /* bytes of copied rows in one write */
+#define DROP_ROWS 512u              /* rows removed by one write */
 #define DROP_BYTES (256u << 10)
 #define FULL_RETRY (100 * USEC_MSEC) /* interval between two checks of a full disk */
 #define SPACE_STEP 1024u             /* numbers reserved at a time */

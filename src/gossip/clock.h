@@ -27,7 +27,7 @@ struct gossip_clock_sample { /* the time that a member sent in its last packet *
 };
 
 struct gossip_clock {
-    int64_t offset; /* the common time minus the monotonic clock */
+    int64_t offset;        /* the common time minus the monotonic clock */
     bool is_settled;       /* this is the time of a cluster that serves clients */
     usec_t catch_up_until; /* until then, a clock that is slightly behind catches up at once */
     /* since when this settled clock differs much from the others; 0: it does not */

@@ -12,7 +12,7 @@
 #define CORRECT_SENDER_EVERY (1 * USEC_SEC)
 #define UNKNOWN_SENDER_EVERY (200 * USEC_MSEC) /* interval for exchanges with unknown senders */
 #define LEAVE_TIMEOUT (2 * USEC_SEC)           /* maximum time for leaving */
-#define LEAVE_DIRECT_MAX 64           /* members that are told directly that this node leaves */
+#define LEAVE_DIRECT_MAX 64 /* members that are told directly that this node leaves */
 
 static void conf_set_defaults(struct gossip_conf *c)
 {

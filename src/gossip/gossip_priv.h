@@ -13,22 +13,22 @@
 #include "gossip/suspicion.h"
 #include "gossip/table_priv.h"
 
-#define GOSSIP_SYNCS_MAX 4   /* limit for exchanges that this node has opened */
+#define GOSSIP_SYNCS_MAX 4 /* limit for exchanges that this node has opened */
 /* consecutive answers through others that show a failed link; fewer may be packet loss */
 #define GOSSIP_INDIRECT_ACKS_MIN 3
 #define GOSSIP_RELAYS_MAX 64 /* limit for indirect probes on behalf of others */
 #define GOSSIP_SEEDS_MAX 256
 
-struct gossip_peer {          /* a member with the data that only this node has */
-    struct gossip_member pub; /* must be first */
-    struct buf meta;          /* holds the bytes of pub.meta */
+struct gossip_peer {                   /* a member with the data that only this node has */
+    struct gossip_member pub;          /* must be first */
+    struct buf meta;                   /* holds the bytes of pub.meta */
     struct gossip_suspicion suspicion; /* valid while SUSPECT */
     size_t ring_at;                    /* index in the ring; SIZE_MAX: not in the ring */
     usec_t rtt_var;                    /* mean deviation of pub.rtt (RFC 6298) */
-    usec_t heal_at;                 /* DEAD: time of the next attempt to reach it */
-    usec_t forget_at;               /* DEAD, LEFT: time at which it is forgotten */
-    unsigned stream_only_acks;      /* consecutive answers that came only over streams */
-    unsigned indirect_acks;         /* consecutive answers that came only through other members */
+    usec_t heal_at;                    /* DEAD: time of the next attempt to reach it */
+    usec_t forget_at;                  /* DEAD, LEFT: time at which it is forgotten */
+    unsigned stream_only_acks;         /* consecutive answers that came only over streams */
+    unsigned indirect_acks;           /* consecutive answers that came only through other members */
     struct gossip_clock_sample clock; /* from its last packet */
     unsigned failed_exchanges;        /* consecutive exchanges that it did not complete */
     usec_t view_sent_at;              /* last time at which we told it our view of it */
@@ -46,8 +46,8 @@ struct gossip_probe {
     unsigned nacks_expected, nacks;
 };
 
-struct gossip_relay { /* an indirect probe that we make for another member */
-    uint64_t seq;     /* sequence number of our own ping */
+struct gossip_relay {       /* an indirect probe that we make for another member */
+    uint64_t seq;           /* sequence number of our own ping */
     uint64_t requester_seq; /* sequence number of the PING_REQ */
     struct uuid requester, target;
     usec_t nack_at; /* 0: this entry is free */
@@ -64,7 +64,7 @@ struct gossip_sync {  /* an exchange that this node has opened */
 struct gossip {
     struct gossip_conf conf;
     struct gossip_peer *self;
-    struct map peers; /* all members, including this node */
+    struct map peers;          /* all members, including this node */
     struct gossip_peer **ring; /* the other live members, in the order of probing */
     size_t ring_count, ring_cap;
     size_t ring_at; /* index of the next member to probe */
@@ -80,7 +80,7 @@ struct gossip {
     struct rng rng;
     struct hlc hlc;
     uint64_t last_seq, last_stream; /* of a ping; of a stream that this node opened */
-    usec_t now, time; /* time: now by the clock of the cluster */
+    usec_t now, time;               /* time: now by the clock of the cluster */
     struct gossip_clock clock;
     usec_t compare_at; /* time of the next comparison with other clocks */
     /* when each periodic task is due; heal: try to reach dead members */

@@ -8,7 +8,7 @@
  * S2 Accusers are distinct, and there is at most one more than the needed confirmations. */
 #include "gossip/suspicion.h"
 
-#define MAX_OVER_MIN 6 /* SuspicionMaxTimeoutMult of memberlist */
+#define MAX_OVER_MIN 6  /* SuspicionMaxTimeoutMult of memberlist */
 #define CONFIRMATIONS 2 /* the parameter K of Lifeguard */
 
 unsigned gossip_log10_milli(uint64_t n)
@@ -82,9 +82,9 @@ void gossip_suspicion_recompute(struct gossip_suspicion *s)
 
 void gossip_suspicion_check(const struct gossip_suspicion *s)
 {
-    must(s->deadline >= s->start + s->min); /* S1 */
-    must(s->deadline <= s->start + s->max); /* S1 */
-    must(s->count >= 1);                    /* S2 */
+    must(s->deadline >= s->start + s->min);        /* S1 */
+    must(s->deadline <= s->start + s->max);        /* S1 */
+    must(s->count >= 1);                           /* S2 */
     must(s->count <= s->confirmations_needed + 1); /* S2 */
     for (unsigned i = 0; i < s->count; i++)
         for (unsigned j = 0; j < i; j++)

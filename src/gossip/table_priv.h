@@ -11,10 +11,10 @@
 struct table_owner {
     struct uuid uuid;
     uint64_t epoch;
-    uint64_t upto;      /* all rows up to this seq are known, or the rows that replaced them */
-    uint64_t out_of_order;    /* bit i: row upto + 1 + i has already arrived */
+    uint64_t upto;         /* all rows up to this seq are known, or the rows that replaced them */
+    uint64_t out_of_order; /* bit i: row upto + 1 + i has already arrived */
     uint64_t tombstone_floor; /* tombstones up to this seq may be forgotten */
-    struct list by_seq; /* rows, the oldest first */
+    struct list by_seq;       /* rows, the oldest first */
     size_t count;
     bool is_visible;
     bool is_stray; /* no member had this identity at the last check */

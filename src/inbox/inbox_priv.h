@@ -30,7 +30,7 @@ struct inbox_owner_entry {
     uint64_t session_count;
     uint64_t attached_hlc;     /* not replicated: time of the last attach; 0: unknown */
     struct buf push_receivers; /* receivers of the message that is being inserted */
-    struct list push_link; /* in machine.pushing */
+    struct list push_link;     /* in machine.pushing */
 };
 
 /* A message that is stored once for several sessions of this range. They all belong to its bucket
@@ -127,7 +127,7 @@ struct inbox_pending_will {
 };
 
 struct inbox_session {
-    struct heap_node due; /* time of the next will or expiry, in ms */
+    struct heap_node due;   /* time of the next will or expiry, in ms */
     struct list owner_link; /* in owner_entry->sessions */
     struct inbox_tenant *tenant;
     struct inbox_owner_entry *owner_entry; /* NULL: detached */
@@ -170,10 +170,10 @@ struct inbox_machine {
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
-    struct heap due, retry; /* sessions by will or expiry time; pending wills by next attempt */
-    struct list pushing;    /* owners with receivers of the message that is being inserted */
-    struct list waiting; /* attached sessions with queued messages */
-    struct list groups;  /* the queues of shared subscriptions */
+    struct heap due, retry;    /* sessions by will or expiry time; pending wills by next attempt */
+    struct list pushing;       /* owners with receivers of the message that is being inserted */
+    struct list waiting;       /* attached sessions with queued messages */
+    struct list groups;        /* the queues of shared subscriptions */
     struct buf start, end;     /* bounds of the range */
     bool is_open;              /* the range has no upper bound */
     uint64_t next_reminder_ms; /* not replicated: time of the next inbox_notify_stalled */

@@ -28,7 +28,7 @@ struct quorum_check { /* One KV_CMD_AWAIT_QUORUM for one range. */
 struct kv_drain {
     struct net_message message;
     struct net_timer timer;
-    struct kv *kv; /* NULL: kv was freed, and the returning message frees this struct */
+    struct kv *kv;  /* NULL: kv was freed, and the returning message frees this struct */
     bool is_posted; /* the message is visiting the loops */
     usec_t deadline;
     void (*done)(void *arg);
@@ -40,8 +40,8 @@ struct kv_drain {
     unsigned next_loop;
     struct quorum_check *check;
     size_t check_count, check_cap;
-    size_t range_count; /* ranges with other voters */
-    size_t led_count;   /* of these, ranges that this node still leads */
+    size_t range_count;                         /* ranges with other voters */
+    size_t led_count;                           /* of these, ranges that this node still leads */
     _Atomic size_t pending_count, failed_count; /* of the quorum checks */
 };
 

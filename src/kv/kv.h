@@ -235,7 +235,7 @@ struct kv_range_status {
     struct kv_member member[KV_MEMBER_MAX];
     unsigned member_count;
     unsigned voters_configured; /* number of voters that the rules ask for */
-    unsigned voters_wanted; /* the same, limited by the number of usable nodes */
+    unsigned voters_wanted;     /* the same, limited by the number of usable nodes */
     struct str reason; /* why the range is not healthy, as text for operators; empty: healthy */
 };
 

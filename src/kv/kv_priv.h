@@ -56,7 +56,7 @@ struct kv {
     _Atomic uint64_t group_last; /* largest group number so far */
     /* The snapshot bytes that were sent so far use up the rate limit until this time. */
     _Atomic usec_t snapshot_busy_until;
-    struct kv_drain *drain; /* the running drain; owned by loop 0 */
+    struct kv_drain *drain;                   /* the running drain; owned by loop 0 */
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
     struct kv_custom *custom;                 /* array of custom_count */
     unsigned custom_count;

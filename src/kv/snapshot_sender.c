@@ -44,14 +44,14 @@ struct kv_snapshot_sender {
     struct raft_config *config;
     uint64_t index, term;
     uint32_t boundary; /* version of the range's bounds in the view */
-    struct buf part; /* encoded rows that are not sent yet */
-    size_t sent;     /* bytes of `part` that were sent */
+    struct buf part;   /* encoded rows that are not sent yet */
+    size_t sent;       /* bytes of `part` that were sent */
     struct kv_wire_rows rows;
     struct net_timer timer; /* SENDING: when it may send again; SUSPENDED: when it is freed */
     size_t reserved_bytes;  /* bytes that it may send at once */
-    usec_t keep_until;     /* set when the stream breaks */
-    struct buf resume_key; /* first key to send if the receiver has some rows */
-    bool is_requested;     /* SUSPENDED: raft requested the snapshot again */
+    usec_t keep_until;      /* set when the stream breaks */
+    struct buf resume_key;  /* first key to send if the receiver has some rows */
+    bool is_requested;      /* SUSPENDED: raft requested the snapshot again */
     bool is_reading, is_end, is_closed;
     int result;
 };

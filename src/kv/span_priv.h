@@ -15,7 +15,7 @@ struct kv_space_start {
 };
 /* Maps each key of a range to the engine's space (a separate set of keys) that stores its row. */
 struct kv_space_map {
-    uint64_t space;       /* holds the rows from the start of the range */
+    uint64_t space;              /* holds the rows from the start of the range */
     struct kv_space_start *more; /* further spaces with their first keys, in order; usually none */
     size_t count;
 };

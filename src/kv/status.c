@@ -14,7 +14,7 @@ struct item {
     struct kv_store *store;
     struct buf start, end, reason;
     unsigned voters_configured; /* number of voters that the rules ask for */
-    bool is_unconfirmed;   /* the data does not come from a leader */
+    bool is_unconfirmed;        /* the data does not come from a leader */
 };
 
 /* A status request. It visits all loops and collects their ranges. */

@@ -13,7 +13,7 @@
 /* --- FREEZE and THAW: keys and answers of these commands (merge.c) */
 
 struct kv_wire_merge_request { /* the merger, and the version that it expects of the mergee */
-    uint64_t serial;   /* not 0 */
+    uint64_t serial;           /* not 0 */
     struct range_id id;
     uint64_t version;
 };
@@ -71,7 +71,7 @@ struct kv_wire_replica {
     struct range_id id;
     uint64_t replica;
     bool is_first_replica; /* the first replica of its store */
-    uint64_t space;  /* this field and the following ones: only in the rows */
+    uint64_t space;        /* this field and the following ones: only in the rows */
     uint64_t snapshot_index;
     bool is_from_split;
     struct str config; /* raft_config_encode */

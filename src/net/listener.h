@@ -29,10 +29,10 @@ struct net_listener_conf {
     int fd; /* FD: the listener owns it, also after a failure */
     /* do not accept before net_listener_begin; until then clients wait in the backlog */
     bool is_waiting;
-    unsigned unix_mode;      /* UNIX: mode of the socket file; 0: 0660 */
-    const char *unix_group;  /* UNIX: may be NULL */
-    struct net_tls *tls;     /* NULL: no TLS; the listener takes a reference */
-    const char *ws_path;     /* NULL: no WebSocket; "/path" */
+    unsigned unix_mode;     /* UNIX: mode of the socket file; 0: 0660 */
+    const char *unix_group; /* UNIX: may be NULL */
+    struct net_tls *tls;    /* NULL: no TLS; the listener takes a reference */
+    const char *ws_path;    /* NULL: no WebSocket; "/path" */
     /* the client must offer one of these subprotocols, separated by commas */
     const char *ws_protocol;
     /* of this listener; 0: no limit.  Further connections are accepted, closed at once and
@@ -45,9 +45,9 @@ struct net_listener_conf {
     unsigned connect_per_sec_max; /* 0: no limit.  Further clients wait in the backlog. */
     /* clients from these addresses must send a PROXY protocol header (v1 or v2); others must not */
     const struct net_cidr *proxy_from;
-    size_t proxy_from_count;            /* 0: no PROXY protocol */
-    struct net_stream_limits limits;    /* copied */
-    struct net_loop *const *loop;       /* the loops that get the connections; copied */
+    size_t proxy_from_count;         /* 0: no PROXY protocol */
+    struct net_stream_limits limits; /* copied */
+    struct net_loop *const *loop;    /* the loops that get the connections; copied */
     size_t loop_count;
     /* Called on the loop of the connection when the first byte of the client can be read, after the
      * handshakes of PROXY, TLS and WebSocket.  The callback must call net_stream_set_owner, or the stream

@@ -24,7 +24,7 @@
 
 #define READ_BUFFER_BYTES (128u << 10)
 #define DISCARDED_BYTES_MAX (1u << 20)
-#define GRACE_RETRY_USEC (5 * USEC_MSEC) /* delays only the release of unlinked memory */
+#define GRACE_RETRY_USEC (5 * USEC_MSEC)    /* delays only the release of unlinked memory */
 #define DATE_DIFF_USEC_MAX (10 * USEC_MSEC) /* the clocks are read one after the other */
 
 struct net_grace {

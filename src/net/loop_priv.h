@@ -57,10 +57,10 @@ struct net_loop {
     struct list deferred;
     struct net_pace pace;
 
-    struct list flush;    /* streams with output (net_stream.flush) */
-    struct list later;    /* streams with pending callbacks (net_stream.later) */
-    struct list unowned;  /* streams without an owner (net_stream.flush) */
-    struct list closing;  /* streams that write their last bytes (net_stream_extra.closing) */
+    struct list flush;   /* streams with output (net_stream.flush) */
+    struct list later;   /* streams with pending callbacks (net_stream.later) */
+    struct list unowned; /* streams without an owner (net_stream.flush) */
+    struct list closing; /* streams that write their last bytes (net_stream_extra.closing) */
     struct net_stream_block *block_pool; /* unused blocks */
     size_t block_pool_count;
     struct buf discarded; /* takes the output of streams that have ended */
@@ -71,7 +71,7 @@ struct net_loop {
 
     struct net_loop_outbox *outbox; /* by loop index */
     size_t outbox_count;
-    struct net_reclaim *reclaim; /* of this turn, newest first */
+    struct net_reclaim *reclaim;                        /* of this turn, newest first */
     struct net_reclaim_batch *batch_first, *batch_last; /* wait for their grace period */
 
     struct arena arena;

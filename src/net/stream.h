@@ -183,10 +183,10 @@ struct net_stream_identity {
     struct str cn; /* subject CN, UTF-8; empty: none */
     /* the first DNS name, else the first e-mail address, else the first URI; empty: none */
     struct str san;
-    struct str san_uri; /* first URI */
-    struct str subject; /* RFC 2253 */
+    struct str san_uri;            /* first URI */
+    struct str subject;            /* RFC 2253 */
     struct str organization, unit; /* subject O and OU; empty: none */
-    uint8_t sha256[32]; /* of the certificate */
+    uint8_t sha256[32];            /* of the certificate */
 };
 bool net_stream_identity(struct net_stream *s, struct net_stream_identity *out);
 /* True when the certificate has been revoked since the handshake. */

@@ -50,11 +50,11 @@ struct net_stream_extra {
     struct net_tls *tls; /* for the coming handshake */
     char *tls_name, *ws_path, *ws_protocol;
     bool is_read_throttled, is_write_throttled; /* paused by a rate limit */
-    uint64_t write_rate; /* bytes per second; 0: no limit */
-    usec_t write_clock;  /* the rate limit allows writing again at this time */
+    uint64_t write_rate;                        /* bytes per second; 0: no limit */
+    usec_t write_clock;    /* the rate limit allows writing again at this time */
     bool is_close_delayed; /* the delay of net_stream_close_later is running */
-    struct buf head;     /* received part of the PROXY header or the WebSocket handshake */
-    const char *refusal; /* why the handshake failed, when errno is not precise enough */
+    struct buf head;       /* received part of the PROXY header or the WebSocket handshake */
+    const char *refusal;   /* why the handshake failed, when errno is not precise enough */
 };
 
 struct net_stream {

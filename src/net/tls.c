@@ -32,7 +32,7 @@ struct net_tls {
     struct net_tls_conf conf;
     struct net_tls_name *name;
     struct arena texts; /* of conf and name */
-    uint8_t alpn[256]; /* as on the wire: length and name */
+    uint8_t alpn[256];  /* as on the wire: length and name */
     unsigned alpn_n;
     pthread_mutex_t lock; /* protects set */
     struct context_set *set;

@@ -20,7 +20,8 @@ void net_tls_resume_release(void *ssl);
 
 /* tls_file.c: loads a certificate with its chain and its key from PEM files into an SSL_CTX.
  * Returns 0, or -EINVAL, -ENOENT or -EACCES with one sentence in out_error. */
-must_use int net_tls_pair_load(void *ctx, const char *cert, const char *key, char out_error[NET_TLS_ERROR_MAX]);
+must_use int net_tls_pair_load(void *ctx, const char *cert, const char *key,
+                               char out_error[NET_TLS_ERROR_MAX]);
 
 /* The same with the files of a CA, which issues a new certificate with these names. */
 must_use int net_tls_pair_issue(void *ctx, const char *cert, const char *key, const char *names,

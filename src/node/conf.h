@@ -27,7 +27,7 @@ struct node_conf_listener {
 struct node_conf_tenant {
     char *name;
     char *origin;
-    struct session_settings *settings;   /* owned */
+    struct session_settings *settings; /* owned */
     /* for each row of settings.def; other settings have the value of the tenant "default" */
     bool is_set[NODE_CONF_SETTINGS_MAX];
     bool is_key_set[NODE_CONF_SETTINGS_MAX]; /* for each row of conf_tenant.def */

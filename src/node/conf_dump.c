@@ -184,8 +184,9 @@ static bool key_matches(struct str query, const char *section, const struct node
 
 static void explain_setting(const struct session_setting *s, struct buf *out)
 {
-    buf_printf(out, "tenants.<name>: %s\n  %s\n  %lld to %lld\n  default: %lld\n", s->name, s->meaning,
-               (long long)s->value_min, (long long)s->value_max, (long long)s->value_default);
+    buf_printf(out, "tenants.<name>: %s\n  %s\n  %lld to %lld\n  default: %lld\n", s->name,
+               s->meaning, (long long)s->value_min, (long long)s->value_max,
+               (long long)s->value_default);
 }
 
 bool node_conf_explain(struct str key, struct buf *out)

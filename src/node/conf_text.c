@@ -17,8 +17,8 @@
 struct scan {
     struct str text;
     const char *comma; /* the previous token, if it is a comma */
-    struct str left; /* the text that is not processed yet */
-    bool is_included; /* libconfig reads the file itself, so the text cannot be changed */
+    struct str left;   /* the text that is not processed yet */
+    bool is_included;  /* libconfig reads the file itself, so the text cannot be changed */
     const char *line_start;
     unsigned line;
     struct buf *out;

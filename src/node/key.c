@@ -356,8 +356,8 @@ void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fre
 const char *node_key_kind_name(const struct node_key *k)
 {
     static const char *const name[] = {
-        [NODE_KEY_STR] = "string",         [NODE_KEY_NUM] = "number",
-        [NODE_KEY_BOOL] = "true or false", [NODE_KEY_ENUM] = "one of",
+        [NODE_KEY_STR] = "string",           [NODE_KEY_NUM] = "number",
+        [NODE_KEY_BOOL] = "true or false",   [NODE_KEY_ENUM] = "one of",
         [NODE_KEY_LIST] = "list of strings",
     };
     return name[k->kind];

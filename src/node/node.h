@@ -53,7 +53,7 @@ struct node_params {
     size_t passed_socket_count;
     struct node_events events;
     const char *version;
-    uint64_t memory_limit; /* memory limit of the service; 0: none */
+    uint64_t memory_limit;    /* memory limit of the service; 0: none */
     unsigned processor_count; /* that the service may use */
 };
 

@@ -335,7 +335,7 @@ struct raft_log {
     uint64_t payload_first; /* first entry in the ring; last + 1 when it is empty */
     uint64_t payload_bytes;
     uint64_t applying_bytes; /* payload given to apply since the host last caught up */
-    bool is_fetching;      /* a fetch for apply is in progress */
+    bool is_fetching;        /* a fetch for apply is in progress */
 };
 
 enum raft_peer_state {
@@ -356,9 +356,9 @@ struct raft_peer {
     uint64_t match, next; /* matchIndex and nextIndex of the Raft thesis */
     uint64_t commit_sent; /* highest commit index sent to the peer */
     uint64_t round_acked; /* newest heartbeat round that the peer has answered */
-    uint64_t snapshot; /* index of the snapshot stream in progress; 0: it has not begun */
-    usec_t match_at;   /* time at which match last grew */
-    usec_t contact_at; /* time of the last message from the peer */
+    uint64_t snapshot;    /* index of the snapshot stream in progress; 0: it has not begun */
+    usec_t match_at;      /* time at which match last grew */
+    usec_t contact_at;    /* time of the last message from the peer */
     /* stamp (our own time) of the newest heartbeat that the peer has answered */
     usec_t stamp_acked;
     usec_t sent_at;             /* time of the last append */
@@ -409,7 +409,7 @@ struct raft {
     struct raft_hard hard; /* the values that were last given to persist */
     struct raft_log log;
 
-    uint64_t seq; /* number of the last persist */
+    uint64_t seq;             /* number of the last persist */
     uint64_t seq_durable;     /* number of the last durable persist */
     uint64_t hard_seq;        /* the last persist with a new hard state */
     struct raft_write *write; /* writes that are not durable yet, ascending */
@@ -430,8 +430,8 @@ struct raft {
     /* Epoch of the lease of the leader. Within the lease, a vote for a transfer with a lower epoch
      * is refused. */
     uint64_t epoch;
-    uint64_t epoch_term; /* the term of that leader */
-    usec_t started_at;   /* time of the start; 0: this replica never ran before */
+    uint64_t epoch_term;        /* the term of that leader */
+    usec_t started_at;          /* time of the start; 0: this replica never ran before */
     usec_t vote_retry_at;       /* for candidates: time to repeat unanswered vote requests */
     uint64_t transfer_epoch;    /* of the leadership transfer that caused this election; 0: none */
     uint8_t vote_request_count; /* times that the requests of this election were sent */
@@ -451,11 +451,11 @@ struct raft {
 
     struct raft_waiting_read *read;
     size_t read_count, read_cap;
-    uint64_t read_round; /* number of the last read request to the leader */
+    uint64_t read_round;       /* number of the last read request to the leader */
     uint64_t installing_index; /* index of the snapshot that is being received; 0: none */
     bool is_quiet;             /* hibernating: no heartbeats and no deadline */
-    bool is_unwatched; /* value of the last TICK */
-    bool is_removed;   /* removed from the group, or diverged: starts no more elections */
+    bool is_unwatched;         /* value of the last TICK */
+    bool is_removed;           /* removed from the group, or diverged: starts no more elections */
 };
 
 void raft_init(struct raft *r, const struct raft_conf *conf, const struct raft_boot *boot);

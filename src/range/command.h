@@ -50,9 +50,9 @@ static inline bool range_serial_is_restore(uint64_t serial)
 struct range_command {
     enum range_command_kind kind;
     struct range_version version; /* that the proposer expects; a write checks only the boundary */
-    uint64_t hlc;   /* clock of the leader */
-    struct str key; /* SPLIT */
-    struct range_id new_id;     /* SPLIT */
+    uint64_t hlc;                 /* clock of the leader */
+    struct str key;               /* SPLIT */
+    struct range_id new_id;       /* SPLIT */
     /* WRITE: the commands; RESTORE_ROWS: the rows. Read with range_command_next. */
     struct codec_cursor writes;
     enum range_marker marker; /* WRITE */

@@ -43,8 +43,8 @@ struct range_descriptor {
     uint64_t term;
     uint64_t commit, applied;
     uint64_t bytes, log_bytes;
-    uint32_t rate; /* commands per second, averaged over a short time */
-    uint64_t load; /* lasting operations per second; 0: below RANGE_LOAD_MIN */
+    uint32_t rate;            /* commands per second, averaged over a short time */
+    uint64_t load;            /* lasting operations per second; 0: below RANGE_LOAD_MIN */
     bool is_load_indivisible; /* no split would give both halves a part of it */
     /* Known only to the node itself, not distributed: the largest number of receivers of one filter
      * at the last check; whether the range can be split next to this filter, and near the middle of

@@ -17,7 +17,7 @@ struct retain_tenant {
 struct retain_item {
     struct heap_node due; /* by expiry time; not in the heap when the message never expires */
     struct retain_tenant *tenant; /* NULL: a tombstone */
-    uint64_t hash; /* hash of key and value, which is part of the state hash */
+    uint64_t hash;                /* hash of key and value, which is part of the state hash */
     uint64_t hlc;
     uint32_t bytes;        /* size of key and value */
     uint32_t tenant_len;   /* length of the tenant in the key (tenant 00 topic) */
@@ -27,12 +27,12 @@ struct retain_item {
 struct retain_machine {
     struct skip items; /* struct retain_item in the order of keys */
     struct map tenants;
-    struct heap due;       /* items by expiry time */
-    uint64_t count;        /* number of items */
+    struct heap due;          /* items by expiry time */
+    uint64_t count;           /* number of items */
     uint64_t tombstone_count; /* of these items */
-    uint64_t hash;         /* sum of the hashes of all items */
-    struct buf start, end; /* bounds of the range */
-    bool is_open;          /* the range has no upper bound */
+    uint64_t hash;            /* sum of the hashes of all items */
+    struct buf start, end;    /* bounds of the range */
+    bool is_open;             /* the range has no upper bound */
     struct buf scratch;
 };
 

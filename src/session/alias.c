@@ -38,7 +38,8 @@ int session_alias_resolve(struct session *s, const struct codec_mqtt_publish *p,
     }
     if (p->topic.n > 0)
         return 0;
-    if (s->alias == NULL || p->topic_alias >= s->alias->in_cap || s->alias->in[p->topic_alias].p == NULL) {
+    if (s->alias == NULL || p->topic_alias >= s->alias->in_cap ||
+        s->alias->in[p->topic_alias].p == NULL) {
         *why = "MQTT5 3.3.2.3.4: an alias that was never set";
         return CODEC_MQTT_RC_PROTOCOL_ERROR;
     }

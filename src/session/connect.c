@@ -54,7 +54,8 @@ static uint8_t mqtt3_return_code(uint8_t reason)
     }
 }
 
-void session_connack_refuse(struct session *s, struct session_out *out, const struct session_refused *r)
+void session_connack_refuse(struct session *s, struct session_out *out,
+                            const struct session_refused *r)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_connack c = {.reason = r->reason};
@@ -157,7 +158,8 @@ void session_connect(struct session *s, struct codec_mqtt_packet *p, struct sess
     enum session_end_cause cause;
     const char *why;
     if (p->type != CODEC_MQTT_CONNECT) {
-        session_end(s, out, SESSION_END_PROTOCOL_ERROR, RC(PROTOCOL_ERROR), "MQTT-3.1.0-1: CONNECT comes first");
+        session_end(s, out, SESSION_END_PROTOCOL_ERROR, RC(PROTOCOL_ERROR),
+                    "MQTT-3.1.0-1: CONNECT comes first");
         return;
     }
     if (session_charge(s, p->body.n) != 0) {
@@ -229,7 +231,8 @@ void session_connect_auth(struct session *s, struct codec_mqtt_packet *p, struct
     s->awaits_auth_packet = false;
     struct session_effect *fx = session_effect_put(out, SESSION_FX_AUTH);
     fx->auth.method = s->auth_method.view;
-    fx->auth.data = CODEC_MQTT_HAS(&a.props, AUTHENTICATION_DATA) ? a.props.auth_data : str_view("", 0);
+    fx->auth.data =
+        CODEC_MQTT_HAS(&a.props, AUTHENTICATION_DATA) ? a.props.auth_data : str_view("", 0);
     fx->auth.is_reauth = is_open;
 }
 
@@ -255,7 +258,8 @@ void session_connect_send_challenge(struct session *s, const struct session_even
     must(s->auth_method.n > 0);
     s->is_auth_running = false;
     s->awaits_auth_packet = true;
-    auth_put(s, out, RC(CONTINUE_AUTHENTICATION), ev->auth.data, ev->auth.reason_string, ev->auth.user);
+    auth_put(s, out, RC(CONTINUE_AUTHENTICATION), ev->auth.data, ev->auth.reason_string,
+             ev->auth.user);
 }
 
 static bool is_version_enabled(const struct session *s)
@@ -400,7 +404,8 @@ void session_connect_authenticated(struct session *s, const struct session_authe
 }
 
 /* The host has refused the client at connect, attach or re-authentication. Ends the session. */
-void session_connect_refused(struct session *s, const struct session_refused *r, struct session_out *out)
+void session_connect_refused(struct session *s, const struct session_refused *r,
+                             struct session_out *out)
 {
     struct session_refused refusal = *r;
     if (s->state == SESSION_ST_OPEN) {
@@ -464,10 +469,12 @@ static void connack_props(const struct session *s, struct codec_mqtt_props *p)
 }
 
 /* The host has attached the session. Sends CONNACK and restores unfinished QoS 2 exchanges. */
-void session_connect_attached(struct session *s, const struct session_attached *a, struct session_out *out)
+void session_connect_attached(struct session *s, const struct session_attached *a,
+                              struct session_out *out)
 {
     struct codec_mqtt_peer peer = session_peer(s);
-    struct codec_mqtt_connack c = {.is_session_present = a->is_session_present && s->version != CODEC_MQTT_V31};
+    struct codec_mqtt_connack c = {.is_session_present =
+                                       a->is_session_present && s->version != CODEC_MQTT_V31};
     must(!(s->is_clean_start && a->is_session_present)); /* [MQTT-3.2.2-2] */
     must(s->expiry_sec == 0 || a->incarnation != 0);
     s->state = SESSION_ST_OPEN;

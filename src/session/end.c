@@ -60,7 +60,8 @@ static void finish_session(struct session *s, struct session_out *out, struct se
 
 /* The server ends the session. Sends the reason in CONNACK or, to an open MQTT 5.0 session, in
  * DISCONNECT. */
-void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how, const char *why)
+void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how,
+                      const char *why)
 {
     struct session_end end = {
         .cause = how->cause, .reason = how->reason, .why = why, .topic = how->topic};
@@ -88,16 +89,16 @@ void session_end_topic(struct session *s, struct session_out *out, enum session_
     session_end_with(s, out, &how, why);
 }
 
-void session_end(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
-                 const char *why)
+void session_end(struct session *s, struct session_out *out, enum session_end_cause cause,
+                 uint8_t reason, const char *why)
 {
     session_end_topic(s, out, cause, reason, STR(""), why);
 }
 
 /* The client has sent DISCONNECT (has_disconnect), or its connection is gone. Nothing is sent to it
  * any more. */
-void session_end_by_client(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
-                           bool has_disconnect)
+void session_end_by_client(struct session *s, struct session_out *out, enum session_end_cause cause,
+                           uint8_t reason, bool has_disconnect)
 {
     bool is_by_client = cause != SESSION_END_CLIENT_CHANNEL_ERROR;
     struct session_end end = {.cause = cause, .reason = reason, .is_by_client = is_by_client};

@@ -217,7 +217,9 @@ static void acknowledge(struct session *s, struct session_out *out,
 {
     struct session_in *in = s->in;
     if (is_mqtt3_refusal(s, p->reason)) {
-        session_end(s, out, p->reason == RC(TOPIC_NAME_INVALID) ? SESSION_END_INVALID_TOPIC : SESSION_END_SERVER_BUSY,
+        session_end(s, out,
+                    p->reason == RC(TOPIC_NAME_INVALID) ? SESSION_END_INVALID_TOPIC
+                                                        : SESSION_END_SERVER_BUSY,
                     p->reason, "a publish that could not be accepted");
         return;
     }
@@ -237,7 +239,8 @@ static void acknowledge(struct session *s, struct session_out *out,
 
 /* Records the result of a publish. Then acknowledges the finished publishes at the head of the
  * ring, so that acknowledgements keep the order of the publishes. */
-void session_incoming_done(struct session *s, const struct session_published *p, struct session_out *out)
+void session_incoming_done(struct session *s, const struct session_published *p,
+                           struct session_out *out)
 {
     struct session_in *in = s->in;
     if (p->token == 0)
@@ -393,7 +396,8 @@ static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
     const struct session_settings *settings = s->settings;
     struct codec_topic_limits limits = session_settings_topic_limits(settings);
     int r = codec_topic_name_check(p->topic, &limits);
-    if (unlikely(r == CODEC_TOPIC_E_MALFORMED || (s->is_utf8_strict && codec_mqtt_has_control(p->topic)))) {
+    if (unlikely(r == CODEC_TOPIC_E_MALFORMED ||
+                 (s->is_utf8_strict && codec_mqtt_has_control(p->topic)))) {
         session_end_topic(s, out, SESSION_END_MALFORMED_TOPIC, RC(MALFORMED_PACKET), p->topic,
                           "MQTT-3.3.2-1: topic");
         return false;
@@ -496,7 +500,8 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
         rate_update(s, out);
 }
 
-void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packet, struct session_out *out)
+void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packet,
+                              struct session_out *out)
 {
     struct codec_mqtt_publish p;
     const char *why;
@@ -527,7 +532,8 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
         refuse_payload(s, &p, out);
         return;
     }
-    if (unlikely(p.is_utf8) && s->settings->payload_format_validation_enabled && !str_is_utf8_text(p.payload)) {
+    if (unlikely(p.is_utf8) && s->settings->payload_format_validation_enabled &&
+        !str_is_utf8_text(p.payload)) {
         refuse_publish(s, &p, SESSION_END_PROTOCOL_VIOLATION, RC(PAYLOAD_FORMAT_INVALID),
                        "MQTT5 3.3.2.3.2: not UTF-8", out);
         return;
@@ -539,7 +545,8 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
 
 /* Answers PUBREL with PUBCOMP. A persistent session first has the host delete the packet identifier
  * from the inbox; session_incoming_released then sends PUBCOMP. */
-void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet, struct session_out *out)
+void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet,
+                             struct session_out *out)
 {
     struct codec_mqtt_ack a;
     int r = codec_mqtt_ack_decode(packet, s->version, &a);
@@ -556,7 +563,8 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
     }
     switch (qos2_state_of(*slot)) {
     case QOS2_ROUTING:
-        session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR), "MQTT-4.3.3-4: PUBREL before PUBREC");
+        session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR),
+                    "MQTT-4.3.3-4: PUBREL before PUBREC");
         return;
     case QOS2_RELEASING:
         return; /* its PUBCOMP follows */

@@ -702,7 +702,7 @@ void session_outgoing_check(const struct session *s)
     must(f->queue[1].count == 0 || s->incarnation == 0);
     must(f->pubrec_committing <= f->pubrec_count);
     must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
-    session_window_check(s);                        /* invariant 10 */
+    session_window_check(s);                           /* invariant 10 */
 }
 
 uint32_t session_send_len_max(const struct session *s)

@@ -7,7 +7,8 @@
 struct session_effect *session_effect_put(struct session_out *out, enum session_effect_type type)
 {
     if (unlikely(out->effect_count == out->effect_cap))
-        out->effect = mem_grow(out->effect, &out->effect_cap, out->effect_count + 1, sizeof *out->effect);
+        out->effect =
+            mem_grow(out->effect, &out->effect_cap, out->effect_count + 1, sizeof *out->effect);
     struct session_effect *fx = &out->effect[out->effect_count++];
     fx->type = type;
     return fx;
@@ -189,7 +190,8 @@ static void on_disconnect(struct session *s, struct codec_mqtt_packet *p, struct
         r = CODEC_MQTT_RC_PROTOCOL_ERROR;
     }
     if (r == 0 && CODEC_MQTT_HAS(&d.props, SESSION_EXPIRY_INTERVAL)) {
-        if (s->expiry_sec == 0 && d.props.session_expiry_sec != 0 && !s->settings->force_transient) {
+        if (s->expiry_sec == 0 && d.props.session_expiry_sec != 0 &&
+            !s->settings->force_transient) {
             p->why = "MQTT5 3.14.2.2.2: session expiry after none at CONNECT";
             r = CODEC_MQTT_RC_PROTOCOL_ERROR;
         } else if (s->expiry_sec != 0) {
@@ -309,7 +311,8 @@ static void on_tick(struct session *s, struct session_out *out)
 {
     if (s->state != SESSION_ST_OPEN) {
         if (out->now >= s->handshake->deadline)
-            session_end(s, out, SESSION_END_CONNECT_TIMEOUT, CODEC_MQTT_RC_UNSPECIFIED_ERROR, "no CONNECT in time");
+            session_end(s, out, SESSION_END_CONNECT_TIMEOUT, CODEC_MQTT_RC_UNSPECIFIED_ERROR,
+                        "no CONNECT in time");
         return;
     }
     if (s->flow != NULL && s->flow->overflow_why != NULL) {
@@ -320,7 +323,8 @@ static void on_tick(struct session *s, struct session_out *out)
     if (!is_ready(s)) /* the server does not read now, so the client is not idle */
         s->last_packet_at = out->now;
     if (out->now >= keep_alive_deadline(s)) {
-        session_end(s, out, SESSION_END_IDLE, CODEC_MQTT_RC_KEEP_ALIVE_TIMEOUT, "MQTT-3.1.2-22: keep alive");
+        session_end(s, out, SESSION_END_IDLE, CODEC_MQTT_RC_KEEP_ALIVE_TIMEOUT,
+                    "MQTT-3.1.2-22: keep alive");
         return;
     }
     if (s->in != NULL && s->in->paused_until != 0 && out->now >= s->in->paused_until)
@@ -352,7 +356,8 @@ static bool is_connecting(const struct session *s)
 
 static void on_connection_lost(struct session *s, bool is_by_client, struct session_out *out)
 {
-    enum session_end_cause cause = is_by_client ? SESSION_END_BY_CLIENT : SESSION_END_CLIENT_CHANNEL_ERROR;
+    enum session_end_cause cause =
+        is_by_client ? SESSION_END_BY_CLIENT : SESSION_END_CLIENT_CHANNEL_ERROR;
     if (s->state == SESSION_ST_AUTH && s->auth_method.n > 0)
         cause = SESSION_END_ENHANCED_AUTH_ABORT_BY_CLIENT;
     session_end_by_client(s, out, cause, /*reason=*/0, /*has_disconnect=*/false);
@@ -391,8 +396,9 @@ static void on_host_result(struct session *s, const struct session_event *ev,
     case SESSION_EV_SUBSCRIBED:
     case SESSION_EV_UNSUBSCRIBED:
         if (is_open)
-            session_subscribed(s, ev->type == SESSION_EV_SUBSCRIBED ? CODEC_MQTT_SUBACK : CODEC_MQTT_UNSUBACK,
-                               &ev->subscribed, out);
+            session_subscribed(
+                s, ev->type == SESSION_EV_SUBSCRIBED ? CODEC_MQTT_SUBACK : CODEC_MQTT_UNSUBACK,
+                &ev->subscribed, out);
         break;
     case SESSION_EV_COMMITTED:
         if (is_open)

@@ -48,9 +48,9 @@ struct session_conf {
     /* borrowed; used until SESSION_EV_AUTHENTICATED provides the settings of the tenant */
     const struct session_settings *settings;
     struct budget *budget; /* charged for queued messages, aliases and kept packets; may be NULL */
-    usec_t connect_timeout_usec;      /* from session_new to CONNACK */
-    uint32_t connect_len_max;         /* bytes of a CONNECT or AUTH packet before the session is open */
-    uint32_t queue_bytes_max;         /* bytes of the messages queued for one clean session */
+    usec_t connect_timeout_usec; /* from session_new to CONNACK */
+    uint32_t connect_len_max;    /* bytes of a CONNECT or AUTH packet before the session is open */
+    uint32_t queue_bytes_max;    /* bytes of the messages queued for one clean session */
     uint32_t mqtt3_client_id_len_max; /* bytes; for MQTT 3.1 and 3.1.1 */
     uint32_t mqtt5_client_id_len_max;
     /* refuse control characters and non-characters in strings (MQTT5 1.5.4, a SHOULD) */
@@ -81,8 +81,8 @@ enum session_effect_type {
 
 /* A message to route. The host sets msg.hlc, and may replace msg.publisher. */
 struct session_publish {
-    struct codec_msg msg;  /* borrowed: to keep it longer than this call, codec_msg_keep */
-    uint64_t token;        /* for SESSION_EV_PUBLISHED; 0: QoS 0, which has no answer */
+    struct codec_msg msg; /* borrowed: to keep it longer than this call, codec_msg_keep */
+    uint64_t token;       /* for SESSION_EV_PUBLISHED; 0: QoS 0, which has no answer */
     uint16_t packet_id;
     bool is_dup;
     /* QoS 2 of a persistent session: first store packet_id in the inbox, which returns
@@ -94,7 +94,7 @@ struct session_publish {
 struct session_sub {
     struct codec_topic_filter filter;
     uint8_t reason; /* SESSION_SUB_PERFORM, or the code of a filter that is refused already */
-    uint8_t qos;           /* at most MaximumQoS */
+    uint8_t qos;    /* at most MaximumQoS */
     bool is_no_local;
     bool is_retain_as_published;
     uint8_t retain_handling; /* 0 in MQTT 3 */
@@ -103,7 +103,7 @@ struct session_sub {
 
 struct session_subscribe {
     uint16_t packet_id;
-    uint32_t sub_id;             /* Subscription Identifier; 0: none */
+    uint32_t sub_id;         /* Subscription Identifier; 0: none */
     struct session_sub *sub; /* views into the packet, valid until the next call with this out */
     uint32_t count;
     struct str user_props; /* for codec_mqtt_user_next */
@@ -112,12 +112,12 @@ struct session_subscribe {
 struct session_attach {
     struct str client_id; /* also session_client_id; valid while the session lives */
     bool is_clean_start;
-    bool is_persistent;          /* expiry_sec > 0: the session outlives the connection */
-    uint32_t expiry_sec;         /* as granted; UINT32_MAX: never */
+    bool is_persistent;  /* expiry_sec > 0: the session outlives the connection */
+    uint32_t expiry_sec; /* as granted; UINT32_MAX: never */
     /* NULL: none; also session_will. With hlc 0, set the time when it is published. */
     const struct codec_msg *will;
     uint32_t will_delay_sec;
-    uint16_t keep_alive_sec;     /* as granted */
+    uint16_t keep_alive_sec; /* as granted */
 };
 
 enum session_will_verdict {
@@ -128,14 +128,14 @@ enum session_will_verdict {
 
 struct session_end {
     enum session_end_cause cause;
-    uint8_t reason; /* the reason code that was sent or received; 0 if the connection broke */
-    bool is_by_client;           /* DISCONNECT came, or the peer closed */
-    bool was_open;               /* CONNACK with reason 0 was written: detach the inbox */
+    uint8_t reason;    /* the reason code that was sent or received; 0 if the connection broke */
+    bool is_by_client; /* DISCONNECT came, or the peer closed */
+    bool was_open;     /* CONNACK with reason 0 was written: detach the inbox */
     enum session_will_verdict will;
-    uint32_t will_delay_sec;     /* min(Will Delay Interval, expiry_sec) */
-    uint32_t expiry_sec;         /* final value, as DISCONNECT may change it; 0: the session ends */
-    const char *why;             /* a string literal, or NULL */
-    struct str topic;            /* the topic or filter that ended the session; empty: none */
+    uint32_t will_delay_sec; /* min(Will Delay Interval, expiry_sec) */
+    uint32_t expiry_sec;     /* final value, as DISCONNECT may change it; 0: the session ends */
+    const char *why;         /* a string literal, or NULL */
+    struct str topic;        /* the topic or filter that ended the session; empty: none */
     /* the user name in a CONNECT that was refused; empty: none. Valid as long as the effects. */
     struct str username;
 };
@@ -158,12 +158,20 @@ struct session_effect {
     union {
         /* of AUTHENTICATE; valid until CONNECTED or END */
         const struct codec_mqtt_connect *connect;
-        struct { struct str method, data; bool is_reauth; } auth;
+        struct {
+            struct str method, data;
+            bool is_reauth;
+        } auth;
         struct session_attach attach;
         struct session_publish publish;
-        struct session_subscribe subscribe;                /* and UNSUBSCRIBE */
-        struct { uint16_t packet_id; } release;
-        struct { bool is_session_present; uint16_t keep_alive_sec; } connected;
+        struct session_subscribe subscribe; /* and UNSUBSCRIBE */
+        struct {
+            uint16_t packet_id;
+        } release;
+        struct {
+            bool is_session_present;
+            uint16_t keep_alive_sec;
+        } connected;
         struct session_end end;
         struct {
             void *lease;
@@ -187,12 +195,12 @@ struct session_counts {
     uint64_t dropped_budget[3];   /* memory was short */
     uint64_t dropped_closed[3];   /* still queued when the session ended */
     uint64_t unacknowledged; /* in flight without PUBACK or PUBREC when a clean session ended */
-    uint64_t confirmed[3]; /* [1], [2]: deliveries that the client has finally acknowledged */
+    uint64_t confirmed[3];   /* [1], [2]: deliveries that the client has finally acknowledged */
     /* of topics and payloads, estimated from the average of the messages in flight */
     uint64_t confirmed_bytes[3];
-    uint64_t acked[3]; /* PUBACK [1] and PUBREC [2] packets written */
+    uint64_t acked[3];         /* PUBACK [1] and PUBREC [2] packets written */
     uint64_t pubrecs_received; /* PUBREC packets received */
-    uint64_t pings;    /* PINGREQ packets received */
+    uint64_t pings;            /* PINGREQ packets received */
     /* [1], [2]: deliveries whose time was measured; one per session at a time */
     uint64_t rtt_samples[3];
     uint64_t rtt_usec[3]; /* time from writing them to their acknowledgement */
@@ -208,7 +216,7 @@ struct session_out {
     size_t bytes_max;  /* deliveries are written only while bytes->n is below this limit */
     /* QoS 0 messages are queued only while fewer bytes are queued; 0: no limit */
     size_t qos0_bytes_max;
-    usec_t now;               /* monotonic */
+    usec_t now;       /* monotonic */
     uint64_t wall_ms; /* the time of the cluster in milliseconds since 1970, for message expiry */
     /* effects of the last call in order; valid with their views until the next call */
     struct session_effect *effect;
@@ -250,8 +258,8 @@ struct session_authenticated {
     struct str auth_data;          /* of the last step of enhanced authentication */
     struct str user_props;         /* encoded User Properties for CONNACK or AUTH */
     struct str
-        ack_user_props;  /* the same for every PUBACK and PUBREC without other User Properties */
-    bool is_transient;   /* the client may not have a persistent session */
+        ack_user_props; /* the same for every PUBACK and PUBREC without other User Properties */
+    bool is_transient;  /* the client may not have a persistent session */
 };
 
 /* Why the host refuses or disconnects a client. */
@@ -261,16 +269,16 @@ struct session_refused {
     uint8_t reason;
     /* empty: none; sent only if the client requested problem information */
     struct str reason_string;
-    const char *why;               /* text for the event; static; NULL: the cause is sufficient */
-    struct str server_reference;   /* with 0x9C and 0x9D */
-    struct str auth_data;          /* CONNACK: Authentication Data for a refusal */
-    struct str user_props;         /* encoded User Properties */
-    struct str topic;              /* for the event: the refused topic or filter */
+    const char *why;             /* text for the event; static; NULL: the cause is sufficient */
+    struct str server_reference; /* with 0x9C and 0x9D */
+    struct str auth_data;        /* CONNACK: Authentication Data for a refusal */
+    struct str user_props;       /* encoded User Properties */
+    struct str topic;            /* for the event: the refused topic or filter */
 };
 
 struct session_attached {
     bool is_session_present;
-    uint64_t incarnation;          /* of the persistent session */
+    uint64_t incarnation; /* of the persistent session */
     /* The inbox numbers the messages to a persistent session. A packet identifier is
      * seq % 65535 + 1. */
     uint64_t head_seq; /* the first message that is not acknowledged */
@@ -284,7 +292,7 @@ struct session_attached {
 
 struct session_published {
     uint64_t token;
-    uint8_t reason;                /* 0, 0x10, or >= 0x80 */
+    uint8_t reason;                       /* 0, 0x10, or >= 0x80 */
     struct str reason_string, user_props; /* the User Properties are encoded */
     /* persistent sessions with a full queue; MQTT 5.0 publishers get the number in the User
      * Property queue_full */
@@ -303,14 +311,20 @@ struct session_event {
     union {
         struct codec_mqtt_packet *packet;
         int bad_frame;
-        struct { struct str data, reason_string, user; } auth;
+        struct {
+            struct str data, reason_string, user;
+        } auth;
         struct session_authenticated authenticated;
         struct session_refused refused;
         struct session_attached attached;
         struct session_published published;
-        struct { uint16_t packet_id; } released;
+        struct {
+            uint16_t packet_id;
+        } released;
         struct session_subscribed subscribed;
-        struct { bool is_by_client; } lost;
+        struct {
+            bool is_by_client;
+        } lost;
         struct session_refused kick;
         struct {
             /* replace those of AUTHENTICATED; borrowed while the session lives */
@@ -371,11 +385,11 @@ struct session_delivery {
     /* no publisher waits for this client: SessionInboxSize also limits queued QoS 1 and 2
      * messages */
     bool is_without_backpressure;
-    uint64_t seq;                     /* with is_stored */
+    uint64_t seq; /* with is_stored */
     /* Not NULL: a QoS 1 message that stays in the queue of a shared subscription until its
      * SESSION_FX_LEASE_DONE. It is never queued here. */
     void *lease;
-    const uint32_t *sub_id;           /* Subscription Identifiers of the matching subscriptions */
+    const uint32_t *sub_id; /* Subscription Identifiers of the matching subscriptions */
     size_t sub_id_count;
 };
 
@@ -437,7 +451,7 @@ uint32_t session_send_len_max(const struct session *s); /* its Maximum Packet Si
 struct str session_client_id(const struct session *s);
 /* The topic that this alias stands for, of the client (is_in) or of the server; empty: none. */
 struct str session_alias_topic(const struct session *s, bool is_in, uint16_t alias);
-unsigned session_version(const struct session *s);    /* codec_mqtt_version, 0 before CONNECT */
+unsigned session_version(const struct session *s); /* codec_mqtt_version, 0 before CONNECT */
 bool session_is_persistent(const struct session *s);
 const struct codec_msg *session_will(const struct session *s);
 /* Removes the will, before SESSION_EV_ATTACHED. */
@@ -462,7 +476,7 @@ uint64_t session_offered_seq(const struct session *s);
 uint64_t session_head_seq(const struct session *s);
 /* How many messages may be in flight; at least 1. */
 uint32_t session_window_size(const struct session *s);
-size_t session_memory(const struct session *s);       /* bytes it holds */
+size_t session_memory(const struct session *s); /* bytes it holds */
 
 /* Tells whether a shared subscription should choose another member: the session is not open, its
  * output buffer is full, or it has queued messages. */

@@ -40,8 +40,8 @@ enum qos2_state {
 /* Requests of the client that are in progress. */
 struct session_in {
     struct session_pending_publish *ring;
-    uint32_t ring_cap;        /* 0 or a power of two */
-    uint64_t head, next;      /* tokens, from 1 */
+    uint32_t ring_cap;   /* 0 or a power of two */
+    uint64_t head, next; /* tokens, from 1 */
     /* QoS 2 messages that are not released, as a hash table with linear probing. A slot is
      * packet identifier | enum qos2_state << 16 | USES_QUOTA, or 0 if it is free. */
     uint32_t *qos2_table;
@@ -53,7 +53,7 @@ struct session_in {
     uint16_t sub_pending_count;
     uint32_t rate_count; /* publishes since rate_period_start, for MsgPubPerSec */
     usec_t rate_period_start;
-    usec_t paused_until;      /* 0: not paused */
+    usec_t paused_until; /* 0: not paused */
 };
 
 /* ---- Messages to the client ---- */
@@ -86,13 +86,13 @@ struct session_queue {
 
 /* The send window, which adapts to the round-trip time (RTT) of acknowledgements (window.c). */
 struct session_window {
-    uint64_t seq;            /* the message whose time is being measured */
-    usec_t sent_at;          /* when its bytes were written */
+    uint64_t seq;   /* the message whose time is being measured */
+    usec_t sent_at; /* when its bytes were written */
     /* the shortest time to an acknowledgement in this and the last period; 0: none yet */
     usec_t base_rtt;
     usec_t period_min_rtt; /* the shortest time in this period */
     usec_t period_start;
-    uint16_t size;           /* 0: the maximum */
+    uint16_t size;             /* 0: the maximum */
     uint16_t inflight_at_send; /* messages in flight when the measured one was sent */
     bool is_measuring;
     /* the window was full since the last measurement, so that a larger one would have been used */
@@ -149,8 +149,8 @@ struct session_alias {
     struct alias_out {
         uint64_t hash;
         struct str_owned topic;
-        uint64_t used_at;    /* value of lru_clock */
-    } *out;                  /* alias = index + 1 */
+        uint64_t used_at; /* value of lru_clock */
+    } * out;              /* alias = index + 1 */
     uint32_t out_count, out_max;
     uint64_t lru_clock; /* counts the uses of outgoing aliases */
 };
@@ -216,14 +216,15 @@ void session_problem_info_set(const struct session *s, struct codec_mqtt_props *
                               struct str reason_string, struct str user_props);
 
 /* ---- end.c */
-void session_end(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
-                 const char *why);
+void session_end(struct session *s, struct session_out *out, enum session_end_cause cause,
+                 uint8_t reason, const char *why);
 /* Does the same and names the topic or filter that was refused. */
 void session_end_topic(struct session *s, struct session_out *out, enum session_end_cause cause,
                        uint8_t reason, struct str topic, const char *why);
-void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how, const char *why);
-void session_end_by_client(struct session *s, struct session_out *out, enum session_end_cause cause, uint8_t reason,
-                           bool has_disconnect);
+void session_end_with(struct session *s, struct session_out *out, const struct session_refused *how,
+                      const char *why);
+void session_end_by_client(struct session *s, struct session_out *out, enum session_end_cause cause,
+                           uint8_t reason, bool has_disconnect);
 /* Ends the session after a packet that is malformed or violates the protocol. */
 void session_end_bad_packet(struct session *s, struct session_out *out, int reason,
                             const char *why);
@@ -237,17 +238,23 @@ void session_connect_authenticated(struct session *s, const struct session_authe
                                    struct session_out *out);
 /* Sets the User Properties for every PUBACK and PUBREC, which are copied. Empty: none. */
 void session_ack_user_props_set(struct session *s, struct str user_props);
-void session_connect_refused(struct session *s, const struct session_refused *r, struct session_out *out);
-void session_connect_attached(struct session *s, const struct session_attached *a, struct session_out *out);
+void session_connect_refused(struct session *s, const struct session_refused *r,
+                             struct session_out *out);
+void session_connect_attached(struct session *s, const struct session_attached *a,
+                              struct session_out *out);
 void session_handshake_free(struct session *s);
 /* Writes the CONNACK for a refusal. MQTT 3 has no return code for some reasons; then nothing is
  * written. */
-void session_connack_refuse(struct session *s, struct session_out *out, const struct session_refused *r);
+void session_connack_refuse(struct session *s, struct session_out *out,
+                            const struct session_refused *r);
 
 /* ---- incoming.c */
-void session_incoming_publish(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
-void session_incoming_done(struct session *s, const struct session_published *p, struct session_out *out);
-void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
+void session_incoming_publish(struct session *s, struct codec_mqtt_packet *p,
+                              struct session_out *out);
+void session_incoming_done(struct session *s, const struct session_published *p,
+                           struct session_out *out);
+void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *p,
+                             struct session_out *out);
 void session_incoming_released(struct session *s, uint16_t packet_id, struct session_out *out);
 void session_incoming_restore(struct session *s, const uint16_t *id, size_t count);
 struct session_in *session_incoming_ensure(struct session *s); /* created on first use */
@@ -259,7 +266,8 @@ void session_incoming_check(const struct session *s);
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
 void session_outgoing_send_queued(struct session *s, struct session_out *out);
 void session_outgoing_committed(struct session *s, struct session_out *out);
-void session_outgoing_restore(struct session *s, const struct session_attached *a, struct session_out *out);
+void session_outgoing_restore(struct session *s, const struct session_attached *a,
+                              struct session_out *out);
 void session_outgoing_drop_queued(struct session *s, struct session_counts *counts);
 void session_outgoing_free(struct session *s);
 void session_outgoing_check(const struct session *s);

@@ -4,8 +4,14 @@
 #define DEFAULT_EXPIRY_SEC 2592000 /* 30 days */
 
 static const struct session_setting table[] = {
-#define X(Name, field, KIND, def, min, max, WHEN, meaning) \
-    {#Name, SESSION_SETTING_##KIND, SESSION_SETTING_##WHEN, def, min, max, meaning, \
+#define X(Name, field, KIND, def, min, max, WHEN, meaning)                                         \
+    {#Name,                                                                                        \
+     SESSION_SETTING_##KIND,                                                                       \
+     SESSION_SETTING_##WHEN,                                                                       \
+     def,                                                                                          \
+     min,                                                                                          \
+     max,                                                                                          \
+     meaning,                                                                                      \
      offsetof(struct session_settings, field)},
 #include "session/settings.def"
 #undef X

@@ -63,7 +63,8 @@ static int64_t parse_filters(struct session *s, unsigned type,
     for (struct str rest = req->list; codec_mqtt_sub_next(&rest, type, &in); n++) {
         struct session_sub *sub = &out->sub[n];
         const char *why = NULL;
-        *sub = (struct session_sub){.qos = in.qos, .is_no_local = in.is_no_local,
+        *sub = (struct session_sub){.qos = in.qos,
+                                    .is_no_local = in.is_no_local,
                                     .is_retain_as_published = in.is_retain_as_published,
                                     .retain_handling = in.retain_handling};
         if (sub->qos > s->settings->maximum_qos)
@@ -93,7 +94,8 @@ static int64_t parse_filters(struct session *s, unsigned type,
     return accepted;
 }
 
-static void suback_put(struct session *s, unsigned type, const struct codec_mqtt_suback *a, struct session_out *out)
+static void suback_put(struct session *s, unsigned type, const struct codec_mqtt_suback *a,
+                       struct session_out *out)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     if (codec_mqtt_suback_encode(out->bytes, &peer, type, a) != 0)
@@ -102,8 +104,8 @@ static void suback_put(struct session *s, unsigned type, const struct codec_mqtt
 }
 
 /* Answers with one code for all filters or, if code is 0, with the code that each filter has. */
-static void refuse_all(struct session *s, unsigned type, const struct codec_mqtt_subscribe *req, uint8_t code,
-                       struct session_out *out)
+static void refuse_all(struct session *s, unsigned type, const struct codec_mqtt_subscribe *req,
+                       uint8_t code, struct session_out *out)
 {
     size_t at = out->scratch.n;
     (void)buf_reserve(&out->scratch, req->count);
@@ -113,7 +115,8 @@ static void refuse_all(struct session *s, unsigned type, const struct codec_mqtt
         if (code == 0 && why == NULL)
             why = codec_topic_filter_unsupported(&out->sub[i].filter);
     }
-    struct codec_mqtt_suback a = {.packet_id = req->packet_id, .codes = str_view(out->scratch.p + at, req->count)};
+    struct codec_mqtt_suback a = {.packet_id = req->packet_id,
+                                  .codes = str_view(out->scratch.p + at, req->count)};
     session_problem_info_set(s, &a.props, str_of(why), STR(""));
     suback_put(s, type, &a, out);
 }
@@ -150,7 +153,8 @@ void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct se
         refuse_all(s, ack, &req, RC(PACKET_IDENTIFIER_IN_USE), out);
         return;
     }
-    uint32_t sub_id = CODEC_MQTT_HAS(&req.props, SUBSCRIPTION_IDENTIFIER) ? req.props.subscription_id : 0;
+    uint32_t sub_id =
+        CODEC_MQTT_HAS(&req.props, SUBSCRIPTION_IDENTIFIER) ? req.props.subscription_id : 0;
     if (sub_id != 0 && !s->settings->subscription_identifier_enabled) {
         refuse_all(s, ack, &req, RC(SUBSCRIPTION_IDENTIFIERS_NOT_SUPPORTED), out);
         return;

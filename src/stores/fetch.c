@@ -38,7 +38,7 @@ struct stores_fetch {
     bool is_qos0;
     uint64_t seq;
     uint32_t count_max;
-    struct buf rows; /* the reply of the first step */
+    struct buf rows;                /* the reply of the first step */
     struct shared_message **shared; /* in the order of their rows */
     size_t shared_count, shared_cap;
     size_t pending_count; /* queries for shared messages in progress */

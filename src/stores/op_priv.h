@@ -26,9 +26,9 @@ struct stores_op {
     uint64_t cancel_group; /* commands: kv_proposal.cancel_group */
     uint64_t local_term;   /* commands: kv_proposal.local_term */
     struct kv_query_size size; /* queries: of the reply */
-    struct buf key;        /* selects the range */
-    struct buf last_key;   /* commands: kv_proposal.last */
-    struct buf bytes;      /* the command or request */
+    struct buf key;            /* selects the range */
+    struct buf last_key;       /* commands: kv_proposal.last */
+    struct buf bytes;          /* the command or request */
     struct net_timer resend_timer;
     struct list retrying; /* in stores_client.retrying while it waits to be repeated */
     void (*end)(struct stores_op *op, enum outcome outcome, const struct kv_reply *reply);

@@ -19,9 +19,9 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define SEARCH_USEC (30 * USEC_SEC)       /* interval of searches without an event */
-#define SWEEP_USEC (60 * USEC_SEC)        /* replicas are loaded long before */
-#define SESSIONS_MAX 1000u                /* per command; applying them takes some milliseconds */
+#define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
+#define SWEEP_USEC (60 * USEC_SEC)  /* replicas are loaded long before */
+#define SESSIONS_MAX 1000u          /* per command; applying them takes some milliseconds */
 #define ROUTES_MAX 1000u
 
 /* A range whose leader is on this loop. */
@@ -33,8 +33,8 @@ struct led_range {
     uint64_t term;
     void *machine;
     struct str_owned start;
-    bool is_busy;                 /* a command is in progress */
-    bool is_former_leader;        /* free it when the command has ended */
+    bool is_busy;                    /* a command is in progress */
+    bool is_former_leader;           /* free it when the command has ended */
     struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
     uint64_t collect_cursor;         /* dist: where collecting continues; 0: at the start */
 };

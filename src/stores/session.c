@@ -103,7 +103,7 @@ struct session_op {
     bool is_add; /* for subscriptions: subscribe, not unsubscribe */
     uint32_t member_max;
     enum outcome inbox_outcome; /* for subscriptions: the outcome of the inbox */
-    struct dist_route route;   /* for subscriptions: its texts are views into text */
+    struct dist_route route;    /* for subscriptions: its texts are views into text */
     struct buf text;
     struct str tenant, client; /* views into text */
 };

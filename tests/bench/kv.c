@@ -203,8 +203,7 @@ static void on_loaded_split(void *arg, const struct kv_reply *r)
 static uint32_t voter_count_min(const struct child *c)
 {
     uint32_t voters = UINT32_MAX;
-    list_each(&c->node.kv->loop[0].replicas, x)
-    {
+    list_each (&c->node.kv->loop[0].replicas, x) {
         const struct kv_replica *r = container_of(x, struct kv_replica, link);
         uint32_t count = 0;
         for (size_t i = 0; i < raft_config_get(&r->raft)->count; i++)

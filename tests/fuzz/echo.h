@@ -41,9 +41,13 @@ static inline int echo_publish(struct echo *e, struct codec_mqtt_packet *p, unsi
         return r;
     struct codec_msg m = {.topic = pub.topic, .payload = pub.payload, .qos = pub.qos};
     m.props = codec_mqtt_publish_props(&pub, &e->scratch);
-    struct codec_mqtt_delivery d = {.qos = pub.qos, .is_dup = pub.is_dup, .is_retain = pub.is_retain,
-                                    .packet_id = pub.packet_id, .topic_alias = pub.topic_alias,
-                                    .has_expiry = pub.has_expiry, .expiry_sec = pub.expiry_sec};
+    struct codec_mqtt_delivery d = {.qos = pub.qos,
+                                    .is_dup = pub.is_dup,
+                                    .is_retain = pub.is_retain,
+                                    .packet_id = pub.packet_id,
+                                    .topic_alias = pub.topic_alias,
+                                    .has_expiry = pub.has_expiry,
+                                    .expiry_sec = pub.expiry_sec};
     if (pub.sub_id != 0) {
         d.sub_id = &pub.sub_id;
         d.sub_id_count = 1;

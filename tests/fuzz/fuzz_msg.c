@@ -16,7 +16,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     int r = codec_msg_decode(buf_str(&out), &b);
     must(r == 0);
     must(str_eq(a.topic, b.topic) && str_eq(a.payload, b.payload) && str_eq(a.props, b.props));
-    must(str_eq(a.publisher, b.publisher) && a.hlc == b.hlc && a.qos == b.qos && a.is_retain == b.is_retain);
+    must(str_eq(a.publisher, b.publisher) && a.hlc == b.hlc && a.qos == b.qos &&
+         a.is_retain == b.is_retain);
     must(a.has_expiry == b.has_expiry && a.expiry_sec == b.expiry_sec && a.is_utf8 == b.is_utf8);
     must(a.incarnation == b.incarnation && a.exchange == b.exchange);
     (void)codec_msg_left_sec(&a, a.hlc >> 17);

@@ -30,7 +30,8 @@ static void read_all(struct str in, unsigned depth)
     codec_record_head(&b, &kind, &version);
     while (codec_record_next(&a, &fa)) {
         bool has = codec_record_next(&b, &fb);
-        must(has && fa.tag == fb.tag && fa.is_bytes == fb.is_bytes && fa.u64 == (fa.is_bytes ? fa.u64 : fb.u64));
+        must(has && fa.tag == fb.tag && fa.is_bytes == fb.is_bytes &&
+             fa.u64 == (fa.is_bytes ? fa.u64 : fb.u64));
         must(!fa.is_bytes || str_eq(fa.bytes, fb.bytes));
     }
     buf_deinit(&copy);

@@ -26,7 +26,7 @@ struct world {
     struct budget budget;
     struct request request[OPEN_MAX];
     size_t request_count;
-    uint64_t next_seq;      /* of the inbox */
+    uint64_t next_seq;            /* of the inbox */
     uint8_t in_flight_qos[65536]; /* by packet id: QoS of the unacknowledged PUBLISH, or 0 */
     bool is_persistent, has_ended, is_committing;
 };
@@ -76,7 +76,8 @@ static void check_bytes(struct world *w)
             r = codec_mqtt_ping_decode(&p);
         else
             r = codec_mqtt_ack_decode(&p, version, &a);
-        must(p.type != CODEC_MQTT_CONNECT && p.type != CODEC_MQTT_SUBSCRIBE && p.type != CODEC_MQTT_UNSUBSCRIBE);
+        must(p.type != CODEC_MQTT_CONNECT && p.type != CODEC_MQTT_SUBSCRIBE &&
+             p.type != CODEC_MQTT_UNSUBSCRIBE);
         must(r == 0);
         in = str_view(in.p + p.len, in.n - p.len);
     }
@@ -113,8 +114,8 @@ static void check_output(struct world *w)
         } else if (fx->type == SESSION_FX_END) {
             w->has_ended = true;
             must(i + 1 == w->out.effect_count);
-        } else if (fx->type != SESSION_FX_NOTE && fx->type != SESSION_FX_RESUME && fx->type != SESSION_FX_COMMIT &&
-                   fx->type != SESSION_FX_CONNECTED) {
+        } else if (fx->type != SESSION_FX_NOTE && fx->type != SESSION_FX_RESUME &&
+                   fx->type != SESSION_FX_COMMIT && fx->type != SESSION_FX_CONNECTED) {
             add_request(w, r); /* AUTHENTICATE, AUTH, ATTACH */
         }
     }
@@ -131,7 +132,8 @@ static void note_ack(struct world *w, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_ack a;
     struct codec_mqtt_packet copy = *p;
-    if (p->type != CODEC_MQTT_PUBACK && p->type != CODEC_MQTT_PUBREC && p->type != CODEC_MQTT_PUBCOMP)
+    if (p->type != CODEC_MQTT_PUBACK && p->type != CODEC_MQTT_PUBREC &&
+        p->type != CODEC_MQTT_PUBCOMP)
         return;
     if (codec_mqtt_ack_decode(&copy, session_version(w->s), &a) != 0)
         return;
@@ -168,8 +170,11 @@ static void feed_bytes(struct world *w, struct str bytes)
 static void client_connect(struct world *w)
 {
     unsigned f = next_byte(w), g = next_byte(w);
-    struct codec_mqtt_connect c = {.version = (uint8_t)(3 + f % 3), .is_clean = (f & 4) != 0, .client_id = STR("c1"),
-                                   .keep_alive_sec = (uint16_t)(f >> 4), .has_will = (f & 8) != 0};
+    struct codec_mqtt_connect c = {.version = (uint8_t)(3 + f % 3),
+                                   .is_clean = (f & 4) != 0,
+                                   .client_id = STR("c1"),
+                                   .keep_alive_sec = (uint16_t)(f >> 4),
+                                   .has_will = (f & 8) != 0};
     c.will.topic = STR("w");
     c.will.qos = (uint8_t)(g % 3);
     c.will.delay_sec = g >> 4;
@@ -189,11 +194,13 @@ static void client_connect(struct world *w)
 
 static void client_publish(struct world *w)
 {
-    static const struct str topic[] = {{"a/b", 3}, {"c", 1}, {"", 0}, {"a/+", 3}, {"long/topic/name", 15}};
+    static const struct str topic[] = {
+        {"a/b", 3}, {"c", 1}, {"", 0}, {"a/+", 3}, {"long/topic/name", 15}};
     unsigned f = next_byte(w);
     struct codec_mqtt_peer peer = {.version = (uint8_t)session_version(w->s)};
     struct codec_msg m = {.topic = topic[f % countof(topic)], .payload = STR("payload")};
-    struct codec_mqtt_delivery d = {.qos = (uint8_t)(f / 8 % 3), .is_dup = (f & 64) != 0, .is_retain = (f & 128) != 0};
+    struct codec_mqtt_delivery d = {
+        .qos = (uint8_t)(f / 8 % 3), .is_dup = (f & 64) != 0, .is_retain = (f & 128) != 0};
     d.packet_id = d.qos > 0 ? (uint16_t)(1 + next_byte(w) % 8) : 0;
     d.topic_alias = (f & 32) != 0 ? (uint16_t)(1 + next_byte(w) % 12) : 0;
     must(codec_mqtt_publish_encode(&w->packet, &peer, &m, &d) == 0);
@@ -211,13 +218,15 @@ static void client_subscribe(struct world *w)
         sub[i] = (struct codec_mqtt_sub){.filter = filter[next_byte(w) % countof(filter)],
                                          .qos = (uint8_t)((f >> 3) % 3),
                                          .is_no_local = (f & 64) != 0};
-    must(codec_mqtt_subscribe_encode(&w->packet, &peer, (f & 128) != 0 ? CODEC_MQTT_UNSUBSCRIBE : CODEC_MQTT_SUBSCRIBE,
+    must(codec_mqtt_subscribe_encode(&w->packet, &peer,
+                                     (f & 128) != 0 ? CODEC_MQTT_UNSUBSCRIBE : CODEC_MQTT_SUBSCRIBE,
                                      &s, sub) == 0);
 }
 
 static void client_ack(struct world *w)
 {
-    static const uint8_t type[] = {CODEC_MQTT_PUBACK, CODEC_MQTT_PUBREC, CODEC_MQTT_PUBREL, CODEC_MQTT_PUBCOMP};
+    static const uint8_t type[] = {CODEC_MQTT_PUBACK, CODEC_MQTT_PUBREC, CODEC_MQTT_PUBREL,
+                                   CODEC_MQTT_PUBCOMP};
     unsigned f = next_byte(w);
     uint16_t id = (uint16_t)(1 + next_byte(w) % 16);
     codec_mqtt_ack_put(&w->packet, type[f % 4], id);
@@ -246,7 +255,8 @@ static void host_answer_connect(struct world *w, enum session_effect_type type, 
 {
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     if (f % 8 == 0) {
-        ev.refused = (struct session_refused){.cause = SESSION_END_NOT_AUTHORIZED_CLIENT, .reason = 0x87};
+        ev.refused =
+            (struct session_refused){.cause = SESSION_END_NOT_AUTHORIZED_CLIENT, .reason = 0x87};
     } else if (type == SESSION_FX_ATTACH) {
         static const uint64_t rec[] = {3, 4};
         static const uint16_t received[] = {1, 2};
@@ -284,13 +294,15 @@ static void host_answer(struct world *w)
     struct session_event ev = {.type = SESSION_EV_TICK};
     if (r.type == SESSION_FX_PUBLISH) {
         ev.type = SESSION_EV_PUBLISHED;
-        ev.published = (struct session_published){.token = r.token, .reason = reason[f % countof(reason)]};
+        ev.published =
+            (struct session_published){.token = r.token, .reason = reason[f % countof(reason)]};
     } else if (r.type == SESSION_FX_SUBSCRIBE || r.type == SESSION_FX_UNSUBSCRIBE) {
         bool is_sub = r.type == SESSION_FX_SUBSCRIBE;
         ev.type = is_sub ? SESSION_EV_SUBSCRIBED : SESSION_EV_UNSUBSCRIBED;
         if (!is_sub)
             codes[1] = 0x11;
-        ev.subscribed = (struct session_subscribed){.packet_id = r.packet_id, .codes = codes, .count = r.count};
+        ev.subscribed =
+            (struct session_subscribed){.packet_id = r.packet_id, .codes = codes, .count = r.count};
     } else if (r.type == SESSION_FX_RELEASE) {
         ev.type = SESSION_EV_RELEASED;
         ev.released.packet_id = r.packet_id;
@@ -307,10 +319,16 @@ static void host_deliver(struct world *w)
     unsigned f = next_byte(w);
     static const uint32_t sub_id[] = {1, 300};
     struct codec_mqtt_images images = {0};
-    struct codec_msg m = {.topic = (f & 1) != 0 ? STR("a/b") : STR("long/topic"), .payload = STR("x"),
-                          .qos = (uint8_t)(f / 2 % 3), .has_expiry = (f & 8) != 0, .expiry_sec = 2,
+    struct codec_msg m = {.topic = (f & 1) != 0 ? STR("a/b") : STR("long/topic"),
+                          .payload = STR("x"),
+                          .qos = (uint8_t)(f / 2 % 3),
+                          .has_expiry = (f & 8) != 0,
+                          .expiry_sec = 2,
                           .hlc = hlc_of_ms(w->out.wall_ms)};
-    struct session_delivery d = {.msg = &m, .qos = m.qos, .images = (f & 16) != 0 ? &images : NULL, .sub_id = sub_id,
+    struct session_delivery d = {.msg = &m,
+                                 .qos = m.qos,
+                                 .images = (f & 16) != 0 ? &images : NULL,
+                                 .sub_id = sub_id,
                                  .sub_id_count = f / 32 % 3};
     if (m.qos > 0 && w->is_persistent) {
         d.is_stored = true;
@@ -354,7 +372,8 @@ static void host_other(struct world *w)
         if (next_byte(w) % 8 != 0)
             return;
         ev.type = SESSION_EV_KICK;
-        ev.kick = (struct session_refused){.cause = SESSION_END_KICKED, .reason = 0x8E, .reason_string = STR("why")};
+        ev.kick = (struct session_refused){
+            .cause = SESSION_END_KICKED, .reason = 0x8E, .reason_string = STR("why")};
         break;
     case 5:
         if (next_byte(w) % 8 != 0)
@@ -414,9 +433,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
     w->out.bytes_max = 1 << 20;
     w->out.now = USEC_SEC;
     w->out.wall_ms = 1000000;
-    struct session_conf conf = {.settings = &w->settings, .budget = &w->budget, .connect_timeout_usec = 60 * USEC_SEC,
-                                .connect_len_max = 4096, .queue_bytes_max = 1000, .mqtt3_client_id_len_max = 100,
-                                .mqtt5_client_id_len_max = 100, .is_utf8_strict = n % 2 == 0};
+    struct session_conf conf = {.settings = &w->settings,
+                                .budget = &w->budget,
+                                .connect_timeout_usec = 60 * USEC_SEC,
+                                .connect_len_max = 4096,
+                                .queue_bytes_max = 1000,
+                                .mqtt3_client_id_len_max = 100,
+                                .mqtt5_client_id_len_max = 100,
+                                .is_utf8_strict = n % 2 == 0};
     w->s = session_new(&conf, w->out.now);
     while (w->p < w->end)
         run_script_step(w);

@@ -9,7 +9,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t n)
 {
-    static const struct codec_topic_limits limits = {.level_max = 5, .level_len_max = 8, .len_max = 30};
+    static const struct codec_topic_limits limits = {
+        .level_max = 5, .level_len_max = 8, .len_max = 30};
     const uint8_t *nul = n > 0 ? memchr(data, 0, n) : NULL;
     size_t cut = nul != NULL ? (size_t)(nul - data) : n;
     struct str text = str_view(data, cut), name = str_view(data + cut, n - cut);

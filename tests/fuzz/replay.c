@@ -79,7 +79,8 @@ static void mutate(struct rng *r, struct buf *b, const struct corpus *c)
 int main(int argc, char **argv)
 {
     char dir[4096], *name = basename(argv[0]), *dot = strrchr(name, '.');
-    snprintf(dir, sizeof dir, "tests/fuzz/corpus/%.*s", (int)(dot ? dot - name : (long)strlen(name)), name);
+    snprintf(dir, sizeof dir, "tests/fuzz/corpus/%.*s",
+             (int)(dot ? dot - name : (long)strlen(name)), name);
     struct corpus c = {0};
     read_corpus(&c, dir);
     unsigned long long runs = argc > 1 ? strtoull(argv[1], NULL, 10) : RUNS;

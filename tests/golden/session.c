@@ -77,7 +77,8 @@ static void put_subs(struct buf *t, const struct session_subscribe *s)
     for (uint32_t i = 0; i < s->count; i++) {
         const struct session_sub *x = &s->sub[i];
         put_field(t, "filter", x->filter.text);
-        buf_printf(t, ":%u%s%s", x->qos, x->is_no_local ? ":nl" : "", x->is_retain_as_published ? ":rap" : "");
+        buf_printf(t, ":%u%s%s", x->qos, x->is_no_local ? ":nl" : "",
+                   x->is_retain_as_published ? ":rap" : "");
         if (x->retain_handling != 0)
             buf_printf(t, ":rh%u", x->retain_handling);
         if (x->filter.kind != CODEC_TOPIC_NORMAL)
@@ -139,13 +140,15 @@ static void put_effect(struct buf *t, const struct session_effect *fx)
         put_attach(t, &fx->attach);
         break;
     case SESSION_FX_CONNECTED:
-        buf_printf(t, " present=%u keep_alive=%u", fx->connected.is_session_present, fx->connected.keep_alive_sec);
+        buf_printf(t, " present=%u keep_alive=%u", fx->connected.is_session_present,
+                   fx->connected.keep_alive_sec);
         break;
     case SESSION_FX_PUBLISH:
         put_msg(t, &fx->publish.msg);
         if (fx->publish.token != 0)
             buf_printf(t, " id=%u token=%u", fx->publish.packet_id, (unsigned)fx->publish.token);
-        buf_printf(t, "%s%s", fx->publish.is_dup ? " dup" : "", fx->publish.is_stored ? " stored" : "");
+        buf_printf(t, "%s%s", fx->publish.is_dup ? " dup" : "",
+                   fx->publish.is_stored ? " stored" : "");
         break;
     case SESSION_FX_RELEASE:
         buf_printf(t, " id=%u", fx->release.packet_id);
@@ -215,7 +218,8 @@ static struct codec_mqtt_peer peer(const struct world *w)
     return (struct codec_mqtt_peer){.version = (uint8_t)w->version};
 }
 
-static void set_u32(struct codec_mqtt_props *p, struct str line, const char *key, enum codec_mqtt_prop id, uint32_t *to)
+static void set_u32(struct codec_mqtt_props *p, struct str line, const char *key,
+                    enum codec_mqtt_prop id, uint32_t *to)
 {
     if (!scenario_has(line, key))
         return;
@@ -223,15 +227,16 @@ static void set_u32(struct codec_mqtt_props *p, struct str line, const char *key
     p->has |= (uint64_t)1 << id;
 }
 
-static void set_u16(struct codec_mqtt_props *p, struct str line, const char *key, enum codec_mqtt_prop id, uint16_t *to)
+static void set_u16(struct codec_mqtt_props *p, struct str line, const char *key,
+                    enum codec_mqtt_prop id, uint16_t *to)
 {
     uint32_t v = 0;
     set_u32(p, line, key, id, &v);
     *to = (uint16_t)v;
 }
 
-static void set_str(struct codec_mqtt_props *p, struct str line, const char *key, enum codec_mqtt_prop id,
-                    struct str *to)
+static void set_str(struct codec_mqtt_props *p, struct str line, const char *key,
+                    enum codec_mqtt_prop id, struct str *to)
 {
     if (!scenario_has(line, key))
         return;
@@ -333,9 +338,12 @@ static void cmd_subscribe(struct world *w, struct str line, unsigned type)
         x->qos = v.p != NULL && v.n > 0 ? (uint8_t)(v.p[0] - '0') : 0;
         x->is_no_local = v.p != NULL && has_word(v, ":nl");
         x->is_retain_as_published = v.p != NULL && has_word(v, ":rap");
-        x->retain_handling = v.p != NULL && has_word(v, ":rh1") ? 1 : v.p != NULL && has_word(v, ":rh2") ? 2 : 0;
+        x->retain_handling = v.p != NULL && has_word(v, ":rh1")   ? 1
+                             : v.p != NULL && has_word(v, ":rh2") ? 2
+                                                                  : 0;
     }
-    set_u32(&s.props, line, "sub_id", CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER, &s.props.subscription_id);
+    set_u32(&s.props, line, "sub_id", CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER,
+            &s.props.subscription_id);
     must(codec_mqtt_subscribe_encode(&w->packet, &to, type, &s, sub) == 0);
 }
 
@@ -343,7 +351,8 @@ static void cmd_reasoned(struct world *w, struct str line, unsigned type)
 {
     struct codec_mqtt_peer to = peer(w);
     struct codec_mqtt_reasoned r = {.reason = (uint8_t)scenario_num(line, "reason", 0)};
-    set_u32(&r.props, line, "sei", CODEC_MQTT_P_SESSION_EXPIRY_INTERVAL, &r.props.session_expiry_sec);
+    set_u32(&r.props, line, "sei", CODEC_MQTT_P_SESSION_EXPIRY_INTERVAL,
+            &r.props.session_expiry_sec);
     set_str(&r.props, line, "method", CODEC_MQTT_P_AUTHENTICATION_METHOD, &r.props.auth_method);
     set_str(&r.props, line, "data", CODEC_MQTT_P_AUTHENTICATION_DATA, &r.props.auth_data);
     set_str(&r.props, line, "ref", CODEC_MQTT_P_SERVER_REFERENCE, &r.props.server_reference);
@@ -370,7 +379,9 @@ static bool client_command(struct world *w, struct str verb, struct str line)
     static const struct {
         const char *verb;
         unsigned type;
-    } ack[] = {{"puback", CODEC_MQTT_PUBACK}, {"pubrec", CODEC_MQTT_PUBREC}, {"pubrel", CODEC_MQTT_PUBREL},
+    } ack[] = {{"puback", CODEC_MQTT_PUBACK},
+               {"pubrec", CODEC_MQTT_PUBREC},
+               {"pubrel", CODEC_MQTT_PUBREL},
                {"pubcomp", CODEC_MQTT_PUBCOMP}};
     w->packet.n = 0;
     if (str_eq(verb, STR("connect")))
@@ -558,11 +569,13 @@ static void cmd_state(struct world *w, struct buf *t)
                session_is_stalled(s, &w->out) ? " stalled" : "");
     for (unsigned q = 0; q < 3; q++)
         if (c->sent[q] + c->dropped_overflow[q] + c->dropped_expired[q] + c->dropped_oversize[q] +
-                c->dropped_budget[q] + c->dropped_closed[q] > 0)
-            buf_printf(t, "= qos%u sent=%u overflow=%u expired=%u oversize=%u budget=%u closed=%u\n", q,
-                       (unsigned)c->sent[q], (unsigned)c->dropped_overflow[q], (unsigned)c->dropped_expired[q],
-                       (unsigned)c->dropped_oversize[q], (unsigned)c->dropped_budget[q],
-                       (unsigned)c->dropped_closed[q]);
+                c->dropped_budget[q] + c->dropped_closed[q] >
+            0)
+            buf_printf(t,
+                       "= qos%u sent=%u overflow=%u expired=%u oversize=%u budget=%u closed=%u\n",
+                       q, (unsigned)c->sent[q], (unsigned)c->dropped_overflow[q],
+                       (unsigned)c->dropped_expired[q], (unsigned)c->dropped_oversize[q],
+                       (unsigned)c->dropped_budget[q], (unsigned)c->dropped_closed[q]);
 }
 
 static void cmd_deadline(struct world *w, struct buf *t)
@@ -669,7 +682,8 @@ static void command(void *arg, struct str line, struct buf *t)
     if (str_eq(verb, STR("time"))) {
         w->out.now += scenario_num(line, "ms", 0) * USEC_MSEC;
         w->out.wall_ms += scenario_num(line, "ms", 0);
-    } else if (!client_command(w, verb, line) && !host_command(w, verb, line, t) && !host_event(w, verb, line)) {
+    } else if (!client_command(w, verb, line) && !host_command(w, verb, line, t) &&
+               !host_event(w, verb, line)) {
         buf_printf(t, "= no such command\n");
     }
     trace_output(w, t);

@@ -109,8 +109,7 @@ static inline void test_machine_reset(void *arg, const struct range_bounds *b)
 }
 
 static inline void *test_machine_split(void *arg, const struct range_bounds *left,
-                                       const struct range_bounds *right,
-                                       struct range_out *rows)
+                                       const struct range_bounds *right, struct range_out *rows)
 {
     (void)rows;
     struct test_machine *m = arg, *out = test_machine_new(NULL);

@@ -174,8 +174,7 @@ static void load_tick(struct world_event *ev)
 /* The machine of this node that has the key, independent of its routes. */
 static const struct test_machine *machine_of(const struct sim_node *n, struct str key)
 {
-    list_each(&n->kv->loop[0].replicas, x)
-    {
+    list_each (&n->kv->loop[0].replicas, x) {
         const struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (r->is_ready && range_bounds_has(&r->range.bounds, key))
             return r->machine;
@@ -331,8 +330,7 @@ static bool is_settled(struct world *w)
             is_ok = false;
             break;
         }
-        list_each(&n->kv->loop[0].replicas, x)
-        {
+        list_each (&n->kv->loop[0].replicas, x) {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             const struct raft_config *c = raft_config_get(&r->raft);
             is_ok = is_ok && r->is_ready && has_three_voters(w, c) && is_size_ok(w, r) &&
@@ -365,7 +363,7 @@ static void check_history(struct world *w)
 static void print_replicas(const struct world *w)
 {
     for (unsigned i = 0; w->is_verbose && i < w->node_count; i++) {
-        list_each(&w->node[i].kv->loop[0].replicas, x)
+        list_each (&w->node[i].kv->loop[0].replicas, x)
             print_replica(i, container_of(x, struct kv_replica, link));
         struct kv_client *c = kv_client_get(w->node[i].app, 0);
         for (size_t k = 0; k < c->routes.count; k++)
@@ -396,8 +394,8 @@ static unsigned leader_imbalance(const struct world *w)
     unsigned most = 0, least = UINT32_MAX;
     for (unsigned i = 0; i < w->node_count; i++) {
         unsigned leads = 0;
-        list_each(&w->node[i].kv->loop[0].replicas, x) leads +=
-            kv_replica_is_leader(container_of(x, struct kv_replica, link));
+        list_each (&w->node[i].kv->loop[0].replicas, x)
+            leads += kv_replica_is_leader(container_of(x, struct kv_replica, link));
         most = leads > most ? leads : most;
         least = leads < least ? leads : least;
     }
@@ -507,8 +505,7 @@ static void check_batching(struct world *w)
 static bool is_hibernating(const struct world *w)
 {
     for (unsigned i = 0; i < w->node_count; i++)
-        list_each(&w->node[i].kv->loop[0].replicas, x)
-        {
+        list_each (&w->node[i].kv->loop[0].replicas, x) {
             const struct kv_replica *r = container_of(x, struct kv_replica, link);
             if (!r->raft.is_quiet)
                 return false;
@@ -590,8 +587,7 @@ static uint64_t leadership_hash(const struct world *w)
 {
     uint64_t sum = 0;
     for (unsigned i = 0; i < w->node_count; i++)
-        list_each(&w->node[i].kv->loop[0].replicas, x)
-        {
+        list_each (&w->node[i].kv->loop[0].replicas, x) {
             const struct kv_replica *r = container_of(x, struct kv_replica, link);
             struct raft_status st = raft_status_get(&r->raft);
             sum += hash_u64(r->tag ^ hash_u64(i ^ hash_u64(st.term ^ hash_u64(st.role))));

@@ -17,8 +17,9 @@ void unit_mark_point(const char *file, int line);
 /* The suites of this module, one by one; NULL after the last one. Each call creates a new suite. */
 Suite *unit_suites(int i);
 
-#define ck_str(got, want) \
-    do { \
-        struct str got_ = (got), want_ = (want); \
-        ck_assert_msg(str_eq(got_, want_), "%s is \"%.*s\", expected \"%.*s\"", #got, STR_ARG(got_), STR_ARG(want_)); \
+#define ck_str(got, want)                                                                          \
+    do {                                                                                           \
+        struct str got_ = (got), want_ = (want);                                                   \
+        ck_assert_msg(str_eq(got_, want_), "%s is \"%.*s\", expected \"%.*s\"", #got,              \
+                      STR_ARG(got_), STR_ARG(want_));                                              \
     } while (0)

@@ -11,7 +11,7 @@
 
 struct sim_result { /* the result of one world */
     uint64_t trace;
-    usec_t now;  /* of its clock, which began with one second */
+    usec_t now;       /* of its clock, which began with one second */
     usec_t idle_usec; /* of that, without faults and calls */
 };
 

@@ -22,8 +22,7 @@ static bool is_membership_stable(struct world *w)
     for (unsigned i = 0; i < w->node_count; i++) {
         if (!w->node[i].is_up || list_empty(&w->node[i].kv->loop[0].replicas))
             return false;
-        list_each(&w->node[i].kv->loop[0].replicas, x)
-        {
+        list_each (&w->node[i].kv->loop[0].replicas, x) {
             const struct kv_replica *r = container_of(x, struct kv_replica, link);
             const struct raft_config *c = raft_config_get(&r->raft);
             if (!has_three_voters(w, c) || !r->applied.config ||

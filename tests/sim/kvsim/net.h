@@ -47,10 +47,10 @@ struct sim_job {
 struct net_loop {
     struct world *world;
     struct net_loop_conf conf;
-    struct sim_clock clock; /* of its node */
-    usec_t now;             /* as the clock of the node shows it */
-    usec_t stalled_until;   /* paused in the middle of a turn until then; 0: not */
-    int64_t time_offset;    /* as of net_loop_time */
+    struct sim_clock clock;         /* of its node */
+    usec_t now;                     /* as the clock of the node shows it */
+    usec_t stalled_until;           /* paused in the middle of a turn until then; 0: not */
+    int64_t time_offset;            /* as of net_loop_time */
     void (*before_turn)(void *arg); /* the clock was read: a turn begins */
     void *before_turn_arg;
     struct heap timers;

@@ -40,8 +40,7 @@ static const char *spans_overlap_error(const struct kv_spans *a, const struct kv
 static const char *rows_error(const struct kv_loop *l)
 {
     const char *error = NULL;
-    list_each(&l->replicas, x)
-    {
+    list_each (&l->replicas, x) {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         if (error || r->life.is_closed || !r->has_range)
             continue;

@@ -398,8 +398,7 @@ static void on_turn_end(void *arg)
     struct sim_node *n = arg;
     uint64_t hash = 0;
     disk_wake(n);
-    list_each(&n->kv->loop[0].replicas, x)
-    {
+    list_each (&n->kv->loop[0].replicas, x) {
         struct kv_replica *r = container_of(x, struct kv_replica, link);
         check_replica(n->cluster_view.world, n, r);
         hash = hash_u64(hash ^ r->tag ^ r->range.version.boundary ^ (r->life.is_closed ? 1u : 0u));
@@ -565,8 +564,7 @@ static void node_up(struct world *w, unsigned i)
     if (e != 0)
         fail(w, "a node did not start again");
     if (e == 0)
-        list_each(&n->kv->loop[0].replicas, x)
-        {
+        list_each (&n->kv->loop[0].replicas, x) {
             struct kv_replica *r = container_of(x, struct kv_replica, link);
             (void)first_seen(&w->boots, replica_key(r), n->boot_id * SIM_NODE_MAX + i,
                              r->raft.log.commit);

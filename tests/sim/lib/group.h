@@ -70,8 +70,8 @@ struct group_fetched { /* a payload read back from disk, lent to raft until appl
 
 struct group_node {
     struct group *g;
-    size_t index;  /* in group.node */
-    uint64_t id;   /* of the replica; a wiped disk takes a new one */
+    size_t index;     /* in group.node */
+    uint64_t id;      /* of the replica; a wiped disk takes a new one */
     uint32_t boot_id; /* grows with every crash: events of an earlier process are ignored */
     bool is_up;
     bool is_new; /* the next start is the first one of this replica */
@@ -96,10 +96,10 @@ struct group_node {
 
 /* The history of the whole group, for invariants 11 to 13 of src/raft/README.md. */
 struct group_history {
-    uint64_t *leader; /* by term: replica */
-    uint64_t *term;   /* by index: of the committed entry */
+    uint64_t *leader;      /* by term: replica */
+    uint64_t *term;        /* by index: of the committed entry */
     uint64_t *commit_term; /* by index: the term of the leader that committed it */
-    uint64_t *hash;   /* by index: of the state after it */
+    uint64_t *hash;        /* by index: of the state after it */
     uint64_t committed;
     struct group_written { /* every entry that was ever written, with its predecessor */
         uint64_t index, term, payload, prev_term; /* payload: its hash */

@@ -20,7 +20,7 @@ struct world {
     usec_t idle_usec; /* simulated time without load and faults */
     struct rng rng;
     struct heap heap;
-    uint64_t hash; /* of everything that was traced */
+    uint64_t hash;     /* of everything that was traced */
     bool is_verbose;   /* --trace: print the trace */
     void *arg;         /* passed to fire() */
     char failure[512]; /* the first failure; empty: none */

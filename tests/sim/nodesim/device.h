@@ -85,7 +85,7 @@ struct device {
     struct device_sub sub;
     struct device_conn *conn; /* the newest connection; NULL: none */
     struct list conns;        /* all connections with an open socket */
-    struct list outbox; /* struct device_out */
+    struct list outbox;       /* struct device_out */
     unsigned out_count;
     uint16_t packet_id_last;
     bool received[65536]; /* by packet id: a QoS 2 message waits for PUBREL */
@@ -345,8 +345,7 @@ static bool conn_on_publish(struct device_conn *l, struct codec_mqtt_packet *p)
 
 static struct device_out *device_out_find(struct device *d, uint16_t packet_id)
 {
-    list_each(&d->outbox, x)
-    {
+    list_each (&d->outbox, x) {
         struct device_out *o = container_of(x, struct device_out, link);
         if (o->packet_id == packet_id)
             return o;

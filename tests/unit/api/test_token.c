@@ -9,7 +9,8 @@
 #define TOKEN "aaaaaaaaaaaaaaaa"
 
 /* Loads a token file with this text into a. Returns the result of api_tokens_open. */
-static int read_tokens(const char *text, size_t n, struct api *a, char error[API_ERROR_MAX], char path[32])
+static int read_tokens(const char *text, size_t n, struct api *a, char error[API_ERROR_MAX],
+                       char path[32])
 {
     memcpy(path, "/tmp/tokens-XXXXXX", 19);
     int fd = mkstemp(path);
@@ -50,7 +51,8 @@ START_TEST(token_file_encodings)
     for (size_t i = 0; i < countof(c); i++) {
         struct api a;
         char error[API_ERROR_MAX] = "", path[32];
-        ck_assert_msg(read_tokens(c[i].text, c[i].n, &a, error, path) == 0, "case %zu: %s", i, error);
+        ck_assert_msg(read_tokens(c[i].text, c[i].n, &a, error, path) == 0, "case %zu: %s", i,
+                      error);
         ck_assert_msg(api_token_find(&a, str_of(c[i].token)) == API_ROLE_ADMIN, "case %zu", i);
         api_tokens_close(&a);
     }
@@ -73,7 +75,8 @@ START_TEST(invalid_token_lines_are_rejected)
     for (size_t i = 0; i < countof(c); i++) {
         struct api a;
         char error[API_ERROR_MAX] = "", path[32];
-        ck_assert_msg(read_tokens(c[i].text, strlen(c[i].text), &a, error, path) < 0, "case %zu", i);
+        ck_assert_msg(read_tokens(c[i].text, strlen(c[i].text), &a, error, path) < 0, "case %zu",
+                      i);
         ck_assert_msg(strstr(error, c[i].want_error) != NULL, "case %zu: %s", i, error);
     }
 }

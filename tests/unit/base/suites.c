@@ -3,6 +3,7 @@
 
 Suite *unit_suites(int i)
 {
-    static Suite *(*const suite[])(void) = {suite_containers, suite_bytes, suite_numbers, suite_text};
+    static Suite *(*const suite[])(void) = {suite_containers, suite_bytes, suite_numbers,
+                                            suite_text};
     return i < (int)countof(suite) ? suite[i]() : NULL;
 }

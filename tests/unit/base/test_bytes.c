@@ -40,7 +40,8 @@ START_TEST(numbers_are_parsed)
     uint64_t v = 7;
     ck_assert(str_to_u64(STR("18446744073709551615"), &v));
     ck_assert_uint_eq(v, UINT64_MAX);
-    static const char *const bad[] = {"", "18446744073709551616", "-1", "+1", "1 ", "0x1", "99999999999999999999"};
+    static const char *const bad[] = {"",    "18446744073709551616", "-1", "+1", "1 ",
+                                      "0x1", "99999999999999999999"};
     for (size_t i = 0; i < countof(bad); i++) {
         v = 7;
         ck_assert_msg(!str_to_u64(str_of(bad[i]), &v) && v == 7, "%s", bad[i]);

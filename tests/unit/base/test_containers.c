@@ -185,7 +185,9 @@ START_TEST(list_keeps_order_during_deletion)
     list_init(&head);
     for (int i = 0; i < 4; i++)
         list_push_back(&head, &x[i]);
-    list_each(&head, it) if (it == &x[1] || it == &x[2]) list_del(it);
+    list_each (&head, it)
+        if (it == &x[1] || it == &x[2])
+            list_del(it);
     ck_assert_ptr_eq(list_pop_front(&head), &x[0]);
     ck_assert_ptr_eq(list_pop_front(&head), &x[3]);
     ck_assert_ptr_null(list_pop_front(&head));

@@ -13,22 +13,27 @@ START_TEST(text_encodings)
     } c[] = {
 #define FORM(z) {z, sizeof(z) - 1}
         FORM("a\n\xC3\xA9\n"),
-        FORM("\xEF\xBB\xBF" "a\n\xC3\xA9\n"),
+        FORM("\xEF\xBB\xBF"
+             "a\n\xC3\xA9\n"),
         FORM("a\r\n\xC3\xA9\r\n"),
         FORM("a\r\r\n\xC3\xA9\r\r\n"),
         FORM("a\r\xC3\xA9\r"),
-        FORM("\xFF\xFE" "a\0\n\0\xE9\0\n\0"),
+        FORM("\xFF\xFE"
+             "a\0\n\0\xE9\0\n\0"),
         FORM("\xFE\xFF\0a\0\n\0\xE9\0\n"),
         FORM("a\0\n\0\xE9\0\n\0"),
         FORM("\0a\0\n\0\xE9\0\n"),
-        FORM("\xFF\xFE" "a\0\r\0\n\0\xE9\0\r\0\n\0"),
-        FORM("\xFF\xFE\0\0" "a\0\0\0\n\0\0\0\xE9\0\0\0\n\0\0\0"),
+        FORM("\xFF\xFE"
+             "a\0\r\0\n\0\xE9\0\r\0\n\0"),
+        FORM("\xFF\xFE\0\0"
+             "a\0\0\0\n\0\0\0\xE9\0\0\0\n\0\0\0"),
 #undef FORM
     };
     for (size_t i = 0; i < countof(c); i++) {
         struct buf out = {0};
         char error[TEXT_ERROR_MAX] = "";
-        ck_assert_msg(text_decode(str_view(c[i].p, c[i].n), &out, error) == 0, "form %zu: %s", i, error);
+        ck_assert_msg(text_decode(str_view(c[i].p, c[i].n), &out, error) == 0, "form %zu: %s", i,
+                      error);
         ck_str(buf_str(&out), STR("a\n\xC3\xA9\n"));
         buf_deinit(&out);
     }
@@ -54,7 +59,11 @@ START_TEST(binary_files_are_rejected)
     char error[TEXT_ERROR_MAX] = "";
     ck_assert_int_lt(text_decode(BYTES("ab\nc\0d"), &out, error), 0);
     ck_assert_ptr_nonnull(strstr(error, "line 2 has a NUL"));
-    ck_assert_int_lt(text_decode(BYTES("\xFF\xFE" "a\0\0\xD8" "b\0"), &out, error), 0);
+    ck_assert_int_lt(text_decode(BYTES("\xFF\xFE"
+                                       "a\0\0\xD8"
+                                       "b\0"),
+                                 &out, error),
+                     0);
     ck_assert_ptr_nonnull(strstr(error, "UTF-16LE"));
     ck_assert_int_lt(text_decode(BYTES("\xFF\xFE"
                                        "a\0b"),
@@ -86,7 +95,8 @@ START_TEST(invisible_and_lookalike_characters_are_found)
     for (size_t i = 0; i < countof(c); i++) {
         struct text_lookalike l = {0};
         char description[TEXT_ERROR_MAX] = "";
-        ck_assert_msg(text_lookalike_find(str_of(c[i].text), &l) == (c[i].at != SIZE_MAX), "case %zu", i);
+        ck_assert_msg(text_lookalike_find(str_of(c[i].text), &l) == (c[i].at != SIZE_MAX),
+                      "case %zu", i);
         if (c[i].at == SIZE_MAX)
             continue;
         ck_assert_uint_eq(l.at, c[i].at);

@@ -38,11 +38,9 @@ static unsigned rows_wanted;
 static size_t row_count(unsigned i)
 {
     size_t n = 0;
-    for (size_t at = 0;
-         cluster_row_next(view(i), CLUSTER_SPACE_TRAFFIC, STR(""), &at) != NULL;)
+    for (size_t at = 0; cluster_row_next(view(i), CLUSTER_SPACE_TRAFFIC, STR(""), &at) != NULL;)
         n++;
-    for (size_t at = 0;
-         cluster_row_next(view(i), CLUSTER_SPACE_GROUP, STR(""), &at) != NULL;)
+    for (size_t at = 0; cluster_row_next(view(i), CLUSTER_SPACE_GROUP, STR(""), &at) != NULL;)
         n++;
     return n;
 }
@@ -181,10 +179,8 @@ START_TEST(test_invalid_traffic_rules_are_refused)
     ck_assert(
         !cluster_group_put(view(0), SERVICE, cluster_self(cluster_view(node[0].c, 0)), many, 1));
     /* rows that cannot be decoded are ignored */
-    ck_assert(cluster_row_put(view(0), CLUSTER_SPACE_TRAFFIC, STR("session.dict/z"),
-                              STR("junk")));
-    ck_assert(
-        cluster_row_put(view(0), CLUSTER_SPACE_GROUP, STR("session.dict/z"), STR("junk")));
+    ck_assert(cluster_row_put(view(0), CLUSTER_SPACE_TRAFFIC, STR("session.dict/z"), STR("junk")));
+    ck_assert(cluster_row_put(view(0), CLUSTER_SPACE_GROUP, STR("session.dict/z"), STR("junk")));
     nodes_run(0.2);
     ck_assert(!cluster_traffic_find(view(0), SERVICE, STR("z"), &r));
     ck_assert_ptr_nonnull(cluster_traffic_pick(view(0), SERVICE, STR("z"), 1, NULL, NULL));

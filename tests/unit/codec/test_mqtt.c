@@ -80,7 +80,8 @@ START_TEST(round_trip)
     ck_assert_msg(str_eq(buf_str(&e.out), buf_str(&in)), "%s: not the same again", row[_i].name);
     /* every prefix is incomplete, and the size limit is exact */
     for (size_t k = 0; k < in.n; k++)
-        ck_assert_int_eq(codec_mqtt_frame(str_view(in.p, k), CODEC_MQTT_PACKET_MAX, &p), CODEC_MQTT_E_MORE);
+        ck_assert_int_eq(codec_mqtt_frame(str_view(in.p, k), CODEC_MQTT_PACKET_MAX, &p),
+                         CODEC_MQTT_E_MORE);
     ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n - 1, &p), CODEC_MQTT_E_TOO_LARGE);
     ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n, &p), 0);
     /* truncated: rejected, and never read past the end */
@@ -115,8 +116,10 @@ START_TEST(connect_fields)
     ck_assert_uint_eq(c.props.receive_max, 20);
     ck_assert_uint_eq(c.props.packet_len_max, 65536);
     ck_assert_uint_eq(c.props.topic_alias_max, 5);
-    ck_assert(CODEC_MQTT_HAS(&c.props, REQUEST_RESPONSE_INFORMATION) && c.props.request_response_info == 1);
-    ck_assert(CODEC_MQTT_HAS(&c.props, REQUEST_PROBLEM_INFORMATION) && c.props.request_problem_info == 0);
+    ck_assert(CODEC_MQTT_HAS(&c.props, REQUEST_RESPONSE_INFORMATION) &&
+              c.props.request_response_info == 1);
+    ck_assert(CODEC_MQTT_HAS(&c.props, REQUEST_PROBLEM_INFORMATION) &&
+              c.props.request_problem_info == 0);
     ck_str(c.props.auth_method, STR("M"));
     ck_str(c.props.auth_data, STR("D"));
     ck_str(c.will.topic, STR("w/t"));
@@ -150,7 +153,8 @@ START_TEST(publish_fields)
     ck_assert_uint_eq(pub.expiry_sec, 30);
     /* forwarded properties keep their order; expiry and alias are left out */
     ck_str(codec_mqtt_publish_props(&pub, &scratch),
-           STR("\x01\x01\x08\0\x01r\x09\0\x01" "c\x03\0\x01t\x26\0\x01k\0\x01v\x26\0\x01k\0\x01w"));
+           STR("\x01\x01\x08\0\x01r\x09\0\x01"
+               "c\x03\0\x01t\x26\0\x01k\0\x01v\x26\0\x01k\0\x01w"));
     buf_deinit(&in);
     buf_deinit(&scratch);
 }
@@ -218,15 +222,23 @@ START_TEST(publish_images_match_the_encoder)
 {
     struct codec_mqtt_images set = {0};
     struct buf want = {0}, got = {0};
-    struct codec_msg m = {.topic = STR("a/b"), .payload = STR("hello"), .props = STR("\x01\x01"), .qos = 2,
-                          .has_expiry = true, .expiry_sec = 30, .hlc = hlc_of_ms(1000)};
+    struct codec_msg m = {.topic = STR("a/b"),
+                          .payload = STR("hello"),
+                          .props = STR("\x01\x01"),
+                          .qos = 2,
+                          .has_expiry = true,
+                          .expiry_sec = 30,
+                          .hlc = hlc_of_ms(1000)};
     codec_mqtt_images_begin(&set, &m, 11000);
     for (unsigned v = 4; v <= 5; v++) {
         for (unsigned qos = 0; qos <= 2; qos++) {
             for (unsigned retain = 0; retain <= 1; retain++) {
                 struct codec_mqtt_peer peer = {.version = (uint8_t)v};
-                struct codec_mqtt_delivery d = {.qos = (uint8_t)qos, .is_retain = retain, .packet_id = 0x1234,
-                                                .has_expiry = true, .expiry_sec = 20};
+                struct codec_mqtt_delivery d = {.qos = (uint8_t)qos,
+                                                .is_retain = retain,
+                                                .packet_id = 0x1234,
+                                                .has_expiry = true,
+                                                .expiry_sec = 20};
                 want.n = got.n = 0;
                 ck_assert_int_eq(codec_mqtt_publish_encode(&want, &peer, &m, &d), 0);
                 struct codec_mqtt_image i = codec_mqtt_images_ensure(&set, v, qos, retain);
@@ -259,9 +271,16 @@ START_TEST(control_characters)
     static const struct {
         struct str s;
         bool has;
-    } c[] = {{{"plain", 5}, false}, {{"a\tb", 3}, true}, {{"\x7F", 1}, true}, {{"\xC2\x80", 2}, true},
-             {{"\xC2\xA0", 2}, false}, {{"\xEF\xBF\xBE", 3}, true}, {{"\xEF\xB7\x90", 3}, true},
-             {{"\xEF\xBF\xBD", 3}, false}, {{"\xF0\x9F\xBF\xBF", 4}, true}, {{"\xF0\x9F\x98\x80", 4}, false}};
+    } c[] = {{{"plain", 5}, false},
+             {{"a\tb", 3}, true},
+             {{"\x7F", 1}, true},
+             {{"\xC2\x80", 2}, true},
+             {{"\xC2\xA0", 2}, false},
+             {{"\xEF\xBF\xBE", 3}, true},
+             {{"\xEF\xB7\x90", 3}, true},
+             {{"\xEF\xBF\xBD", 3}, false},
+             {{"\xF0\x9F\xBF\xBF", 4}, true},
+             {{"\xF0\x9F\x98\x80", 4}, false}};
     for (size_t i = 0; i < countof(c); i++)
         ck_assert_msg(codec_mqtt_has_control(c[i].s) == c[i].has, "row %zu", i);
 }

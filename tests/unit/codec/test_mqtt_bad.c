@@ -163,9 +163,19 @@ static const struct {
 /* A packet of this type with this property block. */
 static void packet_with(struct buf *b, unsigned type, const struct buf *block)
 {
-    static const char *const before[16] = {
-        [1] = "\"MQTT\" 05 02 0000", [2] = "00 00", [3] = "\"a\"", [4] = "0001 00", [5] = "0001 00", [6] = "0001 00",
-        [7] = "0001 00", [8] = "0001", [9] = "0001", [10] = "0001", [11] = "0001", [14] = "00", [15] = "00"};
+    static const char *const before[16] = {[1] = "\"MQTT\" 05 02 0000",
+                                           [2] = "00 00",
+                                           [3] = "\"a\"",
+                                           [4] = "0001 00",
+                                           [5] = "0001 00",
+                                           [6] = "0001 00",
+                                           [7] = "0001 00",
+                                           [8] = "0001",
+                                           [9] = "0001",
+                                           [10] = "0001",
+                                           [11] = "0001",
+                                           [14] = "00",
+                                           [15] = "00"};
     static const char *const after[16] = {
         [1] = "\"\"", [8] = "\"a\" 00", [9] = "00", [10] = "\"a\"", [11] = "00"};
     struct buf body = {0};
@@ -197,7 +207,8 @@ START_TEST(allowed_properties_of_each_packet)
         ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n, &p), 0);
         int r = echo(&e, &p, 5);
         int want = (prop[_i].packets & 1u << type) != 0 ? 0 : BAD;
-        ck_assert_msg(r == want, "property 0x%02X in %s: 0x%02X", prop[_i].id, codec_mqtt_type_name(type), (unsigned)r);
+        ck_assert_msg(r == want, "property 0x%02X in %s: 0x%02X", prop[_i].id,
+                      codec_mqtt_type_name(type), (unsigned)r);
         if (want == 0)
             ck_assert(memmem(e.out.p, e.out.n, block.p, block.n) != NULL);
         /* a property may occur once, except Subscription Identifier in PUBLISH */
@@ -207,7 +218,8 @@ START_TEST(allowed_properties_of_each_packet)
         packet_with(&in, type, &block);
         ck_assert_int_eq(codec_mqtt_frame(buf_str(&in), in.n, &p), 0);
         r = echo(&e, &p, 5);
-        bool may_repeat = prop[_i].id == CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER && type == CODEC_MQTT_PUBLISH;
+        bool may_repeat =
+            prop[_i].id == CODEC_MQTT_P_SUBSCRIPTION_IDENTIFIER && type == CODEC_MQTT_PUBLISH;
         ck_assert_int_eq(r, want != 0 ? BAD : may_repeat ? 0 : PROTO);
         buf_deinit(&block);
         buf_deinit(&in);
@@ -220,8 +232,9 @@ END_TEST
 START_TEST(allowed_reason_codes_of_each_packet)
 {
     static const unsigned type[] = {2, 4, 5, 6, 7, 9, 11, 14, 15};
-    static const char *const before[] = {"20 03 00", "40 03 0001", "50 03 0001", "62 03 0001", "70 03 0001",
-                                         "90 04 0001 00", "B0 04 0001 00", "E0 01", "F0 01"};
+    static const char *const before[] = {"20 03 00",      "40 03 0001", "50 03 0001",
+                                         "62 03 0001",    "70 03 0001", "90 04 0001 00",
+                                         "B0 04 0001 00", "E0 01",      "F0 01"};
     for (unsigned code = 0; code < 256; code++) {
         struct buf in = {0};
         struct echo e = {0};

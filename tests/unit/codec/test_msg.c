@@ -5,9 +5,18 @@
 
 static struct codec_msg example(void)
 {
-    return (struct codec_msg){.topic = STR("a/b"), .payload = STR("hello"), .props = STR("\x01\x01\x03\0\x01t"),
-                              .publisher = STR("c1"), .hlc = hlc_of_ms(5000) + 3, .incarnation = 7, .exchange = 9,
-                              .expiry_sec = 10, .has_expiry = true, .qos = 2, .is_retain = true, .is_utf8 = true};
+    return (struct codec_msg){.topic = STR("a/b"),
+                              .payload = STR("hello"),
+                              .props = STR("\x01\x01\x03\0\x01t"),
+                              .publisher = STR("c1"),
+                              .hlc = hlc_of_ms(5000) + 3,
+                              .incarnation = 7,
+                              .exchange = 9,
+                              .expiry_sec = 10,
+                              .has_expiry = true,
+                              .qos = 2,
+                              .is_retain = true,
+                              .is_utf8 = true};
 }
 
 static void expect_equal(const struct codec_msg *a, const struct codec_msg *b)
@@ -21,7 +30,8 @@ static void expect_equal(const struct codec_msg *a, const struct codec_msg *b)
     ck_assert_uint_eq(a->exchange, b->exchange);
     ck_assert_uint_eq(a->expiry_sec, b->expiry_sec);
     ck_assert_uint_eq(a->qos, b->qos);
-    ck_assert(a->has_expiry == b->has_expiry && a->is_retain == b->is_retain && a->is_utf8 == b->is_utf8);
+    ck_assert(a->has_expiry == b->has_expiry && a->is_retain == b->is_retain &&
+              a->is_utf8 == b->is_utf8);
 }
 
 START_TEST(message_is_copied)

@@ -15,17 +15,32 @@ START_TEST(topic_names)
         struct str s;
         int want, limited;
     } row[] = {
-        {{"a/b", 3}, OK, OK}, {{"/", 1}, OK, OK}, {{"a b", 3}, OK, OK}, {{"$SYS/x", 6}, OK, OK},
-        {{"", 0}, INV, INV}, {{"a/+", 3}, INV, INV}, {{"a/#", 3}, INV, INV}, {{"a+b", 3}, INV, INV},
-        {{"a\0b", 3}, MAL, MAL}, {{"\xFF", 1}, MAL, MAL}, {{"\xED\xA0\x80", 3}, MAL, MAL}, {{"a\xC3", 2}, MAL, MAL},
-        {{"\xF0\x9F\x98\x80/\xC3\xA9", 7}, OK, OK}, {{"$share/g/a", 10}, INV, LIM}, {{"$oshare/g/a", 11}, INV, LIM},
-        {{"$shared/a", 9}, OK, LIM}, {{"a/b/c/d", 7}, OK, LIM}, {{"abcde", 5}, OK, LIM}, {{"abcd/efgh/i", 11}, OK, LIM},
+        {{"a/b", 3}, OK, OK},
+        {{"/", 1}, OK, OK},
+        {{"a b", 3}, OK, OK},
+        {{"$SYS/x", 6}, OK, OK},
+        {{"", 0}, INV, INV},
+        {{"a/+", 3}, INV, INV},
+        {{"a/#", 3}, INV, INV},
+        {{"a+b", 3}, INV, INV},
+        {{"a\0b", 3}, MAL, MAL},
+        {{"\xFF", 1}, MAL, MAL},
+        {{"\xED\xA0\x80", 3}, MAL, MAL},
+        {{"a\xC3", 2}, MAL, MAL},
+        {{"\xF0\x9F\x98\x80/\xC3\xA9", 7}, OK, OK},
+        {{"$share/g/a", 10}, INV, LIM},
+        {{"$oshare/g/a", 11}, INV, LIM},
+        {{"$shared/a", 9}, OK, LIM},
+        {{"a/b/c/d", 7}, OK, LIM},
+        {{"abcde", 5}, OK, LIM},
+        {{"abcd/efgh/i", 11}, OK, LIM},
         {{"\xC3\xA9\xC3\xA9\xC3\xA9\xC3\xA9", 8}, OK, OK}, /* four characters */
         {{"\xC3\xA9\xC3\xA9\xC3\xA9\xC3\xA9\xC3\xA9", 10}, OK, LIM},
     };
     for (size_t i = 0; i < countof(row); i++) {
         ck_assert_msg(codec_topic_name_check(row[i].s, NULL) == row[i].want, "row %zu", i);
-        ck_assert_msg(codec_topic_name_check(row[i].s, &limits) == row[i].limited, "row %zu limited", i);
+        ck_assert_msg(codec_topic_name_check(row[i].s, &limits) == row[i].limited,
+                      "row %zu limited", i);
     }
 }
 END_TEST
@@ -91,18 +106,37 @@ START_TEST(filter_matching)
         const char *filter, *name;
         bool want;
     } row[] = {
-        {"a/b", "a/b", true}, {"a/b", "a/B", false}, {"a/b", "a/b/c", false}, {"a/b", "a", false},
-        {"sport/#", "sport", true}, {"sport/#", "sport/", true}, {"sport/#", "sport/a/b", true},
+        {"a/b", "a/b", true},
+        {"a/b", "a/B", false},
+        {"a/b", "a/b/c", false},
+        {"a/b", "a", false},
+        {"sport/#", "sport", true},
+        {"sport/#", "sport/", true},
+        {"sport/#", "sport/a/b", true},
         {"sport/#", "sports", false},
-        {"#", "a", true}, {"#", "/", true}, {"#", "$SYS/a", false}, {"+/a", "$SYS/a", false},
+        {"#", "a", true},
+        {"#", "/", true},
+        {"#", "$SYS/a", false},
+        {"+/a", "$SYS/a", false},
         {"$SYS/#", "$SYS/a", true},
-        {"$SYS/#", "$SYS", true}, {"$SYS/+", "$SYS/a", true}, {"+", "a", true}, {"+", "/a", false}, {"+/+", "/a", true},
-        {"/+", "/a", true}, {"+", "", true}, {"a/+", "a", false}, {"a/+", "a/", true}, {"a/+/c", "a//c", true},
-        {"a/+/c", "a/b/c", true}, {"a/+/c", "a/b/d", false}, {"+/b/#", "a/b", true}, {"a//b", "a/b", false},
+        {"$SYS/#", "$SYS", true},
+        {"$SYS/+", "$SYS/a", true},
+        {"+", "a", true},
+        {"+", "/a", false},
+        {"+/+", "/a", true},
+        {"/+", "/a", true},
+        {"+", "", true},
+        {"a/+", "a", false},
+        {"a/+", "a/", true},
+        {"a/+/c", "a//c", true},
+        {"a/+/c", "a/b/c", true},
+        {"a/+/c", "a/b/d", false},
+        {"+/b/#", "a/b", true},
+        {"a//b", "a/b", false},
     };
     for (size_t i = 0; i < countof(row); i++)
-        ck_assert_msg(codec_topic_match(str_of(row[i].filter), str_of(row[i].name)) == row[i].want, "%s %s",
-                      row[i].filter, row[i].name);
+        ck_assert_msg(codec_topic_match(str_of(row[i].filter), str_of(row[i].name)) == row[i].want,
+                      "%s %s", row[i].filter, row[i].name);
 }
 END_TEST
 

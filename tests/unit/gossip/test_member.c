@@ -250,7 +250,8 @@ START_TEST(test_push_pull_fits_into_a_frame)
         gossip_step(g, &put, &out);
     }
     gossip_out_reset(&out);
-    struct gossip_conf c = {.uuid = x, .epoch = 7, .addr = {.ip = {8}, .port = 8}, .version_max = 1, .meta = STR("")};
+    struct gossip_conf c = {
+        .uuid = x, .epoch = 7, .addr = {.ip = {8}, .port = 8}, .version_max = 1, .meta = STR("")};
     struct gossip *joiner = gossip_new(&c, 0, 1, 1);
     size_t n = push_pull_reply_len(joiner);
     ck_assert_uint_gt(n, sizeof big);

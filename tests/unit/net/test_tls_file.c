@@ -112,7 +112,9 @@ START_TEST(unusable_certificate_files)
         concat_files("chain", c[i].cert, c[i].line_end);
         snprintf(cert, sizeof cert, "%s/chain", dir);
         snprintf(key, sizeof key, "%s/%s", dir, c[i].key);
-        int r = net_tls_new(&(struct net_tls_conf){.is_server = true, .cert_file = cert, .key_file = key}, error, &tls);
+        int r = net_tls_new(
+            &(struct net_tls_conf){.is_server = true, .cert_file = cert, .key_file = key}, error,
+            &tls);
         ck_assert_msg(c[i].message ? r < 0 && strstr(error, c[i].message) : r == 0,
                       "case %zu: %d %s", i, r, error);
         net_tls_unref(tls);

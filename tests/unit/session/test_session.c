@@ -42,7 +42,8 @@ static void fixture_init(struct fixture *f, bool is_persistent)
     f->out.bytes = &f->bytes;
     f->out.bytes_max = 1 << 20;
     f->s = session_new(&conf, 0);
-    uint8_t connect[] = "\x10\x0E\0\x04MQTT\x04\x02\0\0\0\x02" "c1";
+    uint8_t connect[] = "\x10\x0E\0\x04MQTT\x04\x02\0\0\0\x02"
+                        "c1";
     if (is_persistent)
         connect[9] = 0;
     receive_packet(f, connect, sizeof connect - 1);

@@ -13,8 +13,9 @@ START_TEST(default_settings_are_in_range)
     session_settings_check(&s);
     for (size_t i = 0; i < n; i++) {
         ck_assert_ptr_eq(session_settings_find(str_of(row[i].name)), &row[i]);
-        ck_assert_msg(row[i].value_min <= row[i].value_default && row[i].value_default <= row[i].value_max, "%s",
-                      row[i].name);
+        ck_assert_msg(row[i].value_min <= row[i].value_default &&
+                          row[i].value_default <= row[i].value_max,
+                      "%s", row[i].name);
         ck_assert_msg(row[i].kind != SESSION_SETTING_BOOL || row[i].value_max == 1, "%s",
                       row[i].name);
         ck_assert(row[i].meaning[0] != 0);
@@ -50,7 +51,8 @@ START_TEST(live_settings_are_renewed)
     session_settings_init(&at_connect);
     session_settings_init(&current);
     for (size_t i = 0; i < n; i++) {
-        int64_t other = row[i].value_default > row[i].value_min ? row[i].value_min : row[i].value_min + 1;
+        int64_t other =
+            row[i].value_default > row[i].value_min ? row[i].value_min : row[i].value_min + 1;
         session_settings_put(&current, &row[i], other);
     }
     session_settings_merge_live(&at_connect, &current, &got);
