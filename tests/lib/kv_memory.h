@@ -4,11 +4,12 @@
 
 #include "base/must.h"
 #include "kv/kv.h"
+#include "lib/slow.h"
 #include "net/clock.h"
 #include "net/loop.h"
 #include "net/worker.h"
 
-#define KV_MEMORY_START_USEC (20 * USEC_SEC)
+#define KV_MEMORY_START_USEC TEST_PATIENCE(20 * USEC_SEC)
 
 struct kv_memory {
     struct kv *kv;

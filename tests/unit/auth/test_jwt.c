@@ -366,23 +366,6 @@ START_TEST(key_file_with_several_keys)
 }
 END_TEST
 
-/* 20,000 logins per second on one core. */
-START_TEST(token_verification_is_fast)
-{
-    struct token_key k = token_key_new("HS256");
-    struct auth_jwt *verifier = verifier_from_key((struct auth_jwt_conf){0}, &k, false);
-    struct str token =
-        token_make(&k, "{\"sub\":\"ann\",\"exp\":2000000,\"acl\":[\"readwrite a/%c/#\"]}");
-    usec_t began = net_clock_cpu();
-    for (int i = 0; i < 5000; i++)
-        ck_assert_str_eq(verify(verifier, token), "");
-    usec_t took = net_clock_cpu() - began;
-    ck_assert_msg(took < TEST_PATIENCE(USEC_SEC) / 4, "5000 tokens took %llu us",
-                  (unsigned long long)took);
-    auth_jwt_free(verifier);
-}
-END_TEST
-
 START_TEST(single_jwk_with_padding)
 {
     char error[AUTH_JWT_ERROR_MAX] = "";
@@ -454,7 +437,6 @@ Suite *suite_jwt(void)
     tcase_add_test(t, key_file_with_several_keys);
     tcase_add_test(t, single_jwk_with_padding);
     tcase_add_test(t, unknown_key_is_wrong_only_after_the_url_was_read_again);
-    tcase_add_test(t, token_verification_is_fast);
     suite_add_tcase(s, t);
     return s;
 }

@@ -191,7 +191,7 @@ Suite *suite_load(void)
     tcase_add_loop_test(t, limits_of_an_operator_replace_the_policy, 0, 6);
     tcase_add_test(t, load_moves_although_the_counts_are_even);
     tcase_add_test(t, move_that_has_begun_is_finished);
-    tcase_add_loop_test(t, random_loads_reach_a_fixed_point, 0, 600);
+    tcase_add_loop_test(t, random_loads_reach_a_fixed_point, 0, TEST_REPEATS(600));
     suite_add_tcase(s, t);
     return s;
 }

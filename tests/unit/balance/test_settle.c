@@ -337,8 +337,8 @@ Suite *suite_settle(void)
     tcase_add_test(t, node_that_gets_a_leader_transfers_none);
     tcase_add_test(t, each_leader_moves_at_most_once);
     tcase_add_test(t, leaders_are_balanced_through_a_third_node);
-    tcase_add_loop_test(t, concurrent_balancers_reach_a_fixed_point, 0, 300);
-    tcase_add_loop_test(t, random_clusters_reach_a_fixed_point, 0, 1600);
+    tcase_add_loop_test(t, concurrent_balancers_reach_a_fixed_point, 0, TEST_REPEATS(300));
+    tcase_add_loop_test(t, random_clusters_reach_a_fixed_point, 0, TEST_REPEATS(1600));
     suite_add_tcase(s, t);
     return s;
 }

@@ -102,7 +102,7 @@ Suite *suite_zone(void)
     tcase_add_loop_test(t, new_voters_are_in_other_zones_at_once, -1, 1);
     tcase_add_test(t, zones_that_are_named_later_are_respected);
     tcase_add_test(t, lost_zone_is_replaced_and_gets_its_voters_back);
-    tcase_add_loop_test(t, random_zones_reach_a_fixed_point, 0, 300);
+    tcase_add_loop_test(t, random_zones_reach_a_fixed_point, 0, TEST_REPEATS(300));
     suite_add_tcase(s, t);
     return s;
 }

@@ -139,7 +139,7 @@ void nodes_teardown(void)
 
 bool nodes_run_until(bool (*done)(void), double seconds)
 {
-    usec_t end = net_clock_now() + (usec_t)(seconds * 1e6);
+    usec_t end = net_clock_now() + TEST_PATIENCE((usec_t)(seconds * 1e6));
     while (!done() && net_clock_now() < end)
         nodes_turn();
     return done();

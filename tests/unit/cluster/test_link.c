@@ -8,7 +8,7 @@
 #include "cluster/acceptor_priv.h"
 #include "net/clock.h"
 
-#define PATIENCE (60 * USEC_SEC) /* for a busy machine */
+#define PATIENCE TEST_PATIENCE(60 * USEC_SEC) /* for a busy machine */
 
 /* A node with two event loops. */
 struct side {

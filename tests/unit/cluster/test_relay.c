@@ -6,7 +6,7 @@
 #include "cluster/acceptor_priv.h"
 #include "net/clock.h"
 
-#define PATIENCE (60 * USEC_SEC) /* for a busy machine */
+#define PATIENCE TEST_PATIENCE(60 * USEC_SEC) /* for a busy machine */
 
 enum { SENDER, TARGET, RELAY, OTHER_RELAY, NODES };
 

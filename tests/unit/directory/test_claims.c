@@ -5,7 +5,7 @@
 #include "unit/directory/register.h"
 #include "unit/directory/suites.h"
 
-#define WAIT_USEC (10 * USEC_SEC) /* a test that waits longer has failed */
+#define WAIT_USEC TEST_PATIENCE(10 * USEC_SEC) /* a test that waits longer has failed */
 #define TENANT STR("acme")
 #define CLIENT_ID STR("sensor")
 

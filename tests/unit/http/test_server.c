@@ -206,7 +206,7 @@ static void send_text(int fd, const char *text)
 static void read_to_end(int fd, char out[512])
 {
     size_t n = 0;
-    for (usec_t end = net_clock_now() + 10 * USEC_SEC;;) {
+    for (usec_t end = net_clock_now() + TEST_PATIENCE(10 * USEC_SEC);;) {
         ck_assert(net_clock_now() < end);
         ssize_t got = recv(fd, out + n, 511 - n, MSG_DONTWAIT);
         if (got == 0)
@@ -278,7 +278,7 @@ START_TEST(slow_request_times_out)
     int fd = connect_client();
     send_text(fd, "GET / HTTP/1.1\r\nX-Long: ");
     usec_t next = 0; /* slowly, because a long header is refused for another reason */
-    for (usec_t end = net_clock_now() + 10 * USEC_SEC; !is_answered(fd);) {
+    for (usec_t end = net_clock_now() + TEST_PATIENCE(10 * USEC_SEC); !is_answered(fd);) {
         usec_t now = net_clock_now();
         ck_assert(now < end);
         if (now >= next) {

@@ -140,7 +140,7 @@ START_TEST(new_store_is_created_when_all_nodes_support_it)
         start(&t, i, CLUSTER_PROTOCOL + 1);
         ck_assert_msg(await(&t, 40 * USEC_SEC, are_ready), "node %u is ready without it", i);
     }
-    ck_assert_msg(!await(&t, 12 * USEC_SEC / TEST_SLOW, have_second_store), "too early");
+    ck_assert_msg(!await(&t, 12 * USEC_SEC / TEST_PATIENCE(1), have_second_store), "too early");
     for (unsigned i = 0; i < NODES; i++)
         ck_assert_uint_eq(t.shared->ranges[i], 0);
     /* now all nodes support it */

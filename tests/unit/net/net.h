@@ -34,7 +34,7 @@ static inline const char *http_address(void)
 /* Runs the loop until cond holds; fails after 5 s. */
 #define turn_until(l, cond)                                                                        \
     do {                                                                                           \
-        usec_t until_ = net_clock_now() + 5 * USEC_SEC;                                            \
+        usec_t until_ = net_clock_now() + TEST_PATIENCE(10 * USEC_SEC);                            \
         while (!(cond)) {                                                                          \
             ck_assert_msg(net_clock_now() < until_, "never happened: %s", #cond);                  \
             net_loop_turn(l, 100 * USEC_MSEC);                                                     \

@@ -8,7 +8,7 @@
 #include "net/clock.h"
 #include "unit/net/net.h"
 
-#define WAIT_USEC (20 * USEC_SEC)
+#define WAIT_USEC TEST_PATIENCE(20 * USEC_SEC)
 
 enum response_kind { TWO_TARGETS, NO_SUCH_NAME, SERVER_FAILS, TRUNCATED_RECORD, NO_TARGET };
 

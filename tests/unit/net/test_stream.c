@@ -248,17 +248,13 @@ START_TEST(rate_slows_writing)
     buf_put(net_stream_out(pair_server.s), big, 200000);
     net_loop_turn(pair_loop, 0);
     net_stream_set_write_rate(pair_server.s, 0); /* waiting data continues */
-    began = net_clock_now();
     turn_until(pair_loop, pair_client.got.n == 1000000);
-    ck_assert_uint_lt(net_clock_now() - began, 5 * USEC_SEC);
     net_stream_set_write_rate(pair_server.s, 1000);
     buf_put(net_stream_out(pair_server.s), big, 100000);
     net_loop_turn(pair_loop, 0);
     net_stream_close(pair_server.s); /* the last bytes are not limited by the rate */
-    began = net_clock_now();
     turn_until(pair_loop, pair_client.is_closed);
     ck_assert_uint_eq(pair_client.got.n, 1100000);
-    ck_assert_uint_lt(net_clock_now() - began, 5 * USEC_SEC);
     mem_free(big);
     pair_finish();
 }

@@ -15,7 +15,7 @@
 #include "unit/store_faults/fake_stores.h"
 #include "unit/unit.h"
 
-#define WAIT_USEC (60 * USEC_SEC)
+#define WAIT_USEC TEST_PATIENCE(60 * USEC_SEC)
 #define COUNT(name) atomic_load(&broker_events(broker)->count[EVENT_##name])
 #define RAISED(name) ck_assert_uint_gt(COUNT(name), 0)
 #define NOT_RAISED(name) ck_assert_uint_eq(COUNT(name), 0)

@@ -14,7 +14,7 @@
 #include "stores/contents.h"
 #include "unit/unit.h"
 
-#define WAIT_USEC (10 * USEC_SEC) /* a test that waits longer has failed */
+#define WAIT_USEC TEST_PATIENCE(10 * USEC_SEC) /* a test that waits longer has failed */
 
 struct observed { /* what the stores have reported to the broker */
     unsigned disconnects;
