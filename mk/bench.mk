@@ -19,6 +19,10 @@ bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
 	@scripts/bench/sites
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
 	@for b in $^; do $$b || exit 1; done
+bench-memory: all ## resident memory of a node per connection, subscription, session and retained topic
+	@scripts/bench/memory
+bench-idle: all ## memory and processor time of 20000 idle connections
+	@scripts/bench/idle
 bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes (NODES=50: of fifty)
 	@scripts/bench/idle-cluster 60 $(or $(NODES),3)
 bench-logins: all $(B)/bench/login ## processor time of logins and access checks; users on three nodes
@@ -29,6 +33,8 @@ bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: 
 	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
 bench-connect: all ## messages per second of each connector on three nodes, and the bridge beside that of mosquitto
 	@tests/e2e/run -v -j 1 test_speed_of
+bench-targets: all ## the times that cases of tests/e2e and tests/console measure, beside their targets
+	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
 bench-fleet: all $(B)/bench/floor ## 5000 devices with one message per second each: one node and three nodes beside mosquitto
@@ -38,5 +44,5 @@ bench-scaling: all ## processor time per message of the busiest node, with 1, 3,
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
 	@scripts/bench/versions $(TREE)
 
-.PHONY: bench-log bench-kv bench-tables bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-peers bench-fleet bench-scaling bench-versions bench-items bench-route-rows bench-growth bench-failover bench-sites
+.PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
+  bench-targets bench-peers bench-fleet bench-scaling bench-versions bench-items bench-route-rows bench-growth bench-failover bench-sites

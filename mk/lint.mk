@@ -10,7 +10,7 @@ check-headers: libs $(INCLUDE_PATHS) ## every header compiles alone
 	  TRY='$(CC) $(filter-out -MMD -MP -Werror,$(CFLAGS)) -Werror' \
 	  xargs -P$(CORES) -n1 sh -c 'echo "#include \"$$0\"" | $$TRY -Ibuild/include/$$(dirname $$0 | tr / .) -fsyntax-only -xc - || exit 255'
 fmt: ## format every source
-	@clang-format -i $(wildcard src/*/*.[ch] src/*/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])
+	@clang-format -i $(wildcard src/*/*.[ch] src/*/*.cc src/*/*/*.[ch] tests/*/*.[ch] tests/*/*/*.[ch])
 tidy: ## clang-tidy: functions over 70 lines, 8 parameters, nesting 4
 	@scripts/ci/check-tidy
 

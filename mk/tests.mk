@@ -44,7 +44,7 @@ tests: $(UNITS) $(GOLDEN) $(SIMS) $(FUZZ:%=$(B)/fuzz/%.replay) ## build every te
 RUN     = scripts/ci/run-tests -j $(CORES)
 # These tests wait for more than a minute. They start first, so that others use the processors meanwhile.
 WAITING := $(B)/unit/kv.test $(B)/unit/cluster.test
-run_with_units = scripts/ci/run-tests -j $$(($(CORES) + 1)) $(WAITING) $(filter-out $(WAITING),$(1))
+run_with_units = scripts/ci/run-tests -j $$(($(CORES) + 2)) $(WAITING) $(filter-out $(WAITING),$(1))
 unit: $(UNITS) ## run the unit tests
 	@$(call run_with_units,$^ scripts/ci/check-conformance)
 golden: $(GOLDEN) ## run the golden tests (REWRITE=1 updates them: read the diff)
@@ -67,11 +67,10 @@ sims: $(SIMS)
 sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 	@$(MAKE) -s B=$(B)/fast OPT='-O3 -march=native -flto=auto' sims
 	@scripts/ci/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
-release-check: all ## before a release, some hours: long searches, all of it under sanitizers, all canaries, the lab
-	@TEST_TIMEOUT=28800 scripts/ci/run-tests "$(MAKE) -s sim-long" "scripts/ci/check-canaries" \
+release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
+	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
-	  "tests/e2e/run test_scale_to_five test_lost_node test_founding_load test_24_nodes test_sharding test_old_data" \
-	  "tests/e2e/run test_scripted_balancer test_plugins_of_released test_mixed_cluster test_million_wait" tests/lab/run "$(MAKE) -s fuzz-million" \
+	  tests/lab/run "$(MAKE) -s fuzz-million" \
 	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest
 check-arm64: ## the packages for arm64 under qemu-user, also in a cluster with nodes of this host (root)
 	@scripts/ci/check-arm64
@@ -86,6 +85,10 @@ tsan: $(THREADED:%=$(B)/unit/%.test) ## the unit tests of the modules with threa
 check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,undefined or SAN=thread
 	@$(call run_with_units,$(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) \
 	  scripts/ci/check-conformance)
+
+# The simulators have no sanitizer here. They use the processors while unit tests wait.
+check-quick: unit-programs
+	@$(call run_with_units,$(SIMS:$(B)/%="scripts/ci/run-sim quick build/%") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
 
 # Real nodes.
 lab: all ## the packages on hosts with systemd: install, cluster, faults, upgrades (root; LAB_ARGS="--short")
@@ -102,5 +105,5 @@ torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILL
 
 FORCE:
 .PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest canaries unit-programs \
-  tsan-programs tsan check lab chaos spread scale torture
+  tsan-programs tsan check check-quick lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)

@@ -1,11 +1,11 @@
 """The processor time that an open console costs the nodes.  SPDX-License-Identifier: Apache-2.0"""
 import glob
-import statistics
 import time
 
-from case_runner import measures_time
+from case_runner import has_speed_target
+from timing import report_speed
 
-SHARE_MAX = 0.005  # of a core
+ONLY_WHEN_NAMED = True  # make bench-targets
 MEASURED = 15  # s
 
 
@@ -35,15 +35,11 @@ def cost(w, route):
     w.wait("main td")
     time.sleep(3)  # the first answer has the history of an hour
     more = [b - a for a, b in zip(without, cpu_share(w))]
-    print("  %s: %s of a core more" % (route, ", ".join("%.2f %%" % (100 * m) for m in more)))
     return max(more)
 
 
-@measures_time
+@has_speed_target
 def test_open_page_uses_little_cpu(w):
     w.sign_in()
     for route in ("#/overview", "#/cluster"):
-        costs = [cost(w, route)]
-        if costs[0] >= SHARE_MAX:  # an election or a compaction can fall into one measurement
-            costs += [cost(w, route), cost(w, route)]
-        assert statistics.median(costs) < SHARE_MAX, costs
+        report_speed("processor time for each second of " + route, cost(w, route), 0.005)

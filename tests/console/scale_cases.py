@@ -1,15 +1,15 @@
-"""The speed of the pages with many clients and topics.  SPDX-License-Identifier: Apache-2.0"""
+"""The pages with many clients and topics.  SPDX-License-Identifier: Apache-2.0"""
 import os
 import subprocess
-import time
 
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clients_cases import client, rows, stored
+from deadlines import DEADLINE
+from timing import report_speed, seconds
 from topics_cases import pick
 
 BENCH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../build/bilrost-bench")
 CLIENTS, TOPICS = 20000, 100000
-SECONDS = 10  # for each step on a busy machine; otherwise they take tenths of a second
 
 
 def client_count(w):
@@ -27,34 +27,29 @@ def retain(w, count):
                 s.expect(4)
 
 
-@measures_time
-def test_pages_are_fast_with_many_clients_and_topics(w):
-    took = {}
-
-    def within(what, then):
-        began = time.monotonic()
-        then()
-        took[what] = round(time.monotonic() - began, 2)
+@has_speed_target
+@slow("fills the cluster that the cases share", "alone")
+def test_pages_work_with_many_clients_and_topics(w):
+    def step(what, action):
+        report_speed(what, seconds(action), 10)
     load = [subprocess.Popen([BENCH, "conn", "--host", w.cluster.value(1 + i % 3, "mqtt"), "--subscribers", str(CLIENTS // 5), "--publishers", "0",
                               "--hold", "600", "--keep-alive", "600", "--quiet", "--prefix", "load-%d" % i], stdout=subprocess.DEVNULL)
              for i in range(5)]
     try:
         special = stored(w, "needle", "needle/#")
         retain(w, TOPICS)
-        w.until(lambda: client_count(w) >= CLIENTS, "the clients do not connect", 300)
+        w.until(lambda: client_count(w) >= CLIENTS, "the clients do not connect", 5 * DEADLINE)
         w.sign_in("rita")
-        within("first page of clients", lambda: (w.open("#/clients"), w.until(lambda: len(rows(w)) == 50)))
-        within("next page", lambda: (w.click(".paging button", "Next"), w.wait_text("Page 2")))
-        within("search for one", lambda: (w.type("input[type=search]", "eedl"), w.until(lambda: rows(w) == ["needle"])))
-        within("one client", lambda: (w.click("td a", "needle"), w.wait_text("needle/#")))
-        within("first level of topics", lambda: (w.open("#/topics"), w.wait_text("many")))
-        within("100 branches", lambda: (pick(w, "many/"), w.wait_text("099")))
-        within("1000 branches, first page", lambda: (pick(w, "050/"), w.wait_text("device-099")))
-        within("one message", lambda: (pick(w, "device-042/"), pick(w, "state"), w.wait_text("50042")))
-        within("a filter", lambda: (w.type(".halves input[type=search]", "many/+/device-999/#"), w.click(".halves form button", "Find"),
+        step("first page of clients", lambda: (w.open("#/clients"), w.until(lambda: len(rows(w)) == 50)))
+        step("next page", lambda: (w.click(".paging button", "Next"), w.wait_text("Page 2")))
+        step("search for one", lambda: (w.type("input[type=search]", "eedl"), w.until(lambda: rows(w) == ["needle"])))
+        step("one client", lambda: (w.click("td a", "needle"), w.wait_text("needle/#")))
+        step("first level of topics", lambda: (w.open("#/topics"), w.wait_text("many")))
+        step("100 branches", lambda: (pick(w, "many/"), w.wait_text("099")))
+        step("1000 branches, first page", lambda: (pick(w, "050/"), w.wait_text("device-099")))
+        step("one message", lambda: (pick(w, "device-042/"), pick(w, "state"), w.wait_text("50042")))
+        step("a filter", lambda: (w.type(".halves input[type=search]", "many/+/device-999/#"), w.click(".halves form button", "Find"),
                                     w.wait_text("many/099/device-999/state")))
-        print("seconds with %d clients and %d retained messages: %s" % (client_count(w), TOPICS, took))
-        assert max(took.values()) < SECONDS, took
         special.disconnect()
     finally:
         for p in load:

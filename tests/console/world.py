@@ -10,6 +10,8 @@ import tempfile
 import time
 
 from case_runner import Fixture
+from deadlines import DEADLINE
+from failures import keep_log
 
 try:
     from selenium import webdriver
@@ -22,7 +24,7 @@ except ImportError:
 
 TOP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../..")
 CTL = os.path.join(TOP, "build/bilrostctl")
-SECONDS = 90  # a page may take this long on a busy machine; some lists refresh every 15 s
+SECONDS = 2 * DEADLINE  # a page may take this long on a busy machine; some lists refresh every 15 s
 NO_LEADER = "status of 500"  # in the browser log, for a request to a range that has lost its leader
 OPERATORS = {"ann": "admin", "oda": "operate", "rita": "read"}  # name and role; the password is the name and "-secret"
 
@@ -76,12 +78,12 @@ class Cluster:
 
     def run(self, *words):
         r = subprocess.run([os.path.join(TOP, "scripts/virtualcluster"), *words], env=self.env, capture_output=True, text=True,
-                           timeout=120, check=False)
+                           timeout=2 * DEADLINE, check=False)
         assert r.returncode == 0, r.stdout + r.stderr
         return r.stdout
 
     def wait_healthy(self):
-        """Waits until each node sees all nodes ready and as voters of all four ranges."""
+        """Waits until each node sees all nodes ready and as voters of all ranges."""
         def is_healthy(node):
             try:
                 (a, status), (b, ranges) = (self.api("GET", path, node=node) for path in ("/status", "/store/ranges"))
@@ -100,13 +102,13 @@ class Cluster:
 
     def ctl(self, *words, node=1, stdin=None):
         r = subprocess.run([CTL, "-H", "unix:%s/n%d/api.sock" % (self.dir, node), *words], input=stdin, capture_output=True, text=True,
-                           timeout=60, check=False)
+                           timeout=DEADLINE, check=False)
         assert r.returncode == 0, "%s: %s%s" % (" ".join(words), r.stdout, r.stderr)
         return r.stdout
 
     def api(self, method, path, headers=None, body=None, node=1):
         """Sends a request to the admin API at the unix socket; returns the status, and JSON or text."""
-        c = http.client.HTTPConnection("localhost", timeout=30)
+        c = http.client.HTTPConnection("localhost", timeout=DEADLINE)
         c.sock = socket.socket(socket.AF_UNIX)
         c.sock.connect("%s/n%d/api.sock" % (self.dir, node))
         c.request(method, path, body, {k: v.encode() for k, v in (headers or {}).items()})
@@ -119,7 +121,12 @@ class Cluster:
         with open("%s/n%d/log" % (self.dir, node), errors="replace") as f:
             return f.read()
 
+    def keep_logs(self):
+        for node in range(1, self.count + 1):
+            keep_log("%s/n%d/log" % (self.dir, node))
+
     def close(self):
+        self.keep_logs()
         self.run("down")
         shutil.rmtree(self.dir, ignore_errors=True)
 
@@ -235,7 +242,7 @@ class World:
             return str(e)
 
     def close(self):
-        pass
+        self.cluster.keep_logs()
 
 
 class SharedCluster(Fixture):

@@ -6,6 +6,7 @@ import re
 import subprocess
 import time
 
+from deadlines import DEADLINE
 from engine import output, read
 from kube import CHART, Release, render, selects
 from mqtt import CONNACK
@@ -209,7 +210,7 @@ def test_three_nodes_to_five_and_back(w):
 
 def test_upgrade_does_not_wait_for_a_cluster_that_is_down(w):
     release = Release(w, config="no_such_key = 1;").start(0, 1, 2)
-    assert [pod.wait(60) for pod in release.nodes()] == [78] * 3
+    assert [pod.wait(DEADLINE) for pod in release.nodes()] == [78] * 3
     release.kill(0, 1, 2)
     release.upgrade(config="")
     release.wait_whole()

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 
+from deadlines import DEADLINE
 from paths import TOP
 from waiting import retry, until
 
@@ -18,7 +19,7 @@ GATEWAY = "10.88.0.1"
 
 
 def output(*argv, **kw):
-    r = subprocess.run(argv, capture_output=True, text=True, timeout=120, check=False, **kw)
+    r = subprocess.run(argv, capture_output=True, text=True, timeout=2 * DEADLINE, check=False, **kw)
     assert r.returncode == 0, (argv[-4:], r.stdout, r.stderr)
     return r.stdout
 

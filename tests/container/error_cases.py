@@ -2,6 +2,7 @@
 import os
 import re
 
+from deadlines import DEADLINE
 from engine import write
 from kube import Release
 from traffic import Load
@@ -11,7 +12,7 @@ from waiting import retry
 def assert_fails(release, ordinal, code, expected):
     """The only error is the expected one. Only a node that has run for a while may log anything else."""
     pod = release.start(ordinal).pods[ordinal]
-    assert pod.wait(90) == code, pod.log()
+    assert pod.wait(2 * DEADLINE) == code, pod.log()
     lines = [line for line in pod.log().splitlines() if code != 69 or " error " in line]
     assert len(lines) == 1 and re.search(expected, lines[0]) and "created store" not in pod.log(), pod.log()
     print(lines[0])

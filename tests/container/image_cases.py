@@ -2,6 +2,7 @@
 import json
 import os
 
+from deadlines import DEADLINE
 from engine import Container, output, read
 from mqtt import CONNACK
 from paths import TOP
@@ -60,7 +61,7 @@ class Compose(Entrance):
     def up(self):
         first = {name for service in self.services.values() for name in service.get("depends_on", {})}
         for name in first:
-            assert self.start(name).wait(60) == 0
+            assert self.start(name).wait(DEADLINE) == 0
         self.running = {name: self.start(name) for name in self.services if name not in first}
         self.engine.set_names([(alias, c.address) for name, c in self.running.items()
                                for alias in (name, *self.services[name]["networks"]["default"]["aliases"])])

@@ -8,6 +8,7 @@ import ssl
 import time
 
 import yaml
+from deadlines import DEADLINE
 from engine import Container, output, write
 from paths import TOP
 from traffic import Entrance
@@ -51,7 +52,7 @@ class Pod(Container):
     def port(self, name):
         return {p["name"]: p["containerPort"] for p in self.spec["ports"]}[name]
 
-    def get(self, port, path, timeout=30, **headers):
+    def get(self, port, path, timeout=DEADLINE, **headers):
         connection = http.client.HTTPSConnection(self.address, self.port(port), timeout=timeout, context=UNVERIFIED)
         try:
             connection.request("GET", path, headers=headers)
@@ -159,7 +160,7 @@ class Release(Entrance):
         job = self.only("Job")
         assert "pre-upgrade" in job["metadata"]["annotations"]["helm.sh/hook"]
         assert not any(selects(s["spec"]["selector"], job["spec"]["template"]) for s in (self.service, self.headless))
-        assert Pod(self, job["metadata"]["name"], job["spec"]["template"]).wait(240) == 0
+        assert Pod(self, job["metadata"]["name"], job["spec"]["template"]).wait(4 * DEADLINE) == 0
 
     def upgrade(self, **values):
         """As `helm upgrade`: the hook, then the number of pods, then a rolling update. The chart looks its secret up."""

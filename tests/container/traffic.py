@@ -3,6 +3,7 @@ import random
 import ssl
 
 from clients import PERSISTENT, connected, subscribed
+from deadlines import DEADLINE
 from load import Publisher, Subscriber, wait_progress
 from mqtt import Client
 from waiting import assert_equal, retry
@@ -35,7 +36,7 @@ class Entrance:
             status = nodes[0].ctl("status")
             assert_equal(status["alarms"], [])
             assert "survives 1 node failure" in nodes[0].run("bilrostctl", "status")
-        retry(check, 120)
+        retry(check, 2 * DEADLINE)
 
 
 class Load:

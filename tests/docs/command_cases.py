@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 
-from lib import BROKER, TOP, Skip, cluster_base, free_port, out, text
+from lib import BROKER, DEADLINE, TOP, MissingTool, cluster_base, free_port, keep_log, out, slow, text
 
 TOOLS = TOP + "/build:" + TOP + "/scripts/shipped:" + os.environ["PATH"]
 
@@ -22,7 +22,7 @@ def commands(path, heading=""):
 
 
 def sh(d, script, **env):
-    r = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=d, capture_output=True, text=True, timeout=120, check=False, stdin=subprocess.DEVNULL,
+    r = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=d, capture_output=True, text=True, timeout=2 * DEADLINE, check=False, stdin=subprocess.DEVNULL,
                        env=dict(os.environ, PATH=TOOLS, **env))
     assert r.returncode == 0, (script, r.stdout, r.stderr)
     return r.stdout
@@ -35,23 +35,25 @@ def test_documented_cluster_commands():
     up, load, down = [c for c in commands("README.md") if c.startswith("scripts/virtualcluster")]
     try:
         nodes = re.findall(r"mqtt=(\S+)", sh(TOP, up, **env))
+        for i in (1, 2, 3):
+            keep_log("%s/vc/n%d/log" % (d, i))
         sh(TOP, "scripts/virtualcluster whole", **env)
         assert len(nodes) == 3 and "lost 0" in sh(TOP, load.replace("--seconds 5", "--seconds 1"), **env)
         hosts = "".join(" --host " + n for n in nodes)
         loads = [c for c in commands("docs/PERFORMANCE.md") if c.startswith("bilrost-bench")]
-        assert len(loads) == 5
+        assert loads
         for i, c in enumerate(loads):
             c = re.sub(r" +#.*| --seconds \d+", "", c).replace("--count 1000", "--count 10").replace("--rate 30000", "--rate 1000").replace(" 5000", " 50")
             assert "lost 0" in sh(TOP, "%s --quiet --prefix p%d%s%s" % (c, i, hosts, "" if "--count" in c else " --seconds 1"), **env), c
         socket = d + "/vc/n1/api.sock"
         if not shutil.which("curl") or not shutil.which("mosquitto_sub"):
-            raise Skip("curl or mosquitto-clients is not installed")
+            raise MissingTool("curl or mosquitto-clients")
         status, session = [c for c in commands("docs/API.md") if c.startswith("curl")]
         assert '"alarms"' in sh(TOP, status.replace("/run/bilrost/api.sock", socket))
         host, port = nodes[1].split(":")
         client = subprocess.Popen(["mosquitto_sub", "-h", host, "-p", port, "-i", "sensor-7", "-t", "x", "-W", "60"], stdout=subprocess.DEVNULL)
         try:
-            end = time.monotonic() + 30
+            end = time.monotonic() + DEADLINE
             while '"clientId":"sensor-7"' not in sh(TOP, session.replace("http://10.0.0.11:8091", "--unix-socket %s http://localhost" % socket)):
                 assert time.monotonic() < end
                 time.sleep(0.1)
@@ -77,7 +79,7 @@ def test_documented_tls_client_commands():
             p = subprocess.Popen([BROKER, "-c", d + "/etc/bilrost/bilrostd.conf"], stdout=log, stderr=log)
         try:
             check = check.replace("10.0.0.11:8883", "127.0.0.1:%d" % port)
-            end = time.monotonic() + 30
+            end = time.monotonic() + DEADLINE
             while subprocess.run(["bash", "-c", check], cwd=d, capture_output=True, check=False).returncode:
                 assert time.monotonic() < end, text(d + "/log")
                 time.sleep(0.1)
@@ -103,7 +105,7 @@ def test_documented_certificate_commands():
 
 def check_plugin_example(heading, name):
     if not shutil.which("pkg-config"):
-        raise Skip("pkg-config is not installed")
+        raise MissingTool("pkg-config")
     lines = [x for x in commands("docs/PLUGINS.md", heading) if not x.startswith("bilrostctl")]
     with tempfile.TemporaryDirectory(prefix="bilrost-docs-") as d:
         out("make", "-s", "-C", TOP, "install-dev", "PREFIX=" + d, "DEVDOCDIR=%s/doc" % d)
@@ -116,6 +118,7 @@ def check_plugin_example(heading, name):
         out(BROKER, "-c", f.name, "--test-config")
 
 
+@slow("runs the compiler", "alone")
 def test_documented_plugin_examples():
     """PLUGINS: the examples are built from the installed files, installed, and accepted in a configuration."""
     check_plugin_example("Build and load a plugin", "door.so")

@@ -12,7 +12,9 @@ import urllib.request
 TOP = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
 sys.path[:0] = [os.path.join(TOP, "tests/e2e/lib"), os.path.join(TOP, "tests/lib")]
 sys.dont_write_bytecode = True
-from case_runner import Skip  # noqa: E402,F401
+from case_runner import MissingTool, Skip, slow  # noqa: E402,F401
+from deadlines import DEADLINE  # noqa: E402
+from failures import keep_log  # noqa: E402
 from ports import cluster_base, free_port  # noqa: E402,F401
 
 BROKER = os.path.join(TOP, "build/bilrostd")
@@ -24,7 +26,7 @@ def text(path):
 
 
 def out(*argv):
-    r = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
+    r = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode == 0, "%s: %s" % (argv, r.stderr)
     return r.stdout
 
@@ -42,10 +44,10 @@ def scrape():
     with open(d + "/log", "w") as log:
         p = subprocess.Popen([BROKER, "-c", d + "/c.conf"], stdout=log, stderr=log, start_new_session=True)
     try:
-        end = time.monotonic() + 30
+        end = time.monotonic() + DEADLINE
         while True:
             try:
-                with urllib.request.urlopen("http://127.0.0.1:%d/metrics" % api, timeout=5) as r:
+                with urllib.request.urlopen("http://127.0.0.1:%d/metrics" % api, timeout=DEADLINE) as r:
                     return r.read().decode()
             except OSError:
                 assert time.monotonic() < end and p.poll() is None, text(d + "/log")
@@ -53,4 +55,5 @@ def scrape():
     finally:
         p.send_signal(signal.SIGKILL)
         p.wait()
+        keep_log(d + "/log")
         shutil.rmtree(d)

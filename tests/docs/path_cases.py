@@ -4,7 +4,7 @@ import os
 import re
 import shutil
 
-from lib import TOP, Skip, out, text
+from lib import TOP, MissingTool, Skip, out, text
 
 # Each supported system has these, with the packages that ours depend on. Debian for arm64 has no /usr/lib64.
 EVERYWHERE = {"/", "/usr/lib", "/usr/bin/systemctl", "/usr/bin/kill", "/bin/kill"}
@@ -36,7 +36,7 @@ def profile_rules():
     """The file rules of the profile with its includes: whether it denies, a regular expression, the permissions."""
     parser = shutil.which("apparmor_parser") or "/usr/sbin/apparmor_parser"
     if not os.path.exists(parser):
-        raise Skip("apparmor is not installed")
+        raise MissingTool("apparmor") if shutil.which("dpkg") else Skip("this distribution has no AppArmor")
     out(parser, "-QTK", TOP + "/systemd/apparmor")
     profile = out(parser, "-p", TOP + "/systemd/apparmor")
     variables = {name: "{%s}" % ",".join(values.split()) for name, values in re.findall(r"^@\{(\w+)\} *= *(.*)$", profile, re.M)}

@@ -1,33 +1,70 @@
 """Runs test cases in several processes and reports the slowest.  SPDX-License-Identifier: Apache-2.0
 
-A case is a function; its name says what it shows.  Cases marked @measures_time run last, when the processors are free."""
+A case is a function; its name says what it shows."""
 import argparse
+import collections
 import contextlib
 import io
 import multiprocessing
 import multiprocessing.connection
 import os
 import random
+import shlex
 import signal
 import sys
 import time
-import traceback
 
-CASE_SECONDS = 600  # no case may take longer, even on a busy machine
+from deadlines import DEADLINE
+from failures import forget_logs, format_failure, reason_of, save_logs
+
+CASE_SECONDS = 10 * DEADLINE
 SLOWEST_COUNT = 12
+PROGRESS_SECONDS = 20
+FAILURES_MAX = 20  # with a broken helper, each further case would wait for its deadline
+PROCESSORS = len(os.sched_getaffinity(0))
+# The groups run one after the other, with at most so many cases at a time.
+GROUPS = {
+    "quick": 5 * PROCESSORS,  # most cases wait
+    "slow": 3 * PROCESSORS,
+    "timing": 2 * PROCESSORS,  # a fault must end before or after a timeout of the nodes
+    "alone": 1,  # one case uses all processors
+}
+
+Result = collections.namedtuple("Result", "verdict reason output logs seconds cpu", defaults=("", None, 0.0, 0.0))
 
 
 class Skip(Exception):
-    """Raised by a case whose tool is not installed."""
+    """This user or kernel does not allow what the case needs."""
+
+
+class MissingTool(Exception):
+    """Fails the case."""
+
+    def __init__(self, name):
+        super().__init__("%s is missing: run scripts/install-deps all" % name)
 
 
 class CaseTimeoutError(BaseException):
     """The case has used up its time. No case catches this exception."""
 
 
-def measures_time(case):
-    """Marks a case that measures time: it runs after the others, beside a few of its kind."""
-    case.measures_time = True
+def slow(reason, group="slow"):
+    """Takes a case out of the group "quick"."""
+    assert reason and group in GROUPS
+
+    def mark(case):
+        case.group = group
+        return case
+    return mark
+
+
+def group_of(case):
+    return getattr(case, "group", "quick")
+
+
+def has_speed_target(case):
+    """Marks a case for `make bench-targets`, which shows its figures."""
+    case.has_speed_target = True
     return case
 
 
@@ -52,35 +89,7 @@ class Fixture:
         """Called after the last case: returns an error of the shared objects, or None."""
 
 
-def add_arguments(parser, jobs=None):
-    parser.add_argument("-j", "--jobs", type=int, default=jobs or int(os.environ.get("CASE_JOBS", 2 * os.cpu_count())),
-                        help="cases at the same time (CASE_JOBS; 2 for each processor, because most cases wait)")
-    parser.add_argument("--only", choices=("together", "alone"), help="the others, or those that measure time")
-    parser.add_argument("-v", "--verbose", action="store_true", help="a line for each case, with its seconds")
-    parser.add_argument("case", nargs="*", help="part of a name; without one, all cases run")
-    return parser
-
-
-def format_failure(error):
-    """The traceback, and the local variables of the case, of its function that failed, and of the helper that it called."""
-    lines = traceback.format_exception(type(error), error, error.__traceback__)
-    stack = [f for f, _ in traceback.walk_tb(error.__traceback__)]
-    frames = [f for f in stack if f.f_code.co_filename.endswith("_cases.py")]
-    helpers = [f for f in stack if "/e2e/lib/" in f.f_code.co_filename]
-    for frame in dict.fromkeys(frames[:1] + frames[-1:] + helpers[:1]):
-        lines.append("in %s\n" % frame.f_code.co_name)
-        for name, value in frame.f_locals.items():
-            try:
-                text = repr(value)
-            except Exception as e:  # an incomplete object
-                text = repr(e)
-            if not text.startswith("<function") and " object at 0x" not in text:
-                lines.append("  %s = %s\n" % (name, text if len(text) <= 400 else text[:400] + "..."))
-    return "".join(lines)
-
-
 def run_case(fixture, name, case):
-    """Runs one case; returns its result, its output, its seconds and those of processor time."""
     began, cpu_before, output, world = time.monotonic(), cpu_seconds(), io.StringIO(), None
 
     def on_timeout(*_):
@@ -91,19 +100,22 @@ def run_case(fixture, name, case):
         try:
             world = fixture.world(name)
             case(world) if world is not None else case()
-            verdict, details = "passed", ""
+            verdict, reason = "passed", ""
         except Skip as e:
-            verdict, details = "skipped", str(e)
+            verdict, reason = "skipped", str(e)
         except (Exception, CaseTimeoutError) as e:  # a failed case must not stop the others
-            verdict, details = "failed", format_failure(e) + (world.diagnostics() if hasattr(world, "diagnostics") else "")
+            verdict, reason = "failed", reason_of(e)
+            print(format_failure(e) + (world.diagnostics() if hasattr(world, "diagnostics") else ""))
         finally:
             signal.alarm(0)
             if world is not None:
                 world.close()
-        error = fixture.check_errors()
-    if error:
-        verdict, details = "failed", details + error
-    return verdict, details, output.getvalue(), time.monotonic() - began, cpu_seconds() - cpu_before
+        if error := fixture.check_errors():
+            verdict, reason = "failed", " ".join(error.split())[:300]
+            print(error)
+    logs = save_logs(name, output.getvalue()) if verdict == "failed" else None
+    forget_logs()
+    return Result(verdict, reason, output.getvalue(), logs, time.monotonic() - began, cpu_seconds() - cpu_before)
 
 
 def exit_on_sigterm(*_):
@@ -116,7 +128,7 @@ def worker_main(fixture, cases, pipe):
     """A process that runs the cases that it gets, until it gets None."""
     signal.signal(signal.SIGTERM, exit_on_sigterm)
     signal.signal(signal.SIGINT, lambda *_: None)  # the parent ends this process; programs of a case get the default
-    os.setsid()  # Linux shares the processors between sessions, so compilers and other cases cannot starve this one
+    os.setsid()  # Linux shares the processors between sessions, so other cases cannot starve this one
     random.seed()
     os.environ["SSL_CERT_FILE"] = os.devnull  # no case needs the public CAs, which each `openssl x509` would parse for 50 ms
     error = None
@@ -158,7 +170,7 @@ class Workers:
                 except EOFError:
                     process = self.all.pop(pipe)
                     process.join()
-                    result = ("failed", "the process of the case ended with code %s" % process.exitcode, "", 0.0, 0.0)
+                    result = Result("failed", "the process of the case ended with code %s" % process.exitcode)
                 yield number, result
         assert not todo, "every process of the cases has died"
 
@@ -182,46 +194,81 @@ class Workers:
             process.join()
 
 
-def run(fixture, cases, args):
-    """Runs [(name, function)...] and prints the results; returns the exit code."""
-    counts, seconds = {"passed": 0, "failed": 0, "skipped": 0}, []
-    if args.only:
-        cases = [c for c in cases if getattr(c[1], "measures_time", False) == (args.only == "alone")]
-    timed = [i for i, (_, f) in enumerate(cases) if getattr(f, "measures_time", False)]
-    others = [i for i in range(len(cases)) if i not in timed]
-    jobs = max(1, min(args.jobs, max(len(others), len(timed))))
-    signal.signal(signal.SIGTERM, exit_on_sigterm)
-    workers, began = Workers(fixture, cases, jobs), time.monotonic()
+class Report:
+    """Prints the results as they come, and the failures again at the end."""
 
-    def report_results(results):
-        for i, (verdict, details, output, took, cpu) in results:
-            counts[verdict] += 1
-            seconds.append((took, cases[i][0]))
-            if verdict != "passed" or args.verbose:
-                print("%s%s: %s (%.1f s, %.1f s cpu) %s" % (output, cases[i][0], verdict, took, cpu, details), flush=True)
+    def __init__(self, total, args):
+        self.total, self.args, self.results = total, args, []
+        self.began = self.printed_at = time.monotonic()
 
-    def report_errors(found):
-        for error in found:
-            print(error)
-            counts["failed"] += 1
+    def count(self, verdict):
+        return sum(r.verdict == verdict for _, r in self.results)
+
+    def add(self, name, r):
+        self.results.append((name, r))
+        if r.verdict != "passed" or self.args.verbose:
+            print("%s%s: %s (%.1f s, %.1f s cpu) %s" % (r.output, name, r.verdict, r.seconds, r.cpu, r.reason), flush=True)
+        elif time.monotonic() > self.printed_at + PROGRESS_SECONDS:
+            self.printed_at = time.monotonic()
+            print("%d of %d cases after %.0f s" % (len(self.results), self.total, self.printed_at - self.began), flush=True)
+
+    def end(self):
+        """Returns the exit code. scripts/ci/run-tests passes on the lines that begin with "! "."""
+        if self.total > SLOWEST_COUNT:
+            for name, r in sorted(self.results, key=lambda x: -x[1].seconds)[:SLOWEST_COUNT]:
+                print("slowest: %6.1f s  %s" % (r.seconds, name))
+        for name, r in self.results:
+            if r.verdict == "failed":
+                print("! %s: %s" % (name or "after the last case", r.reason))
+                print("!   repeat: " + shlex.join([*self.args.command, name] if name else sys.argv))
+                if r.logs:
+                    print("!   logs: " + r.logs)
+        not_begun = self.total - sum(bool(name) for name, _ in self.results)
+        print("%d passed, %d failed, %d skipped" % (self.count("passed"), self.count("failed"), self.count("skipped") + not_begun))
+        return 1 if self.count("failed") else 0
+
+
+def run_groups(fixture, cases, jobs):
+    """Yields (name, result). An error of the shared objects has no name."""
+    groups = {g: numbers for g in GROUPS if (numbers := [i for i, (_, case) in enumerate(cases) if group_of(case) == g])}
+    workers = Workers(fixture, cases, min(jobs, max(min(GROUPS[g], len(numbers)) for g, numbers in groups.items())))
     try:
-        report_results(workers.run(others))
-        report_errors(workers.stop(keep=2 * os.cpu_count()))
-        report_results(workers.run(timed))
-        report_errors(workers.stop())
+        for group, numbers in groups.items():
+            yield from (("", Result("failed", error)) for error in workers.stop(keep=GROUPS[group]))
+            yield from ((cases[i][0], result) for i, result in workers.run(numbers))
+        yield from (("", Result("failed", error)) for error in workers.stop())
     finally:
         workers.kill()
-    if len(cases) > SLOWEST_COUNT:
-        for took, name in sorted(seconds, reverse=True)[:SLOWEST_COUNT]:
-            print("slowest: %6.1f s  %s" % (took, name))
-        print("slowest: %d cases took %.0f s, %d at a time %.0f s" % (len(cases), sum(s for s, _ in seconds), jobs, time.monotonic() - began))
-    print("%(passed)d passed, %(failed)d failed, %(skipped)d skipped" % counts)
-    return 1 if counts["failed"] else 0
 
 
-def parse(doc, **more):
+def run(fixture, cases, args):
+    """Runs [(name, function)...] and prints the results; returns the exit code."""
+    if args.only == "targets":
+        cases = [c for c in cases if hasattr(c[1], "has_speed_target")]
+    elif args.only:
+        cases = [c for c in cases if group_of(c[1]) == args.only]
+    if not cases:
+        sys.exit("no case matches")
+    signal.signal(signal.SIGTERM, exit_on_sigterm)
+    report = Report(len(cases), args)
+    with contextlib.closing(run_groups(fixture, cases, max(1, args.jobs))) as results:
+        for name, result in results:
+            report.add(name, result)
+            if report.count("failed") >= FAILURES_MAX:
+                break
+    return report.end()
+
+
+def parse(doc, jobs=2 * PROCESSORS, **more):
     """Parses the usual arguments; more: further ones with their defaults."""
-    a = add_arguments(argparse.ArgumentParser(description=doc, formatter_class=argparse.RawDescriptionHelpFormatter))
+    parser = argparse.ArgumentParser(description=doc, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("-j", "--jobs", type=int, default=int(os.environ.get("CASE_JOBS", jobs)),
+                        help="at most so many cases at the same time (CASE_JOBS; %(default)s)")
+    parser.add_argument("--only", choices=(*GROUPS, "targets"), help="one group, or the cases with a speed target")
+    parser.add_argument("-v", "--verbose", action="store_true", help="a line for each case, with its seconds")
+    parser.add_argument("case", nargs="*", help="part of a name; without one, all cases run")
     for name, default in more.items():
-        a.add_argument("--" + name, type=type(default), default=default)
-    return a.parse_args()
+        parser.add_argument("--" + name, type=type(default), default=default)
+    args = parser.parse_args()
+    args.command = [sys.argv[0], *("--%s=%s" % (name, getattr(args, name)) for name in more if getattr(args, name) != more[name])]
+    return args

@@ -8,6 +8,7 @@ import subprocess
 import threading
 import time
 
+from deadlines import DEADLINE
 from mqtt import Client, Closed
 from run import BROKER, PATIENCE, SETUP, TOP, answers, free_port, until
 
@@ -323,7 +324,7 @@ def mounted(w, h, options, then):
     if subprocess.run(["unshare", "-m", "true"], capture_output=True, check=False).returncode:
         raise w.skip("needs the right to mount")
     r = subprocess.run(["unshare", "-m", "bash", "-c", script + "; true", "_", h.etc, SETUP, "init", "--root", h.root, *map(str, h.place())],
-                       capture_output=True, text=True, timeout=60, check=False)
+                       capture_output=True, text=True, timeout=DEADLINE, check=False)
     return r
 
 

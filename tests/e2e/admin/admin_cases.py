@@ -8,6 +8,7 @@ import re
 
 from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, raw_request, wait_detached, with_api
 from clusters import assert_all_ready, assert_voter_count, disable_balancer
+from deadlines import DEADLINE
 from logs import log_of
 from mqtt import PUBLISH, Client
 from paths import TOP
@@ -190,7 +191,7 @@ def test_request_headers_are_logged(w):
     live = Client(n.port, 5)
     live.connect("live")
     assert live.subscribe(("a/#", 1)) == [1]
-    c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)  # keep-alive: one connection for all requests
+    c = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)  # keep-alive: one connection for all requests
 
     def request(method, path, body=None, **headers):
         c.request(method, path, body=body, headers=dict(headers, Authorization="Bearer " + ADMIN))

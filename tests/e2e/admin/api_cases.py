@@ -10,7 +10,9 @@ import time
 import urllib.error
 
 from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, expect_ok, wait_detached, with_api
+from case_runner import slow
 from clusters import assert_voter_count, cluster_with_api
+from deadlines import DEADLINE
 from logs import log_of
 from mqtt import DISCONNECT, PUBLISH, Client
 from ports import free_port
@@ -121,22 +123,23 @@ def test_api_rejects_bad_input(w):
     assert api_get(port, "/subs", tenant_id="default", client_id="c")["subscriptions"][0]["topicFilter"] == "#"
     with socket.create_connection(("127.0.0.1", port)) as s:
         s.sendall(b"NONSENSE\r\n\r\n")
-        s.settimeout(60)
+        s.settimeout(DEADLINE)
         assert b" 400 " in s.recv(4096)
     with socket.create_connection(("127.0.0.1", port)) as s:  # a header that does not end
-        s.settimeout(60)
+        s.settimeout(DEADLINE)
         s.sendall(b"GET /cluster HTTP/1.1\r\n" + b"x: " + b"y" * 20000 + b"\r\n\r\n")
         assert b" 400 " in s.recv(4096)
     assert api_request(port, "GET", "/healthz") == (200, "ok\n")
 
 
+@slow("takes about 10 s")
 def test_api_closes_slow_clients(w):
     n, port = api_node(w)
     slow = [socket.create_connection(("127.0.0.1", port)) for _ in range(20)]
     for s in slow:
         s.sendall(b"POST /pub HTTP/1.1\r\nContent-Length: 10\r\n\r\nabc")
     assert api_request(port, "GET", "/healthz") == (200, "ok\n")
-    end = time.monotonic() + 60
+    end = time.monotonic() + DEADLINE
     for s in slow:
         s.settimeout(max(0.1, end - time.monotonic()))
         got = b""
@@ -456,6 +459,7 @@ def assert_not_empty(rows):
     assert rows
 
 
+@slow("takes about 10 s")
 def test_api_shows_and_changes_ranges(w):
     nodes, ports = cluster_with_api(w, 3)
     for p in ports:
@@ -524,7 +528,7 @@ def test_api_answers_during_shutdown(w):
         s.sendall(b"GET /sessions HTTP/1.1\r\nHost: x\r\ntenant_id: default\r\nAuthorization: Bearer " + READ.encode() + b"\r\n\r\n")
         socks.append(s)
     n.process.terminate()
-    assert n.process.wait(30) == 0
+    assert n.process.wait(DEADLINE) == 0
 
 
 def test_reload_with_a_first_gossip_key_keeps_the_tokens(w):

@@ -11,6 +11,7 @@ from clock import clock_set, with_clock
 from clusters import assert_voter_count
 from console_page import FILES, Page, console, operator
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from logs import log_of
 from mqtt import Client
 from waiting import assert_equal, retry
@@ -68,7 +69,7 @@ def assert_signed_out(p):
 def test_console_session_expires(w):
     """After half an hour without a request, and after twelve hours in any case."""
     def console_with_clock(n):
-        with_clock(w, [0])(n)
+        with_clock([0])(n)
         n.edit("data_dir", 'console_dir = "%s";\ndata_dir' % FILES)
         ports.append(with_api(n))
     ports = []
@@ -157,7 +158,7 @@ def test_console_delays_password_guessing(w):
     retry(lambda: assert_status_ok(p.sign_in("ann", "secret")))  # the node has the users, and earlier answers are not counted
     answers = [p.sign_in("ann", "guess %d" % i)[0] for i in range(8)]
     assert answers[:4] == [401] * 4 and 429 in answers, answers
-    retry(lambda: assert_status_ok(p.sign_in("ann", "secret")), 60)
+    retry(lambda: assert_status_ok(p.sign_in("ann", "secret")), DEADLINE)
     assert [p.sign_in("ann", "x")[0] for i in range(4)] == [401] * 4  # counting starts again
 
 
@@ -202,7 +203,7 @@ def test_history_has_rates_of_all_nodes(w):
         h = history(port)
         assert h["periodSeconds"] == 5 and h["incomplete"] == [] and len(h["nodes"]) == 2
         assert sorted(n["connections"][-1] for n in h["nodes"]) == [0, 1] and any(n["publishedPerSecond"][-1] for n in h["nodes"])
-    retry(seen, 60)
+    retry(seen, DEADLINE)
     assert [len(n["connections"]) for n in history(port, limit="1")["nodes"]] == [1, 1]
 
 

@@ -8,11 +8,14 @@ import subprocess
 import threading
 
 from api import ADMIN, OPERATE, READ, api_get, api_node, api_request, wait_detached, with_api
-from clusters import assert_voter_count, cluster_with_api, disable_balancer
+from case_runner import MissingTool, slow
+from clusters import STORES, assert_voter_count, cluster_with_api, disable_balancer
 from ctl import checked_output, ctl, ctl_path, run_ctl
+from deadlines import DEADLINE
 from mqtt import PUBLISH, Client
 from paths import TOP
 from ports import free_port
+from ranges import ranges_of
 from waiting import assert_equal, retry
 
 
@@ -87,7 +90,7 @@ def run_on_terminal(w, n, answer, *argv):
                          stderr=subprocess.STDOUT, text=True)
     os.close(there)
     os.write(here, answer.encode())
-    out = p.communicate(timeout=100)[0]
+    out = p.communicate(timeout=2 * DEADLINE)[0]
     os.close(here)
     return p.returncode, out
 
@@ -131,7 +134,7 @@ def test_passwd_reads_files_in_any_encoding(w):
     path = n.file("pw", "")
     for i, raw in enumerate((b"secret\n", b"secret", b"secret\r\n", b"\xef\xbb\xbfsecret\r\n", "secret\r\n".encode("utf-16"), "secret".encode("utf-16"),
                              b"\xfe\xff" + "secret\n".encode("utf-16-be"))):
-        subprocess.run([ctl_path(w), "passwd", path, "u%d" % i], input=raw, check=True, timeout=60)
+        subprocess.run([ctl_path(w), "passwd", path, "u%d" % i], input=raw, check=True, timeout=DEADLINE)
     n.edit('auth = "anonymous"', 'auth = "password"')
     with open(n.conf, "a") as f:
         f.write('auth: { password_file = "%s"; };\n' % path)
@@ -142,8 +145,8 @@ def test_passwd_reads_files_in_any_encoding(w):
         text = f.read()
     with open(path, "w", encoding="utf-16", newline="\r\n") as f:
         f.write("# caf\u00e9\n " + text)
-    subprocess.run([ctl_path(w), "passwd", path, "u1"], input=b"other", check=True, timeout=60)
-    subprocess.run([ctl_path(w), "passwd", "-x", path, "u0"], check=True, timeout=60)
+    subprocess.run([ctl_path(w), "passwd", path, "u1"], input=b"other", check=True, timeout=DEADLINE)
+    subprocess.run([ctl_path(w), "passwd", "-x", path, "u0"], check=True, timeout=DEADLINE)
     with open(path, encoding="utf-8", newline="") as f:
         lines = f.read().split("\n")
     assert lines[0] == "# caf\u00e9" and [x.split(":")[0] for x in lines[1:]] == ["u2", "u3", "u4", "u5", "u6", "u1", ""], lines
@@ -183,7 +186,7 @@ def test_ctl_help_and_usage(w):
 
 def test_ctl_bash_completion(w):
     if shutil.which("bash") is None:
-        raise w.skip("bash is not installed")
+        raise MissingTool("bash")
     script = checked_output(run_ctl(w, "completion", "bash"))
 
     def completed(*words):
@@ -249,6 +252,7 @@ def test_ctl_verifies_tls_certificates(w):
     assert code in (69, 76) and err.count("\n") == 1, (code, err)
 
 
+@slow("takes about 10 s")
 def test_ctl_with_a_cluster(w):
     nodes, ports = cluster_with_api(w, 3)
     for p in ports:
@@ -290,9 +294,9 @@ def test_ctl_with_a_cluster(w):
     def retain_range():
         return json.loads(checked_output(ctl(w, nodes[0], "--json", "range", "retain.store")))[0]
     r = retain_range()
-    assert len(checked_output(ctl(w, nodes[0], "range", "retain.store")).splitlines()) == 2
+    assert len(checked_output(ctl(w, nodes[0], "range", "retain.store")).splitlines()) == 1 + len(ranges_of(nodes[0], "retain.store"))
     every = [line.split()[:2] for line in checked_output(ctl(w, nodes[1], "range")).splitlines()]
-    assert every[0] == ["STORE", "RANGE"] and ["retain.store", r["id"]] in every and len(every) == 5, every
+    assert every[0] == ["STORE", "RANGE"] and ["retain.store", r["id"]] in every and len(every) == 1 + len(ranges_of(nodes[1], *STORES)), every
 
     def transfer():
         follower = min({m["id"] for m in members} - {retain_range()["leader"]})

@@ -11,6 +11,7 @@ import time
 
 from api import READ, api_request, metrics_node
 from clients import connected_to
+from deadlines import DEADLINE
 from mqtt import PINGREQ, PINGRESP, PUBLISH, Client, text
 from names import topic, unique_id
 from paths import TOP
@@ -167,7 +168,7 @@ def test_every_event_and_metric_is_raised(w):
         assert not excused & seen, excused & seen
         seen_metrics |= {m for m in metrics if m.replace(".", "_") in elsewhere}
         return (set(events) - seen - named - excused) | (set(metrics) - seen_metrics - NOT_RAISED_HERE)
-    end = time.monotonic() + 60
+    end = time.monotonic() + DEADLINE
     while left := missing():
         assert time.monotonic() < end, sorted(left)
         time.sleep(0.1)

@@ -3,6 +3,7 @@ SPDX-License-Identifier: Apache-2.0"""
 import http.client
 
 from api import ADMIN, READ, api_node, api_request, raw_request
+from deadlines import DEADLINE
 
 HOST = b"Host: x\r\n"
 
@@ -10,7 +11,7 @@ HOST = b"Host: x\r\n"
 def test_head_returns_no_body(w):
     """For successful answers and errors. The connection is reused, so one byte of a body would break the next answer."""
     _, port = api_node(w)
-    c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+    c = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
     for path, headers in (("/healthz", {}), ("/metrics", {}), ("/cluster", {"Authorization": "Bearer " + READ}),
                           ("/cluster", {}), ("/none", {"Authorization": "Bearer " + READ})):
         seen = []
@@ -28,11 +29,11 @@ def test_head_returns_no_body(w):
 def test_authorization_scheme_is_case_insensitive(w):
     _, port = api_node(w)
     for scheme in ("Bearer ", "bearer ", "BEARER  "):
-        c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        c = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
         c.request("GET", "/cluster", headers={"Authorization": scheme + READ})
         assert c.getresponse().status == 200, scheme
     for wrong in ("Basic " + READ, "Bearer" + READ, "Bearer", READ):
-        c = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+        c = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
         c.request("GET", "/cluster", headers={"Authorization": wrong})
         assert c.getresponse().status == 401, wrong
 

@@ -4,6 +4,7 @@ import re
 import time
 
 from api import ADMIN, OPERATE, api_get, api_node, api_request, wait_detached, with_api
+from case_runner import slow
 from clusters import assert_voter_count, cluster_with_api
 from ctl import checked_output, ctl
 from logs import log_of
@@ -197,6 +198,7 @@ def test_sessions_that_expire_together_are_all_logged(w):
     assert sorted(re.findall(r"dropped 3 messages .*: the session expired .*client_id=(\S+)", log_of(n))) == sorted(names)
 
 
+@slow("takes about 10 s")
 def test_drops_outside_queues_are_counted(w):
     """Receivers above a fan-out limit, messages for a node that dies, and acknowledgements from memory without a quorum."""
     ports = []

@@ -7,8 +7,10 @@ import socket
 import time
 
 from api import OPERATE, READ, api_get, api_node, api_request, metrics_node, with_api
+from case_runner import slow
 from clusters import assert_all_ready, assert_voter_count, cluster_with_api
 from ctl import Trace, checked_output, ctl
+from deadlines import DEADLINE
 from logs import log_of
 from mqtt import CONNACK, Client
 from passwords import password_node
@@ -202,6 +204,7 @@ def test_trace_covers_the_cluster_during_a_node_failure(w):
         t.end()
 
 
+@slow("takes about 10 s")
 def test_trace_ends_on_timeout_or_disconnect(w):
     n, port = api_node(w)
     c = Client(n.port, 5)
@@ -226,7 +229,7 @@ def test_trace_ends_on_timeout_or_disconnect(w):
             assert part, got
             got += part
     assert b"Transfer-Encoding: chunked" in got and b'"packet":"PUBLISH"' in got, got
-    assert timed.p.wait(60) == 0
+    assert timed.p.wait(DEADLINE) == 0
 
 
 def test_top_ranks_clients_of_all_nodes(w):

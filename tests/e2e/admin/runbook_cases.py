@@ -5,7 +5,9 @@ import re
 import subprocess
 from types import SimpleNamespace
 
+from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
+from deadlines import DEADLINE
 from paths import TOP
 from queues import Sessions
 from virtual_cluster import VIRTUALCLUSTER, Nodes
@@ -42,7 +44,7 @@ class Operator:
             os.chmod(f.name, 0o755)
 
     def sh(self, script):
-        r = subprocess.run(["bash", "-euc", script], capture_output=True, text=True, timeout=120, check=False,
+        r = subprocess.run(["bash", "-euc", script], capture_output=True, text=True, timeout=2 * DEADLINE, check=False,
                            stdin=subprocess.DEVNULL,
                            env=dict(self.n.env, PATH=self.bin + ":" + os.environ["PATH"], **self.names))
         assert r.returncode == 0, (script, r.stdout, r.stderr)
@@ -67,13 +69,14 @@ class Operator:
         self.sh("bilrostctl status && bilrostctl ready")
 
 
+@slow("takes about 40 s")
 def test_runbook_commands_work(w):
     """No acknowledged message for disconnected sessions is lost before, during and after each section. After the
     loss of a majority: no message that the remaining node had."""
     book = chapters()
     with Nodes(w) as n:
         d = Operator(w, n)
-        retry(d.assert_healthy, 120)
+        retry(d.assert_healthy, 2 * DEADLINE)
         id_of = {i: d.local(i) for i in (1, 2, 3)}
         node_at = {i: SimpleNamespace(port=int(n.mqtt[i].split(":")[1])) for i in (1, 2, 3)}
         s = Sessions(node_at[1], 5)
@@ -86,9 +89,9 @@ def test_runbook_commands_work(w):
 
         def run_section(title, then=None):
             for block in book.pop(title):
-                retry(lambda b=block: d.sh(b), 120)
+                retry(lambda b=block: d.sh(b), 2 * DEADLINE)
             if then:
-                retry(then, 120)
+                retry(then, 2 * DEADLINE)
 
         # with systemd: make lab, 20-unit, 40-faults and 60-members
         assert len(book.pop("Backup")) == 4
@@ -116,7 +119,7 @@ def test_runbook_commands_work(w):
         s.send(node_at[2], "one is lost")
         n.run("wipe", "3")
         n.run("start", "3")
-        retry(lambda: expect(sum(m["state"] == "alive" for m in d.members().values()) == 3), 60)
+        retry(lambda: expect(sum(m["state"] == "alive" for m in d.members().values()) == 3), DEADLINE)
         run_section("A node is lost for good", d.assert_healthy)
         s.send(node_at[3], "by its successor")
         read()
@@ -127,7 +130,7 @@ def test_runbook_commands_work(w):
         r = json.loads(d.sh("bilrostctl --json range inbox.store"))[0]["id"]
         assert "majority" in d.sh("bilrostctl --yes store recover inbox.store %s 2>&1 || true" % r)
         s.send(node_at[2], "all are well")
-        retry(lambda: expect(json.loads(d.sh("bilrostctl --json status"))["ranges"]["lagMax"] == 0), 60)
+        retry(lambda: expect(json.loads(d.sh("bilrostctl --json status"))["ranges"]["lagMax"] == 0), DEADLINE)
         d.names["GONE"] = " ".join(d.local(i) for i in (2, 3))
         n.run("kill", "2")
         n.run("kill", "3")
@@ -138,7 +141,7 @@ def test_runbook_commands_work(w):
         for i in ("2", "3"):
             n.run("wipe", i)
             n.run("start", i)
-        retry(d.assert_healthy, 120)
+        retry(d.assert_healthy, 2 * DEADLINE)
         s.send(node_at[3], "and again")
         read()
         assert all(blocks == [] for blocks in book.values()), book  # every command of the page is tested

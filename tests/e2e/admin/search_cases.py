@@ -9,10 +9,12 @@ import urllib.request
 
 from accounts import CHANGE_TIMEOUT, login
 from api import OPERATE, READ, api_get, api_node, api_request, with_api
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clusters import assert_all_ready, assert_voter_count, cluster_with_api
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from mqtt import CONNACK, Client
+from timing import report_speed
 from waiting import assert_equal, retry
 
 D = {"tenant_id": "default"}
@@ -68,26 +70,24 @@ def test_clients_are_found_by_part_of_a_name(w):
     assert api_get(ports[1], "/session", **D, client_id="pump-00")["delivered"] == 1
 
 
-@measures_time
+@has_speed_target
+@slow("20,000 sessions")
 def test_users_are_found_among_20000_stored_sessions(w):
-    """All of their clients are disconnected. Each page is returned quickly."""
+    """All of their clients are disconnected."""
     nodes, ports = with_users(w, 3, "crowd", "ann")
     bench = os.path.join(os.path.dirname(w.args.broker), "bilrost-bench")
     for i in range(4):  # below the limit of open files
         w.tool(bench, "conn", "--persistent", "--subscribers", "5000", "--publishers", "0", "--username", "crowd", "--password", "x",
-               "--quiet", "--prefix", "crowd%d" % i, *[a for n in nodes for a in ("--host", "127.0.0.1:%d" % n.port)], within=240)
+               "--quiet", "--prefix", "crowd%d" % i, *[a for n in nodes for a in ("--host", "127.0.0.1:%d" % n.port)], within=4 * DEADLINE)
         login(nodes[0], "ann", "x", "crowd%d-x" % i, clean=False, p=[(0x11, 600)]).disconnect()
     retry(lambda: assert_equal(api_get(ports[0], "/tenant", **D)["clients"], 0))
     longest = 0
 
     def timed(port, **h):
         nonlocal longest
-        took = []
-        while len(took) < 5 and min(took, default=1) >= 1:  # a busy machine delays some answers, but not all
-            began = time.monotonic()
-            page = api_get(port, "/sessions", **D, **h)
-            took.append(time.monotonic() - began)
-        longest = max(longest, min(took))
+        began = time.monotonic()
+        page = api_get(port, "/sessions", **D, **h)
+        longest = max(longest, time.monotonic() - began)
         return page
     for port in ports:
         assert len(timed(port, contains="ann", limit=50)["sessions"]) == 4
@@ -97,8 +97,7 @@ def test_users_are_found_among_20000_stored_sessions(w):
             seen += len(page["sessions"])
             after = {"after": page["after"]} if "after" in page else {}
         assert seen == 20000, seen
-    print("the longest answer took %.3f s" % longest)
-    assert longest < 1, longest
+    report_speed("the longest answer", longest, 1)
 
 
 def test_stored_session_shows_user_and_queue_age(w):
@@ -114,6 +113,7 @@ def test_stored_session_shows_user_and_queue_age(w):
     assert got["queued"] == 1 and abs(got["oldestAt"] - got["lastActiveAt"]) < 600000, got
 
 
+@slow("takes about 10 s")
 def test_retained_topics_are_listed_by_level(w):
     nodes, ports = cluster_with_api(w, 3)
     retry(lambda: assert_all_ready(ports))
@@ -153,7 +153,7 @@ class MessageStream:
     def __init__(self, port, topic_filter):
         q = urllib.request.Request("http://127.0.0.1:%d/messages" % port, headers={
             "Authorization": "Bearer " + READ, "tenant_id": "default", "topic_filter": topic_filter, "seconds": "300"})
-        self.answer, self.lines = urllib.request.urlopen(q, timeout=60), []
+        self.answer, self.lines = urllib.request.urlopen(q, timeout=DEADLINE), []
         self.thread = threading.Thread(target=self.read, daemon=True)
         self.thread.start()
 

@@ -2,27 +2,30 @@
 import json
 import os
 import re
-import shutil
 import signal
 import socket
 import subprocess
 
 from api import with_api
+from case_runner import slow
 from clients import small_buffer_client
+from clock import with_clock
 from clusters import assert_voter_count, cluster_with_api, wait_three_voters
 from ctl import ctl, wait_for_status
+from deadlines import DEADLINE
 from mqtt import Client
 from waiting import assert_equal, retry
 
 
+@slow("takes about 10 s")
 def test_status_reports_a_stalled_node(w):
     nodes, ports = cluster_with_api(w, 3)
-    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
 
     def assert_healthy():
         out = wait_for_status(w, nodes[0], "^cluster e2e[0-9]+: 3 of 3 nodes are ready$", "^no alarms$",
                               r"^ranges: (\d+), \1 have a leader; 0 under-replicated, 0 without quorum; largest lag [0-9]+ entries$", code=0)
-        rows = re.findall(r"^\S+/([0-9a-f]{8}) .* ready +(\d+) +(\d)/(\d) +[\d.]+ MiB +[\d.]+ [MGT]iB ", out, re.M)
+        rows = re.findall(r"^\S+/([0-9a-f]{8}) .* ready +(\d+) +(\d+)/(\d+) +[\d.]+ MiB +[\d.]+ [MGT]iB ", out, re.M)
         ranges = re.search(r"^ranges: (\d+)", out, re.M).group(1)
         assert len(rows) == 3 and sum(int(r[2]) for r in rows) == int(ranges) and {r[3] for r in rows} == {ranges}, out
     retry(assert_healthy)
@@ -61,7 +64,7 @@ def test_nodes_have_names_and_alarms_a_history(w):
         out = ctl(w, nodes[2], "alarms")[1]
         assert len(re.findall("is out of service", out)) == 1, out
         assert re.search("%s +warning +node %s is out of service" % (lasted, re.escape(names[1])), out), out
-    retry(lambda: assert_history("active"), within=60)
+    retry(lambda: assert_history("active"), within=DEADLINE)
     assert ctl(w, nodes[0], "undrain", names[1])[:2] == (0, "OK\n")
     wait_for_status(w, nodes[2], "^no alarms$")
     assert_history(r"\d s")
@@ -92,7 +95,7 @@ def test_status_reports_low_memory_and_disk(w):
             for _ in range(10):
                 p.publish("slow", b"x" * 20000, 0)
             return assert_status(w, n, r"^  warning: node \S+: [0-9] of the 7 MiB of memory_max wait for slow clients\n    -> .*slow subscribers")
-        retry(fill, within=90)
+        retry(fill, within=2 * DEADLINE)
         for c in stalled:
             c.s.close()
         wait_for_status(w, n, "^no alarms$", code=0)
@@ -107,7 +110,7 @@ def test_status_reports_balancer_steps(w):
     their balancer, and what is pending; also a disabled balancer."""
     ports = []
     nodes = w.cluster(4, prepare=lambda n: ports.append(with_api(n)), started=3)
-    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
     wait_for_status(w, nodes[0], "^steps of the balancers in the last 10 minutes:$", "^AGO +STORE +STEP +WHY$",
                     r"^\d+ s +(dist.worker|inbox.store|retain.store) +[345] members, 3 of them vote +members adjusted to the rules$", "^no alarms$", code=0)
     store = ("balancer", "disable", "inbox.store", "ReplicaCntBalancer")
@@ -126,14 +129,14 @@ def test_status_reports_balancer_steps(w):
         assert all(r.get("leader") for r in ranges), ranges  # a range has none while its leadership moves
         out = ctl(w, nodes[0], "status")[1]
         assert ": 4 of 4 nodes are ready\n" in out and "gets a learner first\n" in out and "votes are spread evenly\n" in out, out
-    retry(arranged, within=90)
+    retry(arranged, within=2 * DEADLINE)
     ids = {n: json.loads(ctl(w, n, "--json", "cluster")[1])["local"] for n in nodes}
     gone = ids[nodes[1]]
     assert ctl(w, nodes[0], "drain", "remove", gone)[:2] == (0, "OK\n")
     wait_for_status(w, nodes[0], r"^  warning: node \S+/%s is out of service permanently: 0 clients, 0 leaderships, 0 replicas are on it\n"
                     r"    -> the node is empty: stop it; to keep it: bilrostctl undrain %s$" % (gone[:8], gone),
                     "; 0 under-replicated, 0 without quorum", "^[^ ]*/%s .* draining +0 +0/0 " % gone[:8])
-    assert nodes[1].terminate(60) == 0
+    assert nodes[1].terminate() == 0
     wait_for_status(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
 
 
@@ -151,28 +154,18 @@ def test_status_reports_missing_fault_tolerance(w):
 
 def test_status_reports_a_wrong_clock(w):
     """The clock of one node is 5 s ahead until it is restarted. Every node reports which clocks differ."""
-    if shutil.which("cc") is None:
-        raise w.skip("cc is not installed")
     nodes = w.cluster(3, prepare=with_api)
-    shim = nodes[2].file("ahead.c", "#include <sys/syscall.h>\n#include <time.h>\n#include <unistd.h>\n"
-                         "int clock_gettime(clockid_t id, struct timespec *t) {\n"
-                         "  int r = (int)syscall(SYS_clock_gettime, id, t); t->tv_sec += id == CLOCK_REALTIME ? 5 : 0; return r; }\n")
-    subprocess.run(["cc", "-shared", "-fPIC", "-D_GNU_SOURCE", "-o", shim + ".so", shim], check=True)
     wait_three_voters(nodes)
-    assert nodes[2].terminate(60) == 0
-    os.environ["LD_PRELOAD"] = shim + ".so"
-    try:
-        nodes[2].launch()
-    finally:
-        del os.environ["LD_PRELOAD"]
-    nodes[2].wait()
+    assert nodes[2].terminate() == 0
+    with_clock([5])(nodes[2])
+    nodes[2].start().wrapper = []
 
     def reports(n, relation, count):
         out = wait_for_status(w, n, r"^  warning: node \S+: its clock is [45] s %s that of the node which was asked\n    -> timedatectl" % relation, code=0)
         assert out.count("its clock is") == count, out
     retry(lambda: reports(nodes[0], "ahead of", 1))
     retry(lambda: reports(nodes[2], "behind", 2))
-    assert nodes[2].terminate(60) == 0
+    assert nodes[2].terminate() == 0
     nodes[2].start()
     wait_for_status(w, nodes[0], "3 of 3 nodes are ready", "^no alarms$", code=0)
 

@@ -1,10 +1,9 @@
 """Users and roles of the cluster, with real clients on three nodes.  SPDX-License-Identifier: Apache-2.0"""
 import threading
 
-from accounts import CHANGE_TIMEOUT, account_cluster, assert_disconnected, assert_refused, login, wait_applied
+from accounts import CHANGE_TIMEOUT, account_cluster, assert_disconnected, assert_refused, login, wait_refused
 from api import ADMIN, api_get, api_request, with_api
 from ctl import checked_output, ctl
-from mqtt import CONNACK, Client
 from waiting import assert_equal, retry
 
 
@@ -37,16 +36,15 @@ def test_user_changes_apply_to_connected_clients(w):
     for name in ("ann", "ben"):
         checked_output(ctl(w, nodes[0], "user", "add", name, stdin="x\n"))
     checked_output(ctl(w, nodes[0], "role", "set", "device", "write up/%c/#\nread down/%c/#\ndeny up/%c/secret"))
+    checked_output(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
     checked_output(ctl(w, nodes[0], "user", "roles", "ann", "device"))
     assert "write up/%c/#, read down/%c/#, deny up/%c/secret" in checked_output(ctl(w, nodes[2], "role"))
-    checked_output(ctl(w, nodes[0], "user", "rules", "ben", "-", stdin="readwrite #\n"))
-    wait_applied(w, nodes)
     ann = [retry(lambda i=i: login(n, "ann", "x", "d%d" % i), CHANGE_TIMEOUT) for i, n in enumerate(nodes)]
     ben = retry(lambda: login(nodes[1], "ben", "x"), CHANGE_TIMEOUT)
     for i, c in enumerate(ann):
-        assert retry(lambda c=c, i=i: c.publish("up/d%d/t" % i, "1", 1), CHANGE_TIMEOUT) in (0, 0x10)
+        retry(lambda: assert_equal(c.publish("up/other", "1", 1), 0x87), CHANGE_TIMEOUT)  # the node has the last change
+        assert c.publish("up/d%d/t" % i, "1", 1) in (0, 0x10)
         assert c.publish("up/d%d/secret" % i, "1", 1) == 0x87
-        assert c.publish("up/other", "1", 1) == 0x87
         assert c.subscribe(("down/#", 1), ("up/#", 1)) == [1, 0x87]  # of down/# it gets only what it may read
     assert ben.publish("down/d1/x", "hello", 1) == 0
     assert ben.publish("down/other", "hello", 1) in (0, 0x10)
@@ -150,12 +148,9 @@ def test_bans_apply_on_all_nodes(w):
     ben = retry(lambda: login(nodes[2], "ben", "x", "b"), CHANGE_TIMEOUT)
     checked_output(ctl(w, nodes[1], "ban", "client", "a0", "--why", "it \"floods\""))
     assert_disconnected(ann[0], 0x98)
-    wait_applied(w, nodes)
-    retry(lambda: login(nodes[1], "ann", "x", "other"), CHANGE_TIMEOUT)
     for n in nodes:
-        c = Client(n.port, 5)
-        c.connect("a0", ok=False, user="ann", password="x")
-        assert c.expect(CONNACK).reason == 0x8A
+        wait_refused(n, "ann", "x", 0x8A, "a0")
+    login(nodes[1], "ann", "x", "other")
     checked_output(ctl(w, nodes[0], "ban", "user", "ann", "--for", "1h"))
     for c in ann[1:]:
         assert_disconnected(c, 0x98)
@@ -168,8 +163,7 @@ def test_bans_apply_on_all_nodes(w):
     assert ben.publish("t", "still here", 1) in (0, 0x10)
     checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "1h"))
     assert_disconnected(ben, 0x98)
-    wait_applied(w, nodes)
-    assert_refused(nodes[1], "ben", "x", 0x8A)
+    wait_refused(nodes[1], "ben", "x", 0x8A)
     checked_output(ctl(w, nodes[0], "ban", "address", "127.0.0.1", "--for", "2s"))
     retry(lambda: login(nodes[1], "ben", "x"), CHANGE_TIMEOUT)  # it has ended
     for argv, expected in ((("ban", "address", "10.0.0.0/8"), "must be an IP address"), (("unban", "client", "x"), "there is no such ban")):

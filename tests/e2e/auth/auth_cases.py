@@ -1,5 +1,6 @@
 """Authentication and authorization of clients.  SPDX-License-Identifier: Apache-2.0"""
 from clients import assert_connect_refused
+from deadlines import DEADLINE
 from mqtt import AUTH, DISCONNECT, Client
 from passwords import DATA, METHOD, Scram, auth_send, password_node, scram_connect
 
@@ -55,7 +56,7 @@ def test_shutdown_during_password_checks(w):
         waiting.append(c)
     n.process.terminate()
     n.process.terminate()
-    assert n.process.wait(60) == 0
+    assert n.process.wait(DEADLINE) == 0
 
 
 def test_scram_authenticates_client_and_server(w):

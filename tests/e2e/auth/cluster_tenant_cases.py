@@ -6,9 +6,10 @@ import re
 from accounts import account_cluster, assert_disconnected, assert_refused, login
 from api import ADMIN, OPERATE, api_get, api_node, api_request
 from clients import connected
-from clusters import disable_balancer, place_replicas, roles
+from clusters import disable_balancer, place_replicas
 from ctl import checked_output, ctl, wait_for_status
 from mqtt import CONNACK, Client
+from ranges import roles
 from waiting import assert_equal, retry
 
 MAXIMUM_QOS = 0x24

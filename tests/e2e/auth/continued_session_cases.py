@@ -4,12 +4,14 @@ import re
 import threading
 
 from api import api_request, with_api
+from case_runner import slow
 from certificates import issue_certificate, make_authority, tls
 from clusters import wait_three_voters
 from ctl import checked_output, ctl, ctl_path
+from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import CONNACK, PUBACK, PUBLISH, Client
-from plugins import DOOR, build_plugin
+from programs import copy_plugin
 from service import Service, access_node, auth_count
 from waiting import assert_equal, retry
 from web_tokens import jwt_node, token
@@ -90,6 +92,7 @@ def check_second_user(n):
     check_replay(n, backend)
 
 
+@slow("takes about 10 s")
 def test_second_user_of_a_session_with_an_access_service(w):
     with Service(own_topics) as s:
         check_second_user(access_node(w, s))
@@ -104,7 +107,7 @@ def test_second_user_of_a_session_with_a_token(w):
 def test_second_user_of_a_session_with_other_methods(w):
     """A password file, a role, a plugin and a certificate."""
     n = w.node(auth="password", config='plugins = ["@DIR@/door.so=x"];\nauth : { password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n')
-    build_plugin(w, DOOR, os.path.join(n.dir, "door.so"))
+    copy_plugin("door", os.path.join(n.dir, "door.so"))
     n.file("acl", "pattern %u/#\n")
     passwords, ca = n.file("passwords", ""), make_authority(w, n.dir, "ca")
     for user in ("ann", "bob"):
@@ -176,7 +179,7 @@ def test_failing_access_service_drops_no_stored_message(w):
     def decide(path, fields):
         topic = fields.get("topic") if fields["username"] == "ann" else None
         if topic == "ann/slow":
-            release.wait(60)
+            release.wait(DEADLINE)
         return 503 if topic in failing else DENY if topic in revoked else own_topics(path, fields)
 
     with Service(decide) as s:

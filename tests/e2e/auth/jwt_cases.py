@@ -4,6 +4,8 @@ import shutil
 import subprocess
 import time
 
+from case_runner import MissingTool
+from deadlines import scaled
 from mqtt import DISCONNECT
 from web_tokens import jwks, jwt_login, jwt_node, signed, token
 
@@ -37,8 +39,8 @@ def test_login_with_a_token(w):
 def test_connection_ends_when_its_token_expires(w):
     """Also for an idle connection. 30 s of tolerance for clocks."""
     n = jwt_node(w).start()
-    short, reason = jwt_login(n.port, token(exp=time.time() - 24), client_id="short")
-    older, reason4 = jwt_login(n.port, token(exp=time.time() - 24), 4, "older")
+    short, reason = jwt_login(n.port, token(exp=time.time() - 30 + scaled(6)), client_id="short")
+    older, reason4 = jwt_login(n.port, token(exp=time.time() - 30 + scaled(6)), 4, "older")
     longer, reason5 = jwt_login(n.port, token(), client_id="longer")
     assert (reason, reason4, reason5) == (0, 0, 0)
     assert short.expect(DISCONNECT).reason == 0x87
@@ -66,7 +68,7 @@ def test_tokens_and_passwords_together(w):
     """Public keys of an identity provider. A password that is no token is checked against the password file."""
     ctl = os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
     if not os.path.exists(ctl) or not shutil.which("openssl"):
-        raise w.skip("needs bilrostctl and openssl")
+        raise MissingTool("bilrostctl or openssl")
     n = w.node(auth='jwt", "password', config='auth : { jwt_keys = ["@DIR@/public.pem"]; password_file = "@DIR@/passwords"; };\n')
     n.edit('auth = "jwt", "password"', 'auth = ["jwt", "password"]')
     key = os.path.join(n.dir, "key.pem")

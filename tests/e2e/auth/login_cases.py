@@ -7,8 +7,9 @@ import os
 import shutil
 import subprocess
 
-from accounts import account_cluster, assert_disconnected, assert_refused, login, wait_applied
+from accounts import account_cluster, assert_disconnected, assert_refused, login, wait_refused
 from api import ADMIN, READ, api_request, assert_status_ok, with_api
+from case_runner import MissingTool
 from clusters import wait_three_voters
 from console_page import Page, console, operator
 from ctl import checked_output, ctl, run_ctl
@@ -47,24 +48,25 @@ def test_password_is_hashed_once_in_the_cluster(w):
 
     def prepare(n):
         n.api = with_api(n)
-        n.edit("apiServerConfig", 'auth : { password_file = "%s"; };\napiServerConfig' % n.file("passwords", "filed:%s\n" % stored))
+        n.edit("apiServerConfig", 'auth : { password_file = "%s"; };\napiServerConfig' % n.file("passwords", "filed:%s\nmarker:%s\n" % (stored, stored)))
 
     nodes = w.cluster(3, prepare=prepare, auth="password")
     wait_three_voters(nodes)
     retry(lambda: assert_equal(api_request(nodes[0].api, "PUT", "/user", ADMIN, body=json.dumps({"password": stored}).encode(),
                                            user_id="ann", create="if-missing")[0], 200))
-    wait_applied(w, nodes)
+    checked_output(ctl(w, nodes[0], "ban", "client", "marker"))
+    for n in nodes:  # a node that has the later change has the user too
+        wait_refused(n, "marker", "secret", 0x8A, "marker")
     first = min(login_cost(nodes[0], user) for user in ("filed", "ann"))
     assert_refused(nodes[0], "ann", "wrong")
     nodes[0].kill()
     assert max(login_cost(nodes[1], user) for user in ("filed", "ann")) < first / 2
     nodes[0].start()
-    wait_logged(nodes[0], "read 2 logins")
+    wait_logged(nodes[0], "read 3 logins")
     assert max(login_cost(nodes[0], user) for user in ("filed", "ann")) < first / 2
     for command, want in (("disable", 0x87), ("remove", 0x86)):
         checked_output(ctl(w, nodes[1], "user", command, "ann"))
-        wait_applied(w, nodes)
-        assert_refused(nodes[2], "ann", "secret", want)
+        wait_refused(nodes[2], "ann", "secret", want)
 
 
 def test_passwords_of_closed_connections_are_not_hashed(w):
@@ -152,7 +154,7 @@ def bilrostd(w, n, option):
 
 def test_binary_key_files_name_the_command_that_converts_them(w):
     if not shutil.which("openssl"):
-        raise w.skip("needs openssl")
+        raise MissingTool("openssl")
     n = w.node(auth="jwt", config='auth : { jwt_keys = ["@DIR@/keys"]; jwt_audience = "a"; };\n')
 
     def openssl(words):

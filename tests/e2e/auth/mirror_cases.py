@@ -1,14 +1,17 @@
 """Nodes without a replica of accounts.store, as in a large cluster.  SPDX-License-Identifier: Apache-2.0"""
 from accounts import assert_disconnected
 from api import api_request
-from clusters import disable_balancer, place_replicas, roles, wait_replicated
+from case_runner import slow
+from clusters import disable_balancer, place_replicas, wait_replicated
 from every_login import BANNED, KICKED, LoginCluster
+from ranges import roles
 from service import Service
 from waiting import assert_equal, retry
 
 STORE = "accounts.store"
 
 
+@slow("takes about 15 s")
 def test_nodes_without_a_replica_of_accounts_check_all_logins(w):
     """They lose their replicas while they run, and get new ones at the end."""
     with Service(lambda *_: {"result": "allow"}) as service:

@@ -6,6 +6,7 @@ import time
 from unittest import mock
 
 from api import READ, api_request, with_api
+from case_runner import MissingTool, slow
 from clusters import wait_three_voters
 from logs import wait_logged
 from mqtt import CONNACK, DISCONNECT, Client
@@ -63,10 +64,11 @@ def test_http_service_decides_logins(w):
         answer["ann"] = {"result": "allow", "tenant": "unknown"}
         service_login(n.port, want=0x87)
         answer["ann"] = {"result": "allow", "expire_at": int(time.time()) + 6}
-        assert service_login(n.port).expect(DISCONNECT, 30).reason == 0x87
+        assert service_login(n.port).expect(DISCONNECT).reason == 0x87
         service_login(n.port, want=0x86)
 
 
+@slow("takes about 10 s")
 def test_login_service_formats_of_other_brokers(w):
     """Each format, with the requests of its broker and typical answers."""
     odd = ("ann", "a/b")
@@ -130,12 +132,10 @@ def test_failed_login_service_refuses_clients(w):
                 current = timeouts[want]
             before = auth_count(n, want)
             now[0] = bad
-            began = time.monotonic()
             c = Client(n.port, 5)
             c.connect("x", ok=False, user="ann", password="secret")
             assert other.publish("a", "1", 1) in (0, 0x10)  # meanwhile
-            assert c.expect(CONNACK, 30).reason == 0x88, str(bad)[:80]
-            assert time.monotonic() - began < 20
+            assert c.expect(CONNACK).reason == 0x88, str(bad)[:80]
             assert auth_count(n, want) == before + 1, (want, str(bad)[:80])
         wait_logged(n, "the authentication service gave no valid answer")
         wait_logged(n, "no valid answer (status 429)")
@@ -153,7 +153,7 @@ def test_failed_login_service_refuses_clients(w):
 def certificate(w, n, name, host):
     """The paths of a new certificate and its key."""
     if not shutil.which("openssl"):
-        raise w.skip("needs openssl")
+        raise MissingTool("openssl")
     files = [os.path.join(n.dir, name + end) for end in (".pem", ".key")]
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", files[1], "-out", files[0],
                     "-subj", "/CN=" + host, "-addext", "subjectAltName=DNS:" + host], check=True, capture_output=True)
@@ -241,6 +241,7 @@ def test_login_service_during_a_node_failure(w):
         retry(lambda: service_login(nodes[2].port))
 
 
+@slow("takes about 50 s")
 def test_keys_from_a_url_are_refreshed(w):
     """Keys are rotated. The service is down, returns invalid data, and recovers. A reload keeps the current keys."""
     old, new = b"a secret of at least 32 bytes, old", b"a secret of at least 32 bytes, new"

@@ -8,7 +8,8 @@ from clusters import wait_three_voters
 from ctl import Trace, checked_output, ctl
 from logs import wait_logged
 from mqtt import CONNACK, DISCONNECT, Client
-from plugins import build_plugin
+from programs import copy_plugin
+from ranges import range_at
 from waiting import assert_equal, retry
 from web_tokens import jwt_login, jwt_node, token
 from websocket_client import WebSocket
@@ -171,38 +172,9 @@ def test_tenant_is_chosen_by_certificate(w):
     assert c.expect(CONNACK).reason == 0x87
 
 
-PLUGIN = r"""
-#include <bilrost/plugin.h>
-static const struct bilrost_host *host;
-
-static int open_it(const struct bilrost_host *h, const char *settings, char *error, void **self)
-{
-    (void)settings, (void)error, (void)self;
-    host = h;
-    return 0;
-}
-
-static void close_it(void *self)
-{
-    (void)self;
-}
-
-/* The password is the tenant. */
-static void ask(void *self, const struct bilrost_client *c, struct bilrost_ask *a)
-{
-    struct bilrost_reply r = {.verdict.answer = BILROST_LET_IN, .tenant = c->password};
-    (void)self;
-    host->reply(a, &r);
-}
-
-const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size = sizeof(struct bilrost_plugin),
-    .name = "tenant", .open = open_it, .close = close_it, .authenticate = ask};
-"""
-
-
 def test_tenant_is_chosen_by_plugin(w):
     n = w.node(auth="plugin", config='plugins = ["@DIR@/tenant.so"];\ntenants : { red : { }; };\n')
-    build_plugin(w, n.file("tenant.c", PLUGIN), os.path.join(n.dir, "tenant.so"))
+    copy_plugin("tenant", os.path.join(n.dir, "tenant.so"))
     ports = {name: n.add_listener("tcp", 'tenant = "%s";' % name) for name in ("default", "red")}
     n.start()
     readers = readers_of(ports)
@@ -277,7 +249,7 @@ def test_retained_limit_applies_over_all_ranges(w):
         for x in t:
             assert c.publish(x, "1", 1, retain=True) == 0x10
     assert c.publish("d", "1", 1, retain=True) == 0x97
-    store, = (line.split()[0] for line in checked_output(ctl(w, n, "range", "retain.store")).splitlines()[1:])
+    store = range_at(n, "retain.store", b"red\0m")["id"]
     checked_output(ctl(w, n, "range", "split", "retain.store", store, (b"red\0m").hex()))
 
     def refuses(topic, payload="1"):

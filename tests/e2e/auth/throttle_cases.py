@@ -5,10 +5,11 @@ import hashlib
 import threading
 import time
 
+from case_runner import slow
 from clients import assert_connect_refused
+from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import CONNACK, Client
-from waiting import WITHIN
 
 HEAD = b"PROXY TCP4 %s 192.0.2.1 5555 1883\r\n"
 
@@ -28,7 +29,7 @@ def login(port, cid, password="secret", head=b"", version=5):
     if head:
         c.raw(head)
     c.connect(cid, ok=False, user="alice", password=password)
-    reason = c.expect(CONNACK, WITHIN).reason
+    reason = c.expect(CONNACK, DEADLINE).reason
     took = time.monotonic() - began
     c.drop()
     return reason, took
@@ -38,7 +39,7 @@ def test_wrong_passwords_delay_only_their_client(w):
     n = password_node(w).start()
     for i in range(15):
         assert_connect_refused(n.port, 5, 0x86, user="alice", password="wrong")  # all with one client identifier
-    wait_logged(n, "LOGIN_THROTTLED", WITHIN)
+    wait_logged(n, "LOGIN_THROTTLED", DEADLINE)
     line = next(x for x in n.tail(100000).splitlines() if "LOGIN_THROTTLED" in x)
     assert "alice" in line and "127.0.0.1:" in line and "default" in line, line
     assert login(n.port, "x")[0] == 0  # the right password is accepted after a delay
@@ -47,6 +48,7 @@ def test_wrong_passwords_delay_only_their_client(w):
     assert n.tail(100000).count("LOGIN_THROTTLED") == seen
 
 
+@slow("needs much processor time")
 def test_password_guessing_delays_its_address_briefly(w):
     n = password_node(w)
     port = n.add_listener("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
@@ -65,7 +67,7 @@ def test_password_guessing_delays_its_address_briefly(w):
     for t in threads:
         t.start()
     try:
-        end = time.monotonic() + 60
+        end = time.monotonic() + DEADLINE
         while 0x9F not in answers:
             assert time.monotonic() < end, answers
             time.sleep(0.05)
@@ -77,7 +79,7 @@ def test_password_guessing_delays_its_address_briefly(w):
         for t in threads:
             t.join()
     assert set(answers) == {0x86, 0x9F}
-    end = time.monotonic() + 20
+    end = time.monotonic() + DEADLINE
     while login(port, "new", head=bad)[0] != 0:  # soon after the attack, every client can log in
         assert time.monotonic() < end
         time.sleep(0.05)
@@ -89,9 +91,9 @@ def test_duplicate_client_identifiers_are_delayed_and_reported(w):
     for i in range(24):
         c = Client(n.port, 5)
         c.connect("duplicate", ok=False)
-        assert c.expect(CONNACK, WITHIN).reason == 0
+        assert c.expect(CONNACK, DEADLINE).reason == 0
         kept, c = c, kept
-    wait_logged(n, "RECONNECT_THROTTLED", WITHIN)
+    wait_logged(n, "RECONNECT_THROTTLED", DEADLINE)
     assert any("RECONNECT_THROTTLED" in x and "duplicate" in x for x in n.tail(100000).splitlines())
     Client(n.port, 5).connect("single")
     assert not any("RECONNECT_THROTTLED" in x and "single" in x for x in n.tail(100000).splitlines())

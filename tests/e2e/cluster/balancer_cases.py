@@ -4,10 +4,11 @@ import re
 
 from api import admin_request, api_get, with_api
 from balancers import SPLIT_KEY, STORE, balancer, dry_run, leader_of, refusal, rules_of, scripted_cluster, set_answer
-from clusters import wait_replicated
+from clusters import assert_voters, wait_replicated
 from ctl import ctl, wait_for_status
 from logs import log_count, wait_for_log
-from plugins import LEADER_ZONE, build_plugin
+from programs import copy_plugin
+from ranges import ranges_of
 from waiting import assert_equal, retry
 
 EXAMPLE = "LeaderZoneBalancer"
@@ -19,7 +20,7 @@ def test_example_balancer_moves_leaders_into_a_zone(w):
     def prepare(n):
         first = w.nodes[0]
         if n is first:
-            build_plugin(w, LEADER_ZONE, first.dir + "/zone.so", "-ljansson")
+            copy_plugin("leader_zone", first.dir + "/zone.so")
         n.api, n.zone = with_api(n), next(zones)
         n.edit("clusterConfig : {", 'plugins = ["%s/zone.so"];\nclusterConfig : { zone = "%s";' % (first.dir, n.zone))
     nodes = w.cluster(3, prepare=prepare)
@@ -53,7 +54,7 @@ def test_example_balancer_moves_leaders_into_a_zone(w):
     retry(lambda: assert_equal(rules_of(third, "RangeLeaderBalancer"), {"disable": False, "replacedBy": EXAMPLE}))
     retry(lambda: assert_logged(w, third, EXAMPLE + " +led by node %s +done" % target.id[:8]))
     assert [log_count(n, EXAMPLE + " (") > 0 for n in (runner, second, third)] == [True, False, False]
-    assert api_get(third.api, "/store/ranges", store_name=STORE)[0]["voterCount"] == 3
+    assert_voters(ranges_of(third, STORE), 3)
 
     assert runner.terminate() == 0  # another node takes over
     other = second if target is third else third

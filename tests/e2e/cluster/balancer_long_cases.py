@@ -1,17 +1,19 @@
 """Custom balancers that hang, move replicas, or meet a released version.  SPDX-License-Identifier: Apache-2.0"""
 import os
+import shutil
 
 from api import api_get, with_api
 from balancers import SPLIT_KEY, STORE, add_scripted, balancer, dry_run, refusal, rules_of, scripted_cluster, set_answer
+from case_runner import slow
 from clusters import even_voters
 from ctl import ctl, ctl_path
+from deadlines import DEADLINE
 from logs import log_count
 from mqtt import Client
-from plugins import build_plugin
-from releases import FIRST, PREVIOUS, install, release, restart_with
+from releases import FIRST, PREVIOUS, SECOND, install, release, restart_with
 from waiting import assert_equal, retry, until
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("long waits for balancers, and old releases")
 
 
 def replaced_by(n):
@@ -47,12 +49,12 @@ def test_scripted_balancer_is_running_when_the_node_stops(w):
     n, block = stop_during_a_call(w)
     until(lambda: ctl(w, n, "balancer", STORE)[0] != 0)
     os.unlink(block)
-    assert n.process.wait(60) == 0
+    assert n.process.wait(DEADLINE) == 0
 
 
 def test_scripted_balancer_that_hangs_does_not_prevent_a_stop(w):
     n, _ = stop_during_a_call(w)
-    assert n.process.wait(60) == os.EX_SOFTWARE
+    assert n.process.wait(DEADLINE) == os.EX_SOFTWARE
     assert log_count(n, "the balancer Scripted does not return") == 1
     n.start().wait_ready()
 
@@ -119,10 +121,10 @@ def test_scripted_balancer_waits_for_the_upgrade_of_all_nodes(w):
 
 
 def test_plugins_of_released_versions_work(w):
-    for commit in (FIRST, PREVIOUS):
+    for commit in (FIRST, SECOND, PREVIOUS):
         tree = os.path.dirname(os.path.dirname(release(commit)))
         n = w.node(auth="plugin", config='plugins = ["@DIR@/door.so=swordfish"];\n')
-        build_plugin(w, tree + "/etc/examples/plugin/door.c", n.dir + "/door.so", "-I" + tree + "/include")
+        shutil.copy(tree + "/build/door.so", n.dir)
         c = Client(n.start().port, 5)
         c.connect("ann", user="ann", password="swordfish")
         assert c.subscribe(("ann/#", 1), ("bob/#", 1)) == [1, 0x87]

@@ -1,6 +1,7 @@
 """Clients do not see differences between the wall clocks of the nodes.  SPDX-License-Identifier: Apache-2.0"""
 import time
 
+from case_runner import slow
 from clock import clock_set, with_clock
 from clusters import wait_three_voters
 from mqtt import PUBLISH, Client
@@ -35,10 +36,11 @@ def assert_retained_everywhere(nodes, t, payload, began):
         c.disconnect()
 
 
+@slow("takes about 10 s")
 def test_expiry_does_not_depend_on_wall_clocks(w):
     """Each node leads in turn, and all clocks are set meanwhile. Sessions, stored and retained messages expire at the
     right time."""
-    nodes = w.cluster(3, prepare=with_clock(w, (0, 3 * YEAR, -5 * HOUR)))
+    nodes = w.cluster(3, prepare=with_clock((0, 3 * YEAR, -5 * HOUR)))
     t, count, began = topic("clock"), 100, time.monotonic()
     away = connect_with_retry(nodes[0], "away", 600)
     away.subscribe((t + "/q", 1))

@@ -5,8 +5,10 @@ import subprocess
 import time
 
 from api import wait_detached, with_api
+from case_runner import slow
 from clients import assert_delivered, connected, publish_acked, subscribed
 from clusters import STORES, cluster_with_api, disable_balancer, wait_three_voters
+from deadlines import DEADLINE
 from logs import log_count, wait_for_log
 from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
 from names import topic
@@ -182,6 +184,7 @@ def test_killed_node_loses_no_acknowledged_message(w):
     del victim
 
 
+@slow("takes about 20 s")
 def test_memory_durability_applies_only_to_its_tenant(w):
     """Without a quorum, a tenant with Durability 2 is acknowledged from memory, and another one is not. Later the
     message arrives."""
@@ -230,7 +233,7 @@ def assert_quorum_loss_reported(w, nodes):
 
     def attempt():
         r = subprocess.run([ctl, "-H", "unix:%s/api.sock" % nodes[0].dir, "status"], capture_output=True, text=True,
-                           timeout=60, check=False)
+                           timeout=DEADLINE, check=False)
         assert "4 without quorum" in r.stdout, r.stdout + r.stderr
         # the other nodes may be healthy, so it does not suggest removing them
         assert "critical: this node is isolated: it reaches 0 of 2 other nodes" in r.stdout, r.stdout

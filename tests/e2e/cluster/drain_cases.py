@@ -1,6 +1,5 @@
 """Nodes that stop and return: no client is refused, and no message is lost.  SPDX-License-Identifier: Apache-2.0"""
 import json
-import os
 import signal
 import socket
 import statistics
@@ -9,14 +8,17 @@ import threading
 import time
 
 from api import admin_request, api_get, with_api
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clients import connected
 from clusters import STORES, even_voters, live_voters, ready_cluster, wait_replicated, wait_three_voters
+from deadlines import DEADLINE
 from load import wait_for_load
 from logs import log_count
 from mqtt import CONNACK, DISCONNECT, PUBLISH, Client, Closed
 from paths import BENCH
 from ports import free_port
+from ranges import ranges_of
+from timing import report_speed
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry, until
 
 
@@ -63,10 +65,9 @@ def test_stopping_node_redirects_its_clients(w):
     assert p is not None and p.reason == 0x8B, p and p.reason
 
 
-@measures_time
+@has_speed_target
+@slow("needs much processor time")
 def test_rolling_restart_loses_and_doubles_no_message(w):
-    if not os.path.exists(BENCH):
-        raise w.skip("bilrost-bench is not built")
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
 
@@ -85,19 +86,17 @@ def test_rolling_restart_loses_and_doubles_no_message(w):
         wait_replicated(nodes)
     for q, load in zip((1, 2), loads):
         load.terminate()  # it waits for pending messages
-        out, _ = load.communicate(timeout=150)
+        out, _ = load.communicate(timeout=3 * DEADLINE)
         r = json.loads(out[out.index("{"):])
         assert r["ok"] and r["lost"] == 0 and r["sessions_lost"] == 0, r
         assert r["acknowledged"] == r["published"], r
         assert q == 1 or r["duplicate"] == 0, r
-        assert r["outage_max_ms"] < 5000, r  # no client waited for an election or a restart
+        report_speed("the longest outage at QoS %d" % q, r["outage_max_ms"] / 1000, 5)  # no client waited for an election or a restart
     assert added() == before >= len(STORES)  # a restart moves no data
 
 
 def test_rolling_drain_under_load_loses_no_message(w):
     """Each node is drained until only its replicas are left, stopped as for maintenance, restarted and undrained."""
-    if not os.path.exists(BENCH):
-        raise w.skip("bilrost-bench is not built")
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
@@ -116,12 +115,13 @@ def test_rolling_drain_under_load_loses_no_message(w):
         until(lambda: admin_request(n, "GET", "/readyz")[0] == 200)
         wait_replicated(nodes)
     load.terminate()  # it waits for pending messages
-    out, _ = load.communicate(timeout=150)
+    out, _ = load.communicate(timeout=3 * DEADLINE)
     r = json.loads(out[out.index("{"):])
     assert r["ok"] and r["lost"] == 0 and r["duplicate"] == 0 and r["sessions_lost"] == 0, r
     assert r["acknowledged"] == r["published"], r
 
 
+@slow("takes about 10 s")
 def test_balancer_rules_apply_to_all_nodes_and_persist(w):
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
@@ -158,9 +158,8 @@ def test_balancer_rules_apply_to_all_nodes_and_persist(w):
     until(lambda: all(rules(n)["votersPerRange"] == 1 for n in nodes))
     until(lambda: all("RangeLeaderBalancer\":{\"disable\":true" in admin_request(n, "GET", "/store/balancer", store_name="dist.worker")[1]
                       for n in nodes))
-    voters = lambda n: [len(r["clusterConfig"]["voters"]) for r in
-                        api_get(n.api, "/store/ranges", store_name="inbox.store")]
-    until(lambda: voters(nodes[2]) == [1])  # the rules are applied
+    voters = lambda n: {len(r["clusterConfig"]["voters"]) for r in ranges_of(n, "inbox.store")}
+    until(lambda: voters(nodes[2]) == {1})  # the rules are applied
     for n in nodes:
         assert n.terminate(CLUSTER_TIMEOUT) == 0
     for n in nodes:
@@ -170,9 +169,10 @@ def test_balancer_rules_apply_to_all_nodes_and_persist(w):
     until(lambda: all(rules(n)["votersPerRange"] == 1 for n in nodes))
     assert admin_request(nodes[2], "DELETE", "/store/balancer/rules", **head)[0] == 200
     until(lambda: all(rules(n)["votersPerRange"] == 3 for n in nodes))
-    until(lambda: voters(nodes[0]) == [3])
+    until(lambda: voters(nodes[0]) == {3})
 
 
+@slow("takes about 60 s")
 def test_dead_node_is_replaced_after_the_grace_period(w):
     """A fourth node could take over at once. A restart within the grace period moves no data."""
     nodes = ready_cluster(w, 4)

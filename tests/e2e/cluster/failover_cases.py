@@ -1,19 +1,22 @@
 """Nodes that are killed while clients exchange messages.  SPDX-License-Identifier: Apache-2.0"""
 import json
-import os
 import signal
 import time
 
-from api import api_get, with_api
+from api import with_api
+from case_runner import slow
 from clients import PERSISTENT, assert_delivered, connected, publish_acked, subscribed
-from clusters import STORES, pause, wait_three_voters
+from clusters import STORES, assert_voters, pause, wait_three_voters
+from deadlines import DEADLINE
 from load import wait_for_load
 from mqtt import DISCONNECT, PUBCOMP, PUBREC, PUBREL, Client
 from names import topic, unique_name
 from paths import BENCH
+from ranges import ranges_of, session_leader
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 
+@slow("takes about 10 s")
 def test_voter_counts_of_each_store(w):
     """Each store has as many voters as its own key configures, or as many as there are nodes; its data stays."""
     ports = []
@@ -31,11 +34,12 @@ def test_voter_counts_of_each_store(w):
             if n.process is None:
                 n.start()
 
-        def assert_voters():
-            config = [api_get(ports[0], "/store/ranges", store_name=s)[0]["clusterConfig"] for s in STORES]
-            assert tuple(len(c["voters"]) for c in config) == want and not any(c["nextVoters"] for c in config), config
-            assert len(config[0]["learners"]) == count - want[0], config  # all nodes have the subscriptions
-        retry(assert_voters, 2 * CLUSTER_TIMEOUT)
+        def assert_members():
+            for store, voters in zip(STORES, want):
+                assert_voters(ranges_of(nodes[0], store), voters)
+            for r in ranges_of(nodes[0], "dist.worker"):  # all nodes have the subscriptions
+                assert len(r["clusterConfig"]["learners"]) == count - want[0], r
+        retry(assert_members, 2 * CLUSTER_TIMEOUT)
     back = retry(lambda: connected(nodes[4], cid, **PERSISTENT), within=RECOVERY_TIMEOUT)
     assert back.message(CLUSTER_TIMEOUT) == (t, "of the first hour")
 
@@ -167,16 +171,10 @@ def publisher(n, version, cid):
 def test_qos_2_of_clean_publishers_is_stored_once(w):
     """The leader of the sessions fails before it has answered, so the other nodes repeat their commands. No inbox of a
     publisher numbers these messages."""
-    if not os.path.exists(BENCH):
-        raise w.skip("bilrost-bench is not built")
-    ports = []
-    nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)))
-
-    def leads(port):
-        return api_get(port, "/store/ranges", store_name="inbox.store")[0]["role"] == "leader"
+    nodes = w.cluster(3)
     for i in range(2):
         wait_three_voters(nodes)
-        victim = nodes[retry(lambda: [leads(p) for p in ports].index(True))]
+        victim = session_leader(nodes, "once%d-s0" % i)
         others = [n for n in nodes if n is not victim]
         hosts = [x for n in others for x in ("--host", "127.0.0.1:%d" % n.port)]
         load = w.spawn(BENCH, "pairs", "--json", "--persistent", "--qos", "2", "--mqtt", "5", "--publishers", "10",
@@ -186,14 +184,12 @@ def test_qos_2_of_clean_publishers_is_stored_once(w):
         victim.start()
         wait_for_load(victim, "once%d" % i)
         load.terminate()  # it waits for pending messages
-        out, _ = load.communicate(timeout=150)
+        out, _ = load.communicate(timeout=3 * DEADLINE)
         r = json.loads(out[out.index("{"):])
         assert r["ok"] and r["lost"] == 0 and r["duplicate"] == 0, r
 
 
 def test_killed_single_node_loses_no_acknowledged_message(w):
-    if not os.path.exists(BENCH):
-        raise w.skip("bilrost-bench is not built")
     n = w.node(data=True).start()
     loads = [w.spawn(BENCH, "failover", "--json", "--qos", str(q), "--mqtt", "5", "--publishers", "10", "--rate", "300",
                      "--prefix", "alone%d" % q, "--seconds", "900", "--drain", "60", "--host", "127.0.0.1:%d" % n.port) for q in (1, 2)]
@@ -204,7 +200,7 @@ def test_killed_single_node_loses_no_acknowledged_message(w):
         n.start()
     for q, load in zip((1, 2), loads):
         load.terminate()  # it waits for pending messages
-        out, _ = load.communicate(timeout=150)
+        out, _ = load.communicate(timeout=3 * DEADLINE)
         r = json.loads(out[out.index("{"):])
         assert r["ok"] and r["lost"] == 0 and r["sessions_lost"] == 0 and r["connections_lost"] >= 40, r
         assert q == 1 or r["duplicate"] == 0, r

@@ -3,6 +3,7 @@ import json
 import time
 
 from clients import answers_ping, connected, subscribed
+from deadlines import DEADLINE
 from load import wait_for_load
 from mqtt import PUBLISH
 from names import topic, unique_id
@@ -18,7 +19,7 @@ def start_fleet(w, nodes, scenario, *options):
 
 
 def assert_complete(fleet):
-    out, _ = fleet.communicate(timeout=150)
+    out, _ = fleet.communicate(timeout=3 * DEADLINE)
     report = json.loads(out)
     assert fleet.returncode == 0 and report["received"] == report["acknowledged"] == report["published"] > 0, report
     assert (report["lost"], report["duplicate"], report["connections_lost"]) == (0, 0, 0), report

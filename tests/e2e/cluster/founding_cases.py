@@ -4,6 +4,7 @@ import os
 
 from accounts import assert_refused, login
 from api import admin_request
+from case_runner import slow
 from clients import assert_delivered, connected, offline_session, publish_acked, subscribed
 from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl, wait_for_status
@@ -63,6 +64,7 @@ def assert_deliveries(a, b):
     assert_delivered(connected(b), "news", subscribed(a, "news", 1))
 
 
+@slow("takes about 20 s")
 def test_empty_foundings_are_removed(w):
     """The one with data survives, although one empty founding is older and one younger. The statistics in $SYS are no data."""
     nodes = lone_nodes(w, 3, config="sys_interval_seconds = 1;\n")
@@ -84,6 +86,7 @@ def test_empty_foundings_are_removed(w):
     assert_data(w, nodes[0], "ann")
 
 
+@slow("takes about 15 s")
 def test_operator_chooses_one_of_two_foundings(w):
     """Both have data. The older one serves all clients until the operator keeps the younger one."""
     nodes = old, young = lone_nodes(w, 2, prepare=lambda n: n.edit('auth = "anonymous"', 'auth = ["password", "anonymous"]'))
@@ -143,6 +146,7 @@ def test_operator_chooses_one_of_two_foundings(w):
     assert_data(w, young, "ann")
 
 
+@slow("an old release")
 def test_two_foundings_of_the_previous_release_are_upgraded(w):
     """That release uses the older one and cannot count items. An upgraded node must not turn to its own, empty founding."""
     env = free_port()

@@ -4,6 +4,7 @@ import random
 import threading
 import time
 
+from case_runner import slow
 from clients import connected
 from clusters import gossip_port, wait_three_voters
 from ctl import checked_output, ctl
@@ -13,7 +14,7 @@ from mqtt import Closed
 from ports import free_port
 from waiting import expect, retry
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("several foundings under load")
 
 
 class Writer(threading.Thread):

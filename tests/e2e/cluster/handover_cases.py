@@ -6,12 +6,13 @@ import threading
 import time
 
 from api import admin_request, api_get
-from case_runner import measures_time
+from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
 from clusters import ready_cluster, wait_replicated
 from names import topic, unique_name
 from waiting import CLUSTER_TIMEOUT, retry, until
 
+SLOW = slow("an unplanned election may lose messages of QoS 0", "timing")
 STORE = {"store_name": "inbox.store"}
 
 
@@ -19,7 +20,7 @@ def unbalanced_cluster(w):
     """Three nodes on which only the test changes the ranges of the sessions."""
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
-    for name in ("RangeLeaderBalancer", "ReplicaCntBalancer", "RangeMergeBalancer"):
+    for name in ("RangeLeaderBalancer", "ReplicaCntBalancer", "RangeSplitBalancer", "RangeMergeBalancer"):
         balancer = dict(STORE, balancer_factory_class=name)
         assert admin_request(nodes[0], "PUT", "/store/balancer/disable", **balancer)[0] == 200
         until(lambda: all(api_get(n.api, "/store/balancer/rules", **balancer)["disable"] for n in nodes))
@@ -90,7 +91,6 @@ def change(nodes, command, **arguments):
                                 **arguments)[0] == 200)
 
 
-@measures_time
 def test_leadership_transfer_loses_no_qos0_message(w):
     nodes = unbalanced_cluster(w)
     ids = node_ids(nodes)
@@ -102,7 +102,6 @@ def test_leadership_transfer_loses_no_qos0_message(w):
     assert_none_missed(nodes, transfer)
 
 
-@measures_time
 def test_removal_of_the_leader_loses_no_qos0_message(w):
     nodes = unbalanced_cluster(w)
     ids = node_ids(nodes)
@@ -114,7 +113,6 @@ def test_removal_of_the_leader_loses_no_qos0_message(w):
     assert_none_missed(nodes, replace_voter)
 
 
-@measures_time
 def test_split_loses_no_qos0_message(w):
     """Each split moves all sessions to a new range, because the keys name tenants that sort before `default`."""
     nodes, tenants = unbalanced_cluster(w), itertools.count()

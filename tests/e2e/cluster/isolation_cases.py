@@ -2,6 +2,7 @@
 import signal
 import time
 
+from case_runner import slow
 from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
 from clusters import pause, wait_three_voters
 from logs import log_count
@@ -40,6 +41,7 @@ def publish_all(p, t, count, qos):
         assert reason in (0, 0x10), (i, reason)
 
 
+@slow("takes about 10 s")
 def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
     """A node is stopped until the others continue without it. A clean session there that may have missed a message of
     QoS 1 or 2 is disconnected. Other sessions and newer connections stay."""
@@ -84,6 +86,7 @@ def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
     assert wills == ["old", "end"], wills
 
 
+@slow("takes about 10 s")
 def test_clean_sessions_without_missed_messages_stay_connected(w):
     nodes = w.cluster(3)
     t = topic("calm")
@@ -99,6 +102,7 @@ def test_clean_sessions_without_missed_messages_stay_connected(w):
     retry(lambda: assert_delivered(p, t + "/a", c, within=2), within=2 * RECOVERY_TIMEOUT)
 
 
+@slow("takes about 25 s")
 def test_messages_count_as_missed_when_the_publishing_node_restarted(w):
     """The node that acknowledged the messages has restarted meanwhile, and does not know about them."""
     nodes = w.cluster(3)
@@ -116,6 +120,7 @@ def test_messages_count_as_missed_when_the_publishing_node_restarted(w):
     assert c.closed(CLUSTER_TIMEOUT) == MISSED
 
 
+@slow("takes about 35 s")
 def test_clients_leave_a_node_without_a_quorum(w):
     """The other nodes may continue without this one, so clients that could miss a message are disconnected after half a
     minute."""
@@ -133,6 +138,7 @@ def test_clients_leave_a_node_without_a_quorum(w):
             n.process.send_signal(signal.SIGCONT)
 
 
+@slow("takes about 10 s")
 def test_node_that_hung_refuses_no_subscription(w):
     """Clients do not repeat a SUBSCRIBE that was refused, but they connect again after a DISCONNECT."""
     nodes = w.cluster(3)

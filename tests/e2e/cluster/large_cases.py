@@ -1,11 +1,14 @@
 """A cluster with more nodes than a range has members.  SPDX-License-Identifier: Apache-2.0"""
+from case_runner import slow
 from clients import connected, subscribed
-from clusters import roles, wait_ready
+from clusters import wait_ready
+from deadlines import DEADLINE
 from every_login import LoginCluster
+from ranges import roles
 from service import Service
 from waiting import assert_equal, retry
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("24 nodes", "alone")
 NODES, MEMBERS = 24, 16
 
 
@@ -16,7 +19,7 @@ def test_24_nodes_are_complete(w):
         nodes = cluster.nodes
         wait_ready(nodes)
         for store in ("accounts.store", "retain.store", "dist.worker"):
-            retry(lambda: assert_equal(len(roles(nodes, store)[2]), NODES - MEMBERS), 300)
+            retry(lambda: assert_equal(len(roles(nodes, store)[2]), NODES - MEMBERS), 5 * DEADLINE)
         cluster.check_bans()
         cluster.check_roles_and_passwords()
         publisher = connected(nodes[0])

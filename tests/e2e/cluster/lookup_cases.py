@@ -2,24 +2,17 @@
 import json
 
 from api import admin_request
+from case_runner import slow
 from clients import connected, publish_acked, subscribed
 from clusters import STORES, even_voters, ready_cluster
 from logs import log_count
 from mqtt import PUBACK, gather
 from names import topic
+from ranges import range_at, ranges_of
 from waiting import RECOVERY_TIMEOUT, retry
 
 RULES = {"store_name": "dist.worker", "balancer_factory_class": "ReplicaCntBalancer"}
 ASKING = "subscription index incomplete, asking peers"
-
-
-def only_range(n, store="dist.worker"):
-    """The only range of a store, as this node knows it; other nodes may know it later."""
-    def attempt():
-        ranges = json.loads(admin_request(n, "GET", "/store/ranges", store_name=store)[1])
-        assert len(ranges) == 1, ranges
-        return ranges[0]
-    return retry(attempt)
 
 
 def set_index_replicas(nodes, voters, learners):
@@ -29,9 +22,9 @@ def set_index_replicas(nodes, voters, learners):
     want = (voters, learners if learners >= 0 else len(nodes) - voters)
 
     def members(n):
-        c = only_range(n)["clusterConfig"]
-        assert (len(c["voters"]), len(c["learners"]), c["nextVoters"]) == (*want, []), c
-        return c["voters"] + c["learners"]
+        configs = [r["clusterConfig"] for r in ranges_of(n, "dist.worker")]
+        assert all((len(c["voters"]), len(c["learners"]), c["nextVoters"]) == (*want, []) for c in configs), configs
+        return sorted(set.intersection(*(set(c["voters"] + c["learners"]) for c in configs)))
 
     def assert_has_rules(n):  # until then its balancers use the former rules
         rules = json.loads(admin_request(n, "GET", "/store/balancer/rules", **RULES)[1])
@@ -59,6 +52,7 @@ def assert_all_receive(subscribers, t, body):
         assert s.message() == (t, body)
 
 
+@slow("takes about 10 s")
 def test_node_without_the_subscription_index_asks_peers(w):
     nodes = ready_cluster(w, 4)
     (*_, full), (bare,) = set_index_replicas(nodes, 3, 0)
@@ -107,6 +101,7 @@ def test_node_without_the_subscription_index_asks_peers(w):
             assert clean.message() == (note + "/y", "again")
 
 
+@slow("takes about 10 s")
 def test_node_without_the_subscription_index_survives_a_leader_failure(w):
     nodes = ready_cluster(w, 4)
     _, (bare,) = set_index_replicas(nodes, 3, 0)
@@ -116,13 +111,14 @@ def test_node_without_the_subscription_index_survives_a_leader_failure(w):
     publish_accepted(p, t, "before", 1)
     assert stored.message() == (t, "before")
     for store in STORES:
-        retry(lambda: assert_three_voters(only_range(bare, store)))
-    leader = retry(lambda: only_range(nodes[0])["leader"])
+        retry(lambda: [assert_three_voters(r) for r in ranges_of(bare, store)])
+    leader = retry(lambda: range_at(nodes[0], "dist.worker", b"default\0")["leader"])
     next(n for n in nodes if json.loads(admin_request(n, "GET", "/cluster")[1])["local"] == leader).kill()
     retry(lambda: publish_acked(p, t, "after"), within=RECOVERY_TIMEOUT)
     assert stored.message() == (t, "after")
 
 
+@slow("takes about 40 s")
 def test_node_without_a_replica_reports_a_lost_quorum(w):
     nodes = ready_cluster(w, 4)
     (one, two, _), (bare,) = set_index_replicas(nodes, 3, 0)
@@ -130,6 +126,6 @@ def test_node_without_a_replica_reports_a_lost_quorum(w):
     two.kill()
 
     def assert_no_quorum():
-        r = only_range(bare)
+        r = range_at(bare, "dist.worker", b"default\0")
         assert r.get("reason", "").startswith("no quorum: 1 of 3 voters are alive"), r
     retry(assert_no_quorum)  # with one node to confirm it, a dead node is declared dead after 30 s

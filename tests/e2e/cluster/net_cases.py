@@ -7,21 +7,23 @@ import shutil
 import subprocess
 import time
 
-from case_runner import measures_time
+from case_runner import slow
 from clients import publish_acked
+from deadlines import DEADLINE
 from mqtt import PUBACK, PUBREC
 from names import topic
 from virtual_cluster import VIRTUALCLUSTER, Nodes, members_of, node_json, node_request
 from waiting import RECOVERY_TIMEOUT, expect, retry
 
 
+@slow("takes about 10 s")
 def test_virtualcluster_commands_affect_only_its_nodes(w):
     with Nodes(w, 2) as n:
         def status():
             return n.run("status").splitlines()
 
         def fails(expected, *argv):
-            r = subprocess.run([VIRTUALCLUSTER, *argv, "-d", n.dir], env=n.env, capture_output=True, text=True, timeout=60, check=False)
+            r = subprocess.run([VIRTUALCLUSTER, *argv, "-d", n.dir], env=n.env, capture_output=True, text=True, timeout=DEADLINE, check=False)
             assert r.returncode != 0 and expected in r.stderr, (argv, r)
 
         def pid_of(i):
@@ -35,7 +37,7 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
         fails("made with up --netns", "cut", "1")
         fails("n1 is running", "wipe", "1")
         out = subprocess.run([VIRTUALCLUSTER, "exec", "-d", n.dir, "--", "sh", "-c", "echo $NODES $MQTT_1 $API_2"], env=n.env,
-                             capture_output=True, text=True, timeout=60, check=True).stdout.split()
+                             capture_output=True, text=True, timeout=DEADLINE, check=True).stdout.split()
         assert out == ["2", n.mqtt[1], n.api[2]], out
         n.run("pause", "2")
         n.until("n2 has taken the signal", 10, lambda: status()[1].endswith(" paused"))
@@ -61,6 +63,7 @@ def test_virtualcluster_commands_affect_only_its_nodes(w):
         retry(lambda: expect(not os.path.exists("/proc/%d" % one) or ") Z " in open("/proc/%d/stat" % one).read()))
 
 
+@slow("takes about 25 s")
 def test_isolated_node_rejoins(w):
     with Nodes(w, netns=True) as n:
         n.until_live(3, (1, 2, 3), 10)
@@ -102,6 +105,7 @@ def test_partitioned_bootstrap_creates_one_cluster(w):
             retry(lambda: other.client(1), within=RECOVERY_TIMEOUT).disconnect()
 
 
+@slow("takes about 20 s")
 def test_node_with_blocked_udp_stays_a_member(w):
     with Nodes(w, netns=True) as n:
         n.until_live(3, (1, 2, 3), 10)
@@ -115,6 +119,7 @@ def test_node_with_blocked_udp_stays_a_member(w):
         n.until("the problem is reported", 60, lambda: all(n.count_of(i, "answers over TCP but not over UDP") for i in (1, 2, 3)))
 
 
+@slow("takes about 10 s")
 def test_node_with_blocked_tcp_stays_a_member(w):
     with Nodes(w, netns=True) as n:
         n.until_live(3, (1, 2, 3), 10)
@@ -158,6 +163,7 @@ class CpuLimit:
             os.rmdir(self.dir)
 
 
+@slow("takes about 45 s")
 def test_node_with_a_tenth_of_a_core_stays_a_member(w):
     """The clients send more than the node can process. They wait, and no node is declared dead."""
     load = os.path.join(os.path.dirname(w.args.broker), "bilrost-bench")
@@ -224,6 +230,7 @@ def readiness(n, i):
     return node_request(n, i, "/readyz")
 
 
+@slow("takes about 15 s")
 def test_full_disk_is_reported_to_other_nodes(w):
     """The node with the full disk stays a member, reports the problem, and leads nothing. Then space is freed."""
     with Nodes(w) as n:
@@ -290,7 +297,7 @@ def test_full_disk_is_reported_to_other_nodes(w):
             subprocess.run(["umount", data], capture_output=True, check=False)
 
 
-@measures_time
+@slow("waits for the timeouts of a link", "timing")
 def test_clean_sessions_get_messages_from_a_node_without_a_link(w):
     """There is a quorum, so no publish is refused: the third node relays the messages."""
     with Nodes(w, netns=True) as n:
@@ -320,7 +327,7 @@ def test_clean_sessions_get_messages_from_a_node_without_a_link(w):
         exchange("direct", 1, 10)
 
 
-@measures_time
+@slow("waits for the timeouts of a link", "timing")
 def test_publishes_wait_for_leaders_that_move_late(w):
     """There is a quorum, so no publish is refused, although n2 cannot reach the leaders for longer than all timeouts."""
     with Nodes(w, netns=True) as n:
@@ -358,6 +365,7 @@ def test_publishes_wait_for_leaders_that_move_late(w):
         s.nothing()
 
 
+@slow("takes about 15 s")
 def test_two_nodes_without_a_link_serve_their_clients(w):
     """The third node leads all ranges then, because it reaches both."""
     with Nodes(w, netns=True) as n:

@@ -6,12 +6,15 @@ import time
 
 from api import ADMIN, api_get, api_request, expect_ok, with_api
 from balancers import balancer
+from case_runner import slow
 from clients import connected, offline_session, publish_acked
 from clusters import STORES, assert_voter_count, cluster_with_api, disable_balancer, even_voters
 from ctl import wait_for_status
+from deadlines import DEADLINE, scaled
+from ranges import move_leaders, range_at, session_key
 from waiting import assert_equal, retry, until
 
-MINUTE = 60
+MINUTE = scaled(60)
 
 
 def voters(port):
@@ -33,10 +36,11 @@ def state(port, uuid):
     return member(port, uuid)["state"]
 
 
+@slow("takes about 35 s")
 def test_forgotten_node_is_replaced_within_a_minute(w):
     """Whether it was stopped or killed: after "forget", no node waits for its return."""
     nodes, ports = cluster_with_api(w, 5)
-    retry(lambda: voters(ports[0]), within=90)
+    retry(lambda: voters(ports[0]), within=2 * DEADLINE)
     ids = [api_get(p, "/cluster")["local"] for p in ports]
     gone = []
     for want in ("left", "dead"):
@@ -45,7 +49,7 @@ def test_forgotten_node_is_replaced_within_a_minute(w):
         gone.append(i)
         assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i])[0] == 409
         end()
-        retry(lambda: assert_equal(state(ports[0], ids[i]), want), within=90)
+        retry(lambda: assert_equal(state(ports[0], ids[i]), want), within=2 * DEADLINE)
         begun = time.monotonic()
         assert api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=ids[i]) == (200, "OK")
         retry(lambda: assert_replaced(ports[0], ids[i]), within=MINUTE)
@@ -53,10 +57,11 @@ def test_forgotten_node_is_replaced_within_a_minute(w):
         retry(lambda: assert_equal(member(ports[1], ids[i]).get("removed"), True))
     # if it returns nevertheless, it is an ordinary member
     nodes[gone[0]].start()
-    retry(lambda: assert_equal(state(ports[0], ids[gone[0]]), "alive"), within=90)
+    retry(lambda: assert_equal(state(ports[0], ids[gone[0]]), "alive"), within=2 * DEADLINE)
     retry(lambda: assert_equal(member(ports[0], ids[gone[0]]).get("removed"), None))
 
 
+@slow("takes about 20 s")
 def test_range_that_cannot_be_split_delays_no_repair(w):
     """One session makes its range too large. The event loop that leads it must also repair ranges of other stores."""
     def prepare(n):
@@ -64,22 +69,17 @@ def test_range_that_cannot_be_split_delays_no_repair(w):
         n.edit("workers = %d;" % n.args.workers, "workers = 1;")
     nodes = w.cluster(4, prepare=prepare)
     ports = [n.api for n in nodes]
-    members = dict(zip(STORES, retry(lambda: even_voters(nodes[0]), within=90)))
+    retry(lambda: even_voters(nodes[0]))
+    members = {s: sorted(range_at(nodes[0], s, session_key("away"))["clusterConfig"]["voters"]) for s in STORES}
     for store in STORES:
         disable_balancer(ports, store, "RangeLeaderBalancer")
     by_id = {api_get(p, "/cluster")["local"]: x for x, p in zip(nodes, ports)}
     lost, = set(by_id) - set(members["inbox.store"])
     leader = members["inbox.store"][0]
     n, port = by_id[leader], ports[nodes.index(by_id[leader])]
-
-    def lead(store):
-        r, = api_get(port, "/store/ranges", store_name=store)
-        if r["leader"] != leader:
-            api_request(port, "PUT", "/store/range/transfer", token=ADMIN, store_name=store, range_id=r["id"], node_id=leader)
-        assert_equal(r["leader"], leader)
     for store in STORES:
         if leader in members[store]:
-            retry(lambda: lead(store))
+            move_leaders(n, store)
     balancer(w, n, "rules", "inbox.store", "RangeSplitBalancer", '{"maxBytesPerRange": 1000000}')
     retry(lambda: offline_session(n.port, "away", "t", 1))
     p = connected(n)
@@ -90,24 +90,25 @@ def test_range_that_cannot_be_split_delays_no_repair(w):
         return max(r["bytes"] for r in api_get(port, "/store/ranges", store_name="inbox.store"))
     until(lambda: largest() > 1000000)
     by_id[lost].kill()
-    retry(lambda: expect_ok(api_request(port, "DELETE", "/cluster", token=ADMIN, node_id=lost)), within=90)
+    retry(lambda: expect_ok(api_request(port, "DELETE", "/cluster", token=ADMIN, node_id=lost)), within=2 * DEADLINE)
     retry(lambda: assert_replaced(port, lost), within=MINUTE)
     assert largest() > 1000000
 
 
 def test_status_reports_a_stopped_node(w):
     nodes, ports = cluster_with_api(w, 3)
-    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
     assert nodes[2].terminate() == 0
     wait_for_status(w, nodes[0], r"warning: node .* was stopped [0-9]+ s ago\n    -> wait if it restarts; else start it", code=0)
     nodes[2].start()
     wait_for_status(w, nodes[0], "^no alarms$", code=0)
 
 
+@slow("takes about 15 s")
 def test_isolated_node_reports_itself_as_isolated(w):
     """It cannot know whether the others are dead, so it must not suggest removing them."""
     nodes, ports = cluster_with_api(w, 3)
-    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
     for n in nodes[1:]:
         n.kill()
     out = wait_for_status(w, nodes[0], "critical: this node is isolated: it reaches 0 of 2 other nodes\n    -> check the network of this host", code=1)
@@ -116,7 +117,7 @@ def test_isolated_node_reports_itself_as_isolated(w):
 
 def test_status_reports_a_different_env_on_both_sides(w):
     nodes, ports = cluster_with_api(w, 3)
-    retry(lambda: assert_voter_count(ports[0], 3), within=60)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
     assert nodes[2].terminate() == 0
     env = api_get(ports[0], "/cluster")["env"]
     shutil.rmtree(os.path.join(nodes[2].dir, "data"))  # with data of a cluster, it does not start with another name

@@ -7,6 +7,7 @@ import struct
 import threading
 
 from api import admin_request, api_get
+from case_runner import slow
 from clients import PERSISTENT, answers_ping, connected, subscribed
 from clusters import ready_cluster
 from ctl import checked_output, ctl
@@ -69,6 +70,7 @@ def idle_cluster(w, count):
     return nodes
 
 
+@slow("takes about 15 s")
 def test_rebalance_behind_a_load_balancer(w):
     """Least connections, then round robin. No message is lost, and no will is published."""
     nodes = idle_cluster(w, 3)

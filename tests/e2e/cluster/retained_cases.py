@@ -2,8 +2,10 @@
 import glob
 import signal
 
+from case_runner import slow
 from clients import connected, subscribed
-from clusters import disable_balancer, pause, place_replicas, ready_cluster, roles
+from clusters import disable_balancer, pause, place_replicas, ready_cluster
+from ranges import roles
 from releases import old_cluster, restart_with
 from waiting import assert_equal, retry
 
@@ -49,6 +51,7 @@ def cost_of_matches(w, name, at, nodes):
     return cost
 
 
+@slow("takes about 15 s")
 def test_every_replica_matches_retained_messages(w):
     """With -v, prints the processor time of wildcard subscriptions at a follower, a learner and a node without a replica."""
     nodes = ready_cluster(w, 3)
@@ -78,6 +81,7 @@ def test_every_replica_matches_retained_messages(w):
     assert_matches(learner, "1")
 
 
+@slow("an old release")
 def test_retained_messages_are_matched_beside_the_previous_release(w):
     """Its leaders give a read index, and its other replicas leave the match to the leader."""
     nodes, ports = old_cluster(w)

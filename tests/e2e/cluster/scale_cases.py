@@ -7,21 +7,22 @@ import signal
 import time
 
 from api import ADMIN, admin_request
+from case_runner import slow
 from clusters import STORES
+from deadlines import DEADLINE
 from paths import BENCH
 from ports import free_port
 from waiting import assert_equal, retry
 
-ONLY_WHEN_NAMED = True  # make scale
+SLOW = slow("moves many replicas under load")
 RANGES = 6  # of the inbox store: enough for different numbers on five nodes
-SCALE_TIMEOUT = 150.0
+SCALE_TIMEOUT = 3 * DEADLINE
 
 
 def with_api(n):
     tokens = n.file("tokens", "admin %s\n" % ADMIN)
     n.api = free_port()
-    n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
-           'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (n.api, tokens))
+    n.set_api('httpPort = %d; tokenFile = "%s";' % (n.api, tokens))
 
 
 def api_get(n, path, **headers):
@@ -81,8 +82,6 @@ class Load:
     the end."""
 
     def __init__(self, w, nodes, prefix):
-        if not os.path.exists(BENCH):
-            raise w.skip("bilrost-bench is not built")
         hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
         self.note = w.note
         self.run = {q: w.spawn(BENCH, "failover", "--json", "--qos", str(q), "--mqtt", "5", "--publishers", "16", "--rate", "150",
@@ -92,7 +91,7 @@ class Load:
         for load in self.run.values():
             load.send_signal(signal.SIGINT)
         for q, load in self.run.items():
-            out, _ = load.communicate(timeout=150)
+            out, _ = load.communicate(timeout=3 * DEADLINE)
             r = json.loads(out[out.index("{"):])
             assert r["ok"] and r["lost"] == 0 and r["sessions_lost"] == 0, r
             assert r["acknowledged"] > 0 and (q == 1 or r["duplicate"] == 0), r

@@ -11,9 +11,11 @@ import threading
 import time
 
 from api import socket_request
+from case_runner import MissingTool, slow
 from certificates import issue_certificate, make_authority, tls
 from clients import assert_delivered, connected, publish_acked, subscribed
 from clusters import gossip_port
+from deadlines import DEADLINE
 from logs import log_of, wait_logged
 from mqtt import CONNACK, Client
 from names import topic
@@ -23,7 +25,7 @@ from waiting import RECOVERY_TIMEOUT, retry
 
 
 def openssl(*argv, **kw):
-    subprocess.run(["openssl", *argv], check=True, capture_output=True, timeout=60, **kw)
+    subprocess.run(["openssl", *argv], check=True, capture_output=True, timeout=DEADLINE, **kw)
 
 
 def make_ca(path):
@@ -52,7 +54,7 @@ def secure_node(w, env, seed, ca, keys, host="127.0.0.1", port=None):
     with open(n.conf) as f:
         text = f.read()
     bare = n.file("bare.conf", text[:text.index("clusterConfig")])
-    r = subprocess.run([w.args.broker, "-c", bare, "--node-id"], capture_output=True, text=True, timeout=60, check=True)
+    r = subprocess.run([w.args.broker, "-c", bare, "--node-id"], capture_output=True, text=True, timeout=DEADLINE, check=True)
     n.uuid = r.stdout.strip()
     issue_node_certificate(n, n.uuid, ca)
     return n
@@ -60,7 +62,7 @@ def secure_node(w, env, seed, ca, keys, host="127.0.0.1", port=None):
 
 def secure_cluster(w, count, env):
     if shutil.which("openssl") is None:
-        raise w.skip("openssl is not installed")
+        raise MissingTool("openssl")
     seed, nodes = free_port(), []
     place = w.node(data=False)  # keeps the files of the CA
     ca = os.path.join(place.dir, "ca")
@@ -73,6 +75,7 @@ def secure_cluster(w, count, env):
     return nodes, ca, key
 
 
+@slow("takes about 10 s")
 def test_three_nodes_under_tls_with_keys(w):
     nodes, ca, key = secure_cluster(w, 3, "tls3")
     t = topic("tls")
@@ -168,13 +171,13 @@ class VersionProxy:
             pass
 
 
+@slow("takes about 15 s")
 def test_invalid_gossip_packets_are_counted(w):
     """Replayed and modified packets of a real node, random bytes, and packets with another key or env at the same port."""
     def node(seed, env, key, port=None):
         n = w.node(data=True, config='clusterConfig : { enable = true; env = "%s"; host = "127.0.0.1"; port = %d; '
                    'seedEndpoints = [%s]; keyFile = "@DIR@/keys"; };\nrpcConfig : { host = "127.0.0.1"; port = %d; };\n'
                    % (env, port or free_port(), '"127.0.0.1:%d"' % seed if seed else "", free_port()))
-        n.edit('enable = false; unixSocket = ""', 'httpPort = %d; unixSocket = "%s/api.sock"' % (free_port(), n.dir))
         n.file("keys", key)
         n.launch()
         return n
@@ -183,7 +186,7 @@ def test_invalid_gossip_packets_are_counted(w):
         cluster = json.loads(socket_request(n.dir, "/cluster")[1])  # its own incarnation grows when its metadata changes
         return [(m["id"], m["epoch"], m["id"] != cluster["local"] and m["incarnation"], m["state"]) for m in cluster["nodes"]]
 
-    def until(done, within=60):
+    def until(done, within=DEADLINE):
         end = time.monotonic() + within
         while not done():
             assert time.monotonic() < end, log_of(a)
@@ -198,7 +201,7 @@ def test_invalid_gossip_packets_are_counted(w):
         # b dies, and the test receives what a sends to it: packets of a real sender
         b.kill()
         receiver.bind(("127.0.0.1", gossip_port(b)))
-        receiver.settimeout(60)
+        receiver.settimeout(DEADLINE)
         captured = [receiver.recv(2048) for _ in range(3)]
         receiver.close()
         until(lambda: [s[3] for s in state_of(a)].count("dead") == 1)
@@ -262,6 +265,7 @@ def test_public_address_requires_keys_and_tls(w):
         assert "needs cluster keys" not in str(e) and expected in str(e), e
 
 
+@slow("takes about 35 s")
 def test_data_directory_is_used_by_one_node(w):
     first = w.cluster(1)[0]
     wait_logged(first, "node.ready")
@@ -270,7 +274,7 @@ def test_data_directory_is_used_by_one_node(w):
     with open(first.conf) as f:
         text = f.read()
     again_conf = first.file("again.conf", text.replace(":%d" % first.port, ":%d" % free_port()))
-    r = subprocess.run([w.args.broker, "-c", again_conf], capture_output=True, text=True, timeout=60, check=False)
+    r = subprocess.run([w.args.broker, "-c", again_conf], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode != 0 and "another process" in r.stdout + r.stderr, (r.returncode, r.stdout + r.stderr)
     # a copy of it: the older node stops and logs the reason
     copy = w.node(data=True, config='clusterConfig : { enable = true; env = "e2e%d"; host = "127.0.0.1"; port = %d; '
@@ -283,7 +287,7 @@ def test_data_directory_is_used_by_one_node(w):
     finally:
         first.process.send_signal(signal.SIGCONT)
     copy.launch()
-    end = time.monotonic() + 60
+    end = time.monotonic() + DEADLINE
     while first.process.poll() is None and copy.process.poll() is None:
         assert time.monotonic() < end, log_of(first) + log_of(copy)
         time.sleep(0.05)
@@ -314,7 +318,7 @@ def test_revoked_client_certificates_are_refused(w):
     """With mosquitto clients. A revoked certificate is refused after a reload, also for a connected client."""
     for tool in ("openssl", "mosquitto_pub", "mosquitto_sub"):
         if shutil.which(tool) is None:
-            raise w.skip(tool + " is not installed")
+            raise MissingTool(tool)
     n = w.node()
     ca = make_authority(w, n.dir, "ca")
     server = issue_certificate(w, n.dir, ca, "server")
@@ -331,7 +335,7 @@ def test_revoked_client_certificates_are_refused(w):
     def publish_error(port, cert, topic):
         """None, or the reason why mosquitto_pub fails."""
         r = subprocess.run(["mosquitto_pub", "-V", "5", "-h", "localhost", "-p", str(port), "--cafile", ca[0], "--cert", cert[0],
-                            "--key", cert[1], "-q", "1", "-t", topic, "-m", "x"], capture_output=True, text=True, timeout=60, check=False)
+                            "--key", cert[1], "-q", "1", "-t", topic, "-m", "x"], capture_output=True, text=True, timeout=DEADLINE, check=False)
         return r.stderr + r.stdout if r.returncode or r.stderr else None
     for port, cert, mine, other in ((ports[0], ann, "ann/x", "ann@example.org/x"), (ports[1], ann, "ann@example.org/x", "ann/x"),
                                     (ports[1], bob, "urn:dev:bob/x", "bob/x")):
@@ -348,6 +352,6 @@ def test_revoked_client_certificates_are_refused(w):
     for port in ports:
         assert publish_error(port, ann, "ann/x")
     retry(lambda: publish_acked(stays, "bob/y", "x"), within=RECOVERY_TIMEOUT)  # mosquitto_sub may not have subscribed yet
-    assert sub.wait(60) == 0
+    assert sub.wait(DEADLINE) == 0
     write_revocation_list(n, ca, [ann], days=0)
     assert "revocation list expired on 2020-01-02" in n.reload()

@@ -10,7 +10,9 @@ import sys
 import time
 
 from api import socket_request
+from case_runner import MissingTool, slow
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from logs import log_of, wait_logged
 from paths import TOP
 from waiting import retry
@@ -20,8 +22,8 @@ class IsolatedNetwork:
     """A separate network with its own name server and only a loopback address; needs root."""
 
     def __init__(self, w):
-        if os.geteuid() != 0 or not shutil.which("unshare") or not shutil.which("nsenter"):
-            raise w.skip("needs root, unshare and nsenter")
+        if os.geteuid() != 0:
+            raise w.skip("needs root")
         self.w, self.nodes = w, []
         self.place = w.node()  # keeps the files
         self.zone = self.place.file("zone", "")
@@ -57,13 +59,13 @@ class IsolatedNetwork:
         n = self.w.node(data=True, listeners='{ kind = "tcp"; address = "127.0.0.1:%d"; auth = "anonymous"; }' %
                         (1883 + len(self.nodes)), config='clusterConfig : { enable = true; env = "dns"; host = "%s"; port = %d; '
                         '%s };\nrpcConfig : { host = "%s"; port = %d; };\n' % (host, port, seeds, host, rpc))
-        n.edit('enable = false; unixSocket = ""', 'host = "%s"; unixSocket = "%s/api.sock"' % (api or host, n.dir))
+        n.set_api('host = "%s";' % (api or host))
         n.process = subprocess.Popen([*self.inside, self.w.args.broker, "-c", n.conf], stdout=n.log_writer, stderr=n.log_writer,
                                      start_new_session=True)
         self.nodes.append(n)
         return n
 
-    def until_members(self, count, within=60):
+    def until_members(self, count, within=DEADLINE):
         """Waits until each node counts so many as alive."""
         end = time.monotonic() + within
         while True:
@@ -125,10 +127,11 @@ def test_first_dns_seed_bootstraps_the_cluster(w):
         assert [log_of(n).count("this node created store") for n in nodes] == [0, 0, 4], [log_of(n)[-2000:] for n in nodes]
 
 
+@slow("takes about 25 s")
 def test_node_behind_address_translation(w):
     """With address translation, it listens at one address and announces another one, for gossip and links."""
     if not shutil.which("nft"):
-        raise w.skip("needs nft")
+        raise MissingTool("nft")
     with IsolatedNetwork(w) as i:
         subprocess.run([*i.inside, "nft", "add table ip t; add chain ip t o { type nat hook output priority -100; };"
                         "add rule ip t o ip daddr 127.0.0.9 udp dport 7009 dnat to 127.0.0.2:7002;"
@@ -163,7 +166,7 @@ def assert_ready(nodes):
 
 def is_delivered(network, sub):
     """Publishes on the first node; returns whether the subscriber has received the message."""
-    subprocess.run([*network.inside, "mosquitto_pub", "-p", "1883", "-q", "1", "-t", "v6", "-m", "hello"], check=False, timeout=60)
+    subprocess.run([*network.inside, "mosquitto_pub", "-p", "1883", "-q", "1", "-t", "v6", "-m", "hello"], check=False, timeout=DEADLINE)
     time.sleep(0.2)
     assert sub.poll() is not None, "nothing has come"
     assert (sub.returncode, sub.stdout.read()) == (0, "hello\n")
@@ -174,7 +177,7 @@ def test_cluster_over_ipv6(w):
     address bootstraps when more than half are up, and messages are delivered between nodes. A fourth node joins by a
     seed in brackets."""
     if not shutil.which("mosquitto_sub"):
-        raise w.skip("mosquitto clients are not installed")
+        raise MissingTool("mosquitto clients")
     with IsolatedNetwork(w) as i:
         i.names(*["nodes.test AAAA fd00::%d" % k for k in (2, 3, 1)])
         only_name = 'insecure = true; clusterDomainName = "nodes.test";'
@@ -184,13 +187,13 @@ def test_cluster_over_ipv6(w):
         nodes += [i.node("fd00::%d" % k, 7001, only_name) for k in (2, 3)]
         i.until_members(3)
         wait_three_voters(nodes)
-        retry(lambda: assert_ready(nodes), 120)
+        retry(lambda: assert_ready(nodes), 2 * DEADLINE)
         founders = [n for n in nodes if "this node created store" in log_of(n)]
         assert founders == nodes[:1], [log_of(n)[-2000:] for n in founders]
         sub = subprocess.Popen([*i.inside, "mosquitto_sub", "-p", "1885", "-i", "there", "-c", "-q", "1", "-t", "v6", "-C", "1"],
                                stdout=subprocess.PIPE, text=True)
         try:
-            retry(lambda: is_delivered(i, sub), 120)
+            retry(lambda: is_delivered(i, sub), 2 * DEADLINE)
         finally:
             sub.kill()
         fourth = i.node("fd00::4", 7004, 'insecure = true; seedEndpoints = "[fd00::1]:7001";')
@@ -218,12 +221,12 @@ def test_node_address_can_be_a_name(w):
                 assert all(m["state"] == "alive" for m in all_of.values()), all_of
         retry(lambda: at("127.0.0.2"))
         i.names("named.test A 127.0.0.4")
-        retry(lambda: at("127.0.0.4"), 90)
+        retry(lambda: at("127.0.0.4"), 2 * DEADLINE)
         wait_logged(nodes[1], "the address of this node (named.test) has changed to 127.0.0.4:7002")
 
 
 def test_unresolvable_node_address_is_an_error(w):
     with IsolatedNetwork(w) as i:
         n = i.node("nowhere.test", 7001, "", api="127.0.0.1")
-        assert n.process.wait(30) == 69
+        assert n.process.wait(DEADLINE) == 69
         assert 'clusterConfig.host: the name "nowhere.test" has no address' in log_of(n), log_of(n)

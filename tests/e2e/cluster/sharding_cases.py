@@ -4,15 +4,17 @@ import os
 import subprocess
 
 from api import api_get, api_node
+from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import split
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from paths import BENCH
 from queues import resume
 from releases import PREVIOUS, ctl_of, old_cluster, release, restart_with, wait_switched
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("full load, and hundreds of ranges", "alone")
 
 
 def range_count(port, store="inbox.store"):
@@ -23,7 +25,7 @@ def run_load(nodes):
     """Twenty seconds of full load, in which no message may be lost."""
     hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
     done = subprocess.run([BENCH, "pairs", "--qos", "1", "--persistent", "--publishers", "96", "--seconds", "20", "--json", *hosts],
-                          capture_output=True, text=True, timeout=200, check=False)
+                          capture_output=True, text=True, timeout=4 * DEADLINE, check=False)
     assert done.returncode == 0 and json.loads(done.stdout)["ok"], (done.stdout, done.stderr)
 
 

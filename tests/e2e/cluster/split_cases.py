@@ -1,10 +1,12 @@
 """Stores with several ranges behave like stores with one range.  SPDX-License-Identifier: Apache-2.0"""
 import random
+import unittest
 
-from api import api_get, with_api
-from clients import connected, publish_acked, subscribed
-from clusters import STORES, split
+from api import admin_request, api_get, expect_ok, with_api
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from clusters import STORES, disable_balancer, live_voters, ready_cluster, split, wait_replicated, wait_three_voters
 from names import topic
+from ranges import node_id, range_at, ranges_of, session_key
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 
@@ -40,3 +42,31 @@ def test_stores_with_many_ranges(w):
     for name in names:
         c = connected(n, name, **persistent)
         assert [c.message(CLUSTER_TIMEOUT)[1] for _ in range(2)] == ["before", "after"]
+
+
+def test_helpers_see_every_range(w):
+    """Otherwise a case could kill the only voter of a range, or a node that does not lead its session."""
+    nodes, store = ready_cluster(w, 3), "inbox.store"
+    n = nodes[0]
+    wait_replicated(nodes)
+    split(n.api, store, [b"default\0" + bytes([b]) for b in (0xC0, 0x40, 0x80)])
+    wait_replicated(nodes)
+    found = set()
+    for client in ("client%d" % i for i in range(16)):
+        subscribed(n, "t", 1, client, **PERSISTENT).disconnect(wait=True)
+        range_id = range_at(n, store, session_key(client))["id"]
+        assert api_get(n.api, "/explain", tenant_id="default", client_id=client, topic="t")["queue"]["range"]["id"] == range_id
+        found.add(range_id)
+    assert len(found) == 4
+
+    def leave_one_voter():
+        last = ranges_of(n, store)[-1]
+        admin_request(n, "PUT", "/store/range/config", store_name=store, range_id=last["id"], voters=node_id(n))
+        assert last["clusterConfig"]["voters"] == [node_id(n)] and not last["clusterConfig"]["nextVoters"], last
+    disable_balancer([x.api for x in nodes], store, "ReplicaCntBalancer")
+    retry(leave_one_voter)
+    with unittest.TestCase().assertRaises(AssertionError):
+        live_voters(n)
+    expect_ok(admin_request(n, "PUT", "/store/balancer/enable", store_name=store, balancer_factory_class="ReplicaCntBalancer"))
+    wait_three_voters(nodes)
+    assert len(ranges_of(n, store)[-1]["clusterConfig"]["voters"]) == 3

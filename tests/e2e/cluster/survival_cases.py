@@ -3,6 +3,7 @@ import re
 import subprocess
 
 from api import admin_request, api_get, api_request, with_api
+from case_runner import slow
 from clusters import STORES, assert_voter_count, ready_cluster, wait_ready
 from ctl import checked_output, ctl, wait_for_status
 from load import Publisher, Subscriber, wait_progress
@@ -63,6 +64,7 @@ def leaders_first(nodes):
     return sorted(nodes, key=weight, reverse=True)
 
 
+@slow("takes about 15 s")
 def test_five_nodes_survive_two_failures(w):
     nodes = ready_cluster(w, 5)
     wait_for_status(w, nodes[0], "^the cluster survives 1 node failure, as wanted$")

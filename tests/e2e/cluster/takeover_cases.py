@@ -5,12 +5,13 @@ import signal
 import threading
 import time
 
-from api import api_get, with_api
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
 from clusters import wait_three_voters
 from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
 from names import topic, unique_name
+from ranges import session_leader
+from timing import report_speed
 from virtual_cluster import Nodes
 from waiting import RECOVERY_TIMEOUT, retry
 
@@ -28,6 +29,7 @@ def is_open(c):
         return False
 
 
+@slow("takes about 20 s")
 def test_resumed_node_closes_no_newer_connection(w):
     """Covers every kind of session. The resumed node removes the former connections, and clients that gave up are
     disconnected."""
@@ -111,6 +113,7 @@ def test_qos0_messages_during_a_takeover_are_delivered(w):
         old.drop()
 
 
+@slow("takes about 20 s")
 def test_late_will_does_not_replace_newer_retained_messages(w):
     """The only node with the retained messages is down. Clients can connect before their wills are published, and stay
     online."""
@@ -195,6 +198,7 @@ def retained_messages(reader, t):
     return dict(iter(reader.message, (t + "/end", "end")))
 
 
+@slow("takes about 10 s")
 def test_resumed_node_replaces_no_newer_retained_message(w):
     """The resumed node has unread messages of clients that published on another node while it was stopped. A client that has waited
     is served."""
@@ -222,6 +226,7 @@ def test_resumed_node_replaces_no_newer_retained_message(w):
     assert retry(lambda: subscribed(nodes[2], t + "-waits/#", 1), within=RECOVERY_TIMEOUT).message()[1] == "waited"
 
 
+@slow("takes about 15 s")
 def test_isolated_node_replaces_no_newer_retained_message(w):
     """The isolated node reaches its clients but not the other nodes, and later retries the messages that it could not store."""
     t, count = topic("cut"), 16
@@ -305,7 +310,7 @@ def test_resumed_node_delivers_no_message_behind_later_ones(w):
     movers.check(must_serve=True)
 
 
-@measures_time
+@slow("the fault lies between two timeouts of the nodes", "timing")
 def test_takeover_finds_the_old_connection_after_a_short_pause(w):
     """Only node 2 has clients that wait for the paused node. After the longer pause, that node notices it too."""
     nodes = w.cluster(3)
@@ -327,7 +332,7 @@ def test_takeover_finds_the_old_connection_after_a_short_pause(w):
         assert all(answers_ping(c) for c in new)
 
 
-@measures_time
+@slow("the fault lies between two timeouts of the nodes", "timing")
 def test_isolated_node_delivers_no_message_behind_later_ones(w):
     """The node has passed the messages on before it notices that it is cut off. It is back before it would give them up."""
     with Nodes(w, netns=True) as n:
@@ -344,7 +349,7 @@ def test_isolated_node_delivers_no_message_behind_later_ones(w):
         movers.check(must_serve=False)
 
 
-@measures_time
+@slow("the fault lies between two timeouts of the nodes", "timing")
 def test_waiting_connect_of_an_isolated_node_closes_no_newer_connection(w):
     """The clients leave their first CONNECT open, and try another node while it still waits for a registrar."""
     kinds = [dict(), dict(clean=False, p=PERSISTENT["p"]), dict(will=("gone", "x", 1, False))]
@@ -367,7 +372,7 @@ def test_waiting_connect_of_an_isolated_node_closes_no_newer_connection(w):
         assert not closed, "%d of %d newest connections were closed" % (len(closed), len(new))
 
 
-@measures_time
+@slow("the fault lies between two timeouts of the nodes", "timing")
 def test_clients_move_between_two_nodes_without_a_link(w):
     """Each client publishes on n1 and moves to n2 at once. Subscribers on all nodes get its packets in their order."""
     t, count = topic("moved"), 24
@@ -397,19 +402,16 @@ def test_clients_move_between_two_nodes_without_a_link(w):
         assert retained_messages(n.client(3), t) == {}
 
 
-@measures_time
+@has_speed_target
+@slow("the fault lies between two timeouts of the nodes", "timing")
 def test_clients_wait_during_a_failover(w):
     """Some client libraries never reconnect after a refusing CONNACK, so clients that connect, subscribe or publish
     wait for the new leader of the stored sessions. The old leader is paused, so its clients do not notice that their
     connections are dead."""
-    ports, longest, ends = [], [0.0], [False]
-    nodes = w.cluster(3, prepare=lambda n: ports.append(with_api(n)))
+    nodes, longest, ends = w.cluster(3), [0.0], [False]
     t = topic("wait")
     wait_three_voters(nodes)
-
-    def leads(port):
-        return api_get(port, "/store/ranges", store_name="inbox.store")[0]["role"] == "leader"
-    victim = retry(lambda: [leads(p) for p in ports].index(True))
+    victim = nodes.index(session_leader(nodes, t + "-0-0"))
     others, refused = [n for n in nodes if n is not nodes[victim]], []
 
     def reconnect_loop(k):
@@ -435,8 +437,8 @@ def test_clients_wait_during_a_failover(w):
     for x in threads:
         x.join()
     nodes[victim].process.send_signal(signal.SIGCONT)
-    w.note("the longest CONNECT took %.1f s" % longest[0])
-    assert not refused and longest[0] < 9.5, (refused, longest)
+    report_speed("the longest CONNECT", longest[0], 9.5)
+    assert not refused, refused
 
 
 def test_no_will_after_disconnect_during_a_failover(w):

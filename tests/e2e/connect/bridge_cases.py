@@ -4,6 +4,7 @@ import subprocess
 import time
 
 from api import api_get
+from case_runner import slow
 from certificates import issue_certificate, make_authority
 from clients import connected, publish_acked, subscribed
 from clusters import ready_cluster, wait_replicated
@@ -93,6 +94,7 @@ def test_ring_of_bridges_does_not_loop(w):
         c.nothing()
 
 
+@slow("takes about 15 s")
 def test_bridge_joins_two_clusters(w):
     """One host runs the bridge, and goes on with the next address when a node of the other cluster dies."""
     here, there = ready_cluster(w, 3), ready_cluster(w, 3)

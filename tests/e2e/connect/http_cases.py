@@ -8,6 +8,7 @@ import urllib.parse
 
 from accounts import login
 from api import READ, api_get, api_request
+from case_runner import slow
 from certificates import issue_certificate, make_authority
 from clients import connected, publish_acked
 from connectors import Host, assert_trial, command, connect_node, dead_letters, queue_info, queue_node, wait_backlog, wait_state
@@ -164,6 +165,7 @@ def test_connector_has_a_login_in_its_tenant(w):
     until(lambda: bodies(hook)[-1] == "denied")
 
 
+@slow("needs much processor time")
 def test_connector_stays_small_with_large_messages(w):
     n, hook = queue_node(w, data=True), Webhook(w)
     add(w, n, hook)

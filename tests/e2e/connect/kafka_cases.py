@@ -1,12 +1,14 @@
 """The connector for Kafka, with the mock cluster of librdkafka.  SPDX-License-Identifier: Apache-2.0"""
 import time
 
+from case_runner import slow
 from clients import connected, publish_acked
 from connectors import assert_trial, command, connect_node, dead_letters, wait_backlog, wait_state
 from queues import numbers, publish_all
 from targets import Kafka
 from waiting import assert_equal, retry, until
 
+SLOW = slow("needs kcat and the mock of Kafka")
 NOT_LEADER, TIMED_OUT, NOT_ENOUGH_REPLICAS, TOPIC_DENIED, CLUSTER_DENIED = 6, 7, 19, 29, 31
 
 

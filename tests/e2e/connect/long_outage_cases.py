@@ -1,7 +1,8 @@
 """The failures of outage_cases.py, while a million messages queue.  SPDX-License-Identifier: Apache-2.0"""
+from case_runner import slow
 from outage import survive
 
-ONLY_WHEN_NAMED = True
+SLOW = slow("a million messages", "alone")
 
 
 def with_a_million(kind):

@@ -1,6 +1,8 @@
 """Each connector loses nothing when its host, a node or its target fails.  SPDX-License-Identifier: Apache-2.0"""
+from case_runner import slow
 from outage import survive
 
+SLOW = slow("outside servers, and failures under load")
 BACKLOG = 10_000
 
 

@@ -1,11 +1,14 @@
 """The connector for PostgreSQL.  SPDX-License-Identifier: Apache-2.0"""
 import json
 
+from case_runner import slow
 from clients import connected, publish_acked
 from connectors import assert_trial, command, connect_node, dead_letters, wait_backlog, wait_state
 from queues import numbers, publish_all
 from targets import Postgres
 from waiting import until
+
+SLOW = slow("needs PostgreSQL")
 
 
 def test_postgresql_gets_each_message_once(w):

@@ -1,6 +1,7 @@
 """The messages about connects and disconnects.  SPDX-License-Identifier: Apache-2.0"""
 import json
 
+from case_runner import slow
 from clients import connected, connected_to, subscribed
 from clusters import ready_cluster, wait_replicated
 from connectors import command, queue_node, reader, take
@@ -38,6 +39,7 @@ def test_presence_is_reported_when_enabled(w):
     c.nothing()
 
 
+@slow("takes about 20 s")
 def test_presence_keeps_its_order_across_nodes_and_their_death(w):
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)

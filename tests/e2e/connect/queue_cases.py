@@ -5,14 +5,16 @@ import time
 
 from accounts import login
 from api import READ, admin_request, api_request
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clients import connected, connected_to, publish_acked, subscribed
-from clusters import pause, ready_cluster, roles, wait_replicated
+from clusters import pause, ready_cluster, wait_replicated
 from connectors import acknowledge, command, dead_letters, queue_info, queue_node, reader, take, wait_backlog
 from ctl import checked_output, ctl
 from mqtt import DISCONNECT, PUBLISH, gather
 from outage import Flood
 from queues import numbers, publish_all
+from ranges import queue_key, roles
+from timing import report_speed
 from waiting import assert_equal, retry, until
 
 
@@ -204,7 +206,7 @@ def test_death_of_its_leader_puts_nothing_twice_into_a_named_queue(w):
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     command(w, nodes[0], "queue", "add", "jobs", "load/#")
-    leader, followers, _ = roles(nodes, "inbox.store")
+    leader, followers, _ = roles(nodes, "inbox.store", queue_key("jobs"))
     floods = [Flood([n]) for n in followers * 2]
     for f in floods:
         f.pause = 0
@@ -215,8 +217,9 @@ def test_death_of_its_leader_puts_nothing_twice_into_a_named_queue(w):
     assert sum(len(f.acknowledged) for f in floods) <= queue_info(followers[0], "jobs")["queued"] <= sum(f.next for f in floods)
 
 
-@measures_time
-def test_single_reader_is_replaced_within_three_seconds(w):
+@has_speed_target
+@slow("a reader whose node is delayed for a second is replaced", "timing")
+def test_single_reader_is_replaced(w):
     """One reader leaves, the node of the second hangs, and that of the third dies. Either node may lead the queue."""
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
@@ -230,8 +233,7 @@ def test_single_reader_is_replaced_within_three_seconds(w):
         began = time.monotonic()
         failure()
         readers[index + 1].inbox.append(readers[index + 1].expect(PUBLISH))
-        w.note("replaced after %.2f s" % (time.monotonic() - began))
-        assert time.monotonic() - began < 3
+        report_speed("the next reader takes over", time.monotonic() - began, 3)
     replace(0, readers[0].drop)
     replace(1, lambda: pause(nodes[:1]))
     nodes[0].process.send_signal(signal.SIGCONT)

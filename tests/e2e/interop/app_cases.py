@@ -2,7 +2,6 @@
 is killed.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
-import shutil
 import socket
 import struct
 import subprocess
@@ -11,14 +10,18 @@ import tempfile
 import threading
 import time
 
+from case_runner import MissingTool, slow
 from clients import connected, subscribed
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from mqtt import PUBACK, PUBLISH, Client
 from names import topic
 from other_programs import Bridge, with_mqttjs
+from paths import NODE_MODULES
 from ports import free_port
 from waiting import CLUSTER_TIMEOUT, retry
 
+SLOW = slow("third-party applications")
 # Each program subscribes to T/in and publishes to T/out, with QoS 1 and a persistent session.
 MQTTJS = """
 const mqtt = require('mqtt'), [port, t] = process.argv.slice(1);
@@ -69,7 +72,7 @@ class Balancer:
                 return  # closed
             for n in self.nodes:
                 try:
-                    node = socket.create_connection(("127.0.0.1", n.port), timeout=5)
+                    node = socket.create_connection(("127.0.0.1", n.port), timeout=DEADLINE)
                 except OSError:
                     continue
                 node.settimeout(None)
@@ -172,7 +175,7 @@ def test_mqttjs_program_survives_a_node_failure(w):
 
 def test_paho_program_survives_a_node_failure(w):
     if subprocess.run([sys.executable, "-c", "import paho.mqtt.client"], capture_output=True, check=False).returncode:
-        raise w.skip("python3-paho-mqtt is not installed")
+        raise MissingTool("python3-paho-mqtt")
     for version in (4, 5):
         alone_and_in_a_cluster(w, lambda port, t: w.spawn(sys.executable, "-c", PAHO, str(port), t, str(version)))
 
@@ -189,8 +192,6 @@ def flow(port, t, version):
 
 
 def test_node_red_survives_a_node_failure(w):
-    if shutil.which("node-red") is None:
-        raise w.skip("Node-RED is not installed (npm install -g node-red)")
     with tempfile.TemporaryDirectory(prefix="bilrost-e2e-", ignore_cleanup_errors=True) as d:
         def start(version):
             def run(port, t):
@@ -200,7 +201,7 @@ def test_node_red_survives_a_node_failure(w):
                     f.write(SETTINGS)
                 with open(os.path.join(here, "flows.json"), "w") as f:
                     json.dump(flow(port, t, version), f)
-                started.append(w.spawn("node-red", "--userDir", here))
+                started.append(w.spawn(os.path.join(NODE_MODULES, ".bin/node-red"), "--userDir", here))
             return run
         for version in (4, 5):
             started = []

@@ -10,24 +10,26 @@ import tempfile
 import time
 
 from api import api_get, with_api
+from case_runner import MissingTool
+from deadlines import DEADLINE
 from names import topic
 from other_programs import node_with_all_listeners
 from ports import free_port
 from waiting import assert_equal, retry
 
-WITHIN = 120  # s: no run here lasts longer than some seconds, but the machine may be busy
+RUN_TIMEOUT = 2 * DEADLINE
 
 
 def command(w, *argv, port=None):
     path = os.path.join(os.path.dirname(w.args.broker), "bilrost-bench")
     if not os.path.exists(path):
-        raise w.skip("bilrost-bench is not built")
+        raise MissingTool("bilrost-bench")
     hosts = () if "--host" in argv else ("--host", "127.0.0.1:%d" % (port or w.port))
     return [path, *argv, *hosts]
 
 
 def run(w, *argv, port=None):
-    return subprocess.run(command(w, *argv, port=port), capture_output=True, text=True, timeout=WITHIN, check=False)
+    return subprocess.run(command(w, *argv, port=port), capture_output=True, text=True, timeout=RUN_TIMEOUT, check=False)
 
 
 def bench(w, *argv, port=None):
@@ -38,7 +40,7 @@ def bench(w, *argv, port=None):
     report = json.loads(r.stdout)
     assert report["ok"] and report["scenario"] == argv[0], report
     assert all(v >= 0 for v in report.values() if isinstance(v, (int, float))), report
-    assert report["connect_ms"] < WITHIN * 1000 and report["run_ms"] < WITHIN * 1000, report
+    assert report["connect_ms"] < RUN_TIMEOUT * 1000 and report["run_ms"] < RUN_TIMEOUT * 1000, report
     return report
 
 
@@ -102,13 +104,13 @@ def test_bench_ignores_messages_of_earlier_runs(w):
 def test_bench_measures_other_brokers(w):
     port, there = free_port(), shutil.which("mosquitto", path=os.environ["PATH"] + ":/usr/sbin")
     if there is None:
-        raise w.skip("mosquitto is not installed")
+        raise MissingTool("mosquitto")
     with tempfile.TemporaryDirectory() as d:
         conf = os.path.join(d, "conf")
         with open(conf, "w") as f:
             f.write("listener %d 127.0.0.1\nallow_anonymous true\n" % port)
         w.tools.append(subprocess.Popen([there, "-c", conf], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
-        end = time.monotonic() + WITHIN
+        end = time.monotonic() + RUN_TIMEOUT
         while run(w, "conn", "--subscribers", "1", port=port).returncode:
             assert time.monotonic() < end
             time.sleep(0.1)
@@ -207,7 +209,7 @@ def test_bench_shows_progress_only_on_a_terminal(w):
     p = subprocess.Popen(command(w, *long_run), stdout=subprocess.PIPE, stderr=there, text=True)
     os.close(there)
     w.tools.append(p)
-    seen, end = b"", time.monotonic() + WITHIN
+    seen, end = b"", time.monotonic() + RUN_TIMEOUT
     while seen.count(b"\rrunning") < 2:
         assert time.monotonic() < end and p.poll() is None, seen
         if select.select([here], [], [], 1)[0]:
@@ -215,14 +217,14 @@ def test_bench_shows_progress_only_on_a_terminal(w):
     assert b"\n" not in seen and b"received" in seen and b"p99" in seen, seen
     p.send_signal(signal.SIGINT)
     out = p.stdout.read()
-    assert p.wait(WITHIN) == 0 and "lost 0, duplicate 0, reordered 0" in out, out
+    assert p.wait(RUN_TIMEOUT) == 0 and "lost 0, duplicate 0, reordered 0" in out, out
     os.close(here)
     for argv in (("--quiet",), ("--json",)):
         here, there = pty.openpty()
         p = subprocess.Popen(command(w, "conn", "--hold", "2", "--subscribers", "1", *argv), stdout=subprocess.PIPE, stderr=there, text=True)
         os.close(there)
         w.tools.append(p)
-        assert p.wait(WITHIN) == 0
+        assert p.wait(RUN_TIMEOUT) == 0
         try:
             assert os.read(here, 4096) == b""
         except OSError:

@@ -4,6 +4,7 @@ import socket
 import struct
 import time
 
+from case_runner import slow
 from clients import connected
 from clusters import wait_three_voters
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
@@ -139,6 +140,7 @@ def test_bridge_forwards_a_burst_of_qos2(w):
         b.close()
 
 
+@slow("takes about 10 s")
 def test_two_bridges_do_not_loop(w):
     """Each message arrives once on every broker, with its RETAIN flag, wherever it was published."""
     nodes = w.cluster(3)

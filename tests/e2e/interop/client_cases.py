@@ -1,13 +1,14 @@
 """Common clients with one node.  SPDX-License-Identifier: Apache-2.0"""
 import json
-import os
 import random
 import subprocess
 import time
 
+from case_runner import MissingTool, slow
+from deadlines import DEADLINE
 from mqtt import Client
 from names import topic
-from other_programs import node_with_all_listeners
+from other_programs import node_with_all_listeners, with_mqttjs
 
 MQTTJS = """
 const mqtt = require('mqtt'), fs = require('fs');
@@ -44,7 +45,7 @@ def test_mosquitto_rr(w):
     m = s.expect(3)
     assert m.prop(0x08) == t + "/re"
     s.publish(m.prop(0x08), "answer", 1)
-    out, _ = rr.communicate(timeout=90)
+    out, _ = rr.communicate(timeout=2 * DEADLINE)
     assert "answer" in out, out
 
 
@@ -52,7 +53,7 @@ def test_paho(w):
     try:
         import paho.mqtt.client as paho
     except ImportError:
-        raise w.skip("python3-paho-mqtt is not installed")
+        raise MissingTool("python3-paho-mqtt")
     ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         for version in (paho.MQTTv31, paho.MQTTv311, paho.MQTTv5):
@@ -69,28 +70,23 @@ def test_paho(w):
             c.on_subscribe = lambda c, *_: [c.publish(t, "m%d" % i, i % 3) for i in range(30)]
             c.on_message = lambda c, u, m: (got.append(m.payload.decode()), len(got) == 30 and c.disconnect())
             c.connect("localhost", port)
-            end = time.monotonic() + 60
+            end = time.monotonic() + DEADLINE
             while time.monotonic() < end:
                 if c.loop(0.1) != 0:
                     break
             assert sorted(got) == sorted("m%d" % i for i in range(30)), (way, version, got)
 
 
+@slow("starts Node.js many times")
 def test_mqttjs(w):
-    env = dict(os.environ)
-    try:
-        root = subprocess.run(["npm", "root", "-g"], capture_output=True, text=True, timeout=90, check=True).stdout.strip()
-        env["NODE_PATH"] = os.pathsep.join(filter(None, [env.get("NODE_PATH"), root]))
-        subprocess.run(["node", "-e", "require('mqtt')"], capture_output=True, timeout=90, check=True, env=env)
-    except (OSError, subprocess.SubprocessError):
-        raise w.skip("MQTT.js is not installed (npm install -g mqtt)")
+    path = with_mqttjs(w)
     ports, crt = node_with_all_listeners(w)
     for way, port in ports.items():
         url = "%s://localhost:%d%s" % (way, port, "/mqtt" if way in ("ws", "wss") else "")
         ca = "fs.readFileSync('%s')" % crt if way in ("mqtts", "wss") else "undefined"
         for v in (4, 5):
             t = topic("js")
-            r = subprocess.run(["node", "-e", MQTTJS % (url, v, random.getrandbits(30), ca, t)], capture_output=True, text=True,
-                               timeout=90, env=env, check=False)
+            r = subprocess.run(["env", path, "node", "-e", MQTTJS % (url, v, random.getrandbits(30), ca, t)], capture_output=True, text=True,
+                               timeout=2 * DEADLINE, check=False)
             assert r.returncode == 0, (way, v, r.stderr)
             assert len(json.loads(r.stdout)) == 30

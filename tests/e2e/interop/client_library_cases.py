@@ -3,18 +3,19 @@ SPDX-License-Identifier: Apache-2.0
 
 Each is a small program that subscribes, publishes and prints what it receives (paho_client.c, mqttjs_client.js)."""
 import os
-import shutil
-import subprocess
 import threading
 import time
 
+from case_runner import slow
 from clients import connected
 from clusters import wait_three_voters
 from mqtt import text, varint
 from names import topic
 from other_programs import with_mqttjs
+from programs import program
 from waiting import CLUSTER_TIMEOUT
 
+SLOW = slow("third-party libraries on each listener and during failures")
 HERE = os.path.dirname(os.path.abspath(__file__))
 COUNT, KILLED_AT = 300, 50  # messages
 
@@ -47,13 +48,7 @@ class Program:
 
 
 def paho(w):
-    """Compiles the program with the installed library."""
-    binary = os.path.join(w.node().dir, "paho_client")
-    if shutil.which("cc") is None or not os.path.exists("/usr/include/MQTTClient.h"):
-        raise w.skip("libpaho-mqtt-dev is not installed")
-    subprocess.run(["cc", "-Wall", "-Werror", "-o", binary, os.path.join(HERE, "paho_client.c"), "-lpaho-mqtt3cs"],
-                   check=True, timeout=120)
-    return [binary], {"tcp": "tcp", "tls": "ssl", "ws": "ws", "wss": "wss"}
+    return [program("paho_client")], {"tcp": "tcp", "tls": "ssl", "ws": "ws", "wss": "wss"}
 
 
 def mqttjs(w):

@@ -3,6 +3,7 @@ import random
 import threading
 import time
 
+from case_runner import MissingTool, slow
 from clients import connected, publish_acked
 from mqtt import Client
 from names import topic
@@ -101,6 +102,7 @@ def test_mosquitto_shared_subscription_on_three_nodes(w):
     assert sorted(m for s in subs for m in s.got()) == sorted("m%d" % i for i in range(sent))
 
 
+@slow("starts Node.js many times")
 def test_mqttjs_on_three_nodes(w):
     path = with_mqttjs(w)
     nodes, t = w.cluster(3), topic("ij")
@@ -120,7 +122,7 @@ def test_paho_on_three_nodes(w):
     try:
         import paho.mqtt.client as paho
     except ImportError:
-        raise w.skip("python3-paho-mqtt is not installed")
+        raise MissingTool("python3-paho-mqtt")
     nodes, t, probe = w.cluster(3), topic("ip"), None
 
     def client(node, version):

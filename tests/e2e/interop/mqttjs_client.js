@@ -1,6 +1,6 @@
 // One subscriber and one publisher on MQTT.js.  SPDX-License-Identifier: Apache-2.0
 //
-// mqttjs_client.js VERSION QOS TOPIC COUNT CAFILE URI...: as paho_client.c.
+// mqttjs_client.js VERSION QOS TOPIC COUNT CAFILE URI...: as ../programs/paho_client.c.
 const fs = require('fs')
 const mqtt = require('mqtt')
 const WINDOW = 10 // unacknowledged publishes

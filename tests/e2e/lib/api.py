@@ -6,6 +6,7 @@ import socket
 import urllib.error
 import urllib.request
 
+from deadlines import DEADLINE
 from ports import free_port
 from waiting import assert_equal, retry
 
@@ -16,13 +17,7 @@ def with_api(n, extra=""):
     """Adds an API over TCP and a unix socket to a node that has not started; returns the port."""
     port = free_port()
     tokens = n.file("tokens", "# who may what\nread %s\noperate %s\nadmin %s\n" % (READ, OPERATE, ADMIN))
-    with open(n.conf) as f:
-        text = f.read()
-    text = text.replace('apiServerConfig : { enable = false; unixSocket = ""; };',
-                        'apiServerConfig: { httpPort = %d; unixSocket = "%s"; tokenFile = "%s"; %s };'
-                        % (port, os.path.join(n.dir, "api.sock"), tokens, extra))
-    with open(n.conf, "w") as f:
-        f.write(text)
+    n.set_api('httpPort = %d; tokenFile = "%s"; %s' % (port, tokens, extra))
     return port
 
 
@@ -38,8 +33,7 @@ def metrics_node(w, config, prepare=None, **kw):
     port = free_port()
     n = w.node(config=config, **kw)
     tokens = n.file("tokens", "read %s\n" % READ)
-    n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
-           'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (port, tokens))
+    n.set_api('httpPort = %d; tokenFile = "%s";' % (port, tokens))
     n.api = port
     if prepare:
         prepare(n)
@@ -59,7 +53,7 @@ def api_request(port, method, path, token=None, body=None, scheme="http", contex
     for k, v in headers.items():
         q.add_header(k, str(v))
     try:
-        with urllib.request.urlopen(q, timeout=60, context=context) as a:
+        with urllib.request.urlopen(q, timeout=DEADLINE, context=context) as a:
             return a.status, a.read().decode()
     except urllib.error.HTTPError as e:
         return e.code, e.read().decode()
@@ -77,9 +71,9 @@ def admin_request(n, method, path, body=None, **headers):
 
 def socket_request(home, path, method="GET", body=None, **headers):
     """Sends a request to the unix socket of a node, which works in every partition. Returns status and text."""
-    c = http.client.HTTPConnection("localhost", timeout=10)
+    c = http.client.HTTPConnection("localhost", timeout=DEADLINE)
     c.sock = socket.socket(socket.AF_UNIX)
-    c.sock.settimeout(10)
+    c.sock.settimeout(DEADLINE)
     c.sock.connect(os.path.join(home, "api.sock"))
     c.request(method, path, body, headers)
     r = c.getresponse()
@@ -92,7 +86,7 @@ def raw_request(port, data):
     """Sends bytes and reads until the server closes; returns status and body."""
     got = b""
     with socket.create_connection(("127.0.0.1", port)) as s:
-        s.settimeout(60)
+        s.settimeout(DEADLINE)
         s.sendall(data)
         while part := s.recv(65536):
             got += part

@@ -4,54 +4,16 @@ import os
 
 from api import admin_request, api_get, with_api
 from ctl import checked_output, ctl
-from plugins import build_plugin
+from programs import copy_plugin
+from ranges import ranges_of
 
 STORE = "inbox.store"
 SPLIT_KEY = b"default\0\x80".hex()
 
-# Answers with the file "answer" in the directory of its settings. Blocks while the file "block" exists, and gives it one byte.
-SCRIPTED = r"""
-#include <bilrost/plugin.h>
-#include <stdio.h>
-#include <unistd.h>
-static char answer[4096], block[4096];
-
-static int open_it(const struct bilrost_host *host, const char *settings, char *error, void **self)
-{
-    (void)host, (void)error, (void)self;
-    snprintf(answer, sizeof answer, "%s/answer", settings);
-    snprintf(block, sizeof block, "%s/block", settings);
-    return 0;
-}
-
-static void close_it(void *self)
-{
-    (void)self;
-}
-
-static void balance(void *self, struct bilrost_round *round)
-{
-    char part[4096];
-    (void)self;
-    while (truncate(block, 1) == 0)
-        usleep(20000);
-    FILE *f = fopen(answer, "r");
-    for (size_t n; f && (n = fread(part, 1, sizeof part, f)) > 0;)
-        round->write(round, part, n);
-    if (f)
-        fclose(f);
-}
-
-static const struct bilrost_balancer scripted = {
-    "Scripted", BILROST_BALANCES_LEADERS | BILROST_BALANCES_REPLICAS | BILROST_BALANCES_BOUNDS, NULL, balance};
-const struct bilrost_plugin bilrost_plugin = {.abi = BILROST_PLUGIN_ABI, .size = sizeof(struct bilrost_plugin),
-                                              .name = "scripted", .open = open_it, .close = close_it, .balancer = &scripted};
-"""
-
 
 def add_scripted(w, n):
     """Gives a node that has not started the balancer Scripted."""
-    build_plugin(w, n.file("scripted.c", SCRIPTED), n.dir + "/scripted.so")
+    copy_plugin("scripted", n.dir + "/scripted.so")
     n.edit("clusterConfig : {", 'plugins = ["%s/scripted.so=%s"];\nclusterConfig : {' % (n.dir, n.dir))
 
 
@@ -90,4 +52,7 @@ def rules_of(n, name):
 
 
 def leader_of(n):
-    return api_get(n.api, "/store/ranges", store_name=STORE)[0]["leader"]
+    """The node that leads all ranges of the store."""
+    leaders = {r["leader"] for r in ranges_of(n, STORE)}
+    assert len(leaders) == 1, leaders
+    return leaders.pop()

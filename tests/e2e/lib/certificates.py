@@ -5,15 +5,16 @@ import socket
 import ssl
 import subprocess
 
+from case_runner import MissingTool
 from clients import client_on_socket
-from waiting import WITHIN
+from deadlines import DEADLINE
 
 EC = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 
 
 def openssl(w, *argv):
     if shutil.which("openssl") is None:
-        raise w.skip("openssl is not installed")
+        raise MissingTool("openssl")
     subprocess.run(["openssl", *argv], check=True, capture_output=True)
 
 
@@ -43,5 +44,5 @@ def tls(port, ca, cert=None, server="localhost", newest=None, ciphers=None):
         context.maximum_version = newest
     if ciphers:
         context.set_ciphers(ciphers)
-    raw = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
+    raw = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE)
     return client_on_socket(context.wrap_socket(raw, server_hostname=server))

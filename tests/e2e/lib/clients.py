@@ -3,7 +3,8 @@ import random
 import select
 import socket
 
-from mqtt import CONNACK, DEADLINE, PINGREQ, PINGRESP, PUBLISH, Client, Closed
+from deadlines import DEADLINE
+from mqtt import CONNACK, PINGREQ, PINGRESP, PUBLISH, Client, Closed
 from names import topic, unique_id
 from waiting import CLUSTER_TIMEOUT
 

@@ -2,12 +2,8 @@
 
 Each node has its own clock, which a case can set while the node runs."""
 import os
-import shutil
-import subprocess
 
-from paths import TOP
-
-SHIM = os.path.join(TOP, "tests/lib/wall_clock.c")
+from programs import program
 
 
 def clock_set(node, seconds, clock="clock"):
@@ -17,15 +13,12 @@ def clock_set(node, seconds, clock="clock"):
         f.write(b"%-24d" % seconds)
 
 
-def with_clock(w, seconds):
+def with_clock(seconds):
     """For World.cluster(prepare=...): the number of seconds that the clock of each node is ahead."""
-    if shutil.which("cc") is None:
-        raise w.skip("cc is not installed")
     left = list(seconds)
 
     def prepare(node):
-        shim, clock, boot = os.path.join(node.dir, "wall_clock.so"), node.file("clock", " " * 24), node.file("boot", "%-24d" % 0)
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", shim, SHIM], check=True)
-        node.wrapper = ["env", "LD_PRELOAD=" + shim, "WALL_CLOCK=" + clock, "BOOT_CLOCK=" + boot]
+        clock, boot = node.file("clock", " " * 24), node.file("boot", "%-24d" % 0)
+        node.wrapper = ["env", "LD_PRELOAD=" + program("wall_clock.so"), "WALL_CLOCK=" + clock, "BOOT_CLOCK=" + boot]
         clock_set(node, left.pop(0))
     return prepare

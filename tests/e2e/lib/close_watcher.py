@@ -5,9 +5,9 @@ import time
 
 from api import READ, api_request
 from clients import connected_to
+from deadlines import DEADLINE
 from names import topic
 from paths import TOP
-from waiting import WITHIN
 
 
 def closing_events():
@@ -30,7 +30,7 @@ class CloseWatcher:
         return {e: int(k) for e, k in re.findall(r'event="(\w+)"} (\d+)', body) if e in self.names}
 
     def assert_event(self, what, event):
-        end = time.monotonic() + WITHIN
+        end = time.monotonic() + DEADLINE
         while (now := self.count()) == self.previous:
             assert time.monotonic() < end, "%s: no event" % what
             time.sleep(0.02)

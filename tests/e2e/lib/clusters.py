@@ -1,11 +1,12 @@
 """Starts clusters, and waits for their nodes and replicas.  SPDX-License-Identifier: Apache-2.0"""
+import collections
 import json
 import os
-import re
 import signal
 
 from api import ADMIN, api_get, api_request, expect_ok, with_api
-from waiting import CLUSTER_TIMEOUT, assert_equal, retry
+from ranges import complete, ranges_of, start_key
+from waiting import assert_equal, retry
 
 STORES = ("dist.worker", "inbox.store", "retain.store", "accounts.store")
 
@@ -39,36 +40,35 @@ def wait_ready(nodes):
         retry(lambda: assert_equal([(m["state"], m["ready"]) for m in api_get(n.api, "/cluster")["nodes"]], [("alive", True)] * len(nodes)))
 
 
+def assert_voters(ranges, count):
+    for r in ranges:
+        assert len(r["clusterConfig"]["voters"]) == count and not r["clusterConfig"]["nextVoters"] and r["state"] == "normal", r
+
+
 def wait_three_voters(nodes, stores=STORES):
-    """Waits until a node has logged that the range of each store has three voters."""
-    def attempt():
-        logs = "".join(open(n.log.name).read() for n in nodes)
-        for store in stores:
-            assert re.search(r"range %s .*\b3 voters\b" % re.escape(store), logs), store
-    retry(attempt, 2 * CLUSTER_TIMEOUT)
+    """Waits until each running node knows three voters for every range of these stores."""
+    for n in nodes:
+        if n.process and n.process.poll() is None:
+            retry(lambda: assert_voters(ranges_of(n, *stores), 3))
 
 
 def assert_voter_count(port, count):
     for store in api_get(port, "/stores"):
-        ranges = api_get(port, "/store/ranges", store_name=store)
-        assert ranges, store
-        for r in ranges:
-            assert len(r["clusterConfig"]["voters"]) == count and r["state"] == "normal", r
+        assert_voters(complete(api_get(port, "/store/ranges", store_name=store)), count)
 
 
 def live_voters(n):
-    """The voters of the only range of each store, which must be three live ones."""
-    ranges = [r for s in STORES for r in api_get(n.api, "/store/ranges", store_name=s)]
-    assert len(ranges) == len(STORES), ranges
+    """The voters of each range, which must be three live ones."""
+    ranges = ranges_of(n, *STORES)
     assert all(r["liveVoters"] == r["voterCount"] == 3 and not r["clusterConfig"]["nextVoters"] for r in ranges), ranges
     return [sorted(r["clusterConfig"]["voters"]) for r in ranges]
 
 
 def even_voters(n):
-    """Like live_voters, for four nodes with three votes each. Until then the balancer moves replicas."""
+    """Like live_voters, for four nodes whose numbers of votes differ by at most one. Until then the balancer moves replicas."""
     voters = live_voters(n)
-    got = sum(voters, [])
-    assert [got.count(x) for x in set(got)] == [3, 3, 3, 3], voters
+    votes = collections.Counter(sum(voters, [])).values()
+    assert len(votes) == 4 and max(votes) - min(votes) <= 1, voters
     return voters
 
 
@@ -88,29 +88,17 @@ def disable_balancer(ports, store, balancer):
 
 
 def place_replicas(nodes, store, voters, learners):
-    """Sets the numbers of voters and learners of a store with one range, and waits until every node has followed."""
+    """Sets the numbers of voters and learners of a store, and waits until every node has followed."""
     body = json.dumps({"votersPerRange": voters, "learnersPerRange": learners}).encode()
     head = dict(store_name=store, balancer_factory_class="ReplicaCntBalancer")
     retry(lambda: expect_ok(api_request(nodes[0].api, "PUT", "/store/balancer/rules", token=ADMIN, body=body, **head)))
 
     def check(n):
         assert_equal(api_get(n.api, "/store/balancer/rules", **head)["learnersPerRange"], learners)
-        c = api_get(n.api, "/store/ranges", store_name=store)[0]["clusterConfig"]
-        assert_equal((len(c["voters"]), len(c["learners"]), c["nextVoters"]), (voters, learners, []))
+        for c in (r["clusterConfig"] for r in ranges_of(n, store)):
+            assert_equal((len(c["voters"]), len(c["learners"]), c["nextVoters"]), (voters, learners, []))
     for n in nodes:
         retry(lambda: check(n))
-
-
-def roles(nodes, store):
-    """For a store with one range: the node of its leader, those of its other replicas, and the other nodes."""
-    by_id = {api_get(n.api, "/cluster")["local"]: n for n in nodes}
-
-    def attempt():
-        r = api_get(nodes[0].api, "/store/ranges", store_name=store)[0]
-        assert r["leader"] in by_id, r
-        members = [by_id[x] for x in r["clusterConfig"]["voters"] + r["clusterConfig"]["learners"]]
-        return by_id[r["leader"]], [n for n in members if n is not by_id[r["leader"]]], [n for n in nodes if n not in members]
-    return retry(attempt)
 
 
 def gossip_port(node):
@@ -127,10 +115,11 @@ def pause(nodes):
 
 
 def split(port, store, keys):
-    """Splits the last range of the store at each of these keys, in order."""
+    """Makes each of these keys the start of a range."""
     def attempt(key):
-        last = max(api_get(port, "/store/ranges", store_name=store), key=lambda r: r["boundary"]["startKey"] or "")
-        expect_ok(api_request(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=last["id"], key=key.hex()))
-    for i, key in enumerate(keys):
+        r = [r for r in complete(api_get(port, "/store/ranges", store_name=store)) if start_key(r) <= key][-1]
+        if start_key(r) != key:
+            expect_ok(api_request(port, "PUT", "/store/range/split", token=ADMIN, store_name=store, range_id=r["id"], key=key.hex()))
+        assert_equal(start_key(r), key)
+    for key in keys:
         retry(lambda: attempt(key))
-        retry(lambda: assert_equal(len(api_get(port, "/store/ranges", store_name=store)), i + 2))

@@ -5,6 +5,7 @@ import struct
 from api import api_get, api_node
 from clients import connected
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from mqtt import PUBACK, PUBLISH
 from waiting import assert_equal, retry
 
@@ -27,7 +28,7 @@ class Host:
 
     def stop(self):
         self.process.terminate()
-        assert self.process.wait(60) == 0
+        assert self.process.wait(DEADLINE) == 0
 
     def peak_bytes(self):
         with open("/proc/%d/status" % self.process.pid) as f:

@@ -5,6 +5,7 @@ import os
 
 from api import api_node
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from paths import TOP
 
 FILES = os.path.join(TOP, "console")
@@ -17,7 +18,7 @@ class Page:
         self.port, self.host, self.cookie, self.headers = port, host or "127.0.0.1:%d" % port, None, {}
 
     def send_request(self, method, path, body=None, own=True, **headers):
-        c = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        c = http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE)
         c.putrequest(method, path, skip_host=True)
         c.putheader("Host", self.host)
         if own:

@@ -8,6 +8,7 @@ import subprocess
 import threading
 import time
 
+from deadlines import DEADLINE
 from waiting import CLUSTER_TIMEOUT, retry
 
 
@@ -16,7 +17,7 @@ def ctl_path(w):
 
 
 def run_ctl(w, *argv, stdin=None, env=None):
-    r = subprocess.run([ctl_path(w), *argv], capture_output=True, text=True, timeout=100, check=False,
+    r = subprocess.run([ctl_path(w), *argv], capture_output=True, text=True, timeout=2 * DEADLINE, check=False,
                        stdin=subprocess.DEVNULL if stdin is None else None, input=stdin, env=env)
     return r.returncode, r.stdout, r.stderr
 

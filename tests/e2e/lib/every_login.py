@@ -8,7 +8,7 @@ from certificates import issue_certificate, make_authority, tls
 from ctl import checked_output, ctl
 from mqtt import CONNACK, Client
 from passwords import scram_connect
-from plugins import DOOR, build_plugin
+from programs import copy_plugin
 from waiting import assert_equal, retry
 from web_tokens import SECRET, jwks, token
 
@@ -23,7 +23,7 @@ class LoginCluster:
         self.w, self.service, home = w, service, w.node()
         self.ca = make_authority(w, home.dir, "ca")
         self.server, self.ann = (issue_certificate(w, home.dir, self.ca, cn) for cn in ("server", "ann"))
-        self.plugin, self.keys = build_plugin(w, DOOR, os.path.join(home.dir, "door.so")), home.file("jwks", jwks(SECRET))
+        self.plugin, self.keys = copy_plugin("door", os.path.join(home.dir, "door.so")), home.file("jwks", jwks(SECRET))
         self.nodes = w.cluster(count, prepare=self.prepare)
         self.set_password("secret")
 

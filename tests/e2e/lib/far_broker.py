@@ -3,7 +3,8 @@ import socket
 import struct
 
 from clients import client_on_socket
-from mqtt import CONNACK, CONNECT, DEADLINE, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Reader, props
+from deadlines import DEADLINE
+from mqtt import CONNACK, CONNECT, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Reader, props
 from ports import free_port
 
 

@@ -5,6 +5,7 @@ import threading
 import time
 
 from clients import PERSISTENT, connected, subscribed
+from deadlines import DEADLINE
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Closed
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
@@ -90,6 +91,6 @@ def wait_progress(publishers):
 def assert_nothing_lost(publishers, subscribers):
     """The subscribers together get each acknowledged message, and those of QoS 2 once."""
     acknowledged = {body for p in publishers for body in p.acknowledged}
-    retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=30)
+    retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=DEADLINE)
     qos2 = [body for s in subscribers for body in s.received if body.startswith("2 ")]
     assert len(qos2) == len(set(qos2)), sorted(body for body in set(qos2) if qos2.count(body) > 1)

@@ -2,6 +2,7 @@
 import os
 import time
 
+from deadlines import DEADLINE
 from waiting import CLUSTER_TIMEOUT, retry
 
 
@@ -16,7 +17,7 @@ def log_count(node, what):
         return f.read().count(what)
 
 
-def wait_logged(node, text, within=60):
+def wait_logged(node, text, within=DEADLINE):
     end = time.monotonic() + within
     while text not in log_of(node):
         assert time.monotonic() < end, "no %r in the log of %d:\n%s" % (text, node.port, log_of(node)[-2000:])

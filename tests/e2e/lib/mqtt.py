@@ -4,9 +4,10 @@ import socket
 import struct
 import time
 
+from deadlines import DEADLINE
+
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 1, 2, 3, 4, 5, 6, 7
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = 8, 9, 10, 11, 12, 13, 14, 15
-DEADLINE = 60.0
 KEEP_ALIVE = 600  # the client sends no PINGREQ by itself, and may be idle during a whole case
 
 BYTE, TWO, FOUR, VARINT, STRING, BINARY, PAIR = range(7)
@@ -198,12 +199,11 @@ class Client:
             elif p.kind != PUBREL:
                 assert False, "packet of kind %d instead of %d, reason 0x%02x" % (p.kind, kind, p.reason)
 
-    def nothing(self, within=0.3):
+    def nothing(self):
         """Asserts that no PUBLISH comes before the answer to a PINGREQ."""
         self.send(PINGREQ, 0, b"")
         self.expect(PINGRESP, DEADLINE)
         assert not self.inbox, "unexpected publish on %s" % self.inbox[0].topic
-        del within
 
     def closed(self, within=DEADLINE):
         """Reads until the broker closes the connection; returns the reason code of the last DISCONNECT, or None."""

@@ -9,7 +9,9 @@ import subprocess
 import tempfile
 import time
 
-from case_runner import Skip
+from case_runner import MissingTool, Skip
+from deadlines import DEADLINE
+from failures import keep_log
 from ports import free_port
 
 
@@ -24,6 +26,8 @@ class Node:
         with open(self.conf, "w") as f:
             f.write('data_dir = "%s";\nworkers = %d;\nlisteners = ( %s );\n' % (self.dir + "/data" if data else "", args.workers, listeners))
             f.write('apiServerConfig : { enable = false; unixSocket = ""; };\n' + config.replace("@DIR@", self.dir))
+        if "clusterConfig" in config:  # for the functions of ranges.py
+            self.set_api('host = "";')
         # Two descriptors of one file: reading does not move the write position of the broker.
         self.log_writer = open(os.path.join(self.dir, "log"), "a")
         self.log = open(os.path.join(self.dir, "log"), errors="replace")
@@ -37,6 +41,12 @@ class Node:
                   % (kind, port, more))
         return port
 
+    def set_api(self, settings):
+        """Gives the node an admin API with these settings and a unix socket, from its next start on."""
+        with open(self.conf) as f:
+            old = re.search(r"^apiServerConfig.*", f.read(), re.M).group()
+        self.edit(old, 'apiServerConfig: { unixSocket = "%s/api.sock"; %s };' % (self.dir, settings))
+
     def edit(self, old, new):
         """Replaces text in the configuration."""
         with open(self.conf) as f:
@@ -49,7 +59,7 @@ class Node:
         """A self-signed certificate for localhost: the paths of certificate and key."""
         crt, key = os.path.join(self.dir, "s.crt"), os.path.join(self.dir, "s.key")
         if shutil.which("openssl") is None:
-            raise Skip("openssl is not installed")
+            raise MissingTool("openssl")
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout",
                         key, "-out", crt, "-days", "2", "-subj", "/CN=localhost", "-addext",
                         "subjectAltName=DNS:localhost,IP:127.0.0.1"], check=True, capture_output=True)
@@ -71,7 +81,7 @@ class Node:
             text = f.read()
         addresses = [(socket.AF_INET, ("127.0.0.1", int(port))) for port in [self.port, *re.findall(r"httpPort = (\d+)", text)]]
         addresses += [(socket.AF_UNIX, path) for path in re.findall(r'unixSocket = "(%s/[^"]+)"' % re.escape(self.dir), text)]
-        end = time.monotonic() + 60
+        end = time.monotonic() + DEADLINE
         while addresses:
             family, address = addresses[0]
             try:
@@ -85,7 +95,7 @@ class Node:
                 time.sleep(0.01)
         return self
 
-    def wait_ready(self, within=90):
+    def wait_ready(self, within=2 * DEADLINE):
         """Waits until the node serves clients. Its ports open earlier, while it joins and its ranges elect leaders.
         Reads the log, because a probing client would change metrics and events."""
         end = time.monotonic() + within
@@ -103,7 +113,7 @@ class Node:
         with open(self.log.name, errors="replace") as f:
             return f.read()[-size:]
 
-    def reload(self, expected="the configuration is in effect", within=60):
+    def reload(self, expected="the configuration is in effect", within=DEADLINE):
         """Reloads like systemctl reload, waits for its end and for this text, and returns the new part of the log."""
         self.log.seek(0, os.SEEK_END)
         at, end = self.log.tell(), time.monotonic() + within
@@ -120,7 +130,7 @@ class Node:
         self.process.kill()
         self.process.wait()
 
-    def terminate(self, within=60):
+    def terminate(self, within=DEADLINE):
         """Like systemctl stop: SIGTERM, and the files stay; returns the exit code."""
         self.process.terminate()
         return self.process.wait(within)
@@ -137,13 +147,14 @@ class Node:
         if self.process:
             self.process.send_signal(signal.SIGTERM)
             try:
-                code = self.process.wait(60)
+                code = self.process.wait(DEADLINE)
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 code = self.process.wait()
                 print("  the broker did not stop on SIGTERM")
         self.log.close()
         self.log_writer.close()
+        keep_log(self.log.name)
         shutil.rmtree(self.dir, ignore_errors=True)
         return code
 
@@ -166,7 +177,7 @@ class World:
         """Starts a program that appends its output to this file. It is killed at the end of the case."""
         program = shutil.which(argv[0], path=os.environ.get("PATH", "") + ":/usr/sbin")
         if program is None:
-            raise Skip("%s is not installed" % argv[0])
+            raise MissingTool(argv[0])
         with open(log, "a") as f:
             p = subprocess.Popen([program, *argv[1:]], **{"stdin": subprocess.DEVNULL, "stdout": f, "stderr": f, **kw})
         self.exits.callback(lambda: (p.kill(), p.communicate()))
@@ -204,10 +215,10 @@ class World:
             n.wait_ready()
         return nodes
 
-    def tool(self, *argv, stdin=None, within=60, port=None):
+    def tool(self, *argv, stdin=None, within=DEADLINE, port=None):
         """Runs a client until it ends; returns its output. Fails if the client fails or does not end in time."""
         if shutil.which(argv[0]) is None:
-            raise Skip("%s is not installed" % argv[0])
+            raise MissingTool(argv[0])
         argv = [a.replace("@PORT@", str(port or self.port)) for a in argv]
         r = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=within, check=False)
         assert r.returncode == 0, "%s: exit code %d: %s" % (argv[0], r.returncode, r.stderr)
@@ -220,7 +231,7 @@ class World:
 
     def spawn(self, *argv):
         if shutil.which(argv[0]) is None:
-            raise Skip("%s is not installed" % argv[0])
+            raise MissingTool(argv[0])
         argv = [a.replace("@PORT@", str(self.port)) for a in argv]
         p = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.tools.append(p)
@@ -235,6 +246,8 @@ class World:
         return text
 
     def close(self):
+        for path in [n.log.name for n in self.nodes] + self.logs:
+            keep_log(path)
         self.exits.close()
         for p in self.tools:
             if p.poll() is None:

@@ -1,10 +1,11 @@
 """mosquitto as a bridge, MQTT.js, and a node for all their transports.  SPDX-License-Identifier: Apache-2.0"""
 import os
 import shutil
-import subprocess
 import tempfile
 
+from case_runner import MissingTool
 from mqtt import Client
+from paths import NODE_MODULES
 from ports import free_port
 from waiting import CLUSTER_TIMEOUT, retry
 
@@ -26,7 +27,7 @@ class Bridge:
         self.port, self.name = free_port(), name
         program = shutil.which("mosquitto", path=os.environ.get("PATH", "") + ":/usr/sbin")
         if program is None:
-            raise w.skip("mosquitto is not installed")
+            raise MissingTool("mosquitto")
         self.dir = tempfile.TemporaryDirectory(prefix="bilrost-e2e-")
         conf = os.path.join(self.dir.name, "mosquitto.conf")
         with open(conf, "w") as f:
@@ -55,14 +56,9 @@ class Bridge:
 
 
 def with_mqttjs(w):
-    try:
-        root = subprocess.run(["npm", "root", "-g"], capture_output=True, text=True, timeout=60, check=True).stdout.strip()
-        path = os.pathsep.join(filter(None, [os.environ.get("NODE_PATH"), root]))
-        subprocess.run(["node", "-e", "require('mqtt')"], capture_output=True, timeout=60, check=True,
-                       env=dict(os.environ, NODE_PATH=path))
-    except (OSError, subprocess.SubprocessError):
-        raise w.skip("MQTT.js is not installed (npm install -g mqtt)")
-    return "NODE_PATH=" + path
+    if not os.path.isdir(os.path.join(NODE_MODULES, "mqtt")):
+        raise MissingTool("MQTT.js")
+    return "NODE_PATH=" + NODE_MODULES
 
 
 def node_with_all_listeners(w):

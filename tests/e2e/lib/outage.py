@@ -8,6 +8,7 @@ import time
 from clients import connected
 from clusters import ready_cluster, wait_replicated
 from connectors import Host, command, queue_info, wait_backlog, wait_state
+from deadlines import DEADLINE
 from mqtt import PUBACK, Closed, text, varint
 from targets import Kafka, Mosquitto, Postgres, Webhook
 from waiting import assert_equal, retry
@@ -58,7 +59,7 @@ def assert_complete(flood, target):
         missing = set(flood.acknowledged).difference(number for _, number in got)
         assert not missing, "%d messages are missing, from %d on" % (len(missing), min(missing))
         return got
-    got, last = retry(attempt, within=180), collections.defaultdict(lambda: -1)
+    got, last = retry(attempt, within=3 * DEADLINE), collections.defaultdict(lambda: -1)
     for topic, number in (first_copies := dict.fromkeys(got)):
         assert number > last[topic], "%s: %d follows %d" % (topic, number, last[topic])
         last[topic] = number
@@ -99,7 +100,7 @@ def survive(w, kind, backlog):
 
     target.stop()
     flood.pause = 0
-    retry(lambda: assert_equal(queue_info(n, "connector.out")["queued"] >= backlog, True), within=600)
+    retry(lambda: assert_equal(queue_info(n, "connector.out")["queued"] >= backlog, True), within=10 * DEADLINE)
     flood.pause = 0.05
     wait_state(n, "out", "retrying")
     target.start()
@@ -111,7 +112,7 @@ def survive(w, kind, backlog):
     wait_sending(n, hosts)
 
     flood.stop()
-    wait_backlog(n, "connector.out", 0, within=900)
+    wait_backlog(n, "connector.out", 0, within=15 * DEADLINE)
     duplicates = assert_complete(flood, target)
     peak = max(h.peak_bytes() for h in hosts.values())
     w.note("%s: %d acknowledged, %d duplicates, %.0f MB" % (kind, len(flood.acknowledged), duplicates, peak / 1e6))

@@ -4,6 +4,7 @@ import hashlib
 import hmac
 import os
 
+from case_runner import MissingTool
 from mqtt import AUTH, CONNACK, Client, props
 
 ACL = """user alice
@@ -17,7 +18,7 @@ METHOD, DATA = 0x15, 0x16
 def password_node(w, auth="password", config=""):
     ctl = os.path.join(os.path.dirname(w.args.broker), "bilrostctl")
     if not os.path.exists(ctl):
-        raise w.skip("bilrostctl is not built")
+        raise MissingTool("bilrostctl")
     n = w.node(auth=auth,
                config='auth : { password_file = "@DIR@/passwords"; acl_file = "@DIR@/acl"; };\n' + config)
     n.file("acl", ACL)

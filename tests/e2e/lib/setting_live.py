@@ -9,6 +9,7 @@ import struct
 import time
 
 from clients import connected_to
+from deadlines import scaled
 from mqtt import PUBACK, PUBLISH, props, text
 from names import topic, unique_id
 from paths import TOP
@@ -167,7 +168,7 @@ def stalling(port, count):
     connected_to(port).publish(t, "x", 1)
 
     def check():
-        end = time.monotonic() + 20  # the default is 30 s
+        end = time.monotonic() + scaled(20)  # the default is 30 s
         while event("SUB_STALLED") < before + count:
             assert s.version and time.monotonic() < end  # s: must stay connected
             time.sleep(0.05)

@@ -3,11 +3,13 @@ import os
 import subprocess
 import tempfile
 
+from deadlines import DEADLINE
+
 TCP = 'listeners = ( { kind = "tcp"; address = "%s"; auth = ["anonymous"]; } );\n'
 BARE = 'data_dir = "";\napiServerConfig: { enable = false; unixSocket = ""; };\n'
 
 
-def run_broker(w, config, *options, within=60):
+def run_broker(w, config, *options, within=DEADLINE):
     """Runs bilrostd with this configuration until it ends: exit code and output."""
     with tempfile.TemporaryDirectory() as d:
         path = os.path.join(d, "x.conf")

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 
+from case_runner import MissingTool
 from clients import connected
 from ports import free_port
 from service import Service
@@ -71,7 +72,7 @@ class Postgres(Process):
     def __init__(self, w):
         self.bin = max(glob.glob("/usr/lib/postgresql/*/bin"), default=None)
         if self.bin is None:
-            raise w.skip("postgresql is not installed")
+            raise MissingTool("postgresql")
         self.w, self.dir, self.port = w, w.directory(), free_port()
         self.owner = {"user": "nobody", "cwd": "/"} if os.getuid() == 0 else {}
         if self.owner:
@@ -127,7 +128,7 @@ class Kafka(Process):
                                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.brokers, self.file = self.process.stdout.readline().strip(), home + "/records"
         if not self.brokers:
-            raise w.skip("librdkafka is not installed")
+            raise MissingTool("librdkafka")
         self.tell("topic mqtt %d" % partitions)
         self.keys = ["kafka", "brokers=" + self.brokers, "topic=mqtt"]
         if form:

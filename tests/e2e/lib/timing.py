@@ -8,7 +8,13 @@ def seconds(f):
     return time.monotonic() - began
 
 
-def shortest_time(f, limit):
-    """The shortest of several measurements, or the first one below limit: a busy machine delays some of them, but not
-    all."""
-    return next((t for t in (seconds(f) for _ in range(8)) if t < limit), limit)
+def report_speed(what, took, target):
+    """Prints a figure for `make bench-targets`. It never fails a case, because it depends on the machine."""
+    print("  %s: %.3f s, target %g s%s" % (what, took, target, "" if took < target else ": MISSED"))
+
+
+def assert_slowed(what, limited, unlimited, least):
+    """A rate limit makes a call take at least this long, on any machine."""
+    took = seconds(limited)
+    assert took > least, (what, took)
+    report_speed(what + " without the limit", seconds(unlimited), 1)

@@ -9,6 +9,9 @@ import time
 import urllib.request
 
 from api import socket_request
+from case_runner import MissingTool
+from deadlines import DEADLINE, scaled
+from failures import keep_log
 from mqtt import Client
 from paths import TOP
 from ports import cluster_base
@@ -49,12 +52,14 @@ class Nodes:
         return self
 
     def __exit__(self, *_):
-        subprocess.run([VIRTUALCLUSTER, "down", "-d", self.dir], env=self.env, capture_output=True, timeout=60, check=False)
+        for i in range(1, self.count + 1):
+            keep_log(os.path.join(self.home(i), "log"))
+        subprocess.run([VIRTUALCLUSTER, "down", "-d", self.dir], env=self.env, capture_output=True, timeout=DEADLINE, check=False)
         shutil.rmtree(self.dir, ignore_errors=True)
 
     def need_namespaces(self):
-        if os.geteuid() != 0 or shutil.which("ip") is None:
-            raise self.w.skip("needs root and ip")
+        if os.geteuid() != 0:
+            raise self.w.skip("needs root")
         name = "bvprobe%d" % os.getpid()
         ok = subprocess.run(["ip", "netns", "add", name], capture_output=True, check=False).returncode == 0
         subprocess.run(["ip", "netns", "del", name], capture_output=True, check=False)
@@ -63,7 +68,7 @@ class Nodes:
 
     def run(self, command, *argv):
         r = subprocess.run([VIRTUALCLUSTER, command, "-d", self.dir, *argv], env=self.env, capture_output=True, text=True,
-                           timeout=120, check=False)
+                           timeout=2 * DEADLINE, check=False)
         assert r.returncode == 0, "%s: %s%s" % (command, r.stdout, r.stderr)
         return r.stdout
 
@@ -79,16 +84,16 @@ class Nodes:
 
     def until(self, what, within, done):
         """within: seconds on an idle machine; here it may be much slower."""
-        end = time.monotonic() + 6 * within
+        end = time.monotonic() + scaled(6 * within)
         while not done():
             assert time.monotonic() < end, "%s: not within %s s\n%s" % (
-                what, 6 * within, "\n".join("n%d: %s" % (i, self.log(i)[-1500:]) for i in self.mqtt))
+                what, scaled(6 * within), "\n".join("n%d: %s" % (i, self.log(i)[-1500:]) for i in self.mqtt))
             time.sleep(0.05)
 
     def live(self, i):
         """The number of members that node i counts as alive; -1 if it does not answer."""
         try:
-            with urllib.request.urlopen("http://%s/metrics" % self.api[i], timeout=30) as r:
+            with urllib.request.urlopen("http://%s/metrics" % self.api[i], timeout=DEADLINE) as r:
                 m = re.search(r"^bilrost_cluster_live_members (\d+)", r.read().decode(), re.M)
                 return int(m.group(1))
         except OSError:
@@ -114,7 +119,7 @@ class Nodes:
     def block(self, i, *packets):
         """Drops packets to and from node i that match one of these rules."""
         if shutil.which("nft") is None:
-            raise self.w.skip("needs nft")
+            raise MissingTool("nft")
         self.namespace(i, "nft", "add table inet t; " + "".join(
             "add chain inet t %s { type filter hook %s priority 0; }; " % (way, way) +
             "".join("add rule inet t %s %s drop; " % (way, p) for p in packets) for way in ("input", "output")))

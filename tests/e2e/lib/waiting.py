@@ -1,13 +1,14 @@
 """Deadlines, and assertions that are repeated until they hold.  SPDX-License-Identifier: Apache-2.0"""
 import time
 
+from deadlines import DEADLINE
+from failures import reason_of
 from mqtt import Closed
 
-WITHIN = 60  # s: nothing here takes long, but the machine may be busy
 # The deadline for joining, electing a leader or detecting a failure. These take up to 10 s, and longer on a busy machine.
-CLUSTER_TIMEOUT = 90.0
+CLUSTER_TIMEOUT = 1.5 * DEADLINE
 # How long a node may refuse clients after a case has disrupted the cluster. Calls to a healthy cluster are not repeated.
-RECOVERY_TIMEOUT = 90.0
+RECOVERY_TIMEOUT = 1.5 * DEADLINE
 
 
 def retry(action, within=CLUSTER_TIMEOUT):
@@ -19,7 +20,7 @@ def retry(action, within=CLUSTER_TIMEOUT):
         except (AssertionError, LookupError, Closed, OSError) as e:
             tries += 1
             if time.monotonic() > end:
-                raise AssertionError("refused %d times in %d s, at last by %s: %s" % (tries, within, type(e).__name__, e)) from e
+                raise AssertionError("%d attempts in %d s have failed, the last at %s" % (tries, within, reason_of(e))) from e
             time.sleep(min(max(0.02, 0.002 * tries), 0.2))  # a long wait leaves the processor to the nodes
 
 

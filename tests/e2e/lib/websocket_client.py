@@ -3,8 +3,8 @@ import os
 import socket
 import struct
 
+from deadlines import DEADLINE
 from mqtt import Reader
-from waiting import WITHIN
 
 BINARY, CLOSE, PING, PONG = 2, 8, 9, 10
 KEY = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="
@@ -32,7 +32,7 @@ class WebSocket:
     """Replaces a socket: sends whole binary messages; .frames has (opcode, payload) of each received frame."""
 
     def __init__(self, port, path="/mqtt", headers=USUAL):
-        self.s = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
+        self.s = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE)
         self.frames, self.taken, self.buf = [], 0, b""
         lines = ("GET %s HTTP/1.1" % path, "Host: localhost", KEY, "Sec-WebSocket-Version: 13") + tuple(headers)
         self.s.sendall("\r\n".join(lines + ("", "")).encode())

@@ -2,6 +2,7 @@
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from case_runner import slow
 from clients import connected, subscribed
 from logs import log_count
 from mqtt import DISCONNECT, PUBACK, PUBLISH
@@ -19,6 +20,7 @@ def flood(client, t, count, size):
     assert all(client.expect(PUBACK, CLUSTER_TIMEOUT).reason == 0 for _ in range(count))
 
 
+@slow("takes about 15 s")
 def test_publishers_of_all_nodes_wait_for_a_slow_subscriber(w):
     """One publisher on another node, then 30 on all nodes, send three times the limit of the queue."""
     nodes, size = w.cluster(3), 20000

@@ -3,9 +3,11 @@ import os
 import re
 
 from api import api_get, api_node, api_request, with_api
+from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
 from clusters import assert_voter_count
 from ctl import checked_output, ctl
+from deadlines import DEADLINE
 from queues import numbers, publish_all, read_to_end, resume
 from waiting import assert_equal, retry
 
@@ -31,7 +33,7 @@ def wait_alarm(port, level, pattern):
     def attempt():
         found = alarm(port)
         assert found and found[0] == level and re.search(pattern, found[1]), found
-    retry(attempt, within=30)
+    retry(attempt, within=DEADLINE)
 
 
 def metric(port, name):
@@ -48,7 +50,7 @@ def assert_takes_messages(n, port, name):
         before = queued(port, name)
         assert_equal(publish_all(connected(n), name, bodies(10)), [0] * 10)
         assert_equal(queued(port, name), before + 10)
-    retry(attempt, within=30)
+    retry(attempt, within=DEADLINE)
 
 
 def test_abandoned_session_stops_at_the_disk_budget(w):
@@ -78,7 +80,7 @@ def test_abandoned_session_stops_at_the_disk_budget(w):
     assert_takes_messages(n, port, "abandoned")
     wait_alarm(port, "warning", r"use 5\d % .*\(7168 KiB\)")
     checked_output(ctl(w, n, "--yes", "queue", "purge", "abandoned"))
-    retry(lambda: assert_equal((alarm(port), metric(port, "bilrost_queue_disk_bytes") < SIZE), (None, True)), within=30)
+    retry(lambda: assert_equal((alarm(port), metric(port, "bilrost_queue_disk_bytes") < SIZE), (None, True)), within=DEADLINE)
 
 
 def test_tenant_can_refuse_publishers_at_the_disk_budget(w):
@@ -102,6 +104,7 @@ def test_default_disk_budget_is_half_of_the_disk(w):
     assert 0 < metric(port, "bilrost_queue_disk_max_bytes") <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") // 4
 
 
+@slow("takes about 10 s")
 def test_smallest_disk_budget_applies_to_the_cluster(w):
     ports, budgets = [], iter(("0", "50%", "3M"))
 

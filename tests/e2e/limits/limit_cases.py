@@ -3,14 +3,16 @@ SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import time
 
+from case_runner import slow
 from clients import connected
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import CONNACK, PUBLISH, Client
 from names import topic, unique_id
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry
 
-LARGE_PAYLOAD_TIMEOUT = 120  # for megabytes through three logs on one busy disk
+LARGE_PAYLOAD_TIMEOUT = 2 * DEADLINE  # for megabytes through three logs on one busy disk
 
 
 def stored(node, cid):
@@ -78,6 +80,7 @@ def test_long_client_identifiers(w):
         assert c.expect(CONNACK).reason == code, length
 
 
+@slow("needs much processor time")
 def test_payloads_of_megabytes_on_three_nodes(w):
     """The largest possible payload: live, stored, queued and retained, with clients on any node."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("workers = ", "tenants : { default : { MaxUserPayloadBytes = 268435456; }; };\nworkers = "))

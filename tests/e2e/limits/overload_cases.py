@@ -9,11 +9,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from api import READ, api_request, metrics_node, with_api
-from case_runner import measures_time
+from case_runner import has_speed_target, slow
 from clients import connected_to, small_buffer_client, subscribed
 from clusters import pause, wait_three_voters
+from deadlines import DEADLINE, scaled
 from mqtt import CONNACK, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, text
 from names import topic, unique_id
+from timing import report_speed
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 
 
@@ -22,6 +24,7 @@ def rss(n, field="VmRSS"):
         return next(int(line.split()[1]) for line in f if line.startswith(field)) * 1024
 
 
+@slow("takes about 10 s")
 def test_memory_stays_within_its_budget_while_queues_drain(w):
     """A firmware update: all devices return at once, and read only after a while."""
     nodes = w.cluster(3, prepare=lambda n: n.edit("apiServerConfig", 'memory_max = "16M";\napiServerConfig'))
@@ -41,7 +44,7 @@ def test_memory_stays_within_its_budget_while_queues_drain(w):
 
     def read(c):
         assert c.expect(CONNACK).reason == 0
-        return all(c.expect(PUBLISH, 60).payload == b"%d" % i + body for i in range(count))
+        return all(c.expect(PUBLISH).payload == b"%d" % i + body for i in range(count))
     with ThreadPoolExecutor(len(devices)) as pool:
         assert all(pool.map(read, devices))
     growth = [(rss(n, "VmHWM") - b) >> 20 for n, b in zip(nodes, before)]
@@ -66,7 +69,7 @@ def test_subscriber_gets_its_queue_after_a_stall(w):
                 assert int(m.payload[:8]) == i, "message %d instead of %d of %d bytes" % (int(m.payload[:8]), i, size)
 
 
-@measures_time
+@has_speed_target
 def test_memory_stays_within_its_budget(w):
     """Clients that subscribe with QoS 0 and never read. First publishers are paused, then the longest queue is
     dropped, then new clients are refused; each step is counted, the others go on, and the process stays near its
@@ -98,7 +101,7 @@ def test_memory_stays_within_its_budget(w):
                 connected_now.disconnect()
         p.nothing()
         assert "/san-" in w.args.broker or rss(n) - before < 2 * budget  # a sanitizer keeps freed memory
-    assert worst < 5, "others waited %.1f s" % worst
+    report_speed("the longest wait of other clients", worst, 5)
     assert metric("mqtt_memory_slowed_count_total") > 0
     assert metric("mqtt_memory_shed_count_total") > 0
     assert metric("mqtt_drop_resource_count_total") > 0
@@ -110,6 +113,7 @@ def test_memory_stays_within_its_budget(w):
     assert alive.message()[1] == "after"
 
 
+@slow("needs much processor time")
 def test_publishers_wait_while_the_cluster_cannot_store(w):
     """Many clients flood a node while it cannot store anything. It uses little memory, all clients wait, and no message
     is lost."""
@@ -139,7 +143,7 @@ def test_publishers_wait_while_the_cluster_cannot_store(w):
     pause(nodes[1:])
     try:
         paused.set()
-        end = time.monotonic() + 20
+        end = time.monotonic() + DEADLINE
         while metric("mqtt_read_paused_count_total") < len(publishers):
             assert time.monotonic() < end, "publishers are still read"
             time.sleep(0.02)
@@ -232,7 +236,7 @@ def test_retained_messages_wait_for_a_slow_subscriber(w):
         s = small_buffer_client(n.port)
         s.connect(unique_id(), clean=not is_kept)
         s.send(SUBSCRIBE, 2, b"\0\1" + text(t + "/#") + bytes([qos]))
-        end, held = time.monotonic() + 60, -1
+        end, held = time.monotonic() + DEADLINE, -1
         while (now := metric("mqtt_retain_matched_bytes_count")) != held:  # until no more data is read
             assert time.monotonic() < end
             held = now
@@ -274,7 +278,7 @@ def test_refused_connections_get_a_reason(w):
         assert re.search(r"RESOURCE_THROTTLED: .*%s tenant=\w+ client_id=late5 " % why, n.log.read()), why
         first.disconnect()
     for port in n.ports[:2]:
-        first, end, before = retry(lambda: connected_to(port)), time.monotonic() + 20, metric("mqtt_connect_refused_count_total")
+        first, end, before = retry(lambda: connected_to(port)), time.monotonic() + scaled(20), metric("mqtt_connect_refused_count_total")
         silent = [socket.socket() for _ in range(300)]
         for s in silent:  # some are reset immediately
             s.connect_ex(("127.0.0.1", port))
@@ -289,7 +293,7 @@ def test_refused_connections_get_a_reason(w):
             s.close()
 
 
-@measures_time
+@has_speed_target
 def test_full_tenant_does_not_affect_others(w):
     """Clients of the tenant wait and are refused, clients of other tenants are not."""
     n, metric = metrics_node(w, "tenants : { small : { maxMemory = 4000000; SessionInboxSize = 65535; }; };\n",
@@ -298,7 +302,7 @@ def test_full_tenant_does_not_affect_others(w):
     s.acks = False
     s.connect(p=[(0x21, 1)])
     s.subscribe((t, 1))
-    end = time.monotonic() + 60
+    end = time.monotonic() + DEADLINE
     while is_admitted(n.small):
         p.publish(t, b"x" * 80000, 1, wait=False)
         assert time.monotonic() < end
@@ -311,7 +315,7 @@ def test_full_tenant_does_not_affect_others(w):
         other.publish(t, b"x" * 80000, 1)
         other.message()
         times.append(time.monotonic() - began)
-    assert statistics.median(times) < 0.06  # a publisher of the full tenant waits 100 ms after each message
+    report_speed("a message of another tenant", statistics.median(times), 0.06)  # a publisher of the full tenant waits 100 ms after each message
 
 
 def test_reload_changes_global_limits(w):
@@ -361,7 +365,7 @@ def test_file_descriptors_are_reserved_for_the_node(w):
     keeper.subscribe((t, 1))
     keeper.disconnect()
     p = connected_to(n.port)
-    idle = [socket.create_connection(("127.0.0.1", n.port), timeout=8) for _ in range(300)]
+    idle = [socket.create_connection(("127.0.0.1", n.port), timeout=DEADLINE) for _ in range(300)]
     retry(lambda: assert_equal(metric("mqtt_connect_refused_count_total") >= 100, True))
     for _ in range(30):  # new files of the log and of the rows
         for _ in range(20):
@@ -374,20 +378,19 @@ def test_file_descriptors_are_reserved_for_the_node(w):
     connected_to(n.port).disconnect()
 
 
-@measures_time
 def test_incomplete_connects_time_out(w):
     """Slowloris: many connections that send no complete packet, or one byte at a time, end after connTimeoutSec."""
     n = w.node(config="mqttServiceConfig : { server : { connTimeoutSec = 2; }; };\n").start()
     packet = b"\x10\x0e\x00\x04MQTT\x04\x02\x00\x3c\x00\x02ab"
-    slow = [socket.create_connection(("127.0.0.1", n.port), timeout=8) for _ in range(300)]
+    slow = [socket.create_connection(("127.0.0.1", n.port), timeout=DEADLINE) for _ in range(300)]
     began = time.monotonic()
     for i, s in enumerate(slow):
         s.sendall(packet[:i % len(packet)])
-    drip, at = socket.create_connection(("127.0.0.1", n.port), timeout=8), 0
+    drip, at = socket.create_connection(("127.0.0.1", n.port), timeout=DEADLINE), 0
     is_open = True
     while is_open:
         connected_to(n.port).disconnect()
-        assert time.monotonic() - began < 10
+        assert time.monotonic() - began < scaled(15)  # the default is 20 s
         try:
             if at < len(packet) - 1:
                 drip.sendall(packet[at:at + 1])
@@ -400,7 +403,7 @@ def test_incomplete_connects_time_out(w):
             is_open = False
     assert time.monotonic() - began > 1
     for s in slow:
-        s.settimeout(8)
+        s.settimeout(scaled(15))
         try:
             assert s.recv(16) == b""
         except ConnectionResetError:

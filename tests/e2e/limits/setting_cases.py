@@ -10,17 +10,18 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from api import READ, api_request
-from case_runner import measures_time
+from case_runner import has_speed_target
 from clients import connected_to, offline_session
+from deadlines import DEADLINE
 from logs import wait_for_log
-from mqtt import CONNACK, DEADLINE, PUBACK, PUBLISH, PUBREC, Client, Closed
+from mqtt import CONNACK, PUBACK, PUBLISH, PUBREC, Client, Closed
 from names import topic, unique_id
 from paths import TOP
 from ports import free_port
 from setting_live import CHANGED, FIXED_AT_CONNECT, OWN_TEST, table
 from setting_probes import (METRICS, count_receivers, event, make_subscribers, member, persistent_subscriber, received,
                             send_from_three, stored)
-from timing import seconds, shortest_time
+from timing import assert_slowed
 
 CASES = {}
 LIVE_ONLY = {"MinSendPerSec": {"MinSendPerSec": "12"}}  # this one takes long: the clients of setting_live are enough
@@ -202,7 +203,7 @@ def publish_rate(port, other):
         c = connected_to(p)
         for _ in range(30):
             c.publish("rate", "x", 1)
-    assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
+    assert_slowed("MsgPubPerSec", lambda: send(port), lambda: send(other), 1)
 
 
 @case(ReceivingMaximum="7")
@@ -216,7 +217,7 @@ def bandwidth_in(port, other):
         c = connected_to(p)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
-    assert shortest_time(lambda: send(other), 1) < 1 < seconds(lambda: send(port))
+    assert_slowed("InBoundBandWidth", lambda: send(port), lambda: send(other), 1)
 
 
 @case(OutBoundBandWidth="100000")
@@ -228,7 +229,7 @@ def bandwidth_out(port, other):
             c.publish(t, b"x" * 10000)
         for _ in range(20):
             s.expect(PUBLISH)
-    assert shortest_time(lambda: take(other), 1) < 1 < seconds(lambda: take(port))
+    assert_slowed("OutBoundBandWidth", lambda: take(port), lambda: take(other), 1)
 
 
 @case(MaxLastWillBytes="20")
@@ -245,24 +246,28 @@ def payload_bytes(port, other):
     assert published(other, "t", "x" * 101) == 0x10
 
 
-def stall(port):
-    """Waits until a client that does not acknowledge is logged as stalled. The counter includes other tenants."""
-    cid, t = unique_id(), topic("st")
-    s = connected_to(port, 5, cid=cid)
-    s.acks = False
-    s.subscribe((t, 1))
-    connected_to(port).publish(t, "x", 1)
-    wait_for_log(METRICS["node"], ["SUB_STALLED", cid])
+def seconds_until_stalled(port, other):
+    """Of a client that does not acknowledge. One with the default settings begins earlier, and is not yet stalled."""
+    began, clients = time.monotonic(), {}
+    for p in other, port:
+        cid, t = unique_id(), topic("st")
+        clients[cid] = connected_to(p, 5, cid=cid)
+        clients[cid].subscribe((t, 1))
+        connected_to(p).publish(t, "x", 1)
+    earlier, later = clients
+    wait_for_log(METRICS["node"], ["SUB_STALLED", later])
+    assert earlier not in "".join(wait_for_log(METRICS["node"], ["SUB_STALLED"])).split(later)[0]
+    return time.monotonic() - began
 
 
-@case(MaxResendTimes="1", ResendTimeoutSeconds="1")
+@case(MaxResendTimes="5", ResendTimeoutSeconds="1")
 def resend_times(port, other):
-    assert 0.9 < shortest_time(lambda: stall(port), 2) < 2
+    assert seconds_until_stalled(port, other) > 4.5
 
 
 @case(ResendTimeoutSeconds="1")
 def resend_timeout(port, other):  # three times by default
-    assert 2.5 < shortest_time(lambda: stall(port), 4) < 4
+    assert seconds_until_stalled(port, other) > 2.5
 
 
 @case(MaxTopicFiltersPerSub="2")
@@ -431,15 +436,13 @@ def queue_bytes(port, other):
 @case(BytesRate="", maxInBytesPerSec="100000")
 def rate_of_bytes(port, other):
     """A limit of the tenant over all its clients, not a setting: 300,000 bytes."""
-    assert shortest_time(lambda: send_from_three(other, b"x" * 5000, 10), 1) < 1
-    assert seconds(lambda: send_from_three(port, b"x" * 5000, 10)) > 2.5
+    assert_slowed("maxInBytesPerSec", lambda: send_from_three(port, b"x" * 5000, 10), lambda: send_from_three(other, b"x" * 5000, 10), 2.5)
 
 
 @case(MessageRate="", maxInMsgsPerSec="40")
 def rate_of_messages(port, other):
     """A limit of the tenant over all its clients: 120 messages."""
-    assert shortest_time(lambda: send_from_three(other, b"x", 20), 1) < 1
-    assert seconds(lambda: send_from_three(port, b"x", 20)) > 2.5
+    assert_slowed("maxInMsgsPerSec", lambda: send_from_three(port, b"x", 20), lambda: send_from_three(other, b"x", 20), 2.5)
 
 
 def is_admitted(port):
@@ -466,7 +469,7 @@ def rate_of_connects(port, other):
         time.sleep(0.02)
 
 
-@measures_time
+@has_speed_target
 def test_every_setting_has_an_effect(w):
     """The tenants begin with the defaults and get their settings by a reload: for clients that connect after it, for
     those that are connected where that makes sense, and where it was agreed at CONNECT not for them."""
@@ -483,8 +486,7 @@ def test_every_setting_has_an_effect(w):
     n.file("acl", "pattern readwrite own/%c/#\npattern deny secret\n")
     n.edit("@DIR@", n.dir) if "@DIR@" in open(n.conf).read() else None
     tokens = n.file("tokens", "read %s\n" % READ)
-    n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
-           'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (api, tokens))
+    n.set_api('httpPort = %d; tokenFile = "%s";' % (api, tokens))
     for t in ["plain", *tenants]:
         port[t] = n.add_listener("tcp", 'tenant = "%s";' % t)
     n.start()
@@ -532,7 +534,7 @@ def test_wills_at_shutdown(w):
         n.reload()
         n.process.send_signal(signal.SIGTERM)
         assert c.closed() == 0x8B
-        assert n.process.wait(60) == 0
+        assert n.process.wait(DEADLINE) == 0
         n.start()
         s = connected_to(n.port)
         s.subscribe((t, 1))

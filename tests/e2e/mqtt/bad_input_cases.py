@@ -5,11 +5,12 @@ import struct
 import time
 
 from api import metrics_node
+from case_runner import slow
 from clients import connected_to
 from close_watcher import CloseWatcher
+from deadlines import DEADLINE
 from mqtt import (CONNECT, DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK,
                   UNSUBSCRIBE, Client, props, text, varint)
-from waiting import WITHIN
 
 PID = struct.pack(">H", 1)
 BAD = b"\0\1\xff"         # a string that is not UTF-8
@@ -119,25 +120,26 @@ NON_FATAL = (
 )
 
 
+@slow("takes about 30 s")
 def test_malformed_packets_end_only_their_connection(w):
     n, _ = metrics_node(w, "")
     watch = CloseWatcher(n)
     for what, data, event, reason in FIRST:
         c = Client(n.port, 5)
         c.raw(data)
-        assert (got := c.closed(WITHIN)) == reason, (what, got)
+        assert (got := c.closed(DEADLINE)) == reason, (what, got)
         watch.assert_event(what, event)
     for version, table in ((5, OPEN), (4, [row + (None,) for row in OPEN_V4])):
         for what, data, event, reason in table:
             c = connected_to(n.port, version)
             c.raw(data)
-            assert (got := c.closed(WITHIN)) == reason, (what, got)
+            assert (got := c.closed(DEADLINE)) == reason, (what, got)
             watch.assert_event(what, event)
 
 
 def read_bytes(c, n):
     """Reads so many bytes from the broker."""
-    c.s.settimeout(WITHIN)
+    c.s.settimeout(DEADLINE)
     got = b""
     while len(got) < n:
         more = c.s.recv(n - len(got))
@@ -162,7 +164,7 @@ def test_errors_with_a_reason_code_keep_the_connection(w):
 
 def send_slowly(c, data):
     """Sends a byte now and then until the connection is closed."""
-    end = time.monotonic() + WITHIN
+    end = time.monotonic() + DEADLINE
     for b in data:
         c.s.settimeout(0.2)
         try:
@@ -177,27 +179,28 @@ def send_slowly(c, data):
     assert False, "it waited for the last byte"
 
 
+@slow("takes about 10 s")
 def test_incomplete_packets_time_out(w):
     """Half-open sockets, incomplete packets, and one byte at a time."""
     n, _ = metrics_node(w, "", prepare=lambda n: setattr(n, "hasty", n.add_listener("tcp", "connTimeoutSec = 1;")))
     watch = CloseWatcher(n)
-    assert Client(n.hasty, 5).closed(WITHIN) is None
+    assert Client(n.hasty, 5).closed(DEADLINE) is None
     watch.assert_event("not a word", "CONNECT_TIMEOUT")
     send_slowly(Client(n.hasty, 5), connect_packet(tail=b"", p=props([(0x26, ("a", "b" * 2000))])))
     watch.assert_event("a CONNECT, byte by byte", "CONNECT_TIMEOUT")
     c = Client(n.hasty, 5)
     c.raw(connect_packet()[:9])
-    assert c.closed(WITHIN) is None
+    assert c.closed(DEADLINE) is None
     watch.assert_event("half a CONNECT", "CONNECT_TIMEOUT")
     c = Client(n.port, 5)
     c.raw(connect_packet()[:9])
     c.s.shutdown(socket.SHUT_WR)
-    assert c.closed(WITHIN) is None
+    assert c.closed(DEADLINE) is None
     watch.assert_event("half a CONNECT and the end", "BY_CLIENT")
     c = connected_to(n.port, 5)
     c.raw(publish(text("t"))[:4])
     c.s.shutdown(socket.SHUT_WR)
-    assert c.closed(WITHIN) is None
+    assert c.closed(DEADLINE) is None
     watch.assert_event("half a PUBLISH and the end", "BY_CLIENT")
     for c, data, event in ((Client(n.port, 5), connect_packet()[:9], "CHANNEL_ERROR"), (connected_to(n.port, 5), publish(text("t"))[:4], "CLIENT_CHANNEL_ERROR")):
         c.raw(data)
@@ -207,10 +210,10 @@ def test_incomplete_packets_time_out(w):
     for version, reason in ((5, 0x8d), (4, None)):
         c = Client(n.port, version)
         c.connect(keepalive=1)
-        assert c.closed(WITHIN) == reason
+        assert c.closed(DEADLINE) == reason
         watch.assert_event("nothing more from it", "IDLE")
     c = Client(n.port, 5)
     c.connect(keepalive=1)
     c.raw(b"\x30\x7f")  # the beginning of a packet is not a packet
-    assert c.closed(WITHIN) == 0x8d
+    assert c.closed(DEADLINE) == 0x8d
     watch.assert_event("half a packet and no more", "IDLE")

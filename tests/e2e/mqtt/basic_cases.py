@@ -3,7 +3,9 @@ import random
 import struct
 import time
 
+from case_runner import slow
 from clients import VERSIONS
+from deadlines import DEADLINE
 from mqtt import (DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBSCRIBE, Client, Closed,
                   gather, props, text)
 from names import topic
@@ -285,11 +287,12 @@ def test_keep_alive_closes_an_idle_connection(w):
     keep = ack.prop(0x13) or 1
     if keep > 3:
         raise w.skip("MinKeepAliveSeconds is %d here" % keep)
-    assert c.expect(DISCONNECT, keep * 1.5 + 10).reason == 0x8D
+    assert c.expect(DISCONNECT, DEADLINE).reason == 0x8D
     assert time.monotonic() - began >= keep * 1.3
     c.closed()
 
 
+@slow("takes about 10 s")
 def test_bad_packets_close_only_their_connection(w):
     other = Client(w.port)
     other.connect()

@@ -6,10 +6,10 @@ import struct
 import time
 
 from clients import connected_to
+from deadlines import DEADLINE
 from mqtt import (CONNACK, CONNECT, DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK,
                   SUBSCRIBE, Client, Closed, props, text)
 from names import topic, unique_id
-from waiting import WITHIN
 
 
 def stored(port, cid, expiry=600, version=5, **kw):
@@ -36,7 +36,7 @@ def test_will_is_published_after_the_broker_was_killed(w):
     n.start()
     watcher, present = stored(n.port, cid)
     assert present
-    got = {watcher.message(WITHIN)[0] for _ in range(2)}
+    got = {watcher.message(DEADLINE)[0] for _ in range(2)}
     assert got == {t + "/clean", t + "/kept"}, got
     watcher.nothing()
 
@@ -52,12 +52,12 @@ def test_delayed_will_is_published_after_the_broker_was_killed(w):
     for c, leaf in ((there, "/there"), (left, "/left")):
         c.connect(unique_id(), clean=False, p=[(0x11, 600)], will=(t + leaf, "gone", 1, False, [(0x18, 5)]))
     left.send(DISCONNECT, 0, b"\4" + props(()))  # with its will
-    assert left.closed(WITHIN) is None
+    assert left.closed(DEADLINE) is None
     n.kill()
     n.start()
     watcher, present = stored(n.port, cid)
     assert present
-    got = {watcher.message(WITHIN) for _ in range(2)}
+    got = {watcher.message(DEADLINE) for _ in range(2)}
     assert got == {(t + "/there", "gone"), (t + "/left", "gone")}, got
     watcher.nothing()
 
@@ -70,18 +70,18 @@ def test_qos2_exchange_completes_after_message_expiry(w):
     c.subscribe((t + "/m", 2))
     p = connected_to(w.port, 5)
     p.publish(t + "/m", "brief", 2, p=[(0x02, 5)])
-    pid = c.expect(PUBLISH, WITHIN).pid
+    pid = c.expect(PUBLISH, DEADLINE).pid
     c.send(PUBREC, 0, struct.pack(">H", pid))
-    assert c.expect(PUBREL, WITHIN).pid == pid
+    assert c.expect(PUBREL, DEADLINE).pid == pid
     c.drop()
     p.publish(t + "/r", "brief", 1, retain=True, p=[(0x02, 5)])
     time.sleep(5)  # PINGRESP may overtake a retained message, so the loop alone could end too early
-    end = time.monotonic() + WITHIN
+    end = time.monotonic() + DEADLINE
     while True:  # until the later messages have expired
         s = connected_to(w.port, 5)
         s.subscribe((t + "/r", 0))
         s.send(PINGREQ, 0, b"")
-        s.expect(PINGRESP, WITHIN)
+        s.expect(PINGRESP, DEADLINE)
         if not s.inbox:
             break
         s.disconnect()
@@ -89,7 +89,7 @@ def test_qos2_exchange_completes_after_message_expiry(w):
         time.sleep(0.1)
     c, present = stored(w.port, cid)
     c.acks = False
-    assert present and c.expect(PUBREL, WITHIN).pid == pid
+    assert present and c.expect(PUBREL, DEADLINE).pid == pid
     c.send(PUBCOMP, 0, struct.pack(">H", pid))
     c.nothing()
 
@@ -103,7 +103,7 @@ def test_session_expires_after_the_broker_was_killed(w):
     n.kill()
     n.start()
     assert stored(n.port, long)[1]
-    end = time.monotonic() + WITHIN
+    end = time.monotonic() + DEADLINE
     while True:  # its node was never alive, so the expiry begins with the new process
         c = Client(n.port, 5)
         if not c.connect(short, clean=False, p=[(0x11, 1)]).present:
@@ -127,22 +127,22 @@ def test_unusual_valid_publishes(w):
     limit = c.connect(unique_id()).prop(0x21) or 65535
     c.subscribe((t + "/#", 1))
     c.publish(t + "/e", "x", 1, p=[(0x02, 0xffffffff)])
-    assert c.expect(PUBLISH, WITHIN).prop(0x02) >= 0xffffff00
+    assert c.expect(PUBLISH, DEADLINE).prop(0x02) >= 0xffffff00
     wide = t + "/\U0001f600\U00020000"
     c.publish(wide, "\U0001f600", 1)
-    assert c.message(WITHIN) == (wide, "\U0001f600")
+    assert c.message(DEADLINE) == (wide, "\U0001f600")
     for at in ("a", "b"):
         c.publish(t + "/" + at, at, 1, p=[(0x23, 1)])
-        assert c.message(WITHIN) == (t + "/" + at, at)
+        assert c.message(DEADLINE) == (t + "/" + at, at)
         c.publish("", at + "2", 1, p=[(0x23, 1)])
-        assert c.message(WITHIN) == (t + "/" + at, at + "2")
+        assert c.message(DEADLINE) == (t + "/" + at, at + "2")
     p = connected_to(w.port, 5)
     for i in range(limit + 50):
         p.publish(topic("none"), "x", 0)
     p.nothing()
     bad = connected_to(w.port, 5)
     bad.publish("x", "x", 0, p=[(0x23, 0)])
-    assert bad.closed(WITHIN) == 0x94
+    assert bad.closed(DEADLINE) == 0x94
 
 
 def test_subscription_options_and_reason_codes(w):
@@ -154,13 +154,13 @@ def test_subscription_options_and_reason_codes(w):
         if present:
             s.nothing()
         else:
-            assert s.message(WITHIN)[1] == "kept"
+            assert s.message(DEADLINE)[1] == "kept"
     assert s.subscribe((t + "/x", 1), ("bad/#/filter", 1), (t + "/y", 2), p=()) == [1, 0x8f, 2]
     assert s.unsubscribe(t + "/x", t + "/never", t + "/y") == [0, 0x11, 0]
     c.publish(t + "/r", "", 1, retain=True)
     bad = connected_to(w.port, 5)
     bad.send(SUBSCRIBE, 2, struct.pack(">H", 1) + props(()) + text("$share/g/" + t) + bytes([4]))
-    assert bad.closed(WITHIN) == 0x82
+    assert bad.closed(DEADLINE) == 0x82
 
 
 def test_subscription_can_be_replaced_at_the_filter_limit(w):
@@ -183,7 +183,7 @@ def test_limits_count_characters_and_payload_bytes(w):
     assert c.publish(wide * 3 + "/" + wide * 2, "x", 1) == 0x90
     assert c.publish("t", b"x" * 101, 1) == 0x97  # refused, and the client stays connected
     c.publish("t", b"x" * 101)
-    assert c.closed(WITHIN) == 0x95
+    assert c.closed(DEADLINE) == 0x95
 
 
 def test_acknowledgements_of_the_wrong_type(w):
@@ -195,19 +195,19 @@ def test_acknowledgements_of_the_wrong_type(w):
     c.connect(unique_id(), clean=False, p=[(0x11, 600)])
     c.acks = False
     c.send(PUBREC, 0, struct.pack(">H", 77))
-    p = c.recv(WITHIN)
+    p = c.recv(DEADLINE)
     assert (p.kind, p.pid, p.reason) == (PUBREL, 77, 0x92), (p.kind, p.reason)
     c.send(PUBREL, 2, struct.pack(">H", 78))
-    p = c.recv(WITHIN)
+    p = c.recv(DEADLINE)
     assert (p.pid, p.reason) == (78, 0), (p.kind, p.reason)
     c.subscribe((t, 2))
     connected_to(w.port).publish(t, "two", 2)
-    m = c.expect(PUBLISH, WITHIN)
+    m = c.expect(PUBLISH, DEADLINE)
     assert m.qos == 2
     c.send(PUBACK, 0, struct.pack(">H", m.pid))
     try:
         c.send(PUBREC, 0, struct.pack(">H", m.pid))
-        p = c.recv(WITHIN)
+        p = c.recv(DEADLINE)
         assert (p.kind == PUBREL and p.reason == 0) or p.kind == DISCONNECT, (p.kind, p.reason)
     except (Closed, OSError):
         pass  # a protocol error: in either case the exchange is not complete
@@ -217,7 +217,7 @@ def test_outgoing_packets_do_not_extend_keep_alive(w):
     c, p, t = Client(w.port, 5), connected_to(w.port, 5), topic("ka")
     c.connect(unique_id(), keepalive=3)
     c.subscribe((t, 0))
-    reason, end = None, time.monotonic() + WITHIN
+    reason, end = None, time.monotonic() + DEADLINE
     try:
         while time.monotonic() < end:
             p.publish(t, "x", 0)
@@ -233,7 +233,7 @@ def test_unknown_protocol_version_is_answered(w):
     for level, code in ((6, 0x84), (7, 0x84), (2, 0x01), (0, None)):
         c = Client(w.port, 4)
         c.send(CONNECT, 0, text("MQTT") + bytes([level, 2]) + b"\0\0" + (b"\0" if level > 4 else b"") + text("x"))
-        assert c.closed(WITHIN) == code, level
+        assert c.closed(DEADLINE) == code, level
 
 
 def test_disconnect_reason_and_expiry_control_will_and_session(w):
@@ -243,7 +243,7 @@ def test_disconnect_reason_and_expiry_control_will_and_session(w):
     c = Client(w.port, 5)
     c.connect(cid, clean=False, p=[(0x11, 600)], will=(t, "will", 1, False))
     c.disconnect(0x04, p=[(0x11, 300)])
-    assert seen.message(WITHIN) == (t, "will")
+    assert seen.message(DEADLINE) == (t, "will")
     c, present = stored(w.port, cid)
     assert present
     c.disconnect(0, p=[(0x11, 0)], wait=True)
@@ -251,14 +251,14 @@ def test_disconnect_reason_and_expiry_control_will_and_session(w):
     c = Client(w.port, 5)
     c.connect(unique_id(), will=(t, "late", 1, False, [(0x18, 3600)]))  # the delay ends with the session: immediately
     c.drop()
-    assert seen.message(WITHIN) == (t, "late")
+    assert seen.message(DEADLINE) == (t, "late")
 
 
 def test_no_reason_string_when_problem_information_is_off(w):
     c = Client(w.port, 5)
     c.connect(unique_id(), p=[(0x17, 0)])
     c.send(SUBSCRIBE, 2, struct.pack(">H", 1) + props(()) + text("bad/#/x") + b"\1")
-    p = c.expect(SUBACK, WITHIN)
+    p = c.expect(SUBACK, DEADLINE)
     assert p.codes == [0x8f] and p.prop(0x1f) is None and p.prop(0x26) is None
 
 
@@ -269,9 +269,9 @@ def test_shortest_connect_through_a_proxy_listener(w):
     n.start()
     c = Client(port, 4)
     c.send(CONNECT, 0, text("MQTT") + b"\4\2\0\0" + text(""))
-    assert c.expect(CONNACK, WITHIN).reason == 0
+    assert c.expect(CONNACK, DEADLINE).reason == 0
     c.send(PINGREQ, 0, b"")
-    c.expect(PINGRESP, WITHIN)
+    c.expect(PINGRESP, DEADLINE)
 
 
 def test_websocket_path_with_a_query(w):
@@ -279,7 +279,7 @@ def test_websocket_path_with_a_query(w):
     port = n.add_listener("ws", 'path = "/mqtt";')
     n.start()
     for target, status in ((b"/mqtt", b" 101 "), (b"/mqtt?token=1&x=%20", b" 101 "), (b"/mqttx", b" 404 ")):
-        with socket.create_connection(("127.0.0.1", port), timeout=WITHIN) as s:
+        with socket.create_connection(("127.0.0.1", port), timeout=DEADLINE) as s:
             s.sendall(b"GET " + target + b" HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
                       b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n")
             assert status in s.recv(100), target

@@ -3,7 +3,9 @@ import random
 import struct
 import time
 
+from case_runner import slow
 from clients import persistent
+from deadlines import DEADLINE
 from mqtt import CONNACK, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
 from names import topic, unique_id
 
@@ -208,6 +210,7 @@ def test_takeover_during_an_attach(w):
     assert n.process.poll() is None
 
 
+@slow("takes about 10 s")
 def test_memory_of_disconnected_clients_is_freed(w):
     n = w.node(data=True).start()
 
@@ -226,7 +229,7 @@ def test_memory_of_disconnected_clients_is_freed(w):
     full = used()
     for c in clients:
         c.drop()
-    end = time.monotonic() + 90
+    end = time.monotonic() + 2 * DEADLINE
     while used() - before > 0.8 * (full - before):
         assert time.monotonic() < end, "%d KiB at the start, %d with 3000 clients, %d without" % (before, full, used())
         time.sleep(0.5)

@@ -4,7 +4,8 @@ import struct
 import time
 
 from clients import VERSIONS, connected_to, first_receiver, offline_session, persistent
-from mqtt import DEADLINE, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, gather
+from deadlines import DEADLINE
+from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, gather
 from names import topic, unique_id
 from websocket_client import websocket_upgrade
 

@@ -3,8 +3,10 @@ import re
 import time
 
 from api import OPERATE, READ, api_request, metrics_node, with_api
+from case_runner import slow
 from clients import connected, publish_acked
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from mqtt import PUBLISH, PUBREC, Client, text
 from names import topic
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
@@ -23,7 +25,7 @@ def sys_values(port):
     c, found = Client(port, 5), {}
     c.connect()
     assert c.subscribe(("$SYS/#", 0)) == [0]
-    end = time.monotonic() + 10
+    end = time.monotonic() + DEADLINE
     while set(found) < TOPICS:
         t, value = c.message(end - time.monotonic())
         assert t.startswith("$SYS/broker/"), t
@@ -100,6 +102,7 @@ def test_prefixes_of_other_brokers_are_refused(w):
         assert status == 403 and prefix + (" is only for subscriptions" if prefix == "$queue/" else " is not supported") in why
 
 
+@slow("takes about 10 s")
 def test_sys_topics_of_a_cluster(w):
     """One node publishes the sums, and another one when it fails. The numbers of a single node are never published as
     sums."""

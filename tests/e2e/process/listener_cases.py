@@ -9,15 +9,17 @@ import struct
 import time
 
 from api import metrics_node
+from case_runner import has_speed_target, slow
 from certificates import issue_certificate, make_authority, openssl, tls
 from clients import client_on_socket, connected_to
 from close_watcher import CloseWatcher
+from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import CONNECT, PINGREQ, PINGRESP, Client, text
 from names import topic, unique_id
 from setting_probes import send_from_three
-from timing import seconds, shortest_time
-from waiting import WITHIN, assert_equal, retry
+from timing import assert_slowed, seconds
+from waiting import assert_equal, retry
 
 
 def revocation_list(w, d, ca, cert):
@@ -45,6 +47,7 @@ def proxy_v2_header(command, body=b""):
     return b"\r\n\r\n\0\r\nQUIT\n" + bytes([0x20 | command, 0x11 if body else 0]) + struct.pack(">H", len(body)) + body
 
 
+@slow("takes about 20 s")
 def test_proxy_header_gives_the_client_address(w):
     n = w.node()
     port = n.add_listener("tcp", 'proxyFrom = [ "127.0.0.0/8" ];')
@@ -55,7 +58,7 @@ def test_proxy_header_gives_the_client_address(w):
         c, cid = Client(port, 5), unique_id()
         c.raw(head)
         c.connect(cid)
-        wait_logged(n, address, WITHIN)
+        wait_logged(n, address, DEADLINE)
     for head in (proxy_v2_header(0), proxy_v2_header(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN what it likes\r\n", proxy_v2_header(1, bytes(12) + b"\xe0\xff\xf0" + b"x" * 0xfff0)):
         own = Client(port, 5)  # LOCAL, UNKNOWN, and the longest header
         own.raw(head)
@@ -65,7 +68,7 @@ def test_proxy_header_gives_the_client_address(w):
         c.raw(head)
         try:
             c.send(CONNECT, 0, text("MQTT") + b"\4\2\0\0" + text("x"))
-            c.closed(WITHIN)
+            c.closed(DEADLINE)
         except OSError:
             pass
     n.log.seek(0)
@@ -81,7 +84,7 @@ def test_proxy_headers_come_before_tls(w):
     context = ssl.create_default_context(cafile=crt)
     for head in (proxy_v2_header(0), proxy_v2_header(0, bytes(12)), b"PROXY UNKNOWN\r\n", b"PROXY TCP4 203.0.113.7 192.0.2.1 5555 8883\r\n",
                  proxy_v2_header(1, bytes([203, 0, 113, 8, 192, 0, 2, 1, 0, 1, 0, 2]) + b"\x04\0\5extra" * 5000)):
-        s = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
+        s = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE)
         s.sendall(head)
         client_on_socket(context.wrap_socket(s, server_hostname="localhost")).connect(unique_id())
 
@@ -98,14 +101,14 @@ def test_health_checks_are_counted_but_not_logged(w):
                 ports[kind + ("+" if proxy else "")] = n.add_listener(kind, proxy + (files if kind in ("tls", "wss") else ""))
     n, metric = metrics_node(w, "", prepare=prepare)
     context = ssl.create_default_context(cafile=os.path.join(n.dir, "s.crt"))
-    wait_logged(n, "node.ready", WITHIN)
+    wait_logged(n, "node.ready", DEADLINE)
     retry(lambda: assert_equal(metric("mqtt_connection_probe_count_total") > 0, True))  # the start of the node has checked its port
     was, counted, done = os.path.getsize(os.path.join(n.dir, "log")), metric("mqtt_connection_probe_count_total"), 0
     for kind, port in ports.items():
         for head in (b"", proxy_v2_header(0), b"PROXY UNKNOWN\r\n") if "+" in kind else (b"",):
             for shakes_hands in (False, True) if kind in ("tls", "wss") or head and kind in ("tls+", "wss+") else (False,):
                 for reset in (False, True):
-                    s = socket.create_connection(("127.0.0.1", port), timeout=WITHIN)
+                    s = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE)
                     s.sendall(head)
                     if shakes_hands:
                         s = context.wrap_socket(s, server_hostname="localhost")
@@ -113,7 +116,7 @@ def test_health_checks_are_counted_but_not_logged(w):
                         s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                     s.close()
                     done += 1
-    end = time.monotonic() + WITHIN
+    end = time.monotonic() + DEADLINE
     while (now := metric("mqtt_connection_probe_count_total") - counted) < done:
         assert time.monotonic() < end, (now, done)
         time.sleep(0.02)
@@ -170,7 +173,7 @@ def test_tls_files_are_reloaded_without_disconnects(w):
     assert is_refused(port, old[0], second)
     put(issue_certificate(w, n.dir, new, "renewed"), new[0])
     n.process.send_signal(signal.SIGHUP)
-    wait_logged(n, "the configuration is in effect", WITHIN)
+    wait_logged(n, "the configuration is in effect", DEADLINE)
     c = tls(port, new[0], second)
     assert c.s.getpeercert()["subject"] == ((("commonName", "renewed"),),)
     c.connect(unique_id())
@@ -178,13 +181,13 @@ def test_tls_files_are_reloaded_without_disconnects(w):
     t = topic("tls")
     stays.subscribe((t, 1))
     assert c.publish(t, "x", 1) == 0
-    assert stays.message(WITHIN) == (t, "x")
+    assert stays.message(DEADLINE) == (t, "x")
     shutil.copy(files["ca"], files["key"])  # without a key nothing changes
     n.process.send_signal(signal.SIGHUP)
-    wait_logged(n, "nothing was changed", WITHIN)
+    wait_logged(n, "nothing was changed", DEADLINE)
     tls(port, new[0], second).connect(unique_id())
     stays.send(PINGREQ, 0, b"")
-    stays.expect(PINGRESP, WITHIN)
+    stays.expect(PINGRESP, DEADLINE)
 
 
 def test_tls_versions_and_ciphers_are_configurable(w):
@@ -206,7 +209,7 @@ def test_tls_versions_and_ciphers_are_configurable(w):
 
 def send_until_closed(port, data):
     """Sends these bytes and reads until the broker closes the connection."""
-    with socket.create_connection(("127.0.0.1", port), timeout=WITHIN) as s:
+    with socket.create_connection(("127.0.0.1", port), timeout=DEADLINE) as s:
         try:
             s.sendall(data)
             while s.recv(4096):
@@ -248,14 +251,15 @@ def test_failures_before_connect_are_logged(w):
             ("one too many", lambda: send_until_closed(ports["one"], b"\x10\x0e\0\4MQTT\4\2\0\0\0\2ab"), "RESOURCE_THROTTLED", "too many connections here")):
         assert attempt() is not False, what
         watch.assert_event(what, event)
-        wait_logged(n, expected_log, WITHIN)
-    socket.create_connection(("127.0.0.1", ports["proxy"]), timeout=WITHIN).close()  # a health check of a proxy
+        wait_logged(n, expected_log, DEADLINE)
+    socket.create_connection(("127.0.0.1", ports["proxy"]), timeout=DEADLINE).close()  # a health check of a proxy
     only.send(PINGREQ, 0, b"")
-    only.expect(PINGRESP, WITHIN)
+    only.expect(PINGRESP, DEADLINE)
     only.disconnect()
     watch.assert_event("the one that was in", "BY_CLIENT")
 
 
+@has_speed_target
 def test_listener_limits(w):
     """Connections per second, bytes per second of a connection, and bytes and messages per second of all clients
     together, beside a listener without limits."""
@@ -272,8 +276,8 @@ def test_listener_limits(w):
         c = connected_to(port)
         for _ in range(20):
             c.publish("in", b"x" * 10000, 1)
-    assert seconds(lambda: connect(few)) > 1 > shortest_time(lambda: connect(n.port), 1)
-    assert seconds(lambda: send(narrow)) > 1 > shortest_time(lambda: send(n.port), 1)
+    assert_slowed("maxConnPerSec", lambda: connect(few), lambda: connect(n.port), 1)
+    assert_slowed("maxConnBandwidth", lambda: send(narrow), lambda: send(n.port), 1)
     assert seconds(lambda: send_from_three(bytes_all, b"x" * 5000, 10)) > 2.5
     assert seconds(lambda: send_from_three(msgs_all, b"x", 20)) > 2.5
 
@@ -284,8 +288,8 @@ def test_ipv6_and_unix_socket_permissions(w):
     n.edit("127.0.0.1:%d" % port, "[::1]:%d" % port)
     n.edit("listeners = ( ", 'listeners = ( { kind = "unix"; address = "%s"; auth = "anonymous"; mode = "0606"; group = "daemon"; }, ' % path)
     n.start()
-    c = client_on_socket(socket.create_connection(("::1", port), timeout=WITHIN))
+    c = client_on_socket(socket.create_connection(("::1", port), timeout=DEADLINE))
     c.connect(unique_id())
-    wait_logged(n, "address=[::1]:", WITHIN)
+    wait_logged(n, "address=[::1]:", DEADLINE)
     s = os.stat(path)
     assert (stat.S_IMODE(s.st_mode), s.st_gid) == (0o606, 1)

@@ -9,18 +9,20 @@ import subprocess
 import time
 
 from api import api_get, with_api
-from case_runner import measures_time
+from case_runner import has_speed_target
+from deadlines import DEADLINE
 from logs import log_count, wait_logged
 from mqtt import Client, gather
 from ports import free_port
 from startup import BARE, TCP, assert_start_fails, run_broker
+from timing import report_speed
 from waiting import assert_equal, retry
 from websocket_client import websocket_upgrade
 
 
 def test_exit_code_of_a_usage_error(w):
     for options in (["--nonsense"], ["stray"]):
-        r = subprocess.run([w.args.broker, *options], capture_output=True, text=True, timeout=60, check=False)
+        r = subprocess.run([w.args.broker, *options], capture_output=True, text=True, timeout=DEADLINE, check=False)
         assert r.returncode == 64, r.returncode
 
 
@@ -38,7 +40,7 @@ def test_exit_code_of_a_configuration_error(w):
                        BARE, "-D", "apiServerConfig.unixGroup=no-such-group")
     code, text = run_broker(w, BARE + TCP % "127.0.0.1:1", "--test-config")
     assert code == 0 and "good" in text, text
-    r = subprocess.run([w.args.broker, "-c", "/nonexistent.conf"], capture_output=True, text=True, timeout=60, check=False)
+    r = subprocess.run([w.args.broker, "-c", "/nonexistent.conf"], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode == 78 and "/nonexistent.conf: cannot read it" in r.stderr, r.stderr
 
 
@@ -91,7 +93,7 @@ def test_configuration_errors_at_check_start_and_reload(w):
         with open(n.conf, "w") as f:
             f.write(config)
         for option in (["--test-config"], []):
-            r = subprocess.run([w.args.broker, "-c", n.conf, *option], capture_output=True, text=True, timeout=60, check=False)
+            r = subprocess.run([w.args.broker, "-c", n.conf, *option], capture_output=True, text=True, timeout=DEADLINE, check=False)
             assert r.returncode == 78 and expected in r.stderr, (expected, option, r.returncode, r.stderr)
         n.reload(expected)
         assert c.publish("a", "still here", 1) in (0, 0x10)
@@ -105,7 +107,7 @@ def test_refused_reload_is_shown_in_the_status(w):
     n.start()
 
     def reload(pid=None):
-        r = subprocess.run([w.args.broker, "-c", n.conf, "--reload", str(pid or n.process.pid)], capture_output=True, text=True, timeout=100,
+        r = subprocess.run([w.args.broker, "-c", n.conf, "--reload", str(pid or n.process.pid)], capture_output=True, text=True, timeout=2 * DEADLINE,
                            check=False, env=dict(os.environ, RUNTIME_DIRECTORY=n.dir))
         return r.returncode, r.stderr
 
@@ -148,7 +150,7 @@ def test_configuration_warnings(w):
         f.write('auth: { password_file = "%s"; };\n' % n.file("users", ""))
     expected = ("certificate 1 of the file expired on ", "clusterConfig has seedEndpoints, but enable is not true",
                 'users" is empty: it allows no access')
-    r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
+    r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode == 0 and all("warning: " in line for line in r.stderr.splitlines()), r.stderr
     n.start()
     wait_logged(n, "node.ready")  # ranges without a leader raise alarms too
@@ -230,7 +232,7 @@ def test_configuration_check_agrees_with_the_start(w):
     n = w.node(data=True)
     with_api(n)
     n.start()
-    r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
+    r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode == 0, r.stderr  # its own addresses are in use, by itself
     assert n.terminate() == 0
     for env, code in (("one", 0), ("two", 78)):  # the data belongs to the cluster that used it first
@@ -248,15 +250,15 @@ def test_configuration_check_agrees_with_the_start(w):
 
 def assert_file_rejected(w, path, code, expected):
     for option in (["--test-config"], []):
-        r = subprocess.run([w.args.broker, "-c", path, *option], capture_output=True, text=True, timeout=60, check=False)
+        r = subprocess.run([w.args.broker, "-c", path, *option], capture_output=True, text=True, timeout=DEADLINE, check=False)
         assert r.returncode == code and expected in r.stderr, (option, r.returncode, r.stderr)
 
 
 def test_configuration_check_in_a_sandbox(w):
     """The service that lets hosts join has a read-only /var/lib. It must not refuse them for that, because the unit of
     the broker creates its directory."""
-    if os.geteuid() != 0 or not shutil.which("unshare"):
-        raise w.skip("needs root and unshare")
+    if os.geteuid() != 0:
+        raise w.skip("needs root")
     for directory, code in (("/var/lib/bilrost", 0), ("/var/lib/elsewhere", 71)):
         script = 'mount -t tmpfs test /var/lib && mkdir "$2" && mount -o remount,ro /var/lib && exec "$1" -c /dev/null -D data_dir="$2" ' \
                  "-D apiServerConfig.host= -D apiServerConfig.unixSocket= --test-config"
@@ -299,7 +301,7 @@ def test_foreign_data_directory_is_refused(w):
 def verify(w, path):
     """The result of bilrostd --verify for a stopped node; bilrostctl must agree."""
     def run_command(*argv):
-        r = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
+        r = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE, check=False)
         return r.returncode, r.stdout + r.stderr
     answer = run_command(w.args.broker, "--verify-data", path)
     assert run_command(os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "store", "verify", path) == answer
@@ -353,7 +355,7 @@ def test_verify_finds_damaged_data(w):
     code, text = verify(w, data)
     assert code == 65 and segment in text and "checksum" in text and "must be created again" in text, (code, text)
     n.launch()  # the only copy: nothing is deleted
-    code = n.process.wait(60)
+    code = n.process.wait(DEADLINE)
     assert code == 78, (code, open(os.path.join(n.dir, "log")).read())
     wait_logged(n, "Its files were not changed. If no other node has the range")
     wait_logged(n, segment)
@@ -379,13 +381,13 @@ def test_foreign_and_damaged_data_is_refused(w):
     data = os.path.join(first.dir, "data")
     for n in (first, second):
         wait_logged(n, "node.ready")
-        assert n.terminate(60) == 0
+        assert n.terminate() == 0
 
     def refuses(*expected):
         before = tree(data)
         at = os.path.getsize(os.path.join(first.dir, "log"))
         first.launch()
-        assert first.process.wait(60) == 78, first.process.returncode
+        assert first.process.wait(DEADLINE) == 78, first.process.returncode
         with open(os.path.join(first.dir, "log"), errors="replace") as f:
             f.seek(at)
             text = f.read()
@@ -423,7 +425,7 @@ def test_foreign_and_damaged_data_is_refused(w):
     shutil.rmtree(log)
     os.rename(log + ".own", log)
     first.start()
-    assert first.terminate(60) == 0
+    assert first.terminate() == 0
 
 
 def test_reload_applies_valid_changes(w):
@@ -475,7 +477,7 @@ def test_tenant_count_is_limited(w):
     assert c.publish("a", "x", 1) in (0, 0x10)
 
 
-@measures_time
+@has_speed_target
 def test_shutdown_disconnects_clients_at_a_limited_rate(w):
     """maxDisconnPerSec, and a reload that changes it."""
     rate = "mqttServiceConfig : { server : { maxDisconnPerSec = %d; }; };\n"
@@ -489,8 +491,11 @@ def test_shutdown_disconnects_clients_at_a_limited_rate(w):
         began = time.monotonic()
         n.process.send_signal(signal.SIGTERM)
         assert all(c.closed() == 0x8B for c in clients)
-        assert (time.monotonic() - began < 4) == is_quick  # at 12/s the last one is disconnected after 4.9 s, on any machine
-        assert n.process.wait(60) == 0
+        if is_quick:
+            report_speed("60 disconnects without a limit", time.monotonic() - began, 4)
+        else:
+            assert time.monotonic() - began > 4  # at 12/s the last one is disconnected after 4.9 s, on any machine
+        assert n.process.wait(DEADLINE) == 0
 
 
 def test_reload_adds_and_removes_listeners(w):
@@ -550,7 +555,7 @@ def test_shutdown_disconnects_clients(w):
     c.connect("x")
     n.process.send_signal(signal.SIGTERM)
     assert c.closed() == 0x8B
-    assert n.process.wait(60) == 0
+    assert n.process.wait(DEADLINE) == 0
 
 
 def test_single_node_stops_without_a_warning(w):
@@ -559,7 +564,7 @@ def test_single_node_stops_without_a_warning(w):
     c.connect("x", clean=False)
     assert c.subscribe(("a", 1)) == [1]
     n.process.send_signal(signal.SIGTERM)
-    assert n.process.wait(60) == 0
+    assert n.process.wait(DEADLINE) == 0
     assert log_count(n, " warn ") + log_count(n, " error ") == 0
 
 
@@ -569,7 +574,7 @@ def test_unix_socket(w):
     n.edit("listeners = ( ", 'listeners = ( { kind = "unix"; address = "%s"; auth = "anonymous"; }, ' % path)
     n.start()
     with socket.socket(socket.AF_UNIX) as s:
-        s.settimeout(60)
+        s.settimeout(DEADLINE)
         s.connect(path)
         s.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a")
         assert s.recv(4) == b"\x20\x02\x00\x00"
@@ -583,11 +588,11 @@ def test_tls_and_websocket_listeners(w):
     n.start()
     connect = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a"
     context = ssl.create_default_context(cafile=crt)
-    with socket.create_connection(("127.0.0.1", tls_port), timeout=60) as raw:
+    with socket.create_connection(("127.0.0.1", tls_port), timeout=DEADLINE) as raw:
         with context.wrap_socket(raw, server_hostname="localhost") as s:
             s.sendall(connect)
             assert s.recv(4) == b"\x20\x02\x00\x00"
-    with socket.create_connection(("127.0.0.1", ws_port), timeout=60) as s:
+    with socket.create_connection(("127.0.0.1", ws_port), timeout=DEADLINE) as s:
         websocket_upgrade(s)
         s.sendall(b"\x82" + bytes([0x80 | len(connect)]) + b"\0\0\0\0" + connect)
         assert s.recv(6) == b"\x82\x04\x20\x02\x00\x00"
@@ -599,7 +604,7 @@ def test_start_timeout_is_extended_while_data_is_opened(w):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as s:
         path = os.path.join(n.dir, "notify")
         s.bind(path)
-        s.settimeout(60)
+        s.settimeout(DEADLINE)
         os.environ["NOTIFY_SOCKET"] = path
         try:
             n.start()

@@ -10,6 +10,7 @@ from api import READ, api_request, with_api
 from certificates import openssl
 from clients import client_on_socket
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from ports import free_port
 from waiting import retry
 
@@ -150,11 +151,11 @@ def test_tickets_work_at_other_nodes_after_a_kill(w):
 
     def resume_everywhere():
         assert {d.login(port, keeps_session=True) for d in devices for port in ports[1:]} == {"resumed"}
-    retry(resume_everywhere, within=60)
+    retry(resume_everywhere, within=DEADLINE)
     wait_three_voters(nodes)
     nodes[0].kill()
     nodes[1].reload()
-    retry(resume_everywhere, within=60)
+    retry(resume_everywhere, within=DEADLINE)
 
 
 def test_listener_has_an_rsa_and_an_ecdsa_certificate(w):
@@ -186,7 +187,7 @@ def test_short_lived_crl_has_a_metric_and_warnings(w):
 
     def warned():
         assert "the revocation list expired on" in api_request(api, "GET", "/status", READ)[1]
-    retry(warned, within=60)
+    retry(warned, within=DEADLINE)
     n.reload()
     assert "revocation list" not in api_request(api, "GET", "/status", READ)[1]
 

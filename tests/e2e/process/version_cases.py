@@ -5,7 +5,7 @@ import shutil
 import subprocess
 
 from api import api_get
-from case_runner import Skip
+from case_runner import MissingTool
 from clusters import cluster_with_api
 from ctl import ctl
 from paths import TOP
@@ -54,7 +54,7 @@ class Project:
 
 def test_versions_sort_for_apt_and_dnf(w):
     if not all(map(shutil.which, ("git", "dpkg", "rpm"))):
-        raise Skip("needs git, dpkg and rpm")
+        raise MissingTool("git, dpkg or rpm")
     p = Project(w.node().dir)
     versions = [p.commit(*c) for c in (
         ("(0.2.0) UNRELEASED", "Begin", "2026-01-09T09:59:59+0000"),

@@ -7,9 +7,11 @@ import threading
 import time
 
 from api import OPERATE, api_node, api_request, wait_detached
+from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import assert_voter_count, cluster_with_api, split
 from ctl import checked_output, ctl, ctl_path, run_relayed
+from deadlines import DEADLINE
 from mqtt import PUBLISH, Client
 from queues import BIG, resume
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
@@ -150,6 +152,12 @@ def test_shared_messages_are_restored_into_other_ranges(w):
         c.drop()
 
 
+def content_of(backup):
+    """None if zstd refuses the file."""
+    r = subprocess.run(["zstd", "-d"], input=backup, capture_output=True, check=False)
+    return None if r.returncode else r.stdout
+
+
 def test_damaged_backup_is_rejected(w):
     n, _ = api_node(w, data=True)
     subscribed(n, "a", 1, "stays", **PERSISTENT).disconnect()
@@ -159,13 +167,16 @@ def test_damaged_backup_is_rejected(w):
     with open(path, "rb") as f:
         good = f.read()
     publish_acked(connected(n), "a", "second")
+    assert content_of(good)
     rng = random.Random(7)
     for i in range(40):
         bad = bytearray(good)
         if i % 2:
             del bad[rng.randrange(len(bad)):]
         else:
-            bad[rng.randrange(6, len(bad))] ^= 1 << rng.randrange(8)  # a larger window in the header does no harm
+            bad[rng.randrange(len(bad))] ^= 1 << rng.randrange(8)
+        if content_of(bad) == content_of(good):  # such as an unused bit, or a match that copies equal bytes from elsewhere
+            continue
         with open(path, "wb") as f:
             f.write(bad)
         code, out, err = ctl(w, n, "--yes", "restore", path)
@@ -179,6 +190,7 @@ def test_damaged_backup_is_rejected(w):
     assert [body for _, body in queue_of(n, "stays", "a")] == ["first", "second"]
 
 
+@slow("needs much processor time")
 def test_interrupted_restore_can_be_repeated(w):
     n, _ = api_node(w, data=True)
     subscribed(n, "big/#", 1, "big", **PERSISTENT).disconnect()
@@ -188,13 +200,13 @@ def test_interrupted_restore_can_be_repeated(w):
     sock = "unix:" + os.path.join(n.dir, "api.sock")
     path = os.path.join(n.dir, "backup")
     with open(path, "wb") as f:  # to standard output
-        assert subprocess.run([ctl_path(w), "-H", sock, "backup", "-"], stdout=f, timeout=100, check=False).returncode == 0
+        assert subprocess.run([ctl_path(w), "-H", sock, "backup", "-"], stdout=f, timeout=2 * DEADLINE, check=False).returncode == 0
     publish_acked(p, "big/x", "later")
     subscribed(n, "big/#", 1, "new", **PERSISTENT).disconnect()
     for size in (len(BIG), 10 * len(BIG)):
         run_relayed(w, n, subprocess.Popen.kill, size, "--yes", "restore", path)
     with open(path, "rb") as f:
-        r = subprocess.run([ctl_path(w), "-H", sock, "--yes", "restore", "-"], stdin=f, capture_output=True, timeout=100, check=False)
+        r = subprocess.run([ctl_path(w), "-H", sock, "--yes", "restore", "-"], stdin=f, capture_output=True, timeout=2 * DEADLINE, check=False)
     assert (r.returncode, r.stdout[:11], r.stderr) == (0, b"restored -:", b""), r
     assert [t for t, _ in queue_of(n, "big", "big/y")] == ["big/%d" % i for i in range(30)]
     assert "new" not in checked_output(ctl(w, n, "session", "list"))

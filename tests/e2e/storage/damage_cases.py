@@ -9,11 +9,14 @@ import subprocess
 import time
 
 from api import READ, api_get, api_request, with_api
+from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import wait_three_voters
+from deadlines import DEADLINE
 from names import topic
 from paths import BENCH
 from queues import Sessions
+from ranges import session_leader
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 
@@ -123,10 +126,9 @@ def fill(f):
         pass
 
 
+@slow("needs much processor time")
 def test_leader_with_a_full_disk_is_replaced_in_time(w):
     """Under load, the leader of the inbox ranges has a full disk for longer than a publish waits."""
-    if not os.path.exists(BENCH):
-        raise w.skip("bilrost-bench is not built")
     ports, mounts = [], []
 
     def prepare(n):
@@ -142,8 +144,7 @@ def test_leader_with_a_full_disk_is_replaced_in_time(w):
         load = w.spawn(BENCH, "failover", "--json", "--qos", "1", "--mqtt", "5", "--publishers", "10", "--rate", "200",
                        "--prefix", "led", "--seconds", "900", "--drain", "60", *hosts)
         time.sleep(3)  # of load
-        leader = retry(lambda: api_get(ports[0], "/store/ranges", store_name="inbox.store")[0]["leader"])
-        full, = [i for i, port in enumerate(ports) if api_get(port, "/cluster")["local"] == leader]
+        full = nodes.index(session_leader(nodes, "led-s0"))
         with open(os.path.join(data_of(nodes[full]), "filler"), "wb", buffering=0) as f:
             end = time.monotonic() + 9
             while time.monotonic() < end:
@@ -151,13 +152,14 @@ def test_leader_with_a_full_disk_is_replaced_in_time(w):
                 time.sleep(0.1)
         os.unlink(os.path.join(data_of(nodes[full]), "filler"))
         load.terminate()  # it waits for pending messages
-        out, _ = load.communicate(timeout=150)
+        out, _ = load.communicate(timeout=3 * DEADLINE)
         r = json.loads(out[out.index("{"):])
         assert r["ok"] and r["refused"] == 0 and r["lost"] == 0, r
     finally:
         kill_and_unmount(w, mounts)
 
 
+@slow("takes about 15 s")
 def test_single_node_with_a_full_disk_refuses_writes(w):
     """A single node refuses publishes while its disk is full, and still serves subscribers. Later everything works
     again. (The largest queue that can be configured, so that only the disk sets the limit.)"""
@@ -182,7 +184,7 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
         def not_ready():
             assert api_request(port, "GET", "/readyz")[0] == 503
 
-        refused, sent, end = 0, ["first"], time.monotonic() + 120
+        refused, sent, end = 0, ["first"], time.monotonic() + 2 * DEADLINE
         with open(os.path.join(data, "filler"), "wb", buffering=0) as f:
             while not refused:  # a batch that is held back or fits into the log still succeeds
                 assert time.monotonic() < end
@@ -266,9 +268,11 @@ def restart_on_a_full_disk(w, count):
         kill_and_unmount(w, mounts)
 
 
+@slow("takes about 10 s")
 def test_single_node_starts_on_a_full_disk(w):
     restart_on_a_full_disk(w, 1)
 
 
+@slow("takes about 15 s")
 def test_member_starts_on_a_full_disk(w):
     restart_on_a_full_disk(w, 3)

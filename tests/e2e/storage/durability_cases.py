@@ -5,6 +5,7 @@ import subprocess
 
 from api import READ, api_request, with_api
 from ctl import wait_for_status
+from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import PUBACK, PUBREC, Client
 from names import topic
@@ -49,8 +50,7 @@ def test_tenants_get_at_least_their_durability(w):
         tenants = [None, *range(given, 3)]
         n = w.node(data=has_disk, config=config + "tenants : { %s };\n" % " ".join(map(tenant_config, tenants)))
         api, tokens = free_port(), n.file("tokens", "read %s\n" % READ)
-        n.edit('apiServerConfig : { enable = false; unixSocket = ""; };',
-               'apiServerConfig: { httpPort = %d; unixSocket = ""; tokenFile = "%s"; };' % (api, tokens))
+        n.set_api('httpPort = %d; tokenFile = "%s";' % (api, tokens))
         ports = {a: n.add_listener("tcp", 'tenant = "a%s";' % ("" if a is None else a)) for a in tenants}
         n.start()
         for requested, port in ports.items():
@@ -74,7 +74,7 @@ def test_reload_with_insufficient_durability_is_refused(w):
 
     def reload(old, new, expected, bad):
         n.edit(old, new)
-        r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=60, check=False)
+        r = subprocess.run([w.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=DEADLINE, check=False)
         assert r.returncode == bad, r.stderr
         n.process.send_signal(signal.SIGHUP)
         wait_logged(n, expected)
@@ -100,7 +100,7 @@ def test_status_reports_different_durability(w):
     for n in nodes:
         out = wait_for_status(w, n, r"^  critical: node \S+ gives durability \w+, node \S+ gives \w+: ack.*\n    -> give all nodes the same", code=1)
         assert sorted(re.findall(r"gives (?:durability )?(quorum\w*)", out)) == ["quorum", "quorum_fsync"], out
-    assert nodes[2].terminate(60) == 0
+    assert nodes[2].terminate() == 0
     nodes[2].edit('durability = "quorum"; ', '')
     nodes[2].start()
     for n in nodes:

@@ -3,18 +3,21 @@ import re
 import subprocess
 
 from api import admin_request, api_get, with_api
+from case_runner import slow
 from clients import PERSISTENT, subscribed
 from clusters import STORES, disable_balancer, wait_three_voters
 from ctl import checked_output, ctl
-from releases import FIRST, PREVIOUS, install, release, restart_with
+from ranges import range_at, session_key
+from releases import FIRST, PREVIOUS, SECOND, install, release, restart_with
 from routes import BODY, endpoints, valid_headers
 from waiting import assert_equal, retry
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("old releases")
 REFUSAL = "this needs all nodes upgraded; an older version is on "
-NEED_PROTOCOL_4 = {"PUT /tenant", "DELETE /tenant", "DELETE /queue", "GET /rebalance", "POST /rebalance",
+NEED_PROTOCOL_5 = {"PUT /tenant", "DELETE /tenant", "GET /rebalance", "POST /rebalance",
                    "GET /queue/named", "PUT /queue/named", "DELETE /queue/named", "POST /queue/rewind", "GET /connectors",
                    "GET /connector", "PUT /connector", "DELETE /connector", "POST /connector/test"}
+NEED_PROTOCOL_4 = {"DELETE /queue"}
 NEED_PROTOCOL_3 = {"GET /users", "GET /user", "PUT /user", "PUT /user/rules", "DELETE /user", "GET /roles", "GET /role", "PUT /role",
                    "DELETE /role", "GET /bans", "PUT /ban", "DELETE /ban", "POST /backup", "GET /backup", "PUT /backup",
                    "DELETE /backup", "POST /restore"}
@@ -41,7 +44,7 @@ def named_nodes(text):
 
 def assert_routes_answer_or_name_old_nodes(nodes, refused):
     old = sorted((api_get(n.api, "/status")["id"][:8], "") for n in nodes[:2])
-    inbox, = api_get(nodes[2].api, "/store/ranges", store_name="inbox.store")
+    inbox = range_at(nodes[2], "inbox.store", session_key("kept"))
     for method, path, _, _, headers in endpoints():
         who, head = method + " " + path, valid_headers(path, headers)
         subscribed(nodes[0], "kept/#", 1, "kept", **PERSISTENT).disconnect(wait=True)
@@ -58,7 +61,7 @@ def assert_routes_answer_or_name_old_nodes(nodes, refused):
 def test_mixed_cluster_with_the_first_release(w):
     nodes = mixed_cluster(w, FIRST)
     new = nodes[2]
-    assert_routes_answer_or_name_old_nodes(nodes, NEED_PROTOCOL_3 | NEED_PROTOCOL_4)
+    assert_routes_answer_or_name_old_nodes(nodes, NEED_PROTOCOL_3 | NEED_PROTOCOL_4 | NEED_PROTOCOL_5)
     for argv, stdin in (("user", "add", "ann"), "secret\n"), (("import", "-"), '{"kind":"user","name":"ann"}\n'), (("export",), ""):
         code, _, errors = ctl(w, new, *argv, stdin=stdin)
         assert code == 1 and len(named_nodes(errors)) == 2, (argv, code, errors)
@@ -67,13 +70,17 @@ def test_mixed_cluster_with_the_first_release(w):
     retry(lambda: checked_output(ctl(w, new, "user", "add", "ann", stdin="secret\n")))
 
 
+def test_mixed_cluster_with_the_second_release(w):
+    assert_routes_answer_or_name_old_nodes(mixed_cluster(w, SECOND), NEED_PROTOCOL_4 | NEED_PROTOCOL_5)
+
+
 def test_mixed_cluster_with_the_previous_release(w):
     nodes = mixed_cluster(w, PREVIOUS)
     new = nodes[2]
     version, commit = re.fullmatch(r"bilrostd (\S+) \(commit (\S+)\)\n", subprocess.check_output([w.args.broker, "-V"], text=True)).groups()
     rows = [line.split()[-2:] for line in ctl(w, new, "status")[1].splitlines() if " ready " in line]
     assert_equal(sorted(rows), [["-", "0.1.0"], ["-", "0.1.0"], [commit, version]])
-    assert_routes_answer_or_name_old_nodes(nodes, NEED_PROTOCOL_4)
+    assert_routes_answer_or_name_old_nodes(nodes, NEED_PROTOCOL_5)
 
     last = api_get(nodes[0].api, "/status")["id"][:8]
     restart_with(nodes[1], w.args.broker)

@@ -5,15 +5,16 @@ import os
 import struct
 
 from api import api_get, api_node, with_api
+from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume
-from releases import FIRST, PREVIOUS, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from releases import FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
-ONLY_WHEN_NAMED = True  # make release-check
+SLOW = slow("old releases")
 WIDE = ["wide%d" % i for i in range(20)]
 LONG = "stored once " * 100
 
@@ -60,7 +61,7 @@ def assert_complete(n, is_restored):
     half = resume(n, "half")
     assert half.recv().kind == PUBREL
     assert read_to_end(n, half, "half") == ["second"]
-    assert resume(n, "wills").message(60) == ("will", "gone")
+    assert resume(n, "wills").message() == ("will", "gone")
     work = []
     for name in ("member0", "member1"):
         member = resume(n, name)
@@ -85,12 +86,16 @@ def assert_directory_opens(w, commit):
         n.kill()
     install(n, w.args.broker)
     assert_complete(n.start().wait_ready(), is_restored=False)
-    assert n.terminate() == 0 and format_on_disk(n) == 3
+    assert n.terminate() == 0 and format_on_disk(n) == FORMAT
     checked_output(ctl(w, n, "store", "verify", os.path.join(n.dir, "data")))
 
 
 def test_old_data_directory_of_the_first_release(w):
     assert_directory_opens(w, FIRST)
+
+
+def test_old_data_directory_of_the_second_release(w):
+    assert_directory_opens(w, SECOND)
 
 
 def test_old_data_directory_of_the_previous_release(w):
@@ -112,13 +117,14 @@ def test_old_data_of_a_cluster_of_the_first_release(w):
 
 
 def test_old_data_in_a_backup_are_restored(w):
-    old = old_node(w, PREVIOUS)
-    path = os.path.join(old.dir, "backup")
-    with fill(old).s:
-        checked_output(ctl_of(release(PREVIOUS), old, "backup", path))
-    n, _ = api_node(w, data=True)
-    checked_output(ctl(w, n, "--yes", "restore", path))
-    assert_complete(n, is_restored=True)
+    for commit in SECOND, PREVIOUS:
+        old = old_node(w, commit)
+        path = os.path.join(old.dir, "backup")
+        with fill(old).s:
+            checked_output(ctl_of(release(commit), old, "backup", path))
+        n, _ = api_node(w, data=True)
+        checked_output(ctl(w, n, "--yes", "restore", path))
+        assert_complete(n, is_restored=True)
 
 
 def test_old_data_format_refuses_a_new_backup(w):
@@ -150,6 +156,6 @@ def test_old_data_format_stays_for_a_node_that_gossip_has_forgotten(w):
     for n in nodes[:2]:
         n.wait_ready()
     assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "--json", "status")[1]
-    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[PREVIOUS]] * 3
     checked_output(ctl(w, nodes[0], "--yes", "cluster", "forget", missing))
     wait_switched(nodes[:2], ports[:2])

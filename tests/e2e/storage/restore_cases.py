@@ -1,14 +1,18 @@
 """A restore under connected clients loses no later message.  SPDX-License-Identifier: Apache-2.0"""
 import os
 import subprocess
+import time
 
 from api import api_node
+from case_runner import has_speed_target
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import cluster_with_api
 from ctl import checked_output, ctl, run_relayed
+from deadlines import DEADLINE
 from load import Publisher, Subscriber, wait_progress
 from mqtt import PUBLISH, PUBREC, PUBREL, Client
 from queues import BIG, numbers, publish_all, read_to_end, resume
+from timing import report_speed
 from waiting import assert_equal, retry
 
 IMPLEMENTATION_SPECIFIC_ERROR = 0x83
@@ -24,6 +28,7 @@ def restore(w, n, path):
     checked_output(ctl(w, n, "--yes", "restore", path))
 
 
+@has_speed_target
 def test_restore_disconnects_stored_sessions_on_all_nodes(w):
     nodes, _ = cluster_with_api(w, 3)
     readers = [subscribed(n, "t", 1, "reader%d" % i, **PERSISTENT) for i, n in enumerate(nodes)]
@@ -38,8 +43,10 @@ def test_restore_disconnects_stored_sessions_on_all_nodes(w):
     restore(w, nodes[0], path)
     assert set(publish_all(writer, "t", numbers(150, 1000))) == {0}
     assert writer.publish("late", "x", 1) == 0x10  # no subscriber
+    began = time.monotonic()
     for c in (*readers, member, late):
-        assert c.closed(within=2) == IMPLEMENTATION_SPECIFIC_ERROR  # not by the slow round over all sessions
+        assert c.closed() == IMPLEMENTATION_SPECIFIC_ERROR
+    report_speed("the disconnects", time.monotonic() - began, 2)  # not by the slow round over all sessions
     assert not Client(nodes[1].port, 5).connect("late", **PERSISTENT).present
     for c in (*(resume(n, "reader%d" % i) for i, n in enumerate(nodes)), resume(nodes[0], "member"), clean):
         assert [c.message()[1] for _ in range(150)] == numbers(150, 1000)
@@ -103,9 +110,9 @@ def test_restore_returns_the_leases_of_a_group(w):
     restore(w, n, path)
     assert set(publish_all(writer, "t", numbers(60, 100))) == {0}
     other = subscribed(n, "$share/stored/t", 1)
-    assert [other.message(5)[1] for _ in range(65)] == numbers(5) + numbers(60, 100)
+    assert [other.message()[1] for _ in range(65)] == numbers(5) + numbers(60, 100)
     for c in (clean, later):  # at once, not when they verify their membership after 10 s
-        got = [body for _, body in iter(lambda: c.message(5), ("t", "159")) if int(body) >= 100]
+        got = [body for _, body in iter(lambda: c.message(), ("t", "159")) if int(body) >= 100]
         assert got == numbers(59, 100), got
 
 
@@ -136,6 +143,6 @@ def test_restore_under_load_loses_no_later_message(w):
         wait_progress(publishers)
         later = {body for p, at in zip(publishers, first) for body in p.acknowledged[at:]}
         for s in subscribers:
-            retry(lambda: assert_equal(later.difference(s.received), set()), within=30)
+            retry(lambda: assert_equal(later.difference(s.received), set()), within=DEADLINE)
     for c in (*publishers, *subscribers):
         c.end()

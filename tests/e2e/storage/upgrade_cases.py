@@ -1,19 +1,23 @@
 """A cluster of the previous release is upgraded node by node.  SPDX-License-Identifier: Apache-2.0"""
 from api import api_get, with_api
+from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
+from clusters import disable_balancer
 from ctl import ctl
+from deadlines import DEADLINE
 from load import Publisher, Subscriber, assert_nothing_lost, wait_progress
 from logs import log_of
 from queues import numbers, publish_all, read_to_end
-from releases import PREVIOUS, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from ranges import move_leaders
+from releases import FORMAT, FORMAT_OF, PREVIOUS, SECOND, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
 EXIT_CONFIG = 78
 RECEIVE_MAXIMUM = 0x21
 
 
-def test_previous_release_is_upgraded_under_load(w):
-    nodes, ports = old_cluster(w, count=4)
+def upgrade_under_load(w, commit):
+    nodes, ports = old_cluster(w, 4, commit)
     nodes, ports, stranger = nodes[:3], ports[:3], nodes[3]
     for name, topic_filter in (("away", "long"), ("away-member", "$share/away/long")):
         subscribed(nodes[0], topic_filter, 1, name, **PERSISTENT).disconnect(wait=True)
@@ -21,20 +25,20 @@ def test_previous_release_is_upgraded_under_load(w):
     reader = Subscriber(nodes, 0, "reader", "load")
     members = [Subscriber(nodes, i, "member%d" % i, "$share/g/load") for i in (1, 2)]
     publishers = [Publisher(nodes, 1), Publisher(nodes, 2)]
-    new, old = w.args.broker, release(PREVIOUS)
+    new, old = w.args.broker, release(commit)
     for i, broker in ((1, new), (1, old), (1, new), (0, new)):  # a node can go back before the switch
         wait_progress(publishers)
         restart_with(nodes[i], broker)
     wait_progress(publishers)
-    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
-    assert "old data format: queues stay short" in ctl(w, nodes[0], "status")[1]
-    for command in ("tenant", "add", "acme"), ("rebalance",):
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[commit]] * 3
+    assert "old data format: " in ctl(w, nodes[0], "status")[1]
+    for command in ("tenant", "add", "acme"), ("rebalance",), ("queue", "add", "jobs", "a"):
         assert "needs all nodes upgraded" in ctl(w, nodes[0], *command)[2]
 
     assert nodes[2].terminate() == 0
     retry(lambda: assert_equal("is down and may run an older version" in ctl(w, nodes[0], "status")[1], True))
     wait_progress(publishers)
-    assert [format_on_disk(n) for n in nodes] == [1, 1, 1]
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[commit]] * 3
     install(nodes[2], new)
     nodes[2].start().wait_ready()
     wait_switched(nodes, ports)
@@ -59,7 +63,42 @@ def test_previous_release_is_upgraded_under_load(w):
     nodes[1].kill()
     install(nodes[1], old)
     nodes[1].launch()
-    assert nodes[1].process.wait(60) == EXIT_CONFIG and "a newer version wrote the data" in nodes[1].tail(1000)
+    assert nodes[1].process.wait(DEADLINE) == EXIT_CONFIG and "a newer version wrote the data" in nodes[1].tail(1000)
+
+
+@slow("an old release")
+def test_second_release_is_upgraded_under_load(w):
+    upgrade_under_load(w, SECOND)
+
+
+@slow("an old release")
+def test_previous_release_is_upgraded_under_load(w):
+    upgrade_under_load(w, PREVIOUS)
+
+
+@slow("an old release")
+def test_groups_work_between_nodes_of_two_releases(w):
+    """A member at a node of one release gets a backlog and live messages from a leader of the other one."""
+    nodes, ports = old_cluster(w)
+    disable_balancer(ports, "inbox.store", "RangeLeaderBalancer")
+    restart_with(nodes[1], w.args.broker)
+    for leader, other in nodes[:2], nodes[1::-1]:
+        move_leaders(leader, "inbox.store")
+        subscribed(other, "$share/g/jobs", 1, "member", **PERSISTENT).disconnect(wait=True)
+        assert set(publish_all(connected(leader), "jobs", numbers(3000))) == {0}
+        member = connected(other, "member", **PERSISTENT)
+        assert_equal([member.message()[1] for _ in range(3000)], numbers(3000))
+        assert read_to_end(leader, member, "jobs") == []
+        member.disconnect(wait=True)
+        assert connected(other).subscribe(("$queue/none", 1))[0] >= 0x80
+
+
+@slow("an old release")
+def test_new_node_follows_the_previous_release_to_its_format(w):
+    nodes, ports = old_cluster(w, 4)
+    install(nodes[3], w.args.broker)
+    nodes[3].start().wait_ready()
+    wait_switched(nodes, ports, FORMAT_OF[PREVIOUS])
 
 
 def test_new_cluster_has_switched_before_it_serves(w):
@@ -67,10 +106,10 @@ def test_new_cluster_has_switched_before_it_serves(w):
         nodes = w.cluster(count, same_seeds=count > 1)
         for n in nodes:
             before_ready = log_of(n).split(" node.ready: ")[0]
-            assert "the cluster uses data format 3" in before_ready and format_on_disk(n) == 3, before_ready
+            assert "the cluster uses data format %d" % FORMAT in before_ready and format_on_disk(n) == FORMAT, before_ready
     for n in nodes:
         n.kill()
     port = with_api(nodes[0])
     nodes[0].start()  # alone, it cannot know the versions of the other nodes
-    assert api_get(port, "/status")["dataFormat"] == 3
+    assert api_get(port, "/status")["dataFormat"] == FORMAT
     assert "old data format" not in ctl(w, nodes[0], "status")[1]

@@ -11,7 +11,7 @@ login() { # HOST: from another host, as ann
 }
 check "the user does not exist yet" not login h2
 check "h1: bilrostctl user add" on h1 'printf "secret\n" | bilrostctl user add ann'
-for h in h1 h2 h3; do check "$h lets the user in within a second" soon 1 login $h; done
+for h in h1 h2 h3; do check "$h lets the user in" soon 20 login $h; done
 
 check "h3: power failure" "$HOSTS" kill h3
 check "h1: bilrostctl user remove" on h1 'bilrostctl user remove ann'

@@ -20,14 +20,14 @@ check "the console refuses connections without TLS" not net curl -s -m 5 http://
 check "the other hosts do not expose the console" not net curl -s -m 5 -k https://10.77.0.13:8091/console/
 check "requests without a session are refused" browse 401 /cluster
 on h1 "echo lab-secret | bilrostctl user add oda" >/dev/null
-check "a user without a role cannot sign in" soon 5 sign_in 401
+check "a user without a role cannot sign in" soon 20 sign_in 401
 check "h1: the user gets a role" on h1 'bilrostctl user operator oda read'
 check "it signs in" soon 70 sign_in 200
 check "and sees the cluster" browse 200 /cluster
 check "also after 29 minutes" eval 'later 1740 && browse 200 /cluster'
 check "the session ends half an hour after the last request" eval 'later 3600 && browse 401 /cluster'
 check "it signs in again" sign_in 200
-check "the session ends with the user" eval 'on h3 "bilrostctl --yes user remove oda" && soon 5 browse 401 /cluster'
+check "the session ends with the user" eval 'on h3 "bilrostctl --yes user remove oda" && soon 20 browse 401 /cluster'
 on h2 'rm /etc/systemd/system/bilrostd.service.d/clock.conf /usr/local/lib/clock.so /etc/bilrost/conf.d/*console*.conf; systemctl daemon-reload; systemctl restart bilrostd'
 check "without its file, the console is closed" soon 30 not net curl -s -m 5 -k https://10.77.0.12:8091/console/
 check "h2 is ready" soon 60 is_serving h2

@@ -1,5 +1,5 @@
 #!/bin/bash
-# the two commands of the README on a fresh Debian 12; LAB_CHECK=all, or names of its parts: scripts/check too, which is slow
+# the two commands of the README on a fresh Debian 12; LAB_CHECK=quick, or names of its parts: scripts/check too, which is slow
 mkdir -p "$LAB_SHARE/source"
 git archive HEAD | tar -x -C "$LAB_SHARE/source"
 "$HOSTS" kill h1
@@ -14,7 +14,7 @@ check "it left no process behind" on h1 '! pgrep -x bilrostd && ! pgrep -x bilro
 if [ -n "${LAB_CHECK:-}" ]; then
     T=3600
     check "scripts/install-deps check" "$HOSTS" online h1 bash -c 'cd /root/bilrost && scripts/install-deps check'
-    check "scripts/check ${LAB_CHECK/#all/} passes" on h1 "cd /root/bilrost && CHECK_LAB= scripts/check ${LAB_CHECK/#all/}"
+    check "scripts/check $LAB_CHECK passes" on h1 "cd /root/bilrost && scripts/check $LAB_CHECK"
     tail -n 3 "$out" | sed 's/^/     /'
 fi
 T=120
