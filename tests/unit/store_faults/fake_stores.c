@@ -398,6 +398,11 @@ void fake_stores_enable_long_queues(struct stores *s)
     s->has_long_queues = true;
 }
 
+bool stores_has_named_queues(const struct stores_client *c)
+{
+    return stores_has_long_queues(c);
+}
+
 bool stores_has_long_queues(const struct stores_client *c)
 {
     return c->stores.has_long_queues;
