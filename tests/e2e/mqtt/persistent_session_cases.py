@@ -223,9 +223,9 @@ def test_memory_of_disconnected_clients_is_freed(w):
         c = Client(n.port)
         c.connect("left-%d" % i, ok=False)
         clients.append(c)
-    for i, c in enumerate(clients):
+    for c in clients:
         assert c.expect(CONNACK).reason == 0
-        c.subscribe(("left/%d" % i, 1))
+        c.subscribe(*(("left/%d" % k, 1) for k in range(10)))  # the rows of many different filters would stay in the memtable
     full = used()
     for c in clients:
         c.drop()
