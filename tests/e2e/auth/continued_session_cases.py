@@ -3,7 +3,7 @@ import os
 import re
 import threading
 
-from api import api_request, with_api
+from api import api_request, wait_detached, with_api
 from case_runner import slow
 from certificates import issue_certificate, make_authority, tls
 from clusters import wait_three_voters
@@ -66,6 +66,7 @@ def check_second_user(n):
     assert backend.publish("ann/in/flight", "private", 2) == 0
     assert ann.expect(PUBLISH).topic == "ann/in/flight"
     ann.disconnect(wait=True)
+    wait_detached(n.api, "tablet")  # until then, a message of QoS 0 goes to her closed connection
     for topic, qos in (("ann/in/queued", 1), ("ann/jobs", 1), ("ann/in/queued", 0), ("all/1", 1)):
         backend.publish(topic, "private", qos)
     bob = connect(n, "bob")
