@@ -64,6 +64,8 @@ struct api_conf {
     const struct log *log;
     /* Appends one line for each reason why the node cannot serve clients. */
     void (*not_ready)(void *arg, struct buf *why);
+    void (*storage)(void *arg,
+                    struct buf *out); /* a line for each problem of the disk; may be NULL */
     /* Appends one line for each probable mistake in the configuration. */
     void (*warnings)(void *arg, struct buf *out);
     /* Appends metrics about the configuration, Prometheus text. */

@@ -2,43 +2,38 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "engine/level_compact.hh"
 
+#include <algorithm>
+#include <cstdlib>
+#include <memory>
+#include <random>
+
 #include <pthread.h>
 
 namespace
 {
 
-constexpr uint64_t OWED_MIN = 4 << 20;   /* fewer written bytes are not worth a compaction */
-constexpr uint64_t CALM_MAX = 1 << 20;   /* writes during the calm time that are ignored */
-constexpr uint64_t CALM_FRACTION = 32;   /* so is this fraction of a large burst */
-constexpr uint64_t PIECE = 32 << 20;     /* size of the files that one step compacts */
-constexpr size_t KEY_WIDTH = 256;        /* length of the keys between two steps */
-constexpr uint64_t SAMPLE_DISTANCE = 64; /* deletions */
-
-/* The key half-way between two keys, read as binary fractions. */
-std::string middle(const std::string &a, const std::string &b)
-{
-    std::string sum(KEY_WIDTH, '\0');
-    unsigned carry = 0;
-    for (size_t i = KEY_WIDTH; i-- > 0;) {
-        carry += (i < a.size() ? uint8_t(a[i]) : 0u) + (i < b.size() ? uint8_t(b[i]) : 0u);
-        sum[i] = char(carry & 0xff);
-        carry >>= 8;
-    }
-    for (size_t i = 0; i < KEY_WIDTH; i++) {
-        unsigned v = carry << 8 | uint8_t(sum[i]);
-        sum[i] = char(v >> 1);
-        carry = v & 1;
-    }
-    return sum;
-}
+constexpr char SAMPLE_PREFIX[] = "sdead"; /* TAG_STORE; the value is a decimal number of bytes */
+constexpr char LAST_KEY[] = "\xff";
+constexpr uint64_t SAMPLE_BYTES = 1 << 20;
+constexpr uint64_t READ_DISTANCE = 64;        /* rows */
+constexpr uint64_t NEW_BYTES_MIN = 4 << 20;   /* fewer dead bytes are not worth a compaction */
+constexpr uint64_t NEW_BYTES_MAX = 128 << 20; /* more do not wait for the end of a burst */
+constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady load */
+constexpr uint64_t DEAD_DIVISOR = 8;          /* C3 */
+constexpr uint64_t STEP_BYTES = 32 << 20;     /* C4 */
 
 } // namespace
 
 engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache,
+                                               const engine_level_env *env,
                                                std::chrono::microseconds calm)
-    : db_(db), cache_(cache), calm_(calm), wanted_(OWED_MIN)
+    : db_(db), cache_(cache), env_(env), calm_(calm)
 {
+    std::random_device device;
+    for (int i = 0; i < 16; i++)
+        unused_suffix_ += static_cast<char>(device());
     rng_init(&random_, 1);
+    load_samples();
 }
 
 engine_level_compactor::~engine_level_compactor()
@@ -52,45 +47,91 @@ engine_level_compactor::~engine_level_compactor()
         thread_.join();
 }
 
-/* The samples of a large write are further apart. Their distance is random, as the kinds of rows
- * repeat in patterns. */
-uint64_t engine_level_compactor::estimate_deleted(const leveldb::Slice &key)
+/* -- The thread that writes */
+
+/* The environment reports a damaged block, and nothing is compacted after that. */
+void engine_level_compactor::load_samples()
 {
-    write_deletions_++;
-    if (++unsampled_ < sample_at_)
-        return 0;
+    std::unique_ptr<leveldb::Iterator> it(db_->NewIterator(leveldb::ReadOptions()));
+    for (it->Seek(SAMPLE_PREFIX); it->Valid() && it->key().starts_with(SAMPLE_PREFIX); it->Next())
+        unwritten_.push_back({it->key().ToString().substr(sizeof SAMPLE_PREFIX - 1),
+                              std::strtoull(it->value().ToString().c_str(), nullptr, 10), 0});
+    wrote();
+}
+
+/* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
+ * of large rows. Their distance is random, as the kinds of rows repeat in patterns. */
+void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch)
+{
+    write_rows_++;
+    if (++unread_ < read_at_)
+        return;
     leveldb::ReadOptions options;
     options.fill_cache = false;
     std::string value;
-    (void)db_->Get(options, key, &value);
-    uint64_t bytes = unsampled_ * (key.size() + value.size());
-    unsampled_ = 0;
-    sample_at_ = 1 + rng_u64(&random_) % (SAMPLE_DISTANCE + write_deletions_ / 4);
-    return bytes;
+    uint64_t bytes = db_->Get(options, key, &value).ok() ? key.size() + value.size() : 0;
+    uint64_t distance = std::min(READ_DISTANCE + write_rows_ / 4, SAMPLE_BYTES / (bytes + 1) + 1);
+    unsampled_bytes_ += unread_ * bytes;
+    unread_ = 0;
+    read_at_ = 1 + rng_u64(&random_) % distance;
+    if (unsampled_bytes_ < SAMPLE_BYTES)
+        return;
+    unwritten_.push_back({key.ToString(), unsampled_bytes_, write_ + 1});
+    batch->Put(SAMPLE_PREFIX + key.ToString(), std::to_string(unsampled_bytes_));
+    unsampled_bytes_ = 0;
 }
 
-void engine_level_compactor::wrote(uint64_t bytes)
+void engine_level_compactor::wrote()
 {
-    write_deletions_ = 0;
-    uint64_t before = owed_.fetch_add(bytes), wanted = wanted_;
-    if (before >= wanted || before + bytes < wanted)
+    write_++;
+    write_rows_ = 0;
+    if (unwritten_.empty())
         return;
     std::lock_guard<std::mutex> hold(mutex_);
+    for (const sample &s : unwritten_) {
+        sample &known = samples_[s.key];
+        known = {s.key, known.bytes + s.bytes, s.write};
+        new_bytes_ += s.bytes;
+    }
+    unwritten_.clear();
     if (!thread_.joinable())
         thread_ = std::thread(&engine_level_compactor::run, this);
     cond_.notify_all();
 }
 
-/* False when the thread must end. */
-bool engine_level_compactor::wait_for_calm()
+const leveldb::Snapshot *engine_level_compactor::snapshot()
+{
+    const leveldb::Snapshot *snapshot = db_->GetSnapshot();
+    std::lock_guard<std::mutex> hold(mutex_);
+    snapshots_[snapshot] = write_;
+    return snapshot;
+}
+
+/* With the mutex, because the next snapshot may get the same address. */
+void engine_level_compactor::release(const leveldb::Snapshot *snapshot)
+{
+    std::lock_guard<std::mutex> hold(mutex_);
+    db_->ReleaseSnapshot(snapshot);
+    snapshots_.erase(snapshot);
+}
+
+/* -- The thread that compacts */
+
+/* These two return false when the thread must end. */
+bool engine_level_compactor::sleep()
 {
     std::unique_lock<std::mutex> hold(mutex_);
-    cond_.wait(hold, [this] { return is_stopping_ || owed_ >= wanted_; });
-    for (uint64_t before = 0, now = owed_;
-         !is_stopping_ && now - before >= std::max(CALM_MAX, now / CALM_FRACTION);) {
-        before = owed_;
-        cond_.wait_for(hold, calm_, [this] { return is_stopping_.load(); });
-        now = owed_;
+    return !cond_.wait_for(hold, calm_, [this] { return is_stopping_.load(); });
+}
+
+bool engine_level_compactor::wait_until_due()
+{
+    std::unique_lock<std::mutex> hold(mutex_);
+    cond_.wait(hold, [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MIN; });
+    uint64_t before = 0;
+    for (unsigned i = 0; i < BUSY_PERIODS_MAX && new_bytes_ > before; i++) {
+        before = new_bytes_;
+        cond_.wait_for(hold, calm_, [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MAX; });
     }
     return !is_stopping_;
 }
@@ -98,49 +139,81 @@ bool engine_level_compactor::wait_for_calm()
 void engine_level_compactor::run()
 {
     pthread_setname_np(pthread_self(), "compact-calm");
-    while (wait_for_calm()) {
-        uint64_t quarter = size(std::string(), std::string(KEY_WIDTH, '\xff')) / 4;
-        if (owed_ < quarter) {
-            wanted_ = quarter;
-            continue;
-        }
-        owed_ = 0;
-        wanted_ = OWED_MIN;
-        compact();
+    while (wait_until_due()) {
+        compact(take_samples());
+        cache_->Prune();
+        if (!sleep() || env_->is_damaged())
+            return;
+        /* A scan may have used the old files. LevelDB removes them only at its next compaction. */
+        leveldb::Slice last(LAST_KEY);
+        db_->CompactRange(&last, &last);
     }
 }
 
-uint64_t engine_level_compactor::size(const std::string &from, const std::string &to) const
+/* Returns the samples that no snapshot holds back (C2), between the two ends of the database. */
+std::vector<engine_level_compactor::sample> engine_level_compactor::take_samples()
 {
-    leveldb::Range r(from, to);
+    std::lock_guard<std::mutex> hold(mutex_);
+    uint64_t seen_by_all = UINT64_MAX;
+    for (const auto &snapshot : snapshots_)
+        seen_by_all = std::min(seen_by_all, snapshot.second);
+    std::vector<sample> taken{{"", 0, 0}};
+    new_bytes_ = 0;
+    for (const auto &entry : samples_)
+        if (entry.second.write <= seen_by_all)
+            taken.push_back(entry.second);
+        else
+            new_bytes_ += entry.second.bytes;
+    taken.push_back({LAST_KEY, 0, 0});
+    return taken;
+}
+
+uint64_t engine_level_compactor::size(const sample &from, const sample &to) const
+{
+    leveldb::Range range(from.key, to.key);
     uint64_t n = 0;
-    db_->GetApproximateSizes(&r, 1, &n);
+    db_->GetApproximateSizes(&range, 1, &n);
     return n;
 }
 
-/* The end of a step that starts at `from`; an empty string means the end of the database. */
-std::string engine_level_compactor::piece_end(const std::string &from) const
+/* A sample without a near neighbour stays until more rows around it are dead. */
+void engine_level_compactor::compact(const std::vector<sample> &samples)
 {
-    std::string lo = from, hi(KEY_WIDTH, '\xff');
-    if (size(from, hi) <= PIECE)
-        return {};
-    for (std::string m; (m = middle(lo, hi)) > lo && m < hi;) {
-        uint64_t n = size(from, m);
-        if (n >= PIECE / 2 && n <= PIECE)
-            return m;
-        (n > PIECE ? hi : lo) = m;
+    const sample *first = &samples.front();
+    while (first < &samples.back() && !is_stopping_ && !env_->is_damaged()) {
+        const sample *last = first;
+        for (uint64_t bytes = 0; last < &samples.back() && bytes < STEP_BYTES; last++) {
+            uint64_t gap = size(last[0], last[1]), dead = std::max(last[0].bytes, last[1].bytes);
+            if (gap >= std::min(DEAD_DIVISOR * dead, 2 * STEP_BYTES))
+                break;
+            bytes += gap;
+        }
+        if (last > first)
+            compact_step(first, last);
+        first = std::max(last, first + 1);
     }
-    return hi;
 }
 
-void engine_level_compactor::compact()
+/* During a backup, LevelDB may have moved a row and its deletion to the lowest level. It rewrites a file
+ * there only for a key from above, so an unused key is deleted beside each sample. */
+void engine_level_compactor::compact_step(const sample *first, const sample *last)
 {
-    std::string from, to;
-    do {
-        to = piece_end(from);
-        leveldb::Slice begin(from), end(to);
-        db_->CompactRange(from.empty() ? nullptr : &begin, to.empty() ? nullptr : &end);
-        from = to;
-    } while (!to.empty() && !is_stopping_);
-    cache_->Prune();
+    leveldb::WriteBatch beside, finished;
+    for (const sample *s = first; s <= last; s++)
+        if (s->bytes > 0)
+            beside.Delete(s->key + unused_suffix_);
+    if (!db_->Write(leveldb::WriteOptions(), &beside).ok())
+        return; /* the next write of the state gets the same error */
+    std::string end_key = last->key + unused_suffix_;
+    leveldb::Slice begin(first->key), end(end_key);
+    db_->CompactRange(&begin, &end);
+    for (const sample *s = first; s <= last; s++) {
+        std::lock_guard<std::mutex> hold(mutex_);
+        auto known = samples_.find(s->key);
+        if (known == samples_.end() || known->second.write != s->write)
+            continue;
+        samples_.erase(known);
+        finished.Delete(SAMPLE_PREFIX + s->key);
+    }
+    (void)db_->Write(leveldb::WriteOptions(), &finished);
 }

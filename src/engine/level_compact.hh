@@ -1,27 +1,28 @@
-/* Releases the disk space and the memory of deleted rows.
+/* Releases the disk space of deleted and replaced rows.
  * SPDX-License-Identifier: Apache-2.0
  *
- * LevelDB removes deleted rows from its files only when it merges the files, and it merges them
- * only because of new rows. After a burst no new rows come. Then the files still contain the
- * deleted rows, and the cache still contains blocks of removed files. The compactor waits until
- * the writes are few compared with the burst; then it compacts the database and empties the cache.
+ * LevelDB removes such dead rows only when new rows make it merge their files, which may be never. So
+ * the writer keeps one key for each MiB of dead rows, a sample, and the compactor merges the files
+ * between neighbouring samples.
  *
- * C1 It compacts only after the written and deleted bytes have reached a quarter of the size of the
- * files, so its own writes stay in proportion. A deletion does not say how large the row is, so the
- * writer reads a sample of the rows that it deletes.
- * C2 It never delays a writer. It uses its own thread, which starts when there is work.
- * C3 The destructor waits for at most one step of a compaction. */
+ * C1 A sample is a row in the write that caused it, so a restart does not lose it.
+ * C2 A sample waits for the end of older snapshots, as a compaction keeps the rows that they see.
+ * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
+ * C4 One step merges few files: it needs little free space, and the destructor waits for one step. */
 #pragma once
 
 #include <atomic>
 #include <chrono>
 #include <condition_variable>
+#include <map>
 #include <mutex>
 #include <string>
 #include <thread>
+#include <vector>
 
 #include <leveldb/cache.h>
 #include <leveldb/db.h>
+#include <leveldb/write_batch.h>
 
 #include "engine/level_env.hh"
 
@@ -32,33 +33,56 @@ extern "C" {
 class engine_level_compactor final
 {
   public:
-    /* calm: the time with hardly any writes before a compaction begins */
-    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, std::chrono::microseconds calm);
+    /* calm: the time without new samples before a compaction begins */
+    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, const engine_level_env *env,
+                           std::chrono::microseconds calm);
     ~engine_level_compactor();
 
-    /* Call it before a row is deleted. The sum of the results estimates the size of these rows. */
-    uint64_t estimate_deleted(const leveldb::Slice &key);
-    /* Reports a write. bytes: the size of the rows that were put or deleted, with their keys */
-    void wrote(uint64_t bytes);
+    /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
+     * and `wrote` after the write. */
+    void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch);
+    void wrote();
+    const leveldb::Snapshot *snapshot();
+
+    /* Any thread may call. */
+    void release(const leveldb::Snapshot *snapshot);
 
   private:
+    struct sample {
+        std::string key;
+        uint64_t bytes; /* of the dead rows that it stands for; 0: an end of the database */
+        uint64_t write; /* number of the write that caused it */
+    };
+
+    void load_samples();
     void run();
-    bool wait_for_calm();
-    void compact();
-    uint64_t size(const std::string &from, const std::string &to) const;
-    std::string piece_end(const std::string &from) const;
+    bool sleep();
+    bool wait_until_due();
+    std::vector<sample> take_samples();
+    void compact(const std::vector<sample> &samples);
+    void compact_step(const sample *first, const sample *last);
+    uint64_t size(const sample &from, const sample &to) const;
 
     leveldb::DB *const db_;
     leveldb::Cache *const cache_;
+    const engine_level_env *const env_;
     const std::chrono::microseconds calm_;
-    std::atomic<uint64_t> owed_{0}; /* bytes written and deleted since the last compaction */
-    uint64_t unsampled_ = 0, sample_at_ = 1; /* deletions since the last sample; before the next */
-    uint64_t write_deletions_ = 0;           /* of the current write */
+    std::string unused_suffix_; /* no key ends with it */
+
+    /* of the thread that writes */
+    uint64_t write_ = 0;
+    uint64_t write_rows_ = 0;           /* calls of `replaces` for the current write */
+    uint64_t unread_ = 0, read_at_ = 1; /* rows since the last one that was read; before the next */
+    uint64_t unsampled_bytes_ = 0;
+    std::vector<sample> unwritten_;
     struct rng random_;
-    /* value of owed_ at which the thread checks whether to compact */
-    std::atomic<uint64_t> wanted_;
-    std::atomic<bool> is_stopping_{false};
+
     std::mutex mutex_;
+    std::map<std::string, sample> samples_;
+    std::map<const leveldb::Snapshot *, uint64_t>
+        snapshots_;          /* with the last write that each sees */
+    uint64_t new_bytes_ = 0; /* of the samples that no compaction has considered */
+    std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;
     std::thread thread_;
 };

@@ -6,15 +6,21 @@
  * E2 The reader of a log or manifest gets the complete records up to the first incomplete one, and
  * nothing after it.
  * E3 LevelDB ignores a failed sync at close, so error() keeps it.
- * E4 A new name is durable before anything that depends on it. */
+ * E4 A new name is durable before anything that depends on it.
+ * E5 Every block of a table is checked here, for all readers: LevelDB does not name a damaged file, and
+ * tells no reader about the damage that a compaction finds.
+ * E6 A write waits for disk space, because LevelDB refuses all writes after one has failed. */
 #include "engine/level_env.hh"
 
 #include <cerrno>
 #include <chrono>
+#include <cstdio>
+#include <cstdlib>
 #include <cstring>
 
+#include "engine/level_format.hh"
+
 extern "C" {
-#include "base/crc.h"
 #include "base/mem.h"
 }
 
@@ -24,9 +30,6 @@ using leveldb::Status;
 namespace
 {
 
-constexpr size_t LOG_BLOCK = 32768; /* LevelDB's log format */
-constexpr size_t LOG_HEADER = 7;    /* crc 4, length 2, type 1 */
-constexpr uint32_t LOG_MASK = 0xa282ead8u;
 constexpr size_t WRITE_BUFFER = 262144; /* bytes written at once */
 constexpr size_t SLURP_MAX = size_t{1} << 32;
 
@@ -42,9 +45,20 @@ std::string name_of(const std::string &path)
     return slash == std::string::npos ? path : path.substr(slash + 1);
 }
 
+bool has_extension(const std::string &path, const char *extension)
+{
+    size_t dot = path.rfind('.');
+    return dot != std::string::npos && path.compare(dot, std::string::npos, extension) == 0;
+}
+
 bool is_log(const std::string &path)
 {
-    return path.size() > 4 && path.compare(path.size() - 4, 4, ".log") == 0;
+    return has_extension(path, ".log");
+}
+
+bool is_table(const std::string &path)
+{
+    return has_extension(path, ".ldb");
 }
 
 bool is_manifest(const std::string &path)
@@ -52,57 +66,9 @@ bool is_manifest(const std::string &path)
     return name_of(path).compare(0, 8, "MANIFEST") == 0;
 }
 
-/* Checks the part of a record at `at`. Returns its length and type (1 whole record, 2 first part, 3
- * middle part, 4 last part); false when it is damaged or incomplete. */
-bool log_part(const std::string &log, size_t at, size_t *out_len, unsigned *out_type)
+uint64_t number_of(const std::string &path)
 {
-    size_t left = LOG_BLOCK - at % LOG_BLOCK;
-    if (left < LOG_HEADER || at + LOG_HEADER > log.size())
-        return false;
-    const auto *p = reinterpret_cast<const uint8_t *>(log.data()) + at;
-    uint32_t crc =
-        uint32_t{p[0]} | uint32_t{p[1]} << 8 | uint32_t{p[2]} << 16 | uint32_t{p[3]} << 24;
-    size_t n = size_t{p[4]} | size_t{p[5]} << 8;
-    *out_len = LOG_HEADER + n;
-    *out_type = p[6];
-    if (p[6] < 1 || p[6] > 4 || *out_len > left || at + *out_len > log.size())
-        return false;
-    uint32_t real = crc_update(0, p + 6, n + 1);
-    return ((real >> 15) | (real << 17)) + LOG_MASK == crc;
-}
-
-/* The size of the complete records at the start of a log file. */
-size_t log_prefix(const std::string &log)
-{
-    size_t at = 0, whole = 0, n = 0;
-    unsigned type = 0;
-    bool in_record = false;
-    while (at + LOG_HEADER <= log.size()) {
-        size_t left = LOG_BLOCK - at % LOG_BLOCK;
-        if (left < LOG_HEADER) {
-            at += left;
-            continue;
-        }
-        if (!log_part(log, at, &n, &type))
-            break;
-        if ((type == 1 || type == 2) == in_record)
-            break;
-        in_record = type == 2 || type == 3;
-        at += n;
-        whole = in_record ? whole : at;
-    }
-    return whole;
-}
-
-/* Tells whether a valid part follows directly after an invalid one. A manifest is synced after
- * every record, so this means damage and not a lost tail. */
-bool is_sound_behind(const std::string &log, size_t whole)
-{
-    size_t n = 0;
-    unsigned type = 0;
-    if (log_part(log, whole, &n, &type) || n == 0)
-        return false; /* only incomplete, not damaged */
-    return log_part(log, whole + n, &n, &type);
+    return std::strtoull(name_of(path).c_str(), nullptr, 10);
 }
 
 Status read_file(struct engine_fs fs, const std::string &path, std::string *out)
@@ -142,28 +108,38 @@ class sequential_file final : public leveldb::SequentialFile
     size_t at_ = 0;
 };
 
-class random_file final : public leveldb::RandomAccessFile
+class table_file final : public leveldb::RandomAccessFile
 {
   public:
-    random_file(struct engine_fs fs, struct engine_file *f) : fs_(fs), f_(f)
+    table_file(engine_level_env *env, std::string path, struct engine_file *f)
+        : env_(env), path_(std::move(path)), f_(f),
+          bytes_(static_cast<uint64_t>(env->fs.ops->size(f)))
     {
     }
 
-    ~random_file() override
+    ~table_file() override
     {
-        fs_.ops->close(f_);
+        env_->fs.ops->close(f_);
     }
 
+    /* E5. A bad sector gives EIO. */
     Status Read(uint64_t off, size_t n, Slice *result, char *scratch) const override
     {
-        int64_t r = fs_.ops->pread(f_, scratch, n, off);
+        int64_t r = env_->fs.ops->pread(f_, scratch, n, off);
         *result = Slice(scratch, r > 0 ? static_cast<size_t>(r) : 0);
-        return r < 0 ? engine_level_status("read", static_cast<int>(r)) : Status::OK();
+        if (r < 0 && r != -EIO)
+            return engine_level_status(path_, static_cast<int>(r));
+        if (result->size() == n && engine_level_is_sound_read(scratch, n, off, bytes_))
+            return Status::OK();
+        return env_->damage(path_, "the block at byte " + std::to_string(off) +
+                                       (r < 0 ? " cannot be read" : " is damaged"));
     }
 
   private:
-    struct engine_fs fs_;
+    engine_level_env *env_;
+    std::string path_;
     struct engine_file *f_;
+    uint64_t bytes_;
 };
 
 class writable_file final : public leveldb::WritableFile
@@ -220,8 +196,13 @@ class writable_file final : public leveldb::WritableFile
     {
         if (buffer_.empty())
             return Status::OK();
-        struct iovec v = {&buffer_[0], buffer_.size()};
-        int r = env_->fs.ops->pwritev(f_, &v, 1, at_);
+        int r;
+        do {
+            struct iovec v = {&buffer_[0], buffer_.size()};
+            r = env_->fs.ops->pwritev(f_, &v, 1, at_);
+        } while (env_->waited_for_space(r));
+        if (r == 0 && is_table(path_))
+            env_->owner->file_bytes_changed(env_->owner, static_cast<int64_t>(buffer_.size()));
         at_ += buffer_.size();
         buffer_.clear();
         return engine_level_status(path_, r);
@@ -252,18 +233,34 @@ class silent_logger final : public leveldb::Logger
 };
 
 /* Tells whether a later log has content. Then this log was closed, and therefore synced. */
-bool has_younger_log(engine_level_env *env, const std::string &path)
+bool has_younger_log(engine_level_env *env, const std::string &dir, uint64_t number)
 {
     std::vector<std::string> names;
-    if (!env->GetChildren(dir_of(path), &names).ok())
+    std::string prefix = dir + "/", content;
+    if (!env->GetChildren(dir, &names).ok())
         return false;
-    for (const auto &n : names) {
-        std::string content;
-        if (is_log(n) && n > name_of(path) &&
-            read_file(env->fs, dir_of(path) + "/" + n, &content).ok() && log_prefix(content) > 0)
+    for (const auto &n : names)
+        if (is_log(n) && number_of(n) > number && read_file(env->fs, prefix + n, &content).ok() &&
+            engine_level_records_of(content).bytes > 0)
             return true;
-    }
     return false;
+}
+
+/* A manifest is synced after every record, so only the last one can be torn. A damaged last record
+ * looks the same, but then the log that it has replaced by a table is gone. */
+Status check_manifest(engine_level_env *env, const std::string &path, const std::string &content,
+                      const engine_level_records &whole)
+{
+    uint64_t log = engine_level_needed_log(content, whole.last_at);
+    char name[32];
+    std::snprintf(name, sizeof name, "/%06llu.log", static_cast<unsigned long long>(log));
+    bool lacks_log =
+        log > 0 && !env->FileExists(dir_of(path) + name) && has_younger_log(env, dir_of(path), log);
+    if (lacks_log && whole.bytes == content.size())
+        return env->damage(dir_of(path) + name, "the file is missing");
+    if (lacks_log || engine_level_is_sound_behind(content, whole.bytes))
+        return env->damage(path, "a record is damaged");
+    return Status::OK();
 }
 
 } // namespace
@@ -277,9 +274,36 @@ Status engine_level_status(const std::string &what, int error)
     return error == -ENOENT ? Status::NotFound(what, why) : Status::IOError(what, why);
 }
 
-engine_level_env::engine_level_env(struct engine_fs f, bool unordered)
-    : fs(f), is_unordered(unordered)
+engine_level_env::engine_level_env(struct engine_fs f, bool unordered, struct engine_table_owner *o)
+    : fs(f), is_unordered(unordered), owner(o)
 {
+}
+
+Status engine_level_env::damage(const std::string &path, const std::string &what)
+{
+    is_damaged_ = true;
+    owner->damaged(owner, (path + ": " + what).c_str());
+    return Status::Corruption(path, what);
+}
+
+bool engine_level_env::waited_for_space(int error) const
+{
+    return (error == -ENOSPC || error == -EDQUOT) && owner->wait_for_space(owner); /* E6 */
+}
+
+/* Without CURRENT, LevelDB would create an empty database and remove all tables. */
+Status engine_level_env::prepare(const std::string &dir)
+{
+    std::vector<std::string> names;
+    std::string prefix = dir + "/";
+    uint64_t total = 0, bytes = 0;
+    Status s = GetChildren(dir, &names);
+    for (const auto &n : names)
+        total += is_table(n) && GetFileSize(prefix + n, &bytes).ok() ? bytes : 0;
+    owner->file_bytes_changed(owner, static_cast<int64_t>(total));
+    if (total > 0 && !FileExists(prefix + "CURRENT"))
+        return damage(prefix + "CURRENT", "the file is missing");
+    return s.IsNotFound() ? Status::OK() : s;
 }
 
 engine_level_env::~engine_level_env()
@@ -300,14 +324,16 @@ Status engine_level_env::NewSequentialFile(const std::string &path, leveldb::Seq
     if (!s.ok())
         return s;
     if ((is_log(path) || is_manifest(path)) && !is_unordered) { /* E2 */
-        size_t whole = log_prefix(content);
-        if (is_manifest(path) && is_sound_behind(content, whole))
-            return Status::Corruption(path, "a record is damaged");
-        if (is_log(path) && whole < content.size() && has_younger_log(this, path))
-            return Status::Corruption(path, "a closed log is not whole");
-        content.resize(whole);
+        engine_level_records whole = engine_level_records_of(content);
+        if (is_manifest(path))
+            s = check_manifest(this, path, content, whole);
+        else if (whole.bytes < content.size() &&
+                 has_younger_log(this, dir_of(path), number_of(path)))
+            s = damage(path, "a closed log is not whole");
+        content.resize(whole.bytes);
     }
-    *out = new sequential_file(std::move(content));
+    if (s.ok())
+        *out = new sequential_file(std::move(content));
     return s;
 }
 
@@ -317,18 +343,21 @@ Status engine_level_env::NewRandomAccessFile(const std::string &path,
     struct engine_file *f;
     Status s = engine_level_status(path, fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_READ, &f));
     if (s.ok())
-        *out = new random_file(fs, f);
-    return s;
+        *out = new table_file(this, path, f);
+    /* Get would pass NotFound on, as if the row did not exist. */
+    return s.IsNotFound() && is_table(path) ? damage(path, "the file is missing") : s;
 }
 
 Status engine_level_env::NewWritableFile(const std::string &path, leveldb::WritableFile **out)
 {
     struct engine_file *f;
-    Status s =
-        engine_level_status(path, fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_TRUNCATE, &f));
-    if (s.ok())
+    int r;
+    do
+        r = fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_TRUNCATE, &f);
+    while (waited_for_space(r));
+    if (r == 0)
         *out = new writable_file(this, path, f);
-    return s;
+    return engine_level_status(path, r);
 }
 
 bool engine_level_env::FileExists(const std::string &path)
@@ -350,6 +379,9 @@ Status engine_level_env::GetChildren(const std::string &dir, std::vector<std::st
 
 Status engine_level_env::RemoveFile(const std::string &path)
 {
+    uint64_t bytes = 0;
+    if (is_table(path) && GetFileSize(path, &bytes).ok())
+        owner->file_bytes_changed(owner, -static_cast<int64_t>(bytes));
     return engine_level_status(path, fs.ops->unlink(fs.arg, path.c_str()));
 }
 

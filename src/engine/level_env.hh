@@ -19,13 +19,13 @@
 #define _Noreturn [[noreturn]]
 #endif
 extern "C" {
-#include "engine/fs.h"
+#include "engine/state_priv.h"
 }
 
 class engine_level_env final : public leveldb::Env
 {
   public:
-    engine_level_env(struct engine_fs fs, bool is_unordered);
+    engine_level_env(struct engine_fs fs, bool is_unordered, struct engine_table_owner *owner);
     ~engine_level_env() override;
 
     leveldb::Status NewSequentialFile(const std::string &path,
@@ -61,13 +61,29 @@ class engine_level_env final : public leveldb::Env
         error_.compare_exchange_strong(none, error);
     }
 
+    /* Checks and measures the directory of a database before it is opened. */
+    leveldb::Status prepare(const std::string &dir);
+
+    /* Reports a damaged file to the owner, and returns the status for LevelDB. */
+    leveldb::Status damage(const std::string &path, const std::string &what);
+
+    bool is_damaged() const
+    {
+        return is_damaged_.load();
+    }
+
+    /* True if the operation with this result must be repeated. */
+    bool waited_for_space(int error) const;
+
     const struct engine_fs fs;
     const bool is_unordered;
+    struct engine_table_owner *const owner;
 
   private:
     void run();
 
     std::atomic<int> error_{0};
+    std::atomic<bool> is_damaged_{false};
     std::mutex mutex_;
     std::condition_variable cond_;
     std::deque<std::pair<void (*)(void *), void *>> jobs_;

@@ -14,8 +14,9 @@
  * Threads: any thread may write. The thread of the state posts the completions (or
  * engine_state_step does). scan and the views block on the disk: call them on a worker thread.
  * A disk error poisons the state: everything completes with -errno, and the process must end. A
- * nearly full disk is no error: batches wait, engine_state_backpressure returns 100, and reads
- * continue. */
+ * nearly full disk is no error: batches wait, and reads
+ * continue. A read that meets damage fails with -EBADMSG. When a write meets it, all jobs wait for
+ * engine_state_clear. */
 #pragma once
 
 #include "base/buf.h"
@@ -51,17 +52,19 @@ struct engine_state_conf {
     uint64_t cache_bytes;        /* 0: 8 MiB */
     /* bytes of waiting batches at which engine_state_backpressure returns 100; 0: 64 MiB */
     uint64_t queue_bytes_max;
-    /* Batches wait while the disk has less free space than this. 0: 16 write buffers. */
+    /* Batches wait while the disk has less free space than this. 0: 4 write buffers. */
     uint64_t space_min_bytes;
     /* Batches without an owner may wait this long, and up to hold_bytes_max bytes (0: 16 MiB). So
      * rows that are removed soon after they were written never reach the disk. A later view, sync,
      * or batch with an owner ends the wait at once. 0: no wait. */
     usec_t hold_usec;
     uint64_t hold_bytes_max;
-    /* time with hardly any writes after which the space of deleted rows is released; 0: 5 s */
+    /* time with hardly any deletions after which the space of deleted rows is released; 0: 5 s */
     usec_t calm_usec;
-    uint64_t drop_bytes_per_sec; /* speed limit for the removal of dropped rows; 0: 16 MiB */
+    uint64_t drop_bytes_per_sec; /* speed limit for the removal of dropped rows; 0: 256 MiB */
     bool is_inline; /* no thread; the owner calls engine_state_step. Only with dir NULL. */
+    /* A database that is too damaged to open gives a state whose reads fail, instead of an error. */
+    bool may_be_damaged;
     /* only for tests: omits the measures that keep the guarantee above across a power loss */
     bool is_unordered;
     const struct log *log;
@@ -80,6 +83,27 @@ must_use int engine_state_open(const struct engine_state_conf *conf, struct engi
 /* Applies the waiting batches, posts the completions and stops. The caller must free all views
  * first. Returns NULL. */
 struct engine_state *engine_state_close(struct engine_state *s);
+
+/* Before a stop: jobs that would wait for disk space or for a repair fail instead. */
+void engine_state_stop_waiting(struct engine_state *s);
+
+/* -- Damage. Any thread may call. */
+
+#define ENGINE_DAMAGE_MAX 320
+
+/* Tells whether damage was found. out_what (may be NULL) gets the first finding. */
+bool engine_state_is_damaged(struct engine_state *s, char out_what[ENGINE_DAMAGE_MAX]);
+/* Tells whether the damage prevents writes. */
+bool engine_state_is_halted(const struct engine_state *s);
+/* Reports damage that the caller has found in the rows. */
+void engine_state_set_damaged(struct engine_state *s, const char *what);
+
+/* Deletes all rows with their files, as soon as all views are freed. This ends any damage, and needs
+ * no free space. Until then, reads fail and jobs complete without an effect. */
+void engine_state_clear(struct engine_state *s);
+bool engine_state_is_clearing(const struct engine_state *s);
+/* Tells whether engine_state_clear has taken the rows of this space. Reads of them fail. */
+bool engine_state_is_cleared(const struct engine_state *s, uint64_t space);
 
 /* -- Writing */
 
@@ -135,7 +159,12 @@ uint64_t engine_state_new_space(struct engine_state *s);
  * it need not merge them with existing rows. */
 uint64_t engine_state_new_bulk_space(struct engine_state *s);
 
-/* Tells how much writers should slow down, from 0 (not at all) to 100 (no writes now). -errno: the
+/* Returns a bulk space that the next open drops, unless engine_batch_settle was written for it. So a
+ * crash in the middle of a snapshot leaves no rows. */
+uint64_t engine_state_new_provisional_space(struct engine_state *s);
+void engine_batch_settle(struct engine_batch *b, uint64_t space);
+
+/* Tells how full the queue of batches is, from 0 to 100 (no writes now). -errno: the
  * state is poisoned. */
 int engine_state_backpressure(const struct engine_state *s);
 /* Tells whether batches wait for disk space. */
@@ -168,6 +197,9 @@ must_use int engine_state_scan(struct engine_state *s, const struct engine_view 
  * all rows of a state without files. */
 uint64_t engine_state_file_bytes(struct engine_state *s, uint64_t space, struct str from,
                                  struct str to);
+
+/* The size of all files with rows. Does not block. */
+uint64_t engine_state_total_bytes(const struct engine_state *s);
 
 struct engine_view *engine_view_free(struct engine_state *s, struct engine_view *v);
 

@@ -132,3 +132,13 @@ bool engine_batch_next(const struct engine_batch *b, size_t *at, struct engine_c
     *at = (size_t)(c.p - b->ops.p);
     return true;
 }
+
+void engine_key_put_end(struct buf *b, uint64_t space, struct str to)
+{
+    if (to.n > 0)
+        engine_key_put(b, TAG_DATA, space, to);
+    else if (space < UINT64_MAX)
+        engine_key_put(b, TAG_DATA, space + 1, STR(""));
+    else
+        buf_put_u8(b, TAG_DATA + 1);
+}

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * A table has one database and one environment with its own background thread. An error of a write
- * is final, and so is an error of a sync that LevelDB ignored. */
+ * is final, and so is an error of a sync that LevelDB ignored. The environment verifies the checksums. */
 #include <cerrno>
 
 #include <leveldb/cache.h>
@@ -63,28 +63,25 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
                 bool is_synced)
 {
     leveldb::WriteBatch w;
-    uint64_t bytes = 0;
     for (size_t i = 0; i < count; i++) {
-        if (change[i].is_del) {
+        if (!change[i].is_new)
+            of(t)->compactor->replaces(slice(change[i].key), &w);
+        if (change[i].is_del)
             w.Delete(slice(change[i].key));
-            bytes += of(t)->compactor->estimate_deleted(slice(change[i].key));
-        } else {
+        else
             w.Put(slice(change[i].key), slice(change[i].value));
-            bytes += change[i].key.n + change[i].value.n;
-        }
     }
     leveldb::WriteOptions o;
     o.sync = is_synced;
     Status s = of(t)->db->Write(o, &w);
-    of(t)->compactor->wrote(bytes);
-    return s.ok() ? of(t)->env->error() : error_of(s);
+    of(t)->compactor->wrote();
+    return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
 }
 
 int level_get(struct engine_table *t, const void *snap, struct str key, struct buf *out)
 {
     leveldb::ReadOptions o;
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
-    o.verify_checksums = true;
     std::string value;
     Status s = of(t)->db->Get(o, slice(key), &value);
     if (s.IsNotFound())
@@ -96,12 +93,12 @@ int level_get(struct engine_table *t, const void *snap, struct str key, struct b
 
 const void *level_snap(struct engine_table *t)
 {
-    return of(t)->db->GetSnapshot();
+    return of(t)->compactor->snapshot();
 }
 
 void level_release(struct engine_table *t, const void *snap)
 {
-    of(t)->db->ReleaseSnapshot(static_cast<const leveldb::Snapshot *>(snap));
+    of(t)->compactor->release(static_cast<const leveldb::Snapshot *>(snap));
 }
 
 leveldb::Iterator *iter(struct engine_cursor *c)
@@ -121,16 +118,19 @@ struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
 {
     leveldb::ReadOptions o;
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
-    o.verify_checksums = true;
     leveldb::Iterator *it = of(t)->db->NewIterator(o);
     it->RegisterCleanup(prune_oversized_cache, of(t), nullptr);
     return reinterpret_cast<struct engine_cursor *>(it);
 }
 
+/* An iterator skips a damaged block and stays valid. Only its status tells. */
 int at(leveldb::Iterator *it, struct engine_row *out)
 {
+    int error = error_of(it->status());
+    if (error < 0)
+        return error;
     if (!it->Valid())
-        return it->status().ok() ? static_cast<int>(ENGINE_STATE_E_NONE) : error_of(it->status());
+        return ENGINE_STATE_E_NONE;
     out->key = view(it->key());
     out->value = view(it->value());
     return 0;
@@ -173,12 +173,6 @@ uint64_t level_size(struct engine_table *t, struct str from, struct str to)
     return n;
 }
 
-int level_pressure(struct engine_table *t)
-{
-    std::string v;
-    return of(t)->db->GetProperty("leveldb.num-files-at-level0", &v) ? std::stoi(v) : 0;
-}
-
 int level_cut(struct engine_table *t)
 {
     /* an empty write makes LevelDB start a new write buffer */
@@ -197,30 +191,34 @@ void level_close(struct engine_table *t)
 }
 
 const struct engine_table_ops level_ops = {
-    level_write, level_get,         level_snap,     level_release, level_cursor, level_seek,
-    level_step,  level_cursor_free, level_pressure, level_cut,     level_close,  level_size,
+    level_write, level_get,         level_snap, level_release, level_cursor, level_seek,
+    level_step,  level_cursor_free, level_cut,  level_close,   level_size,
 };
 
 } // namespace
 
-extern "C" int engine_level_open(const struct engine_state_conf *conf, struct engine_table **out,
+extern "C" int engine_level_open(const struct engine_state_conf *conf,
+                                 struct engine_table_owner *owner, struct engine_table **out,
                                  struct buf *out_why)
 {
     auto *t = new table{};
     t->head.ops = &level_ops;
-    t->env = new engine_level_env(conf->fs, conf->is_unordered);
+    t->env = new engine_level_env(conf->fs, conf->is_unordered, owner);
     t->cache_bytes = conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20;
     t->cache = leveldb::NewLRUCache(t->cache_bytes);
     t->env->NewLogger("", &t->logger);
     leveldb::Options o;
     o.create_if_missing = true;
+    o.paranoid_checks = !conf->is_unordered; /* otherwise LevelDB skips a log that it cannot read */
     o.env = t->env;
     o.info_log = t->logger;
     o.block_cache = t->cache;
     o.max_open_files = OPEN_FILES_MAX;
     if (conf->write_buffer_bytes > 0)
         o.write_buffer_size = conf->write_buffer_bytes;
-    Status s = leveldb::DB::Open(o, conf->dir, &t->db);
+    Status s = t->env->prepare(conf->dir);
+    if (s.ok())
+        s = leveldb::DB::Open(o, conf->dir, &t->db);
     if (!s.ok()) {
         std::string why = s.ToString();
         buf_put(out_why, why.data(), why.size());
@@ -228,7 +226,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf, struct en
         return s.IsCorruption() || s.IsInvalidArgument() ? -EBADMSG : -EIO;
     }
     t->compactor = new engine_level_compactor(
-        t->db, t->cache,
+        t->db, t->cache, t->env,
         std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 5 * USEC_SEC));
     *out = &t->head;
     return 0;

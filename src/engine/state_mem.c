@@ -354,12 +354,6 @@ static int cursor_step(struct engine_cursor *c, bool is_back, struct engine_row 
     return r;
 }
 
-static int table_pressure(struct engine_table *t)
-{
-    (void)t;
-    return 0;
-}
-
 static void table_close(struct engine_table *t)
 {
     struct table *table = (struct table *)t;
@@ -378,7 +372,6 @@ static const struct engine_table_ops mem_ops = {
     .seek = cursor_seek,
     .step = cursor_step,
     .cursor_free = cursor_free,
-    .pressure = table_pressure,
     .close = table_close,
 };
 

@@ -46,9 +46,6 @@ struct engine_table_ops {
     int (*seek)(struct engine_cursor *c, struct str key, bool is_before, struct engine_row *out);
     int (*step)(struct engine_cursor *c, bool is_back, struct engine_row *out);
     void (*cursor_free)(struct engine_cursor *c);
-    /* Number of files that wait for a merge, 0 to 12. From 8 on LevelDB slows down writes, at 12 it
-     * stops them. */
-    int (*pressure)(struct engine_table *t);
     /* Later writes go to other files than earlier ones. NULL: the table has no files. */
     int (*cut)(struct engine_table *t);
     void (*close)(struct engine_table *t);
@@ -61,8 +58,16 @@ struct engine_table {
     const struct engine_table_ops *ops;
 };
 
-int engine_level_open(const struct engine_state_conf *conf, struct engine_table **out,
-                      struct buf *out_why);
+/* A table with files calls these on any thread. */
+struct engine_table_owner {
+    void (*damaged)(struct engine_table_owner *owner, const char *what);
+    /* The disk is full. Waits a moment; false: the write must fail. */
+    bool (*wait_for_space)(struct engine_table_owner *owner);
+    void (*file_bytes_changed)(struct engine_table_owner *owner, int64_t change);
+};
+
+int engine_level_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
+                      struct engine_table **out, struct buf *out_why);
 int engine_mem_open(struct engine_mem *mem, bool is_own, struct engine_table **out);
 
 struct engine_batch {
@@ -72,6 +77,8 @@ struct engine_batch {
 
 /* Appends a complete key. space is used only for rows and dropped spans. */
 void engine_key_put(struct buf *b, char tag, uint64_t space, struct str key);
+/* Appends the complete key at which a span of rows ends; an empty `to` means the end of the space. */
+void engine_key_put_end(struct buf *b, uint64_t space, struct str to);
 /* These two take complete keys. */
 void engine_batch_put_raw(struct engine_batch *b, struct str key, struct str value);
 void engine_batch_del_raw(struct engine_batch *b, struct str key);

@@ -9,6 +9,7 @@
  *
  * A node without a cluster has no other copy. It refuses to start instead (meta.c). */
 #include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 struct damaged {
@@ -44,6 +45,17 @@ void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
     h->store->is_created = true; /* the store exists already: do not create it again */
 }
 
+void kv_damaged_close(struct kv_replica *r)
+{
+    kv_damaged_put(r->home, &(struct kv_replica_init){.group = r->group,
+                                                      .id = r->id,
+                                                      .range_id = r->range_id,
+                                                      .range = r->has_range ? &r->range : NULL,
+                                                      .spaces = r->spaces});
+    kv_range_directory_remove(r);
+    kv_replica_close(r, /*should_wipe=*/false);
+}
+
 static void damaged_free(struct damaged *damaged)
 {
     list_del(&damaged->link);
@@ -70,8 +82,15 @@ bool kv_damaged_destroy(struct kv_home *h, uint64_t tag)
         return true; /* the replica is closing and may still write; the leader will ask again */
     kv_meta_destroy(h, &damaged->init, /*has_log=*/true,
                     "it is damaged, and another node leads the range");
+    kv_catch_up_on_deleted(h);
     damaged_free(damaged);
     return true;
+}
+
+void kv_damaged_destroy_all(struct kv_home *h)
+{
+    list_each_item (damaged, &h->damaged_replicas, struct damaged, link)
+        (void)kv_damaged_destroy(h, damaged->tag);
 }
 
 void kv_damaged_deinit(struct kv_home *h)

@@ -10,6 +10,7 @@
  * 2. One message visits the loops one after the other, and loop 0 checks the progress between two
  * rounds. Therefore the fields need no lock: a round reads only what loop 0 wrote before it, or
  * what it wrote itself. */
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 #define CHECK_USEC (50 * USEC_MSEC)
@@ -82,7 +83,7 @@ static uint64_t choose_successor(const struct kv_replica *r)
 
 /* Starts a transfer. Returns false if this replica does not lead, or if no other live node could
  * lead the range. */
-static bool hand_over(struct kv_replica *r)
+bool kv_drain_hand_over(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     bool has_live_voter = false;
@@ -170,7 +171,7 @@ static void visit_loop(struct net_loop *here, struct net_message *message)
         else
             list_each_item (r, &l->replicas, struct kv_replica, link)
                 if (!r->life.is_closed)
-                    d->transferable_count += hand_over(r);
+                    d->transferable_count += kv_drain_hand_over(r);
         net_loop_post(here, d->kv->loop[d->next_loop < d->kv->loop_count ? d->next_loop : 0].net,
                       &d->message, visit_loop);
         return;

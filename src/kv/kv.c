@@ -112,6 +112,8 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
     struct kv *kv = mem_new(sizeof *kv);
     kv->conf = *conf;
     kv->loop_count = conf->loop_count;
+    kv->log_budget_bytes = UINT64_MAX;
+    pthread_mutex_init(&kv->catch_up_mutex, NULL);
     apply_defaults(&kv->conf);
     init_raft_conf(kv);
     kv_rule_init(kv);
@@ -213,6 +215,7 @@ static int open_state(struct kv_store *s)
     struct engine_state_conf conf = {
         .fs = kv->conf.fs ? *kv->conf.fs : engine_fs_posix(),
         .is_inline = kv->conf.is_inline,
+        .may_be_damaged = kv->conf.cluster_view != NULL,
         .hold_usec = kv->conf.is_inline ? 0 : STATE_HOLD_USEC,
         .log = kv->conf.log,
         .before_write = sync_log_before_rows,
@@ -328,6 +331,9 @@ struct kv *kv_free(struct kv *kv)
     if (!kv)
         return NULL;
     kv->is_stopping = true;
+    for (unsigned i = 0; i < kv->store_count; i++)
+        if (kv->store[i]->state)
+            engine_state_stop_waiting(kv->store[i]->state);
     kv_client_host_stop(kv->clients);
     kv_custom_stop(kv);
     for (unsigned i = 0; i < kv->loop_count; i++) {
@@ -363,6 +369,7 @@ struct kv *kv_free(struct kv *kv)
         kv_peer_deinit(&kv->loop[i]);
         kv_loop_deinit(&kv->loop[i]);
     }
+    pthread_mutex_destroy(&kv->catch_up_mutex);
     mem_free(kv->loop);
     return mem_free(kv);
 }
@@ -381,21 +388,6 @@ bool kv_is_ready(const struct kv *kv)
         if (!atomic_load_explicit(&kv->loop[i].upkeep.is_ready, memory_order_relaxed))
             return false;
     return kv->is_started;
-}
-
-enum kv_disk kv_disk_get(const struct kv *kv)
-{
-    int log = engine_log_admit(kv->log);
-    bool is_busy = log != 0;
-    if (log == ENGINE_LOG_E_FULL)
-        return KV_DISK_FULL;
-    for (unsigned i = 0; i < kv->store_count; i++) {
-        const struct engine_state *state = kv->store[i]->state;
-        if (state && engine_state_is_full(state))
-            return KV_DISK_FULL;
-        is_busy |= state && engine_state_backpressure(state) >= 100;
-    }
-    return is_busy ? KV_DISK_BUSY : KV_DISK_OK;
 }
 
 void kv_stats_get(const struct kv *kv, struct kv_stats *out)
@@ -421,6 +413,7 @@ void kv_stats_get(const struct kv *kv, struct kv_stats *out)
         ADD(snapshot_resumed);
         ADD(snapshot_bytes_in);
         ADD(snapshot_bytes_out);
+        ADD(damage_count);
         ADD(replica_count);
         ADD(leader_count);
 #undef ADD

@@ -46,7 +46,7 @@ struct kv_limits {
     size_t batch_bytes_max;
     size_t pending_bytes_max; /* pending proposals on this node, per store; default 64 MiB */
     size_t pending_count_max; /* default 1,000,000 */
-    size_t log_bytes_max;     /* log of one range that is kept for slow followers; default 64 MiB */
+    size_t log_bytes_max; /* log of one range that a slow follower always gets; default 64 MiB */
     /* Rate at which this node sends snapshots of all ranges; default 128 MiB. */
     size_t snapshot_bytes_per_sec;
     size_t snapshot_part_bytes; /* snapshot rows between two checksums; default 512 KiB */
@@ -248,15 +248,6 @@ void kv_status(struct kv_client *c, kv_status_cb *cb, void *arg);
  * loop. */
 bool kv_is_ready(const struct kv *kv);
 
-enum kv_disk {
-    KV_DISK_OK,
-    KV_DISK_BUSY, /* the queue of pending writes is full */
-    KV_DISK_FULL, /* no space left: new proposals are refused until there is some */
-};
-/* State of the disk with the Raft log and the rows. (A disk that fails ends the process.) Call it
- * from any loop. */
-enum kv_disk kv_disk_get(const struct kv *kv);
-
 struct kv_stats {
     uint64_t proposal_count, proposal_bytes; /* commands proposed on this node */
     uint64_t entry_count;                    /* log entries that contain these commands */
@@ -268,6 +259,7 @@ struct kv_stats {
     uint64_t snapshot_in, snapshot_out; /* snapshots installed; snapshots whose sending began */
     uint64_t snapshot_resumed;          /* of snapshot_out: continued after a broken connection */
     uint64_t snapshot_bytes_in, snapshot_bytes_out;
+    uint64_t damage_count; /* times that a store was found damaged */
     uint64_t pending_bytes, pending_count;
     uint32_t replica_count, leader_count;
 };

@@ -9,6 +9,7 @@
 #pragma once
 
 #include <errno.h>
+#include <pthread.h>
 #include <stdatomic.h>
 
 #include "balance/balance.h"
@@ -17,7 +18,7 @@
 #include "base/mem.h"
 #include "engine/log.h"
 #include "engine/state.h"
-#include "kv/kv.h"
+#include "kv/disk.h"
 #include "kv_client/route.h"
 #include "raft/raft.h"
 
@@ -35,10 +36,17 @@ struct kv_store {
     uint64_t hash; /* hash of the name, used in messages */
     unsigned index;
     bool is_created;
+    bool has_lost_meta;             /* at the start */
     _Atomic uint32_t replica_count; /* on all loops */
     struct engine_state *state;
     struct kv_client *client; /* on loop 0 */
     struct kv_home *home;     /* array of loop_count */
+    struct {                  /* repair.c */
+        _Atomic unsigned step;
+        _Atomic unsigned ended_count; /* loops that have done this step */
+        usec_t due_at;                /* of loop 0; 0: the store needs no repair */
+        bool is_reported;
+    } repair;
 };
 
 struct kv {
@@ -56,6 +64,9 @@ struct kv {
     _Atomic uint64_t group_last; /* largest group number so far */
     /* The snapshot bytes that were sent so far use up the rate limit until this time. */
     _Atomic usec_t snapshot_busy_until;
+    _Atomic uint64_t snapshot_awaited_bytes; /* that the running snapshots will still bring */
+    _Atomic uint64_t reserve_bytes, log_budget_bytes;
+    pthread_mutex_t catch_up_mutex;           /* protects kv_loop.catch_up */
     struct kv_drain *drain;                   /* the running drain; owned by loop 0 */
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
     struct kv_custom *custom;                 /* array of custom_count */
@@ -82,6 +93,14 @@ static inline uint32_t kv_shard(const struct kv_store *s, struct range_id id)
 /* The loop of this node that owns the range with this tag. */
 struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag);
 struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash);
+
+static inline uint64_t kv_excess(uint64_t value, uint64_t limit)
+{
+    return value > limit ? value - limit : 0;
+}
+
+/* disk.c */
+enum kv_disk kv_store_disk(const struct kv_store *s);
 
 /* drain.c */
 void kv_drain_deinit(struct kv *kv);

@@ -20,7 +20,7 @@ struct kv_replica;
 struct kv_counters { /* Written by one loop, read by any thread. */
     _Atomic uint64_t entry_count, apply_count, scan_count, elected_count;
     _Atomic uint64_t snapshot_in, snapshot_out, snapshot_resumed;
-    _Atomic uint64_t snapshot_bytes_in, snapshot_bytes_out;
+    _Atomic uint64_t snapshot_bytes_in, snapshot_bytes_out, damage_count;
     _Atomic uint32_t replica_count, leader_count;
 };
 
@@ -109,6 +109,7 @@ struct kv_loop {
         bool is_measuring;     /* one range at a time is measured */
         _Atomic bool is_ready; /* all ranges of every known store have leaders */
     } upkeep;
+    struct kv_catch_up catch_up;
     struct net_timer node_heartbeat_timer;
 };
 
@@ -129,8 +130,9 @@ struct kv_home {
         struct list link;  /* of loop.turn.scans */
         struct list jobs;  /* those with a view; the first one runs */
     } scans;
-    struct { /* upkeep.c: syncs of the rows */
+    struct { /* log_retention.c: syncs of the rows */
         usec_t at;
+        uint64_t log_bytes; /* appended since the last one */
         bool is_running;
     } sync;
     struct { /* safe_time.c */
@@ -144,6 +146,8 @@ struct kv_home {
         right_half_count; /* is_one_loop: applied splits whose right replica is not created yet */
     struct map tombstone; /* range tag -> largest replica id that was destroyed here */
     struct list damaged_replicas; /* of damaged.c */
+    unsigned repair_step;         /* the last one that this loop has done */
+    usec_t replaced_at; /* catch_up.c: deleted replicas count as replaced then; 0: there are none */
 };
 
 static inline struct kv_home *kv_home_of(const struct kv_client *c)

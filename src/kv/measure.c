@@ -9,8 +9,7 @@
  * 4. The hotspot is the key with the most receivers. The range can be split beside it.
  * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
- * The rows do not come from one view, so the numbers are approximate. They are only used by
- * balancers. */
+ * The rows do not come from one view, so the numbers are approximate. */
 #include "kv/replica_priv.h"
 
 #define PART_BYTES (2u << 20)
@@ -18,7 +17,8 @@
 #define RUN_BYTES (1u << 20) /* of a run that are read */
 #define SAMPLE_MAX 64   /* number of sampled keys: the middle is accurate to 1/32 of the bytes */
 #define STRIDE_BYTES 64 /* initial distance between samples */
-#define SLACK_BYTES (1u << 20)    /* bytes written to a small range before it is measured again */
+#define SLACK_BYTES (1u << 20) /* bytes written to a small range before it is measured again */
+#define LARGE_CHANGE_BYTES (16u << 20)
 #define CHANGE_PARTS 64           /* one of them counts even if rows are deleted as fast as added */
 #define PAUSE_USEC (5 * USEC_SEC) /* shortest time between two measurements of a range */
 #define REPEAT_USEC (600 * USEC_SEC) /* after this time, any write causes a measurement */
@@ -178,6 +178,11 @@ static void find_split_key(struct kv_replica *r, const struct buf *hint, struct 
         out->n = 0;
 }
 
+static bool is_much_less(uint64_t bytes, uint64_t than)
+{
+    return bytes + bytes / 4 + LARGE_CHANGE_BYTES < than;
+}
+
 /* Stores the size and the possible split keys in the replica. The middle is the sample closest to
  * half of the bytes. */
 static void store_result(struct measure *m)
@@ -195,8 +200,12 @@ static void store_result(struct measure *m)
     r->size.has_middle = key.n > 0;
     find_split_key(r, &m->hotspot, &r->size.hotspot);
     r->size.fanout = m->fanout;
+    bool has_changed =
+        is_much_less(m->bytes, r->size.bytes) || is_much_less(r->size.bytes, m->bytes);
     r->size.bytes = m->bytes;
     r->size.is_known = true;
+    if (has_changed) /* followers keep their logs by this size, also while the range sleeps */
+        kv_range_directory_put(r, /*is_forced=*/true);
     buf_deinit(&key);
 }
 
@@ -242,14 +251,25 @@ bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t 
     return split_bytes > 0 && size->bytes + changed > split_bytes && changed > split_bytes / 8;
 }
 
+void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes)
+{
+    if (!kv_replica_is_leader(r))
+        r->size.bytes = leader_bytes;
+}
+
 /* Starts measuring a leader's rows in the background. A loop measures one range at a time. */
 void kv_measure_if_due(struct kv_replica *r, usec_t now)
 {
     struct kv_loop *l = r->loop;
     const struct range_bounds *b = &r->range.bounds;
+    uint64_t store_bytes = engine_state_total_bytes(r->home->store->state);
+    r->size.store_bytes = store_bytes > r->size.store_bytes ? store_bytes : r->size.store_bytes;
+    /* A purge writes few bytes, but the files shrink. */
+    bool has_shrunk =
+        r->size.bytes > LARGE_CHANGE_BYTES && is_much_less(store_bytes, r->size.store_bytes);
     if (l->upkeep.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
         !kv_replica_is_leader(r) ||
-        !kv_measure_is_due(&r->size, r->home->store->conf.split_bytes, now))
+        !(has_shrunk || kv_measure_is_due(&r->size, r->home->store->conf.split_bytes, now)))
         return;
     struct measure *m = mem_new(sizeof *m);
     m->replica = r;
@@ -258,6 +278,7 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     m->spans = kv_spans_all(&r->spaces, b);
     r->life.ref_count++;
     r->size.at = now;
+    r->size.store_bytes = store_bytes;
     r->size.written_bytes = r->size.added_rows = r->size.deleted_rows = 0;
     l->upkeep.is_measuring = true;
     if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)

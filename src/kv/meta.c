@@ -100,22 +100,72 @@ bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t repli
     return t && replica_id <= t->id;
 }
 
+static void put_tombstone_row(struct engine_batch *b, uint64_t tag, uint64_t id)
+{
+    char key[KV_WIRE_KEY];
+    struct buf value = {0};
+    kv_wire_key_encode(KV_WIRE_KEY_TOMBSTONE, tag, key);
+    kv_wire_tombstone_encode(id, &value);
+    engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&value));
+    buf_deinit(&value);
+}
+
+static void del_meta_rows(struct engine_batch *b, uint64_t group)
+{
+    char key[KV_WIRE_KEY];
+    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, group, key);
+    engine_batch_del_meta(b, str_view(key, sizeof key));
+    kv_wire_key_encode(KV_WIRE_KEY_APPLIED, group, key);
+    engine_batch_del_meta(b, str_view(key, sizeof key));
+}
+
 /* Deletes the rows and metadata of a replica and records its id as destroyed. */
 void kv_meta_del(struct kv_replica *r, struct engine_batch *b)
 {
-    char key[KV_WIRE_KEY];
-    struct buf id = {0};
-    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, r->group, key);
-    engine_batch_del_meta(b, str_view(key, sizeof key));
-    kv_wire_key_encode(KV_WIRE_KEY_APPLIED, r->group, key);
-    engine_batch_del_meta(b, str_view(key, sizeof key));
-    kv_wire_key_encode(KV_WIRE_KEY_TOMBSTONE, r->tag, key);
-    tombstone_put(r->home, r->tag, r->merge.is_merged ? UINT64_MAX : r->id);
-    kv_wire_tombstone_encode(r->merge.is_merged ? UINT64_MAX : r->id, &id);
-    engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&id));
-    buf_deinit(&id);
+    uint64_t id = r->merge.is_merged ? UINT64_MAX : r->id;
+    del_meta_rows(b, r->group);
+    tombstone_put(r->home, r->tag, id);
+    put_tombstone_row(b, r->tag, id);
     if (r->has_range)
         kv_spans_drop(&r->spaces, &r->range.bounds, b);
+}
+
+struct wipe_job { /* The log is deleted after the deletion of the rows is on the disk. */
+    struct kv_state_job job;
+    uint64_t group;
+};
+
+static void on_rows_deleted(struct kv_state_job *job)
+{
+    struct wipe_job *w = container_of(job, struct wipe_job, job);
+    engine_log_put_destroy(kv_loop_log_batch(job->loop, /*needs_sync=*/true), w->group);
+    mem_free(w);
+}
+
+/* The group stays in the log. The next start finds it without rows and deletes it. */
+static void on_wipe_dropped(struct kv_state_job *job)
+{
+    mem_free(container_of(job, struct wipe_job, job));
+}
+
+void kv_meta_destroy_log(struct kv_home *h, uint64_t group)
+{
+    struct wipe_job *w = mem_new(sizeof *w);
+    w->group = group;
+    w->job.loop = h->loop;
+    w->job.done = on_rows_deleted;
+    w->job.drop = on_wipe_dropped;
+    kv_state_sync(h->store, &w->job);
+}
+
+/* After a start, every loop knows all tombstones, but only the loop of a range has its latest. */
+void kv_meta_put_tombstones(struct kv_home *h)
+{
+    const struct kv_tombstone *t;
+    for (size_t at = 0; (t = map_next(&h->tombstone, &at));)
+        if (kv_loop_of(h->store, t->tag) == h->loop)
+            put_tombstone_row(kv_home_batch(h), t->tag, t->id);
+    kv_home_flush(h);
 }
 
 /* Blocks all replica ids of a merged range, in memory only. */
@@ -127,17 +177,9 @@ void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag)
 /* Blocks all replica ids of a merged range on the disk too, and deletes its metadata rows. */
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b)
 {
-    char key[KV_WIRE_KEY];
-    struct buf id = {0};
     tombstone_put(h, tag, UINT64_MAX);
-    kv_wire_tombstone_encode(UINT64_MAX, &id);
-    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, group, key);
-    engine_batch_del_meta(b, str_view(key, sizeof key));
-    kv_wire_key_encode(KV_WIRE_KEY_APPLIED, group, key);
-    engine_batch_del_meta(b, str_view(key, sizeof key));
-    kv_wire_key_encode(KV_WIRE_KEY_TOMBSTONE, tag, key);
-    engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&id));
-    buf_deinit(&id);
+    del_meta_rows(b, group);
+    put_tombstone_row(b, tag, UINT64_MAX);
 }
 
 /* Creates the replica's group in the log. Later log writes are only durable after this one. */
@@ -247,11 +289,7 @@ void kv_meta_drop_right(const struct kv_replica *r, uint64_t group,
 {
     struct kv_home *h = r->home;
     struct engine_batch *rows = kv_home_batch(h);
-    char key[KV_WIRE_KEY];
-    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, group, key);
-    engine_batch_del_meta(rows, str_view(key, sizeof key));
-    kv_wire_key_encode(KV_WIRE_KEY_APPLIED, group, key);
-    engine_batch_del_meta(rows, str_view(key, sizeof key));
+    del_meta_rows(rows, group);
     if (r->spaces.space != spaces->space)
         kv_spans_drop(spaces, bounds, rows);
 }
@@ -438,7 +476,6 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool
                      const char *why)
 {
     struct kv *kv = h->store->kv;
-    struct engine_log_batch *log = engine_log_batch_new();
     struct engine_batch *rows = engine_batch_new();
     struct kv_replica r = {.home = h,
                            .tag = kv_tag(h->store, init->range_id),
@@ -455,21 +492,25 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool
     kv_meta_del(&r, rows);
     engine_state_write(h->store->state, rows, NULL, /*tag=*/0);
     if (has_log)
-        engine_log_put_destroy(log, init->group);
-    engine_log_submit(kv->log, log, /*is_synced=*/true, NULL, /*tag=*/0);
+        kv_meta_destroy_log(h, init->group);
 }
 
-/* The replica is unusable, but its files stay until another copy is known to work (damaged.c). */
-static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, const char *why)
+static void log_unusable(const struct kv_home *h, uint64_t group, const char *why)
 {
     bool is_alone = !h->loop->cluster_view;
     log_line(h->store->kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.only",
              "a replica of %s cannot be used (%s, group %llu). Its files were not changed%s. If no "
              "other node has the range, restore the missing files or a backup of the whole data "
              "directory",
-             h->store->name, why, (unsigned long long)init->group,
+             h->store->name, why, (unsigned long long)group,
              is_alone ? "" : ", and it is replaced when another node leads the range");
-    if (is_alone)
+}
+
+/* The replica is unusable, but its files stay until another copy is known to work (damaged.c). */
+static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, const char *why)
+{
+    log_unusable(h, init->group, why);
+    if (!h->loop->cluster_view)
         return -EBADMSG;
     kv_damaged_put(h, init);
     return 0;
@@ -478,17 +519,10 @@ static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, c
 /* Closes a replica whose rows cannot be read, and marks it as damaged. */
 void kv_meta_close_unreadable(struct kv_replica *r, int error)
 {
-    struct kv_replica_init init = {.group = r->group,
-                                   .id = r->id,
-                                   .range_id = r->range_id,
-                                   .range = &r->range,
-                                   .spaces = r->spaces,
-                                   .config = raft_config_get(&r->raft)};
     char why[80];
-    snprintf(why, sizeof why, "its rows cannot be read, error %d; --verify-data names the file",
-             -error);
-    (void)mark_damaged(r->home, &init, why); /* without a cluster, the range is not served */
-    kv_replica_close(r, /*should_wipe=*/false);
+    snprintf(why, sizeof why, "its rows cannot be read, error %d", -error);
+    log_unusable(r->home, r->group, why);
+    kv_damaged_close(r);
 }
 
 /* True if the log has the last applied entry in the same term. False means that the log is older
@@ -569,7 +603,9 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         why = "its rows are missing";
     init.range = has_row ? &range : NULL;
     init.config = config;
-    if (has_row && !config)
+    if (s->has_lost_meta)
+        why = "the metadata of its store cannot be read";
+    else if (has_row && !config)
         why = "its configuration cannot be read";
     else if (g->is_damaged)
         why = "its log is damaged";
@@ -675,10 +711,14 @@ int kv_meta_open(struct kv *kv)
         struct stored_replicas f = {.store = kv->store[i]};
         struct engine_scan scan = {.is_meta = true, .row = collect_meta_row, .arg = &f};
         e = engine_state_scan(f.store->state, NULL, &scan);
+        if (e == -EBADMSG && kv->conf.cluster_view) { /* repair.c replaces the store */
+            f.store->has_lost_meta = true;
+            e = 0;
+        }
         if (e == 0)
             e = open_groups(f.store, &f, group, count);
         for (size_t k = 0; k < f.count && e == 0; k++)
-            if (!f.row[k].has_group)
+            if (!f.row[k].has_group && !f.store->has_lost_meta)
                 e = open_without_group(f.store, &f.row[k]);
         stored_deinit(&f);
     }

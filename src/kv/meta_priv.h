@@ -19,6 +19,10 @@ void kv_meta_del(struct kv_replica *r, struct engine_batch *b);
  * rows of one group. */
 void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag);
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b);
+/* Writes all tombstones of this loop again, into a store whose files were replaced. */
+void kv_meta_put_tombstones(struct kv_home *h);
+/* Deletes a log when the submitted rows, with the tombstone of its replica, are synced. */
+void kv_meta_destroy_log(struct kv_home *h, uint64_t group);
 /* True if this replica was here and has been destroyed. */
 bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id);
 
@@ -44,6 +48,8 @@ struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_ini
 
 /* damaged.c */
 void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init);
+void kv_damaged_close(struct kv_replica *r); /* closes it, and puts it on the list */
 bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
 bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
+void kv_damaged_destroy_all(struct kv_home *h);
 void kv_damaged_deinit(struct kv_home *h);

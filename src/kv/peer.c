@@ -9,6 +9,7 @@
  * 3. Frames may be lost. Raft repeats its messages. */
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "net/pace.h"
 
@@ -142,6 +143,14 @@ static bool may_create_replica(uint8_t type)
            type == RAFT_MSG_PREVOTE;
 }
 
+/* A follower that gets entries faster than it writes rows would keep them all in memory. The leader
+ * repeats a dropped append after the next heartbeat. */
+static bool admit_append(struct kv_replica *r, const struct raft_message *m)
+{
+    r->catch_up.leader_commit = m->commit;
+    return m->entry_count == 0 || engine_state_backpressure(r->home->store->state) < 100;
+}
+
 /* Passes a raft message to its replica. If the replica does not exist, tells the sender, which may
  * then ask for its creation. loop: index of the sender's loop. */
 static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32_t loop,
@@ -152,6 +161,8 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
         return; /* snapshots are sent as streams (snapshot_sender.c) */
     struct kv_replica *r = kv_replica_find(l, tag);
     if (r && !r->life.is_closed && r->id == m.to) {
+        if (m.type == RAFT_MSG_APPEND && !admit_append(r, &m))
+            return;
         if (m.type == RAFT_MSG_READ && m.is_quiet) /* here the flag means that m.index is valid */
             kv_lease_reader_applied(r, m.from, m.index);
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
@@ -212,6 +223,8 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
         return;
     struct kv_store *s = kv_store_of_hash(l->kv, e.store);
     if (!s || kv_tag(s, e.id) != tag || kv_shard(s, e.id) % l->kv->loop_count != l->index)
+        return;
+    if (kv_repair_is_running(s) || engine_state_is_damaged(s->state, NULL))
         return;
     struct kv_home *h = &s->home[l->index];
     struct kv_replica *r = kv_replica_find(l, tag);

@@ -65,6 +65,7 @@ static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
 void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
 {
     enum outcome refusal = OUTCOME_OK;
+    enum kv_disk disk = kv_store_disk(r->home->store);
     if (r->life.is_closed || !r->has_range)
         refusal = OUTCOME_E_NO_RANGE;
     else if (!kv_replica_is_leader(r) || kv_sequence_is_of_former_term(r, &b->sequence))
@@ -74,11 +75,10 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     else if (r->range.frozen != 0) /* a merge is no overload, so callers wait longer for its end */
         refusal = range_serial_is_restore(r->range.frozen) ? OUTCOME_E_FULL : OUTCOME_E_VERSION;
     else if (r->proposals.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
-             engine_log_admit(r->loop->kv->log) != 0 ||
-             engine_state_backpressure(r->home->store->state) >= 100)
-        refusal = OUTCOME_E_FULL; /* the caller retries, so the rate adapts to the disk */
-    else if (!kv_sequence_accept(r, &b->sequence))
-        refusal = OUTCOME_E_LOST;
+             disk > KV_DISK_BUSY)
+        refusal = OUTCOME_E_FULL;
+    else if (disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
+        refusal = OUTCOME_E_LOST; /* the caller retries for longer, so a slow disk only slows it */
     if (refusal != OUTCOME_OK) {
         b->answer = (struct kv_wire_answer){.status = refusal,
                                             .leader = kv_replica_leader(r),

@@ -105,11 +105,12 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
         kv_range_directory_members(r, out);
 }
 
-static void key_of(const struct kv_replica *r, char out[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT])
+static void key_of(const struct kv_home *h, struct range_id range,
+                   char out[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT])
 {
     char id[RANGE_ID_TEXT];
-    range_id_format(r->range_id, id);
-    snprintf(out, KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT, "%s/%s", r->home->store->name, id);
+    range_id_format(range, id);
+    snprintf(out, KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT, "%s/%s", h->store->name, id);
 }
 
 /* Hash of the fields that other nodes act on. */
@@ -162,7 +163,7 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
         r->announced.applied = r->applied.index;
         r->announced.lag = lag;
         range_descriptor_encode(&d, &row);
-        key_of(r, key);
+        key_of(r->home, r->range_id, key);
         bool is_put = cluster_row_put(l->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key),
                                       buf_str(&row));
         r->reason = is_put ? NULL : "its descriptor is too large for the cluster's shared table";
@@ -177,7 +178,7 @@ void kv_range_directory_remove(struct kv_replica *r)
     char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
     if (!r->loop->cluster_view)
         return;
-    key_of(r, key);
+    key_of(r->home, r->range_id, key);
     cluster_row_del(r->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key));
 }
 
@@ -207,6 +208,30 @@ void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
 
 /* --- learning from other nodes */
 
+bool kv_range_directory_of_leader(const struct kv_home *h, struct range_id id,
+                                  const struct uuid *leader, struct range_descriptor *out)
+{
+    char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
+    if (!h->loop->cluster_view || !kv_node_is_live(h->loop, leader))
+        return false;
+    key_of(h, id, key);
+    const struct cluster_row *row =
+        cluster_row_find(h->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key), leader);
+    return row && range_descriptor_decode(row->value, out) == 0 && out->role == RANGE_ROLE_LEADER;
+}
+
+/* The route also names the leader of a replica that has no configuration yet. */
+bool kv_range_directory_leader_of(const struct kv_replica *r, struct range_descriptor *out)
+{
+    struct uuid leader = kv_replica_leader(r);
+    const struct kv_route *route;
+    for (size_t i = 0; uuid_is_zero(&leader) && (route = kv_client_route_at(r->home->client, i));
+         i++)
+        if (route->tag == r->tag)
+            leader = route->leader;
+    return kv_range_directory_of_leader(r->home, r->range_id, &leader, out);
+}
+
 /* Parses the key "<store>/<range id>". Returns that store on this loop, or NULL. */
 static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row *row,
                                      struct range_id *out_id)
@@ -228,8 +253,10 @@ static void update_route(struct kv_loop *l, const struct cluster_row *row)
         !range_id_eq(d.id, id))
         return;
     struct kv_replica *r = kv_replica_find(l, kv_tag(h->store, id));
-    if (r && d.role == RANGE_ROLE_LEADER)
+    if (r && d.role == RANGE_ROLE_LEADER) {
         kv_meter_follow(r, &d);
+        kv_measure_follow(r, d.bytes);
+    }
     kv_client_update_route(h->client, &(struct kv_route_update){.id = d.id,
                                                                 .version = d.version,
                                                                 .bounds = d.bounds,

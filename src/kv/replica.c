@@ -7,6 +7,7 @@
  * event. */
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
 
@@ -48,10 +49,8 @@ static void replica_persist(struct kv_replica *r, const struct raft_persist *p)
         put_compaction(r, b, p->reset, p->reset_term);
         r->log.bytes = 0;
     }
-    if (p->compact) {
+    if (p->compact)
         put_compaction(r, b, p->compact, p->compact_term);
-        r->log.bytes = 0;
-    }
     if (p->truncate)
         engine_log_put_truncate(b, r->group, p->truncate);
     for (size_t at = 0; at < p->entry_count;) {
@@ -60,7 +59,8 @@ static void replica_persist(struct kv_replica *r, const struct raft_persist *p)
         for (; n < countof(part) && at < p->entry_count; n++, at++) {
             const struct raft_entry *e = &p->entry[at];
             part[n] = (struct engine_log_entry){e->term, e->type, e->payload};
-            r->log.bytes += e->payload.n + 32;
+            r->log.bytes += e->payload.n + KV_LOG_ENTRY_OVERHEAD;
+            r->home->sync.log_bytes += e->payload.n;
         }
         engine_log_put_entries(b, r->group, first, part, n);
     }
@@ -138,6 +138,10 @@ static void pass_entries_to_raft(struct fetch_job *f)
     struct raft_event ev = {
         .kind = RAFT_EV_FETCHED,
         .fetched = {f->want.peer, f->want.first, entry, f->result == 0 ? f->count : 0}};
+    if (f->result == ENGINE_LOG_E_DAMAGED || f->result == -EIO) {
+        f->replica->log.is_damaged = true;
+        kv_repair_report(f->replica, "an entry of its log cannot be read");
+    }
     kv_replica_step(f->replica, &ev);
 }
 
@@ -453,6 +457,7 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     list_push_back(&l->replicas, &r->link);
     map_put(&l->replica, r->tag, r);
     r->is_route_dirty = true;
+    r->catch_up.is_returning = !init->is_new;
     arm_raft_timer(r);
     atomic_fetch_add_explicit(&l->count.replica_count, 1, memory_order_relaxed);
     atomic_fetch_add_explicit(&home->store->replica_count, 1, memory_order_relaxed);
@@ -492,37 +497,13 @@ static void free_machine(void *machine, void *arg)
         ops->free(machine);
 }
 
-struct wipe_job { /* The log is deleted after the deletion of the rows is on the disk. */
-    struct kv_state_job job;
-    uint64_t group;
-};
-
-static void on_rows_deleted(struct kv_state_job *job)
-{
-    struct wipe_job *w = container_of(job, struct wipe_job, job);
-    engine_log_put_destroy(kv_loop_log_batch(job->loop, /*needs_sync=*/true), w->group);
-    mem_free(w);
-}
-
-/* The group stays in the log. The next start finds it without rows and deletes it. */
-static void on_wipe_dropped(struct kv_state_job *job)
-{
-    mem_free(container_of(job, struct wipe_job, job));
-}
-
 /* Deletes the replica from the disk: first its rows, then, after a sync, its log. */
 static void replica_wipe(struct kv_replica *r)
 {
-    struct wipe_job *w = mem_new(sizeof *w);
-    w->group = r->group;
-    w->job.loop = r->loop;
-    w->job.done = on_rows_deleted;
-    w->job.is_sync = true;
-    w->job.drop = on_wipe_dropped;
     kv_home_flush(r->home);
     kv_meta_del(r, kv_home_batch(r->home));
-    kv_state_submit_after_flush(r, &w->job);
     kv_home_flush(r->home);
+    kv_meta_destroy_log(r->home, r->group);
     kv_range_directory_remove(r);
 }
 

@@ -14,6 +14,8 @@
 #include "raft/raft.h"
 #include "range/range.h"
 
+#define KV_LOG_ENTRY_OVERHEAD 32u
+
 struct kv_peer;
 struct kv_snapshot_receiver;
 
@@ -82,7 +84,8 @@ struct kv_running_command {
 struct kv_size {
     bool is_known;
     usec_t at;                         /* time of the last measurement */
-    uint64_t bytes;                    /* result of that measurement */
+    uint64_t bytes;                    /* result of that measurement, or of the leader's */
+    uint64_t store_bytes;              /* the most that the files of the store had since then */
     uint64_t written_bytes;            /* since then */
     uint64_t added_rows, deleted_rows; /* the same */
     struct buf middle;                 /* key in the middle of the rows' bytes */
@@ -137,7 +140,8 @@ struct kv_replica {
     struct {
         uint64_t persisted;         /* sequence number that is durable; raft is told next */
         struct list persisted_link; /* used by on_log_written */
-        uint64_t bytes;             /* appended since the last compaction */
+        uint64_t bytes;  /* with KV_LOG_ENTRY_OVERHEAD; too many just after a compaction */
+        bool is_damaged; /* an entry could not be read */
     } log;
     struct {                    /* read.c: linear reads */
         struct list new;        /* of this turn */
@@ -150,7 +154,16 @@ struct kv_replica {
         bool is_wanted; /* raft wants the snapshot whose header it was given */
         struct kv_snapshot_receiver *receiver; /* running or suspended */
         struct list senders;
+        uint64_t sent_index, sent_bytes; /* of the last one that was sent completely */
+        usec_t sent_at;
     } snapshot;
+    struct {                    /* catch_up.c */
+        uint64_t leader_commit; /* of the last append */
+        uint64_t missing_room;  /* for the snapshot that was refused */
+        usec_t behind_at;       /* since then it is behind; 0: it is not */
+        unsigned current_count; /* checks at which it was not behind */
+        bool is_returning;      /* it has not caught up since the start of the node */
+    } catch_up;
     struct { /* node_heartbeat.c: peers that it relies on while it sleeps */
         struct kv_peer **peer;
         size_t count;
@@ -246,6 +259,7 @@ void kv_load_finish(struct kv_replica *r, void (*fn)(struct kv_replica *r));
 
 /* measure.c */
 bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now);
+void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes);
 void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */
 
 /* command.c */

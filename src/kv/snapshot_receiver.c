@@ -15,6 +15,7 @@
  *
  * The memory contains at most the stream's window, the rows between two checksums, and one row. */
 #include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/wire_priv.h"
@@ -29,6 +30,7 @@ struct kv_snapshot_receiver {
     struct cluster_stream *stream;
     struct raft_config *config;
     uint64_t index, term, space;
+    uint64_t received_bytes, awaited_bytes; /* the second by the estimate of the sender */
     struct range range;
     bool has_range;
     struct buf input; /* received bytes that are not parsed yet */
@@ -48,6 +50,12 @@ struct kv_snapshot_receiver {
     bool is_suspended; /* the stream broke; the written rows wait for the rest */
 };
 
+static void set_awaited_bytes(struct kv_snapshot_receiver *s, uint64_t bytes)
+{
+    s->replica->loop->kv->snapshot_awaited_bytes += bytes - s->awaited_bytes;
+    s->awaited_bytes = bytes;
+}
+
 /* Frees the receiver, or marks it if a write is still running. delete_rows: also deletes the
  * received rows. */
 static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
@@ -56,10 +64,12 @@ static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
     if (r->snapshot.receiver == s)
         r->snapshot.receiver = NULL;
     net_timer_del(r->loop->net, &s->expiry_timer);
+    set_awaited_bytes(s, 0);
     if (delete_rows) {
         s->batch = engine_batch_free(s->batch);
         s->batch = engine_batch_new();
         engine_batch_drop(s->batch, s->space, STR(""), STR(""));
+        engine_batch_settle(s->batch, s->space);
         engine_state_write(r->home->store->state, s->batch, NULL, /*tag=*/0);
         s->batch = NULL;
     }
@@ -111,6 +121,7 @@ static void receiver_suspend(struct kv_snapshot_receiver *s)
         return;
     }
     s->is_suspended = true;
+    set_awaited_bytes(s, 0);
     s->batch = engine_batch_free(s->batch);
     s->input.n = s->unacked_bytes = s->writing_bytes = 0;
     s->has_checkpoint = s->has_stream_ended = false;
@@ -135,7 +146,10 @@ static void on_written(struct kv_state_job *job)
     if (s->stream && s->writing_bytes > 0)
         cluster_stream_consume(s->stream, s->writing_bytes);
     s->writing_bytes = 0;
-    if (!s->is_suspended)
+    if (s->received_bytes > 2 * (uint64_t)KV_SNAPSHOT_SMALL_BYTES &&
+        kv_disk_room(s->replica->loop->kv).for_copies == 0)
+        receiver_fail(s); /* other files have taken the room */
+    else if (!s->is_suspended)
         receiver_advance(s);
 }
 
@@ -225,6 +239,8 @@ static void on_data(void *arg, struct cluster_stream *stream, struct str piece)
     kv_counter_add(&s->replica->loop->count.snapshot_bytes_in, piece.n);
     buf_put_str(&s->input, piece);
     s->unacked_bytes += piece.n;
+    s->received_bytes += piece.n;
+    set_awaited_bytes(s, kv_excess(s->awaited_bytes, piece.n));
     receiver_advance(s);
 }
 
@@ -285,6 +301,7 @@ static void receiver_switch(struct kv_snapshot_receiver *s)
     r->applied.index = r->snapshot.index = s->index;
     r->applied.term = s->term;
     r->is_route_dirty = true;
+    engine_batch_settle(b, s->space);
     kv_meta_put(r, b);
     kv_meta_put_applied(r, b);
     engine_state_write(r->home->store->state, b, NULL, /*tag=*/0);
@@ -388,7 +405,7 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
     s->replica = r;
     s->index = m->index;
     s->term = m->log_term;
-    s->space = engine_state_new_bulk_space(r->home->store->state);
+    s->space = engine_state_new_provisional_space(r->home->store->state);
     net_timer_init(&s->expiry_timer, on_expired, s);
     r->snapshot.receiver = s;
     r->life.ref_count++;
@@ -467,10 +484,15 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
         mem_free(config);
         return false;
     }
+    uint64_t bytes = head.bytes > 0 ? head.bytes : r->size.bytes;
+    if (is_continuation(r->snapshot.receiver, &resume, &m))
+        bytes = kv_excess(bytes, r->snapshot.receiver->received_bytes);
     if (range_id_eq(range.id, head.id) && kv_overlap_of_snapshot(r, &range) != KV_OVERLAP_BLOCKED &&
+        (m.index <= r->applied.index || kv_catch_up_has_room(r, bytes)) &&
         offer_to_raft(r, &from->peer, &m) && !r->life.is_closed &&
         receiver_begin(r, stream, &resume, &m, &range, config)) {
         kv_overlap_delete_merged(r, &range);
+        set_awaited_bytes(r->snapshot.receiver, bytes);
         *out_ops = &receiver_ops;
         *out_arg = r->snapshot.receiver;
         return true;
@@ -484,6 +506,20 @@ void kv_snapshot_receiver_serve(struct kv_loop *l)
 {
     if (l->link)
         cluster_link_serve_stream(l->link, CLUSTER_SERVICE_SNAPSHOT, on_stream, l);
+}
+
+bool kv_snapshot_receiver_is_running(const struct kv_replica *r)
+{
+    return r->snapshot.receiver && !r->snapshot.receiver->is_suspended;
+}
+
+void kv_snapshot_receiver_add_progress(const struct kv_replica *r, struct kv_catch_up *sum)
+{
+    if (!kv_snapshot_receiver_is_running(r))
+        return;
+    sum->received_bytes += r->snapshot.receiver->received_bytes;
+    sum->snapshot_bytes +=
+        r->snapshot.receiver->received_bytes + r->snapshot.receiver->awaited_bytes;
 }
 
 void kv_snapshot_receiver_stop(struct kv_replica *r)

@@ -43,13 +43,15 @@ struct kv_snapshot_sender {
     struct buf head, message, range; /* encoded: kv_wire_snapshot, and two of its fields */
     struct raft_config *config;
     uint64_t index, term;
-    uint32_t boundary; /* version of the range's bounds in the view */
-    struct buf part;   /* encoded rows that are not sent yet */
-    size_t sent;       /* bytes of `part` that were sent */
+    uint32_t boundary;    /* version of the range's bounds in the view */
+    struct buf part;      /* encoded rows that are not sent yet */
+    size_t sent;          /* bytes of `part` that were sent */
+    uint64_t total_bytes; /* that were sent */
     struct kv_wire_rows rows;
     struct net_timer timer; /* SENDING: when it may send again; SUSPENDED: when it is freed */
     size_t reserved_bytes;  /* bytes that it may send at once */
     usec_t keep_until;      /* set when the stream breaks */
+    uint64_t rows_at_break; /* the most that were read before a break */
     struct buf resume_key;  /* first key to send if the receiver has some rows */
     bool is_requested;      /* SUSPENDED: raft requested the snapshot again */
     bool is_reading, is_end, is_closed;
@@ -97,6 +99,11 @@ static bool report_to_raft(struct kv_snapshot_sender *s, bool ok)
 
 static void sender_finish(struct kv_snapshot_sender *s, bool ok)
 {
+    if (ok) {
+        s->replica->snapshot.sent_index = s->index;
+        s->replica->snapshot.sent_bytes = s->total_bytes;
+        s->replica->snapshot.sent_at = kv_loop_now(s->replica->loop);
+    }
     (void)report_to_raft(s, ok);
     sender_free(s);
 }
@@ -114,8 +121,10 @@ static void sender_suspend(struct kv_snapshot_sender *s)
 {
     struct kv_replica *r = s->replica;
     usec_t now = kv_loop_now(r->loop);
-    if (s->keep_until == 0)
+    /* A long transfer may break several times. */
+    if (s->keep_until == 0 || s->rows.count > s->rows_at_break)
         s->keep_until = usec_add(now, KEEP_USEC);
+    s->rows_at_break = s->rows.count > s->rows_at_break ? s->rows.count : s->rows_at_break;
     if (!report_to_raft(s, false) || now >= s->keep_until || sender_find(r, s->peer)) {
         sender_free(s);
         return;
@@ -230,6 +239,7 @@ static void send_rows(struct kv_snapshot_sender *s)
             cluster_stream_write(s->stream, str_view(s->part.p + s->sent, n)) != 0)
             return;
         s->sent += n;
+        s->total_bytes += n;
         s->reserved_bytes -= n;
         kv_counter_add(&s->replica->loop->count.snapshot_bytes_out, n);
     }
@@ -356,12 +366,14 @@ static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_re
     }
     seek_resume_key(s);
     kv_counter_add(&r->loop->count.snapshot_out, 1);
-    s->stream = open_stream(s, &sender_ops,
-                            &(struct kv_wire_snapshot){.store = r->home->store->hash,
-                                                       .id = r->range_id,
-                                                       .range = buf_str(&s->range),
-                                                       .message = buf_str(&s->message),
-                                                       .resume = resume_bytes});
+    s->stream = open_stream(
+        s, &sender_ops,
+        &(struct kv_wire_snapshot){.store = r->home->store->hash,
+                                   .id = r->range_id,
+                                   .range = buf_str(&s->range),
+                                   .message = buf_str(&s->message),
+                                   .resume = resume_bytes,
+                                   .bytes = kv_spans_file_bytes(r->home->store, &s->spans) | 1});
     if (!s->stream)
         sender_suspend(s);
 }
@@ -465,6 +477,27 @@ void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_mess
     struct kv_snapshot_sender *s = sender_find(r, m->to);
     if (s && s->message.n == 0)
         raft_message_encode(m, &s->message);
+}
+
+uint64_t kv_snapshot_sender_index_min(const struct kv_replica *r)
+{
+    uint64_t index = UINT64_MAX;
+    list_each_item (s, &r->snapshot.senders, const struct kv_snapshot_sender, link)
+        index = s->index < index ? s->index : index;
+    return index;
+}
+
+void kv_snapshot_sender_fail_oldest(struct kv_replica *r)
+{
+    uint64_t index = kv_snapshot_sender_index_min(r);
+    list_each_item (s, &r->snapshot.senders, struct kv_snapshot_sender, link) {
+        if (s->index != index || s->phase == SENDER_VIEW)
+            continue;
+        if (s->stream)
+            cluster_stream_abort(s->stream);
+        sender_finish(s, false);
+        return;
+    }
 }
 
 void kv_snapshot_sender_stop(struct kv_replica *r)

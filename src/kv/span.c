@@ -134,6 +134,15 @@ void kv_spans_drop(const struct kv_space_map *map, const struct range_bounds *b,
     kv_spans_free(&s);
 }
 
+uint64_t kv_spans_file_bytes(const struct kv_store *store, const struct kv_spans *s)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < s->count; i++)
+        bytes += engine_state_file_bytes(store->state, s->at[i].space, buf_str(&s->at[i].from),
+                                         buf_str(&s->at[i].to));
+    return bytes;
+}
+
 void kv_spans_free(struct kv_spans *s)
 {
     for (size_t i = 0; i < s->count; i++) {

@@ -41,6 +41,7 @@ struct kv_spans kv_spans_of(const struct kv_space_map *p, struct str from, struc
 struct kv_spans kv_spans_all(const struct kv_space_map *p, const struct range_bounds *b);
 void kv_spans_drop(const struct kv_space_map *p, const struct range_bounds *b,
                    struct engine_batch *out);
+uint64_t kv_spans_file_bytes(const struct kv_store *store, const struct kv_spans *s);
 void kv_spans_free(struct kv_spans *s);
 void kv_key_after_prefix(struct buf *prefix);
 /* Calls engine_state_scan for one span. The caller sets row, arg and limits. Its row callback may

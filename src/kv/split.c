@@ -13,6 +13,7 @@
  * then neither half is ready, and new entries of the left half wait. */
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 /* --- preparation */
@@ -177,8 +178,11 @@ static void on_right_half(struct net_loop *here, struct net_message *message)
     (void)here;
     struct kv_replica *existing =
         kv_replica_find(half->home->loop, kv_tag(half->home->store, half->range.id));
-    if (!existing &&
-        kv_meta_has_tombstone(half->home, kv_tag(half->home->store, half->range.id), half->init.id))
+    const struct kv_store *s = half->home->store;
+    bool has_lost_rows =
+        kv_repair_is_running(s) || engine_state_is_cleared(s->state, half->init.spaces.space);
+    if (!existing && (has_lost_rows ||
+                      kv_meta_has_tombstone(half->home, kv_tag(s, half->range.id), half->init.id)))
         kv_meta_wipe_right(half->home, half->init.group, &half->init.spaces, &half->range.bounds);
     else if (existing)
         kv_meta_drop_right(existing, half->init.group, &half->init.spaces, &half->range.bounds);

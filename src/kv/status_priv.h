@@ -20,6 +20,11 @@ void kv_range_directory_deinit(struct kv_loop *l);
 void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
                                       void (*fn)(void *machine, void *arg), void *arg);
 void kv_range_directory_put(struct kv_replica *r, bool is_forced);
+/* The descriptor of the live leader of a range. False: there is none. */
+must_use bool kv_range_directory_of_leader(const struct kv_home *h, struct range_id id,
+                                           const struct uuid *leader, struct range_descriptor *out);
+must_use bool kv_range_directory_leader_of(const struct kv_replica *r,
+                                           struct range_descriptor *out);
 void kv_range_directory_remove(struct kv_replica *r);
 /* Fills out with views into r. */
 void kv_range_directory_describe(const struct kv_replica *r, struct range_descriptor *out);

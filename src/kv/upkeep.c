@@ -1,90 +1,12 @@
-/* Periodic work of each loop: syncing rows, compacting logs, and writing descriptors.
- * SPDX-License-Identifier: Apache-2.0
- *
- * A log is compacted only up to the entries whose rows are safely on the disk. */
+/* The periodic work of each loop, and its readiness.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 #define UPKEEP_USEC USEC_SEC
 #define LEADERLESS_USEC (10 * USEC_SEC) /* normal elections are over by then */
 #define JOIN_USEC (3 * USEC_SEC) /* a node that has just started may not know the other nodes yet */
 #define LINES_MAX 20u            /* largest number of ranges logged in one round */
-#define SYNC_USEC (5 * USEC_SEC) /* interval between two syncs of a store's rows */
-#define COMPACT_BYTES (4u << 20) /* shorter logs are not compacted */
-
-/* --- syncing rows and compacting logs */
-
-struct sync_job {
-    struct kv_state_job job;
-    struct kv_home *home;
-};
-
-static size_t compact_threshold(const struct kv_replica *r)
-{
-    size_t max = r->loop->kv->conf.limits.log_bytes_max;
-    return max < COMPACT_BYTES ? max : COMPACT_BYTES;
-}
-
-/* Discards log entries whose rows are on the disk. Entries that followers still need stay, until
- * the log reaches log_bytes_max. Nothing is discarded while a snapshot is being sent. */
-static void compact_log(struct kv_replica *r)
-{
-    uint64_t compact_max = raft_compact_max(&r->raft), base = raft_status_get(&r->raft).base;
-    uint64_t to = r->applied.durable;
-    if (r->log.bytes < r->loop->kv->conf.limits.log_bytes_max && compact_max < to)
-        to = compact_max;
-    if (!list_empty(&r->snapshot.senders) || to <= base || r->log.bytes < compact_threshold(r))
-        return;
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_COMPACT, .index = to});
-}
-
-/* The rows are on the disk, so the logs can be compacted. */
-static void on_rows_synced(struct kv_state_job *job)
-{
-    struct sync_job *sync = container_of(job, struct sync_job, job);
-    struct kv_home *h = sync->home;
-    h->sync.is_running = false;
-    mem_free(sync);
-    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
-        if (r->home != h || r->life.is_closed || r->applied.syncing == 0)
-            continue;
-        r->applied.durable = r->applied.syncing;
-        r->applied.syncing = 0;
-        compact_log(r);
-    }
-}
-
-static void on_sync_dropped(struct kv_state_job *job)
-{
-    mem_free(container_of(job, struct sync_job, job));
-}
-
-/* Syncs the rows of a store if the log of a replica is long enough to be compacted. */
-static void sync_rows(struct kv_home *h, usec_t now)
-{
-    bool needs_sync = false;
-    if (h->sync.is_running || now < h->sync.at)
-        return;
-    kv_home_flush(h);
-    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
-        if (r->home != h || r->life.is_closed || r->applied.index == r->applied.durable ||
-            r->log.bytes < compact_threshold(r))
-            continue;
-        r->applied.syncing = r->applied.index;
-        needs_sync = true;
-    }
-    if (!needs_sync)
-        return;
-    struct sync_job *sync = mem_new(sizeof *sync);
-    sync->home = h;
-    sync->job.loop = h->loop;
-    sync->job.done = on_rows_synced;
-    h->sync.is_running = true;
-    h->sync.at = now + SYNC_USEC;
-    sync->job.drop = on_sync_dropped;
-    kv_state_sync(h->store, &sync->job);
-}
-
-/* --- once a second */
 
 /* True if the range has a leader, and its node is alive. */
 static bool has_live_leader(const void *loop, const struct kv_route *r)
@@ -176,8 +98,11 @@ static void on_upkeep(void *arg, usec_t now)
     struct kv_loop *l = arg;
     kv_bootstrap_stores(l);
     kv_founding_upkeep(l);
-    for (unsigned i = 0; i < l->kv->store_count; i++)
-        sync_rows(&l->kv->store[i]->home[l->index], now);
+    for (unsigned i = 0; i < l->kv->store_count; i++) {
+        kv_log_retention_upkeep(&l->kv->store[i]->home[l->index], now);
+        kv_repair_upkeep(&l->kv->store[i]->home[l->index], now);
+    }
+    kv_catch_up_upkeep(l, now);
     unsigned lines = LINES_MAX;
     list_each_item (r, &l->replicas, struct kv_replica, link) {
         if (!r->life.is_closed)

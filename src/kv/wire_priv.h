@@ -124,6 +124,7 @@ struct kv_wire_snapshot {
     struct str message;
     /* The receiver's kv_wire_resume if the stream continues behind these rows; otherwise empty. */
     struct str resume;
+    uint64_t bytes; /* of the rows in the files of the sender; 0 only from older versions */
 };
 void kv_wire_snapshot_encode(const struct kv_wire_snapshot *s, struct buf *out);
 must_use int kv_wire_snapshot_decode(struct str s, struct kv_wire_snapshot *out);

@@ -13,6 +13,12 @@
 static void put_not_ready_reasons(void *arg, struct buf *why)
 {
     node_health_reasons(arg, why);
+    node_storage_reasons(arg, why);
+}
+
+static void put_storage_conditions(void *arg, struct buf *out)
+{
+    node_storage_conditions(arg, out);
 }
 
 static void put_warnings(void *arg, struct buf *out)
@@ -102,6 +108,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .is_metrics_open = c->api_metrics_open != 0,
         .is_health_open = c->api_health_open != 0,
         .log = n->log,
+        .storage = put_storage_conditions,
         .not_ready = put_not_ready_reasons,
         .warnings = put_warnings,
         .metrics = put_metrics,

@@ -4,6 +4,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "base/disk_reserve.h"
+#include "kv/disk.h"
 #include "node/conf_priv.h"
 #include "node/node_priv.h"
 
@@ -27,5 +29,6 @@ void node_disk_budget_apply(struct node *n)
 {
     uint64_t bytes;
     must(node_key_share_parse(str_of(n->conf->queue_disk_max), storage_bytes(n), &bytes));
+    kv_disk_reserve_set(n->kv, disk_reserve_bytes(storage_bytes(n)));
     stores_disk_budget_set(n->stores, bytes);
 }

@@ -103,16 +103,20 @@ static void admin_state_apply(struct node *n, enum cluster_admin_state admin_sta
 }
 
 /* Publishes what is left on this node, for tools that wait for the drain. */
-static void publish_remaining(struct node *n, enum cluster_admin_state admin_state)
+static void publish_remaining(struct node *n, enum cluster_admin_state admin_state,
+                              const struct uuid *awaited)
 {
-    char text[sizeof n->drain_published];
+    char id[UUID_TEXT] = "", text[sizeof n->drain_published];
     struct kv_stats st = {0};
+    if (awaited)
+        uuid_format(awaited, id);
     if (n->kv)
         kv_stats_get(n->kv, &st);
-    snprintf(text, sizeof text, "{\"mark\":\"%s\",\"clients\":%llu,\"leaders\":%u,\"replicas\":%u}",
+    snprintf(text, sizeof text,
+             "{\"mark\":\"%s\",\"clients\":%llu,\"leaders\":%u,\"replicas\":%u%s%s%s}",
              cluster_admin_state_name(admin_state),
              (unsigned long long)broker_connection_count(n->broker), st.leader_count,
-             st.replica_count);
+             st.replica_count, awaited ? ",\"waitsFor\":\"" : "", id, awaited ? "\"" : "");
     if (str_eq(str_of(text), str_of(n->drain_published)))
         return;
     snprintf(n->drain_published, sizeof n->drain_published, "%s", text);
@@ -127,9 +131,13 @@ static void on_admin_state_timer(void *arg, usec_t now)
     enum cluster_admin_state admin_state = cluster_admin_state_get(n->cluster_view[0], &n->uuid);
     if (n->is_draining)
         return;
-    admin_state_apply(n, admin_state);
+    /* The operator stops a drained node, and the ranges would then wait for the one that is behind. */
+    bool may_wait = admin_state == CLUSTER_ADMIN_DRAIN && !n->is_out_of_service;
+    const struct uuid *awaited = may_wait ? node_storage_other_catching_up(n) : NULL;
+    if (!awaited)
+        admin_state_apply(n, admin_state);
     if (admin_state != CLUSTER_ADMIN_NONE)
-        publish_remaining(n, admin_state);
+        publish_remaining(n, admin_state, awaited);
     else if (n->drain_published[0]) {
         n->drain_published[0] = 0;
         cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_NODE, STR("drain"));

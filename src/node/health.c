@@ -5,8 +5,7 @@
  *    and clients that connect wait.
  * 2. At most one heartbeat is on its way to each loop.  A loop that does not answer in time is not
  *    alive.
- * 3. The disk counts as bad when it is full, or when its queue was above the limit for
- *    DISK_BUSY_USEC_MAX.  It counts as good as soon as it accepts data again.
+ * 3. The disk counts as bad while it is full, slow or damaged (storage.c).
  * 4. The node counts as slow while a loop hangs or Lifeguard reports late probes, and for
  *    FLAG_HOLD_USEC afterwards.
  * 5. The node counts as apart while a live node answers only through others, and for APART_HOLD_USEC
@@ -26,7 +25,6 @@
  * rolling upgrade waits this long for a node that does not find its cluster. */
 #define READY_USEC_MAX (30 * USEC_SEC)
 #define STATUS_USEC (20 * USEC_SEC)
-#define DISK_BUSY_USEC_MAX (5 * USEC_SEC)   /* must be longer than a burst of writes */
 #define LEADER_TRANSFER_USEC (5 * USEC_SEC) /* after this time the balancers move the rest */
 /* clients notice turns of this length */
 #define SLOW_TURN_USEC (2 * USEC_SEC)
@@ -66,8 +64,8 @@ void node_health_reasons(const struct node *n, struct buf *why)
         buf_put_str(why, STR("the new stores wait for their replicas\n"));
     if (n->kv && kv_is_ready(n->kv) && !stores_accounts_are_current(n->stores))
         buf_put_str(why, STR("users and bans are not up to date: logins wait\n"));
-    if (n->is_disk_bad)
-        buf_put_str(why, STR("the disk is full or is too slow: new data are rejected\n"));
+    if (n->storage.disk == KV_DISK_FULL)
+        buf_put_str(why, STR("the disk is full: new data are rejected\n"));
     if (n->cluster_view && !cluster_is_joined(n->cluster_view[0]))
         put_not_joined_reason(n, why);
     /* a node that leads its ranges alone after the loss of all others is ready */
@@ -99,14 +97,6 @@ static void report_status(struct node *n, void (*callback)(void *arg, const char
     buf_deinit(&text);
 }
 
-static void disk_update(struct node *n, usec_t now)
-{
-    enum kv_disk disk = n->kv ? kv_disk_get(n->kv) : KV_DISK_OK;
-    if (disk == KV_DISK_OK)
-        n->disk_good_at = now;
-    n->is_disk_bad = disk == KV_DISK_FULL || usec_until(n->disk_good_at, now) >= DISK_BUSY_USEC_MAX;
-}
-
 /* The node is slow if a loop has hung, or if the gossip score shows late answers. Gossip also
  * tells which nodes do not answer directly. */
 static void slow_and_apart_update(struct node *n, usec_t now)
@@ -133,13 +123,8 @@ static void slow_and_apart_update(struct node *n, usec_t now)
 static void health_flags_update(struct node *n, usec_t now)
 {
     bool was_bad = n->is_disk_bad, was_slow = n->is_slow, was_apart = n->is_apart;
-    disk_update(n, now);
+    node_storage_update(n, now);
     slow_and_apart_update(n, now);
-    if (n->is_disk_bad != was_bad)
-        log_line(n->log, n->is_disk_bad ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE, "node.disk", "%s",
-                 n->is_disk_bad ? "the disk is full or too slow: new data are "
-                                  "rejected, and other nodes take over"
-                                : "the disk accepts data again");
     /* Transfer the leaderships now: publishers would time out before the balancers act. */
     if (n->is_disk_bad && !was_bad && !n->is_draining)
         kv_hand_over(n->kv, usec_add(now, LEADER_TRANSFER_USEC), NULL, NULL);
@@ -173,11 +158,13 @@ static void on_health_timer(void *arg, usec_t now)
     node_founders_update(n, now);
     node_name_check_domain(n, now);
     node_health_reasons(n, &reasons);
-    if (reasons.n == 0)
+    bool can_serve = reasons.n == 0;
+    if (can_serve)
         node_cluster_announce_serving(n);
+    node_storage_reasons(n, &reasons);
     usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
-        ((reasons.n == 0 && !node_format_is_pending(n, now)) || n->is_out_of_service ||
+        ((can_serve && !node_format_is_pending(n, now)) || n->is_out_of_service ||
          now >= n->ready_deadline)) {
         n->is_ready = true;
         n->status_reported_at = now;
@@ -212,7 +199,6 @@ void node_health_start(struct node *n)
     for (unsigned i = 0; i < n->loop_count; i++)
         atomic_store(&n->heartbeat[i].answered_at, now);
     n->ready_deadline = usec_add(now, READY_USEC_MAX);
-    n->disk_good_at = now;
     net_timer_set(n->loop[0], &n->health_timer, now);
 }
 

@@ -4,7 +4,7 @@
 #include "api/api.h"
 #include "auth/http_request.h"
 #include "broker/broker.h"
-#include "kv/kv.h"
+#include "kv/disk.h"
 #include "net/loop.h"
 #include "net/tls.h"
 #include "net/worker.h"
@@ -91,11 +91,15 @@ struct node {
     struct net_timer health_timer;
     struct {
         struct net_worker_job job;
-        usec_t due_at;   /* 0: before the first check; USEC_NEVER: the job runs */
-    } reserve;           /* of the data directory (data.c) */
-    usec_t disk_good_at; /* when the disk last accepted all data */
-    usec_t slow_at;      /* when a loop last hung or probes were late; 0: never */
-    usec_t apart_at;     /* when a live node last answered only through others; 0: never */
+        usec_t due_at; /* 0: before the first check; USEC_NEVER: the job runs */
+    } reserve;         /* of the data directory (data.c) */
+    struct {
+        enum kv_disk disk;
+        usec_t busy_at;     /* since then writes wait; 0: they do not */
+        usec_t progress_at; /* of the next log line; 0: the node is not catching up */
+    } storage;
+    usec_t slow_at;  /* when a loop last hung or probes were late; 0: never */
+    usec_t apart_at; /* when a live node last answered only through others; 0: never */
     bool is_disk_bad, is_slow, is_apart;   /* see the head of health.c */
     struct node_loop_heartbeat *heartbeat; /* by loop */
     usec_t ready_deadline;                 /* the node reports `ready` at this time at the latest */
@@ -112,7 +116,7 @@ struct node {
     struct uuid uuid;
     uint64_t epoch; /* grows with each start; always 1 without a data directory */
     struct net_timer admin_state_timer; /* drain.c */
-    char drain_published[128];          /* last value of the cluster row "drain"; empty: none */
+    char drain_published[192];          /* last value of the cluster row "drain"; empty: none */
     struct {
         struct net_timer timer;
         usec_t deadline;   /* the release ends at this time at the latest */
@@ -132,6 +136,15 @@ void node_health_start(struct node *n);
 void node_health_check_soon(struct node *n); /* checks again in this turn, after a change */
 /* Appends one line for each reason why the node cannot serve. */
 void node_health_reasons(const struct node *n, struct buf *why);
+
+/* storage.c */
+void node_storage_update(struct node *n, usec_t now);
+/* Appends a line for each reason why the node is not ready, although it can serve its clients. */
+void node_storage_reasons(const struct node *n, struct buf *why);
+/* Appends a line for each problem that raises an alarm while the node is ready. */
+void node_storage_conditions(const struct node *n, struct buf *out);
+/* Returns another node that is catching up, or NULL. */
+const struct uuid *node_storage_other_catching_up(const struct node *n);
 
 /* disk_budget.c: passes queue_disk_max to the stores, with the present size of the disk. */
 void node_disk_budget_apply(struct node *n);

@@ -9,6 +9,7 @@
  * 3. Without a leader no record changes, so an index that was current stays so.
  *
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/disk.h"
 #include "kv_client/route.h"
 #include "net/random.h"
 #include "stores/accounts_priv.h"

@@ -1,10 +1,13 @@
 /* Measures what the queues use of the disk budget, and shares it with the other nodes.
  *
  * Each loop sums up its replicas. Loop 0 adds these sums, announces them in a gossip row, and
- * derives from the rows of all live nodes the two numbers that each insert carries.
+ * derives from the rows of all live nodes the limits that each insert carries.
  *
  * 1. The row is written only if the free part has changed noticeably, so an idle cluster is quiet.
  * 2. The less is free, the smaller is a noticeable change.
+ * 3. The queues also leave the reserve of each disk free. Other files and the Raft log change that limit
+ *    at any moment, so it refuses messages and never drops them.
+ * 4. Other files may fill the disk of one node. The quorum continues without it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
@@ -12,13 +15,17 @@
 #include "base/mem.h"
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
+#include "kv/disk.h"
 #include "stores/stores_priv.h"
 
-#define ROW_KEY "queues.disk" /* the value has two varints: budget and use */
+#define ROW_KEY "queues.disk" /* the value has the fields of stores_disk_report as varints */
 #define IDLE_USEC USEC_SEC
 #define BUSY_USEC (250 * USEC_MSEC) /* while the queues grow or shrink */
 #define NOTICEABLE_DIVISOR 32u      /* of the free part */
 #define NOTICEABLE_BYTES_MIN 4096u
+#define NOTICEABLE_ROOM_MIN (1u << 20)
+#define SHORT_ROOM (512u << 20) /* a burst takes less between two reports */
+#define QUORUM_NODES 3u
 #define SAMPLE_USEC (5 * USEC_SEC)
 
 struct replica {
@@ -34,56 +41,112 @@ static uint64_t bytes_left(uint64_t max, uint64_t used)
 
 /* ---- loop 0 ---- */
 
-static bool has_changed_noticeably(const struct stores_disk_budget *b)
+static uint64_t smaller(uint64_t a, uint64_t b)
 {
-    uint64_t change =
-        bytes_left(b->used_bytes, b->announced_used) + bytes_left(b->announced_used, b->used_bytes);
-    return b->max_bytes != b->announced_max ||
-           (b->max_bytes != 0 && change >= NOTICEABLE_BYTES_MIN &&
-            change > bytes_left(b->max_bytes, b->used_bytes) / NOTICEABLE_DIVISOR);
+    return a < b ? a : b;
+}
+
+static uint64_t distance(uint64_t a, uint64_t b)
+{
+    return bytes_left(a, b) + bytes_left(b, a);
+}
+
+static uint64_t budget_left(const struct stores_disk_report *r)
+{
+    return r->max_bytes != 0 ? bytes_left(r->max_bytes, r->used_bytes) : UINT64_MAX;
+}
+
+static bool has_changed_noticeably(const struct stores_disk_report *now,
+                                   const struct stores_disk_report *old)
+{
+    uint64_t use_change = distance(now->used_bytes, old->used_bytes);
+    return now->max_bytes != old->max_bytes || now->is_exhausted != old->is_exhausted ||
+           (now->room == 0) != (old->room == 0) ||
+           distance(now->room, old->room) > NOTICEABLE_ROOM_MIN + now->room / NOTICEABLE_DIVISOR ||
+           (use_change >= NOTICEABLE_BYTES_MIN &&
+            use_change > smaller(budget_left(now), now->room) / NOTICEABLE_DIVISOR);
 }
 
 static void announce(struct stores_disk_budget *b, struct cluster_view *view)
 {
     struct buf value = {0};
-    b->announced_max = b->max_bytes;
-    b->announced_used = b->used_bytes;
-    buf_put_varint(&value, b->max_bytes);
-    buf_put_varint(&value, b->used_bytes);
+    b->announced = b->own;
+    buf_put_varint(&value, b->own.max_bytes);
+    buf_put_varint(&value, b->own.used_bytes);
+    buf_put_varint(&value, b->own.room);
+    buf_put_varint(&value, b->own.is_exhausted);
     must(cluster_row_put(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), buf_str(&value)));
     buf_deinit(&value);
 }
 
-/* Sets the smallest budget and the smallest free part of this node and the other live ones. */
+/* Older versions report only budget and use. */
+static bool report_decode(struct str value, struct stores_disk_report *out)
+{
+    struct codec_cursor in = codec_cursor_of(value);
+    out->max_bytes = codec_cursor_varint(&in);
+    out->used_bytes = codec_cursor_varint(&in);
+    out->room = codec_cursor_left(&in) > 0 ? codec_cursor_varint(&in) : UINT64_MAX;
+    out->is_exhausted = codec_cursor_left(&in) > 0 && codec_cursor_varint(&in) != 0;
+    return !in.bad;
+}
+
+/* The smallest limits and the largest use of the live nodes. */
+struct tightest {
+    uint64_t max, left, room, used;
+    unsigned node_count, exhausted_count;
+};
+
+static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
+{
+    t->max = r->max_bytes != 0 ? smaller(t->max, r->max_bytes) : t->max;
+    t->left = smaller(t->left, budget_left(r));
+    t->room = r->is_exhausted ? t->room : smaller(t->room, r->room);
+    t->used = r->used_bytes > t->used ? r->used_bytes : t->used;
+    t->node_count++;
+    t->exhausted_count += r->is_exhausted;
+}
+
 static void limits_update(struct stores *s, const struct cluster_view *view)
 {
     const struct cluster_row *row;
-    uint64_t max = s->disk.max_bytes, left = bytes_left(max, s->disk.used_bytes);
+    struct tightest t = {.max = UINT64_MAX, .left = UINT64_MAX, .room = UINT64_MAX};
+    tightest_add(&t, &s->disk.own);
     for (size_t at = 0;
          view != NULL && (row = cluster_row_next(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), &at));) {
-        struct codec_cursor in = codec_cursor_of(row->value);
-        uint64_t its_max = codec_cursor_varint(&in);
-        uint64_t its_left = bytes_left(its_max, codec_cursor_varint(&in));
-        if (in.bad || its_max == 0 || uuid_eq(&row->owner, &s->conf.node))
-            continue;
-        left = max == 0 || its_left < left ? its_left : left;
-        max = max == 0 || its_max < max ? its_max : max;
+        struct stores_disk_report report;
+        if (report_decode(row->value, &report) && !uuid_eq(&row->owner, &s->conf.node))
+            tightest_add(&t, &report);
     }
-    atomic_store_explicit(&s->disk_free, left, memory_order_relaxed);
-    atomic_store_explicit(&s->disk_max, max, memory_order_relaxed);
+    if (t.exhausted_count > (t.node_count >= QUORUM_NODES ? 1u : 0u))
+        t.room = 0;
+    /* The limit for one range holds between two reports too. It is never 0, which means none. */
+    uint64_t max = t.room < t.left ? smaller(t.max, t.used + t.room + 1) : t.max;
+    s->disk.is_short = t.room < t.left && t.room < t.used / INBOX_DISK_FACTOR + SHORT_ROOM;
+    s->disk.is_at_reserve = t.room == 0;
+    s->disk_free = smaller(t.left, t.room);
+    s->disk_max = max != UINT64_MAX ? max : 0;
+}
+
+static void measure_room(struct stores *s)
+{
+    struct kv_room room = kv_disk_room(s->conf.kv);
+    s->disk.own.room = room.for_data;
+    s->disk.own.is_exhausted = room.for_copies == 0;
+    kv_disk_log_budget_set(s->conf.kv, budget_left(&s->disk.own));
 }
 
 static void budget_update(struct stores *s)
 {
     struct cluster_view *view = s->conf.cluster_view != NULL ? s->conf.cluster_view[0] : NULL;
-    s->disk.used_bytes = 0;
+    s->disk.own.used_bytes = 0;
     s->disk.grown_bytes = 0;
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         const struct stores_disk_loop *l = &s->client[i].disk;
-        s->disk.used_bytes += atomic_load_explicit(&l->used_bytes, memory_order_relaxed);
+        s->disk.own.used_bytes += atomic_load_explicit(&l->used_bytes, memory_order_relaxed);
         s->disk.grown_bytes += atomic_load_explicit(&l->grown_bytes, memory_order_relaxed);
     }
-    if (view != NULL && has_changed_noticeably(&s->disk))
+    measure_room(s);
+    if (view != NULL && has_changed_noticeably(&s->disk.own, &s->disk.announced))
         announce(&s->disk, view);
     limits_update(s, view);
 }
@@ -100,14 +163,17 @@ static void sample_take(struct stores *s, usec_t now)
 
 void stores_disk_budget_set(struct stores *s, uint64_t max_bytes)
 {
-    s->disk.max_bytes = max_bytes;
+    s->disk.own.max_bytes = max_bytes;
+    measure_room(s);
     limits_update(s, s->conf.cluster_view != NULL ? s->conf.cluster_view[0] : NULL);
 }
 
 struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
 {
     const struct stores_disk_budget *b = &s->disk;
-    struct stores_disk_usage usage = {b->max_bytes, b->used_bytes, 0};
+    struct stores_disk_usage usage = {b->own.max_bytes, b->own.used_bytes, 0};
+    if (b->own.room < budget_left(&b->own))
+        usage.max_bytes = b->own.used_bytes + b->own.room;
     usec_t span = usec_until(b->sample[0].at, net_loop_now(s->conf.loop[0]));
     int64_t growth = b->grown_bytes - b->sample[0].grown_bytes;
     if (b->sample_count > 0 && span >= USEC_SEC && growth > 0)
@@ -140,7 +206,8 @@ static void on_timer(void *arg, usec_t now)
         uint64_t free_before = atomic_load_explicit(&s->disk_free, memory_order_relaxed);
         budget_update(s);
         sample_take(s, now);
-        is_busy |= free_before != atomic_load_explicit(&s->disk_free, memory_order_relaxed);
+        /* Other programs change the free space a little at all times. */
+        is_busy |= distance(free_before, s->disk_free) > free_before / 1024;
     }
     net_timer_set(c->net, &c->disk.timer, usec_add(now, is_busy ? BUSY_USEC : IDLE_USEC));
 }

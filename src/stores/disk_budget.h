@@ -11,7 +11,7 @@
 /* Sets the budget of this node in bytes; 0: no limit. */
 void stores_disk_budget_set(struct stores *s, uint64_t max_bytes);
 
-/* The budget of this node. */
+/* The budget of this node, as far as its free space allows. */
 struct stores_disk_usage {
     uint64_t max_bytes, used_bytes;
     uint64_t bytes_per_sec; /* growth of used_bytes in the last minute; 0: none, or not known yet */

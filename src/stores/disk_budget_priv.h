@@ -22,11 +22,19 @@ struct stores_disk_loop {
 
 #define STORES_DISK_SAMPLE_COUNT 12
 
+/* What a node tells the others. */
+struct stores_disk_report {
+    uint64_t max_bytes, used_bytes;
+    uint64_t room;     /* free space above the reserve; UINT64_MAX: not known */
+    bool is_exhausted; /* less than half of the reserve is free */
+};
+
 /* The part of loop 0. */
 struct stores_disk_budget {
-    uint64_t max_bytes, used_bytes;
+    struct stores_disk_report own, announced;
+    /* For all loops: free space is about to stop a queue; no room is left. */
+    _Atomic bool is_short, is_at_reserve;
     int64_t grown_bytes;
-    uint64_t announced_max, announced_used; /* as the other nodes know them */
     struct stores_disk_sample {
         usec_t at;
         int64_t grown_bytes;

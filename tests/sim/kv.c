@@ -582,6 +582,19 @@ static void damage_disk(struct world *w)
     heal_and_settle(w);
 }
 
+/* A running node finds damaged rows, and replaces its store under load. */
+static void damage_rows(struct world *w)
+{
+    struct kv *kv = w->node[rng_below(&w->rng, w->node_count)].kv;
+    engine_state_set_damaged(kv->store[0]->state, "planted");
+    start_faults(w);
+    run_until(w, w->now + CHAOS_USEC);
+    heal_and_settle(w);
+    for (unsigned i = 0; i < w->node_count && !w->failed; i++)
+        if (kv_disk_is_damaged(w->node[i].kv, NULL))
+            fail(w, "a damaged store was not replaced");
+}
+
 /* A hash of the terms and roles of all replicas: it changes with any election. */
 static uint64_t leadership_hash(const struct world *w)
 {
@@ -675,6 +688,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         check_batching(w);
     if (!w->failed && has_bad_disks)
         damage_disk(w);
+    else if (!w->failed && seed % 4 == 2)
+        damage_rows(w);
     if (!w->failed && seed % 10 == 4) {
         await_balance(w);
         run_idle_hour(w);

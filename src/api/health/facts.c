@@ -105,6 +105,10 @@ static void put_readiness(const struct api_conf *c, struct buf *b)
     api_put_bool(b, "ready", why.n == 0);
     put_lines(b, "reasons", buf_str(&why));
     put_lines(b, "warnings", buf_str(&warnings));
+    why.n = 0;
+    if (c->storage)
+        c->storage(c->arg, &why);
+    put_lines(b, "storage", buf_str(&why));
     buf_deinit(&why);
     buf_deinit(&warnings);
 }

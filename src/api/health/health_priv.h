@@ -55,3 +55,6 @@ void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_dr
                           void *arg);
 /* Appends one JSON object for each alarm to a list without brackets. */
 void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);
+
+/* storage_alarm.c: adds the alarm for a line of node/storage.c.  False: the line has another subject. */
+bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str line, bool is_ready);

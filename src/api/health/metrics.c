@@ -88,6 +88,8 @@ static void put_kv_metrics(const struct kv *kv, struct buf *b)
                (double)s.apply_count);
     put_metric(b, "bilrost_store_pending", "proposals that are not committed yet", "gauge",
                (double)s.pending_count);
+    put_metric(b, "bilrost_store_damage_total", "times that this node found a store damaged",
+               "counter", (double)s.damage_count);
     put_metric(b, "bilrost_store_snapshots_received_total",
                "range snapshots installed on this node", "counter", (double)s.snapshot_in);
     put_metric(b, "bilrost_store_snapshot_received_bytes_total",

@@ -181,9 +181,6 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
          "wait some seconds; if it stays, start the nodes that are missing, then look at its "
          "journal"},
         {KV_BOOTSTRAP_BLOCKED, "critical", KV_BOOTSTRAP_REMEDY},
-        {"the disk is full", "critical",
-         "free space under data_dir, or enlarge the disk: with 128 MiB free, "
-         "the node continues automatically"},
         {"not joined", "critical",
          "correct what the seeds answer: a wrong env, key or port; if they do not answer, start "
          "them or check the network: bilrost-setup check"},
@@ -368,8 +365,13 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
             drain_alarm(s, facts, id);
             continue;
         }
-        not_ready_alarm(s, id, text);
+        if (!api_storage_alarm(&s->alarms, id, text, /*is_ready=*/false))
+            not_ready_alarm(s, id, text);
     }
+    const struct codec_json *storage = codec_json_get(facts, "storage");
+    for (size_t i = 0; i < codec_json_count(storage); i++)
+        (void)api_storage_alarm(&s->alarms, id, codec_json_text(codec_json_at(storage, i)),
+                                /*is_ready=*/true);
 }
 
 static bool is_dead(const struct status *s, const struct uuid *node)

@@ -7,6 +7,7 @@ Suite *suite_log(void);
 Suite *suite_state(void);
 Suite *suite_compact(void);
 Suite *suite_verify(void);
+Suite *suite_damage(void);
 
 Suite *unit_suites(int i)
 {
@@ -23,6 +24,8 @@ Suite *unit_suites(int i)
         return suite_verify();
     case 5:
         return suite_compact();
+    case 6:
+        return suite_damage();
     default:
         return NULL;
     }

@@ -1,4 +1,6 @@
 /* Deleted data frees its disk space.  SPDX-License-Identifier: Apache-2.0 */
+#include <endian.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -8,6 +10,9 @@
 #include "unit/unit.h"
 
 #define ROWS 3000
+#define ROW_BYTES 4000
+#define CALM (100 * USEC_MSEC)
+#define REST_MAX (6 << 20) /* the ends of deleted rows may stay */
 #define USED_MAX (1 << 20) /* 12 MB of rows were written and deleted */
 
 static uint64_t disk_used(struct engine_fs fs, const char *dir)
@@ -28,69 +33,177 @@ static uint64_t disk_used(struct engine_fs fs, const char *dir)
     return sum;
 }
 
-static void put_rows(struct engine_state *s, struct rng *rng)
+static struct engine_fs_mem *disk;
+static struct engine_state_conf conf;
+static struct engine_state *state;
+static struct engine_view *_Atomic view;
+
+static void on_done(void *arg, const struct engine_state_done *done, size_t count)
 {
-    char value[4000];
+    (void)arg;
+    for (size_t i = 0; i < count; i++) {
+        must(done[i].result == 0);
+        if (done[i].view != NULL)
+            view = done[i].view;
+    }
+}
+
+static void restart(usec_t calm)
+{
+    engine_state_close(state);
+    conf.calm_usec = calm;
+    ck_assert_int_eq(engine_state_open(&conf, &state), 0);
+}
+
+static void put_small_row(void)
+{
+    struct engine_batch *b = engine_batch_new();
+    engine_batch_put(b, 2, STR("key"), STR("stays"));
+    engine_state_write(state, b, NULL, 0);
+}
+
+static void setup(void)
+{
+    disk = engine_fs_mem_new(1);
+    conf = (struct engine_state_conf){.dir = "/state",
+                                      .fs = engine_fs_mem_fs(disk),
+                                      .write_buffer_bytes = 1 << 20,
+                                      .done = on_done};
+    restart(CALM);
+    put_small_row();
+}
+
+static void teardown(void)
+{
+    struct buf value = {0};
+    ck_assert_int_eq(engine_test_get(state, (struct engine_scan){.space = 2}, STR("key"), &value),
+                     0);
+    ck_str(buf_str(&value), STR("stays"));
+    buf_deinit(&value);
+    state = engine_state_close(state);
+    engine_fs_mem_free(disk);
+}
+
+/* Returns a view, so all earlier batches are written. */
+static struct engine_view *take_view(void)
+{
+    view = NULL;
+    engine_state_view(state, state, 0);
+    while (view == NULL)
+        usleep(1000);
+    return view;
+}
+
+static void put_rows(uint64_t space)
+{
+    uint64_t value[ROW_BYTES / 8];
+    struct rng rng;
+    rng_init(&rng, space);
     for (unsigned i = 0; i < ROWS; i++) {
         struct engine_batch *b = engine_batch_new();
-        struct str key = str_view((const char *)&i, sizeof i);
-        for (size_t k = 0; k < sizeof value; k++)
-            value[k] = (char)rng_u64(rng); /* nothing to compress */
-        engine_batch_put(b, 1, key, str_view(value, sizeof value));
-        engine_state_write(s, b, NULL, 0);
+        uint32_t key = htobe32(i);
+        for (size_t k = 0; k < countof(value); k++)
+            value[k] = rng_u64(&rng); /* nothing to compress */
+        engine_batch_put(b, space, str_view(&key, sizeof key), str_view(value, sizeof value));
+        engine_state_write(state, b, NULL, 0);
     }
 }
 
 /* In one batch: a compaction could begin between two, and the engine does not compact again for a
  * rest of less than 4 MiB. */
-static void delete_rows(struct engine_state *s)
+static void delete_rows(uint64_t space)
 {
     struct engine_batch *b = engine_batch_new();
+    engine_view_free(state, take_view());
     for (unsigned i = 0; i < ROWS; i++)
-        engine_batch_del(b, 1, str_view((const char *)&i, sizeof i));
-    engine_state_write(s, b, NULL, 0);
+        engine_batch_del(b, space, str_view(&(uint32_t){htobe32(i)}, sizeof(uint32_t)));
+    engine_state_write(state, b, NULL, 0);
 }
 
-static uint64_t wait_until_compact(const struct engine_state_conf *c)
+/* Other rows are written meanwhile. The timeout of the test ends the wait. */
+static void wait_until_used(uint64_t max)
 {
-    uint64_t used = UINT64_MAX;
-    for (int i = 0; i < 1200 && used > USED_MAX; i++) { /* a busy machine may be slow */
-        usleep(100000);
-        used = disk_used(c->fs, c->dir);
+    engine_view_free(state, take_view());
+    while (disk_used(conf.fs, conf.dir) > max) {
+        put_small_row();
+        usleep(50000);
     }
-    return used;
 }
 
-/* Rows that are written and deleted in bursts leave almost nothing on the disk afterwards, also if the
- * database was compacted between the bursts: deletions write few bytes. */
-START_TEST(test_deleted_rows_free_disk_space)
+START_TEST(deleted_rows_free_their_space)
 {
-    struct engine_fs_mem *disk = engine_fs_mem_new(1);
-    struct engine_state_conf c = {.dir = "/state",
-                                  .fs = engine_fs_mem_fs(disk),
-                                  .write_buffer_bytes = 1 << 20,
-                                  .calm_usec = 200 * USEC_MSEC};
-    struct engine_state *s;
-    struct rng rng;
-    rng_init(&rng, 1);
-    ck_assert_int_eq(engine_state_open(&c, &s), 0);
-    struct engine_batch *b = engine_batch_new();
-    engine_batch_put(b, 2, STR("key"), STR("stays"));
-    engine_state_write(s, b, NULL, 0);
     for (unsigned round = 0; round < 3; round++) {
-        put_rows(s, &rng);
-        if (round > 0)
-            usleep(1000000);
-        delete_rows(s);
-        ck_assert_uint_le(wait_until_compact(&c), USED_MAX);
-        struct buf value = {0};
-        ck_assert_int_eq(engine_test_get(s, (struct engine_scan){.space = 2}, STR("key"), &value),
-                         0);
-        ck_str(buf_str(&value), STR("stays"));
-        buf_deinit(&value);
+        put_rows(1);
+        delete_rows(1);
+        wait_until_used(USED_MAX);
     }
-    engine_state_close(s);
-    engine_fs_mem_free(disk);
+}
+END_TEST
+
+START_TEST(a_restart_does_not_forget_deleted_rows)
+{
+    restart(3600 * USEC_SEC);
+    put_rows(1);
+    delete_rows(1);
+    restart(CALM);
+    wait_until_used(USED_MAX);
+}
+END_TEST
+
+/* The later rows make LevelDB merge the deletions with the rows that the view keeps. */
+START_TEST(a_view_only_delays_the_compaction)
+{
+    put_rows(1);
+    struct engine_view *backup = take_view();
+    delete_rows(1);
+    put_rows(3);
+    delete_rows(3);
+    usleep(10 * CALM);
+    engine_view_free(state, backup);
+    wait_until_used(USED_MAX);
+}
+END_TEST
+
+START_TEST(a_small_part_of_the_rows_frees_its_space)
+{
+    for (uint64_t space = 3; space < 9; space++)
+        put_rows(space);
+    delete_rows(5);
+    wait_until_used((uint64_t)5 * ROWS * ROW_BYTES + REST_MAX);
+}
+END_TEST
+
+START_TEST(a_restart_drops_the_rows_of_an_unfinished_snapshot)
+{
+    uint64_t finished = engine_state_new_provisional_space(state);
+    struct engine_batch *b = engine_batch_new();
+    struct buf value = {0};
+    engine_batch_put(b, finished, STR("key"), STR("value"));
+    engine_batch_settle(b, finished);
+    engine_state_write(state, b, NULL, 0);
+    put_rows(engine_state_new_provisional_space(state));
+    restart(CALM);
+    wait_until_used(REST_MAX);
+    ck_assert_int_eq(
+        engine_test_get(state, (struct engine_scan){.space = finished}, STR("key"), &value), 0);
+    buf_deinit(&value);
+}
+END_TEST
+
+/* Without the margin of the state, as if another program had filled the disk during a write. */
+START_TEST(leveldb_continues_after_a_full_disk)
+{
+    conf.space_min_bytes = 1;
+    restart(CALM);
+    engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = 5000000});
+    put_rows(1);
+    while (!engine_state_is_full(state))
+        usleep(1000);
+    engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){0});
+    engine_view_free(state, take_view());
+    while (engine_state_is_full(state))
+        usleep(1000);
+    ck_assert_int_eq(engine_state_backpressure(state), 0);
 }
 END_TEST
 
@@ -100,7 +213,13 @@ Suite *suite_compact(void)
     Suite *s = suite_create("engine compaction");
     TCase *t = tcase_create("compaction");
     tcase_set_timeout(t, 120);
-    tcase_add_test(t, test_deleted_rows_free_disk_space);
+    tcase_add_checked_fixture(t, setup, teardown);
+    tcase_add_test(t, deleted_rows_free_their_space);
+    tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
+    tcase_add_test(t, a_view_only_delays_the_compaction);
+    tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);
+    tcase_add_test(t, a_restart_drops_the_rows_of_an_unfinished_snapshot);
+    tcase_add_test(t, leveldb_continues_after_a_full_disk);
     suite_add_tcase(s, t);
     return s;
 }

@@ -395,14 +395,14 @@ START_TEST(test_full_disk)
     wait_done(s, false, 1);
     engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){.space_max = 200 << 10});
     put_abc(s, 1, "2");
-    while (engine_state_backpressure(s) != 100)
+    while (!engine_state_is_full(s))
         sched_yield();
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1}, 0), STR("a=1 b=1 c=1 "));
     ck_assert_uint_eq(done, 1);
     engine_fs_mem_set_faults(disk, &(struct engine_fs_mem_fault){0});
     wait_done(s, false, 2);
     ck_assert_int_eq(error, 0);
-    ck_assert_int_eq(engine_state_backpressure(s), 0);
+    ck_assert(!engine_state_is_full(s));
     ck_str(scan(s, NULL, (struct engine_scan){.space = 1}, 0), STR("a=2 b=2 c=2 "));
     engine_state_close(s);
 }
@@ -659,14 +659,14 @@ END_TEST
 START_TEST(test_spaces_of_older_versions)
 {
     struct engine_state_conf c = conf_of(true);
-    struct engine_table *t;
+    struct engine_batch *b = engine_batch_new();
     struct engine_state *s;
-    struct buf why = {0}, n = {0};
+    struct buf n = {0};
     buf_put_u64(&n, 1025);
-    struct engine_change space = {.key = STR("sspace"), .value = buf_str(&n)};
-    ck_assert_int_eq(engine_level_open(&c, &t, &why), 0);
-    ck_assert_int_eq(t->ops->write(t, &space, 1, false), 0);
-    t->ops->close(t);
+    engine_batch_put_raw(b, STR("sspace"), buf_str(&n));
+    ck_assert_int_eq(engine_state_open(&c, &s), 0);
+    engine_state_write(s, b, NULL, TAG_WRITE);
+    engine_state_close(s);
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     ck_assert_uint_eq(engine_state_new_bulk_space(s), 1025);
     ck_assert_uint_eq(engine_state_new_space(s), 1026);

@@ -1,0 +1,22 @@
+/* Checks the files of LevelDB (doc/log_format.md and doc/table_format.md in its source).
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+/* The complete records at the start of a log or manifest. */
+struct engine_level_records {
+    size_t bytes;
+    size_t last_at; /* offset of the last one */
+};
+engine_level_records engine_level_records_of(const std::string &log);
+
+/* Tells whether a valid part of a record follows directly after an invalid one at `at`. */
+bool engine_level_is_sound_behind(const std::string &log, size_t at);
+
+/* The number of the oldest log that the record of a manifest at `at` needs; 0: none. */
+uint64_t engine_level_needed_log(const std::string &manifest, size_t at);
+
+/* Checks what LevelDB has read from a table at `offset`: a block with its trailer, or the footer. */
+bool engine_level_is_sound_read(const char *p, size_t n, uint64_t offset, uint64_t file_bytes);

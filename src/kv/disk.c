@@ -1,0 +1,59 @@
+/* The state and the free space of the disk.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/disk.h"
+
+#include "kv/kv_priv.h"
+
+enum kv_disk kv_store_disk(const struct kv_store *s)
+{
+    int log = engine_log_admit(s->kv->log);
+    if (log == ENGINE_LOG_E_FULL || engine_state_is_full(s->state))
+        return KV_DISK_FULL;
+    if (engine_state_is_halted(s->state))
+        return KV_DISK_HALTED;
+    return log != 0 || engine_state_backpressure(s->state) >= 100 ? KV_DISK_BUSY : KV_DISK_OK;
+}
+
+enum kv_disk kv_disk_get(const struct kv *kv)
+{
+    enum kv_disk worst = KV_DISK_OK;
+    for (unsigned i = 0; i < kv->store_count; i++) {
+        enum kv_disk disk = kv->store[i]->state ? kv_store_disk(kv->store[i]) : KV_DISK_OK;
+        worst = disk > worst ? disk : worst;
+    }
+    return worst;
+}
+
+bool kv_disk_is_damaged(const struct kv *kv, struct buf *out_what)
+{
+    char what[ENGINE_DAMAGE_MAX];
+    for (unsigned i = 0; i < kv->store_count; i++) {
+        if (!kv->store[i]->state || !engine_state_is_damaged(kv->store[i]->state, what))
+            continue;
+        if (out_what)
+            buf_printf(out_what, "%s (%s)", kv->store[i]->name, what);
+        return true;
+    }
+    return false;
+}
+
+struct kv_room kv_disk_room(const struct kv *kv)
+{
+    struct engine_fs fs = kv->conf.fs ? *kv->conf.fs : engine_fs_posix();
+    int64_t space = kv->conf.state_path ? fs.ops->space(fs.arg, kv->conf.state_path) : -1;
+    uint64_t reserve = kv->reserve_bytes;
+    if (space < 0)
+        return (struct kv_room){UINT64_MAX, UINT64_MAX};
+    return (struct kv_room){kv_excess((uint64_t)space, reserve),
+                            kv_excess((uint64_t)space, reserve / 2)};
+}
+
+void kv_disk_reserve_set(struct kv *kv, uint64_t bytes)
+{
+    kv->reserve_bytes = bytes;
+}
+
+void kv_disk_log_budget_set(struct kv *kv, uint64_t bytes)
+{
+    kv->log_budget_bytes = bytes;
+}

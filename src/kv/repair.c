@@ -1,0 +1,169 @@
+/* Replaces the files of a store by copies from the other nodes.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * The replicas of a store share their files, so damage concerns them all.
+ *
+ * 1. They give up their leaderships, but vote and serve what they can read while a range needs them.
+ * 2. When every range has a healthy leader and a quorum without this node, each loop closes its
+ * replicas. The last one lets the engine delete the files.
+ * 3. Each loop writes its tombstones again, and then deletes the logs. After a crash before that, the
+ * replicas are damaged because their rows are missing (damaged.c).
+ * 4. The balancers replace the silent members by new ones. */
+#include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
+#include "kv/replica_priv.h"
+
+/* Two nodes that find damage at the same time know of each other by then. */
+#define ANNOUNCE_USEC CONTACT_REFUTE_USEC
+#define OBSOLETE_BYTES_MIN ((uint64_t)64 << 20)
+
+enum phase { IDLE, CLOSING, CLEARING, PHASE_COUNT };
+
+bool kv_repair_is_running(const struct kv_store *s)
+{
+    return s->repair.step % PHASE_COUNT != IDLE;
+}
+
+void kv_repair_report(struct kv_replica *r, const char *what)
+{
+    char id[RANGE_ID_TEXT], text[ENGINE_DAMAGE_MAX];
+    range_id_format(r->range_id, id);
+    snprintf(text, sizeof text, "range %s: %s", id, what);
+    if (!r->life.is_closed) /* its files may have been replaced since */
+        engine_state_set_damaged(r->home->store->state, text);
+}
+
+/* --- the decision, on loop 0 */
+
+static bool has_flag(const struct kv_loop *l, const struct uuid *node, uint32_t flag)
+{
+    const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
+    return m && (m->flags & flag);
+}
+
+/* Of two nodes with damage, the one with the lower id goes first, and the other votes meanwhile. */
+static bool stays_in_quorum(const struct kv_loop *l, const struct range_member *m)
+{
+    int order = uuid_cmp(&m->node, &l->kv->conf.node);
+    return order != 0 && m->is_current && m->lag <= KV_BEHIND_ENTRIES &&
+           kv_node_is_live(l, &m->node) &&
+           (order > 0 || !has_flag(l, &m->node, CLUSTER_FLAG_STORAGE_FAILED));
+}
+
+bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descriptor *leader)
+{
+    unsigned voters = 0, staying = 0;
+    for (unsigned i = 0; i < leader->member_count; i++) {
+        voters += leader->member[i].is_voter;
+        staying += leader->member[i].is_voter && stays_in_quorum(l, &leader->member[i]);
+    }
+    return staying > voters / 2 && !leader->is_joint &&
+           !uuid_eq(&leader->leader, &l->kv->conf.node) &&
+           !has_flag(l, &leader->leader, CLUSTER_FLAG_STORAGE_FAILED);
+}
+
+static bool is_dispensable_route(const void *home, const struct kv_route *route)
+{
+    const struct kv_home *h = home;
+    struct range_descriptor d;
+    return kv_range_directory_of_leader(h, route->id, &route->leader, &d) &&
+           kv_repair_is_dispensable(h->loop, &d);
+}
+
+/* A node with a full disk cannot apply the purge that would empty it. */
+static bool is_full_of_obsolete_rows(const struct kv_home *h)
+{
+    const struct kv_route *route;
+    struct range_descriptor d;
+    uint64_t current_bytes = 0;
+    if (kv_store_disk(h->store) != KV_DISK_FULL)
+        return false;
+    for (size_t i = 0; (route = kv_client_route_at(h->client, i)); i++)
+        if (route->is_local && kv_range_directory_of_leader(h, route->id, &route->leader, &d))
+            current_bytes += d.bytes;
+    return engine_state_total_bytes(h->store->state) > 2 * current_bytes + OBSOLETE_BYTES_MIN;
+}
+
+static void begin_if_possible(struct kv_home *h, usec_t now)
+{
+    struct kv_store *s = h->store;
+    char what[ENGINE_DAMAGE_MAX];
+    bool is_damaged = engine_state_is_damaged(s->state, what);
+    if (is_damaged && !s->repair.is_reported) {
+        kv_counter_add(&h->loop->count.damage_count, 1);
+        log_line(s->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.damaged",
+                 "store %s is damaged (%s). This node replaces it when the other nodes have a "
+                 "quorum for all its ranges. Without other replicas, restore a backup",
+                 s->name, what);
+    }
+    s->repair.is_reported = is_damaged;
+    if (!is_damaged && !is_full_of_obsolete_rows(h))
+        s->repair.due_at = 0;
+    else if (s->repair.due_at == 0)
+        s->repair.due_at = now + ANNOUNCE_USEC;
+    if (s->repair.due_at == 0 || now < s->repair.due_at ||
+        !kv_client_covers_all_keys(h->client, is_dispensable_route, h))
+        return;
+    log_line(s->kv->conf.log, LOG_LEVEL_WARN, "kv.store.replaced",
+             "this node deletes store %s, which %s, and copies it from the other nodes", s->name,
+             is_damaged ? "is damaged" : "fills the disk with outdated rows");
+    s->repair.due_at = 0;
+    s->repair.is_reported = false;
+    s->repair.step++;
+}
+
+/* --- the steps, on every loop */
+
+/* Returns true if no replica is left. */
+static bool close_replicas(struct kv_home *h)
+{
+    bool is_empty = true;
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
+        is_empty = is_empty && r->home != h;
+        if (r->home == h && !r->life.is_closed)
+            kv_damaged_close(r);
+    }
+    return is_empty;
+}
+
+/* The last loop that ends a step begins the next one. */
+static void end_step(struct kv_home *h, unsigned step)
+{
+    struct kv_store *s = h->store;
+    h->repair_step = step;
+    if (++s->repair.ended_count < s->kv->loop_count)
+        return;
+    s->repair.ended_count = 0;
+    if (step % PHASE_COUNT == CLOSING)
+        engine_state_clear(s->state);
+    s->repair.step++;
+}
+
+static void hand_over_all(struct kv_home *h)
+{
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link)
+        if (r->home == h && !r->life.is_closed)
+            (void)kv_drain_hand_over(r);
+}
+
+void kv_repair_upkeep(struct kv_home *h, usec_t now)
+{
+    unsigned step = h->store->repair.step;
+    if (step % PHASE_COUNT == IDLE) {
+        if (engine_state_is_damaged(h->store->state, NULL))
+            hand_over_all(h);
+        if (h->loop->index == 0)
+            begin_if_possible(h, now);
+        return;
+    }
+    kv_catch_up_on_deleted(h);
+    if (step == h->repair_step)
+        return;
+    if (step % PHASE_COUNT == CLOSING && close_replicas(h)) {
+        end_step(h, step);
+    } else if (step % PHASE_COUNT == CLEARING && !engine_state_is_clearing(h->store->state)) {
+        kv_meta_put_tombstones(h);
+        kv_damaged_destroy_all(h);
+        end_step(h, step);
+    }
+}

@@ -1,0 +1,89 @@
+"""Damaged tables of running nodes.  SPDX-License-Identifier: Apache-2.0"""
+import os
+
+from api import socket_request, with_api
+from case_runner import slow
+from clusters import disable_balancer, ready_cluster, wait_replicated
+from ctl import ctl, wait_for_status
+from deadlines import DEADLINE
+from disks import LongQueue, data_path, flip_bit_of, store_metric
+from queues import resume
+from ranges import move_leaders, session_leader
+from waiting import expect, retry
+
+DAMAGED = 20  # number of the message
+
+
+def damaged_cluster(w):
+    nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    disable_balancer([n.api for n in nodes], "inbox.store", "RangeLeaderBalancer")
+    queue = LongQueue(nodes[0], "backend")
+    assert not queue.fill(nodes[0], 20)
+    leader = session_leader(nodes, "backend")
+    table = retry(lambda: flip_bit_of(leader, queue.body(DAMAGED)[:40]))
+    return leader, [n for n in nodes if n is not leader], queue, table
+
+
+def assert_serves_after_repair(w, n, others, queue):
+    retry(lambda: expect("kv.store.replaced" in n.tail(1 << 20)), within=2 * DEADLINE)
+    retry(lambda: expect("catching up" in socket_request(n.dir, "/readyz")[1]))
+    retry(lambda: wait_for_status(w, n, "^no alarms$"), within=4 * DEADLINE)
+    wait_replicated([n, *others])
+    move_leaders(n, "inbox.store")
+    queue.read_all(n)
+    assert store_metric(n, "damage_total") == 1
+
+
+def test_consumer_of_a_damaged_leader_gets_every_message(w):
+    leader, others, queue, table = damaged_cluster(w)
+    others[1].kill()  # the range needs the vote of the damaged replica
+    queue.read_all(leader)
+    wait_for_status(w, others[0], r"critical: node \S+: damaged data in inbox.store .*" + table, code=1)
+    assert not queue.fill(leader, 1)
+    assert (data_path(leader) / "state/inbox.store" / table).exists()
+
+
+@slow("waits for the new replica")
+def test_damage_that_a_backup_finds_is_repaired(w):
+    leader, others, queue, _ = damaged_cluster(w)
+    path = os.path.join(leader.dir, "backup.zst")
+    assert ctl(w, leader, "backup", path)[0] == 0
+    acked = queue.acked
+    assert_serves_after_repair(w, leader, others, queue)
+    assert ctl(w, leader, "--yes", "restore", path)[0] == 0
+    queue.acked = acked
+    queue.read_all(leader)
+
+
+@slow("waits for the new replica")
+def test_damage_that_a_compaction_finds_is_repaired(w):
+    leader, others, queue, _ = damaged_cluster(w)
+    before = LongQueue(leader, "a")
+    while not store_metric(leader, "damage_total"):
+        assert queue.sent < 3000 and not queue.fill(others[0], 5) and not before.fill(others[0], 5)
+        assert ctl(w, others[0], "--yes", "queue", "purge", "a")[0] == 0
+    assert_serves_after_repair(w, leader, others, queue)
+
+
+@slow("waits for the new replica")
+def test_store_that_cannot_be_opened_is_repaired(w):
+    leader, others, queue, table = damaged_cluster(w)
+    leader.kill()
+    (data_path(leader) / "state/inbox.store" / table).unlink()
+    leader.start()
+    assert_serves_after_repair(w, leader, others, queue)
+
+
+def test_single_node_names_the_damaged_file(w):
+    n = w.node(data=True)
+    with_api(n)
+    n.start().wait_ready()
+    queue, other = LongQueue(n, "backend"), LongQueue(n, "other")
+    assert not queue.fill(n, 12)
+    table = retry(lambda: flip_bit_of(n, queue.body(0)[:40]))
+    resume(n, "backend")
+    wait_for_status(w, n, r"critical: node \S+: damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
+    path = os.path.join(n.dir, "backup.zst")
+    assert ctl(w, n, "backup", path)[0] != 0 and not os.path.exists(path)
+    assert not other.fill(n, 1)
