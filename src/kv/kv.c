@@ -82,7 +82,7 @@ static void init_raft_conf(struct kv *kv)
 static bool has_quorum(void *kv, unsigned loop)
 {
     const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
-    return view && cluster_ranges_have_quorum(view, kv_is_ready(kv));
+    return view ? cluster_ranges_have_quorum(view, kv_is_ready(kv)) : kv_is_ready(kv);
 }
 
 static void create_clients(struct kv *kv)

@@ -25,10 +25,10 @@ def damaged_cluster(w):
     return leader, [n for n in nodes if n is not leader], queue, table
 
 
-def assert_serves_after_repair(w, n, others, queue):
+def assert_serves_after_repair(n, others, queue):
     retry(lambda: expect("kv.store.replaced" in n.tail(1 << 20)), within=2 * DEADLINE)
     retry(lambda: expect("catching up" in socket_request(n.dir, "/readyz")[1]))
-    retry(lambda: wait_for_status(w, n, "^no alarms$"), within=4 * DEADLINE)
+    retry(lambda: expect(socket_request(n.dir, "/readyz")[0] == 200), within=4 * DEADLINE)
     wait_replicated([n, *others])
     move_leaders(n, "inbox.store")
     queue.read_all(n)
@@ -50,7 +50,7 @@ def test_damage_that_a_backup_finds_is_repaired(w):
     path = os.path.join(leader.dir, "backup.zst")
     assert ctl(w, leader, "backup", path)[0] == 0
     acked = queue.acked
-    assert_serves_after_repair(w, leader, others, queue)
+    assert_serves_after_repair(leader, others, queue)
     assert ctl(w, leader, "--yes", "restore", path)[0] == 0
     queue.acked = acked
     queue.read_all(leader)
@@ -63,7 +63,7 @@ def test_damage_that_a_compaction_finds_is_repaired(w):
     while not store_metric(leader, "damage_total"):
         assert queue.sent < 3000 and not queue.fill(others[0], 5) and not before.fill(others[0], 5)
         assert ctl(w, others[0], "--yes", "queue", "purge", "a")[0] == 0
-    assert_serves_after_repair(w, leader, others, queue)
+    assert_serves_after_repair(leader, others, queue)
 
 
 @slow("waits for the new replica")
@@ -72,7 +72,7 @@ def test_store_that_cannot_be_opened_is_repaired(w):
     leader.kill()
     (data_path(leader) / "state/inbox.store" / table).unlink()
     leader.start()
-    assert_serves_after_repair(w, leader, others, queue)
+    assert_serves_after_repair(leader, others, queue)
 
 
 def test_single_node_names_the_damaged_file(w):

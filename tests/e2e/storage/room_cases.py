@@ -156,7 +156,7 @@ def test_node_with_a_full_disk_recovers_after_a_purge(w):
     old, queue = LongQueue(nodes[0], "old"), LongQueue(nodes[0], "backend")
     assert not old.fill(nodes[0], 300)
     retry(lambda: expect(all(r["logBytes"] < 8 * MIB for r in ranges_of(nodes[2], "inbox.store"))))
-    leave_free(nodes[2], 0)
+    leave_free(nodes[2], 20)
     assert not queue.fill(nodes[0], 5)
     wait_for_status(w, nodes[0], "the disk is full")
     assert ctl(w, nodes[0], "--yes", "queue", "purge", "old")[0] == 0
@@ -169,7 +169,7 @@ def test_node_with_a_full_disk_stops(w):
     mount_disk(w, n, 1000)
     queue = LongQueue(n.start().wait_ready(), "backend")
     assert not queue.fill(n, 10)
-    other = leave_free(n, 0)
+    other = leave_free(n, 20)
     connected(n, "backend", **PERSISTENT)  # its read waits for a write
     retry(lambda: expect("no disk space" in n.tail(MIB)))
     assert n.terminate(2 * DEADLINE) == 0
