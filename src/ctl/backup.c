@@ -26,7 +26,7 @@
 #define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */
 #define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
 #define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
-#define CHUNK_BYTES ((size_t)128 << 10) /* below the default of apiServerConfig.maxContentLength */
+#define CHUNK_BYTES ((size_t)128 << 10) /* for older nodes, which do not tell their limit */
 
 /* Prints the error and returns the exit code. */
 static int report_errno(const char *file, int error)
@@ -331,7 +331,7 @@ int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
 
 /* ---- restore ---- */
 
-static int send_part(const struct ctl_options *o, const char *id,
+static int send_part(const struct ctl_options *o, const char *id, size_t chunk_bytes,
                      const struct ctl_archive_part *part)
 {
     char name[256];
@@ -340,7 +340,7 @@ static int send_part(const struct ctl_options *o, const char *id,
     int r = 0;
     format_header(name, "store_name", part->store);
     while (r == 0 && rest.n > 0) {
-        size_t n = rest.n < CHUNK_BYTES ? rest.n : CHUNK_BYTES;
+        size_t n = rest.n < chunk_bytes ? rest.n : chunk_bytes;
         struct ctl_call c = {"PUT", "/restore", {id, name}, str_view(rest.p, n)};
         r = ctl_call(o, &c, &answer);
         rest = str_view(rest.p + n, rest.n - n);
@@ -365,9 +365,10 @@ static int send_archive(const struct ctl_options *o, int fd, const char *file, s
     }
     struct codec_json *j = codec_json_parse(buf_str(&answer), why);
     snprintf(id, sizeof id, "restore_id: %.*s", STR_ARG(codec_json_text(codec_json_get(j, "id"))));
+    size_t body_max = (size_t)codec_json_u64(codec_json_get(j, "maxContentLength"));
     struct ctl_archive *a = ctl_archive_reader_new(fd);
     while (r == 0 && (next = ctl_archive_next(a, &part)) == 0)
-        r = part.store.n > 0 ? send_part(o, id, &part) : 0;
+        r = part.store.n > 0 ? send_part(o, id, body_max ? body_max : CHUNK_BYTES, &part) : 0;
     if (r == 0 && next != CTL_ARCHIVE_E_END)
         r = report_errno(file,
                          next < 0 ? -next : EIO); /* the file has changed since it was checked */

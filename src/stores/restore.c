@@ -7,7 +7,10 @@
  * 4. The routes of the former sessions stay until the end. A publish during the restore therefore
  *    finds its subscribers and waits for them; without routes it would be acknowledged and lost.
  * 5. Exactly the restored routes have the incarnation `hlc`. Routes with a later one, from a clock
- *    that was ahead, could not be replaced and are removed at the beginning. */
+ *    that was ahead, could not be replaced and are removed at the beginning.
+ * 6. One batch of rows is written at a time, while the pieces of the next one arrive. Otherwise each
+ *    small piece would wait for the disks of a quorum.
+ * 7. After a failure, no further row is written, and every put and flush reports it. */
 #include "stores/restore.h"
 
 #include "base/mem.h"
@@ -19,7 +22,7 @@
 #include "stores/stores_priv.h"
 
 #define CALL_USEC (30 * USEC_SEC) /* long enough for a new leader on a busy disk */
-#define ROUTES_MAX 1000u          /* routes that one command removes */
+#define ROUTES_MAX 1000u          /* routes that one command removes, or one batch adds */
 #define ROW_BYTES_MAX ((size_t)16 << 20)
 #define PUT_BYTES ((size_t)2 << 20) /* no further row is added to a command of this size */
 
@@ -32,6 +35,14 @@ struct stores_restore {
     struct buf rows;     /* those of the running command, as they are to be written */
     struct inbox_restore inbox;
     struct stores_shared_spool shared;
+    bool has_rows;                /* `received` may have a complete row */
+    bool is_abandoned;            /* freed by its owner while a batch was being written */
+    struct {                      /* a put or flush that waits for earlier rows */
+        struct kv_client *client; /* NULL: a flush */
+        struct buf piece;
+        stores_done *done; /* NULL: none waits */
+        void *arg;
+    } waiting;
     /* the running call */
     struct kv_client *put_client; /* the store that gets its rows */
     size_t pending_count;
@@ -101,13 +112,17 @@ struct stores_restore *stores_restore_free(struct stores_restore *restore)
 {
     if (restore == NULL)
         return NULL;
+    restore->is_abandoned = true;
+    if (restore->pending_count > 0)
+        return NULL; /* batch_done frees it */
+    buf_deinit(&restore->waiting.piece);
     buf_deinit(&restore->received);
     stores_shared_spool_deinit(&restore->shared);
     buf_deinit(&restore->rows);
     return mem_free(restore);
 }
 
-/* Starts one of the calls begin, put and end. It has one pending operation at first. */
+/* Starts a call: the beginning, a batch of rows, or the end. It has one pending operation at first. */
 static void call_begin(struct stores_restore *restore, stores_done *done, void *arg)
 {
     must(restore->pending_count == 0);
@@ -267,7 +282,8 @@ static void restore_route_done(void *arg, enum outcome outcome)
     struct stores_restore *restore = request->restore;
     bool is_retryable =
         outcome != OUTCOME_OK && outcome != OUTCOME_E_INVALID && outcome != OUTCOME_E_LIMIT;
-    if (is_retryable && net_loop_now(restore->client->net) < restore->deadline) {
+    if (is_retryable && !restore->is_abandoned &&
+        net_loop_now(restore->client->net) < restore->deadline) {
         stores_dist_route_add(restore->client, &request->route, /*member_max=*/0,
                               restore_route_done, request);
         return;
@@ -327,7 +343,7 @@ static void put_shared(void *arg, struct str name, struct str key)
 }
 
 /* Moves complete rows from `received` to `rows`. Starts to add the routes of the subscriptions
- * among them. */
+ * among them. Shared messages can make the rows much larger than their piece of the backup. */
 static void take_rows(struct stores_restore *restore)
 {
     struct str rest = buf_str(&restore->received), key, value;
@@ -341,7 +357,8 @@ static void take_rows(struct stores_restore *restore)
                                             .put_shared = put_shared,
                                             .arg = restore,
                                             .incarnation = restore->inbox.incarnation};
-    while (restore->rows.n < PUT_BYTES && kv_client_row_next(&rest, &key, &value))
+    while (restore->rows.n < PUT_BYTES && restore->pending_count <= ROUTES_MAX &&
+           (restore->has_rows = kv_client_row_next(&rest, &key, &value)))
         if (is_inbox)
             inbox_row_restore(&restore->inbox, key, value);
         else
@@ -349,35 +366,87 @@ static void take_rows(struct stores_restore *restore)
     buf_drop(&restore->received, restore->received.n - rest.n);
 }
 
-/* Writes the next rows, and is the callback of that. Shared messages can make the rows much larger
- * than their piece of the backup. */
-static void put_next_rows(void *arg, enum outcome outcome)
+static void batch_done(void *arg, enum outcome outcome);
+
+/* Starts to write the next rows, unless a batch is running. */
+static void batch_start(struct stores_restore *restore)
 {
-    struct stores_restore *restore = arg;
-    if (outcome != OUTCOME_OK) {
-        kv_restore_done(restore, outcome);
+    if (restore->pending_count > 0 || !restore->has_rows || restore->outcome != OUTCOME_OK)
         return;
-    }
+    call_begin(restore, batch_done, restore);
     take_rows(restore);
-    restore->deadline = usec_add(net_loop_now(restore->client->net), CALL_USEC);
     if (restore->shared.error != 0)
         pending_done(restore, OUTCOME_E_FULL);
+    else if (!restore->has_rows && restore->received.n > ROW_BYTES_MAX)
+        pending_done(restore, OUTCOME_E_INVALID);
     else if (restore->rows.n == 0)
         pending_done(restore, OUTCOME_OK);
     else if (!kv_client_restore_put(restore->put_client, restore->id, buf_str(&restore->rows),
-                                    restore->deadline, put_next_rows, restore))
+                                    restore->deadline, kv_restore_done, restore))
         pending_done(restore, OUTCOME_E_UNAVAILABLE);
 }
 
-/* Writes the rows that this piece of the backup completes. */
+/* Answers the waiting put or flush if it need not wait longer. Its callback may free the restore. */
+static void answer_waiting(struct stores_restore *restore)
+{
+    stores_done *done = restore->waiting.done;
+    bool is_same_store = restore->waiting.client == restore->put_client;
+    bool has_room = is_same_store && restore->received.n < PUT_BYTES;
+    if (done == NULL || (restore->pending_count > 0 && !has_room))
+        return;
+    restore->waiting.done = NULL;
+    if (restore->outcome == OUTCOME_OK && !is_same_store && restore->received.n > 0)
+        restore->outcome = OUTCOME_E_INVALID; /* the store ends within a row */
+    if (restore->outcome == OUTCOME_OK && restore->waiting.client) {
+        restore->put_client = restore->waiting.client;
+        buf_put_str(&restore->received, buf_str(&restore->waiting.piece));
+        restore->has_rows = true;
+        batch_start(restore);
+    }
+    done(restore->waiting.arg, restore->outcome);
+}
+
+static void batch_done(void *arg, enum outcome outcome)
+{
+    struct stores_restore *restore = arg;
+    (void)outcome; /* it stays in the restore */
+    if (restore->is_abandoned) {
+        stores_restore_free(restore);
+        return;
+    }
+    /* The next batch may end at once, and must not run a callback that frees the restore. */
+    stores_done *done = restore->waiting.done;
+    restore->waiting.done = NULL;
+    batch_start(restore);
+    restore->waiting.done = done;
+    answer_waiting(restore);
+}
+
+static void wait_for_rows(struct stores_restore *restore, struct kv_client *client,
+                          struct str piece, stores_done *done, void *arg)
+{
+    must(restore->waiting.done == NULL);
+    restore->waiting.client = client;
+    restore->waiting.piece.n = 0;
+    buf_put_str(&restore->waiting.piece, piece);
+    restore->waiting.done = done;
+    restore->waiting.arg = arg;
+    answer_waiting(restore);
+}
+
 void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg)
 {
-    restore->put_client = find_store_client(restore, store);
-    call_begin(restore, done, arg);
-    buf_put_str(&restore->received, piece);
-    bool is_valid = restore->put_client && restore->received.n <= ROW_BYTES_MAX;
-    put_next_rows(restore, is_valid ? OUTCOME_OK : OUTCOME_E_INVALID);
+    struct kv_client *client = find_store_client(restore, store);
+    if (client)
+        wait_for_rows(restore, client, piece, done, arg);
+    else
+        done(arg, OUTCOME_E_INVALID);
+}
+
+void stores_restore_flush(struct stores_restore *restore, stores_done *done, void *arg)
+{
+    wait_for_rows(restore, /*client=*/NULL, STR(""), done, arg);
 }
 
 /* --- the end */
@@ -427,9 +496,7 @@ static void on_former_routes_removed(void *arg, enum outcome outcome)
 void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg)
 {
     call_begin(restore, done, arg);
-    if (restore->received.n > 0)
-        pending_done(restore, OUTCOME_E_INVALID);
-    else if (stores_restore_has_sessions(restore))
+    if (stores_restore_has_sessions(restore))
         remove_routes(restore, 0, restore->hlc - 1, on_former_routes_removed);
     else
         on_former_routes_removed(restore, OUTCOME_OK);

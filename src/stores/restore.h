@@ -29,18 +29,22 @@ bool stores_restore_has_sessions(const struct stores_restore *restore);
 void stores_restore_begin(struct stores_restore *restore, stores_done *done, void *arg);
 
 /* Appends a piece of the rows of a store in the order of the backup. A row may be divided between
- * pieces. E_INVALID: another store, or a row that is too long. */
+ * pieces. E_INVALID: another store, or a row that is too long. The callback may come before the
+ * rows are written; a later put or the flush then reports their failure. */
 void stores_restore_put(struct stores_restore *restore, struct str store, struct str piece,
                         stores_done *done, void *arg);
+
+/* Waits until all rows are written. E_INVALID: the last row is not complete. */
+void stores_restore_flush(struct stores_restore *restore, stores_done *done, void *arg);
 
 /* Disconnects the clients of this node that have a stored session: their state belongs to the
  * sessions before the restore. Call it on loop 0 of every node after stores_restore_begin, and again
  * before stores_restore_end for clients that were just connecting. */
 void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void *arg);
 
-/* Removes the routes of the former sessions, and lets the stores accept changes again. E_INVALID:
- * the last row is not complete. */
+/* Removes the routes of the former sessions, and lets the stores accept changes again. Call it
+ * after a successful flush. */
 void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg);
 
-/* Call it when no call is running. */
+/* Call it when no callback is due. */
 struct stores_restore *stores_restore_free(struct stores_restore *restore);

@@ -271,7 +271,10 @@ static struct api_restore *restore_free(struct api_restore *r)
 
 void api_restore_free(struct api *api)
 {
-    api->restore = restore_free(api->restore);
+    /* If the node stops during a request, restore_step_done frees the restore. */
+    if (api->restore && !api->restore->request)
+        restore_free(api->restore);
+    api->restore = NULL;
 }
 
 /* Answers the request in progress, and frees the restore after its last step has succeeded. */
@@ -279,15 +282,17 @@ static void restore_step_done(void *arg, enum outcome outcome)
 {
     struct api_restore *r = arg;
     struct api_request *req = r->request;
-    char text[64];
+    char text[96];
     r->request = NULL;
     if (!req->api) {
+        restore_free(r);
         api_reply_text(req, 503, "");
         return;
     }
     if (r->is_ending && outcome == OUTCOME_OK)
         req->api->restore = restore_free(r);
-    snprintf(text, sizeof text, "{\"id\":\"%016llx\"}", (unsigned long long)req->id);
+    snprintf(text, sizeof text, "{\"id\":\"%016llx\",\"maxContentLength\":%zu}",
+             (unsigned long long)req->id, req->api->conf.body_bytes_max);
     if (outcome == OUTCOME_OK)
         api_reply(req, 200, "application/json", str_of(text));
     else if (outcome == OUTCOME_E_INVALID)
@@ -363,7 +368,11 @@ static void restore_check_done(void *arg)
 {
     struct api_restore *r = arg;
     struct api_request *req = r->request;
-    if (!req->api || r->unable_node_count == 0) {
+    if (!req->api) {
+        restore_step_done(r, OUTCOME_E_STOPPED);
+        return;
+    }
+    if (r->unable_node_count == 0) {
         stores_restore_begin(r->stores, disconnect_clients, r);
         return;
     }
@@ -477,5 +486,5 @@ void api_restore_end(struct api_request *req)
     if (!r)
         return;
     r->is_ending = true;
-    disconnect_clients(r, OUTCOME_OK);
+    stores_restore_flush(r->stores, disconnect_clients, r);
 }

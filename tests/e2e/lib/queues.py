@@ -2,12 +2,13 @@
 import random
 
 from clients import PERSISTENT, connected, publish_acked, subscribed
-from mqtt import PUBACK, Client
+from mqtt import PUBACK, PUBLISH, Client
 from names import topic
-from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 BIG = "x" * (1 << 20)
 WINDOW = 100
+NOISE_BYTES = 50000
 
 
 def publish_all(client, topic, bodies):
@@ -18,6 +19,30 @@ def publish_all(client, topic, bodies):
             client.publish(topic, body, 1, wait=False)
         reasons += [client.expect(PUBACK, CLUSTER_TIMEOUT).reason for _ in bodies[at:at + WINDOW]]
     return reasons
+
+
+def noise(number):
+    """A payload that cannot be compressed, and differs for each number."""
+    return random.Random(number).randbytes(NOISE_BYTES)
+
+
+def queue_noise(node, name, megabytes):
+    """Fills the queue of a new session, whose topic is its name; returns the number of messages."""
+    subscribed(node, name, 1, name, **PERSISTENT).disconnect(wait=True)
+    publisher, count = connected(node), megabytes * 10 ** 6 // NOISE_BYTES
+    for at in range(0, count, WINDOW):
+        assert_equal(set(publish_all(publisher, name, [noise(i) for i in range(at, min(at + WINDOW, count))])), {0})
+    publisher.disconnect()
+    return count
+
+
+def drain_noise(node, name, count):
+    """The queue must have exactly the messages of queue_noise."""
+    client = resume(node, name)
+    for i in range(count):
+        assert client.expect(PUBLISH, CLUSTER_TIMEOUT).payload == noise(i), "message %d is missing or altered" % i
+    assert read_to_end(node, client, name) == []
+    client.disconnect(wait=True)
 
 
 def numbers(count, first=0):

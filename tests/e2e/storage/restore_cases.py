@@ -4,15 +4,16 @@ import subprocess
 import time
 
 from api import api_node
-from case_runner import has_speed_target
+from case_runner import has_speed_target, slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
-from clusters import cluster_with_api
+from clusters import cluster_with_api, ready_cluster, wait_replicated
 from ctl import checked_output, ctl, run_relayed
 from deadlines import DEADLINE
 from load import Publisher, Subscriber, wait_progress
 from mqtt import PUBLISH, PUBREC, PUBREL, Client
-from queues import BIG, numbers, publish_all, read_to_end, resume
-from timing import report_speed
+from queues import BIG, drain_noise, numbers, publish_all, queue_noise, read_to_end, resume
+from releases import PREVIOUS, ctl_of, old_cluster, release
+from timing import report_speed, seconds
 from waiting import assert_equal, retry
 
 IMPLEMENTATION_SPECIFIC_ERROR = 0x83
@@ -146,3 +147,48 @@ def test_restore_under_load_loses_no_later_message(w):
             retry(lambda: assert_equal(later.difference(s.received), set()), within=DEADLINE)
     for c in (*publishers, *subscribers):
         c.end()
+
+
+@has_speed_target
+@slow("writes gigabytes", "alone")
+def test_long_queue_is_restored(w):
+    for size in (1, 3):
+        nodes = ready_cluster(w, size)
+        if size > 1:
+            wait_replicated(nodes)
+        n, count = nodes[0], queue_noise(nodes[0], "long", 240)
+        target = 2 * seconds(lambda: backup(w, n))
+        report_speed("the restore of 240 MB on %d nodes" % size, seconds(lambda: restore(w, n, n.dir + "/backup")), target)
+        drain_noise(n, "long", count)
+        for node in nodes:
+            node.kill()
+
+
+def test_restore_follows_the_body_limit_of_the_node(w):
+    n, _ = api_node(w, "maxContentLength = 20000;", data=True)
+    count = queue_noise(n, "long", 6)
+    restore(w, n, backup(w, n))
+    drain_noise(n, "long", count)
+
+
+def test_node_stops_during_a_restore(w):
+    n, _ = api_node(w, data=True)
+    count, path = queue_noise(n, "long", 10), backup(w, n)
+
+    def stop(process):
+        process.kill()
+        process.wait()
+        assert n.terminate() == 0
+    run_relayed(w, n, stop, 5 * len(BIG), "--yes", "restore", path)
+    n.start()
+    retry(lambda: restore(w, n, path))
+    drain_noise(n, "long", count)
+
+
+@slow("needs an old release")
+def test_restore_with_bilrostctl_of_another_version(w):
+    for n, tools in ((old_cluster(w)[0][0], w.args.broker), (api_node(w, data=True)[0], release(PREVIOUS))):
+        count = queue_noise(n, "long", 6)
+        for command in ("backup", "restore"):
+            checked_output(ctl_of(tools, n, "--yes", command, n.dir + "/backup"))
+        drain_noise(n, "long", count)
