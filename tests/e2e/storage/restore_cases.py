@@ -171,6 +171,20 @@ def test_restore_follows_the_body_limit_of_the_node(w):
     drain_noise(n, "long", count)
 
 
+def test_routes_of_several_batches_are_restored(w):
+    n, _ = api_node(w, data=True)
+    topics = numbers(3000)
+    for at in range(0, len(topics), 10):
+        c = connected(n, "c%d" % at, **PERSISTENT)
+        assert set(c.subscribe(*((t, 1) for t in topics[at:at + 10]))) == {1}
+        c.disconnect()
+    target, _ = api_node(w, data=True)
+    restore(w, target, backup(w, n))
+    p = connected(target)
+    for t in topics[::7]:
+        publish_acked(p, t, "routed")
+
+
 def test_node_stops_during_a_restore(w):
     n, _ = api_node(w, data=True)
     count, path = queue_noise(n, "long", 10), backup(w, n)
