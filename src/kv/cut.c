@@ -167,8 +167,10 @@ static void read_work(struct net_worker_job *job)
 static void read_done(struct net_worker_job *job)
 {
     struct read_job *read = container_of(job, struct read_job, job);
-    bool is_ok = !job->is_cancelled && (read->result == 0 || read->result == ENGINE_STATE_E_MORE);
-    kv_request_done(read->loop->net, read->request, is_ok ? OUTCOME_OK : OUTCOME_E_CONFLICT);
+    bool is_ok = read->result == 0 || read->result == ENGINE_STATE_E_MORE;
+    enum outcome outcome = is_ok ? OUTCOME_OK : KV_CUT_E_UNREADABLE;
+    /* After a cancelled job the caller tries again, at the next leader if this node stops. */
+    kv_request_done(read->loop->net, read->request, job->is_cancelled ? OUTCOME_E_FULL : outcome);
     read->cut->reader_count--;
     if (read->cut->is_dropped)
         cut_free(read->cut);

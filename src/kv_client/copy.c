@@ -13,6 +13,7 @@
 #define ATTEMPT_USEC (100 * USEC_MSEC) /* pause between two attempts of a cut */
 #define MARKER_USEC (300 * USEC_MSEC)  /* writes pause this long if a leader is dead */
 #define COMMAND_USEC (10 * USEC_SEC)   /* for commands without a deadline of the caller */
+#define UNREADABLE_MAX 100u /* failed reads of a page; meanwhile a damaged leader is replaced */
 #define ATTEMPT_MAX 255u
 
 enum { TAG_OP = 1, TAG_ID, TAG_DATA };
@@ -77,6 +78,7 @@ struct range_call {
     usec_t deadline;
     bool is_once; /* never repeated: a marker of a cut */
     bool is_read, is_bulk;
+    unsigned unreadable_count;
     enum kv_command_kind kind;
     struct net_timer retry_timer;
     kv_reply_cb *cb;
@@ -90,6 +92,8 @@ static bool may_repeat(const struct range_call *call, enum outcome outcome)
     bool is_temporary =
         outcome == OUTCOME_E_UNKNOWN || outcome == OUTCOME_E_FULL ||
         outcome == OUTCOME_E_NO_LEADER ||
+        (outcome == KV_CUT_E_UNREADABLE && call->is_read &&
+         call->unreadable_count < UNREADABLE_MAX) ||
         (outcome == OUTCOME_E_CONFLICT && !call->is_read); /* another command runs */
     return is_temporary && !call->is_once && !kv_client_is_stopping(call->client) &&
            usec_add(kv_client_now(call->client), RETRY_USEC) < call->deadline;
@@ -98,6 +102,7 @@ static bool may_repeat(const struct range_call *call, enum outcome outcome)
 static void range_call_done(void *arg, const struct kv_reply *reply)
 {
     struct range_call *call = arg;
+    call->unreadable_count += reply->outcome == KV_CUT_E_UNREADABLE;
     if (may_repeat(call, reply->outcome)) {
         net_timer_set(call->client->loop->conf.net, &call->retry_timer,
                       usec_add(kv_client_now(call->client), RETRY_USEC));

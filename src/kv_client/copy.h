@@ -34,9 +34,14 @@ void kv_client_cut_take(const struct kv_copy_stores *s, usec_t deadline, kv_cut_
 void kv_client_cut_keep(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg);
 void kv_client_cut_drop(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg);
 
+/* The leader cannot read its rows. Older nodes accept only the outcomes that they know, and a read
+ * has no other use for this one. */
+#define KV_CUT_E_UNREADABLE OUTCOME_E_VERSION
+
 /* Reads rows of one range of the cut after the key `after` (empty: from its start). The reply has
  * rows for kv_client_row_next, and none at the end of the range. Also works when the leadership has
- * moved. OUTCOME_E_CONFLICT: the view does not exist any more. */
+ * moved. OUTCOME_E_CONFLICT: the view does not exist any more. KV_CUT_E_UNREADABLE: no healthy
+ * replica has taken over in time. */
 struct kv_cut_read {
     uint64_t id;
     struct kv_range_id range;

@@ -206,6 +206,10 @@ static void cut_read_done(void *arg, const struct kv_reply *reply)
 {
     if (reply->outcome == OUTCOME_OK)
         api_reply(arg, 200, "application/octet-stream", reply->bytes);
+    else if (reply->outcome == KV_CUT_E_UNREADABLE)
+        api_reply_text(arg, 503,
+                       "the leader of a range cannot read its rows, and its disk may be damaged: "
+                       "see bilrostctl status");
     else
         reply_backup_outcome(arg, reply->outcome);
 }
