@@ -3,7 +3,8 @@
  * 1. A backup appears under its name only when it is on the disk and has been read back.  Older
  *    backups are deleted only when that name is on the disk too.
  * 2. A restore reads the whole file first.  Nothing is changed if the file is damaged.
- * 3. Only one page of rows is in memory. */
+ * 3. Only one page of rows is in memory.
+ * 4. A backup on the disk of a node leaves the reserve of that disk free. */
 #include "ctl/backup.h"
 
 #include <errno.h>
@@ -11,8 +12,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "base/disk_reserve.h"
 #include "base/hex.h"
 #include "base/mem.h"
 #include "base/usec.h"
@@ -27,6 +30,8 @@
 #define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
 #define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
 #define CHUNK_BYTES ((size_t)128 << 10) /* for older nodes, which do not tell their limit */
+#define UNWRITTEN_BYTES (1u << 20)      /* more than zstd holds back and adds */
+#define DEFAULT_DATA_DIR "/var/lib/bilrost"
 
 /* Prints the error and returns the exit code. */
 static int report_errno(const char *file, int error)
@@ -60,7 +65,41 @@ struct backup {
     struct buf after; /* the header that asks for the next page */
     usec_t started_at, renewed_at;
     uint64_t bytes;
+    int fd;
+    uint64_t reserve_bytes; /* 0: the file is not on the disk of a node */
 };
+
+/* The space that must stay free beside the file.  The default directory counts too, because the
+ * answer may come from another host, or from an older node that does not name its disk. */
+static uint64_t reserve_of(int fd, const struct codec_json *answer)
+{
+    struct stat file, dir;
+    struct statvfs fs;
+    if (fstat(fd, &file) != 0 || !S_ISREG(file.st_mode) || fstatvfs(fd, &fs) != 0)
+        return 0;
+    uint64_t bytes = (uint64_t)fs.f_blocks * fs.f_frsize;
+    bool is_named = codec_json_u64(codec_json_get(answer, "dataDevice")) == file.st_dev &&
+                    codec_json_u64(codec_json_get(answer, "dataDeviceBytes")) == bytes;
+    bool is_default = stat(DEFAULT_DATA_DIR, &dir) == 0 && dir.st_dev == file.st_dev;
+    return is_named || is_default ? disk_reserve_bytes(bytes) : 0;
+}
+
+/* Checks the space for each page, as the node writes to the disk too.  Returns an exit code. */
+static int check_reserve(const struct backup *b)
+{
+    struct statvfs fs;
+    if (b->reserve_bytes == 0)
+        return 0;
+    if (fstatvfs(b->fd, &fs) != 0)
+        return report_errno(b->file, errno);
+    if ((uint64_t)fs.f_bavail * fs.f_frsize >= b->reserve_bytes + b->page.n + UNWRITTEN_BYTES)
+        return 0;
+    fprintf(stderr,
+            "bilrostctl: %s: no backup was saved, because the node needs a reserve of %llu MiB on "
+            "this disk: free space, or save it on another disk\n",
+            b->file, (unsigned long long)(b->reserve_bytes >> 20));
+    return CTL_EXIT_REFUSED;
+}
 
 static void format_header(char out[256], const char *name, struct str value)
 {
@@ -120,6 +159,9 @@ static int copy_range(struct backup *b, struct str store, struct str range)
             fputs("bilrostctl: the node sent an invalid answer\n", stderr);
             return CTL_EXIT_PROTOCOL;
         }
+        r = check_reserve(b);
+        if (r)
+            return -r;
         b->bytes += b->page.n;
         r = ctl_archive_put_rows(b->archive, buf_str(&b->page));
         if (r)
@@ -167,9 +209,9 @@ static struct ctl_archive *archive_begin(int fd, const struct codec_json *answer
     return a;
 }
 
-/* Takes a backup and writes it to fd.  Returns 0 or an exit code, which is negated if another
+/* Takes a backup and writes the file.  Returns 0 or an exit code, which is negated if another
  * attempt cannot help. */
-static int try_backup(struct backup *b, int fd)
+static int try_backup(struct backup *b)
 {
     char why[CODEC_JSON_ERROR_MAX];
     struct buf description = {0}, ignored = {0};
@@ -184,7 +226,8 @@ static int try_backup(struct backup *b, int fd)
     struct codec_json *j = codec_json_parse(buf_str(&description), why);
     snprintf(s->id, sizeof s->id, "backup_id: %.*s",
              STR_ARG(codec_json_text(codec_json_get(j, "id"))));
-    b->archive = archive_begin(fd, j);
+    b->archive = archive_begin(b->fd, j);
+    b->reserve_bytes = reserve_of(b->fd, j);
     b->started_at = b->renewed_at = net_clock_now();
     b->bytes = 0;
     r = copy_ranges(b, codec_json_get(j, "ranges"));
@@ -193,10 +236,10 @@ static int try_backup(struct backup *b, int fd)
         r = r ? -report_errno(b->file, -r) : 0;
     }
     b->archive = ctl_archive_free(b->archive);
-    /* Otherwise the nodes end it after a minute. */
-    if (r == 0 && !s->founding)
-        (void)ctl_call(b->options, &(struct ctl_call){"DELETE", s->path, {s->id}, STR("")},
-                       &ignored);
+    /* Otherwise the nodes keep deleted rows for a minute, and delay the next backup. */
+    if (r != CTL_EXIT_UNAVAILABLE && !s->founding)
+        (void)ctl_call_quiet(b->options, &(struct ctl_call){"DELETE", s->path, {s->id}, STR("")},
+                             &ignored);
     codec_json_free(j);
     buf_deinit(&description);
     buf_deinit(&ignored);
@@ -207,7 +250,7 @@ static int try_backup(struct backup *b, int fd)
 static int backup_to_fd(const struct ctl_options *o, struct ctl_backup_source *source,
                         const char *file, int fd)
 {
-    struct backup b = {.options = o, .source = source, .file = file};
+    struct backup b = {.options = o, .source = source, .file = file, .fd = fd};
     bool is_file = strcmp(file, "-") != 0;
     int r = 1;
     for (int i = 0; r > 0 && i < ATTEMPT_MAX; i++) {
@@ -220,7 +263,7 @@ static int backup_to_fd(const struct ctl_options *o, struct ctl_backup_source *s
             if (ftruncate(fd, 0) || lseek(fd, 0, SEEK_SET) < 0)
                 r = -report_errno(file, errno);
         }
-        r = r < 0 ? r : try_backup(&b, fd);
+        r = r < 0 ? r : try_backup(&b);
     }
     buf_deinit(&b.page);
     buf_deinit(&b.after);

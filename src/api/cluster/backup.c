@@ -10,6 +10,8 @@
  * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
  * anything is changed. */
 #include <stdio.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 
 #include "api/cluster/cluster_priv.h"
 #include "api/peer/peer_priv.h"
@@ -80,6 +82,18 @@ struct backup_description {
     struct buf json;
 };
 
+/* Lets the client see whether it writes the backup to the disk of this node. A path would not do:
+ * the client may have other mounts, or no access to data_dir. */
+static void put_file_system(const char *data_path, struct buf *b)
+{
+    struct stat st;
+    struct statvfs fs;
+    if (!data_path || stat(data_path, &st) != 0 || statvfs(data_path, &fs) != 0)
+        return;
+    api_put_number(b, "dataDevice", st.st_dev);
+    api_put_number(b, "dataDeviceBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
+}
+
 void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
 {
     char text[16];
@@ -89,6 +103,7 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
     api_put_number(b, "createdAt", api_wall_time(api) / USEC_MSEC);
     api_put_text(b, "cluster", str_of(api->conf.env));
     api_put_text(b, "version", str_of(api->conf.version));
+    put_file_system(api->conf.data_path, b);
     api_put_key(b, "ranges");
     buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
     unsigned format = api->conf.data_format->recorded; /* another node may write it already */
