@@ -13,3 +13,4 @@ Suite *suite_status(void);
 Suite *suite_sender(void);
 Suite *suite_balancer_log(void);
 Suite *suite_three_nodes(void);
+Suite *suite_safe_time(void);
