@@ -4,6 +4,7 @@
  * printed unchanged. */
 #include "ctl/show.h"
 
+#include "base/uuid.h"
 #include "ctl/balancer.h"
 #include "ctl/connector.h"
 #include "ctl/json.h"
@@ -459,6 +460,12 @@ static void show_drains(const struct codec_json *j, struct buf *out)
         put_number(&t, left, "replicas");
     }
     ctl_table_end(&t, out);
+    for (size_t i = 0; i < codec_json_count(j); i++) {
+        struct uuid node;
+        struct str awaited = text_of(GET(codec_json_at(j, i), "left"), "waitsFor");
+        if (uuid_parse(awaited, &node))
+            buf_printf(out, "a drain waits until node %.*s has caught up\n", STR_ARG(awaited));
+    }
 }
 
 static void show_connectors(const struct codec_json *j, uint64_t now_ms, struct buf *out)

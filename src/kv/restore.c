@@ -72,8 +72,9 @@ static enum outcome check_command(const struct kv_replica *r, const struct kv_co
         return OUTCOME_E_CONFLICT;
     if (cmd->op == KV_COPY_ROWS && !are_rows_in_bounds(r, cmd->data))
         return OUTCOME_E_VERSION;
-    if (engine_log_admit(r->loop->kv->log) != 0 ||
-        engine_state_backpressure(r->home->store->state) >= 100)
+    /* The former rows free their space meanwhile. */
+    if (kv_store_disk(r->home->store) != KV_DISK_OK ||
+        (cmd->op == KV_COPY_ROWS && kv_disk_room(r->loop->kv).for_copies == 0))
         return OUTCOME_E_FULL;
     return OUTCOME_OK;
 }

@@ -290,7 +290,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                                               : atomic_load_explicit(&c->stores->disk_max,
                                                                      memory_order_relaxed),
                    .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
-                   .is_rejecting = from->limits.is_rejecting},
+                   .is_rejecting = from->limits.is_rejecting || c->stores->disk.is_short},
     };
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);

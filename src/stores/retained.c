@@ -220,6 +220,10 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     put->byte_max = rules->byte_max;
     stores_retained_limit_for_range(c, tenant, buf_str(&put->op.key), &put->topic_max,
                                     &put->byte_max);
+    /* A will has no publisher who could repeat it, and an upgrade needs its topic in $bilrost. */
+    if (c->stores->disk.is_at_reserve && !rules->is_will &&
+        !str_has_prefix(msg->topic, STR("$bilrost/")))
+        put->byte_max = 1;
     put_send(put);
 }
 

@@ -20,12 +20,18 @@ def data_path(n):
     return pathlib.Path(n.dir, "data")
 
 
+def small_disk(w, mib, path=None):
+    path = path or w.directory()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=%dm" % mib, "none", path], capture_output=True, check=False).returncode:
+        raise w.skip("may not mount")
+    w.exits.callback(subprocess.run, ["umount", "--lazy", path], check=True)
+    return path
+
+
 def mount_disk(w, n, mib):
     """Gives a node that has not started a file system of its own."""
     data_path(n).mkdir()
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=%dm" % mib, "none", data_path(n)], capture_output=True, check=False).returncode:
-        raise w.skip("may not mount")
-    w.exits.callback(subprocess.run, ["umount", "--lazy", data_path(n)], check=True)
+    small_disk(w, mib, data_path(n))
 
 
 def free_mib(n):

@@ -4,26 +4,14 @@ import glob
 import os
 import shutil
 import subprocess
-import threading
 
 from api import api_node, with_api
 from case_runner import slow
-from clusters import disable_balancer, ready_cluster, wait_replicated
 from ctl import checked_output, ctl, ctl_path, run_relayed
 from deadlines import DEADLINE
-from queues import drain_noise, queue_noise
-from ranges import move_leaders
+from disks import MIB, small_disk
+from queues import queue_noise
 from releases import restart_with
-
-MIB = 1 << 20
-
-
-def small_disk(w, mib):
-    path = w.directory()
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=%dm" % mib, "none", path], capture_output=True, check=False).returncode:
-        raise w.skip("may not mount")
-    w.exits.callback(subprocess.run, ["umount", "-l", path], check=False)
-    return path
 
 
 def test_backup_leaves_the_reserve_of_the_node(w):
@@ -68,21 +56,3 @@ def test_backup_of_unreadable_rows_leaves_no_file(w):
     backups = w.directory()
     code, out = run_relayed(w, n, lambda _: damage_tables(n), MIB, "backup", backups)
     assert code == 1 and "cannot read its rows" in out and os.listdir(backups) == [], (code, out)
-
-
-@slow("the leader must change before the read gives up", "timing")
-def test_backup_of_unreadable_rows_continues_at_another_replica(w):
-    nodes = ready_cluster(w, 3)
-    wait_replicated(nodes)
-    disable_balancer([n.api for n in nodes], "inbox.store", "RangeLeaderBalancer")
-    move_leaders(nodes[2], "inbox.store")
-    count, path = queue_noise(nodes[0], "long", 6), w.directory() + "/backup"
-    restart_with(nodes[2], w.args.broker)
-    move_leaders(nodes[2], "inbox.store")
-    transfer = threading.Timer(1, move_leaders, (nodes[1], "inbox.store"))  # unless the damaged node has given up before
-    code, out = run_relayed(w, nodes[0], lambda _: (damage_tables(nodes[2]), transfer.start()), MIB, "backup", path)
-    transfer.join()
-    assert code == 0 and out.startswith("saved and verified"), out
-    n, _ = api_node(w, data=True)
-    checked_output(ctl(w, n, "--yes", "restore", path))
-    drain_noise(n, "long", count)

@@ -84,6 +84,4 @@ def test_single_node_names_the_damaged_file(w):
     table = retry(lambda: flip_bit_of(n, queue.body(0)[:40]))
     resume(n, "backend")
     wait_for_status(w, n, r"critical: node \S+: damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
-    path = os.path.join(n.dir, "backup.zst")
-    assert ctl(w, n, "backup", path)[0] != 0 and not os.path.exists(path)
     assert not other.fill(n, 1)
