@@ -127,13 +127,17 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
         [STORES_DROP_DELETED] = BROKER_LOSS_DELETED,
         [STORES_DROP_PURGED] = BROKER_LOSS_PURGED,
         [STORES_DROP_GROUP_ENDED] = BROKER_LOSS_GROUP_ENDED,
+        [STORES_DROP_MESSAGE_EXPIRED] = BROKER_LOSS_MESSAGE_EXPIRED,
     };
     struct broker *b = arg;
     /* The node of the publisher counts the messages that a full queue does not take. */
     bool was_queued = d->cause != STORES_DROP_LIMIT && d->cause != STORES_DROP_DISK;
     struct broker_tenant *t = was_queued ? broker_tenant_find(b, d->tenant) : NULL;
     if (t)
-        broker_count(&b->loop[loop], t, METRIC_DROP_QUEUED, d->count);
+        broker_count(&b->loop[loop], t,
+                     d->cause == STORES_DROP_MESSAGE_EXPIRED ? METRIC_DROP_EXPIRED
+                                                             : METRIC_DROP_QUEUED,
+                     d->count);
     broker_loss_record(&b->loop[loop], &(struct broker_loss){.tenant = d->tenant,
                                                              .client = d->client,
                                                              .user = d->user,

@@ -10,7 +10,7 @@
  *    begin again.
  * 2. A message has a note, in memory and in a row 'n', only if it refers to a shared message or has
  *    a phase. Notes are ordered by seq. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/mem.h"
 
@@ -127,8 +127,8 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
     return l->end_offset;
 }
 
-void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
-                          uint64_t to, uint64_t bytes)
+void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                        uint64_t to)
 {
     struct inbox_live *l = s->live;
     size_t first = inbox_note_position(l, from), end = first;
@@ -139,10 +139,18 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
     if (end > first)
         memmove(l->note + first, l->note + end, (l->note_count - end) * sizeof *l->note);
     l->note_count -= end - first;
+}
+
+void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                          uint64_t to, uint64_t bytes)
+{
+    struct inbox_live *l = s->live;
+    inbox_notes_remove(st, s, from, to);
     struct inbox_named *named = inbox_session_named(s);
     bool is_kept = inbox_kept_has(named, from);
     if (!is_kept)
-        inbox_garbage_add(st, s, from, to, bytes);
+        inbox_gap_delete_around(st, s, from, to, bytes);
+    bytes = inbox_segment_pass(st, s, from, to, bytes);
     s->acked += to - from;
     uint64_t left = l->end_offset - l->acked_offset;
     bytes = bytes < left && inbox_queue_count(s) > 0 ? bytes : left;

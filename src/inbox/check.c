@@ -1,6 +1,6 @@
 /* The state hash and the invariants of a machine.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 
@@ -11,13 +11,14 @@ static void hash_mix(uint64_t *h, uint64_t v)
     *h = hash_u64(*h ^ v) + 1;
 }
 
-static uint64_t hash_ring(const struct inbox_ring *r)
+/* qos0_first: the first seq of a QoS 0 queue, else 0. A queue without expiry has the hash of format 3. */
+static uint64_t hash_ring(const struct inbox_ring *r, uint64_t qos0_first)
 {
     uint64_t h = r->count;
     for (size_t i = 0; i < r->count; i++) {
         const struct inbox_item *item = inbox_ring_at(r, i);
-        hash_mix(&h, item->publisher);
-        hash_mix(&h, item->exchange);
+        hash_mix(&h, qos0_first != 0 ? item->seq - qos0_first - i : item->publisher);
+        hash_mix(&h, qos0_first != 0 ? item->expires_ms : item->exchange);
         hash_mix(&h, item->floor);
         hash_mix(&h, item->size);
         hash_mix(&h, item->phase);
@@ -33,8 +34,8 @@ static uint64_t hash_live(const struct inbox_live *l)
     uint64_t h = 0, sum = 0;
     if (l == NULL)
         return 0;
-    hash_mix(&h, hash_ring(&l->queue));
-    hash_mix(&h, hash_ring(&l->qos0));
+    hash_mix(&h, hash_ring(&l->queue, 0));
+    hash_mix(&h, hash_ring(&l->qos0, l->session->qos0_acked + 1));
     hash_mix(&h, l->counted.disk_bytes);
     hash_mix(&h, l->acked_offset);
     hash_mix(&h, l->end_offset);
@@ -56,7 +57,7 @@ static uint64_t hash_live(const struct inbox_live *l)
         sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
                           inbound->exchange << 16 ^ inbound->packet_id);
     }
-    hash_mix(&h, sum);
+    hash_mix(&h, sum + inbox_segments_hash(l->segments));
     return h;
 }
 
@@ -127,10 +128,10 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
     const struct inbox_ring *rings[] = {&l->queue, &l->qos0};
     uint64_t bytes = 0, shared_bytes = 0;
     must(l->queue.count <= inbox_queue_count(s)); /* 1 */
-    must(l->qos0.count == s->qos0_next - s->qos0_acked - 1);
+    must(s->qos0_acked + 1 == (l->qos0.count > 0 ? inbox_ring_at(&l->qos0, 0)->seq : s->qos0_next));
     must(l->acked_offset <= l->end_offset);
     if (inbox_session_named(s) == NULL)
-        must(l->queue.count < inbox_queue_count(s) || l->end_offset + l->note_count == 0);
+        must(l->queue.count < s->next - s->acked - 1 || l->end_offset + l->note_count == 0);
     else
         must(inbox_session_named(s)->kept_offset <= l->acked_offset &&
              (inbox_queue_count(s) > 0 || l->acked_offset == l->end_offset));

@@ -1,6 +1,6 @@
 /* The commands for the queue of a shared subscription.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/mem.h"
 
@@ -183,6 +183,7 @@ void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     }
     if (s == NULL)
         s = inbox_group_create(st, tenant, name);
+    inbox_expiry_run(st, s);
     const struct inbox_group *g = s->live->group;
     const struct inbox_member *member = NULL;
     for (size_t i = 0; i < g->member_count; i++)

@@ -21,6 +21,7 @@ struct inbox_lease {
     struct list member_link;     /* in member->leases, or in lane.returned */
     struct inbox_member *member; /* NULL: returned */
     uint64_t seq, number;
+    uint64_t size;              /* its part of the bytes of a segment; 0: it was in none */
     uint64_t attach_seq;        /* of the member; used while the machine is loaded */
     struct buf holder;          /* empty: not pinned */
     uint64_t repeats, failures; /* as in struct inbox_lease_info */
@@ -51,6 +52,13 @@ struct inbox_group {
 static inline struct inbox_lane *inbox_lane_of(struct inbox_group *g, uint64_t seq)
 {
     return &g->lane[(seq >> INBOX_LANE_SHIFT) % g->lane_count];
+}
+/* Call it when messages have left the lane. */
+static inline void inbox_lane_changed(struct inbox_lane *lane)
+{
+    if (list_empty(&lane->leases) && lane->taken == lane->next)
+        lane->has_qos0 = false;
+    lane->is_dirty = true;
 }
 static inline struct inbox_lease *inbox_lease_of_member(const struct list *link)
 {

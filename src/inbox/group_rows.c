@@ -131,6 +131,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
         inbox_put_u64(v, INBOX_T_SEQ, l->number);
     }
     inbox_put_str(v, INBOX_T_CLIENT, buf_str(&l->holder));
+    inbox_put_u64(v, INBOX_T_BYTES, l->size);
     inbox_put_u64(v, INBOX_T_SENT, l->repeats);
     inbox_put_u64(v, INBOX_T_DROPPED, l->failures);
     inbox_put_str(v, INBOX_T_LIST, buf_str(&l->declined));
@@ -171,6 +172,7 @@ void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
         l->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
         l->number = f->u[INBOX_T_SEQ];
         buf_put_str(&l->holder, f->s[INBOX_T_CLIENT]);
+        l->size = f->u[INBOX_T_BYTES];
         l->repeats = f->u[INBOX_T_SENT];
         l->failures = f->u[INBOX_T_DROPPED];
         buf_put_str(&l->declined, f->s[INBOX_T_LIST]);
@@ -241,7 +243,7 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
                                   l->member != NULL ? l->number : 0,
                                   l->repeats,
                                   l->failures,
-                                  hash_str(buf_str(&l->declined), 0)};
+                                  hash_str(buf_str(&l->declined), l->size)};
             h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));
         }
     }
@@ -267,5 +269,5 @@ void inbox_group_check(const struct inbox_group *g)
         }
         must(out_count == lane->out_count);
     }
-    must(count == inbox_queue_count(g->session));
+    must(count == inbox_queue_count(g->session) + inbox_queue_gaps(g->session).count);
 }

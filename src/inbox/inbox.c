@@ -7,7 +7,7 @@
  * 3. has_host only decides about effects.
  *
  * The machine never reads the engine. Its only clock is the time of the command. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -223,6 +223,11 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
     bool is_present = s != NULL;
     if (is_present) {
         end_former_will(st, s);
+        if (inbox_session_segments(s) != NULL)
+            inbox_expiry_estimate_sent(s);
+        inbox_expiry_run(st, s);
+        if (inbox_expiry_note_sent(s, s->sent))
+            inbox_counters_write(st, s);
         inbox_session_clear_owner(m, s);
         s = inbox_session_set_user(m, s, f->s[INBOX_T_INFO]);
     } else {
@@ -295,7 +300,7 @@ static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f
     struct inbox_session *s = inbox_session_of_command(st, f);
     if (s == NULL)
         return;
-    uint64_t qos0_count = s->qos0_next - s->qos0_acked - 1;
+    uint64_t qos0_count = inbox_qos0_count(s);
     uint64_t count = inbox_queue_clear(st, s, INBOX_DROP_PURGED);
     s->dropped += count;
     inbox_counters_write(st, s);
@@ -346,6 +351,8 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
     struct inbox_session *s = inbox_session_find(m, e->tenant, e->client);
     if (s == NULL || s->incarnation != e->incarnation)
         return;
+    if (kind == INBOX_K_DUE)
+        inbox_expiry_run(st, s);
     if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
         inbox_group_remove_orphan(st, s, e->attach_seq);
     else if (inbox_session_named(s) != NULL)

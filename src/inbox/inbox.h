@@ -29,6 +29,7 @@
 #define INBOX_NEVER UINT32_MAX /* a session that never expires [MQTT5 3.1.2.11.2] */
 /* messages in a queue of format 2, in a QoS 0 queue, and in flight */
 #define INBOX_LIMIT_MAX 65534u
+#define INBOX_IN_FLIGHT_MAX 1024u /* the largest send window of an owner */
 #define INBOX_QOS0_COUNT_DEFAULT                                                                   \
     1000u /* messages in a QoS 0 queue without inbox_limits.count_max */
 /* A queue takes messages while it is smaller than this multiple of the free disk budget. So the largest
@@ -206,6 +207,9 @@ struct inbox_message {
     bool is_for_connected; /* only for connected sessions; the others return INBOX_E_AWAY */
     bool is_long;          /* all replicas know format 3; `limits` replace those of the attach */
     struct inbox_limits limits;
+    /* Not 0: queues remove the message so long after its insert. This is no point in time, as the clock
+     * of a range may be ahead of the cluster. Needs format 4. */
+    uint64_t lifetime_ms;
 };
 struct inbox_receiver {
     struct str client;
@@ -236,6 +240,7 @@ struct inbox_commit {
     } * phases;        /* changed phases of messages above acked */
     size_t phase_count;
     uint64_t offset; /* inbox_push.offset of the message `acked`; 0: unknown */
+    uint64_t sent;   /* as in struct inbox_detach */
 };
 void inbox_command_commit(struct buf *out, const struct inbox_commit *c);
 
@@ -347,6 +352,7 @@ enum inbox_drop_cause {
     INBOX_DROP_DELETED,
     INBOX_DROP_PURGED,
     INBOX_DROP_GROUP_ENDED, /* the shared subscription has no members any more */
+    INBOX_DROP_MESSAGE_EXPIRED,
     INBOX_DROP_CAUSE_COUNT,
 };
 

@@ -47,12 +47,19 @@ struct inbox_shared_message {
 /* One message of a QoS 0 queue, or of a queue of format 2. */
 struct inbox_item {
     struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
-    uint64_t publisher, exchange, floor;
+    union {
+        struct {
+            uint64_t publisher, exchange, floor;
+        };
+        struct {                      /* QoS 0 */
+            uint64_t seq, expires_ms; /* 0: it never expires */
+        };
+    };
     uint32_t size; /* counts for byte_max */
     uint8_t phase; /* enum inbox_phase */
 };
 
-/* Items with consecutive seqs; cap is a power of two. */
+/* Items by seq, which is consecutive unless QoS 0 messages have expired; cap is a power of two. */
 struct inbox_ring {
     struct inbox_item *item;
     size_t head, count, cap;
@@ -63,6 +70,20 @@ struct inbox_note {
     uint64_t seq;
     struct inbox_shared_message *shared; /* NULL: the message is in its own row */
     uint8_t phase;                       /* enum inbox_phase */
+};
+
+struct inbox_gap_sum {
+    uint64_t count, bytes; /* of the removed messages */
+};
+
+/* The segments of a backlog (expiry_priv.h). */
+struct inbox_segments {
+    size_t count;
+    uint64_t sent;                        /* the highest inbox_commit.sent or inbox_detach.sent */
+    struct inbox_gap_sum gaps, kept_gaps; /* in `lane`, and in `kept` */
+    struct list kept;                     /* the gaps between the kept messages of a named queue */
+    size_t lane_count;
+    struct list lane[]; /* by seq; a session has one */
 };
 
 /* What a session adds to the statistics of its tenant and to the disk budget. */
@@ -100,10 +121,12 @@ struct inbox_live {
     uint64_t acked_offset, end_offset; /* of the backlog (backlog.c) */
     struct inbox_note *note;
     size_t note_count, note_cap;
-    struct inbox_usage counted; /* as of the last inbox_queue_changed */
-    struct inbox_group *group;  /* of the queue of a shared subscription; else NULL */
-    struct inbox_dedup *dedup;  /* for format 3; NULL: none */
-    struct inbox_seen *seen;    /* for format 2; oldest first */
+    struct inbox_segments *segments; /* NULL: none */
+    uint64_t expiry_ms;              /* not replicated: time of the next inbox_expiry_run */
+    struct inbox_usage counted;      /* as of the last inbox_queue_changed */
+    struct inbox_group *group;       /* of the queue of a shared subscription; else NULL */
+    struct inbox_dedup *dedup;       /* for format 3; NULL: none */
+    struct inbox_seen *seen;         /* for format 2; oldest first */
     size_t seen_count, seen_cap;
     struct inbox_inbound *inbound;
     size_t inbound_count, inbound_cap; /* ordered by packet identifier */
@@ -381,7 +404,7 @@ void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket,
  *   l seq                 a lease                   x         the next exchange number
  *   m                     identity, owner, limits   y filter  the position of a replay
  *   n seq                 the note of a row t       z seq     a queued QoS 0 message
- *   v                     the presence of the owner
+ *   v                     the presence of the owner a seq     a segment or gap
  *
  * A named queue also has 'o', its options; 'j', its counters; and 'h' seq, a mark (kept.c). */
 void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
@@ -432,7 +455,7 @@ void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s);
 /* Time at which the will is published, and at which the session ends; in ms, or USEC_NEVER. */
 uint64_t inbox_session_will_ms(const struct inbox_session *s);
 uint64_t inbox_session_end_ms(const struct inbox_session *s);
-/* The earlier one of these, or the time for the kept messages of a named queue. */
+/* The earlier one of these, or the time to remove kept or expired messages. */
 uint64_t inbox_session_due_ms(const struct inbox_session *s);
 /* Writes the row with identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
@@ -481,16 +504,31 @@ struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session
 /* --- queues: queue.c */
 
 struct inbox_live *inbox_live_ensure(struct inbox_session *s);
+static inline struct inbox_segments *inbox_session_segments(const struct inbox_session *s)
+{
+    return s->live != NULL ? s->live->segments : NULL;
+}
+static inline struct inbox_gap_sum inbox_queue_gaps(const struct inbox_session *s)
+{
+    return inbox_session_segments(s) != NULL ? s->live->segments->gaps
+                                             : (struct inbox_gap_sum){0, 0};
+}
 /* The number of QoS 1 and 2 messages. */
 static inline uint64_t inbox_queue_count(const struct inbox_session *s)
 {
-    return s->next - s->acked - 1;
+    return s->next - s->acked - 1 - inbox_queue_gaps(s).count;
+}
+static inline uint64_t inbox_qos0_count(const struct inbox_session *s)
+{
+    return s->live != NULL ? s->live->qos0.count : 0;
 }
 /* The bytes of all messages. */
 static inline uint64_t inbox_queue_bytes(const struct inbox_session *s)
 {
     const struct inbox_live *l = s->live;
-    return l != NULL ? l->item_bytes + l->end_offset - l->acked_offset : 0;
+    if (l == NULL)
+        return 0;
+    return l->item_bytes + usec_until(inbox_queue_gaps(s).bytes, l->end_offset - l->acked_offset);
 }
 /* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
@@ -534,6 +572,10 @@ void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *b);
 void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *b);
 void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
                         struct inbox_shared_message *b);
+void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
+                             struct inbox_item *item, char letter, uint64_t seq);
+/* Moves s->qos0_acked up to the first queued message. */
+void inbox_qos0_update_acked(struct inbox_session *s);
 /* Drops the oldest QoS 0 message. */
 void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
@@ -560,6 +602,8 @@ void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, u
                           uint64_t to, uint64_t bytes);
 void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
                              uint8_t phase);
+void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                        uint64_t to);
 /* The index of the first note from seq on. */
 size_t inbox_note_position(const struct inbox_live *l, uint64_t seq);
 void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t seq,
@@ -641,6 +685,8 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
 
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);
+/* Ends a query that reads these spans of messages, encoded as in range_scan.more. */
+int inbox_scan_spans(struct str spans, struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
 /* These two also change the row. The filter must be new, or present. */
 void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,

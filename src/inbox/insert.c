@@ -7,7 +7,7 @@
  * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
@@ -20,6 +20,7 @@ struct insert {
     struct inbox_apply_ctx *st;
     struct inbox_fields fields;
     struct str tenant, message;
+    uint64_t expires_ms; /* 0: never */
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */
 };
@@ -74,6 +75,13 @@ static bool should_share(const struct insert *insert, struct codec_cursor c)
     return count == wanted;
 }
 
+static uint64_t expires_ms_of(const struct insert *insert)
+{
+    const uint64_t *u = insert->fields.u;
+    bool has_expiry = (u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) && u[INBOX_T_EXPIRY] != 0;
+    return has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), u[INBOX_T_EXPIRY]) : 0;
+}
+
 /* --- storing */
 
 /* Returns the shared copy of the current message, and stores it on first use. NULL: each session
@@ -110,9 +118,13 @@ static void item_write(struct insert *insert, const struct inbox_session *s,
     size_t opened = codec_record_open(v, INBOX_T_LIST);
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
-    inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
-    inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
-    inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
+    if (letter == 'z') {
+        inbox_put_u64(v, INBOX_T_EXPIRY, item->expires_ms);
+    } else {
+        inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
+        inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
+        inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
+    }
     if (item->shared != NULL)
         inbox_put_str(v, INBOX_T_SHARED, str_view(item->shared->id, INBOX_SHARED_ID_LEN));
     else
@@ -134,6 +146,11 @@ static void item_store(struct insert *insert, struct inbox_session *s, struct in
         item->publisher = insert->fields.u[INBOX_T_PUBLISHER];
         item->exchange = insert->fields.u[INBOX_T_EXCHANGE];
         item->floor = insert->fields.u[INBOX_T_FLOOR];
+    } else {
+        item->seq = seq;
+        item->expires_ms = insert->expires_ms;
+        if (item->expires_ms != 0)
+            inbox_expiry_schedule(insert->st->m, s, item->expires_ms);
     }
     s->live->item_bytes += item->size;
     item_write(insert, s, item, letter, seq, r);
@@ -232,7 +249,7 @@ static void flush_pushes(struct insert *insert)
 static bool is_long(const struct insert *insert, const struct inbox_session *s)
 {
     return (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) ||
-           (s->live != NULL && (inbox_queue_count(s) > s->live->queue.count ||
+           (s->live != NULL && (s->next - s->acked - 1 > s->live->queue.count ||
                                 s->live->dedup != NULL || s->live->group != NULL));
 }
 
@@ -331,6 +348,28 @@ static uint64_t backlog_store(struct insert *insert, struct inbox_session *s, ui
                                 may_share ? shared_ensure(insert, s->tenant) : NULL);
 }
 
+/* Plans the expiry of the message that was just appended to the backlog, unless it has a lease. */
+static void plan_expiry(struct insert *insert, struct inbox_session *s, uint64_t seq, uint8_t qos)
+{
+    struct inbox_group *g = s->live->group;
+    if (insert->expires_ms == 0 || (g != NULL && seq < inbox_lane_of(g, seq)->taken))
+        return;
+    if (g == NULL && s->owner_entry == NULL && s->sent == 0) {
+        /* The last owner has died without a report, but it cannot have sent this message. */
+        inbox_expiry_estimate_sent(s);
+        s->sent = usec_min(s->sent, seq);
+        inbox_session_write(insert->st, s);
+    }
+    inbox_segment_append(insert->st, s,
+                         &(struct inbox_segment){.from = seq,
+                                                 .to = seq + 1,
+                                                 .offset = s->live->end_offset - insert->message.n,
+                                                 .bytes = insert->message.n,
+                                                 .qos0_count = qos == 0,
+                                                 .expires_ms = insert->expires_ms});
+    inbox_expiry_schedule(insert->st->m, s, insert->expires_ms);
+}
+
 /* Queues a message of QoS 1 or 2, and pushes it to the owner if the Receive Maximum of the client
  * allows. Returns an enum inbox_outcome. */
 static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s,
@@ -344,6 +383,7 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
         offset = backlog_store(insert, s, seq, r);
     else
         item_store(insert, s, &inbox_live_ensure(s)->queue, 'q', s->next++, r);
+    plan_expiry(insert, s, seq, r->qos);
     if (s->owner_entry == NULL)
         return INBOX_OK;
     if (inbox_queue_count(s) <= s->window)
@@ -374,6 +414,7 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     uint64_t seq = inbox_lease_next_seq(insert->st, s, r->options, r->qos);
     (void)backlog_store(insert, s, seq, r);
     inbox_lease_offer(insert->st, s, seq, insert->message);
+    plan_expiry(insert, s, seq, r->qos);
     return INBOX_OK;
 }
 
@@ -404,6 +445,7 @@ static uint8_t store_for_named(struct insert *insert, struct inbox_session *s,
     uint64_t seq = s->live->group->lane[0].next++;
     (void)backlog_store(insert, s, seq, r);
     inbox_lease_offer(insert->st, s, seq, insert->message);
+    plan_expiry(insert, s, seq, r->qos);
     return INBOX_OK;
 }
 
@@ -481,6 +523,7 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
             insert.message = insert.fields.s[INBOX_T_MESSAGE];
             insert.is_shared = should_share(&insert, c);
             insert.shared = NULL;
+            insert.expires_ms = expires_ms_of(&insert);
         } else if (field.tag == INBOX_T_LIST) {
             must(inbox_receiver_decode(field.bytes, &r, sub_id));
             uint8_t result = store_for_receiver(&insert, &r);

@@ -3,7 +3,7 @@
  *
  * The machine has no memory for a message. It marks now and then how far the queue is finished, and
  * deletes the rows up to a mark when that is keep_sec old. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/mem.h"
 
@@ -13,17 +13,23 @@
 #define MARKS_PER_SIZE 16u
 #define MARK_BYTES_MIN 16384u
 
+static struct inbox_gap_sum kept_gaps(const struct inbox_session *s)
+{
+    return inbox_session_segments(s) != NULL ? s->live->segments->kept_gaps
+                                             : (struct inbox_gap_sum){0, 0};
+}
+
 uint64_t inbox_kept_count(const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     uint64_t rows = n != NULL && n->keep_sec > 0 ? s->next - n->kept_seq : 0;
-    return rows > inbox_queue_count(s) ? rows - inbox_queue_count(s) : 0;
+    return usec_until(s->next - s->acked - 1 + kept_gaps(s).count, rows);
 }
 
 uint64_t inbox_kept_bytes(const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
-    return n != NULL ? s->live->acked_offset - n->kept_offset : 0;
+    return n != NULL ? usec_until(kept_gaps(s).bytes, s->live->acked_offset - n->kept_offset) : 0;
 }
 
 /* All messages below this seq are finished. */
@@ -56,14 +62,15 @@ static void trim(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t t
         uint64_t leased = inbox_lease_of_lane(it)->seq;
         if (leased < from || leased >= to)
             continue;
-        inbox_garbage_add(st, s, from, leased, UINT64_MAX);
+        inbox_gap_delete_around(st, s, from, leased, UINT64_MAX);
         from = leased + 1;
     }
     if (from < to)
-        inbox_garbage_add(st, s, from, to, UINT64_MAX);
+        inbox_gap_delete_around(st, s, from, to, UINT64_MAX);
     while (passed < n->mark_count && n->mark[passed].seq <= to)
         passed++;
     marks_remove(st, s, 0, passed);
+    inbox_gap_trim(st, s, to);
     n->kept_seq = to;
     n->kept_offset = usec_max(n->kept_offset, usec_min(offset, s->live->acked_offset));
     inbox_named_write_counters(st, s);
@@ -184,12 +191,14 @@ static uint64_t rewind_to(struct inbox_apply_ctx *st, struct inbox_session *s, u
     marks_remove(st, s, first_mark, n->mark_count);
     lane->taken = seq;
     lane->is_dirty = true;
+    uint64_t length = inbox_queue_count(s);
     s->acked -= count;
+    inbox_segments_recount(s);
     s->live->acked_offset = usec_min(s->live->acked_offset, offset);
     n->kept_offset = usec_min(n->kept_offset, s->live->acked_offset);
     inbox_counters_write(st, s);
     inbox_group_changed(st, s);
-    return count;
+    return inbox_queue_count(s) - length;
 }
 
 void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f)
@@ -202,6 +211,11 @@ void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f
     if (n != NULL && n->keep_sec > 0) {
         uint64_t seq = usec_max(f->u[INBOX_T_SEQ], n->kept_seq);
         uint64_t offset = seq == f->u[INBOX_T_SEQ] ? f->u[INBOX_T_OFFSET] : n->kept_offset;
+        const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, NULL);
+        if (gap != NULL) {
+            seq = gap->to;
+            offset = gap->offset + gap->bytes;
+        }
         if (seq < s->live->group->lane[0].taken)
             count = rewind_to(st, s, seq, offset);
     }

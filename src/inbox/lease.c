@@ -8,7 +8,7 @@
  *    its leases of the lane.
  * 4. A named queue is like $share, or gives all messages to its oldest member.
  * 5. After each command, no message waits that a member may take. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 
@@ -172,6 +172,8 @@ static struct inbox_lease *lease_next(struct inbox_apply_ctx *st, struct inbox_s
     struct inbox_lease *l =
         returned != NULL ? returned : inbox_lease_new(s->live->group, lane->taken++);
     list_del(&l->member_link);
+    if (returned == NULL)
+        l->size = inbox_segment_lease(st, s, l->seq);
     l->number = member->last_number + 1;
     inbox_lease_link(s->live->group, l, member);
     inbox_lease_write(st, s, l, /*is_new=*/returned == NULL);
@@ -258,14 +260,12 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
         run->from = l->seq;
     }
     run->to = l->seq + 1;
-    run->bytes = usec_add(run->bytes, size);
+    run->bytes = usec_add(run->bytes, l->size != 0 ? l->size : size);
     if (named == NULL) /* replicas of protocol 4 delete each row at once, and all must agree */
         inbox_run_end(st, s, run);
     lane->out_count -= l->member != NULL;
     inbox_lease_free(l);
-    if (list_empty(&lane->leases) && lane->taken == lane->next)
-        lane->has_qos0 = false;
-    lane->is_dirty = true;
+    inbox_lane_changed(lane);
 }
 
 void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
@@ -337,13 +337,7 @@ int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
     size_t spans_at = reply->n - m->text.n;
     if (member != NULL)
         buf_put_sized(reply, buf_str(&m->value));
-    if (m->text.n == 0)
-        return 0;
-    struct codec_cursor c = codec_cursor_of(str_view(reply->p + spans_at, m->text.n));
-    scan->from = codec_cursor_sized(&c);
-    scan->to = codec_cursor_sized(&c);
-    scan->more = str_view(c.p, codec_cursor_left(&c));
-    return RANGE_QUERY_E_SCAN;
+    return inbox_scan_spans(str_view(reply->p + spans_at, m->text.n), scan);
 }
 
 bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out)

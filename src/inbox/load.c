@@ -5,7 +5,7 @@
  * session in the order of their letters. So the counters in 'k' are known before the queued
  * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/mem.h"
 
@@ -75,14 +75,18 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
             seq > *acked) /* older messages may have been dropped since 'k' was written */
             *acked = seq - 1;
     }
-    if (seq <= *acked || seq - *acked > INBOX_LIMIT_MAX + UINT16_MAX)
+    uint64_t position = is_qos0 ? ring->count + 1 : seq - *acked;
+    if (seq <= *acked || position > INBOX_LIMIT_MAX + UINT16_MAX)
         return;
-    while (ring->count < seq - *acked)
+    while (ring->count < position)
         (void)inbox_ring_push(ring);
     if (*next <= seq)
         *next = seq + 1;
-    struct inbox_item *item = inbox_ring_at(ring, seq - *acked - 1);
-    if (!is_qos0) {
+    struct inbox_item *item = inbox_ring_at(ring, position - 1);
+    if (is_qos0) {
+        item->seq = seq;
+        item->expires_ms = f->u[INBOX_T_EXPIRY];
+    } else {
         item->publisher = f->u[INBOX_T_PUBLISHER];
         item->exchange = f->u[INBOX_T_EXCHANGE];
         item->floor = f->u[INBOX_T_FLOOR];
@@ -128,6 +132,7 @@ static void load_counters(struct inbox_session *s, const struct inbox_fields *f)
     s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
     s->qos0_next = f->u[INBOX_T_QOS0_NEXT];
     s->dropped = f->u[INBOX_T_DROPPED];
+    (void)inbox_expiry_note_sent(s, f->u[INBOX_T_SENT]);
     if (inbox_queue_count(s) == 0 && inbox_session_named(s) == NULL)
         return;
     inbox_live_ensure(s)->acked_offset = f->u[INBOX_T_OFFSET];
@@ -177,6 +182,9 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         break;
     case 't':
         load_backlog_end(s, r, f);
+        break;
+    case 'a':
+        inbox_segment_load(s, seq_decode(r->rest), f);
         break;
     case 'n':
         inbox_note_load(m, s, seq_decode(r->rest), f);
@@ -288,6 +296,7 @@ void inbox_loaded(void *arg)
             inbox_dedup_loaded(s->live->dedup);
         if (inbox_session_group(s) != NULL)
             inbox_group_loaded(s->live->group);
+        inbox_expiry_loaded(s);
         inbox_session_schedule(m, s);
         inbox_queue_changed(m, s);
     }

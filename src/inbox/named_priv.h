@@ -16,7 +16,7 @@ struct inbox_named {
     uint32_t keep_sec;
     bool is_single, is_dropping;
     uint64_t repeats, dead_letters;
-    /* With keep_sec: all rows from kept_seq on exist. The bytes from kept_offset to acked_offset are
+    /* With keep_sec: all rows from kept_seq on exist, except in gaps. The bytes from kept_offset to acked_offset are
      * those of finished messages. */
     uint64_t kept_seq, kept_offset;
     struct inbox_mark *mark; /* by seq; all above kept_seq */

@@ -2,12 +2,13 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
- * the two keys of a scan, and the host appends the rows. */
-#include "inbox/named_priv.h"
+ * the keys of a scan, and the host appends the rows. */
+#include "inbox/expiry_priv.h"
 
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
+#define SPANS_BYTES_MAX 8192u /* of the keys in the reply to a fetch */
 
 static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
@@ -96,19 +97,8 @@ static int reply_without_scan(struct buf *reply)
     return 0;
 }
 
-/* The number of items from the i-th on whose messages have at most byte_max bytes, at least one. */
-static uint64_t items_within(const struct inbox_ring *ring, size_t i, uint64_t byte_max)
-{
-    uint64_t count = 0, bytes = 0;
-    for (; i + count < ring->count; count++) {
-        bytes += inbox_ring_at(ring, i + count)->size;
-        if (bytes > byte_max)
-            break;
-    }
-    return count > 0 ? count : 1;
-}
-
-/* The same for the backlog from seq on. Only shared messages count: the scan limits the rows. */
+/* The number of seqs from this one on whose shared messages have at most byte_max bytes, at least one.
+ * The scan limits the bytes of the rows. */
 static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint64_t byte_max)
 {
     const struct inbox_live *l = s->live;
@@ -121,55 +111,112 @@ static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint
     return s->next - seq;
 }
 
-/* Does what select_rows does, for an operator who reads the queue of a shared subscription. Finished
- * messages leave gaps there, so the scan covers the rest of the first lane that has a message from seq
- * on. */
-static bool select_lane(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq)
+/* The rows that a fetch reads. Their spans are collected in m->text. */
+struct selection {
+    struct inbox_machine *m;
+    const struct inbox_session *s;
+    char letter;
+    uint64_t left; /* further rows that the fetch may have */
+    uint64_t end;  /* of the last span */
+};
+
+static void put_key(struct selection *rows, uint64_t seq)
 {
-    const struct inbox_group *g = s->live->group;
-    for (size_t i = seq >> INBOX_LANE_SHIFT; i < g->lane_count; i++) {
-        const struct inbox_lane *lane = &g->lane[i];
-        uint64_t first = seq > lane->taken ? seq : lane->taken;
-        list_each (&lane->leases, it) {
-            uint64_t leased = inbox_lease_of_lane(it)->seq;
-            first = leased >= seq && leased < first ? leased : first;
-        }
-        if (first >= lane->next)
-            continue;
-        m->text.n = 0;
-        buf_put_str(&m->text, inbox_backlog_key(m, s, lane->next));
-        (void)inbox_backlog_key(m, s, first);
-        return true;
-    }
-    return false;
+    buf_put_sized(&rows->m->text, rows->letter == 't'
+                                      ? inbox_backlog_key(rows->m, rows->s, seq)
+                                      : inbox_row_key_seq(rows->m, rows->s, rows->letter, seq));
 }
 
-/* Sets the keys for a scan of the rows that hold the messages from seq on: 'z' for QoS 0, else 'q' or
- * 't'. Returns false if there are none. */
-static bool select_rows(struct inbox_machine *m, const struct inbox_session *s, bool is_qos0,
-                        uint64_t seq, uint64_t byte_max)
+/* Adds the messages [from, to), which all have a row. */
+static void select_span(struct selection *rows, uint64_t from, uint64_t to)
 {
-    if (s->live->group != NULL)
-        return !is_qos0 && select_lane(m, s, seq);
-    const struct inbox_ring *ring = is_qos0 ? &s->live->qos0 : &s->live->queue;
-    uint64_t first = (is_qos0 ? s->qos0_acked : s->acked) + 1;
-    seq = seq > first ? seq : first;
-    while (seq - first < ring->count &&
-           inbox_ring_at(ring, seq - first)->phase != INBOX_PHASE_QUEUED)
-        seq++;
-    m->text.n = 0;
-    if (seq - first < ring->count) {
-        char letter = is_qos0 ? 'z' : 'q';
-        uint64_t end = seq + items_within(ring, seq - first, byte_max);
-        buf_put_str(&m->text, inbox_row_key_seq(m, s, letter, end));
-        (void)inbox_row_key_seq(m, s, letter, seq);
-        return true;
+    struct buf *spans = &rows->m->text;
+    uint64_t count = usec_min(usec_until(from, to), rows->left);
+    if (count == 0)
+        return;
+    if (from == rows->end) {
+        spans->n -= sizeof rows->end;
+        buf_put_u64(spans, from + count);
+    } else {
+        put_key(rows, from);
+        put_key(rows, from + count);
     }
-    if (is_qos0 || seq >= s->next)
-        return false;
-    buf_put_str(&m->text, inbox_backlog_key(m, s, seq + backlog_within(s, seq, byte_max)));
-    (void)inbox_backlog_key(m, s, seq);
-    return true;
+    rows->end = from + count;
+    rows->left = spans->n < SPANS_BYTES_MAX ? rows->left - count : 0;
+}
+
+static void select_backlog(struct selection *rows, uint64_t from, uint64_t to)
+{
+    const struct inbox_segment *gap = NULL;
+    while (rows->left > 0 &&
+           (gap = inbox_gap_find(rows->s, from, usec_min(to, usec_add(from, rows->left)), gap)) !=
+               NULL) {
+        select_span(rows, from, gap->from);
+        from = gap->to;
+    }
+    select_span(rows, from, to);
+}
+
+static uint64_t seq_after_gap(const struct inbox_session *s, uint64_t seq)
+{
+    const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, NULL);
+    return gap != NULL ? gap->to : seq;
+}
+
+/* For an operator who reads the queue of a group: the first lane that has a message from seq on. */
+static void select_lane(struct selection *rows, uint64_t seq)
+{
+    const struct inbox_group *g = rows->s->live->group;
+    for (size_t i = seq >> INBOX_LANE_SHIFT; i < g->lane_count && rows->end == 0; i++) {
+        list_each_item (l, &g->lane[i].leases, const struct inbox_lease, lane_link)
+            select_span(rows, usec_max(seq, l->seq), l->seq + 1);
+        select_backlog(rows, usec_max(seq, g->lane[i].taken), g->lane[i].next);
+    }
+}
+
+/* Selects the items from seq on whose messages have at most byte_max bytes, at least one. */
+static void select_items(struct selection *rows, bool is_qos0, uint64_t seq, uint64_t byte_max)
+{
+    const struct inbox_session *s = rows->s;
+    const struct inbox_ring *ring = is_qos0 ? &s->live->qos0 : &s->live->queue;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < ring->count && rows->left > 0; i++) {
+        const struct inbox_item *item = inbox_ring_at(ring, i);
+        uint64_t item_seq = is_qos0 ? item->seq : s->acked + 1 + i;
+        if (item_seq < seq || item->phase != INBOX_PHASE_QUEUED)
+            continue;
+        bytes += item->size;
+        if (bytes > byte_max && rows->end != 0)
+            return;
+        rows->letter = is_qos0 ? 'z' : 'q';
+        select_span(rows, item_seq, item_seq + 1);
+    }
+}
+
+static void select_rows(struct selection *rows, bool is_qos0, uint64_t seq, uint64_t byte_max)
+{
+    const struct inbox_session *s = rows->s;
+    select_items(rows, is_qos0, seq, byte_max);
+    if (is_qos0 || rows->end != 0)
+        return;
+    if (s->live->group != NULL) {
+        select_lane(rows, seq);
+        return;
+    }
+    seq = seq_after_gap(s, usec_max(seq, s->acked + 1 + s->live->queue.count));
+    if (seq < s->next)
+        select_backlog(rows, seq, seq + backlog_within(s, seq, byte_max));
+}
+
+int inbox_scan_spans(struct str spans, struct range_scan *scan)
+{
+    if (spans.n == 0)
+        return 0;
+    struct codec_cursor c = codec_cursor_of(spans);
+    scan->from = codec_cursor_sized(&c);
+    scan->to = codec_cursor_sized(&c);
+    scan->more = str_view(c.p, codec_cursor_left(&c));
+    return RANGE_QUERY_E_SCAN;
 }
 
 /* Answers with the queued messages of a session from a seq on. */
@@ -187,10 +234,12 @@ static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, st
     if (outcome == 0 && inbox_session_group(s) != NULL && f->u[INBOX_T_ATTACH_SEQ] != 0)
         return inbox_lease_query(m, s, f, reply, scan);
     buf_put_u8(reply, outcome);
-    if (outcome != 0 || s->live == NULL ||
-        !select_rows(m, s, f->u[INBOX_T_QOS] == 0, f->u[INBOX_T_SEQ], byte_max))
-        return reply_without_scan(reply);
-    return request_scan(m, reply, scan);
+    struct selection rows = {m, s, 't', scan->row_max > 0 ? scan->row_max : UINT32_MAX, 0};
+    m->text.n = 0;
+    if (outcome == 0 && s->live != NULL)
+        select_rows(&rows, f->u[INBOX_T_QOS] == 0, f->u[INBOX_T_SEQ], byte_max);
+    buf_put_sized(reply, buf_str(&m->text));
+    return inbox_scan_spans(str_view(reply->p + reply->n - m->text.n, m->text.n), scan);
 }
 
 static int query_kept(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
@@ -206,7 +255,7 @@ static int query_kept(struct inbox_machine *m, const struct inbox_fields *f, str
         return reply_without_scan(reply);
     m->text.n = 0;
     buf_put_str(&m->text, inbox_backlog_key(m, s, s->next));
-    (void)inbox_backlog_key(m, s, f->u[INBOX_T_SEQ]);
+    (void)inbox_backlog_key(m, s, seq_after_gap(s, f->u[INBOX_T_SEQ]));
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
     return request_scan(m, reply, scan);

@@ -11,7 +11,7 @@
  * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -48,6 +48,7 @@ struct inbox_live *inbox_live_ensure(struct inbox_session *s)
     if (s->live == NULL) {
         s->live = mem_new(sizeof *s->live);
         s->live->session = s;
+        s->live->expiry_ms = USEC_NEVER;
         s->live->acked_at_reminder = UINT64_MAX;
         list_init(&s->live->waiting);
     }
@@ -131,6 +132,7 @@ void inbox_live_free(struct inbox_live *l)
     mem_free(l->queue.item);
     mem_free(l->qos0.item);
     mem_free(l->note);
+    inbox_segments_free(l->segments);
     inbox_dedup_free(l->dedup);
     inbox_group_free(l->group);
     mem_free(l->seen);
@@ -172,6 +174,10 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
                                       own_bytes + inbox_kept_bytes(s) +
                                           (count + inbox_kept_count(s)) * ROW_OVERHEAD};
     inbox_queue_count_usage(m, s, 1);
+    if (count == 0 && l->expiry_ms != USEC_NEVER) {
+        l->expiry_ms = USEC_NEVER;
+        inbox_session_schedule(m, s);
+    }
     inbox_update_waiting_list(m, s);
     inbox_live_free_if_empty(s);
 }
@@ -302,8 +308,8 @@ void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
 
 /* Removes the row, the size and the shared message of an item. The item itself stays, to detect
  * duplicates. */
-static void item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
-                              struct inbox_item *item, char letter, uint64_t seq)
+void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
+                             struct inbox_item *item, char letter, uint64_t seq)
 {
     range_out_del(st->out, inbox_row_key_seq(st->m, s, letter, seq));
     s->live->item_bytes -= item->size;
@@ -386,7 +392,7 @@ static void item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_item *item = inbox_ring_at(&s->live->queue, 0);
     s->acked++;
-    item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
+    inbox_item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
     inbox_ring_pop(&s->live->queue);
 }
 
@@ -423,7 +429,7 @@ static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struc
     struct buf *v = &st->m->value;
     bool is_first = item->phase == INBOX_PHASE_QUEUED;
     if (is_first)
-        item_drop_message(st, s, item, 'q', seq);
+        inbox_item_drop_message(st, s, item, 'q', seq);
     item->phase = phase;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
@@ -475,14 +481,22 @@ static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, ui
     if (s->acked < acked)
         inbox_backlog_remove(st, s, s->acked + 1, acked + 1,
                              offset > l->acked_offset ? offset - l->acked_offset : 0);
+    inbox_gap_skip(st, s, /*lane=*/0);
     return has_seen;
+}
+
+void inbox_qos0_update_acked(struct inbox_session *s)
+{
+    const struct inbox_ring *ring = &s->live->qos0;
+    s->qos0_acked = (ring->count > 0 ? inbox_ring_at(ring, 0)->seq : s->qos0_next) - 1;
 }
 
 void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     s->qos0_acked++;
-    item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), 'z', s->qos0_acked);
+    inbox_item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), 'z', s->qos0_acked);
     inbox_ring_pop(&s->live->qos0);
+    inbox_qos0_update_acked(s);
 }
 
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
@@ -499,6 +513,8 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
         inbox_put_u64(v, INBOX_T_OFFSET, s->live->acked_offset);
         inbox_put_u64(v, INBOX_T_BYTES, s->live->end_offset);
     }
+    if (inbox_session_segments(s) != NULL)
+        inbox_put_u64(v, INBOX_T_SENT, s->live->segments->sent);
     range_out_put(st->out, inbox_row_key(st->m, s, 'k'), buf_str(v));
 }
 
@@ -518,7 +534,8 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f
         seen_prune(s->live);
         seen_write(st, s);
     }
-    if (s->acked != acked || s->qos0_acked != qos0_acked)
+    if (inbox_expiry_note_sent(s, f->u[INBOX_T_SENT]) || s->acked != acked ||
+        s->qos0_acked != qos0_acked)
         inbox_counters_write(st, s);
     inbox_queue_changed(st->m, s);
     /* messages beyond the window were not pushed */

@@ -2,14 +2,14 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A session is in the list of its owner exactly when it is attached. It is in machine.due
- * exactly when it is detached and its will or its end has a time.
+ * exactly when its will, its end or the removal of messages has a time.
  * 2. A will belongs either to the session or to the wills that are being published. One command
  * removes the one row and writes the other. So a new leader publishes the will again until it is
  * done, and the will is never published with two different ids.
  * 3. Tenants, owners and shared messages are freed when nothing refers to them any more.
  *
  * The machine does not publish a will. It asks the host with an effect. */
-#include "inbox/named_priv.h"
+#include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
@@ -252,8 +252,9 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s)
 
 uint64_t inbox_session_due_ms(const struct inbox_session *s)
 {
-    return usec_min(usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)),
-                    inbox_kept_deadline(s));
+    return usec_min(
+        usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)),
+        usec_min(inbox_kept_deadline(s), s->live != NULL ? s->live->expiry_ms : USEC_NEVER));
 }
 
 void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)
@@ -568,6 +569,10 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
     }
     if (inbox_session_will_ms(s) <= now)
         inbox_session_publish_will(st, s);
+    if (inbox_session_segments(s) != NULL) { /* expired messages that were not sent can go now */
+        inbox_expiry_estimate_sent(s);
+        s->live->expiry_ms = now;
+    }
     inbox_session_write(st, s);
     inbox_session_schedule(st->m, s);
 }

@@ -17,9 +17,10 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_T_CREATED, s->created_hlc);
     inbox_put_u64(v, INBOX_T_HLC, s->detached_hlc);
-    inbox_put_u64(v, INBOX_T_ACKED, s->acked);
+    /* Readers subtract these counters to get the lengths, so gaps count as acknowledged. */
+    inbox_put_u64(v, INBOX_T_ACKED, s->next - 1 - inbox_queue_count(s));
     inbox_put_u64(v, INBOX_T_NEXT, s->next);
-    inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_acked);
+    inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_next - 1 - inbox_qos0_count(s));
     inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
     inbox_put_u64(v, INBOX_T_BYTES, inbox_queue_bytes(s));
     inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
@@ -88,7 +89,7 @@ struct page {
 
 static uint64_t message_count(const struct inbox_session *s)
 {
-    return inbox_queue_count(s) + (s->qos0_next - s->qos0_acked - 1);
+    return inbox_queue_count(s) + inbox_qos0_count(s);
 }
 
 static bool is_before(const struct page *p, const struct inbox_session *a,

@@ -269,6 +269,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
         inbox_put_u64(out, INBOX_T_BYTE_MAX, m->limits.byte_max);
         inbox_put_u64(out, INBOX_T_DISK_MAX, m->limits.disk_max);
         inbox_put_u64(out, INBOX_T_DISK_FREE, m->limits.disk_free);
+        inbox_put_u64(out, INBOX_T_EXPIRY, m->lifetime_ms);
     }
     return (struct inbox_message_offsets){fields, codec_record_open(out, INBOX_T_MESSAGE)};
 }
@@ -340,6 +341,7 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
     inbox_put_u64(out, INBOX_T_ACKED, c->acked);
     inbox_put_u64(out, INBOX_T_QOS0_ACKED, c->qos0_acked);
     inbox_put_u64(out, INBOX_T_OFFSET, c->offset);
+    inbox_put_u64(out, INBOX_T_SENT, c->sent);
     if (c->phase_count == 0)
         return;
     size_t opened = codec_record_open(out, INBOX_T_PHASES);

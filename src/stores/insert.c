@@ -292,6 +292,8 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
                    .is_rejecting = from->limits.is_rejecting || c->stores->disk.is_short},
     };
+    if (msg->has_expiry && !from->is_awaited && stores_has_named_queues(c))
+        m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
     inbox_command_insert(command);

@@ -167,7 +167,7 @@ static void rewind_continue(struct queue_op *request)
     stores_op_send(op);
 }
 
-/* A message that has been deleted meanwhile counts as too old. */
+/* If the message has expired or been deleted, the next one decides in its place. */
 static void on_kept_message(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct queue_op *request = container_of(op, struct queue_op, op);
@@ -185,8 +185,9 @@ static void on_kept_message(struct stores_op *op, enum outcome outcome, const st
                    0);
         return;
     }
-    if (inbox_fetch_next(&rows, &row) && row.head.seq == seq &&
-        stores_queue_time_ms(op->client, row.hlc) >= request->time_ms) {
+    if (!inbox_fetch_next(&rows, &row)) {
+        request->high = seq;
+    } else if (stores_queue_time_ms(op->client, row.hlc) >= request->time_ms) {
         request->high = seq;
         request->offset = row.head.offset - row.message.n;
     } else {

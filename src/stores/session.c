@@ -357,7 +357,8 @@ void stores_commit(struct stores_client *c, const struct stores_session *s,
         m[i] = (struct inbox_msg_phase){commit->phases[i].seq, (uint8_t)commit->phases[i].phase};
     inbox_command_commit(&request->op.bytes,
                          &(struct inbox_commit){ref_of(s), commit->acked_seq,
-                                                commit->qos0_acked_seq, m, count, commit->offset});
+                                                commit->qos0_acked_seq, m, count, commit->offset,
+                                                commit->sent_seq});
     stores_op_send(&request->op);
 }
 

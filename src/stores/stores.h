@@ -81,6 +81,7 @@ enum stores_drop_cause {                      /* in the order of enum inbox_drop
                          STORES_DROP_DELETED,
                          STORES_DROP_PURGED,
                          STORES_DROP_GROUP_ENDED,
+                         STORES_DROP_MESSAGE_EXPIRED,
                          STORES_DROP_CAUSE_COUNT,
 };
 
@@ -378,7 +379,8 @@ struct stores_origin {
     /* store the message only for connected receivers; the others count as away */
     bool is_for_connected;
     bool is_will;
-    bool is_moved; /* it comes from another queue, so the disk budget has counted it */
+    bool is_moved;   /* it comes from another queue, so the disk budget has counted it */
+    bool is_awaited; /* the owner waits until it has read the message, even an expired one */
 };
 /* Stores a message in inboxes. OK: all of them have committed it with the durability of the store.
  * msg->incarnation and msg->exchange identify repetitions. */
@@ -397,6 +399,7 @@ struct stores_commit {
     uint64_t offset;                       /* of the delivery with acked_seq; 0: unknown */
     const struct stores_msg_phase *phases; /* of messages above acked_seq */
     size_t phase_count;
+    uint64_t sent_seq; /* the messages below it were sent; 0: unknown */
 };
 /* Commits of one turn share a command. */
 void stores_commit(struct stores_client *c, const struct stores_session *s,

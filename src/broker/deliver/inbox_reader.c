@@ -393,7 +393,8 @@ void broker_inbox_reader_commit(struct broker_conn *c)
                                      .qos0_acked_seq = reader->qos0_acked_seq,
                                      .offset = offset_take(reader, commit.head_seq),
                                      .phases = phases,
-                                     .phase_count = commit.rec_count};
+                                     .phase_count = commit.rec_count,
+                                     .sent_seq = reader->next_seq};
     stores_commit(c->loop->stores, &s, &progress, commit_done, c);
 }
 

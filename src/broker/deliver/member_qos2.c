@@ -108,9 +108,10 @@ void broker_job_store_for(struct broker_job *job, const struct stores_receiver *
     copy.incarnation = publisher_of(job);
     copy.exchange = job->lease.seq;
     broker_job_move(job, &m->storing);
-    stores_insert(m->conn->loop->stores, m->conn->tenant->name.view, &copy,
-                  &(struct stores_origin){.floor = job->lease.floor, .is_moved = true}, holder, 1,
-                  store_done, job);
+    stores_insert(
+        m->conn->loop->stores, m->conn->tenant->name.view, &copy,
+        &(struct stores_origin){.floor = job->lease.floor, .is_moved = true, .is_awaited = true},
+        holder, 1, store_done, job);
 }
 
 /* The queue has recorded that the delivery of these jobs begins. */

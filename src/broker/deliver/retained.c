@@ -463,7 +463,8 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     c->deliver.overtaken->replays++;
     c->deliver.overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
-    struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant)};
+    struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
+                                 .is_awaited = true};
     struct insertion *in = mem_new(sizeof(*in));
     *in = (struct insertion){r, overtaken_item(msg->topic),
                              from.limits.byte_max > 0 &&

@@ -11,6 +11,7 @@ Suite *inbox_old_rows_suite(void);
 Suite *inbox_replay_suite(void);
 Suite *inbox_group_suite(void);
 Suite *inbox_named_suite(void);
+Suite *inbox_expiry_suite(void);
 Suite *model_suite(void);
 
 /* A replica, its clock, and the last reply with its references. */

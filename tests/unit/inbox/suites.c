@@ -20,6 +20,8 @@ Suite *unit_suites(int i)
         return inbox_replay_suite();
     case 7:
         return inbox_named_suite();
+    case 8:
+        return inbox_expiry_suite();
     default:
         return NULL;
     }

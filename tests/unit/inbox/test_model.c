@@ -114,7 +114,7 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
                 (struct inbox_msg_phase){c->acked + rng_below(r, 8), (uint8_t)rng_between(r, 1, 2)};
         inbox_command_commit(out, &(struct inbox_commit){ref, c->acked + rng_below(r, 4),
                                                          rng_below(r, 20), phase, rng_below(r, 4),
-                                                         rng_below(r, 3000)});
+                                                         rng_below(r, 3000), 0});
         break;
     case 7:
         inbox_command_receive(out, &ref, (uint16_t)rng_between(r, 1, 4));
