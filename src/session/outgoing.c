@@ -271,6 +271,10 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
     struct session_flow *f = flow_ensure(s);
     struct session_queue *q = &f->queue[o->qos > 0];
     size_t cost = codec_msg_cost(o->msg);
+    while (q->count > 0 && unlikely(codec_msg_is_expired(queue_head(q)->msg, out->wall_ms))) {
+        COUNT(&out->counts, dropped_expired[queue_head(q)->qos], 1);
+        queue_pop(s, q); /* it must not displace the new message */
+    }
     if (!(o->qos == 0 ? admit_qos0(s, cost, out) : admit_acknowledged(s, o, cost, out)))
         return SESSION_DELIVER_E_DROPPED;
     struct session_queued queued = {.msg = codec_msg_keep(o->msg),
