@@ -215,6 +215,7 @@ int inbox_scan_spans(struct str spans, struct range_scan *scan)
     struct codec_cursor c = codec_cursor_of(spans);
     scan->from = codec_cursor_sized(&c);
     scan->to = codec_cursor_sized(&c);
+    scan->is_consecutive = true;
     scan->more = str_view(c.p, codec_cursor_left(&c));
     return RANGE_QUERY_E_SCAN;
 }
@@ -277,7 +278,9 @@ static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, s
         return reply_without_scan(reply);
     m->text.n = 0;
     buf_put_str(&m->text, inbox_shared_key(m, shared));
-    buf_put_u8(&m->text, 0);
+    m->text.n -= sizeof(uint64_t);
+    buf_put_u64(&m->text, range_key_number(buf_str(&m->key)) + 1);
+    scan->is_consecutive = true;
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
     return request_scan(m, reply, scan);

@@ -4,11 +4,27 @@
  * 1. A linear read is served at an index that was committed after the read was requested. Its rows
  * come from a view that contains this index. A follower or learner gets the index from the leader.
  * 2. The loop thread never reads rows.
- * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large. */
+ * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large.
+ * 4. The view of a scan of consecutive rows has exactly the state that the query has seen. So a missing row
+ * means damage. */
 #include "kv/replica_priv.h"
+
+#include <errno.h>
+
+#include "kv/meta_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
+
+/* The rows that a scan with is_consecutive must find. */
+struct expected_rows {
+    struct numbers {
+        uint64_t from, to; /* `from` advances with each row */
+    } * span;
+    size_t count, cap, at;        /* count 0: any rows are right */
+    uint64_t tag, group, applied; /* of the replica, when the query ran */
+    bool has_gap;
+};
 
 /* A query that cannot be answered at once. */
 struct pending_read {
@@ -20,6 +36,7 @@ struct pending_read {
     usec_t give_up_at;     /* 0: it began at the leader */
     struct kv_spans spans; /* rows to read, and the rest of the limits */
     uint32_t row_max, byte_max;
+    struct expected_rows expected;
     bool has_rows;
     int result;
 };
@@ -38,6 +55,7 @@ static struct kv_request *pending_free(struct pending_read *p)
     struct kv_request *req = p->request;
     list_del(&p->link);
     kv_spans_free(&p->spans);
+    mem_free(p->expected.span);
     mem_free(p);
     return req;
 }
@@ -61,15 +79,27 @@ static void spans_append(const struct kv_replica *r, struct kv_spans *all, struc
     mem_free(more.at);
 }
 
+static void expect_span(struct expected_rows *e, struct str from, struct str to)
+{
+    e->span = mem_grow(e->span, &e->cap, e->count + 1, sizeof *e->span);
+    e->span[e->count++] = (struct numbers){range_key_number(from), range_key_number(to)};
+}
+
 /* Puts a query into the list of those that need rows. */
 static void queue_scan(struct kv_replica *r, struct kv_request *req, const struct range_scan *scan)
 {
     struct kv_home *h = r->home;
     struct pending_read *p = pending_new(req, &h->scans.reads);
-    spans_append(r, &p->spans, scan->from, scan->to);
-    for (struct codec_cursor c = codec_cursor_of(scan->more); codec_cursor_left(&c) > 0;) {
-        struct str from = codec_cursor_sized(&c);
-        spans_append(r, &p->spans, from, codec_cursor_sized(&c));
+    p->expected =
+        (struct expected_rows){.tag = r->tag, .group = r->group, .applied = r->applied.index};
+    struct str from = scan->from, to = scan->to;
+    for (struct codec_cursor c = codec_cursor_of(scan->more); !c.bad;) {
+        spans_append(r, &p->spans, from, to);
+        /* During a restore, a stale read finds the former machine and the new rows. */
+        if (scan->is_consecutive && r->range.frozen == 0)
+            expect_span(&p->expected, from, to);
+        from = codec_cursor_sized(&c);
+        to = codec_cursor_sized(&c);
     }
     p->row_max = scan->row_max > 0 ? scan->row_max : UINT32_MAX;
     p->byte_max = scan->byte_max > 0 ? scan->byte_max : UINT32_MAX;
@@ -228,12 +258,31 @@ struct scan_job {
     struct list reads;
 };
 
+/* False if this is not the next row. */
+static bool expected_take(struct expected_rows *e, struct str key)
+{
+    e->has_gap = e->at == e->count || range_key_number(key) != e->span[e->at].from;
+    if (!e->has_gap && ++e->span[e->at].from == e->span[e->at].to)
+        e->at++;
+    return !e->has_gap;
+}
+
+/* The replica that has run the query, or NULL if it has been closed or has got a snapshot since. */
+static struct kv_replica *replica_find(const struct kv_home *h, const struct expected_rows *e)
+{
+    struct kv_replica *r = kv_replica_find(h->loop, e->tag);
+    bool is_same = r != NULL && r->group == e->group && r->snapshot.index <= e->applied;
+    return is_same && !r->life.is_closed && r->is_ready ? r : NULL;
+}
+
 /* Appends a row to the reply, and subtracts it from the limits of the query. */
 static bool scan_row(void *arg, struct str key, struct str value)
 {
     struct pending_read *p = arg;
     struct buf *reply = &p->request->reply;
     size_t n = key.n + value.n;
+    if (p->expected.count > 0 && !expected_take(&p->expected, key))
+        return false;
     if (p->request->size.is_strict && n > p->request->size.bytes) {
         p->request->answer.refused_bytes = p->has_rows ? 0 : (uint32_t)n;
         return false;
@@ -269,6 +318,7 @@ static void scan_spans(struct scan_job *j, struct pending_read *p)
         if (p->result != 0)
             return;
     }
+    p->expected.has_gap = p->expected.at < p->expected.count;
 }
 
 static void scan_work(struct net_worker_job *job)
@@ -281,9 +331,16 @@ static void scan_work(struct net_worker_job *job)
 static void scan_end(struct scan_job *j)
 {
     struct kv_home *h = j->home;
+    bool had_view = j->view.view != NULL; /* an engine that cannot write gives none */
     engine_view_free(h->store->state, j->view.view);
     list_pop_each (p, &j->reads, struct pending_read, link) {
         bool is_ok = !j->job.is_cancelled && (p->result == 0 || p->result == ENGINE_STATE_E_MORE);
+        if (p->expected.has_gap) {
+            struct kv_replica *r = replica_find(h, &p->expected);
+            if (r != NULL && had_view)
+                kv_meta_close_unreadable(r, -EBADMSG);
+            is_ok = false;
+        }
         kv_request_done(h->loop->net, pending_free(p), is_ok ? OUTCOME_OK : OUTCOME_E_FULL);
     }
     list_del(&j->link);
@@ -330,9 +387,28 @@ static void on_scan_dropped(struct kv_state_job *view)
     mem_free(j);
 }
 
+/* A command after the query in the same turn, such as an acknowledgement, may have deleted rows that the
+ * query expects (rule 4). */
+static void repeat_outdated_queries(struct kv_home *h)
+{
+    list_each_item (p, &h->scans.reads, struct pending_read, link) {
+        if (p->expected.count == 0)
+            continue;
+        struct kv_replica *r = replica_find(h, &p->expected);
+        if (r == NULL) {
+            kv_request_done(h->loop->net, pending_free(p), OUTCOME_E_NO_RANGE);
+        } else if (r->applied.index != p->expected.applied) {
+            p->request->reply.n = p->request->range_end.n = 0;
+            run_query(r, pending_free(p));
+        }
+    }
+    list_del(&h->scans.link); /* queue_scan has asked for another view */
+}
+
 /* At the end of the turn: requests one view of the rows for all queries that need a scan. */
 void kv_read_start_scans(struct kv_home *h)
 {
+    repeat_outdated_queries(h);
     struct scan_job *j = mem_new(sizeof *j);
     list_init(&j->reads);
     for (struct list *x; (x = list_pop_front(&h->scans.reads));)

@@ -79,7 +79,19 @@ struct range_scan {
     uint32_t row_max;
     uint32_t byte_max;
     struct str more; /* further spans to read after it: from and to, each with a varint length */
+    /* No span is empty. Its two keys differ only in a number (range_key_number), and each number in between
+     * has exactly one row. If one is missing, the replica is damaged. */
+    bool is_consecutive;
 };
+
+/* The last eight bytes of a key, as buf_put_u64 has written them. */
+static inline uint64_t range_key_number(struct str key)
+{
+    uint64_t number = 0;
+    for (size_t i = usec_until(sizeof number, key.n); i < key.n; i++)
+        number = number << 8 | (uint8_t)key.p[i];
+    return number;
+}
 
 enum range_query_outcome {
     RANGE_QUERY_E_SCAN = 1, /* *scan is set: read these rows and append them to the reply */

@@ -185,6 +185,9 @@ static inline int replica_query(struct replica *r, uint64_t hlc, struct str requ
     bool is_there;
     uint32_t count = 0;
     for (struct codec_cursor more = codec_cursor_of(scan.more); !more.bad;) {
+        if (scan.is_consecutive) /* otherwise a real replica would count as damaged */
+            must(replica_place(r, scan.to, &is_there) - replica_place(r, scan.from, &is_there) ==
+                 range_key_number(scan.to) - range_key_number(scan.from));
         for (size_t i = replica_place(r, scan.from, &is_there);
              i < r->row_count && count < scan.row_max && rows.n < scan.byte_max &&
              str_cmp(r->row[i].key.view, scan.to) < 0;

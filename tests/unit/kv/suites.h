@@ -6,6 +6,7 @@ Suite *suite_split_order(void);
 Suite *suite_bootstrap(void);
 Suite *suite_backup(void);
 Suite *suite_meter(void);
+Suite *suite_missing_rows(void);
 Suite *suite_span(void);
 Suite *suite_wire(void);
 Suite *suite_node(void);
