@@ -114,12 +114,13 @@ static void fetch_deliver(struct stores_fetch *fetch)
             break;
         if (row.shared.n > 0)
             bytes = buf_str(&fetch->shared[shared_index++]->message);
+        fetch->seq = (row.lease.number ? row.lease.number : row.head.seq) + 1;
         deliveries = mem_grow(deliveries, &cap, count + 1, sizeof *deliveries);
         msg = mem_grow(msg, &msg_cap, count + 1, sizeof *msg);
         if (codec_msg_decode(bytes, &msg[count]) != 0)
-            continue; /* acknowledged between the two steps, so that its shared message was deleted */
+            continue; /* acknowledged or expired between the two steps */
         deliveries[count++] =
-            (struct stores_delivery){.seq = row.lease.number ? row.lease.number : row.head.seq,
+            (struct stores_delivery){.seq = fetch->seq - 1,
                                      .lease = stores_group_lease(&row.lease, bytes, row.hlc),
                                      .offset = row.head.offset,
                                      .qos = row.head.qos,
@@ -129,6 +130,12 @@ static void fetch_deliver(struct stores_fetch *fetch)
                            sizeof *sub_ids);
         memcpy(sub_ids + sub_id_count, row.head.sub_id, row.head.sub_id_count * sizeof *sub_ids);
         sub_id_count += row.head.sub_id_count;
+    }
+    if (count == 0 && shared_index > 0) { /* an empty result would mean the end of the queue */
+        mem_free(deliveries);
+        mem_free(msg);
+        fetch_restart(fetch, STORES_LARGE_MESSAGE_BYTES);
+        return;
     }
     const uint32_t *next_sub_id = sub_ids;
     for (size_t i = 0; i < count; i++) {

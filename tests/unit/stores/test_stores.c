@@ -496,6 +496,28 @@ START_TEST(large_fetch_waits_for_memory)
 }
 END_TEST
 
+/* The commit deletes the shared message between the two steps of the fetch. */
+START_TEST(fetch_continues_behind_a_deleted_shared_message)
+{
+    static char payload[20000];
+    struct answer a, fetched = {0};
+    struct stores_session s = attach(1, false, &a);
+    struct codec_msg m = {.topic = STR("a"), .payload = {payload, sizeof payload}, .qos = 1};
+    struct stores_receiver r[2] = {{.client = CLIENT_ID, .incarnation = s.incarnation, .qos = 1}};
+    r[1] = r[0];
+    CALL_AND_WAIT(
+        a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, r, 2, on_inserted, &a));
+    insert(&s, STR("valid"), &a);
+    stores_fetch(client[1], &s, false, 1, 1, on_fetched, &fetched);
+    for (int i = 0; i < _i; i++)
+        turn();
+    CALL_AND_WAIT(
+        a, stores_commit(client[1], &s, &(struct stores_commit){.acked_seq = 2}, answer_done, &a));
+    wait_for(&fetched);
+    ck_assert_uint_eq(fetched.count, 1);
+}
+END_TEST
+
 static const struct stores_fetched *kept;
 
 static void on_fetched_keep(void *arg, const struct stores_fetched *f)
@@ -757,6 +779,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, large_payloads_are_returned_whole);
     tcase_add_test(t, large_push_becomes_a_fetch_without_memory);
     tcase_add_loop_test(t, large_fetch_waits_for_memory, 0, 2);
+    tcase_add_loop_test(t, fetch_continues_behind_a_deleted_shared_message, 0, 4);
     tcase_add_test(t, unused_read_ahead_is_freed);
     tcase_add_test(t, release_of_an_unknown_packet_id_is_refused);
     tcase_add_test(t, will_of_a_lost_session_is_published_once);
