@@ -3,12 +3,12 @@ from api import READ, api_get, api_request, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import ready_cluster
-from connectors import command, queue_node, reader, take, wait_backlog
-from mqtt import PUBACK
+from connectors import acknowledge, command, queue_node, reader, take, wait_backlog
+from mqtt import PUBACK, PUBLISH
 from queues import WINDOW, read_to_end, resume
-from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry, until
 
-MESSAGE_EXPIRY = 0x02
+MESSAGE_EXPIRY, RECEIVE_MAXIMUM = 0x02, 0x21
 
 
 def publish_around(node, count, seconds=1):
@@ -55,6 +55,21 @@ def test_expired_messages_leave_every_kind_of_queue(w):
     command(w, n, "queue", "rewind", "jobs", "--to", "1h")
     assert [p.payload for p in take(c, 2)] == [b"first", b"second"]
     assert expired_count(n) == 5 * 400
+
+
+def test_messages_expire_behind_the_window_of_a_stalled_client(w):
+    n = queue_node(w)
+    c = subscribed(n, "t", 1, "stalled", **dict(PERSISTENT, p=PERSISTENT["p"] + [(RECEIVE_MAXIMUM, 2)]))
+    c.acks = False
+    publish_around(n, 1000, seconds=3)
+    in_flight = [c.expect(PUBLISH), c.expect(PUBLISH)]
+    until(lambda: expired_count(n) > 1900)
+    for p in in_flight:
+        acknowledge(c, p)
+    c.acks = True
+    assert read_to_end(n, c, "t") == ["second"]
+    wait_queued(n, "stalled", 0)
+    retry(lambda: assert_equal(expired_count(n), 1999))
 
 
 @slow
