@@ -83,7 +83,7 @@ static uint64_t choose_successor(const struct kv_replica *r)
 
 /* Starts a transfer. Returns false if this replica does not lead, or if no other live node could
  * lead the range. */
-bool kv_drain_hand_over(struct kv_replica *r)
+static bool hand_over(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     bool has_live_voter = false;
@@ -97,6 +97,16 @@ bool kv_drain_hand_over(struct kv_replica *r)
     if (to && raft_status_get(&r->raft).transfer == 0)
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = to});
     return has_live_voter;
+}
+
+/* Damaged replicas would otherwise pass the leadership around for ever. */
+void kv_drain_hand_over_to_healthy(struct kv_replica *r)
+{
+    const struct raft_member *to =
+        kv_replica_is_leader(r) ? raft_config_find(raft_config_get(&r->raft), choose_successor(r))
+                                : NULL;
+    if (to && !is_draining(r->loop, &to->store))
+        (void)hand_over(r);
 }
 
 /* Notes that the other voters of this range must confirm that they have its data. Counts a failure
@@ -171,7 +181,7 @@ static void visit_loop(struct net_loop *here, struct net_message *message)
         else
             list_each_item (r, &l->replicas, struct kv_replica, link)
                 if (!r->life.is_closed)
-                    d->transferable_count += kv_drain_hand_over(r);
+                    d->transferable_count += hand_over(r);
         net_loop_post(here, d->kv->loop[d->next_loop < d->kv->loop_count ? d->next_loop : 0].net,
                       &d->message, visit_loop);
         return;

@@ -9,9 +9,7 @@
  * means damage. */
 #include "kv/replica_priv.h"
 
-#include <errno.h>
-
-#include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
@@ -328,6 +326,19 @@ static void scan_work(struct net_worker_job *job)
         scan_spans(j, container_of(x, struct pending_read, link));
 }
 
+/* The key has the names of tenant and client, between other bytes. */
+static void report_gap(struct kv_replica *r, const struct pending_read *p)
+{
+    struct buf what = {0};
+    const struct buf *key = &p->request->key;
+    buf_put_str(&what, STR("a row is missing at the key "));
+    for (size_t i = 0; i < key->n; i++)
+        buf_put_u8(&what, key->p[i] >= ' ' && key->p[i] <= '~' ? key->p[i] : '.');
+    buf_put_u8(&what, 0);
+    kv_repair_report(r, (const char *)what.p);
+    buf_deinit(&what);
+}
+
 static void scan_end(struct scan_job *j)
 {
     struct kv_home *h = j->home;
@@ -338,7 +349,7 @@ static void scan_end(struct scan_job *j)
         if (p->expected.has_gap) {
             struct kv_replica *r = replica_find(h, &p->expected);
             if (r != NULL && had_view)
-                kv_meta_close_unreadable(r, -EBADMSG);
+                report_gap(r, p);
             is_ok = false;
         }
         kv_request_done(h->loop->net, pending_free(p), is_ok ? OUTCOME_OK : OUTCOME_E_FULL);

@@ -30,4 +30,4 @@ bool kv_repair_is_running(const struct kv_store *s);
 bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descriptor *leader);
 
 /* drain.c */
-bool kv_drain_hand_over(struct kv_replica *r);
+void kv_drain_hand_over_to_healthy(struct kv_replica *r);

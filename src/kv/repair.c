@@ -143,7 +143,7 @@ static void hand_over_all(struct kv_home *h)
 {
     list_each_item (r, &h->loop->replicas, struct kv_replica, link)
         if (r->home == h && !r->life.is_closed)
-            (void)kv_drain_hand_over(r);
+            kv_drain_hand_over_to_healthy(r);
 }
 
 void kv_repair_upkeep(struct kv_home *h, usec_t now)

@@ -87,18 +87,18 @@ static void check_read(struct read *read, enum outcome outcome, size_t row_count
     mem_free(read);
 }
 
-static void stop(bool is_open)
+static void stop(bool is_damaged)
 {
-    ck_assert_int_eq(find_replica() != NULL && !find_replica()->life.is_closed, is_open);
+    ck_assert_int_eq(kv_disk_is_damaged(node.kv, NULL), is_damaged);
     node_stop(&node);
     node_deinit(&node);
 }
 
-START_TEST(missing_row_fails_the_query_and_closes_the_replica)
+START_TEST(missing_row_fails_the_query_and_is_damage)
 {
     start_without_row(_i);
     check_read(read_start(), OUTCOME_E_FULL, 0);
-    stop(/*is_open=*/false);
+    stop(/*is_damaged=*/true);
 }
 END_TEST
 
@@ -107,7 +107,7 @@ START_TEST(rows_beyond_the_limit_are_not_missing)
     start_without_row(-1);
     for (row_max = 1; row_max <= 6; row_max++)
         check_read(read_start(), OUTCOME_OK, usec_min(row_max, 5));
-    stop(/*is_open=*/true);
+    stop(/*is_damaged=*/false);
 }
 END_TEST
 
@@ -134,7 +134,7 @@ START_TEST(row_that_is_deleted_after_the_query_is_not_missing)
     mem_free(reads);
     buf_deinit(&command);
     buf_deinit(&applied.bytes);
-    stop(/*is_open=*/true);
+    stop(/*is_damaged=*/false);
 }
 END_TEST
 
@@ -143,7 +143,7 @@ Suite *suite_missing_rows(void)
     Suite *s = suite_create("missing rows");
     TCase *t = tcase_create("scans");
     tcase_set_timeout(t, 120);
-    tcase_add_loop_test(t, missing_row_fails_the_query_and_closes_the_replica, 0, 5);
+    tcase_add_loop_test(t, missing_row_fails_the_query_and_is_damage, 0, 5);
     tcase_add_test(t, rows_beyond_the_limit_are_not_missing);
     tcase_add_test(t, row_that_is_deleted_after_the_query_is_not_missing);
     suite_add_tcase(s, t);
