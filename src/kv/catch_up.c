@@ -75,26 +75,20 @@ void kv_catch_up_upkeep(struct kv_loop *l, usec_t now)
         h->replaced_at = now < h->replaced_at ? h->replaced_at : 0;
         sum.deleted_count += h->replaced_at != 0;
     }
-    pthread_mutex_lock(&l->kv->catch_up_mutex);
-    l->catch_up = sum;
-    pthread_mutex_unlock(&l->kv->catch_up_mutex);
+    uint64_t number[countof(l->catch_up)];
+    memcpy(number, &sum, sizeof sum);
+    for (size_t i = 0; i < countof(number); i++)
+        l->catch_up[i] = number[i];
 }
 
-struct kv_catch_up kv_catch_up_get(struct kv *kv)
+struct kv_catch_up kv_catch_up_get(const struct kv *kv)
 {
-    struct kv_catch_up sum = {0};
-    pthread_mutex_lock(&kv->catch_up_mutex);
-    for (unsigned i = 0; i < kv->loop_count; i++) {
-        const struct kv_catch_up *part = &kv->loop[i].catch_up;
-        sum.range_count += part->range_count;
-        sum.entry_count += part->entry_count;
-        sum.received_bytes += part->received_bytes;
-        sum.snapshot_bytes += part->snapshot_bytes;
-        sum.missing_room += part->missing_room;
-        sum.deleted_count += part->deleted_count;
-        sum.returning_count += part->returning_count;
-    }
-    pthread_mutex_unlock(&kv->catch_up_mutex);
+    struct kv_catch_up sum;
+    uint64_t number[countof(kv->loop->catch_up)] = {0};
+    for (unsigned k = 0; k < kv->loop_count; k++)
+        for (size_t i = 0; i < countof(number); i++)
+            number[i] += kv->loop[k].catch_up[i];
+    memcpy(&sum, number, sizeof sum);
     return sum;
 }
 

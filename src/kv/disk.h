@@ -29,7 +29,7 @@ void kv_disk_reserve_set(struct kv *kv, uint64_t bytes);
 /* Limits the log that this node keeps for absent members. */
 void kv_disk_log_budget_set(struct kv *kv, uint64_t bytes);
 
-/* What the replicas of this node lack. */
+/* What the replicas of this node lack. Each field is a sum over the loops. */
 struct kv_catch_up {
     uint64_t range_count;
     uint64_t entry_count;
@@ -38,4 +38,4 @@ struct kv_catch_up {
     uint64_t deleted_count;   /* stores whose deleted replicas are not replaced yet */
     uint64_t returning_count; /* ranges that are behind since the start of the node */
 };
-struct kv_catch_up kv_catch_up_get(struct kv *kv);
+struct kv_catch_up kv_catch_up_get(const struct kv *kv);

@@ -113,7 +113,6 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
     kv->conf = *conf;
     kv->loop_count = conf->loop_count;
     kv->log_budget_bytes = UINT64_MAX;
-    pthread_mutex_init(&kv->catch_up_mutex, NULL);
     apply_defaults(&kv->conf);
     init_raft_conf(kv);
     kv_rule_init(kv);
@@ -369,7 +368,6 @@ struct kv *kv_free(struct kv *kv)
         kv_peer_deinit(&kv->loop[i]);
         kv_loop_deinit(&kv->loop[i]);
     }
-    pthread_mutex_destroy(&kv->catch_up_mutex);
     mem_free(kv->loop);
     return mem_free(kv);
 }

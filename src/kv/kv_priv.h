@@ -9,7 +9,6 @@
 #pragma once
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdatomic.h>
 
 #include "balance/balance.h"
@@ -66,7 +65,6 @@ struct kv {
     _Atomic usec_t snapshot_busy_until;
     _Atomic uint64_t snapshot_awaited_bytes; /* that the running snapshots will still bring */
     _Atomic uint64_t reserve_bytes, log_budget_bytes;
-    pthread_mutex_t catch_up_mutex;           /* protects kv_loop.catch_up */
     struct kv_drain *drain;                   /* the running drain; owned by loop 0 */
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
     struct kv_custom *custom;                 /* array of custom_count */

@@ -109,7 +109,8 @@ struct kv_loop {
         bool is_measuring;     /* one range at a time is measured */
         _Atomic bool is_ready; /* all ranges of every known store have leaders */
     } upkeep;
-    struct kv_catch_up catch_up;
+    /* the numbers of a struct kv_catch_up, for any thread */
+    _Atomic uint64_t catch_up[sizeof(struct kv_catch_up) / sizeof(uint64_t)];
     struct net_timer node_heartbeat_timer;
 };
 
