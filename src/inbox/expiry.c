@@ -45,8 +45,9 @@ static uint64_t seq_after_sending(const struct inbox_session *s, uint64_t count)
     uint64_t seq = usec_max(s->acked + 1, l->segments != NULL ? l->segments->sent : 0);
     for (size_t i = inbox_note_position(l, seq); i < l->note_count; i++)
         seq = l->note[i].phase != INBOX_PHASE_QUEUED ? l->note[i].seq + 1 : seq;
-    for (const struct inbox_segment *gap = NULL;
-         (gap = inbox_gap_find(s, seq, seq + count, gap)) != NULL; seq = gap->to)
+    struct inbox_parts search = {0};
+    for (const struct inbox_segment *gap;
+         (gap = inbox_gap_find(s, seq, seq + count, &search)) != NULL; seq = gap->to)
         count -= usec_until(seq, gap->from);
     return usec_min(seq + count, s->next);
 }
@@ -91,12 +92,18 @@ static void expire_lane(struct run *run, size_t lane)
             run->next_ms = run->now_ms;
             break;
         }
+        if (inbox_segment_is_pack(x)) {
+            it = it->prev;
+            (void)inbox_segment_unpack(run->st, run->s, x);
+            continue;
+        }
         it = &inbox_segment_expire(run->st, run->s, x, unsent, &removed)->link;
         run->count += removed.to - removed.from;
         run->qos0_count += removed.qos0_count;
         if (l->group != NULL) /* a load may no longer find the end of the lane in its last row */
             l->group->lane[lane].is_dirty = true;
     }
+    inbox_segments_pack(run->st, run->s, lane);
     inbox_gap_skip(run->st, run->s, lane);
 }
 

@@ -5,7 +5,7 @@
 #include "inbox/named_priv.h"
 
 /* Consecutive messages of a backlog that expire at about the same time. It becomes a gap when they are
- * removed. */
+ * removed. A pack stands for several segments: it has their first offset and their earliest expiry. */
 struct inbox_segment {
     struct list link;
     uint64_t id;            /* in the key of its row: the first value of `from` */
@@ -13,6 +13,7 @@ struct inbox_segment {
     uint64_t offset, bytes; /* the bytes of the backlog before it, and its own */
     uint64_t qos0_count;    /* a group has QoS 0 messages in its backlog */
     uint64_t expires_ms;    /* of the message that expires last; 0: a gap */
+    struct str packed;      /* of a pack, in the same allocation */
 };
 
 static inline bool inbox_segment_is_gap(const struct inbox_segment *x)
@@ -20,11 +21,36 @@ static inline bool inbox_segment_is_gap(const struct inbox_segment *x)
     return x->expires_ms == 0;
 }
 
+static inline bool inbox_segment_is_pack(const struct inbox_segment *x)
+{
+    return x->packed.n > 0;
+}
+
+/* --- segment_pack.c */
+
+/* Encodes a segment of a pack. `before` is NULL for the first one. */
+void inbox_pack_put(struct buf *out, const struct inbox_segment *pack,
+                    const struct inbox_segment *before, const struct inbox_segment *x);
+
+/* Reads the segments of a pack, or a single segment. */
+struct inbox_parts {
+    const struct inbox_segment *whole;
+    struct codec_cursor rest;
+    struct inbox_segment part;
+};
+struct inbox_parts inbox_parts_of(const struct inbox_segment *x);
+must_use bool inbox_parts_next(struct inbox_parts *p);
+
 /* --- segment.c. All functions accept a queue without segments. */
 
 /* Adds the message that was just appended to the backlog. */
 void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                           const struct inbox_segment *message);
+/* Replaces a pack by its segments, and returns the first. Returns any other x, also NULL. */
+struct inbox_segment *inbox_segment_unpack(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                           struct inbox_segment *x);
+/* Packs the segments of a lane, except the first and the last few. */
+void inbox_segments_pack(struct inbox_apply_ctx *st, struct inbox_session *s, size_t lane);
 /* Turns the messages of x from seq on into a gap, and returns that. *out describes these messages. */
 struct inbox_segment *inbox_segment_expire(struct inbox_apply_ctx *st, struct inbox_session *s,
                                            struct inbox_segment *x, uint64_t seq,
@@ -38,9 +64,9 @@ uint64_t inbox_segment_lease(struct inbox_apply_ctx *st, struct inbox_session *s
 /* Moves the start of a lane, or of the queue of a session, over a gap. */
 void inbox_gap_skip(struct inbox_apply_ctx *st, struct inbox_session *s, size_t lane);
 /* The first gap that overlaps [from, to), or NULL. These messages either all wait in one lane or are all
- * kept. `after` is NULL, or an earlier result from which the search continues. */
+ * kept. The result is in *search, which begins as zeros and lets the next call continue behind it. */
 const struct inbox_segment *inbox_gap_find(const struct inbox_session *s, uint64_t from,
-                                           uint64_t to, const struct inbox_segment *after);
+                                           uint64_t to, struct inbox_parts *search);
 /* Calls inbox_garbage_add for the rows that exist. */
 void inbox_gap_delete_around(struct inbox_apply_ctx *st, const struct inbox_session *s,
                              uint64_t from, uint64_t to, uint64_t bytes);

@@ -211,7 +211,7 @@ void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f
     if (n != NULL && n->keep_sec > 0) {
         uint64_t seq = usec_max(f->u[INBOX_T_SEQ], n->kept_seq);
         uint64_t offset = seq == f->u[INBOX_T_SEQ] ? f->u[INBOX_T_OFFSET] : n->kept_offset;
-        const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, NULL);
+        const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, &(struct inbox_parts){0});
         if (gap != NULL) {
             seq = gap->to;
             offset = gap->offset + gap->bytes;

@@ -147,10 +147,11 @@ static void select_span(struct selection *rows, uint64_t from, uint64_t to)
 
 static void select_backlog(struct selection *rows, uint64_t from, uint64_t to)
 {
-    const struct inbox_segment *gap = NULL;
+    struct inbox_parts search = {0};
+    const struct inbox_segment *gap;
     while (rows->left > 0 &&
-           (gap = inbox_gap_find(rows->s, from, usec_min(to, usec_add(from, rows->left)), gap)) !=
-               NULL) {
+           (gap = inbox_gap_find(rows->s, from, usec_min(to, usec_add(from, rows->left)),
+                                 &search)) != NULL) {
         select_span(rows, from, gap->from);
         from = gap->to;
     }
@@ -159,7 +160,7 @@ static void select_backlog(struct selection *rows, uint64_t from, uint64_t to)
 
 static uint64_t seq_after_gap(const struct inbox_session *s, uint64_t seq)
 {
-    const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, NULL);
+    const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, &(struct inbox_parts){0});
     return gap != NULL ? gap->to : seq;
 }
 

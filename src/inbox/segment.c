@@ -4,14 +4,21 @@
  * 1. The list of a lane has only messages that wait: those above `acked`, or from lane.taken on.
  * 2. The first of these is not in a gap, and two gaps are never neighbours.
  * 3. The size of a single message is unknown. When a segment is divided, its messages count as equally
- *    large. The sum stays exact, so the error ends when both parts have left the queue. */
+ *    large. The sum stays exact, so the error ends when both parts have left the queue.
+ * 4. Messages with and without expiry may alternate. So most segments of a long list are packed into about
+ *    ten bytes each, and unpacked only for a change. The last one of a lane is never packed. */
 #include "inbox/expiry_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
 
 #define SLOT_MS 10000u /* messages share a segment if they expire in the same slot of time */
-#define SMALL_SEGMENTS_MAX 256u
+#define PACK_MAX 32u   /* segments */
+#define PACK_MIN 4u
+#define SMALL_SEGMENTS_MAX 32768u /* a pack counts as one */
+#define DISTANCE_DIVISOR 128u
+#define LONG_SPAN 16384u /* messages */
+#define SMALL_GAP 64u
 
 static struct inbox_segments *segments_ensure(struct inbox_session *s)
 {
@@ -47,7 +54,7 @@ static struct inbox_segment *segment_at(const struct list *head, struct list *li
 static struct inbox_segment *segment_new(struct inbox_segments *all, struct list *after,
                                          const struct inbox_segment *init)
 {
-    struct inbox_segment *x = mem_dup(init, sizeof *x);
+    struct inbox_segment *x = STR_PACK(init, &init->packed);
     x->id = x->from;
     list_push_front(after, &x->link);
     all->count++;
@@ -64,6 +71,7 @@ static void segment_write(struct inbox_apply_ctx *st, const struct inbox_session
     inbox_put_u64(v, INBOX_T_BYTES, x->bytes);
     inbox_put_u64(v, INBOX_T_QOS, x->qos0_count);
     inbox_put_u64(v, INBOX_T_EXPIRY, x->expires_ms);
+    inbox_put_str(v, INBOX_T_LIST, x->packed);
     (is_new ? range_out_put_new : range_out_put)(st->out, inbox_row_key_seq(st->m, s, 'a', x->id),
                                                  buf_str(v));
 }
@@ -118,12 +126,88 @@ static void sum_add(struct inbox_gap_sum *sum, const struct inbox_segment *gap, 
     sum->bytes += factor * gap->bytes;
 }
 
+/* --- packs */
+
+struct inbox_segment *inbox_segment_unpack(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                           struct inbox_segment *x)
+{
+    if (x == NULL || !inbox_segment_is_pack(x))
+        return x;
+    struct inbox_segment *pack = STR_PACK(x, &x->packed), *first = NULL;
+    struct list *after = x->link.prev;
+    segment_delete(st, s, x); /* its first segment gets its key */
+    for (struct inbox_parts p = inbox_parts_of(pack); inbox_parts_next(&p); after = &x->link) {
+        x = segment_new(s->live->segments, after, &p.part);
+        segment_write(st, s, x, /*is_new=*/true);
+        first = first != NULL ? first : x;
+    }
+    mem_free(pack);
+    return first;
+}
+
+static void pack_segments(struct inbox_apply_ctx *st, struct inbox_session *s,
+                          struct inbox_segment *const *x, size_t count)
+{
+    struct inbox_segment pack = {.from = x[0]->from,
+                                 .to = x[count - 1]->to,
+                                 .offset = x[0]->offset,
+                                 .expires_ms = USEC_NEVER};
+    struct list *after = x[0]->link.prev;
+    struct buf packed = {0};
+    for (size_t i = 0; i < count; i++)
+        if (!inbox_segment_is_gap(x[i]))
+            pack.expires_ms = usec_min(pack.expires_ms, x[i]->expires_ms);
+    for (size_t i = 0; i < count; i++)
+        inbox_pack_put(&packed, &pack, i > 0 ? x[i - 1] : NULL, x[i]);
+    for (size_t i = 0; i < count; i++)
+        segment_delete(st, s, x[i]);
+    pack.packed = buf_str(&packed);
+    segment_write(st, s, segment_new(s->live->segments, after, &pack), /*is_new=*/true);
+    buf_deinit(&packed);
+}
+
+static void pack_after(struct inbox_apply_ctx *st, struct inbox_session *s, const struct list *head,
+                       const struct list *after)
+{
+    struct inbox_segment *single[PACK_MAX];
+    size_t count = 0;
+    for (struct inbox_segment *x; (x = segment_at(head, after->next)) != NULL; after = &x->link) {
+        if (count >= (inbox_segment_is_pack(x) ? PACK_MIN : PACK_MAX))
+            pack_segments(st, s, single, count);
+        count = inbox_segment_is_pack(x) ? 0 : count % PACK_MAX;
+        if (!inbox_segment_is_pack(x))
+            single[count++] = x;
+    }
+}
+
+void inbox_segments_pack(struct inbox_apply_ctx *st, struct inbox_session *s, size_t lane)
+{
+    const struct list *head = &s->live->segments->lane[lane];
+    pack_after(st, s, head, head->next);
+}
+
+static void pack_end(struct inbox_apply_ctx *st, struct inbox_session *s, const struct list *head)
+{
+    struct list *after = head->prev;
+    while (after != head->next && !inbox_segment_is_pack(segment_at(head, after)))
+        after = after->prev;
+    pack_after(st, s, head, after);
+}
+
+/* --- adding and expiring messages */
+
 /* Joins a gap with those beside it in its list, and writes the result. */
 static struct inbox_segment *gap_join(struct inbox_apply_ctx *st, struct inbox_session *s,
                                       const struct list *head, struct inbox_segment *gap)
 {
     struct inbox_segment *prev = segment_at(head, gap->link.prev),
                          *next = segment_at(head, gap->link.next);
+    if (next != NULL && next->from == gap->to)
+        next = inbox_segment_unpack(st, s, next);
+    if (prev != NULL && prev->to == gap->from) {
+        (void)inbox_segment_unpack(st, s, prev);
+        prev = segment_at(head, gap->link.prev);
+    }
     if (next != NULL && inbox_segment_is_gap(next) && next->from == gap->to) {
         segment_extend(gap, next);
         segment_delete(st, s, next);
@@ -137,10 +221,8 @@ static struct inbox_segment *gap_join(struct inbox_apply_ctx *st, struct inbox_s
     return gap;
 }
 
-/* --- adding and expiring messages */
-
-/* Messages with and without expiry may alternate for ever. So the n-th segment of a queue begins at least
- * n bytes after the one before it, and their number grows only with the square root of the bytes. */
+/* Beyond about a million segments, their distance grows with their number. So their memory grows only with
+ * the square root of the bytes. */
 void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                           const struct inbox_segment *message)
 {
@@ -148,7 +230,7 @@ void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct list *lane = lane_of(all, message->from);
     struct inbox_segment *last = segment_at(lane, lane->prev);
     bool may_begin = last == NULL || all->count < SMALL_SEGMENTS_MAX ||
-                     message->offset >= last->offset + all->count;
+                     message->offset >= last->offset + all->count / DISTANCE_DIVISOR;
     bool is_next = last != NULL && last->to == message->from;
     if (is_next && !inbox_segment_is_gap(last) &&
         (!may_begin || last->expires_ms / SLOT_MS == message->expires_ms / SLOT_MS)) {
@@ -156,6 +238,7 @@ void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
         segment_write(st, s, last, /*is_new=*/false);
     } else if (may_begin || is_next) {
         segment_write(st, s, segment_new(all, lane->prev, message), /*is_new=*/true);
+        pack_end(st, s, lane);
     }
 }
 
@@ -187,9 +270,11 @@ uint64_t inbox_segment_pass(struct inbox_apply_ctx *st, struct inbox_session *s,
     if (all == NULL)
         return bytes;
     struct list *lane = lane_of(all, from);
-    list_each_item (x, lane, struct inbox_segment, link) {
-        if (x->from >= to)
-            break;
+    for (struct inbox_segment *x; (x = segment_at(lane, lane->next)) != NULL && x->from < to;) {
+        if (x->to > to && inbox_segment_is_pack(x)) {
+            (void)inbox_segment_unpack(st, s, x);
+            continue;
+        }
         if (inbox_kept_has(inbox_session_named(s), x->from)) { /* from inbox_gap_skip */
             sum_add(&all->gaps, x, UINT64_MAX);
             sum_add(&all->kept_gaps, x, 1);
@@ -199,11 +284,14 @@ uint64_t inbox_segment_pass(struct inbox_apply_ctx *st, struct inbox_session *s,
             break;
         }
         struct inbox_segment front = segment_cut(x, to);
-        if (inbox_segment_is_gap(x))
-            sum_add(&all->gaps, &front, UINT64_MAX);
-        /* The owner knows only the offsets of the messages that it has read. */
-        if (inbox_segment_is_gap(x) && l->group == NULL)
-            bytes = usec_max(bytes, usec_until(l->acked_offset, x->offset));
+        for (struct inbox_parts p = inbox_parts_of(&front); inbox_parts_next(&p);) {
+            if (!inbox_segment_is_gap(&p.part))
+                continue;
+            sum_add(&all->gaps, &p.part, UINT64_MAX);
+            /* The owner knows only the offsets of the messages that it has read. */
+            if (l->group == NULL)
+                bytes = usec_max(bytes, usec_until(l->acked_offset, p.part.offset + p.part.bytes));
+        }
         write_or_delete(st, s, x);
     }
     free_if_empty(l);
@@ -215,7 +303,7 @@ uint64_t inbox_segment_lease(struct inbox_apply_ctx *st, struct inbox_session *s
     if (s->live->segments == NULL)
         return 0;
     struct list *lane = lane_of(s->live->segments, seq);
-    struct inbox_segment *x = segment_at(lane, lane->next);
+    struct inbox_segment *x = inbox_segment_unpack(st, s, segment_at(lane, lane->next));
     uint64_t size = 0;
     if (x != NULL && x->from == seq) {
         size = segment_cut(x, seq + 1).bytes;
@@ -232,7 +320,8 @@ void inbox_gap_skip(struct inbox_apply_ctx *st, struct inbox_session *s, size_t 
     if (all == NULL)
         return;
     struct inbox_lane *of_group = s->live->group != NULL ? &s->live->group->lane[lane] : NULL;
-    const struct inbox_segment *x = segment_at(&all->lane[lane], all->lane[lane].next);
+    const struct inbox_segment *x =
+        inbox_segment_unpack(st, s, segment_at(&all->lane[lane], all->lane[lane].next));
     if (x == NULL || !inbox_segment_is_gap(x) ||
         x->from != (of_group != NULL ? of_group->taken : s->acked + 1))
         return;
@@ -262,26 +351,35 @@ void inbox_gap_trim(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_
 /* --- finding gaps */
 
 const struct inbox_segment *inbox_gap_find(const struct inbox_session *s, uint64_t from,
-                                           uint64_t to, const struct inbox_segment *after)
+                                           uint64_t to, struct inbox_parts *search)
 {
     struct inbox_segments *all = inbox_session_segments(s);
+    const struct inbox_segment *x = search->whole, *part = &search->part;
     if (all == NULL)
         return NULL;
-    bool is_kept = !list_empty(&all->kept) && (after != NULL ? after->from : from) <
-                                                  segment_at(&all->kept, all->kept.prev)->to;
+    bool is_kept = !list_empty(&all->kept) &&
+                   (x != NULL ? x->from : from) < segment_at(&all->kept, all->kept.prev)->to;
     const struct list *head = is_kept ? &all->kept : lane_of(all, from);
-    for (const struct inbox_segment *x = after != NULL ? after : segment_at(head, head->next);
-         x != NULL && x->from < to; x = segment_at(head, x->link.next))
-        if (inbox_segment_is_gap(x) && x->to > from)
-            return x;
+    for (x = x != NULL ? x : segment_at(head, head->next); x != NULL && x->from < to;
+         x = segment_at(head, x->link.next)) {
+        if (x != search->whole)
+            *search = inbox_parts_of(x);
+        while (x->to > from && inbox_parts_next(search) && part->from < to)
+            if (inbox_segment_is_gap(part) && part->to > from)
+                return part;
+    }
     return NULL;
 }
 
+/* A purge deletes the missing rows of small gaps too, so that it can work in steps. */
 void inbox_gap_delete_around(struct inbox_apply_ctx *st, const struct inbox_session *s,
                              uint64_t from, uint64_t to, uint64_t bytes)
 {
-    const struct inbox_segment *gap = NULL;
-    while ((gap = inbox_gap_find(s, from, to, gap)) != NULL) {
+    struct inbox_parts search = {0};
+    bool is_long = to - from > LONG_SPAN;
+    for (const struct inbox_segment *gap; (gap = inbox_gap_find(s, from, to, &search)) != NULL;) {
+        if (is_long && gap->to < to && gap->to - gap->from < SMALL_GAP)
+            continue;
         if (from < gap->from)
             inbox_garbage_add(st, s, from, gap->from, bytes);
         from = gap->to;
@@ -300,7 +398,8 @@ void inbox_segment_load(struct inbox_session *s, uint64_t id, const struct inbox
                               .offset = f->u[INBOX_T_OFFSET],
                               .bytes = f->u[INBOX_T_BYTES],
                               .qos0_count = f->u[INBOX_T_QOS],
-                              .expires_ms = f->u[INBOX_T_EXPIRY]};
+                              .expires_ms = f->u[INBOX_T_EXPIRY],
+                              .packed = f->s[INBOX_T_LIST]};
     if (x.from >= x.to)
         return;
     struct inbox_segments *all = segments_ensure(s);
@@ -318,8 +417,9 @@ void inbox_segments_recount(struct inbox_session *s)
     uint64_t taken = inbox_session_named(s) != NULL ? s->live->group->lane[0].taken : 0;
     for (size_t i = 0; i < all->lane_count; i++)
         list_each_item (x, &all->lane[i], struct inbox_segment, link) {
-            if (inbox_segment_is_gap(x))
-                sum_add(x->from < taken ? &all->kept_gaps : &all->gaps, x, 1);
+            for (struct inbox_parts p = inbox_parts_of(x); inbox_parts_next(&p);)
+                if (inbox_segment_is_gap(&p.part))
+                    sum_add(x->from < taken ? &all->kept_gaps : &all->gaps, &p.part, 1);
             if (x->from < taken) {
                 list_del(&x->link);
                 list_push_back(&all->kept, &x->link);
@@ -332,7 +432,7 @@ static uint64_t list_hash(const struct list *head, uint64_t h)
     list_each_item (x, head, const struct inbox_segment, link) {
         const uint64_t v[] = {x->id,    x->from,       x->to,        x->offset,
                               x->bytes, x->qos0_count, x->expires_ms};
-        h = hash_bytes(v, sizeof v, h);
+        h = hash_str(x->packed, hash_bytes(v, sizeof v, h));
     }
     return h;
 }

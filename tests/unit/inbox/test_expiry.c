@@ -223,16 +223,18 @@ START_TEST(message_behind_a_gap_counts_as_sent_after_a_crash)
 }
 END_TEST
 
-START_TEST(alternating_messages_do_not_get_a_row_each)
+START_TEST(alternating_messages_expire_without_a_row_each)
 {
     struct queue q;
-    queue_open(&q, SESSION);
-    for (unsigned i = 0; i < 20000; i++)
+    queue_open(&q, _i == 0 ? SESSION : SHARE);
+    for (unsigned i = 0; i < 18000; i++)
         add(&q, 1, i % 2 == 0 ? 0 : SHORT_MS, 10);
-    ck_assert_uint_lt(q.w.r.row_count, 21000);
-    add(&q, 5000, SHORT_MS, 10);
-    advance_time(&q.w, LATER_MS);
-    ck_assert_uint_lt(length_of(&q), 20000);
+    ck_assert_uint_lt(q.w.r.row_count, 18400);
+    for (int i = 0; i < 30; i++)
+        advance_time(&q.w, 1000);
+    reload(&q);
+    ck_assert_uint_eq(length_of(&q), 9000);
+    ck_assert_uint_lt(q.w.r.row_count, 9400);
     queue_close(&q);
 }
 END_TEST
@@ -309,6 +311,8 @@ START_TEST(random_operations_remove_only_expired_messages_that_were_not_sent)
     queue_open(&q, _i % KIND_COUNT);
     bool is_uniform = _i / KIND_COUNT % 2 == 0; /* then the estimated sizes are exact */
     add(&q, 1, SHORT_MS, 10);
+    while (_i >= 8 * KIND_COUNT && q.last_job < JOBS_MAX / 2) /* enough segments for packs */
+        add(&q, 1, lifetimes[rng_below(&rng, countof(lifetimes))], 10);
     while (q.last_job < JOBS_MAX - 10) {
         uint64_t op = rng_below(&rng, 20), n = rng_below(&rng, 8);
         size_t size = is_uniform ? 10 : op == 0 && q.kind <= QOS0 ? 20000 : 10 + op;
@@ -340,9 +344,9 @@ Suite *inbox_expiry_suite(void)
     tcase_add_loop_test(t, consumer_that_comes_before_the_timer_starts_at_the_valid_message, 0, 2);
     tcase_add_test(t, messages_that_may_be_in_flight_stay);
     tcase_add_test(t, message_behind_a_gap_counts_as_sent_after_a_crash);
-    tcase_add_test(t, alternating_messages_do_not_get_a_row_each);
+    tcase_add_loop_test(t, alternating_messages_expire_without_a_row_each, 0, 2);
     tcase_add_loop_test(t, random_operations_remove_only_expired_messages_that_were_not_sent, 0,
-                        10 * KIND_COUNT);
+                        16 * KIND_COUNT);
     suite_add_tcase(s, t);
     return s;
 }
