@@ -239,6 +239,7 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
 
 void stores_disk_budget_init(struct stores_client *c)
 {
+    c->stores->disk.announced.room = UINT64_MAX; /* a node without a row has no limit */
     list_init(&c->disk.replicas);
     net_timer_init(&c->disk.timer, on_timer, c);
     net_timer_set(c->net, &c->disk.timer, net_loop_now(c->net));

@@ -205,7 +205,6 @@ static void put_range(struct buf *b, const struct kv_range_status *r)
     api_put_number(b, "applied", r->applied);
     api_put_number(b, "bytes", r->bytes);
     api_put_number(b, "logBytes", r->log_bytes);
-    api_put_number(b, "logBytes", r->log_bytes);
     api_put_number(b, "load", r->load);
     api_put_number(b, "lag", lag);
     api_put_number(b, "liveVoters", live);

@@ -272,8 +272,9 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
     struct stores_disk_usage disk = stores_disk_usage_get(c->stores);
     put_metric(&b, "bilrost_queue_disk_bytes", "bytes of the stored queues on this node", "gauge",
                (double)disk.used_bytes);
-    put_metric(&b, "bilrost_queue_disk_max_bytes", "disk budget of this node for queues; 0: none",
-               "gauge", (double)disk.max_bytes);
+    put_metric(&b, "bilrost_queue_disk_max_bytes",
+               "disk budget of this node for queues, within its free space; 0: none", "gauge",
+               (double)disk.max_bytes);
     put_metric(&b, "bilrost_connections", "connected clients", "gauge",
                (double)broker_connection_count(c->broker));
     put_http_metrics(req->api, &b);

@@ -8,10 +8,10 @@ from clients import PERSISTENT, connected, subscribed
 from clusters import assert_voter_count
 from ctl import checked_output, ctl
 from deadlines import DEADLINE
+from disks import MIB, leave_free, mount_disk
 from queues import numbers, publish_all, read_to_end, resume
-from waiting import assert_equal, retry
+from waiting import assert_equal, retry, until
 
-MIB = 1 << 20
 SIZE = 8192
 QUOTA_EXCEEDED = 0x97
 
@@ -97,9 +97,13 @@ def test_tenant_can_refuse_publishers_at_the_disk_budget(w):
 
 
 def test_default_disk_budget_is_half_of_the_disk(w):
-    n, port = api_node(w, data=True)
-    fs = os.statvfs(n.dir)
-    assert metric(port, "bilrost_queue_disk_max_bytes") == fs.f_blocks * fs.f_frsize // 100 * 50
+    n = w.node(data=True)
+    port = with_api(n)
+    mount_disk(w, n, 2000)
+    n.start().wait_ready()
+    assert metric(port, "bilrost_queue_disk_max_bytes") == 1000 * MIB
+    leave_free(n, 500)  # of which 384 MiB are the reserve
+    until(lambda: 90 * MIB < metric(port, "bilrost_queue_disk_max_bytes") < 120 * MIB)
     _, port = api_node(w)
     assert 0 < metric(port, "bilrost_queue_disk_max_bytes") <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") // 4
 
