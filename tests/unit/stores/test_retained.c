@@ -150,7 +150,9 @@ static bool leaves_tombstone(bool is_joined, uint16_t version, enum gossip_state
     struct answer a;
     struct gossip_member other = {.uuid = {{2}}, .state = state, .version_max = version};
     struct shared_member *m = cluster_shared_member_new(&other, NULL);
+    static struct shared_list no_rows; /* the timer of the disk budget reads them */
     struct cluster_view view = {.members = cluster_shared_list_new((void *[]){m}, 1, false),
+                                .rows = &no_rows,
                                 .is_joined = is_joined};
     struct cluster_view *views[2] = {&view, &view};
     (void)cluster_shared_member_unref(m);

@@ -711,7 +711,8 @@ END_TEST
 
 /* ---- sessions of dead processes -------------------------------------------------------------- */
 
-static struct cluster_view cluster;
+static struct shared_list no_rows; /* the timer of the disk budget reads them */
+static struct cluster_view cluster = {.rows = &no_rows};
 static struct cluster_view *cluster_views[2] = {&cluster, &cluster};
 
 /* Gossip reports another node as dead since this time. */
