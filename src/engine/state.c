@@ -21,9 +21,8 @@
 #define HOLD_BYTES_ONE_WAY (1u << 20)
 #define HOLD_BYTES_FIRST (4u << 20) /* before the first write */
 #define COPY_BYTES (1u << 20)       /* bytes of copied rows in one write */
-#define DROP_PRESSURE_MAX 25  /* above it, the removal of dropped rows waits for the batches */
-#define SPACE_STEP 1024u      /* numbers reserved at a time */
-#define SPACE_KEY "\x73space" /* TAG_STORE */
+#define SPACE_STEP 1024u            /* numbers reserved at a time */
+#define SPACE_KEY "\x73space"       /* TAG_STORE */
 #define BULK_KEY "\x73spacebulk"
 #define SPACE_FIRST ((uint64_t)1 << 32) /* smaller numbers are for engine_state_new_bulk_space */
 
@@ -425,8 +424,7 @@ static bool clear(struct engine_state *s)
 
 static bool may_drop(const struct engine_state *s)
 {
-    return s->has_drops && !s->is_damaged && !s->is_stopping && s->error == 0 && !s->is_full &&
-           (s->waiting == NULL || engine_state_backpressure(s) < DROP_PRESSURE_MAX);
+    return s->has_drops && !s->is_damaged && !s->is_stopping && s->error == 0;
 }
 
 /* Runs one job, and removes some dropped rows, so that a steady load does not keep them on the

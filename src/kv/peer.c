@@ -148,6 +148,8 @@ static bool may_create_replica(uint8_t type)
 static bool admit_append(struct kv_replica *r, const struct raft_message *m)
 {
     r->catch_up.leader_commit = m->commit;
+    if (range_serial_is_restore(r->range.frozen) && kv_disk_room(r->loop->kv).for_copies == 0)
+        return false; /* the former rows must free their space first */
     return m->entry_count == 0 || engine_state_backpressure(r->home->store->state) < 100;
 }
 
