@@ -287,7 +287,7 @@ def test_full_disk_is_reported_to_other_nodes(w):
                                     check=False)
             screen = status.stdout
             assert status.returncode == 1, screen
-            assert re.search("critical: node [^ ]+/%s is not ready: the disk is full .*\n    -> free space under data_dir" % three[:8], screen), screen
+            assert re.search("critical: node [^ ]+/%s is not ready: the disk is full: .*\n    -> free space under data_dir" % three[:8], screen), screen
             n.until("n3 leads nothing", 60, lambda: three not in [r.get("leader") for r in ranges()])
             assert members_of(n, 1)[0][three]["state"] in ("alive", "suspect"), members_of(n, 1)
             os.unlink(filler)
