@@ -15,6 +15,7 @@ namespace
 constexpr char SAMPLE_PREFIX[] = "sdead"; /* TAG_STORE; the value is a decimal number of bytes */
 constexpr char LAST_KEY[] = "\xff";
 constexpr uint64_t SAMPLE_BYTES = 1 << 20;
+constexpr uint64_t CALM_BYTES_MAX = 1 << 20;  /* written in a period that counts as calm */
 constexpr uint64_t READ_DISTANCE = 64;        /* rows */
 constexpr uint64_t NEW_BYTES_MIN = 4 << 20;   /* fewer dead bytes are not worth a compaction */
 constexpr uint64_t NEW_BYTES_MAX = 128 << 20; /* more do not wait for the end of a burst */
@@ -56,7 +57,7 @@ void engine_level_compactor::load_samples()
     for (it->Seek(SAMPLE_PREFIX); it->Valid() && it->key().starts_with(SAMPLE_PREFIX); it->Next())
         unwritten_.push_back({it->key().ToString().substr(sizeof SAMPLE_PREFIX - 1),
                               std::strtoull(it->value().ToString().c_str(), nullptr, 10), 0});
-    wrote();
+    wrote(0);
 }
 
 /* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
@@ -81,11 +82,13 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     unsampled_bytes_ = 0;
 }
 
-void engine_level_compactor::wrote()
+void engine_level_compactor::wrote(uint64_t bytes)
 {
     write_++;
     write_rows_ = 0;
-    if (unwritten_.empty())
+    uint64_t before = written_bytes_.fetch_add(bytes);
+    bool is_new_burst = before < NEW_BYTES_MIN && before + bytes >= NEW_BYTES_MIN;
+    if (unwritten_.empty() && !is_new_burst)
         return;
     std::lock_guard<std::mutex> hold(mutex_);
     for (const sample &s : unwritten_) {
@@ -117,6 +120,15 @@ void engine_level_compactor::release(const leveldb::Snapshot *snapshot)
 
 /* -- The thread that compacts */
 
+/* Writes the write buffer to a table. */
+void engine_level_compactor::flush()
+{
+    leveldb::Slice last(LAST_KEY);
+    written_bytes_ = 0;
+    if (!env_->is_damaged())
+        db_->CompactRange(&last, &last);
+}
+
 /* These two return false when the thread must end. */
 bool engine_level_compactor::sleep()
 {
@@ -127,7 +139,16 @@ bool engine_level_compactor::sleep()
 bool engine_level_compactor::wait_until_due()
 {
     std::unique_lock<std::mutex> hold(mutex_);
-    cond_.wait(hold, [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MIN; });
+    auto has_work = [this] { return is_stopping_ || new_bytes_ >= NEW_BYTES_MIN; };
+    while (!has_work()) {
+        cond_.wait(hold, [&] { return has_work() || written_bytes_ >= NEW_BYTES_MIN; });
+        uint64_t calm_max = written_bytes_ + CALM_BYTES_MAX;
+        if (cond_.wait_for(hold, calm_, has_work) || written_bytes_ > calm_max)
+            continue;
+        hold.unlock();
+        flush(); /* the end of a burst would stay in memory, and in the log that a start replays */
+        hold.lock();
+    }
     uint64_t before = 0;
     for (unsigned i = 0; i < BUSY_PERIODS_MAX && new_bytes_ > before; i++) {
         before = new_bytes_;
@@ -145,8 +166,7 @@ void engine_level_compactor::run()
         if (!sleep() || env_->is_damaged())
             return;
         /* A scan may have used the old files. LevelDB removes them only at its next compaction. */
-        leveldb::Slice last(LAST_KEY);
-        db_->CompactRange(&last, &last);
+        flush();
     }
 }
 

@@ -41,7 +41,7 @@ class engine_level_compactor final
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
      * and `wrote` after the write. */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch);
-    void wrote();
+    void wrote(uint64_t bytes);
     const leveldb::Snapshot *snapshot();
 
     /* Any thread may call. */
@@ -56,6 +56,7 @@ class engine_level_compactor final
 
     void load_samples();
     void run();
+    void flush();
     bool sleep();
     bool wait_until_due();
     std::vector<sample> take_samples();
@@ -80,8 +81,9 @@ class engine_level_compactor final
     std::mutex mutex_;
     std::map<std::string, sample> samples_;
     std::map<const leveldb::Snapshot *, uint64_t>
-        snapshots_;          /* with the last write that each sees */
-    uint64_t new_bytes_ = 0; /* of the samples that no compaction has considered */
+        snapshots_;                          /* with the last write that each sees */
+    uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
+    std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
     std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;
     std::thread thread_;

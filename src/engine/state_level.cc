@@ -74,7 +74,7 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
     leveldb::WriteOptions o;
     o.sync = is_synced;
     Status s = of(t)->db->Write(o, &w);
-    of(t)->compactor->wrote();
+    of(t)->compactor->wrote(w.ApproximateSize());
     return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
 }
 

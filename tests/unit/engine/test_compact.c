@@ -140,6 +140,16 @@ START_TEST(deleted_rows_free_their_space)
 }
 END_TEST
 
+START_TEST(the_end_of_a_burst_leaves_the_write_buffer)
+{
+    conf.write_buffer_bytes = 32 << 20;
+    restart(CALM);
+    put_rows(1);
+    while (engine_state_total_bytes(state) < (uint64_t)ROWS * ROW_BYTES - REST_MAX)
+        usleep(1000);
+}
+END_TEST
+
 START_TEST(a_restart_does_not_forget_deleted_rows)
 {
     restart(3600 * USEC_SEC);
@@ -215,6 +225,7 @@ Suite *suite_compact(void)
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, deleted_rows_free_their_space);
+    tcase_add_test(t, the_end_of_a_burst_leaves_the_write_buffer);
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
     tcase_add_test(t, a_view_only_delays_the_compaction);
     tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);
