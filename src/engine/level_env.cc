@@ -173,11 +173,8 @@ class writable_file final : public leveldb::WritableFile
     Status Sync() override
     {
         Status s = push();
-        if (s.ok() && (!is_named_ || is_manifest(path_))) {
-            s = engine_level_status(path_,
-                                    env_->fs.ops->dirsync(env_->fs.arg, dir_of(path_).c_str()));
-            is_named_ = s.ok();
-        }
+        if (s.ok() && !is_table(path_)) /* a table counts only after a sync of the manifest */
+            s = env_->sync_names(dir_of(path_));
         if (s.ok())
             s = engine_level_status(path_, env_->fs.ops->fdatasync(f_));
         return s;
@@ -212,7 +209,6 @@ class writable_file final : public leveldb::WritableFile
     std::string path_, buffer_;
     struct engine_file *f_;
     uint64_t at_ = 0;
-    bool is_named_ = false; /* its name is durable */
 };
 
 class file_lock final : public leveldb::FileLock
@@ -291,6 +287,17 @@ bool engine_level_env::waited_for_space(int error) const
     return (error == -ENOSPC || error == -EDQUOT) && owner->wait_for_space(owner); /* E6 */
 }
 
+/* E4. A long queue makes LevelDB move hundreds of files between levels, each with a sync of the
+ * manifest but without a new name. */
+Status engine_level_env::sync_names(const std::string &dir)
+{
+    uint64_t count = name_count_;
+    int r = count == synced_name_count_ ? 0 : fs.ops->dirsync(fs.arg, dir.c_str());
+    if (r == 0)
+        synced_name_count_ = count;
+    return engine_level_status(dir, r);
+}
+
 /* Without CURRENT, LevelDB would create an empty database and remove all tables. */
 Status engine_level_env::prepare(const std::string &dir)
 {
@@ -355,6 +362,7 @@ Status engine_level_env::NewWritableFile(const std::string &path, leveldb::Writa
     do
         r = fs.ops->open(fs.arg, path.c_str(), ENGINE_FS_TRUNCATE, &f);
     while (waited_for_space(r));
+    name_count_++;
     if (r == 0)
         *out = new writable_file(this, path, f);
     return engine_level_status(path, r);

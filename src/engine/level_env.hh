@@ -72,6 +72,9 @@ class engine_level_env final : public leveldb::Env
         return is_damaged_.load();
     }
 
+    /* Makes the names of all created files durable. */
+    leveldb::Status sync_names(const std::string &dir);
+
     /* True if the operation with this result must be repeated. */
     bool waited_for_space(int error) const;
 
@@ -84,6 +87,7 @@ class engine_level_env final : public leveldb::Env
 
     std::atomic<int> error_{0};
     std::atomic<bool> is_damaged_{false};
+    std::atomic<uint64_t> name_count_{0}, synced_name_count_{0}; /* of created files */
     std::mutex mutex_;
     std::condition_variable cond_;
     std::deque<std::pair<void (*)(void *), void *>> jobs_;
