@@ -22,6 +22,8 @@ constexpr uint64_t NEW_BYTES_MAX = 128 << 20; /* more do not wait for the end of
 constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady load */
 constexpr uint64_t DEAD_DIVISOR = 8;          /* C3 */
 constexpr uint64_t STEP_BYTES = 32 << 20;     /* C4 */
+constexpr uint64_t DEAD_STEP_FACTOR = 4; /* dead rows are only read, so a step takes more of them */
+constexpr uint64_t STEP_WRITE_BYTES = 16 << 20; /* C5 */
 
 } // namespace
 
@@ -88,9 +90,10 @@ void engine_level_compactor::wrote(uint64_t bytes)
     write_rows_ = 0;
     uint64_t before = written_bytes_.fetch_add(bytes);
     bool is_new_burst = before < NEW_BYTES_MIN && before + bytes >= NEW_BYTES_MIN;
-    if (unwritten_.empty() && !is_new_burst)
+    auto may_write = [this] { return written_bytes_ <= written_bytes_max_; };
+    if (unwritten_.empty() && !is_new_burst && may_write())
         return;
-    std::lock_guard<std::mutex> hold(mutex_);
+    std::unique_lock<std::mutex> hold(mutex_);
     for (const sample &s : unwritten_) {
         sample &known = samples_[s.key];
         known = {s.key, known.bytes + s.bytes, s.write};
@@ -100,6 +103,7 @@ void engine_level_compactor::wrote(uint64_t bytes)
     if (!thread_.joinable())
         thread_ = std::thread(&engine_level_compactor::run, this);
     cond_.notify_all();
+    cond_.wait(hold, may_write);
 }
 
 const leveldb::Snapshot *engine_level_compactor::snapshot()
@@ -206,12 +210,19 @@ void engine_level_compactor::compact(const std::vector<sample> &samples)
             uint64_t gap = size(last[0], last[1]), dead = std::max(last[0].bytes, last[1].bytes);
             if (gap >= std::min(DEAD_DIVISOR * dead, 2 * STEP_BYTES))
                 break;
-            bytes += gap;
+            bytes += gap - std::min(gap, dead) + std::min(gap, dead) / DEAD_STEP_FACTOR;
         }
         if (last > first)
             compact_step(first, last);
         first = std::max(last, first + 1);
     }
+}
+
+void engine_level_compactor::limit_writer(uint64_t written_bytes_max)
+{
+    std::lock_guard<std::mutex> hold(mutex_);
+    written_bytes_max_ = written_bytes_max;
+    cond_.notify_all();
 }
 
 /* During a backup, LevelDB may have moved a row and its deletion to the lowest level. It rewrites a file
@@ -226,7 +237,9 @@ void engine_level_compactor::compact_step(const sample *first, const sample *las
         return; /* the next write of the state gets the same error */
     std::string end_key = last->key + unused_suffix_;
     leveldb::Slice begin(first->key), end(end_key);
+    limit_writer(written_bytes_ + STEP_WRITE_BYTES);
     db_->CompactRange(&begin, &end);
+    limit_writer(UINT64_MAX);
     for (const sample *s = first; s <= last; s++) {
         std::lock_guard<std::mutex> hold(mutex_);
         auto known = samples_.find(s->key);

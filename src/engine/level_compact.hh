@@ -8,7 +8,9 @@
  * C1 A sample is a row in the write that caused it, so a restart does not lose it.
  * C2 A sample waits for the end of older snapshots, as a compaction keeps the rows that they see.
  * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
- * C4 One step merges few files: it needs little free space, and the destructor waits for one step. */
+ * C4 One step merges few files: it needs little free space, and the destructor waits for one step.
+ * C5 A fast writer waits for the end of a step. LevelDB would otherwise merge new files without end,
+ * and never reach the levels with the dead rows. */
 #pragma once
 
 #include <atomic>
@@ -39,7 +41,7 @@ class engine_level_compactor final
     ~engine_level_compactor();
 
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
-     * and `wrote` after the write. */
+     * and `wrote` after the write; it may wait (C5). */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch);
     void wrote(uint64_t bytes);
     const leveldb::Snapshot *snapshot();
@@ -62,6 +64,7 @@ class engine_level_compactor final
     std::vector<sample> take_samples();
     void compact(const std::vector<sample> &samples);
     void compact_step(const sample *first, const sample *last);
+    void limit_writer(uint64_t written_bytes_max);
     uint64_t size(const sample &from, const sample &to) const;
 
     leveldb::DB *const db_;
@@ -84,6 +87,7 @@ class engine_level_compactor final
         snapshots_;                          /* with the last write that each sees */
     uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
+    std::atomic<uint64_t> written_bytes_max_{UINT64_MAX}; /* C5 */
     std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;
     std::thread thread_;

@@ -6,8 +6,9 @@
 #include "codec/cursor.h"
 #include "engine/state_thread_priv.h"
 
-#define STEP_ROWS 2048u /* rows removed by one write */
-#define STEP_BYTES (2u << 20)
+/* One write removes several times what a job of a restore adds. */
+#define STEP_ROWS 8192u
+#define STEP_BYTES (8u << 20)
 #define PROVISIONAL_PREFIX "sprovisional" /* TAG_STORE; the space follows */
 
 /* Adds deletions of the rows from s->drop_next to `to`, up to a limit. The next step begins behind

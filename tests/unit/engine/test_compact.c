@@ -105,6 +105,7 @@ static void put_rows(uint64_t space)
         for (size_t k = 0; k < countof(value); k++)
             value[k] = rng_u64(&rng); /* nothing to compress */
         engine_batch_put(b, space, str_view(&key, sizeof key), str_view(value, sizeof value));
+        engine_batch_put(b, 2, STR("applied"), str_view(&key, sizeof key));
         engine_state_write(state, b, NULL, 0);
     }
 }
@@ -183,6 +184,29 @@ START_TEST(a_small_part_of_the_rows_frees_its_space)
 }
 END_TEST
 
+/* As in a restore. The row "applied" makes all new files overlap the deleted rows. */
+START_TEST(a_writer_at_full_speed_does_not_keep_deleted_rows)
+{
+    const uint64_t old_count = 8;
+    struct engine_batch *b = engine_batch_new();
+    restart(USEC_MSEC);
+    for (uint64_t i = 0; i < old_count; i++) {
+        put_rows(3 + i);
+        engine_batch_drop(b, 3 + i, STR(""), STR(""));
+    }
+    engine_view_free(state, take_view());
+    put_rows(99);
+    engine_state_write(state, b, NULL, 0);
+    for (uint64_t i = 0; engine_state_file_bytes(state, old_count, STR(""), STR("")) > REST_MAX;
+         i++) {
+        ck_assert_uint_lt(i, 5 * old_count);
+        put_rows(100 + i);
+        while (engine_state_backpressure(state) >= 50)
+            usleep(1000);
+    }
+}
+END_TEST
+
 START_TEST(a_restart_drops_the_rows_of_an_unfinished_snapshot)
 {
     uint64_t finished = engine_state_new_provisional_space(state);
@@ -229,6 +253,7 @@ Suite *suite_compact(void)
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
     tcase_add_test(t, a_view_only_delays_the_compaction);
     tcase_add_test(t, a_small_part_of_the_rows_frees_its_space);
+    tcase_add_test(t, a_writer_at_full_speed_does_not_keep_deleted_rows);
     tcase_add_test(t, a_restart_drops_the_rows_of_an_unfinished_snapshot);
     tcase_add_test(t, leveldb_continues_after_a_full_disk);
     suite_add_tcase(s, t);
