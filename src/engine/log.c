@@ -27,7 +27,7 @@ static void conf_defaults(struct engine_log_conf *c)
     c->queue_bytes_max = c->queue_bytes_max > 0 ? c->queue_bytes_max : 64u << 20;
     c->segment_spare_max = c->segment_spare_max > 0 ? c->segment_spare_max : 2;
     c->segment_spare_max = c->segment_spare_max < SPARE_MAX ? c->segment_spare_max : SPARE_MAX;
-    c->segment_soft_max = c->segment_soft_max > 0 ? c->segment_soft_max : 128;
+    c->segment_soft_max = c->segment_soft_max > 0 ? c->segment_soft_max : 16;
     while (c->seed == 0)
         if (getrandom(&c->seed, sizeof c->seed, 0) < 0)
             /* only when the kernel has no random numbers yet, at early boot */

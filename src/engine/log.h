@@ -61,7 +61,7 @@ struct engine_log_conf {
     uint64_t queue_bytes_max;
     uint32_t segment_spare_max; /* freed segments kept for reuse; 0: 2 */
     /* above this number of segments, live records of the oldest one are moved even if they are
-     * many; 0: 128 */
+     * many; 0: 16 */
     uint32_t segment_soft_max;
     uint64_t seed;  /* random seed for the salts of segments; 0: from the system */
     bool is_inline; /* no thread; the owner calls engine_log_step */
