@@ -56,6 +56,20 @@ static bool awaits_replacement(const struct kv_home *h)
     return false;
 }
 
+bool kv_catch_up_awaits_split(const struct kv_home *h, const struct range_bounds *bounds)
+{
+    const struct kv_route *route;
+    for (size_t i = 0; (route = kv_client_route_at(h->client, i)); i++) {
+        struct range_descriptor d;
+        if (route->is_local && !route->is_excluded &&
+            range_bounds_overlap(&route->local_bounds, bounds) &&
+            !range_bounds_overlap(&route->bounds, bounds) &&
+            kv_range_directory_of_leader(h, route->id, &route->leader, &d))
+            return true;
+    }
+    return h->store->right_half_count > 0;
+}
+
 void kv_catch_up_on_deleted(struct kv_home *h)
 {
     h->replaced_at = kv_loop_now(h->loop) + REPLACE_USEC;

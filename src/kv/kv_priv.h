@@ -35,8 +35,9 @@ struct kv_store {
     uint64_t hash; /* hash of the name, used in messages */
     unsigned index;
     bool is_created;
-    bool has_lost_meta;             /* at the start */
-    _Atomic uint32_t replica_count; /* on all loops */
+    bool has_lost_meta;                /* at the start */
+    _Atomic uint32_t replica_count;    /* on all loops */
+    _Atomic uint32_t right_half_count; /* applied splits whose right replica is not created yet */
     struct engine_state *state;
     struct kv_client *client; /* on loop 0 */
     struct kv_home *home;     /* array of loop_count */

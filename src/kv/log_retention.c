@@ -6,7 +6,8 @@
  * of the free space. Beyond that, a snapshot is hardly slower.
  * 3. A member that gets a snapshot or makes progress may use more, and a part of the reserve. Otherwise
  * it would need one snapshot after the other under load.
- * 4. Followers keep the log for absent members too, as one of them may lead when the member returns. */
+ * 4. Followers keep the log for absent members too, as one of them may lead when the member returns. They
+ * release only what the leader's descriptor shows on all members: a member may have stalled since. */
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
@@ -27,6 +28,12 @@ static uint64_t smaller(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
+uint64_t kv_log_retention_range_bytes(const struct kv_replica *r)
+{
+    bool has_split = raft_status_get(&r->raft).base < r->log.split_index;
+    return has_split && r->log.split_bytes > r->size.bytes ? r->log.split_bytes : r->size.bytes;
+}
+
 static struct allowance allowance_of(const struct kv_replica *r)
 {
     struct kv *kv = r->loop->kv;
@@ -34,15 +41,15 @@ static struct allowance allowance_of(const struct kv_replica *r)
     struct raft_status st = raft_status_get(&r->raft);
     struct engine_log_stats all;
     engine_log_stats(kv->log, &all);
+    uint64_t range_bytes = kv_log_retention_range_bytes(r);
     bool is_short = r->log.bytes < kv->conf.limits.log_bytes_max;
     bool has_room = room.for_copies > kv->reserve_bytes / 4;
     return (struct allowance){
-        .for_absent = r->log.bytes <= r->size.bytes / 2 &&
-                      st.last - st.base <= ABSENT_ENTRIES_MAX &&
+        .for_absent = r->log.bytes <= range_bytes / 2 && st.last - st.base <= ABSENT_ENTRIES_MAX &&
                       all.live_bytes <= kv->log_budget_bytes && all.disk_bytes <= room.for_data,
         .for_answering = is_short,
         /* The size of a range is that of its compressed files. */
-        .for_progressing = has_room && r->log.bytes / 2 <= r->size.bytes + r->snapshot.sent_bytes,
+        .for_progressing = has_room && r->log.bytes / 2 <= range_bytes + r->snapshot.sent_bytes,
         .for_snapshot = has_room || is_short,
     };
 }
@@ -81,8 +88,7 @@ static uint64_t unneeded_at_follower(const struct kv_replica *r, struct allowanc
     if (!kv_range_directory_leader_of(r, &d))
         return 0;
     for (const struct range_member *m = d.member; m < d.member + d.member_count; m++)
-        if (!m->is_current || m->lag > KV_BEHIND_ENTRIES || !kv_node_is_live(r->loop, &m->node))
-            index = smaller(index, kv_excess(d.commit, m->lag));
+        index = smaller(index, kv_excess(d.commit, m->lag));
     return index;
 }
 

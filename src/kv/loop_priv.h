@@ -143,9 +143,7 @@ struct kv_home {
         usec_t read_at;       /* when the tick noticed the call */
     } safe_time;
     struct kv_store_balancing balance;
-    unsigned
-        right_half_count; /* is_one_loop: applied splits whose right replica is not created yet */
-    struct map tombstone; /* range tag -> largest replica id that was destroyed here */
+    struct map tombstone;         /* range tag -> largest replica id that was destroyed here */
     struct list damaged_replicas; /* of damaged.c */
     unsigned repair_step;         /* the last one that this loop has done */
     usec_t replaced_at; /* catch_up.c: deleted replicas count as replaced then; 0: there are none */

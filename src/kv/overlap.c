@@ -27,7 +27,7 @@ enum kv_overlap kv_overlap_of_snapshot(const struct kv_replica *r, const struct 
     enum kv_overlap result = KV_OVERLAP_NONE;
     if (!r->home->store->conf.is_one_loop)
         return KV_OVERLAP_NONE;
-    if (r->home->right_half_count > 0)
+    if (r->home->store->right_half_count > 0)
         return KV_OVERLAP_BLOCKED;
     list_each_item (other, &r->loop->replicas, const struct kv_replica, link) {
         if (!is_overlapping(other, r, snapshot))

@@ -238,7 +238,8 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
      * one, and blocks the new one until then. */
     if (r && r->id < e.replica)
         kv_replica_close(r, /*should_wipe=*/true);
-    if (overlaps_local_range(h->client, &e))
+    if (overlaps_local_range(h->client, &e) ||
+        (is_from_leader && kv_catch_up_awaits_split(h, &e.bounds)))
         return;
     if (!r && atomic_load_explicit(&l->count.replica_count, memory_order_relaxed) <
                   l->kv->conf.limits.range_count_max)

@@ -5,7 +5,7 @@
  * descriptor, and the owner is the replica's node.
  *
  * 1. A row is written at once if something has changed that other nodes act on. Changed numbers
- * alone are written every ten seconds if the range is busy or a member's lag changes, otherwise
+ * alone are written every ten seconds if the range is busy or large or a member's lag changes, otherwise
  * every minute. This matters because each row is sent to every node of the cluster.
  * 2. Other nodes use the rows only as hints. Versions and Raft make the decisions. */
 #include "kv/peer_priv.h"
@@ -15,6 +15,8 @@
 #define REFRESH_OTHERS_USEC (60 * USEC_SEC)
 /* Commands since the last row that make a range busy. $SYS alone writes a few every ten seconds. */
 #define BUSY_COMMANDS 100
+/* The followers of a larger range keep their log until the next row. */
+#define LARGE_BYTES (8u << 20)
 /* A member that is silent this long is not up to date; any election is over by then. */
 #define SILENT_MS (CONTACT_NEW_LEADER_USEC / USEC_MSEC)
 /* The same on a node that has lost a link: it must not hand its ranges to the node behind it. */
@@ -151,7 +153,8 @@ void kv_range_directory_put(struct kv_replica *r, bool is_forced)
         kv_range_directory_members(r, &d);
     uint64_t hash = hash_key_fields(&d);
     bool is_busy =
-        d.role == RANGE_ROLE_LEADER && r->applied.index - r->announced.applied >= BUSY_COMMANDS;
+        d.role == RANGE_ROLE_LEADER &&
+        (d.bytes >= LARGE_BYTES || r->applied.index - r->announced.applied >= BUSY_COMMANDS);
     uint64_t lag = max_lag(&d);
     bool has_lag_changed = r->announced.lag != lag;
     usec_t refresh = is_busy || has_lag_changed ? REFRESH_USEC : REFRESH_OTHERS_USEC;

@@ -12,9 +12,13 @@ struct range_descriptor;
 /* log_retention.c */
 /* Syncs the rows of a store, and discards the log entries that no member needs. */
 void kv_log_retention_upkeep(struct kv_home *h, usec_t now);
+/* The size of the snapshots that the log can save. A member that misses a split needs both halves. */
+uint64_t kv_log_retention_range_bytes(const struct kv_replica *r);
 
 /* catch_up.c */
 void kv_catch_up_upkeep(struct kv_loop *l, usec_t now);
+/* True if a local replica has these rows and is on its way to their split. They then need no snapshot. */
+bool kv_catch_up_awaits_split(const struct kv_home *h, const struct range_bounds *bounds);
 /* This node has deleted a replica that is still a member of its range. */
 void kv_catch_up_on_deleted(struct kv_home *h);
 /* Decides whether a snapshot of this size fits on the disk. May delete the replica to make room. */

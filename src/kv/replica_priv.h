@@ -140,8 +140,9 @@ struct kv_replica {
     struct {
         uint64_t persisted;         /* sequence number that is durable; raft is told next */
         struct list persisted_link; /* used by on_log_written */
-        uint64_t bytes;  /* with KV_LOG_ENTRY_OVERHEAD; too many just after a compaction */
-        bool is_damaged; /* an entry could not be read */
+        uint64_t bytes; /* with KV_LOG_ENTRY_OVERHEAD; too many just after a compaction */
+        uint64_t split_index, split_bytes; /* the last split, and the size of the range before it */
+        bool is_damaged;                   /* an entry could not be read */
     } log;
     struct {                    /* read.c: linear reads */
         struct list new;        /* of this turn */

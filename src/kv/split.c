@@ -148,8 +148,8 @@ struct right_half { /* The future right half. It waits for the sync and is then 
     struct kv_replica_init init;
     struct range range;
     struct raft_config *config;
-    bool is_leader;
-    uint64_t load;
+    bool is_leader, is_returning;
+    uint64_t load, bytes;
 };
 
 /* On the node that led the old range, the new range starts an election at once. */
@@ -161,8 +161,7 @@ static void on_right_loaded(struct kv_replica *r)
 
 static void right_half_free(struct right_half *half)
 {
-    if (half->home->store->conf.is_one_loop)
-        half->home->right_half_count--;
+    half->home->store->right_half_count--;
     if (half->init.machine)
         half->home->store->conf.ops->free(half->init.machine);
     kv_space_map_free(&half->init.spaces);
@@ -189,8 +188,10 @@ static void on_right_half(struct net_loop *here, struct net_message *message)
     else {
         struct kv_replica *r = kv_meta_create_right(half->home, &half->init);
         r->life.should_campaign = half->is_leader;
+        r->catch_up.is_returning = half->is_returning;
         r->life.split_at = kv_loop_now(r->loop);
         kv_meter_set(&r->meter, half->load);
+        r->size.bytes = half->bytes; /* it keeps log by this size until it is measured */
         if (half->init.machine)
             kv_load_finish(r, on_right_loaded);
         else
@@ -258,13 +259,16 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     struct kv_space_map spaces = kv_space_map_split(&r->spaces, right->bounds.start);
     kv_meta_put_right(r, right, &spaces, group);
     half->home = &s->home[kv_shard(s, right->id) % kv->loop_count];
-    if (s->conf.is_one_loop)
-        half->home->right_half_count++;
+    s->right_half_count++;
     half->range = *right;
     half->range.bounds = range_bounds_dup(&right->bounds);
     half->config = raft_config_dup(r->applied.config);
     half->is_leader = r->is_leader_announced;
     half->load = kv_meter_split(&r->meter, right->bounds.start);
+    half->is_returning = r->catch_up.is_returning;
+    half->bytes = r->size.bytes;
+    r->log.split_bytes = kv_log_retention_range_bytes(r);
+    r->log.split_index = r->applied.index;
     half->init = (struct kv_replica_init){.group = group,
                                           .id = r->id,
                                           .range_id = right->id,

@@ -1,14 +1,15 @@
 """Long queues on slow and small disks, and nodes that return to them.  SPDX-License-Identifier: Apache-2.0"""
 import concurrent.futures
+import time
 
 from api import socket_request, with_api
 from case_runner import slow
 from clients import PERSISTENT, connected
-from clusters import disable_balancer, wait_replicated
+from clusters import disable_balancer, split, wait_replicated
 from ctl import ctl, wait_for_status
 from deadlines import DEADLINE
 from disks import MIB, LongQueue, free_mib, leave_free, mount_disk, stall_switch, store_metric
-from ranges import move_leaders, node_id, ranges_of, session_leader
+from ranges import move_leaders, node_id, ranges_of, session_key, session_leader
 from waiting import expect, retry
 
 SLOW = slow("writes hundreds of megabytes")
@@ -86,12 +87,30 @@ def test_reserve_refuses_retained_messages_but_not_their_removal(w):
     retry(lambda: expect(p.publish("new", "more", 1, retain=True) < 0x80))
 
 
-def test_returning_node_gets_the_log_from_a_new_leader(w):
+def cluster_with_a_long_queue(w):
     nodes = cluster_on(w, 0, 0, 0)
     queue = LongQueue(nodes[0], "backend")
     assert not queue.fill(nodes[0], 400)
     wait_measured(nodes[1], 400)
     retry(lambda: expect(all(r["logBytes"] < 8 * MIB for n in nodes for r in ranges_of(n, "inbox.store"))))
+    return nodes, queue
+
+
+def test_returning_node_gets_the_log_across_a_split(w):
+    """The queue moves to the new range, but the missed entries stay in the log of the old one."""
+    nodes, queue = cluster_with_a_long_queue(w)
+    assert nodes[2].terminate() == 0
+    assert not queue.fill(nodes[0], 80)
+    split(nodes[0].api, "inbox.store", [session_key("backend").removesuffix(b"backend")])
+    assert not queue.fill(nodes[0], 20)
+    time.sleep(10)  # two intervals between compactions of a log
+    nodes[2].start()
+    assert_catches_up(nodes, queue)
+    assert store_metric(nodes[2], "snapshots_received_total") == 0
+
+
+def test_returning_node_gets_the_log_from_a_new_leader(w):
+    nodes, queue = cluster_with_a_long_queue(w)
     assert nodes[2].terminate() == 0
     assert not queue.fill(nodes[0], 80)
     move_leaders(nodes[1], "inbox.store")
