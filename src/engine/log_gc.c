@@ -29,8 +29,8 @@ struct gc {
     uint32_t segment; /* number of the segment that is being emptied */
 };
 
-/* True when at most a quarter of the oldest segment is live, or when there are too many segments
- * and at most half of all their bytes are live. */
+/* True when at most a quarter of the oldest segment or of all segments is live; of too many, a half. The
+ * short logs of idle groups gather in one segment, which would hold all later ones. */
 static bool should_empty_oldest(const struct engine_log *log)
 {
     const struct engine_segment *s = &log->segment[0];
@@ -38,14 +38,12 @@ static bool should_empty_oldest(const struct engine_log *log)
         return false;
     if (s->live * 4 <= s->used)
         return true;
-    if (log->segment_count <= log->conf.segment_soft_max)
-        return false;
     uint64_t live = 0, used = 0;
     for (size_t i = 0; i < log->segment_count; i++) {
         live += log->segment[i].live;
         used += log->segment[i].used;
     }
-    return live * 2 <= used;
+    return live * (log->segment_count > log->conf.segment_soft_max ? 2 : 4) <= used;
 }
 
 /* Tells whether the current meta, hard state or floor of the group is stored in this segment. */

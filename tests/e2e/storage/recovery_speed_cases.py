@@ -107,4 +107,5 @@ def test_recovery_speed(w):
         end = time.monotonic() + SPACE_SECONDS_MAX
         while disk_mb(nodes) > empty and time.monotonic() < end:
             time.sleep(0.5)
-    assert time.monotonic() < end, "the space has not come back"
+    assert time.monotonic() < end, "the space has not come back:\n" + subprocess.check_output(
+        ["du", "-m", *(n.dir + "/data" for n in nodes)], text=True)

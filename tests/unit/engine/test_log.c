@@ -253,6 +253,27 @@ static void append_inline(struct engine_log *log, uint64_t group, uint64_t index
     submit_and_run(log, b);
 }
 
+START_TEST(test_idle_group_does_not_hold_dead_segments)
+{
+    struct engine_log *log;
+    struct engine_log_stats stats;
+    conf.segment_bytes = 65536;
+    conf.is_inline = true;
+    conf.done = NULL;
+    ck_assert_int_eq(engine_log_open(&conf, &log), 0);
+    for (uint64_t i = 1; i <= 8; i++)
+        append_inline(log, 1, i);
+    for (uint64_t i = 1; i <= 160; i++)
+        append_inline(log, 2, i);
+    struct engine_log_batch *b = engine_log_batch_new();
+    engine_log_put_compact(b, 2, 160, 1, STR(""));
+    submit_and_run(log, b);
+    engine_log_stats(log, &stats);
+    ck_assert_uint_le(stats.segments, 2);
+    engine_log_close(log);
+}
+END_TEST
+
 /* Groups 1 to 4 write one after another to more than five segments. The third segment is
  * removed. */
 static void remove_third_segment(void)
@@ -354,6 +375,7 @@ Suite *suite_log(void)
     tcase_add_test(t, test_many_producers);
     tcase_add_test(t, test_larger_than_a_segment);
     tcase_add_test(t, test_pins_and_recycling);
+    tcase_add_test(t, test_idle_group_does_not_hold_dead_segments);
     tcase_add_test(t, test_missing_segment);
     tcase_add_test(t, test_segments_of_a_damaged_group_are_kept);
     tcase_add_test(t, test_foreign_and_newer_files_are_refused);
