@@ -162,7 +162,8 @@ void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal 
                                           .command = p->command,
                                           .deadline = p->deadline,
                                           .grace = p->grace,
-                                          .is_repeatable = true,
+                                          .is_repeatable = !p->is_expendable,
+                                          .is_expendable = p->is_expendable,
                                           .may_have_run =
                                               c->replacement.batch && c->replacement.may_have_run,
                                           .must_be_prompt = p->must_be_prompt,
@@ -182,54 +183,6 @@ static void on_batch_message(struct net_loop *here, struct net_message *message)
     const struct kv_client_host *h = b->client->store->host;
     (void)here;
     h->conf.serve_batch(h->conf.arg, b->shard % h->loop_count, &b->sent);
-}
-
-/* Completes a batch with the reply of another node. After a link error or an invalid reply, the
- * outcome is UNKNOWN. */
-static void on_remote_reply(void *arg, int outcome, struct str reply)
-{
-    struct kv_client_batch *b = arg;
-    struct kv_wire_reply r;
-    enum outcome status = OUTCOME_E_UNKNOWN;
-    if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
-        kv_client_route_back_off(b->client, b->sent.tag, &b->peer, b->sent.sequence.term);
-    if (outcome == CLUSTER_LINK_E_NO_SERVICE)
-        status = OUTCOME_E_NO_RANGE;
-    else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0) {
-        status = r.answer.status;
-        b->sent.answer = r.answer;
-        b->sent.reply.n = 0;
-        buf_put_str(&b->sent.reply, r.bytes);
-    }
-    kv_batch_done(b->client->loop->conf.net, &b->sent, status);
-}
-
-static void send_remote(struct kv_client *c, struct kv_client_batch *b,
-                        const struct kv_client_route *r)
-{
-    const struct kv_client_call *last = &b->call[b->sent.count - 1];
-    struct buf *out = &c->loop->scratch;
-    struct kv_wire_propose p = {
-        .store = c->store->hash,
-        .tag = b->sent.tag,
-        .boundary = b->sent.boundary,
-        .sequence = b->sent.sequence,
-        .data = b->sent.data,
-    };
-    out->n = 0;
-    kv_client_wire_propose_begin(&p, out);
-    struct cluster_call call = {
-        .peer = r->info.leader,
-        .service = CLUSTER_SERVICE_KV,
-        .priority = CLUSTER_PRIORITY_CONTROL,
-        .shard = r->shard,
-        .timeout = kv_client_attempt_timeout(c, last->deadline, last->grace),
-        .payload = buf_str(out),
-        .payload_tail = p.data,
-    };
-    kv_client_counter_add(&c->loop->count.forward_count, b->sent.count);
-    if (cluster_link_call(c->loop->conf.link, &call, on_remote_reply, b, NULL) != 0)
-        kv_batch_done(c->loop->conf.net, &b->sent, OUTCOME_E_NO_RANGE);
 }
 
 /* Inserts a batch into the waiting list by its order. The open batch of the same range has to leave
@@ -300,7 +253,7 @@ static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv
     list_push_back(&c->in_flight, &b->in_flight_link);
     kv_client_schedule_tick(c, KV_CLIENT_TICK_USEC);
     if (!uuid_eq(&r->info.leader, &h->conf.node)) {
-        send_remote(c, b, r);
+        kv_client_send_remote(c, b, r);
         return;
     }
     unsigned loop = r->shard % h->loop_count;
@@ -392,7 +345,8 @@ static void requeue_calls(struct kv_client *c, struct kv_client_batch *b, bool m
     for (uint32_t i = 0; i < b->sent.count; i++) {
         struct kv_client_call *call = &b->call[i];
         struct kv_client_proposal p = kv_client_batch_proposal_at(b, i);
-        if (!call->cb || (may_have_run && !call->is_repeatable))
+        if (!call->cb || (may_have_run && !call->is_repeatable) ||
+            (call->is_expendable && b->is_superseded))
             continue;
         kv_client_counter_add(&c->loop->count.retry_count, 1);
         p.may_have_run = p.may_have_run || may_have_run;
@@ -432,22 +386,40 @@ void kv_client_start_sequence(struct kv_client *c, struct kv_client_route *r)
     r->sequence = (struct kv_sequence){.sender = c->sender, .id = ++c->sequence_last};
 }
 
-/* After a change of leader: repeats the repeatable calls that went to a former leader, without
- * waiting for its answer. */
+static bool is_at_former_leader(const struct kv_client_batch *b, const struct kv_client_route *r)
+{
+    return b->sent.tag == r->info.tag && !b->is_superseded &&
+           !kv_client_route_is_leader(b->client, r, &b->peer, b->sent.sequence.term);
+}
+
+/* Repeats the repeatable calls that went to a former leader, without waiting for its answer. */
+static void supersede_batches(struct kv_client *c, struct kv_client_route *r)
+{
+    r->resend_at = 0;
+    list_each_item (b, &c->in_flight, struct kv_client_batch, in_flight_link) {
+        if (!is_at_former_leader(b, r))
+            continue;
+        b->is_superseded = true;
+        requeue_calls(c, b, true);
+    }
+    resume_after_failure(c, r->info.tag, 0);
+}
+
+/* Only the former leader knows whether it has executed an expendable call. After a planned handover,
+ * its answer is on the way. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 {
     if (has_batch_in_flight(c, r->info.tag))
         r->has_failed_batch = true; /* the new leader (or term) starts with the oldest batch */
     else
         kv_client_start_sequence(c, r);
-    list_each_item (b, &c->in_flight, struct kv_client_batch, in_flight_link) {
-        if (b->sent.tag != r->info.tag || b->is_superseded ||
-            kv_client_route_is_leader(c, r, &b->peer, b->sent.sequence.term))
-            continue;
-        b->is_superseded = true;
-        requeue_calls(c, b, true);
-    }
-    resume_after_failure(c, r->info.tag, 0);
+    list_each_item (b, &c->in_flight, const struct kv_client_batch, in_flight_link)
+        for (uint32_t i = 0; i < b->sent.count; i++)
+            if (b->call[i].is_expendable && is_at_former_leader(b, r)) {
+                r->resend_at = kv_client_now(c) + KV_CLIENT_HANDOVER_USEC;
+                return;
+            }
+    supersede_batches(c, r);
 }
 
 /* A failure is reported as UNKNOWN if an earlier attempt may have been executed. */
@@ -729,6 +701,9 @@ static void on_tick(void *arg, usec_t now)
 {
     struct kv_client *c = arg;
     detect_hang(c, c->tick.node.at, now);
+    for (size_t i = 0; i < c->routes.count; i++)
+        if (c->routes.all[i]->resend_at != 0 && c->routes.all[i]->resend_at <= now)
+            supersede_batches(c, c->routes.all[i]);
     retry_waiting(c);
     list_each (&c->in_flight, x)
         (void)expire_calls(c, container_of(x, struct kv_client_batch, in_flight_link),

@@ -69,6 +69,8 @@ struct kv_proposal {
     /* Not 0: the command is valid only while this node leads the range in this term. After that it
      * is not sent any more, and ends with OUTCOME_E_LATE. */
     uint64_t local_term;
+    /* The command is rather lost than executed twice or out of order. */
+    bool is_expendable;
 };
 void kv_client_propose_repeatable(struct kv_client *c, const struct kv_proposal *p, kv_reply_cb *cb,
                                   void *arg);

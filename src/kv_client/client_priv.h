@@ -17,7 +17,8 @@
 
 /* Retry interval of calls that wait for a route or a leader. */
 #define KV_CLIENT_RETRY_USEC (10 * USEC_MSEC)
-#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC)  /* how late a missed deadline may be noticed */
+#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC) /* how late a missed deadline may be noticed */
+#define KV_CLIENT_HANDOVER_USEC (500 * USEC_MSEC)
 #define KV_CLIENT_ATTEMPT_USEC (5 * USEC_SEC) /* timeout of an attempt after the deadline */
 
 struct kv_client_counters { /* Written by one loop, read by any thread. */
@@ -67,7 +68,7 @@ struct kv_client_call {
     usec_t deadline, grace;
     bool is_repeatable; /* may be repeated even if it was perhaps executed */
     bool may_have_run;  /* an earlier attempt may have been executed */
-    bool must_be_prompt;
+    bool must_be_prompt, is_expendable;
     uint64_t cancel_group, local_term;
     kv_reply_cb *cb; /* NULL: answered */
     void *arg;
@@ -77,7 +78,7 @@ struct kv_client_call {
 struct kv_client_proposal {
     struct str key, last, command;
     usec_t deadline, grace;
-    bool is_repeatable, may_have_run, must_be_prompt;
+    bool is_repeatable, may_have_run, must_be_prompt, is_expendable;
     uint64_t cancel_group, local_term;
     kv_reply_cb *cb;
     void *arg;
@@ -127,6 +128,7 @@ struct kv_client_route {
     struct kv_client_batch *open_batch; /* batch of this turn */
     struct list link;                   /* of client.open_routes */
     size_t waiting_count;               /* batches for this range in client.waiting */
+    usec_t resend_at;      /* not 0: batches wait for the answer of a former leader until then */
     bool has_failed_batch; /* a batch failed: no new one is sent until the others are answered */
     struct kv_sequence sequence; /* for the next batch */
     /* Batches with this order or an earlier one may hold keys that another range owned; 0: none. */
@@ -255,3 +257,8 @@ static inline void kv_client_wake(struct kv_client *c) /* there is work for the 
 {
     net_loop_defer(c->loop->conf.net, c->loop->conf.turn_end);
 }
+
+/* --- remote.c */
+
+void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
+                           const struct kv_client_route *r);

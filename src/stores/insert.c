@@ -8,6 +8,7 @@
  * 2. Messages for one receiver stay in order, even if their other receivers differ and ranges change.
  * 3. A message of QoS 2, or for a named queue, is stored once, although a new leader may get its
  *    command again. If no inbox of its publisher has numbered it, this loop does.
+ * 4. Any other message of QoS 0 is not repeated if a leader may have executed its command.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
@@ -167,6 +168,7 @@ static struct batch *batch_split(struct batch *batch, struct str border)
         batch_new(batch->op.client, batch->insert, batch->receiver + n, batch->count - n);
     rest->op.cancel_group = batch->op.cancel_group;
     rest->op.deadline = batch->op.deadline;
+    rest->op.is_expendable = batch->op.is_expendable;
     rest->op.grace = batch->op.grace;
     buf_put(&rest->op.bytes, batch->op.bytes.p, batch->insert->message_n);
     batch->count = n;
@@ -296,6 +298,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
+    batch->op.is_expendable = msg->qos == 0 && m.publisher == 0;
     inbox_command_insert(command);
     struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);
     codec_msg_encode(command, msg);

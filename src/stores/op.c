@@ -117,6 +117,7 @@ void stores_op_send(struct stores_op *op)
                                 .grace = op->grace,
                                 .cancel_group = op->cancel_group,
                                 .last = buf_str(&op->last_key),
+                                .is_expendable = op->is_expendable,
                                 .must_be_prompt = op->must_be_prompt,
                                 .local_term = op->local_term};
         if (op->is_at_most_once)

@@ -18,6 +18,7 @@ struct stores_op {
     enum stores_table table;
     bool is_query;
     enum kv_read read;     /* queries */
+    bool is_expendable;    /* as in struct kv_proposal */
     bool is_at_most_once;  /* commands: do not repeat them if they may have been executed */
     usec_t deadline;       /* 0: the default timeout from now */
     usec_t grace;          /* kv_proposal.grace; set with the default timeout */

@@ -62,14 +62,8 @@ def missed_during(nodes, action):
 
 
 def assert_none_missed(nodes, action):
-    """Tries again if a message is missed or repeated: on a busy machine, a leader can be replaced before it has answered,
-    like one that has failed (docs/LIMITS.md)."""
-    missed = []
-    for _ in range(5):
-        missed.append(missed_during(nodes, action))
-        if not missed[-1]:
-            return
-    assert False, missed
+    missed = missed_during(nodes, action)
+    assert not missed, missed
 
 
 def last_range(nodes):

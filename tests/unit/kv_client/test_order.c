@@ -98,6 +98,31 @@ START_TEST(new_leader_gets_the_oldest_batch_first)
 }
 END_TEST
 
+/* The former leader has executed the command (_i is 0), has refused it, or refuses it too late. */
+START_TEST(expendable_command_runs_at_most_once_and_in_order)
+{
+    static const char *const expected[] = {"12", "12", "?2"};
+    struct replicas s;
+    struct answers log = {0};
+    struct kv_proposal p = {
+        .key = STR("k"), .command = STR("1"), .deadline = UINT64_MAX, .is_expendable = true};
+    replicas_init(&s);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
+    kv_client_propose_repeatable(s.client, &p, on_reply, &log);
+    net_loop_turn(s.net, 0);
+    (void)replicas_report_leader(&s, &node_b, 2, false);
+    while (_i == 2 && kv_client_route_find(s.client, p.key)->resend_at != 0)
+        net_loop_turn(s.net, 5 * USEC_MSEC);
+    (void)replicas_report_leader(&s, &node_a, 3, true);
+    propose(&s, "2", &log);
+    replicas_answer(&s, _i == 0 ? OUTCOME_OK : OUTCOME_E_LOST);
+    answer_all(&s);
+    ck_assert_str_eq(log.text, expected[_i]);
+    ck_assert_uint_eq(s.client->loop->count.retry_count, _i == 1);
+    replicas_deinit(&s);
+}
+END_TEST
+
 struct prompt {
     struct replicas *replicas;
     struct answers *log;
@@ -220,6 +245,7 @@ Suite *suite_order(void)
     Suite *s = suite_create("order");
     TCase *t = tcase_create("one range");
     tcase_add_test(t, commands_of_one_turn_share_a_batch);
+    tcase_add_loop_test(t, expendable_command_runs_at_most_once_and_in_order, 0, 3);
     tcase_add_test(t, refused_batch_is_retried_first);
     tcase_add_test(t, new_leader_gets_the_oldest_batch_first);
     tcase_add_test(t, prompt_command_is_not_repeated_after_a_stop);

@@ -1,0 +1,51 @@
+/* Sends a batch to a leader on another node.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "kv_client/client_priv.h"
+
+/* Completes a batch with the reply of another node. After a link error or an invalid reply, the
+ * outcome is UNKNOWN. */
+static void on_remote_reply(void *arg, int outcome, struct str reply)
+{
+    struct kv_client_batch *b = arg;
+    struct kv_wire_reply r;
+    enum outcome status = OUTCOME_E_UNKNOWN;
+    if (outcome == CLUSTER_LINK_E_UNREACHABLE || outcome == CLUSTER_LINK_E_TIMEOUT)
+        kv_client_route_back_off(b->client, b->sent.tag, &b->peer, b->sent.sequence.term);
+    if (outcome == CLUSTER_LINK_E_NO_SERVICE)
+        status = OUTCOME_E_NO_RANGE;
+    else if (outcome == 0 && kv_client_wire_reply_decode(reply, &r) == 0) {
+        status = r.answer.status;
+        b->sent.answer = r.answer;
+        b->sent.reply.n = 0;
+        buf_put_str(&b->sent.reply, r.bytes);
+    }
+    kv_batch_done(b->client->loop->conf.net, &b->sent, status);
+}
+
+void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
+                           const struct kv_client_route *r)
+{
+    const struct kv_client_call *last = &b->call[b->sent.count - 1];
+    struct buf *out = &c->loop->scratch;
+    struct kv_wire_propose p = {
+        .store = c->store->hash,
+        .tag = b->sent.tag,
+        .boundary = b->sent.boundary,
+        .sequence = b->sent.sequence,
+        .data = b->sent.data,
+    };
+    out->n = 0;
+    kv_client_wire_propose_begin(&p, out);
+    struct cluster_call call = {
+        .peer = r->info.leader,
+        .service = CLUSTER_SERVICE_KV,
+        .priority = CLUSTER_PRIORITY_CONTROL,
+        .shard = r->shard,
+        .timeout = kv_client_attempt_timeout(c, last->deadline, last->grace),
+        .payload = buf_str(out),
+        .payload_tail = p.data,
+    };
+    kv_client_counter_add(&c->loop->count.forward_count, b->sent.count);
+    if (cluster_link_call(c->loop->conf.link, &call, on_remote_reply, b, NULL) != 0)
+        kv_batch_done(c->loop->conf.net, &b->sent, OUTCOME_E_NO_RANGE);
+}
