@@ -16,6 +16,8 @@ void inbox_command_join(struct buf *out, const struct inbox_join *j)
     inbox_put_u64(out, INBOX_T_TOKEN, j->token);
     inbox_put_u64(out, INBOX_T_WINDOW, j->credit);
     inbox_put_u64(out, INBOX_T_INFO, j->version);
+    inbox_put_u64(out, INBOX_T_QOS, j->role);
+    inbox_put_u64(out, INBOX_T_LIMIT, j->member_max);
 }
 
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
@@ -28,6 +30,7 @@ void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
     inbox_put_str(out, INBOX_T_MEMBER, p->holder);
     inbox_put_u64(out, INBOX_T_SEQ, p->return_from);
     inbox_put_u64(out, INBOX_T_GONE, p->is_leaving);
+    inbox_put_u64(out, INBOX_T_QOS, p->role);
 }
 
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
@@ -40,6 +43,12 @@ void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
 void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict)
 {
     inbox_finished_put(list, 0, verdict);
+}
+
+void inbox_label_put(struct buf *list, struct str label)
+{
+    inbox_verdict_put(list, INBOX_VERDICT_LABEL);
+    buf_put_sized(list, label);
 }
 
 void inbox_pinned_put(struct buf *list, uint64_t number)
@@ -72,10 +81,7 @@ struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str 
 static void return_for_repeat(struct inbox_apply_ctx *st, struct inbox_session *s,
                               struct inbox_lease *l)
 {
-    if (inbox_session_named(s) != NULL) {
-        inbox_session_named(s)->repeats++;
-        l->repeats++;
-    }
+    inbox_retry_plan(st, s, l);
     inbox_lease_return(st, s, l);
 }
 
@@ -141,6 +147,30 @@ void inbox_group_remove_orphan(struct inbox_apply_ctx *st, struct inbox_session 
     inbox_group_changed(st, s);
 }
 
+/* A member with QoS 0 must not destroy messages that another one can acknowledge. */
+static void roles_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    struct inbox_group *g = s->live->group;
+    bool has_acknowledging = false;
+    for (size_t i = 0; i < g->member_count; i++)
+        has_acknowledging |= g->member[i]->role == INBOX_ROLE_ACKNOWLEDGING;
+    for (size_t i = 0; has_acknowledging && i < g->member_count; i++)
+        if (g->member[i]->role == INBOX_ROLE_TAKER) {
+            g->member[i]->role = INBOX_ROLE_VIEWER;
+            inbox_member_write(st, s, g->member[i]);
+        }
+    inbox_lease_assign_lanes(g);
+}
+
+static bool is_full_for(const struct inbox_group *g, const struct inbox_fields *join)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < g->member_count; i++)
+        count +=
+            !g->member[i]->is_stopped && g->member[i]->client_hash != join->u[INBOX_T_PUBLISHER];
+    return join->u[INBOX_T_LIMIT] != 0 && count >= join->u[INBOX_T_LIMIT];
+}
+
 /* Adds a member. Those of earlier connections of its client may be on a node that has just died, and
  * would keep their leases until that is certain. */
 static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -157,7 +187,9 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
     }
     if (g->named != NULL && g->member_count == 1)
         g->named->heard_ms = hlc_ms(st->in->hlc);
-    inbox_lease_assign_lanes(g);
+    if (g->member_count == 1)
+        inbox_retry_postpone(st, s);
+    roles_changed(st, s);
     s->detached_hlc = 0;
     inbox_session_write(st, s);
     inbox_member_write(st, s, member);
@@ -189,6 +221,10 @@ void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     for (size_t i = 0; i < g->member_count; i++)
         if (g->member[i]->id == f->u[INBOX_T_MEMBER])
             member = g->member[i];
+    if (member == NULL && is_full_for(g, f)) {
+        inbox_reply_outcome(st, INBOX_E_FULL);
+        return;
+    }
     if (member == NULL)
         member = member_add(st, s, f);
     inbox_reply_outcome(st, INBOX_OK);
@@ -218,7 +254,8 @@ static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         l->failures++;
         return_for_repeat(st, s, l);
     } else if (verdict == INBOX_VERDICT_DECLINED) {
-        inbox_lease_decline(st, s, l);
+        inbox_retry_decline(s->live->group, l);
+        inbox_lease_return(st, s, l);
     } else {
         if (verdict == INBOX_VERDICT_DEAD && inbox_session_named(s) != NULL)
             inbox_session_named(s)->dead_letters++;
@@ -231,12 +268,17 @@ static void finish_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
 {
     struct inbox_run run = {0, 0, 0};
     uint64_t verdict = 0;
+    struct str label = STR("");
     for (struct codec_cursor c = codec_cursor_of(list); codec_cursor_left(&c) > 0;) {
         uint64_t number = codec_cursor_varint(&c), size = codec_cursor_varint(&c);
         struct inbox_lease *l = lease_find(member, number);
+        if (l != NULL && l->label.n == 0 && label.n > 0)
+            buf_put_str(&l->label, label);
         if (l != NULL && !c.bad)
             lease_end(st, s, l, size, verdict, &run);
         verdict = number == 0 ? size : 0;
+        if (verdict == 0 || verdict == INBOX_VERDICT_LABEL)
+            label = verdict == 0 ? STR("") : codec_cursor_sized(&c);
     }
     inbox_run_end(st, s, &run);
     if (list.n > 0)
@@ -277,9 +319,13 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields 
         return;
     if (inbox_session_named(s) != NULL && member == s->live->group->member[0])
         inbox_session_named(s)->heard_ms = hlc_ms(st->in->hlc);
+    if (inbox_role_of(f) != INBOX_ROLE_NONE) {
+        member->role = inbox_role_of(f);
+        roles_changed(st, s);
+    }
     finish_leases(st, s, member, f->s[INBOX_T_LIST]);
     pin_leases(st, s, member, f);
-    if (member->credit < f->u[INBOX_T_WINDOW])
+    if (member->credit < f->u[INBOX_T_WINDOW] || member->role != INBOX_ROLE_NONE)
         member->credit = f->u[INBOX_T_WINDOW];
     if (f->u[INBOX_T_SEQ] != 0 && !member->is_stopped) {
         member->is_stopped = true;

@@ -17,6 +17,14 @@
 #define INBOX_LANES 256u
 #define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
 
+/* What a member of a shared subscription may take. */
+enum inbox_role {
+    INBOX_ROLE_NONE, /* the rules of format 3 apply to it; all others need format 4 */
+    INBOX_ROLE_ACKNOWLEDGING,
+    INBOX_ROLE_VIEWER, /* QoS 0; it gets no leases, as others can acknowledge them */
+    INBOX_ROLE_TAKER,  /* QoS 0; it becomes a viewer when an acknowledging member joins */
+};
+
 struct inbox_join {
     struct str tenant, group;
     struct inbox_owner owner;
@@ -26,14 +34,17 @@ struct inbox_join {
     uint64_t token;
     uint64_t credit;
     uint64_t version; /* of a named queue: INBOX_E_CONFLICT if it has another one */
+    enum inbox_role role;
+    uint32_t member_max; /* not 0, in format 4: INBOX_E_FULL if it has so many other members */
 };
 /* The reply has incarnation and attach_seq, and in `next` the number of the next lease. */
 void inbox_command_join(struct buf *out, const struct inbox_join *j);
 
 struct inbox_progress {
     struct inbox_ref ref;
-    uint64_t credit;
-    struct str finished; /* from inbox_finished_put */
+    uint64_t credit;      /* only that of a member with a role can fall */
+    enum inbox_role role; /* NONE: unchanged */
+    struct str finished;  /* from inbox_finished_put */
     /* From inbox_pinned_put: leases of QoS 2 that only `holder` may get from now on [MQTT-4.8.2-4]. A
      * member that gets such a lease passes the message on to the holder, which is opaque here. */
     struct str pinned, holder;
@@ -44,14 +55,17 @@ struct inbox_progress {
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p);
 /* size: the length of the encoded message. */
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size);
-/* The other ways in which a lease of a named queue ends. */
+/* The other ways in which a lease ends. They need format 4. */
 enum inbox_verdict {
     INBOX_VERDICT_DEAD = 1, /* finished as a dead letter */
     INBOX_VERDICT_FAILED,   /* it returns, and counts as a failure */
     INBOX_VERDICT_DECLINED, /* it returns for the other members */
+    INBOX_VERDICT_LABEL,    /* only for inbox_label_put */
 };
 /* Applies to the next inbox_finished_put. */
 void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict);
+/* Describes the message of the next verdict for operators. */
+void inbox_label_put(struct buf *list, struct str label);
 void inbox_pinned_put(struct buf *list, uint64_t number);
 
 /* Ends a queue, unless a member has joined or a message has come since inbox_query_state returned
@@ -62,3 +76,13 @@ void inbox_command_end_group(struct buf *out, const struct inbox_ref *ref, uint6
 void inbox_machine_each_idle_group(const void *m,
                                    void (*fn)(void *arg, struct str tenant, struct str group),
                                    void *arg);
+
+/* The first message of a shared subscription that keeps coming back, or that all members decline. */
+struct inbox_stuck {
+    struct str tenant, group;
+    struct str label; /* may be empty */
+    uint64_t repeats; /* 0: it is declined */
+    uint64_t count;   /* of such messages */
+};
+void inbox_machine_each_stuck(const void *m, void (*fn)(void *arg, const struct inbox_stuck *stuck),
+                              void *arg);

@@ -12,6 +12,7 @@ struct inbox_member {
     uint64_t last_number, credit;     /* it gets leases while last_number < credit */
     uint64_t announced;               /* not replicated: last_number as its owner was told */
     uint64_t beat_ms, heard_since_ms; /* not replicated: its last beat, and the first of a series */
+    enum inbox_role role;
     bool is_stopped;
 };
 
@@ -25,7 +26,9 @@ struct inbox_lease {
     uint64_t attach_seq;        /* of the member; used while the machine is loaded */
     struct buf holder;          /* empty: not pinned */
     uint64_t repeats, failures; /* as in struct inbox_lease_info */
-    struct buf declined;        /* the attach_seq of each member that has declined it, as varints */
+    struct buf declined;        /* the members that have declined it, as varints (retry.c) */
+    struct buf label;
+    uint64_t due_ms; /* not 0: it has returned, and waits until then */
 };
 
 struct inbox_lane {
@@ -44,11 +47,21 @@ struct inbox_group {
     struct inbox_member **member; /* by attach_seq */
     size_t member_count, member_cap;
     uint64_t qos0_turn;        /* not replicated */
+    uint64_t retry_ms;         /* not replicated: no due_ms is earlier */
     struct inbox_named *named; /* NULL: a shared subscription */
     size_t lane_count;
     struct inbox_lane lane[];
 };
 
+static inline bool inbox_member_takes_leases(const struct inbox_member *member)
+{
+    return !member->is_stopped && member->role != INBOX_ROLE_VIEWER;
+}
+static inline enum inbox_role inbox_role_of(const struct inbox_fields *f)
+{
+    return f->u[INBOX_T_QOS] <= INBOX_ROLE_TAKER ? (enum inbox_role)f->u[INBOX_T_QOS]
+                                                 : INBOX_ROLE_NONE;
+}
 static inline struct inbox_lane *inbox_lane_of(struct inbox_group *g, uint64_t seq)
 {
     return &g->lane[(seq >> INBOX_LANE_SHIFT) % g->lane_count];
@@ -96,6 +109,8 @@ void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s
 /* Passes a QoS 0 message to a member without storing it. False if it must be stored. */
 bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
                            struct str message);
+/* Tells whether a member with a role would get it if the lane had no stored ones. */
+bool inbox_lease_may_overtake(const struct inbox_group *g);
 /* Returns the seq for a new message in this lane. */
 uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
                               uint8_t qos);
@@ -114,9 +129,6 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
                         uint64_t size, struct inbox_run *run);
 void inbox_run_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_run *run);
 void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
-/* Returns a lease, which its member does not get again. */
-void inbox_lease_decline(struct inbox_apply_ctx *st, struct inbox_session *s,
-                         struct inbox_lease *l);
 /* Puts a lease into the list of a member, behind its other ones. */
 void inbox_lease_link(struct inbox_group *g, struct inbox_lease *l, struct inbox_member *member);
 /* Call it when the members have changed. */
@@ -124,11 +136,24 @@ void inbox_lease_assign_lanes(struct inbox_group *g);
 /* On the leader: tells the owner the last number, or that the member was removed. */
 void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *s,
                         struct inbox_member *member, bool is_removed);
-/* Does so for each member that has leases. */
+/* Does so for each member that has leases or is a viewer. */
 void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Answers inbox_query_fetch for a member. */
 int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
                       const struct inbox_fields *f, struct buf *reply, struct range_scan *scan);
+
+/* --- messages that come back: retry.c */
+
+/* Counts a delivery that has failed or has no result, and plans the next one. */
+void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
+/* The group has a member again. */
+void inbox_retry_postpone(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Ends the waits that are over. False: there were none. */
+bool inbox_retry_release(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* The member of the lease does not get it again. */
+void inbox_retry_decline(const struct inbox_group *g, struct inbox_lease *l);
+bool inbox_retry_has_declined(const struct inbox_group *g, const struct inbox_member *member,
+                              const struct inbox_lease *l);
 
 /* --- memory and rows: group_rows.c */
 

@@ -18,6 +18,7 @@ struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_sessio
     struct inbox_group *g = mem_new(sizeof *g + count * sizeof *g->lane);
     g->session = s;
     g->lane_count = count;
+    g->retry_ms = USEC_NEVER;
     if (inbox_is_named(inbox_session_client(s)))
         g->named = mem_new(sizeof *g->named);
     for (size_t i = 0; i < count; i++) {
@@ -74,6 +75,7 @@ struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq
     member->client_hash = f->u[INBOX_T_PUBLISHER];
     member->token = f->u[INBOX_T_TOKEN];
     member->credit = f->u[INBOX_T_WINDOW];
+    member->role = inbox_role_of(f);
     g->member =
         mem_grow(g->member, &g->member_cap, g->member_count + 1, sizeof(struct inbox_member *));
     g->member[g->member_count++] = member;
@@ -103,6 +105,7 @@ void inbox_lease_free(struct inbox_lease *l)
     list_del(&l->member_link);
     buf_deinit(&l->holder);
     buf_deinit(&l->declined);
+    buf_deinit(&l->label);
     mem_free(l);
 }
 
@@ -119,6 +122,7 @@ void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *
     inbox_put_u64(v, INBOX_T_WINDOW, member->credit);
     inbox_put_u64(v, INBOX_T_SEQ, member->last_number);
     inbox_put_u64(v, INBOX_T_FLAGS, member->is_stopped);
+    inbox_put_u64(v, INBOX_T_QOS, member->role);
     range_out_put(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq), buf_str(v));
 }
 
@@ -135,6 +139,8 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     inbox_put_u64(v, INBOX_T_SENT, l->repeats);
     inbox_put_u64(v, INBOX_T_DROPPED, l->failures);
     inbox_put_str(v, INBOX_T_LIST, buf_str(&l->declined));
+    inbox_put_str(v, INBOX_T_INFO, buf_str(&l->label));
+    inbox_put_u64(v, INBOX_T_DELAY, l->due_ms);
     struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
@@ -176,6 +182,10 @@ void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
         l->repeats = f->u[INBOX_T_SENT];
         l->failures = f->u[INBOX_T_DROPPED];
         buf_put_str(&l->declined, f->s[INBOX_T_LIST]);
+        buf_put_str(&l->label, f->s[INBOX_T_INFO]);
+        l->due_ms = f->u[INBOX_T_DELAY];
+        if (l->due_ms != 0)
+            g->retry_ms = usec_min(g->retry_ms, l->due_ms);
         if (inbox_lane_of(g, number)->taken <= number)
             inbox_lane_of(g, number)->taken = number + 1;
     } else if (letter == 'u') {
@@ -228,8 +238,8 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
     uint64_t h = g->named != NULL ? inbox_named_hash(g->named) : 0;
     for (size_t i = 0; i < g->member_count; i++) {
         const struct inbox_member *x = g->member[i];
-        const uint64_t v[] = {x->attach_seq, x->id,          x->client_hash, x->token,
-                              x->credit,     x->last_number, x->is_stopped,  x->owner.epoch};
+        const uint64_t v[] = {x->attach_seq,  x->id,         x->client_hash, x->token, x->credit,
+                              x->last_number, x->is_stopped, x->owner.epoch, x->role};
         h = hash_bytes(v, sizeof v, h);
     }
     for (size_t i = 0; i < g->lane_count; i++) {
@@ -243,6 +253,7 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
                                   l->member != NULL ? l->number : 0,
                                   l->repeats,
                                   l->failures,
+                                  hash_str(buf_str(&l->label), l->due_ms),
                                   hash_str(buf_str(&l->declined), l->size)};
             h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));
         }

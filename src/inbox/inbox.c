@@ -355,7 +355,8 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
         inbox_expiry_run(st, s);
     if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
         inbox_group_remove_orphan(st, s, e->attach_seq);
-    else if (inbox_session_named(s) != NULL)
+    else if (inbox_session_named(s) != NULL ||
+             (inbox_session_group(s) != NULL && inbox_retry_release(st, s)))
         inbox_group_changed(st, s);
     if (inbox_session_group(s) != NULL || s->attach_seq != e->attach_seq)
         return;

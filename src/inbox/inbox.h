@@ -409,7 +409,7 @@ struct inbox_lease_info {
     uint64_t seq;               /* of the message */
     uint64_t floor;             /* the messages of its lane below this seq are finished */
     struct str holder;          /* empty: it is not pinned */
-    uint64_t repeats, failures; /* in a named queue: earlier deliveries, and the failed ones */
+    uint64_t repeats, failures; /* in format 4: earlier deliveries, and the failed ones */
 };
 must_use bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *out);
 

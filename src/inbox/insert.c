@@ -393,22 +393,37 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     return INBOX_OK;
 }
 
+/* Pushes or drops a QoS 0 message, or returns INBOX_OK if it must be stored. A member that returns to a
+ * full queue gets as much room again. Behind a longer backlog, new messages overtake the stored ones,
+ * which the member then drops. */
+static uint8_t admit_group_qos0(struct insert *insert, struct inbox_session *s, uint8_t lane)
+{
+    struct inbox_group *g = s->live->group;
+    if (inbox_lease_push_qos0(insert->st, s, lane, insert->message))
+        return INBOX_E_PUSHED;
+    bool may_overtake = inbox_lease_may_overtake(g);
+    bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s) / (may_overtake ? 2 : 1),
+                                           /*is_qos0=*/true);
+    if (!is_over_limit && is_within_budget(insert, s))
+        return INBOX_OK;
+    if (!may_overtake) {
+        inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
+                             /*is_qos0=*/true, 1);
+        return INBOX_E_DROPPED;
+    }
+    g->lane[lane % g->lane_count].has_qos0 = false;
+    g->lane[lane % g->lane_count].is_dirty = true;
+    inbox_lanes_write(insert->st, s);
+    must(inbox_lease_push_qos0(insert->st, s, lane, insert->message));
+    return INBOX_E_PUSHED;
+}
+
 /* Queues a message for a shared subscription, in the lane r->options. A member that is ready gets it at
  * once. Returns an enum inbox_outcome. */
 static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
                                const struct inbox_receiver *r)
 {
-    if (r->qos == 0 && inbox_lease_push_qos0(insert->st, s, r->options, insert->message))
-        return INBOX_E_PUSHED;
-    if (r->qos == 0) {
-        bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/true);
-        if (is_over_limit || !is_within_budget(insert, s)) {
-            inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
-                                 /*is_qos0=*/true, 1);
-            return INBOX_E_DROPPED;
-        }
-    }
-    uint8_t outcome = r->qos > 0 ? admit(insert, s) : (uint8_t)INBOX_OK;
+    uint8_t outcome = r->qos > 0 ? admit(insert, s) : admit_group_qos0(insert, s, r->options);
     if (outcome != INBOX_OK)
         return outcome;
     uint64_t seq = inbox_lease_next_seq(insert->st, s, r->options, r->qos);

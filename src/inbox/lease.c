@@ -1,7 +1,8 @@
 /* Gives the messages of a shared subscription to its members.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. A lane gives out its returned messages first, in their order.
+ * 1. A lane gives out its returned messages first, in their order. $share passes those that wait
+ *    (retry.c) or that the member has declined. $oshare passes only those that all have declined.
  * 2. $share: the members take turns, as far as they have credit.
  * 3. $oshare: a lane belongs to the member with the highest hash for it (rendezvous hashing), so few
  *    lanes move when members come and go. It moves when the former member has finished or returned all
@@ -16,7 +17,7 @@
 
 static bool has_credit(const struct inbox_member *member)
 {
-    return !member->is_stopped && member->last_number < member->credit;
+    return inbox_member_takes_leases(member) && member->last_number < member->credit;
 }
 
 void inbox_lease_assign_lanes(struct inbox_group *g)
@@ -26,6 +27,8 @@ void inbox_lease_assign_lanes(struct inbox_group *g)
         g->lane[i].preferred = NULL;
         for (size_t k = 0; k < g->member_count; k++) {
             uint64_t score = hash_u64(g->member[k]->client_hash ^ hash_u64(i));
+            if (g->member[k]->role == INBOX_ROLE_VIEWER) /* it would stop the lane */
+                score = 0;
             if (!g->member[k]->is_stopped && score >= best) {
                 best = score;
                 g->lane[i].preferred = g->member[k];
@@ -34,30 +37,46 @@ void inbox_lease_assign_lanes(struct inbox_group *g)
     }
 }
 
-static bool has_declined(const struct inbox_member *member, const struct inbox_lease *l)
+static struct inbox_member *willing_member(const struct inbox_group *g, const struct inbox_lease *l)
 {
-    for (struct codec_cursor c = codec_cursor_of(buf_str(&l->declined)); codec_cursor_left(&c) > 0;)
-        if (codec_cursor_varint(&c) == member->attach_seq)
-            return true;
-    return false;
+    for (size_t i = 0; i < g->member_count; i++)
+        if (inbox_member_takes_leases(g->member[i]) &&
+            !inbox_retry_has_declined(g, g->member[i], l))
+            return g->member[i];
+    return NULL;
 }
 
 /* Tells whether the member can take a message of the lane. *out is a returned one, or NULL for the
  * next new one. */
-static bool can_take(const struct inbox_lane *lane, const struct inbox_member *member,
-                     struct inbox_lease **out)
+static bool can_take(const struct inbox_group *g, const struct inbox_lane *lane,
+                     const struct inbox_member *member, struct inbox_lease **out)
 {
-    size_t declined_count = 0;
+    size_t passed_count = 0;
     if (!has_credit(member))
         return false;
     list_each (&lane->returned, it) {
         *out = inbox_lease_of_member(it);
-        if (!has_declined(member, *out))
+        bool is_due = (*out)->due_ms == 0;
+        if (is_due && !inbox_retry_has_declined(g, member, *out))
             return true;
-        declined_count++;
+        if (g->lane_count > 1 && (!is_due || willing_member(g, *out) != NULL))
+            return false;
+        passed_count++;
     }
     *out = NULL;
-    return lane->taken < lane->next && declined_count < INBOX_DECLINED_MAX;
+    return lane->taken < lane->next && passed_count < INBOX_DECLINED_MAX;
+}
+
+/* $oshare: another member steps in for a message that the preferred one has declined. */
+static struct inbox_member *next_of_lane(const struct inbox_group *g, const struct inbox_lane *lane)
+{
+    list_each_item (l, &lane->returned, const struct inbox_lease, member_link) {
+        if (lane->preferred == NULL || !inbox_retry_has_declined(g, lane->preferred, l))
+            break;
+        if (willing_member(g, l) != NULL)
+            return willing_member(g, l);
+    }
+    return lane->preferred;
 }
 
 /* The member that takes the next message of the lane, or NULL. `turn` selects among several. */
@@ -65,20 +84,20 @@ static struct inbox_member *taker_of(const struct inbox_group *g, const struct i
                                      uint64_t turn, struct inbox_lease **out_returned)
 {
     if (g->lane_count > 1) {
-        struct inbox_member *member = lane->preferred;
-        bool may_take = member != NULL && can_take(lane, member, out_returned);
+        struct inbox_member *member = next_of_lane(g, lane);
+        bool may_take = member != NULL && can_take(g, lane, member, out_returned);
         return may_take && (lane->out_count == 0 || lane->holder == member) ? member : NULL;
     }
     bool is_single = g->named != NULL && g->named->is_single && g->member_count > 0;
     for (size_t i = 0, count = is_single ? 1 : g->member_count; i < count; i++)
-        if (can_take(lane, g->member[(turn + i) % count], out_returned))
+        if (can_take(g, lane, g->member[(turn + i) % count], out_returned))
             return g->member[(turn + i) % count];
     return NULL;
 }
 
 /* --- effects */
 
-/* Only leases of named queues count repeats, so nodes of protocol 4 can read all others. No lease
+/* Only format 4 counts repeats, so nodes of protocol 4 can read all earlier leases. No lease
  * has the number 0. */
 static void lease_info_put(struct buf *b, struct inbox_group *g, const struct inbox_lease *l)
 {
@@ -143,7 +162,7 @@ void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *
 {
     const struct inbox_group *g = s->live->group;
     for (size_t i = 0; i < g->member_count; i++)
-        if (!list_empty(&g->member[i]->leases))
+        if (!list_empty(&g->member[i]->leases) || g->member[i]->role == INBOX_ROLE_VIEWER)
             inbox_lease_notify(st, s, g->member[i], /*is_removed=*/false);
 }
 
@@ -191,12 +210,20 @@ bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, 
     for (size_t i = 0; g->lane_count == 1 && i < g->member_count; i++) {
         struct inbox_member *next = g->member[g->qos0_turn++ % g->member_count];
         member = next->is_stopped ? member : next;
-        if (has_credit(next))
+        if (has_credit(next) || (member == next && next->role == INBOX_ROLE_VIEWER))
             break;
     }
     if (member != NULL)
         push(st, s, member, NULL, message);
     return member != NULL;
+}
+
+bool inbox_lease_may_overtake(const struct inbox_group *g)
+{
+    for (size_t i = 0; i < g->member_count; i++)
+        if (!g->member[i]->is_stopped && g->member[i]->role != INBOX_ROLE_NONE)
+            return true;
+    return false;
 }
 
 uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
@@ -232,7 +259,7 @@ void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s)
         struct inbox_member *member = has_waiting(lane) ? taker_of(g, lane, turn, &returned) : NULL;
         idle_lanes = member == NULL ? idle_lanes + 1 : 0;
         for (unsigned i = 0;
-             member != NULL && i < LANE_TURN_MAX && can_take(lane, member, &returned); i++)
+             member != NULL && i < LANE_TURN_MAX && can_take(g, lane, member, &returned); i++)
             (void)lease_next(st, s, lane, member, returned);
     }
     for (size_t i = 0; i < g->member_count; i++)
@@ -279,18 +306,6 @@ void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, str
     l->member = NULL;
     lane->out_count--;
     inbox_lease_write(st, s, l, /*is_new=*/false);
-}
-
-void inbox_lease_decline(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
-{
-    const struct inbox_group *g = s->live->group;
-    struct buf declined = {0};
-    for (size_t i = 0; i < g->member_count; i++)
-        if (g->member[i] == l->member || has_declined(g->member[i], l))
-            buf_put_varint(&declined, g->member[i]->attach_seq);
-    buf_deinit(&l->declined);
-    l->declined = declined;
-    inbox_lease_return(st, s, l);
 }
 
 /* --- fetching */

@@ -252,9 +252,11 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s)
 
 uint64_t inbox_session_due_ms(const struct inbox_session *s)
 {
-    return usec_min(
-        usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)),
-        usec_min(inbox_kept_deadline(s), s->live != NULL ? s->live->expiry_ms : USEC_NEVER));
+    uint64_t ms = inbox_session_group(s) != NULL
+                      ? usec_min(s->live->group->retry_ms, inbox_kept_deadline(s))
+                      : USEC_NEVER;
+    ms = usec_min(ms, usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)));
+    return s->live != NULL ? usec_min(ms, s->live->expiry_ms) : ms;
 }
 
 void inbox_session_schedule(struct inbox_machine *m, struct inbox_session *s)

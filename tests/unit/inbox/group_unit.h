@@ -25,7 +25,8 @@ static inline struct member join_version(struct fixture *w, const char *group, u
                                                          .client_hash = node,
                                                          .token = w->r.index + 1,
                                                          .credit = credit,
-                                                         .version = version});
+                                                         .version = version,
+                                                         .role = (enum inbox_role)w->role});
     ck_assert_uint_eq(apply(w), INBOX_OK);
     return (struct member){
         .ref = {STR("t"), str_of(group), w->reply.incarnation, w->reply.attach_seq}};

@@ -19,6 +19,7 @@ struct fixture {
     struct replica r;
     uint64_t ms;
     uint64_t queue_incarnation; /* of the named queue */
+    unsigned role;              /* of new members: enum inbox_role */
     struct buf command, query, answer;
     struct inbox_reply reply;
 };

@@ -97,6 +97,111 @@ START_TEST(queue_ends_only_if_nothing_has_happened_since_the_check)
 }
 END_TEST
 
+/* Ends the first lease with a verdict. */
+static void give_back(struct fixture *w, struct member *m, enum inbox_verdict verdict,
+                      struct inbox_progress p)
+{
+    struct buf list = {0};
+    (void)fetch(w, m);
+    inbox_label_put(&list, STR("label"));
+    inbox_verdict_put(&list, verdict);
+    inbox_finished_put(&list, m->count > 0 ? m->lease[0].number : UINT32_MAX, 0);
+    p.ref = m->ref;
+    p.finished = buf_str(&list);
+    inbox_command_progress(&w->command, &p);
+    ck_assert_uint_eq(apply(w), INBOX_OK);
+    buf_deinit(&list);
+}
+
+static void on_stuck(void *arg, const struct inbox_stuck *stuck)
+{
+    ck_str(stuck->label, STR("label"));
+    *(uint64_t *)arg += stuck->count;
+}
+
+static uint64_t stuck_count(const struct fixture *w)
+{
+    uint64_t count = 0;
+    inbox_machine_each_stuck(w->r.m, on_stuck, &count);
+    return count;
+}
+
+START_TEST(failing_job_waits_longer_each_time)
+{
+    struct fixture w;
+    const char *group = _i ? OSHARE : SHARE;
+    fixture_open(&w);
+    w.role = INBOX_ROLE_ACKNOWLEDGING;
+    struct member m = join(&w, group, 1, 99);
+    publish(&w, group, 1, 0, 1);
+    give_back(&w, &m, INBOX_VERDICT_FAILED, (struct inbox_progress){.credit = 99});
+    for (uint64_t ms = 1000; ms <= 16000; ms *= 2) {
+        ck_str(fetch(&w, &m), STR("1."));
+        give_back(&w, &m, INBOX_VERDICT_FAILED, (struct inbox_progress){.credit = 99});
+        replica_reload(&w.r);
+        (void)advance_time(&w, ms - 1);
+        ck_str(fetch(&w, &m), STR(""));
+        ck_assert_uint_eq(stuck_count(&w), ms >= 4000);
+        (void)advance_time(&w, ms + 1);
+    }
+    /* The only worker returns after the wait, and still gets the other jobs first. */
+    publish(&w, group, 2, 0, 1);
+    publish(&w, group, 3, 1, 1);
+    give_back(&w, &m, INBOX_VERDICT_FAILED, (struct inbox_progress){.is_leaving = true});
+    (void)advance_time(&w, 600000);
+    m = join(&w, group, 1, 99);
+    ck_str(fetch(&w, &m), _i ? STR("3.") : STR("2.3."));
+    (void)advance_time(&w, 10000);
+    ck_str(fetch(&w, &m), _i ? STR("3.1.2.") : STR("2.3.1."));
+    progress(&w, &m, 3, (struct inbox_progress){.credit = 99});
+    ck_assert_uint_eq(stuck_count(&w), 0);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(job_that_all_decline_waits_for_another_member)
+{
+    struct fixture w;
+    const char *group = _i ? OSHARE : SHARE;
+    fixture_open(&w);
+    w.role = INBOX_ROLE_ACKNOWLEDGING;
+    struct member small = join(&w, group, 1, 99);
+    publish(&w, group, 1, 0, 1);
+    give_back(&w, &small, INBOX_VERDICT_DECLINED, (struct inbox_progress){.credit = 99});
+    publish(&w, group, 2, 0, 1);
+    ck_str(fetch(&w, &small), STR("2."));
+    progress(&w, &small, 1, (struct inbox_progress){.credit = 99});
+    ck_assert_uint_eq(stuck_count(&w), 1);
+    struct member large = join(&w, group, 2, 99);
+    ck_str(fetch(&w, &large), STR("1."));
+    ck_assert_uint_eq(stuck_count(&w), 0);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(member_with_qos0_yields_to_one_that_acknowledges)
+{
+    struct fixture w;
+    const char *group = _i ? OSHARE : SHARE;
+    struct inbox_progress takes = {.credit = 99, .role = INBOX_ROLE_TAKER};
+    fixture_open(&w);
+    w.role = INBOX_ROLE_TAKER;
+    struct member viewer = join(&w, group, 1, 99);
+    w.role = INBOX_ROLE_ACKNOWLEDGING;
+    struct member worker = join(&w, group, 2, 8);
+    for (uint8_t job = 0; job < 9; job++)
+        publish(&w, group, job, job, 1);
+    progress(&w, &viewer, 0, takes);
+    ck_str(fetch(&w, &worker), STR("0.1.2.3.4.5.6.7."));
+    progress(&w, &worker, 8, (struct inbox_progress){.is_leaving = true});
+    ck_assert_uint_eq(publish(&w, group, 9, 0, 0), INBOX_E_PUSHED);
+    ck_str(fetch(&w, &viewer), STR(""));
+    progress(&w, &viewer, 0, takes);
+    ck_str(fetch(&w, &viewer), STR("8."));
+    fixture_close(&w);
+}
+END_TEST
+
 /* ---- random members */
 
 #define MEMBERS 4
@@ -140,6 +245,10 @@ static void random_step(struct run *r)
         r->job_count++;
     } else if (m->ref.attach_seq == 0 || kind == 20) {
         *m = join(&r->w, r->group, (uint8_t)(i + 1), rng_below(&r->rng, 5));
+    } else if (kind == 24 && r->w.role != INBOX_ROLE_NONE) {
+        give_back(&r->w, m, INBOX_VERDICT_FAILED, (struct inbox_progress){.is_leaving = true});
+        m->ref.attach_seq = 0;
+        (void)advance_time(&r->w, 2000);
     } else if (kind == 21) {
         node_dies(&r->w, (uint8_t)(i + 1));
         m->ref.attach_seq = 0;
@@ -170,6 +279,7 @@ START_TEST(random_members_finish_every_job)
     fixture_open(&r->w);
     rng_init(&r->rng, (uint64_t)_i + 1);
     r->group = _i % 2 ? OSHARE : SHARE;
+    r->w.role = _i < 2 ? INBOX_ROLE_NONE : INBOX_ROLE_ACKNOWLEDGING;
     for (int step = 0; step < 1500; step++) {
         random_step(r);
         if (step % 4 == 0)
@@ -180,6 +290,7 @@ START_TEST(random_members_finish_every_job)
     for (uint8_t node = 1; node <= MEMBERS; node++)
         node_dies(&r->w, node);
     struct member last = join(&r->w, r->group, 1, 1);
+    (void)advance_time(&r->w, 600000);
     do
         work(r, &last, LEASES_MAX, (struct inbox_progress){.credit = 0});
     while (last.count > 0);
@@ -208,6 +319,9 @@ Suite *inbox_group_suite(void)
     tcase_add_test(t, pinned_lease_keeps_its_holder);
     tcase_add_test(t, qos0_message_is_stored_only_without_a_member);
     tcase_add_test(t, queue_ends_only_if_nothing_has_happened_since_the_check);
+    tcase_add_loop_test(t, failing_job_waits_longer_each_time, 0, 2);
+    tcase_add_loop_test(t, job_that_all_decline_waits_for_another_member, 0, 2);
+    tcase_add_loop_test(t, member_with_qos0_yields_to_one_that_acknowledges, 0, 2);
     tcase_add_loop_test(t, random_members_finish_every_job, 0, 4);
     suite_add_tcase(s, t);
     return s;
