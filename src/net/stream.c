@@ -332,6 +332,7 @@ static void deliver_input(struct net_stream *s, uint8_t *base, size_t total, boo
     bool can_deliver = s->pause_count == 0 && total >= s->want_bytes;
     if (can_deliver && s->ops) {
         s->want_bytes = 0;
+        s->is_end_deferred = false;
         s->is_in_read_callback = true;
         used = s->ops->read(s->arg, s, base, total);
         s->is_in_read_callback = false;
@@ -470,6 +471,11 @@ static void read_input(struct net_stream *s)
         s->input_at = l->now;
     if (n == -EAGAIN || n == -EWOULDBLOCK)
         return;
+    if (n <= 0 && s->is_end_deferred) {
+        s->has_unread_input = true;
+        net_stream_update_events(s);
+        return;
+    }
     if (n <= 0) {
         net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
         return;
@@ -737,24 +743,6 @@ void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops
 {
     s->ops = ops;
     s->arg = arg;
-}
-
-void net_stream_pause(struct net_stream *s)
-{
-    must(s->pause_count < UINT16_MAX);
-    s->pause_count++;
-}
-
-void net_stream_resume(struct net_stream *s)
-{
-    must(s->pause_count > 0);
-    s->pause_count--;
-    if (s->pause_count > 0 || s->stage != NET_STREAM_OPEN)
-        return;
-    s->has_unread_input = false;
-    net_stream_update_events(s);
-    if (s->in || s->is_in_read_callback || (s->tls && net_tls_link_has_pending(s->tls)))
-        net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 
 void net_stream_set_read_min(struct net_stream *s, size_t n)

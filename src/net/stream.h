@@ -118,6 +118,11 @@ void net_stream_request_drained(struct net_stream *s, size_t n);
 void net_stream_pause(struct net_stream *s);
 void net_stream_resume(struct net_stream *s);
 
+/* For a read() that leaves complete input unused without a pause: the end of the input waits until
+ * read() is called again. net_stream_read_again causes that. */
+void net_stream_defer_end(struct net_stream *s);
+void net_stream_read_again(struct net_stream *s);
+
 /* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
 void net_stream_set_read_min(struct net_stream *s, size_t n);
 

@@ -93,6 +93,7 @@ struct net_stream {
     bool is_eof : 1;           /* no more input is expected while closing */
     bool tls_wants_write : 1;  /* the handshake waits until the socket is writable */
     bool has_unread_input : 1; /* input has arrived during a pause */
+    bool is_end_deferred : 1;  /* net_stream_defer_end */
     bool is_uncounted : 1;     /* the listener no longer counts this stream */
     bool is_quiet : 1;         /* its input may wait for a tick (net/pace.h) */
 };

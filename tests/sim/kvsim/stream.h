@@ -285,6 +285,16 @@ void net_stream_resume(struct net_stream *s)
         stream_process_soon(s);
 }
 
+void net_stream_read_again(struct net_stream *s)
+{
+    stream_process_soon(s);
+}
+
+void net_stream_defer_end(struct net_stream *s)
+{
+    (void)s; /* the end comes at once, as after a reset */
+}
+
 void net_stream_set_budget(struct net_stream *s, struct budget *b)
 {
     (void)s, (void)b; /* its memory is not charged */
