@@ -24,6 +24,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
+#include "broker/deliver/shed_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
@@ -196,7 +197,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_slow_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
-    broker_output_init(l);
+    broker_shed_init(l);
     broker_drain_init(l);
     broker_move_init(l);
     broker_settings_update_init(l);
@@ -206,7 +207,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_top_init(l);
     broker_loss_init(l);
     broker_deliver_init(l);
-    broker_loop_link_init(l);
+    broker_loop_link_init(l, broker_deliver_from_loop);
 }
 
 static void loop_deinit(struct broker_loop *l)
@@ -223,7 +224,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_contact_deinit(l);
     broker_settings_update_deinit(l);
     broker_move_deinit(l);
-    broker_output_deinit(l);
+    broker_shed_deinit(l);
     net_defer_del(&l->turn_end);
     net_defer_del(&l->tick);
     buf_deinit(&l->taken_over);

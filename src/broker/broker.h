@@ -47,10 +47,11 @@ struct broker_conf {
     struct auth_plugins *plugins; /* receive the events; outlive the broker; NULL: none */
     /* host name of this node for clients that other nodes redirect; outlives the broker */
     const char *reference_host;
-    struct auth_files *auth_files;     /* a reference is taken */
-    const char *sys_interval_tenant;   /* tenant with the $SYS topics; NULL: "default" */
-    const char *version;               /* for $SYS; may be NULL */
-    usec_t sys_interval_usec;          /* 0: no $SYS topics */
+    struct auth_files *auth_files;   /* a reference is taken */
+    const char *sys_interval_tenant; /* tenant with the $SYS topics; NULL: "default" */
+    const char *version;             /* for $SYS; may be NULL */
+    usec_t wait_usec_max;     /* of a publisher for its subscribers, per message; 0: 100 ms */
+    usec_t sys_interval_usec; /* 0: no $SYS topics */
     enum broker_durability durability; /* the level that the stores provide */
     /* Called on loop 0 after records of accounts.store have changed. May be NULL. */
     void (*accounts_changed)(void *arg);

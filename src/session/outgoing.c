@@ -17,6 +17,7 @@
 
 #define RC(name) CODEC_MQTT_RC_##name
 #define QOS2_MAX_BRIDGE 20
+#define PUBLISH_OVERHEAD_MAX 32u /* bytes, with one Subscription Identifier */
 
 static const char no_memory_why[] = "the client is too slow: no memory is left for its queue";
 
@@ -32,8 +33,10 @@ struct outgoing {
 
 static struct session_flow *flow_ensure(struct session *s)
 {
-    if (unlikely(s->flow == NULL))
+    if (unlikely(s->flow == NULL)) {
         s->flow = mem_new(sizeof *s->flow);
+        window_init(&s->flow->window);
+    }
     return s->flow;
 }
 
@@ -101,15 +104,17 @@ static void request_commit(struct session *s, struct session_out *out)
     }
 }
 
-/* Finds the message in flight with this packet identifier. Returns false if there is none. */
-static bool seq_find(const struct session_flow *f, uint16_t id, uint64_t *out_seq)
+/* The phase and the number of the message with this packet identifier. */
+static enum phase phase_find(const struct session_flow *f, uint16_t id, uint64_t *out_seq)
 {
-    if (f == NULL || f->head == f->next)
-        return false;
+    if (f == NULL)
+        return PHASE_DONE;
     uint64_t ahead =
         ((uint64_t)id - 1 + PACKET_ID_COUNT - f->head % PACKET_ID_COUNT) % PACKET_ID_COUNT;
     *out_seq = f->head + ahead;
-    return *out_seq < f->next;
+    if (*out_seq < f->next)
+        return (enum phase) * phase_at(f, *out_seq);
+    return *out_seq < f->restored_sent ? PHASE_UNSENT : PHASE_DONE;
 }
 
 /* ---- Writing ---- */
@@ -175,7 +180,7 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
             f->progress_at = out->now;
         phase_push(f, o->qos == 1 ? PHASE_WAIT_PUBACK : PHASE_WAIT_PUBREC);
         f->inflight_bytes += o->msg->topic.n + o->msg->payload.n;
-        session_window_sent(s, f->next - 1, out->now);
+        session_window_sent(s, session_packet_id_of(f->next - 1), out->now);
     }
     return 0;
 }
@@ -353,7 +358,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
             f->progress_at = out->now;
         f->inflight_bytes += o->msg->topic.n + o->msg->payload.n;
         *phase_at(f, seq) = o->qos == 1 ? PHASE_WAIT_PUBACK : PHASE_WAIT_PUBREC;
-        session_window_sent(s, seq, out->now);
+        session_window_sent(s, session_packet_id_of(seq), out->now);
     } else {
         *phase_at(f, seq) = PHASE_DONE;
         /* A delivery has no effects: the host calls session_commit_take after it. */
@@ -378,6 +383,7 @@ static int deliver_leased(struct session *s, const struct outgoing *o, void *lea
         f->progress_at = out->now;
     f->leased_bytes += o->msg->topic.n + o->msg->payload.n;
     session_leased_add(f, id, lease);
+    session_window_sent(s, id, out->now);
     return 0;
 }
 
@@ -414,6 +420,23 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     if (likely(!has_queued && has_output_room(out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
     return enqueue(s, &o, out);
+}
+
+bool session_fits(const struct session *s, const struct session_delivery *d)
+{
+    size_t len = d->msg->topic.n + d->msg->props.n + d->msg->payload.n;
+    if (likely(s->packet_len_max == 0 || len + PUBLISH_OVERHEAD_MAX <= s->packet_len_max))
+        return true;
+    struct buf packet = {0};
+    struct codec_mqtt_peer peer = session_peer(s);
+    struct codec_mqtt_delivery how = {.qos = d->qos,
+                                      .has_expiry = d->msg->has_expiry,
+                                      .packet_id = 1,
+                                      .sub_id = d->sub_id,
+                                      .sub_id_count = d->sub_id_count};
+    bool fits = codec_mqtt_publish_encode(&packet, &peer, d->msg, &how) == 0;
+    buf_deinit(&packet);
+    return fits;
 }
 
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
@@ -456,7 +479,7 @@ static void message_done(struct session *s, uint64_t seq, struct session_out *ou
     struct session_flow *f = s->flow;
     unsigned qos = *phase_at(f, seq) == PHASE_WAIT_PUBACK ? 1 : 2;
     uint64_t bytes = f->inflight_bytes / f->inflight; /* the average: sizes are not stored */
-    session_window_acked(s, seq, qos, out);
+    window_acked(&f->window, out->now);
     *phase_at(f, seq) = PHASE_DONE;
     f->inflight--;
     f->inflight_bytes -= bytes;
@@ -474,6 +497,7 @@ static void leased_done(struct session *s, const struct codec_mqtt_ack *a, struc
     struct session_flow *f = s->flow;
     uint64_t bytes = f->leased_bytes / f->leased_count;
     f->leased_bytes -= bytes;
+    window_acked(&f->window, out->now);
     struct session_effect *fx = session_effect_put(out, SESSION_FX_LEASE_DONE);
     fx->lease = session_leased_take(f, a->packet_id);
     fx->lease_reason = a->reason;
@@ -511,7 +535,6 @@ static void on_pubrec(struct session *s, uint64_t seq, const struct codec_mqtt_a
     }
     f->progress_at = out->now;
     COUNT(&out->counts, pubrecs_received, 1);
-    session_window_acked(s, seq, 2, out);
     if (s->incarnation == 0) {
         *phase = PHASE_WAIT_PUBCOMP;
         pubrel_put(s, a->packet_id, 0, out);
@@ -544,12 +567,12 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
         return;
     }
     bool is_leased = s->flow != NULL && session_leased_has(s->flow, a.packet_id);
-    enum phase phase = is_leased ? PHASE_WAIT_PUBACK
-                       : seq_find(s->flow, a.packet_id, &seq)
-                           ? (enum phase) * phase_at(s->flow, seq)
-                           : PHASE_DONE;
-    /* The message is already finished. Only a PUBREC needs an answer. */
-    if (unlikely(phase <= PHASE_UNSENT)) {
+    enum phase phase = is_leased ? PHASE_WAIT_PUBACK : phase_find(s->flow, a.packet_id, &seq);
+    /* An answer to an earlier connection. The client repeats it when it gets the message again. After
+     * a PUBREL, it would take that message for a new one [MQTT-4.3.3-6]. */
+    if (unlikely(phase == PHASE_UNSENT))
+        return;
+    if (unlikely(phase == PHASE_DONE)) {
         if (packet->type == CODEC_MQTT_PUBREC && a.reason < 0x80)
             pubrel_put(s, a.packet_id, RC(PACKET_IDENTIFIER_NOT_FOUND), out);
         return;
@@ -559,6 +582,7 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                     "MQTT-4.3.3-1: an acknowledgement of the other QoS");
         return;
     }
+    session_window_sample(s, a.packet_id, packet->type == CODEC_MQTT_PUBACK ? 1 : 2, out);
     if (is_leased)
         leased_done(s, &a, out);
     else if (packet->type == CODEC_MQTT_PUBREC)
@@ -623,6 +647,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
         return;
     struct session_flow *f = flow_ensure(s);
     f->head = f->next = a->head_seq;
+    f->restored_sent = a->sent_seq;
     f->progress_at = out->now;
     for (size_t i = 0; i < a->rec_count; i++) {
         uint64_t seq = a->rec_seq[i];
@@ -706,35 +731,6 @@ void session_outgoing_check(const struct session *s)
     must(f->queue[1].count == 0 || s->incarnation == 0);
     must(f->pubrec_committing <= f->pubrec_count);
     must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
-    session_window_check(s);                           /* invariant 10 */
-}
-
-uint32_t session_send_len_max(const struct session *s)
-{
-    return s->packet_len_max;
-}
-
-size_t session_queue_bytes(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->queue_bytes : 0;
-}
-
-unsigned session_queue_fill(const struct session *s)
-{
-    const struct session_flow *f = s->flow;
-    if (f == NULL || f->queue[1].count == 0)
-        return 0;
-    uint64_t count_max = (uint64_t)s->settings->session_inbox_size;
-    uint64_t of_count = count_max ? (uint64_t)f->queue[1].count * SESSION_FILL_MAX / count_max : 0;
-    uint64_t of_bytes =
-        (f->queue_bytes - f->qos0_bytes) * SESSION_FILL_MAX / ((uint64_t)s->queue_bytes_max + 1);
-    uint64_t fill = of_count > of_bytes ? of_count : of_bytes;
-    return fill < SESSION_FILL_MAX ? (unsigned)fill + 1 : SESSION_FILL_MAX;
-}
-
-usec_t session_progress_at(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->progress_at : 0;
 }
 
 /* Drops all queued QoS 0 messages to free memory, and returns their number. */
@@ -746,52 +742,4 @@ size_t session_queue_shed(struct session *s, struct session_out *out)
         queue_pop(s, q);
     COUNT(&out->counts, dropped_budget[0], count);
     return count;
-}
-
-size_t session_queue_count(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->queue[0].count + s->flow->queue[1].count : 0;
-}
-
-/* The publish time (hybrid logical clock) of the oldest queued message; 0: none is queued. */
-uint64_t session_queue_hlc(const struct session *s)
-{
-    uint64_t oldest = 0;
-    for (int i = 0; s->flow != NULL && i < 2; i++) {
-        const struct session_queue *q = &s->flow->queue[i];
-        uint64_t hlc = q->count > 0 ? q->ring[q->head & (q->cap - 1)].msg->hlc : 0;
-        if (hlc != 0 && (oldest == 0 || hlc < oldest))
-            oldest = hlc;
-    }
-    return oldest;
-}
-
-size_t session_inflight_count(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->inflight + s->flow->leased_count : 0;
-}
-
-uint64_t session_head_seq(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->head : 0;
-}
-
-uint64_t session_offered_seq(const struct session *s)
-{
-    return s->flow != NULL ? s->flow->next : 0;
-}
-
-size_t session_memory(const struct session *s)
-{
-    size_t n = sizeof *s + s->client_id.n + 1 + s->charged;
-    if (s->in != NULL)
-        n += sizeof *s->in + s->in->ring_cap * sizeof *s->in->ring +
-             s->in->qos2_cap * sizeof *s->in->qos2_table;
-    if (s->flow != NULL)
-        n += sizeof *s->flow + s->flow->phase_cap +
-             s->flow->pubrec_cap * sizeof *s->flow->pubrec_seq +
-             (s->flow->queue[0].cap + s->flow->queue[1].cap) * sizeof *s->flow->queue[0].ring;
-    if (s->alias != NULL)
-        n += sizeof *s->alias + s->alias->out_max * sizeof *s->alias->out;
-    return s->will != NULL ? n + codec_msg_cost(s->will) : n;
 }

@@ -329,6 +329,10 @@ static void on_tick(struct session *s, struct session_out *out)
     }
     if (s->in != NULL && s->in->paused_until != 0 && out->now >= s->in->paused_until)
         s->in->paused_until = 0;
+    if (out->now >= session_window_deadline(s)) {
+        session_window_widen(s, out->now);
+        session_outgoing_send_queued(s, out);
+    }
     if (out->now >= stall_deadline(s)) {
         s->flow->is_stalled = true;
         session_note(out, SESSION_NOTE_STALLED, STR(""), NULL);
@@ -346,7 +350,7 @@ usec_t session_deadline(const struct session *s)
     usec_t at = keep_alive_deadline(s);
     if (s->in != NULL && s->in->paused_until != 0)
         at = usec_min(at, s->in->paused_until);
-    return usec_min(at, stall_deadline(s));
+    return usec_min(at, usec_min(stall_deadline(s), session_window_deadline(s)));
 }
 
 static bool is_connecting(const struct session *s)
@@ -448,6 +452,8 @@ void session_step(struct session *s, const struct session_event *ev, struct sess
     case SESSION_EV_SETTINGS:
         s->settings = ev->renewed.settings;
         session_ack_user_props_set(s, ev->renewed.ack_user);
+        if (s->state == SESSION_ST_OPEN) /* the window may have grown */
+            session_outgoing_send_queued(s, out);
         break;
     case SESSION_EV_AUTH_CONTINUE:
     case SESSION_EV_AUTHENTICATED:

@@ -26,6 +26,7 @@
 #include "codec/mqtt.h"
 #include "codec/topic.h"
 #include "session/settings.h"
+#include "window/window.h"
 
 struct session;
 
@@ -282,6 +283,7 @@ struct session_attached {
     /* The inbox numbers the messages to a persistent session. A packet identifier is
      * seq % 65535 + 1. */
     uint64_t head_seq; /* the first message that is not acknowledged */
+    uint64_t sent_seq; /* earlier connections may have sent those below this number */
     /* messages with a committed PUBREC, in its order: PUBREL must be sent */
     const uint64_t *rec_seq;
     size_t rec_count;
@@ -412,6 +414,9 @@ enum session_deliver_outcome {
  * and the access rules. */
 int session_deliver(struct session *s, const struct session_delivery *d, struct session_out *out);
 
+/* Tells whether a message for one subscription is within the Maximum Packet Size of the client. */
+bool session_fits(const struct session *s, const struct session_delivery *d);
+
 /* Tells whether a message of this codec_msg_cost can be sent now, or be queued so that half of each
  * limit stays free for other messages. */
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
@@ -446,7 +451,6 @@ void session_release_all(struct session *s, struct session_out *out);
 enum session_state session_state_get(const struct session *s);
 bool session_is_ready(const struct session *s);         /* a packet may be passed to it */
 size_t session_packet_len_max(const struct session *s); /* for codec_mqtt_frame */
-uint32_t session_send_len_max(const struct session *s); /* its Maximum Packet Size; 0: none */
 /* Also of a client that was refused. */
 struct str session_client_id(const struct session *s);
 /* The topic that this alias stands for, of the client (is_in) or of the server; empty: none. */
@@ -476,6 +480,7 @@ uint64_t session_offered_seq(const struct session *s);
 uint64_t session_head_seq(const struct session *s);
 /* How many messages may be in flight; at least 1. */
 uint32_t session_window_size(const struct session *s);
+struct window_limits session_window_limits(const struct session *s);
 size_t session_memory(const struct session *s); /* bytes it holds */
 
 /* Tells whether a shared subscription should choose another member: the session is not open, its

@@ -84,21 +84,6 @@ struct session_queue {
     uint32_t cap, head, count; /* cap: 0 or a power of two */
 };
 
-/* The send window, which adapts to the round-trip time (RTT) of acknowledgements (window.c). */
-struct session_window {
-    uint64_t seq;   /* the message whose time is being measured */
-    usec_t sent_at; /* when its bytes were written */
-    /* the shortest time to an acknowledgement in this and the last period; 0: none yet */
-    usec_t base_rtt;
-    usec_t period_min_rtt; /* the shortest time in this period */
-    usec_t period_start;
-    uint16_t size;             /* 0: the maximum */
-    uint16_t inflight_at_send; /* messages in flight when the measured one was sent */
-    bool is_measuring;
-    /* the window was full since the last measurement, so that a larger one would have been used */
-    bool was_full;
-};
-
 /* Messages in flight with a lease (leased.c). */
 struct session_leased {
     struct session_leased_message {
@@ -129,7 +114,10 @@ struct session_flow {
     bool is_out_of_ids;    /* the next stored message is too far ahead of one in flight */
     uint64_t leased_bytes; /* as inflight_bytes */
     struct session_leased *leased; /* NULL: never used */
-    struct session_window window;
+    struct window window;
+    usec_t widened_at, sample_at;
+    uint16_t sample_id;     /* the packet that the metrics measure; 0: none */
+    uint64_t restored_sent; /* earlier connections may have sent the messages below this number */
     struct session_queue queue[2];    /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
     /* a message of QoS 1 or 2 did not fit, and the next tick ends the session; NULL: all did */
@@ -290,11 +278,13 @@ void *session_leased_take(struct session_flow *f, uint16_t packet_id);
 void session_leased_free(struct session_flow *f);
 
 /* ---- window.c */
-/* session_window_sent: message seq was written and is in flight. session_window_acked: its PUBACK
- * or PUBREC was received. */
-void session_window_sent(struct session *s, uint64_t seq, usec_t now);
-void session_window_acked(struct session *s, uint64_t seq, unsigned qos, struct session_out *out);
-void session_window_check(const struct session *s);
+void session_window_sent(struct session *s, uint16_t packet_id, usec_t now);
+/* For the metrics: the first answer to a message has come. */
+void session_window_sample(struct session *s, uint16_t packet_id, unsigned qos,
+                           struct session_out *out);
+/* A client that is silent with a full window may acknowledge only complete batches. */
+usec_t session_window_deadline(const struct session *s);
+void session_window_widen(struct session *s, usec_t now);
 
 /* ---- subscribe.c */
 void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);

@@ -21,6 +21,7 @@ struct group_op {
     uint64_t next; /* of the queue that is to end */
     bool is_leaving;
     stores_joined_cb *joined;
+    stores_group_qos_cb *checked;
     stores_done *done;
     void *arg;
 };
@@ -71,24 +72,10 @@ void stores_group_join(struct stores_client *c, const struct stores_join *j, sto
                                             .client_hash = hash_str(j->client, 0),
                                             .token = j->connected_at,
                                             .credit = j->credit,
+                                            .role = (enum inbox_role)j->role,
+                                            .member_max = j->member_max,
                                             .version = inbox_named_version(j->definition)});
     stores_op_send(&request->op);
-}
-
-void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)
-{
-    inbox_finished_put(list, number, size);
-}
-
-void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict)
-{
-    static_assert((int)STORES_VERDICT_DECLINED == (int)INBOX_VERDICT_DECLINED, "the same verdicts");
-    inbox_verdict_put(list, (enum inbox_verdict)verdict);
-}
-
-void stores_group_put_pinned(struct buf *list, uint64_t number)
-{
-    inbox_pinned_put(list, number);
 }
 
 static void holder_put(struct buf *b, const struct stores_receiver *r)
@@ -125,6 +112,7 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
                                                    .ref = {member->tenant, member->client,
                                                            member->incarnation, member->attach_seq},
                                                    .credit = p->credit,
+                                                   .role = (enum inbox_role)p->role,
                                                    .finished = p->finished,
                                                    .pinned = p->pinned,
                                                    .holder = buf_str(&c->scratch),
@@ -170,7 +158,7 @@ void stores_group_receive(struct stores_client *c, const struct inbox_effect *e)
         &(struct stores_progress){.is_leaving = true}, NULL, NULL);
 }
 
-/* ---- the end of a queue ---- */
+/* ---- the routes of a group ---- */
 
 static bool filter_of(struct str group, struct codec_topic_filter *out)
 {
@@ -191,6 +179,43 @@ static const struct dist_group *group_find(const struct dist_index *index, struc
             return g;
     return NULL;
 }
+
+static void read_routes(struct group_op *request, struct str filter, stores_match_cb *cb)
+{
+    struct buf *topic = &request->op.client->scratch;
+    topic->n = 0; /* one that the filter matches */
+    for (size_t i = 0; i < filter.n; i++)
+        buf_put_u8(topic, filter.p[i] == '+' || filter.p[i] == '#' ? 'x' : (uint8_t)filter.p[i]);
+    stores_match(request->op.client, request->ref.tenant, buf_str(topic), cb, request);
+}
+
+static void on_qos_routes(void *arg, enum outcome outcome, struct dist_index *index)
+{
+    struct group_op *request = arg;
+    const struct dist_group *g =
+        outcome == OUTCOME_OK ? group_find(index, request->ref.tenant, request->ref.client) : NULL;
+    const struct dist_members *m = g != NULL ? dist_group_members(g) : NULL;
+    bool has_acknowledging = false;
+    for (uint32_t i = 0; m != NULL && i < m->count; i++)
+        has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
+    request->checked(request->arg, outcome, has_acknowledging);
+    stores_op_free(&request->op);
+    if (index != NULL)
+        dist_index_free(index);
+}
+
+void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
+                            stores_group_qos_cb *cb, void *arg)
+{
+    struct group_op *request = group_op_new(c, member->tenant, member->client, NULL);
+    struct codec_topic_filter f;
+    must(filter_of(member->client, &f));
+    request->checked = cb;
+    request->arg = arg;
+    read_routes(request, f.filter, on_qos_routes);
+}
+
+/* ---- the end of a queue ---- */
 
 /* A persistent member whose session may have ended. */
 struct member_op {
@@ -271,7 +296,6 @@ static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
 static void on_state_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct group_op *request = container_of(op, struct group_op, op);
-    struct buf *topic = &op->client->scratch;
     struct inbox_state state;
     struct codec_topic_filter f;
     if (outcome != OUTCOME_OK || !inbox_reply_state(kv->bytes, &state) ||
@@ -283,11 +307,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     request->ref.incarnation = state.incarnation;
     request->ref.attach_seq = state.attach_seq;
     request->next = state.next;
-    topic->n = 0; /* one that the filter matches */
-    for (size_t i = 0; i < f.filter.n; i++)
-        buf_put_u8(topic,
-                   f.filter.p[i] == '+' || f.filter.p[i] == '#' ? 'x' : (uint8_t)f.filter.p[i]);
-    stores_match(op->client, request->ref.tenant, buf_str(topic), on_routes, request);
+    read_routes(request, f.filter, on_routes);
 }
 
 void stores_group_end_if_unused(struct stores_client *c, struct str tenant, struct str group)

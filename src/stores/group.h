@@ -29,6 +29,8 @@ struct stores_join {
     uint64_t connected_at; /* time of the cluster */
     uint64_t credit;
     struct str definition; /* of a named queue; E_CONFLICT: it has another one by now */
+    unsigned role;         /* enum inbox_role */
+    uint32_t member_max;   /* not 0: E_LIMIT if the group has so many other members */
 };
 /* joined has no delivery. Its incarnation and attach_seq name the member from now on. */
 typedef void stores_joined_cb(void *arg, enum outcome outcome, const struct stores_leased *joined);
@@ -38,20 +40,20 @@ void stores_group_join(struct stores_client *c, const struct stores_join *j, sto
 /* As struct inbox_progress. */
 struct stores_progress {
     uint64_t credit;
-    struct str finished, pinned; /* from stores_group_put_finished and stores_group_put_pinned */
+    struct str finished, pinned;
+    unsigned role;
     const struct stores_receiver *holder; /* for the pinned leases */
     uint64_t return_from;
     bool is_leaving;
 };
-void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size);
-/* The other ways to end a lease of a named queue, in the order of enum inbox_verdict. */
-enum stores_verdict { STORES_VERDICT_DEAD = 1, STORES_VERDICT_FAILED, STORES_VERDICT_DECLINED };
-/* Applies to the next stores_group_put_finished. */
-void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict);
-void stores_group_put_pinned(struct buf *list, uint64_t number);
 /* E_NO_SESSION, E_CONFLICT: the queue no longer has this member. done may be NULL. */
 void stores_group_progress(struct stores_client *c, const struct stores_session *member,
                            const struct stores_progress *p, stores_done *done, void *arg);
+
+/* Tells whether a session subscribes to the group with QoS 1 or 2, connected or not. */
+typedef void stores_group_qos_cb(void *arg, enum outcome outcome, bool has_acknowledging);
+void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
+                            stores_group_qos_cb *cb, void *arg);
 
 /* Reads stores_lease.holder. The result points into it and into *out_sub_id. */
 must_use bool stores_group_holder(struct str holder, struct stores_receiver *out,

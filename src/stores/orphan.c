@@ -282,6 +282,14 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     stores_orphans_schedule_search(c);
 }
 
+void stores_orphans_each_led_inbox(const struct stores_client *c,
+                                   void (*fn)(void *arg, const void *machine), void *arg)
+{
+    list_each_item (range, &c->orphans.led_ranges, const struct led_range, link)
+        if (range->table == STORES_TABLE_INBOX && !range->is_former_leader)
+            fn(arg, range->machine);
+}
+
 uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,
                           uint64_t will_id)
 {

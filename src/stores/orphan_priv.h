@@ -35,6 +35,9 @@ void stores_orphans_schedule_search(struct stores_client *c);
  * removed a little later, when their new ranges have had time to load. */
 void stores_orphans_schedule_sweep(struct stores_client *c);
 
+void stores_orphans_each_led_inbox(const struct stores_client *c,
+                                   void (*fn)(void *arg, const void *machine), void *arg);
+
 /* The term in which this loop leads the range with this pending will; 0: it leads no such range. */
 uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,
                           uint64_t will_id);

@@ -195,7 +195,8 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
 void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, uint32_t member_max,
                            stores_done *done, void *arg)
 {
-    route_send(c, r, true, member_max, done, arg);
+    /* In format 4 the queue of the group counts the members, and only the connected ones. */
+    route_send(c, r, true, stores_has_named_queues(c) ? 0 : member_max, done, arg);
 }
 
 void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,

@@ -254,6 +254,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->directory = directory_loop_get(s->directory, i);
         stores_admission_init(c);
         stores_orphans_init(c);
+        stores_stuck_init(c);
         stores_verify_init(c);
         stores_disk_budget_init(c);
         stores_local_route_init(c);
@@ -297,6 +298,7 @@ struct stores *stores_free(struct stores *s)
         stores_ops_stop(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
+        stores_stuck_deinit(c);
         stores_verify_deinit(c);
         stores_disk_budget_deinit(c);
         stores_local_route_deinit(c);

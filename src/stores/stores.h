@@ -38,9 +38,9 @@ struct stores_session;
 /* What a member needs to know about a message of a shared subscription (stores/group.h). */
 struct stores_lease {
     uint64_t seq, floor; /* in its lane, which is the top byte; all below floor are finished */
-    uint64_t size;       /* for stores_group_put_finished */
+    uint64_t size;       /* of the encoded message */
     struct str holder;   /* not empty: only this session may get it (stores_group_holder) */
-    /* in a named queue: the time of its insert, its earlier deliveries, and the failed ones */
+    /* the time of its insert into a named queue; its earlier deliveries, and the failed ones */
     uint64_t hlc, repeats, failures;
 };
 

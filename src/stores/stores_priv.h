@@ -19,6 +19,7 @@
 #include "stores/local_route_priv.h"
 #include "stores/table_priv.h"
 #include "stores/stores.h"
+#include "stores/stuck_priv.h"
 #include "stores/verify_priv.h"
 #include "stores/witness_priv.h"
 
@@ -46,6 +47,7 @@ struct stores_client {
     struct directory_loop *directory;
     struct stores_admission admission;
     struct stores_orphans orphans;
+    struct stores_stuck stuck;
     struct stores_verify verify;
     struct stores_witness witness;
     struct stores_disk_loop disk;

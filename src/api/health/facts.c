@@ -16,6 +16,7 @@
 #include "net/random.h"
 #include "base/version.h"
 #include "stores/disk_budget.h"
+#include "stores/stuck.h"
 
 uint64_t api_memory_used(void)
 {
@@ -109,6 +110,9 @@ static void put_readiness(const struct api_conf *c, struct buf *b)
     if (c->storage)
         c->storage(c->arg, &why);
     put_lines(b, "storage", buf_str(&why));
+    why.n = 0;
+    stores_stuck_describe(c->stores, &why);
+    put_lines(b, "stuckMessages", buf_str(&why));
     buf_deinit(&why);
     buf_deinit(&warnings);
 }

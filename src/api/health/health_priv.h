@@ -58,3 +58,6 @@ void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);
 
 /* storage_alarm.c: adds the alarm for a line of node/storage.c.  False: the line has another subject. */
 bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str line, bool is_ready);
+
+/* stuck_alarm.c */
+void api_stuck_alarms(struct api_alarms *alarms, const struct codec_json *facts);

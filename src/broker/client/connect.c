@@ -462,6 +462,7 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     ev.attached.is_session_present = a->is_present;
     ev.attached.incarnation = a->incarnation;
     ev.attached.head_seq = a->acked_seq + 1;
+    ev.attached.sent_seq = broker_inbox_reader_sent_before(a);
     ev.attached.rec_seq = rec;
     for (size_t i = 0; i < a->phase_count; i++)
         if (a->phases[i].phase == STORES_PHASE_RECEIVED)

@@ -25,6 +25,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
+#include "broker/deliver/retained_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
@@ -35,6 +36,10 @@
 
 #define CLOSE_DELAY_USEC_MAX                                                                       \
     (3 * USEC_SEC) /* spreads the reconnects of clients that reconnect at once */
+/* Input behind a waiting PUBLISH. A client with queued messages gets more, as it may wait for its own
+ * acknowledgements. */
+#define AHEAD_BYTES_MAX ((size_t)64 << 10)
+#define AHEAD_BYTES_MAX_SUBSCRIBER ((size_t)4 << 20)
 
 /* ---- release and end ---- */
 
@@ -52,6 +57,7 @@ static void conn_free(struct broker_conn *c)
     broker_publish_conn_deinit(c);
     session_free(c->session);
     broker_settings_unref(c->settings);
+    broker_inbox_reader_free(c);
     broker_deliver_conn_deinit(c);
     broker_connect_state_free(c);
     str_free(&c->user);
@@ -113,6 +119,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     broker_subscribe_drop(c);
     broker_member_conn_ended(c, is_end_by_client(end->cause));
     broker_connect_end(c, end);
+    broker_retained_continue(c);
     broker_deliver_update_backpressure(c);
     if (c->is_open) {
         struct telemetry_metrics *m = broker_loop_metrics(l, c->tenant);
@@ -315,6 +322,7 @@ static void conn_step(struct broker_conn *c, const struct session_event *ev)
     broker_deliver_flush_counts(c, out);
     if (!broker_conn_has_ended(c))
         broker_conn_arm_timer(c);
+    broker_retained_continue(c);
     broker_deliver_update_backpressure(c);
     if (broker_member_exists(c))
         broker_conn_mark_dirty(c);
@@ -350,6 +358,44 @@ static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_pack
            broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
 }
 
+static bool may_overtake(const struct codec_mqtt_packet *packet)
+{
+    return packet->type == CODEC_MQTT_PUBACK || packet->type == CODEC_MQTT_PUBREC ||
+           packet->type == CODEC_MQTT_PUBCOMP || packet->type == CODEC_MQTT_PINGREQ;
+}
+
+static void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,
+                        struct session_out *out)
+{
+    out->bytes = net_stream_out(c->stream);
+    if (broker_trace_is_on(c->loop))
+        broker_trace_received(c, packet);
+    session_packet(c->session, packet, out);
+    if (out->effect_count)
+        conn_run_effects(c, out);
+}
+
+/* Handles the acknowledgements and pings behind a PUBLISH that waits for subscribers. Returns true if
+ * more input may be read. */
+static bool read_ahead(struct broker_conn *c, struct str input, struct session_out *out)
+{
+    int r = 0;
+    while (session_is_ready(c->session)) {
+        struct codec_mqtt_packet packet;
+        size_t at = c->client.ahead_bytes;
+        r = codec_mqtt_frame(str_view(input.p + at, input.n - at),
+                             session_packet_len_max(c->session), &packet);
+        if (r != 0 || packet.type == CODEC_MQTT_DISCONNECT)
+            break;
+        c->client.ahead_bytes += (uint32_t)packet.len;
+        if (may_overtake(&packet))
+            conn_packet(c, &packet, out);
+    }
+    return r == CODEC_MQTT_E_MORE && broker_limit_pressure_of(c) == BROKER_PRESSURE_NONE &&
+           input.n <
+               (session_queue_count(c->session) > 0 ? AHEAD_BYTES_MAX_SUBSCRIBER : AHEAD_BYTES_MAX);
+}
+
 /* Callback of the stream with the received bytes. Returns how many have been processed. The
  * stream keeps the others and passes them again with the next bytes. */
 static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
@@ -371,34 +417,38 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         must_wait = r == 0 && packet_must_wait(c, &packet);
         if (must_wait)
             break;
-        out->bytes = net_stream_out(s);
         if (r) {
-            struct session_event ev = {.type = SESSION_EV_BAD_FRAME};
-            ev.bad_frame = r;
-            session_step(c->session, &ev, out);
-        } else {
-            if (broker_trace_is_on(c->loop))
-                broker_trace_received(c, &packet);
-            session_packet(c->session, &packet, out);
-            used += packet.len;
-        }
-        if (out->effect_count)
+            out->bytes = net_stream_out(s);
+            session_step(c->session,
+                         &(struct session_event){.type = SESSION_EV_BAD_FRAME, .bad_frame = r},
+                         out);
             conn_run_effects(c, out);
+            break;
+        }
+        if (likely(used >= c->client.ahead_bytes) || !may_overtake(&packet))
+            conn_packet(c, &packet, out);
+        used += packet.len;
         if (used - charged >= chunk_size) {
             broker_limit_charge_read(c, used - charged,
                                      (uint32_t)(c->client.published_total - published));
             charged = used;
             published = c->client.published_total;
         }
-        if (used == n || r || c->is_slowed)
+        if (used == n || c->is_slowed)
             break;
     }
+    c->client.ahead_bytes =
+        used < c->client.ahead_bytes ? c->client.ahead_bytes - (uint32_t)used : 0;
+    c->is_reading_ahead = must_wait && broker_backpressure_must_wait(c) &&
+                          read_ahead(c, str_view(p + used, n - used), out);
     c->loop->client.depth--;
     broker_deliver_flush_counts(c, out);
     if (broker_conn_has_ended(c))
         return n;
     broker_conn_request_drained(c, out);
-    if ((must_wait || !session_is_ready(c->session)) && !c->is_waiting) {
+    if (c->is_reading_ahead) {
+        net_stream_defer_end(s);
+    } else if ((must_wait || !session_is_ready(c->session)) && !c->is_waiting) {
         c->is_waiting = true;
         net_stream_pause(s);
     }
@@ -406,6 +456,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     if (used > charged)
         broker_limit_charge_read(c, used - charged,
                                  (uint32_t)(c->client.published_total - published));
+    broker_retained_continue(c);
     broker_deliver_update_backpressure(c);
     if (broker_inbox_reader_exists(c))
         broker_inbox_reader_fetch(c);
@@ -485,6 +536,8 @@ static void on_timer(void *arg, usec_t now)
     }
     struct session_event ev = {.type = SESSION_EV_TICK};
     broker_conn_step(c, &ev);
+    if (broker_inbox_reader_exists(c)) /* the window may have grown */
+        broker_inbox_reader_fetch(c);
 }
 
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)

@@ -14,10 +14,11 @@ struct broker_client_conn {
     struct broker_connect_state *connecting; /* until CONNACK */
     struct broker_sub *subs;                 /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;        /* shared subscriptions of a clean session */
-    uint64_t shared_last;                    /* number of the last shared subscription */
-    uint64_t connected_ms;                   /* wall clock at CONNACK, since 1970 */
-    uint64_t published_total;                /* messages from the client */
-    uint32_t sub_count;                      /* of subs and shared */
+    uint32_t ahead_bytes;  /* of the unused input, whose acknowledgements and pings are handled */
+    uint32_t shared_last;  /* number of the last shared subscription */
+    uint64_t connected_ms; /* wall clock at CONNACK, since 1970 */
+    uint64_t published_total;     /* messages from the client */
+    uint32_t sub_count;           /* of subs and shared */
     uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
     uint32_t detach_expiry_sec;   /* after its end: expiry interval of the session */
     uint8_t end_cause;            /* after its end: enum session_end_cause */

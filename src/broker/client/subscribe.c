@@ -228,19 +228,24 @@ static void member_done(void *arg)
     subscribe_filter_done(item->request, item->index, item->code);
 }
 
+static void group_joined(void *arg);
+
 /* The route or stored subscription of a filter has been added or removed. For a shared subscription,
  * the connection then joins or leaves its queue. */
 static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
 {
     struct subscribe_request *s = item->request;
-    struct broker_member_options options = {item->qos, item->is_as_published, s->sub_id, false};
+    struct broker_member_options options = {
+        .qos = item->qos, .is_as_published = item->is_as_published, .sub_id = s->sub_id};
+    if (item->is_new)
+        options.member_max = (uint32_t)s->conn->settings->value.max_shared_group_members;
     item->code = code;
     if (!item->is_shared || code >= 0x80)
         member_done(item);
     else if (s->is_unsubscribe)
         broker_member_unsubscribe(s->conn, item->text, member_done, item);
     else
-        broker_member_subscribe(s->conn, item->text, &options, member_done, item);
+        broker_member_subscribe(s->conn, item->text, &options, group_joined, item);
 }
 
 static struct subscribe_request *
@@ -568,6 +573,38 @@ static void stored_unsubscribe_done(void *arg, enum outcome outcome)
     subscribe_filter_stored(item, result_set(item, broker_result_of(outcome)));
 }
 
+static void refused_sub_removed(void *arg, enum outcome outcome)
+{
+    struct filter_item *item = arg;
+    if (outcome == OUTCOME_OK)
+        stored_sub_gauge_update(item->request->conn, false);
+    member_done(item);
+}
+
+/* Takes the subscription back if the group has MaxSharedGroupMembers. */
+static void group_joined(void *arg)
+{
+    struct filter_item *item = arg;
+    struct broker_conn *c = item->request->conn;
+    if (broker_member_refusal(c, item->text) != CODEC_MQTT_RC_QUOTA_EXCEEDED) {
+        member_done(item);
+        return;
+    }
+    item->code = CODEC_MQTT_RC_QUOTA_EXCEEDED;
+    broker_member_unsubscribe(c, item->text, NULL, NULL);
+    if (session_is_persistent(c->session)) {
+        struct stores_session who = broker_inbox_of(c);
+        struct stores_sub sub = {.sub_id = 0};
+        must(codec_topic_filter_parse(item->text, NULL, &sub.filter) == 0);
+        stores_unsub(c->loop->stores, &who, &sub, refused_sub_removed, item);
+        return;
+    }
+    struct broker_shared_sub *s = shared_find(c, item->text);
+    if (s)
+        shared_remove(c, s, NULL);
+    member_done(item);
+}
+
 /* ---- all filters of a packet ---- */
 
 /* Returns SESSION_SUB_PERFORM, or the reason code that refuses the filter. If the access rules
@@ -629,8 +666,9 @@ static void queue_joined(void *arg)
 
 static void subscribe_queue(struct broker_conn *c, struct filter_item *item, struct str user_props)
 {
-    struct broker_member_options options = {item->qos, item->is_as_published, item->request->sub_id,
-                                            false};
+    struct broker_member_options options = {.qos = item->qos,
+                                            .is_as_published = item->is_as_published,
+                                            .sub_id = item->request->sub_id};
     for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);)
         options.wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
     broker_member_subscribe(c, item->text, &options, queue_joined, item);

@@ -52,6 +52,8 @@ void broker_conn_arm_timer(struct broker_conn *c)
 
 void broker_conn_resume_reading(struct broker_conn *c)
 {
+    if (c->is_reading_ahead && c->stream)
+        net_stream_read_again(c->stream);
     if (!c->is_waiting)
         return;
     c->is_waiting = false;

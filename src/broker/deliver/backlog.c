@@ -82,7 +82,8 @@ static enum broker_room room_of(struct broker_conn *c, bool is_repeated)
 {
     if (!c->deliver.is_backlogged)
         return is_bystander(c) ? BROKER_ROOM_PLENTY : limited_room_of(c);
-    /* Clients that publish to each other have their acknowledgements behind an unread PUBLISH. */
+    /* Clients that publish to each other may have more unread input before their acknowledgements
+     * than is read ahead. */
     if (c->is_waiting && c->deliver.is_asker && silence_of(c) >= DEADLOCK_USEC)
         return BROKER_ROOM_FOR_ONE;
     if (silence_of(c) >= STUCK_USEC)

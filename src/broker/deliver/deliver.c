@@ -12,9 +12,8 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "broker/deliver/backlog_priv.h"
-#include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/output_priv.h"
-#include "broker/deliver/retained_priv.h"
+#include "broker/deliver/overtaken_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 
@@ -47,7 +46,6 @@ static void stalled_set(struct broker_conn *c, bool is_stalled)
 
 void broker_deliver_update_backpressure(struct broker_conn *to)
 {
-    broker_retained_continue(to);
     if (likely(!to->deliver.is_stalled))
         return;
     broker_backlog_update(to);
@@ -240,7 +238,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         d.is_without_backpressure = to->deliver.is_without_backpressure;
         int r = session_deliver(to->session, &d, broker_output_prepare(to));
         if (unlikely(msg->is_retain && to->deliver.overtaken) && r != SESSION_DELIVER_E_DROPPED)
-            broker_retained_mark_overtaken(to, msg);
+            broker_overtaken_mark(to, msg);
         if (likely(r == 0))
             note_sent(to, &d);
         else
@@ -325,6 +323,7 @@ void broker_deliver_init(struct broker_loop *l)
 
 void broker_deliver_deinit(struct broker_loop *l)
 {
+    session_out_deinit(&l->deliver.out);
     codec_mqtt_images_deinit(&l->deliver.images);
     mem_free(l->deliver.delivered_exchanges);
 }
@@ -337,7 +336,6 @@ void broker_deliver_conn_init(struct broker_conn *c)
 void broker_deliver_conn_deinit(struct broker_conn *c)
 {
     list_del(&c->deliver.behind);
-    broker_inbox_reader_free(c);
     mem_free(c->deliver.drops);
 }
 

@@ -25,8 +25,8 @@ void broker_deliver_from_loop(struct broker_loop *l, const struct broker_loop_li
 /* Adds the counts of a session to the metrics of its tenant. */
 void broker_deliver_flush_counts(struct broker_conn *to, struct session_out *out);
 
-/* Call it when the session may have sent queued messages. Continues its retained messages, and ends
- * the stalled state when the queue is empty. */
+/* Call it when the session may have sent queued messages. Ends the
+ * stalled state when the queue is empty. */
 void broker_deliver_update_backpressure(struct broker_conn *to);
 
 /* Tells whether a session of this node has queued messages. Any thread. */

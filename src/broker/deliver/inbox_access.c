@@ -98,19 +98,14 @@ enum broker_access_verdict broker_topic_question_ask(struct broker_topic_questio
 
 /* ---- the queues of a session ---- */
 
-static void resume_inbox(struct broker_conn *c)
-{
-    if (c->is_open)
-        broker_inbox_reader_fetch(c);
-}
-
 bool broker_inbox_access_is_waiting(const struct broker_conn *c, bool is_qos0)
 {
     return broker_topic_question_is_waiting(c->deliver.reader->topic_question[is_qos0]);
 }
 
 enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
-                                                     const struct stores_delivery *d)
+                                                     const struct stores_delivery *d,
+                                                     void (*resume)(struct broker_conn *c))
 {
     struct broker_topic_question **t = &c->deliver.reader->topic_question[d->qos == 0];
     enum broker_access_verdict known = broker_access_read(c, d->msg->topic);
@@ -119,7 +114,7 @@ enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
     if (d->seq == 0) /* QoS 0 without a queue, for a subscription that was denied */
         return BROKER_ACCESS_DENIED;
     if (!*t)
-        *t = broker_topic_question_new(c, resume_inbox);
+        *t = broker_topic_question_new(c, resume);
     return broker_topic_question_ask(*t, d->msg->topic, d->qos);
 }
 

@@ -16,9 +16,10 @@ bool broker_topic_question_is_waiting(const struct broker_topic_question *t);
 void broker_topic_question_free(struct broker_topic_question *t);
 
 /* Decides about the next message of a queue. UNKNOWN: it must stay there, and
- * broker_inbox_reader_fetch is called when it can be offered again. */
+ * resume is called when it can be offered again. */
 enum broker_access_verdict broker_inbox_access_check(struct broker_conn *c,
-                                                     const struct stores_delivery *d);
+                                                     const struct stores_delivery *d,
+                                                     void (*resume)(struct broker_conn *c));
 
 /* Tells whether a queue waits for the service. */
 bool broker_inbox_access_is_waiting(const struct broker_conn *c, bool is_qos0);

@@ -11,8 +11,9 @@
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_access_priv.h"
-#include "broker/deliver/member_priv.h"
+#include "broker/deliver/member_qos2_priv.h"
 #include "broker/deliver/output_priv.h"
+#include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -100,7 +101,7 @@ static enum broker_access_verdict check_access(struct broker_conn *c,
                                                const struct stores_delivery *in)
 {
     if (broker_access_is_used(c))
-        return broker_inbox_access_check(c, in);
+        return broker_inbox_access_check(c, in, broker_inbox_reader_fetch);
     return broker_rights_may_read(c, in->msg->topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
 }
 
@@ -126,7 +127,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         return SESSION_DELIVER_E_DROPPED;
     if (unlikely(in->msg->is_retain && c->deliver.overtaken) && !is_replay &&
         !broker_retained_is_backlog(c, in))
-        broker_retained_mark_overtaken(c, in->msg);
+        broker_overtaken_mark(c, in->msg);
     struct session_delivery d = {
         .msg = in->msg,
         .qos = in->qos,

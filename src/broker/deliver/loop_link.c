@@ -9,7 +9,6 @@
 
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
-#include "broker/deliver/deliver_priv.h"
 #include "net/mailbox.h"
 
 #define COPY_MAX 4096                      /* above this size a reference costs less than a copy */
@@ -40,9 +39,10 @@ struct record {
 
 static void on_batch(void *arg, struct net_mailbox_item *item);
 
-void broker_loop_link_init(struct broker_loop *l)
+void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *receive)
 {
     unsigned n = l->broker->loop_count;
+    l->deliver.loop_link.receive = receive;
     l->deliver.loop_link.open = mem_new(n * sizeof(struct broker_batch *));
     l->deliver.loop_link.pending_bytes = mem_new(n * sizeof(*l->deliver.loop_link.pending_bytes));
     l->deliver.loop_link.mailbox = net_mailbox_new(l->net, MAILBOX_MAX, on_batch, l);
@@ -214,7 +214,7 @@ static void receive_record(struct broker_loop *l, struct record *r)
 {
     if (r->msg_ref) {
         r->send.msg = r->msg_ref;
-        broker_deliver_from_loop(l, &r->send);
+        l->deliver.loop_link.receive(l, &r->send);
         codec_msg_unref(r->msg_ref);
         return;
     }
@@ -226,7 +226,7 @@ static void receive_record(struct broker_loop *l, struct record *r)
     m->publisher = take_view(&at, m->publisher);
     atomic_init(&m->refs, 0);
     r->send.msg = m;
-    broker_deliver_from_loop(l, &r->send);
+    l->deliver.loop_link.receive(l, &r->send);
 }
 
 /* Callback of the mailbox: delivers a batch of another loop and keeps its memory for reuse. */

@@ -12,7 +12,7 @@
 /* Bytes that may be on their way to one loop. Above this limit a message is refused. */
 #define BROKER_LOOP_LINK_BYTES_MAX ((size_t)8 << 20)
 
-void broker_loop_link_init(struct broker_loop *l);
+void broker_loop_link_init(struct broker_loop *l, broker_loop_link_receive *receive);
 void broker_loop_link_deinit(struct broker_loop *l);
 
 enum broker_loop_link_outcome {

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/hash.h"
 #include "broker/core/conn_priv.h"
 #include "stores/group.h"
 
@@ -10,15 +11,22 @@ struct broker_member_options {
     uint8_t qos;
     bool is_as_published;
     uint32_t sub_id;
-    bool wants_notice; /* DEFINITION_PROP_NOTIFY */
+    bool wants_notice;   /* DEFINITION_PROP_NOTIFY */
+    uint32_t member_max; /* for a new shared subscription; 0: no limit */
 };
+
+/* The lane of a message in $oshare. */
+static inline uint8_t broker_member_lane_of(const struct codec_msg *msg)
+{
+    return (uint8_t)hash_str(msg->publisher, 0);
+}
 
 /* Makes c a member, or changes its options. filter: as in SUBSCRIBE. done (may be NULL) is called
  * when the queue has answered or failed to, possibly at once. */
 void broker_member_subscribe(struct broker_conn *c, struct str filter,
                              const struct broker_member_options *options, void (*done)(void *arg),
                              void *arg);
-/* After that, for a named queue: 0, or the reason code that refuses the subscription. */
+/* After that: 0, or the reason code that refuses the subscription. */
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter);
 /* c gets no further messages of the group. It may still acknowledge those in flight. */
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),
@@ -28,9 +36,6 @@ void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*
 void broker_member_resume(struct broker_conn *c, struct str filters);
 /* The same if the attach has not listed them. */
 void broker_member_resume_later(struct broker_conn *c);
-/* Tells whether the access rules allow all topics of a shared subscription of a persistent session.
- * Reports it if not. */
-bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos);
 /* The access rules have changed: c leaves and joins its named queues, and with a persistent session its
  * groups. */
 void broker_member_reauthorize(struct broker_conn *c);
@@ -38,8 +43,6 @@ void broker_member_reauthorize(struct broker_conn *c);
  * server has not chosen to end it. */
 void broker_member_conn_ended(struct broker_conn *c, bool is_by_client);
 
-/* The session has read this message of QoS 2 from its inbox. */
-void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d);
 /* SESSION_FX_LEASE_DONE */
 void broker_member_acknowledged(void *lease, uint8_t reason);
 static inline bool broker_member_exists(const struct broker_conn *c)

@@ -6,7 +6,7 @@
  * member overtakes it in a lane of $oshare.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "broker/deliver/job_priv.h"
+#include "broker/deliver/member_qos2_priv.h"
 
 #include "base/hash.h"
 #include "broker/deliver/inbox_reader_priv.h"
@@ -28,7 +28,7 @@ static uint64_t publisher_of(const struct broker_job *job)
     return hash_u64(job->member->incarnation + (job->lease.seq >> 56)) | 1;
 }
 
-bool broker_member_is_session_idle(const struct broker_conn *c)
+static bool is_session_idle(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *reader = c->deliver.reader;
     return session_head_seq(c->session) == session_offered_seq(c->session) &&
@@ -45,7 +45,7 @@ static void store_done(void *arg, const struct stores_inserted *r)
     broker_conn_mark_dirty(m->conn);
     if (r->outcome != OUTCOME_OK) {
         broker_job_free(job);
-        broker_member_replace(m);
+        broker_member_stop(m, /*needs_successor=*/true);
         return;
     }
     if (r->gone)
@@ -55,20 +55,20 @@ static void store_done(void *arg, const struct stores_inserted *r)
     if (r->stored && job->lease.holder.n == 0)
         broker_job_release_message(job); /* broker_member_finish_stored continues */
     else
-        broker_job_finish(job);
+        broker_job_finish(job, MEMBER_DONE);
 }
 
 /* Finishes the stored jobs that the session has delivered, or that it will not deliver now. */
 void broker_member_finish_stored(struct broker_member *m)
 {
     const struct broker_conn *c = m->conn;
-    for (struct broker_job *job; (job = broker_job_first(&m->storing)) != NULL && !job->msg;
-         broker_job_finish(job)) {
+    for (struct broker_job *job; (job = broker_job_first(m, MEMBER_PASSED_ON)) != NULL && !job->msg;
+         broker_job_finish(job, MEMBER_DONE)) {
         bool is_unread = job->end_seq == 0 && c->deliver.reader != NULL;
-        bool is_over = is_unread ? m->must_verify && broker_member_is_session_idle(c) /* purged */
-                                 : job->end_seq <= session_head_seq(c->session) ||
-                                       broker_member_is_session_idle(c);
-        if (!is_over && c->is_open && !m->is_removed)
+        bool is_over = is_unread
+                           ? m->machine.fetch == MEMBER_FETCH_DUE && is_session_idle(c) /* purged */
+                           : job->end_seq <= session_head_seq(c->session) || is_session_idle(c);
+        if (!is_over && c->is_open && m->machine.state != MEMBER_GONE)
             return;
     }
 }
@@ -77,8 +77,9 @@ void broker_member_finish_stored(struct broker_member *m)
 void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d)
 {
     for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        for (struct list *it = m->storing.prev; it != &m->storing; it = it->prev) {
-            struct broker_job *job = container_of(it, struct broker_job, link);
+        for (struct list *it = m->machine.jobs[MEMBER_PASSED_ON].prev;
+             it != &m->machine.jobs[MEMBER_PASSED_ON]; it = it->prev) {
+            struct broker_job *job = container_of(it, struct broker_job, base.link);
             if (job->end_seq != 0)
                 break;
             if (job->lease.seq == d->msg->exchange && publisher_of(job) == d->msg->incarnation)
@@ -107,7 +108,7 @@ void broker_job_store_for(struct broker_job *job, const struct stores_receiver *
     atomic_init(&copy.refs, 0);
     copy.incarnation = publisher_of(job);
     copy.exchange = job->lease.seq;
-    broker_job_move(job, &m->storing);
+    broker_job_move(job, MEMBER_PASSED_ON);
     stores_insert(
         m->conn->loop->stores, m->conn->tenant->name.view, &copy,
         &(struct stores_origin){.floor = job->lease.floor, .is_moved = true, .is_awaited = true},
@@ -119,12 +120,12 @@ void broker_member_pass_claimed_on(struct broker_member *m)
 {
     struct broker_conn *c = m->conn;
     struct stores_receiver own = broker_member_own_session(m);
-    for (struct broker_job *job; (job = broker_job_first(&m->claimed)) != NULL;) {
+    for (struct broker_job *job; (job = broker_job_first(m, MEMBER_CLAIMED)) != NULL;) {
         if (session_is_persistent(c->session)) {
             broker_job_store_for(job, &own);
             continue;
         }
-        broker_job_move(job, &m->storing);
+        broker_job_move(job, MEMBER_PASSED_ON);
         if (c->is_open)
             (void)broker_member_send(m, job->msg, 2, NULL);
         else
@@ -132,4 +133,27 @@ void broker_member_pass_claimed_on(struct broker_member *m)
         job->end_seq = session_offered_seq(c->session);
         broker_job_release_message(job);
     }
+}
+
+void broker_member_passed_on_init(struct broker_member *m)
+{
+    const struct broker_inbox_reader *reader = m->conn->deliver.reader;
+    if (!reader || m->options.qos < 2)
+        return;
+    uint64_t unread = reader->known_seq - reader->next_seq;
+    uint64_t max = session_window_limits(m->conn->session).max;
+    m->passed_on = unread < max ? unread : max;
+    m->session_head = reader->next_seq;
+}
+
+/* The session acknowledges its QoS 2 messages of the group like its own ones. So this is only an upper
+ * bound, which falls whenever the session finishes any message. */
+void broker_member_passed_on_update(struct broker_member *m)
+{
+    const struct broker_conn *c = m->conn;
+    uint64_t head = session_head_seq(c->session);
+    uint64_t finished = head > m->session_head ? head - m->session_head : 0;
+    bool is_idle = is_session_idle(c);
+    m->passed_on = is_idle || finished > m->passed_on ? 0 : m->passed_on - finished;
+    m->session_head += finished;
 }

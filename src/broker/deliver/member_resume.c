@@ -1,4 +1,4 @@
-/* Makes a continued session a member of its shared subscriptions again.
+/* Makes a continued session a member of its shared subscriptions again, as the access rules allow.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/member_priv.h"
@@ -6,10 +6,12 @@
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/queue_reader_priv.h"
 #include "broker/report/report_priv.h"
 #include "stores/contents.h"
 
-bool broker_member_is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
+/* The rules must allow all topics of the subscription. */
+static bool is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
 {
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
@@ -27,8 +29,7 @@ void broker_member_resume(struct broker_conn *c, struct str filters)
     struct codec_topic_filter f;
     while (stores_session_filter(&filters, &sub))
         if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 &&
-            (f.is_queue ||
-             (f.kind != CODEC_TOPIC_NORMAL && broker_member_is_allowed(c, sub.filter, sub.qos))))
+            (f.is_queue || (f.kind != CODEC_TOPIC_NORMAL && is_allowed(c, sub.filter, sub.qos))))
             broker_member_subscribe(
                 c, sub.filter,
                 &(struct broker_member_options){
@@ -64,4 +65,20 @@ void broker_member_resume_later(struct broker_conn *c)
     broker_conn_ref(c);
     stores_session_info_read(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                              on_session_read, resume);
+}
+
+void broker_member_reauthorize(struct broker_conn *c)
+{
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        if (m->reader && !member_has_stopped(&m->machine))
+            broker_queue_reader_reauthorize(m->reader);
+    if (!c->is_open || !session_is_persistent(c->session))
+        return;
+    if (c->deliver.reader->has_denied_group)
+        broker_member_resume_later(c);
+    c->deliver.reader->has_denied_group = false;
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        if (!m->reader && !member_has_stopped(&m->machine) &&
+            !is_allowed(c, broker_member_filter(m), m->options.qos))
+            broker_member_stop(m, /*needs_successor=*/false);
 }

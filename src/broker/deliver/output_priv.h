@@ -29,6 +29,3 @@ static inline void broker_output_note_stored(struct broker_conn *c, const struct
 
 /* stores_host.release_output; arg is the broker. */
 size_t broker_output_release(void *arg, unsigned loop);
-
-void broker_output_init(struct broker_loop *l);
-void broker_output_deinit(struct broker_loop *l);

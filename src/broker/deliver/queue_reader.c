@@ -16,7 +16,6 @@
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/inbox_access_priv.h"
-#include "broker/deliver/output_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 #include "definition/queue.h"
@@ -24,7 +23,6 @@
 
 #define UNCONFIRMED_USEC                                                                           \
     (CONTACT_NEW_LEADER_USEC + 2 * STORES_BEAT_USEC) /* an election is shorter */
-#define HEADER_BYTES_MAX 32u /* of a PUBLISH, besides topic, properties and payload */
 
 struct broker_queue_reader {
     struct broker_member *member;
@@ -37,7 +35,6 @@ struct broker_queue_reader {
     struct buf props;
     usec_t confirmed_at; /* when the queue last said that this is the active reader */
     unsigned beat_count; /* in progress */
-    uint8_t refusal;     /* the result of the last reading of the definition */
     bool is_active, is_notified, has_declined;
 };
 
@@ -65,11 +62,10 @@ static void kick(struct broker_member *m, enum session_end_cause cause, uint8_t 
         broker_conn_step(m->conn, &ev);
 }
 
-static void job_end(struct broker_job *job, enum stores_verdict verdict)
+static void job_end(struct broker_job *job, enum member_verdict verdict)
 {
     broker_conn_mark_dirty(job->member->conn);
-    stores_group_put_verdict(&job->member->finished, verdict);
-    broker_job_finish(job);
+    broker_job_finish(job, verdict);
 }
 
 /* ---- the timer: refused jobs and beats ---- */
@@ -80,10 +76,17 @@ static void timer_arm(struct broker_queue_reader *r)
     net_timer_set_by(l->net, &r->timer, usec_add(broker_loop_now(l), STORES_BEAT_USEC));
 }
 
+static void refused_add(struct broker_queue_reader *r, struct broker_job *job)
+{
+    list_del(&job->base.link);
+    list_push_back(&r->refused, &job->base.link);
+    timer_arm(r);
+}
+
 static void refused_return(struct broker_queue_reader *r)
 {
-    for (struct broker_job *job; (job = broker_job_first(&r->refused)) != NULL;)
-        job_end(job, STORES_VERDICT_FAILED);
+    list_each_item (job, &r->refused, struct broker_job, base.link)
+        job_end(job, MEMBER_FAILED);
 }
 
 static void note_active(struct broker_queue_reader *r)
@@ -99,10 +102,10 @@ static void on_beat(void *arg, enum outcome outcome, bool is_active)
     struct broker_member *m = r->member;
     r->beat_count--;
     broker_conn_mark_dirty(m->conn);
-    if (m->is_removed)
+    if (m->machine.state == MEMBER_GONE)
         return;
     if (outcome == OUTCOME_E_CONFLICT) {
-        broker_member_removed(m);
+        member_removed(&m->machine);
     } else if (outcome == OUTCOME_OK && is_active) {
         note_active(r);
         r->confirmed_at = broker_loop_now(m->conn->loop);
@@ -115,7 +118,7 @@ static void on_timer(void *arg, usec_t now)
     struct broker_member *m = r->member;
     struct stores_session ref = broker_member_ref(m);
     refused_return(r);
-    if (!r->queue.is_single || m->is_removed || m->attach_seq == 0)
+    if (!r->queue.is_single || m->machine.state == MEMBER_GONE || m->attach_seq == 0)
         return;
     if (r->is_active && now > usec_add(r->confirmed_at, UNCONFIRMED_USEC))
         kick(m, SESSION_END_INBOX_TRANSIENT_ERROR, CODEC_MQTT_RC_SERVER_BUSY,
@@ -128,7 +131,8 @@ static void on_timer(void *arg, usec_t now)
 void broker_queue_reader_notify(struct broker_queue_reader *r)
 {
     struct broker_member *m = r->member;
-    if (!r->is_active || r->is_notified || !m->options.wants_notice || m->is_stopping)
+    if (!r->is_active || r->is_notified || !m->options.wants_notice ||
+        member_has_stopped(&m->machine))
         return;
     r->is_notified = true;
     (void)broker_member_send(
@@ -138,7 +142,7 @@ void broker_queue_reader_notify(struct broker_queue_reader *r)
 
 void broker_queue_reader_removed(struct broker_queue_reader *r)
 {
-    if (r->is_active && !r->member->is_stopping)
+    if (r->is_active)
         kick(r->member, SESSION_END_BY_SERVER, CODEC_MQTT_RC_ADMINISTRATIVE_ACTION,
              "the queue has changed, or has another active reader");
 }
@@ -163,7 +167,7 @@ void broker_queue_reader_free(struct broker_queue_reader *r)
         broker_job_free(letter->job);
         letter->job = NULL;
     }
-    list_pop_each (job, &r->refused, struct broker_job, link)
+    list_pop_each (job, &r->refused, struct broker_job, base.link)
         broker_job_free(job);
     net_timer_del(r->member->conn->loop->net, &r->timer);
     broker_topic_question_free(r->question);
@@ -206,13 +210,13 @@ static bool may_read_queue(const struct broker_queue_reader *r)
 static void refuse(struct broker_queue_reader *r, uint8_t reason)
 {
     struct broker_member *m = r->member;
-    if (r->refusal != reason && reason == CODEC_MQTT_RC_NOT_AUTHORIZED)
+    if (m->refusal != reason && reason == CODEC_MQTT_RC_NOT_AUTHORIZED)
         broker_report_topic(m->conn, EVENT_SUB_ACTION_DISALLOW, broker_member_filter(m), "");
-    else if (r->refusal != reason)
+    else if (m->refusal != reason)
         broker_report_topic(m->conn, EVENT_INVALID_TOPIC_FILTER, broker_member_filter(m),
                             "there is no such queue: bilrostctl queue add creates one");
-    r->refusal = reason;
-    m->has_failed = true;
+    m->refusal = reason;
+    member_pause(&m->machine);
     broker_member_end_waits(m);
 }
 
@@ -220,16 +224,16 @@ static void on_definition(void *arg, enum outcome outcome, const struct stores_s
 {
     struct broker_queue_reader *r = arg;
     struct broker_member *m = r->member;
-    m->is_busy = false;
+    m->is_querying = false;
     broker_conn_mark_dirty(m->conn);
-    if (m->is_stopping)
+    if (member_has_stopped(&m->machine))
         return;
     if (outcome == OUTCOME_E_NO_SESSION) {
         refuse(r, CODEC_MQTT_RC_TOPIC_FILTER_INVALID);
         return;
     }
     if (outcome != OUTCOME_OK) {
-        r->refusal = broker_result_code(BROKER_E_UNAVAILABLE);
+        m->refusal = broker_result_code(BROKER_E_UNAVAILABLE);
         broker_member_retry_later(m);
         broker_member_end_waits(m);
         return;
@@ -248,7 +252,9 @@ bool broker_queue_reader_may_join(struct broker_queue_reader *r, struct str *out
     *out_definition = r->definition.view;
     if (r->definition.n > 0)
         return true;
-    m->is_busy = true;
+    if (m->is_querying)
+        return false;
+    m->is_querying = true;
     stores_queue_read(m->conn->loop->stores, m->conn->tenant->name.view, name_of(m), on_definition,
                       r);
     return false;
@@ -256,18 +262,11 @@ bool broker_queue_reader_may_join(struct broker_queue_reader *r, struct str *out
 
 void broker_queue_reader_joined(struct broker_queue_reader *r, enum outcome outcome)
 {
-    r->refusal = 0;
     if (outcome == OUTCOME_OK) {
         on_timer(r, broker_loop_now(r->member->conn->loop));
     } else if (outcome == OUTCOME_E_NO_SESSION || outcome == OUTCOME_E_CONFLICT) {
         str_free(&r->definition); /* the change has removed all members */
-        r->member->is_join_sent = false;
     }
-}
-
-uint8_t broker_queue_reader_refusal(const struct broker_queue_reader *r)
-{
-    return r->definition.n > 0 ? 0 : r->refusal;
 }
 
 /* A new member is offered the messages that this one has declined. */
@@ -275,13 +274,13 @@ void broker_queue_reader_reauthorize(struct broker_queue_reader *r)
 {
     struct broker_member *m = r->member;
     if (r->definition.n == 0) {
-        m->has_failed = false;
+        member_resume(&m->machine, /*must_verify=*/false);
         broker_conn_mark_dirty(m->conn);
     } else if (r->is_active && !may_read_queue(r)) {
         kick(m, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED,
              "the access rules deny the queue");
     } else if (r->has_declined || !may_read_queue(r)) {
-        broker_member_replace(m);
+        broker_member_stop(m, /*needs_successor=*/true);
     }
 }
 
@@ -346,7 +345,7 @@ static bool decline(struct broker_queue_reader *r, struct broker_job *job, bool 
             job->msg->topic, why);
     r->has_declined = true;
     if (!r->queue.is_single) {
-        job_end(job, STORES_VERDICT_DECLINED);
+        job_end(job, MEMBER_DECLINED);
         return true;
     }
     kick(m, is_too_large ? SESSION_END_BY_SERVER : SESSION_END_NOT_AUTHORIZED_CLIENT,
@@ -362,7 +361,6 @@ static bool is_last_attempt(const struct broker_queue_reader *r, const struct br
 bool broker_queue_reader_begin(struct broker_queue_reader *r, struct broker_job *job)
 {
     struct broker_member *m = r->member;
-    struct broker_conn *c = m->conn;
     struct codec_msg msg;
     uint8_t qos = m->options.qos > 0;
     note_active(r);
@@ -371,22 +369,18 @@ bool broker_queue_reader_begin(struct broker_queue_reader *r, struct broker_job 
     if (verdict != BROKER_ACCESS_ALLOWED)
         return verdict == BROKER_ACCESS_DENIED && decline(r, job, /*is_too_large=*/false);
     message_init(r, job, &msg);
-    size_t len_max = session_send_len_max(c->session);
-    if (len_max > 0 && msg.topic.n + msg.props.n + msg.payload.n + HEADER_BYTES_MAX > len_max)
+    if (!broker_member_fits(m, &msg, qos))
         return decline(r, job, /*is_too_large=*/true);
-    struct session_out *out = broker_output_prepare(c);
-    if (qos == 0 && session_is_stalled(c->session, out)) {
-        broker_conn_request_drained(c, out);
+    if (qos == 0 && broker_member_await_output(m))
         return false;
-    }
     int result = broker_member_send(m, &msg, qos, qos ? job : NULL);
     if (result == SESSION_DELIVER_E_FULL)
         return false;
     if (result != 0 || qos == 0) { /* it has expired, or needs no PUBACK */
-        broker_job_finish(job);
+        broker_job_finish(job, MEMBER_DONE);
         return true;
     }
-    broker_job_move(job, &m->in_flight);
+    broker_job_move(job, MEMBER_IN_FLIGHT);
     if (!is_last_attempt(r, job))
         broker_job_release_message(job);
     return true;
@@ -410,11 +404,10 @@ static void dead_letter_done(void *arg, uint8_t reason)
                                                  .count = 1,
                                                  .cause = BROKER_LOSS_DEAD_LETTER});
     if (reason < 0x80) {
-        job_end(job, STORES_VERDICT_DEAD);
+        job_end(job, MEMBER_DEAD);
         return;
     }
-    broker_job_move(job, &m->reader->refused);
-    timer_arm(m->reader);
+    refused_add(m->reader, job);
 }
 
 static void dead_letter_publish(struct broker_queue_reader *r, struct broker_job *job,
@@ -430,7 +423,7 @@ static void dead_letter_publish(struct broker_queue_reader *r, struct broker_job
         &(struct definition_dead_letter){name_of(m), job->msg->topic, str_of(why), job->lease.seq});
     letter->job = job;
     list_push_back(&r->dead_letters, &letter->link);
-    list_del(&job->link);
+    list_del(&job->base.link);
     m->conn->loop->conn_ops->publish(m->conn,
                                      &(struct codec_msg){.topic = buf_str(&topic),
                                                          .payload = job->msg->payload,
@@ -445,12 +438,11 @@ static void dead_letter_publish(struct broker_queue_reader *r, struct broker_job
 
 static void job_fail(struct broker_queue_reader *r, struct broker_job *job, const char *why)
 {
-    if (is_last_attempt(r, job) && !r->member->is_removed) {
+    if (is_last_attempt(r, job) && r->member->machine.state != MEMBER_GONE) {
         dead_letter_publish(r, job, why);
         return;
     }
-    broker_job_move(job, &r->refused);
-    timer_arm(r);
+    refused_add(r, job);
 }
 
 void broker_queue_reader_refused(struct broker_queue_reader *r, struct broker_job *job,
@@ -461,7 +453,7 @@ void broker_queue_reader_refused(struct broker_queue_reader *r, struct broker_jo
 
 void broker_queue_reader_conn_ended(struct broker_queue_reader *r, bool is_by_client)
 {
-    struct broker_job *first = broker_job_first(&r->member->in_flight);
+    struct broker_job *first = broker_job_first(r->member, MEMBER_IN_FLIGHT);
     if (first && is_by_client)
         job_fail(r, first, "the reader left without an acknowledgement");
     refused_return(r);

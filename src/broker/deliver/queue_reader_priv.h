@@ -14,7 +14,6 @@ bool broker_queue_reader_is_single(const struct broker_queue_reader *r);
 /* False: the definition of the queue must be read first, which has begun. */
 bool broker_queue_reader_may_join(struct broker_queue_reader *r, struct str *out_definition);
 void broker_queue_reader_joined(struct broker_queue_reader *r, enum outcome outcome);
-uint8_t broker_queue_reader_refusal(const struct broker_queue_reader *r);
 void broker_queue_reader_reauthorize(struct broker_queue_reader *r);
 /* Tells the client that it is the active reader, if that is due. */
 void broker_queue_reader_notify(struct broker_queue_reader *r);

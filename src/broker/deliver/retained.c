@@ -26,6 +26,7 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/output_priv.h"
+#include "broker/deliver/overtaken_priv.h"
 #include "broker/report/report_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
@@ -34,27 +35,7 @@
 #define QUEUED_BYTES_MAX ((size_t)1 << 20) /* of retained messages in the queue of a connection */
 #define STORED_MAX 1000 /* retained messages in an inbox that the session has not got yet */
 #define RETRY_USEC (500 * USEC_MSEC)
-#define MSG_OVERHEAD 256    /* more than the inbox adds to the texts of a message */
-#define OVERTAKEN_MAX 65536 /* topics; beyond it an older message may follow a newer one */
-
-/* What all replays of a connection share, mainly the topics of live messages that were delivered
- * meanwhile. */
-struct broker_overtaken {
-    uint32_t refs;       /* SUBSCRIBE packets and filters that still read retained messages */
-    uint32_t replays;    /* retained messages on their way through the inbox */
-    uint64_t bytes;      /* of the retained messages stored since the inbox was empty */
-    uint32_t read_count; /* pages that are being read */
-    bool has_later_page; /* a page other than a first one is in progress */
-    /* Stored messages below these numbers were queued before the SUBSCRIBE. */
-    uint64_t backlog_seq, qos0_backlog_seq;
-    uint64_t since_hlc;   /* the client's own messages up to this time came before the SUBSCRIBE */
-    struct map topics;    /* the items are hashes of topics */
-    struct map by_filter; /* the replays that are not cancelled */
-    /* Retained messages in the queue of the connection: their cost, and deliver.total after
-     * the last one. */
-    uint64_t queued_bytes, queued_total;
-    struct net_timer retry_timer; /* no page is requested while it is set */
-};
+#define MSG_OVERHEAD 256 /* more than the inbox adds to the texts of a message */
 
 /* The retained messages that one new subscription has still to get. */
 struct broker_retained {
@@ -133,36 +114,6 @@ void broker_retained_unwatch(struct broker_conn *c)
     overtaken_free_if_unused(c);
 }
 
-static bool overtaken_eq(const void *item, const void *key)
-{
-    return item == key;
-}
-
-/* The set stores the hash of a topic in place of a pointer; it is never NULL. */
-static void *overtaken_item(struct str topic)
-{
-    return (void *)(uintptr_t)(hash_str(topic, 0) | 1);
-}
-
-static bool topics_has(const struct map *m, const void *item)
-{
-    return map_find(m, (uintptr_t)item, overtaken_eq, item) != NULL;
-}
-
-static void topics_add(struct map *m, void *item)
-{
-    if (!topics_has(m, item))
-        map_put(m, (uintptr_t)item, item);
-}
-
-void broker_retained_mark_overtaken(struct broker_conn *c, const struct codec_msg *msg)
-{
-    if (msg->hlc <= c->deliver.overtaken->since_hlc && broker_conn_is_publisher(c, msg))
-        return;
-    if (c->deliver.overtaken->topics.count < OVERTAKEN_MAX)
-        topics_add(&c->deliver.overtaken->topics, overtaken_item(msg->topic));
-}
-
 bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d)
 {
     const struct broker_overtaken *o = c->deliver.overtaken;
@@ -177,9 +128,7 @@ static bool has_qos0_backlog(const struct broker_conn *c)
 
 static bool is_overtaken(const struct broker_conn *c, struct str topic)
 {
-    const void *item = overtaken_item(topic);
-    return c->deliver.overtaken->topics.count > 0 &&
-           map_find(&c->deliver.overtaken->topics, (uintptr_t)item, overtaken_eq, item) != NULL;
+    return broker_topics_has(&c->deliver.overtaken->topics, broker_topics_item(topic));
 }
 
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d)
@@ -466,7 +415,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
                                  .is_awaited = true};
     struct insertion *in = mem_new(sizeof(*in));
-    *in = (struct insertion){r, overtaken_item(msg->topic),
+    *in = (struct insertion){r, broker_topics_item(msg->topic),
                              from.limits.byte_max > 0 &&
                                  codec_msg_cost(msg) + MSG_OVERHEAD > from.limits.byte_max};
     /* A refused message is no loss, as the page is repeated. */
@@ -520,11 +469,11 @@ static void deliver_page(struct broker_retained *r, const struct stores_retained
     size_t i = 0;
     for (; i < page->msg_count && r->messages_left > 0; i++) {
         const struct codec_msg *msg = &page->msg[i];
-        if (topics_has(&r->page.topics, overtaken_item(msg->topic)))
+        if (broker_topics_has(&r->page.topics, broker_topics_item(msg->topic)))
             continue;
         if (!deliver_retained(r, msg))
             break;
-        topics_add(&r->page.topics, overtaken_item(msg->topic));
+        broker_topics_add(&r->page.topics, broker_topics_item(msg->topic));
         r->messages_left--;
         telemetry_metric_observe(m, METRIC_RETAIN_MATCHED, msg->topic.n + msg->payload.n, 1);
     }

@@ -35,9 +35,6 @@ void broker_retained_cancel(struct broker_conn *c, struct str filter);
 void broker_retained_watch(struct broker_conn *c);
 void broker_retained_unwatch(struct broker_conn *c);
 
-/* A live message with RETAIN was delivered. Older retained messages of its topic must not follow. */
-void broker_retained_mark_overtaken(struct broker_conn *c, const struct codec_msg *msg);
-
 /* Tells whether a stored message was queued before the SUBSCRIBE, and so overtakes nothing. */
 bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores_delivery *d);
 

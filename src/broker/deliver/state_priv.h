@@ -9,7 +9,13 @@
 #include "net/loop.h"
 #include "session/session.h"
 
+struct broker_loop;
+struct broker_loop_link_send;
+typedef void broker_loop_link_receive(struct broker_loop *l,
+                                      const struct broker_loop_link_send *send);
+
 struct broker_loop_link {
+    broker_loop_link_receive *receive;
     struct broker_batch **open; /* [loop_count]: the batch that is being filled, or NULL */
     struct broker_batch *spare; /* empty batches for reuse */
     unsigned spare_count;

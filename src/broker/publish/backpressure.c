@@ -7,7 +7,8 @@
  * unread, so that it adds little to a long queue, however large its window is.
  *
  * One subscriber with room is enough, as waiting would delay that subscriber. The session of a
- * slower one ends at the limit of its queue. No publisher waits for a stuck subscriber.
+ * slower one ends at the limit of its queue. No publisher waits for a stuck subscriber, and none for long:
+ * a slow viewer must not stall the other topics of a device.
  *
  * 1. asking_count counts the publishers with is_asking. Each has a poll or a timer running.
  *
@@ -24,6 +25,9 @@
 #define REPEAT_USEC_MIN (5 * USEC_MSEC)
 #define REPEAT_USEC_PER_PUBLISHER 100   /* limits a loop to 10,000 repeated questions per second */
 #define CREDIT_BYTES ((size_t)32 << 10) /* of a publisher whose subscriber keeps up */
+/* The longest wait after one message: ten small messages or 250 KB per second always pass. */
+#define WAIT_USEC (100 * USEC_MSEC)
+#define WAIT_USEC_PER_BYTE 4
 
 /* A publisher that has asked at least once. */
 struct broker_backpressure {
@@ -37,7 +41,7 @@ struct broker_backpressure {
     bool is_asking, is_repeated;
     bool is_single_step; /* its subscribers are behind: one unmatched message at a time */
     size_t credit_bytes, granted_bytes; /* what is left of the last credit, and its size */
-    usec_t credit_until;
+    usec_t credit_until, wait_until;
     uint64_t period; /* in which askers has last counted it */
 };
 
@@ -76,18 +80,19 @@ static void on_answers(struct broker_poll *p)
         return;
     }
     struct broker_loop *l = c->loop;
-    if (p->room == BROKER_ROOM_NONE) {
+    if (p->room == BROKER_ROOM_NONE && broker_loop_now(l) < b->wait_until) {
         usec_t delay =
             usec_max(REPEAT_USEC_MIN, l->publish.asking_count * REPEAT_USEC_PER_PUBLISHER);
         if (!b->is_repeated)
             broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
         b->is_repeated = true;
-        net_timer_set(l->net, &b->timer, usec_add(broker_loop_now(l), delay));
+        net_timer_set(l->net, &b->timer,
+                      usec_min(usec_add(broker_loop_now(l), delay), b->wait_until));
         return;
     }
     /* With a full credit, all publishers that have waited would fill the queue at once. */
     b->is_single_step =
-        p->room == BROKER_ROOM_FOR_ONE || p->room == BROKER_ROOM_SHARED || b->is_repeated;
+        (p->room != BROKER_ROOM_IRRELEVANT && p->room != BROKER_ROOM_PLENTY) || b->is_repeated;
     b->credit_bytes = !b->is_single_step              ? CREDIT_BYTES
                       : p->room == BROKER_ROOM_SHARED ? shared_credit(l)
                                                       : 0;
@@ -169,6 +174,8 @@ void broker_backpressure_published(struct broker_conn *c, const struct broker_ta
     size_t cost = codec_msg_cost(msg);
     bool is_covered = b->credit_bytes > cost && broker_loop_now(l) < b->credit_until;
     b->credit_bytes = is_covered ? b->credit_bytes - cost : 0;
+    usec_t wait = l->broker->conf.wait_usec_max ? l->broker->conf.wait_usec_max : WAIT_USEC;
+    b->wait_until = usec_add(broker_loop_now(l), wait + cost * WAIT_USEC_PER_BYTE);
     /* An early question avoids a pause, which would split the reads and writes of the publisher. */
     if (b->is_asking || b->credit_bytes > b->granted_bytes / 2)
         return;

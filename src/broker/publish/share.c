@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/member_priv.h"
 #include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "stores/group.h"
@@ -57,8 +58,7 @@ struct stores_receiver broker_share_queue(struct arena *a, const struct broker_t
         memcpy(name + n, parts[i].p, parts[i].n);
     return (struct stores_receiver){.client = str_view(name, n),
                                     .qos = msg->qos,
-                                    .options =
-                                        is_ordered ? (uint8_t)hash_str(msg->publisher, 0) : 0};
+                                    .options = is_ordered ? broker_member_lane_of(msg) : 0};
 }
 
 void broker_share_mark_offline(struct broker_loop *l, uint64_t member)

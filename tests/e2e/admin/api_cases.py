@@ -276,7 +276,7 @@ def test_api_lists_sessions_by_page(w):
     assert api_request(port, "GET", "/session", token=READ, tenant_id="default", client_id="live-3", user_id="x") == (404, "NO_SESSION")
     got = api_get(port, "/session/inbox", tenant_id="default", client_id="kept-0")  # BifroMQ's InboxState, and more
     assert (got["expirySeconds"], got["undeliveredMsgCount"], got["unfetchedQoS0MsgCount"]) == (600, 0, 0), got
-    assert got["createdAt"] <= got["detachedAt"] == got["lastActiveAt"] and got["dropOldest"] is False, got
+    assert got["createdAt"] <= got["detachedAt"] == got["lastActiveAt"] and got["dropOldest"] is True, got
     assert {f: o["qos"] for f, o in got["topicFilters"].items()} == {"k/#": 2, "$share/g/s": 1, "all": 0}, got
     got = api_get(port, "/session/inbox", tenant_id="default", client_id="kept-1")
     assert got["will"] == {"topic": "gone", "qos": 1, "isRetain": True, "delaySeconds": 9} and "detachedAt" not in got, got

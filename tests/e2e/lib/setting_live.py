@@ -13,8 +13,7 @@ from deadlines import scaled
 from mqtt import PUBACK, PUBLISH, props, text
 from names import topic, unique_id
 from paths import TOP
-from setting_probes import (count_receivers, event, make_subscribers, member, persistent_subscriber, received, slow,
-                            slow_least, stored)
+from setting_probes import (count_receivers, event, make_subscribers, member, persistent_subscriber, received, stored)
 from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
@@ -185,14 +184,29 @@ def resend_timeout(port, other):
     return stalling(port, 2)
 
 
-@changed("MinSendPerSec")
-def min_send(port, other):
-    two = [slow(port), slow(other)]
+def first_window(port, count):
+    """The window of a member does not grow while the member is silent."""
+    c, p, t = connected_to(port), connected_to(port), topic("window")
+    c.acks = False
 
     def check():
-        least = slow_least(two, [12, 8])
-        assert least == [12, 8], least
+        c.subscribe(("$share/g/" + t, 1))
+        for _ in range(30):
+            p.publish(t, "x", 1)
+        for _ in range(count):
+            c.expect(PUBLISH)
+        c.nothing()
     return check
+
+
+@changed("MinSendPerSec")
+def min_send(port, other):
+    return first_window(port, 24)
+
+
+@changed("MaxInflightMessages")
+def max_inflight(port, other):
+    return first_window(port, 5)
 
 
 def fanout_check(port, makers, payload="x"):

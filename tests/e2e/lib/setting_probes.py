@@ -1,11 +1,10 @@
 """Clients that show the effect of a setting of a tenant.  SPDX-License-Identifier: Apache-2.0"""
 import re
 import struct
-import time
 
 from api import READ, api_request
 from clients import connected_to
-from mqtt import PINGREQ, PINGRESP, PUBACK, PUBLISH, Client, gather
+from mqtt import PUBACK, PUBLISH, Client, gather
 from names import topic, unique_id
 
 METRICS = {}
@@ -67,36 +66,3 @@ def send_from_three(port, body, each):
     for c in three:
         for _ in range(each):
             c.expect(PUBACK)
-
-
-def slow(port):
-    """A client with a window of 32 that answers its first message immediately."""
-    c, p, t = Client(port, 5), connected_to(port), topic("window")
-    c.connect(p=[(0x21, 32)])
-    c.subscribe((t, 1))
-    p.publish(t, "x", 1)
-    c.expect(PUBLISH)
-    c.acks = False
-    for i in range(300):
-        p.publish(t, "x", 1, wait=False)
-    return c, p
-
-
-def slow_least(two, enough):
-    """The window of a client that delays its acknowledgements shrinks to the minimum."""
-    least = [99, 99]
-    for _ in range(8):
-        got = [[c.expect(PUBLISH).pid] for c, _ in two]
-        time.sleep(1.1)
-        for (c, _), pids in zip(two, got):
-            c.send(PINGREQ, 0, b"")
-            c.expect(PINGRESP)  # the node has read all acknowledgements and filled the window
-            pids += [m.pid for m in c.inbox]
-            c.inbox.clear()
-        least = [min(a, len(g)) for a, g in zip(least, got)]
-        if least == enough:
-            break
-        for (c, _), pids in zip(two, got):
-            for pid in pids:
-                c.send(4, 0, struct.pack(">H", pid))
-    return least

@@ -24,7 +24,7 @@ from setting_probes import (METRICS, count_receivers, event, make_subscribers, m
 from timing import assert_slowed
 
 CASES = {}
-LIVE_ONLY = {"MinSendPerSec": {"MinSendPerSec": "12"}}  # this one takes long: the clients of setting_live are enough
+LIVE_ONLY = {"MinSendPerSec": {"MinSendPerSec": "12"}, "MaxInflightMessages": {"MaxInflightMessages": "5"}}  # setting_live is enough
 
 
 def case(**settings):
@@ -330,7 +330,7 @@ def queued_messages(port, qos, least=3):
 @case(SessionInboxSize="3")
 def inbox_size(port, other):
     assert (queued_messages(port, 1), queued_messages(other, 1, 10)) == ([0, 1, 2], list(range(10)))
-    assert queued_messages(port, 0) == [0, 1, 2]
+    assert queued_messages(port, 0) == [7, 8, 9]
     # the publisher learns that queues are full: its message is acknowledged, dropped for those sessions, and counted
     t, told_of = topic("full"), []
     before = of_tenant("t-SessionInboxSize", "mqtt_drop_overflow_count_total")
@@ -354,9 +354,9 @@ def reject_when_full(port, other):
         assert [p.publish(t, "x" * 1000, 1) for _ in want] == want
 
 
-@case(QoS0DropOldest="true", SessionInboxSize="3")
+@case(QoS0DropOldest="false", SessionInboxSize="3")
 def drop_oldest(port, other):
-    assert (queued_messages(port, 0), queued_messages(port, 1)) == ([7, 8, 9], [0, 1, 2])
+    assert (queued_messages(port, 0), queued_messages(port, 1)) == ([0, 1, 2], [0, 1, 2])
 
 
 @case(RetainMessageMatchLimit="2")

@@ -129,7 +129,8 @@ def test_subscribe_during_a_retained_update_gets_the_new_value(w):
 def test_queued_messages_do_not_hide_a_newer_retained_one(w):
     """The queue of an absent client has overflowed, so only the retained message has the current value. The client
     subscribes again while it receives the queue."""
-    nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", "tenants: { default: { SessionInboxSize = 5; }; };\ndata_dir"))
+    tenants = "tenants: { default: { SessionInboxSize = 5; QoS0DropOldest = false; }; };\n"
+    nodes = w.cluster(3, prepare=lambda n: n.edit("data_dir", tenants + "data_dir"))
     wait_three_voters(nodes)
     p = connected(nodes[0], unique_name("sensor"))
     for i in range(12):

@@ -7,11 +7,13 @@
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
 
+#define FIRST_WINDOW 20
 #define INBOX_SIZE 64 /* publishers wait from 16 on */
 
 static void setup(void)
 {
     clients_setup(INBOX_SIZE);
+    fixture_broker->conf.wait_usec_max = 3600 * USEC_SEC;
 }
 
 /* A subscriber of QoS 1 that reads everything and acknowledges nothing. */
@@ -97,12 +99,12 @@ END_TEST
 
 START_TEST(waiting_publisher_gets_pingresp_and_publishes_nothing)
 {
-    static const uint8_t ping_and_publish[] = {0xC0, 0, 0x30, 4, 0, 1, 'h', 'x'};
+    static const uint8_t publish_and_ping[] = {0x30, 4, 0, 1, 'h', 'x', 0xC0, 0};
     unsigned sub = subscriber_new(), pub = clients_new_on_loop(clients_conn[sub], _i & 1, 0);
     struct broker_conn *c = clients_conn[pub];
     publish_until_waiting(pub, sub);
     uint64_t written = net_stream_written_total(c->stream), published = c->client.published_total;
-    clients_send(pub, ping_and_publish, sizeof ping_and_publish);
+    clients_send(pub, publish_and_ping, sizeof publish_and_ping);
     FIXTURE_UNTIL(net_stream_written_total(c->stream) == written + 2);
     ck_assert_uint_eq(c->client.published_total, published);
     acknowledge(sub, SESSION_WINDOW_MAX);
@@ -166,7 +168,7 @@ START_TEST(publisher_does_not_wait_while_another_subscriber_has_room)
         clients_conn[sub]->deliver.awaited_at = 0;
         publish_one(pub, count);
     }
-    ck_assert_uint_eq(count, SESSION_WINDOW_MAX + INBOX_SIZE + 1);
+    ck_assert_uint_eq(count, FIRST_WINDOW + INBOX_SIZE + 1);
     ck_assert_uint_eq(metric_sum(METRIC_READ_PAUSED), 0);
     FIXTURE_UNTIL(clients_conn[other]->deliver.total == count);
 }

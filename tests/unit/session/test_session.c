@@ -102,6 +102,7 @@ START_TEST(packet_ids_in_flight_are_unique)
     size_t count = 0;
     uint8_t *used = mem_new(65536);
     fixture_init(&f, false);
+    f.settings.max_inflight_messages = SESSION_WINDOW_MAX;
     rng_init(&r, 7);
     struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .qos = 1};
     struct session_delivery d = {.msg = &m, .qos = 1};
@@ -127,99 +128,6 @@ START_TEST(packet_ids_in_flight_are_unique)
     }
     session_check(f.s);
     mem_free(used);
-    fixture_deinit(&f);
-}
-END_TEST
-
-/* A client that reads a message every `read_usec` and acknowledges in order after `delay`. The
- * publisher always has more messages. */
-struct slow_client {
-    struct fixture fixture;
-    usec_t due[SESSION_WINDOW_MAX + 1];
-    uint16_t id[SESSION_WINDOW_MAX + 1];
-    usec_t free_at;   /* when the client has read all messages sent so far */
-    size_t at, count; /* due and id are a ring of pending PUBACKs: its head and length */
-};
-
-/* Runs the client for `usec`. Reports the most messages in flight and the longest wait for a
- * PUBACK in the second half of that time. */
-static void run_client(struct slow_client *c, usec_t usec, usec_t read_usec, usec_t delay,
-                       uint32_t *out_inflight, usec_t *out_wait)
-{
-    struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .qos = 1};
-    struct session_delivery d = {.msg = &m, .qos = 1};
-    usec_t half = c->fixture.out.now + usec / 2, end = c->fixture.out.now + usec;
-    *out_inflight = 0;
-    *out_wait = 0;
-    while (c->fixture.out.now < end) {
-        while (session_send_capacity(c->fixture.s, &c->fixture.out) > 0) {
-            c->fixture.bytes.n = 0;
-            ck_assert_int_eq(session_deliver(c->fixture.s, &d, &c->fixture.out), 0);
-            size_t k = (c->at + c->count++) % (SESSION_WINDOW_MAX + 1);
-            usec_t now = c->fixture.out.now + delay / 2;
-            c->free_at = (c->free_at > now ? c->free_at : now) + read_usec;
-            c->id[k] = last_packet_id(&c->fixture);
-            c->due[k] = c->free_at + delay / 2;
-            if (c->fixture.out.now >= half) {
-                *out_wait = c->due[k] - c->fixture.out.now > *out_wait
-                                ? c->due[k] - c->fixture.out.now
-                                : *out_wait;
-                *out_inflight = c->count > *out_inflight ? (uint32_t)c->count : *out_inflight;
-            }
-        }
-        c->fixture.out.now = c->due[c->at];
-        ack(&c->fixture, 0x40, c->id[c->at]);
-        c->at = (c->at + 1) % (SESSION_WINDOW_MAX + 1);
-        c->count--;
-    }
-}
-
-/* The send window follows the rate of the client: never below MinSendPerSec, and never a queue
- * of seconds at the client. */
-START_TEST(send_window_adapts_to_the_client)
-{
-    struct slow_client *c = mem_new(sizeof *c);
-    uint32_t inflight;
-    usec_t wait;
-    fixture_init(&c->fixture, false);
-    c->fixture.out.now = USEC_SEC;
-    /* 50,000 a second: the client is fast enough, and the window is at its maximum */
-    run_client(c, 5 * USEC_SEC, 20, 1000, &inflight, &wait);
-    ck_assert_uint_eq(inflight, SESSION_WINDOW_MAX);
-    /* 100 a second: the messages of half a second */
-    run_client(c, 60 * USEC_SEC, 10000, 1000, &inflight, &wait);
-    ck_assert_msg(inflight >= 25 && inflight <= 70, "%u", inflight);
-    ck_assert_uint_le(wait, USEC_SEC);
-    run_client(c, 60 * USEC_SEC, 250000, 1000, &inflight, &wait); /* 4 a second: the minimum */
-    ck_assert_uint_eq(inflight, 8);
-    c->fixture.settings.min_send_per_sec = 40;
-    run_client(c, 60 * USEC_SEC, 250000, 1000, &inflight, &wait);
-    ck_assert_uint_eq(inflight, 40);
-    c->fixture.settings.min_send_per_sec = 8;
-    run_client(c, 20 * USEC_SEC, 20, 1000, &inflight, &wait); /* fast again */
-    ck_assert_uint_eq(inflight, SESSION_WINDOW_MAX);
-    /* a long round trip, but not slow: the window is not reduced */
-    run_client(c, 60 * USEC_SEC, 100, 300000, &inflight, &wait);
-    ck_assert_uint_eq(inflight, SESSION_WINDOW_MAX);
-    fixture_deinit(&c->fixture);
-    mem_free(c);
-}
-END_TEST
-
-/* An idle client with few messages in flight is not slow. */
-START_TEST(sleeping_client_keeps_its_send_window)
-{
-    struct fixture f;
-    fixture_init(&f, false);
-    struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .qos = 1};
-    struct session_delivery d = {.msg = &m, .qos = 1};
-    for (int i = 0; i < 100; i++) {
-        f.bytes.n = 0;
-        ck_assert_int_eq(session_deliver(f.s, &d, &f.out), 0);
-        f.out.now += i % 10 == 0 ? 1000 : 30 * USEC_SEC;
-        ack(&f, 0x40, last_packet_id(&f));
-        ck_assert_uint_eq(session_send_capacity(f.s, &f.out), SESSION_WINDOW_MAX);
-    }
     fixture_deinit(&f);
 }
 END_TEST
@@ -454,8 +362,6 @@ Suite *suite_session(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, idle_session_uses_little_memory);
     tcase_add_test(t, packet_ids_in_flight_are_unique);
-    tcase_add_test(t, send_window_adapts_to_the_client);
-    tcase_add_test(t, sleeping_client_keeps_its_send_window);
     tcase_add_test(t, qos2_window_of_a_mosquitto_bridge);
     tcase_add_test(t, packet_ids_do_not_wrap_around_an_unacknowledged_one);
     tcase_add_test(t, queued_messages_share_memory);

@@ -517,19 +517,11 @@ uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc)
     return hlc;
 }
 
-void stores_group_put_verdict(struct buf *list, enum stores_verdict verdict)
+void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
+                            stores_group_qos_cb *cb, void *arg)
 {
-    (void)list, (void)verdict;
-}
-
-void stores_group_put_finished(struct buf *list, uint64_t number, uint64_t size)
-{
-    (void)list, (void)number, (void)size;
-}
-
-void stores_group_put_pinned(struct buf *list, uint64_t number)
-{
-    (void)list, (void)number;
+    (void)c, (void)member, (void)cb, (void)arg;
+    must(false);
 }
 
 bool stores_group_holder(struct str holder, struct stores_receiver *out, uint32_t *out_sub_id)

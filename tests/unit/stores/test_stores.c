@@ -29,13 +29,6 @@ START_TEST(route_matches_after_its_acknowledgement)
     ck_assert_uint_eq(match_count(STR("b/b")), 0);
     CALL_AND_WAIT(a, stores_route_del(client[0], &r, answer_done, &a));
     ck_assert_uint_eq(match_count(STR("a/b")), 0);
-    struct stores_route g = {
-        .tenant = TENANT, .filter = STR("a/+"), .group = STR("g"), .conn_id = 9, .member_max = 1};
-    CALL_AND_WAIT(a, stores_route_add(client[0], &g, answer_done, &a));
-    ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    g.conn_id = 10;
-    CALL_AND_WAIT(a, stores_route_add(client[0], &g, answer_done, &a));
-    ck_assert_int_eq(a.outcome, OUTCOME_E_LIMIT);
 }
 END_TEST
 

@@ -1,0 +1,33 @@
+/* Remembers the topics whose live messages have overtaken a replay of retained messages.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* What all replays of a connection share, mainly the topics of live messages that were delivered
+ * meanwhile. */
+struct broker_overtaken {
+    uint32_t refs;       /* SUBSCRIBE packets and filters that still read retained messages */
+    uint32_t replays;    /* retained messages on their way through the inbox */
+    uint64_t bytes;      /* of the retained messages stored since the inbox was empty */
+    uint32_t read_count; /* pages that are being read */
+    bool has_later_page; /* a page other than a first one is in progress */
+    /* Stored messages below these numbers were queued before the SUBSCRIBE. */
+    uint64_t backlog_seq, qos0_backlog_seq;
+    uint64_t since_hlc;   /* the client's own messages up to this time came before the SUBSCRIBE */
+    struct map topics;    /* the items are hashes of topics */
+    struct map by_filter; /* the replays that are not cancelled */
+    /* Retained messages in the queue of the connection: their cost, and deliver.total after
+     * the last one. */
+    uint64_t queued_bytes, queued_total;
+    struct net_timer retry_timer; /* no page is requested while it is set */
+};
+
+/* A live message with RETAIN was delivered. Older retained messages of its topic must not follow. */
+void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg);
+
+/* A set of topics. */
+void *broker_topics_item(struct str topic);
+bool broker_topics_has(const struct map *m, const void *item);
+void broker_topics_add(struct map *m, void *item);
