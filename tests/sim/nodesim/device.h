@@ -214,12 +214,11 @@ static void conn_acknowledge(struct device_conn *l, const struct device_in *m)
                        m->packet_id);
 }
 
-/* Acknowledges all messages that a client with a Receive Maximum has got on its open connection. */
+/* Acknowledges the oldest message that a client with a Receive Maximum has on its open connection. */
 static void device_acknowledge(struct device *d)
 {
-    for (unsigned i = 0; i < d->unacked_count; i++)
-        conn_acknowledge(d->conn, &d->unacked[i]);
-    d->unacked_count = 0;
+    conn_acknowledge(d->conn, &d->unacked[0]);
+    memmove(d->unacked, d->unacked + 1, --d->unacked_count * sizeof *d->unacked);
 }
 
 /* ---- connections ----------------------------------------------------------------------------- */
@@ -371,6 +370,11 @@ static bool conn_on_ack(struct device_conn *l, struct codec_mqtt_packet *p)
         return false;
     struct device_out *o = device_out_find(d, m.packet_id);
     if (p->type == CODEC_MQTT_PUBREL) {
+        unsigned kept = 0; /* a PUBREC right after CONNACK may have answered a repetition */
+        for (unsigned i = 0; i < d->unacked_count; i++)
+            if (d->unacked[i].packet_id != m.packet_id)
+                d->unacked[kept++] = d->unacked[i];
+        d->unacked_count = kept;
         d->received[m.packet_id] = false;
         codec_mqtt_ack_put(conn_out(l), CODEC_MQTT_PUBCOMP, m.packet_id);
         return true;

@@ -3,7 +3,8 @@
  *
  * The service is a team of one persistent subscriber, which stays away until its backlog is long.
  * The other teams are shared subscriptions. Their members hang, die with unacknowledged messages,
- * and return at any node, mostly under a new client identifier. team_checks.h has the checks. */
+ * and return at any node, mostly under a new client identifier.
+ * Each connection draws a pace, and a visitor with QoS 0 looks in. team_checks.h has the checks. */
 #pragma once
 
 #include "sim/nodesim/checks.h"
@@ -37,6 +38,7 @@ struct job {
     unsigned sender;
     bool is_data; /* for the service; otherwise for all other teams */
     bool is_refused;
+    unsigned crashes_left; /* it kills so many members of shared subscriptions */
     usec_t sent, acked;
     bool is_seen[TEAM_COUNT], is_done[TEAM_COUNT]; /* a member has got it; has acknowledged it */
 };
@@ -47,13 +49,18 @@ struct left_session {
     unsigned unseen_max;
 };
 
+/* When a member acknowledges. */
+enum pace { PACE_AT_ONCE, PACE_EACH_TICK, PACE_BATCH, PACE_SLOW, PACE_COUNT };
+
 struct member {
     struct device device;
     struct team *team;
     unsigned number; /* of its client identifier */
-    usec_t act_at, retry_at, hung_until;
-    usec_t lost_at;  /* the end of the previous connection of its session; 0: none */
-    usec_t ready_at; /* of its session; 0: it has none yet */
+    enum pace pace;
+    usec_t act_at, retry_at, hung_until, busy_until;
+    unsigned late_count; /* PUBRECs that its library sends right after the next CONNACK */
+    usec_t lost_at;      /* the end of the previous connection of its session; 0: none */
+    usec_t ready_at;     /* of its session; 0: it has none yet */
 };
 
 struct team {
@@ -70,7 +77,7 @@ struct teams {
     struct workload *workload;
     struct world *world;
     struct rng rng;
-    struct device sender[SENDERS];
+    struct device sender[SENDERS], visitor;
     struct team team[TEAM_COUNT];
     struct job *job; /* by payload; 0 is none */
     size_t job_count, job_cap;
@@ -135,6 +142,8 @@ static void sender_publish(struct teams *t, struct device *d, bool is_data, unsi
         struct device_out o = {.id = (uint32_t)t->job_count, .qos = t->workload->qos};
         t->job = mem_grow(t->job, &t->job_cap, t->job_count + 1, sizeof *t->job);
         t->job[t->job_count++] = (struct job){.sender = d->index, .is_data = is_data};
+        if (!is_data && o.qos == 1 && rng_chance(&t->rng, 3000))
+            t->job[o.id].crashes_left = 4;
         snprintf(o.topic, sizeof o.topic, "%s/%u", is_data ? "data" : "task", d->index);
         device_publish(d, &o);
     }
@@ -167,16 +176,40 @@ static void member_ready(struct device *d, bool is_present)
     if (m->ready_at && !is_present)
         fail(d->world, "the session of a member was lost");
     m->ready_at = m->ready_at ? m->ready_at : d->world->now;
+    m->pace = (enum pace)rng_below(&m->team->all->rng, PACE_COUNT);
+    for (unsigned i = 0; is_present && d->unacked_count == 0 && i < m->late_count; i++)
+        conn_acknowledge(d->conn, &d->unacked[i]);
+    m->late_count = 0;
+}
+
+static void member_die(struct member *m, usec_t away)
+{
+    device_abort(&m->device);
+    m->retry_at = m->device.world->now + away;
 }
 
 static void member_acknowledge(struct member *m)
 {
     struct device *d = &m->device;
-    if (!d->conn || d->conn->is_mute || d->world->now < m->hung_until)
+    struct teams *t = m->team->all;
+    bool is_active = t->workload->is_active, is_full = d->unacked_count == d->receive_max;
+    if (!d->conn || d->conn->is_mute || d->world->now < m->hung_until ||
+        (is_active && d->world->now < m->busy_until && !(m->pace == PACE_BATCH && is_full)))
         return;
-    for (unsigned i = 0; i < d->unacked_count; i++)
-        m->team->all->job[d->unacked[i].id].is_done[m->team->kind] = true;
-    device_acknowledge(d);
+    m->busy_until =
+        m->pace < PACE_BATCH ? 0 : d->world->now + USEC_SEC / (m->pace == PACE_SLOW ? 5 : 1);
+    while (d->unacked_count > 0) {
+        struct job *j = &t->job[d->unacked[0].id];
+        if (j->crashes_left > 0 && is_active && m->team->kind != TEAM_CLEAN) {
+            j->crashes_left--;
+            member_die(m, 0);
+            return;
+        }
+        j->is_done[m->team->kind] = true;
+        device_acknowledge(d);
+        if (is_active && m->pace == PACE_SLOW)
+            return;
+    }
 }
 
 /* A QoS 2 message stays with a session that has lost its connection [MQTT-4.8.2-4]. Later messages
@@ -219,7 +252,7 @@ static void member_message(struct device *d, const struct codec_mqtt_publish *p,
         else if (!may_have_stayed(m, j))
             job_fail(team, id, "a team got the messages of a publisher out of order");
     }
-    if (d->index % 2) /* the other members work until their next tick */
+    if (m->pace == PACE_AT_ONCE)
         member_acknowledge(m);
 }
 
@@ -233,6 +266,7 @@ static void member_lost(struct device *d)
     m->retry_at = d->world->now + rng_below(&t->rng, 500 * USEC_MSEC);
     m->hung_until = m->hung_until == USEC_NEVER ? USEC_NEVER : 0;
     m->lost_at = d->world->now;
+    m->late_count = t->workload->qos == 2 && rng_chance(&t->rng, 500000) ? d->unacked_count : 0;
     if (d->expiry_sec == LONG_SEC &&
         (team->kind == TEAM_SERVICE || m->number == RETIRED_MAX || !m->ready_at ||
          !t->workload->is_active || rng_chance(&t->rng, 600000)))
@@ -247,12 +281,6 @@ static void member_lost(struct device *d)
 
 static const struct device_ops member_ops = {
     .ready = member_ready, .message = member_message, .lost = member_lost};
-
-static void member_die(struct member *m, usec_t away)
-{
-    device_abort(&m->device);
-    m->retry_at = m->device.world->now + away;
-}
 
 /* The member hangs, loses its network, or dies; sometimes its whole team dies. */
 static void member_fail(struct member *m)
@@ -295,6 +323,32 @@ static void member_step(struct member *m)
     }
 }
 
+/* Beside persistent members, the visitor must not take a job. */
+static void visitor_message(struct device *d, const struct codec_mqtt_publish *p, uint32_t id)
+{
+    (void)p, (void)id;
+    fail(d->world, "a visitor with QoS 0 took a job");
+}
+
+static void visitor_ready(struct device *d, bool is_present)
+{
+    (void)d, (void)is_present;
+}
+
+static const struct device_ops visitor_ops = {.ready = visitor_ready, .message = visitor_message};
+
+static void visitor_step(struct teams *t)
+{
+    if (t->visitor.conn) {
+        device_abort(&t->visitor);
+    } else if (t->is_subscribed && t->workload->is_active && t->queues_since == 0) {
+        t->visitor.sub.filter =
+            team_conf[rng_chance(&t->rng, 500000) ? TEAM_MIXED : TEAM_ORDERED].filter;
+        snprintf(t->visitor.id, sizeof t->visitor.id, "visitor%u", t->visitor.index++);
+        device_connect(&t->visitor, teams_random_node(t));
+    }
+}
+
 /* ---- start and end --------------------------------------------------------------------------- */
 
 static void teams_tick(struct world_event *ev)
@@ -312,6 +366,8 @@ static void teams_tick(struct world_event *ev)
         }
     }
     t->is_subscribed = t->is_subscribed || is_subscribed;
+    if (is_ping)
+        visitor_step(t);
     for (struct device *d = t->sender; d < t->sender + SENDERS; d++) {
         if (is_ping)
             device_ping(d);
@@ -361,6 +417,8 @@ static struct teams *teams_new(struct workload *c, bool has_backlog, usec_t queu
         d->expiry_sec = LONG_SEC;
         snprintf(d->id, sizeof d->id, "sender%u", i);
     }
+    device_init(&t->visitor, c->loop, &visitor_ops);
+    t->visitor.is_clean = true;
     world_at(c->world, c->world->now + 3 * USEC_SEC, teams_tick, t, c->world);
     return t;
 }
@@ -374,5 +432,6 @@ static void teams_deinit(struct teams *t)
     }
     for (unsigned i = 0; i < SENDERS; i++)
         device_deinit(&t->sender[i]);
+    device_deinit(&t->visitor);
     mem_free(t->job);
 }
