@@ -364,8 +364,8 @@ static bool may_overtake(const struct codec_mqtt_packet *packet)
            packet->type == CODEC_MQTT_PUBCOMP || packet->type == CODEC_MQTT_PINGREQ;
 }
 
-static void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,
-                        struct session_out *out)
+static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,
+                               struct session_out *out)
 {
     out->bytes = net_stream_out(c->stream);
     if (broker_trace_is_on(c->loop))

@@ -14,6 +14,7 @@
 #include "broker/deliver/member_qos2_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/overtaken_priv.h"
+#include "broker/deliver/pushed_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -61,6 +62,7 @@ void broker_inbox_reader_free(struct broker_conn *c)
         return;
     broker_inbox_access_free(c);
     stores_fetched_free(&c->deliver.reader->ahead);
+    (void)broker_pushed_skip_to(&c->deliver.reader->pushed, UINT64_MAX);
     mem_free(c->deliver.reader->offsets);
     mem_free(c->deliver.reader);
 }
@@ -193,8 +195,7 @@ static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_deliv
     return true;
 }
 
-/* Delivers pushed messages that are next in sequence. For the others it only notes that they exist,
- * and fetches them. */
+/* Delivers pushed messages that are next in sequence. It keeps the others, or fetches them later. */
 void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
                                  size_t count)
 {
@@ -217,6 +218,8 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
         if (d[i].seq == reader->next_seq && !reader->is_fetching &&
             deliver_stored(c, &d[i]) != SESSION_DELIVER_E_FULL)
             reader->next_seq++;
+        else if (d[i].seq >= reader->next_seq)
+            broker_pushed_keep(&reader->pushed, c->loop, &d[i]);
     }
     broker_inbox_reader_fetch(c);
 }
@@ -308,6 +311,11 @@ static void continue_queue(struct broker_conn *c)
         if (reader->ahead_index == reader->ahead->count)
             stores_fetched_free(&reader->ahead);
     }
+    const struct stores_delivery *d;
+    while ((d = broker_pushed_skip_to(&reader->pushed, reader->next_seq)) != NULL)
+        if (!c->is_open || send_capacity(c) == 0 ||
+            deliver_fetched(c, &(struct stores_fetched){.delivery = d, .count = 1}, 0) == 0)
+            return;
     uint32_t count = c->is_open && reader->next_seq < reader->known_seq ? send_capacity(c) : 0;
     if (count == 0 || reader->ahead != NULL || waits_for_service(c, /*is_qos0=*/false))
         return;

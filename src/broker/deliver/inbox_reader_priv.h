@@ -29,9 +29,10 @@ struct broker_inbox_reader {
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
     struct stores_fetch *fetch, *qos0_fetch; /* in progress; NULL: none */
-    const struct stores_fetched *ahead;      /* fetched messages that the session had no room for */
-    uint32_t ahead_index;                    /* of the next one */
-    bool is_fetching;                        /* also while fetched messages are delivered */
+    struct broker_pushed *pushed;
+    const struct stores_fetched *ahead; /* fetched messages that the session had no room for */
+    uint32_t ahead_index;               /* of the next one */
+    bool is_fetching;                   /* also while fetched messages are delivered */
     bool is_past_old_format; /* it has read a message with an offset; all later ones have one */
     bool is_committing;
     bool is_committing_session; /* the current commit has acknowledgements of the session */

@@ -50,6 +50,7 @@ struct broker_deliver_conn {
 };
 
 struct broker_deliver_loop {
+    size_t pushed_bytes; /* that pushed.c keeps */
     struct session_out out;
     struct codec_mqtt_images images; /* encoded forms of the message being delivered */
     size_t
