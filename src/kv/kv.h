@@ -236,7 +236,8 @@ struct kv_range_status {
     unsigned member_count;
     unsigned voters_configured; /* number of voters that the rules ask for */
     unsigned voters_wanted;     /* the same, limited by the number of usable nodes */
-    struct str reason; /* why the range is not healthy, as text for operators; empty: healthy */
+    struct str reason;   /* why the range is not healthy, as text for operators; empty: healthy */
+    bool awaits_members; /* the reason is an election, or a minority that is down or behind */
 };
 
 /* Calls each for every range of every store, ordered by store and start key, then once with NULL.

@@ -125,7 +125,9 @@ static void set_health_reason(const struct kv_loop *l, struct item *item)
                    "the range has %u of %u wanted voters; new voters are still copying the data",
                    voters, item->status.voters_wanted);
     else if (behind > 0)
-        buf_printf(&item->reason, "%u members are more than 10,000 entries behind", behind);
+        buf_printf(&item->reason, "%u of %u members lag by more than 10,000 entries", behind,
+                   item->status.member_count);
+    item->status.awaits_members = item->reason.n > 0;
 }
 
 /* Copies a descriptor. Fields about the local replica stay empty. */

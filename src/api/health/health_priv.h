@@ -30,6 +30,25 @@ void api_alarm_history_close(struct api *api);
 /* alarms: the JSON array of a status.  is_sample: the history has requested this status. */
 void api_alarm_history_record(struct api *api, struct str alarms, bool is_sample);
 
+/* ---- range_alarm.c ---- */
+
+struct kv_range_status;
+
+/* Begin with zeros. */
+struct api_range_alarms {
+    struct api_unhealthy_range *range;
+    size_t count, cap;
+    struct uuid *blamed;
+    size_t blamed_count, blamed_cap;
+};
+
+void api_range_alarms_add(struct api_range_alarms *a, const struct kv_range_status *unhealthy);
+/* Another alarm says that this node is missing. */
+void api_range_alarms_blame(struct api_range_alarms *a, const struct uuid *node);
+bool api_range_alarms_is_blamed(const struct api_range_alarms *a, const struct uuid *node);
+void api_range_alarms_put(struct api_range_alarms *a, struct api_alarms *out);
+void api_range_alarms_deinit(struct api_range_alarms *a);
+
 /* ---- disk_alarm.c ---- */
 
 /* The node whose budget ends first. Begin with zeros. */

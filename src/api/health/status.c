@@ -26,7 +26,6 @@
 #define DURABILITY_MAX 16u
 #define CLOCK_SKEW_MS_MAX 2000u           /* only people and certificates depend on these clocks */
 #define RESTART_USEC_MAX (300 * USEC_SEC) /* a host that restarts is back by then */
-#define RANGE_ALARMS_MAX 20u              /* more alarms of this kind would not help */
 
 struct status {
     struct api_request *request;
@@ -35,9 +34,11 @@ struct status {
     struct buf nodes;       /* their facts, as elements of a JSON array */
     struct buf connectors;  /* likewise */
     struct api_alarms alarms;
-    /* numbers of ranges, except catching_up (replicas) and range_alarms; led: with a leader */
-    unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter,
-        range_alarms;
+    /* numbers of ranges, except catching_up (replicas); led: with a leader */
+    unsigned ranges, led, healthy, under_replicated, no_quorum, catching_up, single_voter;
+    struct api_range_alarms range_alarms;
+    struct api_alarms leaderless; /* of nodes that wait for leaders */
+    bool has_silent_node;         /* that is not known to be dead yet */
     uint64_t lag_max;
     struct api_survival survival;
     struct api_disk_node fullest_node;
@@ -70,38 +71,6 @@ static bool is_isolated(const struct status *s)
 }
 
 /* ---- ranges ---- */
-
-/* Adds an alarm for an unhealthy range.  live is the number of its voters that are alive. */
-static void range_alarm(struct status *s, const struct kv_range_status *r, unsigned live,
-                        unsigned voters)
-{
-    char what[512], id[API_RANGE_TEXT];
-    if (s->range_alarms++ >= RANGE_ALARMS_MAX)
-        return;
-    api_range_format(&r->id, id);
-    snprintf(what, sizeof what, "range %s %s: %.*s", r->store, id, STR_ARG(r->reason));
-    const struct cluster_view *v = view_of(s);
-    if (is_isolated(s) || (v && !cluster_is_joined(v)))
-        return; /* another alarm names the cause and the remedy */
-    if (voters > 0 && live * 2 <= voters)
-        api_alarm_add(
-            &s->alarms, "critical", what,
-            "start the nodes that hold it; only if they are permanently lost: bilrostctl store "
-            "recover");
-    else if (live < voters)
-        api_alarm_add(
-            &s->alarms, "warning", what,
-            "start the node again, or add another one: the cluster then repairs the range "
-            "automatically");
-    else if (str_has_prefix(r->reason, STR("a restore")))
-        api_alarm_add(
-            &s->alarms, "warning", what,
-            "if it was interrupted, repeat it: until then, persistent sessions and retained "
-            "messages wait");
-    else
-        api_alarm_add(&s->alarms, "warning", what,
-                      "wait a minute; if it stays, look at the journal of its leader");
-}
 
 /* All ranges of a store have the epoch of its creation.  Two epochs mean that the store was created
  * twice.  This alarm is for ranges of no recorded founding, as those of older versions. */
@@ -150,7 +119,7 @@ static void count_range(struct status *s, const struct kv_range_status *r)
     s->under_replicated += live < voters || live < r->voters_wanted;
     s->no_quorum += voters > 0 && live * 2 <= voters;
     if (r->reason.n)
-        range_alarm(s, r, live, voters);
+        api_range_alarms_add(&s->range_alarms, r);
     else
         s->healthy++;
 }
@@ -191,13 +160,13 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
     };
     char what[1024];
     size_t i = 0;
-    if (is_isolated(s) && (str_has_prefix(reason, STR("isolated")) ||
-                           str_has_prefix(reason, STR("some ranges have no leader"))))
+    bool is_leaderless = str_has_prefix(reason, STR("some ranges have no leader"));
+    if (is_isolated(s) && (is_leaderless || str_has_prefix(reason, STR("isolated"))))
         return; /* isolated_alarm says more */
     while (!str_has_prefix(reason, str_of(row[i].prefix)))
         i++;
     snprintf(what, sizeof what, "node %s is not ready: %.*s", id, STR_ARG(reason));
-    api_alarm_add(&s->alarms, row[i].level, what, row[i].remedy);
+    api_alarm_add(is_leaderless ? &s->leaderless : &s->alarms, row[i].level, what, row[i].remedy);
 }
 
 static void memory_alarms(struct status *s, const struct codec_json *facts, const char *id)
@@ -401,8 +370,10 @@ static void no_answer_alarm(struct status *s, const struct uuid *node, const cha
     } else {
         snprintf(what, sizeof what, "node %s did not answer within 5 s", id);
         snprintf(remedy, sizeof remedy,
-                 "look at its journal and load; restart it when it hangs; after take-ca, run "
-                 "bilrost-setup sync on all hosts");
+                 "start it if it is down, and restart it if it hangs; else run bilrost-setup check "
+                 "there");
+        s->has_silent_node = true;
+        api_range_alarms_blame(&s->range_alarms, node);
     }
     api_alarm_add(&s->alarms, "critical", what, remedy);
 }
@@ -428,7 +399,7 @@ static void on_node_facts(void *arg, const struct uuid *node, const struct api_p
 }
 
 /* Adds an alarm for a node that was stopped and has not been removed.  Its host may just be
- * restarting. */
+ * restarting.  Its ranges keep their alarm, for whose end the packages of all releases wait. */
 static void left_alarm(struct status *s, const struct cluster_member *m, const char *id)
 {
     const struct api *api = s->request->api;
@@ -466,6 +437,8 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
     char id[UUID_TEXT], what[320], remedy[160];
     struct buf why = {0};
     uuid_format(&m->uuid, id);
+    if (api_range_alarms_is_blamed(&s->range_alarms, &m->uuid)) /* it did not answer */
+        return;
     if (m->state == CLUSTER_ST_ALIVE) {
         if (m->flags & CLUSTER_FLAG_INDIRECT)
             partial_partition_alarm(s, m, id);
@@ -475,6 +448,7 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
         left_alarm(s, m, id);
         return;
     }
+    api_range_alarms_blame(&s->range_alarms, &m->uuid);
     cluster_member_state_format(s->request->api->conf.cluster_view, m, &why);
     snprintf(what, sizeof what, "node %s (%s) is %s: %.*s", id, m->host,
              m->state == CLUSTER_ST_DEAD ? "dead" : "suspected to be dead", STR_ARG(buf_str(&why)));
@@ -534,6 +508,16 @@ static void member_alarms(struct status *s)
             member_alarm(s, all[i]);
     mem_free(all);
     rejected_node_alarm(s);
+}
+
+/* After the alarms of the nodes, which explain most of them. */
+static void range_alarms(struct status *s)
+{
+    const struct cluster_view *v = view_of(s);
+    if (!is_isolated(s) && (!v || cluster_is_joined(v)))
+        api_range_alarms_put(&s->range_alarms, &s->alarms);
+    if (s->leaderless.warnings.n > 0 && !s->has_silent_node && s->no_quorum == 0)
+        api_put_json(&s->alarms.warnings, NULL, buf_str(&s->leaderless.warnings));
 }
 
 static void address_alarms(struct status *s)
@@ -616,6 +600,7 @@ static void status_end(struct status *s)
     struct buf b = {0};
     if (api) {
         member_alarms(s);
+        range_alarms(s);
         address_alarms(s);
         single_voter_alarm(s);
         balancer_alarms(s);
@@ -648,6 +633,8 @@ static void status_end(struct status *s)
     }
     api_reply_json(s->request, &b);
     api_survival_deinit(&s->survival);
+    api_range_alarms_deinit(&s->range_alarms);
+    buf_deinit(&s->leaderless.warnings);
     buf_deinit(&s->nodes);
     buf_deinit(&s->connectors);
     buf_deinit(&s->alarms.critical);

@@ -6,11 +6,11 @@ import signal
 import socket
 import subprocess
 
-from api import with_api
+from api import api_get, with_api
 from case_runner import slow
 from clients import small_buffer_client
 from clock import with_clock
-from clusters import assert_voter_count, cluster_with_api, wait_three_voters
+from clusters import assert_voter_count, cluster_with_api, split, wait_three_voters
 from ctl import ctl, wait_for_status
 from deadlines import DEADLINE
 from mqtt import Client
@@ -40,14 +40,30 @@ def test_status_reports_a_stalled_node(w):
         assert re.search("largest lag [1-9][0-9]* entries", out), out
     retry(lags)
     out = wait_for_status(w, nodes[0], "2 of 3 nodes are ready", "; [1-9] under-replicated, 0 without quorum", r"^\S+/[0-9a-f]{8} .* dead +-",
-                          "warning: range retain.store .*2 of 3 voters are alive\n    -> start the node again", code=1)
+                          " is dead: ", code=1)
     hung = re.search(r"^\S+/([0-9a-f]{8}) .* dead +-", out, re.M)
     assert hung and len(re.findall(r"^\S+/%s " % hung.group(1), out, re.M)) == 1, out
     assert re.search("critical: node [^ ]+/%s.* is dead: .*\n    -> start it again, or, .*bilrostctl cluster forget %s" % (
         hung.group(1), hung.group(1)), out), out
-    assert out.index("critical: ") < out.index("warning: "), out
     nodes[2].process.send_signal(signal.SIGCONT)
     wait_for_status(w, nodes[0], "3 of 3 nodes are ready", " 0 under-replicated, 0 without quorum; largest lag 0 entries", "^no alarms$", code=0)
+
+
+def test_one_dead_node_is_one_alarm(w):
+    """From the kill on, however many ranges it had."""
+    nodes, ports = cluster_with_api(w, 3)
+    retry(lambda: assert_voter_count(ports[0], 3))
+    split(ports[0], "retain.store", [b"default\0%d" % i for i in range(8)])
+    wait_for_status(w, nodes[0], "^no alarms$")
+    lost, seen = api_get(ports[2], "/cluster")["local"], set()
+    nodes[2].kill()
+
+    def assert_dead():
+        alarms = tuple(a["what"] for a in api_get(ports[0], "/status")["alarms"])
+        seen.add(alarms)
+        assert any(" is dead: " in a for a in alarms)
+    retry(assert_dead)
+    assert all(len(alarms) == 1 and lost in alarms[0] for alarms in seen), seen
 
 
 def test_nodes_have_names_and_alarms_a_history(w):

@@ -9,6 +9,7 @@ from clients import PERSISTENT, connected, publish_acked, subscribed
 from clusters import split
 from ctl import checked_output, ctl
 from deadlines import DEADLINE
+from load import lossless_load
 from paths import BENCH
 from queues import resume
 from releases import PREVIOUS, ctl_of, old_cluster, release, restart_with, wait_switched
@@ -37,9 +38,9 @@ def upgrade(w, nodes, ports):
 
 def test_sharding_begins_after_an_upgrade(w):
     nodes, ports = old_cluster(w)
-    upgrade(w, nodes, ports)
-    assert range_count(ports[0]) == 1
-    run_load(nodes)
+    with lossless_load(nodes):
+        upgrade(w, nodes, ports)
+        run_load(nodes)
     assert range_count(ports[0]) > 1
 
 

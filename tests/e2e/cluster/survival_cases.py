@@ -6,7 +6,7 @@ from api import admin_request, api_get, api_request, with_api
 from case_runner import slow
 from clusters import STORES, assert_voter_count, ready_cluster, wait_ready
 from ctl import checked_output, ctl, wait_for_status
-from load import Publisher, Subscriber, wait_progress
+from load import lossless_load
 from waiting import assert_equal, retry
 
 BALANCER = "ReplicaCntBalancer"
@@ -33,25 +33,11 @@ def rules(n):
 
 def assert_clients_survive(nodes, victims):
     """Kills the nodes at once, while clients publish and receive. Every acknowledged message must arrive."""
-    order = victims + [n for n in nodes if n not in victims]
-    subscribers = [Subscriber(order, 0, "on-a-victim", "load"), Subscriber(order, len(victims), "elsewhere", "load")]
-    publishers = [Publisher(order, qos) for qos in (1, 2)]
-    try:
-        wait_progress(publishers)
+    with lossless_load(victims + [n for n in nodes if n not in victims]):
         for n in victims:
             n.process.kill()
         for n in victims:
             n.kill()
-        wait_progress(publishers)
-        for p in publishers:
-            p.end()
-        for s in subscribers:
-            retry(lambda: assert_equal({m for p in publishers for m in p.acknowledged} - set(s.received), set()))
-            exactly_once = [m for m in s.received if m.startswith("2 ")]
-            assert len(exactly_once) == len(set(exactly_once))
-    finally:
-        for client in subscribers + publishers:
-            client.end()
 
 
 def leaders_first(nodes):

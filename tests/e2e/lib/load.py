@@ -1,4 +1,5 @@
 """Clients that keep sending while nodes stop and start.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import itertools
 import struct
 import threading
@@ -94,3 +95,23 @@ def assert_nothing_lost(publishers, subscribers):
     retry(lambda: assert_equal(sorted(acknowledged.difference(*(s.received for s in subscribers)))[:10], []), within=DEADLINE)
     qos2 = [body for s in subscribers for body in s.received if body.startswith("2 ")]
     assert len(qos2) == len(set(qos2)), sorted(body for body in set(qos2) if qos2.count(body) > 1)
+
+
+@contextlib.contextmanager
+def lossless_load(nodes):
+    """Clients publish and receive before, during and after the block. Every acknowledged message must arrive."""
+    subscribers = [Subscriber(nodes, 0, "on-the-first", "load"), Subscriber(nodes, len(nodes) - 1, "on-the-last", "load")]
+    publishers = [Publisher(nodes, qos) for qos in (1, 2)]
+    try:
+        wait_progress(publishers)
+        yield
+        wait_progress(publishers)
+        for p in publishers:
+            p.end()
+        for s in subscribers:
+            retry(lambda: assert_equal({m for p in publishers for m in p.acknowledged} - set(s.received), set()))
+            exactly_once = [m for m in s.received if m.startswith("2 ")]
+            assert len(exactly_once) == len(set(exactly_once))
+    finally:
+        for client in subscribers + publishers:
+            client.end()
