@@ -56,9 +56,10 @@ static void note_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, note->phase);
+    inbox_put_u64(v, INBOX_TAG(message_row, phase), note->phase);
     if (note->shared != NULL)
-        inbox_put_str(v, INBOX_T_SHARED, str_view(note->shared->id, INBOX_SHARED_ID_LEN));
+        inbox_put_str(v, INBOX_TAG(message_row, shared),
+                      str_view(note->shared->id, INBOX_SHARED_ID_LEN));
     struct str key = inbox_row_key_seq(st->m, s, 'n', note->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
@@ -67,11 +68,12 @@ static void note_write(struct inbox_apply_ctx *st, const struct inbox_session *s
 }
 
 void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t seq,
-                     const struct inbox_fields *f)
+                     struct str fields)
 {
+    const struct inbox_message_row f = inbox_message_row_of(fields);
     struct inbox_note *note = note_ensure(inbox_live_ensure(s), seq);
-    note->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
-    note->shared = inbox_shared_find(m, inbox_session_tenant(s), s->bucket, f->s[INBOX_T_SHARED]);
+    note->phase = (uint8_t)f.phase;
+    note->shared = inbox_shared_find(m, inbox_session_tenant(s), s->bucket, f.shared);
     inbox_shared_ref(s->live, note->shared);
 }
 
@@ -107,16 +109,16 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
     l->end_offset += message.n;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    size_t opened = codec_record_open(v, INBOX_T_LIST);
+    size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
-    inbox_put_u64(v, INBOX_T_OFFSET, l->end_offset);
+    inbox_put_u64(v, INBOX_TAG(message_row, offset), l->end_offset);
     if (inbox_session_named(s) != NULL)
-        inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
+        inbox_put_u64(v, INBOX_TAG(message_row, hlc), st->in->hlc);
     if (shared != NULL)
-        inbox_put_str(v, INBOX_T_SHARED, str_view(shared->id, INBOX_SHARED_ID_LEN));
+        inbox_put_str(v, INBOX_TAG(message_row, shared), str_view(shared->id, INBOX_SHARED_ID_LEN));
     else
-        inbox_put_str(v, INBOX_T_MESSAGE, message);
+        inbox_put_str(v, INBOX_TAG(message_row, message), message);
     range_out_put_new(st->out, inbox_backlog_key(st->m, s, seq), buf_str(v));
     if (shared != NULL) {
         struct inbox_note *note = note_ensure(l, seq);

@@ -135,9 +135,9 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_FLOOR, p->floor);
-    inbox_put_u64(v, INBOX_T_CREATED, x->ms);
-    inbox_put_u64(v, INBOX_T_SEQ, x->stamp);
+    inbox_put_u64(v, INBOX_TAG(dedup_row, floor), p->floor);
+    inbox_put_u64(v, INBOX_TAG(dedup_row, ms), x->ms);
+    inbox_put_u64(v, INBOX_TAG(dedup_row, stamp), x->stamp);
     range_out_put_new(st->out, exchange_key(st->m, s, x), buf_str(v));
     while (of_number_link(p->exchanges.next)->number < p->floor)
         forget(st, s, of_number_link(p->exchanges.next));
@@ -146,14 +146,15 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
             forget(st, s, oldest_of(l->dedup));
 }
 
-void inbox_dedup_load(struct inbox_session *s, struct str key_rest, const struct inbox_fields *f)
+void inbox_dedup_load(struct inbox_session *s, struct str key_rest, struct str fields)
 {
+    const struct inbox_dedup_row f = inbox_dedup_row_of(fields);
     struct codec_cursor c = codec_cursor_of(key_rest);
-    struct inbox_seen seen = {.floor = f->u[INBOX_T_FLOOR]};
+    struct inbox_seen seen = {.floor = f.floor};
     seen.publisher = codec_cursor_u64(&c);
     seen.exchange = codec_cursor_u64(&c);
     if (!c.bad)
-        (void)exchange_new(inbox_live_ensure(s), &seen, f->u[INBOX_T_CREATED], f->u[INBOX_T_SEQ]);
+        (void)exchange_new(inbox_live_ensure(s), &seen, f.ms, f.stamp);
 }
 
 static int stamp_cmp(const void *a, const void *b)

@@ -74,7 +74,7 @@ void inbox_gap_delete_around(struct inbox_apply_ctx *st, const struct inbox_sess
 void inbox_gap_trim(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq);
 /* Sorts and counts the segments after a load or a rewind. */
 void inbox_segments_recount(struct inbox_session *s);
-void inbox_segment_load(struct inbox_session *s, uint64_t id, const struct inbox_fields *f);
+void inbox_segment_load(struct inbox_session *s, uint64_t id, struct str fields);
 uint64_t inbox_segments_hash(const struct inbox_segments *all);
 void inbox_segments_free(struct inbox_segments *all);
 

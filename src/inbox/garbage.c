@@ -66,7 +66,7 @@ static void garbage_write(struct inbox_apply_ctx *st, struct str key, uint64_t f
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_SEQ, from);
+    inbox_put_u64(v, INBOX_TAG(garbage_row, from), from);
     range_out_put(st->out, key, buf_str(v));
 }
 
@@ -150,7 +150,7 @@ void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf 
     bool is_yielding =
         now_ms < m->drained_ms + DRAINED_MS && now_ms < m->garbage_since_ms + YIELD_MS;
     m->next_garbage_ms = now_ms + (is_yielding ? DRAIN_PAUSE_MS : STEP_MS);
-    size_t opened = codec_record_open(out_command, INBOX_T_GARBAGE), at = 0;
+    size_t opened = codec_record_open(out_command, INBOX_TAG(list_command, garbage)), at = 0;
     const struct inbox_garbage *first = map_next(&m->garbage, &at), *g;
     while ((g = map_next(&m->garbage, &at)) != NULL)
         first = str_cmp(key_of(g), key_of(first)) < 0 ? g : first;

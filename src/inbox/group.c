@@ -11,26 +11,26 @@ void inbox_command_join(struct buf *out, const struct inbox_join *j)
     codec_record_begin(out, INBOX_K_JOIN, INBOX_VERSION);
     inbox_put_ref(out, &(struct inbox_ref){.tenant = j->tenant, .client = j->group});
     inbox_put_owner(out, &j->owner);
-    inbox_put_u64(out, INBOX_T_MEMBER, j->id);
-    inbox_put_u64(out, INBOX_T_PUBLISHER, j->client_hash);
-    inbox_put_u64(out, INBOX_T_TOKEN, j->token);
-    inbox_put_u64(out, INBOX_T_WINDOW, j->credit);
-    inbox_put_u64(out, INBOX_T_INFO, j->version);
-    inbox_put_u64(out, INBOX_T_QOS, j->role);
-    inbox_put_u64(out, INBOX_T_LIMIT, j->member_max);
+    inbox_put_u64(out, INBOX_TAG(join_command, id), j->id);
+    inbox_put_u64(out, INBOX_TAG(join_command, client_hash), j->client_hash);
+    inbox_put_u64(out, INBOX_TAG(join_command, token), j->token);
+    inbox_put_u64(out, INBOX_TAG(join_command, credit), j->credit);
+    inbox_put_u64(out, INBOX_TAG(join_command, version), j->version);
+    inbox_put_u64(out, INBOX_TAG(join_command, role), j->role);
+    inbox_put_u64(out, INBOX_TAG(join_command, member_max), j->member_max);
 }
 
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
 {
     codec_record_begin(out, INBOX_K_PROGRESS, INBOX_VERSION);
     inbox_put_ref(out, &p->ref);
-    inbox_put_u64(out, INBOX_T_WINDOW, p->credit);
-    inbox_put_str(out, INBOX_T_LIST, p->finished);
-    inbox_put_str(out, INBOX_T_PHASES, p->pinned);
-    inbox_put_str(out, INBOX_T_MEMBER, p->holder);
-    inbox_put_u64(out, INBOX_T_SEQ, p->return_from);
-    inbox_put_u64(out, INBOX_T_GONE, p->is_leaving);
-    inbox_put_u64(out, INBOX_T_QOS, p->role);
+    inbox_put_u64(out, INBOX_TAG(progress_command, credit), p->credit);
+    inbox_put_str(out, INBOX_TAG(progress_command, finished), p->finished);
+    inbox_put_str(out, INBOX_TAG(progress_command, pinned), p->pinned);
+    inbox_put_str(out, INBOX_TAG(progress_command, holder), p->holder);
+    inbox_put_u64(out, INBOX_TAG(progress_command, return_from), p->return_from);
+    inbox_put_u64(out, INBOX_TAG(progress_command, is_leaving), p->is_leaving);
+    inbox_put_u64(out, INBOX_TAG(progress_command, role), p->role);
 }
 
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
@@ -60,7 +60,7 @@ void inbox_command_end_group(struct buf *out, const struct inbox_ref *ref, uint6
 {
     codec_record_begin(out, INBOX_K_END_GROUP, INBOX_VERSION);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_T_NEXT, next);
+    inbox_put_u64(out, INBOX_TAG(end_group_command, next), next);
 }
 
 /* --- members */
@@ -162,22 +162,27 @@ static void roles_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_lease_assign_lanes(g);
 }
 
-static bool is_full_for(const struct inbox_group *g, const struct inbox_fields *join)
+static bool is_full_for(const struct inbox_group *g, const struct inbox_join_command *join)
 {
     uint64_t count = 0;
     for (size_t i = 0; i < g->member_count; i++)
-        count +=
-            !g->member[i]->is_stopped && g->member[i]->client_hash != join->u[INBOX_T_PUBLISHER];
-    return join->u[INBOX_T_LIMIT] != 0 && count >= join->u[INBOX_T_LIMIT];
+        count += !g->member[i]->is_stopped && g->member[i]->client_hash != join->client_hash;
+    return join->member_max != 0 && count >= join->member_max;
 }
 
 /* Adds a member. Those of earlier connections of its client may be on a node that has just died, and
  * would keep their leases until that is certain. */
 static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_session *s,
-                                       const struct inbox_fields *f)
+                                       const struct inbox_join_command *f)
 {
     struct inbox_group *g = s->live->group;
-    struct inbox_member *member = inbox_member_new(g, ++s->attach_seq, f);
+    struct inbox_member_row row = {.owner = f->owner,
+                                   .id = f->id,
+                                   .client_hash = f->client_hash,
+                                   .token = f->token,
+                                   .credit = f->credit,
+                                   .role = f->role};
+    struct inbox_member *member = inbox_member_new(g, ++s->attach_seq, &row);
     for (size_t i = g->member_count; i-- > 0;) {
         if (g->member[i]->client_hash != member->client_hash ||
             g->member[i]->token >= member->token)
@@ -197,19 +202,19 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
     return member;
 }
 
-void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_join(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    const struct inbox_join_command f = inbox_join_command_of(fields);
+    struct str tenant = f.ref.tenant, name = f.ref.client;
     struct inbox_owner owner;
     uint8_t name_error = inbox_validate_name(st->m, tenant, name);
-    if (name_error != 0 || !inbox_is_group(name) || !inbox_fields_owner(f, &owner)) {
+    if (name_error != 0 || !inbox_is_group(name) || !inbox_owner_decode(&f.owner, &owner)) {
         inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_INVALID);
         return;
     }
     struct inbox_session *s = inbox_session_find(st->m, tenant, name);
     if (inbox_is_named(name) &&
-        (s == NULL ||
-         inbox_named_version(inbox_session_named(s)->definition.view) != f->u[INBOX_T_INFO])) {
+        (s == NULL || inbox_named_version(inbox_session_named(s)->definition.view) != f.version)) {
         inbox_reply_outcome(st, s == NULL ? INBOX_E_NONE : INBOX_E_CONFLICT);
         return;
     }
@@ -219,18 +224,18 @@ void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     const struct inbox_group *g = s->live->group;
     const struct inbox_member *member = NULL;
     for (size_t i = 0; i < g->member_count; i++)
-        if (g->member[i]->id == f->u[INBOX_T_MEMBER])
+        if (g->member[i]->id == f.id)
             member = g->member[i];
-    if (member == NULL && is_full_for(g, f)) {
+    if (member == NULL && is_full_for(g, &f)) {
         inbox_reply_outcome(st, INBOX_E_FULL);
         return;
     }
     if (member == NULL)
-        member = member_add(st, s, f);
+        member = member_add(st, s, &f);
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(&st->out->reply, INBOX_T_ATTACH_SEQ, member->attach_seq);
-    inbox_put_u64(&st->out->reply, INBOX_T_NEXT, member->last_number + 1);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, incarnation), s->incarnation);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, attach_seq), member->attach_seq);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, next), member->last_number + 1);
 }
 
 /* --- progress */
@@ -286,53 +291,53 @@ static void finish_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
 }
 
 static void pin_leases(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                       const struct inbox_member *member, const struct inbox_fields *f)
+                       const struct inbox_member *member, const struct inbox_progress_command *f)
 {
-    for (struct codec_cursor c = codec_cursor_of(f->s[INBOX_T_PHASES]);
-         codec_cursor_left(&c) > 0;) {
+    for (struct codec_cursor c = codec_cursor_of(f->pinned); codec_cursor_left(&c) > 0;) {
         struct inbox_lease *l = lease_find(member, codec_cursor_varint(&c));
         if (l == NULL || l->holder.n > 0)
             continue;
-        buf_put_str(&l->holder, f->s[INBOX_T_MEMBER]);
+        buf_put_str(&l->holder, f->holder);
         inbox_lease_write(st, s, l, /*is_new=*/false);
     }
 }
 
 struct inbox_session *inbox_group_of_command(struct inbox_apply_ctx *st,
-                                             const struct inbox_fields *f)
+                                             const struct inbox_ref *ref)
 {
-    struct inbox_session *s = inbox_session_of_command(st, f);
-    if (s == NULL || (s->incarnation == f->u[INBOX_T_INCARNATION] && inbox_session_group(s)))
+    struct inbox_session *s = inbox_session_of_command(st, ref);
+    if (s == NULL || (s->incarnation == ref->incarnation && inbox_session_group(s)))
         return s;
     inbox_reply_outcome(st, INBOX_E_NONE);
     return NULL;
 }
 
-void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_group_of_command(st, f);
+    const struct inbox_progress_command f = inbox_progress_command_of(fields);
+    struct inbox_session *s = inbox_group_of_command(st, &f.ref);
     if (s == NULL)
         return;
-    struct inbox_member *member = inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ]);
+    struct inbox_member *member = inbox_member_find(s->live->group, f.ref.attach_seq);
     inbox_reply_outcome(st, member != NULL ? INBOX_OK : INBOX_E_CONFLICT);
     if (member == NULL)
         return;
     if (inbox_session_named(s) != NULL && member == s->live->group->member[0])
         inbox_session_named(s)->heard_ms = hlc_ms(st->in->hlc);
-    if (inbox_role_of(f) != INBOX_ROLE_NONE) {
-        member->role = inbox_role_of(f);
+    if (inbox_role_of(f.role) != INBOX_ROLE_NONE) {
+        member->role = inbox_role_of(f.role);
         roles_changed(st, s);
     }
-    finish_leases(st, s, member, f->s[INBOX_T_LIST]);
-    pin_leases(st, s, member, f);
-    if (member->credit < f->u[INBOX_T_WINDOW] || member->role != INBOX_ROLE_NONE)
-        member->credit = f->u[INBOX_T_WINDOW];
-    if (f->u[INBOX_T_SEQ] != 0 && !member->is_stopped) {
+    finish_leases(st, s, member, f.finished);
+    pin_leases(st, s, member, &f);
+    if (member->credit < f.credit || member->role != INBOX_ROLE_NONE)
+        member->credit = f.credit;
+    if (f.return_from != 0 && !member->is_stopped) {
         member->is_stopped = true;
-        return_unused(st, s, member, f->u[INBOX_T_SEQ]);
+        return_unused(st, s, member, f.return_from);
         inbox_lease_assign_lanes(s->live->group);
     }
-    if (f->u[INBOX_T_GONE] != 0)
+    if (f.is_leaving != 0)
         member_remove(st, s, member);
     else
         inbox_member_write(st, s, member);
@@ -341,14 +346,14 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields 
 
 /* --- the end */
 
-void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_end_group(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_group_of_command(st, f);
+    const struct inbox_end_group_command f = inbox_end_group_command_of(fields);
+    struct inbox_session *s = inbox_group_of_command(st, &f.ref);
     if (s == NULL)
         return;
-    bool is_unchanged = s->attach_seq == f->u[INBOX_T_ATTACH_SEQ] &&
-                        s->next == f->u[INBOX_T_NEXT] && !inbox_session_is_connected(s) &&
-                        inbox_session_named(s) == NULL;
+    bool is_unchanged = s->attach_seq == f.ref.attach_seq && s->next == f.next &&
+                        !inbox_session_is_connected(s) && inbox_session_named(s) == NULL;
     if (is_unchanged)
         inbox_session_end(st, s, INBOX_DROP_GROUP_ENDED);
     inbox_reply_outcome(st, is_unchanged ? INBOX_OK : INBOX_E_CONFLICT);

@@ -57,10 +57,9 @@ static inline bool inbox_member_takes_leases(const struct inbox_member *member)
 {
     return !member->is_stopped && member->role != INBOX_ROLE_VIEWER;
 }
-static inline enum inbox_role inbox_role_of(const struct inbox_fields *f)
+static inline enum inbox_role inbox_role_of(uint64_t stored)
 {
-    return f->u[INBOX_T_QOS] <= INBOX_ROLE_TAKER ? (enum inbox_role)f->u[INBOX_T_QOS]
-                                                 : INBOX_ROLE_NONE;
+    return stored <= INBOX_ROLE_TAKER ? (enum inbox_role)stored : INBOX_ROLE_NONE;
 }
 static inline struct inbox_lane *inbox_lane_of(struct inbox_group *g, uint64_t seq)
 {
@@ -87,12 +86,12 @@ static inline struct inbox_lease *inbox_lease_of_lane(const struct list *link)
 /* Creates the queue. */
 struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str tenant,
                                          struct str name);
-void inbox_apply_join(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_progress(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_end_group(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_join(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_end_group(struct inbox_apply_ctx *st, struct str fields);
 /* Returns the queue that a command names. Otherwise writes the reply and returns NULL. */
 struct inbox_session *inbox_group_of_command(struct inbox_apply_ctx *st,
-                                             const struct inbox_fields *f);
+                                             const struct inbox_ref *ref);
 /* Ends each command that has changed members or leases. */
 void inbox_group_changed(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_group_remove_members(struct inbox_apply_ctx *st, struct inbox_session *s);
@@ -140,7 +139,8 @@ void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *
 void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Answers inbox_query_fetch for a member. */
 int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
-                      const struct inbox_fields *f, struct buf *reply, struct range_scan *scan);
+                      const struct inbox_fetch_query *f, struct buf *reply,
+                      struct range_scan *scan);
 
 /* --- messages that come back: retry.c */
 
@@ -161,7 +161,7 @@ struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_sessio
 void inbox_group_free(struct inbox_group *g); /* accepts NULL */
 /* Appends a member with the fields of a join or of a row. */
 struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,
-                                      const struct inbox_fields *f);
+                                      const struct inbox_member_row *f);
 struct inbox_member *inbox_member_find(const struct inbox_group *g, uint64_t attach_seq);
 /* Appends a lease without a member to its lane. */
 struct inbox_lease *inbox_lease_new(struct inbox_group *g, uint64_t seq);
@@ -173,8 +173,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
 /* Writes the lanes with is_dirty. */
 void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Loads a row 'c', 'l' or 'u', or one of a named queue. */
-void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
-                      const struct inbox_fields *f);
+void inbox_group_load(struct inbox_group *g, char letter, uint64_t number, struct str fields);
 void inbox_group_loaded(struct inbox_group *g);
 uint64_t inbox_group_hash(const struct inbox_group *g);
 void inbox_group_check(const struct inbox_group *g);

@@ -65,17 +65,17 @@ void inbox_machine_each_idle_group(const void *m,
 }
 
 struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,
-                                      const struct inbox_fields *f)
+                                      const struct inbox_member_row *f)
 {
     struct inbox_member *member = mem_new(sizeof *member);
     list_init(&member->leases);
-    (void)!inbox_fields_owner(f, &member->owner);
+    (void)!inbox_owner_decode(&f->owner, &member->owner);
     member->attach_seq = attach_seq;
-    member->id = f->u[INBOX_T_MEMBER];
-    member->client_hash = f->u[INBOX_T_PUBLISHER];
-    member->token = f->u[INBOX_T_TOKEN];
-    member->credit = f->u[INBOX_T_WINDOW];
-    member->role = inbox_role_of(f);
+    member->id = f->id;
+    member->client_hash = f->client_hash;
+    member->token = f->token;
+    member->credit = f->credit;
+    member->role = inbox_role_of(f->role);
     g->member =
         mem_grow(g->member, &g->member_cap, g->member_count + 1, sizeof(struct inbox_member *));
     g->member[g->member_count++] = member;
@@ -116,13 +116,13 @@ void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *
 {
     struct buf *v = inbox_row_begin(st);
     inbox_put_owner(v, &member->owner);
-    inbox_put_u64(v, INBOX_T_MEMBER, member->id);
-    inbox_put_u64(v, INBOX_T_PUBLISHER, member->client_hash);
-    inbox_put_u64(v, INBOX_T_TOKEN, member->token);
-    inbox_put_u64(v, INBOX_T_WINDOW, member->credit);
-    inbox_put_u64(v, INBOX_T_SEQ, member->last_number);
-    inbox_put_u64(v, INBOX_T_FLAGS, member->is_stopped);
-    inbox_put_u64(v, INBOX_T_QOS, member->role);
+    inbox_put_u64(v, INBOX_TAG(member_row, id), member->id);
+    inbox_put_u64(v, INBOX_TAG(member_row, client_hash), member->client_hash);
+    inbox_put_u64(v, INBOX_TAG(member_row, token), member->token);
+    inbox_put_u64(v, INBOX_TAG(member_row, credit), member->credit);
+    inbox_put_u64(v, INBOX_TAG(member_row, last_number), member->last_number);
+    inbox_put_u64(v, INBOX_TAG(member_row, is_stopped), member->is_stopped);
+    inbox_put_u64(v, INBOX_TAG(member_row, role), member->role);
     range_out_put(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq), buf_str(v));
 }
 
@@ -131,16 +131,16 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
 {
     struct buf *v = inbox_row_begin(st);
     if (l->member != NULL) {
-        inbox_put_u64(v, INBOX_T_ATTACH_SEQ, l->member->attach_seq);
-        inbox_put_u64(v, INBOX_T_SEQ, l->number);
+        inbox_put_u64(v, INBOX_TAG(lease_row, attach_seq), l->member->attach_seq);
+        inbox_put_u64(v, INBOX_TAG(lease_row, number), l->number);
     }
-    inbox_put_str(v, INBOX_T_CLIENT, buf_str(&l->holder));
-    inbox_put_u64(v, INBOX_T_BYTES, l->size);
-    inbox_put_u64(v, INBOX_T_SENT, l->repeats);
-    inbox_put_u64(v, INBOX_T_DROPPED, l->failures);
-    inbox_put_str(v, INBOX_T_LIST, buf_str(&l->declined));
-    inbox_put_str(v, INBOX_T_INFO, buf_str(&l->label));
-    inbox_put_u64(v, INBOX_T_DELAY, l->due_ms);
+    inbox_put_str(v, INBOX_TAG(lease_row, holder), buf_str(&l->holder));
+    inbox_put_u64(v, INBOX_TAG(lease_row, size), l->size);
+    inbox_put_u64(v, INBOX_TAG(lease_row, repeats), l->repeats);
+    inbox_put_u64(v, INBOX_TAG(lease_row, failures), l->failures);
+    inbox_put_str(v, INBOX_TAG(lease_row, declined), buf_str(&l->declined));
+    inbox_put_str(v, INBOX_TAG(lease_row, label), buf_str(&l->label));
+    inbox_put_u64(v, INBOX_TAG(lease_row, due_ms), l->due_ms);
     struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
@@ -157,43 +157,50 @@ void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s)
             continue;
         lane->is_dirty = false;
         struct buf *v = inbox_row_begin(st);
-        inbox_put_u64(v, INBOX_T_SEQ, lane->taken);
-        inbox_put_u64(v, INBOX_T_NEXT, lane->next);
-        inbox_put_u64(v, INBOX_T_FLAGS, lane->has_qos0);
+        inbox_put_u64(v, INBOX_TAG(lane_row, taken), lane->taken);
+        inbox_put_u64(v, INBOX_TAG(lane_row, next), lane->next);
+        inbox_put_u64(v, INBOX_TAG(lane_row, has_qos0), lane->has_qos0);
         range_out_put(st->out, inbox_row_key_seq(st->m, s, 'c', i), buf_str(v));
     }
 }
 
 /* --- loading */
 
-void inbox_group_load(struct inbox_group *g, char letter, uint64_t number,
-                      const struct inbox_fields *f)
+static void lease_load(struct inbox_group *g, uint64_t number, struct str fields)
+{
+    const struct inbox_lease_row f = inbox_lease_row_of(fields);
+    struct inbox_lease *l = inbox_lease_new(g, number);
+    l->attach_seq = f.attach_seq;
+    l->number = f.number;
+    buf_put_str(&l->holder, f.holder);
+    l->size = f.size;
+    l->repeats = f.repeats;
+    l->failures = f.failures;
+    buf_put_str(&l->declined, f.declined);
+    buf_put_str(&l->label, f.label);
+    l->due_ms = f.due_ms;
+    if (l->due_ms != 0)
+        g->retry_ms = usec_min(g->retry_ms, l->due_ms);
+    if (inbox_lane_of(g, number)->taken <= number)
+        inbox_lane_of(g, number)->taken = number + 1;
+}
+
+void inbox_group_load(struct inbox_group *g, char letter, uint64_t number, struct str fields)
 {
     if (letter == 'c' && number < g->lane_count) {
-        g->lane[number].taken = f->u[INBOX_T_SEQ];
-        g->lane[number].next = f->u[INBOX_T_NEXT];
-        g->lane[number].has_qos0 = f->u[INBOX_T_FLAGS] != 0;
+        const struct inbox_lane_row f = inbox_lane_row_of(fields);
+        g->lane[number].taken = f.taken;
+        g->lane[number].next = f.next;
+        g->lane[number].has_qos0 = f.has_qos0 != 0;
     } else if (letter == 'l') {
-        struct inbox_lease *l = inbox_lease_new(g, number);
-        l->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
-        l->number = f->u[INBOX_T_SEQ];
-        buf_put_str(&l->holder, f->s[INBOX_T_CLIENT]);
-        l->size = f->u[INBOX_T_BYTES];
-        l->repeats = f->u[INBOX_T_SENT];
-        l->failures = f->u[INBOX_T_DROPPED];
-        buf_put_str(&l->declined, f->s[INBOX_T_LIST]);
-        buf_put_str(&l->label, f->s[INBOX_T_INFO]);
-        l->due_ms = f->u[INBOX_T_DELAY];
-        if (l->due_ms != 0)
-            g->retry_ms = usec_min(g->retry_ms, l->due_ms);
-        if (inbox_lane_of(g, number)->taken <= number)
-            inbox_lane_of(g, number)->taken = number + 1;
+        lease_load(g, number, fields);
     } else if (letter == 'u') {
-        struct inbox_member *member = inbox_member_new(g, number, f);
-        member->last_number = f->u[INBOX_T_SEQ];
-        member->is_stopped = f->u[INBOX_T_FLAGS] != 0;
+        const struct inbox_member_row f = inbox_member_row_of(fields);
+        struct inbox_member *member = inbox_member_new(g, number, &f);
+        member->last_number = f.last_number;
+        member->is_stopped = f.is_stopped != 0;
     } else if (g->named != NULL) {
-        inbox_named_load(g->named, letter, number, f);
+        inbox_named_load(g->named, letter, number, fields);
     }
 }
 

@@ -48,19 +48,21 @@ static void inbound_write(struct inbox_apply_ctx *st, const struct inbox_session
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_EXCHANGE, inbound->exchange);
-    inbox_put_str(v, INBOX_T_LIST, str_view(inbound->assigned.p, inbound->assigned.n));
+    inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), inbound->exchange);
+    inbox_put_str(v, INBOX_TAG(inbound_row, assigned),
+                  str_view(inbound->assigned.p, inbound->assigned.n));
     range_out_put(st->out, inbound_key(st, s, inbound->packet_id), buf_str(v));
 }
 
 /* Registers an inbound QoS 2 PUBLISH. A repeated packet identifier gets the same exchange number
  * again. */
-void inbox_apply_receive(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_packet_command f = inbox_packet_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    uint64_t packet_id = f->u[INBOX_T_PACKET_ID];
+    uint64_t packet_id = f.packet_id;
     if (packet_id == 0 || packet_id > UINT16_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
@@ -72,9 +74,10 @@ void inbox_apply_receive(struct inbox_apply_ctx *st, const struct inbox_fields *
         inbound_write(st, s, inbound);
     }
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLAGS, is_present ? INBOX_FLAG_PRESENT : 0u);
-    inbox_put_u64(&st->out->reply, INBOX_T_EXCHANGE, inbound->exchange);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),
+                  is_present ? INBOX_FLAG_PRESENT : 0u);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, exchange), inbound->exchange);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
 }
 
 /* Returns the member of this group; an empty string when there is none yet. Appends the members of
@@ -96,65 +99,66 @@ static struct str find_assigned_member(const struct inbox_assigned *a, uint64_t 
 /* Chooses the member of a shared subscription for a message, and writes the reply. An earlier
  * choice stays unless that member is gone. a is NULL if the exchange has ended. Returns true if *a
  * has changed. */
-static bool assign_member(struct inbox_apply_ctx *st, const struct inbox_fields *f,
+static bool assign_member(struct inbox_apply_ctx *st, const struct inbox_assign_command *f,
                           struct inbox_assigned *a)
 {
-    if (a == NULL || f->s[INBOX_T_MEMBER].n == 0) {
+    if (a == NULL || f->member.n == 0) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return false;
     }
     struct buf list = {0};
-    struct str member = find_assigned_member(a, f->u[INBOX_T_GROUP], &list);
-    bool is_new = member.n == 0 || str_eq(member, f->s[INBOX_T_GONE]);
+    struct str member = find_assigned_member(a, f->group, &list);
+    bool is_new = member.n == 0 || str_eq(member, f->gone_member);
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_str(&st->out->reply, INBOX_T_MEMBER, is_new ? f->s[INBOX_T_MEMBER] : member);
+    inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, member), is_new ? f->member : member);
     if (is_new) {
-        inbox_assigned_put(&list, f->u[INBOX_T_GROUP], f->s[INBOX_T_MEMBER]);
+        inbox_assigned_put(&list, f->group, f->member);
         inbox_assigned_set(a, buf_str(&list));
     }
     buf_deinit(&list);
     return is_new;
 }
 
-static void assign_will(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void assign_will(struct inbox_apply_ctx *st, const struct inbox_assign_command *f)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    struct str tenant = f->ref.tenant, client = f->ref.client;
     uint8_t name_error = inbox_validate_name(st->m, tenant, client);
     if (name_error != 0) {
         inbox_reply_outcome(st, name_error);
         return;
     }
-    struct inbox_pending_will *w =
-        inbox_pending_will_find(st->m, tenant, client, f->u[INBOX_T_EXCHANGE]);
+    struct inbox_pending_will *w = inbox_pending_will_find(st->m, tenant, client, f->exchange);
     if (assign_member(st, f, w != NULL ? &w->assigned : NULL))
         inbox_pending_will_write(st, w);
 }
 
 /* Stores which member of a shared subscription gets an inbound QoS 2 message, or a will (attach_seq 0). */
-void inbox_apply_assign(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_assign(struct inbox_apply_ctx *st, struct str fields)
 {
-    if (f->u[INBOX_T_ATTACH_SEQ] == 0) {
-        assign_will(st, f);
+    const struct inbox_assign_command f = inbox_assign_command_of(fields);
+    if (f.ref.attach_seq == 0) {
+        assign_will(st, &f);
         return;
     }
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
     struct inbox_inbound *inbound = NULL;
     for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
-        if (s->live->inbound[i].exchange == f->u[INBOX_T_EXCHANGE])
+        if (s->live->inbound[i].exchange == f.exchange)
             inbound = &s->live->inbound[i];
-    if (assign_member(st, f, inbound != NULL ? &inbound->assigned : NULL))
+    if (assign_member(st, &f, inbound != NULL ? &inbound->assigned : NULL))
         inbound_write(st, s, inbound);
 }
 
 /* Ends an inbound QoS 2 exchange after its PUBREL. An unknown packet identifier is no error. */
-void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_packet_command f = inbox_packet_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    struct inbox_inbound *inbound = inbound_find(s, f->u[INBOX_T_PACKET_ID]);
+    struct inbox_inbound *inbound = inbound_find(s, f.packet_id);
     bool is_present = inbound != NULL;
     if (is_present) {
         range_out_del(st->out, inbound_key(st, s, inbound->packet_id));
@@ -163,7 +167,7 @@ void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *
             struct buf *v = &st->m->value;
             v->n = 0;
             codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-            inbox_put_u64(v, INBOX_T_EXCHANGE, s->exchange_next);
+            inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
             range_out_put(st->out, inbox_row_key(st->m, s, 'x'), buf_str(v));
         }
         mem_free(inbound->assigned.p);
@@ -174,6 +178,7 @@ void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *
         inbox_live_free_if_empty(s);
     }
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLAGS, is_present ? INBOX_FLAG_PRESENT : 0u);
-    inbox_put_u64(&st->out->reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),
+                  is_present ? INBOX_FLAG_PRESENT : 0u);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
 }

@@ -15,7 +15,7 @@
 void inbox_reply_outcome(struct inbox_apply_ctx *st, uint8_t outcome)
 {
     codec_record_begin(&st->out->reply, INBOX_K_REPLY, INBOX_VERSION);
-    inbox_put_u64(&st->out->reply, INBOX_T_OUTCOME, outcome);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, outcome), outcome);
 }
 
 static bool is_valid_name(struct str s)
@@ -39,12 +39,11 @@ uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct s
 /* Returns the session with this name, in any incarnation. Otherwise writes the reply with the
  * reason and returns NULL. */
 struct inbox_session *inbox_session_of_command(struct inbox_apply_ctx *st,
-                                               const struct inbox_fields *f)
+                                               const struct inbox_ref *ref)
 {
-    uint8_t name_error = inbox_validate_name(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
+    uint8_t name_error = inbox_validate_name(st->m, ref->tenant, ref->client);
     struct inbox_session *s =
-        name_error == 0 ? inbox_session_find(st->m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT])
-                        : NULL;
+        name_error == 0 ? inbox_session_find(st->m, ref->tenant, ref->client) : NULL;
     if (s == NULL)
         inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_NONE);
     return s;
@@ -53,16 +52,16 @@ struct inbox_session *inbox_session_of_command(struct inbox_apply_ctx *st,
 /* Returns the session of the command if its sender is the current owner: incarnation and attach_seq (the
  * number of the attach) must match. Otherwise writes the error reply and returns NULL. */
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
-                                             const struct inbox_fields *f)
+                                             const struct inbox_ref *ref)
 {
-    struct inbox_session *s = inbox_session_of_command(st, f);
+    struct inbox_session *s = inbox_session_of_command(st, ref);
     if (s == NULL)
         return NULL;
-    if (s->incarnation != f->u[INBOX_T_INCARNATION]) {
+    if (s->incarnation != ref->incarnation) {
         inbox_reply_outcome(st, INBOX_E_NONE);
         return NULL;
     }
-    if (s->attach_seq != f->u[INBOX_T_ATTACH_SEQ] || s->owner_entry == NULL) {
+    if (s->attach_seq != ref->attach_seq || s->owner_entry == NULL) {
         inbox_reply_outcome(st, INBOX_E_CONFLICT);
         return NULL;
     }
@@ -71,13 +70,12 @@ struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
 
 /* --- attach */
 
-static bool is_valid_attach(const struct inbox_fields *f, struct inbox_owner *out_owner)
+static bool is_valid_attach(const struct inbox_attach_command *f, struct inbox_owner *out_owner)
 {
-    return inbox_fields_owner(f, out_owner) && !uuid_is_zero(&out_owner->node) &&
-           !inbox_is_group(f->s[INBOX_T_CLIENT]) && f->u[INBOX_T_EXPIRY] <= UINT32_MAX &&
-           f->u[INBOX_T_LIMIT] >= 1 && f->u[INBOX_T_LIMIT] <= INBOX_LIMIT_MAX &&
-           f->u[INBOX_T_WINDOW] >= 1 && f->u[INBOX_T_WINDOW] <= UINT16_MAX &&
-           f->u[INBOX_T_DELAY] <= UINT32_MAX && f->s[INBOX_T_WILL].n <= UINT32_MAX;
+    return inbox_owner_decode(&f->owner, out_owner) && !uuid_is_zero(&out_owner->node) &&
+           !inbox_is_group(f->ref.client) && f->expiry_sec <= UINT32_MAX && f->limit >= 1 &&
+           f->limit <= INBOX_LIMIT_MAX && f->window >= 1 && f->window <= UINT16_MAX &&
+           f->will_delay_sec <= UINT32_MAX && f->will.n <= UINT32_MAX;
 }
 
 /* Tells the former owner that it has lost the session. The effect has the next attach_seq, so the owner
@@ -88,7 +86,7 @@ static void notify_taken_over(struct inbox_apply_ctx *st, const struct inbox_ses
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_TAKEN);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_TAKEN);
     inbox_put_owner(v, old);
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
@@ -113,17 +111,17 @@ static void end_former_will(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 /* Stores the will of an attach command, if it has one, in the session and in its row 'w'. */
 static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
-                       const struct inbox_fields *f)
+                       const struct inbox_attach_command *f)
 {
-    struct str will = f->s[INBOX_T_WILL];
+    struct str will = f->will;
     if (will.n == 0)
         return;
-    s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], will);
+    s->will = inbox_will_new((uint32_t)f->will_delay_sec, will);
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_DELAY, s->will->delay_sec);
-    inbox_put_str(v, INBOX_T_MESSAGE, will);
+    inbox_put_u64(v, INBOX_TAG(will_row, delay_sec), s->will->delay_sec);
+    inbox_put_str(v, INBOX_TAG(will_row, message), will);
     range_out_put(st->out, inbox_row_key(st->m, s, 'w'), buf_str(v));
 }
 
@@ -136,25 +134,25 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     bool has_wills =
         inbox_pending_will_first(m, inbox_session_tenant(s), inbox_session_client(s)) != NULL;
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
-    inbox_put_u64(reply, INBOX_T_FLAGS,
+    inbox_put_u64(reply, INBOX_TAG(reply_record, flags),
                   (is_present ? INBOX_FLAG_PRESENT : 0u) | (has_wills ? INBOX_FLAG_WILLS : 0u) |
                       INBOX_FLAG_LISTS_GROUPS);
-    inbox_put_u64(reply, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(reply, INBOX_T_ATTACH_SEQ, s->attach_seq);
-    inbox_put_u64(reply, INBOX_T_ACKED, s->acked);
-    inbox_put_u64(reply, INBOX_T_NEXT, s->next);
-    inbox_put_u64(reply, INBOX_T_QOS0_ACKED, s->qos0_acked);
-    inbox_put_u64(reply, INBOX_T_QOS0_NEXT, s->qos0_next);
-    inbox_put_u64(reply, INBOX_T_SENT, s->sent);
-    inbox_put_u64(reply, INBOX_T_FLOOR, inbox_inbound_floor(s));
+    inbox_put_u64(reply, INBOX_TAG(reply_record, incarnation), s->incarnation);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, attach_seq), s->attach_seq);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, acked), s->acked);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, next), s->next);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, qos0_acked), s->qos0_acked);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, qos0_next), s->qos0_next);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, sent), s->sent);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
     inbox_put_owner(reply, old);
     inbox_replay_reply_put(reply, s);
-    size_t opened = codec_record_open(reply, INBOX_T_FILTER);
+    size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, groups));
     inbox_subs_put_shared(reply, s);
     codec_record_close(reply, opened);
     if (s->live == NULL)
         return;
-    opened = codec_record_open(reply, INBOX_T_PHASES);
+    opened = codec_record_open(reply, INBOX_TAG(reply_record, phases));
     for (size_t i = 0; i < s->live->queue.count; i++) {
         const struct inbox_item *item = inbox_ring_at(&s->live->queue, i);
         if (item->phase != INBOX_PHASE_QUEUED) {
@@ -169,7 +167,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
         }
     }
     codec_record_close(reply, opened);
-    opened = codec_record_open(reply, INBOX_T_RECEIVED);
+    opened = codec_record_open(reply, INBOX_TAG(reply_record, received));
     for (size_t i = 0; i < s->live->inbound_count; i++) {
         buf_put_u16(reply, s->live->inbound[i].packet_id);
         buf_put_varint(reply, s->live->inbound[i].exchange);
@@ -188,20 +186,21 @@ uint64_t inbox_new_incarnation(const struct inbox_session *s, uint64_t hlc, uint
 
 /* Makes the sender the owner of the session: resumes the stored one or creates a new one. Refuses a
  * delayed attach, whose fencing token is lower than that of the last one. */
-static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void apply_attach(struct inbox_apply_ctx *st, struct str fields)
 {
+    const struct inbox_attach_command f = inbox_attach_command_of(fields);
     struct inbox_machine *m = st->m;
     struct inbox_owner owner, old = {.epoch = 0};
-    uint8_t name_error = inbox_validate_name(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
-    if (name_error != 0 || !is_valid_attach(f, &owner)) {
+    uint8_t name_error = inbox_validate_name(m, f.ref.tenant, f.ref.client);
+    if (name_error != 0 || !is_valid_attach(&f, &owner)) {
         inbox_reply_outcome(st, name_error != 0 ? name_error : (uint8_t)INBOX_E_INVALID);
         return;
     }
-    struct inbox_session *s = inbox_session_find(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT]);
-    uint64_t former = s != NULL ? s->incarnation : 0, token = f->u[INBOX_T_TOKEN];
+    struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
+    uint64_t former = s != NULL ? s->incarnation : 0, token = f.token;
     if (s != NULL && token != 0 && token < s->token) {
         inbox_reply_outcome(st, INBOX_E_CONFLICT);
-        inbox_put_u64(&st->out->reply, INBOX_T_TOKEN, s->token);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, token), s->token);
         return;
     }
     if (s != NULL && s->owner_entry != NULL) {
@@ -213,7 +212,7 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
     /* A session without expiry ends with its connection, also when that is taken over now. */
     bool has_ended = s != NULL && (inbox_session_end_ms(s) <= hlc_ms(st->in->hlc) ||
                                    (s->owner_entry != NULL && s->expiry_sec == 0));
-    if (s != NULL && (has_ended || (f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN))) {
+    if (s != NULL && (has_ended || (f.flags & INBOX_FLAG_CLEAN))) {
         inbox_session_end(st, s,
                           !has_ended           ? INBOX_DROP_CLEAN_START
                           : s->expiry_sec == 0 ? INBOX_DROP_ENDED
@@ -229,57 +228,59 @@ static void apply_attach(struct inbox_apply_ctx *st, const struct inbox_fields *
         if (inbox_expiry_note_sent(s, s->sent))
             inbox_counters_write(st, s);
         inbox_session_clear_owner(m, s);
-        s = inbox_session_set_user(m, s, f->s[INBOX_T_INFO]);
+        s = inbox_session_set_user(m, s, f.user);
     } else {
-        s = inbox_session_new(m, f->s[INBOX_T_TENANT], f->s[INBOX_T_CLIENT], f->s[INBOX_T_INFO]);
+        s = inbox_session_new(m, f.ref.tenant, f.ref.client, f.user);
         s->incarnation = inbox_new_incarnation(s, st->in->hlc, former);
         s->created_hlc = st->in->hlc;
     }
     s->attach_seq++;
     s->token = token;
     s->detached_hlc = 0;
-    s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
-    s->limit = (uint32_t)f->u[INBOX_T_LIMIT];
-    s->byte_max = f->u[INBOX_T_BYTE_MAX];
-    s->window = (uint32_t)f->u[INBOX_T_WINDOW];
-    s->qos0_drop_oldest = (f->u[INBOX_T_FLAGS] & INBOX_FLAG_DROP_OLDEST) != 0;
+    s->expiry_sec = (uint32_t)f.expiry_sec;
+    s->limit = (uint32_t)f.limit;
+    s->byte_max = f.byte_max;
+    s->window = (uint32_t)f.window;
+    s->qos0_drop_oldest = (f.flags & INBOX_FLAG_DROP_OLDEST) != 0;
     inbox_session_set_owner(m, s, &owner);
     s->owner_entry->attached_hlc = st->in->hlc;
     inbox_session_schedule(m, s);
     inbox_attach_reply_put(m, &st->out->reply, s, is_present, &old);
     s->sent = 0; /* unknown until the owner reports it, because the owner may die */
     inbox_session_write(st, s);
-    range_out_put(st->out, inbox_row_key(m, s, 'i'), f->s[INBOX_T_INFO]);
-    write_will(st, s, f);
-    inbox_presence_begin(st, s, f->s[INBOX_T_PRESENCE]);
+    range_out_put(st->out, inbox_row_key(m, s, 'i'), f.user);
+    write_will(st, s, &f);
+    inbox_presence_begin(st, s, f.presence);
 }
 
 /* --- the other commands */
 
 /* The connection of the owner has ended. The session stays until it expires. */
-static void apply_detach(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void apply_detach(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_detach_command f = inbox_detach_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    if (f->u[INBOX_T_EXPIRY] > UINT32_MAX) {
+    if (f.expiry_sec > UINT32_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
-    if (!(f->u[INBOX_T_FLAGS] & INBOX_FLAG_KEEP_WILL))
+    if (!(f.flags & INBOX_FLAG_KEEP_WILL))
         inbox_session_drop_will(st, s);
-    s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
-    s->sent = f->u[INBOX_T_SENT];
-    inbox_presence_end(st, s, f->s[INBOX_T_PRESENCE]);
+    s->expiry_sec = (uint32_t)f.expiry_sec;
+    s->sent = f.sent;
+    inbox_presence_end(st, s, f.reason);
     inbox_session_detach(st, s);
     inbox_reply_outcome(st, INBOX_OK);
 }
 
 /* Ends a session, also an attached one. An incarnation or attach_seq of 0 matches any. */
-static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void apply_delete(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_command(st, f);
-    uint64_t incarnation = f->u[INBOX_T_INCARNATION], attach_seq = f->u[INBOX_T_ATTACH_SEQ];
+    const struct inbox_delete_command f = inbox_delete_command_of(fields);
+    struct inbox_session *s = inbox_session_of_command(st, &f.ref);
+    uint64_t incarnation = f.ref.incarnation, attach_seq = f.ref.attach_seq;
     if (s == NULL)
         return;
     if ((incarnation != 0 && incarnation != s->incarnation) ||
@@ -290,14 +291,14 @@ static void apply_delete(struct inbox_apply_ctx *st, const struct inbox_fields *
     if (s->owner_entry != NULL && st->in->has_host)
         notify_taken_over(st, s, &s->owner_entry->owner);
     inbox_session_end(st, s,
-                      f->u[INBOX_T_FLAGS] & INBOX_FLAG_CLEAN ? INBOX_DROP_CLEAN_START
-                                                             : INBOX_DROP_DELETED);
+                      f.flags & INBOX_FLAG_CLEAN ? INBOX_DROP_CLEAN_START : INBOX_DROP_DELETED);
     inbox_reply_outcome(st, INBOX_OK);
 }
 
-static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void apply_purge(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_command(st, f);
+    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    struct inbox_session *s = inbox_session_of_command(st, &f.ref);
     if (s == NULL)
         return;
     uint64_t qos0_count = inbox_qos0_count(s);
@@ -307,18 +308,19 @@ static void apply_purge(struct inbox_apply_ctx *st, const struct inbox_fields *f
     inbox_session_schedule(st->m, s);
     inbox_queue_changed(st->m, s);
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_DROPPED, count + qos0_count);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, dropped), count + qos0_count);
 }
 
 /* Deletes a pending will and its row 'W', as the host has published it. The next will of the client
  * follows. */
-static void apply_will_done(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+static void apply_will_done(struct inbox_apply_ctx *st, struct str fields)
 {
+    const struct inbox_will_done_command f = inbox_will_done_command_of(fields);
     struct inbox_machine *m = st->m;
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t name_error = inbox_validate_name(m, tenant, client);
     struct inbox_pending_will *w =
-        name_error == 0 ? inbox_pending_will_find(m, tenant, client, f->u[INBOX_T_WILL_ID]) : NULL;
+        name_error == 0 ? inbox_pending_will_find(m, tenant, client, f.will_id) : NULL;
     if (w != NULL) {
         m->key.n = 0;
         inbox_key_row(&m->key, tenant, client, 'W');
@@ -373,81 +375,82 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
 }
 
 /* Applies a command with a list of sessions and wills, which the tick or a query has built. */
-static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_fields *f)
+static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fields)
 {
-    struct codec_cursor c = codec_cursor_of(f->s[INBOX_T_LIST]);
+    const struct inbox_list_command f = inbox_list_command_of(fields);
+    struct codec_cursor c = codec_cursor_of(f.elements);
     struct inbox_element e;
     if (kind == INBOX_K_DUE) {
         st->m->proposal_timeout_ms = 0;
         inbox_notify_stalled(st);
-        inbox_garbage_apply(st, f->s[INBOX_T_GARBAGE]);
+        inbox_garbage_apply(st, f.garbage);
     }
     while (inbox_element_next(&c, &e))
         apply_element(st, kind, &e);
     inbox_reply_outcome(st, c.bad ? INBOX_E_INVALID : INBOX_OK);
 }
 
-static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_fields *f)
+static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str fields)
 {
     switch (kind) {
     case INBOX_K_ATTACH:
-        apply_attach(st, f);
+        apply_attach(st, fields);
         break;
     case INBOX_K_DETACH:
-        apply_detach(st, f);
+        apply_detach(st, fields);
         break;
     case INBOX_K_SUB:
-        inbox_apply_sub(st, f);
+        inbox_apply_sub(st, fields);
         break;
     case INBOX_K_UNSUB:
-        inbox_apply_unsub(st, f);
+        inbox_apply_unsub(st, fields);
         break;
     case INBOX_K_REPLAY:
-        inbox_apply_replay(st, f);
+        inbox_apply_replay(st, fields);
         break;
     case INBOX_K_INSERT:
         inbox_apply_insert(st);
         break;
     case INBOX_K_COMMIT:
-        inbox_apply_commit(st, f);
+        inbox_apply_commit(st, fields);
         break;
     case INBOX_K_RECEIVE:
-        inbox_apply_receive(st, f);
+        inbox_apply_receive(st, fields);
         break;
     case INBOX_K_ASSIGN:
-        inbox_apply_assign(st, f);
+        inbox_apply_assign(st, fields);
         break;
     case INBOX_K_RELEASE:
-        inbox_apply_release(st, f);
+        inbox_apply_release(st, fields);
         break;
     case INBOX_K_DELETE:
-        apply_delete(st, f);
+        apply_delete(st, fields);
         break;
     case INBOX_K_JOIN:
-        inbox_apply_join(st, f);
+        inbox_apply_join(st, fields);
         break;
     case INBOX_K_PROGRESS:
-        inbox_apply_progress(st, f);
+        inbox_apply_progress(st, fields);
         break;
     case INBOX_K_END_GROUP:
-        inbox_apply_end_group(st, f);
+        inbox_apply_end_group(st, fields);
         break;
     case INBOX_K_DECLARE:
-        inbox_apply_declare(st, f);
+        inbox_apply_declare(st, fields);
         break;
     case INBOX_K_REWIND:
-        inbox_apply_rewind(st, f);
+        inbox_apply_rewind(st, fields);
         break;
     case INBOX_K_PURGE:
-        apply_purge(st, f);
+        apply_purge(st, fields);
         break;
     case INBOX_K_WILL_DONE:
-        apply_will_done(st, f);
+        apply_will_done(st, fields);
         break;
     case INBOX_K_DUE:
     case INBOX_K_ORPHAN:
     case INBOX_K_EXPIRE:
-        apply_list(st, kind, f);
+        apply_list(st, kind, fields);
         break;
     default:
         inbox_reply_outcome(st, INBOX_E_INVALID);
@@ -457,17 +460,17 @@ static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, const struct
 static void apply(void *arg, const struct range_apply *in, struct range_out *out)
 {
     struct inbox_apply_ctx st = {arg, in, out};
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
     if (!in->has_host) { /* a follower: as leader it must notify all owners again */
         st.m->has_notified_owners = false;
         st.m->next_reminder_ms = 0;
     }
-    if (!inbox_record_decode(in->command, &kind, &f)) {
+    if (!inbox_record_check(in->command, &kind, &fields)) {
         inbox_reply_outcome(&st, INBOX_E_INVALID);
         return;
     }
-    apply_command(&st, kind, &f);
+    apply_command(&st, kind, fields);
 }
 
 /* --- create, free, split */

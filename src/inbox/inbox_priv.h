@@ -6,8 +6,7 @@
 #include "base/hlc.h"
 #include "base/list.h"
 #include "base/map.h"
-#include "codec/record.h"
-#include "inbox/inbox.h"
+#include "inbox/records_priv.h"
 
 #define INBOX_SUBS_BYTES_MAX (16u << 20) /* size of all filters in one session */
 /* bytes: hlc, index and sub of the command that stored the shared message */
@@ -215,137 +214,9 @@ struct inbox_apply_ctx {
     struct range_out *out;
 };
 
-/* --- fields: every record of inbox is decoded into a struct inbox_fields */
+/* --- lists in records: wire.c */
 
-enum inbox_tag {
-    INBOX_T_TENANT = 1,
-    INBOX_T_CLIENT,
-    INBOX_T_INCARNATION,
-    INBOX_T_ATTACH_SEQ,
-    INBOX_T_FLAGS,
-    INBOX_T_EXPIRY,
-    INBOX_T_LIMIT,
-    INBOX_T_BYTE_MAX,
-    INBOX_T_WINDOW,
-    INBOX_T_NODE,
-    INBOX_T_EPOCH,
-    INBOX_T_SHARD,
-    INBOX_T_INFO,
-    INBOX_T_WILL,
-    INBOX_T_DELAY,
-    INBOX_T_FILTER,
-    INBOX_T_OPTIONS,
-    INBOX_T_SUB_ID,
-    INBOX_T_MESSAGE,
-    INBOX_T_PUBLISHER,
-    INBOX_T_EXCHANGE,
-    INBOX_T_FLOOR,
-    INBOX_T_ACKED,
-    INBOX_T_NEXT,
-    INBOX_T_QOS0_ACKED,
-    INBOX_T_QOS0_NEXT,
-    INBOX_T_PHASES,
-    INBOX_T_PACKET_ID,
-    INBOX_T_LIST,
-    INBOX_T_SHARED,
-    INBOX_T_QOS,
-    INBOX_T_HLC,
-    INBOX_T_OUTCOME,
-    INBOX_T_WILL_ID,
-    INBOX_T_SEQ,
-    INBOX_T_BYTES,
-    INBOX_T_RECEIVED,
-    INBOX_T_CREATED,
-    INBOX_T_SENT,
-    INBOX_T_WILL_DELAY,
-    INBOX_T_GROUP,
-    INBOX_T_MEMBER,
-    INBOX_T_GONE,
-    INBOX_T_TOKEN,
-    INBOX_T_USER,
-    INBOX_T_OFFSET,
-    INBOX_T_DISK_MAX,
-    INBOX_T_DISK_FREE,
-    INBOX_T_DROPPED,
-    INBOX_T_GARBAGE,
-    INBOX_T_REPLAY,
-    INBOX_T_PRESENCE,
-    INBOX_T_COUNT,
-};
-
-enum inbox_flag {
-    INBOX_FLAG_CLEAN = 1,
-    INBOX_FLAG_DROP_OLDEST = 2,
-    INBOX_FLAG_KEEP_WILL = 4,
-    INBOX_FLAG_PRESENT = 8,
-    INBOX_FLAG_FOR_CONNECTED = 16,
-    INBOX_FLAG_WILLS = 32,
-    INBOX_FLAG_FIXED_FLOOR = 64,
-    INBOX_FLAG_LONG = 128,
-    INBOX_FLAG_REJECTING = 256,
-    INBOX_FLAG_IF_NEW = 1 << 15,
-    INBOX_FLAG_LISTS_GROUPS = 512,
-};
-
-enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
-                  INBOX_K_ATTACH = 0xB0,
-                  INBOX_K_DETACH,
-                  INBOX_K_SUB,
-                  INBOX_K_UNSUB,
-                  INBOX_K_INSERT,
-                  INBOX_K_COMMIT,
-                  INBOX_K_RECEIVE,
-                  INBOX_K_RELEASE,
-                  INBOX_K_DELETE,
-                  INBOX_K_WILL_DONE,
-                  INBOX_K_DUE,    /* LIST: sessions and wills that are due */
-                  INBOX_K_ORPHAN, /* LIST: sessions of a dead owner */
-                  INBOX_K_EXPIRE, /* LIST: sessions to end */
-                  INBOX_K_REPLY,
-                  INBOX_K_EFFECT,
-                  INBOX_K_ROW,
-                  INBOX_K_Q_FETCH,
-                  INBOX_K_Q_SHARED,
-                  INBOX_K_Q_STATE,
-                  INBOX_K_Q_DEAD,
-                  INBOX_K_Q_OWNERS,
-                  INBOX_K_Q_EXPIRE,
-                  INBOX_K_Q_STAT,
-                  INBOX_K_Q_LIST,
-                  INBOX_K_ASSIGN,
-                  INBOX_K_Q_ATTACHED,
-                  INBOX_K_PURGE,
-                  INBOX_K_REPLAY,
-                  INBOX_K_JOIN,
-                  INBOX_K_PROGRESS,
-                  INBOX_K_END_GROUP,
-                  INBOX_K_DECLARE,
-                  INBOX_K_REWIND,
-                  INBOX_K_Q_KEPT,
-                  INBOX_K_Q_BEAT,
-                  INBOX_K_Q_NAMED,
-};
-#define INBOX_VERSION 1
-
-/* The values of a record by tag: numbers in u, bytes in s. A missing field is 0 or empty. */
-struct inbox_fields {
-    uint64_t u[INBOX_T_COUNT];
-    struct str s[INBOX_T_COUNT];
-};
-
-/* Decodes a record. False when it has another version or is incomplete. If a tag is repeated, the
- * last one counts. */
-must_use bool inbox_record_decode(struct str record, uint8_t *out_kind, struct inbox_fields *out);
-/* The same for fields without a record head. */
-must_use bool inbox_fields_decode(struct codec_cursor *c, struct inbox_fields *out);
-
-void inbox_put_u64(struct buf *b, uint32_t tag, uint64_t v);   /* omitted when 0 */
-void inbox_put_str(struct buf *b, uint32_t tag, struct str v); /* omitted when empty */
-void inbox_put_ref(struct buf *b, const struct inbox_ref *r);
-void inbox_put_owner(struct buf *b, const struct inbox_owner *o);
-must_use bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out);
-
-/* An element of a LIST: tenant, client, incarnation and attach_seq. For a will, attach_seq is its id. */
+/* An element of a list_command: tenant, client, incarnation and attach_seq. For a will, attach_seq is its id. */
 struct inbox_element {
     struct str tenant, client;
     uint64_t incarnation, attach_seq;
@@ -371,14 +242,13 @@ must_use bool inbox_delivery_options_decode(struct codec_cursor *c, struct inbox
 
 /* Encodes and decodes the description of a session (session_list.c). */
 void inbox_state_put(struct buf *v, const struct inbox_session *s);
-must_use bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out);
+must_use bool inbox_state_decode(const struct inbox_state_record *f, struct inbox_state *out);
 /* Writes the reply to an attach. inbox_query_attached repeats it when the first one was lost. */
 void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
                             const struct inbox_session *s, bool is_present,
                             const struct inbox_owner *old);
 /* Answers inbox_query_list. */
-void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
-                        struct buf *reply);
+void inbox_session_list(const struct inbox_machine *m, struct str fields, struct buf *reply);
 /* Answers inbox_query_named. */
 void inbox_named_list(const struct inbox_machine *m, struct buf *reply);
 
@@ -479,8 +349,8 @@ void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_ses
 void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,
                             struct str message, struct str event);
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
-                                                  const struct inbox_fields *f, struct str client,
-                                                  uint64_t id);
+                                                  const struct inbox_pending_will_row *f,
+                                                  struct str client, uint64_t id);
 /* Writes the row of the will. */
 void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w);
 /* The oldest pending will of a client, or NULL. */
@@ -581,7 +451,7 @@ void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Remembers an exchange whose message was not queued. */
 void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
-                         const struct inbox_fields *f);
+                         const struct inbox_insert_message *f);
 /* Drops and reports all messages. Returns the number of those with QoS 1 or 2 that the client does
  * not have. */
 uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -607,7 +477,7 @@ void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uin
 /* The index of the first note from seq on. */
 size_t inbox_note_position(const struct inbox_live *l, uint64_t seq);
 void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t seq,
-                     const struct inbox_fields *f);
+                     struct str fields);
 
 /* --- rows that are to be deleted: garbage.c */
 
@@ -616,7 +486,7 @@ void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s
                        uint64_t to, uint64_t bytes);
 /* The time of the next step in ms, or USEC_NEVER. */
 uint64_t inbox_garbage_deadline(const struct inbox_machine *m);
-/* Appends the field INBOX_T_GARBAGE to a command if a step is due. inbox_garbage_apply takes it. */
+/* Appends the field `garbage` to a command if a step is due. inbox_garbage_apply takes it. */
 void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf *out_command);
 void inbox_garbage_apply(struct inbox_apply_ctx *st, struct str list);
 void inbox_garbage_load(struct inbox_machine *m, struct str key, uint64_t from);
@@ -632,7 +502,7 @@ bool inbox_dedup_has(const struct inbox_live *l, uint64_t publisher, uint64_t ex
 void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
                      const struct inbox_seen *seen);
 void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
-void inbox_dedup_load(struct inbox_session *s, struct str key_rest, const struct inbox_fields *f);
+void inbox_dedup_load(struct inbox_session *s, struct str key_rest, struct str fields);
 /* These three accept NULL. */
 void inbox_dedup_loaded(struct inbox_dedup *d);
 uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
@@ -643,7 +513,7 @@ void inbox_dedup_free(struct inbox_dedup *d);
 /* Stores the position for a subscription of s. An empty one ends the replay. */
 void inbox_replay_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter,
                       struct str position);
-void inbox_apply_replay(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_replay(struct inbox_apply_ctx *st, struct str fields);
 void inbox_replay_reply_put(struct buf *reply, const struct inbox_session *s);
 void inbox_replay_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_replay_load(struct inbox_session *s, struct str filter, struct str position);
@@ -659,20 +529,20 @@ void inbox_presence_load(struct inbox_session *s, struct str presence);
 /* --- commands */
 
 void inbox_apply_insert(struct inbox_apply_ctx *st);
-void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_receive(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_assign(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_release(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_receive(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_assign(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields);
 
 /* --- other functions */
 
 /* Returns the session that a command names, if the sender owns it. Otherwise writes the reply with
  * the reason and returns NULL. */
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,
-                                             const struct inbox_fields *f);
+                                             const struct inbox_ref *ref);
 /* The same for any incarnation and owner. */
 struct inbox_session *inbox_session_of_command(struct inbox_apply_ctx *st,
-                                               const struct inbox_fields *f);
+                                               const struct inbox_ref *ref);
 /* Checks that a session name is valid and belongs to this range: 0, INBOX_E_INVALID or
  * INBOX_E_MOVED. */
 uint8_t inbox_validate_name(struct inbox_machine *m, struct str tenant, struct str client);
@@ -680,8 +550,8 @@ void inbox_reply_outcome(struct inbox_apply_ctx *st, uint8_t outcome);
 /* Reads the next subscription of a list (subs.c). */
 must_use bool inbox_sub_next(struct str *rest, struct inbox_sub *out);
 void inbox_sub_put(struct buf *b, const struct inbox_sub *s);
-void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f);
-void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_unsub(struct inbox_apply_ctx *st, struct str fields);
 
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);

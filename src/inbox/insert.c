@@ -18,7 +18,7 @@
 /* One message of the command, and what was stored for it so far. */
 struct insert {
     struct inbox_apply_ctx *st;
-    struct inbox_fields fields;
+    struct inbox_insert_message fields;
     struct str tenant, message;
     uint64_t expires_ms; /* 0: never */
     bool is_shared;
@@ -33,7 +33,7 @@ static bool is_valid_message(struct str bytes)
     struct codec_field field;
     size_t len = 0;
     while (codec_record_next(&c, &field))
-        if (field.tag == INBOX_T_MESSAGE && field.is_bytes)
+        if (field.tag == INBOX_TAG(insert_message, message) && field.is_bytes)
             len = field.bytes.n;
     return !c.bad && len > 0 && len <= UINT32_MAX;
 }
@@ -49,11 +49,11 @@ static bool is_valid_insert(struct str command)
     uint8_t kind, version;
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
-        if (field.tag == INBOX_T_MESSAGE) {
+        if (field.tag == INBOX_TAG(insert_command, message)) {
             has_message = field.is_bytes && is_valid_message(field.bytes);
             if (!has_message)
                 return false;
-        } else if (field.tag == INBOX_T_LIST) {
+        } else if (field.tag == INBOX_TAG(insert_command, receiver)) {
             if (!has_message || !field.is_bytes || !inbox_receiver_decode(field.bytes, &r, sub_id))
                 return false;
         }
@@ -66,20 +66,20 @@ static bool is_valid_insert(struct str command)
 static bool should_share(const struct insert *insert, struct codec_cursor c)
 {
     struct codec_field field;
-    bool is_long = (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) != 0;
+    bool is_long = (insert->fields.flags & INBOX_FLAG_LONG) != 0;
     size_t size = insert->message.n;
     unsigned count = 0, wanted = is_long && size >= SHARE_ALWAYS_BYTES ? 2 : INBOX_SHARE_MIN;
     while (size > (is_long ? LONG_INLINE_MAX : INBOX_INLINE_MAX) && count < wanted &&
-           codec_record_next(&c, &field) && field.tag != INBOX_T_MESSAGE)
-        count += field.tag == INBOX_T_LIST;
+           codec_record_next(&c, &field) && field.tag != INBOX_TAG(insert_command, message))
+        count += field.tag == INBOX_TAG(insert_command, receiver);
     return count == wanted;
 }
 
 static uint64_t expires_ms_of(const struct insert *insert)
 {
-    const uint64_t *u = insert->fields.u;
-    bool has_expiry = (u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) && u[INBOX_T_EXPIRY] != 0;
-    return has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), u[INBOX_T_EXPIRY]) : 0;
+    const struct inbox_insert_message *f = &insert->fields;
+    bool has_expiry = (f->flags & INBOX_FLAG_LONG) && f->lifetime_ms != 0;
+    return has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
 }
 
 /* --- storing */
@@ -115,20 +115,21 @@ static void item_write(struct insert *insert, const struct inbox_session *s,
     struct buf *v = &insert->st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    size_t opened = codec_record_open(v, INBOX_T_LIST);
+    size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
     if (letter == 'z') {
-        inbox_put_u64(v, INBOX_T_EXPIRY, item->expires_ms);
+        inbox_put_u64(v, INBOX_TAG(message_row, expires_ms), item->expires_ms);
     } else {
-        inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
-        inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
-        inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
+        inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
+        inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
+        inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
     }
     if (item->shared != NULL)
-        inbox_put_str(v, INBOX_T_SHARED, str_view(item->shared->id, INBOX_SHARED_ID_LEN));
+        inbox_put_str(v, INBOX_TAG(message_row, shared),
+                      str_view(item->shared->id, INBOX_SHARED_ID_LEN));
     else
-        inbox_put_str(v, INBOX_T_MESSAGE, insert->message);
+        inbox_put_str(v, INBOX_TAG(message_row, message), insert->message);
     range_out_put_new(insert->st->out, inbox_row_key_seq(insert->st->m, s, letter, seq),
                       buf_str(v));
 }
@@ -143,9 +144,9 @@ static void item_store(struct insert *insert, struct inbox_session *s, struct in
     item->shared = shared_ensure(insert, s->tenant);
     inbox_shared_ref(s->live, item->shared);
     if (letter == 'q') {
-        item->publisher = insert->fields.u[INBOX_T_PUBLISHER];
-        item->exchange = insert->fields.u[INBOX_T_EXCHANGE];
-        item->floor = insert->fields.u[INBOX_T_FLOOR];
+        item->publisher = insert->fields.publisher;
+        item->exchange = insert->fields.exchange;
+        item->floor = insert->fields.floor;
     } else {
         item->seq = seq;
         item->expires_ms = insert->expires_ms;
@@ -162,8 +163,8 @@ static void item_store(struct insert *insert, struct inbox_session *s, struct in
 static bool is_stored_or_released(const struct insert *insert, uint64_t publisher,
                                   uint64_t exchange, uint64_t floor)
 {
-    uint64_t new_exchange = insert->fields.u[INBOX_T_EXCHANGE];
-    return publisher == insert->fields.u[INBOX_T_PUBLISHER] &&
+    uint64_t new_exchange = insert->fields.exchange;
+    return publisher == insert->fields.publisher &&
            (new_exchange == exchange || new_exchange < floor);
 }
 
@@ -171,19 +172,18 @@ static bool is_stored_or_released(const struct insert *insert, uint64_t publishe
  * item out. */
 static bool precedes_all_copies(const struct insert *insert, const struct inbox_item *item)
 {
-    const uint64_t *u = insert->fields.u;
-    return (u[INBOX_T_FLAGS] & INBOX_FLAG_FIXED_FLOOR) && item->publisher == u[INBOX_T_PUBLISHER] &&
-           item->exchange < u[INBOX_T_FLOOR];
+    const struct inbox_insert_message *f = &insert->fields;
+    return (f->flags & INBOX_FLAG_FIXED_FLOOR) && item->publisher == f->publisher &&
+           item->exchange < f->floor;
 }
 
 /* Searches the queue, and the exchanges that have left it, for the current message. */
 static bool is_duplicate(const struct insert *insert, const struct inbox_session *s)
 {
     const struct inbox_live *live = s->live;
-    if (insert->fields.u[INBOX_T_PUBLISHER] == 0 || live == NULL)
+    if (insert->fields.publisher == 0 || live == NULL)
         return false;
-    if (inbox_dedup_has(live, insert->fields.u[INBOX_T_PUBLISHER],
-                        insert->fields.u[INBOX_T_EXCHANGE]))
+    if (inbox_dedup_has(live, insert->fields.publisher, insert->fields.exchange))
         return true;
     for (size_t i = live->queue.count; i-- > 0;) {
         const struct inbox_item *item = inbox_ring_at(&live->queue, i);
@@ -231,12 +231,12 @@ static void flush_pushes(struct insert *insert)
     list_pop_each (entry, &m->pushing, struct inbox_owner_entry, push_link) {
         m->value.n = 0;
         codec_record_begin(&m->value, INBOX_K_EFFECT, INBOX_VERSION);
-        inbox_put_u64(&m->value, INBOX_T_OUTCOME, INBOX_EFFECT_PUSH);
+        inbox_put_u64(&m->value, INBOX_TAG(effect_record, kind), INBOX_EFFECT_PUSH);
         inbox_put_owner(&m->value, &entry->owner);
-        inbox_put_u64(&m->value, INBOX_T_HLC, insert->st->in->hlc);
+        inbox_put_u64(&m->value, INBOX_TAG(effect_record, hlc), insert->st->in->hlc);
         inbox_put_str(&m->value, INBOX_T_TENANT, insert->tenant);
-        inbox_put_str(&m->value, INBOX_T_MESSAGE, insert->message);
-        inbox_put_str(&m->value, INBOX_T_LIST, buf_str(&entry->push_receivers));
+        inbox_put_str(&m->value, INBOX_TAG(effect_record, message), insert->message);
+        inbox_put_str(&m->value, INBOX_TAG(effect_record, rest), buf_str(&entry->push_receivers));
         range_out_effect(insert->st->out, buf_str(&m->value));
         entry->push_receivers.n = 0;
     }
@@ -248,7 +248,7 @@ static void flush_pushes(struct insert *insert)
  * the sender has not learned of the change yet. */
 static bool is_long(const struct insert *insert, const struct inbox_session *s)
 {
-    return (insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) ||
+    return (insert->fields.flags & INBOX_FLAG_LONG) ||
            (s->live != NULL && (s->next - s->acked - 1 > s->live->queue.count ||
                                 s->live->dedup != NULL || s->live->group != NULL));
 }
@@ -257,11 +257,11 @@ static bool is_long(const struct insert *insert, const struct inbox_session *s)
 static bool is_within_limits(const struct insert *insert, const struct inbox_session *s,
                              uint64_t count, bool is_qos0)
 {
-    const uint64_t *u = insert->fields.u;
+    const struct inbox_insert_message *f = &insert->fields;
     uint64_t count_max = s->limit, byte_max = s->byte_max;
-    if (u[INBOX_T_FLAGS] & INBOX_FLAG_LONG) {
-        count_max = u[INBOX_T_LIMIT];
-        byte_max = u[INBOX_T_BYTE_MAX];
+    if (f->flags & INBOX_FLAG_LONG) {
+        count_max = f->count_max;
+        byte_max = f->byte_max;
     } else if (count_max == INBOX_LIMIT_MAX && is_long(insert, s)) {
         count_max = 0;
     }
@@ -274,12 +274,12 @@ static bool is_within_limits(const struct insert *insert, const struct inbox_ses
 /* The free budget in the command is some seconds old, but includes the other ranges. */
 static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
 {
-    const uint64_t *u = insert->fields.u;
-    uint64_t max = u[INBOX_T_DISK_MAX], used = insert->st->m->disk_bytes;
+    const struct inbox_insert_message *f = &insert->fields;
+    uint64_t max = f->disk_max, used = insert->st->m->disk_bytes;
     uint64_t bytes = inbox_queue_bytes(s), left = max > used ? max - used : 0;
     if (max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
         return true;
-    left = u[INBOX_T_DISK_FREE] < left ? u[INBOX_T_DISK_FREE] : left;
+    left = f->disk_free < left ? f->disk_free : left;
     if (s->live != NULL && s->live->counted.disk_bytes > bytes)
         bytes = s->live->counted.disk_bytes;
     return insert->message.n <= left && (bytes + insert->message.n) / INBOX_DISK_FACTOR < left;
@@ -292,7 +292,7 @@ static uint8_t admit(struct insert *insert, struct inbox_session *s)
     bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
     if (!is_over_limit && is_within_budget(insert, s))
         return INBOX_OK;
-    if ((insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_REJECTING) ||
+    if ((insert->fields.flags & INBOX_FLAG_REJECTING) ||
         (!is_over_limit && inbox_session_is_connected(s)))
         return INBOX_E_REFUSED;
     inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
@@ -467,11 +467,9 @@ static uint8_t store_for_named(struct insert *insert, struct inbox_session *s,
 /* Remembers the exchange of a message that the session has got. In format 2 an item does that. */
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
-    const uint64_t *u = insert->fields.u;
+    const struct inbox_insert_message *f = &insert->fields;
     if (is_long(insert, s))
-        inbox_dedup_add(
-            insert->st, s,
-            &(struct inbox_seen){u[INBOX_T_PUBLISHER], u[INBOX_T_EXCHANGE], u[INBOX_T_FLOOR]});
+        inbox_dedup_add(insert->st, s, &(struct inbox_seen){f->publisher, f->exchange, f->floor});
     else if (!has_item)
         inbox_seen_remember(insert->st, s, &insert->fields);
 }
@@ -491,14 +489,13 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
-    if (s->owner_entry == NULL && insert->fields.u[INBOX_T_FLAGS] & INBOX_FLAG_FOR_CONNECTED)
+    if (s->owner_entry == NULL && insert->fields.flags & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
     uint8_t outcome = is_named      ? store_for_named(insert, s, r)
                       : is_group    ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);
-    if (insert->fields.u[INBOX_T_PUBLISHER] != 0 && outcome != INBOX_E_DROPPED &&
-        outcome != INBOX_E_REFUSED)
+    if (insert->fields.publisher != 0 && outcome != INBOX_E_DROPPED && outcome != INBOX_E_REFUSED)
         remember_exchange(insert, s, /*has_item=*/r->qos > 0);
     inbox_queue_changed(m, s);
     return outcome;
@@ -508,7 +505,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
 static void reply_full_queue_user(struct inbox_apply_ctx *st, struct str tenant, struct str client)
 {
     const struct inbox_session *s = inbox_session_find(st->m, tenant, client);
-    inbox_put_str(&st->out->reply, INBOX_T_USER, inbox_session_user(s));
+    inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, user), inbox_session_user(s));
 }
 
 /* Applies an insert: messages (INBOX_T_MESSAGE), each followed by its receivers (INBOX_T_LIST). The
@@ -527,19 +524,18 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
         return;
     }
     inbox_reply_outcome(st, INBOX_OK);
-    size_t opened = codec_record_open(&st->out->reply, INBOX_T_LIST);
+    size_t opened = codec_record_open(&st->out->reply, INBOX_TAG(reply_record, results));
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
-        if (field.tag == INBOX_T_MESSAGE) {
+        if (field.tag == INBOX_TAG(insert_command, message)) {
             flush_pushes(&insert);
-            struct codec_cursor fields = codec_cursor_of(field.bytes);
-            must(inbox_fields_decode(&fields, &insert.fields));
-            insert.tenant = insert.fields.s[INBOX_T_TENANT];
-            insert.message = insert.fields.s[INBOX_T_MESSAGE];
+            insert.fields = inbox_insert_message_of(field.bytes);
+            insert.tenant = insert.fields.tenant;
+            insert.message = insert.fields.message;
             insert.is_shared = should_share(&insert, c);
             insert.shared = NULL;
             insert.expires_ms = expires_ms_of(&insert);
-        } else if (field.tag == INBOX_T_LIST) {
+        } else if (field.tag == INBOX_TAG(insert_command, receiver)) {
             must(inbox_receiver_decode(field.bytes, &r, sub_id));
             uint8_t result = store_for_receiver(&insert, &r);
             buf_put_u8(&st->out->reply, result);

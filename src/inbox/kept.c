@@ -131,8 +131,8 @@ static void mark_add(struct inbox_apply_ctx *st, struct inbox_session *s)
     n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
     n->mark[n->mark_count++] = mark;
     struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_T_OFFSET, mark.offset);
-    inbox_put_u64(v, INBOX_T_HLC, mark.ms);
+    inbox_put_u64(v, INBOX_TAG(mark_row, offset), mark.offset);
+    inbox_put_u64(v, INBOX_TAG(mark_row, ms), mark.ms);
     range_out_put(st->out, inbox_row_key_seq(st->m, s, 'h', mark.seq), buf_str(v));
 }
 
@@ -154,15 +154,15 @@ void inbox_command_rewind(struct buf *out, const struct inbox_ref *ref, uint64_t
 {
     codec_record_begin(out, INBOX_K_REWIND, INBOX_VERSION);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_T_SEQ, seq);
-    inbox_put_u64(out, INBOX_T_OFFSET, offset);
+    inbox_put_u64(out, INBOX_TAG(rewind_command, seq), seq);
+    inbox_put_u64(out, INBOX_TAG(rewind_command, offset), offset);
 }
 
 void inbox_query_kept(struct buf *out, const struct inbox_ref *ref, uint64_t seq)
 {
     codec_record_begin(out, INBOX_K_Q_KEPT, INBOX_VERSION);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_T_SEQ, seq);
+    inbox_put_u64(out, INBOX_TAG(kept_query, seq), seq);
 }
 
 /* The leases from seq on end too, so that these messages come again in their order. Returns the
@@ -201,16 +201,17 @@ static uint64_t rewind_to(struct inbox_apply_ctx *st, struct inbox_session *s, u
     return inbox_queue_count(s) - length;
 }
 
-void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_rewind(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_group_of_command(st, f);
+    const struct inbox_rewind_command f = inbox_rewind_command_of(fields);
+    struct inbox_session *s = inbox_group_of_command(st, &f.ref);
     if (s == NULL)
         return;
     const struct inbox_named *n = inbox_session_named(s);
     uint64_t count = 0;
     if (n != NULL && n->keep_sec > 0) {
-        uint64_t seq = usec_max(f->u[INBOX_T_SEQ], n->kept_seq);
-        uint64_t offset = seq == f->u[INBOX_T_SEQ] ? f->u[INBOX_T_OFFSET] : n->kept_offset;
+        uint64_t seq = usec_max(f.seq, n->kept_seq);
+        uint64_t offset = seq == f.seq ? f.offset : n->kept_offset;
         const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, &(struct inbox_parts){0});
         if (gap != NULL) {
             seq = gap->to;
@@ -220,5 +221,5 @@ void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f
             count = rewind_to(st, s, seq, offset);
     }
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(&st->out->reply, INBOX_T_DROPPED, count);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, dropped), count);
 }

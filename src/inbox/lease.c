@@ -118,13 +118,13 @@ static struct buf *effect_begin(struct inbox_apply_ctx *st, const struct inbox_s
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_LEASE);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_LEASE);
     inbox_put_owner(v, &member->owner);
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, member->attach_seq);
-    inbox_put_u64(v, INBOX_T_MEMBER, member->id);
+    inbox_put_u64(v, INBOX_TAG(effect_record, member_id), member->id);
     return v;
 }
 
@@ -135,11 +135,11 @@ static void push(struct inbox_apply_ctx *st, const struct inbox_session *s,
     if (!st->in->has_host)
         return;
     struct buf *v = effect_begin(st, s, member);
-    inbox_put_u64(v, INBOX_T_NEXT, member->last_number + 1);
-    inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
-    inbox_put_str(v, INBOX_T_MESSAGE, message);
+    inbox_put_u64(v, INBOX_TAG(effect_record, next), member->last_number + 1);
+    inbox_put_u64(v, INBOX_TAG(effect_record, hlc), st->in->hlc);
+    inbox_put_str(v, INBOX_TAG(effect_record, message), message);
     if (l != NULL) {
-        size_t opened = codec_record_open(v, INBOX_T_LIST);
+        size_t opened = codec_record_open(v, INBOX_TAG(effect_record, rest));
         lease_info_put(v, s->live->group, l);
         codec_record_close(v, opened);
     }
@@ -153,7 +153,7 @@ void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *
     if (!st->in->has_host)
         return;
     struct buf *v = effect_begin(st, s, member);
-    inbox_put_u64(v, INBOX_T_NEXT, is_removed ? 0 : member->last_number + 1);
+    inbox_put_u64(v, INBOX_TAG(effect_record, next), is_removed ? 0 : member->last_number + 1);
     member->announced = member->last_number;
     range_out_effect(st->out, buf_str(v));
 }
@@ -319,15 +319,15 @@ static uint64_t shared_size_of(const struct inbox_live *live, uint64_t seq)
 
 /* Appends the leases from a number on to m->value, and the spans of their rows to m->text. */
 static void select_leases(struct inbox_machine *m, const struct inbox_session *s,
-                          const struct inbox_member *member, const struct inbox_fields *f)
+                          const struct inbox_member *member, const struct inbox_fetch_query *f)
 {
     uint64_t count = 0, shared_bytes = 0, end = 0;
     list_each (&member->leases, it) {
         const struct inbox_lease *l = inbox_lease_of_member(it);
-        if (l->number < f->u[INBOX_T_SEQ])
+        if (l->number < f->seq)
             continue;
         shared_bytes += shared_size_of(s->live, l->seq);
-        if (count > 0 && (count >= f->u[INBOX_T_LIMIT] || shared_bytes > f->u[INBOX_T_BYTE_MAX]))
+        if (count > 0 && (count >= f->row_max || shared_bytes > f->byte_max))
             break;
         if (count > 0 && l->seq != end)
             buf_put_sized(&m->text, inbox_backlog_key(m, s, end));
@@ -341,9 +341,9 @@ static void select_leases(struct inbox_machine *m, const struct inbox_session *s
 }
 
 int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
-                      const struct inbox_fields *f, struct buf *reply, struct range_scan *scan)
+                      const struct inbox_fetch_query *f, struct buf *reply, struct range_scan *scan)
 {
-    const struct inbox_member *member = inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ]);
+    const struct inbox_member *member = inbox_member_find(s->live->group, f->ref.attach_seq);
     m->value.n = m->text.n = 0;
     if (member != NULL)
         select_leases(m, s, member, f);

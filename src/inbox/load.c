@@ -39,22 +39,23 @@ static uint64_t seq_decode(struct str rest)
 }
 
 /* Loads the row 'm': identity, owner and limits of a session. */
-static void load_meta(struct inbox_machine *m, struct inbox_session *s,
-                      const struct inbox_fields *f)
+static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct str fields)
 {
+    const struct inbox_meta_row f = inbox_meta_row_of(fields);
     struct inbox_owner owner;
-    s->incarnation = f->u[INBOX_T_INCARNATION];
-    s->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
-    s->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
-    s->limit = (uint32_t)f->u[INBOX_T_LIMIT];
-    s->byte_max = f->u[INBOX_T_BYTE_MAX];
-    s->window = (uint32_t)f->u[INBOX_T_WINDOW];
-    s->qos0_drop_oldest = (f->u[INBOX_T_FLAGS] & INBOX_FLAG_DROP_OLDEST) != 0;
-    s->created_hlc = f->u[INBOX_T_CREATED];
-    s->detached_hlc = f->u[INBOX_T_HLC];
-    s->sent = f->u[INBOX_T_SENT];
-    s->token = f->u[INBOX_T_TOKEN];
-    if (s->owner_entry == NULL && inbox_fields_owner(f, &owner) && !uuid_is_zero(&owner.node))
+    s->incarnation = f.incarnation;
+    s->attach_seq = f.attach_seq;
+    s->expiry_sec = (uint32_t)f.expiry_sec;
+    s->limit = (uint32_t)f.limit;
+    s->byte_max = f.byte_max;
+    s->window = (uint32_t)f.window;
+    s->qos0_drop_oldest = (f.flags & INBOX_FLAG_DROP_OLDEST) != 0;
+    s->created_hlc = f.created_hlc;
+    s->detached_hlc = f.detached_hlc;
+    s->sent = f.sent;
+    s->token = f.token;
+    if (s->owner_entry == NULL && inbox_owner_decode(&f.owner, &owner) &&
+        !uuid_is_zero(&owner.node))
         inbox_session_set_owner(m, s, &owner);
 }
 
@@ -62,8 +63,9 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s,
  * a QoS 0 message ('z'). Rows 'p' come before rows 'q', so the queue may get gaps that are filled
  * later. */
 static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
-                      const struct inbox_fields *f)
+                      struct str fields)
 {
+    const struct inbox_message_row f = inbox_message_row_of(fields);
     uint64_t seq = seq_decode(r->rest);
     bool is_qos0 = r->letter == 'z';
     uint64_t *acked = is_qos0 ? &s->qos0_acked : &s->acked,
@@ -85,18 +87,18 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     struct inbox_item *item = inbox_ring_at(ring, position - 1);
     if (is_qos0) {
         item->seq = seq;
-        item->expires_ms = f->u[INBOX_T_EXPIRY];
+        item->expires_ms = f.expires_ms;
     } else {
-        item->publisher = f->u[INBOX_T_PUBLISHER];
-        item->exchange = f->u[INBOX_T_EXCHANGE];
-        item->floor = f->u[INBOX_T_FLOOR];
+        item->publisher = f.publisher;
+        item->exchange = f.exchange;
+        item->floor = f.floor;
     }
     if (r->letter == 'p') {
-        item->phase = (uint8_t)f->u[INBOX_T_OUTCOME];
+        item->phase = (uint8_t)f.phase;
         return;
     }
-    item->shared = inbox_shared_find(m, r->tenant, s->bucket, f->s[INBOX_T_SHARED]);
-    item->size = item->shared != NULL ? item->shared->size : (uint32_t)f->s[INBOX_T_MESSAGE].n;
+    item->shared = inbox_shared_find(m, r->tenant, s->bucket, f.shared);
+    item->size = item->shared != NULL ? item->shared->size : (uint32_t)f.message.n;
     inbox_shared_ref(s->live, item->shared);
     s->live->item_bytes += item->size;
 }
@@ -110,9 +112,9 @@ size_t inbox_run_prefix(struct str key)
 
 /* Loads a row 't', which may be newer than the counters. Rows that wait for their deletion have
  * another incarnation or a lower seq. */
-static void load_backlog_end(struct inbox_session *s, const struct row_key *r,
-                             const struct inbox_fields *f)
+static void load_backlog_end(struct inbox_session *s, const struct row_key *r, struct str fields)
 {
+    const struct inbox_message_row f = inbox_message_row_of(fields);
     struct codec_cursor c = codec_cursor_of(r->rest);
     uint64_t incarnation = codec_cursor_u64(&c), seq = codec_cursor_u64(&c);
     struct inbox_group *group = inbox_session_group(s);
@@ -120,23 +122,24 @@ static void load_backlog_end(struct inbox_session *s, const struct row_key *r,
     if (c.bad || incarnation != s->incarnation || seq < *next || seq == UINT64_MAX)
         return;
     *next = seq + 1;
-    if (f->u[INBOX_T_OFFSET] > inbox_live_ensure(s)->end_offset)
-        s->live->end_offset = f->u[INBOX_T_OFFSET];
+    if (f.offset > inbox_live_ensure(s)->end_offset)
+        s->live->end_offset = f.offset;
 }
 
 /* Loads the row 'k'. */
-static void load_counters(struct inbox_session *s, const struct inbox_fields *f)
+static void load_counters(struct inbox_session *s, struct str fields)
 {
-    s->acked = f->u[INBOX_T_ACKED];
-    s->next = f->u[INBOX_T_NEXT];
-    s->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
-    s->qos0_next = f->u[INBOX_T_QOS0_NEXT];
-    s->dropped = f->u[INBOX_T_DROPPED];
-    (void)inbox_expiry_note_sent(s, f->u[INBOX_T_SENT]);
+    const struct inbox_counters_row f = inbox_counters_row_of(fields);
+    s->acked = f.acked;
+    s->next = f.next;
+    s->qos0_acked = f.qos0_acked;
+    s->qos0_next = f.qos0_next;
+    s->dropped = f.dropped;
+    (void)inbox_expiry_note_sent(s, f.sent);
     if (inbox_queue_count(s) == 0 && inbox_session_named(s) == NULL)
         return;
-    inbox_live_ensure(s)->acked_offset = f->u[INBOX_T_OFFSET];
-    s->live->end_offset = f->u[INBOX_T_BYTES];
+    inbox_live_ensure(s)->acked_offset = f.acked_offset;
+    s->live->end_offset = f.end_offset;
 }
 
 /* Loads the row 'd': the exchanges that are remembered to detect duplicates. */
@@ -157,74 +160,76 @@ static void load_seen(struct inbox_session *s, struct str list)
 }
 
 /* Loads a row 'r': a QoS 2 message of the client whose PUBREL has not arrived. */
-static void load_inbound(struct inbox_session *s, const struct row_key *r,
-                         const struct inbox_fields *f)
+static void load_inbound(struct inbox_session *s, const struct row_key *r, struct str fields)
 {
+    const struct inbox_inbound_row f = inbox_inbound_row_of(fields);
     struct codec_cursor c = codec_cursor_of(r->rest);
-    uint64_t exchange = f->u[INBOX_T_EXCHANGE];
+    uint64_t exchange = f.exchange;
     struct inbox_inbound *inbound =
         inbox_inbound_put(inbox_live_ensure(s), codec_cursor_u16(&c), exchange);
-    inbox_assigned_set(&inbound->assigned, f->s[INBOX_T_LIST]);
+    inbox_assigned_set(&inbound->assigned, f.assigned);
     if (exchange >= s->exchange_next)
         s->exchange_next = exchange + 1;
 }
 
 /* Loads one row of a session. The letter in its key is the kind of the row. */
 static void load_row(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
-                     const struct inbox_fields *f)
+                     struct str fields)
 {
     switch (r->letter) {
     case 'm':
-        load_meta(m, s, f);
+        load_meta(m, s, fields);
         break;
     case 'k':
-        load_counters(s, f);
+        load_counters(s, fields);
         break;
     case 't':
-        load_backlog_end(s, r, f);
+        load_backlog_end(s, r, fields);
         break;
     case 'a':
-        inbox_segment_load(s, seq_decode(r->rest), f);
+        inbox_segment_load(s, seq_decode(r->rest), fields);
         break;
     case 'n':
-        inbox_note_load(m, s, seq_decode(r->rest), f);
+        inbox_note_load(m, s, seq_decode(r->rest), fields);
         break;
     case 'e':
-        inbox_dedup_load(s, r->rest, f);
+        inbox_dedup_load(s, r->rest, fields);
         break;
     case 'q':
     case 'p':
     case 'z':
-        load_item(m, s, r, f);
+        load_item(m, s, r, fields);
         break;
     case 'd':
-        load_seen(s, f->s[INBOX_T_LIST]);
+        load_seen(s, inbox_seen_row_of(fields).exchanges);
         break;
     case 'r':
-        load_inbound(s, r, f);
+        load_inbound(s, r, fields);
         break;
     case 'x': /* next exchange number */
-        if (f->u[INBOX_T_EXCHANGE] > s->exchange_next)
-            s->exchange_next = f->u[INBOX_T_EXCHANGE];
+        s->exchange_next = usec_max(s->exchange_next, inbox_inbound_row_of(fields).exchange);
         break;
-    case 's': /* subscription */
+    case 's': {
+        const struct inbox_sub_row f = inbox_sub_row_of(fields);
         if (r->rest.n > 0)
-            inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f->u[INBOX_T_OPTIONS],
-                                                  (uint32_t)f->u[INBOX_T_SUB_ID]});
+            inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f.options, (uint32_t)f.sub_id});
         break;
+    }
     case 'y':
-        inbox_replay_load(s, r->rest, f->s[INBOX_T_REPLAY]);
+        inbox_replay_load(s, r->rest, inbox_replay_row_of(fields).position);
         break;
     case 'v':
-        inbox_presence_load(s, f->s[INBOX_T_MESSAGE]);
+        inbox_presence_load(s, inbox_will_row_of(fields).message);
         break;
-    case 'w': /* will */
+    case 'w': {
+        const struct inbox_will_row f = inbox_will_row_of(fields);
         mem_free(s->will);
-        s->will = inbox_will_new((uint32_t)f->u[INBOX_T_DELAY], f->s[INBOX_T_MESSAGE]);
+        s->will = inbox_will_new((uint32_t)f.delay_sec, f.message);
         break;
+    }
     default:
         if (inbox_session_group(s) != NULL)
-            inbox_group_load(s->live->group, r->letter, seq_decode(r->rest), f);
+            inbox_group_load(s->live->group, r->letter, seq_decode(r->rest), fields);
     }
 }
 
@@ -234,7 +239,7 @@ void inbox_load(void *arg, struct str key, struct str value)
 {
     struct inbox_machine *m = arg;
     struct row_key r;
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
     if (!inbox_key_decode(key, &r))
         return;
@@ -252,21 +257,22 @@ void inbox_load(void *arg, struct str key, struct str value)
             (void)!inbox_session_set_user(m, s, value);
         return;
     }
-    if (!inbox_record_decode(value, &kind, &f) || kind != INBOX_K_ROW)
+    if (!inbox_record_check(value, &kind, &fields) || kind != INBOX_K_ROW)
         return;
     if (r.letter == 'W') {
+        const struct inbox_pending_will_row will = inbox_pending_will_row_of(fields);
         if (r.rest.n == 8 &&
             inbox_pending_will_find(m, r.tenant, r.client, seq_decode(r.rest)) == NULL)
-            (void)inbox_pending_will_new(m, r.tenant, &f, r.client, seq_decode(r.rest));
+            (void)inbox_pending_will_new(m, r.tenant, &will, r.client, seq_decode(r.rest));
         return;
     }
     if (r.letter == 'G')
-        inbox_garbage_load(m, key, f.u[INBOX_T_SEQ]);
+        inbox_garbage_load(m, key, inbox_garbage_row_of(fields).from);
     if (r.letter == 'G' || (r.letter == 't' && s == NULL))
         return; /* these rows may outlive their session */
     if (s == NULL)
         s = inbox_session_new(m, r.tenant, r.client, STR(""));
-    load_row(m, s, &r, &f);
+    load_row(m, s, &r, fields);
 }
 
 /* Frees shared messages without references. A crash during a split leaves such copies, and the

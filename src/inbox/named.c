@@ -14,10 +14,10 @@ enum { FLAG_SINGLE = 1, FLAG_DROPPING = 2 };
 
 static void options_put(struct buf *b, const struct inbox_declaration *d)
 {
-    inbox_put_str(b, INBOX_T_INFO, d->definition);
-    inbox_put_u64(b, INBOX_T_BYTE_MAX, d->byte_max);
-    inbox_put_u64(b, INBOX_T_EXPIRY, d->keep_sec);
-    inbox_put_u64(b, INBOX_T_FLAGS,
+    inbox_put_str(b, INBOX_TAG(options_row, definition), d->definition);
+    inbox_put_u64(b, INBOX_TAG(options_row, byte_max), d->byte_max);
+    inbox_put_u64(b, INBOX_TAG(options_row, keep_sec), d->keep_sec);
+    inbox_put_u64(b, INBOX_TAG(options_row, flags),
                   (d->is_single ? FLAG_SINGLE : 0u) | (d->is_dropping ? FLAG_DROPPING : 0u));
 }
 
@@ -37,31 +37,32 @@ void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_s
 {
     const struct inbox_named *n = inbox_session_named(s);
     struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_T_SENT, n->repeats);
-    inbox_put_u64(v, INBOX_T_GONE, n->dead_letters);
-    inbox_put_u64(v, INBOX_T_SEQ, n->kept_seq);
-    inbox_put_u64(v, INBOX_T_OFFSET, n->kept_offset);
+    inbox_put_u64(v, INBOX_TAG(named_row, repeats), n->repeats);
+    inbox_put_u64(v, INBOX_TAG(named_row, dead_letters), n->dead_letters);
+    inbox_put_u64(v, INBOX_TAG(named_row, kept_seq), n->kept_seq);
+    inbox_put_u64(v, INBOX_TAG(named_row, kept_offset), n->kept_offset);
     range_out_put(st->out, inbox_row_key(st->m, s, 'j'), buf_str(v));
 }
 
-void inbox_named_load(struct inbox_named *n, char letter, uint64_t number,
-                      const struct inbox_fields *f)
+void inbox_named_load(struct inbox_named *n, char letter, uint64_t number, struct str fields)
 {
     if (letter == 'o') {
-        str_set(&n->definition, f->s[INBOX_T_INFO]);
-        n->byte_max = f->u[INBOX_T_BYTE_MAX];
-        n->keep_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
-        n->is_single = f->u[INBOX_T_FLAGS] & FLAG_SINGLE;
-        n->is_dropping = f->u[INBOX_T_FLAGS] & FLAG_DROPPING;
+        const struct inbox_options_row f = inbox_options_row_of(fields);
+        str_set(&n->definition, f.definition);
+        n->byte_max = f.byte_max;
+        n->keep_sec = (uint32_t)f.keep_sec;
+        n->is_single = f.flags & FLAG_SINGLE;
+        n->is_dropping = f.flags & FLAG_DROPPING;
     } else if (letter == 'j') {
-        n->repeats = f->u[INBOX_T_SENT];
-        n->dead_letters = f->u[INBOX_T_GONE];
-        n->kept_seq = f->u[INBOX_T_SEQ];
-        n->kept_offset = f->u[INBOX_T_OFFSET];
+        const struct inbox_named_row f = inbox_named_row_of(fields);
+        n->repeats = f.repeats;
+        n->dead_letters = f.dead_letters;
+        n->kept_seq = f.kept_seq;
+        n->kept_offset = f.kept_offset;
     } else if (letter == 'h') {
+        const struct inbox_mark_row f = inbox_mark_row_of(fields);
         n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
-        n->mark[n->mark_count++] =
-            (struct inbox_mark){number, f->u[INBOX_T_OFFSET], f->u[INBOX_T_HLC]};
+        n->mark[n->mark_count++] = (struct inbox_mark){number, f.offset, f.ms};
     }
 }
 
@@ -93,9 +94,10 @@ void inbox_command_declare(struct buf *out, const struct inbox_declaration *d)
 {
     codec_record_begin(out, INBOX_K_DECLARE, INBOX_VERSION);
     inbox_put_ref(out, &(struct inbox_ref){.tenant = d->tenant, .client = d->queue});
-    inbox_put_u64(out, INBOX_T_TOKEN, inbox_named_version(d->replaced));
+    inbox_put_u64(out, INBOX_TAG(declare_command, replaced_version),
+                  inbox_named_version(d->replaced));
     options_put(out, d);
-    size_t opened = codec_record_open(out, INBOX_T_LIST);
+    size_t opened = codec_record_open(out, INBOX_TAG(declare_command, filters));
     for (size_t i = 0; i < d->filter_count; i++)
         inbox_sub_put(out, &(struct inbox_sub){d->filter[i], INBOX_FILTER_OPTIONS, 0});
     codec_record_close(out, opened);
@@ -128,29 +130,32 @@ static void filters_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
 }
 
 static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
-                               const struct inbox_fields *f)
+                               struct str fields)
 {
+    const struct inbox_declare_command f = inbox_declare_command_of(fields);
     struct inbox_named *n = inbox_session_named(s);
     inbox_group_remove_members(st, s);
-    if (n->keep_sec == 0 || f->u[INBOX_T_EXPIRY] == 0)
+    if (n->keep_sec == 0 || inbox_options_row_of(fields).keep_sec == 0)
         inbox_kept_restart(st, s, s->live->group->lane[0].taken);
-    inbox_named_load(n, 'o', 0, f);
+    inbox_named_load(n, 'o', 0, fields);
     options_write(st, s);
-    filters_replace(st, s, f->s[INBOX_T_LIST]);
+    filters_replace(st, s, f.filters);
     inbox_group_changed(st, s);
 }
 
-void inbox_apply_declare(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    const struct inbox_declare_command f = inbox_declare_command_of(fields);
+    struct str tenant = f.ref.tenant, name = f.ref.client;
+    const struct inbox_options_row options = inbox_options_row_of(fields);
     uint8_t error = inbox_validate_name(st->m, tenant, name);
     if (error == 0 &&
-        (!inbox_is_named(name) || f->s[INBOX_T_INFO].n == 0 || f->u[INBOX_T_EXPIRY] > UINT32_MAX))
+        (!inbox_is_named(name) || options.definition.n == 0 || options.keep_sec > UINT32_MAX))
         error = INBOX_E_INVALID;
     struct inbox_session *s = error == 0 ? inbox_session_find(st->m, tenant, name) : NULL;
     struct str old = s != NULL ? inbox_session_named(s)->definition.view : STR("");
-    bool is_same = str_eq(old, f->s[INBOX_T_INFO]);
-    if (error == 0 && !is_same && inbox_named_version(old) != f->u[INBOX_T_TOKEN])
+    bool is_same = str_eq(old, options.definition);
+    if (error == 0 && !is_same && inbox_named_version(old) != f.replaced_version)
         error = INBOX_E_CONFLICT;
     inbox_reply_outcome(st, error);
     if (error != 0)
@@ -158,9 +163,9 @@ void inbox_apply_declare(struct inbox_apply_ctx *st, const struct inbox_fields *
     if (s == NULL)
         s = inbox_group_create(st, tenant, name);
     if (!is_same)
-        definition_replace(st, s, f);
-    inbox_put_u64(&st->out->reply, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(&st->out->reply, INBOX_T_HLC, st->in->hlc);
+        definition_replace(st, s, fields);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, incarnation), s->incarnation);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, hlc), st->in->hlc);
 }
 
 /* --- the description */
@@ -170,27 +175,28 @@ void inbox_named_state_put(struct buf *v, const struct inbox_session *s)
     const struct inbox_named *n = inbox_session_named(s);
     const struct inbox_lane *lane = &s->live->group->lane[0];
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_INFO, n->definition.view);
-    inbox_put_u64(v, INBOX_T_SENT, n->repeats);
-    inbox_put_u64(v, INBOX_T_GONE, n->dead_letters);
-    inbox_put_u64(v, INBOX_T_RECEIVED, lane->out_count);
-    inbox_put_u64(v, INBOX_T_FLOOR, n->keep_sec > 0 ? n->kept_seq : lane->taken);
-    inbox_put_u64(v, INBOX_T_SEQ, lane->taken);
-    inbox_put_u64(v, INBOX_T_GARBAGE, inbox_kept_count(s));
-    inbox_put_u64(v, INBOX_T_OFFSET, inbox_kept_bytes(s));
+    inbox_put_str(v, INBOX_TAG(state_record, definition), n->definition.view);
+    inbox_put_u64(v, INBOX_TAG(state_record, repeats), n->repeats);
+    inbox_put_u64(v, INBOX_TAG(state_record, dead_letters), n->dead_letters);
+    inbox_put_u64(v, INBOX_TAG(state_record, leased_count), lane->out_count);
+    inbox_put_u64(v, INBOX_TAG(state_record, kept_seq),
+                  n->keep_sec > 0 ? n->kept_seq : lane->taken);
+    inbox_put_u64(v, INBOX_TAG(state_record, taken_seq), lane->taken);
+    inbox_put_u64(v, INBOX_TAG(state_record, kept_count), inbox_kept_count(s));
+    inbox_put_u64(v, INBOX_TAG(state_record, kept_bytes), inbox_kept_bytes(s));
 }
 
-void inbox_named_state_decode(const struct inbox_fields *f, struct inbox_named_state *out)
+void inbox_named_state_decode(const struct inbox_state_record *f, struct inbox_named_state *out)
 {
-    *out = (struct inbox_named_state){.tenant = f->s[INBOX_T_TENANT],
-                                      .definition = f->s[INBOX_T_INFO],
-                                      .repeats = f->u[INBOX_T_SENT],
-                                      .dead_letters = f->u[INBOX_T_GONE],
-                                      .leased_count = f->u[INBOX_T_RECEIVED],
-                                      .kept_seq = f->u[INBOX_T_FLOOR],
-                                      .taken_seq = f->u[INBOX_T_SEQ],
-                                      .kept_count = f->u[INBOX_T_GARBAGE],
-                                      .kept_bytes = f->u[INBOX_T_OFFSET]};
+    *out = (struct inbox_named_state){.tenant = f->ref.tenant,
+                                      .definition = f->definition,
+                                      .repeats = f->repeats,
+                                      .dead_letters = f->dead_letters,
+                                      .leased_count = f->leased_count,
+                                      .kept_seq = f->kept_seq,
+                                      .taken_seq = f->taken_seq,
+                                      .kept_count = f->kept_count,
+                                      .kept_bytes = f->kept_bytes};
 }
 
 void inbox_query_named(struct buf *out)
@@ -223,7 +229,7 @@ static void put_removal(struct buf *out, const struct inbox_session *s,
     const struct inbox_group *g = s->live->group;
     const struct uuid *node = &g->member[0]->owner.node;
     codec_record_begin(out, INBOX_K_ORPHAN, INBOX_VERSION);
-    size_t opened = codec_record_open(out, INBOX_T_LIST);
+    size_t opened = codec_record_open(out, INBOX_TAG(list_command, elements));
     for (size_t i = 0; i < g->member_count; i++)
         if (i == 0 ||
             (uuid_eq(&g->member[i]->owner.node, node) && !uuid_eq(&standby->owner.node, node)))
@@ -233,15 +239,15 @@ static void put_removal(struct buf *out, const struct inbox_session *s,
     codec_record_close(out, opened);
 }
 
-void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
-                      struct buf *reply)
+void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, struct str fields, struct buf *reply)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], name = f->s[INBOX_T_CLIENT];
+    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    struct str tenant = f.ref.tenant, name = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, name);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, name) : NULL;
     struct inbox_named *n = s != NULL ? inbox_session_named(s) : NULL;
-    struct inbox_member *member = n != NULL && s->incarnation == f->u[INBOX_T_INCARNATION]
-                                      ? inbox_member_find(s->live->group, f->u[INBOX_T_ATTACH_SEQ])
+    struct inbox_member *member = n != NULL && s->incarnation == f.ref.incarnation
+                                      ? inbox_member_find(s->live->group, f.ref.attach_seq)
                                       : NULL;
     bool is_active = member != NULL && member == s->live->group->member[0];
     buf_put_u8(reply, outcome == 0 && member == NULL ? (uint8_t)INBOX_E_CONFLICT : outcome);

@@ -32,19 +32,17 @@ static inline struct inbox_named *inbox_session_named(const struct inbox_session
 
 /* --- named.c */
 
-void inbox_apply_declare(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields);
 /* Writes the row 'j'. */
 void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Loads a row 'h', 'j' or 'o'. */
-void inbox_named_load(struct inbox_named *n, char letter, uint64_t number,
-                      const struct inbox_fields *f);
+void inbox_named_load(struct inbox_named *n, char letter, uint64_t number, struct str fields);
 void inbox_named_free(struct inbox_named *n); /* accepts NULL */
 uint64_t inbox_named_hash(const struct inbox_named *n);
 /* Appends the fields of inbox_state.named. */
 void inbox_named_state_put(struct buf *v, const struct inbox_session *s);
-void inbox_named_state_decode(const struct inbox_fields *f, struct inbox_named_state *out);
-void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
-                      struct buf *reply);
+void inbox_named_state_decode(const struct inbox_state_record *f, struct inbox_named_state *out);
+void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, struct str fields, struct buf *reply);
 
 /* --- finished messages that stay for a rewind: kept.c */
 
@@ -63,4 +61,4 @@ uint64_t inbox_kept_deadline(const struct inbox_session *s);
 bool inbox_kept_give_up(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Deletes all kept messages. Only those from seq on are kept from now on. */
 void inbox_kept_restart(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq);
-void inbox_apply_rewind(struct inbox_apply_ctx *st, const struct inbox_fields *f);
+void inbox_apply_rewind(struct inbox_apply_ctx *st, struct str fields);

@@ -24,7 +24,7 @@ void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, s
         return;
     inbox_presence_load(s, presence);
     struct buf *v = inbox_row_begin(st);
-    inbox_put_str(v, INBOX_T_MESSAGE, presence);
+    inbox_put_str(v, INBOX_TAG(will_row, message), presence);
     range_out_put(st->out, inbox_row_key(st->m, s, 'v'), buf_str(v));
     inbox_pending_will_add(st, s, presence, STR(INBOX_EVENT_CONNECTED));
 }

@@ -23,16 +23,16 @@ void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos
     query_begin(out, INBOX_K_Q_FETCH, ref->tenant, ref->client);
     inbox_put_u64(out, INBOX_T_INCARNATION, ref->incarnation);
     inbox_put_u64(out, INBOX_T_ATTACH_SEQ, ref->attach_seq);
-    inbox_put_u64(out, INBOX_T_QOS, is_qos0 ? 0 : 1);
-    inbox_put_u64(out, INBOX_T_SEQ, seq);
-    inbox_put_u64(out, INBOX_T_LIMIT, row_max);
-    inbox_put_u64(out, INBOX_T_BYTE_MAX, byte_max);
+    inbox_put_u64(out, INBOX_TAG(fetch_query, qos), is_qos0 ? 0 : 1);
+    inbox_put_u64(out, INBOX_TAG(fetch_query, seq), seq);
+    inbox_put_u64(out, INBOX_TAG(fetch_query, row_max), row_max);
+    inbox_put_u64(out, INBOX_TAG(fetch_query, byte_max), byte_max);
 }
 
 void inbox_query_shared(struct buf *out, struct str tenant, struct str client, struct str shared)
 {
     query_begin(out, INBOX_K_Q_SHARED, tenant, client);
-    inbox_put_str(out, INBOX_T_SHARED, shared);
+    inbox_put_str(out, INBOX_TAG(shared_query, shared), shared);
 }
 
 /* Encodes a query for the stored state of one session into out. */
@@ -46,7 +46,7 @@ void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
 {
     query_begin(out, INBOX_K_Q_ATTACHED, tenant, client);
     inbox_put_owner(out, owner);
-    inbox_put_u64(out, INBOX_T_TOKEN, token);
+    inbox_put_u64(out, INBOX_TAG(attached_query, token), token);
 }
 
 void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t dead_hlc,
@@ -54,8 +54,8 @@ void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t
 {
     query_begin(out, INBOX_K_Q_DEAD, STR(""), STR(""));
     inbox_put_owner(out, owner);
-    inbox_put_u64(out, INBOX_T_HLC, dead_hlc);
-    inbox_put_u64(out, INBOX_T_LIMIT, max);
+    inbox_put_u64(out, INBOX_TAG(dead_query, dead_hlc), dead_hlc);
+    inbox_put_u64(out, INBOX_TAG(dead_query, count_max), max);
 }
 
 void inbox_query_owners(struct buf *out)
@@ -66,8 +66,8 @@ void inbox_query_owners(struct buf *out)
 void inbox_query_expire(struct buf *out, struct str tenant, uint32_t age_sec, uint32_t max)
 {
     query_begin(out, INBOX_K_Q_EXPIRE, tenant, STR(""));
-    inbox_put_u64(out, INBOX_T_EXPIRY, age_sec);
-    inbox_put_u64(out, INBOX_T_LIMIT, max);
+    inbox_put_u64(out, INBOX_TAG(expire_query, age_sec), age_sec);
+    inbox_put_u64(out, INBOX_TAG(expire_query, count_max), max);
 }
 
 void inbox_query_stat(struct buf *out, struct str tenant)
@@ -222,59 +222,61 @@ int inbox_scan_spans(struct str spans, struct range_scan *scan)
 }
 
 /* Answers with the queued messages of a session from a seq on. */
-static int query_fetch(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
+static int query_fetch(struct inbox_machine *m, struct str fields, struct buf *reply,
                        struct range_scan *scan)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    const struct inbox_fetch_query f = inbox_fetch_query_of(fields);
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
-    if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
+    if (outcome == 0 && (s == NULL || s->incarnation != f.ref.incarnation))
         outcome = INBOX_E_NONE;
-    uint64_t byte_max = f->u[INBOX_T_BYTE_MAX] > 0 ? f->u[INBOX_T_BYTE_MAX] : UINT64_MAX;
-    scan->row_max = f->u[INBOX_T_LIMIT] < UINT32_MAX ? (uint32_t)f->u[INBOX_T_LIMIT] : UINT32_MAX;
+    uint64_t byte_max = f.byte_max > 0 ? f.byte_max : UINT64_MAX;
+    scan->row_max = f.row_max < UINT32_MAX ? (uint32_t)f.row_max : UINT32_MAX;
     scan->byte_max = byte_max < UINT32_MAX ? (uint32_t)byte_max : UINT32_MAX;
-    if (outcome == 0 && inbox_session_group(s) != NULL && f->u[INBOX_T_ATTACH_SEQ] != 0)
-        return inbox_lease_query(m, s, f, reply, scan);
+    if (outcome == 0 && inbox_session_group(s) != NULL && f.ref.attach_seq != 0)
+        return inbox_lease_query(m, s, &f, reply, scan);
     buf_put_u8(reply, outcome);
     struct selection rows = {m, s, 't', scan->row_max > 0 ? scan->row_max : UINT32_MAX, 0};
     m->text.n = 0;
     if (outcome == 0 && s->live != NULL)
-        select_rows(&rows, f->u[INBOX_T_QOS] == 0, f->u[INBOX_T_SEQ], byte_max);
+        select_rows(&rows, f.qos == 0, f.seq, byte_max);
     buf_put_sized(reply, buf_str(&m->text));
     return inbox_scan_spans(str_view(reply->p + reply->n - m->text.n, m->text.n), scan);
 }
 
-static int query_kept(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
+static int query_kept(struct inbox_machine *m, struct str fields, struct buf *reply,
                       struct range_scan *scan)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    const struct inbox_kept_query f = inbox_kept_query_of(fields);
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
-    if (outcome == 0 && (s == NULL || s->incarnation != f->u[INBOX_T_INCARNATION]))
+    if (outcome == 0 && (s == NULL || s->incarnation != f.ref.incarnation))
         outcome = INBOX_E_NONE;
     buf_put_u8(reply, outcome);
-    if (outcome != 0 || f->u[INBOX_T_SEQ] >= s->next)
+    if (outcome != 0 || f.seq >= s->next)
         return reply_without_scan(reply);
     m->text.n = 0;
     buf_put_str(&m->text, inbox_backlog_key(m, s, s->next));
-    (void)inbox_backlog_key(m, s, seq_after_gap(s, f->u[INBOX_T_SEQ]));
+    (void)inbox_backlog_key(m, s, seq_after_gap(s, f.seq));
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
     return request_scan(m, reply, scan);
 }
 
 /* Answers with a message that is stored once for many sessions: a scan of its one row. */
-static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
+static int query_shared(struct inbox_machine *m, struct str fields, struct buf *reply,
                         struct range_scan *scan)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    const struct inbox_shared_query f = inbox_shared_query_of(fields);
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
-    if (f->s[INBOX_T_SHARED].n != INBOX_SHARED_ID_LEN)
+    if (f.shared.n != INBOX_SHARED_ID_LEN)
         outcome = INBOX_E_INVALID;
     buf_put_u8(reply, outcome);
     const struct inbox_shared_message *shared =
-        outcome == 0 ? inbox_shared_find(m, tenant, inbox_bucket(client), f->s[INBOX_T_SHARED])
-                     : NULL;
+        outcome == 0 ? inbox_shared_find(m, tenant, inbox_bucket(client), f.shared) : NULL;
     if (shared == NULL)
         return reply_without_scan(reply);
     m->text.n = 0;
@@ -288,10 +290,11 @@ static int query_shared(struct inbox_machine *m, const struct inbox_fields *f, s
 }
 
 /* Describes one session. The reply says whether wills are pending even if the session has ended. */
-static int query_state(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply,
+static int query_state(struct inbox_machine *m, struct str fields, struct buf *reply,
                        struct range_scan *scan)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
     if (outcome == 0 && s == NULL)
@@ -307,10 +310,10 @@ static int query_state(struct inbox_machine *m, const struct inbox_fields *f, st
     struct buf *v = &m->value;
     v->n = 0;
     inbox_state_put(v, s);
-    inbox_put_u64(v, INBOX_T_WILL_ID, has_wills);
+    inbox_put_u64(v, INBOX_TAG(state_record, has_wills), has_wills);
     if (s->will) { /* not in lists, because it may be large */
-        inbox_put_u64(v, INBOX_T_WILL_DELAY, s->will->delay_sec);
-        inbox_put_str(v, INBOX_T_WILL, str_view(s->will->message, s->will->len));
+        inbox_put_u64(v, INBOX_TAG(state_record, will_delay_sec), s->will->delay_sec);
+        inbox_put_str(v, INBOX_TAG(state_record, will), str_view(s->will->message, s->will->len));
     }
     buf_put_varint(reply, v->n);
     buf_put_str(reply, buf_str(v));
@@ -325,21 +328,23 @@ static int query_state(struct inbox_machine *m, const struct inbox_fields *f, st
 
 /* Repeats the reply to an attach if its sender still owns the session. Otherwise answers with the
  * last known fencing token. */
-static void query_attached(struct inbox_machine *m, const struct inbox_fields *f, struct buf *reply)
+static void query_attached(struct inbox_machine *m, struct str fields, struct buf *reply)
 {
-    struct str tenant = f->s[INBOX_T_TENANT], client = f->s[INBOX_T_CLIENT];
+    const struct inbox_attached_query f = inbox_attached_query_of(fields);
+    struct str tenant = f.ref.tenant, client = f.ref.client;
     uint8_t name_error = inbox_validate_name(m, tenant, client);
     const struct inbox_session *s = name_error == 0 ? inbox_session_find(m, tenant, client) : NULL;
     struct inbox_owner o;
-    if (s != NULL && s->owner_entry != NULL && s->token == f->u[INBOX_T_TOKEN] &&
-        inbox_fields_owner(f, &o) && uuid_eq(&s->owner_entry->owner.node, &o.node) &&
+    if (s != NULL && s->owner_entry != NULL && s->token == f.token &&
+        inbox_owner_decode(&f.owner, &o) && uuid_eq(&s->owner_entry->owner.node, &o.node) &&
         s->owner_entry->owner.epoch == o.epoch && s->owner_entry->owner.shard == o.shard) {
         inbox_attach_reply_put(m, reply, s, s->attach_seq > 1, &(struct inbox_owner){.epoch = 0});
         return;
     }
     codec_record_begin(reply, INBOX_K_REPLY, INBOX_VERSION);
-    inbox_put_u64(reply, INBOX_T_OUTCOME, name_error != 0 ? name_error : (uint8_t)INBOX_E_CONFLICT);
-    inbox_put_u64(reply, INBOX_T_TOKEN,
+    inbox_put_u64(reply, INBOX_TAG(reply_record, outcome),
+                  name_error != 0 ? name_error : (uint8_t)INBOX_E_CONFLICT);
+    inbox_put_u64(reply, INBOX_TAG(reply_record, token),
                   s != NULL ? s->token : inbox_orphan_token(m, tenant, client));
 }
 
@@ -357,7 +362,7 @@ static void put_list_command(struct inbox_machine *m, enum inbox_kind kind, stru
     if (m->value.n == 0)
         return;
     codec_record_begin(out, (uint8_t)kind, INBOX_VERSION);
-    inbox_put_str(out, INBOX_T_LIST, buf_str(&m->value));
+    inbox_put_str(out, INBOX_TAG(list_command, elements), buf_str(&m->value));
 }
 
 /* The next entry of this process, which has one for each of its loops. */
@@ -394,19 +399,19 @@ static void put_dead_members(struct inbox_machine *m, const struct inbox_owner *
 
 /* Answers with a command that detaches the sessions of a dead process. The reply is empty if the
  * process has attached a session since it was taken for dead. */
-static void query_dead(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
-                       struct buf *reply)
+static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields, struct buf *reply)
 {
+    const struct inbox_dead_query f = inbox_dead_query_of(fields);
     struct inbox_owner process;
-    uint64_t left = f->u[INBOX_T_LIMIT];
+    uint64_t left = f.count_max;
     uint64_t latest = hlc + hlc_of_ms(HLC_AHEAD_MAX / USEC_MSEC); /* later: from a wrong clock */
     size_t at = 0;
     m->value.n = 0;
-    if (!inbox_fields_owner(f, &process))
+    if (!inbox_owner_decode(&f.owner, &process))
         return;
     for (const struct inbox_owner_entry *entry;
          (entry = next_owner_of_process(m, &at, &process)) != NULL;)
-        if (entry->attached_hlc > f->u[INBOX_T_HLC] && entry->attached_hlc <= latest)
+        if (entry->attached_hlc > f.dead_hlc && entry->attached_hlc <= latest)
             return;
     at = 0;
     for (const struct inbox_owner_entry *entry;
@@ -415,7 +420,7 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, const struct inbox
              l = l->next, left--)
             put_session_element(&m->value, container_of(l, struct inbox_session, owner_link));
     }
-    put_dead_members(m, &process, f->u[INBOX_T_HLC], latest, left);
+    put_dead_members(m, &process, f.dead_hlc, latest, left);
     put_list_command(m, INBOX_K_ORPHAN, reply);
 }
 
@@ -441,16 +446,17 @@ static void query_owners(const struct inbox_machine *m, struct buf *reply)
 
 /* Answers with a command that ends the sessions of a tenant that have been detached for the given
  * time. */
-static void query_expire(struct inbox_machine *m, uint64_t hlc, const struct inbox_fields *f,
+static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str fields,
                          struct buf *reply)
 {
-    uint64_t now = hlc_ms(hlc), age_ms = f->u[INBOX_T_EXPIRY] * 1000, left = f->u[INBOX_T_LIMIT];
+    const struct inbox_expire_query f = inbox_expire_query_of(fields);
+    uint64_t now = hlc_ms(hlc), age_ms = f.age_sec * 1000, left = f.count_max;
     size_t at = 0;
     m->value.n = 0;
     left = left < EXPIRE_MAX ? left : EXPIRE_MAX;
     for (const struct inbox_session *s; left > 0 && (s = map_next(&m->sessions, &at)) != NULL;) {
         if (s->owner_entry != NULL || inbox_session_group(s) != NULL ||
-            !str_eq(inbox_session_tenant(s), f->s[INBOX_T_TENANT]) ||
+            !str_eq(inbox_session_tenant(s), f.ref.tenant) ||
             usec_add(hlc_ms(s->detached_hlc), age_ms) > now)
             continue;
         put_session_element(&m->value, s);
@@ -499,7 +505,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     }
     /* an empty list is enough to trigger inbox_notify_stalled */
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
-    inbox_put_str(out_command, INBOX_T_LIST, buf_str(&m->value));
+    inbox_put_str(out_command, INBOX_TAG(list_command, elements), buf_str(&m->value));
     inbox_garbage_propose(m, now, out_command);
     m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
     return m->proposal_timeout_ms;
@@ -529,42 +535,42 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan)
 {
     struct inbox_machine *m = arg;
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
-    if (!inbox_record_decode(request, &kind, &f))
+    if (!inbox_record_check(request, &kind, &fields))
         return RANGE_QUERY_E_INVALID;
     switch (kind) {
     case INBOX_K_Q_FETCH:
-        return query_fetch(m, &f, reply, scan);
+        return query_fetch(m, fields, reply, scan);
     case INBOX_K_Q_SHARED:
-        return query_shared(m, &f, reply, scan);
+        return query_shared(m, fields, reply, scan);
     case INBOX_K_Q_STATE:
-        return query_state(m, &f, reply, scan);
+        return query_state(m, fields, reply, scan);
     case INBOX_K_Q_ATTACHED:
-        query_attached(m, &f, reply);
+        query_attached(m, fields, reply);
         return 0;
     case INBOX_K_Q_DEAD:
-        query_dead(m, hlc, &f, reply);
+        query_dead(m, hlc, fields, reply);
         return 0;
     case INBOX_K_Q_OWNERS:
         query_owners(m, reply);
         return 0;
     case INBOX_K_Q_EXPIRE:
-        query_expire(m, hlc, &f, reply);
+        query_expire(m, hlc, fields, reply);
         return 0;
     case INBOX_K_Q_STAT:
-        query_stat(m, f.s[INBOX_T_TENANT], reply);
+        query_stat(m, inbox_ref_record_of(fields).ref.tenant, reply);
         return 0;
     case INBOX_K_Q_KEPT:
-        return query_kept(m, &f, reply, scan);
+        return query_kept(m, fields, reply, scan);
     case INBOX_K_Q_BEAT:
-        inbox_named_beat(m, hlc, &f, reply);
+        inbox_named_beat(m, hlc, fields, reply);
         return 0;
     case INBOX_K_Q_NAMED:
         inbox_named_list(m, reply);
         return 0;
     case INBOX_K_Q_LIST:
-        inbox_session_list(m, &f, reply);
+        inbox_session_list(m, fields, reply);
         return 0;
     default:
         return RANGE_QUERY_E_INVALID;
@@ -601,21 +607,23 @@ static bool row_next(struct inbox_fetch *f, struct str *out_key, struct str *out
 bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
 {
     struct str key, value;
-    struct inbox_fields v;
+    struct str fields = {0};
     uint8_t kind;
     if (!row_next(f, &key, &value))
         return false;
     *out = (struct inbox_fetched){.message = {NULL, 0}};
-    bool is_valid = key.n >= 8 && inbox_record_decode(value, &kind, &v) && kind == INBOX_K_ROW;
+    bool is_valid = key.n >= 8 && inbox_record_open(value, &kind, &fields) && kind == INBOX_K_ROW;
+    const struct inbox_message_row v = inbox_message_row_of(fields);
+    is_valid &= !v.is_truncated;
     if (is_valid) {
-        struct codec_cursor c = codec_cursor_of(v.s[INBOX_T_LIST]);
+        struct codec_cursor c = codec_cursor_of(v.delivery_options);
         is_valid = inbox_delivery_options_decode(&c, &out->head);
         c = codec_cursor_of(str_view(key.p + key.n - 8, 8));
         out->head.seq = codec_cursor_u64(&c);
-        out->head.offset = v.u[INBOX_T_OFFSET];
-        out->hlc = v.u[INBOX_T_HLC];
-        out->message = v.s[INBOX_T_MESSAGE];
-        out->shared = v.s[INBOX_T_SHARED];
+        out->head.offset = v.offset;
+        out->hlc = v.hlc;
+        out->message = v.message;
+        out->shared = v.shared;
     }
     while (is_valid && f->leases.n > 0 && out->lease.seq != out->head.seq)
         is_valid = inbox_lease_info_next(&f->leases, &out->lease);
@@ -635,17 +643,16 @@ bool inbox_reply_shared(struct str reply, struct str *out_message)
 bool inbox_reply_state(struct str reply, struct inbox_state *out)
 {
     struct codec_cursor c = codec_cursor_of(reply);
-    struct inbox_fields f;
     *out = (struct inbox_state){.outcome = codec_cursor_u8(&c)};
     if (c.bad || out->outcome != INBOX_OK) {
         out->has_wills = codec_cursor_left(&c) > 1 && c.p[1] != 0;
         return !c.bad;
     }
-    struct codec_cursor in = codec_cursor_of(codec_cursor_sized(&c));
+    const struct inbox_state_record f = inbox_state_record_of(codec_cursor_sized(&c));
     (void)codec_cursor_sized(&c);
-    if (c.bad || !inbox_fields_decode(&in, &f) || !inbox_state_decode(&f, out))
+    if (c.bad || f.is_truncated || !inbox_state_decode(&f, out))
         return false;
-    out->has_wills = f.u[INBOX_T_WILL_ID] != 0;
+    out->has_wills = f.has_wills != 0;
     struct inbox_fetch rows = {.rest = str_view(c.p, codec_cursor_left(&c))};
     struct str key, user;
     if (row_next(&rows, &key, &user))

@@ -113,14 +113,15 @@ void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_DROPPED);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_DROPPED);
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
-    inbox_put_str(v, INBOX_T_USER, inbox_session_user(s));
-    inbox_put_u64(v, INBOX_T_OPTIONS, cause);
-    inbox_put_u64(v, INBOX_T_DROPPED, count);
-    inbox_put_u64(v, INBOX_T_QOS, !is_qos0);
-    inbox_put_u64(v, INBOX_T_FLAGS, inbox_session_is_connected(s) ? INBOX_FLAG_PRESENT : 0u);
+    inbox_put_str(v, INBOX_TAG(effect_record, user), inbox_session_user(s));
+    inbox_put_u64(v, INBOX_TAG(effect_record, drop_cause), cause);
+    inbox_put_u64(v, INBOX_TAG(effect_record, drop_count), count);
+    inbox_put_u64(v, INBOX_TAG(effect_record, qos), !is_qos0);
+    inbox_put_u64(v, INBOX_TAG(effect_record, flags),
+                  inbox_session_is_connected(s) ? INBOX_FLAG_PRESENT : 0u);
     range_out_effect(st->out, buf_str(v));
 }
 
@@ -368,7 +369,7 @@ static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     }
     m->value.n = 0;
     codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
-    size_t opened = codec_record_open(&m->value, INBOX_T_LIST);
+    size_t opened = codec_record_open(&m->value, INBOX_TAG(seen_row, exchanges));
     for (size_t i = 0; i < l->seen_count; i++) {
         buf_put_varint(&m->value, l->seen[i].publisher);
         buf_put_varint(&m->value, l->seen[i].exchange);
@@ -379,10 +380,9 @@ static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s
 }
 
 void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
-                         const struct inbox_fields *f)
+                         const struct inbox_insert_message *f)
 {
-    seen_add(inbox_live_ensure(s), f->u[INBOX_T_PUBLISHER], f->u[INBOX_T_EXCHANGE],
-             f->u[INBOX_T_FLOOR]);
+    seen_add(inbox_live_ensure(s), f->publisher, f->exchange, f->floor);
     seen_prune(s->live);
     seen_write(st, s);
 }
@@ -433,10 +433,10 @@ static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struc
     item->phase = phase;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, item->phase);
-    inbox_put_u64(v, INBOX_T_PUBLISHER, item->publisher);
-    inbox_put_u64(v, INBOX_T_EXCHANGE, item->exchange);
-    inbox_put_u64(v, INBOX_T_FLOOR, item->floor);
+    inbox_put_u64(v, INBOX_TAG(message_row, phase), item->phase);
+    inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
+    inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
+    inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
     struct str key = inbox_row_key_seq(st->m, s, 'p', seq);
     if (is_first)
         range_out_put_new(st->out, key, buf_str(v));
@@ -504,38 +504,38 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_ACKED, s->acked);
-    inbox_put_u64(v, INBOX_T_NEXT, s->next);
-    inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_acked);
-    inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
-    inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
+    inbox_put_u64(v, INBOX_TAG(counters_row, acked), s->acked);
+    inbox_put_u64(v, INBOX_TAG(counters_row, next), s->next);
+    inbox_put_u64(v, INBOX_TAG(counters_row, qos0_acked), s->qos0_acked);
+    inbox_put_u64(v, INBOX_TAG(counters_row, qos0_next), s->qos0_next);
+    inbox_put_u64(v, INBOX_TAG(counters_row, dropped), s->dropped);
     if (s->live != NULL) {
-        inbox_put_u64(v, INBOX_T_OFFSET, s->live->acked_offset);
-        inbox_put_u64(v, INBOX_T_BYTES, s->live->end_offset);
+        inbox_put_u64(v, INBOX_TAG(counters_row, acked_offset), s->live->acked_offset);
+        inbox_put_u64(v, INBOX_TAG(counters_row, end_offset), s->live->end_offset);
     }
     if (inbox_session_segments(s) != NULL)
-        inbox_put_u64(v, INBOX_T_SENT, s->live->segments->sent);
+        inbox_put_u64(v, INBOX_TAG(counters_row, sent), s->live->segments->sent);
     range_out_put(st->out, inbox_row_key(st->m, s, 'k'), buf_str(v));
 }
 
 /* Applies the acknowledgements of the client: removes finished messages and records the phases of
  * others. */
-void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_commit_command f = inbox_commit_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
     uint64_t acked = s->acked, qos0_acked = s->qos0_acked, queued = inbox_queue_count(s);
-    bool has_seen = commit_acked(st, s, f->u[INBOX_T_ACKED], f->u[INBOX_T_OFFSET]);
-    while (s->qos0_acked < f->u[INBOX_T_QOS0_ACKED] && s->qos0_acked + 1 < s->qos0_next)
+    bool has_seen = commit_acked(st, s, f.acked, f.offset);
+    while (s->qos0_acked < f.qos0_acked && s->qos0_acked + 1 < s->qos0_next)
         inbox_qos0_drop(st, s);
-    commit_phases(st, s, f->s[INBOX_T_PHASES]);
+    commit_phases(st, s, f.phases);
     if (has_seen) {
         seen_prune(s->live);
         seen_write(st, s);
     }
-    if (inbox_expiry_note_sent(s, f->u[INBOX_T_SENT]) || s->acked != acked ||
-        s->qos0_acked != qos0_acked)
+    if (inbox_expiry_note_sent(s, f.sent) || s->acked != acked || s->qos0_acked != qos0_acked)
         inbox_counters_write(st, s);
     inbox_queue_changed(st->m, s);
     /* messages beyond the window were not pushed */
@@ -543,8 +543,8 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, const struct inbox_fields *f
         inbox_notify_backlog(st, s);
     struct buf *r = &st->out->reply;
     inbox_reply_outcome(st, INBOX_OK);
-    inbox_put_u64(r, INBOX_T_ACKED, s->acked);
-    inbox_put_u64(r, INBOX_T_NEXT, s->next);
-    inbox_put_u64(r, INBOX_T_QOS0_ACKED, s->qos0_acked);
-    inbox_put_u64(r, INBOX_T_QOS0_NEXT, s->qos0_next);
+    inbox_put_u64(r, INBOX_TAG(reply_record, acked), s->acked);
+    inbox_put_u64(r, INBOX_TAG(reply_record, next), s->next);
+    inbox_put_u64(r, INBOX_TAG(reply_record, qos0_acked), s->qos0_acked);
+    inbox_put_u64(r, INBOX_TAG(reply_record, qos0_next), s->qos0_next);
 }

@@ -74,18 +74,19 @@ void inbox_replay_set(struct inbox_apply_ctx *st, struct inbox_session *s, struc
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_str(v, INBOX_T_REPLAY, position);
+    inbox_put_str(v, INBOX_TAG(replay_row, position), position);
     range_out_put(st->out, replay_key(st->m, s, filter), buf_str(v));
 }
 
-void inbox_apply_replay(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_replay(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_sub_command f = inbox_sub_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    bool has_sub = inbox_subs_has(s, f->s[INBOX_T_FILTER]);
+    bool has_sub = inbox_subs_has(s, f.filter);
     if (has_sub)
-        inbox_replay_set(st, s, f->s[INBOX_T_FILTER], f->s[INBOX_T_REPLAY]);
+        inbox_replay_set(st, s, f.filter, f.position);
     inbox_reply_outcome(st, has_sub ? INBOX_OK : INBOX_E_NO_SUB);
 }
 
@@ -120,7 +121,8 @@ void inbox_replay_reply_put(struct buf *reply, const struct inbox_session *s)
 {
     if (s->replays == NULL)
         return;
-    size_t opened = codec_record_open(reply, INBOX_T_REPLAY), end = reply->n + REPLY_BYTES_MAX;
+    size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, replays)),
+           end = reply->n + REPLY_BYTES_MAX;
     struct str rest = inbox_subs_encoded(s);
     for (struct inbox_sub sub; reply->n < end && inbox_sub_next(&rest, &sub);) {
         const struct replay *r =

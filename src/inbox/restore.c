@@ -28,7 +28,8 @@ static uint64_t larger_of(uint64_t a, uint64_t b)
 static bool is_replaced(uint32_t tag)
 {
     return tag == INBOX_T_NODE || tag == INBOX_T_EPOCH || tag == INBOX_T_SHARD ||
-           tag == INBOX_T_INCARNATION || tag == INBOX_T_HLC || tag == INBOX_T_ATTACH_SEQ;
+           tag == INBOX_TAG(meta_row, incarnation) || tag == INBOX_TAG(meta_row, detached_hlc) ||
+           tag == INBOX_TAG(meta_row, attach_seq);
 }
 
 static uint64_t incarnation_of(const struct inbox_restore *restore, struct str client, uint64_t old)
@@ -53,9 +54,10 @@ static void meta_put(struct buf *out, struct str value, const struct inbox_resto
         else
             codec_record_u64(out, f.tag, f.u64);
     }
-    inbox_put_u64(out, INBOX_T_INCARNATION, restore->incarnation);
-    inbox_put_u64(out, INBOX_T_HLC, restore->hlc);
-    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, larger_of(old_attach_seq + 1, hlc_ms(restore->hlc)));
+    inbox_put_u64(out, INBOX_TAG(meta_row, incarnation), restore->incarnation);
+    inbox_put_u64(out, INBOX_TAG(meta_row, detached_hlc), restore->hlc);
+    inbox_put_u64(out, INBOX_TAG(meta_row, attach_seq),
+                  larger_of(old_attach_seq + 1, hlc_ms(restore->hlc)));
 }
 
 static void exchange_put(struct inbox_restore *restore, const struct row_key *r, uint64_t old_next)
@@ -63,7 +65,7 @@ static void exchange_put(struct inbox_restore *restore, const struct row_key *r,
     struct buf key = {0}, value = {0};
     inbox_key_row(&key, r->tenant, r->client, 'x');
     codec_record_begin(&value, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(&value, INBOX_T_EXCHANGE,
+    inbox_put_u64(&value, INBOX_TAG(inbound_row, exchange),
                   larger_of(old_next, hlc_ms(restore->hlc) * EXCHANGES_PER_MS));
     restore->put(restore->arg, buf_str(&key), buf_str(&value));
     buf_deinit(&key);
@@ -71,11 +73,12 @@ static void exchange_put(struct inbox_restore *restore, const struct row_key *r,
 }
 
 static void meta_restore(struct inbox_restore *restore, struct str key, struct str value,
-                         const struct row_key *r, const struct inbox_fields *f)
+                         const struct row_key *r, struct str fields)
 {
+    const struct inbox_meta_row f = inbox_meta_row_of(fields);
     struct buf meta = {0};
-    restore->incarnation = incarnation_of(restore, r->client, f->u[INBOX_T_INCARNATION]);
-    meta_put(&meta, value, restore, f->u[INBOX_T_ATTACH_SEQ]);
+    restore->incarnation = incarnation_of(restore, r->client, f.incarnation);
+    meta_put(&meta, value, restore, f.attach_seq);
     restore->put(restore->arg, key, buf_str(&meta));
     buf_deinit(&meta);
     if (!inbox_is_group(r->client))
@@ -117,26 +120,26 @@ static void shared_put(struct inbox_restore *restore, const struct row_key *r, s
 void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value)
 {
     struct row_key r;
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
     bool is_known = inbox_key_decode(key, &r);
     char letter = is_known ? r.letter : '\0';
     if (letter == 'r' || letter == 'u' || letter == 'v')
         return;
     if ((letter == 'n' || letter == 'q' || letter == 'z') &&
-        inbox_record_decode(value, &kind, &f) && f.s[INBOX_T_SHARED].n > 0)
-        shared_put(restore, &r, f.s[INBOX_T_SHARED]);
+        inbox_record_check(value, &kind, &fields) && inbox_message_row_of(fields).shared.n > 0)
+        shared_put(restore, &r, inbox_message_row_of(fields).shared);
     if (is_known && letter == '\0') {
         shared_keep(restore, &r, value);
     } else if ((letter == 't' || letter == 'G') && inbox_is_group(r.client)) {
         backlog_row_restore(restore, key, value, &r);
-    } else if (letter == 'm' && inbox_record_decode(value, &kind, &f)) {
-        meta_restore(restore, key, value, &r, &f);
-    } else if (letter == 'x' && inbox_record_decode(value, &kind, &f)) {
-        exchange_put(restore, &r, f.u[INBOX_T_EXCHANGE]);
-    } else if (letter == 's' && r.rest.n > 0 && inbox_record_decode(value, &kind, &f)) {
-        struct inbox_sub sub = {r.rest, (uint8_t)f.u[INBOX_T_OPTIONS],
-                                (uint32_t)f.u[INBOX_T_SUB_ID]};
+    } else if (letter == 'm' && inbox_record_check(value, &kind, &fields)) {
+        meta_restore(restore, key, value, &r, fields);
+    } else if (letter == 'x' && inbox_record_check(value, &kind, &fields)) {
+        exchange_put(restore, &r, inbox_inbound_row_of(fields).exchange);
+    } else if (letter == 's' && r.rest.n > 0 && inbox_record_check(value, &kind, &fields)) {
+        const struct inbox_sub_row f = inbox_sub_row_of(fields);
+        struct inbox_sub sub = {r.rest, (uint8_t)f.options, (uint32_t)f.sub_id};
         restore->put(restore->arg, key, value);
         restore->subscribe(restore->arg, r.tenant, r.client, restore->incarnation, &sub);
     } else {

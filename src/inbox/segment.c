@@ -65,13 +65,13 @@ static void segment_write(struct inbox_apply_ctx *st, const struct inbox_session
                           const struct inbox_segment *x, bool is_new)
 {
     struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_T_SEQ, x->from);
-    inbox_put_u64(v, INBOX_T_NEXT, x->to);
-    inbox_put_u64(v, INBOX_T_OFFSET, x->offset);
-    inbox_put_u64(v, INBOX_T_BYTES, x->bytes);
-    inbox_put_u64(v, INBOX_T_QOS, x->qos0_count);
-    inbox_put_u64(v, INBOX_T_EXPIRY, x->expires_ms);
-    inbox_put_str(v, INBOX_T_LIST, x->packed);
+    inbox_put_u64(v, INBOX_TAG(segment_row, from), x->from);
+    inbox_put_u64(v, INBOX_TAG(segment_row, to), x->to);
+    inbox_put_u64(v, INBOX_TAG(segment_row, offset), x->offset);
+    inbox_put_u64(v, INBOX_TAG(segment_row, bytes), x->bytes);
+    inbox_put_u64(v, INBOX_TAG(segment_row, qos0_count), x->qos0_count);
+    inbox_put_u64(v, INBOX_TAG(segment_row, expires_ms), x->expires_ms);
+    inbox_put_str(v, INBOX_TAG(segment_row, packed), x->packed);
     (is_new ? range_out_put_new : range_out_put)(st->out, inbox_row_key_seq(st->m, s, 'a', x->id),
                                                  buf_str(v));
 }
@@ -391,15 +391,16 @@ void inbox_gap_delete_around(struct inbox_apply_ctx *st, const struct inbox_sess
 
 /* --- loading */
 
-void inbox_segment_load(struct inbox_session *s, uint64_t id, const struct inbox_fields *f)
+void inbox_segment_load(struct inbox_session *s, uint64_t id, struct str fields)
 {
-    struct inbox_segment x = {.from = f->u[INBOX_T_SEQ],
-                              .to = f->u[INBOX_T_NEXT],
-                              .offset = f->u[INBOX_T_OFFSET],
-                              .bytes = f->u[INBOX_T_BYTES],
-                              .qos0_count = f->u[INBOX_T_QOS],
-                              .expires_ms = f->u[INBOX_T_EXPIRY],
-                              .packed = f->s[INBOX_T_LIST]};
+    const struct inbox_segment_row f = inbox_segment_row_of(fields);
+    struct inbox_segment x = {.from = f.from,
+                              .to = f.to,
+                              .offset = f.offset,
+                              .bytes = f.bytes,
+                              .qos0_count = f.qos0_count,
+                              .expires_ms = f.expires_ms,
+                              .packed = f.packed};
     if (x.from >= x.to)
         return;
     struct inbox_segments *all = segments_ensure(s);

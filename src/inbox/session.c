@@ -307,17 +307,17 @@ void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session 
     struct buf *v = &st->m->value;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
-    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
-    inbox_put_u64(v, INBOX_T_EXPIRY, s->expiry_sec);
-    inbox_put_u64(v, INBOX_T_LIMIT, s->limit);
-    inbox_put_u64(v, INBOX_T_BYTE_MAX, s->byte_max);
-    inbox_put_u64(v, INBOX_T_WINDOW, s->window);
-    inbox_put_u64(v, INBOX_T_FLAGS, s->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u);
-    inbox_put_u64(v, INBOX_T_CREATED, s->created_hlc);
-    inbox_put_u64(v, INBOX_T_HLC, s->detached_hlc);
-    inbox_put_u64(v, INBOX_T_SENT, s->sent);
-    inbox_put_u64(v, INBOX_T_TOKEN, s->token);
+    inbox_put_u64(v, INBOX_TAG(meta_row, incarnation), s->incarnation);
+    inbox_put_u64(v, INBOX_TAG(meta_row, attach_seq), s->attach_seq);
+    inbox_put_u64(v, INBOX_TAG(meta_row, expiry_sec), s->expiry_sec);
+    inbox_put_u64(v, INBOX_TAG(meta_row, limit), s->limit);
+    inbox_put_u64(v, INBOX_TAG(meta_row, byte_max), s->byte_max);
+    inbox_put_u64(v, INBOX_TAG(meta_row, window), s->window);
+    inbox_put_u64(v, INBOX_TAG(meta_row, flags), s->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u);
+    inbox_put_u64(v, INBOX_TAG(meta_row, created_hlc), s->created_hlc);
+    inbox_put_u64(v, INBOX_TAG(meta_row, detached_hlc), s->detached_hlc);
+    inbox_put_u64(v, INBOX_TAG(meta_row, sent), s->sent);
+    inbox_put_u64(v, INBOX_TAG(meta_row, token), s->token);
     if (s->owner_entry != NULL)
         inbox_put_owner(v, &s->owner_entry->owner);
     range_out_put(st->out, inbox_row_key(st->m, s, 'm'), buf_str(v));
@@ -380,17 +380,17 @@ bool inbox_machine_has_will(const void *m, struct str tenant, struct str client,
 
 /* Creates a will that is due for publishing at once. f has the fields of its row. */
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
-                                                  const struct inbox_fields *f, struct str client,
-                                                  uint64_t id)
+                                                  const struct inbox_pending_will_row *f,
+                                                  struct str client, uint64_t id)
 {
     struct inbox_pending_will *w = mem_new(sizeof *w);
     w->tenant = inbox_tenant_ref(m, tenant);
     w->id = id;
-    w->incarnation = f->u[INBOX_T_INCARNATION];
+    w->incarnation = f->incarnation;
     w->client = str_dup(client);
-    w->message = str_dup(f->s[INBOX_T_MESSAGE]);
-    str_set(&w->event, f->s[INBOX_T_PRESENCE]);
-    inbox_assigned_set(&w->assigned, f->s[INBOX_T_LIST]);
+    w->message = str_dup(f->message);
+    str_set(&w->event, f->event);
+    inbox_assigned_set(&w->assigned, f->assigned);
     map_put(&m->wills, session_hash(tenant, client), w);
     heap_put(&m->retry, &w->retry, 0);
     return w;
@@ -416,10 +416,11 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
     inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client.view, 'W');
     buf_put_u64(&m->key, w->id);
     codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(&m->value, INBOX_T_INCARNATION, w->incarnation);
-    inbox_put_str(&m->value, INBOX_T_MESSAGE, w->message.view);
-    inbox_put_str(&m->value, INBOX_T_PRESENCE, w->event.view);
-    inbox_put_str(&m->value, INBOX_T_LIST, str_view(w->assigned.p, w->assigned.n));
+    inbox_put_u64(&m->value, INBOX_TAG(pending_will_row, incarnation), w->incarnation);
+    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, message), w->message.view);
+    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, event), w->event.view);
+    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, assigned),
+                  str_view(w->assigned.p, w->assigned.n));
     range_out_put(st->out, buf_str(&m->key), buf_str(&m->value));
 }
 
@@ -449,13 +450,13 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_WILL);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_WILL);
     inbox_put_str(v, INBOX_T_TENANT, tenant);
     inbox_put_str(v, INBOX_T_CLIENT, w->client.view);
     inbox_put_u64(v, INBOX_T_INCARNATION, w->incarnation);
-    inbox_put_u64(v, INBOX_T_WILL_ID, w->id);
-    inbox_put_str(v, INBOX_T_MESSAGE, w->message.view);
-    inbox_put_str(v, INBOX_T_PRESENCE, w->event.view);
+    inbox_put_u64(v, INBOX_TAG(effect_record, will_id), w->id);
+    inbox_put_str(v, INBOX_TAG(effect_record, message), w->message.view);
+    inbox_put_str(v, INBOX_TAG(effect_record, event), w->event.view);
     range_out_effect(st->out, buf_str(v));
 }
 
@@ -481,10 +482,8 @@ void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_sessi
                             struct str message, struct str event)
 {
     struct inbox_machine *m = st->m;
-    struct inbox_fields f = {{0}, {{0}}};
-    f.u[INBOX_T_INCARNATION] = s->incarnation;
-    f.s[INBOX_T_MESSAGE] = message;
-    f.s[INBOX_T_PRESENCE] = event;
+    struct inbox_pending_will_row f = {
+        .incarnation = s->incarnation, .message = message, .event = event};
     struct str tenant = inbox_session_tenant(s), client = inbox_session_client(s);
     /* a time is far above the exchange numbers of any session, with which it must not collide */
     uint64_t id = st->in->hlc;
@@ -514,13 +513,13 @@ void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_ses
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_T_OUTCOME, INBOX_EFFECT_GONE);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_GONE);
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
-    inbox_put_u64(v, INBOX_T_HLC, st->in->hlc);
-    inbox_put_str(v, INBOX_T_LIST, subs);
+    inbox_put_u64(v, INBOX_TAG(effect_record, hlc), st->in->hlc);
+    inbox_put_str(v, INBOX_TAG(effect_record, rest), subs);
     range_out_effect(st->out, buf_str(v));
 }
 

@@ -15,69 +15,70 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
-    inbox_put_u64(v, INBOX_T_CREATED, s->created_hlc);
-    inbox_put_u64(v, INBOX_T_HLC, s->detached_hlc);
+    inbox_put_u64(v, INBOX_TAG(state_record, created_hlc), s->created_hlc);
+    inbox_put_u64(v, INBOX_TAG(state_record, detached_hlc), s->detached_hlc);
     /* Readers subtract these counters to get the lengths, so gaps count as acknowledged. */
-    inbox_put_u64(v, INBOX_T_ACKED, s->next - 1 - inbox_queue_count(s));
-    inbox_put_u64(v, INBOX_T_NEXT, s->next);
-    inbox_put_u64(v, INBOX_T_QOS0_ACKED, s->qos0_next - 1 - inbox_qos0_count(s));
-    inbox_put_u64(v, INBOX_T_QOS0_NEXT, s->qos0_next);
-    inbox_put_u64(v, INBOX_T_BYTES, inbox_queue_bytes(s));
-    inbox_put_u64(v, INBOX_T_DROPPED, s->dropped);
-    inbox_put_u64(v, INBOX_T_MEMBER, inbox_session_member_count(s));
-    inbox_put_u64(v, INBOX_T_EXPIRY, s->expiry_sec);
-    inbox_put_u64(v, INBOX_T_LIMIT, s->limit);
-    inbox_put_u64(v, INBOX_T_WINDOW, s->sub_count);
-    inbox_put_u64(v, INBOX_T_PACKET_ID, s->live != NULL ? s->live->inbound_count : 0);
-    inbox_put_u64(v, INBOX_T_DELAY, s->will != NULL);
-    inbox_put_u64(v, INBOX_T_FLAGS, s->qos0_drop_oldest);
+    inbox_put_u64(v, INBOX_TAG(state_record, acked), s->next - 1 - inbox_queue_count(s));
+    inbox_put_u64(v, INBOX_TAG(state_record, next), s->next);
+    inbox_put_u64(v, INBOX_TAG(state_record, qos0_acked), s->qos0_next - 1 - inbox_qos0_count(s));
+    inbox_put_u64(v, INBOX_TAG(state_record, qos0_next), s->qos0_next);
+    inbox_put_u64(v, INBOX_TAG(state_record, bytes), inbox_queue_bytes(s));
+    inbox_put_u64(v, INBOX_TAG(state_record, dropped), s->dropped);
+    inbox_put_u64(v, INBOX_TAG(state_record, member_count), inbox_session_member_count(s));
+    inbox_put_u64(v, INBOX_TAG(state_record, expiry_sec), s->expiry_sec);
+    inbox_put_u64(v, INBOX_TAG(state_record, limit), s->limit);
+    inbox_put_u64(v, INBOX_TAG(state_record, sub_count), s->sub_count);
+    inbox_put_u64(v, INBOX_TAG(state_record, received_count),
+                  s->live != NULL ? s->live->inbound_count : 0);
+    inbox_put_u64(v, INBOX_TAG(state_record, has_will), s->will != NULL);
+    inbox_put_u64(v, INBOX_TAG(state_record, qos0_drop_oldest), s->qos0_drop_oldest);
     if (s->owner_entry != NULL)
         inbox_put_owner(v, &s->owner_entry->owner);
-    inbox_put_str(v, INBOX_T_USER, inbox_session_user(s));
-    inbox_put_str(v, INBOX_T_LIST, inbox_subs_encoded(s));
+    inbox_put_str(v, INBOX_TAG(state_record, user), inbox_session_user(s));
+    inbox_put_str(v, INBOX_TAG(state_record, filters), inbox_subs_encoded(s));
     if (inbox_session_named(s) != NULL)
         inbox_named_state_put(v, s);
 }
 
 /* The inverse of inbox_state_put, which gives the tags WINDOW, PACKET_ID and DELAY another
  * meaning. */
-bool inbox_state_decode(const struct inbox_fields *f, struct inbox_state *out)
+bool inbox_state_decode(const struct inbox_state_record *f, struct inbox_state *out)
 {
-    out->incarnation = f->u[INBOX_T_INCARNATION];
-    out->attach_seq = f->u[INBOX_T_ATTACH_SEQ];
-    out->created_hlc = f->u[INBOX_T_CREATED];
-    out->detached_hlc = f->u[INBOX_T_HLC];
-    out->acked = f->u[INBOX_T_ACKED];
-    out->next = f->u[INBOX_T_NEXT];
-    out->qos0_acked = f->u[INBOX_T_QOS0_ACKED];
-    out->qos0_next = f->u[INBOX_T_QOS0_NEXT];
-    out->bytes = f->u[INBOX_T_BYTES];
-    out->dropped = f->u[INBOX_T_DROPPED];
-    out->member_count = (uint32_t)f->u[INBOX_T_MEMBER];
-    out->expiry_sec = (uint32_t)f->u[INBOX_T_EXPIRY];
-    out->limit = (uint32_t)f->u[INBOX_T_LIMIT];
-    out->sub_count = (uint32_t)f->u[INBOX_T_WINDOW];
-    out->received_count = (uint32_t)f->u[INBOX_T_PACKET_ID];
-    out->has_will = f->u[INBOX_T_DELAY] != 0;
-    out->qos0_drop_oldest = f->u[INBOX_T_FLAGS] != 0;
-    out->will_delay_sec = (uint32_t)f->u[INBOX_T_WILL_DELAY];
-    out->will = f->s[INBOX_T_WILL];
-    out->filters = f->s[INBOX_T_LIST];
-    out->user = f->s[INBOX_T_USER];
+    out->incarnation = f->ref.incarnation;
+    out->attach_seq = f->ref.attach_seq;
+    out->created_hlc = f->created_hlc;
+    out->detached_hlc = f->detached_hlc;
+    out->acked = f->acked;
+    out->next = f->next;
+    out->qos0_acked = f->qos0_acked;
+    out->qos0_next = f->qos0_next;
+    out->bytes = f->bytes;
+    out->dropped = f->dropped;
+    out->member_count = (uint32_t)f->member_count;
+    out->expiry_sec = (uint32_t)f->expiry_sec;
+    out->limit = (uint32_t)f->limit;
+    out->sub_count = (uint32_t)f->sub_count;
+    out->received_count = (uint32_t)f->received_count;
+    out->has_will = f->has_will != 0;
+    out->qos0_drop_oldest = f->qos0_drop_oldest != 0;
+    out->will_delay_sec = (uint32_t)f->will_delay_sec;
+    out->will = f->will;
+    out->filters = f->filters;
+    out->user = f->user;
     inbox_named_state_decode(f, &out->named);
-    return inbox_fields_owner(f, &out->owner);
+    return inbox_owner_decode(&f->owner, &out->owner);
 }
 
 void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
 {
     codec_record_begin(out, INBOX_K_Q_LIST, INBOX_VERSION);
-    inbox_put_str(out, INBOX_T_TENANT, q->tenant);
-    inbox_put_str(out, INBOX_T_FILTER, q->prefix);
-    inbox_put_str(out, INBOX_T_INFO, q->contains);
-    inbox_put_str(out, INBOX_T_USER, q->user);
-    inbox_put_str(out, INBOX_T_CLIENT, q->after);
-    inbox_put_u64(out, INBOX_T_LIMIT, q->count_max);
-    inbox_put_u64(out, INBOX_T_FLAGS, q->is_ranked);
+    inbox_put_str(out, INBOX_TAG(page_query, tenant), q->tenant);
+    inbox_put_str(out, INBOX_TAG(page_query, prefix), q->prefix);
+    inbox_put_str(out, INBOX_TAG(page_query, contains), q->contains);
+    inbox_put_str(out, INBOX_TAG(page_query, user), q->user);
+    inbox_put_str(out, INBOX_TAG(page_query, after), q->after);
+    inbox_put_u64(out, INBOX_TAG(page_query, count_max), q->count_max);
+    inbox_put_u64(out, INBOX_TAG(page_query, is_ranked), q->is_ranked);
 }
 
 /* The first sessions found so far, in order. */
@@ -126,16 +127,14 @@ static bool has_substring(struct str s, struct str part)
 }
 
 /* Tells whether a session passes the conditions of the list query f. */
-static bool is_listed(const struct inbox_fields *f, const struct inbox_session *s)
+static bool is_listed(const struct inbox_page_query *f, const struct inbox_session *s)
 {
     struct str client = inbox_session_client(s), user = inbox_session_user(s);
-    struct str part = f->s[INBOX_T_INFO], wanted_user = f->s[INBOX_T_USER],
-               after = f->s[INBOX_T_CLIENT];
-    bool is_ranked = f->u[INBOX_T_FLAGS] != 0;
+    struct str part = f->contains, wanted_user = f->user, after = f->after;
+    bool is_ranked = f->is_ranked != 0;
     if (inbox_is_group(client) ? !is_ranked : is_ranked && message_count(s) == 0)
         return false;
-    return str_has_prefix(client, f->s[INBOX_T_FILTER]) &&
-           (after.n == 0 || str_cmp(client, after) > 0) &&
+    return str_has_prefix(client, f->prefix) && (after.n == 0 || str_cmp(client, after) > 0) &&
            (wanted_user.n == 0 || str_eq(wanted_user, user)) &&
            (has_substring(client, part) || has_substring(user, part));
 }
@@ -159,17 +158,17 @@ void inbox_named_list(const struct inbox_machine *m, struct buf *reply)
 }
 
 /* Answers with one page of a tenant's sessions. */
-void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields *f,
-                        struct buf *reply)
+void inbox_session_list(const struct inbox_machine *m, struct str fields, struct buf *reply)
 {
-    uint64_t max = f->u[INBOX_T_LIMIT];
+    const struct inbox_page_query f = inbox_page_query_of(fields);
+    uint64_t max = f.count_max;
     struct page p = {.max = max < 1 ? 1 : max < INBOX_LIST_MAX ? (size_t)max : INBOX_LIST_MAX};
-    p.is_ranked = f->u[INBOX_T_FLAGS] != 0;
-    const struct inbox_tenant *t = inbox_tenant_find(m, f->s[INBOX_T_TENANT]);
+    p.is_ranked = f.is_ranked != 0;
+    const struct inbox_tenant *t = inbox_tenant_find(m, f.tenant);
     size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
     for (const struct inbox_session *s; t != NULL && (s = map_next(&m->sessions, &at)) != NULL;)
-        if (s->tenant == t && is_listed(f, s))
+        if (s->tenant == t && is_listed(&f, s))
             page_put(&p, s);
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};
@@ -181,13 +180,13 @@ void inbox_session_list(const struct inbox_machine *m, const struct inbox_fields
 
 uint64_t inbox_expire_count(struct str command)
 {
-    struct inbox_fields f;
+    struct str fields;
     struct inbox_element e;
     uint8_t kind;
     uint64_t n = 0;
-    if (!inbox_record_decode(command, &kind, &f) || kind != INBOX_K_EXPIRE)
+    if (!inbox_record_check(command, &kind, &fields) || kind != INBOX_K_EXPIRE)
         return 0;
-    struct codec_cursor c = codec_cursor_of(f.s[INBOX_T_LIST]);
+    struct codec_cursor c = codec_cursor_of(inbox_list_command_of(fields).elements);
     while (codec_cursor_left(&c) > 0 && inbox_element_next(&c, &e))
         n++;
     return n;
@@ -207,15 +206,14 @@ bool inbox_list_begin(struct str reply, struct inbox_list *out)
 bool inbox_list_next(struct inbox_list *l, struct str *out_client, struct inbox_state *out)
 {
     struct codec_cursor c = codec_cursor_of(l->rest);
-    struct inbox_fields f;
     if (l->rest.n == 0 || l->is_bad)
         return false;
-    struct codec_cursor in = codec_cursor_of(codec_cursor_sized(&c));
+    const struct inbox_state_record f = inbox_state_record_of(codec_cursor_sized(&c));
     *out = (struct inbox_state){.outcome = INBOX_OK};
-    l->is_bad = c.bad || !inbox_fields_decode(&in, &f) || !inbox_state_decode(&f, out);
+    l->is_bad = c.bad || f.is_truncated || !inbox_state_decode(&f, out);
     if (l->is_bad)
         return false;
-    *out_client = f.s[INBOX_T_CLIENT];
+    *out_client = f.ref.client;
     l->rest = str_view(c.p, codec_cursor_left(&c));
     return true;
 }

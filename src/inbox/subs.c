@@ -187,8 +187,8 @@ void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
 {
     inbox_subs_add(s, sub);
     struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_T_OPTIONS, sub->options);
-    inbox_put_u64(v, INBOX_T_SUB_ID, sub->sub_id);
+    inbox_put_u64(v, INBOX_TAG(sub_row, options), sub->options);
+    inbox_put_u64(v, INBOX_TAG(sub_row, sub_id), sub->sub_id);
     range_out_put(st->out, sub_key(st, s, sub->filter), buf_str(v));
 }
 
@@ -206,29 +206,29 @@ static void reply_with_old_options(struct inbox_apply_ctx *st, uint8_t outcome,
                                    const struct inbox_sub *old)
 {
     inbox_reply_outcome(st, outcome);
-    inbox_put_u64(&st->out->reply, INBOX_T_HLC, st->in->hlc);
+    inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, hlc), st->in->hlc);
     if (old != NULL) {
-        inbox_put_u64(&st->out->reply, INBOX_T_OPTIONS, old->options);
-        inbox_put_u64(&st->out->reply, INBOX_T_SUB_ID, old->sub_id);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, options), old->options);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, sub_id), old->sub_id);
     }
 }
 
 /* Adds a subscription or replaces the one with the same filter. The reply contains the old
  * options. */
-void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_sub_command f = inbox_sub_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    struct inbox_sub old, sub = {.filter = f->s[INBOX_T_FILTER],
-                                 .options = (uint8_t)f->u[INBOX_T_OPTIONS],
-                                 .sub_id = (uint32_t)f->u[INBOX_T_SUB_ID]};
-    if (sub.filter.n == 0 || sub.filter.n > UINT16_MAX || f->u[INBOX_T_OPTIONS] > UINT8_MAX ||
-        f->u[INBOX_T_SUB_ID] > UINT32_MAX || s->subs_len > INBOX_SUBS_BYTES_MAX) {
+    struct inbox_sub old,
+        sub = {.filter = f.filter, .options = (uint8_t)f.options, .sub_id = (uint32_t)f.sub_id};
+    if (sub.filter.n == 0 || sub.filter.n > UINT16_MAX || f.options > UINT8_MAX ||
+        f.sub_id > UINT32_MAX || s->subs_len > INBOX_SUBS_BYTES_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
-    uint64_t sub_max = f->u[INBOX_T_LIMIT] > 0 ? f->u[INBOX_T_LIMIT] : INBOX_SUBS_MAX;
+    uint64_t sub_max = f.sub_max > 0 ? f.sub_max : INBOX_SUBS_MAX;
     size_t at, len;
     bool exists = find_sub(s, sub.filter, &at, &len, &old);
     if (!exists && (s->sub_count >= sub_max || s->sub_count >= INBOX_SUBS_MAX)) {
@@ -237,23 +237,24 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
     }
     reply_with_old_options(st, exists ? INBOX_E_EXISTS : INBOX_OK, exists ? &old : NULL);
     if (exists)
-        remove_sub(s, at, len, f->s[INBOX_T_FILTER]);
+        remove_sub(s, at, len, f.filter);
     inbox_subs_store(st, s, &sub);
-    if (f->s[INBOX_T_REPLAY].n > 0 && !(exists && (f->u[INBOX_T_FLAGS] & INBOX_FLAG_IF_NEW)))
-        inbox_replay_set(st, s, sub.filter, f->s[INBOX_T_REPLAY]);
+    if (f.position.n > 0 && !(exists && (f.flags & INBOX_FLAG_IF_NEW)))
+        inbox_replay_set(st, s, sub.filter, f.position);
 }
 
-void inbox_apply_unsub(struct inbox_apply_ctx *st, const struct inbox_fields *f)
+void inbox_apply_unsub(struct inbox_apply_ctx *st, struct str fields)
 {
-    struct inbox_session *s = inbox_session_of_owner(st, f);
+    const struct inbox_sub_command f = inbox_sub_command_of(fields);
+    struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     struct inbox_sub old;
     size_t at, len;
     if (s == NULL)
         return;
-    if (!find_sub(s, f->s[INBOX_T_FILTER], &at, &len, &old)) {
+    if (!find_sub(s, f.filter, &at, &len, &old)) {
         reply_with_old_options(st, INBOX_E_NO_SUB, NULL);
         return;
     }
     reply_with_old_options(st, INBOX_OK, &old);
-    inbox_subs_delete(st, s, f->s[INBOX_T_FILTER]);
+    inbox_subs_delete(st, s, f.filter);
 }

@@ -1,72 +1,13 @@
 /* Encodes and decodes commands, replies and effects.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Every record is decoded into one flat struct inbox_fields. Lists are byte fields with consecutive
- * elements. Decoding checks only the form; the machine checks the values. */
+ * Lists are byte fields with consecutive elements. */
 #include "inbox/inbox_priv.h"
 
 #include "base/crc.h"
 #include "base/mem.h"
 
-/* --- fields */
-
-bool inbox_fields_decode(struct codec_cursor *c, struct inbox_fields *out)
-{
-    struct codec_field f;
-    *out = (struct inbox_fields){{0}, {{0}}};
-    while (codec_record_next(c, &f)) {
-        if (f.tag >= INBOX_T_COUNT)
-            continue;
-        if (f.is_bytes)
-            out->s[f.tag] = f.bytes;
-        else
-            out->u[f.tag] = f.u64;
-    }
-    return !c->bad;
-}
-
-bool inbox_record_decode(struct str record, uint8_t *out_kind, struct inbox_fields *out)
-{
-    struct codec_cursor c = codec_cursor_of(record);
-    uint8_t version;
-    codec_record_head(&c, out_kind, &version);
-    return !c.bad && version == INBOX_VERSION && inbox_fields_decode(&c, out);
-}
-
-void inbox_put_u64(struct buf *b, uint32_t tag, uint64_t v)
-{
-    if (v != 0)
-        codec_record_u64(b, tag, v);
-}
-
-void inbox_put_str(struct buf *b, uint32_t tag, struct str v)
-{
-    if (v.n > 0)
-        codec_record_bytes(b, tag, v);
-}
-
-void inbox_put_owner(struct buf *b, const struct inbox_owner *o)
-{
-    if (uuid_is_zero(&o->node))
-        return;
-    codec_record_bytes(b, INBOX_T_NODE, str_view(o->node.b, sizeof o->node.b));
-    inbox_put_u64(b, INBOX_T_EPOCH, o->epoch);
-    inbox_put_u64(b, INBOX_T_SHARD, o->shard);
-}
-
-/* Decodes the owner in a record; without one, *out is zero. Returns false if it is invalid. */
-bool inbox_fields_owner(const struct inbox_fields *f, struct inbox_owner *out)
-{
-    struct str node = f->s[INBOX_T_NODE];
-    *out = (struct inbox_owner){.epoch = 0};
-    if (node.n == 0)
-        return true;
-    if (!uuid_of_bytes(node, &out->node) || f->u[INBOX_T_SHARD] > UINT32_MAX)
-        return false;
-    out->epoch = f->u[INBOX_T_EPOCH];
-    out->shard = (uint32_t)f->u[INBOX_T_SHARD];
-    return true;
-}
+/* --- lists */
 
 /* Removes from rest what the cursor has read. Returns false if the cursor has failed. */
 static bool advance(struct str *rest, const struct codec_cursor *c)
@@ -171,46 +112,38 @@ static void command_begin(struct buf *out, enum inbox_kind kind)
     codec_record_begin(out, (uint8_t)kind, INBOX_VERSION);
 }
 
-void inbox_put_ref(struct buf *out, const struct inbox_ref *r)
-{
-    inbox_put_str(out, INBOX_T_TENANT, r->tenant);
-    inbox_put_str(out, INBOX_T_CLIENT, r->client);
-    inbox_put_u64(out, INBOX_T_INCARNATION, r->incarnation);
-    inbox_put_u64(out, INBOX_T_ATTACH_SEQ, r->attach_seq);
-}
-
 void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
 {
     command_begin(out, INBOX_K_ATTACH);
     inbox_put_str(out, INBOX_T_TENANT, a->tenant);
     inbox_put_str(out, INBOX_T_CLIENT, a->client);
-    inbox_put_u64(out, INBOX_T_FLAGS,
+    inbox_put_u64(out, INBOX_TAG(attach_command, flags),
                   (a->clean_start ? INBOX_FLAG_CLEAN : 0u) |
                       (a->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u));
-    inbox_put_u64(out, INBOX_T_EXPIRY, a->expiry_sec);
-    inbox_put_u64(out, INBOX_T_LIMIT, a->limit);
-    inbox_put_u64(out, INBOX_T_BYTE_MAX, a->byte_max);
-    inbox_put_u64(out, INBOX_T_WINDOW, a->window);
+    inbox_put_u64(out, INBOX_TAG(attach_command, expiry_sec), a->expiry_sec);
+    inbox_put_u64(out, INBOX_TAG(attach_command, limit), a->limit);
+    inbox_put_u64(out, INBOX_TAG(attach_command, byte_max), a->byte_max);
+    inbox_put_u64(out, INBOX_TAG(attach_command, window), a->window);
     inbox_put_owner(out, &a->owner);
-    inbox_put_str(out, INBOX_T_INFO, a->user);
-    inbox_put_str(out, INBOX_T_WILL, a->will);
-    inbox_put_u64(out, INBOX_T_DELAY, a->will_delay_sec);
-    inbox_put_str(out, INBOX_T_PRESENCE, a->presence);
+    inbox_put_str(out, INBOX_TAG(attach_command, user), a->user);
+    inbox_put_str(out, INBOX_TAG(attach_command, will), a->will);
+    inbox_put_u64(out, INBOX_TAG(attach_command, will_delay_sec), a->will_delay_sec);
+    inbox_put_str(out, INBOX_TAG(attach_command, presence), a->presence);
 }
 
 void inbox_command_attach_token(struct buf *out, uint64_t token)
 {
-    inbox_put_u64(out, INBOX_T_TOKEN, token);
+    inbox_put_u64(out, INBOX_TAG(attach_command, token), token);
 }
 
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
 {
     command_begin(out, INBOX_K_DETACH);
     inbox_put_ref(out, &d->ref);
-    inbox_put_u64(out, INBOX_T_EXPIRY, d->expiry_sec);
-    inbox_put_u64(out, INBOX_T_FLAGS, d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
-    inbox_put_u64(out, INBOX_T_SENT, d->sent);
-    inbox_put_str(out, INBOX_T_PRESENCE, d->reason);
+    inbox_put_u64(out, INBOX_TAG(detach_command, expiry_sec), d->expiry_sec);
+    inbox_put_u64(out, INBOX_TAG(detach_command, flags), d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
+    inbox_put_u64(out, INBOX_TAG(detach_command, sent), d->sent);
+    inbox_put_str(out, INBOX_TAG(detach_command, reason), d->reason);
 }
 
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
@@ -218,16 +151,16 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
 {
     command_begin(out, INBOX_K_SUB);
     inbox_put_ref(out, ref);
-    inbox_put_str(out, INBOX_T_FILTER, s->filter);
-    inbox_put_u64(out, INBOX_T_OPTIONS, s->options);
-    inbox_put_u64(out, INBOX_T_SUB_ID, s->sub_id);
-    inbox_put_u64(out, INBOX_T_LIMIT, sub_max);
+    inbox_put_str(out, INBOX_TAG(sub_command, filter), s->filter);
+    inbox_put_u64(out, INBOX_TAG(sub_command, options), s->options);
+    inbox_put_u64(out, INBOX_TAG(sub_command, sub_id), s->sub_id);
+    inbox_put_u64(out, INBOX_TAG(sub_command, sub_max), sub_max);
 }
 
 void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new)
 {
-    inbox_put_str(out, INBOX_T_REPLAY, position);
-    inbox_put_u64(out, INBOX_T_FLAGS, is_only_if_new ? INBOX_FLAG_IF_NEW : 0u);
+    inbox_put_str(out, INBOX_TAG(sub_command, position), position);
+    inbox_put_u64(out, INBOX_TAG(sub_command, flags), is_only_if_new ? INBOX_FLAG_IF_NEW : 0u);
 }
 
 void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct str filter,
@@ -235,15 +168,15 @@ void inbox_command_replay(struct buf *out, const struct inbox_ref *ref, struct s
 {
     command_begin(out, INBOX_K_REPLAY);
     inbox_put_ref(out, ref);
-    inbox_put_str(out, INBOX_T_FILTER, filter);
-    inbox_put_str(out, INBOX_T_REPLAY, position);
+    inbox_put_str(out, INBOX_TAG(sub_command, filter), filter);
+    inbox_put_str(out, INBOX_TAG(sub_command, position), position);
 }
 
 void inbox_command_unsub(struct buf *out, const struct inbox_ref *ref, struct str filter)
 {
     command_begin(out, INBOX_K_UNSUB);
     inbox_put_ref(out, ref);
-    inbox_put_str(out, INBOX_T_FILTER, filter);
+    inbox_put_str(out, INBOX_TAG(sub_command, filter), filter);
 }
 
 void inbox_command_insert(struct buf *out)
@@ -254,24 +187,25 @@ void inbox_command_insert(struct buf *out)
 struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                                                           const struct inbox_message *m)
 {
-    size_t fields = codec_record_open(out, INBOX_T_MESSAGE);
-    inbox_put_str(out, INBOX_T_TENANT, m->tenant);
-    inbox_put_u64(out, INBOX_T_PUBLISHER, m->publisher);
-    inbox_put_u64(out, INBOX_T_EXCHANGE, m->exchange);
-    inbox_put_u64(out, INBOX_T_FLOOR, m->floor);
-    inbox_put_u64(out, INBOX_T_FLAGS,
+    size_t fields = codec_record_open(out, INBOX_TAG(insert_command, message));
+    inbox_put_str(out, INBOX_TAG(insert_message, tenant), m->tenant);
+    inbox_put_u64(out, INBOX_TAG(insert_message, publisher), m->publisher);
+    inbox_put_u64(out, INBOX_TAG(insert_message, exchange), m->exchange);
+    inbox_put_u64(out, INBOX_TAG(insert_message, floor), m->floor);
+    inbox_put_u64(out, INBOX_TAG(insert_message, flags),
                   (m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0u) |
                       (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u) |
                       (m->is_long ? INBOX_FLAG_LONG : 0u) |
                       (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
     if (m->is_long) {
-        inbox_put_u64(out, INBOX_T_LIMIT, m->limits.count_max);
-        inbox_put_u64(out, INBOX_T_BYTE_MAX, m->limits.byte_max);
-        inbox_put_u64(out, INBOX_T_DISK_MAX, m->limits.disk_max);
-        inbox_put_u64(out, INBOX_T_DISK_FREE, m->limits.disk_free);
-        inbox_put_u64(out, INBOX_T_EXPIRY, m->lifetime_ms);
+        inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);
+        inbox_put_u64(out, INBOX_TAG(insert_message, byte_max), m->limits.byte_max);
+        inbox_put_u64(out, INBOX_TAG(insert_message, disk_max), m->limits.disk_max);
+        inbox_put_u64(out, INBOX_TAG(insert_message, disk_free), m->limits.disk_free);
+        inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
     }
-    return (struct inbox_message_offsets){fields, codec_record_open(out, INBOX_T_MESSAGE)};
+    return (struct inbox_message_offsets){
+        fields, codec_record_open(out, INBOX_TAG(insert_message, message))};
 }
 
 void inbox_command_insert_message_end(struct buf *out, struct inbox_message_offsets at)
@@ -310,7 +244,7 @@ bool inbox_delivery_options_decode(struct codec_cursor *c, struct inbox_push *ou
 void inbox_command_insert_receiver(struct buf *out, const struct inbox_receiver *r)
 {
     uint32_t count = r->sub_id_count < INBOX_SUB_IDS_MAX ? r->sub_id_count : INBOX_SUB_IDS_MAX;
-    size_t opened = codec_record_open(out, INBOX_T_LIST);
+    size_t opened = codec_record_open(out, INBOX_TAG(insert_command, receiver));
     buf_put_varint(out, r->incarnation);
     inbox_delivery_options_put(out, r->qos, r->options, r->sub_id, count);
     buf_put_str(out, r->client);
@@ -338,13 +272,13 @@ void inbox_command_commit(struct buf *out, const struct inbox_commit *c)
 {
     command_begin(out, INBOX_K_COMMIT);
     inbox_put_ref(out, &c->ref);
-    inbox_put_u64(out, INBOX_T_ACKED, c->acked);
-    inbox_put_u64(out, INBOX_T_QOS0_ACKED, c->qos0_acked);
-    inbox_put_u64(out, INBOX_T_OFFSET, c->offset);
-    inbox_put_u64(out, INBOX_T_SENT, c->sent);
+    inbox_put_u64(out, INBOX_TAG(commit_command, acked), c->acked);
+    inbox_put_u64(out, INBOX_TAG(commit_command, qos0_acked), c->qos0_acked);
+    inbox_put_u64(out, INBOX_TAG(commit_command, offset), c->offset);
+    inbox_put_u64(out, INBOX_TAG(commit_command, sent), c->sent);
     if (c->phase_count == 0)
         return;
-    size_t opened = codec_record_open(out, INBOX_T_PHASES);
+    size_t opened = codec_record_open(out, INBOX_TAG(commit_command, phases));
     for (size_t i = 0; i < c->phase_count; i++) {
         buf_put_varint(out, c->phases[i].seq);
         buf_put_u8(out, c->phases[i].phase);
@@ -356,24 +290,24 @@ void inbox_command_receive(struct buf *out, const struct inbox_ref *ref, uint16_
 {
     command_begin(out, INBOX_K_RECEIVE);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
+    inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet_id);
 }
 
 void inbox_command_assign(struct buf *out, const struct inbox_assign *a)
 {
     command_begin(out, INBOX_K_ASSIGN);
     inbox_put_ref(out, &a->ref);
-    inbox_put_u64(out, INBOX_T_EXCHANGE, a->exchange);
-    inbox_put_u64(out, INBOX_T_GROUP, a->group);
-    inbox_put_str(out, INBOX_T_MEMBER, a->member);
-    inbox_put_str(out, INBOX_T_GONE, a->gone_member);
+    inbox_put_u64(out, INBOX_TAG(assign_command, exchange), a->exchange);
+    inbox_put_u64(out, INBOX_TAG(assign_command, group), a->group);
+    inbox_put_str(out, INBOX_TAG(assign_command, member), a->member);
+    inbox_put_str(out, INBOX_TAG(assign_command, gone_member), a->gone_member);
 }
 
 void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_t packet_id)
 {
     command_begin(out, INBOX_K_RELEASE);
     inbox_put_ref(out, ref);
-    inbox_put_u64(out, INBOX_T_PACKET_ID, packet_id);
+    inbox_put_u64(out, INBOX_TAG(packet_command, packet_id), packet_id);
 }
 
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref)
@@ -385,7 +319,7 @@ void inbox_command_delete(struct buf *out, const struct inbox_ref *ref)
 void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
 {
     inbox_command_delete(out, ref);
-    inbox_put_u64(out, INBOX_T_FLAGS, INBOX_FLAG_CLEAN);
+    inbox_put_u64(out, INBOX_TAG(delete_command, flags), INBOX_FLAG_CLEAN);
 }
 
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client)
@@ -400,45 +334,47 @@ void inbox_command_will_done(struct buf *out, struct str tenant, struct str clie
     command_begin(out, INBOX_K_WILL_DONE);
     inbox_put_str(out, INBOX_T_TENANT, tenant);
     inbox_put_str(out, INBOX_T_CLIENT, client);
-    inbox_put_u64(out, INBOX_T_WILL_ID, will_id);
+    inbox_put_u64(out, INBOX_TAG(will_done_command, will_id), will_id);
 }
 
 /* --- replies */
 
 bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
 {
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
     *out = (struct inbox_reply){.outcome = INBOX_E_INVALID};
-    if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_REPLY ||
-        f.u[INBOX_T_OUTCOME] > INBOX_E_PUSHED || f.u[INBOX_T_OPTIONS] > UINT8_MAX ||
-        f.u[INBOX_T_SUB_ID] > UINT32_MAX || !inbox_fields_owner(&f, &out->old))
+    if (!inbox_record_open(bytes, &kind, &fields) || kind != INBOX_K_REPLY)
         return false;
-    out->outcome = (uint8_t)f.u[INBOX_T_OUTCOME];
-    out->is_present = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_PRESENT) != 0;
-    out->has_wills = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_WILLS) != 0;
-    out->incarnation = f.u[INBOX_T_INCARNATION];
-    out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
-    out->acked = f.u[INBOX_T_ACKED];
-    out->next = f.u[INBOX_T_NEXT];
-    out->qos0_acked = f.u[INBOX_T_QOS0_ACKED];
-    out->qos0_next = f.u[INBOX_T_QOS0_NEXT];
-    out->sent = f.u[INBOX_T_SENT];
-    out->exchange = f.u[INBOX_T_EXCHANGE];
-    out->dropped = f.u[INBOX_T_DROPPED];
-    out->floor = f.u[INBOX_T_FLOOR];
-    out->token = f.u[INBOX_T_TOKEN];
-    out->hlc = f.u[INBOX_T_HLC];
-    out->options = (uint8_t)f.u[INBOX_T_OPTIONS];
-    out->sub_id = (uint32_t)f.u[INBOX_T_SUB_ID];
-    out->phases = f.s[INBOX_T_PHASES];
-    out->received = f.s[INBOX_T_RECEIVED];
-    out->replays = f.s[INBOX_T_REPLAY];
-    out->groups = f.s[INBOX_T_FILTER];
-    out->has_groups = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_LISTS_GROUPS) != 0;
-    out->results = f.s[INBOX_T_LIST];
-    out->user = f.s[INBOX_T_USER];
-    out->member = f.s[INBOX_T_MEMBER];
+    const struct inbox_reply_record f = inbox_reply_record_of(fields);
+    if (f.is_truncated || f.outcome > INBOX_E_PUSHED || f.options > UINT8_MAX ||
+        f.sub_id > UINT32_MAX || !inbox_owner_decode(&f.owner, &out->old))
+        return false;
+    out->outcome = (uint8_t)f.outcome;
+    out->is_present = (f.flags & INBOX_FLAG_PRESENT) != 0;
+    out->has_wills = (f.flags & INBOX_FLAG_WILLS) != 0;
+    out->incarnation = f.incarnation;
+    out->attach_seq = f.attach_seq;
+    out->acked = f.acked;
+    out->next = f.next;
+    out->qos0_acked = f.qos0_acked;
+    out->qos0_next = f.qos0_next;
+    out->sent = f.sent;
+    out->exchange = f.exchange;
+    out->dropped = f.dropped;
+    out->floor = f.floor;
+    out->token = f.token;
+    out->hlc = f.hlc;
+    out->options = (uint8_t)f.options;
+    out->sub_id = (uint32_t)f.sub_id;
+    out->phases = f.phases;
+    out->received = f.received;
+    out->replays = f.replays;
+    out->groups = f.groups;
+    out->has_groups = (f.flags & INBOX_FLAG_LISTS_GROUPS) != 0;
+    out->results = f.results;
+    out->user = f.user;
+    out->member = f.member;
     return true;
 }
 
@@ -468,41 +404,43 @@ void inbox_effect_encode_more(struct buf *out, const struct inbox_owner *owner,
                               const struct inbox_ref *ref, uint64_t next)
 {
     codec_record_begin(out, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(out, INBOX_T_OUTCOME, INBOX_EFFECT_MORE);
+    inbox_put_u64(out, INBOX_TAG(effect_record, kind), INBOX_EFFECT_MORE);
     inbox_put_owner(out, owner);
     inbox_put_str(out, INBOX_T_TENANT, ref->tenant);
     inbox_put_str(out, INBOX_T_CLIENT, ref->client);
     inbox_put_u64(out, INBOX_T_INCARNATION, ref->incarnation);
     inbox_put_u64(out, INBOX_T_ATTACH_SEQ, ref->attach_seq);
-    inbox_put_u64(out, INBOX_T_NEXT, next);
+    inbox_put_u64(out, INBOX_TAG(effect_record, next), next);
 }
 
 bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
 {
-    struct inbox_fields f;
+    struct str fields;
     uint8_t kind;
     *out = (struct inbox_effect){.attach_seq = 0};
-    if (!inbox_record_decode(bytes, &kind, &f) || kind != INBOX_K_EFFECT ||
-        f.u[INBOX_T_OUTCOME] < INBOX_EFFECT_PUSH || f.u[INBOX_T_OUTCOME] >= INBOX_EFFECT_END ||
-        f.u[INBOX_T_OPTIONS] >= INBOX_DROP_CAUSE_COUNT || !inbox_fields_owner(&f, &out->owner))
+    if (!inbox_record_open(bytes, &kind, &fields) || kind != INBOX_K_EFFECT)
         return false;
-    out->kind = (enum inbox_effect_kind)f.u[INBOX_T_OUTCOME];
-    out->tenant = f.s[INBOX_T_TENANT];
-    out->client = f.s[INBOX_T_CLIENT];
-    out->incarnation = f.u[INBOX_T_INCARNATION];
-    out->attach_seq = f.u[INBOX_T_ATTACH_SEQ];
-    out->next = f.u[INBOX_T_NEXT];
-    out->member_id = f.u[INBOX_T_MEMBER];
-    out->event = f.s[INBOX_T_PRESENCE];
-    out->will_id = f.u[INBOX_T_WILL_ID];
-    out->hlc = f.u[INBOX_T_HLC];
-    out->message = f.s[INBOX_T_MESSAGE];
-    out->rest = f.s[INBOX_T_LIST];
-    out->drop = (struct inbox_drop){.cause = (enum inbox_drop_cause)f.u[INBOX_T_OPTIONS],
-                                    .count = f.u[INBOX_T_DROPPED],
-                                    .is_qos0 = f.u[INBOX_T_QOS] == 0,
-                                    .is_connected = (f.u[INBOX_T_FLAGS] & INBOX_FLAG_PRESENT) != 0,
-                                    .user = f.s[INBOX_T_USER]};
+    const struct inbox_effect_record f = inbox_effect_record_of(fields);
+    if (f.is_truncated || f.kind < INBOX_EFFECT_PUSH || f.kind >= INBOX_EFFECT_END ||
+        f.drop_cause >= INBOX_DROP_CAUSE_COUNT || !inbox_owner_decode(&f.owner, &out->owner))
+        return false;
+    out->kind = (enum inbox_effect_kind)f.kind;
+    out->tenant = f.ref.tenant;
+    out->client = f.ref.client;
+    out->incarnation = f.ref.incarnation;
+    out->attach_seq = f.ref.attach_seq;
+    out->next = f.next;
+    out->member_id = f.member_id;
+    out->event = f.event;
+    out->will_id = f.will_id;
+    out->hlc = f.hlc;
+    out->message = f.message;
+    out->rest = f.rest;
+    out->drop = (struct inbox_drop){.cause = (enum inbox_drop_cause)f.drop_cause,
+                                    .count = f.drop_count,
+                                    .is_qos0 = f.qos == 0,
+                                    .is_connected = (f.flags & INBOX_FLAG_PRESENT) != 0,
+                                    .user = f.user};
     return true;
 }
 
