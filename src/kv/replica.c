@@ -431,7 +431,7 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     r->group = init->group;
     r->id = init->id;
     r->spaces = kv_space_map_dup(&init->spaces);
-    r->applied.index = r->applied.durable = init->applied;
+    r->applied.index = init->applied;
     r->applied.term = init->applied_term;
     r->snapshot.index = init->snapshot_index;
     r->applied.config = init->config ? raft_config_dup(init->config) : NULL;
@@ -453,6 +453,8 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     boot->applied = r->applied.index;
     boot->config = r->applied.config;
     raft_init(&r->raft, &l->kv->raft_conf, boot);
+    /* Later rows may not be on the disk yet if the last process was killed. */
+    r->applied.durable = raft_status_get(&r->raft).base;
     r->applied.boot_commit = raft_status_get(&r->raft).commit;
     list_push_back(&l->replicas, &r->link);
     map_put(&l->replica, r->tag, r);
