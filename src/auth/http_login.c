@@ -58,13 +58,12 @@ static struct auth_http_values values_of(const struct auth_request *auth)
     return v;
 }
 
-/* Rules for a client that may use all topics. A # at the front does not cover topics with $. */
 static struct auth_acl *superuser_rules(void)
 {
+    const struct auth_acl_rule all = {.filter = STR(""), .actions = AUTH_ACL_READ | AUTH_ACL_WRITE};
     struct auth_acl *acl;
     char error[AUTH_ACL_ERROR_MAX];
-    size_t line;
-    must(auth_acl_parse_for_client(STR("pattern #\npattern $SYS/#\n"), &acl, &line, error) == 0);
+    must(auth_acl_new_ordered(&all, 1, &acl, error));
     return acl;
 }
 

@@ -57,7 +57,7 @@ def test_http_service_decides_logins(w):
         assert [c.publish(t, "", 1) for t in ("up/x/secret", "news/1", "up/x/1")] == [0x87, 0x87, 0x10]
         answer["ann"] = {"result": "allow", "is_superuser": True, "acl": []}
         c = service_login(n.port)
-        assert c.subscribe(("#", 1), ("$SYS/#", 0)) == [1, 0]
+        assert c.subscribe(("#", 1), ("$SYS/#", 0), ("$aws/in", 1)) == [1, 0, 1] and c.publish("$aws/out", "", 1) == 0x10
         answer["ann"] = {"result": "allow", "tenant": "acme"}
         service_login(n.port)
         wait_logged(n, "CLIENT_CONNECTED: client connected tenant=acme")
