@@ -129,6 +129,7 @@ static void host_dropped(void *arg, unsigned loop, const struct stores_dropped *
         [STORES_DROP_PURGED] = BROKER_LOSS_PURGED,
         [STORES_DROP_GROUP_ENDED] = BROKER_LOSS_GROUP_ENDED,
         [STORES_DROP_MESSAGE_EXPIRED] = BROKER_LOSS_MESSAGE_EXPIRED,
+        [STORES_DROP_DENIED] = BROKER_LOSS_NOT_AUTHORIZED,
     };
     struct broker *b = arg;
     /* The node of the publisher counts the messages that a full queue does not take. */

@@ -31,6 +31,7 @@ void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
     inbox_put_u64(out, INBOX_TAG(progress_command, return_from), p->return_from);
     inbox_put_u64(out, INBOX_TAG(progress_command, is_leaving), p->is_leaving);
     inbox_put_u64(out, INBOX_TAG(progress_command, role), p->role);
+    inbox_put_u64(out, INBOX_TAG(progress_command, subscriber_count), p->subscriber_count);
 }
 
 void inbox_finished_put(struct buf *list, uint64_t number, uint64_t size)
@@ -258,7 +259,9 @@ static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struc
     if (verdict == INBOX_VERDICT_FAILED) {
         l->failures++;
         return_for_repeat(st, s, l);
-    } else if (verdict == INBOX_VERDICT_DECLINED) {
+    } else if (verdict == INBOX_VERDICT_DECLINED || verdict == INBOX_VERDICT_DENIED) {
+        l->is_denied = verdict == INBOX_VERDICT_DENIED && (l->is_denied || l->declined.n == 0);
+        l->size = l->is_denied ? size : l->size;
         inbox_retry_decline(s->live->group, l);
         inbox_lease_return(st, s, l);
     } else {
@@ -330,6 +333,8 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
     }
     finish_leases(st, s, member, f.finished);
     pin_leases(st, s, member, &f);
+    if (f.subscriber_count != 0)
+        inbox_retry_drop_denied(st, s, f.subscriber_count);
     if (member->credit < f.credit || member->role != INBOX_ROLE_NONE)
         member->credit = f.credit;
     if (f.return_from != 0 && !member->is_stopped) {

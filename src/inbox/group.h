@@ -44,7 +44,9 @@ struct inbox_progress {
     struct inbox_ref ref;
     uint64_t credit;      /* only that of a member with a role can fall */
     enum inbox_role role; /* NONE: unchanged */
-    struct str finished;  /* from inbox_finished_put */
+    /* Not 0: so many sessions subscribe. If all are members, the messages denied to all are dropped. */
+    uint32_t subscriber_count;
+    struct str finished; /* from inbox_finished_put */
     /* From inbox_pinned_put: leases of QoS 2 that only `holder` may get from now on [MQTT-4.8.2-4]. A
      * member that gets such a lease passes the message on to the holder, which is opaque here. */
     struct str pinned, holder;
@@ -61,6 +63,7 @@ enum inbox_verdict {
     INBOX_VERDICT_FAILED,   /* it returns, and counts as a failure */
     INBOX_VERDICT_DECLINED, /* it returns for the other members */
     INBOX_VERDICT_LABEL,    /* only for inbox_label_put */
+    INBOX_VERDICT_DENIED,   /* declined for the access rules */
 };
 /* Applies to the next inbox_finished_put. */
 void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict);
@@ -82,7 +85,8 @@ struct inbox_stuck {
     struct str tenant, group;
     struct str label; /* may be empty */
     uint64_t repeats; /* 0: it is declined */
-    uint64_t count;   /* of such messages */
+    bool is_denied;
+    uint64_t count; /* of such messages */
 };
 void inbox_machine_each_stuck(const void *m, void (*fn)(void *arg, const struct inbox_stuck *stuck),
                               void *arg);

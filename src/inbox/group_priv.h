@@ -27,6 +27,7 @@ struct inbox_lease {
     struct buf holder;          /* empty: not pinned */
     uint64_t repeats, failures; /* as in struct inbox_lease_info */
     struct buf declined;        /* the members that have declined it, as varints (retry.c) */
+    bool is_denied;             /* all of them for their access rules */
     struct buf label;
     uint64_t due_ms; /* not 0: it has returned, and waits until then */
 };
@@ -135,7 +136,7 @@ void inbox_lease_assign_lanes(struct inbox_group *g);
 /* On the leader: tells the owner the last number, or that the member was removed. */
 void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *s,
                         struct inbox_member *member, bool is_removed);
-/* Does so for each member that has leases or is a viewer. */
+/* Does so for each member that has leases or is a viewer, and for all if messages have returned. */
 void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Answers inbox_query_fetch for a member. */
 int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
@@ -152,6 +153,9 @@ void inbox_retry_postpone(struct inbox_apply_ctx *st, struct inbox_session *s);
 bool inbox_retry_release(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The member of the lease does not get it again. */
 void inbox_retry_decline(const struct inbox_group *g, struct inbox_lease *l);
+/* Drops the messages that no subscriber may read. */
+void inbox_retry_drop_denied(struct inbox_apply_ctx *st, struct inbox_session *s,
+                             uint64_t subscriber_count);
 bool inbox_retry_has_declined(const struct inbox_group *g, const struct inbox_member *member,
                               const struct inbox_lease *l);
 

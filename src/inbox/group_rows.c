@@ -141,6 +141,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     inbox_put_str(v, INBOX_TAG(lease_row, declined), buf_str(&l->declined));
     inbox_put_str(v, INBOX_TAG(lease_row, label), buf_str(&l->label));
     inbox_put_u64(v, INBOX_TAG(lease_row, due_ms), l->due_ms);
+    inbox_put_u64(v, INBOX_TAG(lease_row, is_denied), l->is_denied);
     struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
@@ -178,6 +179,7 @@ static void lease_load(struct inbox_group *g, uint64_t number, struct str fields
     l->failures = f.failures;
     buf_put_str(&l->declined, f.declined);
     buf_put_str(&l->label, f.label);
+    l->is_denied = f.is_denied != 0;
     l->due_ms = f.due_ms;
     if (l->due_ms != 0)
         g->retry_ms = usec_min(g->retry_ms, l->due_ms);
@@ -260,6 +262,7 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
                                   l->member != NULL ? l->number : 0,
                                   l->repeats,
                                   l->failures,
+                                  l->is_denied,
                                   hash_str(buf_str(&l->label), l->due_ms),
                                   hash_str(buf_str(&l->declined), l->size)};
             h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));

@@ -353,6 +353,7 @@ enum inbox_drop_cause {
     INBOX_DROP_PURGED,
     INBOX_DROP_GROUP_ENDED, /* the shared subscription has no members any more */
     INBOX_DROP_MESSAGE_EXPIRED,
+    INBOX_DROP_DENIED,
     INBOX_DROP_CAUSE_COUNT,
 };
 

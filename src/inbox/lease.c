@@ -161,8 +161,12 @@ void inbox_lease_notify(struct inbox_apply_ctx *st, const struct inbox_session *
 void inbox_lease_remind(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     const struct inbox_group *g = s->live->group;
+    bool has_returned = false;
+    for (size_t i = 0; i < g->lane_count; i++)
+        has_returned |= !list_empty(&g->lane[i].returned);
     for (size_t i = 0; i < g->member_count; i++)
-        if (!list_empty(&g->member[i]->leases) || g->member[i]->role == INBOX_ROLE_VIEWER)
+        if (has_returned || !list_empty(&g->member[i]->leases) ||
+            g->member[i]->role == INBOX_ROLE_VIEWER)
             inbox_lease_notify(st, s, g->member[i], /*is_removed=*/false);
 }
 

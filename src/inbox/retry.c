@@ -108,8 +108,6 @@ void inbox_retry_decline(const struct inbox_group *g, struct inbox_lease *l)
     l->declined = declined;
 }
 
-/* --- for the alarm */
-
 static bool is_declined_by_all(const struct inbox_group *g, const struct inbox_lease *l)
 {
     for (size_t i = 0; l->declined.n > 0 && i < g->member_count; i++)
@@ -119,12 +117,38 @@ static bool is_declined_by_all(const struct inbox_group *g, const struct inbox_l
     return l->declined.n > 0;
 }
 
+void inbox_retry_drop_denied(struct inbox_apply_ctx *st, struct inbox_session *s,
+                             uint64_t subscriber_count)
+{
+    struct inbox_group *g = s->live->group;
+    struct inbox_run run = {0, 0, 0};
+    uint64_t present_count = 0, count = 0;
+    for (size_t i = 0; i < g->member_count; i++)
+        present_count += !g->member[i]->is_stopped;
+    if (present_count < subscriber_count) /* an absent one may have the right */
+        return;
+    for (size_t i = 0; i < g->lane_count; i++)
+        list_each_item (l, &g->lane[i].returned, struct inbox_lease, member_link)
+            if (l->is_denied && is_declined_by_all(g, l)) {
+                inbox_lease_finish(st, s, l, l->size, &run);
+                count++;
+            }
+    inbox_run_end(st, s, &run);
+    s->dropped += count;
+    if (count > 0)
+        inbox_counters_write(st, s);
+    inbox_notify_dropped(st, s, INBOX_DROP_DENIED, /*is_qos0=*/false, count);
+}
+
+/* --- for the alarm */
+
 static void count_stuck(const struct inbox_group *g, const struct inbox_lane *lane,
                         struct inbox_stuck *sum)
 {
     list_each_item (l, &lane->leases, const struct inbox_lease, lane_link) {
         bool is_failing = suspicion_of(l) >= STUCK_FROM;
         if ((is_failing || is_declined_by_all(g, l)) && sum->count++ == 0) {
+            sum->is_denied = l->is_denied;
             sum->label = buf_str(&l->label);
             sum->repeats = is_failing ? l->repeats : 0;
         }

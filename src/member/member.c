@@ -6,7 +6,7 @@
 #include "inbox/group.h"
 
 _Static_assert((int)MEMBER_TAKER == (int)INBOX_ROLE_TAKER, "the same roles");
-_Static_assert((int)MEMBER_DECLINED == (int)INBOX_VERDICT_DECLINED, "the same verdicts");
+_Static_assert((int)MEMBER_DENIED == (int)INBOX_VERDICT_DENIED, "the same verdicts");
 
 void member_init(struct member *m)
 {

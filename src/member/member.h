@@ -29,7 +29,7 @@ enum member_fetch { MEMBER_FETCH_IDLE, MEMBER_FETCH_DUE, MEMBER_FETCH_RUNNING };
 
 /* As enum inbox_role and enum inbox_verdict. */
 enum member_role { MEMBER_NO_ROLE, MEMBER_ACKNOWLEDGING, MEMBER_VIEWER, MEMBER_TAKER };
-enum member_verdict { MEMBER_DONE, MEMBER_DEAD, MEMBER_FAILED, MEMBER_DECLINED };
+enum member_verdict { MEMBER_DONE, MEMBER_DEAD, MEMBER_FAILED, MEMBER_DECLINED, MEMBER_DENIED = 5 };
 
 enum member_stage {
     MEMBER_WAITING,

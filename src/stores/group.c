@@ -21,7 +21,7 @@ struct group_op {
     uint64_t next; /* of the queue that is to end */
     bool is_leaving;
     stores_joined_cb *joined;
-    stores_group_qos_cb *checked;
+    stores_group_count_cb *checked;
     stores_done *done;
     void *arg;
 };
@@ -113,6 +113,7 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
                                                            member->incarnation, member->attach_seq},
                                                    .credit = p->credit,
                                                    .role = (enum inbox_role)p->role,
+                                                   .subscriber_count = p->subscriber_count,
                                                    .finished = p->finished,
                                                    .pinned = p->pinned,
                                                    .holder = buf_str(&c->scratch),
@@ -198,14 +199,14 @@ static void on_qos_routes(void *arg, enum outcome outcome, struct dist_index *in
     bool has_acknowledging = false;
     for (uint32_t i = 0; m != NULL && i < m->count; i++)
         has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
-    request->checked(request->arg, outcome, has_acknowledging);
+    request->checked(request->arg, outcome, m != NULL ? m->count : 0, has_acknowledging);
     stores_op_free(&request->op);
     if (index != NULL)
         dist_index_free(index);
 }
 
-void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
-                            stores_group_qos_cb *cb, void *arg)
+void stores_group_count_subscribers(struct stores_client *c, const struct stores_session *member,
+                                    stores_group_count_cb *cb, void *arg)
 {
     struct group_op *request = group_op_new(c, member->tenant, member->client, NULL);
     struct codec_topic_filter f;

@@ -42,6 +42,7 @@ struct stores_progress {
     uint64_t credit;
     struct str finished, pinned;
     unsigned role;
+    uint32_t subscriber_count;
     const struct stores_receiver *holder; /* for the pinned leases */
     uint64_t return_from;
     bool is_leaving;
@@ -50,10 +51,11 @@ struct stores_progress {
 void stores_group_progress(struct stores_client *c, const struct stores_session *member,
                            const struct stores_progress *p, stores_done *done, void *arg);
 
-/* Tells whether a session subscribes to the group with QoS 1 or 2, connected or not. */
-typedef void stores_group_qos_cb(void *arg, enum outcome outcome, bool has_acknowledging);
-void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
-                            stores_group_qos_cb *cb, void *arg);
+/* Counts the sessions that subscribe to the group, connected or not, and tells whether one has QoS 1 or 2. */
+typedef void stores_group_count_cb(void *arg, enum outcome outcome, uint32_t count,
+                                   bool has_acknowledging);
+void stores_group_count_subscribers(struct stores_client *c, const struct stores_session *member,
+                                    stores_group_count_cb *cb, void *arg);
 
 /* Reads stores_lease.holder. The result points into it and into *out_sub_id. */
 must_use bool stores_group_holder(struct str holder, struct stores_receiver *out,

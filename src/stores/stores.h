@@ -82,6 +82,7 @@ enum stores_drop_cause {                      /* in the order of enum inbox_drop
                          STORES_DROP_PURGED,
                          STORES_DROP_GROUP_ENDED,
                          STORES_DROP_MESSAGE_EXPIRED,
+                         STORES_DROP_DENIED,
                          STORES_DROP_CAUSE_COUNT,
 };
 

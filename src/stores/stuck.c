@@ -38,6 +38,8 @@ static void put_line(void *arg, const struct inbox_stuck *stuck)
     escape_put(b, stuck->label);
     if (stuck->repeats > 0)
         buf_printf(b, " has come back %llu times", (unsigned long long)stuck->repeats);
+    else if (stuck->is_denied)
+        buf_put_str(b, STR(" is denied to all connected members"));
     else
         buf_put_str(b, STR(" exceeds the Maximum Packet Size of all members"));
     if (stuck->count > 1)

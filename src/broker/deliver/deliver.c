@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/admit/rights_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/overtaken_priv.h"
@@ -281,6 +282,10 @@ bool broker_deliver_one(struct broker_loop *l, const struct broker_loop_link_sen
         return true;
     if (!send->is_retained && mark_delivered(l, send->tenant, send->msg, send->conn_id))
         return true;
+    if (!broker_rights_may_read(to, send->msg->topic)) {
+        broker_deliver_record_denied(to, send->qos == 0 || send->msg->qos == 0);
+        return true;
+    }
     struct session_delivery d = {
         .msg = send->msg,
         .qos = send->qos,
@@ -349,4 +354,15 @@ void broker_deliver_describe(const struct broker_conn *c, struct broker_client_i
         out->dropped_oversize = c->deliver.drops->oversize;
         out->dropped_memory = c->deliver.drops->memory;
     }
+}
+
+void broker_deliver_record_denied(struct broker_conn *c, bool is_qos0)
+{
+    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name.view,
+                                                      .client = session_client_id(c->session),
+                                                      .user = c->user.view,
+                                                      .count = 1,
+                                                      .cause = BROKER_LOSS_NOT_AUTHORIZED,
+                                                      .is_connected = true,
+                                                      .is_qos0 = is_qos0});
 }

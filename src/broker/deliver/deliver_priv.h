@@ -45,3 +45,6 @@ void broker_deliver_conn_deinit(struct broker_conn *c);
 
 /* Sets the fields about deliveries. */
 void broker_deliver_describe(const struct broker_conn *c, struct broker_client_info *out);
+
+/* Counts a message that is dropped because the client may not read it. */
+void broker_deliver_record_denied(struct broker_conn *c, bool is_qos0);

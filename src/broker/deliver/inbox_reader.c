@@ -16,7 +16,6 @@
 #include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/pushed_priv.h"
 #include "broker/deliver/retained_priv.h"
-#include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 #include "dist/index.h"
 
@@ -88,17 +87,6 @@ static uint64_t offset_take(struct broker_inbox_reader *reader, uint64_t head_se
     return offset;
 }
 
-void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0)
-{
-    broker_loss_record(c->loop, &(struct broker_loss){.tenant = c->tenant->name.view,
-                                                      .client = session_client_id(c->session),
-                                                      .user = c->user.view,
-                                                      .count = 1,
-                                                      .cause = BROKER_LOSS_NOT_AUTHORIZED,
-                                                      .is_connected = true,
-                                                      .is_qos0 = is_qos0});
-}
-
 static enum broker_access_verdict check_access(struct broker_conn *c,
                                                const struct stores_delivery *in)
 {
@@ -123,7 +111,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         return SESSION_DELIVER_E_FULL;
     bool is_denied = verdict == BROKER_ACCESS_DENIED;
     if (is_denied && in->qos == 0)
-        broker_inbox_reader_record_denied(c, /*is_qos0=*/true);
+        broker_deliver_record_denied(c, /*is_qos0=*/true);
     bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in->msg->topic));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
@@ -154,7 +142,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         broker_conn_mark_dirty(c);
     }
     if (is_denied && r == SESSION_DELIVER_E_DROPPED)
-        broker_inbox_reader_record_denied(c, /*is_qos0=*/false);
+        broker_deliver_record_denied(c, /*is_qos0=*/false);
     if (is_withheld)
         return r;
     c->deliver.total += r == 0;

@@ -66,9 +66,6 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
                                  size_t count);
 void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
 
-/* Records that the access rules have withheld a stored message from the client. */
-void broker_inbox_reader_record_denied(struct broker_conn *c, bool is_qos0);
-
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);
 

@@ -30,8 +30,10 @@ struct broker_member {
     uint64_t direct_lanes[4]; /* bits: it has got QoS 0 of these publishers without a lease */
     void (*done)(void *arg);
     void *arg;
-    uint8_t refusal;  /* a reason code for SUBACK; 0: none */
-    bool is_querying; /* for the routes of its group, or the definition of its queue */
+    uint32_t subscriber_count; /* for the next command; 0: not counted since the last one */
+    bool has_denied;           /* its access rules have denied a job */
+    uint8_t refusal;           /* a reason code for SUBACK; 0: none */
+    bool is_querying;          /* for the routes of its group, or the definition of its queue */
     bool delays_detach;
     size_t name_len;
     char name[]; /* of the queue */

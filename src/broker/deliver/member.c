@@ -150,7 +150,7 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
         return true;
     }
     if (!d && leased->next_number <= m->machine.known_number) /* a reminder: messages wait */
-        broker_share_reader_check_role(m);
+        broker_share_reader_check_group(m);
     if (leased->next_number == 0 && m->attach_seq != 0)
         member_removed(&m->machine);
     member_announce(&m->machine, leased->next_number);
@@ -186,7 +186,7 @@ static void join_done(void *arg, enum outcome outcome, const struct stores_lease
     if (m->reader)
         broker_queue_reader_joined(m->reader, outcome);
     else
-        broker_share_reader_check_role(m);
+        broker_share_reader_check_group(m);
     if (m->machine.state != MEMBER_STOPPING)
         broker_member_end_waits(m);
 }
@@ -228,9 +228,11 @@ static void send_progress(struct broker_member *m, const struct member_command *
                                                     .finished = buf_str(&m->machine.finished),
                                                     .pinned = buf_str(&m->machine.pinned),
                                                     .holder = &own,
+                                                    .subscriber_count = m->subscriber_count,
                                                     .return_from = m->machine.return_from,
                                                     .is_leaving = command->kind == MEMBER_LEAVE},
                           command_done, m);
+    m->subscriber_count = 0;
 }
 
 static void send_requests(struct broker_member *m)

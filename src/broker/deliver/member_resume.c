@@ -10,12 +10,11 @@
 #include "broker/report/report_priv.h"
 #include "stores/contents.h"
 
-/* The rules must allow all topics of the subscription. */
 static bool is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
 {
     struct codec_topic_filter f;
     if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
-        broker_rights_covers(c, f.filter, qos) == AUTH_ACL_ALL)
+        broker_rights_suffice(c, broker_rights_covers(c, f.filter, qos), /*is_shared=*/true))
         return true;
     c->deliver.reader->has_denied_group = true;
     broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,

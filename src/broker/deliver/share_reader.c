@@ -5,7 +5,7 @@
 
 #include "base/escape.h"
 #include "broker/admit/rights_priv.h"
-#include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/member_qos2_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -20,23 +20,28 @@ static bool has_qos0_role(const struct broker_member *m)
 }
 
 /* The queue may have made a taker a viewer, so it is told again. */
-static void on_qos_checked(void *arg, enum outcome outcome, bool has_acknowledging)
+static void on_subscribers_counted(void *arg, enum outcome outcome, uint32_t count,
+                                   bool has_acknowledging)
 {
     struct broker_member *m = arg;
     m->is_querying = false;
     broker_conn_mark_dirty(m->conn);
+    if (outcome == OUTCOME_OK && m->has_denied) {
+        m->subscriber_count = count;
+        member_set_role(&m->machine, m->machine.role);
+    }
     if (outcome == OUTCOME_OK && has_qos0_role(m) &&
         (!has_acknowledging || m->machine.role == MEMBER_TAKER))
         member_set_role(&m->machine, has_acknowledging ? MEMBER_VIEWER : MEMBER_TAKER);
 }
 
-void broker_share_reader_check_role(struct broker_member *m)
+void broker_share_reader_check_group(struct broker_member *m)
 {
     struct stores_session ref = broker_member_ref(m);
-    if (!has_qos0_role(m) || m->is_querying || m->machine.state != MEMBER_ACTIVE)
+    if (!(has_qos0_role(m) || m->has_denied) || m->is_querying || m->machine.state != MEMBER_ACTIVE)
         return;
     m->is_querying = true;
-    stores_group_check_qos(m->conn->loop->stores, &ref, on_qos_checked, m);
+    stores_group_count_subscribers(m->conn->loop->stores, &ref, on_subscribers_counted, m);
 }
 
 void broker_share_reader_update_role(struct broker_member *m)
@@ -45,7 +50,7 @@ void broker_share_reader_update_role(struct broker_member *m)
     if (is_right || !stores_has_named_queues(m->conn->loop->stores))
         return;
     member_set_role(&m->machine, m->options.qos > 0 ? MEMBER_ACKNOWLEDGING : MEMBER_VIEWER);
-    broker_share_reader_check_role(m);
+    broker_share_reader_check_group(m);
 }
 
 /* ---- QoS 0 ---- */
@@ -65,7 +70,7 @@ void broker_share_reader_push(struct broker_member *m, const struct codec_msg *m
     if (broker_rights_may_read(m->conn, msg->topic))
         (void)broker_member_send(m, msg, 0, NULL);
     else
-        broker_inbox_reader_record_denied(m->conn, /*is_qos0=*/true);
+        broker_deliver_record_denied(m->conn, /*is_qos0=*/true);
 }
 
 /* New messages have passed a long backlog. The client must not end at an old value. */
@@ -105,6 +110,25 @@ static void decline(struct broker_member *m, struct broker_job *job)
         broker_member_stop(m, /*needs_successor=*/true);
 }
 
+/* Leaves a job to members that may read it. The queue drops it when it learns that there are none. A
+ * member that has lost the right to its whole filter stops instead. */
+static bool deny(struct broker_member *m, struct broker_job *job)
+{
+    struct codec_topic_filter f;
+    must(codec_topic_filter_parse(broker_member_filter(m), NULL, &f) == 0);
+    if (m->machine.role == MEMBER_NO_ROLE ||
+        broker_rights_covers(m->conn, f.filter, m->options.qos) != AUTH_ACL_SOME) {
+        broker_report_topic(m->conn, EVENT_SUB_ACTION_DISALLOW, f.text, "");
+        broker_member_stop(m, /*needs_successor=*/false);
+        return false;
+    }
+    label_set(job);
+    broker_job_finish(job, MEMBER_DENIED);
+    m->has_denied = true;
+    broker_share_reader_check_group(m);
+    return true;
+}
+
 static bool send_job(struct broker_member *m, struct broker_job *job, uint8_t qos)
 {
     int r = broker_member_send(m, job->msg, qos, qos == 1 ? job : NULL);
@@ -131,11 +155,8 @@ bool broker_share_reader_begin(struct broker_member *m, struct broker_job *job)
         broker_job_store_for(job, &holder);
         return true;
     }
-    if (!broker_rights_may_read(c, job->msg->topic)) { /* the rules have changed: others take it */
-        broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, broker_member_filter(m), "");
-        broker_member_stop(m, /*needs_successor=*/false);
-        return false;
-    }
+    if (!broker_rights_may_read(c, job->msg->topic))
+        return deny(m, job);
     if (job->msg->qos == 0 && drop_if_overtaken(m, job))
         return true;
     if (!broker_member_fits(m, job->msg, qos) && job->msg->qos > 0 &&

@@ -8,7 +8,7 @@
 /* Gives the member the role for its QoS, once the data format allows that. */
 void broker_share_reader_update_role(struct broker_member *m);
 /* A member with QoS 0 asks whether other sessions can acknowledge the queued messages. */
-void broker_share_reader_check_role(struct broker_member *m);
+void broker_share_reader_check_group(struct broker_member *m);
 
 /* Begins the first waiting job. Returns false if it must go on waiting. */
 bool broker_share_reader_begin(struct broker_member *m, struct broker_job *job);

@@ -139,7 +139,7 @@ def test_undecided_topics_pass_to_the_next_rules(w):
         assert some.publish("no/mine", "", 2) == 0x87
         n.edit("http_access", 'acl_file = "%s"; http_access' % n.file("acl", "pattern file/1\npattern no/#\n"))
         n.reload()
-        assert some.subscribe(("yes/#", 1), ("file/#", 1), ("other", 1), ("$share/g/yes/#", 1)) == [1, 1, 0x87, 0x87]
+        assert some.subscribe(("yes/#", 1), ("file/#", 1), ("other", 1), ("$share/g/other", 1)) == [1, 1, 0x87, 0x87]
         assert [empty.publish(t, "", 1) for t in ("file/2", "no/1")] == [0x87, 0x87]
         for t in ("yes/secret", "yes/1", "file/1"):
             assert empty.publish(t, "", 1) < 0x80

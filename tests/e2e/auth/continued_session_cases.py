@@ -12,6 +12,7 @@ from deadlines import DEADLINE
 from logs import wait_logged
 from mqtt import CONNACK, PUBACK, PUBLISH, Client
 from programs import copy_plugin
+from queues import publish_all
 from service import Service, access_node, auth_count
 from waiting import assert_equal, retry
 from web_tokens import jwt_node, token
@@ -171,6 +172,34 @@ def test_changed_rules_move_a_member_out_of_its_group_and_back(w):
     n.file("acl", "pattern #\n")
     n.reload()
     assert ann.message() == ("jobs", "1")
+
+
+def test_shared_filter_may_be_wider_than_the_rules(w):
+    """Other topics wait for an absent member. Without one they are dropped, and block nothing."""
+    n = jwt_node(w, 'acl_file = "@DIR@/acl";')
+    n.api = with_api(n)
+    n.file("acl", "user backend\ntopic #\nuser ann\ntopic read +/ann\n")
+    n.start()
+    backend = connect(n, "backend", "backend")
+    for i, share in enumerate(("$share/g/0/#", "$oshare/g/1/#")):
+        ann, worker = connect(n, "ann", password=token()), connect(n, "backend", "worker")
+        assert worker.subscribe((share, 1)) == ann.subscribe((share, 1)) == [1]
+        worker.disconnect(wait=True)
+        assert backend.publish("%d/ben" % i, "kept", 1) == backend.publish("%d/ann" % i, "first", 1) == 0
+        assert ann.message()[1] == "first"
+        worker = connect(n, "backend", "worker")
+        assert worker.message()[1] == "kept"
+        worker.unsubscribe(share)
+        assert set(publish_all(backend, "%d/ben" % i, ["dropped"] * 5000)) == {0} and backend.publish("%d/ann" % i, "last", 1) == 0
+        assert ann.message()[1] == "last"
+        retry(lambda: assert_equal(denied_counts(n), [0, 5000 * (i + 1)]))
+        ann.disconnect(wait=True)
+    viewer = Client(n.port, 5)
+    viewer.connect("viewer", user="ann", password=token())
+    assert viewer.subscribe(("$share/g/live/#", 0)) == [0]
+    for name in ("ben", "ann"):
+        backend.publish("live/" + name, name)
+    assert viewer.message() == ("live/ann", "ann")
 
 
 def test_failing_access_service_drops_no_stored_message(w):

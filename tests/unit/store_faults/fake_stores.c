@@ -517,8 +517,8 @@ uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc)
     return hlc;
 }
 
-void stores_group_check_qos(struct stores_client *c, const struct stores_session *member,
-                            stores_group_qos_cb *cb, void *arg)
+void stores_group_count_subscribers(struct stores_client *c, const struct stores_session *member,
+                                    stores_group_count_cb *cb, void *arg)
 {
     (void)c, (void)member, (void)cb, (void)arg;
     must(false);
