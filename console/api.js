@@ -27,6 +27,13 @@ export function whenSignedOut(f)
     onSignedOut = f;
 }
 
+// Called for each JSON answer, with its path and the nodes that are missing in it.
+let onAnswer = () => {};
+export function whenAnswered(f)
+{
+    onAnswer = f;
+}
+
 function headersOf(parameters)
 {
     // Another site cannot send the first header.  Browsers cannot send UTF-8 in headers: hence the encoding.
@@ -76,8 +83,11 @@ export async function api(method, path, headers, body)
 {
     const reply = await request(method, path, headers, body);
     const text = await reply.text();
-    return reply.headers.get('Content-Type')?.startsWith('application/json') ? JSON.parse(text)
-                                                                             : text;
+    if (!reply.headers.get('Content-Type')?.startsWith('application/json'))
+        return text;
+    const answer = JSON.parse(text);
+    onAnswer(path, answer?.incomplete ?? []);
+    return answer;
 }
 
 // Reads an answer that has one JSON object per line, as GET /trace, until it ends or `signal` aborts it.

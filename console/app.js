@@ -16,7 +16,7 @@
 //   link(page, path, query)   the address of a route, for href
 //   go(page, path, query)     opens it
 // }
-import {api, whenSignedOut} from './api.js';
+import {api, whenAnswered, whenSignedOut} from './api.js';
 import {consoleOf} from './nodes.js';
 import {button, el, fill, learnMembers, nodeText, toast} from './ui.js';
 
@@ -126,6 +126,15 @@ function refresher(banner)
 // ---- the frame
 
 let main, banner, nav, tenantChoice, tenantCount = 1, members = [];
+
+const partial = el('div', {class : 'banner', role : 'status', hidden : true});
+const silentNodes = new Map(); // by the paths that this page requests
+whenAnswered((path, nodes) => {
+    const all = [...new Set([...silentNodes.set(path, nodes).values() ].flat()) ];
+    partial.hidden = all.length === 0;
+    partial.textContent =
+        `Nodes that do not answer: ${all.map(nodeText).join(', ')}. Their data are missing here.`;
+});
 
 // error: null when all is well again.  The consoles of other nodes go on when this node does not answer.
 function showBanner(error)
@@ -237,6 +246,7 @@ function showFrame()
             'div',
             {class : 'content'},
             banner,
+            partial,
             main,
             el(
                 'footer',
@@ -259,6 +269,7 @@ async function showRoute()
     for (const a of nav.children)
         a.toggleAttribute('aria-current', a.dataset.page === route.page);
     showBanner(null);
+    silentNodes.clear();
     showTenantChoice();
     const named = loadMembers().catch(() => {}); // the page shows the error
     if (!known) {

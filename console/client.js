@@ -75,11 +75,25 @@ function messageFacts(s, per)
         [ 'From the client', `${per('published')} · ${number(s.published)} in all` ],
         [ 'To the client', `${per('delivered')} · ${number(s.delivered)} in all` ],
         [ 'Bytes in, out', `${per('receivedBytes', bytes)}, ${per('sentBytes', bytes)}` ],
-        [ 'Not acknowledged', number(s.inflight) ],
+        [ 'In flight', number(s.inflight) ],
     ]);
 }
 
-function queueFacts(s, inbox, drops)
+function groupLink(context, g)
+{
+    const href = g.kind === 'named' ? context.link('queues', [ g.name ])
+                                    : context.link('clients', [ g.clientId ]);
+    return el('div', null, `${number(g.queued)} in `, el('a', {href}, name(g.clientId, 60)));
+}
+
+// The client may have left since it was listed.
+function unlessMissing(error)
+{
+    if (error.status !== 404)
+        throw error;
+}
+
+function queueFacts(s, inbox, drops, groups)
 {
     const waiting = queueOf(s), oldest = inbox?.oldestAt ?? s.oldestAt, limit = s.inbox?.limit;
     return facts([
@@ -92,6 +106,7 @@ function queueFacts(s, inbox, drops)
                 limit > 0 && ` of ${number(limit)}`,
                 ),
         ],
+        [ 'In its groups', groups && el('div', null, groups) ],
         [ 'Oldest', waiting && oldest ? ago(oldest) : null ],
         [ 'Bytes', s.inbox && bytes(s.inbox.queuedBytes) ],
         [ 'Dropped', droppedText(drops, s.inbox?.dropped, s.dropped) ],
@@ -307,11 +322,32 @@ function groupFacts(q, drops)
 {
     return facts([
         [ 'Waiting', number(q.queued) ],
+        [ 'In flight', q.inFlight === undefined ? null : number(q.inFlight) ],
         [ 'Oldest', q.oldestAt && ago(q.oldestAt) ],
         [ 'Connected members', number(q.members) ],
         [ 'Bytes', bytes(q.queuedBytes) ],
         [ 'Dropped', droppedText(drops, q.dropped) ],
     ]);
+}
+
+function memberList(filter, context)
+{
+    const link = (s) =>
+        el('a', {href : context.link('clients', [ s.clientId ])}, name(s.clientId, 80));
+    const list = table({
+        columns : [
+            {title : 'Client', value : link},
+            {title : 'State', value : stateOf},
+            {title : 'QoS', value : (s) => s.qos, number : true},
+        ],
+        empty : 'No members.',
+        load : async (after) => {
+            const query = {tenant_id : context.tenant, topic_filter : filter, limit : 100, after};
+            const page = await api('GET', '/subs', query);
+            return {rows : page.subscriptions, after : page.after};
+        },
+    });
+    return {list, element : card('Members', list.element)};
 }
 
 export function showClient(root, id, context, back)
@@ -331,7 +367,9 @@ export function showClient(root, id, context, back)
     let session, ban;
     const subs = subscriptions(id, context, () => session), sample = rates();
     titleBar(root, actions, el('a', {href : back}, 'Clients'), ' / ', name(id, 160), ' ', state);
-    root.append(nobody, cards, queued.element, subs.element, check, errors);
+    const members = memberList(id, context);
+    members.element.hidden = true;
+    root.append(nobody, cards, members.element, queued.element, subs.element, check, errors);
 
     const disconnect = () => act(
         {
@@ -364,6 +402,7 @@ export function showClient(root, id, context, back)
         fill(state, badge('idle', 'shared subscription'));
         fill(actions);
         fill(queue, groupFacts(group, drops));
+        await members.list.reload();
         await queued.show(group.queued);
     }
 
@@ -371,6 +410,7 @@ export function showClient(root, id, context, back)
         const {drops} = await api('GET', '/drops', tenant);
         const group = isShared(id) ? await readQueue(context, id, {limit : 1}) : undefined;
         subs.element.hidden = check.hidden = errors.hidden = group?.kind === 'shared';
+        members.element.hidden = group?.kind !== 'shared';
         if (group?.kind === 'shared')
             return showGroup(group, drops);
         // the identifier itself is the first one that begins with it
@@ -380,10 +420,9 @@ export function showClient(root, id, context, back)
         session = found?.clientId === id ? found : undefined;
         let inbox;
         if (session?.inbox)
-            inbox = await api('GET', '/session/inbox', tenant).catch((e) => {
-                if (e.status !== 404)
-                    throw e;
-            });
+            inbox = await api('GET', '/session/inbox', tenant).catch(unlessMissing);
+        const live = session?.online && await api('GET', '/session', tenant).catch(unlessMissing);
+        const groups = live?.groups?.map((g) => groupLink(context, g));
         const bans = (await api('GET', '/bans', {contains : id, limit : 100})).bans;
         ban = bans.find((b) => b.kind === 'client' && b.name === id && b.tenant === context.tenant);
         nobody.hidden = Boolean(session);
@@ -426,6 +465,6 @@ export function showClient(root, id, context, back)
             fill(connection, connectionFacts(session));
             fill(messages, messageFacts(session, sample(session)));
         }
-        fill(queue, queueFacts(session, inbox, drops));
+        fill(queue, queueFacts(session, inbox, drops, groups));
     });
 }

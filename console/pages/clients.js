@@ -3,7 +3,7 @@
 import {api} from '../api.js';
 import {queueOf, showClient, stateOf} from '../client.js';
 import {name} from '../text.js';
-import {ago, badge, bytes, el, nodeName, nodeText, number, table} from '../ui.js';
+import {ago, badge, bytes, el, nodeName, number, table} from '../ui.js';
 
 export const title = 'Clients';
 
@@ -48,12 +48,12 @@ function showList(root, route, context)
     };
     function showMissing(page)
     {
-        missing.hidden = !page.incomplete && !page.partial;
+        const absent = page.absent;
+        missing.hidden = !page.partial && !absent;
         missing.textContent =
-            page.incomplete
-                ? `Nodes that do not answer: ${page.incomplete.map(nodeText).join(', ')}. ` +
-                      'Their connected clients are missing here.'
-                : 'A node runs an older version. Queues may be missing here.';
+            absent ? `${number(absent.sessions)} clients that are absent for more than a day have ` +
+                         `${number(absent.queued)} messages (${bytes(absent.queuedBytes)}).`
+                   : 'A node runs an older version. Queues may be missing here.';
     }
     const backlog = table({
         columns : [

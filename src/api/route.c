@@ -60,6 +60,7 @@ static const struct {
     {api_restore_begin, API_NEEDS_BACKUPS},
     {api_tenant_put, API_NEEDS_FORMAT_4},
     {api_tenant_delete, API_NEEDS_FORMAT_4},
+    {api_session_absent, API_NEEDS_FORMAT_4},
     {api_rebalance, API_NEEDS_FORMAT_4},
     {api_queue_purge, API_NEEDS_FORMAT_3},
     {api_named_queue_put, API_NEEDS_FORMAT_4},

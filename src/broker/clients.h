@@ -20,6 +20,7 @@ struct broker_clients_query {
     struct str prefix;   /* of the client identifier; empty: any */
     struct str contains; /* part of the client identifier, user or address; empty: any */
     struct str after;    /* only client identifiers after this one in byte order; empty: all */
+    struct str group;    /* a shared subscription of which the client is a member; empty: any */
     uint32_t count_max;  /* at least 1 */
     bool is_ranked;      /* only clean sessions with queued messages, the longest queues first */
     bool wants_subs;     /* fill in sub and sub_count of each entry */

@@ -42,8 +42,8 @@ struct broker_top {
     size_t row_count[BROKER_TOP_KINDS];
     const struct broker_top_slow *slow; /* the longest queues first */
     size_t slow_count;
-    usec_t age_usec; /* of the oldest message that waits for a connected client; 0: none waits */
-    uint64_t memory_queued; /* messages that wait in the memory of connections */
+    struct broker_top_slow latest; /* the one with the oldest message; zero: none */
+    uint64_t memory_queued;        /* messages that wait in the memory of connections */
 };
 
 /* The views are valid during the call. */

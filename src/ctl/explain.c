@@ -74,6 +74,19 @@ static void show_queue(const struct codec_json *q, uint64_t now_ms, struct buf *
                        (unsigned long long)codec_json_u64(count), STR_ARG(why));
 }
 
+static void show_group(const struct codec_json *g, uint64_t now_ms, struct buf *out)
+{
+    char text[24];
+    buf_put_str(out, STR("queue of "));
+    escape_put(out, text_of(g, "clientId"));
+    buf_printf(out, ": %llu messages, %llu of them in flight", number_of(g, "queued"),
+               number_of(g, "inFlight"));
+    if (number_of(g, "oldestAt"))
+        buf_printf(out, ", the oldest waits for %.*s",
+                   STR_ARG(format_interval(number_of(g, "oldestAt"), now_ms, text)));
+    buf_put_u8(out, '\n');
+}
+
 void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *out)
 {
     buf_printf(out, "%.*s: ", STR_ARG(text_of(j, "reaches")));
@@ -81,4 +94,8 @@ void ctl_show_explain(const struct codec_json *j, uint64_t now_ms, struct buf *o
     buf_put_u8(out, '\n');
     show_subs(GET(j, "subscriptions"), out);
     show_queue(GET(j, "queue"), now_ms, out);
+    for (size_t i = 0; i < codec_json_count(GET(j, "groups")); i++)
+        show_group(codec_json_at(GET(j, "groups"), i), now_ms, out);
+    if (codec_json_bool(GET(j, "partial")))
+        buf_put_str(out, STR("not all of its queues could be read\n"));
 }

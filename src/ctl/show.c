@@ -343,6 +343,13 @@ static void show_queues(const struct codec_json *j, uint64_t now_ms, struct buf 
         put_number(&t, q, "dropped");
     }
     ctl_table_end(&t, out);
+    const struct codec_json *absent = GET(j, "absent");
+    if (absent)
+        buf_printf(out,
+                   "%llu clients are absent for more than a day, with %llu messages (%.*s); to end "
+                   "their sessions: bilrostctl session expire 1d\n",
+                   number_of(absent, "sessions"), number_of(absent, "queued"),
+                   STR_ARG(ctl_format_size(number_of(absent, "queuedBytes"), text)));
     if (codec_json_bool(GET(j, "partial")))
         buf_put_str(out, STR("a node runs an older version: queues may be missing\n"));
 }

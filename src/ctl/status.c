@@ -1,4 +1,4 @@
-/* Shows the cluster on one screen: summary, nodes, alarms and remedies.
+/* Shows the cluster on one screen: alarms and remedies, summary, nodes.
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node and every alarm is shown. */
@@ -50,9 +50,9 @@ static void show_survival(const struct codec_json *survives, struct buf *out)
         buf_printf(out, "%.*s\n", STR_ARG(text_of(survives, "zoneText")));
 }
 
-static void show_summary(const struct codec_json *status, struct buf *out)
+static void show_headline(const struct codec_json *status, struct buf *out)
 {
-    const struct codec_json *nodes = GET(status, "nodes"), *ranges = GET(status, "ranges"),
+    const struct codec_json *nodes = GET(status, "nodes"),
                             *members = GET(GET(status, "cluster"), "nodes");
     struct str env = text_of(GET(status, "cluster"), "env");
     size_t ready = 0, count = codec_json_count(members) ? 0 : 1;
@@ -64,6 +64,12 @@ static void show_summary(const struct codec_json *status, struct buf *out)
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else
         buf_printf(out, "one node alone, %s\n", ready ? "ready" : "not ready");
+}
+
+static void show_summary(const struct codec_json *status, struct buf *out)
+{
+    const struct codec_json *ranges = GET(status, "ranges"),
+                            *members = GET(GET(status, "cluster"), "nodes");
     if (number_of(status, "dataFormat") == FORMAT_SHORT_QUEUES)
         buf_put_str(out, STR("old data format: queues stay short until all nodes are upgraded\n"));
     if (number_of(status, "dataFormat") == FORMAT_NO_NAMED_QUEUES)
@@ -236,13 +242,34 @@ static void show_addresses(const struct codec_json *status, struct buf *out)
     ctl_table_end(&t, out);
 }
 
+/* Returns true if one is critical. */
+static bool show_alarms(const struct codec_json *alarms, struct buf *out)
+{
+    bool is_critical = false;
+    buf_put_str(out, codec_json_count(alarms) ? STR("alarms:\n") : STR("no alarms\n"));
+    for (size_t i = 0; i < codec_json_count(alarms); i++) {
+        const struct codec_json *a = codec_json_at(alarms, i);
+        struct str level = text_of(a, "level");
+        is_critical |= str_eq(level, STR("critical"));
+        buf_printf(out, "  %.*s: ", STR_ARG(level));
+        if (GET(a, "cause")) /* it names clients */
+            buf_put_str(out, text_of(a, "what"));
+        else
+            ctl_node_names_put(out, text_of(a, "what"));
+        buf_printf(out, "\n    -> %.*s\n", STR_ARG(text_of(a, "do")));
+    }
+    buf_put_u8(out, '\n');
+    return is_critical;
+}
+
 bool ctl_show_status(const struct codec_json *status, struct buf *out)
 {
     const struct codec_json *nodes = GET(status, "nodes"), *alarms = GET(status, "alarms"),
                             *members = GET(GET(status, "cluster"), "nodes");
     struct ctl_table t;
-    bool is_critical = false;
     ctl_node_names_set(GET(status, "cluster"));
+    show_headline(status, out);
+    bool is_critical = show_alarms(alarms, out);
     show_summary(status, out);
     buf_put_u8(out, '\n');
     ctl_table_begin(&t, has_zones(status) ? NODE_COLUMNS "|ZONE" : NODE_COLUMNS);
@@ -264,17 +291,5 @@ bool ctl_show_status(const struct codec_json *status, struct buf *out)
         ctl_show_connectors(GET(status, "connectors"), number_of(status, "timeMs"), out);
     }
     show_latest_steps(nodes, out);
-    buf_put_str(out, codec_json_count(alarms) ? STR("\nalarms:\n") : STR("\nno alarms\n"));
-    for (size_t i = 0; i < codec_json_count(alarms); i++) {
-        const struct codec_json *a = codec_json_at(alarms, i);
-        struct str level = text_of(a, "level");
-        is_critical |= str_eq(level, STR("critical"));
-        buf_printf(out, "  %.*s: ", STR_ARG(level));
-        if (GET(a, "cause")) /* it names clients */
-            buf_put_str(out, text_of(a, "what"));
-        else
-            ctl_node_names_put(out, text_of(a, "what"));
-        buf_printf(out, "\n    -> %.*s\n", STR_ARG(text_of(a, "do")));
-    }
     return is_critical;
 }

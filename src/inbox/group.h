@@ -90,3 +90,7 @@ struct inbox_stuck {
 };
 void inbox_machine_each_stuck(const void *m, void (*fn)(void *arg, const struct inbox_stuck *stuck),
                               void *arg);
+
+/* The longest groups of all tenants that have members, for inbox_list_begin. */
+#define INBOX_BUSY_GROUPS_MAX 32u
+void inbox_query_busy_groups(struct buf *out);

@@ -442,8 +442,8 @@ must_use bool inbox_reply_shared(struct str reply, struct str *out_message);
 
 /* Describes a named queue (inbox/named.h). */
 struct inbox_named_state {
-    struct str tenant, definition;
-    uint64_t repeats, dead_letters, leased_count;
+    struct str definition;
+    uint64_t repeats, dead_letters;
     uint64_t kept_seq, taken_seq; /* a rewind can return to the messages between them */
     uint64_t kept_count, kept_bytes;
 };
@@ -463,6 +463,8 @@ struct inbox_state {
     struct inbox_owner owner;
     struct str filters; /* inbox_effect_filter */
     struct str user;    /* leaders of older versions omit it in lists */
+    struct str tenant;  /* only of a group, as is leased_count */
+    uint64_t leased_count;
     struct inbox_named_state named;
 };
 void inbox_query_state(struct buf *out, struct str tenant, struct str client);
@@ -482,6 +484,7 @@ void inbox_query_attached(struct buf *out, struct str tenant, struct str client,
 #define INBOX_LIST_MAX 1000u
 struct inbox_list_query {
     struct str tenant, prefix, contains, user, after;
+    struct str filter; /* one that the session has; empty: any */
     uint32_t count_max;
     /* the longest queues first; with those of shared subscriptions, without empty ones of sessions */
     bool is_ranked;
@@ -518,6 +521,8 @@ struct inbox_stat {
 };
 /* Statistics of one tenant, or of all tenants in this range (empty name). */
 void inbox_query_stat(struct buf *out, struct str tenant);
+/* The same for the sessions that inbox_query_expire would end. Older versions refuse it. */
+void inbox_query_absent(struct buf *out, struct str tenant, uint32_t age_sec);
 must_use bool inbox_reply_stat(struct str reply, struct inbox_stat *out);
 
 /* --- restores */

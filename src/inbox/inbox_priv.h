@@ -249,7 +249,8 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
                             const struct inbox_owner *old);
 /* Answers inbox_query_list. */
 void inbox_session_list(const struct inbox_machine *m, struct str fields, struct buf *reply);
-/* Answers inbox_query_named. */
+/* These answer inbox_query_busy_groups and inbox_query_named. */
+void inbox_busy_group_list(const struct inbox_machine *m, struct buf *reply);
 void inbox_named_list(const struct inbox_machine *m, struct buf *reply);
 
 /* --- keys */

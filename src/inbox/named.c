@@ -174,11 +174,9 @@ void inbox_named_state_put(struct buf *v, const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     const struct inbox_lane *lane = &s->live->group->lane[0];
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_TAG(state_record, definition), n->definition.view);
     inbox_put_u64(v, INBOX_TAG(state_record, repeats), n->repeats);
     inbox_put_u64(v, INBOX_TAG(state_record, dead_letters), n->dead_letters);
-    inbox_put_u64(v, INBOX_TAG(state_record, leased_count), lane->out_count);
     inbox_put_u64(v, INBOX_TAG(state_record, kept_seq),
                   n->keep_sec > 0 ? n->kept_seq : lane->taken);
     inbox_put_u64(v, INBOX_TAG(state_record, taken_seq), lane->taken);
@@ -188,11 +186,10 @@ void inbox_named_state_put(struct buf *v, const struct inbox_session *s)
 
 void inbox_named_state_decode(const struct inbox_state_record *f, struct inbox_named_state *out)
 {
-    *out = (struct inbox_named_state){.tenant = f->ref.tenant,
-                                      .definition = f->definition,
+    *out = (struct inbox_named_state){.definition = f->definition,
                                       .repeats = f->repeats,
                                       .dead_letters = f->dead_letters,
-                                      .leased_count = f->leased_count,
+
                                       .kept_seq = f->kept_seq,
                                       .taken_seq = f->taken_seq,
                                       .kept_count = f->kept_count,

@@ -70,6 +70,12 @@ void inbox_query_expire(struct buf *out, struct str tenant, uint32_t age_sec, ui
     inbox_put_u64(out, INBOX_TAG(expire_query, count_max), max);
 }
 
+void inbox_query_absent(struct buf *out, struct str tenant, uint32_t age_sec)
+{
+    query_begin(out, INBOX_K_Q_ABSENT, tenant, STR(""));
+    inbox_put_u64(out, INBOX_TAG(expire_query, age_sec), age_sec);
+}
+
 void inbox_query_stat(struct buf *out, struct str tenant)
 {
     query_begin(out, INBOX_K_Q_STAT, tenant, STR(""));
@@ -444,20 +450,50 @@ static void query_owners(const struct inbox_machine *m, struct buf *reply)
     }
 }
 
+static bool is_absent(const struct inbox_session *s, const struct inbox_expire_query *q,
+                      uint64_t hlc)
+{
+    return s->owner_entry == NULL && inbox_session_group(s) == NULL &&
+           str_eq(inbox_session_tenant(s), q->ref.tenant) &&
+           usec_add(hlc_ms(s->detached_hlc), q->age_sec * 1000) <= hlc_ms(hlc);
+}
+
+static void stat_put(struct buf *reply, const struct inbox_stat *s)
+{
+    const uint64_t v[] = {s->sessions, s->attached, s->subs,
+                          s->messages, s->bytes,    s->shared_messages};
+    for (size_t i = 0; i < countof(v); i++)
+        buf_put_varint(reply, v[i]);
+}
+
+static void query_absent(const struct inbox_machine *m, uint64_t hlc, struct str fields,
+                         struct buf *reply)
+{
+    const struct inbox_expire_query f = inbox_expire_query_of(fields);
+    struct inbox_stat sum = {0};
+    size_t at = 0;
+    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
+        if (is_absent(s, &f, hlc)) {
+            sum.sessions++;
+            sum.subs += s->sub_count;
+            sum.messages += inbox_queue_count(s) + inbox_qos0_count(s);
+            sum.bytes += inbox_queue_bytes(s);
+        }
+    stat_put(reply, &sum);
+}
+
 /* Answers with a command that ends the sessions of a tenant that have been detached for the given
  * time. */
 static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str fields,
                          struct buf *reply)
 {
     const struct inbox_expire_query f = inbox_expire_query_of(fields);
-    uint64_t now = hlc_ms(hlc), age_ms = f.age_sec * 1000, left = f.count_max;
+    uint64_t left = f.count_max;
     size_t at = 0;
     m->value.n = 0;
     left = left < EXPIRE_MAX ? left : EXPIRE_MAX;
     for (const struct inbox_session *s; left > 0 && (s = map_next(&m->sessions, &at)) != NULL;) {
-        if (s->owner_entry != NULL || inbox_session_group(s) != NULL ||
-            !str_eq(inbox_session_tenant(s), f.ref.tenant) ||
-            usec_add(hlc_ms(s->detached_hlc), age_ms) > now)
+        if (!is_absent(s, &f, hlc))
             continue;
         put_session_element(&m->value, s);
         left--;
@@ -525,10 +561,7 @@ static void query_stat(const struct inbox_machine *m, struct str tenant, struct 
         sum.bytes += t->stat.bytes;
         sum.shared_messages += t->stat.shared_messages;
     }
-    const uint64_t v[] = {sum.sessions, sum.attached, sum.subs,
-                          sum.messages, sum.bytes,    sum.shared_messages};
-    for (size_t i = 0; i < countof(v); i++)
-        buf_put_varint(reply, v[i]);
+    stat_put(reply, &sum);
 }
 
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
@@ -568,6 +601,12 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         return 0;
     case INBOX_K_Q_NAMED:
         inbox_named_list(m, reply);
+        return 0;
+    case INBOX_K_Q_BUSY_GROUPS:
+        inbox_busy_group_list(m, reply);
+        return 0;
+    case INBOX_K_Q_ABSENT:
+        query_absent(m, hlc, fields, reply);
         return 0;
     case INBOX_K_Q_LIST:
         inbox_session_list(m, fields, reply);

@@ -60,6 +60,8 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_KEPT,
                   INBOX_K_Q_BEAT,
                   INBOX_K_Q_NAMED,
+                  INBOX_K_Q_BUSY_GROUPS,
+                  INBOX_K_Q_ABSENT,
 };
 #define INBOX_VERSION 1
 

@@ -8,9 +8,6 @@
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
-/* Encodes the description of a session. Some tags have another meaning here: WINDOW is the number
- * of subscriptions, PACKET_ID that of inbound QoS 2 exchanges, and DELAY says whether there is a
- * will. */
 void inbox_state_put(struct buf *v, const struct inbox_session *s)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
@@ -36,6 +33,13 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
         inbox_put_owner(v, &s->owner_entry->owner);
     inbox_put_str(v, INBOX_TAG(state_record, user), inbox_session_user(s));
     inbox_put_str(v, INBOX_TAG(state_record, filters), inbox_subs_encoded(s));
+    const struct inbox_group *g = inbox_session_group(s);
+    uint64_t leased_count = 0;
+    for (size_t i = 0; g != NULL && i < g->lane_count; i++)
+        leased_count += g->lane[i].out_count;
+    inbox_put_u64(v, INBOX_TAG(state_record, leased_count), leased_count);
+    if (g != NULL)
+        inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     if (inbox_session_named(s) != NULL)
         inbox_named_state_put(v, s);
 }
@@ -53,6 +57,8 @@ bool inbox_state_decode(const struct inbox_state_record *f, struct inbox_state *
     out->qos0_acked = f->qos0_acked;
     out->qos0_next = f->qos0_next;
     out->bytes = f->bytes;
+    out->tenant = f->ref.tenant;
+    out->leased_count = f->leased_count;
     out->dropped = f->dropped;
     out->member_count = (uint32_t)f->member_count;
     out->expiry_sec = (uint32_t)f->expiry_sec;
@@ -77,6 +83,7 @@ void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
     inbox_put_str(out, INBOX_TAG(page_query, contains), q->contains);
     inbox_put_str(out, INBOX_TAG(page_query, user), q->user);
     inbox_put_str(out, INBOX_TAG(page_query, after), q->after);
+    inbox_put_str(out, INBOX_TAG(page_query, filter), q->filter);
     inbox_put_u64(out, INBOX_TAG(page_query, count_max), q->count_max);
     inbox_put_u64(out, INBOX_TAG(page_query, is_ranked), q->is_ranked);
 }
@@ -87,6 +94,17 @@ struct page {
     size_t count, max;
     bool is_more, is_ranked;
 };
+
+static bool has_filter(const struct inbox_session *s, struct str filter)
+{
+    if (filter.n == 0)
+        return true;
+    struct str rest = inbox_subs_encoded(s);
+    for (struct inbox_sub sub; inbox_sub_next(&rest, &sub);)
+        if (str_eq(sub.filter, filter))
+            return true;
+    return false;
+}
 
 static uint64_t message_count(const struct inbox_session *s)
 {
@@ -136,7 +154,7 @@ static bool is_listed(const struct inbox_page_query *f, const struct inbox_sessi
         return false;
     return str_has_prefix(client, f->prefix) && (after.n == 0 || str_cmp(client, after) > 0) &&
            (wanted_user.n == 0 || str_eq(wanted_user, user)) &&
-           (has_substring(client, part) || has_substring(user, part));
+           (has_substring(client, part) || has_substring(user, part)) && has_filter(s, f->filter);
 }
 
 static void entry_put(struct buf *reply, const struct inbox_session *s, struct buf *scratch)
@@ -145,6 +163,25 @@ static void entry_put(struct buf *reply, const struct inbox_session *s, struct b
     inbox_put_str(scratch, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_state_put(scratch, s);
     buf_put_sized(reply, buf_str(scratch));
+}
+
+void inbox_query_busy_groups(struct buf *out)
+{
+    codec_record_begin(out, INBOX_K_Q_BUSY_GROUPS, INBOX_VERSION);
+}
+
+void inbox_busy_group_list(const struct inbox_machine *m, struct buf *reply)
+{
+    const struct inbox_session *longest[INBOX_BUSY_GROUPS_MAX];
+    struct page p = {.session = longest, .max = countof(longest), .is_ranked = true};
+    struct buf entry = {0};
+    list_each_item (g, &m->groups, const struct inbox_group, link)
+        if (g->member_count > 0 && message_count(g->session) > 0)
+            page_put(&p, g->session);
+    buf_put_u8(reply, 0);
+    for (size_t i = 0; i < p.count; i++)
+        entry_put(reply, p.session[i], &entry);
+    buf_deinit(&entry);
 }
 
 void inbox_named_list(const struct inbox_machine *m, struct buf *reply)

@@ -473,6 +473,8 @@ size_t session_queue_shed(struct session *s, struct session_out *out);
 size_t session_queue_count(const struct session *s); /* queued messages, without those in flight */
 /* When the oldest queued message was published (codec_msg.hlc); 0: none is queued. */
 uint64_t session_queue_hlc(const struct session *s);
+/* Its unacknowledged messages, sent or not, without those of shared subscriptions. */
+size_t session_waiting_count(const struct session *s);
 size_t session_inflight_count(const struct session *s);
 /* Stored messages with this number or a higher one were not offered yet; 0: none was. */
 uint64_t session_offered_seq(const struct session *s);

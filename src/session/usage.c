@@ -44,6 +44,11 @@ uint64_t session_queue_hlc(const struct session *s)
     return oldest;
 }
 
+size_t session_waiting_count(const struct session *s)
+{
+    return s->flow != NULL ? s->flow->inflight + session_queue_count(s) : 0;
+}
+
 size_t session_inflight_count(const struct session *s)
 {
     return s->flow != NULL ? s->flow->inflight + s->flow->leased_count : 0;

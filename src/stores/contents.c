@@ -42,12 +42,11 @@ static struct stores_named_info named_info_of(struct str client, const struct in
     size_t skip = strlen(INBOX_NAMED_PREFIX);
     if (!inbox_is_named(client))
         return (struct stores_named_info){.repeats = 0};
-    return (struct stores_named_info){.tenant = n->tenant,
-                                      .name = str_view(client.p + skip, client.n - skip),
+    return (struct stores_named_info){.name = str_view(client.p + skip, client.n - skip),
                                       .definition = n->definition,
                                       .repeats = n->repeats,
                                       .dead_letters = n->dead_letters,
-                                      .in_flight_count = n->leased_count,
+
                                       .kept_count = n->kept_count,
                                       .kept_bytes = n->kept_bytes,
                                       .kept_seq = n->kept_seq,
@@ -79,6 +78,8 @@ struct stores_session_info stores_session_info_of(struct net_loop *l, struct str
         .node = s->owner.node,
         .filters = s->filters,
         .user = s->user,
+        .tenant = s->tenant,
+        .in_flight_count = s->leased_count,
         .named = named_info_of(client, s),
     };
 }
@@ -319,6 +320,7 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
                                                                  .prefix = q->prefix,
                                                                  .contains = q->contains,
                                                                  .user = q->user,
+                                                                 .filter = q->filter,
                                                                  .after = q->after,
                                                                  .count_max = q->count_max,
                                                                  .is_ranked = q->is_ranked});
@@ -330,7 +332,8 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
 struct count_op {
     struct stores_op op;
     struct buf end_key;
-    uint64_t sum;
+    struct stores_absent sum;
+    stores_absent_cb *absent_cb; /* NULL: cb gets the result */
     stores_count_cb *cb;
     void *arg;
 };
@@ -343,26 +346,46 @@ static void on_count_reply(struct stores_op *op, enum outcome outcome, const str
     if (outcome == OUTCOME_OK && !inbox_reply_stat(kv->bytes, &s))
         outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK) {
-        count->sum += s.sessions;
+        count->sum.sessions += s.sessions;
+        count->sum.messages += s.messages;
+        count->sum.bytes += s.bytes;
         if (go_to_next_range(op, kv, &count->end_key)) {
             stores_op_send(op);
             return;
         }
     }
-    count->cb(count->arg, outcome, count->sum);
+    if (count->absent_cb)
+        count->absent_cb(count->arg, outcome, &count->sum);
+    else
+        count->cb(count->arg, outcome, count->sum.sessions);
     buf_deinit(&count->end_key);
     stores_op_free(op);
+}
+
+static struct count_op *count_op_new(struct stores_client *c, struct str tenant, void *arg)
+{
+    struct count_op *count = stores_op_new(c, STORES_TABLE_INBOX, sizeof *count, on_count_reply);
+    count->arg = arg;
+    count->op.is_query = true;
+    inbox_key_tenant(&count->op.key, &count->end_key, tenant);
+    return count;
 }
 
 void stores_count_sessions(struct stores_client *c, struct str tenant, stores_count_cb *cb,
                            void *arg)
 {
-    struct count_op *count = stores_op_new(c, STORES_TABLE_INBOX, sizeof *count, on_count_reply);
+    struct count_op *count = count_op_new(c, tenant, arg);
     count->cb = cb;
-    count->arg = arg;
-    count->op.is_query = true;
-    inbox_key_tenant(&count->op.key, &count->end_key, tenant);
     inbox_query_stat(&count->op.bytes, tenant);
+    stores_op_send(&count->op);
+}
+
+void stores_count_absent(struct stores_client *c, struct str tenant, uint32_t age_sec,
+                         stores_absent_cb *cb, void *arg)
+{
+    struct count_op *count = count_op_new(c, tenant, arg);
+    count->absent_cb = cb;
+    inbox_query_absent(&count->op.bytes, tenant, age_sec);
     stores_op_send(&count->op);
 }
 

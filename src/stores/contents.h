@@ -15,8 +15,8 @@ struct codec_msg;
 
 /* What only a named queue has (stores/queue.h). */
 struct stores_named_info {
-    struct str tenant, name, definition; /* definition: empty for all other sessions */
-    uint64_t repeats, dead_letters, in_flight_count, kept_count, kept_bytes;
+    struct str name, definition; /* definition: empty for all other sessions */
+    uint64_t repeats, dead_letters, kept_count, kept_bytes;
     uint64_t kept_seq, taken_seq, last_seq; /* a rewind returns to [kept_seq, taken_seq) */
 };
 
@@ -40,6 +40,8 @@ struct stores_session_info {
     const struct codec_msg *will; /* only in the answer of stores_session_info_read; NULL: none */
     uint32_t will_delay_sec;
     uint32_t member_count; /* connected members of a shared subscription */
+    struct str tenant;     /* only of a group, as is in_flight_count */
+    uint64_t in_flight_count;
     struct stores_named_info named;
 };
 
@@ -88,8 +90,8 @@ typedef void stores_session_page_cb(void *arg, const struct stores_session_page 
 struct stores_session_query {
     struct str tenant, prefix, after;
     /* contains: a part of the client identifier or user name. Leaders of older versions ignore
-     * user, and may ignore contains. */
-    struct str contains, user;
+     * user and filter, and may ignore contains. */
+    struct str contains, user, filter;
     uint32_t count_max; /* 1 .. STORES_SESSION_PAGE_MAX */
     bool is_ranked;     /* the longest queues first, also those of shared subscriptions */
 };
@@ -101,6 +103,14 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
 typedef void stores_count_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_count_sessions(struct stores_client *c, struct str tenant, stores_count_cb *cb,
                            void *arg);
+
+/* Sums up the sessions that stores_expire_sessions would delete. Needs data format 4. */
+struct stores_absent {
+    uint64_t sessions, messages, bytes;
+};
+typedef void stores_absent_cb(void *arg, enum outcome outcome, const struct stores_absent *sum);
+void stores_count_absent(struct stores_client *c, struct str tenant, uint32_t age_sec,
+                         stores_absent_cb *cb, void *arg);
 
 /* The stored totals of a tenant in ranges that this node leads. The sum over all nodes counts
  * everything once. `routes` has those of the whole cluster on one node, and is 0 on the others. */

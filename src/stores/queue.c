@@ -199,7 +199,7 @@ static void on_kept_message(struct stores_op *op, enum outcome outcome, const st
 void stores_queue_rewind(struct stores_client *c, const struct stores_session_info *queue,
                          uint64_t time_ms, stores_purged_cb *cb, void *arg)
 {
-    struct inbox_ref ref = {queue->named.tenant, queue->client, queue->incarnation, 0};
+    struct inbox_ref ref = {queue->tenant, queue->client, queue->incarnation, 0};
     struct queue_op *request = queue_op_new(c, ref, arg, on_kept_message);
     request->rewound = cb;
     request->time_ms = time_ms;
@@ -255,6 +255,7 @@ struct led_request {
     size_t pending_count; /* queries, and one for the iteration over the ranges */
     stores_led_queue_cb *cb;
     void *arg;
+    enum stores_led which;
 };
 
 struct led_query {
@@ -299,15 +300,17 @@ static void on_range(void *arg, const struct kv_range_status *r)
         query->op.is_query = true;
         query->op.read = KV_READ_STALE;
         buf_put_str(&query->op.key, r->start);
-        inbox_query_named(&query->op.bytes);
+        (request->which == STORES_LED_NAMED ? inbox_query_named
+                                            : inbox_query_busy_groups)(&query->op.bytes);
         request->pending_count++;
         stores_op_send(&query->op);
     }
 }
 
-void stores_queues_led(struct stores_client *c, stores_led_queue_cb *cb, void *arg)
+void stores_queues_led(struct stores_client *c, enum stores_led which, stores_led_queue_cb *cb,
+                       void *arg)
 {
     struct led_request *request = mem_new(sizeof *request);
-    *request = (struct led_request){c, 1, cb, arg};
+    *request = (struct led_request){c, 1, cb, arg, which};
     kv_status(c->kv[STORES_TABLE_DIST], on_range, request);
 }

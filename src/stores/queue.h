@@ -40,7 +40,12 @@ typedef void stores_beat_cb(void *arg, enum outcome outcome, bool is_active);
 void stores_queue_beat(struct stores_client *c, const struct stores_session *member,
                        stores_beat_cb *cb, void *arg);
 
-/* Calls cb for each named queue in the ranges that this node leads, and then with NULL. Does not
+enum stores_led {
+    STORES_LED_NAMED,
+    STORES_LED_BUSY, /* the longest named queues and shared subscriptions that have members */
+};
+/* Calls cb for these queues in the ranges that this node leads, and then with NULL. Does not
  * depend on other nodes. */
 typedef void stores_led_queue_cb(void *arg, const struct stores_session_info *queue);
-void stores_queues_led(struct stores_client *c, stores_led_queue_cb *cb, void *arg);
+void stores_queues_led(struct stores_client *c, enum stores_led which, stores_led_queue_cb *cb,
+                       void *arg);

@@ -210,3 +210,8 @@ def test_guarantees_name_every_cause_of_a_drop():
     causes = re.findall(r'^LOSS\(\w+, "(\w+)"', text("src/broker/loss.def"), re.M)
     named = [name for row in table("docs/GUARANTEES.md", "Exceptions") for name in re.findall(r"`(\w+)`", row[-1])]
     assert len(causes) > 10 and set(causes) == set(named), set(causes) ^ set(named)
+
+
+def test_alert_ignores_exactly_the_requested_drops():
+    ignored = re.search(r'cause!~"([^"]*)"', text("etc/examples/prometheus-alerts.yml"))[1].split("|")
+    assert ignored == [cause.strip("` ") for cause, _, asked in table("docs/METRICS.md", "Dropped messages") if asked.strip() == "yes"]

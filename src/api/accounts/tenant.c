@@ -267,7 +267,7 @@ static void tenants_begin(struct api_request *req, const struct broker_tenant *s
         (void)row_ensure(totals, single->name.view);
     struct api_peer_request q = {.op = API_PEER_TENANTS,
                                  .tenant = single ? single->name.view : STR("")};
-    api_peer_call_all(req->api, &q, on_node_answer, tenants_end, totals);
+    api_peer_list_all(req->api, &q, on_node_answer, tenants_end, totals);
 }
 
 void api_tenants(struct api_request *req)

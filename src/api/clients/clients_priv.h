@@ -24,6 +24,21 @@ void api_put_filter(struct buf *b, const struct api_sub_view *s);
 struct stores_session_info;
 void api_put_stored(struct buf *b, const struct stores_session_info *s);
 
+/* ---- client_queues.c ---- */
+
+/* The stored queues from which a client gets messages. */
+struct api_client_queues {
+    bool is_stored, is_partial; /* it has one of its own; a store did not answer */
+    uint64_t queued, oldest_ms; /* of that one */
+    struct buf groups;          /* the others, as elements of a JSON array */
+};
+typedef void api_client_queues_cb(void *arg, const struct api_client_queues *queues);
+/* connection: the JSON from its node, or NULL. */
+void api_client_queues_read(struct api_request *req, struct str tenant, struct str client,
+                            const struct codec_json *connection, api_client_queues_cb *cb,
+                            void *arg);
+void api_put_client_groups(struct buf *b, const struct api_client_queues *queues);
+
 /* ---- list.c: merges the pages of several sources ---- */
 
 struct api_merge_row {

@@ -162,6 +162,9 @@ static struct broker_clients_query clients_query_of(const struct api_peer_reques
         .is_ranked = request->is_ranked,
         .wants_subs = request->wants_subs || request->has_client,
     };
+    if (str_has_prefix(request->filter, STR("$share/")) ||
+        str_has_prefix(request->filter, STR("$oshare/")))
+        q.group = request->filter;
     if (request->has_user)
         q.user = request->user.n ? request->user : STR("");
     if (request->has_client)

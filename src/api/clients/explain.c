@@ -1,10 +1,10 @@
 /* /explain: would a message on this topic reach this client, and where does it wait?
  * SPDX-License-Identifier: Apache-2.0
  *
- *   api_explain   -> the stored session and the age of its oldest message
+ *   api_explain   -> the stored session
  *   owner_find    -> the connection, as its node describes it
  *   range_find    -> the range that has the queue
- *   explain_end   -> the answer
+ *   explain_end   -> its queues, and the answer
  *
  * Nothing is published and nothing changes. */
 #include <stdio.h>
@@ -27,13 +27,12 @@ struct explain {
     bool is_stored;
     struct stores_session_info stored;
     struct str_owned filters, user; /* of the stored session */
-    uint64_t oldest_ms; /* when the oldest message of the queue was published; 0: unknown */
-    struct codec_json *connection; /* from the client's node; NULL: not connected */
-    bool is_unanswered;            /* the node of the client did not answer */
-    struct buf key;                /* of the session in the inbox store */
-    struct buf range;              /* JSON: the range that contains the key */
-    struct buf subs;               /* JSON: the subscriptions that match */
-    unsigned sub_count;            /* all subscriptions of the client */
+    struct codec_json *connection;  /* from the client's node; NULL: not connected */
+    bool is_unanswered;             /* the node of the client did not answer */
+    struct buf key;                 /* of the session in the inbox store */
+    struct buf range;               /* JSON: the range that contains the key */
+    struct buf subs;                /* JSON: the subscriptions that match */
+    unsigned sub_count;             /* all subscriptions of the client */
     /* matching subscriptions: ordinary ones, shared ones, and those that No Local suppresses */
     unsigned direct_count, shared_count, no_local_count;
 };
@@ -155,11 +154,10 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
 }
 
 /* Describes the queue of the stored session, or else that of the connection. */
-static void put_queue(const struct explain *ex, struct buf *b)
+static void put_queue(const struct explain *ex, uint64_t stored_ms, struct buf *b)
 {
     const struct stores_session_info *s = &ex->stored;
-    uint64_t oldest =
-        ex->is_stored ? ex->oldest_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
+    uint64_t oldest = ex->is_stored ? stored_ms : codec_json_u64(GET(ex->connection, "oldestAt"));
     api_put_object(b, "queue");
     api_put_text(b, "store", ex->is_stored ? STR(STORE) : STR(""));
     api_put_number(b, "messages",
@@ -184,8 +182,9 @@ static void put_queue(const struct explain *ex, struct buf *b)
 }
 
 /* Sends the response and frees ex. */
-static void explain_end(struct explain *ex)
+static void queues_found(void *arg, const struct api_client_queues *queues)
 {
+    struct explain *ex = arg;
     static const char *const reach_name[] = {[REACH_NO] = "no",
                                              [REACH_UNKNOWN] = "unknown",
                                              [REACH_LATER] = "later",
@@ -208,11 +207,17 @@ static void explain_end(struct explain *ex)
         api_put_bool(&b, "mayRead", may_read(ex));
         api_put_json(&b, "subscriptions", buf_str(&ex->subs));
         if (ex->connection || ex->is_stored)
-            put_queue(ex, &b);
+            put_queue(ex, queues->oldest_ms, &b);
+        api_put_client_groups(&b, queues);
         buf_put_u8(&b, '}');
     }
     api_reply_json(ex->request, &b);
     explain_free(ex);
+}
+
+static void explain_end(struct explain *ex)
+{
+    api_client_queues_read(ex->request, ex->tenant, ex->client, ex->connection, queues_found, ex);
 }
 
 /* ---- the range of the queue ---- */
@@ -267,6 +272,8 @@ static void connection_found(void *arg, const struct uuid *node,
     ex->is_unanswered = answer == NULL;
     if (api_peer_item_next(&rest, &item))
         ex->connection = api_json_parse(item.json);
+    if (GET(ex->connection, "topicFilters")) /* the stores have only the will of a clean session */
+        ex->is_stored = false;
     range_find(ex);
 }
 
@@ -300,13 +307,6 @@ static void owner_find(struct explain *ex)
 
 /* ---- the stored session ---- */
 
-static void oldest_found(void *arg, uint64_t oldest_ms)
-{
-    struct explain *ex = arg;
-    ex->oldest_ms = oldest_ms;
-    owner_find(ex);
-}
-
 static void stored_found(void *arg, enum outcome o, const struct stores_session_info *s)
 {
     struct explain *ex = arg;
@@ -323,10 +323,7 @@ static void stored_found(void *arg, enum outcome o, const struct stores_session_
     ex->stored = *s;
     ex->filters = str_dup(s->filters);
     ex->user = str_dup(s->user);
-    if (ex->request->api)
-        stores_queue_oldest(api_stores_client(ex->request->api), ex->tenant, s, oldest_found, ex);
-    else
-        explain_end(ex);
+    owner_find(ex);
 }
 
 void api_explain(struct api_request *req)

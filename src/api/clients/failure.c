@@ -86,5 +86,5 @@ void api_failures(struct api_request *req)
                                  .client = api_header(req, "client_id"),
                                  .count_max = 1};
     q.has_client = q.client.n > 0;
-    api_peer_call_all(req->api, &q, on_node_answer, failures_end, f);
+    api_peer_list_all(req->api, &q, on_node_answer, failures_end, f);
 }

@@ -262,9 +262,10 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
                                            .after = peer_request->after,
                                            .contains = peer_request->contains,
                                            .user = peer_request->user,
+                                           .filter = peer_request->filter,
                                            .count_max = (uint32_t)peer_request->count_max},
             on_stored_page, l);
-    api_peer_call_all(req->api, peer_request, on_node_answer, list_part_done, l);
+    api_peer_list_all(req->api, peer_request, on_node_answer, list_part_done, l);
 }
 
 /* Reads the parameters of both lists.  On an error, sends a 400 and returns false. */

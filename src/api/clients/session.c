@@ -6,6 +6,7 @@
  * for what was done. */
 #include <stdio.h>
 
+#include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "broker/clients.h"
@@ -22,10 +23,12 @@ struct session_request {
     struct api_peer_request peer_request;
     struct buf text; /* holds the strings of `peer_request` */
     api_peer_cb *done;
+    struct codec_json *connection; /* the answer to api_session_find */
 };
 
 static void session_request_free(struct session_request *call)
 {
+    codec_json_free(call->connection);
     buf_deinit(&call->text);
     mem_free(call);
 }
@@ -83,12 +86,11 @@ static struct api_peer_request peer_request_of(const struct api_request *req, en
 
 /* ---- one session ---- */
 
-/* Adds the fields of BifroMQ's ClientInfo, under BifroMQ's names.  session: JSON from the client's
- * node. */
-static void put_metadata(const struct session_request *call, struct str session, struct buf *b)
+/* Adds the fields of BifroMQ's ClientInfo, under BifroMQ's names. */
+static void put_metadata(const struct session_request *call, struct buf *b)
 {
     char channel[24];
-    struct codec_json *j = api_json_parse(session);
+    const struct codec_json *j = call->connection;
     struct str version = codec_json_text(codec_json_get(j, "protocol"));
     bool is_persistent = codec_json_bool(codec_json_get(j, "persistent"));
     snprintf(channel, sizeof channel, "%llu", (unsigned long long)call->peer_request.conn_id);
@@ -104,30 +106,52 @@ static void put_metadata(const struct session_request *call, struct str session,
     api_put_text(b, "broker", codec_json_text(codec_json_get(j, "node")));
     api_put_text(b, "sessionType", is_persistent ? STR("p") : STR("t"));
     buf_put_u8(b, '}');
-    codec_json_free(j);
 }
 
-/* Sends the JSON object from the client's node, with BifroMQ's fields in front of its members. */
+/* Sends BifroMQ's fields, those from the client's node, and what the stores know better. */
+static void queues_found(void *arg, const struct api_client_queues *queues)
+{
+    struct session_request *call = arg;
+    const struct codec_json *value;
+    struct str key;
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    api_put_text(&b, "tenantId", call->peer_request.tenant);
+    api_put_text(&b, "type", STR("MQTT"));
+    put_metadata(call, &b);
+    for (void *at = NULL; codec_json_next(call->connection, &at, &key, &value);) {
+        if (queues->is_stored && (str_eq(key, STR("queued")) || str_eq(key, STR("oldestAt"))))
+            continue;
+        api_put_text(&b, NULL, key);
+        buf_put_u8(&b, ':');
+        codec_json_print(value, &b);
+    }
+    if (queues->is_stored)
+        api_put_number(&b, "queued", queues->queued);
+    if (queues->oldest_ms)
+        api_put_number(&b, "oldestAt", queues->oldest_ms);
+    api_put_client_groups(&b, queues);
+    buf_put_u8(&b, '}');
+    api_reply_json(call->request, &b);
+    session_request_free(call);
+}
+
 static void find_done(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct session_request *call = arg;
     struct api_peer_item item;
     struct str rest = answer ? answer->items : STR("");
-    struct buf b = {0};
     (void)node;
-    if (!answer) {
-        api_reply_text(call->request, 500, "the client's node did not answer");
-    } else if (!api_peer_item_next(&rest, &item)) {
-        api_reply_text(call->request, 404, "NO_SESSION");
-    } else {
-        buf_put_u8(&b, '{');
-        api_put_text(&b, "tenantId", call->peer_request.tenant);
-        api_put_text(&b, "type", STR("MQTT"));
-        put_metadata(call, item.json, &b);
-        buf_put_u8(&b, ',');
-        buf_put_str(&b, str_view(item.json.p + 1, item.json.n - 1));
-        api_reply_json(call->request, &b);
+    if (api_peer_item_next(&rest, &item)) {
+        call->connection = api_json_parse(item.json);
+        api_client_queues_read(call->request, call->peer_request.tenant, call->peer_request.client,
+                               call->connection, queues_found, call);
+        return;
     }
+    if (answer)
+        api_reply_text(call->request, 404, "NO_SESSION");
+    else
+        api_reply_text(call->request, 500, "the client's node did not answer");
     session_request_free(call);
 }
 

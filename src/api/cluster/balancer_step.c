@@ -195,6 +195,6 @@ void api_balancer_log(struct api_request *req)
     struct log_request *l = mem_new(sizeof *l);
     *l = (struct log_request){
         .request = req, .store = str_dup(store), .balancer = str_dup(str_of(name))};
-    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_FACTS}, on_facts, log_end,
+    api_peer_list_all(req->api, &(struct api_peer_request){.op = API_PEER_FACTS}, on_facts, log_end,
                       l);
 }

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "api/health/health_priv.h"
+#include "api/messages/messages_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "stores/contents.h"
@@ -95,6 +96,7 @@ struct search {
     struct api_disk_node node;
     struct ranking tenants, queues; /* the names of queues are ready for the text */
     size_t tenant_at;               /* the one whose queues are being listed */
+    struct stores_absent absent;    /* of the listed tenants */
     struct api_alarms *alarms;
     void (*done)(void *arg);
     void *arg;
@@ -136,11 +138,16 @@ static void search_end(struct search *s)
         put_size(&what, s->queues.entry[i].bytes);
         buf_put_u8(&what, ')');
     }
+    if (s->absent.bytes > 0) {
+        buf_printf(&what, "; %llu clients that are absent for more than a day have ",
+                   (unsigned long long)s->absent.sessions);
+        put_size(&what, s->absent.bytes);
+    }
     buf_put_u8(&what, 0);
     api_alarm_add(s->alarms, bytes_until_limit(&s->node.usage) == 0 ? "critical" : "warning",
                   (const char *)what.p,
                   "let these clients read their messages, drop them (bilrostctl queue purge "
-                  "NAME), or raise queue_disk_max and reload");
+                  "NAME, bilrostctl session expire TIME), or raise queue_disk_max and reload");
     s->done(s->arg);
     buf_deinit(&what);
     ranking_deinit(&s->tenants);
@@ -151,6 +158,16 @@ static void search_end(struct search *s)
 /* ---- the search ---- */
 
 static void list_next_tenant(void *arg);
+
+static void on_absent(void *arg, enum outcome outcome, const struct stores_absent *sum)
+{
+    struct search *s = arg;
+    if (outcome == OUTCOME_OK) {
+        s->absent.sessions += sum->sessions;
+        s->absent.bytes += sum->bytes;
+    }
+    list_next_tenant(s);
+}
 
 static void on_queues(void *arg, const struct stores_session_page *page)
 {
@@ -163,8 +180,9 @@ static void on_queues(void *arg, const struct stores_session_page *page)
         ranking_add(&s->queues, buf_str(&name), page->session[i].bytes);
     }
     buf_deinit(&name);
-    if (page->outcome == OUTCOME_OK)
-        list_next_tenant(s);
+    if (page->outcome == OUTCOME_OK && s->request->api)
+        stores_count_absent(api_stores_client(s->request->api), tenant, API_LONG_ABSENT_SEC,
+                            on_absent, s);
     else
         search_end(s); /* the other tenants would wait as long */
 }

@@ -165,7 +165,7 @@ static void drops_read(struct api *api, const struct api_peer_request *request,
     struct api_drops *d = mem_new(sizeof *d);
     *d = (struct api_drops){.limit = request->count_max, .done = done, .arg = arg};
     d->asked_at = api_wall_time(api);
-    api_peer_call_all(api, request, on_node_answer, nodes_done, d);
+    api_peer_list_all(api, request, on_node_answer, nodes_done, d);
 }
 
 static void put_row(const struct api_drops *d, struct buf *b, const struct broker_loss_row *r)

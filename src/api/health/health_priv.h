@@ -49,6 +49,18 @@ bool api_range_alarms_is_blamed(const struct api_range_alarms *a, const struct u
 void api_range_alarms_put(struct api_range_alarms *a, struct api_alarms *out);
 void api_range_alarms_deinit(struct api_range_alarms *a);
 
+/* ---- slowest.c ---- */
+
+/* Writes members of an open object, for the clients of this node and the groups that it leads: `slowest`, a
+ * list of the longest queues, and `latest`, the queue with the oldest message. done gets its age. */
+struct broker_top;
+typedef void api_put_rates_fn(struct buf *b, const struct broker_top *t); /* may be NULL */
+void api_put_slowest(struct api *api, size_t count_max, api_put_rates_fn *put_rates, struct buf *b,
+                     void (*done)(void *arg, uint64_t age_sec), void *arg);
+/* Adds an alarm if a message waits too long for a connected subscriber of any node. */
+void api_late_alarm_read(struct api *api, struct api_alarms *alarms, void (*done)(void *arg),
+                         void *arg);
+
 /* ---- disk_alarm.c ---- */
 
 /* The node whose budget ends first. Begin with zeros. */

@@ -208,6 +208,6 @@ void api_history(struct api_request *req)
         return;
     struct history_request *r = mem_new(sizeof *r);
     r->request = req;
-    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_HISTORY, .count_max = n},
+    api_peer_list_all(req->api, &(struct api_peer_request){.op = API_PEER_HISTORY, .count_max = n},
                       on_node_answer, history_end, r);
 }

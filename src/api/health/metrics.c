@@ -9,7 +9,6 @@
 #include "base/mem.h"
 #include "base/version.h"
 #include "broker/broker.h"
-#include "broker/top.h"
 #include "cluster/cluster.h"
 #include "kv/kv.h"
 #include "net/clock.h"
@@ -230,13 +229,14 @@ struct metrics_request {
     size_t tenant_count;
     usec_t queue_age_usec;
     struct api_survival survival;
-    struct buf queues;
+    struct buf queues, slowest;
 };
 
 static void metrics_request_free(struct metrics_request *m)
 {
     api_survival_deinit(&m->survival);
     buf_deinit(&m->queues);
+    buf_deinit(&m->slowest);
     mem_free(m);
 }
 
@@ -294,14 +294,14 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
 
 /* Notes the age of the oldest queued message, then asks the stores for the totals of all
  * tenants. */
-static void queue_age_found(void *arg, const struct broker_top *t)
+static void queue_age_found(void *arg, uint64_t age_sec)
 {
     struct metrics_request *m = arg;
     struct api_request *req = m->request;
     if (end_if_abandoned(m))
         return;
     const struct api_conf *c = &req->api->conf;
-    m->queue_age_usec = t->age_usec;
+    m->queue_age_usec = age_sec * USEC_SEC;
     while (broker_tenant_at(c->broker, m->tenant_count))
         m->tenant_count++;
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
@@ -315,7 +315,7 @@ static void on_named_queues(void *arg)
 {
     struct metrics_request *m = arg;
     if (!end_if_abandoned(m))
-        broker_top_get(m->request->api->conf.broker, /*count_max=*/0, queue_age_found, m);
+        api_put_slowest(m->request->api, /*count_max=*/0, NULL, &m->slowest, queue_age_found, m);
 }
 
 /* r is NULL after the last range. */

@@ -29,7 +29,7 @@
 
 struct status {
     struct api_request *request;
-    unsigned pending_parts; /* of the sources: the nodes, their drops, the connectors, the ranges */
+    unsigned pending_parts; /* the sources that api_status asks */
     usec_t started_at;      /* wall clock at the start of the request */
     struct buf nodes;       /* their facts, as elements of a JSON array */
     struct buf connectors;  /* likewise */
@@ -670,8 +670,9 @@ void api_status(struct api_request *req)
     struct api_peer_request peer_request = {.op = API_PEER_FACTS};
     s->request = req;
     s->started_at = net_clock_wall();
-    s->pending_parts = store ? 4 : 3;
+    s->pending_parts = store ? 5 : 4;
     s->has_foundings = api_founding_alarm(req->api, &s->alarms);
+    api_late_alarm_read(req->api, &s->alarms, status_part_done, s);
     api_drop_alarms_read(req->api, drops_done, s);
     api_connector_status(req, &s->connectors, &s->alarms, status_part_done, s);
     if (store)

@@ -1,8 +1,9 @@
 /* /top: the busiest clients and topics, and the slowest subscribers.  SPDX-License-Identifier: Apache-2.0
  *
  * Every node ranks its own clients; this node adds up equal names and ranks them again.  A
- * connection does not know the age of its messages in flight, so the stores are asked for it. */
+ * connection only estimates length and age of a stored queue, so the stores are asked for them. */
 
+#include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "broker/top.h"
@@ -33,49 +34,47 @@ static void put_rate(struct buf *b, const char *name, double per_sec)
     buf_printf(b, "%.1f", per_sec);
 }
 
-static void put_slowest(struct buf *b, const struct broker_top *t)
+struct local_top {
+    struct api_peer_job *job;
+    struct buf json;
+};
+
+static void local_top_end(void *arg, uint64_t age_sec)
 {
-    api_put_array(b, kinds[SLOWEST].list);
-    for (size_t i = 0; i < t->slow_count; i++) {
-        api_put_object(b, NULL);
-        api_put_text(b, "tenantId", t->slow[i].tenant);
-        api_put_text(b, "clientId", t->slow[i].client_id.view);
-        api_put_number(b, "queued", t->slow[i].queued);
-        api_put_number(b, "ageSeconds", t->slow[i].age_usec / USEC_SEC);
-        buf_put_u8(b, '}');
-    }
-    buf_put_u8(b, ']');
+    struct local_top *l = arg;
+    (void)age_sec;
+    buf_put_u8(&l->json, '}');
+    api_peer_job_end_json(l->job, &l->json);
+    mem_free(l);
 }
 
-static void local_top_done(void *arg, const struct broker_top *t)
+static void put_rates(struct buf *b, const struct broker_top *t)
 {
-    struct buf b = {0};
-    buf_put_u8(&b, '{');
-    put_rate(&b, "publishedPerSecond", t->published_per_sec);
-    put_rate(&b, "sentPerSecond", t->sent_per_sec);
+    put_rate(b, "publishedPerSecond", t->published_per_sec);
+    put_rate(b, "sentPerSecond", t->sent_per_sec);
     for (size_t k = 0; k < BROKER_TOP_KINDS; k++) {
-        api_put_array(&b, kinds[k].list);
+        api_put_array(b, kinds[k].list);
         for (size_t i = 0; i < t->row_count[k]; i++) {
-            api_put_object(&b, NULL);
-            api_put_text(&b, "tenantId", t->row[k][i].tenant);
-            api_put_text(&b, kinds[k].name, t->row[k][i].name.view);
-            put_rate(&b, "perSecond", t->row[k][i].per_sec);
-            buf_put_u8(&b, '}');
+            api_put_object(b, NULL);
+            api_put_text(b, "tenantId", t->row[k][i].tenant);
+            api_put_text(b, kinds[k].name, t->row[k][i].name.view);
+            put_rate(b, "perSecond", t->row[k][i].per_sec);
+            buf_put_u8(b, '}');
         }
-        buf_put_u8(&b, ']');
+        buf_put_u8(b, ']');
     }
-    put_slowest(&b, t);
-    buf_put_u8(&b, '}');
-    api_peer_job_end_json(arg, &b);
 }
 
 void api_serve_top(struct api *api, const struct api_peer_request *request,
                    struct api_peer_job *job)
 {
     uint64_t limit = request->count_max;
+    struct local_top *l = mem_new(sizeof *l);
+    l->job = job;
+    buf_put_u8(&l->json, '{');
     /* extra rows, because a name can rank high in the sum without ranking high on any node */
-    broker_top_get(api->conf.broker, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX),
-                   local_top_done, job);
+    api_put_slowest(api, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX), put_rates, &l->json,
+                    local_top_end, l);
 }
 
 /* ---- all nodes ---- */
@@ -207,10 +206,12 @@ static void session_found(void *arg, enum outcome o, const struct stores_session
 {
     struct row *r = arg;
     const struct api *api = r->top->request->api;
-    if (o == OUTCOME_OK && api)
-        stores_queue_oldest(api_stores_client(api), r->tenant.view, s, oldest_found, r);
-    else
+    if (o != OUTCOME_OK || !api || s->queue_count == 0) {
         pending_done(r->top);
+        return;
+    }
+    r->value = (double)(s->queue_count + s->qos0_count);
+    stores_queue_oldest(api_stores_client(api), r->tenant.view, s, oldest_found, r);
 }
 
 static void nodes_done(void *arg)
@@ -240,6 +241,6 @@ void api_top(struct api_request *req)
     struct top *t = mem_new(sizeof *t);
     t->request = req;
     t->limit = n;
-    api_peer_call_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
+    api_peer_list_all(req->api, &(struct api_peer_request){.op = API_PEER_TOP, .count_max = n},
                       on_node_answer, nodes_done, t);
 }

@@ -28,6 +28,7 @@ struct ranking {
     unsigned pending_parts;
     enum outcome outcome;
     bool is_partial;
+    struct stores_absent absent;
     struct buf unanswered; /* for api_put_incomplete */
 };
 
@@ -45,6 +46,8 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
     else
         api_put_bool(b, "online", s->detached_ms == 0);
     api_put_number(b, "queued", s->queue_count + s->qos0_count);
+    if (s->tenant.n > 0) /* a group whose leader knows it */
+        api_put_number(b, "inFlight", s->in_flight_count);
     api_put_number(b, "queuedBytes", s->bytes);
     if (s->dropped) /* the old data format does not count them */
         api_put_number(b, "dropped", s->dropped);
@@ -52,12 +55,20 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s)
         return;
     api_put_text(b, "name", s->named.name);
     api_put_json(b, "definition", s->named.definition);
-    api_put_number(b, "inFlight", s->named.in_flight_count);
     api_put_number(b, "repeats", s->named.repeats);
     api_put_number(b, "deadLetters", s->named.dead_letters);
     api_put_number(b, "kept", s->named.kept_count);
     api_put_number(b, "keptBytes", s->named.kept_bytes);
     api_put_number(b, "lastSeq", s->named.last_seq);
+}
+
+void api_put_absent(struct buf *b, const char *name, const struct stores_absent *sum)
+{
+    api_put_object(b, name);
+    api_put_number(b, "sessions", sum->sessions);
+    api_put_number(b, "queued", sum->messages);
+    api_put_number(b, "queuedBytes", sum->bytes);
+    buf_put_u8(b, '}');
 }
 
 static int compare_longest_first(const void *a, const void *b)
@@ -79,6 +90,8 @@ static void reply(struct ranking *r)
         buf_put_u8(&b, '}');
     }
     buf_put_u8(&b, ']');
+    if (r->absent.messages > 0)
+        api_put_absent(&b, "absent", &r->absent);
     if (r->is_partial)
         api_put_bool(&b, "partial", true);
     api_put_incomplete(&b, &r->unanswered);
@@ -179,6 +192,14 @@ static void on_stored_page(void *arg, const struct stores_session_page *page)
     part_done(r);
 }
 
+static void on_absent(void *arg, enum outcome outcome, const struct stores_absent *sum)
+{
+    struct ranking *r = arg;
+    if (outcome == OUTCOME_OK)
+        r->absent = *sum;
+    part_done(r);
+}
+
 void api_queue_list(struct api_request *req)
 {
     struct api_peer_request request = {.op = API_PEER_LIST,
@@ -194,7 +215,7 @@ void api_queue_list(struct api_request *req)
     *r = (struct ranking){.request = req,
                           .tenant = str_dup(request.tenant),
                           .limit = request.count_max,
-                          .pending_parts = is_named ? 1 : 2};
+                          .pending_parts = is_named ? 1 : 3};
     stores_list_sessions(
         api_stores_client(req->api),
         &(struct stores_session_query){.tenant = request.tenant,
@@ -203,6 +224,9 @@ void api_queue_list(struct api_request *req)
                                        .count_max = (uint32_t)request.count_max,
                                        .is_ranked = true},
         on_stored_page, r);
-    if (!is_named)
-        api_peer_call_all(req->api, &request, on_node_answer, part_done, r);
+    if (is_named)
+        return;
+    stores_count_absent(api_stores_client(req->api), request.tenant, API_LONG_ABSENT_SEC, on_absent,
+                        r);
+    api_peer_list_all(req->api, &request, on_node_answer, part_done, r);
 }

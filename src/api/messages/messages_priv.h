@@ -49,3 +49,7 @@ void api_named_queue_describe(struct api_request *req, struct str tenant, struct
 /* Appends the metrics of the named queues that this node leads. */
 void api_named_queue_metrics(struct api_request *req, struct buf *b, void (*done)(void *arg),
                              void *arg);
+
+#define API_LONG_ABSENT_SEC 86400u
+struct stores_absent;
+void api_put_absent(struct buf *b, const char *name, const struct stores_absent *sum);

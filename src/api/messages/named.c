@@ -188,7 +188,7 @@ static void on_described(void *arg, enum outcome outcome, const struct stores_se
     if (outcome == OUTCOME_OK)
         api_put_queue(d->json, s);
     if (outcome == OUTCOME_OK && s->queue_count > 0 && d->request->api)
-        stores_queue_oldest(api_stores_client(d->request->api), s->named.tenant, s, on_oldest, d);
+        stores_queue_oldest(api_stores_client(d->request->api), s->tenant, s, on_oldest, d);
     else
         description_end(d, outcome);
 }

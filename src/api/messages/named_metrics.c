@@ -79,11 +79,11 @@ static void on_queue(void *arg, const struct stores_session_info *s)
                                   [REPEATS] = s->named.repeats,
                                   [DEAD_LETTERS] = s->named.dead_letters,
                                   [KEPT_BYTES] = s->named.kept_bytes}};
-    api_put_label(&q->labels, "tenant", s->named.tenant);
+    api_put_label(&q->labels, "tenant", s->tenant);
     api_put_label(&q->labels, "queue", s->named.name);
     c->pending_count++;
     if (s->queue_count > 0 && c->request->api)
-        stores_queue_oldest(api_stores_client(c->request->api), s->named.tenant, s, on_oldest, q);
+        stores_queue_oldest(api_stores_client(c->request->api), s->tenant, s, on_oldest, q);
     else
         on_oldest(q, 0);
 }
@@ -94,5 +94,5 @@ void api_named_queue_metrics(struct api_request *req, struct buf *b, void (*done
     struct collection *c = mem_new(sizeof *c);
     *c =
         (struct collection){.request = req, .out = b, .pending_count = 1, .done = done, .arg = arg};
-    stores_queues_led(api_stores_client(req->api), on_queue, c);
+    stores_queues_led(api_stores_client(req->api), STORES_LED_NAMED, on_queue, c);
 }

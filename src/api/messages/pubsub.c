@@ -6,6 +6,7 @@
 #include "api/messages/messages_priv.h"
 #include "base/hlc.h"
 #include "base/mem.h"
+#include "base/quantity.h"
 #include "broker/broker.h"
 #include "codec/json.h"
 #include "codec/mqtt.h"
@@ -334,13 +335,24 @@ static void expire_done(void *arg, enum outcome o, uint64_t count)
     buf_deinit(&b);
 }
 
+static bool require_age(struct api_request *req, uint64_t *out_seconds)
+{
+    if (quantity_duration_parse(api_header(req, "expiry_seconds"), USEC_SEC, out_seconds) &&
+        *out_seconds <= UINT32_MAX)
+        return true;
+    api_reply_text(
+        req, 400,
+        "expiry_seconds must be a number from 0 to 4294967295, or a time such as 12h or 7d");
+    return false;
+}
+
 /* Lets fn remove the tenant's retained messages or sessions that are older than expiry_seconds. */
 static void expire(struct api_request *req,
                    void (*fn)(struct stores_client *c, struct str tenant, uint32_t age_sec,
                               stores_expired_cb *cb, void *arg))
 {
     uint64_t seconds;
-    if (api_header_number(req, "expiry_seconds", 0, UINT32_MAX, 0, &seconds))
+    if (require_age(req, &seconds))
         fn(api_stores_client(req->api), api_header(req, "tenant_id"), (uint32_t)seconds,
            expire_done, req);
 }
@@ -353,4 +365,23 @@ void api_retain_expire(struct api_request *req)
 void api_session_expire(struct api_request *req)
 {
     expire(req, stores_expire_sessions);
+}
+
+static void absent_counted(void *arg, enum outcome o, const struct stores_absent *sum)
+{
+    struct buf b = {0};
+    if (o != OUTCOME_OK) {
+        api_reply_outcome(arg, o);
+        return;
+    }
+    api_put_absent(&b, NULL, sum);
+    api_reply_json(arg, &b);
+}
+
+void api_session_absent(struct api_request *req)
+{
+    uint64_t seconds;
+    if (require_age(req, &seconds))
+        stores_count_absent(api_stores_client(req->api), api_header(req, "tenant_id"),
+                            (uint32_t)seconds, absent_counted, req);
 }

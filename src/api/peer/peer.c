@@ -7,6 +7,7 @@
 #include "api/peer/peer_priv.h"
 
 #include "base/mem.h"
+#include "cluster/admin_state.h"
 #include "cluster/cluster.h"
 
 #define CALL_USEC (5 * USEC_SEC)  /* how long a hanging node delays a response */
@@ -140,6 +141,22 @@ static void fanout_on_answer(void *arg, const struct uuid *node,
     struct fanout *f = arg;
     f->each(f->arg, node, answer);
     fanout_part_done(f);
+}
+
+void api_peer_list_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
+                       void (*end)(void *arg), void *arg)
+{
+    const struct cluster_view *v = api->conf.cluster_view;
+    const struct cluster_member *m;
+    bool is_of_the_past = request->op == API_PEER_DROPS || request->op == API_PEER_FAILURES ||
+                          request->op == API_PEER_FACTS;
+    bool misses_dead_nodes =
+        v && (is_of_the_past || cluster_is_isolated(v) || cluster_is_minority(v));
+    for (size_t i = 0; misses_dead_nodes && (m = cluster_member_at(v, i)) != NULL; i++)
+        if (!cluster_is_live(v, &m->uuid, /*epoch=*/0) && !cluster_is_lost(v, m) &&
+            cluster_admin_state_get(v, &m->uuid) != CLUSTER_ADMIN_REMOVE)
+            each(arg, &m->uuid, NULL);
+    api_peer_call_all(api, request, each, end, arg);
 }
 
 void api_peer_call_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,

@@ -78,6 +78,10 @@ void api_peer_call(struct api *api, const struct uuid *node, const struct api_pe
 /* Sends a request to all live nodes.  Calls `each` for every node, then `end`. */
 void api_peer_call_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
                        void (*end)(void *arg), void *arg);
+/* The same for an answer with api_put_incomplete.  Nodes that are down count as silent if the answer is about
+ * the past, or if this node is cut off and they may still have clients. */
+void api_peer_list_all(struct api *api, const struct api_peer_request *request, api_peer_cb *each,
+                       void (*end)(void *arg), void *arg);
 
 /* Start and stop answering peer requests. */
 void api_peer_open(struct api *api, api_peer_serve_fn *serve);

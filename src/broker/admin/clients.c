@@ -13,6 +13,7 @@
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/deliver_priv.h"
+#include "broker/deliver/member_priv.h"
 #include "dist/index.h"
 
 #define STEP_MAX 512      /* connections per turn */
@@ -60,8 +61,8 @@ static struct search *search_new(const struct broker_clients_query *q, struct st
     struct search *search = mem_new(sizeof *search);
     size_t at = 0;
     search->query = *q;
-    const struct str part[] = {q->tenant, q->user,  q->client,   q->prefix,
-                               q->after,  q->topic, q->contains, reference};
+    const struct str part[] = {q->tenant, q->user,     q->client, q->prefix, q->after,
+                               q->topic,  q->contains, q->group,  reference};
     (void)buf_reserve(&search->text, 1);
     for (size_t i = 0; i < countof(part); i++)
         buf_put_str(&search->text, part[i]);
@@ -72,6 +73,7 @@ static struct search *search_new(const struct broker_clients_query *q, struct st
     search->query.after = next_text_view(search, q->after, &at);
     search->query.topic = next_text_view(search, q->topic, &at);
     search->query.contains = next_text_view(search, q->contains, &at);
+    search->query.group = next_text_view(search, q->group, &at);
     search->reference = next_text_view(search, reference, &at);
     return search;
 }
@@ -100,13 +102,15 @@ static bool matches_query(const struct search *search, const struct broker_conn 
     const struct broker_clients_query *q = &search->query;
     if (!c->is_open || !(q->is_any_tenant || str_eq(c->tenant->name.view, q->tenant)))
         return false;
-    if (q->is_ranked && (session_is_persistent(c->session) || session_queue_count(c->session) == 0))
+    if (q->is_ranked &&
+        (session_is_persistent(c->session) || session_waiting_count(c->session) == 0))
         return false;
     struct str client = session_client_id(c->session);
     return (!q->user.p || str_eq(q->user, c->user.view)) &&
            (!q->client.p || str_eq(q->client, client)) && str_has_prefix(client, q->prefix) &&
            (search->is_disconnect || q->after.n == 0 || str_cmp(client, q->after) > 0) &&
-           client_contains(c, client, q->contains);
+           client_contains(c, client, q->contains) &&
+           (q->group.n == 0 || broker_member_is_in(c, q->group));
 }
 
 /* ---- listing ---- */
@@ -151,15 +155,10 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
         .expiry_sec = session_expiry_sec(c->session),
         .keep_alive_sec = session_keep_alive_sec(c->session),
         .is_persistent = session_is_persistent(c->session),
-        .queue_count = session_queue_count(c->session),
         .inflight_count = session_inflight_count(c->session),
         .memory = session_memory(c->session),
         .may_read = search->query.topic.n && broker_rights_may_read(c, search->query.topic),
     };
-    uint64_t oldest = session_queue_hlc(c->session);
-    if (oldest)
-        entry->info.oldest_ms =
-            net_loop_to_wall_time(c->loop->net, hlc_ms(oldest) * USEC_MSEC) / USEC_MSEC;
     broker_deliver_describe(c, &entry->info);
     broker_dispatch_describe(c, &entry->info);
     entry->info.client = text_put(entry, session_client_id(c->session));
@@ -179,8 +178,8 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
 static bool is_before(const struct search *search, const struct broker_client_info *info,
                       const struct broker_conn *c)
 {
-    if (search->query.is_ranked && info->queue_count != session_queue_count(c->session))
-        return info->queue_count > session_queue_count(c->session);
+    if (search->query.is_ranked && info->queue_count != session_waiting_count(c->session))
+        return info->queue_count > session_waiting_count(c->session);
     return str_cmp(info->client, session_client_id(c->session)) < 0;
 }
 

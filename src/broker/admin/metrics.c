@@ -20,6 +20,7 @@ static void store_gauges_add(struct telemetry_metrics *m, const struct stores_te
 {
     telemetry_metric_add(m, METRIC_ROUTE_NUM, h->routes);
     telemetry_metric_add(m, METRIC_PSESSION_NUM, h->sessions);
+    telemetry_metric_add(m, METRIC_PSESSION_SUBS, h->session_subs);
     telemetry_metric_add(m, METRIC_PSESSION_QUEUED, h->session_messages);
     telemetry_metric_add(m, METRIC_PSESSION_SPACE, h->session_bytes);
     telemetry_metric_add(m, METRIC_RETAINED_NUM, h->retained);

@@ -21,6 +21,7 @@
 #include "broker/client/connect_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/slow_priv.h"
+#include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
@@ -473,6 +474,8 @@ static void on_drained(void *arg, struct net_stream *s)
     broker_conn_step(c, &ev);
     if (broker_inbox_reader_exists(c) && c->is_open)
         broker_inbox_reader_fetch(c);
+    else
+        broker_backlog_update_behind(c);
 }
 
 static void on_transfer(void *arg, size_t read, size_t written)
@@ -538,6 +541,8 @@ static void on_timer(void *arg, usec_t now)
     broker_conn_step(c, &ev);
     if (broker_inbox_reader_exists(c)) /* the window may have grown */
         broker_inbox_reader_fetch(c);
+    else
+        broker_backlog_update_behind(c);
 }
 
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)

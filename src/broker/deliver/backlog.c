@@ -194,16 +194,28 @@ void broker_backlog_serve(struct broker_loop *l, struct cluster_request *rq,
 
 /* ---- subscribers that are behind ---- */
 
-uint64_t broker_backlog_count(const struct broker_conn *c)
+static uint64_t unread_count(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *f = c->deliver.reader;
-    return session_queue_count(c->session) +
-           (f && f->next_seq < f->known_seq ? f->known_seq - f->next_seq : 0);
+    return f && f->next_seq < f->known_seq ? f->known_seq - f->next_seq : 0;
+}
+
+uint64_t broker_backlog_count(const struct broker_conn *c)
+{
+    return session_waiting_count(c->session) + unread_count(c);
+}
+
+/* The window of a client that hangs may hold all its messages. */
+bool broker_backlog_is_behind(const struct broker_conn *c)
+{
+    return session_queue_count(c->session) + unread_count(c) > 0 ||
+           (usec_until(session_progress_at(c->session), broker_loop_now(c->loop)) >= USEC_SEC &&
+            session_inflight_count(c->session) > 0);
 }
 
 void broker_backlog_update_behind(struct broker_conn *c)
 {
-    bool is_behind = c->is_open && broker_backlog_count(c) > 0;
+    bool is_behind = c->is_open && broker_backlog_is_behind(c);
     if (likely(is_behind == !list_empty(&c->deliver.behind)))
         return;
     if (is_behind)
@@ -219,15 +231,14 @@ static usec_t age_of_hlc(const struct broker_conn *c, uint64_t hlc)
 }
 
 /* Estimates the age of the oldest message that the client has not acknowledged. Messages in flight
- * are older than the last acknowledgement, and the inbox continues with the successor of the last
- * message that the client got. */
+ * are older than the last acknowledgement, and than the last stored message that the client got. */
 usec_t broker_backlog_age(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *f = c->deliver.reader;
     usec_t now = broker_loop_now(c->loop), age = age_of_hlc(c, session_queue_hlc(c->session));
     if (session_inflight_count(c->session) > 0)
         age = usec_max(age, usec_until(session_progress_at(c->session), now));
-    if (f && f->next_seq < f->known_seq)
+    if (f && session_head_seq(c->session) < f->known_seq && session_is_persistent(c->session))
         age = usec_max(age, f->last_delivered_hlc ? age_of_hlc(c, f->last_delivered_hlc)
                                                   : usec_until(c->opened_at, now));
     return age;
@@ -239,8 +250,10 @@ void broker_backlog_visit(struct broker_loop *l, unsigned count_max,
     const struct list *last = l->deliver.behind.prev;
     for (unsigned i = 0; i < count_max && !list_empty(&l->deliver.behind); i++) {
         struct list *it = list_pop_front(&l->deliver.behind);
-        list_push_back(&l->deliver.behind, it);
-        visit(arg, container_of(it, struct broker_conn, deliver.behind));
+        struct broker_conn *c = container_of(it, struct broker_conn, deliver.behind);
+        broker_backlog_update_behind(c);
+        if (!list_empty(it) && broker_backlog_count(c) > 0)
+            visit(arg, c);
         if (it == last)
             break;
     }

@@ -56,6 +56,8 @@ void broker_backlog_update_behind(struct broker_conn *c);
 /* Visits such subscribers. The next call begins with those that this one has left out. */
 void broker_backlog_visit(struct broker_loop *l, unsigned count_max,
                           void (*visit)(void *arg, const struct broker_conn *c), void *arg);
+bool broker_backlog_is_behind(const struct broker_conn *c);
+/* Its waiting messages, as docs/METRICS.md defines them. */
 uint64_t broker_backlog_count(const struct broker_conn *c);
 usec_t broker_backlog_age(const struct broker_conn *c);
 

@@ -346,7 +346,13 @@ void broker_deliver_conn_deinit(struct broker_conn *c)
 
 void broker_deliver_describe(const struct broker_conn *c, struct broker_client_info *out)
 {
-    out->is_stalled = c->deliver.is_stalled;
+    out->is_stalled = broker_backlog_is_behind(c);
+    out->queue_count = broker_backlog_count(c);
+    if (out->queue_count > 0)
+        out->oldest_ms =
+            net_loop_to_wall_time(c->loop->net, broker_loop_time_ms(c->loop) * USEC_MSEC -
+                                                    broker_backlog_age(c)) /
+            USEC_MSEC;
     out->delivered = c->deliver.total;
     if (c->deliver.drops) {
         out->dropped_overflow = c->deliver.drops->overflow;

@@ -346,6 +346,11 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
     wait_for(m || !c->is_open ? NULL : member_create(c, filter, options), done, arg);
 }
 
+bool broker_member_is_in(const struct broker_conn *c, struct str filter)
+{
+    return member_find(c, filter) != NULL;
+}
+
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
 {
     const struct broker_member *m = member_find(c, filter);

@@ -60,3 +60,5 @@ void broker_member_on_verify(void *arg, unsigned loop);
 void broker_member_init(struct broker_loop *l);
 /* Call it before the connections are freed. */
 void broker_member_deinit(struct broker_loop *l);
+
+bool broker_member_is_in(const struct broker_conn *c, struct str filter);

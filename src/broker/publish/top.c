@@ -205,7 +205,6 @@ static void row_add(struct top_request *req, enum broker_top_kind kind, const st
 
 static void rates_add(struct top_request *req, struct broker_loop *l)
 {
-    (void)window_rotate(l);
     struct broker_top_window *const *w = l->publish.top.window;
     usec_t began = w[1]->began ? w[1]->began : w[0]->began;
     double span = (double)usec_max(usec_until(began, broker_loop_now(l)), USEC_SEC) / 1e6;
@@ -240,16 +239,21 @@ static void slow_sort_and_trim(struct top_request *req)
 static void slow_add(void *arg, const struct broker_conn *c)
 {
     struct top_request *req = arg;
-    if (!c->is_open) /* it has ended and is not freed yet */
-        return;
     usec_t age = broker_backlog_age(c);
-    req->top.age_usec = usec_max(req->top.age_usec, age);
-    req->top.memory_queued += session_queue_count(c->session);
+    struct broker_top_slow row = {
+        .tenant = c->tenant->name.view, .queued = broker_backlog_count(c), .age_usec = age};
+    if (age > req->top.latest.age_usec) {
+        str_free(&req->top.latest.client_id);
+        req->top.latest = row;
+        req->top.latest.client_id = str_dup(session_client_id(c->session));
+    }
+    req->top.memory_queued +=
+        session_is_persistent(c->session) ? session_queue_count(c->session) : row.queued;
     if (req->count_max == 0)
         return;
     req->slow = mem_grow(req->slow, &req->slow_cap, req->top.slow_count + 1, sizeof *req->slow);
-    req->slow[req->top.slow_count++] = (struct broker_top_slow){
-        c->tenant->name.view, str_dup(session_client_id(c->session)), broker_backlog_count(c), age};
+    row.client_id = str_dup(session_client_id(c->session));
+    req->slow[req->top.slow_count++] = row;
 }
 
 static int by_rate(const void *a, const void *b)
@@ -281,6 +285,7 @@ static void request_end(struct broker_visit *v)
     }
     req->count_max = 0;
     slow_sort_and_trim(req);
+    str_free(&req->top.latest.client_id);
     mem_free(req->slow);
     mem_free(req);
 }
@@ -288,6 +293,7 @@ static void request_end(struct broker_visit *v)
 static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
     struct top_request *req = container_of(v, struct top_request, visit);
+    (void)window_rotate(l); /* on a loop without publishers, only the regular requests do this */
     if (req->count_max > 0)
         rates_add(req, l);
     broker_backlog_visit(l, VISITS_MAX, slow_add, req);
