@@ -27,7 +27,7 @@
 #include "range/machine.h"
 
 #define INBOX_NEVER UINT32_MAX /* a session that never expires [MQTT5 3.1.2.11.2] */
-/* messages in a queue of format 2, in a QoS 0 queue, and in flight */
+/* messages in a queue of format 1, in a QoS 0 queue, and in flight */
 #define INBOX_LIMIT_MAX 65534u
 #define INBOX_IN_FLIGHT_MAX 1024u /* the largest send window of an owner */
 #define INBOX_QOS0_COUNT_DEFAULT                                                                   \
@@ -397,7 +397,7 @@ struct inbox_push {
     uint64_t incarnation, attach_seq;
     /* For QoS 0: the number in the QoS 0 queue, when older messages wait there; 0: not stored. */
     uint64_t seq;
-    uint64_t offset; /* for the commit of this message; 0 for format 2 */
+    uint64_t offset; /* for the commit of this message; 0 for format 1 */
     uint8_t qos, options;
     uint32_t sub_id_count;
     uint32_t sub_id[INBOX_SUB_IDS_MAX];

@@ -43,7 +43,7 @@ struct inbox_shared_message {
     uint8_t id[INBOX_SHARED_ID_LEN];
 };
 
-/* One message of a QoS 0 queue, or of a queue of format 2. */
+/* One message of a QoS 0 queue, or of a queue of format 1. */
 struct inbox_item {
     struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
     union {
@@ -114,7 +114,7 @@ struct inbox_live {
     struct inbox_session *session;
     /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
     uint64_t acked_at_reminder;
-    struct inbox_ring queue, qos0;     /* queue: the first messages, if they have format 2 */
+    struct inbox_ring queue, qos0;     /* queue: the first messages, if they have format 1 */
     uint64_t item_bytes;               /* of both rings */
     uint64_t shared_bytes;             /* of all messages that are shared */
     uint64_t acked_offset, end_offset; /* of the backlog (backlog.c) */
@@ -125,7 +125,7 @@ struct inbox_live {
     struct inbox_usage counted;      /* as of the last inbox_queue_changed */
     struct inbox_group *group;       /* of the queue of a shared subscription; else NULL */
     struct inbox_dedup *dedup;       /* for format 3; NULL: none */
-    struct inbox_seen *seen;         /* for format 2; oldest first */
+    struct inbox_seen *seen;         /* for format 1; oldest first */
     size_t seen_count, seen_cap;
     struct inbox_inbound *inbound;
     size_t inbound_count, inbound_cap; /* ordered by packet identifier */
@@ -265,10 +265,10 @@ must_use bool inbox_key_decode(struct str key, struct row_key *out);
 void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket, struct str id);
 /* The key of a row of a session. The letter is the kind of the row:
  *
- *   G incarnation seq     rows t to be deleted      p seq     format 2: the phase that replaces q
- *   W id                  a pending will            q seq     format 2: a message of QoS 1 or 2
+ *   G incarnation seq     rows t to be deleted      p seq     format 1: the phase that replaces q
+ *   W id                  a pending will            q seq     format 1: a message of QoS 1 or 2
  *   c lane                the positions of a lane   r packet  an inbound QoS 2 exchange
- *   d                     format 2: exchanges seen  s filter  a subscription
+ *   d                     format 1: exchanges seen  s filter  a subscription
  *   e publisher exchange  an exchange seen          t incarnation seq  a message of the backlog
  *   i                     the user name             u attach_seq  a member of a group
  *   k                     the counters of queues    w         the will

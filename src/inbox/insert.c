@@ -464,7 +464,7 @@ static uint8_t store_for_named(struct insert *insert, struct inbox_session *s,
     return INBOX_OK;
 }
 
-/* Remembers the exchange of a message that the session has got. In format 2 an item does that. */
+/* Remembers the exchange of a message that the session has got. In format 1 an item does that. */
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
     const struct inbox_insert_message *f = &insert->fields;

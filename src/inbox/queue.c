@@ -1,13 +1,13 @@
 /* The queues of a session, the phases of its messages, and shared messages.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. The first messages after acked have an item if they were stored in format 2. The others are the
+ * 1. The first messages after acked have an item if they were stored in format 1. The others are the
  * backlog (backlog.c). The QoS 0 queue has an item for each message.
  * 2. An item in the phase QUEUED has a row 'q' (for QoS 0 'z') and possibly a shared message. An item in
  * another phase has a row 'p', no size and no shared message.
  * 3. The references of a shared message are the items and notes that name it. When none is left, the same
  * command deletes its row.
- * 4. An exchange of a publisher is stored once. Format 2 searches duplicates among the items and among
+ * 4. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
  * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */

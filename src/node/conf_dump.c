@@ -283,7 +283,7 @@ void node_conf_document(struct buf *out)
                 STR("### Tenant settings\n\nThese keys stand in the same sections. Where a tenant "
                     "sets nothing, the value of the tenant `default` applies. A reload changes "
                     "some of them for new connections only, as CONNACK announces them. "
-                    "`SessionInboxSize` and `QoS0DropOldest` of a persistent session change when "
+                    "`QoS0DropOldest` of a persistent session changes when "
                     "its client connects again.\n\n"
                     "| setting | from | to | default | a reload changes it for | meaning "
                     "|\n|---|---|---|---|---|---|\n"));

@@ -129,7 +129,7 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "connections that a node remembers for nodes that hung or were cut off": ("broker/peer/arrivals_priv.h", "BROKER_ARRIVALS_MAX"),
          "ranges with the sessions of one tenant": ("inbox/inbox.h", "INBOX_BUCKETS"),
          "characters in the name of a named queue": ("definition/keys.h", "DEFINITION_NAME_MAX"),
-         "filters of a named queue; rules of a bridge": ("definition/keys.h", "DEFINITION_LIST_MAX"),
+         "filters of a named queue, or rules of a bridge": ("definition/keys.h", "DEFINITION_LIST_MAX"),
          "messages that a reader may not get, before it gets no further ones": ("inbox/named.h", "INBOX_DECLINED_MAX"),
          "connectors": ("api/connectors/change.c", "CONNECTORS_MAX"),
          "characters in the name of a connector": ("definition/connector.h", "DEFINITION_CONNECTOR_NAME_MAX"),

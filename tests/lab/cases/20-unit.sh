@@ -75,15 +75,15 @@ check "reload refuses a broken certificate" not on h1 'systemctl reload bilrostd
 check "the current certificate stays" on h1 'openssl s_client -connect 127.0.0.1:8883 </dev/null 2>/dev/null | grep -q "CN = new"'
 on h1 'rm -r /etc/bilrost/tls /etc/bilrost/conf.d/70-lab.conf /etc/bilrost/credentials/*; systemctl restart bilrostd'
 
-# Backup, with the commands of OPERATE.
+# Backup, with the commands of BACKUP.
 on h1 'mosquitto_pub -V 5 -t keep/backup -m before -r -q 1'
-check "a backup is created" on h1 "set -e; $(book OPERATE Backup 1)"
+check "a backup is created" on h1 "set -e; $(book BACKUP Backup 1)"
 on h1 'mosquitto_pub -V 5 -t keep/backup -m after -r -q 1'
-check "after a restore, the broker has the data of the backup" on h1 "set -e; $(book OPERATE Backup 3)
+check "after a restore, the broker has the data of the backup" on h1 "set -e; $(book BACKUP Restore 1)
     timeout 60 mosquitto_sub -t keep/backup -C 1 | grep -x before"
 on h1 'rm /var/backups/bilrost.zst'
 check "the timer for backups is disabled by default" on h1 "! systemctl is-active -q bilrost-backup.timer
-    $(book OPERATE Backup 2) && systemctl is-active -q bilrost-backup.timer && systemctl list-timers | grep bilrost-backup"
+    $(book BACKUP Backup 2) && systemctl is-active -q bilrost-backup.timer && systemctl list-timers | grep bilrost-backup"
 on h1 'mkdir -p /etc/systemd/system/bilrost-backup.service.d; printf "[Service]\nEnvironment=KEEP=2\n" >/etc/systemd/system/bilrost-backup.service.d/keep.conf
     touch /var/lib/bilrost-backups/notes 2>/dev/null; systemctl daemon-reload'
 check "it keeps the last backups" on h1 'for i in 1 2 3; do systemctl start bilrost-backup.service || exit 1; sleep 1.1; done

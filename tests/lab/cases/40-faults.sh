@@ -43,11 +43,11 @@ on h3 'systemctl stop bilrostd; rm -rf /var/tmp/data; cp -a /var/lib/bilrost /va
     cp -a /var/tmp/data/. /var/lib/bilrost; rm -rf /var/tmp/data; systemctl start bilrostd'
 check "h3 on its own disk again" soon 40 is_serving h3
 
-# The state of all nodes at the time of a backup, with the commands of OPERATE.
+# The state of all nodes at the time of a backup, with the commands of BACKUP.
 on h1 'mosquitto_pub -V 5 -t ret/mistake -m dear -r -q 1'
-check "h2: a backup" on h2 "set -e; $(book OPERATE Backup 1)"
+check "h2: a backup" on h2 "set -e; $(book BACKUP Backup 1)"
 check "h2 is ready" soon 40 is_serving h2
 on h1 'mosquitto_pub -V 5 -t ret/mistake -n -r -q 1'
-check "a second broker on h2 has a message that was removed by mistake" on h2 "$(book OPERATE Backup 4) | tee /tmp/then; grep 'ret/mistake dear' /tmp/then"
+check "a second broker on h2 has a message that was removed by mistake" on h2 "$(book BACKUP Single 1) | tee /tmp/then; grep 'ret/mistake dear' /tmp/then"
 on h2 'systemctl stop bilrostd@then; rm -r /var/backups/bilrost.zst /var/lib/bilrost-then /etc/bilrost-then'
 check "and the cluster is not affected" is_serving h2
