@@ -341,7 +341,7 @@ function memberList(filter, context)
             {title : 'QoS', value : (s) => s.qos, number : true},
         ],
         empty : 'No members.',
-        load : async (after) => {
+        load : async (after = null) => {
             const query = {tenant_id : context.tenant, topic_filter : filter, limit : 100, after};
             const page = await api('GET', '/subs', query);
             return {rows : page.subscriptions, after : page.after};

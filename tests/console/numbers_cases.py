@@ -5,6 +5,7 @@ import os
 import re
 import socket
 import subprocess
+import tempfile
 import time
 import urllib.parse
 import urllib.request
@@ -23,15 +24,15 @@ PURGED = 300
 
 
 @contextlib.contextmanager
-def prometheus(cluster):
+def prometheus(cluster, home):
     """Yields a function that evaluates an expression."""
     with socket.create_server(("127.0.0.1", 0)) as s:
         address = "127.0.0.1:%d" % s.getsockname()[1]
-    with open(cluster.dir + "/prometheus.yml", "w") as f:
+    with open(home + "/prometheus.yml", "w") as f:
         json.dump({"scrape_configs": [{"job_name": "bilrost", "scrape_interval": "1s",
                                        "static_configs": [{"targets": [cluster.value(i, "api") for i in (1, 2, 3)]}]}]}, f)
     server = subprocess.Popen(["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error",
-                               "--web.listen-address=" + address], cwd=cluster.dir)
+                               "--web.listen-address=" + address], cwd=home)
 
     def evaluate(expression):
         query = expression.replace("$job", "bilrost").replace("$instance", ".*").replace("$__rate_interval", "10m")
@@ -112,7 +113,7 @@ def test_all_views_show_the_true_numbers(w):
     w.cluster = Cluster()
     with contextlib.closing(w.cluster):
         w.cluster.start()
-        with prometheus(w.cluster) as evaluate:
+        with tempfile.TemporaryDirectory() as home, prometheus(w.cluster, home) as evaluate:
             began, hung, ended = time.time(), create_situation(w), time.time()
             retry(lambda: check_api(w.cluster, began, ended))
             check_ctl(w.cluster)

@@ -74,7 +74,7 @@ def test_answers_without_a_quorum_say_that_they_are_partial(w):
 def test_top_shows_what_a_node_without_publishers_sends(w):
     nodes = ready_cluster(w, 2)
     reader, source = subscribed(nodes[1], "t", 1), connected(nodes[0])
-    while not all(len(n["sent"]) > 1 for n in api_get(nodes[0].api, "/history")["nodes"]):
+    while not all(len(n["sentPerSecond"]) > 1 for n in api_get(nodes[0].api, "/history")["nodes"]):
         source.publish("t", "x", 1)
         reader.message()
         time.sleep(0.01)

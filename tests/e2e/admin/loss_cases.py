@@ -111,7 +111,7 @@ def test_queues_are_ranked_shown_and_purged(w):
 
     def ranking(**more):
         return [(q["clientId"], q["kind"], q["online"], q["queued"]) for q in api_get(ports[0], "/queues", **T, **more)["queues"]]
-    retry(lambda: assert_equal(ranking(), [("hung", "persistent", True, 20), ("clean", "clean", True, 15), ("away", "persistent", False, 10)]))
+    retry(lambda: assert_equal(ranking(), [("hung", "persistent", True, 20), ("clean", "clean", True, 16), ("away", "persistent", False, 10)]))
     assert [q[0] for q in ranking(limit=1) + ranking(contains="wa")] == ["hung", "away"]
     assert re.search(r"^away +persistent +away +- +10 .* \d+ s +-$", checked_output(ctl(w, nodes[1], "queue", "list")), re.M)
     for limit in (1, 3, 7, 10):

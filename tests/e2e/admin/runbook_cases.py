@@ -93,7 +93,7 @@ def test_runbook_commands_work(w):
             if then:
                 retry(then, 2 * DEADLINE)
 
-        # with systemd: make lab, 20-unit, 40-faults and 60-members
+        # with systemd: make lab
         for title in ("The cluster shrinks", "The first host is lost", "The address of a host changes"):
             assert book.pop(title), title
         assert len(book.pop("Web console")) == 2  # covered by tests/setup and tests/console
