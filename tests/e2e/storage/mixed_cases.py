@@ -14,7 +14,7 @@ from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
 REFUSAL = "this needs all nodes upgraded; an older version is on "
-NEED_PROTOCOL_5 = {"PUT /tenant", "DELETE /tenant", "GET /rebalance", "POST /rebalance",
+NEED_PROTOCOL_5 = {"PUT /tenant", "DELETE /tenant", "GET /rebalance", "POST /rebalance", "GET /session/absent",
                    "GET /queue/named", "PUT /queue/named", "DELETE /queue/named", "POST /queue/rewind", "GET /connectors",
                    "GET /connector", "PUT /connector", "DELETE /connector", "POST /connector/test"}
 NEED_PROTOCOL_4 = {"DELETE /queue"}

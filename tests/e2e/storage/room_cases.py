@@ -176,7 +176,7 @@ def test_node_with_a_full_disk_recovers_after_a_purge(w):
     assert not old.fill(nodes[0], 300)
     retry(lambda: expect(all(r["logBytes"] < 8 * MIB for r in ranges_of(nodes[2], "inbox.store"))))
     leave_free(nodes[2], 20)
-    assert not queue.fill(nodes[0], 5)
+    retry(lambda: expect(not queue.fill(nodes[0], 5)))  # the node may have measured its disk while the file grew
     wait_for_status(w, nodes[0], "the disk is full")
     assert ctl(w, nodes[0], "--yes", "queue", "purge", "old")[0] == 0
     retry(lambda: expect(free_mib(nodes[2]) > 200), within=4 * DEADLINE)
