@@ -54,3 +54,5 @@ check "h2 has the only CA: leave is refused" on h2 'bilrost-setup leave --fewer-
 for h in h1 h2; do check "$h is ready" soon 40 is_serving $h; done
 check "no message was lost" on h2 'timeout 10 mosquitto_sub -t hosts/1 -C 1 | grep dear'
 check "h3: check reports old data, and clean deletes it" on h3 'bilrost-setup check | grep "^note  old data" && bilrost-setup clean && ! ls -d /var/lib/bilrost.before-* /var/lib/bilrost/before-*'
+# A later case cuts the power of h3, which would empty this disk.
+check "h3 on its own disk again" on h3 'systemctl stop bilrostd && umount /var/lib/bilrost'
