@@ -80,7 +80,7 @@ static struct inbox_ref make_session(struct bench *b, struct str client, bool is
     struct inbox_ref ref = {a.tenant, client, b->reply.incarnation, b->reply.attach_seq};
     save_rows(b);
     if (is_detached) {
-        inbox_command_detach(&b->command, &(struct inbox_detach){ref, 86400, false, 0});
+        inbox_command_detach(&b->command, &(struct inbox_detach){.ref = ref, .expiry_sec = 86400});
         apply(b, true);
         save_rows(b);
     }
