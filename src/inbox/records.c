@@ -37,8 +37,13 @@ bool inbox_record_open(struct str record, uint8_t *out_kind, struct str *out_fie
 
 bool inbox_record_check(struct str record, uint8_t *out_kind, struct str *out_fields)
 {
-    return inbox_record_open(record, out_kind, out_fields) &&
-           !inbox_ref_record_of(*out_fields).is_truncated;
+    if (!inbox_record_open(record, out_kind, out_fields))
+        return false;
+    struct codec_cursor c = codec_cursor_of(*out_fields);
+    struct codec_field f;
+    while (*out_kind != INBOX_K_INSERT && codec_record_next(&c, &f))
+        continue;
+    return !c.bad;
 }
 
 bool inbox_owner_decode(const struct inbox_owner_fields *f, struct inbox_owner *out)

@@ -102,7 +102,7 @@ struct inbox_owner_fields {
 
 /* Splits off the head. False: the record has another version. */
 must_use bool inbox_record_open(struct str record, uint8_t *out_kind, struct str *out_fields);
-/* The same, but also false if the fields are truncated. */
+/* The same, but also false if the fields are truncated. An insert checks its many fields itself. */
 must_use bool inbox_record_check(struct str record, uint8_t *out_kind, struct str *out_fields);
 /* Without an owner, *out is zero. False: it is invalid. */
 must_use bool inbox_owner_decode(const struct inbox_owner_fields *f, struct inbox_owner *out);
