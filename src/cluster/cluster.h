@@ -154,6 +154,8 @@ bool cluster_is_isolated(const struct cluster_view *s);
 
 /* See contact_is_minority.  Nodes that left or were removed do not count. */
 bool cluster_is_minority(const struct cluster_view *s);
+/* The same if this node reaches `count` members, itself included. */
+bool cluster_is_minority_of(const struct cluster_view *s, size_t count);
 
 /* Appends the last result of each configured seed.  Only for the cluster view of loop 0. */
 void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out);

@@ -298,17 +298,19 @@ bool cluster_is_isolated(const struct cluster_view *s)
     return s->is_isolated;
 }
 
-bool cluster_is_minority(const struct cluster_view *s)
+bool cluster_is_minority_of(const struct cluster_view *s, size_t count)
 {
     const struct cluster_member *m;
-    size_t live = 0, dead = 0;
+    size_t all = cluster_live_count(s);
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
-        if (m->state <= CLUSTER_ST_SUSPECT)
-            live++;
-        else if (m->state == CLUSTER_ST_DEAD &&
-                 cluster_admin_state_get(s, &m->uuid) != CLUSTER_ADMIN_REMOVE)
-            dead++;
-    return contact_is_minority(live, dead);
+        all += m->state == CLUSTER_ST_DEAD &&
+               cluster_admin_state_get(s, &m->uuid) != CLUSTER_ADMIN_REMOVE;
+    return count < all && contact_is_minority(count, all - count);
+}
+
+bool cluster_is_minority(const struct cluster_view *s)
+{
+    return cluster_is_minority_of(s, cluster_live_count(s));
 }
 
 /* *at is the index of the next row; 0 starts with a binary search for the prefix. */

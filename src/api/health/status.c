@@ -39,6 +39,8 @@ struct status {
     struct api_range_alarms range_alarms;
     struct api_alarms leaderless; /* of nodes that wait for leaders */
     bool has_silent_node;         /* that is not known to be dead yet */
+    size_t answer_count;          /* of nodes, with this one */
+    bool lacks_most_answers;      /* set at the end */
     uint64_t lag_max;
     struct api_survival survival;
     struct api_disk_node fullest_node;
@@ -67,7 +69,7 @@ static const struct cluster_view *view_of(const struct status *s)
 static bool is_isolated(const struct status *s)
 {
     const struct cluster_view *v = view_of(s);
-    return v && (cluster_is_isolated(v) || cluster_is_minority(v));
+    return v && (s->lacks_most_answers || cluster_is_isolated(v) || cluster_is_minority(v));
 }
 
 /* ---- ranges ---- */
@@ -387,6 +389,7 @@ static void on_node_facts(void *arg, const struct uuid *node, const struct api_p
     uuid_format(node, id);
     if (facts) {
         api_put_json(&s->nodes, NULL, answer->text);
+        s->answer_count++;
         node_alarms(s, facts, id);
     } else {
         api_put_object(&s->nodes, NULL);
@@ -471,8 +474,8 @@ static void isolated_alarm(struct status *s)
     size_t dead = 0, live = cluster_live_count(v) - 1;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
         dead += m->state == CLUSTER_ST_DEAD;
-    snprintf(what, sizeof what, "this node is isolated: it reaches %zu of %zu other nodes", live,
-             live + dead);
+    snprintf(what, sizeof what, "this node is isolated: it reaches %zu of %zu other nodes",
+             s->answer_count > 0 ? s->answer_count - 1 : 0, live + dead);
     api_alarm_add(&s->alarms, "critical", what,
                   "check the network of this host: ip addr, bilrost-setup check; only if the other "
                   "nodes really are down, start them");
@@ -500,6 +503,9 @@ static void member_alarms(struct status *s)
     const struct cluster_view *v = s->request->api->conf.cluster_view;
     if (!v)
         return;
+    /* A node that is cut off probes slowly. It takes the second member for dead up to 15 s after
+     * the first, and must not suggest forgetting that one meanwhile. */
+    s->lacks_most_answers = s->has_silent_node && cluster_is_minority_of(v, s->answer_count);
     const struct cluster_member **all = api_members_sorted(v);
     if (is_isolated(s))
         isolated_alarm(s);

@@ -9,7 +9,7 @@ from balancers import balancer
 from case_runner import slow
 from clients import connected, offline_session, publish_acked
 from clusters import STORES, assert_voter_count, cluster_with_api, disable_balancer, even_voters
-from ctl import wait_for_status
+from ctl import ctl, wait_for_status
 from deadlines import DEADLINE, scaled
 from ranges import move_leaders, range_at, session_key
 from waiting import assert_equal, retry, until
@@ -111,7 +111,8 @@ def test_isolated_node_reports_itself_as_isolated(w):
     retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
     for n in nodes[1:]:
         n.kill()
-    out = wait_for_status(w, nodes[0], "critical: this node is isolated: it reaches 0 of 2 other nodes\n    -> check the network of this host", code=1)
+    code, out, _ = ctl(w, nodes[0], "status")  # gossip takes longer to declare both dead
+    assert code == 1 and "critical: this node is isolated: it reaches 0 of 2 other nodes\n    -> check the network of this host" in out, out
     assert "forget" not in out and "recover" not in out and "is dead" not in out, out
 
 
