@@ -224,10 +224,11 @@ static void option_take(struct bridge *b, struct str option, struct str value)
         comment_put(b, option, "the CAs of the system are used; for others, set caFile");
     else if (is_one_of(option, "bridge_insecure") && !is_false)
         comment_put(b, option, "set serverName to a name in the certificate of the other broker");
-    else if (is_one_of(option,
-                       "bridge_protocol_version bridge_identity bridge_psk bridge_require_ocsp "
-                       "bridge_bind_address bridge_ciphers bridge_tls_version start_type "
-                       "round_robin restart_timeout local_clientid local_cleansession"))
+    else if (is_one_of(option, "bridge_insecure bridge_tls_use_os_certs"))
+        return; /* these are the defaults here */
+    else if (str_has_prefix(option, STR("bridge_")) ||
+             is_one_of(option, "start_type idle_timeout threshold round_robin restart_timeout "
+                               "local_clientid local_cleansession"))
         comment_put(b, option, "not converted");
 }
 

@@ -131,9 +131,11 @@ def test_mosquitto_bridges_are_converted(w):
                     "require_certificate true")
     conf = n.file("mosquitto.conf", "listener 1883\nconnection my cloud\naddress localhost:%d\ntopic # out 1 up/ it's/\n"
                   "topic cmd in 1\nremote_clientid edge\nremote_username ann\nremote_password hunter2\nbridge_cafile %s\n"
-                  "bridge_certfile %s\nbridge_keyfile %s\ncleansession false\nround_robin true\n" % (port, ca[0], *own))
+                  "bridge_certfile %s\nbridge_keyfile %s\ncleansession false\nround_robin true\nbridge_max_topic_alias 5\n"
+                  % (port, ca[0], *own))
     script = command(w, n, "connector", "convert", conf)
     assert "hunter2" not in script and "# round_robin: not converted" in script
+    assert "# bridge_max_topic_alias: not converted" in script
     n.file("my_cloud.password", "hunter2\n")
     state = subscribed(n, "$SYS/broker/connection/edge/state", 1)
     subprocess.run(["sh", "-ec", 'bilrostctl() { "$0" -H "$API" "$@"; }\n' + script, ctl_path(w)], check=True, capture_output=True,
