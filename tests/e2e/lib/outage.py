@@ -10,7 +10,7 @@ from clusters import ready_cluster, wait_replicated
 from connectors import Host, command, queue_info, wait_backlog, wait_state
 from deadlines import DEADLINE
 from mqtt import PUBACK, Closed, text, varint
-from targets import Kafka, Mosquitto, Postgres, Webhook
+from targets import Cluster, Kafka, Mosquitto, Postgres, Webhook
 from waiting import assert_equal, retry
 
 TOPICS, WINDOW, SIZE = 20, 200, 256
@@ -81,11 +81,12 @@ def wait_sending(n, hosts):
 
 
 def survive(w, kind, backlog):
-    target = {"http": Webhook, "kafka": Kafka, "postgresql": Postgres, "mqtt": lambda w: Mosquitto(w).record("load/#")}[kind](w)
+    target = {"http": Webhook, "kafka": Kafka, "postgresql": Postgres, "mqtt": lambda w: Mosquitto(w).record("load/#"),
+              "cluster": lambda w: Cluster(w, "load/#")}[kind](w)
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     hosts = {name: Host(w, n, name) for name, n in zip("abc", nodes)}
-    command(w, nodes[0], "connector", "add", "out", *target.keys, "timeout=3", "rule=load/#" if kind == "mqtt" else "filter=load/#")
+    command(w, nodes[0], "connector", "add", "out", *target.keys, "timeout=3", "rule=load/#" if target.keys[0] == "mqtt" else "filter=load/#")
     flood = Flood(nodes)
     w.exits.callback(setattr, flood, "is_stopping", True)
 

@@ -13,6 +13,9 @@ import threading
 
 from case_runner import MissingTool
 from clients import connected
+from clusters import ready_cluster, wait_replicated
+from connectors import command, wait_backlog
+from deadlines import DEADLINE
 from ports import free_port
 from service import Service
 from waiting import retry
@@ -183,4 +186,34 @@ class Mosquitto(Process):
         return self
 
     def received(self):
+        return pairs_in(self.file)
+
+
+class Cluster(Process):
+    """Three nodes of Bilrost, with a named queue for received(). stop() kills all of them."""
+
+    def __init__(self, w, topic_filter):
+        self.w, self.nodes, self.file = w, ready_cluster(w, 3), w.directory() + "/messages"
+        wait_replicated(self.nodes)
+        command(w, self.nodes[0], "queue", "add", "got", topic_filter, "singleReader=true")
+        self.keys = ["mqtt", *("url=mqtt://127.0.0.1:%d" % n.port for n in self.nodes)]
+
+    def signal(self, number):
+        for n in self.nodes:
+            n.process.send_signal(number)
+
+    def start(self):
+        for n in [n.start() for n in self.nodes]:
+            n.wait_ready()
+
+    def stop(self):
+        for n in self.nodes:
+            n.kill()
+
+    def received(self):
+        if not os.path.exists(self.file):
+            with open(self.file, "w") as f:
+                self.w.server(self.file + ".log", "mosquitto_sub", "-p", str(self.nodes[0].port), "-h", "127.0.0.1", "-q", "1", "-v",
+                              "-t", "$queue/got", stdout=f)
+            wait_backlog(self.nodes[0], "got", 0, within=15 * DEADLINE)
         return pairs_in(self.file)
