@@ -7,10 +7,8 @@ bench-log: $(B)/bench/log ## the Raft log: proposals per fdatasync, latency, ope
 	$<
 bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ranges, idle, failover, split, snapshot, recovery
 	$<
-bench-items: all $(B)/bench/floor ## memory and processor time per subscription, retained topic, connection and message, beside mosquitto and the targets
+bench-items: all ## memory and processor time per subscription, session, retained topic and connection
 	@scripts/bench/items
-bench-route-rows: $(B)/bench/route_rows ## the least processor time of a subscription: the index and LevelDB alone
-	@dir=$$(mktemp -d) && trap 'rm -r "$$dir"' EXIT && $< "$$dir"
 bench-growth: all ## processor time per publish with ten times the subscriptions, and ten times the stored sessions
 	@scripts/bench/items --growth
 bench-failover: all ## how long clients wait when one of three nodes is killed, hangs or is cut off (root)
@@ -39,12 +37,12 @@ bench-targets: all ## the times that cases of tests/e2e and tests/console measur
 	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
-bench-fleet: all $(B)/bench/floor ## 5000 devices with one message per second each: one node and three nodes beside mosquitto
-	@scripts/bench/fleet
+bench-cost: all ## a fleet of devices, a group, subscriptions, retained topics and connections, beside the last release and mosquitto
+	@scripts/bench/cost
 bench-scaling: all ## processor time per message of the busiest node, with 1, 3, 6 and 9 nodes
 	@scripts/bench/scaling
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-recovery bench-targets bench-peers bench-fleet bench-scaling bench-versions bench-items bench-route-rows bench-growth bench-failover bench-sites
+  bench-recovery bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
