@@ -120,6 +120,8 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
     else
         inbox_put_str(v, INBOX_TAG(message_row, message), message);
     range_out_put_new(st->out, inbox_backlog_key(st->m, s, seq), buf_str(v));
+    if (l->group != NULL)
+        inbox_recent_add(st, s, seq, buf_str(v));
     if (shared != NULL) {
         struct inbox_note *note = note_ensure(l, seq);
         note->shared = shared;

@@ -392,6 +392,7 @@ void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
 void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     const struct inbox_group *g = s->live->group;
+    inbox_recent_clear(&st->m->recent);
     for (size_t i = 0; i < g->member_count; i++) {
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', g->member[i]->attach_seq));

@@ -159,6 +159,18 @@ void inbox_retry_drop_denied(struct inbox_apply_ctx *st, struct inbox_session *s
 bool inbox_retry_has_declined(const struct inbox_group *g, const struct inbox_member *member,
                               const struct inbox_lease *l);
 
+/* --- copies of new rows: recent.c */
+
+/* Keeps the value of a new row 't' if a member may soon fetch it. */
+void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
+                      struct str value);
+/* Empty: there is no copy. */
+struct str inbox_recent_find(const struct inbox_recent *r, const struct inbox_group *g,
+                             uint64_t seq);
+void inbox_recent_remove(struct inbox_recent *r, const struct inbox_group *g, uint64_t seq);
+void inbox_recent_expire(struct inbox_recent *r, uint64_t now_ms);
+void inbox_recent_clear(struct inbox_recent *r);
+
 /* --- memory and rows: group_rows.c */
 
 struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_session *s);

@@ -470,6 +470,8 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
         inbox_reply_outcome(&st, INBOX_E_INVALID);
         return;
     }
+    if (in->sub == 0) /* all commands of an entry have the same time */
+        inbox_recent_expire(&st.m->recent, hlc_ms(in->hlc));
     apply_command(&st, kind, fields);
 }
 
@@ -483,6 +485,7 @@ void *inbox_machine_new(void *conf)
     list_init(&m->pushing);
     list_init(&m->waiting);
     list_init(&m->groups);
+    list_init(&m->recent.by_age);
     return m;
 }
 
@@ -491,6 +494,7 @@ static void free_contents(struct inbox_machine *m)
     size_t at;
     inbox_session_free_all(m);
     inbox_garbage_free_all(m);
+    inbox_recent_clear(&m->recent);
     for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->wills, &at)) != NULL;)
         inbox_pending_will_free(m, w);
     for (struct inbox_shared_message *shared;

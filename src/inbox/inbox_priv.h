@@ -185,6 +185,12 @@ struct inbox_orphan {
 };
 #define INBOX_ORPHAN_SLOTS 4096 /* few suffice: an owner rarely still waits for its attach reply */
 
+struct inbox_recent {
+    struct map by_id;
+    struct list by_age;
+    size_t bytes;
+};
+
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
     const struct inbox_conf *conf; /* may be NULL */
@@ -204,6 +210,7 @@ struct inbox_machine {
     uint64_t
         proposal_timeout_ms; /* not replicated: time until which tick waits for its last command */
     struct inbox_orphan *orphans; /* not replicated: the last ones, by hash; NULL: none */
+    struct inbox_recent recent;   /* not replicated (recent.c) */
     struct buf key, value, text;  /* temporary buffers */
 };
 

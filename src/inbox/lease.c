@@ -286,6 +286,7 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
     const struct inbox_named *named = inbox_session_named(s);
     struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
     range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
+    inbox_recent_remove(&st->m->recent, s->live->group, l->seq);
     if (l->seq != run->to || inbox_kept_has(named, l->seq) != inbox_kept_has(named, run->from)) {
         inbox_run_end(st, s, run);
         run->from = l->seq;
@@ -321,9 +322,11 @@ static uint64_t shared_size_of(const struct inbox_live *live, uint64_t seq)
     return is_shared ? live->note[i].shared->size : 0;
 }
 
-/* Appends the leases from a number on to m->value, and the spans of their rows to m->text. */
-static void select_leases(struct inbox_machine *m, const struct inbox_session *s,
-                          const struct inbox_member *member, const struct inbox_fetch_query *f)
+/* Appends the leases from a number on to m->value, and the spans of their rows to m->text. Returns
+ * their number, and the first one. */
+static uint64_t select_leases(struct inbox_machine *m, const struct inbox_session *s,
+                              const struct inbox_member *member, const struct inbox_fetch_query *f,
+                              const struct inbox_lease **out_first)
 {
     uint64_t count = 0, shared_bytes = 0, end = 0;
     list_each (&member->leases, it) {
@@ -335,6 +338,8 @@ static void select_leases(struct inbox_machine *m, const struct inbox_session *s
             break;
         if (count > 0 && l->seq != end)
             buf_put_sized(&m->text, inbox_backlog_key(m, s, end));
+        if (count == 0)
+            *out_first = l;
         if (count++ == 0 || l->seq != end)
             buf_put_sized(&m->text, inbox_backlog_key(m, s, l->seq));
         end = l->seq + 1;
@@ -342,6 +347,27 @@ static void select_leases(struct inbox_machine *m, const struct inbox_session *s
     }
     if (count > 0)
         buf_put_sized(&m->text, inbox_backlog_key(m, s, end));
+    return count;
+}
+
+/* Appends rows as a scan would. False if one of them has no copy. */
+static bool put_recent_rows(struct inbox_machine *m, const struct inbox_session *s,
+                            const struct inbox_lease *l, uint64_t count, size_t byte_max,
+                            struct buf *reply)
+{
+    size_t start = reply->n;
+    for (; count > 0; count--) {
+        struct str value = inbox_recent_find(&m->recent, s->live->group, l->seq);
+        struct str key = inbox_backlog_key(m, s, l->seq);
+        if (value.n == 0)
+            reply->n = start;
+        if (value.n == 0 || reply->n - start + key.n + value.n > byte_max)
+            break;
+        buf_put_sized(reply, key);
+        buf_put_sized(reply, value);
+        l = inbox_lease_of_member(l->member_link.next);
+    }
+    return reply->n > start;
 }
 
 int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
@@ -349,13 +375,15 @@ int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
 {
     const struct inbox_member *member = inbox_member_find(s->live->group, f->ref.attach_seq);
     m->value.n = m->text.n = 0;
-    if (member != NULL)
-        select_leases(m, s, member, f);
+    const struct inbox_lease *first = NULL;
+    uint64_t count = member != NULL ? select_leases(m, s, member, f, &first) : 0;
     buf_put_u8(reply, member != NULL ? INBOX_FETCH_HAS_LEASES : (uint8_t)INBOX_E_CONFLICT);
     buf_put_sized(reply, buf_str(&m->text));
     size_t spans_at = reply->n - m->text.n;
     if (member != NULL)
         buf_put_sized(reply, buf_str(&m->value));
+    if (put_recent_rows(m, s, first, count, scan->byte_max, reply))
+        return 0;
     return inbox_scan_spans(str_view(reply->p + spans_at, m->text.n), scan);
 }
 

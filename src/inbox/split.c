@@ -213,6 +213,7 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     heap_split(&m->due, &split.right->due, due_goes_right, &split);
     move_shared(&split);
     move_wills(&split);
+    inbox_recent_clear(&split.left->recent);
     inbox_garbage_split(split.left, split.right);
     write_copies(&split, out);
     return split.right;

@@ -34,6 +34,38 @@ START_TEST(hung_member_holds_only_its_credit)
 }
 END_TEST
 
+static bool needs_scan(struct fixture *w, const struct member *m)
+{
+    w->query.n = w->answer.n = 0;
+    inbox_query_fetch(&w->query, &m->ref, false, 0, LEASES_MAX, 1 << 20);
+    return w->r.ops->query(w->r.m, 0, buf_str(&w->query), &w->answer, &(struct range_scan){0}) ==
+           RANGE_QUERY_E_SCAN;
+}
+
+START_TEST(new_jobs_are_fetched_from_memory)
+{
+    struct fixture w;
+    fixture_open(&w);
+    const struct inbox_machine *machine = w.r.m;
+    publish(&w, SHARE, 1, 0, 1); /* without a member, it gets no copy */
+    struct member m = join(&w, SHARE, 1, 2);
+    for (unsigned job = 2; job <= 4; job++)
+        publish(&w, SHARE, job, 0, 1);
+    ck_assert(needs_scan(&w, &m));
+    ck_str(fetch(&w, &m), STR("1.2."));
+    progress(&w, &m, 1, (struct inbox_progress){.credit = 9});
+    ck_assert(!needs_scan(&w, &m));
+    ck_str(fetch(&w, &m), STR("2.3.4."));
+    progress(&w, &m, 2, (struct inbox_progress){.credit = 9});
+    ck_assert_uint_eq(machine->recent.by_id.count, 1);
+    w.ms += 1000;
+    progress(&w, &m, 0, (struct inbox_progress){.credit = 9});
+    ck_assert_uint_eq(machine->recent.bytes, 0);
+    ck_str(fetch(&w, &m), STR("4."));
+    fixture_close(&w);
+}
+END_TEST
+
 START_TEST(next_connection_of_a_client_gets_its_jobs_at_once)
 {
     struct fixture w;
@@ -315,6 +347,7 @@ Suite *inbox_group_suite(void)
     TCase *t = tcase_create("members");
     tcase_set_timeout(t, 120);
     tcase_add_test(t, hung_member_holds_only_its_credit);
+    tcase_add_test(t, new_jobs_are_fetched_from_memory);
     tcase_add_test(t, next_connection_of_a_client_gets_its_jobs_at_once);
     tcase_add_test(t, pinned_lease_keeps_its_holder);
     tcase_add_test(t, qos0_message_is_stored_only_without_a_member);
