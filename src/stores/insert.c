@@ -18,17 +18,19 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
+#define COMMAND_BYTES_USUAL 128 /* without topic and payload; growing in steps would copy them */
+
 struct insert { /* one message */
     stores_inserted_cb *cb;
     void *arg;
     struct stores_inserted result; /* sums over the receivers that have answered */
     struct buf full_user;          /* result.full_user points to it */
     unsigned batch_count;          /* batches in progress */
-    struct buf tenant;
+    struct str tenant;
     size_t message_n; /* length of the part of a command that does not depend on the receivers */
-    struct inbox_receiver *receiver;
     struct list link; /* in stores_client.numbered_inserts, if it has a number */
     uint64_t number;
+    struct inbox_receiver receiver[];
 };
 
 struct batch {           /* the receivers in one range */
@@ -59,8 +61,6 @@ static void batch_end(struct batch *batch, enum outcome outcome)
     insert->result.outcome = overall_outcome(&insert->result);
     if (insert->cb)
         insert->cb(insert->arg, &insert->result);
-    mem_free(insert->receiver);
-    buf_deinit(&insert->tenant);
     buf_deinit(&insert->full_user);
     mem_free(insert);
 }
@@ -178,7 +178,7 @@ static struct batch *batch_split(struct batch *batch, struct str border)
 /* Sets the first and the last key of the receivers, which select the range. */
 static void batch_set_keys(struct batch *batch)
 {
-    struct str tenant = buf_str(&batch->insert->tenant);
+    struct str tenant = batch->insert->tenant;
     uint8_t first = INBOX_BUCKETS - 1, last = 0;
     for (size_t i = 0; i < batch->count; i++) {
         uint8_t bucket = inbox_bucket(batch->receiver[i].client);
@@ -212,15 +212,17 @@ static void batch_send(struct batch *batch)
     stores_op_send(&batch->op);
 }
 
-/* Copies the receivers with their texts and identifiers into one block. */
-static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, size_t count)
+/* The tenant and the receivers, with their texts and identifiers, follow in the same block. */
+static struct insert *insert_new(struct str tenant, const struct stores_receiver *r, size_t count)
 {
-    size_t ids = 0, bytes = 0;
+    size_t ids = 0, bytes = tenant.n;
     for (size_t i = 0; i < count; i++) {
         ids += r[i].sub_id_count;
         bytes += r[i].client.n;
     }
-    struct inbox_receiver *copy = mem_alloc(count * sizeof *copy + ids * sizeof(uint32_t) + bytes);
+    struct insert *insert =
+        mem_new(sizeof *insert + count * sizeof *insert->receiver + ids * sizeof(uint32_t) + bytes);
+    struct inbox_receiver *copy = insert->receiver;
     uint32_t *id = (uint32_t *)(void *)(copy + count);
     char *text = (char *)(id + ids);
     for (size_t i = 0; i < count; i++) {
@@ -237,7 +239,10 @@ static struct inbox_receiver *dup_receivers(const struct stores_receiver *r, siz
         text += r[i].client.n;
         id += r[i].sub_id_count;
     }
-    return copy;
+    if (tenant.n > 0)
+        memcpy(text, tenant.p, tenant.n);
+    insert->tenant = str_view(text, tenant.n);
+    return insert;
 }
 
 /* Readers of a named queue recognise a repeat by its seq, so it must not get a second one. */
@@ -269,12 +274,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    stores_inserted_cb *cb, void *arg)
 {
     must(count > 0);
-    struct insert *insert = mem_new(sizeof *insert);
+    struct insert *insert = insert_new(tenant, r, count);
     insert->cb = cb;
     insert->arg = arg;
     list_init(&insert->link);
-    buf_put_str(&insert->tenant, tenant);
-    insert->receiver = dup_receivers(r, count);
     struct batch *batch = batch_new(c, insert, insert->receiver, count);
     batch->op.cancel_group = from->cancel_group;
     batch->op.is_will = from->is_will;
@@ -299,6 +302,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
     batch->op.is_expendable = msg->qos == 0 && m.publisher == 0;
+    (void)buf_reserve(command, COMMAND_BYTES_USUAL + msg->topic.n + msg->payload.n);
     inbox_command_insert(command);
     struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);
     codec_msg_encode(command, msg);
