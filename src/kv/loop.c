@@ -327,7 +327,7 @@ static void flush_calls(struct kv_loop *l)
 {
     kv_client_host_send(l->kv->clients, l->index);
     /* The batches of a tick come from all loops of the cluster, and should share one entry. */
-    if (!list_empty(&l->turn.proposing) && !list_empty(&l->peers) &&
+    if (!list_empty(&l->turn.proposing) && (!list_empty(&l->peers) || l->kv->loop_count > 1) &&
         net_pace_defer_gathering(l->net, &l->turn.gathered))
         return;
     for (struct list *x; (x = list_pop_front(&l->turn.proposing));)

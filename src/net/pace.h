@@ -12,7 +12,7 @@
 
 #include "net/loop.h"
 
-#define NET_PACE_TICK_USEC (3 * USEC_MSEC)
+#define NET_PACE_TICK_USEC ((usec_t)2500)
 /* The work that a tick causes on other loops and nodes arrives within this time. */
 #define NET_PACE_GATHER_USEC 500
 
