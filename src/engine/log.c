@@ -23,7 +23,6 @@ static void conf_defaults(struct engine_log_conf *c)
 {
     c->segment_bytes = c->segment_bytes > 0 ? c->segment_bytes : 16u << 20;
     c->segment_bytes = c->segment_bytes > SEGMENT_BYTES_MIN ? c->segment_bytes : SEGMENT_BYTES_MIN;
-    c->cache_bytes = c->cache_bytes > 0 ? c->cache_bytes : 8u << 20;
     c->queue_bytes_max = c->queue_bytes_max > 0 ? c->queue_bytes_max : 64u << 20;
     c->segment_spare_max = c->segment_spare_max > 0 ? c->segment_spare_max : 2;
     c->segment_spare_max = c->segment_spare_max < SPARE_MAX ? c->segment_spare_max : SPARE_MAX;
@@ -59,7 +58,6 @@ static int log_new(const struct engine_log_conf *conf, struct engine_log **out)
 static void log_free(struct engine_log *log)
 {
     engine_index_deinit(log);
-    engine_cache_deinit(log);
     engine_segment_deinit(log);
     pthread_mutex_destroy(&log->queue_mutex);
     pthread_mutex_destroy(&log->index_mutex);
@@ -207,15 +205,13 @@ int engine_log_term(struct engine_log *log, uint64_t group, uint64_t index, uint
     return r;
 }
 
-/* One entry that a reader will copy, either from a cached chunk or from a pinned segment. */
+/* One entry that a reader will copy from a pinned segment. */
 struct pinned_entry {
     struct engine_slot slot;
-    struct engine_chunk *chunk;
     struct engine_file *f;
 };
 
-/* Finds the entries of a read and keeps their memory or segment files in use until the read
- * ends. */
+/* Finds the entries of a read and keeps their segment files in use until the read ends. */
 static int pin_entries(struct engine_log *log, const struct engine_log_read_request *want,
                        struct pinned_entry *pinned, size_t *out_count)
 {
@@ -228,31 +224,18 @@ static int pin_entries(struct engine_log *log, const struct engine_log_read_requ
         bytes += engine_slot_len(s);
         if (n > 0 && bytes > want->bytes_max)
             break;
-        struct engine_chunk *c = engine_cache_find(log, s->segment, s->at);
-        if (c == NULL && !want->may_wait) {
-            r = n == 0 ? ENGINE_LOG_E_DISK : 0;
-            break;
-        }
-        pinned[n++] = (struct pinned_entry){
-            *s, c, c == NULL ? engine_index_segment(log, s->segment)->f : NULL};
-        if (c != NULL)
-            atomic_fetch_add_explicit(&c->refs, 1, memory_order_relaxed);
-        else
-            engine_index_segment(log, s->segment)->pins++;
+        struct engine_segment *segment = engine_index_segment(log, s->segment);
+        segment->pins++;
+        pinned[n++] = (struct pinned_entry){*s, segment->f};
     }
     *out_count = n;
     return r;
 }
 
-/* Copies the data of an entry from the cache, or reads it from its segment and verifies its
- * checksum. */
+/* Reads the data of an entry and verifies its checksum. */
 static int copy_entry(struct engine_log *log, const struct pinned_entry *p, uint8_t *to)
 {
     uint32_t len = engine_slot_len(&p->slot);
-    if (p->chunk != NULL) {
-        memcpy(to, p->chunk->body.p + (p->slot.at - p->chunk->at), len);
-        return 0;
-    }
     int r = engine_segment_read(log, p->f, to, len, p->slot.at);
     if (r < 0)
         return err_trace(r);
@@ -263,11 +246,8 @@ static void unpin_entries(struct engine_log *log, const struct pinned_entry *pin
 {
     pthread_mutex_lock(&log->index_mutex);
     for (size_t i = 0; i < n; i++)
-        if (pinned[i].chunk == NULL)
-            engine_index_segment(log, pinned[i].slot.segment)->pins--;
+        engine_index_segment(log, pinned[i].slot.segment)->pins--;
     pthread_mutex_unlock(&log->index_mutex);
-    for (size_t i = 0; i < n; i++)
-        engine_chunk_unref(pinned[i].chunk);
 }
 
 /* Pins the entries under index_mutex and copies them without it, so that a disk read does not block
@@ -312,7 +292,6 @@ void engine_log_stats(struct engine_log *log, struct engine_log_stats *out)
         out->disk_bytes += log->segment[i].size;
     }
     out->index_bytes = log->slot_count * sizeof(struct engine_slot);
-    out->cache_bytes = log->cache_bytes;
     out->groups = log->group.count;
     pthread_mutex_unlock(&log->index_mutex);
     out->queue_bytes = atomic_load_explicit(&log->queue_bytes, memory_order_relaxed);

@@ -35,7 +35,6 @@ enum engine_log_outcome {
     ENGINE_LOG_E_NONE,     /* no such group */
     ENGINE_LOG_E_GONE,     /* the first requested index was compacted */
     ENGINE_LOG_E_BEYOND,   /* the first requested index is after the last entry */
-    ENGINE_LOG_E_DISK, /* the entries are not in memory and the caller must not wait for the disk */
     /* The log of this group is damaged on disk. The replica must be created again from its
      * peers. */
     ENGINE_LOG_E_DAMAGED,
@@ -56,7 +55,6 @@ struct engine_log_conf {
     struct engine_fs fs;
     struct uuid node; /* part of every checksum, so a segment of another node is never accepted */
     uint64_t segment_bytes; /* 0: 16 MiB; at least 16 KiB */
-    uint64_t cache_bytes;   /* memory for the most recent batches; 0: 8 MiB */
     /* limit of engine_log_admit for bytes that wait to be written; 0: 64 MiB */
     uint64_t queue_bytes_max;
     uint32_t segment_spare_max; /* freed segments kept for reuse; 0: 2 */
@@ -179,13 +177,12 @@ must_use int engine_log_term(struct engine_log *log, uint64_t group, uint64_t in
 struct engine_log_read_request {
     uint64_t group, from;
     size_t count_max, bytes_max;
-    bool may_wait; /* the calling thread may block on the disk */
 };
 
 /* Reads entries from index `from`: at least one, and more while count_max and bytes_max (of data)
  * allow. Appends the data to bytes and fills entry[]. entry[i].data points into bytes and is valid
- * until bytes changes. Returns 0 and *out_count, or _NONE, _GONE, _BEYOND, _DAMAGED, -errno; with
- * may_wait false also _DISK. */
+ * until bytes changes. Returns 0 and *out_count, or _NONE, _GONE, _BEYOND, _DAMAGED, -errno. It
+ * may block on the disk. */
 must_use int engine_log_read(struct engine_log *log, const struct engine_log_read_request *want,
                              struct buf *bytes, struct engine_log_entry *entry, size_t *out_count);
 
@@ -197,7 +194,7 @@ struct engine_log_stats {
     uint64_t batches, writes, syncs; /* submitted batches, calls of pwritev, calls of fdatasync */
     uint64_t written_bytes;
     uint64_t queue_bytes;
-    uint64_t index_bytes, cache_bytes;
+    uint64_t index_bytes;
     uint64_t groups;
 };
 void engine_log_stats(struct engine_log *log, struct engine_log_stats *out);

@@ -1,8 +1,8 @@
 /* Internals of the Raft log: frames, the index, segments, the writer.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Locking: the fields `queue*` need queue_mutex. The writer changes the index, the list of segments
- * and the cache under index_mutex. It reads them without the mutex; all other threads read them
+ * Locking: the fields `queue*` need queue_mutex. The writer changes the index and the list of
+ * segments under index_mutex. It reads them without the mutex; all other threads read them
  * under it. All other fields belong to the writer. */
 #pragma once
 
@@ -183,12 +183,6 @@ struct engine_segment {
     struct engine_file *f;
 };
 
-struct engine_chunk { /* the body of a written batch, cached for readers */
-    uint32_t segment, at;
-    struct buf body;
-    atomic_uint refs;
-};
-
 struct engine_log {
     struct engine_log_conf conf;
     char *dir; /* owns conf.dir */
@@ -211,9 +205,7 @@ struct engine_log {
     struct map group;
     struct engine_segment *segment; /* oldest first, with consecutive numbers */
     size_t segment_count, segment_cap;
-    struct engine_chunk **chunk; /* ordered by (segment, at); the first one is chunk[chunk_head] */
-    size_t chunk_head, chunk_count, chunk_cap;
-    uint64_t cache_bytes, slot_count;
+    uint64_t slot_count;
 
     uint64_t frame_number; /* number of the last written frame */
     uint64_t synced;       /* number of the last frame that is known to be on disk */
@@ -245,7 +237,7 @@ struct engine_log_batch {
     uint64_t tag;
     bool is_synced;
     uint64_t queue_bytes; /* this batch's share of log->queue_bytes */
-    bool is_internal;     /* written by the log itself: no completion, not cached */
+    bool is_internal;     /* written by the log itself: no completion */
 };
 
 /* Records that only the log itself writes (log_batch.c). */
@@ -288,11 +280,6 @@ void engine_index_deinit(struct engine_log *log);
 const struct engine_slot *engine_group_slot(const struct engine_group *g, uint64_t index);
 /* Asserts the invariants L1, L2 and L4 of README.md. */
 void engine_log_check(struct engine_log *log);
-
-void engine_cache_push(struct engine_log *log, uint32_t segment, uint32_t at, struct buf *body);
-struct engine_chunk *engine_cache_find(const struct engine_log *log, uint32_t segment, uint32_t at);
-void engine_chunk_unref(struct engine_chunk *c);
-void engine_cache_deinit(struct engine_log *log);
 
 /* -- Segments (log_segment.c) */
 

@@ -60,8 +60,7 @@ static int build_frame_iov(struct engine_log *log, const struct engine_segment *
     return (int)iovs;
 }
 
-/* Makes written batches visible to readers: applies their records to the index and caches their
- * bodies. */
+/* Makes written batches visible to readers: applies their records to the index. */
 static void publish_batches(struct engine_log *log, struct engine_log_batch *first, size_t count,
                             size_t records, uint64_t len)
 {
@@ -82,8 +81,6 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
         }
         log->stats.batches += !b->is_internal;
         at += b->body.n;
-        if (!b->is_internal && b->body.n > 0)
-            engine_cache_push(log, s->number, (uint32_t)(at - b->body.n), &b->body);
     }
     log->stats.writes++;
     log->stats.written_bytes += len;

@@ -410,11 +410,8 @@ static int read_config_entries(struct kv *kv, uint64_t group, uint64_t from, uin
     struct buf bytes = {0};
     int e = 0;
     while (from <= last && e == 0) {
-        struct engine_log_read_request want = {.group = group,
-                                               .from = from,
-                                               .count_max = countof(part),
-                                               .bytes_max = 1u << 20,
-                                               .may_wait = true};
+        struct engine_log_read_request want = {
+            .group = group, .from = from, .count_max = countof(part), .bytes_max = 1u << 20};
         size_t n = 0;
         bytes.n = 0;
         e = engine_log_read(kv->log, &want, &bytes, part, &n);

@@ -121,8 +121,7 @@ static void fetch_work(struct net_worker_job *job)
     struct engine_log_read_request want = {.group = f->replica->group,
                                            .from = f->want.first,
                                            .count_max = countof(f->entry),
-                                           .bytes_max = f->want.bytes_max,
-                                           .may_wait = true};
+                                           .bytes_max = f->want.bytes_max};
     uint64_t span = f->want.last - f->want.first + 1;
     if (want.count_max > span)
         want.count_max = span;

@@ -59,7 +59,7 @@ static void read_all(struct engine_log *log)
         size_t got;
         if (engine_log_group(log, id[i], &g) != 0)
             abort();
-        struct engine_log_read_request w = {id[i], g.floor_index + 1, 8, 4096, true};
+        struct engine_log_read_request w = {id[i], g.floor_index + 1, 8, 4096};
         int r = engine_log_read(log, &w, &bytes, e, &got);
         if (r < 0 || (r == 0 && (got == 0 || g.is_damaged)))
             abort();

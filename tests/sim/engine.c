@@ -68,7 +68,7 @@ static void read_entries(struct engine_log *log, uint64_t id, uint64_t floor, si
     struct engine_log_entry *e = mem_alloc((n + 1) * sizeof *e);
     for (size_t got = 0; got < n;) {
         struct buf bytes = {0};
-        struct engine_log_read_request w = {id, floor + 1 + got, n - got, 700, true};
+        struct engine_log_read_request w = {id, floor + 1 + got, n - got, 700};
         size_t k = 0;
         check(engine_log_read(log, &w, &bytes, e, &k) == 0);
         check(k > 0);
@@ -265,7 +265,6 @@ static void world_init(struct world *w, uint64_t seed)
                                        .fs = engine_fs_mem_fs(w->disk),
                                        .node = {{1, 2, 3}},
                                        .segment_bytes = SEGMENT_BYTES_MIN,
-                                       .cache_bytes = rng_between(&w->rng, 1, 30000),
                                        .segment_soft_max = 4,
                                        .seed = seed + 1,
                                        .is_inline = true,

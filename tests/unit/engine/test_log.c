@@ -114,7 +114,7 @@ static void check_group(struct engine_log *log, uint64_t group)
     struct engine_log_entry e[100];
     struct buf bytes = {0};
     size_t n;
-    struct engine_log_read_request w = {group, BATCHES - 39, 100, 1 << 20, true};
+    struct engine_log_read_request w = {group, BATCHES - 39, 100, 1 << 20};
     ck_assert_int_eq(engine_log_read(log, &w, &bytes, e, &n), 0);
     ck_assert_uint_eq(n, 40);
     char data[128];
@@ -156,16 +156,9 @@ START_TEST(test_many_producers)
     ck_assert_uint_eq(s.batches, PRODUCERS * BATCHES);
     ck_assert_uint_le(s.syncs, s.batches);
     engine_log_close(log);
-    conf.cache_bytes = 1; /* read from the disk */
     ck_assert_int_eq(engine_log_open(&conf, &log), 0);
     for (uint64_t i = 1; i <= PRODUCERS; i++)
         check_group(log, i);
-    struct engine_log_entry e;
-    struct buf bytes = {0};
-    size_t n;
-    struct engine_log_read_request w = {1, BATCHES, 1, 100, false};
-    ck_assert_int_eq(engine_log_read(log, &w, &bytes, &e, &n), ENGINE_LOG_E_DISK);
-    buf_deinit(&bytes);
     engine_log_close(log);
 }
 END_TEST
