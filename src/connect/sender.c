@@ -15,6 +15,8 @@
 #define V3_WINDOW 100u
 #define V3_QOS_2_WINDOW 20u             /* mosquitto drops further ones */
 #define RATE_SLACK_USEC (5 * USEC_MSEC) /* timers are late */
+#define GATHER_USEC (2 * USEC_MSEC)
+#define ACK_BYTES_MIN 4u
 
 enum step { NEW, CLEARING, PUBLISHED, RELEASED };
 
@@ -154,9 +156,8 @@ static bool rate_allows(struct connect_sender *s)
     return true;
 }
 
-static void pump(void *arg)
+static void send_admitted(struct connect_sender *s)
 {
-    struct connect_sender *s = arg;
     struct connect_item *item;
     while (s->is_open) {
         bool is_due = s->count <= s->window / 2; /* one write for many acknowledgements */
@@ -169,6 +170,31 @@ static void pump(void *arg)
         if (list_empty(&s->sent))
             s->progress_at = net_loop_now(s->conf.link->loop);
         publish(s, item);
+    }
+}
+
+static void gather_end(void *arg, usec_t now)
+{
+    struct connect_sender *s = arg;
+    (void)now;
+    net_timer_del(s->conf.link->loop, &s->gather_timer);
+    if (s->is_open)
+        net_stream_set_wake_bytes(s->conf.link->stream, 1);
+}
+
+/* mosquitto writes each acknowledgement alone, and a wake-up for each costs more than the message.
+ * With a backlog, nothing is sent until half of the window is free, so they are read together. */
+static void pump(void *arg)
+{
+    struct connect_sender *s = arg;
+    struct connect_link *l = s->conf.link;
+    send_admitted(s);
+    if (s->is_open && !list_empty(&s->waiting) && list_empty(&s->admitted) &&
+        s->count > s->window / 2 + 1) {
+        net_stream_set_wake_bytes(l->stream, ACK_BYTES_MIN * (unsigned)(s->count - s->window / 2));
+        net_timer_set_by(l->loop, &s->gather_timer, net_loop_now(l->loop) + GATHER_USEC);
+    } else if (net_timer_is_set(&s->gather_timer)) {
+        gather_end(s, 0);
     }
 }
 
@@ -316,6 +342,7 @@ void connect_sender_init(struct connect_sender *s, const struct connect_sender_c
     net_defer_init(&s->pump, pump, s);
     net_timer_init(&s->rate_timer, on_rate_timer, s);
     net_timer_init(&s->ack_timer, on_ack_timer, s);
+    net_timer_init(&s->gather_timer, gather_end, s);
 }
 
 void connect_sender_deinit(struct connect_sender *s)
@@ -323,4 +350,5 @@ void connect_sender_deinit(struct connect_sender *s)
     net_defer_del(&s->pump);
     net_timer_del(s->conf.link->loop, &s->rate_timer);
     net_timer_del(s->conf.link->loop, &s->ack_timer);
+    net_timer_del(s->conf.link->loop, &s->gather_timer);
 }

@@ -26,7 +26,7 @@ struct connect_sender {
     struct list admitted, sent; /* the window */
     size_t count, window, window_max;
     struct net_defer pump;
-    struct net_timer rate_timer, ack_timer;
+    struct net_timer rate_timer, ack_timer, gather_timer;
     usec_t send_at, progress_at;
     struct codec_mqtt_peer peer;
     uint16_t last_id;

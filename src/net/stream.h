@@ -126,6 +126,9 @@ void net_stream_read_again(struct net_stream *s);
 /* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
 void net_stream_set_read_min(struct net_stream *s, size_t n);
 
+/* Input wakes the loop only when the socket has n bytes, or has ended.  The default is 1. */
+void net_stream_set_wake_bytes(struct net_stream *s, unsigned n);
+
 /* Limits the read rate of this stream.  0: the rate of its limits.  A pause due to the old rate
  * ends. */
 void net_stream_set_read_rate(struct net_stream *s, uint64_t read_bytes_per_sec);

@@ -1,6 +1,8 @@
 /* Pauses the input of a stream.  SPDX-License-Identifier: Apache-2.0 */
 #include "net/stream_priv.h"
 
+#include <sys/socket.h>
+
 #include "net/tls_priv.h"
 
 void net_stream_pause(struct net_stream *s)
@@ -29,4 +31,10 @@ void net_stream_read_again(struct net_stream *s)
     net_stream_update_events(s);
     if (s->in || s->is_in_read_callback || (s->tls && net_tls_link_has_pending(s->tls)))
         net_stream_schedule(s, NET_STREAM_TODO_READ);
+}
+
+void net_stream_set_wake_bytes(struct net_stream *s, unsigned n)
+{
+    if (s->stage == NET_STREAM_OPEN)
+        (void)setsockopt(s->fd, SOL_SOCKET, SO_RCVLOWAT, &n, sizeof n);
 }
