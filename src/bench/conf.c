@@ -37,6 +37,8 @@ static const struct option_row row[] = {
     ROW("window", U32, window, "N", "messages in flight per publisher; default 64"),
     ROW("rate", U64, rate, "N",
         "messages per second of all publishers; default: as fast as the window allows"),
+    ROW("even", FLAG, is_even, NULL,
+        "with --rate: space the messages evenly, not in a burst each millisecond"),
     ROW("count", U64, count, "N", "messages per publisher; default: no limit, see --seconds"),
     ROW("seconds", SECONDS, seconds, "TIME", "default 10"),
     ROW("drain", SECONDS, drain_sec, "TIME",

@@ -574,11 +574,17 @@ static bool is_stuck(const struct bench_load *l, usec_t now)
     return l->run_ends == USEC_NEVER && now > l->progress_at + timeout;
 }
 
-/* Runs every millisecond: publishes at the given rate and changes the phase. */
+/* Independent devices do not send in bursts, which would save the broker wake-ups. */
+static usec_t tick_usec(const struct bench_conf *c)
+{
+    return c->is_even && c->rate != 0 ? usec_min(TICK_USEC, USEC_SEC / c->rate + 1) : TICK_USEC;
+}
+
+/* Publishes at the given rate and changes the phase. */
 static void on_tick(void *arg, usec_t now)
 {
     struct bench_load *l = arg;
-    net_timer_set(l->loop, &l->timer, now + TICK_USEC);
+    net_timer_set(l->loop, &l->timer, now + tick_usec(l->conf));
     send_pings(l, now);
     if (l->phase == BENCH_PHASE_CONNECT && now > l->round_began + CONNECT_USEC_MAX)
         fail_run(l, "not all clients could connect");
@@ -672,6 +678,8 @@ void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct 
     if (progress != NULL)
         net_timer_set(loop, &p.timer, now + USEC_SEC);
     round_begin(l, 0);
+    while (conf->is_even && l->phase != BENCH_PHASE_DONE) /* timers wait for a full millisecond */
+        net_loop_turn(loop, usec_until(net_clock_now(), l->timer.node.at));
     if (l->phase != BENCH_PHASE_DONE && net_loop_run(loop) != 0)
         fail_run(l, "the event loop failed");
     net_timer_del(loop, &p.timer);

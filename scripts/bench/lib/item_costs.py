@@ -85,15 +85,14 @@ class Cost:
     idle_percent: float
 
 
-def measure(item: Item, programs: list[str]) -> list[Cost]:
-    """New processes get the items in turn."""
-    with contextlib.ExitStack() as cleanup:
-        brokers = [cleanup.enter_context(new_broker(program)) for program in programs]
+def measure(item: Item, program: str) -> Cost:
+    with new_broker(program) as broker:
         time.sleep(1)
-        starts = [(b.memory("VmRSS"), b.cpu_seconds(), item.add(b)) for b in brokers]
-        time.sleep(SETTLE_SECONDS - IDLE_SECONDS)
-        calms = [b.cpu_seconds() for b in brokers]
+        empty, began = broker.memory("VmRSS"), broker.cpu_seconds()
+        count = item.add(broker)
+        if program != MOSQUITTO:  # it has no work in the background
+            time.sleep(SETTLE_SECONDS - IDLE_SECONDS)
+        calm = broker.cpu_seconds()
         time.sleep(IDLE_SECONDS)
-        return [Cost(count, (b.memory("VmRSS") - empty) / count, (b.memory("VmHWM") - empty) / count,
-                     (calm - began) * 1e6 / count, (b.cpu_seconds() - calm) * 100 / IDLE_SECONDS)
-                for b, (empty, began, count), calm in zip(brokers, starts, calms)]
+        return Cost(count, (broker.memory("VmRSS") - empty) / count, (broker.memory("VmHWM") - empty) / count,
+                    (calm - began) * 1e6 / count, (broker.cpu_seconds() - calm) * 100 / IDLE_SECONDS)
