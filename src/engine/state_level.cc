@@ -118,7 +118,8 @@ struct engine_cursor *level_cursor(struct engine_table *t, const void *snap)
 {
     leveldb::ReadOptions o;
     o.snapshot = static_cast<const leveldb::Snapshot *>(snap);
-    o.fill_cache = snap != nullptr; /* the measurement of a range has none, and reads each row once */
+    /* The measurement of a range has no snapshot, and reads each row once. */
+    o.fill_cache = snap != nullptr;
     leveldb::Iterator *it = of(t)->db->NewIterator(o);
     it->RegisterCleanup(prune_oversized_cache, of(t), nullptr);
     return reinterpret_cast<struct engine_cursor *>(it);
