@@ -54,7 +54,8 @@ static void fall_behind(struct world *w)
     for (unsigned i = 0; i < w->node_count; i++)
         w->cut[i][lost] = w->cut[lost][i] = i != lost;
     write_backlog(w, &w->node[(lost + 1) % w->node_count]);
-    run_until(w, w->now + 8 * USEC_SEC); /* logs are compacted after marks, in turn every 5 s */
+    /* A leader keeps the log for 30 s after the last progress of a member, and compacts every 5 s. */
+    run_until(w, w->now + 38 * USEC_SEC);
     world_heal(w);
     bytes_began = began;
     for (usec_t until = w->now + SETTLE_USEC; !w->failed && w->now < until;) {
