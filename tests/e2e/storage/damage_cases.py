@@ -193,7 +193,8 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
                 reason = p.publish(t + "/kept", body, 1)
                 if reason == 0:
                     sent.append(body)
-                refused = reason >= 0x80
+                # The disk budget may refuse it before a write has failed.
+                refused = reason >= 0x80 and " QOS1_DIST_ERROR: " in log_text(n)
             assert reason in (0x80, 0x83, 0x97), reason
             assert "no disk space left for" in log_text(n), log_text(n)
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
