@@ -1,6 +1,7 @@
 /* What a connector works with.  SPDX-License-Identifier: Apache-2.0 */
 #include "connect/setup.h"
 
+#include <ctype.h>
 #include <stdarg.h>
 
 #include "base/mem.h"
@@ -86,8 +87,10 @@ bool connect_setup_read(const struct connect_setup *s, struct str file, struct b
     int r = path.p ? net_file_read_text(path.p, out, error) : 0;
     if (r != 0)
         connect_result_set(out_result, CONNECT_SETUP, "cannot read %s: %s", path.p, error);
-    while (out->n > 0 && out->p[out->n - 1] == '\n')
-        out->n--;
+    /* A password may end with a blank, but not with the blank lines that an editor leaves. */
+    for (size_t n = out->n; n > 0 && isspace(out->p[n - 1]); n--)
+        if (out->p[n - 1] == '\n')
+            out->n = n - 1;
     str_free(&path);
     return r == 0;
 }

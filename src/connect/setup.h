@@ -51,7 +51,7 @@ void connect_setup_unref(struct connect_setup *s);
 
 /* The path of a file of the definition; p is NULL for an empty name. */
 struct str_owned connect_setup_path(const struct connect_setup *s, struct str file);
-/* Replaces *out with the text of the file, without the line ends at its end. */
+/* Replaces *out with the text of the file, without the line end and the blank lines at its end. */
 must_use bool connect_setup_read(const struct connect_setup *s, struct str file, struct buf *out,
                                  struct connect_result *out_result);
 /* Returns the next line that is neither empty nor a comment. */

@@ -142,7 +142,7 @@ def test_bridge_suits_a_cloud_broker(w):
             "keyFile=" + key, "alpn=x-amzn-mqtt-ca", "serverName=hub.example", "clientId=thing", "user=u", "passwordFile=token", "maxQos=1",
             "retain=false", "maxPacketSize=128KB")
     refused = [far.accept(refusal=1)]
-    n.file("token", "second\n")
+    n.file("token", "second\r\n  \r\n")
     refused.append(far.accept(refusal=1))
     c = far.accept()
     assert [x.level for x in refused + [c]] == [5, 0x84, 4] and (c.client_id, c.login, c.flags) == ("thing", ["u", "second"], 0xC0)
