@@ -9,4 +9,4 @@ done
 # Files that a purge leaves behind and that belong to systemd, which the package installs if it is missing.
 theirs='^/(root/[.]ssh|var/(cache|lib|log)/private|var/lib/systemd/(coredump|pstore))/?$'
 check "piuparts installs, removes and purges them in a minimal Debian without errors" piuparts -d bookworm --no-eatmydata -I "$theirs" \
-    -m "$(apt-get indextargets --format '$(REPO_URI)' | head -1) main" build/deb/bilrost{,-tools,-dev,-doc}_"$version"_*.deb
+    -m "$(apt-get indextargets --format '$(REPO_URI)' | head -1) main" build/deb/bilrost{,-connect,-tools,-dev,-doc}_"$version"_*.deb
