@@ -70,7 +70,7 @@ sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
-	  tests/lab/run "$(MAKE) -s fuzz-million" \
+	  tests/lab/run "tests/lab/run --trixie" "$(MAKE) -s fuzz-million" \
 	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest
 check-arm64: ## the packages for arm64 under qemu-user, also in a cluster with nodes of this host (root)
 	@scripts/ci/check-arm64
