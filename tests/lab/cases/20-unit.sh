@@ -3,12 +3,16 @@
 # one host
 on h1 'systemctl is-active -q bilrostd || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq bilrost mosquitto-clients >/dev/null' >/dev/null
 
+# The unit allows ten starts in a minute, and this case needs more. Only an older systemd forgets them at a daemon-reload.
+forget_starts() { on h1 'systemctl reset-failed bilrostd'; }
+
 # Threads that may wait for others get batch scheduling, which the filter of the unit allows.
 check "all threads are batch threads, except the log writer and those of the allocator" on h1 'p=$(systemctl show -p MainPID --value bilrostd)
     for t in /proc/$p/task/*; do echo "$(cat $t/comm) $(chrt -p ${t##*/} | head -n 1)"; done | tee /tmp/threads
     test $(grep -c SCHED_BATCH /tmp/threads) -ge 2 && ! grep -v SCHED_BATCH /tmp/threads | grep -Ev "^(raft-log|jemalloc_bg_thd) .*SCHED_OTHER"'
 
 # Kill and watchdog.
+forget_starts
 before=$(main_pid h1)
 on h1 'kill -9 $(systemctl show -p MainPID --value bilrostd)'
 check "it is restarted after kill -9" soon 45 on h1 "systemctl is-active -q bilrostd && test \$(systemctl show -p MainPID --value bilrostd) != $before"
@@ -40,6 +44,7 @@ check "a start with it fails permanently, with the reason" on h1 'systemctl stop
 on h1 'rm /etc/bilrost/conf.d/70-lab.conf /etc/bilrost/p; systemctl start bilrostd'
 
 # Stop.
+forget_starts
 on h1 'timeout 30 mosquitto_sub -V 5 -i sleeper -t x >/tmp/sub.out 2>&1 & disown; sleep 0.5'
 check "stop drains the node and succeeds" on h1 'systemctl stop bilrostd; test "$(systemctl show -p Result --value bilrostd)" = success'
 check "without a kill" not logged h1 'SIGKILL'
@@ -67,12 +72,12 @@ on h1 'install -d -g bilrost -m 750 /etc/bilrost/tls; cd /etc/bilrost/tls; cp ..
     until grep -qs SUBACK /tmp/rotate; do sleep 0.1; done
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=new -addext subjectAltName=DNS:localhost \
     -keyout k -out c 2>/dev/null; cat k >server.key; cat c >server.pem; rm k c; systemctl reload bilrostd'
-check "a new certificate after a reload" soon 45 on h1 'openssl s_client -connect 127.0.0.1:8883 </dev/null 2>/dev/null | grep -q "CN = new"'
+check "a new certificate after a reload" soon 45 on h1 'openssl s_client -connect 127.0.0.1:8883 </dev/null 2>/dev/null | grep -q "CN *= *new"'
 on h1 'mosquitto_pub -t rotate -m still -q 1'
 check "and the old connection stays open" soon 45 on h1 'grep -q still /tmp/rotate && test $(grep -c CONNACK /tmp/rotate) = 1'
 on h1 'echo rubbish >/etc/bilrost/tls/server.pem'
 check "reload refuses a broken certificate" not on h1 'systemctl reload bilrostd'
-check "the current certificate stays" on h1 'openssl s_client -connect 127.0.0.1:8883 </dev/null 2>/dev/null | grep -q "CN = new"'
+check "the current certificate stays" on h1 'openssl s_client -connect 127.0.0.1:8883 </dev/null 2>/dev/null | grep -q "CN *= *new"'
 on h1 'rm -r /etc/bilrost/tls /etc/bilrost/conf.d/70-lab.conf /etc/bilrost/credentials/*; systemctl restart bilrostd'
 
 # Backup, with the commands of BACKUP.
@@ -95,6 +100,7 @@ check "a backup without a broker fails and leaves no file" on h1 'systemctl stop
 on h1 'systemctl disable --now bilrost-backup.timer; rm -r /etc/systemd/system/bilrost-backup.service.d /var/lib/bilrost-backups; systemctl daemon-reload'
 
 # Socket activation.
+forget_starts
 on h1 'systemctl stop bilrostd; echo "listeners = ( { name = \"local\"; kind = \"systemd\"; address = \"mqtt\"; auth = [\"anonymous\"]; } );" \
     >/etc/bilrost/conf.d/70-lab.conf; systemctl start bilrostd.socket'
 check "socket activation: a client starts the broker" on h1 '! systemctl is-active -q bilrostd && mosquitto_pub -t a -m x -q 1 && for i in $(seq 300); do systemctl is-active -q bilrostd && exit; sleep 0.2; done; exit 1'
