@@ -71,11 +71,14 @@ release-check: all ## before a release, some hours: the full suite, long searche
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
 	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
 	  tests/lab/run "tests/lab/run --trixie" "$(MAKE) -s fuzz-million" \
-	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest
+	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest \
+	  scripts/ci/check-oldest
 check-arm64: ## the packages for arm64 under qemu-user, also in a cluster with nodes of this host (root)
 	@scripts/ci/check-arm64
 check-newest: ## a build with the newest gcc, libconfig and OpenSSL of conda-forge, and Fedora's hardening flags
 	@scripts/ci/check-newest
+check-oldest: ## a build with gcc 11 and old headers, as on RHEL 9 and Ubuntu 22.04
+	@scripts/ci/check-oldest
 canaries: all ## inject each fault of tests/sim/canaries into a copy of the sources: the simulators must find it
 	@scripts/ci/check-canaries
 unit-programs: $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
@@ -104,6 +107,6 @@ torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILL
 	@scripts/torture $${KILLS:-10}
 
 FORCE:
-.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest canaries unit-programs \
+.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest check-oldest canaries unit-programs \
   tsan-programs tsan check check-quick lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)

@@ -106,7 +106,7 @@ struct str ctl_format_duration(uint64_t seconds, char out[24])
     else if (s < 3600)
         snprintf(out, 24, "%llu min %llu s", s / 60, s % 60);
     else if (s < 86400)
-        snprintf(out, 24, "%llu h %llu min", s / 3600, s / 60 % 60);
+        snprintf(out, 24, "%u h %llu min", (unsigned)(s / 3600), s / 60 % 60);
     else
         snprintf(out, 24, "%llu d %llu h", s / 86400, s / 3600 % 24);
     return str_of(out);
