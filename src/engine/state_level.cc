@@ -11,6 +11,7 @@
 
 #include "engine/level_compact.hh"
 #include "engine/level_env.hh"
+#include "engine/level_order.hh"
 
 extern "C" {
 #include "base/mem.h"
@@ -210,6 +211,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
     t->cache = leveldb::NewLRUCache(t->cache_bytes);
     t->env->NewLogger("", &t->logger);
     leveldb::Options o;
+    o.comparator = engine_level_order();
     o.create_if_missing = true;
     o.paranoid_checks = !conf->is_unordered; /* otherwise LevelDB skips a log that it cannot read */
     o.env = t->env;
