@@ -20,7 +20,8 @@
  * requests, because its configuration may be out of date. */
 #include "raft/raft_priv.h"
 
-#define VOTE_REQUEST_MAX 4 /* attempts in one election; the next election follows soon after */
+#define WRITE_TIMEOUTS_MAX 3 /* a longer write has hung, and says nothing about other disks */
+#define VOTE_REQUEST_MAX 4   /* attempts in one election; the next election follows soon after */
 
 void raft_reset_election_timer(struct raft *r)
 {
@@ -39,6 +40,15 @@ bool raft_is_promotable(const struct raft *r)
         if (raft_config_is_voter(r->config[i].config, r->id))
             return true;
     return false;
+}
+
+/* If all disks are slow, each election would time out before its votes are written. So the timeout
+ * grows by this write and two like it: a voter may just have begun another one. */
+void raft_allow_for_slow_disks(struct raft *r)
+{
+    usec_t took =
+        usec_min(r->now - r->hard_changed_at, WRITE_TIMEOUTS_MAX * r->conf->election_usec);
+    r->election_at = usec_add(r->election_at, 3 * took);
 }
 
 /* While a leader may still hold a lease, this replica must not vote for another one. A quiet

@@ -11,6 +11,7 @@
  * number. */
 #define HELD_ALL 0
 #define HELD_HARD UINT64_MAX
+#define HELD_MAX 256u /* beyond the acknowledgements of a full window */
 
 void raft_out_reset(struct raft_out *out)
 {
@@ -54,6 +55,9 @@ void raft_send(struct raft *r, struct raft_out *out, struct raft_message m, enum
         put_message(out, &m);
         return;
     }
+    /* While the disk hangs, each heartbeat adds a reply. Their requests are repeated. */
+    if (r->held_count >= HELD_MAX + r->conf->inflight_max)
+        return;
     r->held = mem_grow(r->held, &r->held_cap, r->held_count + 1, sizeof *r->held);
     r->held[r->held_count++] =
         (struct raft_held){needs == RAFT_NEEDS_ALL ? HELD_ALL : HELD_HARD, m};
@@ -96,7 +100,7 @@ void raft_out_snapshot(struct raft_out *out, uint64_t peer)
 
 void raft_hard_changed(struct raft *r, struct raft_out *out)
 {
-    (void)r;
+    r->hard_changed_at = r->now;
     out->persist.has_hard = true;
 }
 

@@ -202,7 +202,9 @@ static void on_tick(struct raft *r, struct raft_out *out, bool is_unwatched)
     }
     if (r->read_count > 0 && r->now >= r->heartbeat_at)
         raft_read_tick(r, out);
-    if (r->now >= r->election_at)
+    if (r->now >= r->election_at && r->seq_durable < r->hard_seq)
+        raft_reset_election_timer(r); /* its vote or its requests have not left yet */
+    else if (r->now >= r->election_at)
         raft_campaign(r, out, /*epoch=*/0);
     else
         raft_retry_vote_requests(r, out);
@@ -215,6 +217,8 @@ static void on_persisted(struct raft *r, struct raft_out *out, uint64_t seq)
     must(seq <= r->seq);
     if (seq <= r->seq_durable)
         return;
+    if (r->seq_durable < r->hard_seq && r->hard_seq <= seq)
+        raft_allow_for_slow_disks(r);
     r->seq_durable = seq;
     size_t n = 0;
     for (; n < r->write_count && r->write[n].seq <= seq; n++)

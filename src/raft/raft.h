@@ -425,6 +425,7 @@ struct raft {
     struct raft_peer *peer;
     size_t peer_count;
 
+    usec_t hard_changed_at;
     usec_t election_at; /* time of the next election, unless this replica is the leader */
     usec_t contact_at;  /* time of the last message from the leader, or of the start */
     /* Epoch of the lease of the leader. Within the lease, a vote for a transfer with a lower epoch
@@ -489,6 +490,9 @@ const struct raft_config *raft_config_get(const struct raft *r);
 /* Tells whether this replica may serve a linearizable read now, at index `commit`, without asking a
  * quorum. */
 bool raft_has_lease(const struct raft *r, usec_t now);
+
+/* False if, at its last event, this replica had not heard of a leader for an election timeout. */
+bool raft_in_leader_lease(const struct raft *r);
 
 /* The term of an entry; 0 when it is not in the log. The term of `base` is known. */
 uint64_t raft_term_at(const struct raft *r, uint64_t index);

@@ -68,8 +68,8 @@ void raft_recv_timeout_now(struct raft *r, struct raft_out *out, const struct ra
 void raft_retry_vote_requests(struct raft *r, struct raft_out *out);
 bool raft_has_vote_retries_left(const struct raft *r);
 void raft_count_own_vote(struct raft *r, struct raft_out *out);
-/* True when a message from a leader is so recent that this replica must not vote. */
-bool raft_in_leader_lease(const struct raft *r);
+/* Call when the term and the vote have become durable. */
+void raft_allow_for_slow_disks(struct raft *r);
 void raft_transfer(struct raft *r, struct raft_out *out, uint64_t peer);
 void raft_transfer_end(struct raft *r, struct raft_out *out);
 /* Sends TIMEOUT_NOW when the target of the transfer has all entries. */

@@ -102,6 +102,43 @@ START_TEST(test_batch_is_one_message)
 }
 END_TEST
 
+START_TEST(test_follower_with_a_stuck_disk_holds_few_replies)
+{
+    struct fixture f;
+    struct raft_message heartbeat = {.from = 2, .type = RAFT_MSG_HEARTBEAT, .term = 1};
+    fixture_init(&f);
+    for (heartbeat.round = 1; heartbeat.round < 3000; heartbeat.round++)
+        recv(&f, heartbeat);
+    ck_assert_uint_lt(f.raft.held_count, 1000);
+    persist(&f);
+    recv(&f, heartbeat);
+    ck_assert(f.out.message_count == 1 && f.out.message[0].round == heartbeat.round);
+    fixture_deinit(&f);
+}
+END_TEST
+
+static void tick_for(struct fixture *f, usec_t span)
+{
+    for (usec_t end = f->now + span; f->now < end; f->now += 10 * USEC_MSEC)
+        step(f, (struct raft_event){.kind = RAFT_EV_TICK});
+}
+
+START_TEST(test_election_waits_for_slow_disks)
+{
+    struct fixture f;
+    usec_t write_usec = (usec_t)_i * 700 * USEC_MSEC;
+    fixture_init(&f);
+    step(&f, (struct raft_event){.kind = RAFT_EV_CAMPAIGN});
+    recv(&f, (struct raft_message){.from = 2, .type = RAFT_MSG_PREVOTE_REPLY, .term = 1});
+    tick_for(&f, write_usec);
+    persist(&f);
+    tick_for(&f, 2 * write_usec); /* the voter has just begun another write */
+    recv(&f, (struct raft_message){.from = 2, .type = RAFT_MSG_VOTE_REPLY});
+    ck_assert_int_eq(f.raft.role, RAFT_LEADER);
+    fixture_deinit(&f);
+}
+END_TEST
+
 START_TEST(test_acknowledgements_are_merged)
 {
     struct fixture f;
@@ -466,6 +503,8 @@ Suite *suite_step(void)
     tcase_add_test(t, test_transfer_waits_until_entries_are_applied);
     tcase_add_test(t, test_leader_with_a_stuck_disk_can_transfer);
     tcase_add_loop_test(t, test_only_a_leaving_leader_refuses_proposals, 0, 2);
+    tcase_add_test(t, test_follower_with_a_stuck_disk_holds_few_replies);
+    tcase_add_loop_test(t, test_election_waits_for_slow_disks, 1, 5);
     suite_add_tcase(s, t);
     return s;
 }
