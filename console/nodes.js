@@ -12,6 +12,8 @@ export function nodeState(member, facts)
         );
     if (facts?.silent)
         return badge('bad', 'no answer');
+    if (member?.sick)
+        return badge('bad', 'sick');
     if (member?.draining)
         return badge('warn', 'drained');
     return (facts?.ready ?? member?.ready) ? badge('good', 'ready')

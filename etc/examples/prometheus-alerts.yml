@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: "Its clients are on other nodes. Persistent messages stop if two of three nodes are down. Run systemctl status bilrostd on the node."
+      - alert: BilrostNodeSick
+        expr: bilrost_node_sick{job="bilrost"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is sick: {{ $labels.symptom }}"
+          description: "The other nodes have taken over, so stop none of them. bilrostctl status names what to check."
       - alert: BilrostClusterSplit
         expr: max(bilrost_cluster_live_members{job="bilrost"}) != min(bilrost_cluster_live_members{job="bilrost"})
         for: 1m

@@ -35,6 +35,10 @@ struct api_local_address {
     size_t port_count;
 };
 
+struct api_disk_space {
+    uint64_t free_bytes, total_bytes; /* both 0: there is no disk */
+};
+
 struct api_conf {
     struct net_loop *loop; /* loop 0 of the node */
     struct broker *broker;
@@ -66,9 +70,10 @@ struct api_conf {
     void (*not_ready)(void *arg, struct buf *why);
     void (*storage)(void *arg,
                     struct buf *out); /* a line for each problem of the disk; may be NULL */
+    struct api_disk_space (*disk_space)(void *arg); /* does not wait for the disk; may be NULL */
     /* Appends one line for each probable mistake in the configuration. */
     void (*warnings)(void *arg, struct buf *out);
-    /* Appends metrics about the configuration, Prometheus text. */
+    /* Appends metrics about the configuration and the health, Prometheus text. */
     void (*metrics)(void *arg, struct buf *out);
     /* Describes the i-th virtual address; false after the last. */
     bool (*address_at)(void *arg, size_t i, struct api_local_address *out);

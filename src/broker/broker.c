@@ -18,6 +18,7 @@
 #include "broker/client/lost_route_priv.h"
 #include "broker/client/move_priv.h"
 #include "broker/client/settings_update_priv.h"
+#include "broker/client/sick_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/deliver_priv.h"
@@ -223,6 +224,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_failures_deinit(l);
     broker_top_deinit(l);
     broker_contact_deinit(l);
+    broker_sick_deinit(l);
     broker_settings_update_deinit(l);
     broker_move_deinit(l);
     broker_shed_deinit(l);
@@ -290,6 +292,7 @@ void broker_start(struct broker *b, struct stores *s)
         b->loop[i].routes = stores_index(s);
         broker_peer_start(&b->loop[i]);
         broker_contact_start(&b->loop[i]);
+        broker_sick_start(&b->loop[i]);
     }
     broker_login_sync_start(b);
     if (!broker_tenant_find(b, STR("default"))) {

@@ -96,7 +96,7 @@ static void on_preface(void *arg, unsigned events)
         pending_free(p, true);
     else if (p->preface_n < sizeof p->preface)
         return; /* wait for the rest, or for the timeout */
-    else if (p->preface[4] == LINK_VERSION && p->preface[5] < CLUSTER_PRIORITY_COUNT)
+    else if (p->preface[4] == LINK_VERSION && p->preface[5] <= CLUSTER_PRIORITY_BULK)
         hand_over(p);
     else
         pending_free(p, true);

@@ -100,6 +100,7 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
     case GOSSIP_OUT_REFUTED:
         log_line(c->log, LOG_LEVEL_INFO, "cluster.refuted",
                  "another member suspected this node; the suspicion was refuted");
+        cluster_view_update_queue(c, CLUSTER_EV_REFUTED, NULL, NULL);
         break;
     case GOSSIP_OUT_HUNG:
         log_line(c->log, LOG_LEVEL_WARN, "cluster.stalled", "this node was stalled for %llu ms",

@@ -33,14 +33,22 @@ enum cluster_flag {
     CLUSTER_FLAG_DEGRADED = 4,
     CLUSTER_FLAG_STORAGE_FAILED = 8,
     CLUSTER_FLAG_INDIRECT = 16,
+    CLUSTER_FLAG_SICK = 32,
+    CLUSTER_FLAG_UNRESPONSIVE = 64,
 };
+
+/* A member with one of these flags gets no clients, replicas or leaderships. */
+#define CLUSTER_FLAGS_UNFIT                                                                        \
+    (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_SICK)
 
 #define CLUSTER_ACCUSERS_MAX 4
 #define CLUSTER_HOST_NAME_MAX 64
 
 /* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
- * tombstones of retained messages, version 4 data format 3, and version 5 data format 4. */
-#define CLUSTER_PROTOCOL 5
+ * tombstones of retained messages, version 4 data format 3, version 5 data format 4, and version 6
+ * the flags of sick members. */
+#define CLUSTER_PROTOCOL 6
+#define CLUSTER_PROTOCOL_HEALTH 6
 
 struct cluster_member {
     struct uuid uuid;
@@ -105,6 +113,14 @@ const struct uuid *cluster_self(const struct cluster_view *s);
 uint64_t cluster_epoch(const struct cluster_view *s);
 const struct cluster_member *cluster_member_find(const struct cluster_view *s,
                                                  const struct uuid *uuid);
+
+/* True if the member has one of these flags.  s may be NULL. */
+static inline bool cluster_member_has_flag(const struct cluster_view *s, const struct uuid *uuid,
+                                           uint32_t flags)
+{
+    const struct cluster_member *m = s ? cluster_member_find(s, uuid) : NULL;
+    return m && (m->flags & flags);
+}
 
 /* True when the member is ALIVE or SUSPECT and, if epoch is not 0, has this epoch. */
 bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint64_t epoch);
@@ -201,6 +217,7 @@ enum cluster_event_kind {
     CLUSTER_EV_ROW_GONE, /* row: deleted, or its owner died; the row has the last value */
     CLUSTER_EV_JOINED,   /* cluster_is_joined became true */
     CLUSTER_EV_ISOLATED, /* cluster_is_isolated changed */
+    CLUSTER_EV_REFUTED,  /* this node has learned that others suspected it, or took it for dead */
 };
 
 struct cluster_event {

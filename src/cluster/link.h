@@ -2,8 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Each loop has its own link.  The link and its objects belong to that loop.  Callbacks run on that
- * loop, never from within the function that caused them.  For each loop of a peer, a link opens up
- * to two connections on demand, one per priority, so that bulk data does not delay control
+ * loop, never from within the function that caused them.  For each loop of a peer, a link opens
+ * one connection per priority on demand, so that bulk data does not delay control
  * messages.  No request changes threads.  Everything that is sent during a turn is written once per
  * connection, at the end of the turn.
  *
@@ -27,7 +27,8 @@ struct cluster_stream;
 enum cluster_priority {
     /* votes, heartbeats, acknowledgements, small requests that others wait for */
     CLUSTER_PRIORITY_CONTROL,
-    CLUSTER_PRIORITY_BULK, /* log entries with payload, snapshots, deliveries */
+    CLUSTER_PRIORITY_BULK,  /* log entries with payload, snapshots, deliveries */
+    CLUSTER_PRIORITY_PROBE, /* measures the network, so it must not wait behind other messages */
     CLUSTER_PRIORITY_COUNT,
 };
 
@@ -46,6 +47,7 @@ enum cluster_service {
     CLUSTER_SERVICE_WITNESS = 11,  /* which members are alive for that node */
     CLUSTER_SERVICE_ARRIVALS = 12, /* which clients have connected to that node */
     CLUSTER_SERVICE_LOGINS = 14,   /* the login cache of that node */
+    CLUSTER_SERVICE_HEALTH = 15,   /* the delays of that node */
     CLUSTER_SERVICE_MAX = 16,
 };
 

@@ -455,12 +455,15 @@ static void on_connect_done(void *arg, unsigned events)
     int fd = c->fd, err = 0;
     socklen_t len = sizeof err;
     (void)events;
+    /* Older versions reject the priority of probes, and only this side has to know it. */
+    enum cluster_priority priority =
+        c->priority == CLUSTER_PRIORITY_PROBE ? CLUSTER_PRIORITY_CONTROL : c->priority;
     uint8_t preface[LINK_PREFACE_LEN] = {'B',
                                          'L',
                                          'N',
                                          'K',
                                          LINK_VERSION,
-                                         (uint8_t)c->priority,
+                                         (uint8_t)priority,
                                          (uint8_t)(c->loop >> 8),
                                          (uint8_t)c->loop};
     int r = getsockopt(fd, SOL_SOCKET, SO_ERROR, &err, &len);

@@ -373,10 +373,10 @@ void cluster_member_state_format(const struct cluster_view *s, const struct clus
         buf_printf(out, "answers%s%s%s%s%s",
                    m->flags & CLUSTER_FLAG_READY ? "" : ", does not serve clients",
                    m->flags & CLUSTER_FLAG_DRAINING ? ", is draining" : "",
-                   m->flags & CLUSTER_FLAG_DEGRADED
-                       ? ", is slow: one of its loops stalls, or other nodes answer it late"
-                       : "",
-                   m->flags & CLUSTER_FLAG_STORAGE_FAILED ? ", cannot write to its disk" : "",
+                   m->flags & CLUSTER_FLAG_DEGRADED ? ", is slow: it answers late" : "",
+                   m->flags & CLUSTER_FLAG_SICK             ? ", is sick"
+                   : m->flags & CLUSTER_FLAG_STORAGE_FAILED ? ", cannot write to its disk"
+                                                            : "",
                    m->flags & CLUSTER_FLAG_INDIRECT ? ", reaches some nodes only through others"
                                                     : "");
         return;

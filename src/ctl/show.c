@@ -131,7 +131,9 @@ static void show_members(const struct codec_json *j, struct buf *out)
                          codec_json_bool(GET(n, "ready")) ? ", ready" : "",
                          codec_json_bool(GET(n, "draining")) ? ", draining" : "",
                          codec_json_bool(GET(n, "degraded")) ? ", degraded" : "",
-                         codec_json_bool(GET(n, "storageFailed")) ? ", disk failed" : "");
+                         codec_json_bool(GET(n, "sick"))            ? ", sick"
+                         : codec_json_bool(GET(n, "storageFailed")) ? ", disk failed"
+                                                                    : "");
         ctl_table_put(&t, ctl_node_name(text_of(n, "id")));
         ctl_table_put(&t, ctl_format_duration(number_of(n, "sinceSeconds"), span));
         if (number_of(n, "rttMicroseconds"))

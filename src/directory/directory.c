@@ -54,7 +54,8 @@ static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
 {
     struct directory_loop *d = arg;
     (void)cluster_view;
-    if (ev->row == NULL && ev->kind != CLUSTER_EV_UP && ev->kind != CLUSTER_EV_DOWN)
+    if (ev->row == NULL && !directory_members_check_flags(d) && ev->kind != CLUSTER_EV_UP &&
+        ev->kind != CLUSTER_EV_DOWN)
         return;
     if (ev->row == NULL)
         directory_await_owners(d);

@@ -45,6 +45,7 @@ struct directory_loop {
     bool is_no_registrar;          /* this node did not act as a registrar at the last check */
     bool is_stopped;               /* the loops have ended */
     usec_t await_owners_until;     /* see directory_is_awaiting_owners */
+    uint64_t unresponsive_hash;    /* of the sick members that are no registrars */
     usec_t registrar_failed_until; /* see directory_has_registrar_failed */
     struct net_timer avoid_timer;  /* fires when `avoid` has changed, or one of its entries ends */
     struct net_timer probe_timer;  /* runs while another process is avoided */
@@ -134,6 +135,8 @@ void directory_claims_request(struct directory_loop *d, const struct cluster_mem
 void directory_registrar_announced(struct directory_loop *d,
                                    const struct directory_owner *registrar);
 
+/* Returns true if a sick member has stopped or begun to be a registrar since the last call. */
+bool directory_members_check_flags(struct directory_loop *d);
 void directory_members_init(struct directory_loop *d);
 void directory_members_deinit(struct directory_loop *d);
 

@@ -176,9 +176,31 @@ bool directory_has_registrar_failed(const struct directory_loop *d)
     return net_loop_now(d->net) < d->registrar_failed_until;
 }
 
+/* A node of an older version does not know the flag, and all must choose the same registrars. */
+static bool has_given_up(const struct directory_loop *d, const struct cluster_member *m)
+{
+    return (m->flags & CLUSTER_FLAG_UNRESPONSIVE) &&
+           cluster_common_protocol(directory_cluster_view(d)) >= CLUSTER_PROTOCOL_HEALTH;
+}
+
+bool directory_members_check_flags(struct directory_loop *d)
+{
+    const struct cluster_member *m;
+    uint64_t hash = 0;
+    for (size_t i = 0; (m = cluster_member_at(directory_cluster_view(d), i)) != NULL; i++)
+        if (has_given_up(d, m))
+            hash += hash_bytes(&m->uuid, sizeof m->uuid, m->epoch);
+    if (hash == d->unresponsive_hash)
+        return false;
+    d->unresponsive_hash = hash;
+    d->registrar_failed_until = usec_add(net_loop_now(d->net), CONTACT_GOSSIP_USEC);
+    return true;
+}
+
 static bool can_be_registrar(void *arg, const struct cluster_member *m)
 {
-    return m->loops > 0 && !is_avoided(arg, AVOIDED_AS_REGISTRAR, &m->uuid, m->epoch);
+    return m->loops > 0 && !has_given_up(arg, m) &&
+           !is_avoided(arg, AVOIDED_AS_REGISTRAR, &m->uuid, m->epoch);
 }
 
 static bool is_other_node(void *arg, const struct cluster_member *m)
@@ -260,7 +282,7 @@ static void resume_if_no_registrar(struct directory_loop *d)
     const struct cluster_view *s = directory_cluster_view(d);
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
-        if (cluster_is_live(s, &m->uuid, m->epoch) &&
+        if (cluster_is_live(s, &m->uuid, m->epoch) && !has_given_up(d, m) &&
             !is_avoided(d, AVOIDED_AS_REFUSING, &m->uuid, m->epoch))
             return;
     if (directory_has_majority(d))

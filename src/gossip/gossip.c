@@ -496,8 +496,10 @@ void gossip_stats_get(const struct gossip *g, struct gossip_stats *out)
     out->is_isolated = g->is_isolated;
     out->clock_ahead = usec_max(g->stats.clock_ahead, g->clock_ahead);
     out->indirect_count = 0;
+    /* A sick member that loses packets must not cost this node its leaderships. */
     for (size_t i = 0; i < g->ring_count; i++)
-        out->indirect_count += g->ring[i]->indirect_acks >= GOSSIP_INDIRECT_ACKS_MIN;
+        out->indirect_count += g->ring[i]->indirect_acks >= GOSSIP_INDIRECT_ACKS_MIN &&
+                               !(g->ring[i]->pub.flags & GOSSIP_FLAG_UNRESPONSIVE);
 }
 
 /* The numbers in the comments are those of the invariants in README.md. */

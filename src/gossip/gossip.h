@@ -41,9 +41,11 @@ enum gossip_state {
 enum gossip_flag {
     GOSSIP_FLAG_READY = 1,          /* serves clients */
     GOSSIP_FLAG_DRAINING = 2,       /* will leave soon; gets nothing new */
-    GOSSIP_FLAG_DEGRADED = 4,       /* an event loop hangs, or members answer it late */
-    GOSSIP_FLAG_STORAGE_FAILED = 8, /* a disk error has occurred */
+    GOSSIP_FLAG_DEGRADED = 4,       /* it answers late, or has just done so */
+    GOSSIP_FLAG_STORAGE_FAILED = 8, /* its disk is full, damaged or sick */
     GOSSIP_FLAG_INDIRECT = 16,      /* some live members answer it only through others */
+    GOSSIP_FLAG_SICK = 32,          /* much slower than its peers: it leads and gets nothing */
+    GOSSIP_FLAG_UNRESPONSIVE = 64,  /* sick, and no client of another node may wait for it */
 };
 
 struct gossip_member {
@@ -202,7 +204,7 @@ struct gossip_stats {
     unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len; /* number of waiting rumours */
     bool is_isolated;
-    size_t indirect_count;          /* number of live members that answer only through others */
+    size_t indirect_count; /* live members that answer only through others and are not sick */
     uint64_t rtt[GOSSIP_RTT_COUNT]; /* number of probes by round trip time; see gossip_rtt_limit */
     usec_t rtt_sum;
     /* how far the most advanced clock was ahead of ours in the last one or two minutes */

@@ -13,8 +13,8 @@
 #include "gossip/gossip_priv.h"
 
 #define HEAL_FIRST (10 * USEC_SEC) /* time until the first attempt to reach a dead member again */
-/* after this many consecutive probes of different members without an answer, this node may be
- * isolated */
+/* after this many consecutive probes that neither their target nor a helper has answered, this node
+ * may be isolated */
 #define ISOLATED_PROBES 3
 /* interval between two reports of incompatible versions */
 #define VERSION_REPORT_EVERY (60 * USEC_SEC)
@@ -230,7 +230,7 @@ static void set_isolated(struct gossip *g, bool isolated, struct gossip_out *out
 }
 
 /* This node counts as isolated when most members became suspects within the minimum time of a
- * suspicion. It recovers when at most a quarter are suspects and its probes succeed. */
+ * suspicion. It recovers when its probes are answered and it does not suspect a majority. */
 static void update_isolation(struct gossip *g, struct gossip_out *out)
 {
     usec_t min =
@@ -238,7 +238,8 @@ static void update_isolation(struct gossip *g, struct gossip_out *out)
     if (g->suspect_count >= 3 && contact_is_majority(g->suspect_count, g->ring_count + 1) &&
         g->now - g->suspicious_since <= min)
         set_isolated(g, true, out);
-    else if (g->suspect_count * 4 <= g->ring_count && g->failed_probes < ISOLATED_PROBES)
+    else if (contact_is_majority(g->ring_count + 1 - g->suspect_count, g->ring_count + 1) &&
+             g->failed_probes < ISOLATED_PROBES)
         set_isolated(g, false, out);
 }
 

@@ -153,7 +153,8 @@ static void on_probe_timeout(struct gossip *g, struct gossip_out *out)
     end_probe(g, out);
     if (p != NULL && gossip_is_live(p))
         gossip_accuse(g, p, out);
-    gossip_isolation_on_probe_done(g, /*answered=*/false, out);
+    /* Each failed connection to a dead member makes it the next target, so its probes fail in a row. */
+    gossip_isolation_on_probe_done(g, /*answered=*/received > 0, out);
 }
 
 /* Sends a NACK for each probe on behalf of another member that was not answered in time

@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "kv/disk.h"
 
+#include "engine/monitor.h"
 #include "kv/kv_priv.h"
 
 enum kv_disk kv_store_disk(const struct kv_store *s)
@@ -37,10 +38,20 @@ bool kv_disk_is_damaged(const struct kv *kv, struct buf *out_what)
     return false;
 }
 
+/* Negative: unknown. */
+static int64_t free_bytes(const struct kv_conf *c)
+{
+    if (c->monitor) {
+        struct engine_monitor_space space = engine_monitor_space_get(c->monitor);
+        return space.total_bytes > 0 ? (int64_t)space.free_bytes : -1;
+    }
+    struct engine_fs fs = c->fs ? *c->fs : engine_fs_posix();
+    return fs.ops->space(fs.arg, c->state_path);
+}
+
 struct kv_room kv_disk_room(const struct kv *kv)
 {
-    struct engine_fs fs = kv->conf.fs ? *kv->conf.fs : engine_fs_posix();
-    int64_t space = kv->conf.state_path ? fs.ops->space(fs.arg, kv->conf.state_path) : -1;
+    int64_t space = kv->conf.state_path ? free_bytes(&kv->conf) : -1;
     uint64_t reserve = kv->reserve_bytes;
     if (space < 0)
         return (struct kv_room){UINT64_MAX, UINT64_MAX};

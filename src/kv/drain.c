@@ -51,32 +51,30 @@ static bool is_live(const struct kv_loop *l, const struct uuid *node)
     return l->cluster_view && cluster_is_live(l->cluster_view, node, /*epoch=*/0);
 }
 
-static bool is_draining(const struct kv_loop *l, const struct uuid *node)
+static bool is_unfit(const struct kv_loop *l, const struct uuid *node)
 {
-    const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
-    return m && (m->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
+    return cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAGS_UNFIT);
 }
 
-/* Returns the live voter with the most entries. A draining node is chosen only if there is no
+/* Returns the live voter with the most entries. An unfit node is chosen only if there is no
  * other. */
 static uint64_t choose_successor(const struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     uint64_t best = 0, best_match = 0;
-    bool is_best_draining = true;
+    bool is_best_unfit = true;
     for (size_t i = 0; i < c->count; i++) {
         struct raft_peer p;
         if (c->member[i].id == r->id || !(c->member[i].role & RAFT_VOTER) ||
             !is_live(r->loop, &c->member[i].store) ||
             !raft_peer_get(&r->raft, c->member[i].id, &p) || p.state != RAFT_PEER_REPLICATE)
             continue;
-        bool drains = is_draining(r->loop, &c->member[i].store);
-        if (best &&
-            (drains > is_best_draining || (drains == is_best_draining && p.match < best_match)))
+        bool unfit = is_unfit(r->loop, &c->member[i].store);
+        if (best && (unfit > is_best_unfit || (unfit == is_best_unfit && p.match < best_match)))
             continue;
         best = p.id;
         best_match = p.match;
-        is_best_draining = drains;
+        is_best_unfit = unfit;
     }
     return best;
 }
@@ -99,14 +97,25 @@ static bool hand_over(struct kv_replica *r)
     return has_live_voter;
 }
 
-/* Damaged replicas would otherwise pass the leadership around for ever. */
+/* Unfit nodes would otherwise pass the leadership around for ever. */
 void kv_drain_hand_over_to_healthy(struct kv_replica *r)
 {
     const struct raft_member *to =
         kv_replica_is_leader(r) ? raft_config_find(raft_config_get(&r->raft), choose_successor(r))
                                 : NULL;
-    if (to && !is_draining(r->loop, &to->store))
+    if (to && !is_unfit(r->loop, &to->store))
         (void)hand_over(r);
+}
+
+/* Requests would time out before the balancers act, and an operator may have disabled them. */
+void kv_drain_hand_over_if_sick(struct kv_loop *l)
+{
+    if (!cluster_member_has_flag(l->cluster_view, &l->kv->conf.node,
+                                 CLUSTER_FLAG_SICK | CLUSTER_FLAG_STORAGE_FAILED))
+        return;
+    list_each_item (r, &l->replicas, struct kv_replica, link)
+        if (!r->life.is_closed)
+            kv_drain_hand_over_to_healthy(r);
 }
 
 /* Notes that the other voters of this range must confirm that they have its data. Counts a failure

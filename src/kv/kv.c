@@ -85,6 +85,11 @@ static bool has_quorum(void *kv, unsigned loop)
     return view ? cluster_ranges_have_quorum(view, kv_is_ready(kv)) : kv_is_ready(kv);
 }
 
+bool kv_node_is_sick(const struct kv *kv, unsigned loop, const struct uuid *node)
+{
+    return cluster_member_has_flag(kv->loop[loop].cluster_view, node, CLUSTER_FLAG_SICK);
+}
+
 static void create_clients(struct kv *kv)
 {
     const struct kv_limits *l = &kv->conf.limits;
@@ -100,7 +105,8 @@ static void create_clients(struct kv *kv)
     struct kv_client_loop_conf loop[KV_LOOP_MAX];
     for (unsigned i = 0; i < kv->loop_count; i++) {
         struct kv_loop *o = &kv->loop[i];
-        loop[i] = (struct kv_client_loop_conf){o->net, o->link, &o->turn.end, &o->rng};
+        loop[i] =
+            (struct kv_client_loop_conf){o->net, o->link, &o->turn.end, &o->rng, o->cluster_view};
     }
     kv->clients = kv_client_host_new(&conf, loop, kv->loop_count);
 }

@@ -20,6 +20,7 @@ struct buf;
 struct cluster_view;
 struct engine_fs;
 struct engine_mem;
+struct engine_monitor;
 struct net_loop;
 struct net_worker;
 struct range_machine_ops;
@@ -66,6 +67,7 @@ struct kv_conf {
     const char *log_path; /* directory of the Raft log; NULL: the log and the rows are in memory */
     const char *state_path;     /* contains one directory for each store's rows; NULL: in memory */
     const struct engine_fs *fs; /* NULL: real files */
+    struct engine_monitor *monitor; /* knows the space of state_path; NULL: the loops ask fs */
     /* This node creates the stores that do not exist yet. Exactly one node of a cluster may
      * have this set: the first one, or any node without seeds. The node does it once, after it
      * has joined the cluster and found that the stores are missing. */
@@ -113,6 +115,9 @@ void kv_drain(struct kv *kv, usec_t deadline, void (*done)(void *arg), void *arg
 /* Frees kv. Call it after the loops and the worker have stopped. Pending calls end with
  * OUTCOME_E_STOPPED or OUTCOME_E_UNKNOWN. */
 struct kv *kv_free(struct kv *kv);
+
+/* True if this node is sick, as that loop knows. Call it on that loop. */
+bool kv_node_is_sick(const struct kv *kv, unsigned loop, const struct uuid *node);
 
 /* --- stores */
 
@@ -215,6 +220,7 @@ struct kv_member {
     /* The member is still being copied; known only to the leader and from its descriptor. */
     bool is_new;
     uint64_t lag; /* entries behind the leader; known like is_new */
+    bool is_sick; /* its node */
 };
 
 /* One range as this node knows it: exact if the leader is here, otherwise from gossip. */

@@ -20,7 +20,9 @@
  * them.
  * 4. A replica that was removed from the range keeps its lease until it ends.
  * 5. The process may have hung since the turn began. Therefore leases use
- * net_loop_input_now. */
+ * net_loop_input_now.
+ * 6. A lease that is requested after the commit of an entry delays no answer to it, because the reader
+ * must apply the entry before it uses that lease. A reader whose disk hangs keeps asking. */
 #include "kv/peer_priv.h"
 #include "kv/replica_priv.h"
 
@@ -50,16 +52,16 @@ static struct kv_lease_holder *holder_add(struct kv_replica *r, uint64_t id)
 
 /* Returns when the last lease ends that delays the answer to this entry; 0: the answer can be
  * sent. */
-static usec_t blocked_until(const struct kv_replica *r, uint64_t index)
+static usec_t blocked_until(const struct kv_replica *r, const struct kv_entry *e)
 {
     usec_t now = kv_loop_now(r->loop), until = 0;
     for (size_t i = 0; i < r->lease.count; i++) {
         const struct kv_lease_holder *holder = &r->lease.reader[i];
-        if (holder->id != r->id && holder->until > now && holder->applied < index &&
+        if (holder->id != r->id && holder->until > now && holder->applied < e->index &&
             holder->until > until)
             until = holder->until;
     }
-    return until;
+    return now < e->leases_end_at ? usec_min(until, e->leases_end_at) : 0;
 }
 
 static void answer_entry(struct kv_replica *r, struct kv_entry *e, enum outcome status)
@@ -75,7 +77,7 @@ static void answer_unblocked(struct kv_replica *r)
 {
     while (!list_empty(&r->lease.unanswered)) {
         struct kv_entry *e = container_of(r->lease.unanswered.next, struct kv_entry, link);
-        usec_t until = blocked_until(r, e->index);
+        usec_t until = blocked_until(r, e);
         if (until) {
             net_timer_set(r->loop->net, &r->lease.timer, until);
             return;
@@ -123,8 +125,10 @@ void kv_lease_on_elected(struct kv_replica *r)
 bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e)
 {
     bool is_first = list_empty(&r->lease.unanswered);
-    if (!r->home->store->conf.has_safe_time || list_empty(&e->batches) ||
-        (is_first && blocked_until(r, e->index) == 0))
+    if (!r->home->store->conf.has_safe_time || list_empty(&e->batches))
+        return false;
+    e->leases_end_at = usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
+    if (is_first && blocked_until(r, e) == 0)
         return false;
     list_del(&e->link);
     list_push_back(&r->lease.unanswered, &e->link);

@@ -9,6 +9,7 @@
  * every minute. This matters because each row is sent to every node of the cluster.
  * 2. Other nodes use the rows only as hints. Versions and Raft make the decisions. */
 #include "kv/peer_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 #define REFRESH_USEC (10 * USEC_SEC)
@@ -36,9 +37,7 @@ static enum range_replica_role role_of(const struct kv_replica *r)
 
 bool kv_loop_is_apart(const struct kv_loop *l)
 {
-    const struct cluster_member *self =
-        l->cluster_view ? cluster_member_find(l->cluster_view, &l->kv->conf.node) : NULL;
-    return self && (self->flags & CLUSTER_FLAG_INDIRECT);
+    return cluster_member_has_flag(l->cluster_view, &l->kv->conf.node, CLUSTER_FLAG_INDIRECT);
 }
 
 static uint64_t silent_ms_max(const struct kv_loop *l)
@@ -279,6 +278,8 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     /* writes of the nodes that cannot reach a leader wait for its transfer */
     if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
         kv_balance_check_at(l, kv_loop_now(l));
+    if (ev->kind == CLUSTER_EV_CHANGED && uuid_eq(&ev->member->uuid, &l->kv->conf.node))
+        kv_drain_hand_over_if_sick(l);
     if (!is_relevant)
         return; /* a changed rule or administrative state: the balancers check again */
     if (ev->kind == CLUSTER_EV_ROW)

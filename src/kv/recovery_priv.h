@@ -35,3 +35,5 @@ bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descri
 
 /* drain.c */
 void kv_drain_hand_over_to_healthy(struct kv_replica *r);
+/* Transfers the leaderships of this loop while the node is sick or its disk has failed. */
+void kv_drain_hand_over_if_sick(struct kv_loop *l);

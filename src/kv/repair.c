@@ -35,19 +35,14 @@ void kv_repair_report(struct kv_replica *r, const char *what)
 
 /* --- the decision, on loop 0 */
 
-static bool has_flag(const struct kv_loop *l, const struct uuid *node, uint32_t flag)
-{
-    const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
-    return m && (m->flags & flag);
-}
-
 /* Of two nodes with damage, the one with the lower id goes first, and the other votes meanwhile. */
 static bool stays_in_quorum(const struct kv_loop *l, const struct range_member *m)
 {
     int order = uuid_cmp(&m->node, &l->kv->conf.node);
     return order != 0 && m->is_current && m->lag <= KV_BEHIND_ENTRIES &&
            kv_node_is_live(l, &m->node) &&
-           (order > 0 || !has_flag(l, &m->node, CLUSTER_FLAG_STORAGE_FAILED));
+           (order > 0 ||
+            !cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_STORAGE_FAILED));
 }
 
 bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descriptor *leader)
@@ -59,7 +54,7 @@ bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descri
     }
     return staying > voters / 2 && !leader->is_joint &&
            !uuid_eq(&leader->leader, &l->kv->conf.node) &&
-           !has_flag(l, &leader->leader, CLUSTER_FLAG_STORAGE_FAILED);
+           !cluster_member_has_flag(l->cluster_view, &leader->leader, CLUSTER_FLAG_STORAGE_FAILED);
 }
 
 static bool is_dispensable_route(const void *home, const struct kv_route *route)

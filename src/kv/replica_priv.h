@@ -27,6 +27,7 @@ struct kv_entry {
     uint32_t count;       /* of commands */
     uint32_t boundary;    /* the boundary version in the payload */
     usec_t stamped_at;    /* when the time in the payload was set */
+    usec_t leases_end_at; /* of the readers that may lack this entry (lease.c) */
     uint64_t index, term; /* 0: not proposed yet */
 };
 

@@ -95,11 +95,10 @@ static unsigned voters_wanted(const struct kv_loop *l, const struct item *item)
         for (unsigned k = 0; k < item->status.member_count; k++)
             is_voter |=
                 item->status.member[k].is_voter && uuid_eq(&item->status.member[k].node, &c->uuid);
-        candidates += is_voter
-                          ? admin_state != CLUSTER_ADMIN_REMOVE
-                          : admin_state == CLUSTER_ADMIN_NONE &&
-                                cluster_is_live(l->cluster_view, &c->uuid, /*epoch=*/0) &&
-                                !(c->flags & (CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED));
+        candidates += is_voter ? admin_state != CLUSTER_ADMIN_REMOVE
+                               : admin_state == CLUSTER_ADMIN_NONE &&
+                                     cluster_is_live(l->cluster_view, &c->uuid, /*epoch=*/0) &&
+                                     !(c->flags & CLUSTER_FLAGS_UNFIT);
     }
     return balance_odd_voter_count(item->voters_configured, candidates);
 }
@@ -163,6 +162,7 @@ static void item_set_descriptor(const struct kv_loop *l, struct item *item,
             .is_voter = d->member[i].is_voter,
             .is_next_voter = d->is_joint ? d->member[i].is_next_voter : d->member[i].is_voter,
             .is_live = kv_node_is_live(l, &d->member[i].node),
+            .is_sick = kv_node_is_sick(l->kv, l->index, &d->member[i].node),
             .is_new = !d->member[i].is_current,
             .lag = d->member[i].lag,
         };

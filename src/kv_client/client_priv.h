@@ -164,6 +164,8 @@ void kv_client_routes_free(struct kv_client *c);
 
 /* --- replicas (replicas.c) */
 
+/* True if the local replica can answer queries. That of a sick node may be hours behind. */
+bool kv_client_replica_is_local(const struct kv_client *c, const struct kv_client_route *r);
 /* The node for a query of KV_READ_REPLICA. It may be the leader, or zero if none is known. */
 struct uuid kv_client_replica_choose(struct kv_client *c, const struct kv_client_route *r);
 /* The replica on this node has failed a query, or the node is down. */

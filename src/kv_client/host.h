@@ -32,6 +32,7 @@ struct kv_client_loop_conf {
     struct cluster_link *link;  /* NULL: no other nodes */
     struct net_defer *turn_end; /* calls kv_client_host_send, then kv_client_host_deliver */
     struct rng *rng;
+    const struct cluster_view *cluster_view; /* NULL: no cluster */
 };
 
 struct kv_client_host *kv_client_host_new(const struct kv_client_host_conf *conf,

@@ -3,6 +3,7 @@
  *
  * The choice only spreads the load. The replica itself makes sure that its answer is current
  * (kv/read.c), and a query that it does not answer goes to the leader. */
+#include "cluster/cluster.h"
 #include "kv_client/client_priv.h"
 
 /* A replica that has failed a query gets no others for this time. A node that hangs costs a query
@@ -46,15 +47,25 @@ void kv_client_update_replicas(struct kv_client *c, const struct range_descripto
     r->replicas.term = of_leader->term;
 }
 
+static bool is_sick(const struct kv_client *c, const struct uuid *node)
+{
+    return cluster_member_has_flag(c->loop->conf.cluster_view, node, CLUSTER_FLAG_SICK);
+}
+
+bool kv_client_replica_is_local(const struct kv_client *c, const struct kv_client_route *r)
+{
+    return r->info.is_local && r->info.is_ready && !is_sick(c, self_of(c));
+}
+
 struct uuid kv_client_replica_choose(struct kv_client *c, const struct kv_client_route *r)
 {
     usec_t now = kv_client_now(c);
-    if (r->info.is_local && r->info.is_ready && now >= r->replicas.avoid_local_until)
+    if (kv_client_replica_is_local(c, r) && now >= r->replicas.avoid_local_until)
         return *self_of(c);
     const struct kv_client_replica *usable[RANGE_MEMBER_MAX];
     unsigned count = 0;
     for (unsigned i = 0; i < r->replicas.count; i++)
-        if (now >= r->replicas.remote[i].avoid_until)
+        if (now >= r->replicas.remote[i].avoid_until && !is_sick(c, &r->replicas.remote[i].node))
             usable[count++] = &r->replicas.remote[i];
     return count > 0 ? usable[rng_below(c->loop->conf.rng, count)]->node : r->info.leader;
 }

@@ -140,8 +140,9 @@ static struct uuid choose_peer(struct call *call, const struct kv_client_route *
 {
     struct kv_client *c = call->client;
     const struct kv_request *sent = &call->sent;
-    if (r->info.is_local && (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
-                                              : sent->read == KV_READ_STALE && r->info.is_ready))
+    if (r->info.is_local &&
+        (sent->is_command ? sent->command.kind == KV_CMD_RECOVER
+                          : sent->read == KV_READ_STALE && kv_client_replica_is_local(c, r)))
         return c->store->host->conf.node;
     if (sent->read != KV_READ_REPLICA)
         return kv_client_route_leader(c, r);
@@ -200,14 +201,13 @@ void kv_client_query(struct kv_client *c, const struct kv_query *q, kv_reply_cb 
 }
 
 /* Repeats the queries that went to a former leader. The callback moves to a new call, and the old
- * call's answer is ignored. Queries to this node stay, because a local replica always answers. */
+ * call's answer is ignored. That includes this node, whose disk may hang. */
 void kv_client_requests_resend_to_leader(struct kv_client *c, const struct kv_client_route *r)
 {
     list_each_item (call, &c->requests.in_flight, struct call, in_flight_link) {
         if (!call->cb || call->sent.is_command || call->is_at_replica ||
             call->sent.tag != r->info.tag || uuid_is_zero(&call->peer) ||
-            kv_client_route_is_leader(c, r, &call->peer, call->term) ||
-            uuid_eq(&call->peer, &c->store->host->conf.node))
+            kv_client_route_is_leader(c, r, &call->peer, call->term))
             continue;
         struct kv_query q = {buf_str(&call->sent.key),
                              buf_str(&call->sent.query),

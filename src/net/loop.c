@@ -172,7 +172,7 @@ void net_loop_begin_turn(struct net_loop *l)
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);
     full_fence();
     l->now = l->input_now = net_clock_now();
-    atomic_store_explicit(&l->turn_began, l->now, memory_order_relaxed);
+    atomic_store_explicit(&l->due_at, l->now, memory_order_relaxed);
 }
 
 /* Messages. */
@@ -442,24 +442,10 @@ static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
     }
     if (!alarm_set_by(l, at))
         return false;
+    atomic_store_explicit(&l->due_at, usec_max(at, l->now), memory_order_relaxed);
     atomic_store(&l->is_asleep, 1);
     full_fence();
     return !atomic_load(&l->inbound);
-}
-
-/* Records the longest turn of the current and of the previous time span, for net_loop_heartbeat. */
-static void turn_measure(struct net_loop *l)
-{
-    usec_t now = net_clock_now(), took = usec_until(l->now, now);
-    uint64_t span = now / NET_LOOP_SPAN_USEC;
-    uint64_t last = atomic_load_explicit(&l->turn_span, memory_order_relaxed);
-    _Atomic usec_t *longest = &l->turn_longest[span & 1];
-    if (span > last + 1)
-        atomic_store_explicit(&l->turn_longest[~span & 1], 0, memory_order_relaxed);
-    if (span != last || took > atomic_load_explicit(longest, memory_order_relaxed))
-        atomic_store_explicit(longest, took, memory_order_relaxed);
-    atomic_store_explicit(&l->turn_span, span, memory_order_relaxed);
-    (void)atomic_fetch_add_explicit(&l->turn_count, 1, memory_order_relaxed);
 }
 
 /* Everything that the turn has produced is sent now: messages to other loops, then the output of
@@ -474,7 +460,7 @@ static void turn_end(struct net_loop *l)
     l->discarded.n = 0;
     if (unlikely(l->discarded.cap > DISCARDED_BYTES_MAX))
         buf_deinit(&l->discarded);
-    turn_measure(l);
+    (void)atomic_fetch_add_explicit(&l->turn_count, 1, memory_order_relaxed);
     l->is_in_turn = false;
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);
 }
@@ -594,25 +580,12 @@ bool net_loop_is_current(const struct net_loop *l)
                          pthread_self());
 }
 
-/* Returns the longest turn of the current and the previous span of NET_LOOP_SPAN_USEC. */
-static usec_t turn_longest(const struct net_loop *l)
-{
-    uint64_t span = net_clock_now() / NET_LOOP_SPAN_USEC;
-    uint64_t last = atomic_load_explicit(&l->turn_span, memory_order_relaxed);
-    usec_t latest = atomic_load_explicit(&l->turn_longest[last & 1], memory_order_relaxed);
-    usec_t previous = atomic_load_explicit(&l->turn_longest[~last & 1], memory_order_relaxed);
-    if (span > last + 1)
-        return 0;
-    return span == last && previous > latest ? previous : latest;
-}
-
 struct net_loop_heartbeat net_loop_heartbeat(struct net_loop *l)
 {
     return (struct net_loop_heartbeat){
         .turn_count = atomic_load_explicit(&l->turn_count, memory_order_relaxed),
-        .turn_longest_usec = turn_longest(l),
-        .turn_began = atomic_load_explicit(&l->turn_began, memory_order_relaxed),
-        .is_asleep = atomic_load(&l->is_asleep) != 0,
+        .sent_bytes = atomic_load_explicit(&l->sent_bytes, memory_order_relaxed),
+        .due_at = atomic_load_explicit(&l->due_at, memory_order_relaxed),
     };
 }
 

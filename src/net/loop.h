@@ -82,14 +82,12 @@ void net_loop_time_set(struct net_loop *l, int64_t offset);
 /* While it is on, the streams of this loop pass their output to net_stream_ops.on_output. */
 void net_loop_tap(struct net_loop *l, bool is_on);
 
-/* Statistics for the watchdog and others.  Reading them does not reset them.  Any thread. */
-#define NET_LOOP_SPAN_USEC (2 * USEC_SEC)
+/* The progress of a loop.  Any thread. */
 struct net_loop_heartbeat {
     uint64_t turn_count;
-    /* of the turns that ended in the last one to two NET_LOOP_SPAN_USEC */
-    usec_t turn_longest_usec;
-    usec_t turn_began; /* monotonic; of the current turn, or of the last one */
-    bool is_asleep;
+    uint64_t sent_bytes; /* by all its streams */
+    /* when its current turn began, or when a timer is to end its sleep; 0: it has not run yet */
+    usec_t due_at;
 };
 struct net_loop_heartbeat net_loop_heartbeat(struct net_loop *l);
 

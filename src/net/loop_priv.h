@@ -84,10 +84,8 @@ struct net_loop {
     int wake_fd; /* an eventfd: other threads write to it to end the sleep */
 
     _Atomic(pthread_t) current_thread; /* the thread that runs the turns */
-    _Atomic uint64_t turn_count;
-    _Atomic usec_t turn_longest[2]; /* in the latest even and odd span of NET_LOOP_SPAN_USEC */
-    _Atomic uint64_t turn_span;     /* number of the span in which the last turn ended */
-    _Atomic usec_t turn_began;
+    _Atomic uint64_t turn_count, sent_bytes;
+    _Atomic usec_t due_at;
 
     /* Written by other threads, therefore on a cache line of its own. */
     _Alignas(64) _Atomic(struct net_message *) inbound; /* newest first */

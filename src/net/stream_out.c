@@ -263,6 +263,7 @@ void net_stream_write(struct net_stream *s)
             return;
         }
         net_stream_written_add(s, (size_t)r);
+        atomic_fetch_add_explicit(&s->loop->sent_bytes, (size_t)r, memory_order_relaxed);
         s->out->written += (size_t)r;
         if ((size_t)r < n && !s->tls) {
             /* the socket buffer is full; another call would only return EAGAIN */

@@ -13,7 +13,7 @@
 static void put_not_ready_reasons(void *arg, struct buf *why)
 {
     node_health_reasons(arg, why);
-    node_storage_reasons(arg, why);
+    node_health_further_reasons(arg, why);
 }
 
 static void put_storage_conditions(void *arg, struct buf *out)
@@ -32,6 +32,13 @@ static void put_metrics(void *arg, struct buf *out)
     node_certificates_metrics_put(n, out);
     auth_http_metrics_put(n->http, out);
     node_jwks_metrics_put(n, out);
+    node_vitals_metrics_put(n, out);
+}
+
+static struct api_disk_space get_disk_space(void *arg)
+{
+    struct engine_monitor_space space = node_storage_space(arg);
+    return (struct api_disk_space){space.free_bytes, space.total_bytes};
 }
 
 static bool get_address(void *arg, size_t i, struct api_local_address *out)
@@ -109,6 +116,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .is_health_open = c->api_health_open != 0,
         .log = n->log,
         .storage = put_storage_conditions,
+        .disk_space = get_disk_space,
         .not_ready = put_not_ready_reasons,
         .warnings = put_warnings,
         .metrics = put_metrics,

@@ -1,7 +1,6 @@
 /* Connects the balancers of plugins to kv, and measures this node for them.
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdatomic.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "auth/balancer.h"
@@ -85,13 +84,13 @@ void node_balancers_free(struct node *n)
 void node_usage_update(struct node *n, usec_t now)
 {
     struct node_usage *last = &n->usage;
-    struct statvfs fs = {0};
+    struct engine_monitor_space space = node_storage_space(n);
     bool is_wanted = n->kv && kv_usage_is_wanted(n->kv);
     if (last->at > 0 && now < last->at + (is_wanted && !last->is_shared ? USEC_SEC : MEASURE_USEC))
         return;
     struct node_usage next = {now, net_clock_cpu(), is_wanted && last->at > 0};
-    if (next.is_shared && (!n->dir || statvfs(n->conf->data_dir, &fs) == 0))
+    if (next.is_shared)
         kv_usage_share(n->kv, (next.cpu - last->cpu) * 100 / (now - last->at) / n->loop_count,
-                       (uint64_t)fs.f_blocks * fs.f_frsize, (uint64_t)fs.f_bavail * fs.f_frsize);
+                       space.total_bytes, space.free_bytes);
     *last = next;
 }

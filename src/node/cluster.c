@@ -361,17 +361,6 @@ void node_cluster_announce_draining(struct node *n, bool is_draining)
         cluster_flags_set(n->cluster_view[0], CLUSTER_FLAG_READY, CLUSTER_FLAG_DRAINING);
 }
 
-void node_cluster_announce_health(struct node *n)
-{
-    const uint32_t all =
-        CLUSTER_FLAG_STORAGE_FAILED | CLUSTER_FLAG_DEGRADED | CLUSTER_FLAG_INDIRECT;
-    uint32_t set = (n->is_disk_bad ? CLUSTER_FLAG_STORAGE_FAILED : 0u) |
-                   (n->is_slow ? CLUSTER_FLAG_DEGRADED : 0u) |
-                   (n->is_apart ? CLUSTER_FLAG_INDIRECT : 0u);
-    if (n->cluster_view != NULL)
-        cluster_flags_set(n->cluster_view[0], set, all & ~set);
-}
-
 void node_cluster_leave(struct node *n, void (*done)(void *arg), void *arg)
 {
     if (n->cluster != NULL)

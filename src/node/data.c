@@ -107,6 +107,9 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     r = engine_dir_ensure_subdir(n->dir, "log", &n->log_path);
     if (r == 0)
         r = engine_dir_ensure_subdir(n->dir, "state", &n->state_path);
+    if (r == 0)
+        r = engine_monitor_new(conf.fs, n->state_path, conf.path, &n->monitor);
+    n->fs = n->monitor ? engine_monitor_fs(n->monitor) : conf.fs;
     return r ? open_error(error, r, n->conf->data_dir) : 0;
 }
 
@@ -128,6 +131,8 @@ static int kv_open(struct node *n, char error[NODE_ERROR_MAX])
         .memory = broker_stores_host(n->broker)->memory,
         .log_path = is_memory ? NULL : n->log_path,
         .state_path = is_memory ? NULL : n->state_path,
+        .fs = n->monitor ? &n->fs : NULL,
+        .monitor = n->monitor,
         .may_bootstrap = is_auto ? !has_seeds : strcmp(c->bootstrap, "true") == 0,
         .may_bootstrap_by_seeds = is_auto && has_seeds && !node_founders_are_set(c),
         .may_bootstrap_now = is_auto && node_founders_are_set(c) ? &n->founders.may_found : NULL,
@@ -207,6 +212,7 @@ void node_data_keep_reserve(struct node *n, usec_t now)
 
 void node_data_close(struct node *n)
 {
+    n->monitor = engine_monitor_free(n->monitor);
     n->log_path = mem_free(n->log_path);
     n->state_path = mem_free(n->state_path);
     n->dir = engine_dir_close(n->dir);

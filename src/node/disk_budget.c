@@ -1,7 +1,6 @@
 /* Derives the disk budget for queues from queue_disk_max.  SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
 
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "base/disk_reserve.h"
@@ -15,9 +14,8 @@
 /* The bytes of which queue_disk_max may name a share; 0: unknown. */
 static uint64_t storage_bytes(const struct node *n)
 {
-    struct statvfs fs;
     if (n->conf->data_dir[0] && strcmp(n->conf->durability, "memory") != 0)
-        return statvfs(n->conf->data_dir, &fs) == 0 ? (uint64_t)fs.f_blocks * fs.f_frsize : 0;
+        return node_storage_space(n).total_bytes;
     long pages = sysconf(_SC_PHYS_PAGES);
     uint64_t memory = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
     if (n->memory_limit != 0 && (memory == 0 || n->memory_limit < memory))

@@ -4,14 +4,7 @@
  *    READY_USEC_MAX together with the reasons.  Before that, other nodes send no clients to this one,
  *    and clients that connect wait.
  * 2. At most one heartbeat is on its way to each loop.  A loop that does not answer in time is not
- *    alive.
- * 3. The disk counts as bad while it is full, slow or damaged (storage.c).
- * 4. The node counts as slow while a loop hangs or Lifeguard reports late probes, and for
- *    FLAG_HOLD_USEC afterwards.
- * 5. The node counts as apart while a live node answers only through others, and for APART_HOLD_USEC
- *    afterwards.  A leader must reach all replicas and all nodes with an index.
- * 6. Changes of 3 to 5 are announced to the other nodes, which take over the leaderships of a node
- *    that is apart or has a bad disk. */
+ *    alive. */
 
 #include "cluster/cluster.h"
 #include "cluster/time.h"
@@ -25,14 +18,6 @@
  * rolling upgrade waits this long for a node that does not find its cluster. */
 #define READY_USEC_MAX (30 * USEC_SEC)
 #define STATUS_USEC (20 * USEC_SEC)
-#define LEADER_TRANSFER_USEC (5 * USEC_SEC) /* after this time the balancers move the rest */
-/* clients notice turns of this length */
-#define SLOW_TURN_USEC (2 * USEC_SEC)
-#define FLAG_HOLD_USEC (10 * USEC_SEC) /* prevents frequent changes of the state */
-/* Connections are open again by then. While all nodes count as apart, no leader can move. */
-#define APART_HOLD_USEC (5 * USEC_SEC)
-/* local health score of Lifeguard (at most 7) after several late probes in a row */
-#define SCORE_SLOW 4
 #define SHORT_INTERVAL_USEC USEC_SEC /* of later checks, and of status lines during a problem */
 
 static void put_not_joined_reason(const struct node *n, struct buf *why)
@@ -75,6 +60,16 @@ void node_health_reasons(const struct node *n, struct buf *why)
         buf_put_str(why, STR("isolated: this node reaches too few of the other nodes\n"));
 }
 
+void node_health_further_reasons(const struct node *n, struct buf *why)
+{
+    const struct health *health = cluster_health_get(n->health);
+    if (health_is_sick(health)) {
+        health_sickness_format(health, why);
+        buf_put_u8(why, '\n');
+    }
+    node_storage_reasons(n, why);
+}
+
 static void put_reasons_on_one_line(struct buf *out, const struct buf *reasons)
 {
     struct str rest = buf_str(reasons), line;
@@ -97,57 +92,13 @@ static void report_status(struct node *n, void (*callback)(void *arg, const char
     buf_deinit(&text);
 }
 
-/* The node is slow if a loop has hung, or if the gossip score shows late answers. Gossip also
- * tells which nodes do not answer directly. */
-static void slow_and_apart_update(struct node *n, usec_t now)
-{
-    struct cluster_stats gossip = {0};
-    for (unsigned i = 0; i < n->running_count; i++) {
-        struct net_loop_heartbeat heartbeat = net_loop_heartbeat(n->loop[i]);
-        if (heartbeat.turn_longest_usec >= SLOW_TURN_USEC ||
-            (heartbeat.turn_began != 0 && !heartbeat.is_asleep &&
-             usec_until(heartbeat.turn_began, now) >= SLOW_TURN_USEC))
-            n->slow_at = now;
-    }
-    if (n->cluster_view)
-        cluster_stats_get(n->cluster_view[0], &gossip);
-    if (gossip.score >= SCORE_SLOW)
-        n->slow_at = now;
-    if (gossip.indirect_count > 0)
-        n->apart_at = now;
-    n->is_slow = n->slow_at != 0 && usec_until(n->slow_at, now) < FLAG_HOLD_USEC;
-    n->is_apart = n->apart_at != 0 && usec_until(n->apart_at, now) < APART_HOLD_USEC;
-}
-
-/* Updates is_disk_bad, is_slow and is_apart.  Logs changes and announces them to the cluster. */
-static void health_flags_update(struct node *n, usec_t now)
-{
-    bool was_bad = n->is_disk_bad, was_slow = n->is_slow, was_apart = n->is_apart;
-    node_storage_update(n, now);
-    slow_and_apart_update(n, now);
-    /* Transfer the leaderships now: publishers would time out before the balancers act. */
-    if (n->is_disk_bad && !was_bad && !n->is_draining)
-        kv_hand_over(n->kv, usec_add(now, LEADER_TRANSFER_USEC), NULL, NULL);
-    if (n->is_slow != was_slow)
-        log_line(n->log, LOG_LEVEL_NOTICE, "node.pace", "%s",
-                 n->is_slow ? "this node is slow: a loop stalled, or probes were late"
-                            : "this node is no longer slow");
-    if (n->is_apart != was_apart)
-        log_line(n->log, LOG_LEVEL_WARN, "node.apart", "%s",
-                 n->is_apart ? "some live nodes answer only through others: other nodes take over "
-                               "the ranges that this one leads"
-                             : "all live nodes answer directly again");
-    if (n->is_disk_bad != was_bad || n->is_slow != was_slow || n->is_apart != was_apart)
-        node_cluster_announce_health(n);
-}
-
 /* Checks the node regularly.  Begins to serve clients when it is ready, or at the latest at
  * ready_deadline. */
 static void on_health_timer(void *arg, usec_t now)
 {
     struct node *n = arg;
     struct buf reasons = {0};
-    health_flags_update(n, now);
+    node_storage_update(n, now);
     node_warnings_check(n, now);
     node_tickets_update(n, now);
     cluster_time_save(n->time);
@@ -161,7 +112,7 @@ static void on_health_timer(void *arg, usec_t now)
     bool can_serve = reasons.n == 0;
     if (can_serve)
         node_cluster_announce_serving(n);
-    node_storage_reasons(n, &reasons);
+    node_health_further_reasons(n, &reasons);
     usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
         ((can_serve && !node_format_is_pending(n, now)) || n->is_out_of_service ||

@@ -419,7 +419,7 @@ static int config_test(struct node_conf *conf)
 {
     char error[NODE_ERROR_MAX] = "";
     struct buf warnings = {0};
-    int outcome = node_try(conf, error);
+    int outcome = node_try(conf, /*running=*/NULL, error);
     if (outcome == 0) {
         node_conf_warnings(conf, &warnings);
         outcome = node_try_resources(conf, NULL, &warnings, error);

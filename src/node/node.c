@@ -146,6 +146,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
         node_free(n);
         return r;
     }
+    node_vitals_open(n);
     buf_put_str(&n->conf->warnings, auth_files_warnings(n->auth));
     node_warnings_update(n, n->conf);
     node_jwks_configure(n, n->conf);
@@ -174,6 +175,7 @@ struct node *node_free(struct node *n)
         flush_loop_messages(n); /* ends the work of an interrupted drain */
     node_admin_close(n);
     node_cluster_stop(n);
+    n->health = cluster_health_free(n->health);
     /* Stop the workers first: their jobs use the rows of kv and the passwords of connections. */
     if (n->worker)
         net_worker_stop(n->worker);
@@ -264,7 +266,7 @@ static int reload_try(struct node *n, struct node_conf *conf, struct buf *report
         buf_put_str(report, buf_str(&conf->errors));
         return NODE_E_CONFIG;
     }
-    int r = node_try(conf, error);
+    int r = node_try(conf, n->conf, error);
     if (r == 0)
         r = node_try_resources(conf, n->conf, report, error);
     if (r == 0)

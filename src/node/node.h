@@ -59,8 +59,10 @@ struct node_params {
 
 /* Checks everything that node_new reads: files, certificates and the format of the data.  Nothing
  * is written, locked or opened to the network, so a node may use the same files meanwhile.  conf
- * must have passed node_conf_check.  Returns 0, or an outcome with one sentence in out_error. */
-must_use int node_try(struct node_conf *conf, char out_error[NODE_ERROR_MAX]);
+ * must have passed node_conf_check.  Returns 0, or an outcome with one sentence in out_error.
+ * running: the configuration that a reload replaces, or NULL. */
+must_use int node_try(struct node_conf *conf, const struct node_conf *running,
+                      char out_error[NODE_ERROR_MAX]);
 
 /* Checks the other requirements of a start: addresses are available, and directories are usable.
  * Binds and closes sockets.  An address that a running bilrostd uses counts as available.  Appends

@@ -4,6 +4,8 @@
 #include "api/api.h"
 #include "auth/http_request.h"
 #include "broker/broker.h"
+#include "cluster/health.h"
+#include "engine/monitor.h"
 #include "kv/disk.h"
 #include "net/loop.h"
 #include "net/tls.h"
@@ -65,6 +67,8 @@ struct node {
     struct node_format format;
     uint64_t founding; /* of the stores that the clients use; 0: none yet */
     char *log_path, *state_path;
+    struct engine_monitor *monitor;     /* NULL: no data directory */
+    struct engine_fs fs;                /* of the monitor */
     struct kv *kv;                      /* NULL: stores in memory, without cluster */
     struct cluster_time *time;          /* NULL: no data directory */
     struct cluster *cluster;            /* NULL: no cluster */
@@ -94,13 +98,10 @@ struct node {
         usec_t due_at; /* 0: before the first check; USEC_NEVER: the job runs */
     } reserve;         /* of the data directory (data.c) */
     struct {
-        enum kv_disk disk;
-        usec_t busy_at;     /* since then writes wait; 0: they do not */
+        enum kv_disk disk;  /* never BUSY */
         usec_t progress_at; /* of the next log line; 0: the node is not catching up */
     } storage;
-    usec_t slow_at;  /* when a loop last hung or probes were late; 0: never */
-    usec_t apart_at; /* when a live node last answered only through others; 0: never */
-    bool is_disk_bad, is_slow, is_apart;   /* see the head of health.c */
+    struct cluster_health *health;         /* vitals.c */
     struct node_loop_heartbeat *heartbeat; /* by loop */
     usec_t ready_deadline;                 /* the node reports `ready` at this time at the latest */
     usec_t status_reported_at;
@@ -136,8 +137,15 @@ void node_health_start(struct node *n);
 void node_health_check_soon(struct node *n); /* checks again in this turn, after a change */
 /* Appends one line for each reason why the node cannot serve. */
 void node_health_reasons(const struct node *n, struct buf *why);
+/* Appends one line for each further reason why it is not ready. */
+void node_health_further_reasons(const struct node *n, struct buf *why);
+
+/* vitals.c: the measurements from which cluster/health.h judges this node. */
+void node_vitals_open(struct node *n);
+void node_vitals_metrics_put(const struct node *n, struct buf *out);
 
 /* storage.c */
+struct engine_monitor_space node_storage_space(const struct node *n); /* zeros without a disk */
 void node_storage_update(struct node *n, usec_t now);
 /* Appends a line for each reason why the node is not ready, although it can serve its clients. */
 void node_storage_reasons(const struct node *n, struct buf *why);
@@ -279,8 +287,6 @@ void node_cluster_announce_ready(struct node *n); /* the node serves clients */
 void node_cluster_announce_serving(struct node *n);
 /* A draining node accepts no new work. */
 void node_cluster_announce_draining(struct node *n, bool is_draining);
-/* Announces the health of this node (STORAGE_FAILED, DEGRADED and APART of enum cluster_flag). */
-void node_cluster_announce_health(struct node *n);
 void node_cluster_leave(struct node *n, void (*done)(void *arg), void *arg);
 /* The loops have stopped: closes the connections to other nodes. */
 void node_cluster_stop(struct node *n);

@@ -5,7 +5,6 @@
 #include "cluster/cluster.h"
 #include "node/node_priv.h"
 
-#define BUSY_USEC_MAX (5 * USEC_SEC) /* must be longer than a burst of writes */
 #define PROGRESS_USEC (10 * USEC_SEC)
 #define ROW_KEY STR("catching_up") /* in CLUSTER_SPACE_NODE */
 
@@ -55,37 +54,36 @@ void node_storage_conditions(const struct node *n, struct buf *out)
     if (kv_disk_is_damaged(n->kv, &damage))
         buf_printf(out, "damaged data in %.*s\n", STR_ARG(buf_str(&damage)));
     buf_deinit(&damage);
-    if (n->storage.disk == KV_DISK_BUSY)
+    const struct health *health = cluster_health_get(n->health);
+    if (health->verdict.is_disk_slow && !health_is_sick(health))
         buf_put_str(out, STR("the disk is slow: publishers wait for it\n"));
     if (n->storage.disk != KV_DISK_FULL && kv_disk_room(n->kv).for_data == 0)
         buf_put_str(out, STR("only the reserve of the disk is left\n"));
-    if (is_behind(&c) && !is_returning(&c))
+    /* The advice to wait would mislead while a sick node falls further behind. */
+    if (is_behind(&c) && !is_returning(&c) &&
+        (!health_is_sick(health) || health->verdict.is_recovering))
         put_progress(&c, out);
 }
 
-static void disk_update(struct node *n, usec_t now)
+struct engine_monitor_space node_storage_space(const struct node *n)
+{
+    return n->monitor ? engine_monitor_space_get(n->monitor) : (struct engine_monitor_space){0};
+}
+
+static void disk_update(struct node *n)
 {
     static const char *const text[] = {
         [KV_DISK_OK] = "the disk accepts data again",
-        [KV_DISK_BUSY] = "the disk is slow: publishers wait, and other nodes take over",
         [KV_DISK_HALTED] = "a damaged store cannot be written: other nodes take over",
         [KV_DISK_FULL] = "the disk is full: new data are rejected, and other nodes take over",
     };
     enum kv_disk disk = kv_disk_get(n->kv);
-    if (disk != KV_DISK_BUSY)
-        n->storage.busy_at = 0;
-    else if (n->storage.busy_at == 0)
-        n->storage.busy_at = now;
-    if (disk == KV_DISK_BUSY && now < n->storage.busy_at + BUSY_USEC_MAX)
+    if (disk == KV_DISK_BUSY)
         disk = KV_DISK_OK;
     if (disk != n->storage.disk)
-        log_line(n->log,
-                 disk == KV_DISK_OK     ? LOG_LEVEL_NOTICE
-                 : disk == KV_DISK_BUSY ? LOG_LEVEL_WARN
-                                        : LOG_LEVEL_ERROR,
-                 "node.disk", "%s", text[disk]);
+        log_line(n->log, disk == KV_DISK_OK ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR, "node.disk", "%s",
+                 text[disk]);
     n->storage.disk = disk;
-    n->is_disk_bad = disk != KV_DISK_OK || kv_disk_is_damaged(n->kv, NULL);
 }
 
 static void catch_up_update(struct node *n, usec_t now)
@@ -110,7 +108,7 @@ static void catch_up_update(struct node *n, usec_t now)
 
 void node_storage_update(struct node *n, usec_t now)
 {
-    disk_update(n, now);
+    disk_update(n);
     if (n->cluster_view)
         catch_up_update(n, now);
 }

@@ -28,8 +28,14 @@ static int data_format_try(const struct node_conf *c, char error[NODE_ERROR_MAX]
     return is_fine ? 0 : r > 0 ? NODE_E_DATA : node_outcome_from_errno(r);
 }
 
+static bool has_same_data(const struct node_conf *a, const struct node_conf *b)
+{
+    return strcmp(a->data_dir, b->data_dir) == 0 && a->cluster_enable == b->cluster_enable &&
+           strcmp(a->cluster_env, b->cluster_env) == 0;
+}
+
 /* Loads and releases every file that a start reads, to find errors without starting a node. */
-int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
+int node_try(struct node_conf *c, const struct node_conf *running, char error[NODE_ERROR_MAX])
 {
     struct node n = {.conf = c};
     struct auth_plugins *plugins = auth_plugins_new(
@@ -45,7 +51,7 @@ int node_try(struct node_conf *c, char error[NODE_ERROR_MAX])
         r = node_admin_try(c, error);
     if (r == 0)
         r = node_cluster_try(c, error);
-    if (r == 0)
+    if (r == 0 && !(running && has_same_data(c, running))) /* that disk may hang */
         r = data_format_try(c, error);
     node_listeners_free(&n);
     auth_files_unref(n.auth);

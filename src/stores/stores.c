@@ -89,7 +89,13 @@ static void on_cluster_event(void *arg, struct cluster_view *cluster_view,
     struct stores_client *c = arg;
     (void)cluster_view;
     /* Gossip goes on while the node frees the host and kv. */
-    if (c->stores->is_stopping || (ev->kind != CLUSTER_EV_UP && ev->kind != CLUSTER_EV_DOWN))
+    if (c->stores->is_stopping)
+        return;
+    if (ev->kind == CLUSTER_EV_REFUTED) {
+        stores_verify_after_refutation(c);
+        stores_local_route_recheck(c);
+    }
+    if (ev->kind != CLUSTER_EV_UP && ev->kind != CLUSTER_EV_DOWN)
         return;
     if (c->loop == c->stores->dist_loop)
         dist_index_node_set_dead(c->stores->index, &ev->member->uuid, ev->member->epoch,

@@ -3,10 +3,9 @@
  * Other nodes take a process for dead if they cannot reach it for a while. The leaders of the
  * inboxes then detach its sessions, but cannot tell it so. Its clients would wait for messages
  * forever. Every attached session is therefore compared with its inbox when a member joins or comes
- * back. If the session has another owner, its connection ends, so that the client connects again.
- * Otherwise the session learns of messages whose push was lost. The other nodes may also have taken
- * this process for dead without this node noticing. All sessions are therefore compared in turn, a
- * few per second.
+ * back, and when this node refutes a suspicion. If the session has another owner, its connection
+ * ends, so that the client connects again. Otherwise the session learns of messages whose push was
+ * lost. All sessions are also compared in turn, a few per second.
  *
  * 1. At most QUERIES_MAX queries are in progress. Further ones wait in order.
  * 2. Queries without an answer are repeated.
@@ -123,6 +122,19 @@ void stores_verify_all(struct stores_client *c)
     start_queries(c);
 }
 
+static void on_refuted_timer(void *arg, usec_t now)
+{
+    (void)now;
+    stores_verify_all(arg);
+}
+
+/* Leaders detach further sessions until the refutation has reached them. */
+void stores_verify_after_refutation(struct stores_client *c)
+{
+    stores_verify_all(c);
+    net_timer_set(c->net, &c->verify.refuted_timer, net_loop_now(c->net) + CONTACT_REFUTE_USEC);
+}
+
 void stores_verify_fail_all(struct stores_client *c)
 {
     const struct stores_host *host = &c->stores->conf.host;
@@ -161,6 +173,7 @@ static void on_round_timer(void *arg, usec_t now)
 void stores_verify_init(struct stores_client *c)
 {
     net_timer_init(&c->verify.round_timer, on_round_timer, c);
+    net_timer_init(&c->verify.refuted_timer, on_refuted_timer, c);
     list_init(&c->verify.waiting);
     net_timer_init(&c->verify.retry_timer, on_retry_timer, c);
 }
@@ -169,6 +182,7 @@ void stores_verify_deinit(struct stores_client *c)
 {
     net_timer_del(c->net, &c->verify.retry_timer);
     net_timer_del(c->net, &c->verify.round_timer);
+    net_timer_del(c->net, &c->verify.refuted_timer);
 }
 
 void stores_verify_start(struct stores_client *c)

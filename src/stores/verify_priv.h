@@ -11,7 +11,7 @@ struct stores_client;
 struct stores_verify {
     struct list waiting;  /* stores_live_session.verify_link: sessions to compare */
     unsigned query_count; /* queries in progress */
-    struct net_timer retry_timer;
+    struct net_timer retry_timer, refuted_timer;
     struct net_timer round_timer; /* compares all sessions in turn */
     size_t round_cursor;          /* position of the current round in stores_client.live_sessions */
 };
@@ -27,6 +27,9 @@ void stores_verify_one(struct stores_client *c, struct stores_live_session *live
 /* Compares all sessions, as a member has joined or come back and may have taken this node for
  * dead. */
 void stores_verify_all(struct stores_client *c);
+
+/* The same for a node that has hung: it has seen no member leave or come back. */
+void stores_verify_after_refutation(struct stores_client *c);
 
 /* Disconnects all attached sessions without a comparison, as none of them is stored any more.
  * The members of shared subscriptions join again. */

@@ -384,6 +384,13 @@ static void cmd_forget(struct simulation *t, struct str line)
     step_node(t, line, ev);
 }
 
+/* The connection of a node to `who` has failed. */
+static void cmd_unreachable(struct simulation *t, struct str line)
+{
+    const struct uuid *who = &t->net->node[node_of(t, line, "who")].uuid;
+    step_node(t, line, (struct gossip_event){.kind = GOSSIP_EV_UNREACHABLE, .uuid = *who});
+}
+
 static void cmd_put(struct simulation *t, struct str line)
 {
     static char big[65536];
@@ -601,16 +608,35 @@ static void run_command(void *world, struct str line, struct buf *trace)
         const char *verb;
         command *run;
     } verb[] = {
-        {"nodes", cmd_nodes}, {"set", cmd_set},       {"start", cmd_start},
-        {"kill", cmd_kill},   {"leave", cmd_leave},   {"wipe", cmd_wipe},
-        {"move", cmd_move},   {"copy", cmd_copy},     {"flags", cmd_flags},
-        {"meta", cmd_meta},   {"forget", cmd_forget}, {"put", cmd_put},
-        {"del", cmd_del},     {"run", cmd_run},       {"until", cmd_until},
-        {"group", cmd_group}, {"mute", cmd_mute},     {"deaf", cmd_deaf},
-        {"stall", cmd_stall}, {"part", cmd_part},     {"block", cmd_block},
-        {"whole", cmd_whole}, {"watch", cmd_watch},   {"packets", cmd_packets},
-        {"show", cmd_show},   {"rows", cmd_rows},     {"health", cmd_health},
+        {"nodes", cmd_nodes},
+        {"set", cmd_set},
+        {"start", cmd_start},
+        {"kill", cmd_kill},
+        {"leave", cmd_leave},
+        {"wipe", cmd_wipe},
+        {"move", cmd_move},
+        {"copy", cmd_copy},
+        {"flags", cmd_flags},
+        {"meta", cmd_meta},
+        {"forget", cmd_forget},
+        {"put", cmd_put},
+        {"del", cmd_del},
+        {"run", cmd_run},
+        {"until", cmd_until},
+        {"group", cmd_group},
+        {"mute", cmd_mute},
+        {"deaf", cmd_deaf},
+        {"stall", cmd_stall},
+        {"part", cmd_part},
+        {"block", cmd_block},
+        {"whole", cmd_whole},
+        {"watch", cmd_watch},
+        {"packets", cmd_packets},
+        {"show", cmd_show},
+        {"rows", cmd_rows},
+        {"health", cmd_health},
         {"say", cmd_say},
+        {"unreachable", cmd_unreachable},
     };
     struct simulation *t = world;
     t->trace = trace;

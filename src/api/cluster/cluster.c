@@ -64,7 +64,8 @@ static void put_member(const struct api *api, const struct cluster_member *m, st
     api_put_number(b, "sinceSeconds", now > m->since ? (now - m->since) / USEC_SEC : 0);
     api_put_number(b, "epoch", m->epoch);
     api_put_number(b, "incarnation", m->incarnation);
-    api_put_bool(b, "ready", flags & CLUSTER_FLAG_READY);
+    api_put_bool(b, "ready", (flags & CLUSTER_FLAG_READY) && !(flags & CLUSTER_FLAG_SICK));
+    api_put_bool(b, "sick", flags & CLUSTER_FLAG_SICK);
     api_put_bool(b, "draining", flags & CLUSTER_FLAG_DRAINING);
     api_put_bool(b, "degraded", flags & CLUSTER_FLAG_DEGRADED);
     api_put_bool(b, "storageFailed", flags & CLUSTER_FLAG_STORAGE_FAILED);

@@ -1,7 +1,7 @@
 /* Which further failures the cluster survives.  SPDX-License-Identifier: Apache-2.0
  *
- * A voter counts if its node is live and it keeps up with its leader.  During a change of members,
- * the old and the new voters each need a majority (Raft thesis 4.3). */
+ * A voter counts if its node is live and not sick, and it keeps up with its leader.  During a change
+ * of members, the old and the new voters each need a majority (Raft thesis 4.3). */
 #include "api/cluster/survival_priv.h"
 
 #include "base/mem.h"
@@ -67,7 +67,7 @@ static void voters_get(const struct api_survival *s, const struct kv_range_statu
         if (!(is_next ? m->is_next_voter : m->is_voter))
             continue;
         out->count++;
-        if (m->is_live && !m->is_new)
+        if (m->is_live && !m->is_sick && !m->is_new)
             out->zone[out->working_count++] = zone_of(s, &m->node);
     }
 }

@@ -2,7 +2,6 @@
  *
  * No other node is queried. */
 #include <stdio.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "api/cluster/cluster_priv.h"
@@ -30,13 +29,18 @@ uint64_t api_memory_used(void)
     return resident * (uint64_t)sysconf(_SC_PAGESIZE);
 }
 
+struct api_disk_space api_disk_space_get(const struct api *api)
+{
+    return api->conf.disk_space ? api->conf.disk_space(api->conf.arg) : (struct api_disk_space){0};
+}
+
 static void put_disk(const struct api *api, struct buf *b)
 {
-    struct statvfs fs;
-    if (!api->conf.data_path || statvfs(api->conf.data_path, &fs) < 0)
+    struct api_disk_space space = api_disk_space_get(api);
+    if (space.total_bytes == 0)
         return;
-    api_put_number(b, "diskFreeBytes", (uint64_t)fs.f_bavail * fs.f_frsize);
-    api_put_number(b, "diskBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
+    api_put_number(b, "diskFreeBytes", space.free_bytes);
+    api_put_number(b, "diskBytes", space.total_bytes);
 }
 
 static void put_queue_disk(const struct api *api, struct buf *b)
@@ -200,7 +204,7 @@ static bool should_yield_addresses(const struct cluster_view *v)
         return false;
     for (size_t i = 0; (m = cluster_member_at(v, i)); i++)
         if (m->state == CLUSTER_ST_ALIVE && (m->flags & CLUSTER_FLAG_READY) &&
-            !(m->flags & CLUSTER_FLAG_INDIRECT))
+            !(m->flags & (CLUSTER_FLAG_INDIRECT | CLUSTER_FLAG_SICK)))
             return true;
     return false;
 }

@@ -17,6 +17,7 @@ void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
 
 /* Resident memory of the process in bytes; 0 when unknown. */
 uint64_t api_memory_used(void);
+struct api_disk_space api_disk_space_get(const struct api *api);
 
 /* ---- history.c ---- */
 
@@ -92,3 +93,6 @@ bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str lin
 
 /* stuck_alarm.c */
 void api_stuck_alarms(struct api_alarms *alarms, const struct codec_json *facts);
+
+/* sick_alarm.c: adds an alarm and returns true if this reason of node `id` is a sickness. */
+bool api_sick_alarm(struct api_alarms *alarms, const char *id, struct str reason);

@@ -1,5 +1,4 @@
 /* /metrics: the metrics of this node, as Prometheus text.  SPDX-License-Identifier: Apache-2.0 */
-#include <sys/statvfs.h>
 
 #include "api/cluster/cluster_priv.h"
 #include "api/cluster/survival_priv.h"
@@ -51,12 +50,11 @@ static void put_refused_logins(const struct telemetry_events *e, struct buf *b)
 
 static void put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b)
 {
-    struct statvfs fs;
-    if (api->conf.data_path && statvfs(api->conf.data_path, &fs) == 0) {
+    struct api_disk_space space = api_disk_space_get(api);
+    if (space.total_bytes > 0) {
         put_gauge(b, "bilrost_disk_free_bytes", "free space on the disk of data_dir",
-                  (uint64_t)fs.f_bavail * fs.f_frsize);
-        put_gauge(b, "bilrost_disk_bytes", "size of the disk of data_dir",
-                  (uint64_t)fs.f_blocks * fs.f_frsize);
+                  space.free_bytes);
+        put_gauge(b, "bilrost_disk_bytes", "size of the disk of data_dir", space.total_bytes);
     }
     put_gauge(b, "bilrost_queue_age_seconds",
               "age of the oldest message that waits for a connected client",

@@ -337,7 +337,8 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
             drain_alarm(s, facts, id);
             continue;
         }
-        if (!api_storage_alarm(&s->alarms, id, text, /*is_ready=*/false))
+        if (!api_sick_alarm(&s->alarms, id, text) &&
+            !api_storage_alarm(&s->alarms, id, text, /*is_ready=*/false))
             not_ready_alarm(s, id, text);
     }
     const struct codec_json *storage = codec_json_get(facts, "storage");
@@ -369,6 +370,10 @@ static void no_answer_alarm(struct status *s, const struct uuid *node, const cha
         snprintf(what, sizeof what, "node %s runs, but its certificate was revoked", id);
         snprintf(remedy, sizeof remedy,
                  "stop it, or, to take it back: bilrostctl cluster unrevoke %s", id);
+    } else if (cluster_member_has_flag(view_of(s), node, CLUSTER_FLAG_UNRESPONSIVE)) {
+        snprintf(what, sizeof what, "node %s is sick: it did not answer within 5 s", id);
+        snprintf(remedy, sizeof remedy, "check its network; bilrostctl ready there says more");
+        api_range_alarms_blame(&s->range_alarms, node);
     } else {
         snprintf(what, sizeof what, "node %s did not answer within 5 s", id);
         snprintf(remedy, sizeof remedy,
@@ -443,7 +448,9 @@ static void member_alarm(struct status *s, const struct cluster_member *m)
     if (api_range_alarms_is_blamed(&s->range_alarms, &m->uuid)) /* it did not answer */
         return;
     if (m->state == CLUSTER_ST_ALIVE) {
-        if (m->flags & CLUSTER_FLAG_INDIRECT)
+        if (m->flags & CLUSTER_FLAG_SICK) /* its facts have raised the alarm */
+            api_range_alarms_blame(&s->range_alarms, &m->uuid);
+        else if (m->flags & CLUSTER_FLAG_INDIRECT)
             partial_partition_alarm(s, m, id);
         return;
     }

@@ -95,7 +95,7 @@ bool broker_redirect_next(struct broker_loop *l, const struct broker_listener *l
     if (!l->broker->conf.cluster_view || !row_key_of(listener, key))
         return false;
     const struct cluster_view *view = l->broker->conf.cluster_view[l->index];
-    uint32_t never = CLUSTER_FLAG_DRAINING | CLUSTER_FLAG_STORAGE_FAILED;
+    uint32_t never = CLUSTER_FLAGS_UNFIT;
     uint32_t excluded_flags = never | CLUSTER_FLAG_DEGRADED;
     if (!nth_target_row(view, str_of(key), nodes, excluded_flags, 0))
         excluded_flags = never; /* invariant 2 */

@@ -41,6 +41,8 @@ struct broker_client_loop {
         /* changes that have arrived, that the current update applies, that all connections have */
         uint64_t change_count, applying_count, applied_count;
     } settings_update;
+    struct cluster_watch *watch; /* sick.c; NULL: no cluster */
+    bool is_unresponsive;        /* this node */
     bool is_draining;
     size_t redirect_round_robin; /* picks the next server reference */
     struct broker_drain {        /* of drain.c, while is_draining */

@@ -17,6 +17,7 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
+#include "broker/client/sick_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
@@ -174,6 +175,8 @@ static void subscribe_answer(struct subscribe_request *s)
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
+    if (broker_sick_send_away(s->conn))
+        return;
     broker_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
     struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED
                                                          : SESSION_EV_SUBSCRIBED};

@@ -7,7 +7,8 @@
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
  * been cut off. When it is back, it is told that messages were acknowledged without it, and
  * disconnects the clients that missed them (contact.c). The messages are not kept, as they would
- * arrive after newer ones of the same publishers.
+ * arrive after newer ones of the same publishers. The same holds for an unresponsive process, but
+ * messages are still sent to it once, for its subscribers with QoS 0.
  *
  * 1. done is called once for each message that was accepted with it.
  * 2. A batch has at most BATCH_BYTES_MAX bytes, apart from a batch with a single large message.
@@ -169,8 +170,19 @@ static void batch_send(struct batch *b)
         b->is_in_flight = true;
 }
 
-/* Tells whether the process has ended, as far as a node with a current view of the cluster can
- * know. A node that was cut off takes the others for dead, but then its index is behind. */
+static bool is_unresponsive(const struct broker_loop *l, const struct uuid *node)
+{
+    return cluster_member_has_flag(broker_peer_view(l), node, CLUSTER_FLAG_UNRESPONSIVE);
+}
+
+bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
+{
+    return !is_unresponsive(l, &to->uuid) ||
+           !contact_is_view_reliable(broker_contact_get(l), net_clock_now());
+}
+
+/* Tells whether the process has ended or is unresponsive, as far as a node with a current view of
+ * the cluster can know. A node that was cut off takes the others for dead, but then its index is behind. */
 static bool is_process_dead(const struct broker_forward *f)
 {
     struct cluster_view *cluster_view = broker_peer_view(f->loop);
@@ -180,7 +192,8 @@ static bool is_process_dead(const struct broker_forward *f)
     /* gossip takes some seconds longer to declare it dead */
     if (m && m->state == CLUSTER_ST_SUSPECT)
         is_dead = is_dead || cluster_link_is_refused(cluster_view_link(cluster_view), &f->node);
-    return is_dead && stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
+    return (is_dead || is_unresponsive(f->loop, &f->node)) &&
+           stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
            contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
 }
 
@@ -414,7 +427,8 @@ bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *t
 {
     const struct broker_forward *f = forward_find(l, to);
     return f &&
-           (f->has_backlog || f->sent_bytes + (f->open ? f->open->bytes.n : 0) > BACKLOG_BYTES);
+           (f->has_backlog || f->sent_bytes + (f->open ? f->open->bytes.n : 0) > BACKLOG_BYTES) &&
+           broker_forward_must_wait(l, to);
 }
 
 bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to)

@@ -480,6 +480,10 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
     static const struct broker_forward_ops ops = {forward_done, is_obsolete};
     if (p->msg->qos == 0)
         return broker_forward_send(p->loop, to, send, NULL, NULL);
+    if (!broker_forward_must_wait(p->loop, to)) {
+        broker_forward_note_missed(p->loop, to);
+        return broker_forward_send(p->loop, to, send, NULL, NULL);
+    }
     if (broker_forward_send(p->loop, to, send, &ops, waiting_ensure(p))) {
         (void)broker_delivery_begin(p);
         broker_publishing_note_sent(p);

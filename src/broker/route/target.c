@@ -132,25 +132,27 @@ static void add_node_once(const struct dist_node ***list, size_t *count, size_t 
     (*list)[(*count)++] = n;
 }
 
-/* Adds the node of a route: its live subscribers if it is this node, else the node itself. */
-static void add_node(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f,
-                     const struct dist_node *n)
+/* Adds the node of a route, unless it is this one. */
+static void add_node(struct broker_targets *t, const struct dist_node *n)
 {
-    if (unlikely(atomic_load_explicit(&n->is_dead, memory_order_relaxed))) {
+    if (unlikely(atomic_load_explicit(&n->is_dead, memory_order_relaxed)))
         add_node_once(&t->dead, &t->dead_count, &t->dead_cap, n);
+    else if (!atomic_load_explicit(&n->is_local, memory_order_relaxed))
+        add_node_once(&t->node, &t->node_count, &t->node_cap, n);
+}
+
+/* Adds the live subscribers of this node, with or without their route: the replica of a sick node
+ * may apply an old removal of the route after the SUBACK of a new subscriber. */
+static void add_local_subs(struct broker_loop *l, struct broker_targets *t,
+                           const struct dist_filter *f)
+{
+    struct broker_filter *local_subs = dist_filter_host(f);
+    if (!local_subs)
         return;
-    }
-    if (atomic_load_explicit(&n->is_local, memory_order_relaxed)) {
-        struct broker_filter *local_subs = dist_filter_host(f);
-        if (!local_subs)
-            return;
-        uint64_t mask = atomic_load_explicit(&local_subs->mask, memory_order_acquire);
-        t->loops |= mask & ~((uint64_t)1 << l->index);
-        if (mask >> l->index & 1)
-            add_members(t, broker_filter_members(l, local_subs));
-        return;
-    }
-    add_node_once(&t->node, &t->node_count, &t->node_cap, n);
+    uint64_t mask = atomic_load_explicit(&local_subs->mask, memory_order_acquire);
+    t->loops |= mask & ~((uint64_t)1 << l->index);
+    if (mask >> l->index & 1)
+        add_members(t, broker_filter_members(l, local_subs));
 }
 
 struct broker_target_group broker_target_group_of(const struct dist_group *g,
@@ -171,11 +173,12 @@ struct broker_target_group broker_target_group_of(const struct dist_group *g,
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)
 {
     const struct dist_node *n = dist_filter_first_node(f);
+    add_local_subs(l, t, f);
     if (n)
-        add_node(l, t, f, n);
+        add_node(t, n);
     for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r)) {
         if (r->kind == DIST_KIND_NODE) {
-            add_node(l, t, f, r->node);
+            add_node(t, r->node);
             continue;
         }
         t->inbox =
@@ -301,19 +304,6 @@ static void resolve(struct broker_loop *l, struct broker_targets *t)
     resolve_end(t, m->count);
 }
 
-/* Adds the live subscribers of a filter on this node, and ignores its other routes. */
-static void add_local_routes(struct broker_loop *l, struct broker_targets *t,
-                             const struct dist_filter *f)
-{
-    const struct dist_node *n = dist_filter_live_node(f);
-    if (n && atomic_load_explicit(&n->is_local, memory_order_relaxed))
-        add_node(l, t, f, n);
-    for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r))
-        if (r->kind == DIST_KIND_NODE &&
-            atomic_load_explicit(&r->node->is_local, memory_order_relaxed))
-            add_node(l, t, f, r->node);
-}
-
 /* Takes the live subscribers of this node from its own index, as the other index does not have
  * them. */
 const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
@@ -328,7 +318,7 @@ const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
     resolve_begin(l, t);
     dist_index_match(l->routes, tenant->name.view, topic, m);
     for (size_t i = 0; i < m->count; i++)
-        add_local_routes(l, t, m->filter[i]);
+        add_local_subs(l, t, m->filter[i]);
     size_t filters = m->count;
     dist_index_match(index, tenant->name.view, topic, m);
     for (size_t i = 0; i < m->count; i++)

@@ -54,6 +54,12 @@ const struct cluster_member *cluster_member_find(const struct cluster_view *s,
     return &s->member[uuid->b[0]];
 }
 
+unsigned cluster_common_protocol(const struct cluster_view *s)
+{
+    (void)s;
+    return CLUSTER_PROTOCOL;
+}
+
 bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint64_t epoch)
 {
     return s->member[uuid->b[0]].epoch == epoch;

@@ -4,9 +4,11 @@
 #include "engine/fs.h"
 
 #include <errno.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "engine/monitor.h"
 #include "unit/unit.h"
 
 static void check_file_operations(struct engine_fs fs, const char *dir)
@@ -124,6 +126,43 @@ START_TEST(test_memory_files_inject_errors)
 }
 END_TEST
 
+static _Atomic bool is_hanging = true;
+
+static int hanging_sync(struct engine_file *f)
+{
+    (void)f;
+    while (is_hanging)
+        usleep(1000);
+    return 0;
+}
+
+START_TEST(test_monitor_times_unfinished_operations)
+{
+    struct engine_fs_mem *mem = engine_fs_mem_new(1);
+    struct engine_fs fs = engine_fs_mem_fs(mem);
+    struct engine_fs_ops ops = *fs.ops;
+    struct engine_monitor *m;
+    ck_assert_int_eq(fs.ops->mkdir(fs.arg, "/d"), 0);
+    ck_assert_int_eq(engine_monitor_new((struct engine_fs){&ops, fs.arg}, "/", "/d", &m), 0);
+    check_file_operations(engine_monitor_fs(m), "/d");
+    uint64_t written = engine_monitor_sample_take(m).written_total;
+    ck_assert_uint_ge(written, 6);
+
+    ops.fdatasync = hanging_sync;
+    engine_monitor_start_sync(m);
+    while (engine_monitor_sample_take(m).written_total == written)
+        usleep(1000);
+    while (engine_monitor_sample_take(m).delay < 50 * USEC_MSEC)
+        usleep(1000);
+    ck_assert_uint_gt(engine_monitor_space_get(m).total_bytes, 0);
+    is_hanging = false;
+    while (engine_monitor_sample_take(m).delay > 0)
+        usleep(1000);
+    engine_monitor_free(m);
+    engine_fs_mem_free(mem);
+}
+END_TEST
+
 Suite *suite_fs(void);
 Suite *suite_fs(void)
 {
@@ -133,6 +172,7 @@ Suite *suite_fs(void)
     tcase_add_test(t, test_memory_files);
     tcase_add_test(t, test_memory_files_lose_unsynced_data);
     tcase_add_test(t, test_memory_files_inject_errors);
+    tcase_add_test(t, test_monitor_times_unfinished_operations);
     suite_add_tcase(s, t);
     return s;
 }

@@ -1,6 +1,7 @@
 /* Queries to a leader on another node.  SPDX-License-Identifier: Apache-2.0
  *
  * The test answers the calls to other nodes. */
+#include "cluster/cluster.h"
 #include "net/clock.h"
 #include "unit/kv_client/replicas.h"
 
@@ -24,6 +25,13 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     call[call_count].fn = cb;
     call[call_count++].arg = arg;
     return 0;
+}
+
+const struct cluster_member *cluster_member_find(const struct cluster_view *s,
+                                                 const struct uuid *uuid)
+{
+    (void)s, (void)uuid;
+    return NULL;
 }
 
 static void call_answer(struct replicas *s, unsigned i, enum outcome status, const char *text)

@@ -210,30 +210,19 @@ START_TEST(idle_loop_uses_no_cpu)
 }
 END_TEST
 
-static void block_loop(void *arg, usec_t now)
+static void check_due_at(void *loop, usec_t now)
 {
-    (void)arg;
-    while (net_clock_now() < now + 30 * USEC_MSEC)
-        ;
+    ck_assert_uint_eq(net_loop_heartbeat(loop).due_at, now);
 }
 
-START_TEST(slow_turn_is_reported_to_every_caller)
+START_TEST(heartbeat_has_the_start_of_the_turn)
 {
     struct net_loop *l = loop_new(0, NULL);
-    struct net_timer slow;
-    net_timer_init(&slow, block_loop, NULL);
-    net_timer_set(l, &slow, net_clock_now());
-    net_loop_turn(l, 0);
-    net_loop_turn(l, 0); /* a fast turn does not hide it */
-    usec_t first = net_loop_heartbeat(l).turn_longest_usec;
-    usec_t second = net_loop_heartbeat(l).turn_longest_usec;
-    ck_assert_uint_ge(first, 30 * USEC_MSEC);
-    ck_assert_uint_eq(first, second);
-    /* a loop that sleeps has no slow turns */
-    l->turn_span -= 2;
-    ck_assert_uint_eq(net_loop_heartbeat(l).turn_longest_usec, 0);
-    net_loop_turn(l, 0);
-    ck_assert_uint_lt(net_loop_heartbeat(l).turn_longest_usec, first);
+    struct net_timer timer;
+    net_timer_init(&timer, check_due_at, l);
+    net_timer_set(l, &timer, net_clock_now() + 10 * USEC_MSEC);
+    while (net_timer_is_set(&timer))
+        net_loop_turn(l, USEC_NEVER);
     net_loop_free(l);
 }
 END_TEST
@@ -243,7 +232,8 @@ START_TEST(a_time_has_one_date)
     struct net_loop *l = loop_new(0, NULL);
     usec_t time = net_loop_time(l), date = net_loop_to_wall_time(l, time);
     ck_assert_uint_lt(usec_until(date, net_clock_wall()), USEC_SEC);
-    block_loop(NULL, net_clock_now());
+    for (usec_t end = net_clock_now() + 30 * USEC_MSEC; net_clock_now() < end;)
+        ;
     ck_assert_uint_eq(net_loop_to_wall_time(l, time), date);
     net_loop_time_set(l, 0);
     ck_assert_uint_lt(usec_until(net_loop_to_wall_time(l, net_loop_time(l)), net_clock_wall()),
@@ -261,7 +251,7 @@ Suite *loop_suite(void)
     tcase_add_test(t, deferred_work_runs_in_the_same_turn);
     tcase_add_test(t, reclaim_waits_for_readers);
     tcase_add_test(t, idle_loop_uses_no_cpu);
-    tcase_add_test(t, slow_turn_is_reported_to_every_caller);
+    tcase_add_test(t, heartbeat_has_the_start_of_the_turn);
     tcase_add_test(t, a_time_has_one_date);
     suite_add_tcase(s, t);
     return s;

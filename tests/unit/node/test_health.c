@@ -41,7 +41,8 @@ static void on_step(void *arg, usec_t now)
     if (f->stage == 0 && is_alive && f->ready_count) {
         net_loop_post(f->node->loop[0], f->node->loop[1], &f->message, block_loop);
         f->stage = 1;
-    } else if (f->stage == 1 && !is_alive && f->node->is_slow) {
+    } else if (f->stage == 1 && !is_alive &&
+               cluster_health_get(f->node->health)->verdict.has_hung) {
         atomic_store(&f->is_blocked, false);
         f->stage = 2;
     } else if (f->stage == 2 && is_alive) {
@@ -86,7 +87,7 @@ static void expect_start_check(const char *argument, const char *want_error)
     char error[NODE_ERROR_MAX] = "";
     node_conf_read_argument(c, argument);
     ck_assert_uint_eq(node_conf_check(c), 0);
-    int r = node_try(c, error);
+    int r = node_try(c, NULL, error);
     ck_assert_msg((r == 0) == (want_error == NULL), "%s: %s", argument, error);
     if (want_error)
         ck_assert_msg(strstr(error, want_error) != NULL, "%s: %s", argument, error);

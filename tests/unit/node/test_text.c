@@ -274,7 +274,7 @@ START_TEST(gossip_key_files)
                          "clusterConfig: { enable = true; env = \"x\"; keyFile = \"%s\"; };\n",
                          keys);
         struct node_conf *conf = read_and_check(text, (size_t)n, path);
-        int r = node_try(conf, error);
+        int r = node_try(conf, NULL, error);
         unlink(keys);
         snprintf(want, sizeof want, "%s%s", keys, c[i].message ? c[i].message : "");
         ck_assert_msg(c[i].message ? r && strstr(error, want) : r == 0, "row %zu: %d %s", i, r,

@@ -1,0 +1,147 @@
+/* Measures the links to the peers with probes.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Probes have a TCP connection of their own, and one of them is on its way at a time. So a lost
+ * packet makes one probe late by a retransmission timeout, which is at least 200 ms. */
+#include <string.h>
+
+#include "health/health_priv.h"
+
+#define CALM_PROBE_USEC (2 * HEALTH_TICK_USEC) /* between two probes, to any peer */
+#define RETRY_USEC USEC_SEC
+/* One outage counts as this many late probes, however long it is: gossip and Raft handle it. */
+#define OUTAGE_COUNT 3
+/* A link that was always slow leads to a distant site, up to this round trip. */
+#define DISTANCE_USEC_MAX (150 * USEC_MSEC)
+
+static struct health_peer *peer_find(struct health *h, const struct health_member *m)
+{
+    for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++)
+        if (uuid_eq(&p->member.node, &m->node) && p->member.epoch == m->epoch)
+            return p;
+    return NULL;
+}
+
+/* A node with bad links takes living peers for dead now and then, so their history stays as long as
+ * possible. */
+static void peer_add(struct health *h, const struct health_member *m)
+{
+    struct health_peer *oldest = NULL;
+    for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++)
+        if (!p->is_live && !p->is_asked && (!oldest || p->asked_at < oldest->asked_at))
+            oldest = p;
+    if (oldest)
+        *oldest = (struct health_peer){.member = *m, .is_live = true, .rtt_min = DISTANCE_USEC_MAX};
+}
+
+void health_link_set_members(struct health *h, const struct health_member *member, unsigned count)
+{
+    for (unsigned i = 0; i < HEALTH_PEER_MAX; i++)
+        h->peer[i].is_live = false;
+    for (unsigned i = 0; i < count; i++) {
+        struct health_peer *p = peer_find(h, &member[i]);
+        if (p) {
+            p->member = member[i];
+            p->is_live = true;
+        }
+    }
+    for (unsigned i = 0; i < count; i++)
+        if (!peer_find(h, &member[i]))
+            peer_add(h, &member[i]);
+}
+
+static void probe(struct health *h, struct health_peer *p, struct health_out *out)
+{
+    p->is_asked = out->must_probe[p - h->peer] = true;
+    p->asked_at = h->now;
+    h->probe_at = h->now - h->now % HEALTH_TICK_USEC + CALM_PROBE_USEC;
+}
+
+void health_link_choose_probes(struct health *h, bool is_urgent, struct health_out *out)
+{
+    struct health_peer *next = NULL;
+    for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
+        if (!p->is_live || p->is_asked || (p->has_failed && h->now < p->asked_at + RETRY_USEC))
+            continue;
+        if (is_urgent)
+            probe(h, p, out);
+        else if (!next || p->asked_at < next->asked_at)
+            next = p;
+    }
+    if (next && h->now >= h->probe_at)
+        probe(h, next, out);
+}
+
+static void late_add(const struct health *h, struct health_peer *p, uint64_t count)
+{
+    for (uint64_t i = 0; i < count && i < OUTAGE_COUNT; i++) {
+        memmove(p->late_at + 1, p->late_at, sizeof p->late_at - sizeof *p->late_at);
+        p->late_at[0] = h->now;
+    }
+}
+
+void health_link_on_answer(struct health *h, struct health_peer *p, const struct health_report *r)
+{
+    p->report = r ? *r : (struct health_report){0};
+    p->reported_at = p->asked_at;
+    p->rtt = h->now - p->asked_at;
+    p->rtt_min = usec_min(p->rtt_min, p->rtt);
+    /* Busy event loops delay the probe at both ends, and the whole network may have become slow. */
+    usec_t expected = usec_max(p->rtt_min, p->report.other_rtt_min) + health_loop_delay(h) +
+                      p->report.loops.recent;
+    if (p->rtt >= 2 * expected + h->threshold)
+        late_add(h, p, p->has_failed ? 1 : 1 + p->rtt / USEC_SEC);
+    p->is_older = r == NULL;
+    p->is_asked = p->has_failed = false;
+}
+
+void health_link_on_failure(struct health *h, struct health_peer *p)
+{
+    bool has_hung = health_loop_delay(h) >= HEALTH_SHORT_HANG_FACTOR * h->threshold;
+    if (!p->has_failed && !has_hung)
+        late_add(h, p, OUTAGE_COUNT);
+    p->is_asked = false;
+    p->has_failed = true;
+}
+
+uint64_t health_link_late_count(const struct health *h, const struct health_peer *p)
+{
+    uint64_t n = 0;
+    while (n < HEALTH_LATE_MAX && p->late_at[n] != 0 && h->now < p->late_at[n] + HEALTH_LATE_USEC)
+        n++;
+    return n;
+}
+
+bool health_link_is_late_now(const struct health *h, const struct health_peer *p)
+{
+    return p->has_failed || (p->late_at[0] != 0 && h->now < p->late_at[0] + HEALTH_PRESENT_USEC);
+}
+
+void health_link_report(const struct health *h, const struct uuid *to, struct health_report *out)
+{
+    bool is_first = true;
+    for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
+        if (!p->is_live)
+            continue;
+        uint64_t late = health_link_late_count(h, p);
+        if (uuid_eq(&p->member.node, to)) {
+            out->late_count = late;
+            continue;
+        }
+        if (is_first || late < out->other_late_min)
+            out->other_late_min = late;
+        if (late > out->other_late_max)
+            out->other_late_max = late;
+        if (is_first || p->rtt < out->other_rtt_min)
+            out->other_rtt_min = p->rtt;
+        is_first = false;
+    }
+    out->send_rate = h->links.rate;
+}
+
+uint64_t health_late_count(const struct health *h)
+{
+    struct health_report all = {0};
+    health_link_report(h, &h->self, &all);
+    return all.other_late_max;
+}

@@ -1,0 +1,25 @@
+/* What nodes tell each other about their health.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/buf.h"
+#include "health/series.h"
+
+/* A probe is one byte with these bits. An idle peer has no delays, so a node that has some asks for
+ * measurements to compare them with. */
+enum health_want {
+    HEALTH_WANT_PROBES = 1, /* probe all links at each tick */
+    HEALTH_WANT_SYNCS = 2,  /* write to the disk also without work */
+};
+
+/* The answer to a probe. The "other" links are those that do not lead to the node that asks. */
+struct health_report {
+    struct health_summary disk, loops;
+    uint64_t send_rate;  /* bytes per second, to nodes and clients */
+    uint64_t late_count; /* of the link to the node that asks */
+    uint64_t other_late_min, other_late_max;
+    usec_t other_rtt_min;
+};
+
+void health_report_encode(const struct health_report *r, struct buf *out);
+/* Ignores fields that a later version has appended. */
+must_use bool health_report_decode(struct str bytes, struct health_report *out);

@@ -1,0 +1,123 @@
+/* Compares this node with its peers.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Each peer votes with its last report. A delay is a symptom if the peers that are clearly faster
+ * are a majority. */
+#include "contact/contact.h"
+#include "health/health_priv.h"
+
+#define FASTER_FACTOR 4
+/* An older report may be from before a fault that has hit all nodes. */
+#define REPORT_USEC_MAX USEC_SEC
+/* With fewer late probes, equal losses on all links would single out a node by chance. */
+#define LATE_MIN UINT64_C(8)
+#define ONE_LINK_LATE_MIN (2 * LATE_MIN)
+/* Work of these amounts per second explains no delay. */
+#define LITTLE_BYTES (UINT64_C(1) << 20)
+#define LITTLE_CPU_USEC (USEC_SEC / 10)
+
+enum vote { VOTE_NOT_FASTER, VOTE_FASTER, VOTE_ABSTAIN };
+
+/* A leader under overload is slower than its followers, and its successor would be so too. */
+static bool has_more_work(uint64_t rate, uint64_t other_rate, uint64_t little)
+{
+    return rate > other_rate + other_rate / 4 + little;
+}
+
+static enum vote vote_if(bool is_faster)
+{
+    return is_faster ? VOTE_FASTER : VOTE_NOT_FASTER;
+}
+
+static enum vote vote_on_hang(const struct health *h, usec_t age, const struct health_summary *peer)
+{
+    return vote_if(age >= HEALTH_HANG_FACTOR * h->threshold && age >= FASTER_FACTOR * peer->recent);
+}
+
+static enum vote vote_on_delays(const struct health *h, const struct health_summary *own,
+                                const struct health_summary *peer, usec_t delay_min,
+                                uint64_t little_work)
+{
+    if (has_more_work(own->rate, peer->rate, little_work))
+        return VOTE_ABSTAIN;
+    bool is_slow = own->typical >= delay_min && own->typical >= FASTER_FACTOR * peer->high;
+    bool hangs_often = own->hang_count == HEALTH_HANGS_MAX && peer->hang_count == 0 &&
+                       own->recent >= HEALTH_SHORT_HANG_FACTOR * h->threshold &&
+                       own->recent >= FASTER_FACTOR * peer->recent;
+    return vote_if(is_slow || hangs_often);
+}
+
+/* A leader always sends more than its followers, but its links may have carried as much before. */
+static bool may_saturate_links(const struct health *h, const struct health_peer *p)
+{
+    return has_more_work(h->links.rate, p->report.send_rate, LITTLE_BYTES) &&
+           has_more_work(h->links.rate, h->proven_send_rate, 0);
+}
+
+static enum vote vote_on_links(const struct health *h, const struct health_peer *p)
+{
+    if (may_saturate_links(h, p))
+        return VOTE_ABSTAIN;
+    return vote_if(health_link_is_late_now(h, p) &&
+                   health_link_late_count(h, p) >=
+                       LATE_MIN + FASTER_FACTOR * p->report.other_late_min);
+}
+
+static enum vote vote_of(const struct health *h, const struct health_peer *p, enum health_symptom s)
+{
+    usec_t age_max = s == HEALTH_LINKS_SLOW ? HEALTH_LATE_USEC : REPORT_USEC_MAX;
+    if (p->reported_at == 0 || h->now > p->reported_at + age_max)
+        return VOTE_NOT_FASTER;
+    if (s == HEALTH_DISK_HANGS)
+        return vote_on_hang(h, h->sample.disk_usec, &p->report.disk);
+    if (s == HEALTH_LOOP_HANGS)
+        return vote_on_hang(h, h->sample.turn_usec, &p->report.loops);
+    if (p->is_older) /* on slow hardware, the first upgraded node would stop the upgrade */
+        return VOTE_ABSTAIN;
+    if (s == HEALTH_LINKS_SLOW)
+        return vote_on_links(h, p);
+    if (s == HEALTH_LOOPS_SLOW)
+        return vote_on_delays(h, &h->loops, &p->report.loops,
+                              HEALTH_LOOPS_SLOW_FACTOR * h->threshold, LITTLE_CPU_USEC);
+    return vote_on_delays(h, &h->disk, &p->report.disk, h->threshold, LITTLE_BYTES);
+}
+
+/* The link to p is the only bad one of p. If it is also the only bad one of this node, neither end is
+ * to blame. The one with the higher UUID then yields, so that the remaining nodes have good links. */
+static bool must_yield_for_link(const struct health *h, const struct health_peer *p)
+{
+    struct health_report own = {0};
+    health_link_report(h, &p->member.node, &own);
+    uint64_t few = own.late_count / LATE_MIN;
+    if (own.late_count < ONE_LINK_LATE_MIN || p->report.late_count < ONE_LINK_LATE_MIN ||
+        p->report.other_late_max > few || !p->member.is_serving ||
+        has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES))
+        return false;
+    return own.other_late_max >= ONE_LINK_LATE_MIN ||
+           (own.other_late_max <= few && uuid_cmp(&h->self, &p->member.node) > 0);
+}
+
+static bool has_symptom(const struct health *h, enum health_symptom s)
+{
+    size_t faster = 0, voters = 1, nodes = 1;
+    bool must_yield = false;
+    for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
+        if (!p->is_live)
+            continue;
+        enum vote vote = vote_of(h, p, s);
+        nodes++;
+        voters += vote != VOTE_ABSTAIN;
+        faster += vote == VOTE_FASTER;
+        must_yield |= s == HEALTH_LINKS_SLOW && vote == VOTE_FASTER && must_yield_for_link(h, p);
+    }
+    return contact_is_majority(faster, voters) ||
+           (must_yield && contact_is_majority(nodes - 1, nodes));
+}
+
+enum health_symptom health_symptom_find(const struct health *h)
+{
+    for (unsigned s = HEALTH_NO_SYMPTOM + 1; s < HEALTH_SYMPTOM_COUNT; s++)
+        if (has_symptom(h, (enum health_symptom)s))
+            return (enum health_symptom)s;
+    return HEALTH_NO_SYMPTOM;
+}
