@@ -7,10 +7,11 @@
  * nodesim/teams.h). The broker has its default settings.
  *
  * Nodes lose their power alone and all at once, with disks that lose unsynced data, and the network
- * between them is partitioned; later all faults end. A seed has one of six kinds of faults: of the
+ * between them is partitioned; later all faults end. A seed has one of seven kinds of faults: of the
  * whole cluster (kvsim/world.h); of some links between nodes, while gossip finds other paths; of
  * links between clients and nodes; all of these and single crashes; long partitions that
- * connections survive; one node or link at a time, or all links (nodesim/failures.h).
+ * connections survive; one node or link at a time, or all links (nodesim/failures.h); sick nodes in
+ * clusters of three to five (nodesim/sickness.h).
  *
  * In a quarter of the worlds, one node alone has the subscription index. In four of seven, the
  * ranges of all three tables split, merge and change their leader meanwhile.
@@ -29,6 +30,7 @@
 #include "sim/nodesim/failures.h"
 #include "sim/nodesim/probe.h"
 #include "sim/nodesim/ranges.h"
+#include "sim/nodesim/sickness.h"
 #include "sim/nodesim/status.h"
 #include "sim/nodesim/team_checks.h"
 #include "stores/stores.h"
@@ -61,10 +63,13 @@ enum fault_kind {
     FAULT_LONG,
     FAULT_COUNT,
     FAULT_ONE = FAULT_COUNT, /* in two of eleven seeds */
+    FAULT_SICK,              /* in four of 23 */
 };
 
 static enum fault_kind fault_of(uint64_t seed)
 {
+    if (seed % 23 == 3 || seed % 23 == 6 || seed % 23 == 9 || seed % 23 == 11)
+        return FAULT_SICK;
     return seed % 11 == 5 || seed % 11 == 7 ? FAULT_ONE : (enum fault_kind)(seed / 2 % FAULT_COUNT);
 }
 
@@ -113,7 +118,7 @@ static void mqtt_create(struct sim_node *n)
 /* In some worlds only one node has the subscription index, and the others ask it. */
 static bool has_one_index_node(const struct world *w)
 {
-    return w->seed / FAULT_COUNT % 4 == 3 && fault_of(w->seed) != FAULT_ONE;
+    return w->seed / FAULT_COUNT % 4 == 3 && fault_of(w->seed) < FAULT_COUNT;
 }
 
 /* In two of three worlds the wall clocks of the nodes differ. */
@@ -125,7 +130,14 @@ static bool has_wrong_clocks(const struct world *w)
 /* In four of seven worlds the ranges split, merge and change their leader. */
 static bool has_range_changes(const struct world *w)
 {
-    return w->seed % 7 % 2 == 0;
+    return w->seed % 7 % 2 == 0 && fault_of(w->seed) != FAULT_SICK;
+}
+
+/* Nodes also judge their health in some worlds with other faults, where that must do no harm. */
+static bool has_vitals(const struct world *w)
+{
+    return fault_of(w->seed) == FAULT_SICK || w->seed % 23 == 14 || w->seed % 23 == 17 ||
+           w->seed % 23 == 18;
 }
 
 /* In two of five worlds the service has a long backlog. */
@@ -148,7 +160,7 @@ static usec_t plan_upgrade(struct world *w)
     if (w->seed / 5 % 3 != 1)
         return 0;
     usec_t from = w->now + WARMUP_USEC + rng_below(&w->rng, 6 * USEC_SEC);
-    for (unsigned i = 0; i < NODES; i++) {
+    for (unsigned i = 0; i < w->node_count; i++) {
         w->node[i].upgraded_at = from + rng_below(&w->rng, UPGRADE_USEC);
         world_at(w, w->node[i].upgraded_at, on_upgraded, &w->node[i], w);
     }
@@ -169,6 +181,8 @@ static void mqtt_started(struct sim_node *n)
     struct broker_listen_conf conf = {.name = "tcp", .auth = {.methods = AUTH_ANONYMOUS}};
     int e = broker_listen(m->broker, &conf, error);
     must(e == 0);
+    if (has_vitals(n->cluster_view.world))
+        m->vitals = vitals_new(n);
 }
 
 /* With the default settings, no load of this simulator fills a queue. */
@@ -185,6 +199,7 @@ static void mqtt_ended(struct sim_node *n)
 {
     struct mqtt *m = n->app;
     queues_check(n);
+    vitals_free(m->vitals);
     stores_stop(m->stores);
     broker_free(m->broker);
     sim_loop_drain(n->loop);
@@ -299,6 +314,7 @@ static void begin_chaos(struct world_event *ev)
         w->node[i].healthy_since = w->now;
     void (*first_fault)(struct world_event *) = kind == FAULT_CLUSTER ? random_fault
                                                 : kind == FAULT_ONE   ? start_failure
+                                                : kind == FAULT_SICK  ? sickness_tick
                                                 : kind == FAULT_LONG  ? long_cut
                                                                       : net_fault;
     world_at(w, w->now + 1, first_fault, ev->a, w)->u = kind;
@@ -404,15 +420,15 @@ static void finish_and_check(struct workload *c, struct range_changes *s, struct
         check_node_empty(w, i, keeps_tombstones);
 }
 
-static void set_bench_hosts(struct bench_conf *c)
+static void set_bench_hosts(const struct world *w, struct bench_conf *c)
 {
     char text[32];
-    for (unsigned i = 0; i < NODES; i++) {
+    for (unsigned i = 0; i < w->node_count; i++) {
         snprintf(text, sizeof text, "127.0.0.1:%u", i + 1);
         int e = net_address_parse(str_of(text), &c->host[i].address);
         must(e == 0);
     }
-    c->host_count = NODES;
+    c->host_count = w->node_count;
 }
 
 static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim_result *out)
@@ -444,8 +460,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         conf.window = 200;
         conf.rate = 600;
     }
-    if (kind == FAULT_ONE) {
-        conf.seconds = FAILING_SEC;
+    if (kind >= FAULT_ONE) {
+        conf.seconds = kind == FAULT_ONE ? FAILING_SEC : SICKNESS_SEC;
         conf.rate = 30;
     }
     sim_world = w;
@@ -458,13 +474,13 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     w->check_turns = 16; /* the simulator kv checks them after each turn */
     rng_init(&w->rng, seed);
     w->now = USEC_SEC;
-    w->node_count = NODES;
+    w->node_count = NODES + (kind == FAULT_SICK ? (unsigned)(seed / 23 + seed % 23 / 3) % 3 : 0);
     w->slow_ppm = (uint32_t)rng_below(&w->rng, 5000);
-    set_bench_hosts(&conf);
+    set_bench_hosts(w, &conf);
     if (has_wrong_clocks(w))
         clocks_begin(w);
     usec_t upgraded_at = plan_upgrade(w);
-    for (unsigned i = 0; i < NODES; i++) {
+    for (unsigned i = 0; i < w->node_count; i++) {
         w->node[i].healthy_since = USEC_NEVER;
         w->node[i].fs = engine_fs_mem_new(rng_u64(&w->rng));
         node_up(w, i);
@@ -476,7 +492,9 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     clients->flush = streams_flush;
     workload_begin(workload, clients, conf.qos, kind == FAULT_CLIENTS);
     failing = failing_new(workload);
-    world_at(w, w->now + WARMUP_USEC, begin_chaos, failing, w);
+    struct sickness *sickness =
+        kind == FAULT_SICK ? sickness_new(workload, w->now + WARMUP_USEC) : NULL;
+    world_at(w, w->now + WARMUP_USEC, begin_chaos, sickness ? (void *)sickness : failing, w);
     if (kind == FAULT_ONE)
         world_at(w, w->now + WARMUP_USEC / 2, residents_tick, &failing->residents, w);
     if (has_range_changes(w))
@@ -485,12 +503,16 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     struct teams *teams = teams_new(workload, has_backlog(w), upgraded_at);
     world_at(w, w->now + 1, owners_tick, workload, w);
     bench_load_run(load, &conf, clients, NULL, NULL);
-    for (unsigned i = 0; i < NODES; i++)
+    for (unsigned i = 0; i < w->node_count; i++)
         if (w->node[i].is_up)
             queues_check(&w->node[i]);
     const char *why = bench_error(load);
     if (why)
         fail(w, why);
+    if (sickness && !w->failed) {
+        run_until(w, usec_max(w->now, w->heals_at + USEC_SEC));
+        availability_leave(&sickness->availability);
+    }
     if (!w->failed)
         finish_and_check(workload, range_changes, status, probes, teams);
     const struct bench_result *r = &load->result;
@@ -518,6 +540,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     probes_end(probes);
     mem_free(probes);
     failing_free(failing);
+    sickness_free(sickness);
     teams_deinit(teams);
     workload_end(workload);
     mem_free(workload);

@@ -19,6 +19,7 @@
 #include "sim/kvsim/rows.h"
 
 #define SIM_STORE_MAX 4
+#define RETRANSMISSION_USEC (200 * USEC_MSEC)
 #define DISK_IDLE_USEC (20 * USEC_MSEC)
 
 struct sim_node {
@@ -32,6 +33,7 @@ struct sim_node {
     usec_t in_touch_since;  /* the time of its last contact with the cluster, or earlier */
     usec_t direct_at;       /* when it last needed no third node to reach another one */
     usec_t flagged_until;   /* with CLUSTER_FLAG_INDIRECT */
+    uint32_t flags;         /* the others that it announces */
     usec_t upgraded_at;     /* until then it sees a member with the previous protocol version */
     bool must_fail_sync;    /* the next sync fails */
     bool is_killed;         /* the process ends, the machine does not */
@@ -82,7 +84,9 @@ struct world {
     usec_t broken_at[SIM_NODE_MAX][SIM_NODE_MAX];    /* earlier packets are lost */
     uint64_t sent_count[SIM_NODE_MAX][SIM_NODE_MAX], arrived_count[SIM_NODE_MAX][SIM_NODE_MAX];
     usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];               /* a slow link */
+    uint32_t tcp_loss_ppm[SIM_NODE_MAX][SIM_NODE_MAX];    /* such packets are sent again */
     usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
+    usec_t slow_until;                /* leaders may be slow, so that a CONNECT times out */
     bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
     bool is_indirect;                 /* members that are reached through a third node are alive */
     bool survives_cuts; /* client connections survive a partition: delayed data arrives after it */
@@ -182,6 +186,11 @@ static usec_t world_arrival(struct world *w, unsigned from, unsigned to, bool is
     usec_t at = w->now + 50 + rng_below(&w->rng, 500) + w->lag[from][to];
     if (rng_chance(&w->rng, w->slow_ppm))
         at += rng_below(&w->rng, 100 * USEC_MSEC);
+    /* The data behind a lost packet go with its retransmission. */
+    if (w->tcp_loss_ppm[from][to] > 0 && w->last_arrival[from][to] < at)
+        for (usec_t wait = RETRANSMISSION_USEC;
+             wait < 2 * USEC_SEC && rng_chance(&w->rng, w->tcp_loss_ppm[from][to]); wait *= 2)
+            at += wait;
     if (is_ordered) {
         at = at > w->last_arrival[from][to] ? at : w->last_arrival[from][to] + 1;
         w->last_arrival[from][to] = at;
@@ -661,84 +670,7 @@ static void restart(struct world_event *ev)
         node_up(w, (unsigned)ev->u);
 }
 
-/* ---- faults ---------------------------------------------------------------------------------- */
-
-static void reset_arrives(struct world_event *ev)
-{
-    struct cluster_link *l = world_link(ev->b, (unsigned)ev->u / SIM_NODE_MAX, 0);
-    if (l)
-        link_reset(l, (unsigned)ev->u % SIM_NODE_MAX);
-}
-
-/* The connection between two nodes breaks, and both are notified. */
-static void world_reset(struct world *w, unsigned i, unsigned k)
-{
-    world_at(w, w->now, reset_arrives, NULL, w)->u = i * SIM_NODE_MAX + k;
-    world_at(w, w->now, reset_arrives, NULL, w)->u = k * SIM_NODE_MAX + i;
-}
-
-static void random_fault(struct world_event *ev)
-{
-    struct world *w = ev->b;
-    unsigned i = (unsigned)rng_below(&w->rng, w->node_count),
-             k = (unsigned)rng_below(&w->rng, w->node_count);
-    if (!w->is_chaos)
-        return;
-    switch (rng_below(&w->rng, 8)) {
-    case 0:
-    case 1:
-        if (w->node[i].is_up) {
-            node_down(w, i, rng_chance(&w->rng, 200000));
-            world_at(w, w->now + 200 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), restart, NULL,
-                     w)
-                ->u = i;
-        }
-        break;
-    case 6: /* power loss of all nodes */
-        for (i = 0; i < w->node_count; i++) {
-            node_down(w, i, false);
-            world_at(w, w->now + 200 * USEC_MSEC + rng_below(&w->rng, 2 * USEC_SEC), restart, NULL,
-                     w)
-                ->u = i;
-        }
-        break;
-    case 2:
-        w->cut[i][k] = i != k;
-        break;
-    case 7:
-        world_reset(w, i, k);
-        break;
-    case 3:
-        w->cut[i][k] = w->cut[k][i] = i != k;
-        break;
-    default:
-        memset(w->cut, 0, sizeof w->cut);
-        break;
-    }
-    world_at(w, w->now + 100 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), random_fault, NULL, w);
-}
-
-static void world_clear_faults(struct world *w)
-{
-    w->cleared_at = w->now;
-    memset(w->cut, 0, sizeof w->cut);
-    memset(w->lag, 0, sizeof w->lag);
-    memset(w->false_death_until, 0, sizeof w->false_death_until);
-    for (unsigned i = 0; i < w->node_count; i++)
-        w->node[i].stalled_until = w->node[i].must_fail_sync = 0;
-    memset(w->client_cut, 0, sizeof w->client_cut);
-}
-
-/* Ends all faults: all nodes run and reach each other, and no packet is lost. */
-static void world_heal(struct world *w)
-{
-    w->is_chaos = false;
-    w->loss_ppm = w->dup_ppm = w->slow_ppm = 0;
-    world_clear_faults(w);
-    for (unsigned i = 0; i < w->node_count; i++)
-        if (!w->node[i].is_up)
-            node_up(w, i);
-}
+#include "sim/kvsim/faults.h"
 
 /* Mixes the time and the random state into the trace: different runs get different hashes. */
 static void world_trace(struct world *w)

@@ -15,11 +15,12 @@
 struct mqtt { /* a node: the parts above kv */
     struct broker *broker;
     struct stores *stores;
+    struct vitals *vitals; /* NULL: it does not judge its health */
 };
 
 /* ---- one owner ------------------------------------------------------------------------------- */
 
-#define OPEN_MAX 96
+#define OPEN_MAX 128
 #define OWNERS_USEC (20 * USEC_MSEC)
 #define OWNERS_SETTLE_USEC (10 * USEC_SEC) /* for this long nodes avoid those that did not answer */
 

@@ -119,6 +119,8 @@ static void conn_fail_if_healthy(const struct device_conn *l, const char *why)
     struct world *w = l->device->world;
     if (l->device->conn != l || l->is_mute || w->node[l->node].healthy_since > l->opened)
         return;
+    if (!l->is_confirmed && l->opened < w->slow_until)
+        return;
     /* An old CONNECT that arrives without its close looks like a newer one, to any broker. */
     if (l->device->unseen_close_at >= l->opened &&
         w->now < l->device->unseen_close_at + 100 * USEC_MSEC)

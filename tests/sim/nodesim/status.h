@@ -146,8 +146,10 @@ static void listener_message(struct device *d, const struct codec_mqtt_publish *
     uint32_t *last_online = &s->last_online[d->index][l->device];
     bool is_will = payload % 2 == 0;
     /* A will whose publish did not complete is published again: a clean session may get it late
-     * while links are cut. */
-    bool is_exact = d->index < 2 || d->world->node[d->conn->node].healthy_since <= d->conn->opened;
+     * while links are cut or slow. */
+    bool is_exact =
+        d->index < 2 || (d->world->node[d->conn->node].healthy_since <= d->conn->opened &&
+                         d->world->now >= d->world->slow_until);
     /* The newest connection may have been accepted without waiting for the will, and still lack its
      * CONNACK. */
     const struct status_conn *newest = &s->conn[s->newest_conn[l->device]];

@@ -1,0 +1,82 @@
+/* Random faults of the whole cluster, and the end of all faults.  SPDX-License-Identifier: Apache-2.0
+ *
+ * Included by world.h, whose types it uses. */
+#pragma once
+
+static void reset_arrives(struct world_event *ev)
+{
+    struct cluster_link *l = world_link(ev->b, (unsigned)ev->u / SIM_NODE_MAX, 0);
+    if (l)
+        link_reset(l, (unsigned)ev->u % SIM_NODE_MAX);
+}
+
+/* The connection between two nodes breaks, and both are notified. */
+static void world_reset(struct world *w, unsigned i, unsigned k)
+{
+    world_at(w, w->now, reset_arrives, NULL, w)->u = i * SIM_NODE_MAX + k;
+    world_at(w, w->now, reset_arrives, NULL, w)->u = k * SIM_NODE_MAX + i;
+}
+
+static void random_fault(struct world_event *ev)
+{
+    struct world *w = ev->b;
+    unsigned i = (unsigned)rng_below(&w->rng, w->node_count),
+             k = (unsigned)rng_below(&w->rng, w->node_count);
+    if (!w->is_chaos)
+        return;
+    switch (rng_below(&w->rng, 8)) {
+    case 0:
+    case 1:
+        if (w->node[i].is_up) {
+            node_down(w, i, rng_chance(&w->rng, 200000));
+            world_at(w, w->now + 200 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), restart, NULL,
+                     w)
+                ->u = i;
+        }
+        break;
+    case 6: /* power loss of all nodes */
+        for (i = 0; i < w->node_count; i++) {
+            node_down(w, i, false);
+            world_at(w, w->now + 200 * USEC_MSEC + rng_below(&w->rng, 2 * USEC_SEC), restart, NULL,
+                     w)
+                ->u = i;
+        }
+        break;
+    case 2:
+        w->cut[i][k] = i != k;
+        break;
+    case 7:
+        world_reset(w, i, k);
+        break;
+    case 3:
+        w->cut[i][k] = w->cut[k][i] = i != k;
+        break;
+    default:
+        memset(w->cut, 0, sizeof w->cut);
+        break;
+    }
+    world_at(w, w->now + 100 * USEC_MSEC + rng_below(&w->rng, 4 * USEC_SEC), random_fault, NULL, w);
+}
+
+static void world_clear_faults(struct world *w)
+{
+    w->cleared_at = w->now;
+    memset(w->cut, 0, sizeof w->cut);
+    memset(w->tcp_loss_ppm, 0, sizeof w->tcp_loss_ppm);
+    memset(w->lag, 0, sizeof w->lag);
+    memset(w->false_death_until, 0, sizeof w->false_death_until);
+    for (unsigned i = 0; i < w->node_count; i++)
+        w->node[i].stalled_until = w->node[i].must_fail_sync = 0;
+    memset(w->client_cut, 0, sizeof w->client_cut);
+}
+
+/* Ends all faults: all nodes run and reach each other, and no packet is lost. */
+static void world_heal(struct world *w)
+{
+    w->is_chaos = false;
+    w->loss_ppm = w->dup_ppm = w->slow_ppm = 0;
+    world_clear_faults(w);
+    for (unsigned i = 0; i < w->node_count; i++)
+        if (!w->node[i].is_up)
+            node_up(w, i);
+}
