@@ -11,7 +11,7 @@ bench-items: all ## memory and processor time per subscription, session, retaine
 	@scripts/bench/items
 bench-growth: all ## processor time per publish with ten times the subscriptions, and ten times the stored sessions
 	@scripts/bench/items --growth
-bench-failover: all ## how long clients wait when one of three nodes is killed, hangs or is cut off (root)
+bench-failover: all ## how long clients wait when one of three nodes is killed, hangs, is cut off or is sick (root)
 	@scripts/bench/failover
 bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
 	@scripts/bench/sites

@@ -1,14 +1,18 @@
 """A node that was isolated while its clients stayed connected to it.  SPDX-License-Identifier: Apache-2.0"""
+import resource
 import signal
 import time
 
+from api import api_get, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
-from clusters import pause, wait_three_voters
+from clusters import pause, ready_cluster, wait_three_voters
+from deadlines import DEADLINE
 from logs import log_count
-from mqtt import DISCONNECT, SUBSCRIBE, UNSUBSCRIBE, props, text
+from mqtt import CONNACK, DISCONNECT, SUBSCRIBE, UNSUBSCRIBE, Client, props, text
 from names import topic, unique_name
-from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
+from timing import report_speed, seconds
+from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
 MISSED = 0x83  # the reason code of a connection that may have missed messages
 SERVER_BUSY = 0x89
@@ -154,3 +158,25 @@ def test_node_that_hung_refuses_no_subscription(w):
     nodes[0].process.send_signal(signal.SIGCONT)
     answers = [c.recv(RECOVERY_TIMEOUT) for c in (clean, persistent, leaving)]
     assert [(p.kind, p.reason) for p in answers] == [(DISCONNECT, SERVER_BUSY)] * 3
+
+
+@slow("connects 15,000 clients", "alone")
+def test_detached_clients_are_disconnected_when_their_node_returns(w):
+    """The periodic comparison of all sessions would need more than a minute."""
+    count = 15000
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if files_max < count + 1000:
+        raise w.skip("may not open so many files")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    nodes = ready_cluster(w, 3)
+    wait_three_voters(nodes)
+    devices = []
+    while len(devices) < count:
+        batch = [Client(nodes[0].port, 5) for _ in range(100)]
+        for i, c in enumerate(batch, len(devices)):
+            c.connect("device%d" % i, keepalive=0, ok=False, **PERSISTENT)
+        assert {c.expect(CONNACK).reason for c in batch} == {0}
+        devices += batch
+    isolate_while(nodes, nodes[0], lambda: [wait_detached(nodes[1].api, "device%d" % i) for i in range(0, count, 100)])
+    took = seconds(lambda: retry(lambda: assert_equal(api_get(nodes[0].api, "/status")["clients"], 0), DEADLINE))
+    report_speed("15,000 detached clients are disconnected", took, 5)

@@ -12,6 +12,7 @@ from programs import program
 from queues import resume
 
 MIB = 1 << 20
+HANGS = 10 ** 9  # milliseconds
 MESSAGES_PER_MIB = 16
 NOISE = random.Random(1).randbytes(MIB).hex()
 
@@ -50,6 +51,16 @@ def stall_switch(n):
     switch = pathlib.Path(n.dir, "stalled")
     n.wrapper = ["env", "LD_PRELOAD=" + program("slow_disk.so"), "SLOW_DISK=%s" % switch]
     return switch
+
+
+def with_adjustable_disk(n):
+    """From its next start on, delay_disk works for this node."""
+    n.wrapper = ["env", "LD_PRELOAD=" + program("sick_disk.so"), "SICK_DISK=%s/disk" % n.dir]
+
+
+def delay_disk(n, operation, ms):
+    """operation: sync, read or all."""
+    pathlib.Path(n.dir, "disk").write_text("%s %d" % (operation, ms))
 
 
 def flip_bit_of(n, text):

@@ -9,6 +9,7 @@ from paths import TOP
 from waiting import assert_equal, retry
 
 FIRST, SECOND, PREVIOUS = "6edf0a0", "54607200", "fecb4bd6"
+WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
 FORMAT_OF = {FIRST: 1, SECOND: 1, PREVIOUS: 3}  # in the file FORMAT
 FORMAT = 4
 
