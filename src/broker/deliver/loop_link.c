@@ -203,6 +203,54 @@ void broker_loop_link_flush(struct broker_loop *l)
     }
 }
 
+/* A marker follows the batches to each loop that has some, and returns. */
+struct await {
+    struct broker_loop *loop;
+    void (*done)(struct broker_loop *l, void *arg);
+    void *arg;
+    unsigned markers_left;
+    struct marker {
+        struct net_message message;
+        struct await *await;
+    } marker[];
+};
+
+static void await_end_if_complete(struct await *a)
+{
+    if (a->markers_left > 0)
+        return;
+    a->done(a->loop, a->arg);
+    mem_free(a);
+}
+
+static void on_marker(struct net_loop *here, struct net_message *message)
+{
+    struct await *a = container_of(message, struct marker, message)->await;
+    if (here != a->loop->net) {
+        net_loop_post(here, a->loop->net, message, on_marker);
+        return;
+    }
+    a->markers_left--;
+    await_end_if_complete(a);
+}
+
+void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
+                            void *arg)
+{
+    const struct broker *b = l->broker;
+    struct await *a = mem_new(sizeof *a + b->loop_count * sizeof *a->marker);
+    *a = (struct await){.loop = l, .done = done, .arg = arg};
+    for (unsigned i = 0; i < b->loop_count && !b->is_stopping; i++) {
+        if (atomic_load(&b->loop[i].deliver.loop_link.pending_bytes[l->index]) == 0)
+            continue;
+        broker_loop_link_flush(l);
+        a->markers_left++;
+        a->marker[i].await = a;
+        net_loop_post(l->net, b->loop[i].net, &a->marker[i].message, on_marker);
+    }
+    await_end_if_complete(a);
+}
+
 static struct str take_view(const char **at, struct str s)
 {
     struct str v = {*at, s.n};

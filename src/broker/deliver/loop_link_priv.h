@@ -53,3 +53,8 @@ void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
 
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);
+
+/* Calls done on l, possibly at once, when the other loops have delivered all messages of l. A loop
+ * reads its sockets first, so a later message from there can overtake them until then. */
+void broker_loop_link_await(struct broker_loop *l, void (*done)(struct broker_loop *l, void *arg),
+                            void *arg);

@@ -97,7 +97,7 @@ bool broker_peer_record_next(struct codec_cursor *c, struct broker_peer_record *
 
 /* Reads the next record and passes its message to the loops of its receivers. Returns false if the
  * batch is damaged. */
-static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
+static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool *has_will)
 {
     struct broker_peer_record r;
     struct codec_msg msg;
@@ -114,6 +114,7 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c)
     if (!s.tenant)
         return true; /* a tenant that is not configured here has no sessions here */
     unsigned to = broker_conn_id_loop(s.conn_id);
+    *has_will |= (r.flags & BROKER_PEER_IS_WILL) != 0;
     if (s.conn_id == 0)
         broker_deliver_live(l, s.tenant, &msg);
     else if (to == l->index)
@@ -164,10 +165,10 @@ static enum verdict batch_accept(struct broker_loop *l, const struct uuid *node,
     return DELIVER;
 }
 
-static bool deliver_records(struct broker_loop *l, struct codec_cursor *c)
+static bool deliver_records(struct broker_loop *l, struct codec_cursor *c, bool *has_will)
 {
     while (codec_cursor_left(c) > 0)
-        if (!deliver_record(l, c))
+        if (!deliver_record(l, c, has_will))
             return false;
     return true;
 }
@@ -188,6 +189,12 @@ static bool serve_question(struct broker_loop *l, struct cluster_request *rq, st
     return true;
 }
 
+static void batch_confirm(struct broker_loop *l, void *request)
+{
+    cluster_request_reply(request,
+                          broker_backlog_is_announced(l) ? BROKER_PEER_REPLY_BACKLOG : STR(""));
+}
+
 /* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
  * gets no reply. The other node sends a refused batch again. */
 static void on_batch(void *arg, struct cluster_request *rq, const struct cluster_from *from,
@@ -195,8 +202,9 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
 {
     struct broker_loop *l = arg;
     struct codec_cursor c = codec_cursor_of(payload);
+    bool has_will = false;
     if (!rq) {
-        (void)deliver_records(l, &c);
+        (void)deliver_records(l, &c, &has_will);
         return;
     }
     if (serve_question(l, rq, payload))
@@ -204,11 +212,12 @@ static void on_batch(void *arg, struct cluster_request *rq, const struct cluster
     enum verdict v =
         broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
     broker_loop_link_set_unlimited(l, true);
-    bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c));
+    bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c, &has_will));
     broker_loop_link_set_unlimited(l, false);
-    if (is_accepted)
-        cluster_request_reply(rq,
-                              broker_backlog_is_announced(l) ? BROKER_PEER_REPLY_BACKLOG : STR(""));
+    if (is_accepted && has_will)
+        broker_loop_link_await(l, batch_confirm, rq);
+    else if (is_accepted)
+        batch_confirm(l, rq);
     else
         cluster_request_refuse(rq);
 }

@@ -24,6 +24,9 @@ void broker_peer_deinit(struct broker_loop *l);
 /* The reply to a batch from a node that has a subscriber with a backlog. Other replies are empty. */
 #define BROKER_PEER_REPLY_BACKLOG STR("\1")
 
+/* A flag of a record without conn_id: the reply waits until all loops have delivered the batch. */
+#define BROKER_PEER_IS_WILL 0x80
+
 /* The header of a batch that must arrive. Its length does not depend on its values. */
 struct broker_peer_header {
     uint64_t epoch;    /* of the sending process */

@@ -30,6 +30,7 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/peer/forward_priv.h"
+#include "broker/peer/peer_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
@@ -561,6 +562,7 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
 {
     struct broker_loop_link_send send = {
         .tenant = p->tenant, .msg = p->msg, .from_conn_id = broker_publishing_conn_id(p)};
+    send.flags = p->done && p->done->is_needed ? BROKER_PEER_IS_WILL : 0;
     /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
     for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
         if (contact_is_view_reliable(broker_contact_get(p->loop), net_clock_now()))

@@ -4,6 +4,7 @@
 #include "broker/publish/publish_priv.h"
 
 #include "base/mem.h"
+#include "broker/deliver/loop_link_priv.h"
 #include "broker/publish/presence_priv.h"
 #include "broker/report/failure_priv.h"
 
@@ -12,6 +13,7 @@ struct will {
     struct broker_loop *loop;
     struct telemetry_event_client from; /* the connection that left it; owned except the tenant */
     uint64_t id;
+    uint8_t reason; /* the result of the publish */
     bool is_presence;
     bool is_obsolete; /* another node has published it, or will do so */
 };
@@ -28,20 +30,28 @@ static bool will_is_needed(void *arg)
 
 /* Callback when a will has been published. The store publishes it again unless this is reported. A
  * will that exceeds a limit would exceed it again, and its client would wait for it. */
-static void will_done(void *arg, uint8_t reason)
+static void will_end(struct broker_loop *l, void *arg)
 {
     struct will *w = arg;
+    uint8_t reason = w->reason;
     const struct telemetry_event_client *from = &w->from;
     bool is_published = reason < 0x80;
     bool was_sent = is_published && !w->is_obsolete;
     /* Only the leader tells the store, as the client must wait for the copy of a new leader. */
     bool is_still_due = !w->is_obsolete && will_is_needed(w);
     if ((was_sent || is_still_due) && !(w->is_presence && is_published))
-        broker_loop_report(w->loop, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
+        broker_loop_report(l, is_published ? EVENT_WILL_DISTED : EVENT_WILL_DIST_ERROR, from,
                            is_published ? "" : codec_mqtt_reason_text(reason));
     if (is_still_due && (is_published || reason == CODEC_MQTT_RC_QUOTA_EXCEEDED))
-        stores_will_done(w->loop->stores, from->tenant, from->client_id, w->id);
+        stores_will_done(l->stores, from->tenant, from->client_id, w->id);
     mem_free(w);
+}
+
+static void will_done(void *arg, uint8_t reason)
+{
+    struct will *w = arg;
+    w->reason = reason;
+    broker_loop_link_await(w->loop, will_end, w);
 }
 
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will)

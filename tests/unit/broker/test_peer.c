@@ -38,27 +38,37 @@ static uint64_t delivered_count(void)
     return sum;
 }
 
-/* Sends a batch with one message for a connection of this loop, and runs only loop 0 until the
- * reply arrives. Returns false if the batch was refused. */
-static bool try_send_batch(const struct broker_peer_header *head, unsigned loop, struct str payload)
+/* Sends a batch with one message for a connection of this loop. *outcome is -1 until the reply. */
+static void batch_begin(const struct broker_peer_header *head, unsigned loop, struct str payload,
+                        bool has_will, int *outcome)
 {
     struct codec_msg msg = {.topic = STR("t"), .qos = 1, .payload = payload};
     struct broker_peer_record r = {
         .tenant = STR("default"), .conn_id = ((uint64_t)loop << 56) + 1, .qos = 1, .msg = &msg};
+    struct broker_peer_record will = {
+        .tenant = r.tenant, .flags = BROKER_PEER_IS_WILL, .msg = &msg};
     struct buf batch = {0};
     broker_peer_header_put(&batch, head);
     broker_peer_record_put(&batch, &r);
+    if (has_will)
+        broker_peer_record_put(&batch, &will);
     struct cluster_view *view = fixture_broker->conf.cluster_view[0];
     struct cluster_call call = {.peer = *cluster_self(view),
                                 .service = CLUSTER_SERVICE_DELIVER,
                                 .timeout = 60 * USEC_SEC,
                                 .payload = buf_str(&batch)};
-    int outcome = -1;
-    ck_assert_int_eq(cluster_link_call(cluster_view_link(view), &call, on_reply, &outcome, NULL),
-                     0);
+    *outcome = -1;
+    ck_assert_int_eq(cluster_link_call(cluster_view_link(view), &call, on_reply, outcome, NULL), 0);
+    buf_deinit(&batch);
+}
+
+/* Runs only loop 0 until the reply arrives. Returns false if the batch was refused. */
+static bool try_send_batch(const struct broker_peer_header *head, unsigned loop, struct str payload)
+{
+    int outcome;
+    batch_begin(head, loop, payload, /*has_will=*/false, &outcome);
     while (outcome == -1)
         net_loop_turn(fixture_loop[0], 0);
-    buf_deinit(&batch);
     return outcome == 0;
 }
 
@@ -115,6 +125,19 @@ START_TEST(batch_is_refused_while_a_loop_is_busy)
 }
 END_TEST
 
+/* Otherwise the late loop could read the next message of the client from another node first. */
+START_TEST(will_is_confirmed_when_all_loops_have_its_batch)
+{
+    struct broker_peer_header head = {.epoch = 1, .number = 1, .first = 1};
+    int outcome;
+    batch_begin(&head, 1, STR(""), /*has_will=*/true, &outcome);
+    ck_assert_uint_eq(send_batch(FIXTURE_EPOCH, 2), 1);
+    ck_assert_int_eq(outcome, -1);
+    FIXTURE_UNTIL(outcome == 0);
+    ck_assert_uint_eq(delivered_count(), 2);
+}
+END_TEST
+
 Suite *suite_peer(void)
 {
     Suite *s = suite_create("peer");
@@ -125,6 +148,7 @@ Suite *suite_peer(void)
     tcase_add_test(t, repeated_batch_is_delivered_once);
     tcase_add_test(t, batches_of_older_versions_have_no_process);
     tcase_add_test(t, batch_is_refused_while_a_loop_is_busy);
+    tcase_add_test(t, will_is_confirmed_when_all_loops_have_its_batch);
     suite_add_tcase(s, t);
     return s;
 }
