@@ -9,7 +9,7 @@ import time
 from api import OPERATE, api_node, api_request, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
-from clusters import assert_voter_count, cluster_with_api, split
+from clusters import assert_voter_count, cluster_with_api, disable_balancer, split
 from ctl import checked_output, ctl, ctl_path, run_relayed
 from deadlines import DEADLINE
 from mqtt import PUBLISH, Client
@@ -88,6 +88,7 @@ def test_backup_is_summarised_and_its_age_is_shown(w):
 def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
     nodes, ports = cluster_with_api(w, 3)
     retry(lambda: assert_voter_count(ports[0], 3))
+    disable_balancer(ports, "inbox.store", "RangeLeaderBalancer")  # a new leader may queue a message of QoS 1 again
     for name, flt in (("left", "left"), ("right", "right"), ("big", "big/#"), ("wide", "wide/#"), ("worker", "$share/g/work")):
         subscribed(nodes[0], flt, 1, name, **PERSISTENT).disconnect()
     for i in range(20):  # a long message is stored once for all
