@@ -318,7 +318,7 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, hanging_disk_is_found_after_two_seconds, 0, SIZES);
     tcase_add_loop_test(t, slow_disk_stays_sick_without_work, 0, SIZES);
     tcase_add_loop_test(t, hanging_disk_is_found_among_slow_ones, 0, SIZES);
-    tcase_add_loop_test(t, lossy_node_is_found, 0, 4 * SIZES);
+    tcase_add_loop_test(t, lossy_node_is_found, 0, TEST_REPEATS(4 * SIZES));
     tcase_add_loop_test(t, busy_leader_with_delayed_links_is_found, 0, SIZES);
     tcase_add_loop_test(t, one_end_of_a_lossy_link_yields, 0, SIZES);
     tcase_add_loop_test(t, stuck_loop_is_unresponsive_only_if_it_lasts, 0, SIZES);
@@ -326,8 +326,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, two_of_five_nodes_are_sick);
     tcase_add_test(t, each_relapse_doubles_the_hold);
     tcase_add_loop_test(t, hold_ends_when_another_node_fails, 0, 2);
-    tcase_add_loop_test(t, equally_slow_disks_are_no_sickness, 0, 4 * SIZES);
-    tcase_add_loop_test(t, equally_bad_links_are_no_sickness, 0, 6 * SIZES);
+    tcase_add_loop_test(t, equally_slow_disks_are_no_sickness, 0, TEST_REPEATS(4 * SIZES));
+    tcase_add_loop_test(t, equally_bad_links_are_no_sickness, 0, TEST_REPEATS(6 * SIZES));
     tcase_add_loop_test(t, overloaded_leader_is_not_sick, 0, SIZES);
     tcase_add_loop_test(t, distant_site_is_not_sick, 0, SIZES);
     tcase_add_loop_test(t, single_outage_is_no_sickness, 0, SIZES);

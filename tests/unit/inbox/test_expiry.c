@@ -227,14 +227,15 @@ START_TEST(alternating_messages_expire_without_a_row_each)
 {
     struct queue q;
     queue_open(&q, _i == 0 ? SESSION : SHARE);
-    for (unsigned i = 0; i < 18000; i++)
+    unsigned count = TEST_REPEATS(18000);
+    for (unsigned i = 0; i < count; i++)
         add(&q, 1, i % 2 == 0 ? 0 : SHORT_MS, 10);
-    ck_assert_uint_lt(q.w.r.row_count, 18400);
+    ck_assert_uint_lt(q.w.r.row_count, count + 400);
     for (int i = 0; i < 30; i++)
         advance_time(&q.w, 1000);
     reload(&q);
-    ck_assert_uint_eq(length_of(&q), 9000);
-    ck_assert_uint_lt(q.w.r.row_count, 9400);
+    ck_assert_uint_eq(length_of(&q), count / 2);
+    ck_assert_uint_lt(q.w.r.row_count, count / 2 + 400);
     queue_close(&q);
 }
 END_TEST

@@ -320,7 +320,7 @@ Suite *model_suite(void)
     Suite *s = suite_create("inbox model");
     TCase *t = tcase_create("model");
     tcase_set_timeout(t, 120);
-    tcase_add_loop_test(t, replicas_agree, 0, 6);
+    tcase_add_loop_test(t, replicas_agree, 0, TEST_REPEATS(6));
     tcase_add_loop_test(t, random_commands_lose_and_double_no_message, 0, 3);
     suite_add_tcase(s, t);
     return s;
