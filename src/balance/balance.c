@@ -154,8 +154,8 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
                 continue;
             s->tally[at].replicas++;
             s->tally[at].votes += m->is_voter;
-            s->catching_up +=
-                !m->is_current && v->node[at].is_live && !uuid_eq(&m->node, &d->leader);
+            s->catching_up += !m->is_current && v->node[at].is_live && !v->node[at].is_chronic &&
+                              !uuid_eq(&m->node, &d->leader);
         }
         size_t at = balance_node_index(s, &d->leader);
         if (at < s->node_count)

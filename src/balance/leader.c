@@ -220,6 +220,6 @@ bool balance_leader(const struct balance_analysis *s, const struct range_descrip
                                  .version = d->version,
                                  .node = {target->node},
                                  .node_count = 1,
-                                 .why = is_leaving ? "this node is draining" : move->why};
+                                 .why = is_leaving ? "this node is draining or sick" : move->why};
     return true;
 }

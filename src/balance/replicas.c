@@ -192,6 +192,37 @@ static bool vote_move_step(const struct balance_analysis *s, const struct balanc
     return balance_plan_step(&p, BALANCE_REPLICAS, move->why, out);
 }
 
+/* Returns the node that can take a vote soonest, or NULL. */
+static const struct uuid *pick_new_voter(const struct balance_plan *p)
+{
+    const struct uuid *learner = pick_learner_to_promote(p);
+    for (unsigned i = 0; !learner && i < p->learners; i++)
+        if (balance_is_usable(p->analysis, &p->learner[i]))
+            learner = &p->learner[i];
+    const struct balance_node *n = learner ? NULL : pick_new_node(p);
+    return n ? &n->node : learner;
+}
+
+/* With a sick voter, the next failure would stop the range although most nodes are healthy. */
+static bool find_move_from_sick_node(const struct balance_plan *p, struct balance_vote_move *out)
+{
+    const struct balance_analysis *s = p->analysis;
+    for (size_t i = 0; i < s->node_count; i++) {
+        const struct balance_node *n = &s->view->node[i];
+        if (!n->is_chronic || !balance_plan_has_voter(p, &n->node) ||
+            uuid_eq(&n->node, &p->range->leader))
+            continue;
+        const struct uuid *to = pick_new_voter(p);
+        if (to)
+            *out = (struct balance_vote_move){.range = p->range,
+                                              .from = n->node,
+                                              .to = *to,
+                                              .why = "a healthy node takes the vote of a sick one"};
+        return to != NULL;
+    }
+    return false;
+}
+
 /* ---- one range ------------------------------------------------------------------------------- */
 
 /* Adds learners up to `want`, but only while few members of the store are catching up. */
@@ -257,7 +288,7 @@ static void keep_dropped_as_learners(struct balance_plan *p)
 }
 
 /* Plans the next membership change of a range: replaces lost members, adjusts the numbers of voters
- * and learners to the rule, and otherwise moves a vote for an even spread. */
+ * and learners to the rule, and otherwise moves a vote from a sick node or for an even spread. */
 bool balance_replicas(const struct balance_analysis *s, const struct range_descriptor *d,
                       struct balance_step *out)
 {
@@ -293,7 +324,9 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     if (learner_rule < 0)
         keep_dropped_as_learners(&p);
     add_learners(&p, want_learners);
-    const struct balance_vote_move *move = balance_find_vote_move(s, d);
+    struct balance_vote_move from_sick;
+    const struct balance_vote_move *move =
+        find_move_from_sick_node(&current, &from_sick) ? &from_sick : balance_find_vote_move(s, d);
     drop_surplus_learners(&p, want_learners, move ? &move->to : NULL);
     if (balance_plan_step(&p, BALANCE_REPLICAS,
                           dead ? "lost members are replaced" : "members adjusted to the rules",

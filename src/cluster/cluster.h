@@ -35,6 +35,7 @@ enum cluster_flag {
     CLUSTER_FLAG_INDIRECT = 16,
     CLUSTER_FLAG_SICK = 32,
     CLUSTER_FLAG_UNRESPONSIVE = 64,
+    CLUSTER_FLAG_CHRONIC = 128,
 };
 
 /* A member with one of these flags gets no clients, replicas or leaderships. */

@@ -94,7 +94,7 @@ static uint32_t flags_of(const struct cluster_health *h)
     bool has_bad_disk =
         v->is_disk_failed || v->sickness == HEALTH_DISK_HANGS || v->sickness == HEALTH_DISK_SLOW ||
         (is_sick && cluster_common_protocol(h->conf.view) < CLUSTER_PROTOCOL_HEALTH);
-    return (is_sick ? CLUSTER_FLAG_SICK : 0u) |
+    return (is_sick ? CLUSTER_FLAG_SICK : 0u) | (v->is_chronic ? CLUSTER_FLAG_CHRONIC : 0u) |
            (v->is_unresponsive ? CLUSTER_FLAG_UNRESPONSIVE : 0u) |
            (v->is_unresponsive || v->has_hung ? CLUSTER_FLAG_DEGRADED : 0u) |
            (has_bad_disk ? CLUSTER_FLAG_STORAGE_FAILED : 0u) |

@@ -14,6 +14,8 @@
 #define WANTED_USEC (3 * USEC_SEC)     /* the wish of a peer outlasts some lost probes */
 #define SYNC_USEC (USEC_SEC / 2)       /* so that each second of the series has a sample */
 #define BUSY_USEC_MAX (5 * USEC_SEC)   /* longer than a burst of writes */
+#define STUCK_USEC (10 * USEC_SEC)     /* no load explains such a disk operation */
+#define CHRONIC_USEC (20 * USEC_SEC)
 #define HUNG_HOLD_USEC (10 * USEC_SEC)
 /* Connections are open again by then. While all nodes count as apart, no leader can move. */
 #define APART_HOLD_USEC (5 * USEC_SEC)
@@ -58,6 +60,7 @@ static void conditions_update(struct health *h)
     h->verdict.is_disk_failed = s->is_disk_failed;
     h->verdict.is_disk_slow = h->now >= h->busy_since + BUSY_USEC_MAX || h->disk.recent >= hang ||
                               h->disk.typical >= HEALTH_DISK_ALARM_FACTOR * h->threshold;
+    h->verdict.is_disk_stuck = s->disk_usec >= STUCK_USEC;
     h->verdict.has_hung = h->now < h->hung_until;
     h->verdict.is_apart = h->now < h->apart_until;
 }
@@ -79,6 +82,7 @@ static void on_symptom(struct health *h, enum health_symptom symptom)
 {
     if (!health_is_sick(h)) {
         bool is_relapse = h->sickness_count++ > 0 && h->now < h->symptom_at + RELAPSE_USEC;
+        h->sick_since = h->now;
         h->hold_usec =
             is_relapse ? usec_min(2 * h->hold_usec, HEALTH_HOLD_USEC_MAX) : HEALTH_HOLD_USEC;
     }
@@ -91,6 +95,7 @@ static void on_symptom(struct health *h, enum health_symptom symptom)
         return;
     h->symptom_at = h->now;
     h->verdict.sickness = symptom;
+    h->verdict.is_chronic = h->now >= h->sick_since + CHRONIC_USEC;
     /* One long turn must not cost more connections than a hang of the whole process does. */
     if (symptom == HEALTH_LINKS_SLOW || symptom == HEALTH_LOOPS_SLOW ||
         h->sample.turn_usec >= CONTACT_SUSPICION_USEC)
@@ -100,7 +105,7 @@ static void on_symptom(struct health *h, enum health_symptom symptom)
 static void recover(struct health *h)
 {
     h->verdict.sickness = HEALTH_NO_SYMPTOM;
-    h->verdict.is_recovering = h->verdict.is_unresponsive = false;
+    h->verdict.is_recovering = h->verdict.is_unresponsive = h->verdict.is_chronic = false;
     for (unsigned i = 0; i < HEALTH_PEER_MAX; i++) /* else one more late probe is a relapse */
         memset(h->peer[i].late_at, 0, sizeof h->peer[i].late_at);
 }
@@ -178,7 +183,7 @@ struct health_out health_step(struct health *h, const struct health_event *ev)
 void health_check(const struct health *h)
 {
     const struct health_verdict *v = &h->verdict;
-    must(health_is_sick(h) || (!v->is_recovering && !v->is_unresponsive));
+    must(health_is_sick(h) || (!v->is_recovering && !v->is_unresponsive && !v->is_chronic));
     must(!health_is_sick(h) || is_dispensable(h, !v->is_recovering));
     must(h->hold_usec <= HEALTH_HOLD_USEC_MAX);
 }

@@ -10,7 +10,7 @@
 #define HEALTH_PROBE_TIMEOUT_USEC (5 * USEC_SEC)
 #define HEALTH_THRESHOLD_USEC (100 * USEC_MSEC) /* the default */
 #define HEALTH_HOLD_USEC (15 * USEC_SEC)        /* the first one; each relapse doubles it */
-#define HEALTH_HOLD_USEC_MAX (16 * HEALTH_HOLD_USEC)
+#define HEALTH_HOLD_USEC_MAX (64 * HEALTH_HOLD_USEC)
 #define HEALTH_PEER_MAX 6
 #define HEALTH_LATE_MAX 64
 
@@ -48,8 +48,9 @@ struct health_verdict {
     enum health_symptom sickness; /* the last symptom of a sick node; otherwise none */
     bool is_recovering;           /* the symptom has ended, and the hold lasts */
     bool is_unresponsive;         /* the sickness also delays answers that need no disk */
+    bool is_chronic; /* the symptom has lasted so long that a copy of the data is worth it */
     /* These hold whatever the peers measure. */
-    bool is_disk_failed, is_disk_slow;
+    bool is_disk_failed, is_disk_slow, is_disk_stuck;
     bool has_hung; /* an event loop, in the last seconds */
     bool is_apart; /* from a member that is not sick */
 };
@@ -80,7 +81,7 @@ struct health {
     usec_t probe_at, sync_at;
     usec_t probes_wanted_until, syncs_wanted_until; /* by peers */
     usec_t busy_since, hung_until, apart_until;
-    usec_t symptom_at, hold_usec; /* of the last sickness */
+    usec_t sick_since, symptom_at, hold_usec; /* of the last sickness */
     uint64_t sickness_count;
     struct health_verdict verdict;
 };

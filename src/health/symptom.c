@@ -56,11 +56,15 @@ static bool may_saturate_links(const struct health *h, const struct health_peer 
 
 static enum vote vote_on_links(const struct health *h, const struct health_peer *p)
 {
+    /* A narrow link is late only when its node leads again, and all clients wait meanwhile. */
+    bool has_just_returned = h->sickness_count > 0 && !health_is_sick(h) &&
+                             h->now < h->symptom_at + h->hold_usec + HEALTH_LATE_USEC;
+    uint64_t late_min = has_just_returned ? LATE_MIN / 2 : LATE_MIN;
     if (may_saturate_links(h, p))
         return VOTE_ABSTAIN;
     return vote_if(health_link_is_late_now(h, p) &&
                    health_link_late_count(h, p) >=
-                       LATE_MIN + FASTER_FACTOR * p->report.other_late_min);
+                       late_min + FASTER_FACTOR * p->report.other_late_min);
 }
 
 static enum vote vote_of(const struct health *h, const struct health_peer *p, enum health_symptom s)
@@ -110,7 +114,8 @@ static bool has_symptom(const struct health *h, enum health_symptom s)
         faster += vote == VOTE_FASTER;
         must_yield |= s == HEALTH_LINKS_SLOW && vote == VOTE_FASTER && must_yield_for_link(h, p);
     }
-    return contact_is_majority(faster, voters) ||
+    /* A tie changes nothing, so the death of a third node does not cure a sick one. */
+    return contact_is_majority(faster, voters - (h->verdict.sickness == s)) ||
            (must_yield && contact_is_majority(nodes - 1, nodes));
 }
 

@@ -55,7 +55,9 @@ void node_storage_conditions(const struct node *n, struct buf *out)
         buf_printf(out, "damaged data in %.*s\n", STR_ARG(buf_str(&damage)));
     buf_deinit(&damage);
     const struct health *health = cluster_health_get(n->health);
-    if (health->verdict.is_disk_slow && !health_is_sick(health))
+    if (health->verdict.is_disk_stuck && !health_is_sick(health))
+        buf_put_str(out, STR("the disk is slow: it hangs, and publishers wait for it\n"));
+    else if (health->verdict.is_disk_slow && !health_is_sick(health))
         buf_put_str(out, STR("the disk is slow: publishers wait for it\n"));
     if (n->storage.disk != KV_DISK_FULL && kv_disk_room(n->kv).for_data == 0)
         buf_put_str(out, STR("only the reserve of the disk is left\n"));

@@ -3,7 +3,7 @@
 
 #include "api/health/health_priv.h"
 
-#define MEANWHILE "; the other nodes have taken over, so stop none of them"
+#define MEANWHILE "; stop no other node meanwhile"
 
 bool api_sick_alarm(struct api_alarms *alarms, const char *id, struct str reason)
 {

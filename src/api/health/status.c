@@ -110,7 +110,7 @@ static void count_range(struct status *s, const struct kv_range_status *r)
     for (unsigned i = 0; i < r->member_count; i++) {
         voters += r->member[i].is_voter;
         live += r->member[i].is_voter && r->member[i].is_live;
-        s->catching_up += r->member[i].is_new && r->member[i].is_live;
+        s->catching_up += r->member[i].is_new && r->member[i].is_live && !r->member[i].is_sick;
         if (r->member[i].lag > s->lag_max)
             s->lag_max = r->member[i].lag;
     }

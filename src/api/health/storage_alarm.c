@@ -16,6 +16,7 @@ bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str lin
          "the node continues automatically"},
         {"only the reserve", "warning",
          "let consumers read their queues, purge a queue, or free space under data_dir"},
+        {"the disk is slow: it hangs", "critical", "check the volume of its data_dir, and dmesg"},
         {"the disk is slow", "warning", "if it stays, lower the load or use a faster disk"},
         {"damaged data", "critical", repair},
         {"a damaged store", "critical", repair},

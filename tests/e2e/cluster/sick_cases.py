@@ -21,11 +21,11 @@ from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 USE_ANOTHER_SERVER = 0x9C
 
 
-def cluster_with_disks(w, **kw):
+def cluster_with_disks(w, count=3):
     def prepare(n):
         n.api = with_api(n)
         with_adjustable_disk(n)
-    nodes = w.cluster(3, prepare=prepare, **kw)
+    nodes = w.cluster(count, prepare=prepare)
     wait_replicated(nodes)
     return nodes
 
@@ -58,6 +58,23 @@ def test_node_with_a_hanging_disk_gives_up_its_ranges(w):
     assert 'bilrost_node_sick{symptom="disk_hangs"} 1' in socket_request(sick.dir, "/metrics")[1]
     assert [m["id"] for m in socket_get(healthy[0], "/cluster")["nodes"] if m["sick"]] == [node_id(sick)]
     delay_disk(sick, "all", 0)
+
+
+@slow("takes about a minute")
+def test_five_nodes_survive_a_second_hanging_disk(w):
+    healthy = nodes = cluster_with_disks(w, 5)
+    subscribed(nodes[0], "news", 1, "device", **PERSISTENT).disconnect()
+    for ready in (4, 3):
+        sick, healthy = leader_and_others(healthy, "device")
+        delay_disk(sick, "all", HANGS)
+        device = connected(healthy[0], "device", **PERSISTENT)
+        publish_acked(connected(healthy[1]), "news", str(ready))
+        until(lambda: device.message() == ("news", str(ready)))
+        device.disconnect()
+        wait_for_status(w, healthy[0], "%d of 5 nodes are ready" % ready, "survives 1 node failure")
+    for n in nodes:
+        delay_disk(n, "all", 0)
+    wait_for_status(w, nodes[0], "5 of 5 nodes are ready", code=0)
 
 
 @slow("waits for two holds")

@@ -129,6 +129,24 @@ START_TEST(silent_voter_without_a_replacement_costs_no_copy)
 }
 END_TEST
 
+START_TEST(chronic_node_keeps_only_votes_that_no_other_can_take)
+{
+    struct model m;
+    unsigned nodes = 3 + (unsigned)_i / 3, votes = 0;
+    model_init(&m, nodes, 12);
+    m.rule.learner_count = _i % 3 - 1;
+    model_settle(&m, 300);
+    m.node[0].is_draining = m.node[0].is_chronic = true;
+    model_settle(&m, 300);
+    for (const struct range_descriptor *d = m.range; d < m.range + m.ranges; d++) {
+        ck_assert_uint_eq(model_voters(d), 3);
+        for (unsigned k = 0; k < d->member_count; k++)
+            votes += d->member[k].is_voter && uuid_eq(&d->member[k].node, &m.node[0].node);
+    }
+    ck_assert_uint_eq(votes, nodes == 3 ? m.ranges : 0);
+}
+END_TEST
+
 START_TEST(draining_node_transfers_its_leaders)
 {
     struct model m;
@@ -391,6 +409,7 @@ Suite *suite_balance(void)
     tcase_add_test(t, draining_node_transfers_its_leaders);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
     tcase_add_test(t, dead_node_does_not_reduce_the_voter_count);
+    tcase_add_loop_test(t, chronic_node_keeps_only_votes_that_no_other_can_take, 0, 12);
     tcase_add_loop_test(t, restart_moves_no_replicas, -1, 2);
     tcase_add_test(t, small_idle_adjacent_ranges_merge);
     tcase_add_test(t, learner_on_a_removed_node_does_not_block_its_replacement);

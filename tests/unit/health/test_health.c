@@ -14,7 +14,7 @@ static void start_calm(int variant)
 static usec_t time_until(unsigned i, bool sick)
 {
     usec_t began = now;
-    while (is_sick(i) != sick && now < began + 600 * SEC)
+    while (is_sick(i) != sick && now < began + 1000 * SEC)
         run(STEP);
     return now - began;
 }
@@ -152,6 +152,19 @@ START_TEST(two_of_five_nodes_are_sick)
 }
 END_TEST
 
+START_TEST(sickness_outlasts_the_death_of_a_peer_and_becomes_chronic)
+{
+    start_calm(0);
+    node[0].sync_usec = 300 * MS;
+    run(15 * SEC);
+    ck_assert(!node[0].health.verdict.is_chronic);
+    node[2].is_dead = true;
+    run(15 * SEC);
+    assert_only_sick(0, HEALTH_DISK_SLOW);
+    ck_assert(node[0].health.verdict.is_chronic);
+}
+END_TEST
+
 /* --- the hold */
 
 static usec_t hold_after_a_hang(unsigned i)
@@ -164,12 +177,26 @@ static usec_t hold_after_a_hang(unsigned i)
 
 START_TEST(each_relapse_doubles_the_hold)
 {
-    static const unsigned hold_sec[] = {15, 30, 60, 120, 240, 240};
+    static const unsigned hold_sec[] = {15, 30, 60, 120, 240, 480, 960, 960};
     start_calm(0);
     for (size_t i = 0; i < countof(hold_sec); i++)
         ck_assert_uint_eq(hold_after_a_hang(0) / SEC, hold_sec[i]);
     run(1800 * SEC);
     ck_assert_uint_eq(hold_after_a_hang(0) / SEC, hold_sec[0]);
+}
+END_TEST
+
+START_TEST(links_that_are_slow_again_at_once_are_found_sooner)
+{
+    usec_t took[2];
+    start_calm(0);
+    for (size_t i = 0; i < countof(took); i++) {
+        links_set(0, 0, 800 * MS);
+        took[i] = time_until(0, true);
+        links_set(0, 0, 0);
+        (void)time_until(0, false);
+    }
+    ck_assert_uint_lt(took[1], took[0] * 2 / 3);
 }
 END_TEST
 
@@ -200,6 +227,7 @@ START_TEST(equally_slow_disks_are_no_sickness)
     }
     assert_nobody_sick_for(100 * SEC);
     ck_assert(node[0].health.verdict.is_disk_slow == (_i % 4 > 0));
+    ck_assert(node[0].health.verdict.is_disk_stuck == (_i % 4 == 3));
     for (struct node *n = node; n < node + node_count; n++) {
         n->sync_usec = 0;
         run(100 * MS);
@@ -324,6 +352,8 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, stuck_loop_is_unresponsive_only_if_it_lasts, 0, SIZES);
     tcase_add_loop_test(t, process_that_keeps_pausing_is_found, 0, SIZES);
     tcase_add_test(t, two_of_five_nodes_are_sick);
+    tcase_add_test(t, sickness_outlasts_the_death_of_a_peer_and_becomes_chronic);
+    tcase_add_test(t, links_that_are_slow_again_at_once_are_found_sooner);
     tcase_add_test(t, each_relapse_doubles_the_hold);
     tcase_add_loop_test(t, hold_ends_when_another_node_fails, 0, 2);
     tcase_add_loop_test(t, equally_slow_disks_are_no_sickness, 0, TEST_REPEATS(4 * SIZES));
