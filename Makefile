@@ -10,6 +10,8 @@ comma   := ,
 B       := build$(if $(SAN),/san-$(subst $(comma),-,$(SAN)))
 # With sanitizers, -Og needs a third of the time to compile.
 OPT     ?= $(if $(SAN),-Og,-O2)
+# -g1 gives the same code and the same stack traces in three quarters of the time, but a debugger sees no variables.
+SYMBOLS ?= $(if $(SAN),-g1,-g)
 # Empty for packages, which are built with compilers that were not tested.
 WERROR  ?= -Werror
 WARN    := -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wmissing-prototypes -Wvla -Wswitch-enum \
@@ -17,8 +19,7 @@ WARN    := -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wmissing-prototypes -W
 CXXWARN := -Wall -Wextra $(WERROR) -Wshadow
 # Below -O2, gcc gives these warnings without cause.
 LOW_OPT := $(if $(findstring clang,$(CC)),,-Wno-format-truncation -Wno-maybe-uninitialized)
-SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED \
-           -g1 $(LOW_OPT))
+SANFLAG := $(if $(SAN),-fsanitize=$(SAN) -fno-sanitize-recover=all -fno-omit-frame-pointer -DBILROST_SANITIZED $(LOW_OPT))
 # A distribution may ask for a higher level.
 FORTIFY := $(if $(SAN)$(findstring _FORTIFY_SOURCE,$(CFLAGS)),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
 HARDEN  := $(FORTIFY) -fstack-protector-strong -fPIE
@@ -26,7 +27,7 @@ HARDEN  := $(FORTIFY) -fstack-protector-strong -fPIE
 TUNE    := $(shell $(CC) -mstringop-strategy=libcall -E -x c /dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 # Lists link items of different types. With strict aliasing, -flto and a profile, gcc 12 dropped the second read of a
 # link.
-COMMON   = $(OPT) -fno-strict-aliasing -g -pthread -D_GNU_SOURCE -include src/base/banned.h -Iinclude $(HARDEN) $(SANFLAG) -MMD -MP
+COMMON   = $(OPT) -fno-strict-aliasing $(SYMBOLS) -pipe -pthread -D_GNU_SOURCE -include src/base/banned.h -Iinclude $(HARDEN) $(SANFLAG) -MMD -MP
 override CFLAGS   += -std=c11 $(COMMON) $(TUNE) $(WARN)
 override CXXFLAGS += -std=c++17 $(COMMON) $(CXXWARN)
 override LDFLAGS  += -pthread -pie -Wl,-z,relro,-z,now $(SANFLAG)
