@@ -43,6 +43,14 @@ wakes() { # a client that has sent nothing since is connected again
 kill_broker() { on "$1" 'kill -9 $(systemctl show -p MainPID --value bilrostd)'; }
 hang_broker() { on "$1" 'kill -STOP $(systemctl show -p MainPID --value bilrostd)'; }
 drain() { on "$1" 'bilrostctl --yes drain'; }
+lose_packets() { # only those of the broker, so that VRRP alone would not move the address
+    local at chain='type filter hook forward priority 0;'
+    at=$(address_of "$1")
+    for end in "saddr $at tcp sport" "saddr $at tcp dport" "daddr $at tcp sport" "daddr $at tcp dport"; do
+        chain+=" ip $end 8898 numgen random mod 5 0 drop;"
+    done
+    "$HOSTS" net nft "table bridge lossy { chain drops { $chain }; }" && soon 60 on "$1" 'bilrostctl ready 2>&1 | grep sick'
+}
 reboot_all() { for h in h1 h2 h3; do on $h 'systemctl reboot' & done; wait %% 2>/dev/null; sleep 2; }
 
 for h in h1 h2 h3; do
@@ -68,6 +76,9 @@ for h in h1 h2 h3; do on $h 'bilrostctl --yes undrain' >/dev/null; done
 survive "the broker hangs" 3 hang_broker
 for h in h1 h2 h3; do on $h 'kill -CONT $(systemctl show -p MainPID --value bilrostd)'; done
 for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
+survive "its links lose 20 % of their packets" 30 lose_packets
+"$HOSTS" net nft delete table bridge lossy
+for h in h1 h2 h3; do check "$h is ready" soon 120 is_serving $h; done
 survive "power cut" 2 "$HOSTS" kill
 for h in h1 h2 h3; do "$HOSTS" start $h; done
 for h in h1 h2 h3; do check "$h is ready" soon 60 is_serving $h; done
