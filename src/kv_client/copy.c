@@ -74,6 +74,7 @@ int kv_client_copy_command_decode(struct str s, struct kv_copy_command *out)
 struct range_call {
     struct kv_client *client;
     struct range_id range;
+    uint64_t version; /* 0: any */
     struct buf encoded;
     usec_t deadline;
     bool is_once; /* never repeated: a marker of a cut */
@@ -118,11 +119,22 @@ static void range_call_send(void *arg, usec_t now)
     struct range_call *call = arg;
     struct kv_command cmd = {.kind = call->kind,
                              .id = {call->range.epoch, call->range.id},
+                             .version = call->version,
                              .key = buf_str(&call->encoded),
                              .is_bulk = call->is_bulk,
                              .deadline = call->deadline};
     (void)now;
     kv_client_run(call->client, &cmd, range_call_done, call);
+}
+
+/* A node without a replica learns of a split late. Its cut would then lack the new range. */
+static uint64_t known_version(const struct kv_client *c, struct range_id id)
+{
+    const struct kv_route *r;
+    for (size_t i = 0; (r = kv_client_route_at(c, i)) != NULL; i++)
+        if (range_id_eq(r->id, id))
+            return range_version_pack(r->version);
+    return 0;
 }
 
 /* Sends a command to the leader of one range. Temporary failures are retried until the deadline,
@@ -134,6 +146,7 @@ static void range_call_start(struct kv_client *c, struct range_id id,
     struct range_call *call = mem_new(sizeof *call);
     *call = (struct range_call){.client = c,
                                 .range = id,
+                                .version = cmd->op == KV_COPY_CUT ? known_version(c, id) : 0,
                                 .deadline = deadline,
                                 .is_once = cmd->op == KV_COPY_CUT || cmd->op == KV_COPY_RESUME,
                                 .is_read = cmd->op == KV_COPY_READ,
@@ -305,6 +318,16 @@ void kv_client_cut_take(const struct kv_copy_stores *s, usec_t deadline, kv_cut_
     cut->id = rng_u64(l->conf.rng) & ~(uint64_t)ATTEMPT_MAX;
     net_timer_init(&cut->retry_timer, cut_start_attempt, cut);
     net_timer_set(l->conf.net, &cut->retry_timer, now_of(s));
+}
+
+bool kv_client_cut_range_at(const struct kv_client *c, size_t i, struct kv_cut_range *out)
+{
+    if (i >= c->routes.chain_count)
+        return false;
+    const struct kv_route *r = &c->routes.chain[i]->info;
+    *out = (struct kv_cut_range){
+        {r->id.epoch, r->id.id}, r->bounds.start, r->bounds.is_open ? STR("") : r->bounds.end};
+    return true;
 }
 
 void kv_client_cut_keep(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg)

@@ -30,6 +30,13 @@ typedef void kv_cut_done(void *arg, enum outcome outcome, uint64_t id);
 void kv_client_cut_take(const struct kv_copy_stores *s, usec_t deadline, kv_cut_done *done,
                         void *arg);
 
+struct kv_cut_range {
+    struct kv_range_id id;
+    struct str start, end; /* empty: no bound */
+};
+/* During kv_cut_done: the ranges of the cut in the order of their keys; false after the last. */
+bool kv_client_cut_range_at(const struct kv_client *c, size_t i, struct kv_cut_range *out);
+
 /* Every replica drops its view when it has heard nothing of the cut for a minute. */
 void kv_client_cut_keep(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg);
 void kv_client_cut_drop(const struct kv_copy_stores *s, uint64_t id, kv_copy_done *done, void *arg);

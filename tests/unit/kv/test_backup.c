@@ -138,6 +138,38 @@ START_TEST(backup_is_restored)
 }
 END_TEST
 
+/* A node without a replica learns of a split only by gossip. */
+START_TEST(cut_fails_while_a_split_is_unknown)
+{
+    struct node n;
+    struct copy_result cut = {0};
+    node_init(&n);
+    node_start(&n);
+    check_propose(&n, 0, 's', STR("x"), STR("1"), STR("1"));
+    struct kv_copy_stores s = stores_of(&n);
+    struct kv_client *c = s.client[0];
+    struct kv_route *parent = &c->routes.chain[0]->info;
+    struct range_version before = parent->version;
+    run_range_command(&n, KV_CMD_SPLIT, STR("m"));
+    check_propose(&n, 0, 's', STR("x"), STR("2"), STR("2"));
+    check_propose(&n, 0, 's', STR("a"), STR("2"), STR("2"));
+    struct kv_route *child = &c->routes.chain[parent == &c->routes.chain[0]->info]->info;
+    struct range_bounds all = range_bounds_all();
+    range_bounds_free(&parent->bounds);
+    parent->bounds = range_bounds_dup(&all);
+    parent->version = before;
+    child->is_local = false;
+    kv_client_remove_route(c, child->id);
+    ck_assert_uint_eq(c->routes.chain_count, 1);
+    kv_client_cut_take(&s, net_loop_now(n.loop[0]), on_cut, &cut);
+    while (!cut.is_done)
+        run_loops(&n);
+    ck_assert(cut.outcome != OUTCOME_OK || c->routes.chain_count == 2);
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 struct writer { /* adds 1 to "a", then to "z", and so on */
     struct node *n;
     uint64_t count;
@@ -271,6 +303,7 @@ Suite *suite_backup(void)
     TCase *t = tcase_create("backup");
     tcase_set_timeout(t, TEST_PATIENCE(60));
     tcase_add_test(t, backup_is_restored);
+    tcase_add_test(t, cut_fails_while_a_split_is_unknown);
     tcase_add_test(t, backup_is_consistent);
     suite_add_tcase(s, t);
     return s;
