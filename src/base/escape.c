@@ -1,6 +1,8 @@
 /* Escapes text of clients.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/escape.h"
 
+#include "base/hex.h"
+
 #define NOT_UTF8 0xFFFDu
 
 /* The first and last code point of each unsafe block. */
@@ -110,4 +112,19 @@ void escape_put_percent(struct buf *b, struct str s)
         buf_put_u8(b, (uint8_t)hex[c >> 4]);
         buf_put_u8(b, (uint8_t)hex[c & 15]);
     }
+}
+
+bool escape_percent_decode(struct str s, bool is_form, struct buf *out)
+{
+    out->n = 0;
+    for (size_t i = 0; i < s.n; i++) {
+        uint8_t byte = is_form && s.p[i] == '+' ? ' ' : (uint8_t)s.p[i];
+        if (byte == '%') {
+            if (s.n - i < 3 || !hex_parse(str_view(s.p + i + 1, 2), &byte) || byte == 0)
+                return false;
+            i += 2;
+        }
+        buf_put_u8(out, byte);
+    }
+    return true;
 }

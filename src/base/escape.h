@@ -20,3 +20,6 @@ void escape_put_value(struct buf *b, struct str s, size_t len_max);
 
 /* Appends s for any part of a URL: %NN replaces each byte but letters, digits and - . _ ~ */
 void escape_put_percent(struct buf *b, struct str s);
+/* Replaces *out with s, in which %NN is a byte, and in a form + is a blank. Returns false for %00
+ * and for a % without two hexadecimal digits. */
+must_use bool escape_percent_decode(struct str s, bool is_form, struct buf *out);

@@ -2,6 +2,7 @@
 #include "base/redact.h"
 
 #define HIDDEN STR("***")
+#define SECRET_LEN_MIN 6
 
 /* Takes the text before the first of these characters. */
 static struct str take_until(struct str *s, const char *characters)
@@ -57,6 +58,53 @@ void redact_urls_put(struct buf *out, struct str text)
         url_put(out, take_until(&text, " \"\n"));
     }
     buf_put_str(out, text);
+}
+
+void redact_to_origin_put(struct buf *out, struct str url)
+{
+    struct str scheme = take_until(&url, ":");
+    if (!str_has_prefix(url, STR("://"))) {
+        buf_put_str(out, HIDDEN);
+        return;
+    }
+    url = str_view(url.p + 3, url.n - 3);
+    struct str host = take_until(&url, "/?#\\");
+    const char *at = memrchr(host.p, '@', host.n);
+    if (at)
+        host = str_view(at + 1, host.n - (size_t)(at + 1 - host.p));
+    /* "USER:PASS" looks like a host if the password has a / that should have been escaped. */
+    if (!at && memchr(host.p, ':', host.n) && memchr(url.p, '@', url.n))
+        host = HIDDEN;
+    buf_printf(out, "%.*s://%.*s", STR_ARG(scheme), STR_ARG(host));
+    buf_put_str(out, url.n > 0 ? STR("/") : STR(""));
+    buf_put_str(out, url.n > 1 ? HIDDEN : STR(""));
+}
+
+void redact_to_origins_put(struct buf *out, struct str text)
+{
+    for (const char *at; text.n && (at = memmem(text.p, text.n, "://", 3)) != NULL;) {
+        const char *end = at, *text_end = text.p + text.n;
+        while (end < text_end && !strchr(" \"\n", *end))
+            end += *end == '\\' && end + 1 < text_end ? 2 : 1;
+        end -= end[-1] == ':'; /* as in "URL: the reason" */
+        buf_put(out, text.p, (size_t)(at - text.p));
+        redact_to_origin_put(out, str_view(at, (size_t)(end - at)));
+        text = str_view(end, (size_t)(text_end - end));
+    }
+    buf_put_str(out, text);
+}
+
+void redact_url_words(char *text, size_t len, struct str url)
+{
+    (void)take_until(&url, "/");
+    url = url.n < 2 ? STR("") : str_view(url.p + 2, url.n - 2);
+    for ((void)take_until(&url, "/?"); url.n > 0;) {
+        url = str_view(url.p + 1, url.n - 1);
+        struct str word = take_until(&url, "/?&=#%");
+        for (size_t i = 0; word.n >= SECRET_LEN_MIN && i + word.n <= len; i++)
+            if (memcmp(text + i, word.p, word.n) == 0)
+                memset(text + i, '*', word.n);
+    }
 }
 
 /* Header and claims are JSON objects: in base64url they begin with "ey", or with "ew" if they have

@@ -1,7 +1,10 @@
-/* Text files in any encoding: configuration and access rules.
+/* Text files in any encoding: configuration and access rules. Also URLs.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "auth/acl.h"
+#include "base/escape.h"
+#include "base/redact.h"
 #include "base/text.h"
+#include "codec/json.h"
 #include "lib/acl.h"
 #include "node/conf_priv.h"
 
@@ -36,6 +39,27 @@ static void check_configuration(struct str text)
     buf_deinit(&ready);
 }
 
+static void check_url(struct str text)
+{
+    struct buf url = {0}, encoded = {0}, result = {0};
+    char why[CODEC_JSON_ERROR_MAX];
+    text.n = text.n < 200 ? text.n : 200;
+    must(!escape_percent_decode(text, /*is_form=*/true, &result) || result.n <= text.n);
+    buf_printf(&url, "http://%.*s", STR_ARG(text));
+    escape_put_percent(&encoded, buf_str(&url));
+    must(escape_percent_decode(buf_str(&encoded), /*is_form=*/true, &result) &&
+         str_eq(buf_str(&result), buf_str(&url)));
+    encoded.n = result.n = 0;
+    codec_json_put(&encoded, buf_str(&url));
+    redact_to_origins_put(&result, buf_str(&encoded));
+    struct codec_json *j = codec_json_parse(buf_str(&result), why);
+    must(j != NULL);
+    codec_json_free(j);
+    buf_deinit(&url);
+    buf_deinit(&encoded);
+    buf_deinit(&result);
+}
+
 static void check_acl(struct str text)
 {
     struct auth_acl *acl = NULL;
@@ -62,5 +86,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)
         check_acl(buf_str(&text));
     }
     buf_deinit(&text);
+    check_url(str_view(p, n));
     return 0;
 }

@@ -253,6 +253,29 @@ START_TEST(misleading_acl_lines_give_warnings)
 }
 END_TEST
 
+START_TEST(urls_are_redacted_to_their_origin)
+{
+    static const char *const row[][2] = {
+        {"https://h:1/a/b?c=d", "https://h:1/***"},
+        {"http://h?key", "http://h/***"},
+        {"http://h#key", "http://h/***"},
+        {"mqtt://[::1]:1883: no answer", "mqtt://[::1]:1883: no answer"},
+        {"postgresql://u:p@h/db", "postgresql://h/***"},
+        {"http://u:p/w@h/", "http://***/***"},
+        {"[\"ws://h/a\\\"b\",\"ws://g\"]", "[\"ws://h/***\",\"ws://g\"]"},
+    };
+    for (size_t i = 0; i < countof(row); i++) {
+        struct buf b = {0};
+        redact_to_origins_put(&b, str_of(row[i][0]));
+        ck_str(buf_str(&b), str_of(row[i][1]));
+        buf_deinit(&b);
+    }
+    char page[] = "example.org has no /in/s3cret for token=0123456";
+    redact_url_words(page, strlen(page), STR("https://example.org/in/s3cret?token=0123456"));
+    ck_assert_str_eq(page, "example.org has no /in/****** for token=*******");
+}
+END_TEST
+
 START_TEST(secrets_are_redacted)
 {
     static const char *const c[][2] = {
@@ -305,6 +328,7 @@ Suite *suite_auth(void)
     tcase_add_test(t, invalid_password_lines_are_rejected);
     tcase_add_test(t, password_lines_of_mosquitto);
     tcase_add_test(t, misleading_acl_lines_give_warnings);
+    tcase_add_test(t, urls_are_redacted_to_their_origin);
     tcase_add_test(t, secrets_are_redacted);
     tcase_add_test(t, errors_in_files_name_the_line);
     suite_add_tcase(s, t);
