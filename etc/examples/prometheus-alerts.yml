@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "queues use more than half of queue_disk_max on {{ $labels.instance }}"
           description: "bilrostctl status names the largest queues and the time left."
+      - alert: BilrostBackupMissing
+        expr: max(bilrost_backup_failed{job="bilrost"} + bilrost_backup_overdue{job="bilrost"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "a timed backup has failed or is overdue"
+          description: "journalctl -u bilrost-backup on the host with the timer has the reason."
       - alert: BilrostCertificateExpires
         expr: bilrost_certificate_expires_timestamp_seconds{job="bilrost"} - time() < 14 * 86400
         labels: { severity: warning }

@@ -1,11 +1,12 @@
 /* The server: passes each request to its endpoint.  SPDX-License-Identifier: Apache-2.0
  *
  * Invariants:
- * 1. An endpoint is called only if the role is sufficient and all required headers are present.
+ * 1. An endpoint is called only if the role is sufficient and all required parameters are present.
  * 2. api_free sets api and http of each open request to NULL; its callback frees it later. */
 #include "api/api.h"
 
 #include <stdio.h>
+#include <sys/stat.h>
 
 #include "api/access/access_priv.h"
 #include "api/accounts/accounts_priv.h"
@@ -28,7 +29,6 @@
 /* Tries the unix socket, then the header Authorization, or without it the cookie of the console. */
 static enum api_role authenticate(struct api_request *req)
 {
-    static const char *const name[] = {"nobody", "read", "operate", "admin"};
     uint32_t uid, gid;
     if (http_peer_cred(req->http, &uid, &gid)) {
         snprintf(req->who, sizeof req->who, "uid %u", uid);
@@ -40,9 +40,10 @@ static enum api_role authenticate(struct api_request *req)
     enum api_role role = token.p    ? api_token_find(req->api, token)
                          : header.n ? API_ROLE_NONE
                                     : api_login_authenticate(req);
-    if (!req->who[0])
-        snprintf(req->who, sizeof req->who, "%s",
-                 header.n && role == API_ROLE_NONE ? "a wrong token" : name[role]);
+    if (token.p && role != API_ROLE_NONE)
+        api_token_name(req, token);
+    else if (!req->who[0])
+        snprintf(req->who, sizeof req->who, "%s", header.n ? "a wrong token" : "nobody");
     api_who_append_address(req);
     return role;
 }
@@ -53,19 +54,21 @@ static void on_request(void *arg, struct http_request *http)
     struct api *api = arg;
     struct api_request *req = api_request_new(api, http);
     req->role = authenticate(req);
-    struct str method = http_method(http), id = http_header(http, "req_id");
+    struct str method = http_method(http);
     const struct api_route *r = req->route = api_route_find(method, http_path(http));
-    bool is_decoded = api_params_decode(req);
-    if (!id.p || !str_to_u64(id, &req->id))
+    const char *fault = api_params_read(req);
+    if (!str_to_u64(api_param(req, "req_id"), &req->id))
         req->id = hlc_now(&api->request_id, net_loop_time(api->conf.loop));
     req->is_change = !str_eq(method, STR("GET")) && !str_eq(method, STR("HEAD"));
     if (req->is_change)
-        api_audit_begin(req); /* now, because the headers may be gone when the response is sent */
+        api_audit_begin(
+            req); /* now, because the connection may be gone when the response is sent */
     if (api_console_handle(req))
         return;
-    bool is_open =
-        r && r->is_open &&
-        (api->conf.is_metrics_open || (api->conf.is_health_open && r->fn != api_metrics));
+    http_reply_header(http, "Cache-Control", STR("no-store"));
+    bool is_open = r && r->is_open &&
+                   (req->role == API_ROLE_METRICS || api->conf.is_metrics_open ||
+                    (api->conf.is_health_open && r->fn != api_metrics));
     if (req->role == API_ROLE_NONE && !is_open) {
         http_reply_header(http, "WWW-Authenticate", STR("Bearer"));
         api_reply_text(req, 401, "a token is needed: Authorization: Bearer TOKEN");
@@ -73,10 +76,8 @@ static void on_request(void *arg, struct http_request *http)
         api_reply_text(req, 400, "no such path and method");
     } else if (req->role < r->role && !is_open) {
         api_reply_text(req, 403, "the role of this token does not allow that");
-    } else if (!is_decoded) {
-        api_reply_text(
-            req, 400,
-            "header_encoding is percent, but a header has a % without two hexadecimal digits");
+    } else if (fault) {
+        api_reply_text(req, 400, fault);
     } else if (api_params_check(req) && api_route_check_versions(req)) {
         r->fn(req);
     }
@@ -134,13 +135,16 @@ static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MA
 int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct api **out_api)
 {
     struct api *api = mem_new(sizeof *api);
+    struct stat data;
     api->conf = *conf;
+    api->data_device = conf->data_path && stat(conf->data_path, &data) == 0 ? data.st_dev : 0;
     api->started_at = net_clock_now();
     list_init(&api->requests);
     api_tenant_waits_open(api);
     api_traces_open(api);
     api_connector_hosts_open(api);
     api_logins_open(api);
+    api_timed_backup_open(api);
     api_console_reload(api);
     int r = api_tokens_open(api, out_error);
     if (r == 0 && conf->address)
@@ -175,6 +179,7 @@ struct api *api_free(struct api *api)
         request->http = NULL;
     }
     api_restore_free(api);
+    api_timed_backup_close(api);
     http_server_free(api->tcp);
     http_server_free(api->local);
     api_console_free(api);

@@ -1,4 +1,4 @@
-/* Finds the route of a request and checks its parameters (headers).
+/* Finds the route of a request and checks its parameters.
  * SPDX-License-Identifier: Apache-2.0
  *
  * An ignored parameter can have serious effects: DELETE /kill without client_id disconnects all
@@ -10,13 +10,10 @@
 #include "api/route_priv.h"
 #include "base/text.h"
 
-#define COMMON_PARAMS                                                                              \
-    "req_id header_encoding tenant_id client_type client_meta_*" /* accepted on all routes */
 #define NAME_MAX_SHOWN 64
 
 static const struct api_route routes[] = {
-#define X(method, path, role, is_open, fn, headers, body, what)                                    \
-    {#method, path, API_ROLE_##role, is_open, fn, headers, body, what},
+#define X(method, path, role, ...) {#method, path, API_ROLE_##role, __VA_ARGS__},
 #include "api/routes.def"
 #undef X
 };
@@ -85,11 +82,11 @@ bool api_route_check_versions(struct api_request *req)
 /* When a required header is missing, sends a 400 and returns false. */
 static bool check_required(struct api_request *req)
 {
-    struct str list = str_of(req->route->headers), name;
+    struct str list = str_of(req->route->params), name;
     char mark, name_text[64], text[96];
-    while (api_route_header_next(&list, &name, &mark)) {
+    while (api_route_param_next(&list, &name, &mark)) {
         str_copy(name_text, sizeof name_text, name);
-        if (mark != '!' || http_header(req->http, name_text).n > 0)
+        if (mark != '!' || api_param(req, name_text).n > 0)
             continue;
         snprintf(text, sizeof text, "header not found: %s", name_text);
         api_reply_text(req, 400, text);
@@ -120,7 +117,7 @@ static bool is_listed(const char *headers, struct str name, struct str *similar)
 {
     struct str list = str_of(headers), param;
     char mark;
-    while (api_route_header_next(&list, &param, &mark)) {
+    while (api_route_param_next(&list, &param, &mark)) {
         if (api_has_prefix_nocase(name, param) && (mark == '*' || name.n == param.n))
             return true;
         if (eq_normalized(name, param))
@@ -209,11 +206,11 @@ static bool is_misspelling_of(struct str name, struct str param)
 /* Returns the parameter that was probably meant and that the request does not have; empty: none. */
 static struct str suggest_param(const struct api_request *req, struct str name)
 {
-    struct str list = str_of(req->route->headers), param;
+    struct str list = str_of(req->route->params), param;
     char mark, name_text[NAME_MAX_SHOWN];
-    while (api_route_header_next(&list, &param, &mark)) {
+    while (api_route_param_next(&list, &param, &mark)) {
         str_copy(name_text, sizeof name_text, param);
-        if (http_header(req->http, name_text).n == 0 && is_misspelling_of(name, param))
+        if (api_param(req, name_text).n == 0 && is_misspelling_of(name, param))
             return param;
     }
     return STR("");
@@ -225,7 +222,7 @@ static bool is_param_of_any_route(struct str name)
     const struct api_route *r;
     struct str similar = STR("");
     for (size_t i = 0; (r = api_route_at(i)) != NULL && similar.n == 0; i++)
-        if (is_listed(r->headers, name, &similar))
+        if (is_listed(r->params, name, &similar))
             return true;
     return similar.n > 0;
 }
@@ -237,7 +234,7 @@ static bool check_known(struct api_request *req, struct str name)
     const struct api_route *r = req->route;
     struct str similar = STR("");
     char text[240];
-    if (is_listed(r->headers, name, &similar) || is_listed(COMMON_PARAMS, name, &similar))
+    if (is_listed(r->params, name, &similar) || is_listed(API_COMMON_PARAMS, name, &similar))
         return true;
     struct str suggestion =
         similar.n || is_standard_header(name) ? STR("") : suggest_param(req, name);
@@ -256,30 +253,40 @@ static bool check_known(struct api_request *req, struct str name)
 static bool check_all_known(struct api_request *req)
 {
     struct str name, value;
-    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
-        if (!check_known(req, name))
+    for (void *at = NULL; http_header_next(req->http, &at, &name, &value);)
+        if (strcasecmp(name.p, HTTP_ADMIN_FENCE) != 0 && !check_known(req, name))
             return false;
     return true;
 }
 
-/* Rejects parameters in the URL of a change, because only headers are read. */
-static bool check_no_query(struct api_request *req)
+/* Monitors add words to the URL that mean nothing, such as /readyz?verbose, and so may programs
+ * that send their parameters as headers. For other changes, each name must be known. */
+static bool check_query(struct api_request *req)
 {
-    struct str list = str_of(req->route->headers), name;
-    char mark, name_text[64], text[160];
-    while (req->is_change && api_route_header_next(&list, &name, &mark)) {
-        str_copy(name_text, sizeof name_text, name);
-        if (!http_query(req->http, name_text).p || http_header(req->http, name_text).n > 0)
+    struct str rest = http_query(req->http), value, meant = STR("");
+    struct buf name = {0};
+    bool is_strict = req->param_count == 0, is_valid = true;
+    char text[240];
+    for (size_t i = 0; i < req->param_count; i++)
+        is_strict |= req->param[i].is_in_query;
+    while (is_valid && req->route->params[0] && api_query_next(&rest, &name, &value)) {
+        if (api_route_has_param(req->route, buf_str(&name)))
             continue;
-        snprintf(text, sizeof text, "%s is a header of %s %s, not a part of the URL", name_text,
-                 req->route->method, req->route->path);
-        api_reply_text(req, 400, text);
-        return false;
+        meant = suggest_param(req, buf_str(&name));
+        is_valid = meant.n == 0 &&
+                   !(is_strict && (req->is_change || is_param_of_any_route(buf_str(&name))));
     }
-    return true;
+    if (!is_valid) {
+        snprintf(text, sizeof text, "%s %s has no parameter %.*s%s%.*s%s", req->route->method,
+                 req->route->path, NAME_MAX_SHOWN, (const char *)name.p,
+                 meant.n ? "; did you mean " : "", STR_ARG(meant), meant.n ? "?" : "");
+        api_reply_text(req, 400, text);
+    }
+    buf_deinit(&name);
+    return is_valid;
 }
 
-/* Rejects a parameter in the JSON body of a change that has no body, for the same reason. */
+/* Rejects a parameter in the JSON body of a change that has no body: nothing reads it. */
 static bool check_no_body(struct api_request *req)
 {
     char text[CODEC_JSON_ERROR_MAX], name_text[64];
@@ -300,23 +307,10 @@ static bool check_no_body(struct api_request *req)
     return false;
 }
 
-bool api_params_decode(struct api_request *req)
-{
-    struct str name, value, similar;
-    if (!req->route || !str_eq(api_header(req, "header_encoding"), STR("percent")))
-        return true;
-    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
-        if ((is_listed(req->route->headers, name, &similar) ||
-             is_listed(COMMON_PARAMS, name, &similar)) &&
-            !http_header_unescape(req->http, i))
-            return false;
-    return true;
-}
-
 /* In the store, names that are not UTF-8 belong to shared subscriptions. */
 static bool check_client_id(struct api_request *req)
 {
-    if (str_is_utf8_text(api_header(req, "client_id")))
+    if (str_is_utf8_text(api_param(req, "client_id")))
         return true;
     api_reply_text(req, 400, "client_id is not valid UTF-8");
     return false;
@@ -326,5 +320,5 @@ bool api_params_check(struct api_request *req)
 {
     /* bilrostctl import recognises this version by the error about check_only. */
     return check_all_known(req) && api_require_word(req, "check_only", "true false") &&
-           check_no_query(req) && check_no_body(req) && check_required(req) && check_client_id(req);
+           check_query(req) && check_no_body(req) && check_required(req) && check_client_id(req);
 }

@@ -4,7 +4,7 @@
 #include "base/mem.h"
 #include "connect/connector.h"
 #include "connect/thread.h"
-#include "http/server.h"
+#include "http/call.h"
 
 #define REPORT_USEC USEC_SEC
 #define TIMEOUT_USEC (2 * USEC_SEC)
@@ -17,9 +17,9 @@ struct connect_host {
     struct connect_result error; /* the last one in the log */
     struct connect_thread thread;
     /* of the thread, while it works */
-    struct net_tls *tls;
-    struct buf report, answer;
-    int result, status;
+    struct buf report;
+    struct http_answer answer;
+    int result;
 };
 
 static struct connect_connector *find(const struct connect_host *h, struct str name)
@@ -61,21 +61,21 @@ static void definitions_apply(struct connect_host *h, const struct codec_json *d
 static void work(void *arg)
 {
     struct connect_host *h = arg;
-    struct buf line = {0};
-    if (h->env->token)
-        buf_printf(&line, "Authorization: Bearer %s", h->env->token);
-    struct str header = buf_str(&line);
-    h->answer.n = 0;
-    h->result = http_fetch(&(struct http_fetch_conf){.target = h->env->api,
-                                                     .method = "POST",
-                                                     .path = "/connector/report",
-                                                     .header = &header,
-                                                     .header_count = header.n > 0,
-                                                     .body = buf_str(&h->report),
-                                                     .tls = h->tls,
-                                                     .timeout_usec = TIMEOUT_USEC},
-                           &h->status, &h->answer);
-    buf_wipe(&line);
+    struct buf headers = {0}, bearer = {0};
+    if (h->env->token) {
+        buf_printf(&bearer, "Bearer %s", h->env->token);
+        http_call_header_put(&headers, "Authorization", buf_str(&bearer));
+    }
+    h->result = http_call(&(struct http_call){.target = h->env->api,
+                                              .method = "POST",
+                                              .path = STR("/connector/report"),
+                                              .headers = buf_str(&headers),
+                                              .body = buf_str(&h->report),
+                                              .ca_file = h->env->ca_file,
+                                              .timeout_usec = TIMEOUT_USEC},
+                          &h->answer);
+    buf_wipe(&bearer);
+    buf_wipe(&headers);
 }
 
 static void result_log(struct connect_host *h, bool is_valid)
@@ -84,13 +84,13 @@ static void result_log(struct connect_host *h, bool is_valid)
     if (is_valid)
         connect_result_set(&r, CONNECT_OK, "the broker answers");
     else if (h->result != 0)
-        connect_result_set(&r, CONNECT_PASSING, "%s; trying again", strerrordesc_np(-h->result));
-    else if (h->status == 404)
+        connect_result_set(&r, CONNECT_PASSING, "%s; trying again", h->answer.why);
+    else if (h->answer.status == 404)
         connect_result_set(&r, CONNECT_PASSING,
                            "the broker has no connectors: upgrade and restart it");
     else
-        connect_result_set(&r, CONNECT_PASSING, "status %d: %.*s", h->status,
-                           STR_ARG(buf_str(&h->answer)));
+        connect_result_set(&r, CONNECT_PASSING, "status %d: %.*s", h->answer.status,
+                           STR_ARG(buf_str(&h->answer.body)));
     if (strcmp(r.text, h->error.text) != 0)
         log_line(h->env->log, is_valid ? LOG_LEVEL_INFO : LOG_LEVEL_WARN, "connect.api", "%s: %s",
                  h->env->api, r.text);
@@ -103,9 +103,10 @@ static void on_answer(void *arg)
     char ignored[CODEC_JSON_ERROR_MAX];
     const struct codec_json *id;
     struct str name;
-    struct codec_json *answer =
-        h->result == 0 && h->status == 200 ? codec_json_parse(buf_str(&h->answer), ignored) : NULL;
-    result_log(h, answer != NULL);
+    struct codec_json *answer = h->result == 0 && h->answer.status == 200
+                                    ? codec_json_parse(buf_str(&h->answer.body), ignored)
+                                    : NULL;
+    result_log(h, codec_json_get(answer, "tests") != NULL);
     if (codec_json_get(answer, "connectors"))
         definitions_apply(h, codec_json_get(answer, "connectors"));
     for (void *at = NULL; codec_json_next(codec_json_get(answer, "tests"), &at, &name, &id);)
@@ -138,17 +139,16 @@ static void release(void *arg)
 {
     struct connect_host *h = arg;
     buf_deinit(&h->report);
-    buf_deinit(&h->answer);
+    http_answer_deinit(&h->answer);
     mem_free(h->connector);
     mem_free(h);
 }
 
-struct connect_host *connect_host_new(struct connect_env *env, struct net_tls *tls)
+struct connect_host *connect_host_new(struct connect_env *env)
 {
     static const struct connect_thread_ops ops = {work, on_answer, NULL, release};
     struct connect_host *h = mem_new(sizeof *h);
     h->env = env;
-    h->tls = tls;
     connect_thread_init(&h->thread, env, "report", &ops, h);
     net_timer_init(&h->timer, on_timer, h);
     net_timer_set(env->loop, &h->timer, 0);

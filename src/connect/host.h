@@ -6,7 +6,6 @@
 
 struct connect_host;
 
-/* tls: for an API with https, else NULL. */
-struct connect_host *connect_host_new(struct connect_env *env, struct net_tls *tls);
+struct connect_host *connect_host_new(struct connect_env *env);
 /* The loop must run until env->closing_count is 0. */
 void connect_host_close(struct connect_host *h);

@@ -1,5 +1,6 @@
 /* The sink for HTTP.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "base/redact.h"
 #include "connect/webhook.h"
 #include "http/client.h"
 #include "net/clock.h"
@@ -22,6 +23,7 @@ struct request {
     struct net_message message; /* ends a request that was not sent */
     struct sink *sink;
     struct connect_batch *batch;
+    struct str_owned url; /* with {topic} */
 };
 
 static void sink_release(struct sink *s)
@@ -43,15 +45,16 @@ static void request_end(struct request *r)
     if (s->client)
         r->batch->done(r->batch);
     http_client_job_deinit(&r->job);
+    str_free(&r->url);
     mem_free(r);
     s->request_count--;
     sink_release(s);
 }
 
 /* With the topic in the URL, one publisher could otherwise stop all messages. */
-static enum connect_fault fault_of(const struct sink *s, int status)
+static enum connect_fault fault_of(const struct request *r, int status)
 {
-    bool has_topic = strstr(s->setup->def.url.p, CONNECT_WEBHOOK_TOPIC) != NULL;
+    bool has_topic = strstr(r->url.p, CONNECT_WEBHOOK_TOPIC) != NULL;
     if (status / 100 == 2)
         return CONNECT_OK;
     if (status == 400 || status == 413 || status == 414 || status == 415 || status == 422 ||
@@ -79,7 +82,8 @@ static void on_answer(struct http_client_job *job)
         request_end(r);
         return;
     }
-    enum connect_fault fault = fault_of(r->sink, job->status);
+    redact_url_words((char *)job->answer.p, job->answer.n, r->url.view);
+    enum connect_fault fault = fault_of(r, job->status);
     if (job->outcome == HTTP_CLIENT_E_TLS) {
         connect_result_set(&b->result, CONNECT_SETUP, "TLS fails: %s", job->why);
         http_client_reload(r->sink->client);
@@ -123,7 +127,8 @@ static bool secrets_refresh(struct sink *s, struct connect_result *out)
     if (now < s->secrets_until)
         return true;
     connect_webhook_secrets_deinit(&s->secrets);
-    if (!file_parse(s, s->setup->def.secret_file, connect_webhook_keys_parse, out) ||
+    if (connect_setup_urls(s->setup, &s->secrets.url, out) == 0 ||
+        !file_parse(s, s->setup->def.secret_file, connect_webhook_keys_parse, out) ||
         !file_parse(s, s->setup->def.headers_file, connect_webhook_headers_parse, out))
         return false;
     s->secrets_until = now + FILES_USEC;
@@ -134,6 +139,7 @@ static bool request_send(struct request *r)
 {
     struct sink *s = r->sink;
     struct connect_webhook w;
+    r->url = str_dup(str_of((const char *)s->secrets.url.p));
     bool is_valid = connect_webhook_init(&w, &s->setup->def, &s->secrets, r->batch,
                                          net_clock_wall() / USEC_SEC);
     struct http_client_request request = {.url = buf_str(&w.url),

@@ -273,6 +273,11 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                                                         : "closed during the handshake");
 }
 
+static bool is_unix(const struct connect_link *l)
+{
+    return str_has_prefix(l->url.view, STR(CONNECT_UNIX));
+}
+
 static void address_try(struct connect_link *l)
 {
     static const struct net_stream_ops ops = {.read = on_read,
@@ -290,7 +295,10 @@ static void address_try(struct connect_link *l)
                                    .connect_usec_max = l->timeout_usec};
     int r;
     do
-        r = net_stream_connect(l->loop, &l->address[l->address_index], &conf, &l->stream);
+        r = is_unix(l)
+                ? net_stream_connect_unix(l->loop, l->url.p + strlen(CONNECT_UNIX), &conf,
+                                          &l->stream)
+                : net_stream_connect(l->loop, &l->address[l->address_index], &conf, &l->stream);
     while (r != 0 && ++l->address_index < l->address_count);
     if (r != 0)
         connect_link_fail(l, CONNECT_PASSING, "cannot connect: %s", strerrordesc_np(-r));
@@ -315,11 +323,11 @@ static void on_resolved(void *arg, int status, const struct net_address *address
 void connect_link_dial(struct connect_link *l, const struct connect_dial *d)
 {
     char error[NET_TLS_ERROR_MAX];
-    struct definition_address a;
+    struct definition_address a = {.is_tls = false};
     struct net_tls_conf tls = d->tls;
     tls.verify = NET_TLS_VERIFY_REQUIRED;
     str_set(&l->url, d->url);
-    if (!definition_address_parse(d->url, &a)) {
+    if (!is_unix(l) && !definition_address_parse(d->url, &a)) {
         connect_link_fail(l, CONNECT_SETUP, "this is not the URL of a broker");
         return;
     }
@@ -338,7 +346,11 @@ void connect_link_dial(struct connect_link *l, const struct connect_dial *d)
     l->timeout_usec = d->timeout_usec;
     str_set(&l->tls_name, d->tls_name.n > 0 ? d->tls_name : a.host);
     str_set(&l->ws_path, a.ws_path);
-    l->query = net_resolve_host(l->loop, a.host, a.port, 0, on_resolved, l);
+    l->address_index = l->address_count = 0;
+    if (is_unix(l))
+        address_try(l);
+    else
+        l->query = net_resolve_host(l->loop, a.host, a.port, 0, on_resolved, l);
 }
 
 void connect_link_dial_local(struct connect_link *l, const struct connect_setup *s,
@@ -356,7 +368,7 @@ void connect_link_dial_local(struct connect_link *l, const struct connect_setup 
     c->username = s->def.local_user;
     c->has_password = s->def.local_password_file.n > 0;
     c->password = buf_str(&password);
-    connect_link_dial(l, &(struct connect_dial){.url = str_of(s->env->broker),
+    connect_link_dial(l, &(struct connect_dial){.url = str_of(connect_env_broker(s->env)),
                                                 .tls = {.ca_file = s->env->ca_file},
                                                 .connect = c,
                                                 .timeout_usec = 2 * USEC_SEC * c->keep_alive_sec});

@@ -21,7 +21,8 @@
 static const char usage[] =
     "usage: bilrost-connect [OPTION...]\n"
     "Runs the connectors of the cluster on this host. bilrostctl connector defines them.\n\n"
-    "  --broker URL     the local listener (mqtt://127.0.0.1:1883)\n"
+    "  --broker URL     the local listener, also as unix:PATH (connect.sock beside the\n"
+    "                   socket of the API if that exists, else mqtt://127.0.0.1:1883)\n"
     "  --api TARGET     the admin API of the local node (unix:/run/bilrost/api.sock);\n"
     "                   http and https need a token in BILROST_TOKEN\n"
     "  --ca FILE        the CA certificates for both (those of the system)\n"
@@ -47,11 +48,13 @@ static int options_parse(int argc, char **argv, struct connect_env *env)
         printf(c == 'V' ? "bilrost-connect %s\n" : "%s", c == 'V' ? version_text : usage);
         return 0;
     }
-    const char *why = c != -1 || optind < argc ? "see bilrost-connect --help"
-                      : !definition_address_parse(str_of(env->broker), &a)
-                          ? "--broker needs HOST:PORT after mqtt://, mqtts://, ws:// or wss://"
-                      : !env->host[0] || !str_is_utf8(str_of(env->host)) ? "--host needs a name"
-                                                                         : NULL;
+    const char *why =
+        c != -1 || optind < argc ? "see bilrost-connect --help"
+        : env->broker && !str_has_prefix(str_of(env->broker), STR(CONNECT_UNIX "/")) &&
+                !definition_address_parse(str_of(env->broker), &a)
+            ? "--broker needs HOST:PORT after mqtt://, mqtts://, ws:// or wss://, or unix:/PATH"
+        : !env->host[0] || !str_is_utf8(str_of(env->host)) ? "--host needs a name"
+                                                           : NULL;
     if (why)
         fprintf(stderr, "bilrost-connect: %s\n", why);
     return why ? EX_USAGE : -1;
@@ -78,14 +81,14 @@ static void on_signal(void *arg, unsigned events)
     *(bool *)arg = true;
 }
 
-static void serve(struct connect_env *env, struct net_tls *tls, int signal_fd)
+static void serve(struct connect_env *env, int signal_fd)
 {
     bool is_stopping = false;
     struct net_watch *watch =
         net_watch_new(env->loop, signal_fd, NET_WATCH_READ, on_signal, &is_stopping);
     log_line(env->log, LOG_LEVEL_INFO, "connect.start", "version %s on %s", version_text,
              env->host);
-    struct connect_host *host = connect_host_new(env, tls);
+    struct connect_host *host = connect_host_new(env);
     while (!is_stopping)
         net_loop_turn(env->loop, 60 * USEC_SEC);
     net_watch_free(watch);
@@ -102,7 +105,6 @@ int main(int argc, char **argv)
     struct connect_env env = {.log = &log,
                               .host = host,
                               .directory = "/etc/bilrost-connect",
-                              .broker = "mqtt://127.0.0.1:1883",
                               .api = "unix:/run/bilrost/api.sock",
                               .token = getenv("BILROST_TOKEN")};
     struct net_tls *tls = NULL;
@@ -116,6 +118,7 @@ int main(int argc, char **argv)
         fprintf(stderr, "bilrost-connect: %s\n", error);
         return EX_CONFIG;
     }
+    net_tls_unref(tls); /* it has only checked the file */
     (void)mallopt(M_ARENA_MAX, 2);
     (void)mallopt(M_MMAP_THRESHOLD, LARGE_BYTES);
     (void)mallopt(M_TRIM_THRESHOLD, 4 * LARGE_BYTES);
@@ -130,7 +133,7 @@ int main(int argc, char **argv)
         fputs("bilrost-connect: cannot create the event loop\n", stderr);
         return EX_OSERR;
     }
-    serve(&env, tls, signal_fd);
+    serve(&env, signal_fd);
     if (env.closing_count > 0)
         _exit(0); /* the handlers of exit would free what a thread still uses */
     exit(0);      /* the loop stays, as it may still close connections */

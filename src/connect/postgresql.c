@@ -234,10 +234,13 @@ static void on_notice(void *arg, const char *text)
 /* libpq gives no code for a failed login. If the server is ready, the login is to blame. */
 static bool conn_open(struct sink *s)
 {
-    struct buf password = {0};
+    struct buf password = {0}, url = {0};
     char timeout[24], limit[64];
-    if (!connect_setup_read(s->setup, s->setup->def.password_file, &password, &s->result))
+    if (connect_setup_urls(s->setup, &url, &s->result) == 0 ||
+        !connect_setup_read(s->setup, s->setup->def.password_file, &password, &s->result)) {
+        buf_wipe(&url);
         return false;
+    }
     buf_put_u8(&password, 0);
     (void)snprintf(timeout, sizeof timeout, "%llu", (unsigned long long)s->setup->def.timeout_sec);
     (void)snprintf(limit, sizeof limit, "SET statement_timeout = '%ss'", timeout);
@@ -249,8 +252,7 @@ static bool conn_open(struct sink *s)
                                "client_encoding",
                                NULL};
     const char *const value[] = {
-        timeout, "bilrost-connect", "read-write", s->setup->def.url.p, (char *)password.p, "UTF8",
-        NULL};
+        timeout, "bilrost-connect", "read-write", (char *)url.p, (char *)password.p, "UTF8", NULL};
     usec_t late = net_clock_now() + s->setup->timeout_usec - USEC_SEC;
     s->conn = PQconnectdbParams(key, value, /*expand_dbname=*/1);
     bool is_open = PQstatus(s->conn) == CONNECTION_OK && PQsetnonblocking(s->conn, 1) == 0;
@@ -262,6 +264,7 @@ static bool conn_open(struct sink *s)
                            "%s", PQerrorMessage(s->conn));
     }
     buf_wipe(&password);
+    buf_wipe(&url);
     if (is_open)
         (void)PQsetNoticeProcessor(s->conn, on_notice, NULL);
     return is_open && complete(s, PQsendQuery(s->conn, limit));

@@ -39,7 +39,7 @@ enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum con
         return CONNECT_REMOTE_DIALECT;
     }
     r->dialect = dialect_from(def, V5);
-    r->url_index = r->was_open ? 0 : (r->url_index + 1) % codec_json_count(def->urls);
+    r->url_index = r->was_open || r->url_index + 1 >= r->url_count ? 0 : r->url_index + 1;
     r->was_open = false;
     if (r->url_index == 0)
         return CONNECT_REMOTE_AGAIN;
@@ -50,18 +50,29 @@ enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum con
 static void dial_with(struct connect_remote *r, const struct codec_mqtt_connect *c)
 {
     const struct connect_setup *s = r->setup;
+    struct connect_result result;
+    struct buf urls = {0};
+    r->url_count = connect_setup_urls(s, &urls, &result);
+    if (r->url_count == 0) {
+        buf_wipe(&urls);
+        connect_link_fail(&r->link, result.fault, "%s", result.text);
+        return;
+    }
+    const char *url = (const char *)urls.p;
+    for (size_t i = 0; i < r->url_index % r->url_count; i++) /* the file may have become shorter */
+        url += strlen(url) + 1;
     struct str_owned ca = connect_setup_path(s, s->def.ca_file);
     struct str_owned cert = connect_setup_path(s, s->def.cert_file);
     struct str_owned key = connect_setup_path(s, s->def.key_file);
-    connect_link_dial(&r->link,
-                      &(struct connect_dial){.url = definition_item(s->def.urls, r->url_index),
-                                             .tls = {.ca_file = ca.p,
-                                                     .cert_file = cert.p,
-                                                     .key_file = key.p ? key.p : cert.p,
-                                                     .alpn = s->def.alpn.p},
-                                             .tls_name = s->def.server_name,
-                                             .connect = c,
-                                             .timeout_usec = s->timeout_usec});
+    connect_link_dial(&r->link, &(struct connect_dial){.url = str_of(url),
+                                                       .tls = {.ca_file = ca.p,
+                                                               .cert_file = cert.p,
+                                                               .key_file = key.p ? key.p : cert.p,
+                                                               .alpn = s->def.alpn.p},
+                                                       .tls_name = s->def.server_name,
+                                                       .connect = c,
+                                                       .timeout_usec = s->timeout_usec});
+    buf_wipe(&urls);
     str_free(&ca);
     str_free(&cert);
     str_free(&key);

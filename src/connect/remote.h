@@ -7,7 +7,7 @@
 struct connect_remote {
     const struct connect_setup *setup;
     struct connect_link link;
-    size_t url_index;
+    size_t url_index, url_count;
     unsigned dialect;
     bool was_open;
 };

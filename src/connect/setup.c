@@ -3,11 +3,27 @@
 
 #include <ctype.h>
 #include <stdarg.h>
+#include <unistd.h>
 
 #include "base/mem.h"
+#include "base/redact.h"
 #include "net/file.h"
 
 #define BACKOFF_USEC_MIN (100 * USEC_MSEC)
+
+/* bilrost-setup may replace the port by this socket while the service runs. There is no way back:
+ * during a restart of the broker, any local account could listen on the free port. */
+const char *connect_env_broker(struct connect_env *env)
+{
+    const char *slash = strrchr(env->api, '/');
+    if (!env->broker && slash && str_has_prefix(str_of(env->api), STR(CONNECT_UNIX))) {
+        (void)snprintf(env->socket_url, sizeof env->socket_url, "%.*s/connect.sock",
+                       (int)(slash - env->api), env->api);
+        if (access(env->socket_url + strlen(CONNECT_UNIX), F_OK) == 0)
+            env->broker = env->socket_url;
+    }
+    return env->broker ? env->broker : "mqtt://127.0.0.1:1883";
+}
 
 /* Libraries write several lines, and servers any bytes. */
 bool connect_result_set(struct connect_result *r, enum connect_fault fault, const char *fmt, ...)
@@ -18,6 +34,10 @@ bool connect_result_set(struct connect_result *r, enum connect_fault fault, cons
     va_start(args, fmt);
     (void)vsnprintf(text, sizeof text, fmt, args);
     va_end(args);
+    struct buf redacted = {0};
+    redact_to_origins_put(&redacted, str_of(text));
+    str_copy(text, sizeof text, buf_str(&redacted));
+    buf_deinit(&redacted);
     for (const char *p = text; *p; p++)
         if ((uint8_t)*p > ' ')
             r->text[n++] = *p;
@@ -103,6 +123,31 @@ bool connect_line_next(struct str *rest, struct str *out_line)
             return true;
     }
     return false;
+}
+
+size_t connect_setup_urls(const struct connect_setup *s, struct buf *out,
+                          struct connect_result *out_result)
+{
+    const struct definition_connector *def = &s->def;
+    const char *why = NULL;
+    struct buf text = {0};
+    size_t count = 0;
+    buf_wipe(out);
+    for (; definition_connector_url(def, count).n > 0; count++)
+        buf_printf(out, "%.*s%c", STR_ARG(definition_connector_url(def, count)), 0);
+    if (count > 0 || !connect_setup_read(s, def->url_file, &text, out_result))
+        return count;
+    for (struct str rest = buf_str(&text), url; !why && connect_line_next(&rest, &url); count++) {
+        why = count > 0 && def->kind != DEFINITION_MQTT ? "it must have only one URL"
+                                                        : definition_connector_url_check(def, url);
+        buf_printf(out, "%.*s%c", STR_ARG(url), 0);
+    }
+    buf_wipe(&text);
+    if (count > 0 && !why)
+        return count;
+    connect_result_set(out_result, CONNECT_SETUP, "%s: %s", def->url_file.p,
+                       why ? why : "it has no URL");
+    return 0;
 }
 
 usec_t connect_backoff(struct net_loop *l, usec_t *span, usec_t span_max)

@@ -6,16 +6,21 @@
 #include "net/loop.h"
 #include "net/tls.h"
 
+#define CONNECT_UNIX "unix:"
+
 struct connect_env {
     struct net_loop *loop;
     const struct log *log;
     const char *host;      /* in reports */
     const char *directory; /* of files with a relative name */
-    const char *broker;    /* the URL of the local broker */
+    const char *broker;    /* the URL of the local broker; NULL: see connect_env_broker */
+    char socket_url[128];
     const char *api, *token;
     const char *ca_file;  /* for broker and api; NULL: the CAs of the system */
     size_t closing_count; /* closed objects that still wait for a thread */
 };
+
+const char *connect_env_broker(struct connect_env *env);
 
 enum connect_fault {
     CONNECT_OK,
@@ -31,7 +36,7 @@ struct connect_result {
     char text[CONNECT_TEXT_MAX]; /* one line */
 };
 
-/* Returns whether the fault is CONNECT_OK. */
+/* Returns whether the fault is CONNECT_OK. Of a URL, only the origin stays in the text. */
 bool connect_result_set(struct connect_result *r, enum connect_fault fault, const char *fmt, ...)
     print_like(3, 4);
 
@@ -54,6 +59,10 @@ struct str_owned connect_setup_path(const struct connect_setup *s, struct str fi
 /* Replaces *out with the text of the file, without the line end and the blank lines at its end. */
 must_use bool connect_setup_read(const struct connect_setup *s, struct str file, struct buf *out,
                                  struct connect_result *out_result);
+/* Replaces *out with the URLs of the definition or its urlFile. A NUL follows each. Returns their
+ * number; 0 with a result. */
+must_use size_t connect_setup_urls(const struct connect_setup *s, struct buf *out,
+                                   struct connect_result *out_result);
 /* Returns the next line that is neither empty nor a comment. */
 bool connect_line_next(struct str *rest, struct str *out_line);
 

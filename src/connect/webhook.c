@@ -56,6 +56,7 @@ const char *connect_webhook_headers_parse(struct str text, struct connect_webhoo
 
 void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s)
 {
+    buf_wipe(&s->url);
     buf_wipe(&s->keys);
     buf_wipe(&s->headers);
     s->has_content_type = false;
@@ -176,7 +177,8 @@ bool connect_webhook_init(struct connect_webhook *w, const struct definition_con
     struct buf scratch = {0};
     struct str type = def->batch_max > 1 ? STR("application/x-ndjson") : STR("");
     *w = (struct connect_webhook){.body = STR("")};
-    if (!url_put(&w->url, def->url, b->count > 0 ? b->item[0]->msg->topic : STR("test")))
+    if (!url_put(&w->url, str_of((const char *)secrets->url.p),
+                 b->count > 0 ? b->item[0]->msg->topic : STR("test")))
         return false;
     if (b->count == 0) {
         buf_printf(&w->headers, "bilrost-test: true%c", 0);

@@ -8,6 +8,7 @@
 
 /* The content of the files of a connector. */
 struct connect_webhook_secrets {
+    struct buf url;     /* ends with a NUL */
     struct buf keys;    /* each with a byte for its length */
     struct buf headers; /* each ends with a NUL */
     bool has_content_type;

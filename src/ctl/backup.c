@@ -2,6 +2,7 @@
  *
  * 1. A backup appears under its name only when it is on the disk and has been read back.  Older
  *    backups are deleted only when that name is on the disk too.
+ *    It has every range of every store.
  * 2. A restore reads the whole file first.  Nothing is changed if the file is damaged.
  * 3. Only one page of rows is in memory.
  * 4. A backup on the disk of a node leaves the reserve of that disk free. */
@@ -24,13 +25,15 @@
 #include "ctl/archive.h"
 #include "ctl/backup_check.h"
 #include "ctl/backup_dir.h"
+#include "ctl/backup_ranges.h"
 #include "net/clock.h"
 
 #define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */
 #define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
 #define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
-#define CHUNK_BYTES ((size_t)128 << 10) /* for older nodes, which do not tell their limit */
-#define UNWRITTEN_BYTES (1u << 20)      /* more than zstd holds back and adds */
+#define CHUNK_BYTES ((size_t)128 << 10)   /* for older nodes, which do not tell their limit */
+#define CHUNK_BYTES_MAX ((size_t)1 << 20) /* the default limit of nginx */
+#define UNWRITTEN_BYTES (1u << 20)        /* more than zstd holds back and adds */
 #define DEFAULT_DATA_DIR "/var/lib/bilrost"
 
 /* Prints the error and returns the exit code. */
@@ -45,6 +48,12 @@ static int verify_archive(int fd, const char *file, const char *consequence,
                           struct ctl_backup_summary *out)
 {
     int r = ctl_backup_check(fd, out);
+    if (r == 0 &&
+        out->stores.n == 0) { /* an older bilrostctl has written such files behind nginx */
+        fprintf(stderr, "bilrostctl: %s: this backup is empty: it has no store. %s\n", file,
+                consequence);
+        return CTL_EXIT_DAMAGED;
+    }
     if (r <= 0)
         return r ? report_errno(file, -r) : 0;
     const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP ? "this is not a backup of Bilrost"
@@ -62,7 +71,7 @@ struct backup {
     struct ctl_archive *archive;
     struct ctl_backup_source *source;
     struct buf page;
-    struct buf after; /* the header that asks for the next page */
+    struct buf after; /* the parameter that asks for the next page */
     usec_t started_at, renewed_at;
     uint64_t bytes;
     int fd;
@@ -101,12 +110,12 @@ static int check_reserve(const struct backup *b)
     return CTL_EXIT_REFUSED;
 }
 
-static void format_header(char out[256], const char *name, struct str value)
+static void format_param(char out[256], const char *name, struct str value)
 {
     snprintf(out, 256, "%s: %.*s", name, STR_ARG(value));
 }
 
-/* Sets the header `after` to the last key of the page.  Returns false if the page is malformed. */
+/* Sets the parameter `after` to the last key of the page.  Returns false if the page is malformed. */
 static bool advance_cursor(struct backup *b)
 {
     struct codec_cursor c = codec_cursor_of(buf_str(&b->page));
@@ -125,7 +134,6 @@ static bool advance_cursor(struct backup *b)
 /* Sleeps if the backup is ahead of its rate limit, and renews it on the nodes when that is due. */
 static int throttle_and_renew(struct backup *b)
 {
-    struct buf ignored = {0};
     usec_t now = net_clock_now(), due = b->started_at + b->bytes * USEC_SEC / BYTES_PER_SEC;
     if (due > now)
         usleep((useconds_t)(due - now));
@@ -133,10 +141,8 @@ static int throttle_and_renew(struct backup *b)
         return 0;
     b->renewed_at = net_clock_now();
     const struct ctl_backup_source *s = b->source;
-    int r = ctl_call(b->options, &(struct ctl_call){"PUT", s->path, {s->id, s->founding}, STR("")},
-                     &ignored);
-    buf_deinit(&ignored);
-    return r;
+    return ctl_call(b->options, &(struct ctl_call){"PUT", s->path, {s->id, s->founding}, STR("")},
+                    NULL);
 }
 
 /* Copies all pages of a range to the archive.  Returns 0 or an exit code, which is negated if
@@ -144,8 +150,8 @@ static int throttle_and_renew(struct backup *b)
 static int copy_range(struct backup *b, struct str store, struct str range)
 {
     char name[256], id[256];
-    format_header(name, "store_name", store);
-    format_header(id, "range_id", range);
+    format_param(name, "store_name", store);
+    format_param(id, "range_id", range);
     b->after.n = 0;
     for (;;) {
         const char *after = b->after.n ? (const char *)b->after.p : NULL;
@@ -209,12 +215,22 @@ static struct ctl_archive *archive_begin(int fd, const struct codec_json *answer
     return a;
 }
 
+/* The backup of a founding has only its ranges with rows.  Returns an exit code. */
+static int check_complete(const struct backup *b, const struct codec_json *description)
+{
+    struct str store = ctl_backup_incomplete_store(description);
+    if (!store.p || b->source->founding)
+        return 0;
+    fprintf(stderr, "bilrostctl: the answer of the node lacks ranges of %.*s\n", STR_ARG(store));
+    return CTL_EXIT_PROTOCOL;
+}
+
 /* Takes a backup and writes the file.  Returns 0 or an exit code, which is negated if another
  * attempt cannot help. */
 static int try_backup(struct backup *b)
 {
     char why[CODEC_JSON_ERROR_MAX];
-    struct buf description = {0}, ignored = {0};
+    struct buf description = {0};
     struct ctl_backup_source *s = b->source;
     int r = ctl_call(b->options,
                      &(struct ctl_call){"POST", s->path, {s->founding, s->survivor}, STR("")},
@@ -230,7 +246,8 @@ static int try_backup(struct backup *b)
     b->reserve_bytes = reserve_of(b->fd, j);
     b->started_at = b->renewed_at = net_clock_now();
     b->bytes = 0;
-    r = copy_ranges(b, codec_json_get(j, "ranges"));
+    r = check_complete(b, j);
+    r = r ? r : copy_ranges(b, codec_json_get(j, "ranges"));
     if (r == 0) {
         r = ctl_archive_end(b->archive);
         r = r ? -report_errno(b->file, -r) : 0;
@@ -239,10 +256,9 @@ static int try_backup(struct backup *b)
     /* Otherwise the nodes keep deleted rows for a minute, and delay the next backup. */
     if (r != CTL_EXIT_UNAVAILABLE && !s->founding)
         (void)ctl_call_quiet(b->options, &(struct ctl_call){"DELETE", s->path, {s->id}, STR("")},
-                             &ignored);
+                             NULL);
     codec_json_free(j);
     buf_deinit(&description);
-    buf_deinit(&ignored);
     return r;
 }
 
@@ -273,9 +289,7 @@ static int backup_to_fd(const struct ctl_options *o, struct ctl_backup_source *s
 /* Tells the cluster, for `status`.  The backup is valid even if an older node rejects this. */
 static void report_saved(const struct ctl_options *o)
 {
-    struct buf ignored = {0};
-    (void)ctl_call_quiet(o, &(struct ctl_call){"PUT", "/backup/saved", {0}, STR("")}, &ignored);
-    buf_deinit(&ignored);
+    (void)ctl_call_quiet(o, &(struct ctl_call){"PUT", "/backup/saved", {0}, STR("")}, NULL);
 }
 
 static int backup_to_stdout(const struct ctl_options *o)
@@ -349,7 +363,7 @@ static int backup_to_file(const struct ctl_options *o, const char *file)
     return r;
 }
 
-int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
+static int backup_and_prune(const struct ctl_options *o, const char *file, const char *keep)
 {
     struct stat st;
     struct buf path = {0};
@@ -367,9 +381,26 @@ int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
     ctl_backup_dir_new_path(file, net_clock_wall() / USEC_MSEC, &path);
     buf_put_u8(&path, 0);
     int r = backup_to_file(o, (const char *)path.p);
-    int e = r == 0 && keep ? ctl_backup_dir_prune(file, count) : 0;
+    int e = r == 0 && keep ? ctl_backup_dir_prune(file, count, (const char *)path.p) : 0;
     buf_deinit(&path);
     return e ? report_errno(file, -e) : r;
+}
+
+/* Nobody watches a timer, so the cluster raises an alarm. If the report does not arrive, the backup
+ * becomes overdue. */
+int ctl_backup(const struct ctl_options *o, const char *file, const char *keep)
+{
+    char period[256];
+    int r = backup_and_prune(o, file, keep);
+    format_param(period, "period_seconds", str_of(o->period_sec));
+    struct ctl_call report = {
+        "PUT",
+        "/backup/timed",
+        {r ? "failed: true" : "failed: false", o->period_sec[0] ? period : NULL},
+        STR("")};
+    if (o->period_sec[0] || keep)
+        (void)ctl_call_quiet(o, &report, NULL);
+    return r;
 }
 
 /* ---- restore ---- */
@@ -381,7 +412,7 @@ static int send_part(const struct ctl_options *o, const char *id, size_t chunk_b
     struct str rest = part->rows;
     struct buf answer = {0};
     int r = 0;
-    format_header(name, "store_name", part->store);
+    format_param(name, "store_name", part->store);
     while (r == 0 && rest.n > 0) {
         size_t n = rest.n < chunk_bytes ? rest.n : chunk_bytes;
         struct ctl_call c = {"PUT", "/restore", {id, name}, str_view(rest.p, n)};
@@ -399,7 +430,7 @@ static int send_archive(const struct ctl_options *o, int fd, const char *file, s
     struct ctl_archive_part part;
     struct buf answer = {0};
     char names[256];
-    format_header(names, "store_name", stores);
+    format_param(names, "store_name", stores);
     struct ctl_call begin = {"POST", "/restore", {"confirm: replaces-all", names}, STR("")};
     int r = ctl_call(o, &begin, &answer), next = 0;
     if (r) {
@@ -409,6 +440,7 @@ static int send_archive(const struct ctl_options *o, int fd, const char *file, s
     struct codec_json *j = codec_json_parse(buf_str(&answer), why);
     snprintf(id, sizeof id, "restore_id: %.*s", STR_ARG(codec_json_text(codec_json_get(j, "id"))));
     size_t body_max = (size_t)codec_json_u64(codec_json_get(j, "maxContentLength"));
+    body_max = body_max < CHUNK_BYTES_MAX ? body_max : CHUNK_BYTES_MAX;
     struct ctl_archive *a = ctl_archive_reader_new(fd);
     while (r == 0 && (next = ctl_archive_next(a, &part)) == 0)
         r = part.store.n > 0 ? send_part(o, id, body_max ? body_max : CHUNK_BYTES, &part) : 0;

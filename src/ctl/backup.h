@@ -14,9 +14,9 @@ int ctl_restore(const struct ctl_options *o, const char *file);
 /* What a backup saves. */
 struct ctl_backup_source {
     const char *path; /* of the requests that begin and renew it */
-    /* Their headers for one founding, whose seal stays after the backup.  NULL: the cluster. */
+    /* Their parameters for one founding, whose seal stays after the backup.  NULL: the cluster. */
     const char *founding, *survivor;
-    char id[64]; /* result: the header backup_id; empty: no backup has begun */
+    char id[64]; /* result: the parameter backup_id; empty: no backup has begun */
 };
 /* Writes a file and reads it back.  Returns an exit code. */
 int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *source,

@@ -42,17 +42,21 @@ static int is_partial_backup(const struct dirent *e)
     return is_backup_name(e->d_name, PART);
 }
 
-/* Deletes the files that is_chosen selects, except the newest `keep`.  Returns 0 or -errno. */
-static int delete_oldest(const char *dir, int (*is_chosen)(const struct dirent *), uint64_t keep)
+/* Deletes the files that is_chosen selects, except `saved` and the newest `keep` others. Returns
+ * 0 or -errno. */
+static int delete_oldest(const char *dir, int (*is_chosen)(const struct dirent *), uint64_t keep,
+                         const char *saved)
 {
     struct dirent **name;
     struct buf path = {0};
+    uint64_t seen = 0;
     int n = scandir(dir, &name, is_chosen, alphasort), r = n < 0 ? -errno : 0;
-    for (int i = 0; i < n; i++) {
+    for (int i = n - 1; i >= 0; i--) {
         path.n = 0;
         buf_printf(&path, "%s/%s", dir, name[i]->d_name);
         buf_put_u8(&path, 0);
-        if ((uint64_t)(n - i) > keep && unlink((const char *)path.p) && errno != ENOENT)
+        if (strcmp((const char *)path.p, saved) != 0 && ++seen > keep &&
+            unlink((const char *)path.p) && errno != ENOENT)
             r = -errno;
         free(name[i]);
     }
@@ -62,8 +66,8 @@ static int delete_oldest(const char *dir, int (*is_chosen)(const struct dirent *
     return r;
 }
 
-int ctl_backup_dir_prune(const char *dir, uint64_t count)
+int ctl_backup_dir_prune(const char *dir, uint64_t count, const char *saved)
 {
-    int r = delete_oldest(dir, is_partial_backup, 0);
-    return r ? r : delete_oldest(dir, is_complete_backup, count);
+    int r = delete_oldest(dir, is_partial_backup, 0, saved);
+    return r ? r : delete_oldest(dir, is_complete_backup, count - 1, saved);
 }

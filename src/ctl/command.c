@@ -6,10 +6,25 @@
 #define SOCKET "unix:/run/bilrost/api.sock"
 
 static const struct ctl_command table[] = {
-#define X(name, sub, args, method, path, show, headers, what, more)                                \
-    {name, sub, args, #method, path, CTL_SHOW_##show, headers, what, more},
+#define X(name, sub, args, method, path, show, params, what, more)                                 \
+    {name, sub, args, #method, path, CTL_SHOW_##show, params, what, more},
 #include "ctl/command.def"
 #undef X
+};
+
+/* The groups of the help and the manual page. Each name of the table is in one. */
+static const struct {
+    const char *title, *names;
+} subjects[] = {
+    {"Health", "status alarms top ready metrics drops"},
+    {"Clients", "session sub kill explain trace rebalance"},
+    {"Messages and queues", "pub retain queue"},
+    {"Connectors", "connector"},
+    {"Users and tenants", "user acl role tenant ban unban passwd"},
+    {"Backups", "backup restore export import"},
+    {"Nodes", "cluster drain undrain founding config enrol"},
+    {"Stores and services", "store range balancer service"},
+    {"Help", "help completion manual"},
 };
 
 static const struct {
@@ -28,6 +43,8 @@ static const struct {
      "where a rewind begins: 2h (ago), 2026-05-01, or 2026-05-01T14:30:00 with Z, +02:00 or local "
      "time"},
     {"--why", "TEXT", "the reason of a ban"},
+    {"--every", "TIME", "backup: the next one follows after this time, or an alarm does"},
+    {"--client", "", "queue show and purge: the name is that of a client"},
     {"--json", "", "print the JSON answer unchanged; long lists have one line per page"},
     {"--yes", "", "do not ask for confirmation"},
     {"-V, --version", "", "show the version"},
@@ -45,7 +62,7 @@ static const struct {
     {69, "no answer"},
     {71, "a password could not be hashed"},
     {73, "a password file cannot be read or written"},
-    {76, "the answer is not from an admin API of this version"},
+    {76, "the answer is incomplete, or not from an admin API of this version"},
     {77, "not allowed"},
 };
 
@@ -93,16 +110,32 @@ static size_t format_synopsis(const struct ctl_command *c, char out[80])
     return n;
 }
 
-void ctl_command_usage(struct buf *out)
+static void put_subject(size_t subject, void (*put)(const struct ctl_command *c, struct buf *out),
+                        struct buf *out)
+{
+    for (struct str rest = str_of(subjects[subject].names), name; str_next(&rest, ' ', &name);)
+        for (size_t i = 0; i < countof(table); i++)
+            if (str_eq(name, str_of(table[i].name)))
+                put(&table[i], out);
+}
+
+static void usage_command(const struct ctl_command *c, struct buf *out)
 {
     char text[80];
-    buf_put_str(out, STR("Usage: bilrostctl [OPTIONS] COMMAND\n\n"));
-    for (size_t i = 0; i < countof(table); i++) {
-        size_t n = format_synopsis(&table[i], text);
-        buf_printf(out, n > 32 ? "  %s\n  %-32s  %s\n" : "  %-32s  %s%s\n", text,
-                   n > 32 ? "" : table[i].what, n > 32 ? table[i].what : "");
+    if (format_synopsis(c, text) > 32)
+        buf_printf(out, "  %s\n  %-32s  %s\n", text, "", c->what);
+    else
+        buf_printf(out, "  %-32s  %s\n", text, c->what);
+}
+
+void ctl_command_usage(struct buf *out)
+{
+    buf_put_str(out, STR("Usage: bilrostctl [OPTIONS] COMMAND\n"));
+    for (size_t i = 0; i < countof(subjects); i++) {
+        buf_printf(out, "\n%s:\n", subjects[i].title);
+        put_subject(i, usage_command, out);
     }
-    buf_put_u8(out, '\n');
+    buf_put_str(out, STR("\nOptions:\n"));
     for (size_t i = 0; i < countof(option); i++)
         buf_printf(out, "  %-14s %-8s %s\n", option[i].name, option[i].arg, option[i].what);
     buf_put_str(out, STR("\nExit codes:\n"));
@@ -145,28 +178,25 @@ static void roff_put(struct buf *out, const char *text)
     }
 }
 
-static void roff_commands(struct buf *out)
+static void roff_command(const struct ctl_command *c, struct buf *out)
 {
-    for (size_t i = 0; i < countof(table); i++) {
-        const struct ctl_command *c = &table[i];
-        buf_put_str(out, STR(".TP\n\\fB"));
-        roff_put(out, c->name);
-        if (c->sub[0])
-            buf_put_u8(out, ' ');
-        roff_put(out, c->sub);
+    buf_put_str(out, STR(".TP\n\\fB"));
+    roff_put(out, c->name);
+    if (c->sub[0])
+        buf_put_u8(out, ' ');
+    roff_put(out, c->sub);
+    buf_put_str(out, STR("\\fR"));
+    if (c->args[0]) {
+        buf_put_str(out, STR(" \\fI"));
+        roff_put(out, c->args);
         buf_put_str(out, STR("\\fR"));
-        if (c->args[0]) {
-            buf_put_str(out, STR(" \\fI"));
-            roff_put(out, c->args);
-            buf_put_str(out, STR("\\fR"));
-        }
+    }
+    buf_put_u8(out, '\n');
+    roff_put(out, c->what);
+    buf_put_str(out, STR(".\n"));
+    if (c->more[0]) {
+        roff_put(out, c->more);
         buf_put_u8(out, '\n');
-        roff_put(out, c->what);
-        buf_put_str(out, STR(".\n"));
-        if (c->more[0]) {
-            roff_put(out, c->more);
-            buf_put_u8(out, '\n');
-        }
     }
 }
 
@@ -185,7 +215,10 @@ void ctl_command_manual(struct buf *out)
                          "equals a subcommand:\n"
                          "\\fBbilrostctl kill \\-\\- all\\fR disconnects the client \\fIall\\fR.\n"
                          ".SH COMMANDS\n"));
-    roff_commands(out);
+    for (size_t i = 0; i < countof(subjects); i++) {
+        buf_printf(out, ".SS %s\n", subjects[i].title);
+        put_subject(i, roff_command, out);
+    }
     buf_put_str(out, STR(".SH OPTIONS\n"));
     for (size_t i = 0; i < countof(option); i++) {
         buf_put_str(out, STR(".TP\n\\fB"));
@@ -242,8 +275,8 @@ static bool put_subcommands(const char *name, struct buf *out)
     return has_any;
 }
 
-static const char long_options[] =
-    "--host --token --tenant --qos --ca --limit --for --to --why --json --yes --version --help";
+static const char long_options[] = "--host --token --tenant --qos --ca --limit --for --to --why "
+                                   "--every --client --json --yes --version --help";
 
 static void complete_bash(struct buf *out)
 {
@@ -254,7 +287,7 @@ static void complete_bash(struct buf *out)
                          "        word=${COMP_WORDS[i]}\n"
                          "        case $word in\n"
                          "        -H | -t | -T | -q | --host | --token | --tenant | --qos | --ca | "
-                         "--limit | --for | --to | --why) ((i++)) ;;\n"
+                         "--limit | --for | --to | --why | --every) ((i++)) ;;\n"
                          "        -*) ;;\n"
                          "        *) cmd=$word; break ;;\n"
                          "        esac\n"
@@ -306,6 +339,7 @@ static void complete_zsh(struct buf *out)
             "'--ca[CA certificates]:file:_files' '--limit[maximum number of rows]:number:' "
             "'--for[how long a trace or a ban lasts]:time:' "
             "'--why[the reason of a ban]:text:' '--to[the time of a rewind]:time:' "
+            "'--every[the period of timed backups]:time:' '--client[the queue of a client]' "
             "'--json[print JSON]' '--yes[no confirmation]' '1:command:->name' "
             "'*::argument:->rest'\n"
             "    case $state in\n    name) _describe command names ;;\n    rest)\n"

@@ -37,7 +37,7 @@ struct ctl_command {
     const char *method; /* "NONE": no request */
     const char *path;
     enum ctl_show show;
-    const char *headers, *what, *more; /* see command.def */
+    const char *params, *what, *more; /* see command.def */
 };
 
 /* Finds the command that the words begin with, if possible with its subcommand.  Returns NULL if

@@ -100,15 +100,15 @@ static int call(const struct ctl_options *o, const struct ctl_call *c, struct co
 
 int ctl_connector_test(const struct ctl_options *o, const char *name)
 {
-    char header[256];
+    char param[256];
     struct codec_json *answer = NULL;
     usec_t began = net_clock_now();
-    (void)snprintf(header, sizeof header, "name: %s", name);
-    int code = call(o, &(struct ctl_call){"POST", "/connector/test", {header}, {0}}, &answer);
+    (void)snprintf(param, sizeof param, "name: %s", name);
+    int code = call(o, &(struct ctl_call){"POST", "/connector/test", {param}, {0}}, &answer);
     uint64_t id = number_of(answer, "id");
     while (code == 0 && !is_complete(GET(answer, "hosts"), id, net_clock_now() - began)) {
         usleep(POLL_USEC);
-        code = call(o, &(struct ctl_call){"GET", "/connector", {header}, {0}}, &answer);
+        code = call(o, &(struct ctl_call){"GET", "/connector", {param}, {0}}, &answer);
     }
     if (code == 0)
         code = results_print(o, GET(answer, "hosts"), id);

@@ -57,8 +57,8 @@ static bool is_persistent(const struct codec_json *row)
 }
 
 static const struct {
-    const char *kind, *path, *rows, *header;
-    const char *new_filter; /* a header that older nodes reject; NULL: none */
+    const char *kind, *path, *rows, *param;
+    const char *new_filter; /* a parameter that older nodes reject; NULL: none */
     bool (*is_exported)(const struct codec_json *row);
     void (*put)(struct buf *line, const struct codec_json *row);
 } source[] = {
@@ -84,7 +84,7 @@ static int call_if_supported(const struct ctl_options *o, const struct ctl_call 
     return 0;
 }
 
-/* Prints one page of a source.  `after` is the header that asks for this page, and is set for the
+/* Prints one page of a source.  `after` is the parameter that asks for this page, and is set for the
  * next one; empty: the first page, or no further page. */
 static int export_page(const struct ctl_options *o, size_t source_index, struct buf *after)
 {
@@ -93,12 +93,12 @@ static int export_page(const struct ctl_options *o, size_t source_index, struct 
     snprintf(tenant, sizeof tenant, "tenant_id: %s", o->tenant);
     struct ctl_call c = {"GET", source[source_index].path, {tenant}, STR("")};
     size_t n = 1;
-    if (source[source_index].header)
-        c.header[n++] = source[source_index].header;
+    if (source[source_index].param)
+        c.param[n++] = source[source_index].param;
     if (source[source_index].new_filter)
-        c.header[n++] = source[source_index].new_filter;
+        c.param[n++] = source[source_index].new_filter;
     if (after->n > 0)
-        c.header[n] = (const char *)after->p;
+        c.param[n] = (const char *)after->p;
     int r =
         source[source_index].new_filter ? call_if_supported(o, &c, &body) : ctl_call(o, &c, &body);
     struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
@@ -128,10 +128,10 @@ static int export_page(const struct ctl_options *o, size_t source_index, struct 
 /* Prints the values that the cluster stores for a tenant.  Those of files belong to their nodes. */
 static int export_tenant(const struct ctl_options *o, struct str name)
 {
-    char header[256], why[CODEC_JSON_ERROR_MAX];
+    char param[256], why[CODEC_JSON_ERROR_MAX];
     struct buf body = {0}, line = {0};
-    snprintf(header, sizeof header, "tenant_id: %.*s", STR_ARG(name));
-    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenant", {header}, STR("")}, &body);
+    snprintf(param, sizeof param, "tenant_id: %.*s", STR_ARG(name));
+    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenant", {param}, STR("")}, &body);
     struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
     const struct codec_json *settings = GET(j, "settings");
     buf_put_str(&line, STR("{\"kind\":\"tenant\",\"name\":"));
@@ -187,9 +187,5 @@ int ctl_export(const struct ctl_options *o, const char *kind)
         r = export_tenants(o);
     if (!is_known)
         fputs("bilrostctl: KIND is retained, subscription, role, user or tenant\n", stderr);
-    else if (fflush(stdout) != 0) {
-        fputs("bilrostctl: standard output cannot be written\n", stderr);
-        return CTL_EXIT_REFUSED;
-    }
     return is_known ? r : CTL_EXIT_USAGE;
 }

@@ -12,15 +12,15 @@
 #define FAIL(why, ...) (snprintf(why, CODEC_JSON_ERROR_MAX, __VA_ARGS__), false)
 
 struct line_request {
-    struct buf header[countof((struct ctl_call){0}.header)];
-    size_t header_count;
+    struct buf param[countof((struct ctl_call){0}.param)];
+    size_t param_count;
     struct buf body;
 };
 
-static struct buf *header_begin(struct line_request *req, const char *name)
+static struct buf *param_begin(struct line_request *req, const char *name)
 {
-    must(req->header_count < countof(req->header));
-    struct buf *b = &req->header[req->header_count++];
+    must(req->param_count < countof(req->param));
+    struct buf *b = &req->param[req->param_count++];
     buf_printf(b, "%s: ", name);
     return b;
 }
@@ -73,13 +73,13 @@ static bool retained_check(const struct codec_json *j, char why[CODEC_JSON_ERROR
 static void retained_build(const struct codec_json *j, struct line_request *req)
 {
     unsigned expiry = (unsigned)number_of(j, "expirySeconds");
-    buf_put_str(header_begin(req, "topic"), text_of(j, "topic"));
-    buf_printf(header_begin(req, "qos"), "%u", (unsigned)number_of(j, "qos"));
-    buf_put_str(header_begin(req, "client_type"), STR("bilrostctl"));
+    buf_put_str(param_begin(req, "topic"), text_of(j, "topic"));
+    buf_printf(param_begin(req, "qos"), "%u", (unsigned)number_of(j, "qos"));
+    buf_put_str(param_begin(req, "client_type"), STR("bilrostctl"));
     if (expiry > 0)
-        buf_printf(header_begin(req, "expiry_seconds"), "%u", expiry);
+        buf_printf(param_begin(req, "expiry_seconds"), "%u", expiry);
     if (codec_json_count(GET(j, "properties")) > 0)
-        codec_json_print(GET(j, "properties"), header_begin(req, "mqtt_properties"));
+        codec_json_print(GET(j, "properties"), param_begin(req, "mqtt_properties"));
     (void)payload_read(j, &req->body);
 }
 
@@ -105,7 +105,7 @@ static bool subscription_check(const struct codec_json *j, char why[CODEC_JSON_E
 
 static void subscription_build(const struct codec_json *j, struct line_request *req)
 {
-    buf_put_str(header_begin(req, "client_id"), text_of(j, "clientId"));
+    buf_put_str(param_begin(req, "client_id"), text_of(j, "clientId"));
     buf_put_u8(&req->body, '{');
     codec_json_put(&req->body, text_of(j, "topicFilter"));
     buf_printf(&req->body, ":{\"qos\":%u,\"subId\":%u,\"noLocal\":%s,\"retainAsPublished\":%s}}",
@@ -139,8 +139,8 @@ static bool account_check(const struct codec_json *j, char why[CODEC_JSON_ERROR_
 /* Members that the line does not have are removed from the user. */
 static void user_build(const struct codec_json *j, struct line_request *req)
 {
-    buf_put_str(header_begin(req, "user_id"), text_of(j, "name"));
-    buf_put_str(header_begin(req, "create"), STR("if-missing"));
+    buf_put_str(param_begin(req, "user_id"), text_of(j, "name"));
+    buf_put_str(param_begin(req, "create"), STR("if-missing"));
     for (const struct codec_json_member *m = user_schema; m->name; m++) {
         if (m->type == CODEC_JSON_T_IGNORED || strcmp(m->name, "name") == 0)
             continue;
@@ -156,7 +156,7 @@ static void user_build(const struct codec_json *j, struct line_request *req)
 static void role_build(const struct codec_json *j, struct line_request *req)
 {
     const struct codec_json *rules = GET(j, "rules");
-    buf_put_str(header_begin(req, "role_id"), text_of(j, "name"));
+    buf_put_str(param_begin(req, "role_id"), text_of(j, "name"));
     for (size_t i = 0; i < codec_json_count(rules); i++)
         buf_printf(&req->body, "%.*s\n", STR_ARG(codec_json_text(codec_json_at(rules, i))));
 }
@@ -173,9 +173,9 @@ static const struct codec_json_member tenant_schema[] = {
 /* Values that the line does not have are reset. */
 static void tenant_build(const struct codec_json *j, struct line_request *req)
 {
-    buf_put_str(header_begin(req, "tenant_id"), text_of(j, "name"));
-    buf_put_str(header_begin(req, "create"), STR("if-missing"));
-    buf_put_str(header_begin(req, "replace"), STR("true"));
+    buf_put_str(param_begin(req, "tenant_id"), text_of(j, "name"));
+    buf_put_str(param_begin(req, "create"), STR("if-missing"));
+    buf_put_str(param_begin(req, "replace"), STR("true"));
     if (codec_json_count(GET(j, "settings")) > 0)
         codec_json_print(GET(j, "settings"), &req->body);
 }
@@ -216,26 +216,26 @@ int ctl_import_line_send(const struct ctl_options *o, const struct codec_json *l
                          bool is_check_only)
 {
     const struct kind *kind = kind_find(line);
-    struct line_request req = {.header_count = 0};
+    struct line_request req = {.param_count = 0};
     struct buf answer = {0};
     must(kind != NULL);
     if (kind->build != tenant_build)
-        buf_put_str(header_begin(&req, "tenant_id"), str_of(o->tenant));
+        buf_put_str(param_begin(&req, "tenant_id"), str_of(o->tenant));
     if (is_check_only)
-        buf_put_str(header_begin(&req, "check_only"), STR("true"));
+        buf_put_str(param_begin(&req, "check_only"), STR("true"));
     kind->build(line, &req);
     struct ctl_call c = {kind->method, kind->path, {0}, buf_str(&req.body)};
-    for (size_t i = 0; i < req.header_count; i++) {
-        buf_put_u8(&req.header[i], 0);
-        c.header[i] = (const char *)req.header[i].p;
+    for (size_t i = 0; i < req.param_count; i++) {
+        buf_put_u8(&req.param[i], 0);
+        c.param[i] = (const char *)req.param[i].p;
     }
     int r = ctl_call(o, &c, &answer);
     /* A line that only has to wait for the end of an upgrade is not invalid. */
     if (r == CTL_EXIT_REFUSED && is_check_only &&
         !str_has_prefix(buf_str(&answer), STR("this needs all nodes upgraded")))
         r = CTL_EXIT_DAMAGED;
-    for (size_t i = 0; i < req.header_count; i++)
-        buf_deinit(&req.header[i]);
+    for (size_t i = 0; i < req.param_count; i++)
+        buf_deinit(&req.param[i]);
     buf_deinit(&req.body);
     buf_deinit(&answer);
     return r;

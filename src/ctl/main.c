@@ -2,7 +2,6 @@
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 #include "base/quantity.h"
 #include "base/version.h"
@@ -14,6 +13,7 @@
 #include "ctl/enrol.h"
 #include "ctl/export.h"
 #include "ctl/founding.h"
+#include "ctl/guard.h"
 #include "ctl/mosquitto.h"
 #include "ctl/passwd.h"
 #include "ctl/rebalance.h"
@@ -69,45 +69,6 @@ static int print_manual(void)
     return print_and_free(&b, stdout, CTL_EXIT_OK);
 }
 
-/* Returns the text of the confirmation that the command needs, or NULL.  Irreversible commands need
- * one, and commands that affect the answering node because no node was given: a variable in a
- * script may be unset. */
-static const char *confirmation_of(const struct ctl_command *c, int argc)
-{
-    if (strcmp(c->sub, "all") == 0 || strcmp(c->sub, "recover") == 0 ||
-        strcmp(c->sub, "purge") == 0 || strcmp(c->name, "restore") == 0 ||
-        strcmp(c->sub, "keep") == 0)
-        return c->more;
-    if ((strcmp(c->name, "queue") == 0 || strcmp(c->name, "connector") == 0) &&
-        strcmp(c->sub, "remove") == 0)
-        return c->more;
-    if (strcmp(c->name, "tenant") == 0 &&
-        (strcmp(c->sub, "remove") == 0 || (strcmp(c->sub, "reset") == 0 && argc == 1)))
-        return c->more;
-    if (argc == 0 && c->sub[0] == 0 &&
-        (strcmp(c->name, "drain") == 0 || strcmp(c->name, "undrain") == 0))
-        return "Without NODE, this affects the node that answers.";
-    return NULL;
-}
-
-/* Asks for confirmation if necessary.  Returns false when the command must not run. */
-static bool confirm_command(const struct options *o, const struct ctl_command *c, int argc)
-{
-    const char *warning = confirmation_of(c, argc);
-    char line[16] = "";
-    if (!warning || o->request.is_confirmed)
-        return true;
-    if (!isatty(STDIN_FILENO)) {
-        fprintf(stderr, "bilrostctl: %s%s%s%s needs --yes\n", c->name, c->sub[0] ? " " : "", c->sub,
-                warning == c->more ? "" : " without NODE, which is the node that answers,");
-        return false;
-    }
-    fprintf(stderr, "%s.  %s\nType yes to continue: ", c->what, warning);
-    if (!fgets(line, sizeof line, stdin))
-        return false;
-    return strcmp(line, "yes\n") == 0;
-}
-
 /* Runs the commands that send no request, or several.  Returns an exit code. */
 static int run_special_command(const struct options *o, const struct ctl_command *c, int argc,
                                char **argv)
@@ -124,14 +85,11 @@ static int run_special_command(const struct options *o, const struct ctl_command
     if (strcmp(c->name, "import") == 0)
         return ctl_import(&o->request, argv[0]);
     if (strcmp(c->name, "restore") == 0)
-        return confirm_command(o, c, argc) ? ctl_restore(&o->request, argv[0]) : CTL_EXIT_USAGE;
+        return ctl_restore(&o->request, argv[0]);
     if (strcmp(c->name, "founding") == 0)
-        return confirm_command(o, c, argc) ? ctl_founding_keep(&o->request, argv[0], argv[1])
-                                           : CTL_EXIT_USAGE;
+        return ctl_founding_keep(&o->request, argv[0], argv[1]);
     if (strcmp(c->name, "rebalance") == 0)
-        return confirm_command(o, c, argc) ? ctl_rebalance(&o->request, argc ? argv[0] : NULL,
-                                                           /*includes_kept=*/c->sub[0] != 0)
-                                           : CTL_EXIT_USAGE;
+        return ctl_rebalance(&o->request, argc ? argv[0] : NULL, /*includes_kept=*/c->sub[0] != 0);
     if (strcmp(c->name, "config") == 0 || strcmp(c->name, "store") == 0)
         return ctl_daemon_exec(c->sub, argc, argv);
     if (strcmp(c->name, "help") == 0)
@@ -144,23 +102,6 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_enrol(argv[0], argv[1], argv[2], argv[3], argv + 4);
     fputs("bilrostctl: enrol ADDRESS CERT KEY TOKENS PROGRAM...\n", stderr);
     return CTL_EXIT_USAGE;
-}
-
-/* Rejects empty names of nodes, clients and users for commands that change something.  An empty
- * name is usually an unset variable, and the node would read it as "all" or "this node". */
-static bool check_names_not_empty(const struct ctl_command *c, int argc, char *const *arg)
-{
-    struct str words = str_of(c->args), word;
-    for (int i = 0; i < argc && words.n && str_next(&words, ' ', &word); i++) {
-        struct str name = word.p[0] == '[' ? str_view(word.p + 1, word.n - 2) : word;
-        bool is_name =
-            str_eq(name, STR("NODE")) || str_eq(name, STR("CLIENT")) || str_eq(name, STR("USER"));
-        if (!is_name || arg[i][0] || strcmp(c->method, "GET") == 0)
-            continue;
-        fprintf(stderr, "bilrostctl: %.*s is empty: is a variable not set?\n", STR_ARG(name));
-        return false;
-    }
-    return true;
 }
 
 /* In "kill -- all", the second word is the name of a client and not a subcommand. */
@@ -197,6 +138,8 @@ static int command_run(const struct options *o, int argc, char **argv)
                 c->sub[0] ? " " : "", c->sub, c->args[0] ? c->args : "no arguments", "", c->name);
         return CTL_EXIT_USAGE;
     }
+    if (!ctl_guard_allows(&o->request, c, argc, argv + used))
+        return CTL_EXIT_USAGE;
     if (strcmp(c->method, "NONE") == 0)
         return run_special_command(o, c, argc, argv + used);
     if (c->show == CTL_SHOW_TRACE &&
@@ -208,9 +151,7 @@ static int command_run(const struct options *o, int argc, char **argv)
         fputs("bilrostctl: queue rewind needs --to TIME, such as --to 2h\n", stderr);
         return CTL_EXIT_USAGE;
     }
-    return check_names_not_empty(c, argc, argv + used) && confirm_command(o, c, argc)
-               ? ctl_request_run(&o->request, c, argc, argv + used)
-               : CTL_EXIT_USAGE;
+    return ctl_request_run(&o->request, c, argc, argv + used);
 }
 
 static bool parse_limit(const char *text, uint64_t *out)
@@ -222,12 +163,12 @@ static bool parse_limit(const char *text, uint64_t *out)
 }
 
 /* Converts "90", "90s", "5m", "1h" or "7d" to a number of seconds, as text. */
-static bool parse_duration(const char *text, char out[24])
+static bool parse_duration(const char *option, const char *text, char out[24])
 {
     uint64_t number;
     if (!quantity_duration_parse(str_of(text), USEC_SEC, &number) || number == 0 ||
         number > DURATION_SEC_MAX) {
-        fputs("bilrostctl: --for must be a time as 90s, 5m, 1h or 7d\n", stderr);
+        fprintf(stderr, "bilrostctl: %s must be a time as 90s, 5m, 1h or 7d\n", option);
         return false;
     }
     snprintf(out, 24, "%llu", (unsigned long long)number);
@@ -237,7 +178,7 @@ static bool parse_duration(const char *text, char out[24])
 /* Returns 0 or an exit code.  Options may follow the command; "--" ends them. */
 static int options_read(int argc, char **argv, struct options *o)
 {
-    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY };
+    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY, EVERY, CLIENT };
     static const struct option long_options[] = {
         {"host", required_argument, NULL, 'H'},   {"token", required_argument, NULL, 't'},
         {"tenant", required_argument, NULL, 'T'}, {"qos", required_argument, NULL, 'q'},
@@ -245,7 +186,8 @@ static int options_read(int argc, char **argv, struct options *o)
         {"for", required_argument, NULL, FOR},    {"to", required_argument, NULL, TO},
         {"why", required_argument, NULL, WHY},    {"json", no_argument, NULL, JSON},
         {"yes", no_argument, NULL, YES},          {"version", no_argument, NULL, 'V'},
-        {"help", no_argument, NULL, 'h'},         {NULL, 0, NULL, 0},
+        {"help", no_argument, NULL, 'h'},         {"every", required_argument, NULL, EVERY},
+        {"client", no_argument, NULL, CLIENT},    {NULL, 0, NULL, 0},
     };
     for (int c; (c = getopt_long(argc, argv, "-H:t:T:q:sxVh", long_options, NULL)) != -1;) {
         if (c == 1)
@@ -269,6 +211,8 @@ static int options_read(int argc, char **argv, struct options *o)
             o->request.why = optarg;
         else if (c == JSON)
             o->request.is_json = true;
+        else if (c == CLIENT)
+            o->request.is_client = true;
         else if (c == YES)
             o->request.is_confirmed = true;
         else if (c == 'h')
@@ -276,7 +220,8 @@ static int options_read(int argc, char **argv, struct options *o)
         else if (c == 'V') {
             printf("bilrostctl %s\n", version_text);
             exit(CTL_EXIT_OK);
-        } else if (!(c == FOR && parse_duration(optarg, o->request.seconds)) &&
+        } else if (!(c == FOR && parse_duration("--for", optarg, o->request.seconds)) &&
+                   !(c == EVERY && parse_duration("--every", optarg, o->request.period_sec)) &&
                    !(c == TO && ctl_time_parse(optarg, o->request.time_ms)) &&
                    !(c == LIMIT && parse_limit(optarg, &o->request.limit)))
             return CTL_EXIT_USAGE;
@@ -297,7 +242,11 @@ int main(int argc, char **argv)
                                     .why = ""}};
     if (options_read(argc, argv, &o))
         return CTL_EXIT_USAGE;
-    if (o.word_count > 0)
-        return command_run(&o, o.word_count, argv + 1);
-    return o.is_help ? print_usage(stdout, CTL_EXIT_OK) : print_usage(stderr, CTL_EXIT_USAGE);
+    if (o.word_count == 0)
+        return o.is_help ? print_usage(stdout, CTL_EXIT_OK) : print_usage(stderr, CTL_EXIT_USAGE);
+    int code = command_run(&o, o.word_count, argv + 1);
+    if (code != 0 || (fflush(stdout) == 0 && !ferror(stdout)))
+        return code;
+    fputs("bilrostctl: standard output cannot be written\n", stderr);
+    return CTL_EXIT_REFUSED;
 }

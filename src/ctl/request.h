@@ -20,22 +20,33 @@ struct ctl_options {
     uint64_t limit;                /* 0: no limit */
     char seconds[24];              /* of --for; empty: not given */
     char time_ms[24];              /* of --to; empty: not given */
+    char period_sec[24];           /* of --every; empty: not given */
+    bool is_client;                /* --client */
     const char *why;               /* the reason of a ban */
     bool has_tenant;               /* --tenant was given */
     enum ctl_passwd_action passwd; /* -s or -x */
     bool is_json, is_confirmed;    /* --json, --yes */
 };
 
-/* One HTTP request, for commands that send several, such as backup and import. */
+#define CTL_PARAMS_MAX 8
+
+/* One HTTP request (call.c). */
 struct ctl_call {
     const char *method, *path;
-    const char *header[8]; /* each "name: value", with any text as value; NULL after the last */
+    const char *
+        param[CTL_PARAMS_MAX]; /* each "name: value", with any text as value; NULL after the last */
     struct str body;
 };
-/* Returns 0 with the body of the answer, or prints an error and returns an exit code. */
+/* Returns 0 with the body of the answer, or prints an error and returns an exit code. out may be
+ * NULL. */
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 /* The same, but a rejection is not printed: it gives CTL_EXIT_REFUSED with the reason in `out`. */
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
+
+/* Passes the body on as it comes. The function returns false for an invalid one. */
+typedef bool ctl_part_fn(void *arg, struct str bytes);
+int ctl_call_stream(const struct ctl_options *o, const struct ctl_call *c, ctl_part_fn *part,
+                    void *arg);
 
 /* Sends the request of a command and prints the answer, or an error to standard error.  Returns an
  * exit code.  The number of arguments must be valid for the command. */

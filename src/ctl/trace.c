@@ -56,25 +56,27 @@ static void put_line(const struct codec_json *j, struct buf *out)
 }
 
 /* Prints the complete lines received so far, and keeps an incomplete one for the next call. */
-void ctl_trace_part(void *arg, struct str bytes)
+bool ctl_trace_part(void *arg, struct str bytes)
 {
     struct ctl_trace *t = arg;
     struct buf out = {0};
     size_t done = 0;
+    bool is_valid = true;
     buf_put_str(&t->rest, bytes);
     for (const uint8_t *end; (end = memchr(t->rest.p + done, '\n', t->rest.n - done)) != NULL;) {
         struct str line = str_view(t->rest.p + done, (size_t)(end - (t->rest.p + done)));
         char why[CODEC_JSON_ERROR_MAX];
-        struct codec_json *j = line.n && !t->is_json ? codec_json_parse(line, why) : NULL;
+        struct codec_json *j = line.n ? codec_json_parse(line, why) : NULL;
         done += line.n + 1;
-        if (j) {
+        is_valid = line.n == 0 || GET(j, "type");
+        if (j && is_valid && !t->is_json) {
             put_line(j, &out);
-        } else if (line.n) {
+        } else if (j && is_valid) {
             buf_put_str(&out, line);
             buf_put_u8(&out, '\n');
         }
         codec_json_free(j);
-        if (done == t->rest.n)
+        if (done == t->rest.n || !is_valid)
             break;
     }
     buf_drop(&t->rest, done);
@@ -82,4 +84,5 @@ void ctl_trace_part(void *arg, struct str bytes)
         fwrite(out.p, 1, out.n, stdout);
     fflush(stdout);
     buf_deinit(&out);
+    return is_valid;
 }

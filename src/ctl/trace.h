@@ -8,7 +8,7 @@ struct ctl_trace {
     struct buf rest; /* a line that has not ended yet */
 };
 
-/* Prints a part of the response; arg is a struct ctl_trace. */
-void ctl_trace_part(void *arg, struct str bytes);
+/* Prints a part of the response; arg is a struct ctl_trace. False: a line is invalid. */
+bool ctl_trace_part(void *arg, struct str bytes);
 
 #define CTL_TRACE_SECONDS_MAX 3600

@@ -111,20 +111,64 @@ static bool has_password(struct str url)
     return (str_next(&rest, '@', &user) && rest.p && has(user, ":")) || has(url, "password=");
 }
 
-static const char *http_check(const struct definition_connector *c)
+static const char *http_url_check(const struct definition_connector *c, struct str url)
 {
-    bool is_tls = str_has_prefix(c->url, STR("https://"));
-    if ((!is_tls && !str_has_prefix(c->url, STR("http://"))) || authority_of(c->url).n == 0 ||
-        has(c->url, " "))
+    bool is_tls = str_has_prefix(url, STR("https://"));
+    if ((!is_tls && !str_has_prefix(url, STR("http://"))) || authority_of(url).n == 0 ||
+        has(url, " "))
         return "url must be http://HOST/PATH or https://HOST/PATH";
-    if (has(authority_of(c->url), "@"))
+    if (has(authority_of(url), "@"))
         return "secrets stay in files: write the header Authorization into a headersFile";
-    if (has(authority_of(c->url), "{"))
+    if (has(authority_of(url), "{"))
         return "{topic} may only be in the path or the query of the url";
-    if (has(c->url, "{topic}") && c->batch_max > 1)
+    if (has(url, "{topic}") && c->batch_max > 1)
         return "a batch has several topics, so its url cannot have {topic}";
     return !is_tls && (c->ca_file.n || c->cert_file.n) ? "certificates need a url with https://"
                                                        : NULL;
+}
+
+static const char *postgresql_url_check(struct str url)
+{
+    if (!str_has_prefix(url, STR("postgresql://")) && !str_has_prefix(url, STR("postgres://")))
+        return "url must be postgresql://USER@HOST/DATABASE";
+    if (has_password(url))
+        return "secrets stay in files: write the password into a passwordFile";
+    return NULL;
+}
+
+static const char *mqtt_url_check(const struct definition_connector *c, struct str url)
+{
+    struct definition_address a;
+    if (!definition_address_parse(url, &a))
+        return "url must be HOST:PORT after mqtt://, mqtts://, ws:// or wss://; the login has "
+               "the keys user and passwordFile";
+    if (!a.is_tls && (c->ca_file.n || c->cert_file.n || c->alpn.n || c->server_name.n))
+        return "certificates, alpn and serverName need a url with mqtts:// or wss://";
+    return NULL;
+}
+
+const char *definition_connector_url_check(const struct definition_connector *c, struct str url)
+{
+    return c->kind == MQTT   ? mqtt_url_check(c, url)
+           : c->kind == HTTP ? http_url_check(c, url)
+                             : postgresql_url_check(url);
+}
+
+struct str definition_connector_url(const struct definition_connector *c, size_t i)
+{
+    return c->kind == MQTT ? definition_item(c->urls, i) : i == 0 ? c->url : STR("");
+}
+
+static const char *urls_check(const struct definition_connector *c)
+{
+    const char *why = NULL;
+    if (c->url_file.n > 0)
+        return c->urls || c->url.n
+                   ? "a connector has url or urlFile; url= or urlFile= removes the other one"
+                   : NULL;
+    for (size_t i = 0; !why && (i == 0 || i < codec_json_count(c->urls)); i++)
+        why = definition_connector_url_check(c, definition_connector_url(c, i));
+    return why;
 }
 
 static const char *kafka_check(const struct definition_connector *c)
@@ -140,11 +184,6 @@ static const char *kafka_check(const struct definition_connector *c)
 static const char *postgresql_check(const struct definition_connector *c)
 {
     struct str rest = c->table, part;
-    if (!str_has_prefix(c->url, STR("postgresql://")) &&
-        !str_has_prefix(c->url, STR("postgres://")))
-        return "url must be postgresql://USER@HOST/DATABASE";
-    if (has_password(c->url))
-        return "secrets stay in files: write the password into a passwordFile";
     for (int i = 0; str_next(&rest, '.', &part); i++)
         if (i > 1 || part.n == 0 || part.n > 63)
             return "table must be NAME or SCHEMA.NAME, each with at most 63 bytes";
@@ -153,16 +192,8 @@ static const char *postgresql_check(const struct definition_connector *c)
 
 static const char *mqtt_check(const struct definition_connector *c)
 {
-    struct definition_address a;
-    if (!c->urls || !c->rules)
+    if ((!c->urls && !c->url_file.n) || !c->rules)
         return "a bridge needs a url and a rule";
-    for (size_t i = 0; i < codec_json_count(c->urls); i++) {
-        if (!definition_address_parse(definition_item(c->urls, i), &a))
-            return "url must be HOST:PORT after mqtt://, mqtts://, ws:// or wss://; the login has "
-                   "the keys user and passwordFile";
-        if (!a.is_tls && (c->ca_file.n || c->cert_file.n || c->alpn.n || c->server_name.n))
-            return "certificates, alpn and serverName need a url with mqtts:// or wss://";
-    }
     if (c->state_topic.n && codec_topic_name_check(c->state_topic, NULL) != 0)
         return "stateTopic is not a topic for messages";
     return c->password_file.n && !c->user.n ? "passwordFile needs a user" : NULL;
@@ -176,10 +207,12 @@ static const char *kind_check(const struct definition_connector *c)
         return "keyFile needs a certFile";
     if (c->local_password_file.n && !c->local_user.n)
         return "localPasswordFile needs a localUser";
-    return c->kind == MQTT    ? mqtt_check(c)
-           : c->kind == HTTP  ? http_check(c)
-           : c->kind == KAFKA ? kafka_check(c)
-                              : postgresql_check(c);
+    if (c->kind == KAFKA)
+        return kafka_check(c);
+    const char *why = c->kind == MQTT   ? mqtt_check(c)
+                      : c->kind == HTTP ? NULL
+                                        : postgresql_check(c);
+    return why ? why : urls_check(c);
 }
 
 /* ---- filters ---- */

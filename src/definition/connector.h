@@ -22,7 +22,7 @@ struct definition_connector {
     const struct codec_json *filters, *urls, *rules;
     const struct codec_json
         *former_filters; /* of removed rules: the other broker may still have them */
-    struct str local_user, local_password_file, dead_letter_topic, url;
+    struct str local_user, local_password_file, dead_letter_topic, url, url_file;
     struct str password_file, ca_file, cert_file, key_file, secret_file, headers_file;
     struct str brokers, topic, properties_file, table, payload_type;
     struct str protocol, client_id, user, alpn, server_name, state_topic;
@@ -44,6 +44,11 @@ must_use bool definition_connector_merge(const struct definition_change *change,
 /* Reads a result of definition_connector_merge. */
 void definition_connector_init(struct definition_connector *c, struct str text);
 void definition_connector_deinit(struct definition_connector *c);
+
+/* The i-th value of the key url; empty after the last. */
+struct str definition_connector_url(const struct definition_connector *c, size_t i);
+/* Checks such a value, or a line of urlFile. Returns NULL, or what is wrong. */
+const char *definition_connector_url_check(const struct definition_connector *c, struct str url);
 
 /* Appends the keys of its queue that follow from the connector, for definition_queue_merge. */
 void definition_connector_queue_put(const struct definition_connector *c, struct buf *out);

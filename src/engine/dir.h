@@ -6,6 +6,7 @@
  *   LOCK           locked while a process has the directory open
  *   RESERVE        space that a node needs to start on a full disk
  *   LAST_BACKUP    empty; its time is that of the last backup of a node without a cluster
+ *   TIMED_BACKUP   the schedule and last result of its timed backups
  *   log/           the Raft log (engine/log.h)
  *   state/<store>/ the applied state of a store (engine/state.h) */
 #pragma once
@@ -17,7 +18,7 @@
 /* A new directory has the first format, so that its node can join a cluster of older versions and
  * be replaced by one. */
 #define ENGINE_DIR_FORMAT_FIRST 1u
-#define ENGINE_DIR_FORMAT 4u
+#define ENGINE_DIR_FORMAT 5u
 
 struct engine_dir;
 

@@ -6,13 +6,13 @@
  * 3. Requests contain passwords, so their memory is cleared. */
 #include "http/client.h"
 
-#include <curl/curl.h>
 #include <openssl/ssl.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/mem.h"
+#include "http/easy_priv.h"
 #include "net/clock.h"
 
 #define CONNECTION_COUNT_MAX 32
@@ -103,10 +103,7 @@ static size_t on_response_data(char *p, size_t size, size_t n, void *arg)
 
 static struct curl_slist *headers_of(const struct http_client_job *job)
 {
-    struct curl_slist *list = NULL;
-    const char *p = (const char *)job->headers.p, *end = p + job->headers.n;
-    for (; p < end; p += strlen(p) + 1)
-        list = curl_slist_append(list, p);
+    struct curl_slist *list = http_easy_headers_new(buf_str(&job->headers));
     if (!job->content_type)
         return list;
     char type[128];
@@ -114,13 +111,6 @@ static struct curl_slist *headers_of(const struct http_client_job *job)
     if (job->content_type[0])
         list = curl_slist_append(list, type);
     return curl_slist_append(list, "Expect:"); /* no extra round trip for long bodies */
-}
-
-static void headers_free(struct curl_slist *list)
-{
-    for (struct curl_slist *x = list; x; x = x->next)
-        secret_clear(x->data, strlen(x->data));
-    curl_slist_free_all(list);
 }
 
 /* Gives a new TLS connection the CAs of the system.  libcurl would parse them for each one. */
@@ -153,18 +143,10 @@ static void set_curl_options(CURL *easy, struct http_client_job *job)
     job->header = headers_of(job);
     (void)curl_easy_setopt(easy, CURLOPT_URL, job->url);
     (void)curl_easy_setopt(easy, CURLOPT_PRIVATE, job);
-    (void)curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
-    (void)curl_easy_setopt(easy, CURLOPT_PROXY, "");
-    (void)curl_easy_setopt(easy, CURLOPT_USERAGENT, "bilrost");
-    (void)curl_easy_setopt(easy, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
+    http_easy_set_defaults(easy, job->why);
     (void)curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)(job->timeout_usec / USEC_MSEC) + 1);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEDATA, job);
-    (void)curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, job->why);
-#if LIBCURL_VERSION_NUM >= 0x075700
-    /* do not wait for DNS when the node stops */
-    (void)curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
-#endif
     if (job->cert_file) {
         (void)curl_easy_setopt(easy, CURLOPT_SSLCERT, job->cert_file);
         (void)curl_easy_setopt(easy, CURLOPT_SSLKEY,
@@ -205,7 +187,7 @@ static void job_remove(struct http_client *c, struct http_client_job *job)
 {
     (void)curl_multi_remove_handle(c->multi, job->easy);
     curl_easy_cleanup(job->easy);
-    headers_free(job->header);
+    http_easy_headers_free(job->header);
     job->easy = job->header = NULL;
     list_del(&job->link);
     c->active_count--;
@@ -398,7 +380,6 @@ struct http_client *http_client_free(struct http_client *c)
     if (c->is_started) {
         (void)curl_multi_cleanup(c->multi);
         X509_STORE_free(c->system_cas);
-        curl_global_cleanup();
     }
     pthread_mutex_destroy(&c->lock);
     return mem_free(c);
@@ -407,7 +388,7 @@ struct http_client *http_client_free(struct http_client *c)
 /* The caller holds c->lock. */
 static void thread_start(struct http_client *c)
 {
-    must(curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK);
+    http_easy_start();
     c->multi = multi_new(c);
     c->is_started = true;
     must(pthread_create(&c->thread, NULL, thread_main, c) == 0);

@@ -13,7 +13,6 @@
  * libevent parses HTTP; this file does not. */
 #include "http/server.h"
 
-#include <ctype.h>
 #include <errno.h>
 #include <event2/buffer.h>
 #include <event2/bufferevent.h>
@@ -79,17 +78,13 @@ struct http_request {
     struct http_server *http;
     struct conn *conn;
     struct evhttp_request *ev; /* NULL, like conn, after the connection has closed */
-    struct evkeyvalq query;
     char *path;
-    bool has_query;
     bool is_streamed; /* http_reply_begin was called */
 };
 
 static void request_free(struct http_request *q)
 {
     list_del(&q->link);
-    if (q->has_query)
-        evhttp_clear_headers(&q->query);
     mem_free(q->path);
     mem_free(q);
 }
@@ -391,8 +386,7 @@ static void on_request(struct evhttp_request *ev, void *arg)
     struct http_server *h = arg;
     net_loop_begin_turn(h->loop);
     const struct evhttp_uri *uri = evhttp_request_get_evhttp_uri(ev);
-    const char *path = uri ? evhttp_uri_get_path(uri) : NULL,
-               *query = uri ? evhttp_uri_get_query(uri) : NULL;
+    const char *path = uri ? evhttp_uri_get_path(uri) : NULL;
     struct conn *c = find_waiting_conn(h, evhttp_request_get_connection(ev));
     must(c != NULL);
     c->fault = request_fault(ev);
@@ -407,7 +401,6 @@ static void on_request(struct evhttp_request *ev, void *arg)
     q->ev = ev;
     q->path = mem_dup_text(decoded);
     free(decoded);
-    q->has_query = query && evhttp_parse_query_str(query, &q->query) == 0;
     list_push_back(&h->requests, &q->link);
     q->conn = c;
     c->request = q;
@@ -592,12 +585,13 @@ struct str http_header(const struct http_request *q, const char *name)
     return str_of(q->ev ? evhttp_find_header(evhttp_request_get_input_headers(q->ev), name) : NULL);
 }
 
-bool http_header_at(const struct http_request *q, size_t i, struct str *out_name,
-                    struct str *out_value)
+bool http_header_next(const struct http_request *q, void **at, struct str *out_name,
+                      struct str *out_value)
 {
-    const struct evkeyval *kv = q->ev ? evhttp_request_get_input_headers(q->ev)->tqh_first : NULL;
-    for (; kv && i > 0; i--)
-        kv = kv->next.tqe_next;
+    struct evkeyval *kv = *at;
+    if (!q->ev)
+        return false;
+    *at = kv = kv ? kv->next.tqe_next : evhttp_request_get_input_headers(q->ev)->tqh_first;
     if (!kv)
         return false;
     *out_name = str_of(kv->key);
@@ -605,31 +599,10 @@ bool http_header_at(const struct http_request *q, size_t i, struct str *out_name
     return true;
 }
 
-/* Decodes %XX in place; the result is never longer than the value. */
-bool http_header_unescape(struct http_request *q, size_t i)
+struct str http_query(const struct http_request *q)
 {
-    struct evkeyval *kv = q->ev ? evhttp_request_get_input_headers(q->ev)->tqh_first : NULL;
-    for (; kv && i > 0; i--)
-        kv = kv->next.tqe_next;
-    char *to = kv ? kv->value : NULL;
-    for (const char *from = to; from && *from; from++) {
-        unsigned byte = (uint8_t)*from;
-        if (*from == '%') {
-            if (!isxdigit((uint8_t)from[1]) || !isxdigit((uint8_t)from[2]) ||
-                sscanf(from + 1, "%2x", &byte) != 1 || byte == 0)
-                return false;
-            from += 2;
-        }
-        *to++ = (char)byte;
-    }
-    if (to)
-        *to = 0;
-    return true;
-}
-
-struct str http_query(const struct http_request *q, const char *key)
-{
-    return str_of(q->has_query ? evhttp_find_header(&q->query, key) : NULL);
+    const struct evhttp_uri *uri = q->ev ? evhttp_request_get_evhttp_uri(q->ev) : NULL;
+    return str_of(uri ? evhttp_uri_get_query(uri) : NULL);
 }
 
 struct str http_body(struct http_request *q)
@@ -683,14 +656,14 @@ void http_reply(struct http_request *q, int status, const char *content_type, st
         if (content_type)
             (void)evhttp_add_header(evhttp_request_get_output_headers(ev), "Content-Type",
                                     content_type);
-        /* send only the headers that GET would get */
-        if (evhttp_request_get_command(ev) == EVHTTP_REQ_HEAD) {
-            char n[24];
-            snprintf(n, sizeof n, "%zu", body.n);
-            (void)evhttp_add_header(evhttp_request_get_output_headers(ev), "Content-Length", n);
-        } else {
+        /* libevent omits it for HEAD, and for the HTTP/1.0 of nginx, which then takes a body that
+         * is cut off for a whole one. */
+        char length[24];
+        snprintf(length, sizeof length, "%zu", body.n);
+        if (status != HTTP_NOTMODIFIED)
+            http_reply_header(q, "Content-Length", str_of(length));
+        if (evhttp_request_get_command(ev) != EVHTTP_REQ_HEAD)
             must(evbuffer_add(b, body.p, body.n) == 0);
-        }
         evhttp_send_reply(ev, status, NULL, b);
         evbuffer_free(b);
     }
@@ -703,6 +676,7 @@ void http_reply_begin(struct http_request *q, int status, const char *content_ty
     if (!q->ev)
         return;
     (void)evhttp_add_header(evhttp_request_get_output_headers(q->ev), "Content-Type", content_type);
+    http_reply_header(q, "X-Accel-Buffering", STR("no")); /* nginx would hold the parts back */
     evhttp_send_reply_start(q->ev, status, "OK");
 }
 

@@ -55,13 +55,10 @@ struct http_stat http_stat(const struct http_server *h);
 struct str http_method(const struct http_request *q); /* "GET" */
 struct str http_path(const struct http_request *q);   /* decoded, without the query */
 struct str http_header(const struct http_request *q, const char *name); /* p == NULL: absent */
-/* The i-th header; false when there are fewer. */
-bool http_header_at(const struct http_request *q, size_t i, struct str *out_name,
-                    struct str *out_value);
-/* Decodes %XX in the value of the i-th header.  Returns false when it is malformed or has %00. */
-must_use bool http_header_unescape(struct http_request *q, size_t i);
-struct str http_query(const struct http_request *q,
-                      const char *key); /* decoded; p == NULL: absent */
+/* Iterates over the headers, with *at = NULL at the start. Both strings end with a NUL. */
+bool http_header_next(const struct http_request *q, void **at, struct str *out_name,
+                      struct str *out_value);
+struct str http_query(const struct http_request *q); /* encoded */
 struct str http_body(struct http_request *q);
 bool http_peer(const struct http_request *q, struct net_address *out);
 
@@ -78,27 +75,3 @@ void http_reply(struct http_request *q, int status, const char *content_type, st
 void http_reply_begin(struct http_request *q, int status, const char *content_type);
 must_use bool http_reply_part(struct http_request *q, struct str bytes);
 void http_reply_end(struct http_request *q);
-
-/* A blocking client for tools, for one request and its response.  target is "http://host:port",
- * "https://host:port" or "unix:/path". */
-struct http_fetch_conf {
-    const char *target;
-    const char *method;
-    const char *path;         /* with the query, encoded */
-    const struct str *header; /* each "Name: value" */
-    size_t header_count;
-    struct str body;
-    struct net_tls *tls;     /* the trusted certificates for https */
-    usec_t timeout_usec;     /* 0: 10 s */
-    size_t answer_bytes_max; /* 0: 64 MiB */
-    /* Gets the body of a successful response as it comes.  NULL: http_fetch collects it.
-     * timeout_usec is then the longest silence. */
-    void (*part)(void *arg, struct str bytes);
-    void *arg;
-};
-
-/* Returns 0 with the status and the body in out_body, which the caller frees; or -errno:
- * -ECONNREFUSED, -ENOENT, -EACCES, -ETIMEDOUT, -EPROTO, or -EKEYREJECTED when the certificate of
- * the server is not trusted. */
-must_use int http_fetch(const struct http_fetch_conf *request, int *out_status,
-                        struct buf *out_body);

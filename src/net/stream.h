@@ -93,6 +93,9 @@ struct net_stream_conf {
  * or -errno without a call of closed().  closed() reports later failures. */
 must_use int net_stream_connect(struct net_loop *l, const struct net_address *to,
                                 const struct net_stream_conf *conf, struct net_stream **out_stream);
+must_use int net_stream_connect_unix(struct net_loop *l, const char *path,
+                                     const struct net_stream_conf *conf,
+                                     struct net_stream **out_stream);
 
 /* Creates a stream for a connected socket.  The stream owns the descriptor, also after a
  * failure. */

@@ -82,6 +82,20 @@ int net_stream_connect(struct net_loop *l, const struct net_address *to,
     return r;
 }
 
+int net_stream_connect_unix(struct net_loop *l, const char *path,
+                            const struct net_stream_conf *conf, struct net_stream **out_stream)
+{
+    struct sockaddr_un to = {.sun_family = AF_UNIX};
+    int fd = strlen(path) < sizeof to.sun_path ? socket_new(AF_UNIX, conf) : -ENAMETOOLONG;
+    if (fd < 0)
+        return err_trace(fd);
+    str_copy(to.sun_path, sizeof to.sun_path, str_of(path));
+    int r = connect_to(l, fd, (struct sockaddr *)&to, sizeof to, conf, out_stream);
+    if (r == 0)
+        (*out_stream)->peer.sa.sa_family = AF_UNIX;
+    return r;
+}
+
 int net_stream_adopt(struct net_loop *l, int fd, const struct net_stream_conf *conf,
                      struct net_stream **out_stream)
 {

@@ -136,37 +136,13 @@ struct str stores_queue_name(const struct stores_session_info *s)
     return str_view(s->client.p + skip, s->client.n - skip);
 }
 
-struct queue_search {
-    struct stores_client *client;
-    struct str tenant, fallback; /* the name to try next; empty: none */
-    stores_session_info_cb *cb;
-    void *arg;
-};
-
-static void queue_search_done(void *arg, enum outcome outcome, const struct stores_session_info *s)
-{
-    struct queue_search *search = arg;
-    if (outcome == OUTCOME_E_NO_SESSION && search->fallback.n > 0)
-        stores_session_info_read(search->client, search->tenant, search->fallback, search->cb,
-                                 search->arg);
-    else
-        search->cb(search->arg, outcome, s);
-    mem_free(search);
-}
-
-void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
+void stores_queue_find(struct stores_client *c, struct str tenant, struct str filter,
                        stores_session_info_cb *cb, void *arg)
 {
-    bool is_group = str_has_prefix(name, STR("$share/")) || str_has_prefix(name, STR("$oshare/")) ||
-                    str_has_prefix(name, STR(CODEC_TOPIC_QUEUE));
     struct buf group = {0};
-    if (is_group || codec_topic_is_queue_name(name)) {
-        buf_put_str(&group, is_group ? STR(INBOX_GROUP_PREFIX) : STR(INBOX_NAMED_PREFIX));
-        buf_put_str(&group, name);
-    }
-    struct queue_search init = {c, tenant, is_group ? name : buf_str(&group), cb, arg};
-    stores_session_info_read(c, tenant, is_group ? buf_str(&group) : name, queue_search_done,
-                             STR_PACK(&init, &init.tenant, &init.fallback));
+    buf_put_str(&group, STR(INBOX_GROUP_PREFIX));
+    buf_put_str(&group, filter);
+    stores_session_info_read(c, tenant, buf_str(&group), cb, arg);
     buf_deinit(&group);
 }
 

@@ -63,9 +63,8 @@ typedef void stores_session_info_cb(void *arg, enum outcome outcome,
 void stores_session_info_read(struct stores_client *c, struct str tenant, struct str client,
                               stores_session_info_cb *cb, void *arg);
 
-/* The same for a stores_queue_name. Other queues come before a client of the same name. NAME also
- * stands for $queue/NAME, unless a client has it. */
-void stores_queue_find(struct stores_client *c, struct str tenant, struct str name,
+/* The same for $share/GROUP/FILTER, $oshare/GROUP/FILTER or $queue/NAME. */
+void stores_queue_find(struct stores_client *c, struct str tenant, struct str filter,
                        stores_session_info_cb *cb, void *arg);
 
 /* Appends the key in inbox.store under which the session is stored. */

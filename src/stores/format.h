@@ -8,13 +8,16 @@ enum stores_format {
     STORES_FORMAT_LONG_QUEUES = 3,
     /* 256 ranges for a tenant, named queues, presence, and records of tenants and connectors */
     STORES_FORMAT_NAMED_QUEUES = 4,
-    STORES_FORMAT_NEWEST = STORES_FORMAT_NAMED_QUEUES,
+    /* connectors whose URL is in a file */
+    STORES_FORMAT_URL_FILES = 5,
+    STORES_FORMAT_NEWEST = STORES_FORMAT_URL_FILES,
 };
 
 /* The protocol version that has brought a format. */
 static inline unsigned stores_format_protocol(enum stores_format format)
 {
-    static const unsigned protocol[] = {
-        [STORES_FORMAT_LONG_QUEUES] = 4, [STORES_FORMAT_NAMED_QUEUES] = 5};
+    static const unsigned protocol[] = {[STORES_FORMAT_LONG_QUEUES] = 4,
+                                        [STORES_FORMAT_NAMED_QUEUES] = 5,
+                                        [STORES_FORMAT_URL_FILES] = 6};
     return protocol[format];
 }

@@ -13,6 +13,8 @@ must_use int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX]);
 void api_tokens_close(struct api *api);
 /* Returns the role of a token; API_ROLE_NONE when there is no such token. */
 enum api_role api_token_find(const struct api *api, struct str token);
+/* Sets req->who to the role and name of a valid token. */
+void api_token_name(struct api_request *req, struct str token);
 enum api_role api_role_parse(struct str name);
 
 /* ---- console.c ---- */

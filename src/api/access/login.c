@@ -165,6 +165,10 @@ static bool is_own_name(const struct api *api, struct str name)
 static bool is_same_origin(const struct api_request *req)
 {
     struct str host = api_header(req, "Host"), origin = api_header(req, "Origin");
+    /* A proxy may have replaced Host. Browsers send this header only with TLS or to loopback, where
+     * no other site can take the name. */
+    if (str_eq(api_header(req, "Sec-Fetch-Site"), STR("same-origin")))
+        return true;
     if (!req->api->conf.tls && !is_own_name(req->api, without_port(host)))
         return false; /* with TLS, the certificate has proved the name */
     const char *at = memmem(origin.p, origin.n, "://", 3);
@@ -228,15 +232,16 @@ enum api_role api_login_authenticate(struct api_request *req)
     enum api_role role = s ? session_role(req->api, s) : API_ROLE_NONE;
     if (!s)
         return API_ROLE_NONE;
-    if (role == API_ROLE_NONE) {
+    if (role < API_ROLE_READ) {
         session_end(req->api, s);
-        return role;
+        return API_ROLE_NONE;
     }
     s->used_at = loop_now(req->api);
     list_del(&s->link);
     list_push_back(&req->api->logins->sessions, &s->link);
     snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
-    http_reply_header(req->http, "Cache-Control", STR("no-store"));
+    if (s->user.n == 0)
+        api_token_name(req, s->secret.view);
     return role;
 }
 
@@ -244,9 +249,10 @@ enum api_role api_login_authenticate(struct api_request *req)
 static void cookie_set(struct api_request *req, const char *value)
 {
     char name[32], text[256];
+    bool has_tls = req->api->conf.tls || str_has_prefix(api_header(req, "Origin"), STR("https:"));
     cookie_name(req->api, name);
     snprintf(text, sizeof text, "%s=%s; Path=/; HttpOnly; SameSite=Strict%s%s", name, value,
-             req->api->conf.tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
+             has_tls ? "; Secure" : "", value[0] ? "" : "; Max-Age=0");
     http_reply_header(req->http, "Set-Cookie", str_of(text));
 }
 
@@ -304,7 +310,7 @@ static unsigned count_attempt(struct api_request *req, struct str user)
         return (unsigned)((failures->last_at + wait * USEC_SEC - now) / USEC_SEC) + 1;
     if (now - failures->last_at > IDLE_USEC_MAX)
         failures->count = failures->user_count = 0;
-    /* Tokens have no name, so two attempts may be for different ones. */
+    /* A token comes without a name, so two attempts may be for different ones. */
     if (user.n == 0 || failures->user_count == 0 || failures->user_hash != hash_str(user, 0)) {
         failures->user_hash = hash_str(user, 0);
         failures->user_count = 0;
@@ -334,12 +340,11 @@ static void uncount_attempt(struct api_request *req, struct str user)
 /* Tells the console who is signed in; an empty object means nobody. */
 static void reply_identity(struct api_request *req, enum api_role role, struct str name)
 {
-    static const char *const role_name[] = {"", "read", "operate", "admin"};
     struct buf b = {0};
     buf_put_u8(&b, '{');
     if (role != API_ROLE_NONE) {
         api_put_text(&b, "name", name);
-        api_put_text(&b, "role", str_of(role_name[role]));
+        api_put_text(&b, "role", str_of(api_role_name(role)));
         api_put_text(&b, "env", str_of(req->api->conf.env));
         api_put_text(&b, "version", str_of(req->api->conf.version));
         api_put_text(&b, "commit", str_of(version_commit));
@@ -496,7 +501,11 @@ static void sign_in(struct api_request *req)
         /* refused */
     } else if (role == API_ROLE_NONE) {
         api_reply_text(req, 401, "there is no such token");
+    } else if (role < API_ROLE_READ) {
+        api_reply_text(req, 403, "this token is only for metrics");
     } else {
+        api_token_name(req, token);
+        api_who_append_address(req);
         uncount_attempt(req, STR(""));
         session_begin(req, STR(""), token);
         reply_identity(req, role, STR("token"));
@@ -517,6 +526,7 @@ void api_login_handle(struct api_request *req)
 {
     struct str method = http_method(req->http);
     struct session *s;
+    http_reply_header(req->http, "Cache-Control", STR("no-store"));
     if (!is_same_origin(req)) {
         api_reply_text(
             req, 403,

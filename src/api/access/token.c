@@ -13,24 +13,37 @@
 
 #define TOKENS_MAX 1024
 #define TOKEN_LEN_MIN 16
+#define NAME_LEN_MAX 64
 
 struct api_tokens {
     char *file;
     struct token {
         enum api_role role;
         char *text;
+        char *label; /* ROLE or ROLE:NAME */
     } * token;
     size_t count, cap;
 };
 
-enum api_role api_token_find(const struct api *api, struct str token)
+static const struct token *find(const struct api *api, struct str token)
 {
-    enum api_role role = API_ROLE_NONE;
+    const struct token *found = NULL;
     /* compare with all tokens, so that the time reveals nothing */
     for (size_t i = 0; api->tokens && i < api->tokens->count; i++)
         if (crypto_password_eq(token, str_of(api->tokens->token[i].text)))
-            role = api->tokens->token[i].role;
-    return role;
+            found = &api->tokens->token[i];
+    return found;
+}
+
+enum api_role api_token_find(const struct api *api, struct str token)
+{
+    const struct token *t = find(api, token);
+    return t ? t->role : API_ROLE_NONE;
+}
+
+void api_token_name(struct api_request *req, struct str token)
+{
+    snprintf(req->who, sizeof req->who, "%s", find(req->api, token)->label);
 }
 
 /* The case of the scheme does not matter (RFC 9110, 11.1). */
@@ -49,8 +62,10 @@ static struct api_tokens *tokens_free(struct api_tokens *t)
 {
     if (!t)
         return NULL;
-    for (size_t i = 0; i < t->count; i++)
+    for (size_t i = 0; i < t->count; i++) {
         mem_free(t->token[i].text);
+        mem_free(t->token[i].label);
+    }
     mem_free(t->token);
     mem_free(t->file);
     return mem_free(t);
@@ -58,16 +73,18 @@ static struct api_tokens *tokens_free(struct api_tokens *t)
 
 enum api_role api_role_parse(struct str name)
 {
-    return str_eq(name, STR("admin"))     ? API_ROLE_ADMIN
-           : str_eq(name, STR("operate")) ? API_ROLE_OPERATE
-           : str_eq(name, STR("read"))    ? API_ROLE_READ
-                                          : API_ROLE_NONE;
+    enum api_role role = API_ROLE_ADMIN;
+    while (role > API_ROLE_NONE && !str_eq(name, str_of(api_role_name(role))))
+        role--;
+    return role;
 }
 
-static void token_add(struct api_tokens *into, enum api_role role, struct str text)
+static void token_add(struct api_tokens *into, enum api_role role, struct str label,
+                      struct str text)
 {
     into->token = mem_grow(into->token, &into->cap, into->count + 1, sizeof *into->token);
-    into->token[into->count++] = (struct token){role, mem_dup(text.p, text.n)};
+    into->token[into->count++] =
+        (struct token){role, mem_dup(text.p, text.n), mem_dup(label.p, label.n)};
 }
 
 /* Returns the text before " #", or "" if there is none.  " #" may begin a comment or be part of the
@@ -78,7 +95,7 @@ static struct str before_comment(struct str token)
     return at ? text_trim(str_view(token.p, (size_t)(at - token.p))) : STR("");
 }
 
-/* Reads "ROLE TOKEN".  On an error, returns false with a reason. */
+/* Reads "ROLE TOKEN" or "ROLE:NAME TOKEN".  On an error, returns false with a reason. */
 static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT_ERROR_MAX])
 {
     struct text_lookalike lookalike;
@@ -86,22 +103,29 @@ static bool parse_line(struct str line, struct api_tokens *into, char error[TEXT
     size_t n = 0;
     while (n < token.n && token.p[n] != ' ' && token.p[n] != '\t')
         n++;
-    enum api_role role = api_role_parse(str_view(token.p, n));
+    struct str label = str_view(token.p, n), name = label, role_name;
+    must(str_next(&name, ':', &role_name));
+    enum api_role role = api_role_parse(role_name);
     token = text_trim(str_view(token.p + n, token.n - n));
     if (text_lookalike_find(line, &lookalike)) {
         text_character_describe(line, lookalike.at, error);
         return false;
     }
     if (role == API_ROLE_NONE || token.n < TOKEN_LEN_MIN || into->count + 1 >= TOKENS_MAX) {
-        snprintf(
-            error, TEXT_ERROR_MAX,
-            "needs ROLE TOKEN, the role read, operate or admin, the token at least %d characters",
-            TOKEN_LEN_MIN);
+        snprintf(error, TEXT_ERROR_MAX,
+                 "needs ROLE TOKEN, the role metrics, read, operate or admin, the token at least "
+                 "%d characters",
+                 TOKEN_LEN_MIN);
         return false;
     }
-    token_add(into, role, token);
+    if (name.p && (name.n == 0 || name.n > NAME_LEN_MAX)) {
+        snprintf(error, TEXT_ERROR_MAX,
+                 "needs ROLE:NAME TOKEN, the name 1 to %d bytes without a blank", NAME_LEN_MAX);
+        return false;
+    }
+    token_add(into, role, label, token);
     if (before_comment(token).n >= TOKEN_LEN_MIN)
-        token_add(into, role, before_comment(token));
+        token_add(into, role, label, before_comment(token));
     return true;
 }
 

@@ -74,13 +74,13 @@ static struct listing *listing_new(struct api_request *req)
     struct listing *l = mem_new(sizeof *l);
     l->request = req;
     l->includes_hash =
-        req->role == API_ROLE_ADMIN && !str_eq(api_header(req, "hashes"), STR("false"));
+        req->role == API_ROLE_ADMIN && !str_eq(api_param(req, "hashes"), STR("false"));
     return l;
 }
 
 static void find_record(struct api_request *req, enum accounts_kind kind, const char *header)
 {
-    struct accounts_page page = {.kind = kind, .name = api_header(req, header), .count_max = 1};
+    struct accounts_page page = {.kind = kind, .name = api_param(req, header), .count_max = 1};
     stores_accounts_list(api_stores_client(req->api), &page, find_done, listing_new(req));
 }
 
@@ -104,11 +104,11 @@ static void list_done(void *arg, enum outcome outcome, struct accounts_reply *re
 static void list_records(struct api_request *req, enum accounts_kind kind)
 {
     uint64_t count;
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &count))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, 100, &count))
         return;
     struct accounts_page page = {.kind = kind,
-                                 .after = api_header(req, "after"),
-                                 .contains = api_header(req, "contains"),
+                                 .after = api_param(req, "after"),
+                                 .contains = api_param(req, "contains"),
                                  .count_max = (uint32_t)count};
     stores_accounts_list(api_stores_client(req->api), &page, list_done, listing_new(req));
 }
@@ -215,6 +215,8 @@ static void change_write_record(struct change *c, const struct accounts_record *
         is_valid =
             patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
         codec_json_free(old_json);
+        if (is_valid)
+            api_audit_set_values(c->record.request, c->record.patch);
         struct accounts_record new = {.kind = c->kind,
                                       .name = c->record.name.view,
                                       .value = buf_str(&value),
@@ -234,6 +236,19 @@ static void change_write_record(struct change *c, const struct accounts_record *
     buf_deinit(&value);
 }
 
+/* An import sends the tenant of its messages with each line. */
+static bool is_of_other_tenant(const struct change *c, const struct accounts_record *r)
+{
+    if (c->kind != ACCOUNTS_USER || (c->record.patch && !c->record.must_exist))
+        return false;
+    struct codec_json *user = api_json_parse(r->value);
+    struct str tenant = codec_json_text(codec_json_get(user, "tenant"));
+    bool is_allowed =
+        api_param_allows_tenant(c->record.request, tenant.n ? tenant : STR("default"));
+    codec_json_free(user);
+    return !is_allowed;
+}
+
 static void change_read_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
     struct change *c = arg;
@@ -245,6 +260,9 @@ static void change_read_done(void *arg, enum outcome outcome, struct accounts_re
         api_record_change_end(&c->record, 409, "this name exists already");
     else if (!exists && c->record.must_exist)
         api_record_change_end(&c->record, 404, "there is no such name");
+    else if (exists && is_of_other_tenant(c, &old))
+        api_record_change_end(&c->record, 404,
+                              "this user does not belong to that tenant: see bilrostctl user show");
     else
         change_write_record(c, exists ? &old : NULL);
 }
@@ -298,9 +316,9 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
     c->kind = kind;
     c->record.name = str_dup(name);
     c->record.patch = patch;
-    c->record.must_be_new = str_eq(api_header(req, "create"), STR("true"));
+    c->record.must_be_new = str_eq(api_param(req, "create"), STR("true"));
     c->record.must_exist = patch && kind == ACCOUNTS_USER && !c->record.must_be_new &&
-                           !str_eq(api_header(req, "create"), STR("if-missing"));
+                           !str_eq(api_param(req, "create"), STR("if-missing"));
     c->record.is_check_only = api_is_check_only(req);
     if (kind != ACCOUNTS_USER || !codec_json_get(patch, "newPassword"))
         change_read_record(&c->record);
@@ -332,26 +350,25 @@ static void put_roles(struct buf *b, struct str roles)
 
 /* Appends the members of a user that are given as headers, which spare scripts the JSON.  An empty
  * header "roles" or "tenant" removes the old value. */
-static void put_header_members(struct api_request *req, struct buf *b)
+static void put_param_members(struct api_request *req, struct buf *b)
 {
-    struct str disabled = api_header(req, "disabled"), operator_role = api_header(req, "operator"),
-               roles = http_header(req->http, "roles"), tenant = http_header(req->http, "tenant");
+    struct str disabled = api_param(req, "disabled"), operator_role = api_param(req, "operator");
     if (disabled.n)
         api_put_json(b, "disabled", str_eq(disabled, STR("true")) ? STR("true") : STR("null"));
-    if (tenant.p)
-        put_text_or_null(b, "tenant", tenant);
+    if (api_param_find(req, "tenant"))
+        put_text_or_null(b, "tenant", api_param(req, "tenant"));
     if (operator_role.n)
         put_text_or_null(b, "operator", str_eq(operator_role, STR("no")) ? STR("") : operator_role);
-    if (roles.p)
-        put_roles(b, roles);
+    if (api_param_find(req, "roles"))
+        put_roles(b, api_param(req, "roles"));
 }
 
-static bool is_set_by_header(const struct api_request *req, struct str key)
+static bool is_set_by_param(const struct api_request *req, struct str key)
 {
     if (str_eq(key, STR("roles")) || str_eq(key, STR("tenant")))
-        return http_header(req->http, key.p).p != NULL;
+        return api_param_find(req, key.p) != NULL;
     return (str_eq(key, STR("disabled")) || str_eq(key, STR("operator"))) &&
-           api_header(req, key.p).n > 0;
+           api_param(req, key.p).n > 0;
 }
 
 /* Builds the patch for a user from the body and the headers, which take precedence.  On an
@@ -367,14 +384,14 @@ static struct codec_json *parse_patch(struct api_request *req)
         !api_require_word(req, "create", "true if-missing false"))
         return NULL;
     buf_put_u8(&b, '{');
-    put_header_members(req, &b);
+    put_param_members(req, &b);
     if ((b.n == 1 || http_body(req->http).n > 0) &&
         !(body = api_body_parse(req, CODEC_JSON_OBJECT))) {
         buf_deinit(&b);
         return NULL;
     }
     for (void *at = NULL; codec_json_next(body, &at, &key, &value);)
-        if (!is_set_by_header(req, key))
+        if (!is_set_by_param(req, key))
             api_put_member(&b, key, value);
     buf_put_u8(&b, '}');
     struct codec_json *j = codec_json_parse(buf_str(&b), error);
@@ -420,30 +437,30 @@ void api_user_put(struct api_request *req)
         api_reply_text(req, 400, "there is no such tenant");
         codec_json_free(patch);
     } else if (patch) {
-        change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), patch);
+        change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);
     }
 }
 
 void api_user_delete(struct api_request *req)
 {
-    change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), NULL);
+    change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), NULL);
 }
 
 void api_user_rules_put(struct api_request *req)
 {
     struct codec_json *patch = parse_rules(req);
     if (patch)
-        change_start(req, ACCOUNTS_USER, api_header(req, "user_id"), patch);
+        change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);
 }
 
 void api_role_put(struct api_request *req)
 {
     struct codec_json *patch = parse_rules(req);
     if (patch)
-        change_start(req, ACCOUNTS_ROLE, api_header(req, "role_id"), patch);
+        change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), patch);
 }
 
 void api_role_delete(struct api_request *req)
 {
-    change_start(req, ACCOUNTS_ROLE, api_header(req, "role_id"), NULL);
+    change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), NULL);
 }

@@ -46,11 +46,11 @@ static void list_done(void *arg, enum outcome outcome, struct accounts_reply *re
 void api_bans(struct api_request *req)
 {
     uint64_t count;
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &count))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, 100, &count))
         return;
     struct accounts_page page = {.kind = ACCOUNTS_BAN,
-                                 .after = api_header(req, "after"),
-                                 .contains = api_header(req, "contains"),
+                                 .after = api_param(req, "after"),
+                                 .contains = api_param(req, "contains"),
                                  .count_max = (uint32_t)count};
     stores_accounts_list(api_stores_client(req->api), &page, list_done, req);
 }
@@ -74,9 +74,9 @@ static void change_done(void *arg, enum outcome outcome, struct str result)
  * address in its canonical form.  On an error, sends a 400 and returns false. */
 static bool parse_record_name(struct api_request *req, struct buf *out, struct str *subject)
 {
-    enum auth_ban ban = auth_ban_of(api_header(req, "kind"));
+    enum auth_ban ban = auth_ban_of(api_param(req, "kind"));
     struct net_cidr range;
-    *subject = api_header(req, "name");
+    *subject = api_param(req, "name");
     if (ban == AUTH_BAN_COUNT) {
         api_reply_text(req, 400, "kind must be client, user or address");
         return false;
@@ -90,20 +90,20 @@ static bool parse_record_name(struct api_request *req, struct buf *out, struct s
         (void)net_address_format_host(&range.base, host);
         *subject = str_of(host);
     }
-    auth_ban_record_name_put(out, ban, api_header(req, "tenant_id"), *subject);
+    auth_ban_record_name_put(out, ban, api_param(req, "tenant_id"), *subject);
     return true;
 }
 
 static void put_record_value(const struct api_request *req, struct str subject, struct buf *out)
 {
-    bool is_client = str_eq(api_header(req, "kind"), STR("client"));
+    bool is_client = str_eq(api_param(req, "kind"), STR("client"));
     buf_put_u8(out, '{');
-    api_put_text(out, "kind", api_header(req, "kind"));
+    api_put_text(out, "kind", api_param(req, "kind"));
     api_put_text(out, "name", subject);
     if (is_client)
-        api_put_text(out, "tenant", api_header(req, "tenant_id"));
-    if (api_header(req, "why").n)
-        api_put_text(out, "why", api_header(req, "why"));
+        api_put_text(out, "tenant", api_param(req, "tenant_id"));
+    if (api_param(req, "why").n)
+        api_put_text(out, "why", api_param(req, "why"));
     api_put_number(out, "at", api_wall_time(req->api) / USEC_MSEC);
     buf_put_u8(out, '}');
 }
@@ -114,7 +114,7 @@ void api_ban(struct api_request *req)
     struct buf name = {0}, value = {0}, command = {0};
     uint64_t duration_sec;
     struct str subject;
-    if (!api_header_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
+    if (!api_param_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
         !parse_record_name(req, &name, &subject)) {
         buf_deinit(&name);
         return;

@@ -277,7 +277,7 @@ void api_tenants(struct api_request *req)
 
 void api_tenant(struct api_request *req)
 {
-    const struct broker_tenant *t = api_tenant_find(req->api, api_header(req, "tenant_id"));
+    const struct broker_tenant *t = api_tenant_find(req->api, api_param(req, "tenant_id"));
     if (t)
         tenants_begin(req, t);
     else

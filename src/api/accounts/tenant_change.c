@@ -194,16 +194,16 @@ static void record_read(struct api_record_change *record)
 static void change_begin(struct api_request *req, struct codec_json *patch)
 {
     struct change *c = mem_new(sizeof *c);
-    struct str create = api_header(req, "create");
+    struct str create = api_param(req, "create");
     *c = (struct change){
         .record = {.request = req,
-                   .name = str_dup(api_header(req, "tenant_id")),
+                   .name = str_dup(api_param(req, "tenant_id")),
                    .patch = patch,
                    .must_be_new = str_eq(create, STR("true")),
                    .must_exist = create.n == 0 || str_eq(create, STR("false")),
                    .is_check_only = api_is_check_only(req),
                    .read = record_read},
-        .is_replacement = str_eq(api_header(req, "replace"), STR("true")),
+        .is_replacement = str_eq(api_param(req, "replace"), STR("true")),
     };
     record_read(&c->record);
 }
@@ -222,7 +222,7 @@ void api_tenant_put(struct api_request *req)
         codec_json_free(patch);
         return;
     }
-    api_audit_put_json(req, "values", patch);
+    api_audit_set_values(req, patch);
     change_begin(req, patch);
 }
 

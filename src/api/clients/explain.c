@@ -328,15 +328,15 @@ static void stored_found(void *arg, enum outcome o, const struct stores_session_
 
 void api_explain(struct api_request *req)
 {
-    struct str topic = api_header(req, "topic");
+    struct str topic = api_param(req, "topic");
     if (codec_topic_name_check(topic, NULL)) {
         api_reply_text(req, 400, "UNACCEPTED_TOPIC");
         return;
     }
-    struct explain init = {.tenant = api_header(req, "tenant_id"),
-                           .client = api_header(req, "client_id"),
+    struct explain init = {.tenant = api_param(req, "tenant_id"),
+                           .client = api_param(req, "client_id"),
                            .topic = topic,
-                           .publisher = api_header(req, "publisher")};
+                           .publisher = api_param(req, "publisher")};
     struct explain *ex = STR_PACK(&init, &init.tenant, &init.client, &init.topic, &init.publisher);
     ex->request = req;
     stores_session_info_read(api_stores_client(req->api), ex->tenant, ex->client, stored_found, ex);

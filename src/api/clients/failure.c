@@ -76,14 +76,14 @@ static void failures_end(void *arg)
 void api_failures(struct api_request *req)
 {
     uint64_t max;
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, 100, &max))
         return;
     struct failures *f = mem_new(sizeof *f);
     f->request = req;
     f->limit = max;
     struct api_peer_request q = {.op = API_PEER_FAILURES,
-                                 .tenant = api_header(req, "tenant_id"),
-                                 .client = api_header(req, "client_id"),
+                                 .tenant = api_param(req, "tenant_id"),
+                                 .client = api_param(req, "client_id"),
                                  .count_max = 1};
     q.has_client = q.client.n > 0;
     api_peer_list_all(req->api, &q, on_node_answer, failures_end, f);

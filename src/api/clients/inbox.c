@@ -201,9 +201,9 @@ static void user_check_begin(struct api_request *req, bool accepts_clean,
                                           struct str client))
 {
     struct user_check init = {req,
-                              api_header(req, "tenant_id"),
-                              api_header(req, "client_id"),
-                              api_header(req, "user_id"),
+                              api_param(req, "tenant_id"),
+                              api_param(req, "client_id"),
+                              api_param(req, "user_id"),
                               accepts_clean,
                               next};
     struct user_check *c = STR_PACK(&init, &init.tenant, &init.client, &init.user);

@@ -273,11 +273,11 @@ static bool parse_list_params(struct api_request *req, uint64_t limit_max,
                               struct api_peer_request *out)
 {
     *out = (struct api_peer_request){.op = API_PEER_LIST,
-                                     .tenant = api_header(req, "tenant_id"),
-                                     .after = api_header(req, "after"),
-                                     .prefix = api_header(req, "prefix"),
-                                     .contains = api_header(req, "contains")};
-    return api_header_number(req, "limit", 1, limit_max, 100, &out->count_max);
+                                     .tenant = api_param(req, "tenant_id"),
+                                     .after = api_param(req, "after"),
+                                     .prefix = api_param(req, "prefix"),
+                                     .contains = api_param(req, "contains")};
+    return api_param_number(req, "limit", 1, limit_max, 100, &out->count_max);
 }
 
 void api_session_list(struct api_request *req)
@@ -285,9 +285,9 @@ void api_session_list(struct api_request *req)
     struct api_peer_request peer_request;
     if (!parse_list_params(req, SESSIONS_MAX, &peer_request))
         return;
-    peer_request.user = api_header(req, "user_id");
+    peer_request.user = api_param(req, "user_id");
     peer_request.has_user = peer_request.user.n > 0;
-    list_begin(req, &peer_request, !str_eq(api_header(req, "online"), STR("true")));
+    list_begin(req, &peer_request, !str_eq(api_param(req, "online"), STR("true")));
 }
 
 void api_sub_list(struct api_request *req)
@@ -296,8 +296,8 @@ void api_sub_list(struct api_request *req)
     if (!parse_list_params(req, SUBS_MAX, &peer_request))
         return;
     peer_request.wants_subs = true;
-    peer_request.filter = api_header(req, "topic_filter");
-    peer_request.client = api_header(req, "client_id");
+    peer_request.filter = api_param(req, "topic_filter");
+    peer_request.client = api_param(req, "client_id");
     peer_request.has_client = peer_request.client.n > 0;
     list_begin(req, &peer_request, true);
 }

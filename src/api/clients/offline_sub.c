@@ -194,7 +194,7 @@ static bool require_valid_subs(struct api_request *req, const struct offline_sub
  * connected. */
 void api_inbox_sub(struct api_request *req)
 {
-    struct str tenant = api_header(req, "tenant_id"), client = api_header(req, "client_id");
+    struct str tenant = api_param(req, "tenant_id"), client = api_param(req, "client_id");
     const struct broker_tenant *t = api_tenant_find(req->api, tenant);
     if (!t) {
         api_reply_text(req, 404, "no such tenant");
@@ -213,6 +213,7 @@ void api_inbox_sub(struct api_request *req)
         mem_free(op);
         return;
     }
+    api_audit_set_values(req, op->filters);
     op->tenant = str_dup(tenant);
     op->client = str_dup(client);
     stores_session_info_read(op->stores, tenant, client, session_found, op);

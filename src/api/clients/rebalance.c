@@ -158,9 +158,9 @@ static void on_node_counted(void *arg, const struct uuid *node,
 void api_rebalance(struct api_request *req)
 {
     struct step init = {.request = req, .move = {.op = API_PEER_MOVE}, .pending = 1};
-    if (!api_header_number(req, "limit", 0, MOVE_COUNT_MAX, 0, &init.move_count_max) ||
-        !api_header_number(req, "expected_clients", 0, UINT32_MAX, 0, &init.expected_count) ||
-        !api_header_number(req, "connected_ms", 0, CONNECTED_MS_MAX, 0, &init.move.connected_ms) ||
+    if (!api_param_number(req, "limit", 0, MOVE_COUNT_MAX, 0, &init.move_count_max) ||
+        !api_param_number(req, "expected_clients", 0, UINT32_MAX, 0, &init.expected_count) ||
+        !api_param_number(req, "connected_ms", 0, CONNECTED_MS_MAX, 0, &init.move.connected_ms) ||
         !api_require_word(req, "include_kept", "true false"))
         return;
     if (!req->api->conf.cluster_view) {
@@ -168,7 +168,7 @@ void api_rebalance(struct api_request *req)
                        "this node is not part of a cluster: no other node could take clients");
         return;
     }
-    init.move.includes_kept = str_eq(api_header(req, "include_kept"), STR("true"));
+    init.move.includes_kept = str_eq(api_param(req, "include_kept"), STR("true"));
     struct step *s = mem_new(sizeof *s);
     *s = init;
     api_peer_call_all(req->api, &s->move, on_node_counted, on_all_counted, s);

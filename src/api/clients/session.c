@@ -74,9 +74,9 @@ static struct api_peer_request peer_request_of(const struct api_request *req, en
 {
     struct api_peer_request peer_request = {
         .op = op,
-        .tenant = api_header(req, "tenant_id"),
-        .client = api_header(req, "client_id"),
-        .user = api_header(req, "user_id"),
+        .tenant = api_param(req, "tenant_id"),
+        .client = api_param(req, "client_id"),
+        .user = api_param(req, "user_id"),
         .count_max = 1,
     };
     peer_request.has_client = peer_request.client.n > 0;
@@ -218,8 +218,8 @@ static void kill_many_end(void *arg)
 /* Reads server_redirect and server_reference.  On an error, sends a 400 and returns false. */
 static bool parse_redirect(struct api_request *req, struct api_peer_request *peer_request)
 {
-    struct str redirect = api_header(req, "server_redirect");
-    peer_request->reference = api_header(req, "server_reference");
+    struct str redirect = api_param(req, "server_redirect");
+    peer_request->reference = api_param(req, "server_reference");
     peer_request->reason = CODEC_MQTT_RC_ADMINISTRATIVE_ACTION;
     if (str_eq(redirect, STR("move"))) {
         peer_request->reason = CODEC_MQTT_RC_SERVER_MOVED;
@@ -248,7 +248,7 @@ void api_kill(struct api_request *req)
         session_request_run(req, &peer_request, kill_one_done);
         return;
     }
-    if (peer_request.has_user && http_header(req->http, "client_id").p) {
+    if (peer_request.has_user && api_param_find(req, "client_id")) {
         api_reply_text(
             req, 400,
             "client_id is empty: without it this would be done to all clients of the user");
@@ -293,9 +293,9 @@ static void change_subscription(struct api_request *req, bool is_unsubscribe)
 {
     struct api_peer_request peer_request = peer_request_of(req, API_PEER_SUB);
     struct codec_topic_filter f;
-    peer_request.filter = api_header(req, "topic_filter");
+    peer_request.filter = api_param(req, "topic_filter");
     peer_request.is_unsubscribe = is_unsubscribe;
-    if (!api_header_number(req, "sub_qos", 0, 2, 0, &peer_request.qos))
+    if (!api_param_number(req, "sub_qos", 0, 2, 0, &peer_request.qos))
         return;
     if (codec_topic_filter_parse(peer_request.filter, NULL, &f))
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");

@@ -232,10 +232,10 @@ static bool parse_query(struct api_request *req, struct broker_trace_query *out)
 {
     struct codec_topic_filter f;
     struct net_cidr range;
-    *out = (struct broker_trace_query){.tenant = api_header(req, "tenant_id"),
-                                       .client = api_header(req, "client_id"),
-                                       .filter = api_header(req, "topic_filter"),
-                                       .address = api_header(req, "address")};
+    *out = (struct broker_trace_query){.tenant = api_param(req, "tenant_id"),
+                                       .client = api_param(req, "client_id"),
+                                       .filter = api_param(req, "topic_filter"),
+                                       .address = api_param(req, "address")};
     if ((out->client.n > 0) + (out->filter.n > 0) + (out->address.n > 0) != 1)
         api_reply_text(req, 400, "one of client_id, topic_filter and address must be set");
     else if (out->filter.n && codec_topic_filter_parse(out->filter, NULL, &f))
@@ -262,7 +262,7 @@ static void trace_begin(struct api_request *req, bool is_messages)
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;
     }
-    if (!api_header_number(req, "seconds", 1, SECONDS_MAX, SECONDS_DEFAULT, &duration_sec) ||
+    if (!api_param_number(req, "seconds", 1, SECONDS_MAX, SECONDS_DEFAULT, &duration_sec) ||
         !parse_query(req, &q))
         return;
     if (count >= TRACES_MAX) {

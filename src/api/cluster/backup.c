@@ -10,8 +10,6 @@
  * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
  * anything is changed. */
 #include <stdio.h>
-#include <sys/stat.h>
-#include <sys/statvfs.h>
 
 #include "api/cluster/cluster_priv.h"
 #include "api/peer/peer_priv.h"
@@ -33,9 +31,9 @@ static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BA
 /* The format that a name marks; 0 for other names, also for the marks of newer versions. */
 static unsigned format_of_mark(struct str name)
 {
-    if (str_eq(name, STR(FORMAT_MARK "3")))
-        return STORES_FORMAT_LONG_QUEUES;
-    return str_eq(name, STR(FORMAT_MARK "4")) ? STORES_FORMAT_NAMED_QUEUES : 0;
+    bool is_mark = name.n == sizeof FORMAT_MARK && str_has_prefix(name, STR(FORMAT_MARK));
+    unsigned format = is_mark ? (unsigned)(name.p[name.n - 1] - '0') : 0;
+    return format >= STORES_FORMAT_LONG_QUEUES && format <= STORES_FORMAT_NEWEST ? format : 0;
 }
 
 /* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
@@ -76,22 +74,14 @@ static void cut_command_done(void *arg, enum outcome outcome)
 
 /* ---- backup ---- */
 
-/* The response to POST /backup while its list of ranges is written. */
-struct backup_description {
-    struct api_request *request;
-    struct buf json;
-};
-
 /* Lets the client see whether it writes the backup to the disk of this node. A path would not do:
  * the client may have other mounts, or no access to data_dir. */
-static void put_file_system(const char *data_path, struct buf *b)
+static void put_file_system(const struct api *api, struct buf *b)
 {
-    struct stat st;
-    struct statvfs fs;
-    if (!data_path || stat(data_path, &st) != 0 || statvfs(data_path, &fs) != 0)
+    if (!api->data_device || !api->conf.disk_space)
         return;
-    api_put_number(b, "dataDevice", st.st_dev);
-    api_put_number(b, "dataDeviceBytes", (uint64_t)fs.f_blocks * fs.f_frsize);
+    api_put_number(b, "dataDevice", api->data_device);
+    api_put_number(b, "dataDeviceBytes", api->conf.disk_space(api->conf.arg).total_bytes);
 }
 
 void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
@@ -103,7 +93,7 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
     api_put_number(b, "createdAt", api_wall_time(api) / USEC_MSEC);
     api_put_text(b, "cluster", str_of(api->conf.env));
     api_put_text(b, "version", str_of(api->conf.version));
-    put_file_system(api->conf.data_path, b);
+    put_file_system(api, b);
     api_put_key(b, "ranges");
     buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
     unsigned format = api->conf.data_format->recorded; /* another node may write it already */
@@ -111,56 +101,64 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
         buf_printf(b, ",{\"store\":\"" FORMAT_MARK "%u\",\"id\":\"all\"}", format);
 }
 
-void api_backup_put_range(const char *store, const struct kv_range_id *id, struct buf *b)
+static void range_open(const char *store, const struct kv_range_id *id, struct buf *b)
 {
     char text[API_RANGE_TEXT];
     api_range_format(id, text);
     api_put_object(b, NULL);
     api_put_text(b, "store", str_of(store));
     api_put_text(b, "id", str_of(text));
+}
+
+void api_backup_put_range(const char *store, const struct kv_range_id *id, struct buf *b)
+{
+    range_open(store, id, b);
     buf_put_u8(b, '}');
 }
 
-/* The cut leaves out the ranges of a second founding. */
-static bool is_served(const struct api *api, const struct kv_range_status *r)
+static void put_bound(struct buf *b, const char *name, struct str key)
 {
-    struct kv_client *c =
-        kv_client_get(kv_store_of_name(api->conf.kv, str_of(r->store)), /*loop=*/0);
-    uint64_t epoch = kv_client_epoch_get(c);
-    return epoch == 0 || epoch == r->id.epoch;
+    api_put_key(b, name);
+    buf_put_u8(b, '"');
+    hex_put(b, key);
+    buf_put_u8(b, '"');
 }
 
-/* Adds a range if its store is part of a backup.  r is NULL after the last: sends the response. */
-static void on_range(void *arg, const struct kv_range_status *r)
+/* With the bounds, the client can prove that no range is missing. */
+static void put_ranges(const char *store, const struct kv_client *c, struct buf *b)
 {
-    struct backup_description *description = arg;
-    const struct api *api = description->request->api;
-    const char *name;
-    for (size_t i = 0; r && api && (name = stores_restore_store_name(i)) != NULL; i++)
-        if (strcmp(r->store, name) == 0 && is_served(api, r))
-            api_backup_put_range(r->store, &r->id, &description->json);
-    if (r)
-        return;
-    buf_put_str(&description->json, STR("]}"));
-    api_reply_json(description->request, &description->json);
-    mem_free(description);
+    struct kv_cut_range r;
+    for (size_t i = 0; kv_client_cut_range_at(c, i, &r); i++) {
+        range_open(store, &r.id, b);
+        put_bound(b, "startKey", r.start);
+        put_bound(b, "endKey", r.end);
+        buf_put_u8(b, '}');
+    }
 }
 
 /* Describes the new backup to the client: its ID, and the ranges to read. */
 static void cut_take_done(void *arg, enum outcome outcome, uint64_t id)
 {
     struct api_request *req = arg;
-    struct kv_copy_stores stores;
+    struct buf b = {0}, stores = {0};
+    const char *name;
     if (outcome != OUTCOME_OK || !req->api) {
         reply_backup_outcome(req, outcome);
         return;
     }
-    if (!require_stores(req, &stores))
-        return;
-    struct backup_description *description = mem_new(sizeof *description);
-    description->request = req;
-    api_backup_put_head(req->api, id, &description->json);
-    kv_status(stores.client[0], on_range, description);
+    api_backup_put_head(req->api, id, &b);
+    for (size_t i = 0; (name = stores_restore_store_name(i)) != NULL; i++) {
+        const struct kv_client *c = stores_restore_client(api_stores_client(req->api), i);
+        if (!c)
+            continue;
+        put_ranges(name, c, &b);
+        api_put_text(&stores, NULL, str_of(name));
+    }
+    buf_put_u8(&b, ']');
+    api_put_list(&b, "stores", &stores);
+    buf_put_u8(&b, '}');
+    buf_deinit(&stores);
+    api_reply_json(req, &b);
 }
 
 void api_backup_take(struct api_request *req)
@@ -176,7 +174,7 @@ static bool require_backup(struct api_request *req, struct kv_copy_stores *store
 {
     if (!require_stores(req, stores))
         return false;
-    if (hex_parse_u64(api_header(req, "backup_id"), out_id))
+    if (hex_parse_u64(api_param(req, "backup_id"), out_id))
         return true;
     api_reply_text(req, 400, "backup_id is not an id as in the answer of POST /backup");
     return false;
@@ -234,7 +232,7 @@ static bool require_store_name(struct api_request *req)
 {
     const char *name;
     for (size_t i = 0; (name = stores_restore_store_name(i)) != NULL; i++)
-        if (str_eq(api_header(req, "store_name"), str_of(name)))
+        if (str_eq(api_param(req, "store_name"), str_of(name)))
             return true;
     api_reply_text(
         req, 404,
@@ -248,7 +246,7 @@ void api_backup_read(struct api_request *req)
 {
     struct kv_copy_stores stores;
     struct kv_cut_read q = {.deadline = usec_add(net_loop_now(req->api->conf.loop), READ_USEC)};
-    struct str store = api_header(req, "store_name"), hex = api_header(req, "after");
+    struct str store = api_param(req, "store_name"), hex = api_param(req, "after");
     struct buf after = {0};
     if (!require_backup(req, &stores, &q.id))
         return;
@@ -261,7 +259,7 @@ void api_backup_read(struct api_request *req)
     }
     if (!require_store_name(req))
         return;
-    if (api_range_parse(api_header(req, "range_id"), &q.range) && api_hex_decode(hex, &after)) {
+    if (api_range_parse(api_param(req, "range_id"), &q.range) && api_hex_decode(hex, &after)) {
         q.after = buf_str(&after);
         kv_client_cut_read(kv_client_get(kv_store_of_name(req->api->conf.kv, store), /*loop=*/0),
                            &q, cut_read_done, req);
@@ -422,16 +420,15 @@ static struct stores_restore *restore_new(struct api_request *req)
     if (!require_stores(req, &stores))
         return NULL;
     struct buf names = {0};
-    unsigned format = take_format_mark(api_header(req, "store_name"), &names);
+    unsigned format = take_format_mark(api_param(req, "store_name"), &names);
     struct stores_restore *r = stores_restore_new(api_stores_client(api), buf_str(&names));
     buf_deinit(&names);
-    bool is_confirmed = str_eq(api_header(req, "confirm"), STR("replaces-all"));
+    bool is_confirmed = str_eq(api_param(req, "confirm"), STR("replaces-all"));
     if (!r)
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
     else if (format > api->conf.data_format->in_use)
-        api_reply_old_nodes(req, format == STORES_FORMAT_LONG_QUEUES ? API_NEEDS_FORMAT_3
-                                                                     : API_NEEDS_FORMAT_4);
+        api_reply_old_nodes(req, API_NEEDS_FORMAT_3 + format - STORES_FORMAT_LONG_QUEUES);
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");
@@ -463,7 +460,7 @@ static struct api_restore *restore_claim(struct api_request *req)
 {
     struct api_restore *r = req->api->restore;
     uint64_t id;
-    if (!r || r->request || !hex_parse_u64(api_header(req, "restore_id"), &id) || id != r->id) {
+    if (!r || r->request || !hex_parse_u64(api_param(req, "restore_id"), &id) || id != r->id) {
         api_reply_text(req, 409, "this restore does not run on this node: begin it again");
         return NULL;
     }
@@ -488,7 +485,7 @@ static void restore_settings(struct api_restore *r, struct str rows)
 
 void api_restore_put(struct api_request *req)
 {
-    struct str store = api_header(req, "store_name");
+    struct str store = api_param(req, "store_name");
     struct api_restore *r;
     if ((!str_eq(store, STR(SETTINGS)) && !require_store_name(req)) || !(r = restore_claim(req)))
         return;

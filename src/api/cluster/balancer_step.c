@@ -98,7 +98,7 @@ void api_balancer_dry_run(struct api_request *req)
         codec_json_print(j, &changes);
         codec_json_free(j);
     }
-    int r = kv_dry_run(c, api_header(req, "balancer_factory_class"), buf_str(&changes), why,
+    int r = kv_dry_run(c, api_param(req, "balancer_factory_class"), buf_str(&changes), why,
                        dry_run_done, req);
     if (r)
         api_reply_rule_error(req, r, why);
@@ -183,8 +183,8 @@ static void log_end(void *arg)
 
 void api_balancer_log(struct api_request *req)
 {
-    struct str store = api_header(req, "store_name"),
-               balancer = api_header(req, "balancer_factory_class");
+    struct str store = api_param(req, "store_name"),
+               balancer = api_param(req, "balancer_factory_class");
     const char *name = req->api->conf.kv ? kv_balancer_name_of(req->api->conf.kv, balancer) : NULL;
     if (store.n > 0 && !api_require_balanced_store(req))
         return;

@@ -115,7 +115,7 @@ void api_cluster(struct api_request *req)
 void api_cluster_forget(struct api_request *req)
 {
     struct uuid node;
-    if (!api_require_cluster(req) || !api_header_node(req, "node_id", &node))
+    if (!api_require_cluster(req) || !api_param_node(req, "node_id", &node))
         return;
     struct cluster_view *view = req->api->conf.cluster_view;
     if (cluster_member_find(view, &node)) {
@@ -136,7 +136,7 @@ void api_cluster_forget(struct api_request *req)
 static void set_revoked(struct api_request *req, bool is_revoked)
 {
     struct uuid node;
-    if (!api_require_cluster(req) || !api_header_node(req, "node_id", &node))
+    if (!api_require_cluster(req) || !api_param_node(req, "node_id", &node))
         return;
     if (is_revoked && uuid_eq(&node, &req->api->conf.node)) {
         api_reply_text(req, 409, "a node cannot revoke itself: ask another one");
@@ -226,11 +226,11 @@ static struct str trim_key(struct str text)
  * one is named by its fingerprint. */
 void api_keyring_change(struct api_request *req)
 {
-    struct str order = api_header(req, "order");
+    struct str order = api_param(req, "order");
     char why[TEXT_ERROR_MAX];
     struct buf text = {0};
     uint8_t key[CLUSTER_KEY_LEN];
-    struct cluster_keyring_change c = {.fingerprint = api_header(req, "key")};
+    struct cluster_keyring_change c = {.fingerprint = api_param(req, "key")};
     if (!api_require_cluster(req))
         return;
     if (str_eq(order, STR("add"))) {
@@ -308,7 +308,7 @@ static bool is_service(struct str name)
 /* Reads the service name.  On an error, sends a 404 and returns false. */
 static bool require_service(struct api_request *req, struct str *out)
 {
-    *out = api_header(req, "service_name");
+    *out = api_param(req, "service_name");
     if (is_service(*out))
         return true;
     api_reply_text(req, 404, "no such service: GET /services lists them");
@@ -447,6 +447,7 @@ void api_traffic_put(struct api_request *req)
     if (!api_require_cluster(req) || !require_service(req, &service) ||
         !(j = api_body_parse(req, CODEC_JSON_OBJECT)))
         return;
+    api_audit_set_values(req, j);
     while (codec_json_next(j, &at, &prefix, &v)) /* check everything before changing anything */
         is_valid = is_valid && parse_traffic_rule(v, prefix, &rule);
     for (at = NULL; is_valid && codec_json_next(j, &at, &prefix, &v);)
@@ -469,6 +470,7 @@ void api_traffic_delete(struct api_request *req)
     if (!api_require_cluster(req) || !require_service(req, &service) ||
         !(j = api_body_parse(req, CODEC_JSON_ARRAY)))
         return;
+    api_audit_set_values(req, j);
     bool is_valid = is_string_array(j);
     for (size_t i = 0; is_valid && i < codec_json_count(j); i++)
         cluster_traffic_del(req->api->conf.cluster_view, service,
@@ -487,7 +489,7 @@ void api_group_put(struct api_request *req)
     struct uuid node;
     struct codec_json *j = NULL;
     if (!api_require_cluster(req) || !require_service(req, &service) ||
-        !api_header_node(req, "server_id", &node))
+        !api_param_node(req, "server_id", &node))
         return;
     if (!cluster_member_find(req->api->conf.cluster_view, &node)) {
         api_reply_text(req, 404, "no such server");
@@ -495,6 +497,7 @@ void api_group_put(struct api_request *req)
     }
     if (!(j = api_body_parse(req, CODEC_JSON_ARRAY)))
         return;
+    api_audit_set_values(req, j);
     size_t n = codec_json_count(j);
     bool is_valid = n <= CLUSTER_TRAFFIC_GROUPS_MAX && is_string_array(j);
     for (size_t i = 0; is_valid && i < n; i++)

@@ -51,6 +51,14 @@ bool api_founding_alarm(const struct api *api, struct api_alarms *alarms);
 /* Adds the member "lastBackup" of GET /status. */
 void api_put_last_backup(const struct api *api, struct buf *b);
 
+/* ---- timed_backup.c ---- */
+
+void api_timed_backup_open(struct api *api);
+void api_timed_backup_close(struct api *api);
+bool api_timed_backup_has_failed(const struct api *api);
+bool api_timed_backup_is_overdue(const struct api *api);
+void api_timed_backup_alarm(const struct api *api, struct api_alarms *alarms);
+
 /* ---- address.c ---- */
 
 /* Writes the addresses of the cluster with their holders. */

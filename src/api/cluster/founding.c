@@ -165,7 +165,7 @@ static void reply_result(void *arg, const struct kv_founding_reply *reply)
 static bool read_id(struct api_request *req, const char *name, uint64_t *out)
 {
     char text[96];
-    struct str value = api_header(req, name);
+    struct str value = api_param(req, name);
     if (value.n <= 16 && hex_parse_u64(value, out))
         return true;
     snprintf(text, sizeof text, "%s must have 16 hexadecimal digits", name);
@@ -221,7 +221,7 @@ void api_founding_remove(struct api_request *req)
     struct kv_founding_removal q;
     if (!require_removal(req, &q))
         return;
-    if (str_eq(api_header(req, "confirm"), STR("backup-is-saved")))
+    if (str_eq(api_param(req, "confirm"), STR("backup-is-saved")))
         kv_founding_remove(req->api->conf.kv, &q, reply_result, req);
     else
         api_reply_text(req, 400,

@@ -17,7 +17,7 @@
 struct kv_client *api_require_balanced_store(struct api_request *req)
 {
     struct kv *kv = req->api->conf.kv;
-    struct kv_store *s = kv ? kv_store_of_name(kv, api_header(req, "store_name")) : NULL;
+    struct kv_store *s = kv ? kv_store_of_name(kv, api_param(req, "store_name")) : NULL;
     if (s)
         return kv_client_get(s, /*loop=*/0);
     api_reply_text(req, 404,
@@ -53,7 +53,7 @@ static void put_balancer(struct kv_client *c, const char *name, struct buf *b)
  * store. */
 void api_balancers(struct api_request *req)
 {
-    struct str name = api_header(req, "balancer_factory_class");
+    struct str name = api_param(req, "balancer_factory_class");
     struct kv_client *c = api_require_balanced_store(req); /* NULL: req is freed */
     struct buf b = {0};
     int r = 0;
@@ -79,7 +79,7 @@ void api_balancers(struct api_request *req)
 static void put_rules(struct api_request *req, struct kv_client *c, struct str rules)
 {
     char why[KV_RULE_WHY_MAX];
-    int r = kv_rule_put(c, api_header(req, "balancer_factory_class"), rules, why);
+    int r = kv_rule_put(c, api_param(req, "balancer_factory_class"), rules, why);
     if (r)
         api_reply_rule_error(req, r, why);
     else
@@ -111,7 +111,7 @@ static void set_rules(struct api_request *req, struct str rules)
     struct kv_client *c = api_require_balanced_store(req);
     if (!c)
         return;
-    struct str name = api_header(req, "balancer_factory_class");
+    struct str name = api_param(req, "balancer_factory_class");
     if (!kv_balancer_is_custom(req->api->conf.kv, name) || str_eq(rules, KV_RULE_DISABLE)) {
         put_rules(req, c, rules);
         return;
@@ -142,6 +142,7 @@ void api_balancer_rules_put(struct api_request *req)
     struct buf rules = {0};
     if (!j)
         return;
+    api_audit_set_values(req, j);
     codec_json_print(j, &rules);
     set_rules(req, buf_str(&rules));
     buf_deinit(&rules);
@@ -153,7 +154,7 @@ void api_balancer_reset(struct api_request *req)
     struct kv_client *c = api_require_balanced_store(req);
     if (!c)
         return;
-    int r = kv_rule_reset(c, api_header(req, "balancer_factory_class"));
+    int r = kv_rule_reset(c, api_param(req, "balancer_factory_class"));
     if (r)
         api_reply_rule_error(req, r, "");
     else
@@ -202,9 +203,9 @@ static const struct cluster_member *require_node(struct api_request *req)
     }
     if (!api_require_not_empty(req, "node_id"))
         return NULL;
-    if (api_header(req, "node_id").n == 0)
+    if (api_param(req, "node_id").n == 0)
         return cluster_member_find(cluster_view, cluster_self(cluster_view));
-    if (!api_header_node(req, "node_id", &node))
+    if (!api_param_node(req, "node_id", &node))
         return NULL;
     const struct cluster_member *m = cluster_member_find(cluster_view, &node);
     if (!m)
@@ -229,8 +230,8 @@ void api_drain(struct api_request *req)
     const struct cluster_member *m = require_node(req);
     if (!m)
         return;
-    bool is_remove = str_eq(api_header(req, "remove"), STR("true"));
-    bool is_confirmed = str_eq(api_header(req, "confirm"), STR("fewer-replicas"));
+    bool is_remove = str_eq(api_param(req, "remove"), STR("true"));
+    bool is_confirmed = str_eq(api_param(req, "confirm"), STR("fewer-replicas"));
     unsigned remaining = api_in_service_count(req->api->conf.cluster_view, m);
     if (remaining == 0)
         api_reply_text(req, 409, "no other node is in service");

@@ -28,7 +28,7 @@ void api_stores(struct api_request *req)
  * store, sends a 404 and returns false. */
 static bool require_store(struct api_request *req, struct kv_client **out)
 {
-    struct str name = api_header(req, "store_name");
+    struct str name = api_param(req, "store_name");
     struct kv *kv = req->api->conf.kv;
     struct kv_store *s = kv ? kv_store_of_name(kv, name) : NULL;
     /* without a cluster and in memory there are no ranges */
@@ -60,7 +60,7 @@ static struct listing *listing_new(struct api_request *req)
 {
     struct listing *listing = mem_new(sizeof *listing);
     listing->request = req;
-    str_copy(listing->store, sizeof listing->store, api_header(req, "store_name"));
+    str_copy(listing->store, sizeof listing->store, api_param(req, "store_name"));
     buf_put_u8(&listing->json, '[');
     return listing;
 }
@@ -246,7 +246,7 @@ static bool is_known_node(const struct api *api, const struct uuid *node)
 static bool require_store_or_any(struct api_request *req, struct kv_client **out)
 {
     struct kv *kv = req->api->conf.kv;
-    if (api_header(req, "store_name").n > 0)
+    if (api_param(req, "store_name").n > 0)
         return require_store(req, out);
     struct kv_store *s = kv ? kv_store_of_name(kv, str_of(stores[0])) : NULL;
     *out = s ? kv_client_get(s, /*loop=*/0) : NULL;
@@ -257,8 +257,8 @@ void api_store_ranges(struct api_request *req)
 {
     struct kv_client *c;
     struct uuid node;
-    bool has_node = api_header(req, "store_id").n > 0;
-    if (!require_store_or_any(req, &c) || (has_node && !api_header_node(req, "store_id", &node)))
+    bool has_node = api_param(req, "store_id").n > 0;
+    if (!require_store_or_any(req, &c) || (has_node && !api_param_node(req, "store_id", &node)))
         return;
     if (has_node && !is_known_node(req->api, &node)) {
         api_reply_text(req, 404, "no such node (bilrostctl cluster shows them)");
@@ -356,7 +356,7 @@ static bool command_init(struct api_request *req, struct kv_command *cmd, struct
     }
     *cmd = (struct kv_command){.key = STR("")};
     cmd->deadline = usec_add(net_loop_now(req->api->conf.loop), COMMAND_USEC);
-    if (api_range_parse(api_header(req, "range_id"), &cmd->id))
+    if (api_range_parse(api_param(req, "range_id"), &cmd->id))
         return true;
     api_reply_text(req, 400, "range_id is not an id as in GET /store/ranges");
     return false;
@@ -366,7 +366,7 @@ void api_range_transfer(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    if (!command_init(req, &cmd, &c) || !api_header_node(req, "node_id", &cmd.node[0]))
+    if (!command_init(req, &cmd, &c) || !api_param_node(req, "node_id", &cmd.node[0]))
         return;
     cmd.kind = KV_CMD_TRANSFER;
     cmd.node_count = 1;
@@ -395,11 +395,11 @@ void api_range_config(struct api_request *req)
     struct kv_command cmd;
     struct kv_client *c;
     if (!command_init(req, &cmd, &c) ||
-        !api_header_number(req, "version", 0, UINT64_MAX, 0, &cmd.version))
+        !api_param_number(req, "version", 0, UINT64_MAX, 0, &cmd.version))
         return;
-    bool is_valid = parse_nodes(req->api, api_header(req, "voters"), &cmd);
+    bool is_valid = parse_nodes(req->api, api_param(req, "voters"), &cmd);
     cmd.voter_count = cmd.node_count;
-    is_valid = is_valid && parse_nodes(req->api, api_header(req, "learners"), &cmd);
+    is_valid = is_valid && parse_nodes(req->api, api_param(req, "learners"), &cmd);
     if (!is_valid) {
         api_reply_text(
             req, 400,
@@ -419,7 +419,7 @@ void api_range_split(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    struct str hex = api_header(req, "key");
+    struct str hex = api_param(req, "key");
     struct buf key = {0};
     if (!command_init(req, &cmd, &c))
         return;
@@ -438,7 +438,7 @@ void api_range_recover(struct api_request *req)
 {
     struct kv_command cmd;
     struct kv_client *c;
-    if (!str_eq(api_header(req, "confirm"), STR("may-lose-data"))) {
+    if (!str_eq(api_param(req, "confirm"), STR("may-lose-data"))) {
         api_reply_text(
             req, 400,
             "confirm must be may-lose-data: data that only the lost majority had are lost, even if "

@@ -111,7 +111,7 @@ void api_survive(struct api_request *req)
     char rule[32], text[KV_RULE_WHY_MAX];
     const char *store;
     uint64_t failures;
-    if (!api_header_number(req, "failures", 1, FAILURES_MAX, 0, &failures) ||
+    if (!api_param_number(req, "failures", 1, FAILURES_MAX, 0, &failures) ||
         !api_require_cluster(req))
         return;
     unsigned voter_count = 2 * (unsigned)failures + 1;

@@ -83,6 +83,7 @@ static void queue_declare(struct change *c)
 {
     struct definition_connector connector;
     struct buf patch = {0};
+    api_audit_set_values(c->record.request, c->record.patch);
     definition_connector_init(&connector, buf_str(&c->definition));
     definition_connector_queue_put(&connector, &patch);
     api_queue_change(c->record.request, &(struct api_queue_change){
@@ -136,7 +137,10 @@ static void on_read(void *arg, enum outcome outcome, struct accounts_reply *repl
         codec_json_free(j);
         c->old_version = old.version;
     }
-    if (c->record.patch)
+    if (!api_param_allows_tenant(c->record.request, c->tenant.view))
+        change_end(c, 404,
+                   "this connector belongs to another tenant: see bilrostctl connector show");
+    else if (c->record.patch)
         definition_change(c, exists ? old.value : STR(""));
     else
         record_write(c, 200, "OK");
@@ -148,23 +152,25 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     struct change *c = mem_new(sizeof *c);
     c->record =
         (struct api_record_change){.request = req,
-                                   .name = str_dup(api_header(req, "name")),
+                                   .name = str_dup(api_param(req, "name")),
                                    .patch = patch,
-                                   .must_be_new = str_eq(api_header(req, "create"), STR("true"))};
-    str_set(&c->tenant, api_header(req, "tenant_id"));
+                                   .must_be_new = str_eq(api_param(req, "create"), STR("true"))};
+    str_set(&c->tenant,
+            api_param_find(req, "tenant_id") ? api_param(req, "tenant_id") : STR("default"));
     (void)snprintf(c->queue, sizeof c->queue, DEFINITION_CONNECTOR_QUEUE "%s", c->record.name.p);
     struct accounts_page page = {
         .kind = ACCOUNTS_CONNECTOR, .name = c->record.name.view, .count_max = 1};
     stores_accounts_list(api_stores_client(req->api), &page, on_read, c);
 }
 
-/* The audit log does not get the body: a refused URL may have a password. */
 void api_connector_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (patch)
+    if (codec_json_get(patch, "urlFile") && !api_require_upgraded(req, API_NEEDS_FORMAT_5))
+        codec_json_free(patch);
+    else if (patch)
         change_begin(req, patch);
 }
 

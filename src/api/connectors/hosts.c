@@ -6,6 +6,7 @@
 #include "api/connectors/connectors_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
+#include "base/redact.h"
 #include "net/loop.h"
 #include "stores/accounts.h"
 
@@ -194,8 +195,10 @@ static void metric_put(const struct metric *m, const struct codec_json *reports,
 
 void api_connector_metrics(struct api *api, struct buf *b)
 {
-    struct buf text = {0};
-    entries_print(api, &api->connector_hosts->reports, &text);
+    struct buf whole = {0}, text = {0};
+    entries_print(api, &api->connector_hosts->reports, &whole);
+    redact_to_origins_put(&text, buf_str(&whole)); /* an older host has whole URLs in errors */
+    buf_deinit(&whole);
     struct codec_json *reports = api_json_parse(buf_str(&text));
     for (size_t i = 0; i < countof(metrics); i++)
         metric_put(&metrics[i], reports, b);

@@ -5,6 +5,7 @@
 #include "api/peer/peer_priv.h"
 #include "base/escape.h"
 #include "base/mem.h"
+#include "base/redact.h"
 #include "definition/connector.h"
 #include "net/random.h"
 #include "stores/accounts.h"
@@ -109,7 +110,10 @@ static void put_connector(const struct view *v, struct str name, const struct co
     api_put_text(b, "name", name);
     api_put_text(b, "kind", text_of(definition, "kind"));
     api_put_key(b, "definition");
-    codec_json_print(definition, b);
+    if (v->request->role == API_ROLE_ADMIN)
+        codec_json_print(definition, b);
+    else
+        api_put_without_secrets(b, definition);
     struct summary s = put_hosts(nodes, name, b);
     api_put_text(b, "state",
                  is_disabled   ? STR("disabled")
@@ -179,9 +183,12 @@ static void part_done(void *arg)
 
 static void on_reports(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
+    struct view *v = arg;
     (void)node;
-    if (answer)
-        api_put_json(&((struct view *)arg)->reports, NULL, answer->text);
+    if (!answer)
+        return;
+    api_put_key(&v->reports, NULL);
+    redact_to_origins_put(&v->reports, answer->text); /* an older host has whole URLs in errors */
 }
 
 /* Without an answer, the queue is an empty object. */
@@ -262,7 +269,7 @@ static void request_begin(struct api_request *req, uint64_t test_id)
     struct view *v = mem_new(sizeof *v);
     v->request = req;
     v->test_id = test_id;
-    str_set(&v->name, api_header(req, "name"));
+    str_set(&v->name, api_param(req, "name"));
     buf_put_u8(&v->text, '{');
     page_read(v, STR(""));
 }

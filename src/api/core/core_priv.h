@@ -8,9 +8,13 @@
 #include "base/outcome.h"
 #include "base/usec.h"
 #include "codec/json.h"
+#include "http/admin.h"
 #include "http/server.h"
 
-enum api_role { API_ROLE_NONE, API_ROLE_READ, API_ROLE_OPERATE, API_ROLE_ADMIN };
+/* API_ROLE_METRICS may use only the open routes. */
+enum api_role { API_ROLE_NONE, API_ROLE_METRICS, API_ROLE_READ, API_ROLE_OPERATE, API_ROLE_ADMIN };
+
+#define API_COMMON_PARAMS "req_id header_encoding tenant_id client_type client_meta_*"
 
 struct api_request;
 struct cluster_member;
@@ -20,8 +24,9 @@ struct api_route {
     enum api_role role;
     bool is_open; /* needs no token if api_conf.is_metrics_open is set */
     void (*fn)(struct api_request *req);
-    const char *headers;     /* separated by spaces; "!" marks a required one, "*" a prefix */
+    const char *params;      /* separated by spaces; "!" marks a required one, "*" a prefix */
     const char *body, *what; /* descriptions of the body and of the endpoint, for docs/API.md */
+    const char *body_type, *answer_type;
 };
 
 /* The callback interface of the module: answers a peer request, at once or later, with
@@ -39,15 +44,22 @@ struct api {
     struct list tenant_waits; /* tenant_change.c */
     struct hlc request_id;    /* the last generated request ID */
     usec_t started_at;
+    uint64_t data_device; /* from the start, as that disk may hang later; 0: none */
     /* Each of these types is private to one file. */
     struct api_tokens *tokens;   /* NULL: no token file */
     struct api_console *console; /* NULL: no console */
     struct api_logins *logins;
     struct api_traces *traces;
     struct api_restore *restore; /* NULL: none */
+    struct api_timed_backup *timed_backup;
     struct api_history *history;
     struct api_alarm_history *alarm_history;
     struct api_connector_hosts *connector_hosts;
+};
+
+struct api_param {
+    struct str_owned name, value; /* decoded */
+    bool is_in_query;
 };
 
 /* An open request. */
@@ -56,15 +68,17 @@ struct api_request {
     struct api *api;           /* NULL: the API was freed, so responses are dropped */
     struct http_request *http; /* NULL if api is NULL, and in requests of the node itself */
     enum api_role role;
-    char who[128];                 /* the caller, as the audit log names it */
+    char who[208];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
     uint64_t id;                   /* req_id of the client, or a generated one */
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
-    struct buf audit;              /* text for the audit log */
+    struct buf audit, audit_values;
+    struct api_param *param;
+    size_t param_count, param_cap;
 };
 
 /* The endpoints: all functions of routes.def. */
-#define X(method, path, role, is_open, fn, headers, body, what) void fn(struct api_request *req);
+#define X(method, path, role, is_open, fn, ...) void fn(struct api_request *req);
 #include "api/routes.def"
 #undef X
 
@@ -82,17 +96,11 @@ usec_t api_wall_time(const struct api *api);
 /* True when the name of a header begins with prefix, ignoring case. */
 bool api_has_prefix_nocase(struct str name, struct str prefix);
 
-/* Takes the next name from the headers of a route.  *out_mark is its last character, which is cut
+/* Takes the next name from the parameters of a route.  *out_mark is its last character, which is cut
  * off if it is '!' or '*'. */
-bool api_route_header_next(struct str *list, struct str *out, char *out_mark);
+bool api_route_param_next(struct str *list, struct str *out, char *out_mark);
 
-/* Adds the address of the client to req->who. */
-void api_who_append_address(struct api_request *req);
-/* Copies the request line and the parameters to req->audit, unless that was done already. */
-void api_audit_begin(struct api_request *req);
-/* Adds a part of the body, which must not contain secrets. */
-void api_audit_put_json(struct api_request *req, const char *name, const struct codec_json *j);
-void api_audit_log(const struct api *api, struct str what, const char *who, int status);
+const char *api_role_name(enum api_role role);
 
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
@@ -111,29 +119,53 @@ void api_reply_outcome(struct api_request *req, enum outcome o);
 /* Sends a 200 with a list of names. */
 void api_reply_names(struct api_request *req, const char *const *name, size_t count);
 
+/* ---- audit.c ---- */
+
+/* Adds the address of the client to req->who. */
+void api_who_append_address(struct api_request *req);
+/* Notes the request line and the parameters, unless that was done already. */
+void api_audit_begin(struct api_request *req);
+/* Notes the new values of a change. A body that may have secrets must have passed its checks. */
+void api_audit_set_values(struct api_request *req, const struct codec_json *values);
+void api_audit_end(struct api_request *req, int status);
+void api_audit_log(const struct api *api, struct str what, const char *who, int status);
+
+/* ---- param_read.c ---- */
+
+/* Copies the parameters of req->route to req. Returns NULL, or what is wrong. */
+const char *api_params_read(struct api_request *req);
+void api_params_free(struct api_request *req);
+const struct api_param *api_param_find(const struct api_request *req, const char *name);
+bool api_route_has_param(const struct api_route *r, struct str name);
+/* Takes the next pair of a query. A NUL follows the name. */
+bool api_query_next(struct str *rest, struct buf *out_name, struct str *out_encoded);
+
 /* ---- param.c ---- */
 
-/* Returns a header; empty when absent.  Read headers before any asynchronous call: they are freed
- * with the connection. */
+/* A header of HTTP; empty when absent, and after the connection has closed. */
 struct str api_header(const struct api_request *req, const char *name);
+/* Empty when absent. It lives until the response. */
+struct str api_param(const struct api_request *req, const char *name);
+/* For objects whose names are unique in the cluster: false if tenant_id names another tenant than
+ * their owner. */
+bool api_param_allows_tenant(const struct api_request *req, struct str owner);
+/* Reads a parameter with a number from min to max, or default_value when there is no such parameter.
+ * On an error, sends a 400 with the name of the parameter and returns false. */
+must_use bool api_param_number(struct api_request *req, const char *name, uint64_t min,
+                               uint64_t max, uint64_t default_value, uint64_t *out);
 
-/* Reads a header with a number from min to max, or default_value when there is no such header.
- * On an error, sends a 400 with the name of the header and returns false. */
-must_use bool api_header_number(struct api_request *req, const char *name, uint64_t min,
-                                uint64_t max, uint64_t default_value, uint64_t *out);
-
-/* Reads a header with the UUID of a node.  On an error, sends a 400 and returns false. */
-must_use bool api_header_node(struct api_request *req, const char *name, struct uuid *out);
+/* Reads a parameter with the UUID of a node.  On an error, sends a 400 and returns false. */
+must_use bool api_param_node(struct api_request *req, const char *name, struct uuid *out);
 
 /* Parses the body as JSON of this kind.  The caller frees the result.  On an error, sends a 400 and
  * returns NULL. */
 struct codec_json *api_body_parse(struct api_request *req, enum codec_json_kind kind);
 
-/* For optional headers that narrow a change: when the header is present but empty, sends a 400 and
- * returns false.  Scripts send an empty header when a variable is not set. */
+/* For optional parameters that narrow a change: when the parameter is present but empty, sends a 400 and
+ * returns false.  Scripts send an empty parameter when a variable is not set. */
 must_use bool api_require_not_empty(struct api_request *req, const char *name);
 
-/* Reads an optional header that must be one of these words, separated by spaces.  On an error,
+/* Reads an optional parameter that must be one of these words, separated by spaces.  On an error,
  * sends a 400 and returns false. */
 must_use bool api_require_word(struct api_request *req, const char *name, const char *words);
 
@@ -149,6 +181,7 @@ enum api_need {
     API_NEEDS_BACKUPS,
     API_NEEDS_FORMAT_3, /* from here on, no older node may return */
     API_NEEDS_FORMAT_4,
+    API_NEEDS_FORMAT_5,
 };
 
 /* Sends a 409 that names the nodes without it. */
@@ -179,6 +212,8 @@ void api_put_incomplete(struct buf *b, const struct buf *unanswered);
 struct codec_json *api_json_parse(struct str text);
 /* Appends a member to an object that begins at the start of b. */
 void api_put_member(struct buf *b, struct str key, const struct codec_json *value);
+/* Appends a record or definition without its password, and with only the origins of its url. */
+void api_put_without_secrets(struct buf *b, const struct codec_json *object);
 /* Merges a patch into an object (RFC 7396, first level only).  old and is_ignored may be NULL. */
 void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
                     bool (*is_ignored)(struct str key), struct buf *out);
@@ -199,6 +234,9 @@ const struct cluster_member **api_members_sorted(const struct cluster_view *v);
 /* Reads the UUID of a node, its name, or a prefix of the UUID with at least 4 characters.  A name or
  * prefix must match exactly one member. */
 must_use bool api_node_parse(const struct api *api, struct str text, struct uuid *out);
+
+/* Appends the IDs and addresses of the members that the text may mean; returns their number. */
+unsigned api_node_candidates_put(const struct api *api, struct str text, struct buf *out);
 
 /* Convert a range ID to and from "EPOCH-ID", both in hexadecimal. */
 struct kv_range_id;

@@ -80,6 +80,22 @@ bool api_node_parse(const struct api *api, struct str text, struct uuid *out)
     return count == 1;
 }
 
+unsigned api_node_candidates_put(const struct api *api, struct str text, struct buf *out)
+{
+    const struct cluster_member **all = api_members_sorted(api->conf.cluster_view);
+    unsigned count = 0;
+    for (size_t i = 0; all[i] && text.n > 0; i++) {
+        char id[UUID_TEXT];
+        uuid_format(&all[i]->uuid, id);
+        if (str_eq(text, str_of(all[i]->host_name)) ||
+            (text.n >= ID_PREFIX_MIN && str_has_prefix(str_of(id), text)))
+            buf_printf(out, "%s %s (%s, port %u)", count++ ? "," : "", id, all[i]->host,
+                       all[i]->port);
+    }
+    mem_free(all);
+    return count;
+}
+
 /* ---- ranges and keys ---- */
 
 void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT])

@@ -13,13 +13,29 @@ struct str api_header(const struct api_request *req, const char *name)
     return s.p ? s : STR("");
 }
 
-bool api_header_number(struct api_request *req, const char *name, uint64_t min, uint64_t max,
-                       uint64_t default_value, uint64_t *out)
+struct str api_param(const struct api_request *req, const char *name)
+{
+    const struct api_param *p = api_param_find(req, name);
+    return p ? p->value.view : STR("");
+}
+
+/* An older bilrostctl sends the header "tenant_id: default" also without --tenant, except to
+ * delete. */
+bool api_param_allows_tenant(const struct api_request *req, struct str owner)
+{
+    const struct api_param *p = api_param_find(req, "tenant_id");
+    return !p || str_eq(p->value.view, owner) ||
+           (!p->is_in_query && str_eq(p->value.view, STR("default")) &&
+            strcmp(req->route->method, "DELETE") != 0);
+}
+
+bool api_param_number(struct api_request *req, const char *name, uint64_t min, uint64_t max,
+                      uint64_t default_value, uint64_t *out)
 {
     char text[128];
-    struct str s = http_header(req->http, name);
+    struct str s = api_param(req, name);
     *out = default_value;
-    if (!s.p)
+    if (!api_param_find(req, name))
         return true;
     bool is_duration = strstr(name, "seconds") != NULL;
     bool is_number = is_duration ? quantity_duration_parse(s, USEC_SEC, out) : str_to_u64(s, out);
@@ -32,23 +48,28 @@ bool api_header_number(struct api_request *req, const char *name, uint64_t min, 
     return false;
 }
 
-bool api_header_node(struct api_request *req, const char *name, struct uuid *out)
+bool api_param_node(struct api_request *req, const char *name, struct uuid *out)
 {
-    char text[128];
-    if (api_node_parse(req->api, api_header(req, name), out))
+    struct buf text = {0};
+    if (api_node_parse(req->api, api_param(req, name), out))
         return true;
-    snprintf(
-        text, sizeof text,
-        "%s is not the ID of a node, nor its unique beginning or name (see bilrostctl cluster)",
-        name);
-    api_reply_text(req, 400, text);
+    buf_printf(&text, "%s is ambiguous; write one of these IDs:", name);
+    if (api_node_candidates_put(req->api, api_param(req, name), &text) < 2) {
+        text.n = 0;
+        buf_printf(
+            &text,
+            "%s is not the ID of a node, nor its unique beginning or name (see bilrostctl cluster)",
+            name);
+    }
+    api_reply(req, 400, "text/plain", buf_str(&text));
+    buf_deinit(&text);
     return false;
 }
 
 bool api_require_word(struct api_request *req, const char *name, const char *words)
 {
     char text[160];
-    struct str value = api_header(req, name), rest = str_of(words), word;
+    struct str value = api_param(req, name), rest = str_of(words), word;
     bool is_valid = value.n == 0;
     while (!is_valid && str_next(&rest, ' ', &word))
         is_valid = str_eq(value, word);
@@ -61,7 +82,7 @@ bool api_require_word(struct api_request *req, const char *name, const char *wor
 
 bool api_is_check_only(const struct api_request *req)
 {
-    return str_eq(api_header(req, "check_only"), STR("true"));
+    return str_eq(api_param(req, "check_only"), STR("true"));
 }
 
 void api_reply_valid(struct api_request *req)
@@ -73,8 +94,7 @@ void api_reply_valid(struct api_request *req)
 bool api_require_not_empty(struct api_request *req, const char *name)
 {
     char text[160];
-    struct str v = http_header(req->http, name);
-    if (!v.p || v.n > 0)
+    if (!api_param_find(req, name) || api_param(req, name).n > 0)
         return true;
     snprintf(text, sizeof text, "%s is empty: without it this would be done to %s", name,
              strcmp(name, "node_id") == 0 ? "the node that was asked"

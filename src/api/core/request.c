@@ -1,4 +1,4 @@
-/* A request from its start to its response, and its line in the audit log.
+/* A request from its start to its response.
  * SPDX-License-Identifier: Apache-2.0
  *
  * Invariant: a request is in api->requests until its response frees it. */
@@ -10,9 +10,6 @@
 #include "broker/broker.h"
 #include "net/loop.h"
 #include "stores/stores.h"
-
-#define AUDIT_VALUE_MAX 256 /* longest part of a header value in an audit line */
-#define AUDIT_JSON_MAX 640  /* the caller and the status must fit into the line as well */
 
 struct api_request *api_request_new(struct api *api, struct http_request *http)
 {
@@ -27,6 +24,8 @@ static void request_free(struct api_request *req)
 {
     list_del(&req->link);
     buf_deinit(&req->audit);
+    buf_deinit(&req->audit_values);
+    api_params_free(req);
     mem_free(req);
 }
 
@@ -35,7 +34,7 @@ bool api_has_prefix_nocase(struct str name, struct str prefix)
     return name.n >= prefix.n && strncasecmp(name.p, prefix.p, prefix.n) == 0;
 }
 
-bool api_route_header_next(struct str *list, struct str *out, char *out_mark)
+bool api_route_param_next(struct str *list, struct str *out, char *out_mark)
 {
     if (list->n == 0 || !str_next(list, ' ', out))
         return false;
@@ -60,66 +59,13 @@ usec_t api_wall_time(const struct api *api)
     return net_loop_to_wall_time(api->conf.loop, net_loop_time(api->conf.loop));
 }
 
-/* ---- audit log ---- */
-
-void api_who_append_address(struct api_request *req)
+const char *api_role_name(enum api_role role)
 {
-    struct net_address peer;
-    char text[NET_ADDRESS_TEXT] = "?";
-    size_t n = strlen(req->who);
-    if (http_peer(req->http, &peer))
-        (void)net_address_format_host(&peer, text);
-    snprintf(req->who + n, sizeof req->who - n, " at %s", text);
+    static const char *const name[] = {"nobody", "metrics", "read", "operate", "admin"};
+    return name[role];
 }
 
-static void audit_put(struct buf *b, struct str name, struct str value)
-{
-    buf_printf(b, " %.*s=%.*s", STR_ARG(name),
-               value.n < AUDIT_VALUE_MAX ? (int)value.n : AUDIT_VALUE_MAX, value.p);
-}
-
-/* Adds all headers that begin with prefix. */
-static void audit_put_prefixed(struct api_request *req, struct str prefix)
-{
-    struct str name, value;
-    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++)
-        if (api_has_prefix_nocase(name, prefix))
-            audit_put(&req->audit, name, value);
-}
-
-void api_audit_begin(struct api_request *req)
-{
-    struct str list = str_of(req->route ? req->route->headers : ""), name;
-    char mark, name_text[64];
-    if (req->audit.n > 0)
-        return;
-    buf_printf(&req->audit, "%.*s %.*s", STR_ARG(http_method(req->http)),
-               STR_ARG(http_path(req->http)));
-    while (api_route_header_next(&list, &name, &mark)) {
-        str_copy(name_text, sizeof name_text, name);
-        struct str v = http_header(req->http, name_text);
-        if (mark == '*')
-            audit_put_prefixed(req, name);
-        else if (v.p)
-            audit_put(&req->audit, name, v);
-    }
-    buf_printf(&req->audit, " req_id=%llu", (unsigned long long)req->id);
-}
-
-void api_audit_put_json(struct api_request *req, const char *name, const struct codec_json *j)
-{
-    size_t end_max = req->audit.n + AUDIT_JSON_MAX;
-    buf_printf(&req->audit, " %s=", name);
-    codec_json_print(j, &req->audit);
-    req->audit.n = req->audit.n < end_max ? req->audit.n : end_max;
-}
-
-void api_audit_log(const struct api *api, struct str what, const char *who, int status)
-{
-    struct log_field field[] = {{"who", str_of(who)}};
-    log_fields(api->conf.log, LOG_LEVEL_NOTICE, "api.audit", field, countof(field),
-               "%.*s by %s: %d", STR_ARG(what), who, status);
-}
+/* ---- responses ---- */
 
 /* Requests with such a status are always logged, because they may be part of an attack. */
 static bool is_suspicious(int status)
@@ -127,24 +73,21 @@ static bool is_suspicious(int status)
     return status == 400 || status == 401 || status == 403 || status == 413;
 }
 
-/* ---- responses ---- */
-
-static void add_id_header(struct api_request *req)
+static void add_number_header(struct api_request *req, const char *name, uint64_t number)
 {
-    char id[24];
-    snprintf(id, sizeof id, "%llu", (unsigned long long)req->id);
-    http_reply_header(req->http, "req_id", str_of(id));
+    char text[24];
+    snprintf(text, sizeof text, "%llu", (unsigned long long)number);
+    http_reply_header(req->http, name, str_of(text));
 }
 
 /* Sends and logs nothing if the API was freed in the meantime. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body)
 {
-    if (req->http && (req->is_change || is_suspicious(status))) {
-        api_audit_begin(req);
-        api_audit_log(req->api, buf_str(&req->audit), req->who, status);
-    }
+    if (req->http && (req->is_change || is_suspicious(status)))
+        api_audit_end(req, status);
     if (req->http) {
-        add_id_header(req);
+        add_number_header(req, "req_id", req->id);
+        add_number_header(req, HTTP_ADMIN_LENGTH, body.n);
         http_reply(req->http, status, type, body);
     }
     request_free(req);
@@ -152,7 +95,7 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
 
 void api_stream_begin(struct api_request *req, const char *type)
 {
-    add_id_header(req);
+    add_number_header(req, "req_id", req->id);
     http_reply_begin(req->http, 200, type);
 }
 

@@ -6,10 +6,8 @@
 #include "cluster/cluster.h"
 
 static const uint16_t first_protocol[] = {
-    [API_NEEDS_ACCOUNTS] = 2,
-    [API_NEEDS_BACKUPS] = 3,
-    [API_NEEDS_FORMAT_3] = 4,
-    [API_NEEDS_FORMAT_4] = 5,
+    [API_NEEDS_ACCOUNTS] = 2, [API_NEEDS_BACKUPS] = 3,  [API_NEEDS_FORMAT_3] = 4,
+    [API_NEEDS_FORMAT_4] = 5, [API_NEEDS_FORMAT_5] = 6,
 };
 
 /* A node that is down delays the switch of the data format, but nothing else. */
@@ -69,10 +67,8 @@ static bool is_met(const struct api *api, enum api_need need)
 {
     const struct cluster_view *v = api->conf.cluster_view;
     const struct cluster_member *m;
-    if (need == API_NEEDS_FORMAT_3)
-        return api->conf.data_format->in_use >= STORES_FORMAT_LONG_QUEUES;
-    if (need == API_NEEDS_FORMAT_4)
-        return api->conf.data_format->in_use >= STORES_FORMAT_NAMED_QUEUES;
+    if (depends_on_format(need))
+        return stores_format_protocol(api->conf.data_format->in_use) >= first_protocol[need];
     for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++)
         if (is_too_old(v, m, need))
             return false;

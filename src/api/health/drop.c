@@ -264,10 +264,10 @@ static void list_done(void *arg, struct api_drops *d)
 void api_drop_list(struct api_request *req)
 {
     struct api_peer_request request = {.op = API_PEER_DROPS,
-                                       .tenant = api_header(req, "tenant_id"),
-                                       .client = api_header(req, "client_id")};
+                                       .tenant = api_param(req, "tenant_id"),
+                                       .client = api_param(req, "client_id")};
     request.has_client = request.client.n > 0;
-    if (api_header_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &request.count_max))
+    if (api_param_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &request.count_max))
         drops_read(req->api, &request, list_done, req);
 }
 

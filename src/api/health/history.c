@@ -204,7 +204,7 @@ static void history_end(void *arg)
 void api_history(struct api_request *req)
 {
     uint64_t n;
-    if (!api_header_number(req, "limit", 1, SAMPLES_MAX, SAMPLES_MAX, &n))
+    if (!api_param_number(req, "limit", 1, SAMPLES_MAX, SAMPLES_MAX, &n))
         return;
     struct history_request *r = mem_new(sizeof *r);
     r->request = req;

@@ -275,6 +275,10 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
                (double)disk.max_bytes);
     put_metric(&b, "bilrost_connections", "connected clients", "gauge",
                (double)broker_connection_count(c->broker));
+    put_metric(&b, "bilrost_backup_failed", "1 if the last timed backup has failed", "gauge",
+               api_timed_backup_has_failed(req->api));
+    put_metric(&b, "bilrost_backup_overdue", "1 if a timed backup is overdue", "gauge",
+               api_timed_backup_is_overdue(req->api));
     put_http_metrics(req->api, &b);
     buf_put_str(&b, buf_str(&m->queues));
     api_connector_metrics(req->api, &b);

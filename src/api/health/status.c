@@ -618,6 +618,7 @@ static void status_end(struct status *s)
         single_voter_alarm(s);
         balancer_alarms(s);
         data_format_alarm(s);
+        api_timed_backup_alarm(api, &s->alarms);
         api_put_facts(api, &b); /* at the top level, for this node */
         b.n--;                  /* reopens the object */
         api_put_last_backup(api, &b);

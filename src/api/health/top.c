@@ -236,7 +236,7 @@ static void nodes_done(void *arg)
 void api_top(struct api_request *req)
 {
     uint64_t n;
-    if (!api_header_number(req, "limit", 1, ROWS_MAX, ROWS_DEFAULT, &n))
+    if (!api_param_number(req, "limit", 1, ROWS_MAX, ROWS_DEFAULT, &n))
         return;
     struct top *t = mem_new(sizeof *t);
     t->request = req;

@@ -203,14 +203,14 @@ static void on_absent(void *arg, enum outcome outcome, const struct stores_absen
 void api_queue_list(struct api_request *req)
 {
     struct api_peer_request request = {.op = API_PEER_LIST,
-                                       .tenant = api_header(req, "tenant_id"),
-                                       .contains = api_header(req, "contains"),
+                                       .tenant = api_param(req, "tenant_id"),
+                                       .contains = api_param(req, "contains"),
                                        .is_ranked = true};
-    if (!api_header_number(req, "limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT,
-                           &request.count_max) ||
+    if (!api_param_number(req, "limit", 1, STORES_SESSION_PAGE_MAX, LIMIT_DEFAULT,
+                          &request.count_max) ||
         !api_require_word(req, "kind", "named"))
         return;
-    bool is_named = api_header(req, "kind").n > 0;
+    bool is_named = api_param(req, "kind").n > 0;
     struct ranking *r = mem_new(sizeof *r);
     *r = (struct ranking){.request = req,
                           .tenant = str_dup(request.tenant),

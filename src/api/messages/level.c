@@ -119,17 +119,17 @@ static void search_next(struct level_listing *level)
 
 void api_retain_level(struct api_request *req)
 {
-    struct str prefix = api_header(req, "prefix"), after = api_header(req, "after");
+    struct str prefix = api_param(req, "prefix"), after = api_param(req, "after");
     uint64_t max;
     size_t payload_max;
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
-        !api_header_payload_max(req, &payload_max))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
+        !api_param_payload_max(req, &payload_max))
         return;
     if (prefix.n && (prefix.p[prefix.n - 1] != '/' || codec_topic_name_check(prefix, NULL))) {
         api_reply_text(req, 400, "prefix must be the beginning of a topic and end with /");
         return;
     }
-    struct level_listing init = {.tenant = api_header(req, "tenant_id"), .prefix = prefix};
+    struct level_listing init = {.tenant = api_param(req, "tenant_id"), .prefix = prefix};
     struct level_listing *level = STR_PACK(&init, &init.tenant, &init.prefix);
     level->request = req;
     level->stores = api_stores_client(req->api);

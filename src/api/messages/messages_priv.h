@@ -7,7 +7,7 @@
 
 /* Reads the header payload: how many bytes of a payload are shown.  On an error, sends a 400 and
  * returns false. */
-must_use bool api_header_payload_max(struct api_request *req, size_t *out);
+must_use bool api_param_payload_max(struct api_request *req, size_t *out);
 
 /* Adds a message to a list, as an open object.  payload_max 0: without its payload. */
 struct codec_msg;

@@ -11,7 +11,7 @@
 static bool name_check(struct api_request *req)
 {
     char error[DEFINITION_ERROR_MAX];
-    if (definition_name_check(api_header(req, "name"), DEFINITION_NAME_MAX, error))
+    if (definition_name_check(api_param(req, "name"), DEFINITION_NAME_MAX, error))
         return true;
     api_reply_text(req, 400, error);
     return false;
@@ -117,8 +117,8 @@ static void reply_text(void *req, int status, const char *text)
 
 void api_named_queue_put(struct api_request *req)
 {
-    struct str tenant = api_header(req, "tenant_id"), name = api_header(req, "name");
-    bool is_new = str_eq(api_header(req, "create"), STR("true"));
+    struct str tenant = api_param(req, "tenant_id"), name = api_param(req, "name");
+    bool is_new = str_eq(api_param(req, "create"), STR("true"));
     if (!name_check(req) || !api_require_word(req, "create", "true false"))
         return;
     if (!api_tenant_find(req->api, tenant)) {
@@ -128,7 +128,7 @@ void api_named_queue_put(struct api_request *req)
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
     if (!patch)
         return;
-    api_audit_put_json(req, "values", patch);
+    api_audit_set_values(req, patch);
     if (str_has_prefix(name, STR(DEFINITION_CONNECTOR_QUEUE)) &&
         (is_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user"))) {
         codec_json_free(patch);
@@ -147,7 +147,7 @@ void api_named_queue_put(struct api_request *req)
 
 void api_named_queue_delete(struct api_request *req)
 {
-    struct str name = api_header(req, "name"), prefix = STR(DEFINITION_CONNECTOR_QUEUE);
+    struct str name = api_param(req, "name"), prefix = STR(DEFINITION_CONNECTOR_QUEUE);
     if (!name_check(req))
         return;
     if (str_has_prefix(name, prefix) &&
@@ -155,7 +155,7 @@ void api_named_queue_delete(struct api_request *req)
                             str_view(name.p + prefix.n, name.n - prefix.n)))
         api_reply_text(req, 409, "a connector needs this queue: remove the connector");
     else
-        stores_queue_delete(api_stores_client(req->api), api_header(req, "tenant_id"), name,
+        stores_queue_delete(api_stores_client(req->api), api_param(req, "tenant_id"), name,
                             reply_outcome, req);
 }
 
@@ -238,7 +238,7 @@ void api_named_queue(struct api_request *req)
     if (!name_check(req))
         return;
     struct answer *a = answer_new(req);
-    api_named_queue_describe(req, api_header(req, "tenant_id"), api_header(req, "name"), &a->json,
+    api_named_queue_describe(req, api_param(req, "tenant_id"), api_param(req, "name"), &a->json,
                              answer_send, a);
 }
 
@@ -271,10 +271,10 @@ static void on_queue_to_rewind(void *arg, enum outcome outcome, const struct sto
 void api_named_queue_rewind(struct api_request *req)
 {
     uint64_t time_ms;
-    if (!name_check(req) || !api_header_number(req, "time", 0, INT64_MAX, 0, &time_ms))
+    if (!name_check(req) || !api_param_number(req, "time", 0, INT64_MAX, 0, &time_ms))
         return;
     struct answer *a = answer_new(req);
     a->time_ms = time_ms;
-    stores_queue_read(api_stores_client(req->api), api_header(req, "tenant_id"),
-                      api_header(req, "name"), on_queue_to_rewind, a);
+    stores_queue_read(api_stores_client(req->api), api_param(req, "tenant_id"),
+                      api_param(req, "name"), on_queue_to_rewind, a);
 }

@@ -50,16 +50,18 @@ static const char *message_reject_reason(const struct broker_tenant *t, const st
 static bool parse_user_properties(struct api_request *req, struct buf *out)
 {
     const struct str prefix = STR("client_meta_");
-    struct str name, value;
-    for (size_t i = 0; http_header_at(req->http, i, &name, &value); i++) {
+    for (size_t i = 0; i < req->param_count; i++) {
+        struct str name = req->param[i].name.view, value = req->param[i].value.view;
         if (!api_has_prefix_nocase(name, prefix) || name.n == prefix.n)
             continue;
         if (!str_is_utf8(name) || !str_is_utf8(value)) {
             api_reply_text(req, 400, "a client_meta_ header is not UTF-8");
             return false;
         }
-        /* the server limits the size of all headers */
-        must(name.n <= UINT16_MAX && value.n <= UINT16_MAX);
+        if (name.n > UINT16_MAX || value.n > UINT16_MAX) {
+            api_reply_text(req, 400, "a client_meta_ parameter has at most 65535 bytes");
+            return false;
+        }
         buf_put_u8(out, CODEC_MQTT_P_USER_PROPERTY);
         buf_put_u16(out, (uint16_t)(name.n - prefix.n));
         buf_put_str(out, str_view(name.p + prefix.n, name.n - prefix.n));
@@ -73,7 +75,7 @@ static bool parse_user_properties(struct api_request *req, struct buf *out)
 static bool parse_properties(struct api_request *req, struct buf *out)
 {
     char why[CODEC_JSON_ERROR_MAX], text[CODEC_JSON_ERROR_MAX + 32];
-    struct str json = api_header(req, "mqtt_properties");
+    struct str json = api_param(req, "mqtt_properties");
     if (json.n == 0)
         return true;
     struct codec_json *j = codec_json_parse(json, why);
@@ -91,21 +93,20 @@ static bool parse_properties(struct api_request *req, struct buf *out)
 static struct broker_tenant *parse_message(struct api_request *req, struct buf *props,
                                            struct codec_msg *out)
 {
-    struct str qos = api_header(req, "qos");
+    struct str qos = api_param(req, "qos");
     uint64_t seconds;
-    if (!api_header_number(req, "expiry_seconds", 1, UINT32_MAX, 0, &seconds) ||
+    if (!api_param_number(req, "expiry_seconds", 1, UINT32_MAX, 0, &seconds) ||
         !parse_properties(req, props) || !parse_user_properties(req, props))
         return NULL;
-    *out = (struct codec_msg){.topic = api_header(req, "topic"),
-                              .payload = http_body(req->http),
-                              .props = buf_str(props)};
+    *out = (struct codec_msg){
+        .topic = api_param(req, "topic"), .payload = http_body(req->http), .props = buf_str(props)};
     out->hlc = hlc_of_ms(net_loop_time(req->api->conf.loop) / USEC_MSEC);
     /* codec_props_from_json writes this property first. */
     out->is_utf8 =
         props->n > 0 && props->p[0] == CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR && props->p[1];
     out->has_expiry = seconds > 0;
     out->expiry_sec = (uint32_t)seconds;
-    struct broker_tenant *t = api_tenant_find(req->api, api_header(req, "tenant_id"));
+    struct broker_tenant *t = api_tenant_find(req->api, api_param(req, "tenant_id"));
     const char *error = NULL;
     int status = 400;
     if (qos.n != 1 || qos.p[0] < '0' || qos.p[0] > '2') {
@@ -212,14 +213,14 @@ struct retained_page {
 };
 
 /* The header is "true" (whole payloads), "false" (none) or a number of bytes. */
-bool api_header_payload_max(struct api_request *req, size_t *out)
+bool api_param_payload_max(struct api_request *req, size_t *out)
 {
-    struct str text = api_header(req, "payload");
+    struct str text = api_param(req, "payload");
     uint64_t max;
     *out = str_eq(text, STR("true")) ? SIZE_MAX : 0;
     if (*out || str_eq(text, STR("false")))
         return true;
-    if (!api_header_number(req, "payload", 0, UINT32_MAX, 0, &max))
+    if (!api_param_number(req, "payload", 0, UINT32_MAX, 0, &max))
         return false;
     *out = (size_t)max;
     return true;
@@ -293,26 +294,26 @@ static void page_fetch(struct retained_page *p)
 void api_retain_list(struct api_request *req)
 {
     struct codec_topic_filter f;
-    struct str filter = api_header(req, "topic_filter");
+    struct str filter = api_param(req, "topic_filter");
     uint64_t max;
     size_t payload_max;
     if (filter.n == 0)
         filter = STR("#");
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
-        !api_header_payload_max(req, &payload_max))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, 100, &max) ||
+        !api_param_payload_max(req, &payload_max))
         return;
     if (!str_eq(filter, STR(CODEC_TOPIC_ALL_DOLLAR)) &&
         (codec_topic_filter_parse(filter, NULL, &f) || f.kind != CODEC_TOPIC_NORMAL)) {
         api_reply_text(req, 400, "TOPIC_FILTER_INVALID");
         return;
     }
-    struct retained_page init = {.tenant = api_header(req, "tenant_id"), .filter = filter};
+    struct retained_page init = {.tenant = api_param(req, "tenant_id"), .filter = filter};
     struct retained_page *p = STR_PACK(&init, &init.tenant, &init.filter);
     p->request = req;
     p->stores = api_stores_client(req->api);
     p->limit = max;
     p->payload_max = payload_max;
-    buf_put_str(&p->after, api_header(req, "after"));
+    buf_put_str(&p->after, api_param(req, "after"));
     buf_put_str(&p->json, STR("{\"messages\":["));
     page_fetch(p);
 }
@@ -337,7 +338,7 @@ static void expire_done(void *arg, enum outcome o, uint64_t count)
 
 static bool require_age(struct api_request *req, uint64_t *out_seconds)
 {
-    if (quantity_duration_parse(api_header(req, "expiry_seconds"), USEC_SEC, out_seconds) &&
+    if (quantity_duration_parse(api_param(req, "expiry_seconds"), USEC_SEC, out_seconds) &&
         *out_seconds <= UINT32_MAX)
         return true;
     api_reply_text(
@@ -353,8 +354,8 @@ static void expire(struct api_request *req,
 {
     uint64_t seconds;
     if (require_age(req, &seconds))
-        fn(api_stores_client(req->api), api_header(req, "tenant_id"), (uint32_t)seconds,
-           expire_done, req);
+        fn(api_stores_client(req->api), api_param(req, "tenant_id"), (uint32_t)seconds, expire_done,
+           req);
 }
 
 void api_retain_expire(struct api_request *req)
@@ -382,6 +383,6 @@ void api_session_absent(struct api_request *req)
 {
     uint64_t seconds;
     if (require_age(req, &seconds))
-        stores_count_absent(api_stores_client(req->api), api_header(req, "tenant_id"),
+        stores_count_absent(api_stores_client(req->api), api_param(req, "tenant_id"),
                             (uint32_t)seconds, absent_counted, req);
 }

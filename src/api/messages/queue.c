@@ -6,7 +6,9 @@
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "codec/msg.h"
+#include "codec/topic.h"
 #include "stores/contents.h"
+#include "stores/queue.h"
 
 #define LIMIT_MAX 1000u
 #define LIMIT_DEFAULT 100u
@@ -18,6 +20,8 @@ struct queue_request {
     struct stores_client *stores;
     struct stores_session session;
     struct str_owned tenant, client; /* the names of the session */
+    stores_session_info_cb *found;
+    bool is_ambiguous;
     /* for a page of messages */
     bool is_qos0;
     uint64_t seq; /* of the last message that was shown */
@@ -31,9 +35,21 @@ static struct queue_request *request_new(struct api_request *req)
     struct queue_request *q = mem_new(sizeof *q);
     q->request = req;
     q->stores = api_stores_client(req->api);
-    q->tenant = str_dup(api_header(req, "tenant_id"));
+    q->tenant = str_dup(api_param(req, "tenant_id"));
     q->session.tenant = q->tenant.view;
     return q;
+}
+
+static void reply_ambiguous(struct api_request *req)
+{
+    const char *name = api_param(req, "client_id").p;
+    struct buf text = {0};
+    buf_printf(&text,
+               "%s is ambiguous: write '$queue/%s' for the named queue, or --client %s for the "
+               "client (API: kind=persistent)",
+               name, name, name);
+    api_reply(req, 409, "text/plain", buf_str(&text));
+    buf_deinit(&text);
 }
 
 /* Sends q->json, or the error, and frees q. */
@@ -41,6 +57,8 @@ static void request_end(struct queue_request *q, enum outcome o)
 {
     if (o == OUTCOME_OK)
         api_reply_json(q->request, &q->json);
+    else if (q->is_ambiguous)
+        reply_ambiguous(q->request);
     else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(q->request, 404,
                        "no stored queue has this name; besides named queues, only persistent "
@@ -53,6 +71,53 @@ static void request_end(struct queue_request *q, enum outcome o)
     str_free(&q->client);
     buf_deinit(&q->json);
     mem_free(q);
+}
+
+/* ---- which queue a name means ---- */
+
+static void client_find(struct queue_request *q, stores_session_info_cb *cb)
+{
+    stores_session_info_read(q->stores, q->session.tenant, api_param(q->request, "client_id"), cb,
+                             q);
+}
+
+static void on_namesake(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct queue_request *q = arg;
+    (void)s;
+    q->is_ambiguous = o == OUTCOME_OK && q->request->api;
+    if (o == OUTCOME_E_NO_SESSION && q->request->api)
+        stores_queue_read(q->stores, q->session.tenant, api_param(q->request, "client_id"),
+                          q->found, q);
+    else
+        request_end(q, o == OUTCOME_OK ? OUTCOME_E_CONFLICT : o);
+}
+
+static void on_named_queue(void *arg, enum outcome o, const struct stores_session_info *s)
+{
+    struct queue_request *q = arg;
+    if (q->request->api && (o == OUTCOME_OK || o == OUTCOME_E_NO_SESSION))
+        client_find(q, o == OUTCOME_OK ? on_namesake : q->found);
+    else
+        q->found(q, o, s);
+}
+
+/* A client may call itself $queue/billing. Then only `kind` reaches it, so that it can neither take
+ * the place of that queue nor block its purge. */
+static void queue_find(struct queue_request *q, stores_session_info_cb *found)
+{
+    struct str name = api_param(q->request, "client_id");
+    bool is_client = api_param(q->request, "kind").n > 0;
+    bool is_filter = str_has_prefix(name, STR("$share/")) ||
+                     str_has_prefix(name, STR("$oshare/")) ||
+                     str_has_prefix(name, STR(CODEC_TOPIC_QUEUE));
+    q->found = found;
+    if (!is_client && is_filter)
+        stores_queue_find(q->stores, q->session.tenant, name, found, q);
+    else if (!is_client && codec_topic_is_queue_name(name))
+        stores_queue_read(q->stores, q->session.tenant, name, on_named_queue, q);
+    else
+        client_find(q, found);
 }
 
 /* Notes the queue that was found.  If there is none, ends the request and returns false. */
@@ -151,12 +216,12 @@ static void show_found(void *arg, enum outcome o, const struct stores_session_in
 
 void api_queue_show(struct api_request *req)
 {
-    struct str after = api_header(req, "after");
+    struct str after = api_param(req, "after");
     bool is_qos0 = str_has_prefix(after, STR(QOS0_MARK));
     uint64_t left, seq = 0;
     size_t payload_max, skip = is_qos0 ? strlen(QOS0_MARK) : 0;
-    if (!api_header_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &left) ||
-        !api_header_payload_max(req, &payload_max))
+    if (!api_param_number(req, "limit", 1, LIMIT_MAX, LIMIT_DEFAULT, &left) ||
+        !api_param_payload_max(req, &payload_max) || !api_require_word(req, "kind", "persistent"))
         return;
     if (after.n &&
         (!str_to_u64(str_view(after.p + skip, after.n - skip), &seq) || seq == UINT64_MAX)) {
@@ -168,7 +233,7 @@ void api_queue_show(struct api_request *req)
     q->seq = seq;
     q->left = left;
     q->payload_max = payload_max;
-    stores_queue_find(q->stores, q->session.tenant, api_header(req, "client_id"), show_found, q);
+    queue_find(q, show_found);
 }
 
 /* ---- purging ---- */
@@ -191,6 +256,6 @@ static void purge_found(void *arg, enum outcome o, const struct stores_session_i
 
 void api_queue_purge(struct api_request *req)
 {
-    struct queue_request *q = request_new(req);
-    stores_queue_find(q->stores, q->session.tenant, api_header(req, "client_id"), purge_found, q);
+    if (api_require_word(req, "kind", "persistent"))
+        queue_find(request_new(req), purge_found);
 }

@@ -149,9 +149,9 @@ def test_misspelled_headers_are_rejected(w):
     for empty in ("client_id", "user_id"):  # an empty variable
         status, text = request("DELETE", "/kill", **{empty: ""})
         assert (status, text) == (400, empty + " is empty: without it this would be done to all clients of the tenant"), text
-    for where in ("?client_id=c0", "?x=1&user_id=u"):
+    for where in ("?clientid=c0", "?x=1&user_id=u"):
         status, text = request("DELETE", "/kill" + where)
-        assert status == 400 and " is a header of DELETE /kill, not a part of the URL" in text, text
+        assert status == 400 and "DELETE /kill has no parameter" in text, text
     assert request("POST", "/retain", body=b"x", topic="a/b", qos=1) == (200, "RETAINED")
     assert request("DELETE", "/retain", expiry_seconds=0, topic_filter="other/#")[0] == 400
     assert len(api_get(port, "/retain", tenant_id="default")["messages"]) == 1

@@ -10,8 +10,8 @@ from waiting import assert_equal, retry
 
 FIRST, SECOND, PREVIOUS = "6edf0a0", "54607200", "fecb4bd6"
 WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
-FORMAT_OF = {FIRST: 1, SECOND: 1, PREVIOUS: 3}  # in the file FORMAT
-FORMAT = 4
+FORMAT_OF = {FIRST: 1, SECOND: 1, PREVIOUS: 3, WITHOUT_HEALTH: 4}  # in the file FORMAT
+FORMAT = 5
 
 
 def release(commit):

@@ -11,7 +11,7 @@ from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume
-from releases import FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from releases import FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
@@ -102,6 +102,24 @@ def test_old_data_directory_of_the_previous_release(w):
     assert_directory_opens(w, PREVIOUS)
 
 
+def test_old_data_directory_in_format_4(w):
+    assert_directory_opens(w, WITHOUT_HEALTH)
+
+
+def test_old_data_of_connectors_and_named_queues_reach_format_5(w):
+    nodes, ports = old_cluster(w, commit=WITHOUT_HEALTH)
+    checked_output(ctl(w, nodes[0], "connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a"))
+    assert set(publish_all(connected(nodes[0]), "a", numbers(20))) == {0}
+    change = "connector", "set", "hook", "url=", "urlFile=hook.url"
+    restart_with(nodes[0], w.args.broker)
+    assert "this needs all nodes upgraded" in ctl(w, nodes[0], *change)[2] and format_on_disk(nodes[0]) == 4
+    for n in nodes[1:]:
+        restart_with(n, w.args.broker)
+    wait_switched(nodes, ports)
+    checked_output(ctl(w, nodes[0], *change))
+    assert api_get(ports[1], "/connector", name="hook")["queue"]["queued"] == 20
+
+
 def test_old_data_of_a_cluster_of_the_first_release(w):
     nodes = w.cluster(3, prepare=lambda n: install(n, release(FIRST)))
     ports = [with_api(n) for n in nodes]
@@ -117,7 +135,7 @@ def test_old_data_of_a_cluster_of_the_first_release(w):
 
 
 def test_old_data_in_a_backup_are_restored(w):
-    for commit in SECOND, PREVIOUS:
+    for commit in SECOND, PREVIOUS, WITHOUT_HEALTH:
         old = old_node(w, commit)
         path = os.path.join(old.dir, "backup")
         with fill(old).s:

@@ -8,10 +8,10 @@
  * "!", are bold. */
 static void doc_row_format(const struct api_route *r, struct buf *out)
 {
-    static const char *const role[] = {"", "read", "operate", "admin"};
-    struct str list = str_of(r->headers), name;
+    struct str list = str_of(r->params), name;
     out->n = 0;
-    buf_printf(out, "| `%s %s` | %s |", r->method, r->path, r->is_open ? "open" : role[r->role]);
+    buf_printf(out, "| `%s %s` | %s |", r->method, r->path,
+               r->is_open ? "open" : api_role_name(r->role));
     while (list.n && str_next(&list, ' ', &name)) {
         bool is_required = name.p[name.n - 1] == '!';
         buf_printf(out, is_required ? " **%.*s**" : " %.*s", (int)(name.n - is_required), name.p);

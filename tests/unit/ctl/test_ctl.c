@@ -60,22 +60,21 @@ START_TEST(command_table_is_valid)
         int used;
         const struct ctl_command *c = ctl_command_find(names[i][1][0] ? 2 : 1, argv, &used);
         ck_assert(c && strcmp(c->sub, names[i][1]) == 0);
-        struct str rest = str_of(c->headers), word;
-        int min, max, argument_headers = 0;
+        struct str rest = str_of(c->params), word;
+        int min, max, argument_params = 0;
         ctl_command_arity(c, &min, &max);
         while (rest.n && str_next(&rest, ' ', &word)) {
-            argument_headers += memchr(word.p, '=', word.n) == NULL;
+            argument_params += memchr(word.p, '=', word.n) == NULL;
             if (str_eq(word, STR("@=values")) || str_eq(word, STR("@=keys")) ||
                 str_eq(word, STR("@=definition")) || str_eq(word, STR("@=filters")) ||
                 str_eq(word, STR("@=kind")))
-                argument_headers = max; /* takes the remaining arguments */
+                argument_params = max; /* takes the remaining arguments */
         }
         if (strcmp(c->method, "NONE") == 0)
             ck_assert_msg(c->path[0] == 0, "%s %s", c->name, c->sub);
         else
-            ck_assert_msg(argument_headers == max && c->path[0] == '/',
-                          "%s %s: %d arguments, %d headers", c->name, c->sub, max,
-                          argument_headers);
+            ck_assert_msg(argument_params == max && c->path[0] == '/',
+                          "%s %s: %d arguments, %d params", c->name, c->sub, max, argument_params);
         ck_assert(c->what[0]);
     }
 }

@@ -35,7 +35,7 @@ static void on_request(void *arg, struct http_request *q)
     if (str_eq(path, STR("/away")))
         http_reply_header(q, "Location", STR("/echo"));
     http_reply(q, str_eq(path, STR("/away")) ? 302 : 200, "text/plain",
-               body.n ? body : http_query(q, "k"));
+               body.n ? body : http_query(q));
 }
 
 static void start_server_and_client(struct net_tls *tls, struct http_client_conf conf)
@@ -96,7 +96,7 @@ START_TEST(client_sends_requests)
     ck_assert_int_eq(
         request_and_wait(&job, (struct http_client_request){0}, port_block(), "/?k=a%2Fb"), 0);
     ck_assert_int_eq(job.status, 200);
-    ck_str(buf_str(&job.answer), STR("a/b"));
+    ck_str(buf_str(&job.answer), STR("k=a%2Fb"));
     struct http_client_request post = {
         .content_type = "text/plain", .body = {text, LONG_BYTES}, .answer_bytes_max = LONG_BYTES};
     ck_assert_int_eq(request_and_wait(&job, post, port_block(), "/"), 0);
@@ -262,7 +262,7 @@ START_TEST(client_refuses_early_under_overload)
     http_reply(unanswered, 200, "text/plain", STR(""));
     unanswered = NULL;
     turn_until(loop, done_count == 2 && unanswered);
-    ck_str(buf_str(&job[2].answer), STR("x"));
+    ck_str(buf_str(&job[2].answer), STR("k=x"));
     http_reply(unanswered, 200, "text/plain", STR(""));
     turn_until(loop, done_count == 3);
     for (size_t i = 0; i < countof(job); i++)

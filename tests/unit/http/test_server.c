@@ -1,4 +1,5 @@
 /* The HTTP server, and the client of the tools.  SPDX-License-Identifier: Apache-2.0 */
+#include "http/call.h"
 #include "http/server.h"
 
 #include <errno.h>
@@ -36,12 +37,12 @@ static void on_request(void *arg, struct http_request *q)
         net_timer_set(l, &delayed.timer, net_loop_now(l) + 1000);
         return;
     }
-    struct str h = http_header(q, "tenant_id"), v = http_query(q, "k"), body = http_body(q),
+    struct str h = http_header(q, "tenant_id"), v = http_query(q), body = http_body(q),
                m = http_method(q), p = http_path(q);
     uint32_t uid = 0, gid;
     bool has_cred = http_peer_cred(q, &uid, &gid);
-    buf_printf(&b, "%.*s %.*s h=%.*s k=%.*s body=%.*s cred=%d", STR_ARG(m), STR_ARG(p), STR_ARG(h),
-               STR_ARG(v), STR_ARG(body), has_cred ? (int)(uid == getuid()) : -1);
+    buf_printf(&b, "%.*s %.*s h=%.*s query=%.*s body=%.*s cred=%d", STR_ARG(m), STR_ARG(p),
+               STR_ARG(h), STR_ARG(v), STR_ARG(body), has_cred ? (int)(uid == getuid()) : -1);
     http_reply_header(q, "X-One", STR("1"));
     http_reply(q, 200, "text/plain", buf_str(&b));
     buf_deinit(&b);
@@ -51,18 +52,14 @@ static void on_request(void *arg, struct http_request *q)
 static int fetch(const char *target, const char *method, const char *path, struct str body,
                  struct buf *out)
 {
-    struct str header = STR("tenant_id: t1");
-    struct http_fetch_conf a = {.target = target,
-                                .method = method,
-                                .path = path,
-                                .header = &header,
-                                .header_count = 1,
-                                .body = body,
-                                .timeout_usec = 5 * USEC_SEC};
-    int status = 0;
+    struct http_call call = {
+        target, method, str_of(path), STR("tenant_id: t1\0"), body, .timeout_usec = 5 * USEC_SEC};
+    struct http_answer answer = {0};
+    int r = http_call(&call, &answer);
     out->n = 0;
-    int r = http_fetch(&a, &status, out);
-    return r ? r : status;
+    buf_put_str(out, buf_str(&answer.body));
+    http_answer_deinit(&answer);
+    return r ? r : answer.status;
 }
 
 START_TEST(requests_are_answered)
@@ -82,11 +79,11 @@ START_TEST(requests_are_answered)
     ck_assert_int_eq(net_loop_start(l), 0);
     struct buf b = {0};
     ck_assert_int_eq(fetch(tcp_target, "GET", "/a%20b?k=v%26w", STR(""), &b), 200);
-    ck_str(buf_str(&b), STR("GET /a b h=t1 k=v&w body= cred=-1"));
+    ck_str(buf_str(&b), STR("GET /a b h=t1 query=k=v%26w body= cred=-1"));
     ck_assert_int_eq(fetch(tcp_target, "PUT", "/x", STR("hello"), &b), 200);
-    ck_str(buf_str(&b), STR("PUT /x h=t1 k= body=hello cred=-1"));
+    ck_str(buf_str(&b), STR("PUT /x h=t1 query= body=hello cred=-1"));
     ck_assert_int_eq(fetch(unix_target, "DELETE", "/y", STR(""), &b), 200);
-    ck_str(buf_str(&b), STR("DELETE /y h=t1 k= body= cred=1"));
+    ck_str(buf_str(&b), STR("DELETE /y h=t1 query= body= cred=1"));
     ck_assert_int_eq(fetch(tcp_target, "GET", "/late", STR(""), &b), 202);
     ck_str(buf_str(&b), STR("late"));
     char large[2000] = {0};
@@ -125,9 +122,10 @@ static void on_request_reply_in_parts(void *arg, struct http_request *q)
     net_timer_set(arg, &delayed.timer, net_loop_now(arg) + 50 * USEC_MSEC);
 }
 
-static void on_part(void *arg, struct str bytes)
+static bool on_part(void *arg, const struct http_answer *answer, struct str bytes)
 {
     buf_put_str(arg, bytes);
+    return answer->status == 200;
 }
 
 START_TEST(parts_are_awaited_with_the_default_timeout)
@@ -140,14 +138,15 @@ START_TEST(parts_are_awaited_with_the_default_timeout)
     ck_assert_int_eq(http_server_new(l, &conf, error, &h), 0);
     snprintf(target, sizeof target, "http://%s", http_address());
     ck_assert_int_eq(net_loop_start(l), 0);
-    struct buf parts = {0}, body = {0};
-    struct http_fetch_conf request = {
-        .target = target, .method = "GET", .path = "/", .part = on_part, .arg = &parts};
-    int status = 0;
-    ck_assert_int_eq(http_fetch(&request, &status, &body), 0);
+    struct buf parts = {0};
+    struct http_call call = {target,          "GET",        STR("/"), .timeout_usec = 5 * USEC_SEC,
+                             .part = on_part, .arg = &parts};
+    struct http_answer answer = {0};
+    ck_assert_int_eq(http_call(&call, &answer), 0);
     ck_str(buf_str(&parts), STR("one two"));
+    ck_str(http_answer_header(&answer, "x-accel-buffering"), STR("no"));
     buf_deinit(&parts);
-    buf_deinit(&body);
+    http_answer_deinit(&answer);
     net_loop_stop(l);
     net_loop_join(l);
     http_server_free(h);

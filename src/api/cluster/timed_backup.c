@@ -1,0 +1,129 @@
+/* Raises an alarm when a timed backup fails or does not come.  SPDX-License-Identifier: Apache-2.0
+ *
+ * The record is "TIME PERIOD FAILED". A cluster keeps it in a shared row, so that the alarm also
+ * comes when the host with the timer is lost. A node without a cluster keeps it in a file. */
+#include <limits.h>
+
+#include "api/cluster/cluster_priv.h"
+#include "base/mem.h"
+#include "cluster/cluster.h"
+#include "net/file.h"
+
+#define ROW_KEY STR("backup.timed")
+#define PERIOD_SEC_MAX ((uint64_t)3650 * 86400)
+#define REMEDY                                                                                     \
+    "see journalctl -u bilrost-backup on the host with the timer, then systemctl start "           \
+    "bilrost-backup; if these backups have ended: bilrostctl alarms forget-backups"
+
+struct api_timed_backup {
+    uint64_t at_sec;     /* of the last attempt */
+    uint64_t period_sec; /* 0: unknown */
+    bool has_failed;
+};
+
+static struct api_timed_backup parse(struct str text)
+{
+    uint64_t number[3];
+    struct str word;
+    for (size_t i = 0; i < countof(number); i++)
+        if (!str_next(&text, ' ', &word) || !str_to_u64(word, &number[i]))
+            return (struct api_timed_backup){0};
+    return (struct api_timed_backup){number[0], number[1], number[2] != 0};
+}
+
+static bool format_path(const struct api *api, char out[PATH_MAX])
+{
+    const char *dir = api->conf.data_path;
+    return dir && snprintf(out, PATH_MAX, "%s/TIMED_BACKUP", dir) < PATH_MAX;
+}
+
+void api_timed_backup_open(struct api *api)
+{
+    char path[PATH_MAX];
+    struct buf text = {0};
+    api->timed_backup = mem_new(sizeof *api->timed_backup);
+    if (!api->conf.cluster_view && format_path(api, path) && net_file_read(path, &text) == 0)
+        *api->timed_backup = parse(buf_str(&text));
+    buf_deinit(&text);
+}
+
+void api_timed_backup_close(struct api *api)
+{
+    api->timed_backup = mem_free(api->timed_backup);
+}
+
+static struct api_timed_backup record_get(const struct api *api)
+{
+    if (!api->conf.cluster_view)
+        return *api->timed_backup;
+    const struct cluster_row *row =
+        cluster_row_find(api->conf.cluster_view, CLUSTER_SPACE_SETTING, ROW_KEY, NULL);
+    return parse(row ? row->value : STR(""));
+}
+
+/* The alarm does not depend on the file: a full disk is a common reason for the failure. */
+static bool record_put(struct api *api, struct api_timed_backup t)
+{
+    char text[64], path[PATH_MAX];
+    snprintf(text, sizeof text, "%llu %llu %d", (unsigned long long)t.at_sec,
+             (unsigned long long)t.period_sec, t.has_failed);
+    if (api->conf.cluster_view)
+        return cluster_row_put(api->conf.cluster_view, CLUSTER_SPACE_SETTING, ROW_KEY,
+                               str_of(text));
+    *api->timed_backup = t;
+    FILE *f = format_path(api, path) ? fopen(path, "we") : NULL;
+    if (!f)
+        return !api->conf.data_path;
+    (void)fputs(text, f);
+    return fclose(f) == 0;
+}
+
+static void record_and_reply(struct api_request *req, struct api_timed_backup t)
+{
+    if (record_put(req->api, t))
+        api_reply_text(req, 200, "OK");
+    else
+        api_reply_text(req, 409, "this node cannot write to its data directory");
+}
+
+void api_timed_backup_put(struct api_request *req)
+{
+    struct api_timed_backup t = record_get(req->api);
+    t.at_sec = api_wall_time(req->api) / USEC_SEC;
+    t.has_failed = str_eq(api_param(req, "failed"), STR("true"));
+    if (api_require_word(req, "failed", "true false") &&
+        api_param_number(req, "period_seconds", 1, PERIOD_SEC_MAX, t.period_sec, &t.period_sec))
+        record_and_reply(req, t);
+}
+
+void api_timed_backup_delete(struct api_request *req)
+{
+    record_and_reply(req, (struct api_timed_backup){0});
+}
+
+bool api_timed_backup_has_failed(const struct api *api)
+{
+    return record_get(api).has_failed;
+}
+
+/* Half a period covers the random delay of the timer, and a backup that takes longer. */
+bool api_timed_backup_is_overdue(const struct api *api)
+{
+    struct api_timed_backup t = record_get(api);
+    return t.period_sec > 0 && api_wall_time(api) / USEC_SEC > t.at_sec + t.period_sec * 3 / 2;
+}
+
+void api_timed_backup_alarm(const struct api *api, struct api_alarms *alarms)
+{
+    struct buf what = {0};
+    if (api_timed_backup_has_failed(api)) {
+        api_alarm_add(alarms, "warning", "the last timed backup has failed", REMEDY);
+    } else if (api_timed_backup_is_overdue(api)) {
+        buf_put_str(&what,
+                    STR("a timed backup is overdue: backup --every has promised one every "));
+        api_put_duration(&what, record_get(api).period_sec);
+        buf_put_u8(&what, 0);
+        api_alarm_add(alarms, "warning", (const char *)what.p, REMEDY);
+    }
+    buf_deinit(&what);
+}

@@ -1,0 +1,14 @@
+/* The headers with which the admin API and its clients notice what a proxy has lost.
+ * console/api.js has them too.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* Request: the number of parameters in the query. With fewer, the node answers 400 and this text. */
+#define HTTP_ADMIN_PARAMETERS "Bilrost-Parameters"
+#define HTTP_ADMIN_QUERY_LOST "parameters of the query are missing: a proxy must pass it unchanged"
+
+/* Request: means nothing. Nodes that do not read the query refuse it as a misspelt req_id, and
+ * so never run a command without its parameters. */
+#define HTTP_ADMIN_FENCE "Req-Id"
+
+/* Answer: the length of the body. Proxies rewrite Content-Length, also for a body that is cut off. */
+#define HTTP_ADMIN_LENGTH "Bilrost-Length"
