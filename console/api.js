@@ -34,40 +34,62 @@ export function whenAnswered(f)
     onAnswer = f;
 }
 
-function headersOf(parameters)
+function encodedPairs(parameters)
 {
-    // Another site cannot send the first header.  Browsers cannot send UTF-8 in headers: hence the encoding.
-    const headers = {'X-Bilrost-Console' : '1', header_encoding : 'percent'};
-    for (const [name, value] of Object.entries(parameters ?? {})) {
+    return Object.entries(parameters ?? {}).flatMap(([ name, value ]) => {
         if (value === undefined)
             // without client_id, a request may mean all clients
             throw new Error(`${name} has no value`);
-        if (value !== null)
-            headers[name] = encodeURIComponent(value);
-    }
-    return headers;
+        return value === null ? [] : [ [ name, encodeURIComponent(value) ] ];
+    });
 }
 
-async function request(method, path, parameters, body, signal)
+async function send(url, options, headers)
 {
-    const send = {
-        method,
-        headers : headersOf(parameters),
-        cache : 'no-store',
-        credentials : 'same-origin',
-        signal
-    };
-    if (body !== undefined && body !== null)
-        send.body =
-            typeof body === 'string' || body instanceof Uint8Array ? body : JSON.stringify(body);
-    let reply;
     try {
-        reply = await fetch(path, send);
+        // Another site cannot send X-Bilrost-Console.
+        return await fetch(url, {...options, headers : {...headers, 'X-Bilrost-Console' : '1'}});
     } catch (e) {
         if (e.name === 'AbortError')
             throw e;
         throw new ApiError(0, `The node at ${location.host} does not answer.`);
     }
+}
+
+// As in src/ctl/call.c: parameters go in the query.  A node that cannot read them refuses the request, and gets
+// headers only if it has repeated req_id, which proves that no proxy drops names with underscores.
+let usesHeaders = false;
+const QUERY_IS_UNREAD = /^(\w+ \S+ has no header Req-Id|parameters of the query are missing)/i;
+
+async function sendWithParameters(path, options, pairs)
+{
+    if (pairs.length === 0)
+        return send(path, options);
+    if (!usesHeaders) {
+        const req_id = String(Math.floor(Math.random() * Number.MAX_SAFE_INTEGER));
+        const reply = await send(`${path}?${pairs.map((pair) => pair.join('=')).join('&')}`, options,
+                                 {req_id, 'Req-Id' : req_id, 'Bilrost-Parameters' : pairs.length});
+        if (reply.status !== 400 || !QUERY_IS_UNREAD.test(await reply.clone().text()))
+            return reply;
+        if (reply.headers.get('req_id') !== req_id)
+            throw new ApiError(
+                400, 'A proxy drops the query, or the headers with underscores that an older node needs.');
+        usesHeaders = true;
+    }
+    return send(path, options, {...Object.fromEntries(pairs), header_encoding : 'percent'});
+}
+
+async function request(method, path, parameters, body, signal)
+{
+    const options = {method, cache : 'no-store', credentials : 'same-origin', signal};
+    if (body !== undefined && body !== null)
+        options.body =
+            typeof body === 'string' || body instanceof Uint8Array ? body : JSON.stringify(body);
+    const reply = await sendWithParameters(path, options, encodedPairs(parameters));
+    // The sign-in page of a proxy has status 200.  The HTTP server of a node refuses a long body without these headers.
+    if (!reply.headers.has('req_id') && !reply.headers.has('Bilrost-Length') &&
+        (reply.ok || reply.headers.get('Content-Type') !== 'text/plain'))
+        throw new ApiError(0, `A proxy answers with status ${reply.status} in place of the node.`);
     if (reply.ok)
         return reply;
     const text = (await reply.text()).trim();
@@ -77,11 +99,11 @@ async function request(method, path, parameters, body, signal)
                        words[text] || text || `The node answers with status ${reply.status}.`);
 }
 
-// headers: the parameters of the endpoint; null leaves one out.  body: text, bytes, or an object that becomes JSON.
+// parameters: those of the endpoint; null leaves one out.  body: text, bytes, or an object that becomes JSON.
 // Returns parsed JSON, or text.  Throws an ApiError with the sentence of the node.
-export async function api(method, path, headers, body)
+export async function api(method, path, parameters, body)
 {
-    const reply = await request(method, path, headers, body);
+    const reply = await request(method, path, parameters, body);
     const text = await reply.text();
     if (!reply.headers.get('Content-Type')?.startsWith('application/json'))
         return text;
@@ -91,9 +113,9 @@ export async function api(method, path, headers, body)
 }
 
 // Reads an answer that has one JSON object per line, as GET /trace, until it ends or `signal` aborts it.
-export async function stream(path, headers, onLine, signal)
+export async function stream(path, parameters, onLine, signal)
 {
-    const reply = await request('GET', path, headers, null, signal);
+    const reply = await request('GET', path, parameters, null, signal);
     const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = '';;) {
         const {value, done} = await reader.read();

@@ -457,7 +457,7 @@ export function showClient(root, id, context, back)
                 button('Delete the session…', remove, {class : 'warns'}),
         );
         await subs.show(session);
-        await queued.show(session?.inbox ? queueOf(session) : 0);
+        await queued.show(session?.inbox ? queueOf(session) : 0, 'persistent');
         if (!session)
             return;
         connection.parentElement.hidden = messages.parentElement.hidden = !session.online;

@@ -18,10 +18,11 @@ export async function readQueue(context, id, more)
     }
 }
 
-// changed: called after a purge.  Returns {element, show}; show(waiting) reads the page again.
+// changed: called after a purge.  Returns {element, show}; show(waiting, kind) reads the page again.
+// kind: 'persistent' for a client, whose name a named queue may have too.
 export function queuedMessages(id, context, changed)
 {
-    let waiting = 0;
+    let waiting = 0, kind = null;
     const payload = el('div');
     const open = (m) => {
         payload.replaceChildren(el('p', null, name(m.topic), ', position ', m.position),
@@ -43,7 +44,7 @@ export function queuedMessages(id, context, changed)
             const page = waiting > 0 &&
                          (await readQueue(
                              context, id,
-                             {after : after ?? null, limit : PAGE_ROWS, payload : PAYLOAD_MAX}));
+                             {kind, after : after ?? null, limit : PAGE_ROWS, payload : PAYLOAD_MAX}));
             return {rows : page?.messages ?? [], after : page?.after};
         },
         empty : 'The queue is empty.',
@@ -56,7 +57,7 @@ export function queuedMessages(id, context, changed)
             text : `The ${number(waiting)} messages that wait for ${
                 cut(id, 200)} are lost. The subscriptions stay.`,
         },
-        () => api('DELETE', '/queue', {tenant_id : context.tenant, client_id : id}),
+        () => api('DELETE', '/queue', {tenant_id : context.tenant, client_id : id, kind}),
         'Purged the queue.',
         changed,
     );
@@ -65,7 +66,8 @@ export function queuedMessages(id, context, changed)
         el('section', {class : 'card queued', hidden : true}, head, list.element, payload);
     return {
         element,
-        async show(count) {
+        async show(count, ofKind = null) {
+            kind = ofKind;
             waiting = count;
             element.hidden = waiting === 0;
             if (element.hidden)

@@ -148,10 +148,10 @@ class World:
         self.driver.get("about:blank")
         self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
 
-    def sign_in(self, user="ann", node=1, route="#/overview"):
+    def sign_in(self, user="ann", node=1, route="#/overview", url=None):
         """Opens the console of a node at this route, signed in as this operator."""
         self.close_page()
-        self.driver.get(self.url(node) + route)
+        self.driver.get((url or self.url(node)) + route)
         self.type("input[name=user]", user)
         self.type("input[name=password]", user + "-secret")
         self.click("form.sign-in button.primary")
