@@ -198,6 +198,7 @@ run_check() {
     fi
     check_certificate client "$etc/tls/server.pem"
     [ -f "$listeners_conf" ] || hint "clients: bilrost-setup has opened no listener to the network: bilrost-setup expose opens listeners for remote clients"
+    check_anonymous_listeners
     check_firewall
     check_clock
     check_disk

@@ -26,24 +26,27 @@ conf_load() {
 }
 conf_get() { printf '%s\n' "${conf_value[$1]:-}"; }
 public_sockets() { systemctl show -p Listen --value bilrostd.socket 2>/dev/null | grep -vE '^(/|127\.|\[::1\]|$)'; }
-# The listeners that other hosts can reach, a line each: kind, address, name.
-public_listeners() {
-    local kind at name
+# The enabled listeners, a line each: kind, address, methods (a,b), tenant, name.
+listeners() {
     "$bilrostd" --config "$conf" --dump-config 2>/dev/null | awk -F '"' '
         /^listeners = / {on = 1}
         /^\);/ {on = 0}
         on && /^ *name = / {name = $2}
         on && /^ *enable = / {is_enabled = /true/}
         on && /^ *kind = / {kind = $2}
-        on && /^ *address = / && is_enabled && kind != "unix" {print kind, $2, name}' |
-        while read -r kind at name; do
-            if [ "$kind" = systemd ]; then
-                [ -n "$(public_sockets)" ] || continue
-            elif [[ $at =~ ^(127\.|\[::1\]:|localhost:) ]]; then
-                continue
-            fi
-            echo "$kind $at $name"
-        done
+        on && /^ *address = / {at = $2}
+        on && /^ *tenant = / {tenant = $2}
+        on && /^ *auth = / && is_enabled {gsub(/^ *auth = |[][" ;]/, ""); print kind, at, $0, tenant, name}'
+}
+is_local_listener() { # KIND ADDRESS
+    if [ "$1" = systemd ]; then [ -z "$(public_sockets)" ]; else [[ $2 =~ ^(127\.|\[::1\]:|localhost:) ]]; fi
+}
+# The listeners that other hosts can reach, a line each: kind, address, name.
+public_listeners() {
+    local kind at name
+    listeners | while read -r kind at _ _ name; do
+        [ "$kind" = unix ] || is_local_listener "$kind" "$at" || echo "$kind $at $name"
+    done
 }
 need_tools() {
     local t

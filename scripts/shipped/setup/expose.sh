@@ -51,6 +51,7 @@ run_expose() {
     local kinds=0 before
     need_tools
     for n in "$cert$key" "$acme" "$self_signed"; do [ -z "$n" ] || kinds=$((kinds + 1)); done
+    if [ $kinds -eq 0 ] && [ -n "$close_local" ] && [ -z "$console" ]; then close_local_only; return; fi
     [ $kinds -eq 1 ] || fail 64 "expose needs one of --cert FILE --key FILE, --acme NAME, --self-signed"
     [ "$tls_port" != 0 ] || [ "$wss_port" != 0 ] || [ -n "$console" ] || fail 64 "--tls-port and --wss-port are both 0: nothing would be opened"
     begin
@@ -71,6 +72,7 @@ run_expose() {
         copy_pair "$cert" "$key"
     fi
     stage_users
+    stage_local_conf
     {
         echo "# Listeners for clients from the network, written by bilrost-setup expose.  A file whose name sorts later may replace one by"
         echo "# its name, or take it away: listeners = ( { name = \"wss\"; enable = false; } );"
@@ -90,7 +92,7 @@ run_expose() {
     show_plan
     [ -z "$dry" ] || return 0
     commit
-    if [ "$console" = new ]; then service_restart; else service_reload; fi
+    if [ "$console" = new ] || [ "$close_local" = new ]; then service_restart; else service_reload; fi
     add_first_user
     finish
     say ""

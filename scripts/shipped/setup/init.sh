@@ -33,6 +33,7 @@ run_init() {
         [ -z "$env" ] || [ "$env" = "$now_env" ] || fail 78 "this host is a node of the cluster \"$now_env\" already, not of \"$env\": bilrost-setup leave first"
         [ -z "$zone" ] || [ "$zone" = "$(conf_get clusterConfig.zone)" ] ||
             fail 78 "this host is a node already, and is in zone \"$(conf_get clusterConfig.zone)\": bilrost-setup zone $zone changes that"
+        [ -z "$close_local" ] || [ -f "$local_conf" ] || fail 78 "this host is a node already: run bilrost-setup expose --close-local on each host"
         say "This host is a node of the cluster \"$now_env\" already: nothing was changed.  Another join line: bilrost-setup token"
         return 0
     fi
@@ -55,6 +56,7 @@ run_init() {
     stage "$etc/cluster/node.key" 0640 <"$work/node.key"
     random_hex 32 | stage "$etc/cluster/gossip.keys" 0640
     stage_users
+    stage_local_conf
     stage_cluster_conf "$env" '' ''
     [ -z "$zone" ] || stage_zone_conf
     show_plan
@@ -229,6 +231,7 @@ run_sign() {
     printf 'addresses=%s\nrouter_id=%s\n' "$(conf_get clusterConfig.virtualAddresses)" "$(sed -n 's/^# router-id //p' "$keepalived_conf" 2>/dev/null)"
     public_listeners | sed 's/^/listener=/'
     [ ! -f "$console_conf" ] || echo console=1
+    [ ! -f "$local_conf" ] || echo close_local=1
     [ ! -f "$acme_hook" ] || sed -n 's/.* --acme \([A-Za-z0-9.-]*\) --bind .*/acme=\1/p' "$acme_hook"
     put_file node.pem "$stage_dir/pem"
     put_file ca.pem "$etc/cluster/ca.pem"

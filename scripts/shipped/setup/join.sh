@@ -104,6 +104,8 @@ run_join() {
     answer_file gossip.keys | stage "$etc/cluster/gossip.keys" 0640
     openssl verify -CAfile "$stage_dir/ca.pem" "$(staged "$etc/cluster/node.pem")" >/dev/null 2>&1 || fail 69 "the certificate from $first is not valid: run the command again"
     stage_shared_users
+    [ -n "$close_local$was_node" ] || close_local=$(answer close_local)
+    stage_local_conf
     env=$(answer env) seeds=$(answer seeds)
     stage_cluster_conf "$env" "$seeds" "$(answer domain)"
     [ -z "$zone" ] || stage_zone_conf

@@ -48,7 +48,7 @@ stage_users() {
     fi
     if [ -z "$tokens" ]; then
         tokens=$etc/api-tokens
-        [ -s "$tokens" ] || printf '# ROLE TOKEN: who may use the admin API over TCP.\nadmin %s\n' "$(random_hex 24)" | stage "$tokens" 0640
+        [ -s "$tokens" ] || printf '# ROLE TOKEN or ROLE:NAME TOKEN: who may use the admin API over TCP.  Roles: metrics, read, operate, admin.\nadmin %s\n' "$(random_hex 24)" | stage "$tokens" 0640
     fi
     stage_users_conf "$passwords_path" "$tokens"
 }

@@ -24,6 +24,13 @@ check "librdkafka works in the sandbox" soon 30 on h1 'bilrostctl connector test
 on h1 'systemctl kill -s KILL bilrost-connect; systemctl restart bilrostd postgresql; mosquitto_pub -q 1 -t sensors/room2 -m 19'
 check "it goes on after kill -9 and restarts of broker and database" soon 60 on h1 \
     'cd /; runuser -u postgres -- psql -Atc "SELECT count(*) FROM mqtt_messages" iot | grep -x 2'
+check "QUICKSTART closes the local listener" on h1 "$(book QUICKSTART '4.' 1)"
+check "other accounts reach neither the port nor the socket" on h1 'as="setpriv --reuid nobody --regid nogroup --clear-groups"
+    ! $as mosquitto_pub -t t -m x && ! $as mosquitto_pub --unix /run/bilrost/connect.sock -t t -m x'
+on h1 'mosquitto_pub --unix /run/bilrost/connect.sock -q 1 -t sensors/room3 -m 20'
+check "the connector goes on through the socket" soon 60 on h1 \
+    'cd /; runuser -u postgres -- psql -Atc "SELECT count(*) FROM mqtt_messages" iot | grep -x 3'
+on h1 'rm /etc/bilrost/conf.d/62-local.conf; systemctl reload bilrostd'
 on h1 'for name in db hook k; do bilrostctl --yes connector remove $name; done; bilrostctl --yes queue remove dead; rm /etc/bilrost-connect/headers'
 check "a purge leaves nothing" on h1 'DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost-connect </dev/null &&
     ! pgrep -x bilrost-connect && test ! -e /etc/bilrost-connect'
