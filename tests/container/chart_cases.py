@@ -90,7 +90,7 @@ def test_cluster_is_secured(w):
         client.connect(ok=False, **login)
         assert client.expect(CONNACK).reason in (0x86, 0x87)
     assert [pod.get("api", path)[0] for path in ("/metrics", "/cluster")] == [401, 401]
-    assert pod.get("api", "/metrics", Authorization="Bearer " + tokens["read"])[0] == 200
+    assert pod.get("api", "/metrics", Authorization="Bearer " + tokens["metrics"])[0] == 200
     assert "1883" not in pod.run("netstat", "-ltn")
     assert not read(pod.dir + "/stderr") and "node.ready" in read(pod.dir + "/stdout")
     assert not any(secret in pod.log() for secret in (*tokens.values(), release.secret("gossip.keys").strip()))

@@ -23,6 +23,6 @@ data:
   tls.crt: {{ b64enc $tls.Cert }}
   tls.key: {{ b64enc $tls.Key }}
   gossip.keys: {{ printf "%s\n" (randBytes 32 | sha256sum) | b64enc }}
-  api-tokens: {{ printf "admin %s\nread %s\n" (randAlphaNum 40) (randAlphaNum 40) | b64enc }}
+  api-tokens: {{ printf "admin %s\nread %s\nmetrics %s\n" (randAlphaNum 40) (randAlphaNum 40) (randAlphaNum 40) | b64enc }}
 {{- end }}
 {{- end }}
