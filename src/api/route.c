@@ -11,6 +11,7 @@
 #include "base/text.h"
 
 #define NAME_MAX_SHOWN 64
+#define FORM_FIELDS_MAX 256
 
 static const struct api_route routes[] = {
 #define X(method, path, role, ...) {#method, path, API_ROLE_##role, __VA_ARGS__},
@@ -286,7 +287,7 @@ static bool check_query(struct api_request *req)
     return is_valid;
 }
 
-/* Rejects a parameter in the JSON body of a change that has no body: nothing reads it. */
+/* Rejects a parameter in the body of a change that has none, as JSON or from curl -d without -G. */
 static bool check_no_body(struct api_request *req)
 {
     char text[CODEC_JSON_ERROR_MAX], name_text[64];
@@ -297,6 +298,12 @@ static bool check_no_body(struct api_request *req)
     struct codec_json *j = codec_json_parse(http_body(req->http), text);
     for (void *at = NULL; name.n == 0 && codec_json_next(j, &at, &key, &value);)
         name = suggest_param(req, key);
+    struct str form = j ? STR("") : http_body(req->http), encoded;
+    struct buf field = {0};
+    for (size_t i = 0;
+         name.n == 0 && i < FORM_FIELDS_MAX && api_query_next(&form, &field, &encoded); i++)
+        name = suggest_param(req, buf_str(&field));
+    buf_deinit(&field);
     codec_json_free(j);
     if (name.n == 0)
         return true;

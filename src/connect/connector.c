@@ -68,10 +68,10 @@ static bool on_suback(struct connect_connector *c, struct codec_mqtt_packet *p)
         connect_link_fail(&c->reader, CONNECT_SETUP,
                           "the login may not read the queue: check localUser and its access rules");
     } else if (code == CODEC_MQTT_RC_TOPIC_FILTER_INVALID) {
-        connect_link_fail(
-            &c->reader, CONNECT_SETUP,
-            "the tenant of the login has no queue %s: localUser must be in the tenant %s",
-            c->setup->queue.p, c->setup->def.tenant.p);
+        connect_link_fail(&c->reader, CONNECT_SETUP,
+                          "the tenant of the login has no queue %s: localUser must be in the "
+                          "tenant %s, and the auth of the listener must have password",
+                          c->setup->queue.p, c->setup->def.tenant.p);
     } else {
         connect_link_fail(&c->reader, CONNECT_PASSING, "cannot read the queue: %s",
                           codec_mqtt_reason_text(code));

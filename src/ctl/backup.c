@@ -12,6 +12,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -254,9 +255,10 @@ static int try_backup(struct backup *b)
     }
     b->archive = ctl_archive_free(b->archive);
     /* Otherwise the nodes keep deleted rows for a minute, and delay the next backup. */
-    if (r != CTL_EXIT_UNAVAILABLE && !s->founding)
-        (void)ctl_call_quiet(b->options, &(struct ctl_call){"DELETE", s->path, {s->id}, STR("")},
-                             NULL);
+    struct ctl_call end = {"DELETE", s->path, {s->id}, STR("")};
+    if (r != CTL_EXIT_UNAVAILABLE && !s->founding &&
+        ctl_call_quiet(b->options, &end, NULL) == CTL_EXIT_PROTOCOL && r > 0)
+        r = -r; /* a proxy spoils each request */
     codec_json_free(j);
     buf_deinit(&description);
     return r;
@@ -336,6 +338,25 @@ static int commit_file(int fd, const char *part, const char *file)
     return r;
 }
 
+/* A second backup must not empty the file that the first one has just verified or renamed. Returns
+ * the descriptor, or prints an error. */
+static int part_open(const char *path)
+{
+    struct stat own, named;
+    /* Messages and client identifiers are not for other users. */
+    int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (fd >= 0 && ((flock(fd, LOCK_EX | LOCK_NB) && errno == EWOULDBLOCK) || fstat(fd, &own) ||
+                    stat(path, &named) || own.st_ino != named.st_ino))
+        fprintf(stderr, "bilrostctl: %s: another backup writes this file\n", path);
+    else if (fd < 0 || ftruncate(fd, 0))
+        (void)report_errno(path, errno);
+    else
+        return fd;
+    if (fd >= 0)
+        close(fd);
+    return -1;
+}
+
 /* Writes FILE.part, and renames it when it is complete. */
 int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *source, const char *file)
 {
@@ -343,9 +364,8 @@ int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *sourc
     buf_printf(&part, "%s.part", file);
     buf_put_u8(&part, 0);
     const char *path = (const char *)part.p;
-    /* Messages and client identifiers are not for other users. */
-    int fd = open(path, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int r = fd < 0 ? report_errno(path, errno) : backup_to_fd(o, source, file, fd);
+    int fd = part_open(path);
+    int r = fd < 0 ? CTL_EXIT_REFUSED : backup_to_fd(o, source, file, fd);
     r = r ? r : commit_file(fd, path, file);
     if (r != 0 && fd >= 0)
         (void)unlink(path);

@@ -5,7 +5,9 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
+#include <sys/file.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -66,8 +68,17 @@ static int delete_oldest(const char *dir, int (*is_chosen)(const struct dirent *
     return r;
 }
 
+/* Two backups that end together must not delete each other. */
 int ctl_backup_dir_prune(const char *dir, uint64_t count, const char *saved)
 {
-    int r = delete_oldest(dir, is_partial_backup, 0, saved);
-    return r ? r : delete_oldest(dir, is_complete_backup, count - 1, saved);
+    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC), r = 0;
+    if (fd < 0)
+        return -errno;
+    (void)flock(fd, LOCK_EX); /* not every file system has locks */
+    if (access(saved, F_OK) == 0) {
+        r = delete_oldest(dir, is_partial_backup, 0, saved);
+        r = r ? r : delete_oldest(dir, is_complete_backup, count - 1, saved);
+    }
+    close(fd);
+    return r;
 }

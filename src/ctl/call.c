@@ -9,7 +9,7 @@
 
 #include "base/escape.h"
 #include "ctl/answer.h"
-#include "ctl/request.h"
+#include "ctl/older.h"
 #include "http/admin.h"
 #include "net/random.h"
 
@@ -18,6 +18,8 @@
 
 /* This process has fallen back to headers. Each further refusal would be in the audit log. */
 static bool uses_headers;
+/* An empty page ends a range of a backup. Only its length proves that the node has sent it so. */
+static bool has_seen_length;
 
 /* ---- parameters ---- */
 
@@ -56,18 +58,15 @@ static bool headers_need_encoding(const struct ctl_call *c)
 
 static void headers_put(const struct ctl_call *c, struct buf *out)
 {
-    bool is_encoded = headers_need_encoding(c), has_tenant = false;
+    bool is_encoded = headers_need_encoding(c);
     struct buf value = {0};
     struct param p;
     for (size_t i = 0; param_at(c, i, &p); i++, value.n = 0) {
         (is_encoded ? escape_put_percent : buf_put_str)(&value, p.value);
         http_call_header_put(out, p.name, buf_str(&value));
-        has_tenant |= strcmp(p.name, "tenant_id") == 0;
     }
     if (is_encoded)
         http_call_header_put(out, "header_encoding", STR("percent"));
-    if (!has_tenant && strcmp(c->method, "PUT") == 0 && strcmp(c->path, "/connector") == 0)
-        http_call_header_put(out, "tenant_id", STR("default")); /* older nodes require it */
     buf_deinit(&value);
 }
 
@@ -198,6 +197,7 @@ static int report_rejection(int status, struct str body)
 struct exchange {
     const struct ctl_options *options;
     const struct ctl_call *call;
+    struct ctl_call adapted; /* for an older node */
     bool is_quiet;
     ctl_part_fn *part; /* NULL: the answer has the body */
     void *arg;
@@ -244,6 +244,14 @@ static int send_once(struct exchange *x)
     return r ? report_connection_error(x->options->target, x->call, r, x->answer.why) : 0;
 }
 
+static int send_with_headers(struct exchange *x)
+{
+    x->adapted = *x->call;
+    x->call = &x->adapted;
+    int code = ctl_older_prepare(x->options, &x->adapted);
+    return code ? code : send_once(x);
+}
+
 /* The refused request has changed nothing. Returns 0 or an exit code. */
 static int resend_if_query_is_unread(struct exchange *x)
 {
@@ -257,7 +265,7 @@ static int resend_if_query_is_unread(struct exchange *x)
         return 0;
     uses_headers = str_eq(http_answer_header(&x->answer, "req_id"), str_of(x->id));
     if (uses_headers)
-        return send_once(x);
+        return send_with_headers(x);
     fprintf(stderr, "bilrostctl: %s: nothing was done: %s\n", x->options->target,
             is_old ? "this older node needs headers with underscores, and a proxy drops them; "
                      "upgrade the node, or set underscores_in_headers in nginx"
@@ -278,6 +286,10 @@ static int judge(const struct exchange *x)
         return x->is_quiet ? CTL_EXIT_REFUSED : report_rejection(a->status, buf_str(&a->body));
     }
     const char *fault = ctl_answer_fault(x->call->method, x->call->path, a);
+    bool has_length = http_answer_header(a, HTTP_ADMIN_LENGTH).n > 0;
+    if (!fault && has_seen_length && !has_length && !x->part && a->body.n == 0)
+        fault = "the answer may be cut off: it has lost the header " HTTP_ADMIN_LENGTH;
+    has_seen_length |= has_length;
     if (!fault)
         return 0;
     fprintf(stderr, "bilrostctl: %s: %s", x->options->target, fault);
@@ -289,7 +301,7 @@ static int judge(const struct exchange *x)
 static int run(struct exchange *x, struct buf *out)
 {
     snprintf(x->id, sizeof x->id, "%llu", (unsigned long long)(net_random_u64() >> 11));
-    int code = send_once(x);
+    int code = uses_headers ? send_with_headers(x) : send_once(x);
     code = code ? code : resend_if_query_is_unread(x);
     code = code ? code : judge(x);
     if (out) {

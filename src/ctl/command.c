@@ -55,14 +55,14 @@ static const struct {
     int code;
     const char *what;
 } exit_codes[] = {
-    {0, "done"},
+    {0, "done; a list names the nodes that are missing in it"},
     {1, "the node rejected the request, or status shows a critical alarm"},
     {64, "wrong usage"},
     {65, "a backup, a file to import or the data directory is damaged or invalid"},
     {69, "no answer"},
     {71, "a password could not be hashed"},
     {73, "a password file cannot be read or written"},
-    {76, "the answer is incomplete, or not from an admin API of this version"},
+    {76, "the answer is cut off or invalid, or not from an admin API of this version"},
     {77, "not allowed"},
 };
 

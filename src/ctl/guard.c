@@ -3,6 +3,8 @@
 
 #include <unistd.h>
 
+#define KEY_DIGITS 64
+
 /* Returns the text of the confirmation that the command needs, or NULL.  Irreversible commands need
  * one, and commands that affect the answering node because no node was given: a variable in a
  * script may be unset. */
@@ -65,11 +67,14 @@ static bool check_names_not_empty(const struct ctl_command *c, int argc, char *c
     return true;
 }
 
-/* These delete or disconnect in all tenants. */
+/* Roles, and the bans of users and addresses, belong to no tenant. */
 static bool ignores_tenant(const struct ctl_command *c)
 {
-    return strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0 ||
-           (strcmp(c->name, "ban") == 0 && strcmp(c->sub, "client") != 0);
+    static const char *const name[] = {"restore", "rebalance", "role", "drops", "ban", "unban"};
+    for (size_t i = 0; i < countof(name); i++)
+        if (strcmp(c->name, name[i]) == 0)
+            return is_change(c) && strcmp(c->sub, "client") != 0;
+    return false;
 }
 
 /* "queue purge --limit 10" would drop all messages, and "user disable --for 1h" last for ever. */
@@ -96,9 +101,19 @@ static bool check_options_apply(const struct ctl_options *o, const struct ctl_co
     return true;
 }
 
+/* A parameter is in the logs of proxies. */
+static bool check_no_key(const struct ctl_command *c, char *const *arg)
+{
+    if (strcmp(c->args, "PRINT") != 0 || strlen(arg[0]) < KEY_DIGITS)
+        return true;
+    fputs("bilrostctl: PRINT is not the key, but its fingerprint: see bilrostctl cluster keyring\n",
+          stderr);
+    return false;
+}
+
 bool ctl_guard_allows(const struct ctl_options *o, const struct ctl_command *c, int argc,
                       char *const *arg)
 {
-    return check_names_not_empty(c, argc, arg) && check_options_apply(o, c) &&
-           confirm_command(o, c, argc);
+    return check_names_not_empty(c, argc, arg) && check_no_key(c, arg) &&
+           check_options_apply(o, c) && confirm_command(o, c, argc);
 }

@@ -242,6 +242,18 @@ static int node_names_load(const struct request *req)
     return r;
 }
 
+/* A list still shows what the other nodes know, and names the missing ones. A change has failed. */
+static int check_all_nodes_changed(struct str body)
+{
+    char ignored[CODEC_JSON_ERROR_MAX];
+    struct codec_json *j = codec_json_parse(body, ignored);
+    bool is_incomplete = codec_json_count(codec_json_get(j, "incomplete")) > 0;
+    codec_json_free(j);
+    if (is_incomplete)
+        fputs("bilrostctl: some nodes did not answer: repeat the command when they do\n", stderr);
+    return is_incomplete ? CTL_EXIT_REFUSED : 0;
+}
+
 static int run_request(struct request *req)
 {
     struct buf body = {0};
@@ -256,6 +268,8 @@ static int run_request(struct request *req)
     int r = fetch(req, STR(""), is_one_page ? limit : 0, &body);
     if (r == 0 && print_answer(req, buf_str(&body)))
         r = CTL_EXIT_REFUSED;
+    if (r == 0 && strcmp(req->command->method, "GET") != 0)
+        r = check_all_nodes_changed(buf_str(&body));
     buf_deinit(&body);
     return r;
 }

@@ -203,6 +203,9 @@ static const char *kind_check(const struct definition_connector *c)
 {
     if (c->kind != MQTT && !c->filters)
         return "the connector needs filter=FILTER, which selects its messages";
+    if (has(c->url_file, "://") ||
+        (str_has_prefix(c->secret_file, STR("whsec_")) && !has(c->secret_file, ".")))
+        return "urlFile and secretFile take the name of a file, not its content";
     if (c->key_file.n && !c->cert_file.n)
         return "keyFile needs a certFile";
     if (c->local_password_file.n && !c->local_user.n)

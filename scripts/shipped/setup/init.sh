@@ -2,7 +2,7 @@
 # init, token, serve and sign: the host with the CA.  Part of bilrost-setup.  SPDX-License-Identifier: Apache-2.0
 
 enrol_start() {
-    has_service || { say "To let hosts join, run on this host: bilrost-setup${root:+ --root $root} serve"; return; }
+    has_service || { say "To let hosts join, run on this host: bilrost-setup serve${root:+ --root $root}"; return; }
     systemctl stop bilrost-enrol.service 2>/dev/null
     systemd-run --quiet --collect --unit=bilrost-enrol.service --description="Lets hosts join the Bilrost cluster" \
         -p ProtectSystem=strict -p ReadWritePaths="$etc" -p ProtectHome=yes -p PrivateTmp=yes -p NoNewPrivileges=yes \

@@ -4,6 +4,7 @@
 #include "base/text.h"
 
 #define PARAM_LEN_MAX 256
+#define KEY_DIGITS_MIN 32
 #define TEXT_LEN_MAX 2048   /* of the parameters, which also strangers can send */
 #define VALUES_LEN_MAX 4096 /* in one line: rsyslog cuts a line at 8 KiB */
 
@@ -43,6 +44,15 @@ static void param_put(struct buf *b, struct str name, struct str value)
     escape_put_value(b, value, PARAM_LEN_MAX);
 }
 
+/* An operator may give a gossip key in place of its fingerprint. */
+static struct str shown_value(const struct api_request *req, const char *name)
+{
+    struct str value = api_param(req, name);
+    return strcmp(req->route->path, "/cluster/keyring") == 0 && value.n >= KEY_DIGITS_MIN
+               ? STR("***")
+               : value;
+}
+
 void api_audit_begin(struct api_request *req)
 {
     struct str list = str_of(req->route ? req->route->params : ""), name;
@@ -54,7 +64,7 @@ void api_audit_begin(struct api_request *req)
     while (api_route_param_next(&list, &name, &mark)) {
         str_copy(name_text, sizeof name_text, name);
         if (mark != '*' && api_param_find(req, name_text))
-            param_put(&req->audit, name, api_param(req, name_text));
+            param_put(&req->audit, name, shown_value(req, name_text));
         for (size_t i = 0; mark == '*' && i < req->param_count && req->audit.n < TEXT_LEN_MAX; i++)
             if (api_has_prefix_nocase(req->param[i].name.view, name))
                 param_put(&req->audit, req->param[i].name.view, req->param[i].value.view);

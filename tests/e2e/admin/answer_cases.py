@@ -76,11 +76,33 @@ def test_incomplete_backup_replaces_no_older_one(w):
         answer = relay.forward(request)
         answer.body = b"" if request.method == "GET" else answer.body
         return answer
-    for relay.handle, why in (*(without_range("retain.store", i) for i in range(3)), without_range("accounts.store", 0), (without_rows, "cut off")):
+
+    def without_rows_and_length(request):
+        answer = without_rows(request)
+        if not answer.body:
+            del answer.headers["Bilrost-Length"]
+        return answer
+    for relay.handle, why in (*(without_range("retain.store", i) for i in range(3)), without_range("accounts.store", 0),
+                              (without_rows, "cut off"), (without_rows_and_length, "cut off")):
         code, out, err = remote(w, relay.url, "backup", directory, "1")
         assert (code, out, os.listdir(directory)) == (76, "", [older]) and why in err, err
     saved = command(w, n, "backup", directory, "1").split()[3].rstrip(":")
     assert os.listdir(directory) == [os.path.basename(saved)]
+
+
+def test_second_backup_leaves_the_file_of_a_running_one_alone(w):
+    n, port = api_node(w, data=True)
+    relay, path, second = Relay(w, port), n.dir + "/backup", []
+
+    def start_second_before_the_check(request):
+        answer = relay.forward(request)
+        if request.method == "DELETE":
+            second.append(ctl(w, n, "backup", path))
+        return answer
+    relay.handle = start_second_before_the_check
+    checked_output(remote(w, relay.url, "backup", path))
+    assert second[0][0] == 1 and "another backup writes" in second[0][2]
+    command(w, n, "--yes", "restore", path)
 
 
 def test_failed_or_overdue_timed_backup_raises_an_alarm(w):

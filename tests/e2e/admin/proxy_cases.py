@@ -35,6 +35,7 @@ def test_parameters_are_read_from_the_query(w):
                                 ("", {"Bilrost-Parameters": 3}, "missing")):
         status, text = api_request(port, "DELETE", kill + query, ADMIN, **headers)
         assert status == 400 and why in text, (query, text)
+    assert api_request(port, "DELETE", kill, ADMIN, b"x=1&client_id=other")[0] == 400
     assert api_request(port, "GET", "/status?Authorization=Bearer+" + ADMIN)[0] == 401
     assert api_request(port, "GET", "/readyz?verbose&limit=%")[0] == 200
     assert api_request(port, "POST", "/pub", ADMIN, b"x", tenant_id="default", topic="t", qos=0, client_type="t", client_meta_k="x" * 70000)[0] == 400

@@ -48,8 +48,10 @@ def test_audit_log_says_who_changed_what_to_what(w):
         line = re.findall(".* api.audit: .*", log_of(n))[-1]
         assert logged in line and " by admin:ann at 127.0.0.1: 200" in line, line
     assert json.loads("".join(re.findall(r"role_id=long \S+ values\+?=(.*) by admin", log_of(n)))) == {"rules": rules}
-    for key in "url=http://u:%s@127.0.0.1/", "token=%s":
-        assert remote(w, url, "connector", "set", "c", key % SECRET)[0] == 1
+    for key in "url=http://u:%s@127.0.0.1/", "token=%s", "url= urlFile=http://h/%s", "secretFile=whsec_%s":
+        assert remote(w, url, "connector", "set", "c", *(key % SECRET).split())[0] == 1
+    assert remote(w, url, "cluster", "keyring-remove", SECRET * 8)[0] == 64
+    assert admin_request(n, "PUT", "/cluster/keyring", order="add", key=SECRET * 8)[0] == 400
     assert not re.search("|".join((SECRET, ADMIN, r"\$argon2")), log_of(n))
 
 
