@@ -55,8 +55,8 @@ static const struct {
     int code;
     const char *what;
 } exit_codes[] = {
-    {0, "done; a list names the nodes that are missing in it"},
-    {1, "the node rejected the request, or status shows a critical alarm"},
+    {0, "done"},
+    {1, "the node rejected the request, the result lacks a node, or status shows a critical alarm"},
     {64, "wrong usage"},
     {65, "a backup, a file to import or the data directory is damaged or invalid"},
     {69, "no answer"},

@@ -26,6 +26,7 @@ struct request {
     struct buf param[CTL_PARAMS_MAX]; /* each "name: value" */
     size_t param_count;
     struct buf body;
+    bool is_incomplete;
 };
 
 static void param_add(struct request *req, const char *name, struct str value)
@@ -168,11 +169,21 @@ static int run_trace(const struct request *req)
     return r;
 }
 
+static bool lacks_nodes(struct str body)
+{
+    char ignored[CODEC_JSON_ERROR_MAX];
+    struct codec_json *j = codec_json_parse(body, ignored);
+    bool is_lacking = codec_json_at(codec_json_get(j, "incomplete"), 0) != NULL;
+    codec_json_free(j);
+    return is_lacking;
+}
+
 /* Returns true if the answer shows a critical alarm. */
-static bool print_answer(const struct request *req, struct str body)
+static bool print_answer(struct request *req, struct str body)
 {
     struct buf out = {0};
     bool is_critical = false;
+    req->is_incomplete |= lacks_nodes(body);
     if (req->options->is_json) {
         buf_put_str(&out, body);
         if (out.n == 0 || out.p[out.n - 1] != '\n')
@@ -242,18 +253,6 @@ static int node_names_load(const struct request *req)
     return r;
 }
 
-/* A list still shows what the other nodes know, and names the missing ones. A change has failed. */
-static int check_all_nodes_changed(struct str body)
-{
-    char ignored[CODEC_JSON_ERROR_MAX];
-    struct codec_json *j = codec_json_parse(body, ignored);
-    bool is_incomplete = codec_json_count(codec_json_get(j, "incomplete")) > 0;
-    codec_json_free(j);
-    if (is_incomplete)
-        fputs("bilrostctl: some nodes did not answer: repeat the command when they do\n", stderr);
-    return is_incomplete ? CTL_EXIT_REFUSED : 0;
-}
-
 static int run_request(struct request *req)
 {
     struct buf body = {0};
@@ -268,8 +267,6 @@ static int run_request(struct request *req)
     int r = fetch(req, STR(""), is_one_page ? limit : 0, &body);
     if (r == 0 && print_answer(req, buf_str(&body)))
         r = CTL_EXIT_REFUSED;
-    if (r == 0 && strcmp(req->command->method, "GET") != 0)
-        r = check_all_nodes_changed(buf_str(&body));
     buf_deinit(&body);
     return r;
 }
@@ -283,6 +280,10 @@ int ctl_request_run(const struct ctl_options *o, const struct ctl_command *c, in
         r = node_names_load(&req);
     if (r == 0)
         r = run_request(&req);
+    if (r == 0 && req.is_incomplete) { /* a script must not take the printed part for the whole */
+        fputs("bilrostctl: the result is incomplete: some nodes did not answer\n", stderr);
+        r = CTL_EXIT_REFUSED;
+    }
     request_deinit(&req);
     return r;
 }

@@ -78,7 +78,9 @@ def test_ambiguous_node_is_refused_with_all_identifiers(w):
 
 
 @slow("waits for a node that hangs")
-def test_change_that_misses_a_node_is_an_error(w):
+def test_command_that_misses_a_node_is_an_error(w):
     n, other = w.cluster(2, prepare=with_api)
     other.process.send_signal(signal.SIGSTOP)
     assert_refused(w, n, "drops acknowledge", 1, "did not answer")
+    for line in "drops", "--json session list":
+        assert_refused(w, n, line, 1, "incomplete")
