@@ -82,6 +82,10 @@ def test_single_node_names_the_damaged_file(w):
     queue, other = LongQueue(n, "backend"), LongQueue(n, "other")
     assert not queue.fill(n, 12)
     table = retry(lambda: flip_bit_of(n, queue.body(0)[:40]))
-    with resume(n, "backend").s:  # the node reads the queue only for a client that stays
-        wait_for_status(w, n, r"critical: node \S+: damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
+
+    def read_queue():
+        with resume(n, "backend").s:
+            retry(lambda: expect(store_metric(n, "damage_total")), within=1)
+    retry(read_queue)  # until LevelDB has finished the table, it reads these rows from memory
+    wait_for_status(w, n, r"critical: node \S+: damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
     assert not other.fill(n, 1)
