@@ -28,7 +28,9 @@ struct stores {
     struct list held; /* held operations (struct call) */
     enum stores_index_state index_state;
     struct buf inserted; /* the first payload byte of each inserted message */
-    bool is_stopped;
+    bool is_stopped, is_usage_held;
+    stores_tenant_usage_cb *usage_cb; /* of the read that is held */
+    void *usage_arg;
     struct accounts_index *accounts;
 };
 
@@ -176,6 +178,11 @@ struct stores *fake_stores_new(struct net_loop *l)
     return s;
 }
 
+void fake_stores_hold_usage(struct stores *s)
+{
+    s->is_usage_held = true;
+}
+
 void fake_stores_stop(struct stores *s)
 {
     s->is_stopped = true;
@@ -183,6 +190,8 @@ void fake_stores_stop(struct stores *s)
 
 struct stores *fake_stores_free(struct stores *s)
 {
+    if (s->usage_cb)
+        s->usage_cb(s->usage_arg, NULL);
     accounts_index_free(s->accounts);
     for (struct list *x; (x = list_pop_front(&s->held));)
         mem_free(container_of(x, struct call, link));
@@ -430,8 +439,13 @@ void stores_hold_after(struct stores_client *c, usec_t time)
 void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
                               stores_tenant_usage_cb *cb, void *arg)
 {
+    (void)tenant;
+    if (c->stores.is_usage_held) {
+        c->stores.usage_cb = cb;
+        c->stores.usage_arg = arg;
+        return;
+    }
     struct stores_tenant_usage *none = mem_new(count * sizeof *none);
-    (void)c, (void)tenant;
     cb(arg, none);
     mem_free(none);
 }

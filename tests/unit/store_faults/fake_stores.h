@@ -26,6 +26,8 @@ enum fake_stores_op {
 };
 
 struct stores *fake_stores_new(struct net_loop *l);
+/* Answers no read of the usage until fake_stores_free, so the broker begins no further round of $SYS. */
+void fake_stores_hold_usage(struct stores *s);
 void fake_stores_stop(struct stores *s); /* no more callbacks: the broker stops */
 struct stores *fake_stores_free(struct stores *s);
 void fake_stores_set_outcome(struct stores *s, enum fake_stores_op op, enum outcome outcome);

@@ -83,6 +83,7 @@ static void setup_sys(void)
 static void teardown(void)
 {
     close(fd);
+    fake_stores_hold_usage(stores); /* a publish that began in the last turn would never end */
     for (unsigned i = 0; i < 8; i++)
         net_loop_turn(loop, 0);
     fake_stores_stop(stores);
