@@ -31,6 +31,11 @@ COMMON   = $(OPT) -fno-strict-aliasing $(SYMBOLS) -pipe -pthread -D_GNU_SOURCE -
 override CFLAGS   += -std=c11 $(COMMON) $(TUNE) $(WARN)
 override CXXFLAGS += -std=c++17 $(COMMON) $(CXXWARN)
 override LDFLAGS  += -pthread -pie -Wl,-z,relro,-z,now $(SANFLAG)
+# With calls in place of inline checks, gcc compiles for AddressSanitizer in two thirds of the time. The code is slower, which
+# matters only in the modules whose tests compute for long.
+ASAN_CALLS := $(if $(findstring clang,$(CC)),,$(if $(findstring address,$(SAN)),--param=asan-instrumentation-with-call-threshold=0))
+$(foreach m,base codec engine inbox balance t/unit/engine t/unit/balance,$(B)/$(m)/%.o): ASAN_CALLS :=
+override CFLAGS += $(ASAN_CALLS)
 # Debian keeps the headers of libpq in a directory of their own.
 PQ_CFLAGS := $(patsubst -I%,-isystem %,$(shell pkg-config --cflags-only-I libpq 2>/dev/null))
 $(B)/connect/postgresql.o: override CFLAGS += $(PQ_CFLAGS)
