@@ -1,4 +1,4 @@
-// Dialogs that declare, change, rewind and remove named queues.  SPDX-License-Identifier: Apache-2.0
+// Dialogs that declare, change, rewind and remove named queues, and retry their dead letters.  SPDX-License-Identifier: Apache-2.0
 import {api} from './api.js';
 import {ask} from './form.js';
 import {act, number, toast} from './ui.js';
@@ -82,6 +82,34 @@ export function askRewindQueue(tenant_id, name, then)
             const time = Math.max(0, new Date(v.time).getTime());
             const {rewound} = await api('POST', '/queue/rewind', {tenant_id, name, time});
             toast(`${number(rewound)} messages wait again.`);
+            then();
+        },
+    });
+}
+
+export function askRetryQueue(tenant_id, name, then)
+{
+    return ask({
+        title : `Retry the dead letters of ${name}`,
+        action : 'Retry',
+        text : 'They return to this queue. No other subscriber gets them.',
+        fields : [
+            {name : 'topic', label : 'Only these topics', help : 'A topic filter. Empty: all.'},
+            {name : 'reason', label : 'Only this reason', help : 'A part of it. Empty: all.'},
+            {name : 'from', label : 'From the queue', help : 'Empty: the one that collects them.'},
+        ],
+        submit : async (v) => {
+            const selection = {tenant_id, name, topic_filter : v.topic || null, reason : v.reason || null};
+            let page = {from : v.from || null, after : null, until : null}, retried = 0, left = 0;
+            do {
+                const {from, after, until} = page;
+                page = await api('POST', '/queue/retry', {...selection, from, after, until});
+                retried += page.retried;
+                left += page.expired + page.unfit;
+            } while (page.after);
+            if (page.full)
+                throw new Error(`The queue is full after ${number(retried)}. The others stay dead letters.`);
+            toast(`${number(retried)} messages wait again.${left ? ` ${number(left)} cannot return.` : ''}`);
             then();
         },
     });

@@ -18,6 +18,14 @@ export async function readQueue(context, id, more)
     }
 }
 
+function topicOf({topic, dead})
+{
+    return dead ? [
+        name(dead.topic),
+        el('div', {class : 'dim small'}, 'Dead letter of ', name(dead.queue), ': ', name(dead.reason, 400)),
+    ] : name(topic);
+}
+
 // changed: called after a purge.  Returns {element, show}; show(waiting, kind) reads the page again.
 // kind: 'persistent' for a client, whose name a named queue may have too.
 export function queuedMessages(id, context, changed)
@@ -25,15 +33,15 @@ export function queuedMessages(id, context, changed)
     let waiting = 0, kind = null;
     const payload = el('div');
     const open = (m) => {
-        payload.replaceChildren(el('p', null, name(m.topic), ', position ', m.position),
+        payload.replaceChildren(el('p', null, name((m.dead ?? m).topic), ', position ', m.position),
                                 payloadView(m));
         payload.scrollIntoView({block : 'nearest'});
     };
     const list = table({
         columns : [
-            {title : 'Topic', value : (m) => name(m.topic)},
+            {title : 'Topic', value : topicOf},
             {title : 'Published', value : (m) => ago(m.publishedAt), words : true},
-            {title : 'QoS', value : (m) => m.qos, number : true, wide : true},
+            {title : 'QoS', value : (m) => (m.dead ?? m).qos, number : true, wide : true},
             {title : 'Size', value : (m) => bytes(m.bytes), number : true, wide : true},
             {
                 title : 'Payload',

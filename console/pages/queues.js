@@ -1,6 +1,6 @@
 // Named queues and connectors.  SPDX-License-Identifier: Apache-2.0
 import {api} from '../api.js';
-import {askAddQueue, askChangeQueue, askRemoveQueue, askRewindQueue} from '../named.js';
+import {askAddQueue, askChangeQueue, askRemoveQueue, askRetryQueue, askRewindQueue} from '../named.js';
 import {queuedMessages} from '../queue.js';
 import {name} from '../text.js';
 import {titleBar} from '../title.js';
@@ -110,6 +110,8 @@ function showOne(root, id, context)
         fill(actions,
              isAdmin && q.definition.keep > 0 &&
                  button('Rewind…', () => askRewindQueue(tenant, id, reload)),
+             isAdmin && (q.deadLetters > 0 || !isOwn) &&
+                 button('Retry dead letters…', () => askRetryQueue(tenant, id, reload)),
              isAdmin && isOwn && button('Change…', () => askChangeQueue(tenant, queue, reload)),
              isAdmin && isOwn && button('Remove…', remove, {class : 'danger'}));
         fill(

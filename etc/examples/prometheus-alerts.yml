@@ -124,6 +124,12 @@ groups:
         annotations:
           summary: "queues use more than half of queue_disk_max on {{ $labels.instance }}"
           description: "bilrostctl status names the largest queues and the time left."
+      - alert: BilrostNamedQueueFills
+        expr: bilrost_named_queue_bytes{job="bilrost"} / (bilrost_named_queue_max_bytes{job="bilrost"} > 0) > 0.8
+        labels: { severity: warning }
+        annotations:
+          summary: "the queue {{ $labels.queue }} has more than 80 % of its maxBytes"
+          description: "At the limit it refuses or drops new messages: start a reader, or raise maxBytes."
       - alert: BilrostBackupMissing
         expr: max(bilrost_backup_failed{job="bilrost"} + bilrost_backup_overdue{job="bilrost"}) > 0
         labels: { severity: warning }

@@ -65,6 +65,8 @@ static const struct {
     {api_named_queue, API_NEEDS_FORMAT_4},
     {api_named_queue_delete, API_NEEDS_FORMAT_4},
     {api_named_queue_rewind, API_NEEDS_FORMAT_4},
+    {api_named_queue_skip, API_NEEDS_FORMAT_5},
+    {api_dead_letters_retry, API_NEEDS_FORMAT_5},
     {api_connectors, API_NEEDS_FORMAT_4},
     {api_connector, API_NEEDS_FORMAT_4},
     {api_connector_put, API_NEEDS_FORMAT_4},

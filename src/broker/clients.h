@@ -49,6 +49,8 @@ struct broker_client_info {
     uint64_t published, delivered, bytes_in, bytes_out;
     uint64_t oldest_ms; /* when the oldest queued message was published, since 1970; 0: none */
     bool may_read;      /* the access rules let the client read query.topic */
+    struct str
+        denied_queues; /* a line $queue/NAME for each subscribed queue that it may not read */
     /* messages that the client did not get since it connected, by reason */
     uint64_t dropped_overflow, dropped_expired, dropped_oversize, dropped_memory;
     /* for clean sessions only; the stores have those of persistent sessions */

@@ -120,6 +120,10 @@ bool codec_mqtt_user_next(struct str *rest, struct str *out_name, struct str *ou
 /* Appends one User Property to a block for codec_mqtt_props.user. */
 void codec_mqtt_user_put(struct buf *b, struct str name, struct str value);
 
+/* Appends the properties of a valid block for which the function is true. name: of a User Property. */
+void codec_mqtt_props_put_selected(struct buf *out, struct str props,
+                                   bool (*is_selected)(uint32_t id, struct str name));
+
 /* Finds control characters and non-characters, which strings SHOULD NOT contain (MQTT5 1.5.4).  s
  * must be UTF-8. */
 bool codec_mqtt_has_control(struct str s);

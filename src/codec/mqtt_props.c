@@ -210,6 +210,23 @@ bool codec_mqtt_user_next(struct str *rest, struct str *out_name, struct str *ou
     return false;
 }
 
+void codec_mqtt_props_put_selected(struct buf *out, struct str props,
+                                   bool (*is_selected)(uint32_t id, struct str name))
+{
+    for (struct codec_cursor c = codec_cursor_of(props); codec_cursor_left(&c) > 0;) {
+        struct str from = str_view(c.p, codec_cursor_left(&c)), name = STR("");
+        uint32_t id = codec_mqtt_varint_get(&c);
+        if (id == CODEC_MQTT_P_USER_PROPERTY) {
+            name = codec_cursor_str16(&c);
+            (void)codec_cursor_str16(&c);
+        } else {
+            read_value(&c, row_of(id)->kind, NULL);
+        }
+        if (is_selected(id, name))
+            buf_put(out, from.p, from.n - codec_cursor_left(&c));
+    }
+}
+
 void codec_mqtt_user_put(struct buf *b, struct str name, struct str value)
 {
     must(name.n <= UINT16_MAX && value.n <= UINT16_MAX);

@@ -28,6 +28,7 @@ enum flag {
     FLAG_QOS = 0x03,
     FLAG_RETAIN = 0x04,
     FLAG_UTF8 = 0x08,
+    FLAG_RETRIED = 0x10,
 };
 
 /* Copies s to *at, advances *at and returns the copy. */
@@ -100,8 +101,9 @@ void codec_msg_encode(struct buf *b, const struct codec_msg *m)
     codec_record_opt_u64(b, TAG_INCARNATION, m->incarnation);
     codec_record_opt_u64(b, TAG_EXCHANGE, m->exchange);
     codec_record_opt_u64(b, TAG_EXPIRY, m->has_expiry ? (uint64_t)m->expiry_sec + 1 : 0);
-    codec_record_opt_u64(
-        b, TAG_FLAGS, m->qos | (m->is_retain ? FLAG_RETAIN : 0u) | (m->is_utf8 ? FLAG_UTF8 : 0u));
+    codec_record_opt_u64(b, TAG_FLAGS,
+                         m->qos | (m->is_retain ? FLAG_RETAIN : 0u) |
+                             (m->is_utf8 ? FLAG_UTF8 : 0u) | (m->is_retried ? FLAG_RETRIED : 0u));
 }
 
 void codec_msg_encode_origin(struct buf *b, struct str user, struct str address)
@@ -143,6 +145,7 @@ static bool read_field(const struct codec_field *f, struct codec_msg *m)
         m->qos = f->u64 & FLAG_QOS;
         m->is_retain = (f->u64 & FLAG_RETAIN) != 0;
         m->is_utf8 = (f->u64 & FLAG_UTF8) != 0;
+        m->is_retried = (f->u64 & FLAG_RETRIED) != 0;
         return !f->is_bytes && m->qos <= 2;
     case TAG_USER:
     case TAG_ADDRESS:

@@ -33,6 +33,8 @@ struct codec_msg {
     uint8_t qos;           /* as published */
     bool is_retain;        /* RETAIN as published */
     bool is_utf8;          /* Payload Format Indicator is 1 */
+    bool is_retried;       /* it has returned from a dead letter to its named queue */
+    bool is_dead_letter;   /* its properties dead-* are genuine; not encoded */
     _Atomic uint32_t refs; /* 0: borrowed */
 };
 
@@ -66,6 +68,13 @@ static inline bool codec_msg_is_expired(const struct codec_msg *m, uint64_t wall
 
 /* Encodes a message as a record (codec/record.h) for disk and network. */
 void codec_msg_encode(struct buf *b, const struct codec_msg *m);
+
+/* Its length at most, also when it has got an exchange. */
+static inline size_t codec_msg_encoded_size_max(const struct codec_msg *m)
+{
+    enum { FIELDS_BYTES_MAX = 64 };
+    return FIELDS_BYTES_MAX + m->topic.n + m->payload.n + m->props.n + m->publisher.n;
+}
 
 /* Appends the publisher's user name and address, for log lines. codec_msg_decode skips them. */
 void codec_msg_encode_origin(struct buf *b, struct str user, struct str address);

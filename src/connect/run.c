@@ -2,6 +2,7 @@
 #include "connect/run.h"
 
 #include "base/mem.h"
+#include "definition/dead_letter.h"
 
 #define KEEP_ALIVE_SEC 10
 #define TIMEOUT_USEC (30 * USEC_SEC)
@@ -66,6 +67,12 @@ void connect_run_set_target_up(struct connect_run *run, bool is_up)
 
 /* ---- dead letters ---- */
 
+static bool is_not_format(uint32_t id, struct str name)
+{
+    (void)name;
+    return id != CODEC_MQTT_P_PAYLOAD_FORMAT_INDICATOR;
+}
+
 static void dead_letter_push(struct connect_run *run, struct connect_item *item, const char *why,
                              bool is_cut)
 {
@@ -76,8 +83,11 @@ static void dead_letter_push(struct connect_run *run, struct connect_item *item,
     /* The format indicator may be the reason for the rejection. */
     if (!is_cut && (!m->is_utf8 || str_is_utf8_text(m->payload)))
         buf_put_str(&props, m->props);
-    definition_dead_letter_put(
-        &props, &(struct definition_dead_letter){queue, m->topic, str_of(why), item->seq});
+    else if (!is_cut)
+        codec_mqtt_props_put_selected(&props, m->props, is_not_format);
+    definition_death_put(
+        &props,
+        &(struct definition_death){queue, str_of(why), item->seq, item->time_ms, m->expiry_sec}, m);
     struct codec_msg letter = {
         .topic = buf_str(&topic), .payload = m->payload, .props = buf_str(&props), .qos = 1};
     if (is_cut && letter.payload.n > CUT_LEN)
@@ -124,10 +134,9 @@ static void on_rejected(void *arg, struct connect_item *item, uint8_t reason, co
         connect_result_set(&r, CONNECT_REJECTED, "the local broker refuses it: %s", why);
         connect_run_reject(run, item, r.text);
     } else if (reason == CODEC_MQTT_RC_PACKET_TOO_LARGE && item->out->payload.n > CUT_LEN) {
-        connect_result_set(
-            &r, CONNECT_REJECTED,
-            "it is too large even for a dead letter: this is the beginning of %zu bytes",
-            item->msg->payload.n);
+        connect_result_set(&r, CONNECT_REJECTED,
+                           DEFINITION_REASON_CUT ": this is the beginning of %zu bytes",
+                           item->msg->payload.n);
         dead_letter_push(run, item, r.text, /*is_cut=*/true);
     } else {
         connect_sender_push(&run->sender, item, item->out);
@@ -144,7 +153,7 @@ static void dial(void *arg)
 {
     struct connect_run *run = arg;
     struct buf id = {0};
-    buf_printf(&id, "connect.%s", run->setup->name.p);
+    buf_printf(&id, DEFINITION_CONNECTOR_CLIENT "%s", run->setup->name.p);
     struct codec_mqtt_connect c = {.client_id = buf_str(&id),
                                    .keep_alive_sec = KEEP_ALIVE_SEC,
                                    .has_will = run->setup->def.state_topic.n > 0,

@@ -32,6 +32,8 @@ static const struct shape {
     {"DELETE", "/queue", OBJECT, "purged"},
     {"GET", "/queue/named", OBJECT, "queued definition"},
     {"POST", "/queue/rewind", OBJECT, "rewound"},
+    {"POST", "/queue/retry", OBJECT, "from retried expired unfit"},
+    {"POST", "/queue/skip", OBJECT, "skipped"},
     {"GET", "/connectors", OBJECT, "connectors"},
     {"GET", "/connector", OBJECT, "definition hosts state"},
     {"POST", "/connector/test", OBJECT, "id"},

@@ -45,6 +45,7 @@ static const struct {
     {"--why", "TEXT", "the reason of a ban"},
     {"--every", "TIME", "backup: the next one follows after this time, or an alarm does"},
     {"--client", "", "queue show and purge: the name is that of a client"},
+    {"--dry-run", "", "queue retry: only count, and change nothing"},
     {"--json", "", "print the JSON answer unchanged; long lists have one line per page"},
     {"--yes", "", "do not ask for confirmation"},
     {"-V, --version", "", "show the version"},
@@ -276,7 +277,7 @@ static bool put_subcommands(const char *name, struct buf *out)
 }
 
 static const char long_options[] = "--host --token --tenant --qos --ca --limit --for --to --why "
-                                   "--every --client --json --yes --version --help";
+                                   "--every --client --dry-run --json --yes --version --help";
 
 static void complete_bash(struct buf *out)
 {
@@ -340,6 +341,7 @@ static void complete_zsh(struct buf *out)
             "'--for[how long a trace or a ban lasts]:time:' "
             "'--why[the reason of a ban]:text:' '--to[the time of a rewind]:time:' "
             "'--every[the period of timed backups]:time:' '--client[the queue of a client]' "
+            "'--dry-run[change nothing]' "
             "'--json[print JSON]' '--yes[no confirmation]' '1:command:->name' "
             "'*::argument:->rest'\n"
             "    case $state in\n    name) _describe command names ;;\n    rest)\n"

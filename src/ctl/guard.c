@@ -47,7 +47,8 @@ static bool confirm_command(const struct ctl_options *o, const struct ctl_comman
 static bool is_change(const struct ctl_command *c)
 {
     return (strcmp(c->method, "GET") != 0 && strcmp(c->method, "NONE") != 0) ||
-           strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0;
+           strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0 ||
+           strcmp(c->sub, "retry") == 0;
 }
 
 /* Rejects empty names of nodes, clients and users for commands that change something.  An empty
@@ -58,7 +59,8 @@ static bool check_names_not_empty(const struct ctl_command *c, int argc, char *c
     for (int i = 0; i < argc && words.n && str_next(&words, ' ', &word); i++) {
         struct str name = word.p[0] == '[' ? str_view(word.p + 1, word.n - 2) : word;
         bool is_name = str_eq(name, STR("NODE")) || str_eq(name, STR("CLIENT")) ||
-                       str_eq(name, STR("USER")) || str_eq(name, STR("QUEUE"));
+                       str_eq(name, STR("USER")) || str_eq(name, STR("QUEUE")) ||
+                       str_eq(name, STR("POSITION"));
         if (!is_name || arg[i][0] || !is_change(c))
             continue;
         fprintf(stderr, "bilrostctl: %.*s is empty: is a variable not set?\n", STR_ARG(name));
@@ -88,6 +90,7 @@ static bool check_options_apply(const struct ctl_options *o, const struct ctl_co
         {o->seconds[0] && is_change(c) && !strstr(c->params, "@S"), "--for", ""},
         {o->time_ms[0] && is_change(c) && !strstr(c->params, "@R"), "--to", ""},
         {o->is_client && !strstr(c->params, "@C"), "--client", ""},
+        {o->is_dry_run && strcmp(c->sub, "retry") != 0, "--dry-run", ""},
         {o->period_sec[0] && strcmp(c->name, "backup") != 0, "--every", ""},
         {strcmp(o->tenant, "default") != 0 && ignores_tenant(c), "--tenant",
          ": it affects all tenants"},

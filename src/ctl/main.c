@@ -17,6 +17,7 @@
 #include "ctl/mosquitto.h"
 #include "ctl/passwd.h"
 #include "ctl/rebalance.h"
+#include "ctl/retry.h"
 #include "ctl/trace.h"
 
 #define DURATION_SEC_MAX ((uint64_t)3650 * 86400) /* ten years */
@@ -80,6 +81,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
     if (strcmp(c->name, "connector") == 0)
         return strcmp(c->sub, "test") == 0 ? ctl_connector_test(&o->request, argv[0])
                                            : ctl_mosquitto_convert(argv[0]);
+    if (strcmp(c->name, "queue") == 0)
+        return ctl_retry(&o->request, argc, argv);
     if (strcmp(c->name, "export") == 0)
         return ctl_export(&o->request, argc > 0 ? argv[0] : NULL);
     if (strcmp(c->name, "import") == 0)
@@ -178,16 +181,25 @@ static bool parse_duration(const char *option, const char *text, char out[24])
 /* Returns 0 or an exit code.  Options may follow the command; "--" ends them. */
 static int options_read(int argc, char **argv, struct options *o)
 {
-    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY, EVERY, CLIENT };
+    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY, EVERY, CLIENT, DRY_RUN };
     static const struct option long_options[] = {
-        {"host", required_argument, NULL, 'H'},   {"token", required_argument, NULL, 't'},
-        {"tenant", required_argument, NULL, 'T'}, {"qos", required_argument, NULL, 'q'},
-        {"ca", required_argument, NULL, CA},      {"limit", required_argument, NULL, LIMIT},
-        {"for", required_argument, NULL, FOR},    {"to", required_argument, NULL, TO},
-        {"why", required_argument, NULL, WHY},    {"json", no_argument, NULL, JSON},
-        {"yes", no_argument, NULL, YES},          {"version", no_argument, NULL, 'V'},
-        {"help", no_argument, NULL, 'h'},         {"every", required_argument, NULL, EVERY},
-        {"client", no_argument, NULL, CLIENT},    {NULL, 0, NULL, 0},
+        {"host", required_argument, NULL, 'H'},
+        {"token", required_argument, NULL, 't'},
+        {"tenant", required_argument, NULL, 'T'},
+        {"qos", required_argument, NULL, 'q'},
+        {"ca", required_argument, NULL, CA},
+        {"limit", required_argument, NULL, LIMIT},
+        {"for", required_argument, NULL, FOR},
+        {"to", required_argument, NULL, TO},
+        {"why", required_argument, NULL, WHY},
+        {"json", no_argument, NULL, JSON},
+        {"yes", no_argument, NULL, YES},
+        {"version", no_argument, NULL, 'V'},
+        {"help", no_argument, NULL, 'h'},
+        {"every", required_argument, NULL, EVERY},
+        {"client", no_argument, NULL, CLIENT},
+        {"dry-run", no_argument, NULL, DRY_RUN},
+        {NULL, 0, NULL, 0},
     };
     for (int c; (c = getopt_long(argc, argv, "-H:t:T:q:sxVh", long_options, NULL)) != -1;) {
         if (c == 1)
@@ -213,6 +225,8 @@ static int options_read(int argc, char **argv, struct options *o)
             o->request.is_json = true;
         else if (c == CLIENT)
             o->request.is_client = true;
+        else if (c == DRY_RUN)
+            o->request.is_dry_run = true;
         else if (c == YES)
             o->request.is_confirmed = true;
         else if (c == 'h')

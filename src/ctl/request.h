@@ -21,14 +21,14 @@ struct ctl_options {
     char seconds[24];              /* of --for; empty: not given */
     char time_ms[24];              /* of --to; empty: not given */
     char period_sec[24];           /* of --every; empty: not given */
-    bool is_client;                /* --client */
+    bool is_client, is_dry_run;    /* --client, --dry-run */
     const char *why;               /* the reason of a ban */
     bool has_tenant;               /* --tenant was given */
     enum ctl_passwd_action passwd; /* -s or -x */
     bool is_json, is_confirmed;    /* --json, --yes */
 };
 
-#define CTL_PARAMS_MAX 8
+#define CTL_PARAMS_MAX 9
 
 /* One HTTP request (call.c). */
 struct ctl_call {

@@ -382,16 +382,26 @@ static void show_queue(const struct codec_json *j, uint64_t now_ms, struct buf *
     const struct codec_json *list = GET(j, "messages");
     struct ctl_table t;
     char text[24];
-    ctl_table_begin(&t, "POSITION|TOPIC|QOS|SIZE|AGE|PAYLOAD");
+    bool has_dead = false;
+    for (size_t i = 0; i < codec_json_count(list); i++)
+        has_dead |= GET(codec_json_at(list, i), "dead") != NULL;
+    ctl_table_begin(&t, has_dead ? "POSITION|TOPIC|QOS|SIZE|AGE|ORIGIN|PUBLISHER|REASON|PAYLOAD"
+                                 : "POSITION|TOPIC|QOS|SIZE|AGE|PAYLOAD");
     for (size_t i = 0; i < codec_json_count(list); i++) {
         const struct codec_json *m = codec_json_at(list, i);
         struct str payload = text_of(m, "payload");
         uint64_t bytes = number_of(m, "bytes");
+        const struct codec_json *original = GET(m, "dead") ? GET(m, "dead") : m;
         ctl_table_put(&t, text_of(m, "position"));
-        ctl_table_put(&t, text_of(m, "topic"));
-        put_number(&t, m, "qos");
+        ctl_table_put(&t, text_of(original, "topic"));
+        put_number(&t, original, "qos");
         ctl_table_put(&t, ctl_format_size(bytes, text));
         put_age(&t, GET(m, "publishedAt"), now_ms);
+        if (has_dead) {
+            ctl_table_put(&t, text_of(original, "queue"));
+            ctl_table_put(&t, text_of(original, "publisher"));
+            ctl_table_put(&t, text_of(original, "reason"));
+        }
         if (GET(m, "payloadBase64"))
             ctl_table_printf(&t, "base64: %.*s", STR_ARG(text_of(m, "payloadBase64")));
         else if (payload.n < bytes)

@@ -369,3 +369,17 @@ bool definition_connector_merge(const struct definition_change *change, struct b
     buf_deinit(&merged);
     return is_valid;
 }
+
+bool definition_connector_queue_merge(const struct definition_connector *c, struct str name,
+                                      struct str old, struct buf *out,
+                                      char out_error[DEFINITION_ERROR_MAX])
+{
+    char ignored[CODEC_JSON_ERROR_MAX];
+    struct buf text = {0};
+    definition_connector_queue_put(c, &text);
+    struct codec_json *patch = codec_json_parse(buf_str(&text), ignored);
+    bool is_valid = definition_queue_merge(name, old, patch, out, out_error);
+    codec_json_free(patch);
+    buf_deinit(&text);
+    return is_valid;
+}

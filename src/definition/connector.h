@@ -6,6 +6,8 @@
 #include "definition/rule.h"
 
 #define DEFINITION_CONNECTOR_NAME_MAX 64
+/* It publishes with this prefix and its name as the client identifier. */
+#define DEFINITION_CONNECTOR_CLIENT "connect."
 
 enum definition_kind {
     DEFINITION_MQTT = 1,
@@ -52,6 +54,10 @@ const char *definition_connector_url_check(const struct definition_connector *c,
 
 /* Appends the keys of its queue that follow from the connector, for definition_queue_merge. */
 void definition_connector_queue_put(const struct definition_connector *c, struct buf *out);
+/* definition_queue_merge with these keys. */
+must_use bool definition_connector_queue_merge(const struct definition_connector *c,
+                                               struct str name, struct str old, struct buf *out,
+                                               char out_error[DEFINITION_ERROR_MAX]);
 
 /* mqtt://HOST[:PORT], mqtts://..., ws://HOST[:PORT]/PATH or wss://... */
 struct definition_address {

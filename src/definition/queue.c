@@ -1,7 +1,6 @@
 /* The definition of a named queue.  SPDX-License-Identifier: Apache-2.0 */
 #include "definition/queue.h"
 
-#include "codec/mqtt.h"
 #include "codec/topic.h"
 
 #define KEY(name, type, field, preset, min, max, choices)                                          \
@@ -98,14 +97,4 @@ bool definition_queue_merge(struct str name, struct str old, const struct codec_
     is_valid = queue_check(name, &q, out_error);
     definition_queue_deinit(&q);
     return is_valid;
-}
-
-void definition_dead_letter_put(struct buf *props, const struct definition_dead_letter *d)
-{
-    char seq[24];
-    (void)snprintf(seq, sizeof seq, "%llu", (unsigned long long)d->seq);
-    codec_mqtt_user_put(props, STR("dead-queue"), d->queue);
-    codec_mqtt_user_put(props, STR("dead-seq"), str_of(seq));
-    codec_mqtt_user_put(props, STR("dead-topic"), d->topic);
-    codec_mqtt_user_put(props, STR("dead-reason"), d->reason);
 }

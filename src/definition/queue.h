@@ -41,10 +41,3 @@ void definition_dead_topic_put(struct buf *out, struct str topic, struct str que
 /* Refuses a topic that clients cannot use, or that one of the filters matches. */
 must_use bool definition_dead_topic_check(struct str topic, const struct codec_json *filters,
                                           char out_error[DEFINITION_ERROR_MAX]);
-
-/* The User Properties of a dead letter, behind those of its publisher. */
-struct definition_dead_letter {
-    struct str queue, topic, reason;
-    uint64_t seq;
-};
-void definition_dead_letter_put(struct buf *props, const struct definition_dead_letter *d);

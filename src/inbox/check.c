@@ -117,7 +117,7 @@ uint64_t inbox_state_hash(void *arg)
 /* The sums over a machine, to be compared with its counters. */
 struct totals {
     struct inbox_stat stat;
-    uint64_t shared_refs, disk_bytes, waiting;
+    uint64_t shared_refs, disk_bytes, kept_bytes, waiting;
 };
 
 /* Asserts the invariants of the queues of a session. The numbers in comments are those in
@@ -153,6 +153,7 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
     sum->stat.messages += inbox_queue_count(s) + l->qos0.count;
     sum->stat.bytes += inbox_queue_bytes(s);
     sum->disk_bytes += l->counted.disk_bytes;
+    sum->kept_bytes += l->counted.kept_bytes;
     sum->waiting += inbox_session_is_connected(s) && inbox_queue_count(s) > 0;
 }
 
@@ -200,7 +201,7 @@ void inbox_machine_check(const void *arg)
         recorded.shared_messages += t->stat.shared_messages;
     }
     must(memcmp(&sum.stat, &recorded, sizeof recorded) == 0); /* 5 */
-    must(sum.disk_bytes == m->disk_bytes);
+    must(sum.disk_bytes == m->disk_bytes && sum.kept_bytes == m->kept_bytes);
     must(list_empty(&m->pushing));
     for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
         waiting++;

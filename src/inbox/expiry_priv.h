@@ -55,6 +55,10 @@ void inbox_segments_pack(struct inbox_apply_ctx *st, struct inbox_session *s, si
 struct inbox_segment *inbox_segment_expire(struct inbox_apply_ctx *st, struct inbox_session *s,
                                            struct inbox_segment *x, uint64_t seq,
                                            struct inbox_segment *out);
+/* Turns one waiting message into a gap. False: it is in one. *at begins as NULL, and lets a call for a later
+ * message continue there. inbox_segments_pack and inbox_gap_skip must follow the last call. */
+bool inbox_gap_make(struct inbox_apply_ctx *st, struct inbox_session *s,
+                    const struct inbox_segment *message, struct inbox_segment **at);
 /* The messages and gaps [from, to) leave the queue. Returns their bytes, given those that the caller
  * knows of. */
 uint64_t inbox_segment_pass(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,

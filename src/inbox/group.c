@@ -52,6 +52,12 @@ void inbox_label_put(struct buf *list, struct str label)
     buf_put_sized(list, label);
 }
 
+void inbox_unused_put(struct buf *list, uint64_t first, uint64_t last)
+{
+    inbox_verdict_put(list, INBOX_VERDICT_UNUSED);
+    inbox_finished_put(list, first, last);
+}
+
 void inbox_pinned_put(struct buf *list, uint64_t number)
 {
     buf_put_varint(list, number);
@@ -87,12 +93,20 @@ static void return_for_repeat(struct inbox_apply_ctx *st, struct inbox_session *
 }
 
 static void return_unused(struct inbox_apply_ctx *st, struct inbox_session *s,
-                          struct inbox_member *member, uint64_t from)
+                          struct inbox_member *member, uint64_t first, uint64_t last)
 {
-    list_each (&member->leases, it) {
-        if (inbox_lease_of_member(it)->number >= from)
-            inbox_lease_return(st, s, inbox_lease_of_member(it));
-    }
+    list_each_item (l, &member->leases, struct inbox_lease, member_link)
+        if (l->number >= first && l->number <= last)
+            inbox_lease_return(st, s, l);
+}
+
+/* A new single reader gets its full time to be heard. */
+static void assign_lanes(struct inbox_apply_ctx *st, struct inbox_group *g)
+{
+    const struct inbox_member *active = g->lane[0].preferred;
+    inbox_lease_assign_lanes(g);
+    if (g->lane[0].preferred != active)
+        g->heard_ms = hlc_ms(st->in->hlc);
 }
 
 static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -102,15 +116,13 @@ static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
     size_t kept = 0;
     list_each (&member->leases, it)
         return_for_repeat(st, s, inbox_lease_of_member(it));
-    if (g->named != NULL && member == g->member[0]) /* the next one gets its full time */
-        g->named->heard_ms = hlc_ms(st->in->hlc);
     range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq));
     for (size_t i = 0; i < g->member_count; i++)
         if (g->member[i] != member)
             g->member[kept++] = g->member[i];
     g->member_count = kept;
+    assign_lanes(st, g);
     mem_free(member);
-    inbox_lease_assign_lanes(g);
     if (kept > 0)
         return;
     s->detached_hlc = st->in->hlc;
@@ -160,7 +172,7 @@ static void roles_changed(struct inbox_apply_ctx *st, struct inbox_session *s)
             g->member[i]->role = INBOX_ROLE_VIEWER;
             inbox_member_write(st, s, g->member[i]);
         }
-    inbox_lease_assign_lanes(g);
+    assign_lanes(st, g);
 }
 
 static bool is_full_for(const struct inbox_group *g, const struct inbox_join_command *join)
@@ -191,8 +203,6 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         member_remove(st, s, g->member[i]);
     }
-    if (g->named != NULL && g->member_count == 1)
-        g->named->heard_ms = hlc_ms(st->in->hlc);
     if (g->member_count == 1)
         inbox_retry_postpone(st, s);
     roles_changed(st, s);
@@ -260,7 +270,7 @@ static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         l->failures++;
         return_for_repeat(st, s, l);
     } else if (verdict == INBOX_VERDICT_DECLINED || verdict == INBOX_VERDICT_DENIED) {
-        l->is_denied = verdict == INBOX_VERDICT_DENIED && (l->is_denied || l->declined.n == 0);
+        l->is_denied = verdict == INBOX_VERDICT_DENIED && (l->is_denied || l->declined_count == 0);
         l->size = l->is_denied ? size : l->size;
         inbox_retry_decline(s->live->group, l);
         inbox_lease_return(st, s, l);
@@ -272,14 +282,18 @@ static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struc
 }
 
 static void finish_leases(struct inbox_apply_ctx *st, struct inbox_session *s,
-                          const struct inbox_member *member, struct str list)
+                          struct inbox_member *member, struct str list)
 {
     struct inbox_run run = {0, 0, 0};
     uint64_t verdict = 0;
     struct str label = STR("");
     for (struct codec_cursor c = codec_cursor_of(list); codec_cursor_left(&c) > 0;) {
         uint64_t number = codec_cursor_varint(&c), size = codec_cursor_varint(&c);
-        struct inbox_lease *l = lease_find(member, number);
+        if (verdict == INBOX_VERDICT_UNUSED && size < INT64_MAX) {
+            return_unused(st, s, member, number, /*last=*/size);
+            member->last_number = usec_max(member->last_number, size);
+        }
+        struct inbox_lease *l = verdict != INBOX_VERDICT_UNUSED ? lease_find(member, number) : NULL;
         if (l != NULL && l->label.n == 0 && label.n > 0)
             buf_put_str(&l->label, label);
         if (l != NULL && !c.bad)
@@ -325,8 +339,8 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
     inbox_reply_outcome(st, member != NULL ? INBOX_OK : INBOX_E_CONFLICT);
     if (member == NULL)
         return;
-    if (inbox_session_named(s) != NULL && member == s->live->group->member[0])
-        inbox_session_named(s)->heard_ms = hlc_ms(st->in->hlc);
+    if (member == s->live->group->lane[0].preferred)
+        s->live->group->heard_ms = hlc_ms(st->in->hlc);
     if (inbox_role_of(f.role) != INBOX_ROLE_NONE) {
         member->role = inbox_role_of(f.role);
         roles_changed(st, s);
@@ -339,8 +353,8 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
         member->credit = f.credit;
     if (f.return_from != 0 && !member->is_stopped) {
         member->is_stopped = true;
-        return_unused(st, s, member, f.return_from);
-        inbox_lease_assign_lanes(s->live->group);
+        return_unused(st, s, member, f.return_from, UINT64_MAX);
+        assign_lanes(st, s->live->group);
     }
     if (f.is_leaving != 0)
         member_remove(st, s, member);

@@ -17,9 +17,9 @@
 #define INBOX_LANES 256u
 #define INBOX_LANE_SHIFT 56 /* a seq has the lane in its top byte */
 
-/* What a member of a shared subscription may take. */
+/* What a member may take. Roles need format 4, and in a named queue format 5. */
 enum inbox_role {
-    INBOX_ROLE_NONE, /* the rules of format 3 apply to it; all others need format 4 */
+    INBOX_ROLE_NONE, /* the rules of the format before apply to it */
     INBOX_ROLE_ACKNOWLEDGING,
     INBOX_ROLE_VIEWER, /* QoS 0; it gets no leases, as others can acknowledge them */
     INBOX_ROLE_TAKER,  /* QoS 0; it becomes a viewer when an acknowledging member joins */
@@ -64,11 +64,15 @@ enum inbox_verdict {
     INBOX_VERDICT_DECLINED, /* it returns for the other members */
     INBOX_VERDICT_LABEL,    /* only for inbox_label_put */
     INBOX_VERDICT_DENIED,   /* declined for the access rules */
+    INBOX_VERDICT_UNUSED,   /* only for inbox_unused_put */
 };
 /* Applies to the next inbox_finished_put. */
 void inbox_verdict_put(struct buf *list, enum inbox_verdict verdict);
 /* Describes the message of the next verdict for operators. */
 void inbox_label_put(struct buf *list, struct str label);
+/* Returns the leases from `first` to `last`, and skips those of these numbers that are not given out yet.
+ * Needs format 5. */
+void inbox_unused_put(struct buf *list, uint64_t first, uint64_t last);
 void inbox_pinned_put(struct buf *list, uint64_t number);
 
 /* Ends a queue, unless a member has joined or a message has come since inbox_query_state returned
@@ -80,10 +84,11 @@ void inbox_machine_each_idle_group(const void *m,
                                    void (*fn)(void *arg, struct str tenant, struct str group),
                                    void *arg);
 
-/* The first message of a shared subscription that keeps coming back, or that all members decline. */
+/* The first message of a group that keeps coming back, or that all members decline. */
 struct inbox_stuck {
     struct str tenant, group;
     struct str label; /* may be empty */
+    uint64_t seq;
     uint64_t repeats; /* 0: it is declined */
     bool is_denied;
     uint64_t count; /* of such messages */

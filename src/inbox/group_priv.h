@@ -12,6 +12,8 @@ struct inbox_member {
     uint64_t last_number, credit;     /* it gets leases while last_number < credit */
     uint64_t announced;               /* not replicated: last_number as its owner was told */
     uint64_t beat_ms, heard_since_ms; /* not replicated: its last beat, and the first of a series */
+    uint64_t decliner;                /* its name in inbox_lease.declined */
+    uint64_t search_from, search_to;  /* it may take no returned lease outside these (returned.c) */
     enum inbox_role role;
     bool is_stopped;
 };
@@ -26,18 +28,22 @@ struct inbox_lease {
     uint64_t attach_seq;        /* of the member; used while the machine is loaded */
     struct buf holder;          /* empty: not pinned */
     uint64_t repeats, failures; /* as in struct inbox_lease_info */
-    struct buf declined;        /* the members that have declined it, as varints (retry.c) */
-    bool is_denied;             /* all of them for their access rules */
+    uint64_t *declined;         /* the members that have declined it (retry.c) */
+    size_t declined_count;
+    bool is_denied; /* all of them for their access rules */
     struct buf label;
     uint64_t due_ms; /* not 0: it has returned, and waits until then */
 };
 
 struct inbox_lane {
-    struct list leases, returned;   /* both by seq */
-    uint64_t taken, next;           /* the messages [taken, next) have had no lease yet */
+    struct list leases, returned; /* both by seq */
+    uint64_t taken, next;         /* the messages [taken, next) have had no lease yet */
+    struct list *last_found;      /* in `returned`; the next search begins there */
+    uint64_t search_from;         /* all members have declined the returned leases before it */
+    size_t returned_count;
     size_t out_count;               /* leases that members have */
-    struct inbox_member *holder;    /* $oshare: the member that has these */
-    struct inbox_member *preferred; /* $oshare: the member for the next leases; NULL: none */
+    struct inbox_member *holder;    /* with order: the member that has these */
+    struct inbox_member *preferred; /* with order: the member for the next leases; NULL: none */
     bool has_qos0;                  /* a stored QoS 0 message may be in it */
     bool is_dirty;                  /* its row must be written */
 };
@@ -49,6 +55,7 @@ struct inbox_group {
     size_t member_count, member_cap;
     uint64_t qos0_turn;        /* not replicated */
     uint64_t retry_ms;         /* not replicated: no due_ms is earlier */
+    uint64_t heard_ms;         /* not replicated: the last sign of a single reader */
     struct inbox_named *named; /* NULL: a shared subscription */
     size_t lane_count;
     struct inbox_lane lane[];
@@ -111,9 +118,9 @@ bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, 
                            struct str message);
 /* Tells whether a member with a role would get it if the lane had no stored ones. */
 bool inbox_lease_may_overtake(const struct inbox_group *g);
-/* Returns the seq for a new message in this lane. */
+/* Returns the seq for a new message in this lane. stops_pushes: later QoS 0 must wait behind it. */
 uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
-                              uint8_t qos);
+                              bool stops_pushes);
 /* Leases the message that was just stored, if it is next and a member has credit. */
 void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
                        struct str message);
@@ -156,8 +163,22 @@ void inbox_retry_decline(const struct inbox_group *g, struct inbox_lease *l);
 /* Drops the messages that no subscriber may read. */
 void inbox_retry_drop_denied(struct inbox_apply_ctx *st, struct inbox_session *s,
                              uint64_t subscriber_count);
-bool inbox_retry_has_declined(const struct inbox_group *g, const struct inbox_member *member,
-                              const struct inbox_lease *l);
+bool inbox_retry_has_declined(const struct inbox_member *member, const struct inbox_lease *l);
+/* The first member that takes leases and has not declined this one, or NULL. */
+struct inbox_member *inbox_retry_willing_member(const struct inbox_group *g,
+                                                const struct inbox_lease *l);
+
+/* --- the returned leases of a lane: returned.c */
+
+/* Takes a lease from its member, or from the returned ones. */
+void inbox_lease_unlink(struct inbox_lane *lane, struct inbox_lease *l);
+void inbox_returned_add(struct inbox_group *g, struct inbox_lease *l);
+/* Call it when the wait of a returned lease has ended. */
+void inbox_returned_changed(struct inbox_group *g, const struct inbox_lease *l);
+/* For a lane without order: the first one that this member may take now, or NULL. */
+struct inbox_lease *inbox_returned_find(struct inbox_lane *lane, struct inbox_member *member);
+/* For a lane with order: the first one that no message may pass, or NULL. */
+struct inbox_lease *inbox_returned_first(const struct inbox_group *g, struct inbox_lane *lane);
 
 /* --- copies of new rows: recent.c */
 
@@ -181,7 +202,7 @@ struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq
 struct inbox_member *inbox_member_find(const struct inbox_group *g, uint64_t attach_seq);
 /* Appends a lease without a member to its lane. */
 struct inbox_lease *inbox_lease_new(struct inbox_group *g, uint64_t seq);
-void inbox_lease_free(struct inbox_lease *l);
+void inbox_lease_free(struct inbox_lane *lane, struct inbox_lease *l);
 void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                         const struct inbox_member *member);
 void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s,

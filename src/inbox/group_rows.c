@@ -24,6 +24,7 @@ struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_sessio
     for (size_t i = 0; i < count; i++) {
         list_init(&g->lane[i].leases);
         list_init(&g->lane[i].returned);
+        g->lane[i].last_found = &g->lane[i].returned;
         g->lane[i].taken = g->lane[i].next = (uint64_t)i << INBOX_LANE_SHIFT | 1;
     }
     list_push_back(&m->groups, &g->link);
@@ -36,7 +37,7 @@ void inbox_group_free(struct inbox_group *g)
         return;
     for (size_t i = 0; i < g->lane_count; i++)
         list_each (&g->lane[i].leases, it)
-            inbox_lease_free(inbox_lease_of_lane(it));
+            inbox_lease_free(&g->lane[i], inbox_lease_of_lane(it));
     for (size_t i = 0; i < g->member_count; i++)
         mem_free(g->member[i]);
     list_del(&g->link);
@@ -76,6 +77,10 @@ struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq
     member->token = f->token;
     member->credit = f->credit;
     member->role = inbox_role_of(f->role);
+    member->search_to = UINT64_MAX;
+    /* The reader of a named queue joins anew to see declined messages again. A member of $oshare does
+     * so to return the messages behind them, so its connection counts. */
+    member->decliner = g->named != NULL ? attach_seq : f->client_hash + hash_u64(f->token);
     g->member =
         mem_grow(g->member, &g->member_cap, g->member_count + 1, sizeof(struct inbox_member *));
     g->member[g->member_count++] = member;
@@ -99,12 +104,12 @@ struct inbox_lease *inbox_lease_new(struct inbox_group *g, uint64_t seq)
     return l;
 }
 
-void inbox_lease_free(struct inbox_lease *l)
+void inbox_lease_free(struct inbox_lane *lane, struct inbox_lease *l)
 {
     list_del(&l->lane_link);
-    list_del(&l->member_link);
+    inbox_lease_unlink(lane, l);
     buf_deinit(&l->holder);
-    buf_deinit(&l->declined);
+    mem_free(l->declined);
     buf_deinit(&l->label);
     mem_free(l);
 }
@@ -126,6 +131,15 @@ void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *
     range_out_put(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq), buf_str(v));
 }
 
+/* Replaces the contents of b. */
+static struct str declined_encode(const struct inbox_lease *l, struct buf *b)
+{
+    b->n = 0;
+    for (size_t i = 0; i < l->declined_count; i++)
+        buf_put_varint(b, l->declined[i]);
+    return buf_str(b);
+}
+
 void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                        const struct inbox_lease *l, bool is_new)
 {
@@ -138,7 +152,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     inbox_put_u64(v, INBOX_TAG(lease_row, size), l->size);
     inbox_put_u64(v, INBOX_TAG(lease_row, repeats), l->repeats);
     inbox_put_u64(v, INBOX_TAG(lease_row, failures), l->failures);
-    inbox_put_str(v, INBOX_TAG(lease_row, declined), buf_str(&l->declined));
+    inbox_put_str(v, INBOX_TAG(lease_row, declined), declined_encode(l, &st->m->key));
     inbox_put_str(v, INBOX_TAG(lease_row, label), buf_str(&l->label));
     inbox_put_u64(v, INBOX_TAG(lease_row, due_ms), l->due_ms);
     inbox_put_u64(v, INBOX_TAG(lease_row, is_denied), l->is_denied);
@@ -177,7 +191,11 @@ static void lease_load(struct inbox_group *g, uint64_t number, struct str fields
     l->size = f.size;
     l->repeats = f.repeats;
     l->failures = f.failures;
-    buf_put_str(&l->declined, f.declined);
+    size_t cap = 0;
+    for (struct codec_cursor c = codec_cursor_of(f.declined); codec_cursor_left(&c) > 0;) {
+        l->declined = mem_grow(l->declined, &cap, l->declined_count + 1, sizeof *l->declined);
+        l->declined[l->declined_count++] = codec_cursor_varint(&c);
+    }
     buf_put_str(&l->label, f.label);
     l->is_denied = f.is_denied != 0;
     l->due_ms = f.due_ms;
@@ -225,7 +243,7 @@ void inbox_group_loaded(struct inbox_group *g)
             struct inbox_lease *l = inbox_lease_of_lane(it);
             l->member = inbox_member_find(g, l->attach_seq);
             if (l->member == NULL) {
-                list_push_back(&g->lane[i].returned, &l->member_link);
+                inbox_returned_add(g, l);
                 continue;
             }
             out = mem_grow(out, &cap, count + 1, sizeof(struct inbox_lease *));
@@ -245,6 +263,7 @@ void inbox_group_loaded(struct inbox_group *g)
 uint64_t inbox_group_hash(const struct inbox_group *g)
 {
     uint64_t h = g->named != NULL ? inbox_named_hash(g->named) : 0;
+    struct buf scratch = {0};
     for (size_t i = 0; i < g->member_count; i++) {
         const struct inbox_member *x = g->member[i];
         const uint64_t v[] = {x->attach_seq,  x->id,         x->client_hash, x->token, x->credit,
@@ -264,11 +283,27 @@ uint64_t inbox_group_hash(const struct inbox_group *g)
                                   l->failures,
                                   l->is_denied,
                                   hash_str(buf_str(&l->label), l->due_ms),
-                                  hash_str(buf_str(&l->declined), l->size)};
+                                  hash_str(declined_encode(l, &scratch), l->size)};
             h = hash_bytes(w, sizeof w, hash_str(buf_str(&l->holder), h));
         }
     }
+    buf_deinit(&scratch);
     return h;
+}
+
+/* No search may miss a returned lease. */
+static void returned_check(const struct inbox_group *g, const struct inbox_lane *lane)
+{
+    size_t count = 0;
+    list_each_item (l, &lane->returned, const struct inbox_lease, member_link) {
+        count++;
+        must(l->seq >= lane->search_from ||
+             (l->due_ms == 0 && inbox_retry_willing_member(g, l) == NULL));
+        for (size_t i = 0; l->due_ms == 0 && i < g->member_count; i++)
+            must((l->seq >= g->member[i]->search_from && l->seq < g->member[i]->search_to) ||
+                 inbox_retry_has_declined(g->member[i], l));
+    }
+    must(count == lane->returned_count);
 }
 
 /* Invariants 7 and 8 of README.md. */
@@ -284,11 +319,12 @@ void inbox_group_check(const struct inbox_group *g)
             const struct inbox_lease *l = inbox_lease_of_lane(it);
             must(l->seq < lane->taken);
             must(l->member == NULL || l->number <= l->member->last_number);
-            must(l->member == NULL || g->lane_count == 1 || l->member == lane->holder);
+            must(l->member == NULL || !inbox_group_is_ordered(g) || l->member == lane->holder);
             out_count += l->member != NULL;
             count++;
         }
         must(out_count == lane->out_count);
+        returned_check(g, lane);
     }
     must(count == inbox_queue_count(g->session) + inbox_queue_gaps(g->session).count);
 }

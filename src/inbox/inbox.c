@@ -221,6 +221,8 @@ static void apply_attach(struct inbox_apply_ctx *st, struct str fields)
     }
     bool is_present = s != NULL;
     if (is_present) {
+        if (s->owner_entry != NULL)
+            inbox_notify_routes_in_doubt(st, s);
         end_former_will(st, s);
         if (inbox_session_segments(s) != NULL)
             inbox_expiry_estimate_sent(s);
@@ -357,8 +359,8 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
         inbox_expiry_run(st, s);
     if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
         inbox_group_remove_orphan(st, s, e->attach_seq);
-    else if (inbox_session_named(s) != NULL ||
-             (inbox_session_group(s) != NULL && inbox_retry_release(st, s)))
+    else if (inbox_session_group(s) != NULL &&
+             (inbox_retry_release(st, s) || inbox_session_named(s) != NULL))
         inbox_group_changed(st, s);
     if (inbox_session_group(s) != NULL || s->attach_seq != e->attach_seq)
         return;
@@ -392,69 +394,36 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
 
 static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str fields)
 {
-    switch (kind) {
-    case INBOX_K_ATTACH:
-        apply_attach(st, fields);
-        break;
-    case INBOX_K_DETACH:
-        apply_detach(st, fields);
-        break;
-    case INBOX_K_SUB:
-        inbox_apply_sub(st, fields);
-        break;
-    case INBOX_K_UNSUB:
-        inbox_apply_unsub(st, fields);
-        break;
-    case INBOX_K_REPLAY:
-        inbox_apply_replay(st, fields);
-        break;
-    case INBOX_K_INSERT:
+    static void (*const handler[])(struct inbox_apply_ctx *, struct str) = {
+        [INBOX_K_ATTACH] = apply_attach,
+        [INBOX_K_DETACH] = apply_detach,
+        [INBOX_K_SUB] = inbox_apply_sub,
+        [INBOX_K_UNSUB] = inbox_apply_unsub,
+        [INBOX_K_REPLAY] = inbox_apply_replay,
+        [INBOX_K_COMMIT] = inbox_apply_commit,
+        [INBOX_K_RECEIVE] = inbox_apply_receive,
+        [INBOX_K_ASSIGN] = inbox_apply_assign,
+        [INBOX_K_RELEASE] = inbox_apply_release,
+        [INBOX_K_DELETE] = apply_delete,
+        [INBOX_K_JOIN] = inbox_apply_join,
+        [INBOX_K_PROGRESS] = inbox_apply_progress,
+        [INBOX_K_END_GROUP] = inbox_apply_end_group,
+        [INBOX_K_DECLARE] = inbox_apply_declare,
+        [INBOX_K_ROUTED] = inbox_apply_routed,
+        [INBOX_K_REMOVE] = inbox_apply_remove,
+        [INBOX_K_TRIM] = inbox_apply_trim,
+        [INBOX_K_REWIND] = inbox_apply_rewind,
+        [INBOX_K_PURGE] = apply_purge,
+        [INBOX_K_WILL_DONE] = apply_will_done,
+    };
+    if (kind == INBOX_K_INSERT)
         inbox_apply_insert(st);
-        break;
-    case INBOX_K_COMMIT:
-        inbox_apply_commit(st, fields);
-        break;
-    case INBOX_K_RECEIVE:
-        inbox_apply_receive(st, fields);
-        break;
-    case INBOX_K_ASSIGN:
-        inbox_apply_assign(st, fields);
-        break;
-    case INBOX_K_RELEASE:
-        inbox_apply_release(st, fields);
-        break;
-    case INBOX_K_DELETE:
-        apply_delete(st, fields);
-        break;
-    case INBOX_K_JOIN:
-        inbox_apply_join(st, fields);
-        break;
-    case INBOX_K_PROGRESS:
-        inbox_apply_progress(st, fields);
-        break;
-    case INBOX_K_END_GROUP:
-        inbox_apply_end_group(st, fields);
-        break;
-    case INBOX_K_DECLARE:
-        inbox_apply_declare(st, fields);
-        break;
-    case INBOX_K_REWIND:
-        inbox_apply_rewind(st, fields);
-        break;
-    case INBOX_K_PURGE:
-        apply_purge(st, fields);
-        break;
-    case INBOX_K_WILL_DONE:
-        apply_will_done(st, fields);
-        break;
-    case INBOX_K_DUE:
-    case INBOX_K_ORPHAN:
-    case INBOX_K_EXPIRE:
+    else if (kind == INBOX_K_DUE || kind == INBOX_K_ORPHAN || kind == INBOX_K_EXPIRE)
         apply_list(st, kind, fields);
-        break;
-    default:
+    else if (kind < countof(handler) && handler[kind] != NULL)
+        handler[kind](st, fields);
+    else
         inbox_reply_outcome(st, INBOX_E_INVALID);
-    }
 }
 
 static void apply(void *arg, const struct range_apply *in, struct range_out *out)

@@ -95,6 +95,8 @@ bool inbox_machine_has_will(const void *m, struct str tenant, struct str client,
 
 /* The bytes that the queues of this machine count against the disk budget. */
 uint64_t inbox_machine_disk_bytes(const void *m);
+/* The part of them that finished messages have. */
+uint64_t inbox_machine_kept_bytes(const void *m);
 
 /* --- keys */
 
@@ -191,6 +193,7 @@ struct inbox_limits {
     /* With disk_max: the budget of a node for all queues, and what was recently left of it. */
     uint64_t disk_max, disk_free;
     bool is_rejecting; /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
+    bool ignores_kept; /* the budget does not count kept messages; needs format 5 */
 };
 
 /* An insert consists of a begin and any number of messages, each followed by its receivers. All
@@ -210,6 +213,9 @@ struct inbox_message {
     /* Not 0: queues remove the message so long after its insert. This is no point in time, as the clock
      * of a range may be ahead of the cluster. Needs format 4. */
     uint64_t lifetime_ms;
+    /* These need format 5. */
+    bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
+    bool is_never_dropped; /* each full named queue refuses it */
 };
 struct inbox_receiver {
     struct str client;
@@ -309,7 +315,7 @@ struct inbox_reply {
     /* attach: the shared subscriptions, for inbox_effect_filter; older leaders do not list them */
     struct str groups;
     bool has_groups;
-    struct str results; /* insert: one byte for each receiver */
+    struct str results; /* insert: one byte for each receiver; declare: the filters */
     /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
     struct str user;
     struct str member; /* assign */
@@ -340,6 +346,8 @@ enum inbox_effect_kind {
     /* To the owner of a member (inbox/group.h): it has the leases below `next`, or was removed if that
      * is 0. May have a message; `rest` then has its inbox_lease_info, or nothing for QoS 0. */
     INBOX_EFFECT_LEASE,
+    /* As GONE, but add those that are missing: the owner may have died before it added them. */
+    INBOX_EFFECT_ROUTES,
     INBOX_EFFECT_END,
 };
 

@@ -28,6 +28,7 @@ struct inbox_owner_entry {
     struct list sessions;
     uint64_t session_count;
     uint64_t attached_hlc;     /* not replicated: time of the last attach; 0: unknown */
+    uint32_t sub_count;        /* not replicated: the subscriptions that it has made */
     struct buf push_receivers; /* receivers of the message that is being inserted */
     struct list push_link;     /* in machine.pushing */
 };
@@ -88,6 +89,7 @@ struct inbox_segments {
 /* What a session adds to the statistics of its tenant and to the disk budget. */
 struct inbox_usage {
     uint64_t messages, bytes, disk_bytes;
+    uint64_t kept_bytes; /* the part of disk_bytes that finished messages have */
 };
 
 /* An exchange whose message has left the queue, remembered to detect duplicates. */
@@ -172,6 +174,7 @@ struct inbox_session {
     uint64_t dropped; /* messages of QoS 1 and 2, in format 3 */
     /* limit: of the messages in each queue; window: Receive Maximum of the client */
     uint32_t expiry_sec, limit, window, subs_len, sub_count;
+    uint32_t last_sub; /* not replicated: sub_count of its owner after its last one; 0: none */
     uint16_t client_len, user_len;
     uint8_t bucket;
     bool qos0_drop_oldest;
@@ -193,8 +196,8 @@ struct inbox_recent {
 
 struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
-    const struct inbox_conf *conf; /* may be NULL */
-    uint64_t disk_bytes;           /* of all queues and shared messages */
+    const struct inbox_conf *conf;   /* may be NULL */
+    uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
@@ -352,6 +355,8 @@ void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s
 /* Asks the host to remove the routes of these subscriptions. */
 void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
                               struct str subs);
+/* The session loses its owner without a detach. */
+void inbox_notify_routes_in_doubt(struct inbox_apply_ctx *st, struct inbox_session *s);
 
 /* Wills that are being published. */
 void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,

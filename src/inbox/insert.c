@@ -12,8 +12,6 @@
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
 #define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */
-/* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
-#define CAUGHT_UP_BYTES 65536u
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {
@@ -271,18 +269,30 @@ static bool is_within_limits(const struct insert *insert, const struct inbox_ses
            (byte_max == 0 || inbox_queue_bytes(s) + insert->message.n <= byte_max);
 }
 
-/* The free budget in the command is some seconds old, but includes the other ranges. */
-static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
+static struct inbox_need need_of(const struct insert *insert)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    uint64_t max = f->disk_max, used = insert->st->m->disk_bytes;
-    uint64_t bytes = inbox_queue_bytes(s), left = max > used ? max - used : 0;
-    if (max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
-        return true;
-    left = f->disk_free < left ? f->disk_free : left;
-    if (s->live != NULL && s->live->counted.disk_bytes > bytes)
-        bytes = s->live->counted.disk_bytes;
-    return insert->message.n <= left && (bytes + insert->message.n) / INBOX_DISK_FACTOR < left;
+    return (struct inbox_need){insert->message.n, f->flags, f->disk_max, f->disk_free};
+}
+
+static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
+{
+    struct inbox_need need = need_of(insert);
+    return inbox_room_in_budget(insert->st->m, s, &need);
+}
+
+/* The queue has no room for the message. */
+static uint8_t refuse_or_drop(struct insert *insert, struct inbox_session *s, bool would_refuse,
+                              enum inbox_drop_cause cause, bool is_qos0)
+{
+    if (would_refuse && !(insert->fields.flags & INBOX_FLAG_UNREPEATABLE))
+        return INBOX_E_REFUSED;
+    inbox_notify_dropped(insert->st, s, cause, is_qos0, 1);
+    if (is_long(insert, s)) {
+        s->dropped++;
+        inbox_counters_write(insert->st, s);
+    }
+    return INBOX_E_DROPPED;
 }
 
 /* Decides about a message of QoS 1 or 2: INBOX_OK, _E_DROPPED or _E_REFUSED. Only a client that is
@@ -292,16 +302,10 @@ static uint8_t admit(struct insert *insert, struct inbox_session *s)
     bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
     if (!is_over_limit && is_within_budget(insert, s))
         return INBOX_OK;
-    if ((insert->fields.flags & INBOX_FLAG_REJECTING) ||
-        (!is_over_limit && inbox_session_is_connected(s)))
-        return INBOX_E_REFUSED;
-    inbox_notify_dropped(insert->st, s, is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
-                         /*is_qos0=*/false, 1);
-    if (is_long(insert, s)) {
-        s->dropped++;
-        inbox_counters_write(insert->st, s);
-    }
-    return INBOX_E_DROPPED;
+    bool would_refuse = (insert->fields.flags & INBOX_FLAG_REJECTING) ||
+                        (!is_over_limit && inbox_session_is_connected(s));
+    return refuse_or_drop(insert, s, would_refuse,
+                          is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK, /*is_qos0=*/false);
 }
 
 /* Pushes a QoS 0 message to a connected client without storing it. Queues it if the client is away
@@ -418,46 +422,31 @@ static uint8_t admit_group_qos0(struct insert *insert, struct inbox_session *s, 
     return INBOX_E_PUSHED;
 }
 
-/* Queues a message for a shared subscription, in the lane r->options. A member that is ready gets it at
- * once. Returns an enum inbox_outcome. */
+/* The limit of a named queue replaces those of the tenant, for any QoS. */
+static uint8_t admit_named(struct insert *insert, struct inbox_session *s, uint8_t qos)
+{
+    struct inbox_need need = need_of(insert);
+    if (inbox_room_make(insert->st, s, &need))
+        return INBOX_OK;
+    bool would_refuse = (qos > 0 && !inbox_session_named(s)->is_dropping) ||
+                        (need.flags & INBOX_FLAG_NEVER_DROPPED);
+    return refuse_or_drop(insert, s, would_refuse,
+                          is_within_budget(insert, s) ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
+                          qos == 0);
+}
+
+/* Queues a message for a group, in the lane r->options. A member that is ready gets it at once. Returns an
+ * enum inbox_outcome. */
 static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
                                const struct inbox_receiver *r)
 {
-    uint8_t outcome = r->qos > 0 ? admit(insert, s) : admit_group_qos0(insert, s, r->options);
+    bool is_named = inbox_session_named(s) != NULL;
+    uint8_t outcome = is_named     ? admit_named(insert, s, r->qos)
+                      : r->qos > 0 ? admit(insert, s)
+                                   : admit_group_qos0(insert, s, r->options);
     if (outcome != INBOX_OK)
         return outcome;
-    uint64_t seq = inbox_lease_next_seq(insert->st, s, r->options, r->qos);
-    (void)backlog_store(insert, s, seq, r);
-    inbox_lease_offer(insert->st, s, seq, insert->message);
-    plan_expiry(insert, s, seq, r->qos);
-    return INBOX_OK;
-}
-
-static bool fits_named(const struct insert *insert, const struct inbox_session *s)
-{
-    uint64_t max = inbox_session_named(s)->byte_max;
-    return (max == 0 || inbox_queue_bytes(s) + inbox_kept_bytes(s) + insert->message.n <= max) &&
-           is_within_budget(insert, s);
-}
-
-/* Queues a message of any QoS in a named queue. Its limit replaces those of the tenant, and finished
- * messages make room for new ones. Returns an enum inbox_outcome. */
-static uint8_t store_for_named(struct insert *insert, struct inbox_session *s,
-                               const struct inbox_receiver *r)
-{
-    while (!fits_named(insert, s)) {
-        if (inbox_kept_give_up(insert->st, s))
-            continue;
-        if (r->qos > 0 && !inbox_session_named(s)->is_dropping)
-            return INBOX_E_REFUSED;
-        inbox_notify_dropped(insert->st, s,
-                             is_within_budget(insert, s) ? INBOX_DROP_LIMIT : INBOX_DROP_DISK,
-                             r->qos == 0, 1);
-        s->dropped++;
-        inbox_counters_write(insert->st, s);
-        return INBOX_E_DROPPED;
-    }
-    uint64_t seq = s->live->group->lane[0].next++;
+    uint64_t seq = inbox_lease_next_seq(insert->st, s, r->options, r->qos == 0 && !is_named);
     (void)backlog_store(insert, s, seq, r);
     inbox_lease_offer(insert->st, s, seq, insert->message);
     plan_expiry(insert, s, seq, r->qos);
@@ -482,17 +471,16 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
     if (name_error != 0)
         return name_error == INBOX_E_MOVED ? name_error : (uint8_t)INBOX_E_NONE;
     struct inbox_session *s = inbox_session_find(m, insert->tenant, r->client);
-    bool is_named = inbox_is_named(r->client), is_group = inbox_is_group(r->client) && !is_named;
-    if (s == NULL && is_group)
+    bool is_group = inbox_is_group(r->client), is_share = is_group && !inbox_is_named(r->client);
+    if (s == NULL && is_share)
         s = inbox_group_create(insert->st, insert->tenant, r->client);
-    if (s == NULL || (!is_group && s->incarnation != r->incarnation))
+    if (s == NULL || (!is_share && s->incarnation != r->incarnation))
         return INBOX_E_NONE;
     if (is_duplicate(insert, s))
         return INBOX_E_DUPLICATE;
     if (s->owner_entry == NULL && insert->fields.flags & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
-    uint8_t outcome = is_named      ? store_for_named(insert, s, r)
-                      : is_group    ? store_for_group(insert, s, r)
+    uint8_t outcome = is_group      ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);
     if (insert->fields.publisher != 0 && outcome != INBOX_E_DROPPED && outcome != INBOX_E_REFUSED)

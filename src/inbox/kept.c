@@ -147,6 +147,36 @@ void inbox_kept_update(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_session_schedule(st->m, s);
 }
 
+/* --- making room for other queues */
+
+void inbox_machine_trim_command(const void *machine, struct buf *out)
+{
+    const struct inbox_session *s = NULL;
+    list_each_item (g, &((const struct inbox_machine *)machine)->groups, const struct inbox_group,
+                    link)
+        if (inbox_kept_bytes(g->session) > (s != NULL ? inbox_kept_bytes(s) : 0))
+            s = g->session;
+    if (s == NULL)
+        return;
+    codec_record_begin(out, INBOX_K_TRIM, INBOX_VERSION);
+    inbox_put_ref(out, &(struct inbox_ref){inbox_session_tenant(s), inbox_session_client(s),
+                                           s->incarnation, 0});
+    inbox_put_u64(out, INBOX_TAG(trim_command, offset),
+                  inbox_session_named(s)->kept_offset + inbox_kept_bytes(s) / MARKS_PER_SIZE);
+}
+
+void inbox_apply_trim(struct inbox_apply_ctx *st, struct str fields)
+{
+    const struct inbox_trim_command f = inbox_trim_command_of(fields);
+    struct inbox_session *s = inbox_named_of_command(st, &f.ref);
+    if (s == NULL)
+        return;
+    while (inbox_session_named(s)->kept_offset <= f.offset)
+        if (!inbox_kept_give_up(st, s))
+            break;
+    inbox_reply_outcome(st, INBOX_OK);
+}
+
 /* --- rewinding */
 
 void inbox_command_rewind(struct buf *out, const struct inbox_ref *ref, uint64_t seq,
@@ -180,8 +210,7 @@ static uint64_t rewind_to(struct inbox_apply_ctx *st, struct inbox_session *s, u
         if (l->seq < seq)
             continue;
         range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
-        lane->out_count -= l->member != NULL;
-        inbox_lease_free(l);
+        inbox_lease_free(lane, l);
         count--;
     }
     for (size_t i = 0; i < g->member_count; i++)

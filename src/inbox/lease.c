@@ -1,4 +1,4 @@
-/* Gives the messages of a shared subscription to its members.
+/* Gives the messages of a group to its members.
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A lane gives out its returned messages first, in their order. $share passes those that wait
@@ -7,7 +7,8 @@
  * 3. $oshare: a lane belongs to the member with the highest hash for it (rendezvous hashing), so few
  *    lanes move when members come and go. It moves when the former member has finished or returned all
  *    its leases of the lane.
- * 4. A named queue is like $share, or gives all messages to its oldest member.
+ * 4. A named queue is like $share. With a single reader it is like one lane of $oshare, which belongs to
+ *    the oldest member that is no viewer.
  * 5. After each command, no message waits that a member may take. */
 #include "inbox/expiry_priv.h"
 
@@ -20,76 +21,73 @@ static bool has_credit(const struct inbox_member *member)
     return inbox_member_takes_leases(member) && member->last_number < member->credit;
 }
 
-void inbox_lease_assign_lanes(struct inbox_group *g)
+static struct inbox_member *highest_member(const struct inbox_group *g, size_t lane)
 {
-    for (size_t i = 0; g->lane_count > 1 && i < g->lane_count; i++) {
-        uint64_t best = 0;
-        g->lane[i].preferred = NULL;
-        for (size_t k = 0; k < g->member_count; k++) {
-            uint64_t score = hash_u64(g->member[k]->client_hash ^ hash_u64(i));
-            if (g->member[k]->role == INBOX_ROLE_VIEWER) /* it would stop the lane */
-                score = 0;
-            if (!g->member[k]->is_stopped && score >= best) {
-                best = score;
-                g->lane[i].preferred = g->member[k];
-            }
+    struct inbox_member *highest = NULL;
+    uint64_t best = 0;
+    for (size_t i = 0; i < g->member_count; i++) {
+        uint64_t score = hash_u64(g->member[i]->client_hash ^ hash_u64(lane));
+        if (g->member[i]->role == INBOX_ROLE_VIEWER) /* it would stop the lane */
+            score = 0;
+        if (!g->member[i]->is_stopped && score >= best) {
+            best = score;
+            highest = g->member[i];
         }
     }
+    return highest;
 }
 
-static struct inbox_member *willing_member(const struct inbox_group *g, const struct inbox_lease *l)
+static struct inbox_member *oldest_member(const struct inbox_group *g)
 {
     for (size_t i = 0; i < g->member_count; i++)
-        if (inbox_member_takes_leases(g->member[i]) &&
-            !inbox_retry_has_declined(g, g->member[i], l))
+        if (g->member[i]->role != INBOX_ROLE_VIEWER)
             return g->member[i];
     return NULL;
 }
 
+void inbox_lease_assign_lanes(struct inbox_group *g)
+{
+    for (size_t i = 0; i < g->lane_count; i++) {
+        g->lane[i].search_from = 0;
+        g->lane[i].preferred = inbox_group_is_single(g)    ? oldest_member(g)
+                               : inbox_group_is_ordered(g) ? highest_member(g, i)
+                                                           : NULL;
+    }
+}
+
 /* Tells whether the member can take a message of the lane. *out is a returned one, or NULL for the
  * next new one. */
-static bool can_take(const struct inbox_group *g, const struct inbox_lane *lane,
-                     const struct inbox_member *member, struct inbox_lease **out)
+static bool can_take(const struct inbox_group *g, struct inbox_lane *lane,
+                     struct inbox_member *member, struct inbox_lease **out)
 {
-    size_t passed_count = 0;
     if (!has_credit(member))
         return false;
-    list_each (&lane->returned, it) {
-        *out = inbox_lease_of_member(it);
-        bool is_due = (*out)->due_ms == 0;
-        if (is_due && !inbox_retry_has_declined(g, member, *out))
-            return true;
-        if (g->lane_count > 1 && (!is_due || willing_member(g, *out) != NULL))
-            return false;
-        passed_count++;
-    }
-    *out = NULL;
-    return lane->taken < lane->next && passed_count < INBOX_DECLINED_MAX;
+    *out = inbox_group_is_ordered(g) ? inbox_returned_first(g, lane)
+                                     : inbox_returned_find(lane, member);
+    if (*out != NULL)
+        return (*out)->due_ms == 0 && !inbox_retry_has_declined(member, *out);
+    return lane->taken < lane->next && lane->returned_count < INBOX_DECLINED_MAX;
 }
 
 /* $oshare: another member steps in for a message that the preferred one has declined. */
-static struct inbox_member *next_of_lane(const struct inbox_group *g, const struct inbox_lane *lane)
+static struct inbox_member *next_of_lane(const struct inbox_group *g, struct inbox_lane *lane)
 {
-    list_each_item (l, &lane->returned, const struct inbox_lease, member_link) {
-        if (lane->preferred == NULL || !inbox_retry_has_declined(g, lane->preferred, l))
-            break;
-        if (willing_member(g, l) != NULL)
-            return willing_member(g, l);
-    }
-    return lane->preferred;
+    const struct inbox_lease *l = lane->preferred != NULL ? inbox_returned_first(g, lane) : NULL;
+    return l != NULL && inbox_retry_has_declined(lane->preferred, l)
+               ? inbox_retry_willing_member(g, l)
+               : lane->preferred;
 }
 
 /* The member that takes the next message of the lane, or NULL. `turn` selects among several. */
-static struct inbox_member *taker_of(const struct inbox_group *g, const struct inbox_lane *lane,
+static struct inbox_member *taker_of(const struct inbox_group *g, struct inbox_lane *lane,
                                      uint64_t turn, struct inbox_lease **out_returned)
 {
-    if (g->lane_count > 1) {
+    if (inbox_group_is_ordered(g)) {
         struct inbox_member *member = next_of_lane(g, lane);
         bool may_take = member != NULL && can_take(g, lane, member, out_returned);
         return may_take && (lane->out_count == 0 || lane->holder == member) ? member : NULL;
     }
-    bool is_single = g->named != NULL && g->named->is_single && g->member_count > 0;
-    for (size_t i = 0, count = is_single ? 1 : g->member_count; i < count; i++)
+    for (size_t i = 0, count = g->member_count; i < count; i++)
         if (can_take(g, lane, g->member[(turn + i) % count], out_returned))
             return g->member[(turn + i) % count];
     return NULL;
@@ -194,7 +192,7 @@ static struct inbox_lease *lease_next(struct inbox_apply_ctx *st, struct inbox_s
 {
     struct inbox_lease *l =
         returned != NULL ? returned : inbox_lease_new(s->live->group, lane->taken++);
-    list_del(&l->member_link);
+    inbox_lease_unlink(lane, l);
     if (returned == NULL)
         l->size = inbox_segment_lease(st, s, l->seq);
     l->number = member->last_number + 1;
@@ -231,10 +229,10 @@ bool inbox_lease_may_overtake(const struct inbox_group *g)
 }
 
 uint64_t inbox_lease_next_seq(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
-                              uint8_t qos)
+                              bool stops_pushes)
 {
     struct inbox_lane *to = &s->live->group->lane[lane % s->live->group->lane_count];
-    if (qos == 0 && !to->has_qos0) {
+    if (stops_pushes && !to->has_qos0) {
         to->has_qos0 = to->is_dirty = true;
         inbox_lanes_write(st, s);
     }
@@ -295,21 +293,14 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
     run->bytes = usec_add(run->bytes, l->size != 0 ? l->size : size);
     if (named == NULL) /* replicas of protocol 4 delete each row at once, and all must agree */
         inbox_run_end(st, s, run);
-    lane->out_count -= l->member != NULL;
-    inbox_lease_free(l);
+    inbox_lease_free(lane, l);
     inbox_lane_changed(lane);
 }
 
 void inbox_lease_return(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
 {
-    struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
-    struct list *before = lane->returned.prev;
-    while (before != &lane->returned && inbox_lease_of_member(before)->seq > l->seq)
-        before = before->prev;
-    list_del(&l->member_link);
-    list_push_front(before, &l->member_link);
-    l->member = NULL;
-    lane->out_count--;
+    inbox_lease_unlink(inbox_lane_of(s->live->group, l->seq), l);
+    inbox_returned_add(s->live->group, l);
     inbox_lease_write(st, s, l, /*is_new=*/false);
 }
 

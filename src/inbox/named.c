@@ -97,36 +97,17 @@ void inbox_command_declare(struct buf *out, const struct inbox_declaration *d)
     inbox_put_u64(out, INBOX_TAG(declare_command, replaced_version),
                   inbox_named_version(d->replaced));
     options_put(out, d);
-    size_t opened = codec_record_open(out, INBOX_TAG(declare_command, filters));
-    for (size_t i = 0; i < d->filter_count; i++)
-        inbox_sub_put(out, &(struct inbox_sub){d->filter[i], INBOX_FILTER_OPTIONS, 0});
-    codec_record_close(out, opened);
+    inbox_put_u64(out, INBOX_TAG(declare_command, retires_filters), d->retires_filters);
+    inbox_put_str(out, INBOX_TAG(declare_command, filters), d->filters);
 }
 
-static bool has_filter(struct str list, struct str filter)
+struct inbox_session *inbox_named_of_command(struct inbox_apply_ctx *st,
+                                             const struct inbox_ref *ref)
 {
-    for (struct inbox_sub sub; inbox_sub_next(&list, &sub);)
-        if (str_eq(sub.filter, filter))
-            return true;
-    return false;
-}
-
-/* The host removes the routes of the former filters. */
-static void filters_replace(struct inbox_apply_ctx *st, struct inbox_session *s, struct str list)
-{
-    struct buf gone = {0};
-    struct inbox_sub sub;
-    for (struct str rest = inbox_subs_encoded(s); inbox_sub_next(&rest, &sub);)
-        if (!has_filter(list, sub.filter))
-            inbox_sub_put(&gone, &sub);
-    for (struct str rest = buf_str(&gone); inbox_sub_next(&rest, &sub);)
-        inbox_subs_delete(st, s, sub.filter);
-    if (gone.n > 0)
-        inbox_notify_routes_gone(st, s, buf_str(&gone));
-    buf_deinit(&gone);
-    while (inbox_sub_next(&list, &sub))
-        if (sub.filter.n > 0 && sub.filter.n <= UINT16_MAX && !inbox_subs_has(s, sub.filter))
-            inbox_subs_store(st, s, &sub);
+    if (inbox_is_named(ref->client))
+        return inbox_group_of_command(st, ref);
+    inbox_reply_outcome(st, INBOX_E_INVALID);
+    return NULL;
 }
 
 static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -139,7 +120,7 @@ static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session 
         inbox_kept_restart(st, s, s->live->group->lane[0].taken);
     inbox_named_load(n, 'o', 0, fields);
     options_write(st, s);
-    filters_replace(st, s, f.filters);
+    inbox_filters_replace(st, s, &f);
     inbox_group_changed(st, s);
 }
 
@@ -166,6 +147,7 @@ void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields)
         definition_replace(st, s, fields);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, incarnation), s->incarnation);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, hlc), st->in->hlc);
+    inbox_put_str(&st->out->reply, INBOX_TAG(reply_record, results), inbox_subs_encoded(s));
 }
 
 /* --- the description */
@@ -201,6 +183,28 @@ void inbox_query_named(struct buf *out)
     codec_record_begin(out, INBOX_K_Q_NAMED, INBOX_VERSION);
 }
 
+void inbox_machine_each_named(const void *m,
+                              void (*fn)(void *arg, const struct inbox_named_view *queue),
+                              void *arg)
+{
+    size_t skip = strlen(INBOX_NAMED_PREFIX);
+    list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link) {
+        const struct inbox_session *s = g->session;
+        if (g->named == NULL)
+            continue;
+        fn(arg, &(struct inbox_named_view){
+                    .ref = {inbox_session_tenant(s), inbox_session_client(s), s->incarnation, 0},
+                    .name = str_view(s->client + skip, s->client_len - skip),
+                    .definition = g->named->definition.view,
+                    .filters = inbox_subs_encoded(s),
+                    .bytes = inbox_queue_bytes(s),
+                    .byte_max = g->named->byte_max,
+                    .unread_since_hlc = s->detached_hlc,
+                    .fill = inbox_room_fill(s),
+                    .is_dropping = g->named->is_dropping});
+    }
+}
+
 /* --- the active member */
 
 void inbox_query_beat(struct buf *out, const struct inbox_ref *member)
@@ -211,12 +215,12 @@ void inbox_query_beat(struct buf *out, const struct inbox_ref *member)
 
 /* Tells whether the leader has heard this member for a while, and not the active one. A gap in its
  * beats means that this replica has not led or not run. */
-static bool outlasts_active(const struct inbox_named *n, struct inbox_member *standby, uint64_t now)
+static bool outlasts_active(const struct inbox_group *g, struct inbox_member *standby, uint64_t now)
 {
     if (now > standby->beat_ms + INBOX_SILENCE_MS - INBOX_BEAT_MS)
         standby->heard_since_ms = now;
     standby->beat_ms = now;
-    return now >= standby->heard_since_ms + LISTEN_MS && now >= n->heard_ms + INBOX_SILENCE_MS;
+    return now >= standby->heard_since_ms + LISTEN_MS && now >= g->heard_ms + INBOX_SILENCE_MS;
 }
 
 /* Other members on the node of the active one would be as silent. */
@@ -224,11 +228,11 @@ static void put_removal(struct buf *out, const struct inbox_session *s,
                         const struct inbox_member *standby)
 {
     const struct inbox_group *g = s->live->group;
-    const struct uuid *node = &g->member[0]->owner.node;
+    const struct uuid *node = &g->lane[0].preferred->owner.node;
     codec_record_begin(out, INBOX_K_ORPHAN, INBOX_VERSION);
     size_t opened = codec_record_open(out, INBOX_TAG(list_command, elements));
     for (size_t i = 0; i < g->member_count; i++)
-        if (i == 0 ||
+        if (g->member[i] == g->lane[0].preferred ||
             (uuid_eq(&g->member[i]->owner.node, node) && !uuid_eq(&standby->owner.node, node)))
             inbox_element_put(out, &(struct inbox_element){inbox_session_tenant(s),
                                                            inbox_session_client(s), s->incarnation,
@@ -242,16 +246,17 @@ void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, struct str fields, 
     struct str tenant = f.ref.tenant, name = f.ref.client;
     uint8_t outcome = inbox_validate_name(m, tenant, name);
     const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, name) : NULL;
-    struct inbox_named *n = s != NULL ? inbox_session_named(s) : NULL;
-    struct inbox_member *member = n != NULL && s->incarnation == f.ref.incarnation
-                                      ? inbox_member_find(s->live->group, f.ref.attach_seq)
+    struct inbox_group *g = s != NULL && inbox_session_named(s) != NULL ? s->live->group : NULL;
+    struct inbox_member *member = g != NULL && s->incarnation == f.ref.incarnation
+                                      ? inbox_member_find(g, f.ref.attach_seq)
                                       : NULL;
-    bool is_active = member != NULL && member == s->live->group->member[0];
+    bool is_active = member != NULL && member == g->lane[0].preferred;
     buf_put_u8(reply, outcome == 0 && member == NULL ? (uint8_t)INBOX_E_CONFLICT : outcome);
     buf_put_u8(reply, is_active);
     if (is_active)
-        n->heard_ms = hlc_ms(hlc);
-    else if (member != NULL && n->is_single && outlasts_active(n, member, hlc_ms(hlc)))
+        g->heard_ms = hlc_ms(hlc);
+    else if (member != NULL && g->lane[0].preferred != NULL &&
+             outlasts_active(g, member, hlc_ms(hlc)))
         put_removal(reply, s, member);
 }
 

@@ -26,16 +26,24 @@ struct inbox_declaration {
     struct str tenant, queue;
     struct str definition; /* not empty; opaque here, but it must change with each field below */
     struct str replaced;   /* the definition that the queue must have now; empty: it must be new */
-    const struct str *filter;
-    size_t filter_count;
-    uint64_t byte_max; /* of waiting and kept messages; 0: only the disk budget */
-    uint32_t keep_sec; /* finished messages are kept for so long */
-    bool is_single;    /* only the oldest member gets messages */
-    bool is_dropping;  /* a full queue drops new messages instead of refusing them */
+    struct str filters;    /* from inbox_filter_put */
+    uint64_t byte_max;     /* of waiting and kept messages; 0: only the disk budget */
+    uint32_t keep_sec;     /* finished messages are kept for so long */
+    bool is_single;        /* only the oldest member gets messages */
+    bool is_dropping;      /* a full queue drops new messages instead of refusing them */
+    bool retires_filters;  /* instead of INBOX_EFFECT_GONE; needs format 5 */
 };
-/* May be repeated. A change removes all members. The reply has the incarnation, and the hlc for the
- * routes. INBOX_E_CONFLICT: the queue has another definition. */
+/* May be repeated. A change removes all members. The reply has the incarnation, the hlc for the
+ * routes, and all filters for inbox_effect_filter. INBOX_E_CONFLICT: the queue has another definition. */
 void inbox_command_declare(struct buf *out, const struct inbox_declaration *d);
+void inbox_filter_put(struct buf *list, struct str filter);
+/* The definition no longer has this filter, but its route may still exist. */
+static inline bool inbox_filter_is_retired(const struct inbox_sub *filter)
+{
+    return filter->sub_id != 0;
+}
+/* The routes are now as these filters of the reply demand. Needs format 5. */
+void inbox_command_routed(struct buf *out, const struct inbox_ref *ref, struct str filters);
 /* For inbox_join.version. */
 uint64_t inbox_named_version(struct str definition);
 
@@ -58,3 +66,36 @@ must_use bool inbox_reply_beat(struct str reply, struct inbox_beat *out);
 /* Lists the named queues of all tenants in a range. The reply is that of inbox_query_list, and each
  * inbox_state has its tenant. */
 void inbox_query_named(struct buf *out);
+
+/* --- these need format 5 */
+
+/* Appends a message for inbox_command_remove, in the order of seq. offset: that of its row. */
+void inbox_removed_put(struct buf *list, uint64_t seq, uint64_t offset, uint64_t size);
+/* May be repeated. The reply has the number of removed messages in `dropped`. is_dead: they have become
+ * dead letters. */
+void inbox_command_remove(struct buf *out, const struct inbox_ref *ref, struct str list,
+                          bool is_dead);
+
+/* Appends a command that deletes the oldest part of what one queue keeps, or nothing. */
+void inbox_machine_trim_command(const void *machine, struct buf *out);
+
+#define INBOX_FILL_HIGH_PERCENT 80u
+enum inbox_fill { INBOX_FILL_LOW, INBOX_FILL_HIGH, INBOX_FILL_FULL };
+/* The reply is one byte, an enum inbox_fill. FULL: the queue would refuse a message of this size. */
+void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t size,
+                      const struct inbox_limits *limits);
+
+/* --- for the host of the leader */
+
+struct inbox_named_view {
+    struct inbox_ref ref;
+    struct str name, definition;
+    struct str filters; /* for inbox_effect_filter */
+    uint64_t bytes, byte_max;
+    uint64_t unread_since_hlc; /* 0: it has members */
+    enum inbox_fill fill;
+    bool is_dropping;
+};
+void inbox_machine_each_named(const void *m,
+                              void (*fn)(void *arg, const struct inbox_named_view *queue),
+                              void *arg);

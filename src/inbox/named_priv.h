@@ -21,7 +21,7 @@ struct inbox_named {
     uint64_t kept_seq, kept_offset;
     struct inbox_mark *mark; /* by seq; all above kept_seq */
     size_t mark_count, mark_cap;
-    uint64_t heard_ms; /* not replicated: the last sign of the active member */
+    uint64_t refused_size; /* not replicated: of the last message that has found no room */
 };
 
 /* NULL unless the session is a named queue. */
@@ -30,8 +30,20 @@ static inline struct inbox_named *inbox_session_named(const struct inbox_session
     return inbox_session_group(s) != NULL ? s->live->group->named : NULL;
 }
 
+static inline bool inbox_group_is_single(const struct inbox_group *g)
+{
+    return g->named != NULL && g->named->is_single;
+}
+static inline bool inbox_group_is_ordered(const struct inbox_group *g)
+{
+    return g->lane_count > 1 || inbox_group_is_single(g);
+}
+
 /* --- named.c */
 
+/* As inbox_group_of_command. */
+struct inbox_session *inbox_named_of_command(struct inbox_apply_ctx *st,
+                                             const struct inbox_ref *ref);
 void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields);
 /* Writes the row 'j'. */
 void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s);
@@ -62,3 +74,26 @@ bool inbox_kept_give_up(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Deletes all kept messages. Only those from seq on are kept from now on. */
 void inbox_kept_restart(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq);
 void inbox_apply_rewind(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_trim(struct inbox_apply_ctx *st, struct str fields);
+
+/* --- filters.c, remove.c */
+
+void inbox_filters_replace(struct inbox_apply_ctx *st, struct inbox_session *s,
+                           const struct inbox_declare_command *f);
+void inbox_apply_routed(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_remove(struct inbox_apply_ctx *st, struct str fields);
+
+/* --- room for a message: room.c */
+
+struct inbox_need {
+    uint64_t size;
+    uint64_t flags, disk_max, disk_free; /* of its insert */
+};
+/* For any session. */
+bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_need *need);
+/* Gives up kept messages until it fits. False: it does not. */
+bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
+                     const struct inbox_need *need);
+enum inbox_fill inbox_room_fill(const struct inbox_session *s);
+void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply);

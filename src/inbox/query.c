@@ -599,6 +599,9 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     case INBOX_K_Q_BEAT:
         inbox_named_beat(m, hlc, fields, reply);
         return 0;
+    case INBOX_K_Q_ROOM:
+        inbox_room_answer(m, fields, reply);
+        return 0;
     case INBOX_K_Q_NAMED:
         inbox_named_list(m, reply);
         return 0;

@@ -161,6 +161,7 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
     s->tenant->stat.messages += factor * s->live->counted.messages;
     s->tenant->stat.bytes += factor * s->live->counted.bytes;
     m->disk_bytes += factor * s->live->counted.disk_bytes;
+    m->kept_bytes += factor * s->live->counted.kept_bytes;
 }
 
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
@@ -171,9 +172,9 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
     uint64_t count = inbox_queue_count(s) + l->qos0.count, bytes = inbox_queue_bytes(s);
     uint64_t own_bytes = bytes > l->shared_bytes ? bytes - l->shared_bytes : 0;
     inbox_queue_count_usage(m, s, UINT64_MAX);
-    l->counted = (struct inbox_usage){count, bytes,
-                                      own_bytes + inbox_kept_bytes(s) +
-                                          (count + inbox_kept_count(s)) * ROW_OVERHEAD};
+    uint64_t kept_bytes = inbox_kept_bytes(s) + inbox_kept_count(s) * ROW_OVERHEAD;
+    l->counted = (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD + kept_bytes,
+                                      kept_bytes};
     inbox_queue_count_usage(m, s, 1);
     if (count == 0 && l->expiry_ms != USEC_NEVER) {
         l->expiry_ms = USEC_NEVER;
@@ -186,6 +187,11 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
 uint64_t inbox_machine_disk_bytes(const void *m)
 {
     return ((const struct inbox_machine *)m)->disk_bytes;
+}
+
+uint64_t inbox_machine_kept_bytes(const void *m)
+{
+    return ((const struct inbox_machine *)m)->kept_bytes;
 }
 
 /* --- shared messages */

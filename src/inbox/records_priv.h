@@ -21,6 +21,9 @@ enum inbox_flag {
     INBOX_FLAG_REJECTING = 256,
     INBOX_FLAG_IF_NEW = 1 << 15,
     INBOX_FLAG_LISTS_GROUPS = 512,
+    INBOX_FLAG_KEPT_YIELD = 1024,
+    INBOX_FLAG_UNREPEATABLE = 2048,
+    INBOX_FLAG_NEVER_DROPPED = 4096,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -62,6 +65,10 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_NAMED,
                   INBOX_K_Q_BUSY_GROUPS,
                   INBOX_K_Q_ABSENT,
+                  INBOX_K_ROUTED,
+                  INBOX_K_REMOVE,
+                  INBOX_K_TRIM,
+                  INBOX_K_Q_ROOM,
 };
 #define INBOX_VERSION 1
 

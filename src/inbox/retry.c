@@ -1,4 +1,4 @@
-/* Messages that come back to a shared subscription: they have failed, or a member has declined them.
+/* Messages that come back to a group: they have failed, or a member has declined them.
  * SPDX-License-Identifier: Apache-2.0
  *
  * A worker that crashes returns all its messages. The first one is the probable cause, so it waits
@@ -7,6 +7,7 @@
 #include "inbox/named_priv.h"
 
 #include "base/hash.h"
+#include "base/mem.h"
 
 #define BLAMELESS_REPEATS 2u
 #define DELAYED_FROM 2u /* suspicion: one lost connection is normal */
@@ -15,16 +16,20 @@
 #define DOUBLINGS_MAX 8u
 #define HEAD_START_MS_MAX 10000u
 
-static uint64_t suspicion_of(const struct inbox_lease *l)
+/* Waits cannot separate the messages of a single reader, and each restart of a connector repeats them. */
+static uint64_t suspicion_of(const struct inbox_group *g, const struct inbox_lease *l)
 {
+    if (inbox_group_is_single(g))
+        return l->failures;
     return usec_max(l->failures, usec_until(BLAMELESS_REPEATS, l->repeats));
 }
 
-static uint64_t delay_ms_of(const struct inbox_lease *l)
+static uint64_t delay_ms_of(const struct inbox_group *g, const struct inbox_lease *l)
 {
-    if (suspicion_of(l) < DELAYED_FROM)
+    if (suspicion_of(g, l) < DELAYED_FROM)
         return 0;
-    uint64_t ms = (uint64_t)DELAY_MS_MIN << usec_min(suspicion_of(l) - DELAYED_FROM, DOUBLINGS_MAX);
+    uint64_t ms = (uint64_t)DELAY_MS_MIN
+                  << usec_min(suspicion_of(g, l) - DELAYED_FROM, DOUBLINGS_MAX);
     return ms + hash_u64(hash_u64(l->seq) + l->repeats) % ms;
 }
 
@@ -38,25 +43,28 @@ static void delay(struct inbox_apply_ctx *st, struct inbox_session *s, struct in
 
 void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l)
 {
-    struct inbox_named *named = inbox_session_named(s);
-    if (named == NULL && (l->member->role == INBOX_ROLE_NONE || l->holder.n > 0))
+    const struct inbox_group *g = s->live->group;
+    bool has_role = l->member->role != INBOX_ROLE_NONE;
+    if (g->named == NULL && (!has_role || l->holder.n > 0))
         return;
     l->repeats++;
-    if (named != NULL) /* it has dead letters instead */
-        named->repeats++;
-    else if (delay_ms_of(l) > 0)
-        delay(st, s, l, delay_ms_of(l));
+    if (g->named != NULL)
+        g->named->repeats++;
+    if (has_role && delay_ms_of(g, l) > 0)
+        delay(st, s, l, delay_ms_of(g, l));
 }
 
 /* The only worker may take longer to restart than its message waits. It would get nothing else done. */
 void inbox_retry_postpone(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_group *g = s->live->group;
-    for (size_t i = 0; g->named == NULL && i < g->lane_count; i++)
+    if (inbox_group_is_single(g) || (g->named != NULL && g->member[0]->role == INBOX_ROLE_NONE))
+        return;
+    for (size_t i = 0; i < g->lane_count; i++)
         list_each_item (l, &g->lane[i].returned, struct inbox_lease, member_link) {
-            if (delay_ms_of(l) == 0)
+            if (delay_ms_of(g, l) == 0)
                 continue;
-            delay(st, s, l, usec_min(delay_ms_of(l), HEAD_START_MS_MAX));
+            delay(st, s, l, usec_min(delay_ms_of(g, l), HEAD_START_MS_MAX));
             inbox_lease_write(st, s, l, /*is_new=*/false);
         }
 }
@@ -72,6 +80,7 @@ bool inbox_retry_release(struct inbox_apply_ctx *st, struct inbox_session *s)
                 g->retry_ms = usec_min(g->retry_ms, l->due_ms);
             } else if (l->due_ms != 0) {
                 l->due_ms = 0;
+                inbox_returned_changed(g, l);
                 inbox_lease_write(st, s, l, /*is_new=*/false);
                 has_released = true;
             }
@@ -82,39 +91,48 @@ bool inbox_retry_release(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 /* --- declined messages */
 
-/* The reader of a named queue joins anew to see them again. A member of $oshare does so to return the
- * messages behind them, so its connection counts. */
-static uint64_t decliner_of(const struct inbox_group *g, const struct inbox_member *member)
+bool inbox_retry_has_declined(const struct inbox_member *member, const struct inbox_lease *l)
 {
-    return g->named != NULL ? member->attach_seq : member->client_hash + hash_u64(member->token);
-}
-
-bool inbox_retry_has_declined(const struct inbox_group *g, const struct inbox_member *member,
-                              const struct inbox_lease *l)
-{
-    for (struct codec_cursor c = codec_cursor_of(buf_str(&l->declined)); codec_cursor_left(&c) > 0;)
-        if (codec_cursor_varint(&c) == decliner_of(g, member))
+    for (size_t i = 0; i < l->declined_count; i++)
+        if (l->declined[i] == member->decliner)
             return true;
     return false;
 }
 
+/* The same for a walk over all members, whose order the list mostly has. *at begins as 0. */
+static bool has_declined_next(const struct inbox_member *member, const struct inbox_lease *l,
+                              size_t *at)
+{
+    bool is_next = *at < l->declined_count && l->declined[*at] == member->decliner;
+    *at += is_next;
+    return is_next || inbox_retry_has_declined(member, l);
+}
+
 void inbox_retry_decline(const struct inbox_group *g, struct inbox_lease *l)
 {
-    struct buf declined = {0};
+    uint64_t *declined = mem_alloc(g->member_count * sizeof *declined);
+    size_t count = 0, at = 0;
     for (size_t i = 0; i < g->member_count; i++)
-        if (g->member[i] == l->member || inbox_retry_has_declined(g, g->member[i], l))
-            buf_put_varint(&declined, decliner_of(g, g->member[i]));
-    buf_deinit(&l->declined);
+        if (g->member[i] == l->member || has_declined_next(g->member[i], l, &at))
+            declined[count++] = g->member[i]->decliner;
+    mem_free(l->declined);
     l->declined = declined;
+    l->declined_count = count;
+}
+
+struct inbox_member *inbox_retry_willing_member(const struct inbox_group *g,
+                                                const struct inbox_lease *l)
+{
+    size_t at = 0;
+    for (size_t i = 0; i < g->member_count; i++)
+        if (!has_declined_next(g->member[i], l, &at) && inbox_member_takes_leases(g->member[i]))
+            return g->member[i];
+    return NULL;
 }
 
 static bool is_declined_by_all(const struct inbox_group *g, const struct inbox_lease *l)
 {
-    for (size_t i = 0; l->declined.n > 0 && i < g->member_count; i++)
-        if (inbox_member_takes_leases(g->member[i]) &&
-            !inbox_retry_has_declined(g, g->member[i], l))
-            return false;
-    return l->declined.n > 0;
+    return l->declined_count > 0 && inbox_retry_willing_member(g, l) == NULL;
 }
 
 void inbox_retry_drop_denied(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -146,8 +164,9 @@ static void count_stuck(const struct inbox_group *g, const struct inbox_lane *la
                         struct inbox_stuck *sum)
 {
     list_each_item (l, &lane->leases, const struct inbox_lease, lane_link) {
-        bool is_failing = suspicion_of(l) >= STUCK_FROM;
+        bool is_failing = suspicion_of(g, l) >= STUCK_FROM;
         if ((is_failing || is_declined_by_all(g, l)) && sum->count++ == 0) {
+            sum->seq = l->seq;
             sum->is_denied = l->is_denied;
             sum->label = buf_str(&l->label);
             sum->repeats = is_failing ? l->repeats : 0;
@@ -161,7 +180,7 @@ void inbox_machine_each_stuck(const void *m, void (*fn)(void *arg, const struct 
     list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link) {
         struct inbox_stuck sum = {.tenant = inbox_session_tenant(g->session),
                                   .group = inbox_session_client(g->session)};
-        for (size_t i = 0; g->named == NULL && i < g->lane_count; i++)
+        for (size_t i = 0; i < g->lane_count; i++)
             count_stuck(g, &g->lane[i], &sum);
         if (sum.count > 0)
             fn(arg, &sum);

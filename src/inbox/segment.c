@@ -260,6 +260,40 @@ struct inbox_segment *inbox_segment_expire(struct inbox_apply_ctx *st, struct in
     return gap_join(st, s, lane_of(all, x->from), x);
 }
 
+/* Lets x end before seq, and gives its other messages a new segment. */
+static void segment_divide(struct inbox_apply_ctx *st, struct inbox_session *s,
+                           struct inbox_segment *x, uint64_t seq)
+{
+    struct inbox_segment rest = *x;
+    *x = segment_cut(&rest, seq);
+    segment_write(st, s, segment_new(s->live->segments, &x->link, &rest), /*is_new=*/true);
+    write_or_delete(st, s, x);
+}
+
+bool inbox_gap_make(struct inbox_apply_ctx *st, struct inbox_session *s,
+                    const struct inbox_segment *message, struct inbox_segment **at)
+{
+    struct inbox_segments *all = segments_ensure(s);
+    struct list *head = lane_of(all, message->from);
+    struct inbox_segment *x = *at != NULL ? *at : segment_at(head, head->next), removed;
+    while (x != NULL && (x->to <= message->from || inbox_segment_is_pack(x)))
+        x = x->to <= message->from ? segment_at(head, x->link.next)
+                                   : inbox_segment_unpack(st, s, x);
+    if (x == NULL || x->from > message->from) {
+        struct list *after = x != NULL ? x->link.prev : head->prev;
+        if (x != NULL && x->id < x->from) /* after a rewind, its row would be loaded first */
+            segment_divide(st, s, x, x->from);
+        x = segment_new(all, after, message);
+    } else if (inbox_segment_is_gap(x)) {
+        *at = x;
+        return false;
+    } else if (x->to > message->to) {
+        segment_divide(st, s, x, message->to);
+    }
+    *at = inbox_segment_expire(st, s, x, message->from, &removed);
+    return true;
+}
+
 /* --- the start of the queue moves */
 
 uint64_t inbox_segment_pass(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,

@@ -505,15 +505,15 @@ void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session
 
 /* --- the end */
 
-void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
-                              struct str subs)
+static void notify_routes(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          enum inbox_effect_kind kind, struct str subs)
 {
     struct buf *v = &st->m->value;
     if (!st->in->has_host)
         return;
     v->n = 0;
     codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_GONE);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), kind);
     inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
@@ -521,6 +521,22 @@ void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_ses
     inbox_put_u64(v, INBOX_TAG(effect_record, hlc), st->in->hlc);
     inbox_put_str(v, INBOX_TAG(effect_record, rest), subs);
     range_out_effect(st->out, buf_str(v));
+}
+
+void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              struct str subs)
+{
+    notify_routes(st, s, INBOX_EFFECT_GONE, subs);
+}
+
+/* Only the last subscriptions of an owner can have been in progress. Checking all would delay a failover. */
+void inbox_notify_routes_in_doubt(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    enum { IN_DOUBT_MAX = 512 };
+    if (s->last_sub != 0 && s->expiry_sec > 0 &&
+        s->owner_entry->sub_count - s->last_sub < IN_DOUBT_MAX)
+        notify_routes(st, s, INBOX_EFFECT_ROUTES, inbox_subs_encoded(s));
+    s->last_sub = 0;
 }
 
 /* Publishes the will and deletes all rows: subscriptions ('s'), queues, inbound QoS 2 exchanges
@@ -584,6 +600,7 @@ void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_sessio
 {
     struct inbox_machine *m = st->m;
     inbox_presence_end(st, s, STR("NODE_FAILED"));
+    inbox_notify_routes_in_doubt(st, s);
     if (s->expiry_sec == 0 && s->will != NULL) {
         struct inbox_orphan o = {session_hash(inbox_session_tenant(s), inbox_session_client(s)),
                                  s->token};

@@ -239,6 +239,7 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
     if (exists)
         remove_sub(s, at, len, f.filter);
     inbox_subs_store(st, s, &sub);
+    s->last_sub = ++s->owner_entry->sub_count;
     if (f.position.n > 0 && !(exists && (f.flags & INBOX_FLAG_IF_NEW)))
         inbox_replay_set(st, s, sub.filter, f.position);
 }

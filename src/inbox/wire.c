@@ -196,6 +196,9 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                   (m->is_for_connected ? INBOX_FLAG_FOR_CONNECTED : 0u) |
                       (m->has_fixed_floor ? INBOX_FLAG_FIXED_FLOOR : 0u) |
                       (m->is_long ? INBOX_FLAG_LONG : 0u) |
+                      (m->limits.ignores_kept ? INBOX_FLAG_KEPT_YIELD : 0u) |
+                      (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
+                      (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
     if (m->is_long) {
         inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);

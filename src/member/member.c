@@ -5,6 +5,9 @@
 
 #include "inbox/group.h"
 
+/* Declining takes no time, so the window would grow, and many such members would stall the store. */
+#define DECLINING_WINDOW 32u
+
 _Static_assert((int)MEMBER_TAKER == (int)INBOX_ROLE_TAKER, "the same roles");
 _Static_assert((int)MEMBER_DENIED == (int)INBOX_VERDICT_DENIED, "the same verdicts");
 
@@ -29,6 +32,12 @@ bool member_is_done(const struct member *m)
            m->fetch != MEMBER_FETCH_RUNNING && m->job_count == 0 && !m->needs_successor;
 }
 
+static uint64_t first_unused(const struct member *m)
+{
+    const struct member_job *job = list_first(&m->jobs[MEMBER_WAITING], struct member_job, link);
+    return job ? job->number : m->next_number;
+}
+
 void member_stop(struct member *m, bool needs_successor)
 {
     static const enum member_state next[] = {[MEMBER_NEW] = MEMBER_GONE,
@@ -37,8 +46,7 @@ void member_stop(struct member *m, bool needs_successor)
     m->needs_successor = needs_successor && (m->needs_successor || !member_has_stopped(m));
     if (member_has_stopped(m))
         return;
-    const struct member_job *unused = list_first(&m->jobs[MEMBER_WAITING], struct member_job, link);
-    m->return_from = unused ? unused->number : m->next_number;
+    m->return_from = first_unused(m);
     m->state = next[m->state];
 }
 
@@ -131,6 +139,19 @@ void member_finish(struct member *m, const struct member_job *job, enum member_v
         inbox_verdict_put(&m->finished, (enum inbox_verdict)verdict);
     inbox_finished_put(&m->finished, job->number, job->size);
     window_acked(&m->window, now);
+    m->declined_count = verdict >= MEMBER_DECLINED ? m->declined_count + 1 : 0;
+    if (verdict == MEMBER_DONE && job->number >= m->probe_from)
+        m->probe_from = 0;
+}
+
+/* Leases may be on their way, but none above the highest credit. */
+void member_go_back(struct member *m)
+{
+    if (m->state != MEMBER_ACTIVE)
+        return;
+    if (first_unused(m) <= m->highest_credit)
+        inbox_unused_put(&m->finished, first_unused(m), m->highest_credit);
+    m->next_number = m->probe_from = m->highest_credit + 1;
 }
 
 void member_drop(struct member *m, struct member_job *job)
@@ -173,6 +194,10 @@ struct member_command member_plan(struct member *m, struct window_limits limits,
     if (m->job_count == 0)
         window_rest(&m->window, now);
     uint64_t size = window_size(&m->window, limits), held = m->job_count + other_count;
+    if (m->probe_from != 0)
+        size = 1;
+    else if (m->declined_count >= DECLINING_WINDOW)
+        size = usec_min(size, DECLINING_WINDOW);
     uint64_t room = size > held && !member_has_stopped(m) ? size - held : 0;
     uint64_t taken = m->next_number - 1, unused = m->credit > taken ? m->credit - taken : 0;
     /* A member that was fast and is idle would hoard the next burst. */
@@ -190,6 +215,7 @@ void member_send(struct member *m, const struct member_command *command)
     must(m->command == MEMBER_NO_COMMAND);
     m->command = command->kind;
     m->credit = command->credit;
+    m->highest_credit = usec_max(m->highest_credit, m->credit);
     m->sent_role = m->role;
     m->finished_sent = m->finished.n;
     m->pinned.n = 0;

@@ -53,8 +53,10 @@ struct member {
     bool is_paused, needs_successor;
     uint64_t next_number, known_number; /* the next lease to take; the queue has those below */
     uint64_t fetch_end;                 /* known_number when the fetch began */
-    uint64_t credit;                    /* as last sent */
-    uint64_t return_from;               /* after a stop: the first lease that it has not used */
+    uint64_t credit, highest_credit;    /* as last sent, and as ever sent */
+    uint64_t probe_from;     /* not 0: one job at a time, until one from this number on is done */
+    uint32_t declined_count; /* jobs in a row */
+    uint64_t return_from;    /* after a stop: the first lease that it has not used */
     struct list jobs[MEMBER_STAGES];
     uint32_t job_count;
     struct window window;
@@ -99,6 +101,9 @@ void member_label(struct member *m, struct str label);
 /* The next command ends the lease. member_drop must follow. */
 void member_finish(struct member *m, const struct member_job *job, enum member_verdict verdict,
                    usec_t now);
+/* A job has failed that no other one may pass. The next command returns the waiting ones, which the host
+ * then drops. */
+void member_go_back(struct member *m);
 void member_drop(struct member *m, struct member_job *job);
 
 /* --- commands */

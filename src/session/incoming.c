@@ -482,20 +482,18 @@ static void route_publish(struct session *s, const struct codec_mqtt_publish *p,
     pub->packet_id = p->packet_id;
     pub->is_dup = p->is_dup;
     pub->is_stored = p->qos == 2 && s->incarnation != 0;
-    struct codec_msg *m = &pub->msg;
-    m->topic = p->topic;
-    m->payload = p->payload;
-    m->props = p->has_props ? codec_mqtt_publish_props(p, &out->scratch) : str_view("", 0);
-    m->publisher = s->client_id.view;
-    m->hlc = 0;
-    m->incarnation = s->incarnation;
-    m->exchange = 0;
-    m->expiry_sec = p->expiry_sec;
-    m->has_expiry = p->has_expiry;
-    m->qos = p->qos;
-    m->is_retain = p->is_retain;
-    m->is_utf8 = p->is_utf8;
-    atomic_init(&m->refs, 0);
+    pub->msg = (struct codec_msg){
+        .topic = p->topic,
+        .payload = p->payload,
+        .props = p->has_props ? codec_mqtt_publish_props(p, &out->scratch) : str_view("", 0),
+        .publisher = s->client_id.view,
+        .incarnation = s->incarnation,
+        .expiry_sec = p->expiry_sec,
+        .has_expiry = p->has_expiry,
+        .qos = p->qos,
+        .is_retain = p->is_retain,
+        .is_utf8 = p->is_utf8,
+    };
     if (unlikely(s->settings->msg_pub_per_sec > 0))
         rate_update(s, out);
 }

@@ -8,6 +8,7 @@
  * 3. The queues also leave the reserve of each disk free. Other files and the Raft log change that limit
  *    at any moment, so it refuses messages and never drops them.
  * 4. Other files may fill the disk of one node. The quorum continues without it.
+ * 5. Kept messages do not count as used. The leaders delete them while they do not fit into the rest.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
@@ -25,6 +26,7 @@
 #define NOTICEABLE_BYTES_MIN 4096u
 #define NOTICEABLE_ROOM_MIN (1u << 20)
 #define SHORT_ROOM (512u << 20) /* a burst takes less between two reports */
+#define KEPT_ROOM_DIVISOR 8u    /* kept messages go before free space stops a queue */
 #define QUORUM_NODES 3u
 #define SAMPLE_USEC (5 * USEC_SEC)
 
@@ -61,7 +63,7 @@ static bool has_changed_noticeably(const struct stores_disk_report *now,
 {
     uint64_t use_change = distance(now->used_bytes, old->used_bytes);
     return now->max_bytes != old->max_bytes || now->is_exhausted != old->is_exhausted ||
-           (now->room == 0) != (old->room == 0) ||
+           now->keeps_too_much != old->keeps_too_much || (now->room == 0) != (old->room == 0) ||
            distance(now->room, old->room) > NOTICEABLE_ROOM_MIN + now->room / NOTICEABLE_DIVISOR ||
            (use_change >= NOTICEABLE_BYTES_MIN &&
             use_change > smaller(budget_left(now), now->room) / NOTICEABLE_DIVISOR);
@@ -75,6 +77,7 @@ static void announce(struct stores_disk_budget *b, struct cluster_view *view)
     buf_put_varint(&value, b->own.used_bytes);
     buf_put_varint(&value, b->own.room);
     buf_put_varint(&value, b->own.is_exhausted);
+    buf_put_varint(&value, b->own.keeps_too_much);
     must(cluster_row_put(view, CLUSTER_SPACE_NODE, STR(ROW_KEY), buf_str(&value)));
     buf_deinit(&value);
 }
@@ -87,6 +90,7 @@ static bool report_decode(struct str value, struct stores_disk_report *out)
     out->used_bytes = codec_cursor_varint(&in);
     out->room = codec_cursor_left(&in) > 0 ? codec_cursor_varint(&in) : UINT64_MAX;
     out->is_exhausted = codec_cursor_left(&in) > 0 && codec_cursor_varint(&in) != 0;
+    out->keeps_too_much = codec_cursor_left(&in) > 0 && codec_cursor_varint(&in) != 0;
     return !in.bad;
 }
 
@@ -94,6 +98,7 @@ static bool report_decode(struct str value, struct stores_disk_report *out)
 struct tightest {
     uint64_t max, left, room, used;
     unsigned node_count, exhausted_count;
+    bool must_trim;
 };
 
 static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
@@ -102,6 +107,7 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
     t->left = smaller(t->left, budget_left(r));
     t->room = r->is_exhausted ? t->room : smaller(t->room, r->room);
     t->used = r->used_bytes > t->used ? r->used_bytes : t->used;
+    t->must_trim |= r->keeps_too_much;
     t->node_count++;
     t->exhausted_count += r->is_exhausted;
 }
@@ -123,6 +129,7 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
     uint64_t max = t.room < t.left ? smaller(t.max, t.used + t.room + 1) : t.max;
     s->disk.is_short = t.room < t.left && t.room < t.used / INBOX_DISK_FACTOR + SHORT_ROOM;
     s->disk.is_at_reserve = t.room == 0;
+    s->disk.must_trim = t.must_trim;
     s->disk_free = smaller(t.left, t.room);
     s->disk_max = max != UINT64_MAX ? max : 0;
 }
@@ -132,17 +139,21 @@ static void measure_room(struct stores *s)
     struct kv_room room = kv_disk_room(s->conf.kv);
     s->disk.own.room = room.for_data;
     s->disk.own.is_exhausted = room.for_copies == 0;
-    kv_disk_log_budget_set(s->conf.kv, budget_left(&s->disk.own));
+    uint64_t kept = s->disk.kept_bytes, left = budget_left(&s->disk.own);
+    bool is_near_reserve = room.for_data < (s->disk.own.used_bytes + kept) / KEPT_ROOM_DIVISOR;
+    s->disk.own.keeps_too_much = kept > left || (kept > 0 && is_near_reserve);
+    kv_disk_log_budget_set(s->conf.kv, bytes_left(left, kept));
 }
 
 static void budget_update(struct stores *s)
 {
     struct cluster_view *view = s->conf.cluster_view != NULL ? s->conf.cluster_view[0] : NULL;
-    s->disk.own.used_bytes = 0;
+    s->disk.own.used_bytes = s->disk.kept_bytes = 0;
     s->disk.grown_bytes = 0;
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         const struct stores_disk_loop *l = &s->client[i].disk;
         s->disk.own.used_bytes += atomic_load_explicit(&l->used_bytes, memory_order_relaxed);
+        s->disk.kept_bytes += atomic_load_explicit(&l->kept_bytes, memory_order_relaxed);
         s->disk.grown_bytes += atomic_load_explicit(&l->grown_bytes, memory_order_relaxed);
     }
     measure_room(s);
@@ -183,16 +194,25 @@ struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
 
 /* ---- each loop ---- */
 
-/* Returns whether the sum has changed. */
+static uint64_t used_by(const struct stores_client *c, const void *machine)
+{
+    bool has_rule = stores_has_format(c, STORES_FORMAT_QUEUE_RULES);
+    return inbox_machine_disk_bytes(machine) - (has_rule ? inbox_machine_kept_bytes(machine) : 0);
+}
+
+/* Returns whether the sums have changed. */
 static bool measure(struct stores_client *c)
 {
-    uint64_t used = 0;
-    list_each (&c->disk.replicas, it) {
-        used += inbox_machine_disk_bytes(container_of(it, struct replica, link)->machine);
+    uint64_t used = 0, all = 0;
+    list_each_item (replica, &c->disk.replicas, const struct replica, link) {
+        used += used_by(c, replica->machine);
+        all += inbox_machine_disk_bytes(replica->machine);
     }
+    bool is_changed = atomic_exchange(&c->disk.kept_bytes, all - used) != all - used;
     atomic_store_explicit(&c->disk.grown_bytes, (int64_t)used - c->disk.loaded_bytes,
                           memory_order_relaxed);
-    return atomic_exchange_explicit(&c->disk.used_bytes, used, memory_order_relaxed) != used;
+    return atomic_exchange_explicit(&c->disk.used_bytes, used, memory_order_relaxed) != used ||
+           is_changed;
 }
 
 static void on_timer(void *arg, usec_t now)
@@ -209,6 +229,8 @@ static void on_timer(void *arg, usec_t now)
         /* Other programs change the free space a little at all times. */
         is_busy |= distance(free_before, s->disk_free) > free_before / 1024;
     }
+    if (s->disk.must_trim)
+        stores_orphans_trim_kept(c);
     net_timer_set(c->net, &c->disk.timer, usec_add(now, is_busy ? BUSY_USEC : IDLE_USEC));
 }
 
@@ -225,7 +247,7 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     list_each_item (replica, &c->disk.replicas, struct replica, link) {
         if (replica->id.epoch != r->id.epoch || replica->id.id != r->id.id)
             continue;
-        c->disk.loaded_bytes -= (int64_t)inbox_machine_disk_bytes(replica->machine);
+        c->disk.loaded_bytes -= (int64_t)used_by(c, replica->machine);
         replica_free(replica);
     }
     if (!is_ready)
@@ -234,7 +256,7 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     replica->id = r->id;
     replica->machine = r->machine;
     list_push_back(&c->disk.replicas, &replica->link);
-    c->disk.loaded_bytes += (int64_t)inbox_machine_disk_bytes(r->machine);
+    c->disk.loaded_bytes += (int64_t)used_by(c, r->machine);
 }
 
 void stores_disk_budget_init(struct stores_client *c)

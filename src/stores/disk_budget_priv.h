@@ -14,7 +14,7 @@ struct stores_client;
 struct stores_disk_loop {
     struct list replicas; /* the loaded replicas of the inbox store on this loop */
     struct net_timer timer;
-    _Atomic uint64_t used_bytes;
+    _Atomic uint64_t used_bytes, kept_bytes;
     int64_t loaded_bytes; /* what replicas had when they came, less what they had when they went */
     _Atomic int64_t
         grown_bytes; /* used_bytes without loaded_bytes: a loaded replica is no growth */
@@ -27,6 +27,7 @@ struct stores_disk_report {
     uint64_t max_bytes, used_bytes;
     uint64_t room;     /* free space above the reserve; UINT64_MAX: not known */
     bool is_exhausted; /* less than half of the reserve is free */
+    bool keeps_too_much;
 };
 
 /* The part of loop 0. */
@@ -34,6 +35,8 @@ struct stores_disk_budget {
     struct stores_disk_report own, announced;
     /* For all loops: free space is about to stop a queue; no room is left. */
     _Atomic bool is_short, is_at_reserve;
+    _Atomic bool must_trim; /* a node keeps too much */
+    uint64_t kept_bytes;
     int64_t grown_bytes;
     struct stores_disk_sample {
         usec_t at;

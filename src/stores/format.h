@@ -8,9 +8,10 @@ enum stores_format {
     STORES_FORMAT_LONG_QUEUES = 3,
     /* 256 ranges for a tenant, named queues, presence, and records of tenants and connectors */
     STORES_FORMAT_NAMED_QUEUES = 4,
-    /* connectors whose URL is in a file */
-    STORES_FORMAT_URL_FILES = 5,
-    STORES_FORMAT_NEWEST = STORES_FORMAT_URL_FILES,
+    /* named queues with the rules of shared subscriptions, retired filters and retried dead letters;
+     * connectors whose URL is in a file */
+    STORES_FORMAT_QUEUE_RULES = 5,
+    STORES_FORMAT_NEWEST = STORES_FORMAT_QUEUE_RULES,
 };
 
 /* The protocol version that has brought a format. */
@@ -18,6 +19,6 @@ static inline unsigned stores_format_protocol(enum stores_format format)
 {
     static const unsigned protocol[] = {[STORES_FORMAT_LONG_QUEUES] = 4,
                                         [STORES_FORMAT_NAMED_QUEUES] = 5,
-                                        [STORES_FORMAT_URL_FILES] = 6};
+                                        [STORES_FORMAT_QUEUE_RULES] = 6};
     return protocol[format];
 }

@@ -190,13 +190,25 @@ static void read_routes(struct group_op *request, struct str filter, stores_matc
     stores_match(request->op.client, request->ref.tenant, buf_str(topic), cb, request);
 }
 
+/* A persistent session that reads a named queue has an ordinary route for $queue/NAME. */
+static bool has_acknowledging_reader(const struct dist_index *index, const struct inbox_ref *queue)
+{
+    const struct dist_filter *f =
+        dist_index_find(index, queue->tenant, str_view(queue->client.p + 1, queue->client.n - 1));
+    const struct dist_receiver *r = f != NULL ? dist_filter_receivers(f) : NULL;
+    while (r != NULL && (r->options & DIST_OPTION_QOS) == 0)
+        r = dist_receiver_next(r);
+    return r != NULL;
+}
+
 static void on_qos_routes(void *arg, enum outcome outcome, struct dist_index *index)
 {
     struct group_op *request = arg;
     const struct dist_group *g =
         outcome == OUTCOME_OK ? group_find(index, request->ref.tenant, request->ref.client) : NULL;
     const struct dist_members *m = g != NULL ? dist_group_members(g) : NULL;
-    bool has_acknowledging = false;
+    bool has_acknowledging = outcome == OUTCOME_OK && inbox_is_named(request->ref.client) &&
+                             has_acknowledging_reader(index, &request->ref);
     for (uint32_t i = 0; m != NULL && i < m->count; i++)
         has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
     request->checked(request->arg, outcome, m != NULL ? m->count : 0, has_acknowledging);

@@ -134,6 +134,8 @@ static void on_insert_reply(struct stores_op *op, enum outcome outcome, const st
             outcome = OUTCOME_E_UNAVAILABLE;
         if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || result == INBOX_E_REFUSED)
             record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
+        if (result == INBOX_E_REFUSED && inbox_is_named(batch->receiver[i].client))
+            stores_room_note_short(op->client, batch->receiver[i].incarnation);
     }
     batch_end(batch, outcome);
 }
@@ -282,6 +284,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     batch->op.cancel_group = from->cancel_group;
     batch->op.is_will = from->is_will;
     struct buf *command = &batch->op.bytes;
+    bool has_rules = stores_has_format(c, STORES_FORMAT_QUEUE_RULES);
     struct inbox_message m = {
         .tenant = tenant,
         .publisher = msg->exchange != 0 ? msg->incarnation : 0,
@@ -295,7 +298,10 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                                               : atomic_load_explicit(&c->stores->disk_max,
                                                                      memory_order_relaxed),
                    .disk_free = atomic_load_explicit(&c->stores->disk_free, memory_order_relaxed),
-                   .is_rejecting = from->limits.is_rejecting || c->stores->disk.is_short},
+                   .is_rejecting = from->limits.is_rejecting || c->stores->disk.is_short,
+                   .ignores_kept = has_rules},
+        .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
+        .is_never_dropped = msg->is_retried,
     };
     if (msg->has_expiry && !from->is_awaited && stores_has_named_queues(c))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;

@@ -17,6 +17,7 @@
 #include "inbox/group.h"
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
+#include "stores/queue_priv.h"
 #include "stores/stores_priv.h"
 
 #define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
@@ -150,12 +151,13 @@ static uint64_t dead_since_hlc(struct stores_client *c, const struct cluster_mem
 }
 
 /* Proposes a command that detaches the sessions of a dead process in this range. Also ends
- * the queues of shared subscriptions that no session has any more. */
+ * the queues of shared subscriptions that no session has any more, and heals named queues. */
 static void search_inbox(struct led_range *range, struct buf *request, struct buf *reply)
 {
     struct inbox_owner owner;
     uint64_t sessions;
     inbox_machine_each_idle_group(range->machine, stores_group_check_idle, range->client);
+    inbox_machine_each_named(range->machine, stores_queue_heal, range->client);
     inbox_query_owners(request);
     if (!query_local_machine(range, inbox_machine(), request, reply))
         return;
@@ -288,6 +290,18 @@ void stores_orphans_each_led_inbox(const struct stores_client *c,
     list_each_item (range, &c->orphans.led_ranges, const struct led_range, link)
         if (range->table == STORES_TABLE_INBOX && !range->is_former_leader)
             fn(arg, range->machine);
+}
+
+void stores_orphans_trim_kept(struct stores_client *c)
+{
+    list_each_item (range, &c->orphans.led_ranges, struct led_range, link) {
+        struct buf command = {0};
+        if (range->table == STORES_TABLE_INBOX && !range->is_former_leader && !range->is_busy)
+            inbox_machine_trim_command(range->machine, &command);
+        if (command.n > 0)
+            propose_cleanup(range, buf_str(&command));
+        buf_deinit(&command);
+    }
 }
 
 uint64_t stores_will_term(const struct stores_client *c, struct str tenant, struct str client,

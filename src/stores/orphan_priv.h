@@ -45,3 +45,6 @@ uint64_t stores_will_term(const struct stores_client *c, struct str tenant, stru
 /* Tells whether this process has ended, as far as this node knows. */
 bool stores_process_has_ended(const struct stores_client *c, const struct uuid *node,
                               uint64_t epoch);
+
+/* Each range that this loop leads deletes a part of its kept messages. */
+void stores_orphans_trim_kept(struct stores_client *c);

@@ -103,9 +103,9 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
     s->conf.host.will(s->conf.host.arg, loop, &will);
 }
 
-/* Removes the routes of an ended session. The time of its end is later than that of each of its
- * routes. */
-static void remove_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
+/* Removes the routes of an ended session, or adds the missing ones of a session. The time of the effect is
+ * later than that of each of its routes. */
+static void change_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
     struct stores_client *c = &s->client[loop];
     struct str rest = e->rest;
@@ -122,9 +122,16 @@ static void remove_session_routes(struct stores *s, unsigned loop, const struct 
             .kind = DIST_KIND_INBOX,
             .client = e->client,
             .session = e->incarnation,
-            .incarnation = e->hlc,
+            .options = sub.options,
+            .sub_id = sub.sub_id,
         };
-        stores_dist_route_del(c, &route, NULL, NULL);
+        if (e->kind == INBOX_EFFECT_ROUTES && stores_index_has_route(s, &route))
+            continue;
+        route.incarnation = e->hlc;
+        if (e->kind == INBOX_EFFECT_ROUTES)
+            stores_dist_route_add(c, &route, /*member_max=*/0, NULL, NULL);
+        else
+            stores_dist_route_del(c, &route, NULL, NULL);
     }
 }
 
@@ -162,7 +169,8 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
         publish_will(s, r->loop, &e);
         break;
     case INBOX_EFFECT_GONE:
-        remove_session_routes(s, r->loop, &e);
+    case INBOX_EFFECT_ROUTES:
+        change_session_routes(s, r->loop, &e);
         break;
     case INBOX_EFFECT_DROPPED:
         report_dropped(s, r->loop, &e);

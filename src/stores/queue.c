@@ -1,14 +1,14 @@
-/* Declares, rewinds and lists named queues, and sends the beats of their members.
+/* Reads, rewinds and lists named queues, removes their messages, and sends the beats of their members.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include "stores/queue.h"
+#include "stores/queue_priv.h"
 
 #include "base/mem.h"
+#include "codec/msg.h"
 #include "definition/queue.h"
-#include "inbox/named.h"
+#include "stores/accounts.h"
 #include "stores/contents_priv.h"
 #include "stores/op_priv.h"
-#include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
 static_assert(STORES_BEAT_USEC == INBOX_BEAT_MS * USEC_MSEC, "the queue knows the interval");
@@ -17,15 +17,10 @@ struct queue_op {
     struct stores_op op;
     struct inbox_ref ref;
     union {
-        stores_done *done;
-        stores_purged_cb *rewound;
+        stores_purged_cb *counted;
         stores_beat_cb *beat;
     };
     void *arg;
-    /* declare */
-    struct definition_queue queue;
-    size_t pending_count;
-    enum outcome outcome;
     /* rewind: the first message from time_ms on is in [low, high]; `offset` is that of high */
     uint64_t time_ms, low, high, offset;
 };
@@ -41,8 +36,7 @@ static struct queue_op *queue_op_new(struct stores_client *c, struct inbox_ref r
     return request;
 }
 
-/* Valid until the turn ends. */
-static struct str session_of(struct stores_client *c, struct str name)
+struct str stores_queue_session(struct stores_client *c, struct str name)
 {
     struct str prefix = STR(STORES_QUEUE_PREFIX);
     char *text = arena_alloc(net_loop_arena(c->net), prefix.n + name.n);
@@ -54,79 +48,24 @@ static struct str session_of(struct stores_client *c, struct str name)
 void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
                        stores_session_info_cb *cb, void *arg)
 {
-    stores_session_info_read(c, tenant, session_of(c, name), cb, arg);
+    stores_session_info_read(c, tenant, stores_queue_session(c, name), cb, arg);
 }
 
 void stores_queue_delete(struct stores_client *c, struct str tenant, struct str name,
                          stores_done *done, void *arg)
 {
     stores_delete_session(
-        c, &(struct stores_session){.tenant = tenant, .client = session_of(c, name)}, done, arg);
+        c, &(struct stores_session){.tenant = tenant, .client = stores_queue_session(c, name)},
+        done, arg);
 }
 
-/* ---- declaring: the queue first, then its routes ---- */
-
-static void declare_part_done(void *arg, enum outcome outcome)
+const struct accounts_record *stores_queue_connector(const struct stores_client *c, struct str name)
 {
-    struct queue_op *request = arg;
-    if (outcome != OUTCOME_OK)
-        request->outcome = outcome;
-    if (--request->pending_count > 0)
-        return;
-    request->done(request->arg, request->outcome);
-    definition_queue_deinit(&request->queue);
-    stores_op_free(&request->op);
-}
-
-static void on_declared(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
-{
-    struct queue_op *request = container_of(op, struct queue_op, op);
-    struct inbox_reply reply;
-    if (!stores_inbox_reply_take(op, kv, &outcome, &reply))
-        return;
-    size_t count = outcome == OUTCOME_OK ? codec_json_count(request->queue.filters) : 0;
-    request->pending_count = count + 1;
-    for (size_t i = 0; i < count; i++)
-        stores_dist_route_add(
-            op->client,
-            &(struct dist_route){.tenant = request->ref.tenant,
-                                 .filter = definition_item(request->queue.filters, i),
-                                 .group = STR(""),
-                                 .kind = DIST_KIND_INBOX,
-                                 .client = request->ref.client,
-                                 .session = reply.incarnation,
-                                 .incarnation = reply.hlc,
-                                 .options = INBOX_FILTER_OPTIONS},
-            /*member_max=*/0, declare_part_done, request);
-    declare_part_done(request, outcome);
-}
-
-void stores_queue_declare(struct stores_client *c, const struct stores_declaration *d,
-                          stores_done *done, void *arg)
-{
-    struct inbox_ref ref = {.tenant = d->tenant, .client = session_of(c, d->name)};
-    struct queue_op *request = queue_op_new(c, ref, arg, on_declared);
-    const struct definition_queue *q = &request->queue;
-    request->done = done;
-    definition_queue_init(&request->queue, d->definition);
-    size_t count = codec_json_count(q->filters);
-    struct str *filter = mem_new((count + 1) * sizeof *filter);
-    for (size_t i = 0; i < count; i++)
-        filter[i] = definition_item(q->filters, i);
-    inbox_command_declare(&request->op.bytes, &(struct inbox_declaration){
-                                                  .tenant = ref.tenant,
-                                                  .queue = ref.client,
-                                                  .definition = d->definition,
-                                                  .replaced = d->replaced,
-                                                  .filter = filter,
-                                                  .filter_count = count,
-                                                  .byte_max = q->byte_max,
-                                                  .keep_sec = (uint32_t)q->keep_sec,
-                                                  .is_single = q->is_single,
-                                                  .is_dropping = str_eq(q->when_full, STR("drop")),
-                                              });
-    mem_free(filter);
-    stores_op_send(&request->op);
+    struct str prefix = STR(DEFINITION_CONNECTOR_QUEUE);
+    if (!str_has_prefix(name, prefix))
+        return NULL;
+    return accounts_index_find(stores_accounts(c->stores), ACCOUNTS_CONNECTOR,
+                               str_view(name.p + prefix.n, name.n - prefix.n));
 }
 
 /* ---- rewinding: a binary search over the kept messages ---- */
@@ -139,17 +78,23 @@ uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc)
     return (uint64_t)((int64_t)ms + ((int64_t)wall_ms - (int64_t)ms) / 1000 * 1000);
 }
 
-static void rewind_end(struct queue_op *request, enum outcome outcome, uint64_t count)
+uint64_t stores_queue_arrival_ms(const struct stores_client *c, const struct codec_msg *msg,
+                                 const struct stores_lease *lease)
 {
-    request->rewound(request->arg, outcome, count);
+    return stores_queue_time_ms(c, msg->is_retried ? msg->hlc : lease->hlc);
+}
+
+static void count_end(struct queue_op *request, enum outcome outcome, uint64_t count)
+{
+    request->counted(request->arg, outcome, count);
     stores_op_free(&request->op);
 }
 
-static void on_rewound(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
+static void on_counted(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct inbox_reply reply;
     if (stores_inbox_reply_take(op, kv, &outcome, &reply))
-        rewind_end(container_of(op, struct queue_op, op), outcome, reply.dropped);
+        count_end(container_of(op, struct queue_op, op), outcome, reply.dropped);
 }
 
 static void rewind_continue(struct queue_op *request)
@@ -160,7 +105,7 @@ static void rewind_continue(struct queue_op *request)
     if (op->is_query) {
         inbox_query_kept(&op->bytes, &request->ref, (request->low + request->high) / 2);
     } else {
-        op->end = on_rewound;
+        op->end = on_counted;
         op->is_at_most_once = true;
         inbox_command_rewind(&op->bytes, &request->ref, request->high, request->offset);
     }
@@ -181,8 +126,7 @@ static void on_kept_message(struct stores_op *op, enum outcome outcome, const st
         return;
     }
     if (outcome != OUTCOME_OK || rows.outcome != INBOX_OK) {
-        rewind_end(request, outcome != OUTCOME_OK ? outcome : stores_inbox_outcome(rows.outcome),
-                   0);
+        count_end(request, outcome != OUTCOME_OK ? outcome : stores_inbox_outcome(rows.outcome), 0);
         return;
     }
     if (!inbox_fetch_next(&rows, &row)) {
@@ -201,12 +145,27 @@ void stores_queue_rewind(struct stores_client *c, const struct stores_session_in
 {
     struct inbox_ref ref = {queue->tenant, queue->client, queue->incarnation, 0};
     struct queue_op *request = queue_op_new(c, ref, arg, on_kept_message);
-    request->rewound = cb;
+    request->counted = cb;
     request->time_ms = time_ms;
     request->low = queue->named.kept_seq;
     request->high = queue->named.last_seq + 1;
     request->offset = UINT64_MAX;
     rewind_continue(request);
+}
+
+/* ---- removing ---- */
+
+void stores_queue_remove(struct stores_client *c, const struct stores_removal *r,
+                         stores_purged_cb *cb, void *arg)
+{
+    struct inbox_ref ref = {r->queue.tenant, r->queue.client, r->queue.incarnation, 0};
+    struct queue_op *request = queue_op_new(c, ref, arg, on_counted);
+    request->counted = cb;
+    c->scratch.n = 0;
+    for (const struct stores_position *p = r->position; p < r->position + r->count; p++)
+        inbox_removed_put(&c->scratch, p->seq, p->offset, p->size);
+    inbox_command_remove(&request->op.bytes, &ref, buf_str(&c->scratch), r->is_dead);
+    stores_op_send(&request->op);
 }
 
 /* ---- beats ---- */

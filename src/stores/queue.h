@@ -18,17 +18,42 @@ struct stores_declaration {
     struct str definition; /* from definition_queue_merge */
     struct str replaced;   /* E_CONFLICT unless the queue has this one; empty: unless it is new */
 };
-/* OK: all nodes route messages to the queue. After another outcome, a repetition completes it. */
+/* OK: all nodes route messages by the new filters. After another outcome, the leader of the queue completes
+ * the change if it is stored. */
 void stores_queue_declare(struct stores_client *c, const struct stores_declaration *d,
                           stores_done *done, void *arg);
 void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
                        stores_session_info_cb *cb, void *arg);
 void stores_queue_delete(struct stores_client *c, struct str tenant, struct str name,
                          stores_done *done, void *arg);
+/* The record of the connector with the name of this queue, in any tenant, or NULL. */
+const struct accounts_record *stores_queue_connector(const struct stores_client *c,
+                                                     struct str name);
+
+/* A message as stores_fetch without a member has returned it. */
+struct stores_position {
+    uint64_t seq, offset, size;
+};
+static inline struct stores_position stores_position_of(const struct stores_delivery *d)
+{
+    return (struct stores_position){d->seq, d->offset, d->lease.size};
+}
+struct stores_removal {
+    struct stores_session queue;
+    const struct stores_position *position; /* in their order */
+    size_t count;
+    bool is_dead; /* they have become dead letters */
+};
+/* Removes messages that are stored elsewhere, and passes on their number. Needs format 5. */
+void stores_queue_remove(struct stores_client *c, const struct stores_removal *r,
+                         stores_purged_cb *cb, void *arg);
 
 /* The time of a message (stores_lease.hlc) in milliseconds since 1970. It is the same on all nodes whose
  * clocks are right. */
 uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc);
+/* The same for its first arrival, which for a retried dead letter is earlier. */
+uint64_t stores_queue_arrival_ms(const struct stores_client *c, const struct codec_msg *msg,
+                                 const struct stores_lease *lease);
 
 /* Makes the kept messages from this time on wait again, and passes on their number. */
 void stores_queue_rewind(struct stores_client *c, const struct stores_session_info *queue,

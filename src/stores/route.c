@@ -41,7 +41,9 @@ static void route_end(struct route_op *request, enum outcome outcome)
 /* Tells whether the receiver stands for this route, in the same or a later incarnation. */
 static bool receiver_has_route(const struct dist_receiver *r, const struct dist_route *route)
 {
-    return r->kind == (uint8_t)route->kind && r->incarnation >= route->incarnation &&
+    bool is_recent = route->incarnation != 0 ? r->incarnation >= route->incarnation
+                                             : route->session == 0 || r->session == route->session;
+    return r->kind == (uint8_t)route->kind && is_recent &&
            str_eq(str_view(r->client, r->client_len), route->client);
 }
 
@@ -59,8 +61,7 @@ static bool group_has_route(const struct dist_filter *f, const struct dist_route
     return false;
 }
 
-/* Tells whether the index of this node has the route. */
-static bool index_has_route(const struct stores *s, const struct dist_route *route)
+bool stores_index_has_route(const struct stores *s, const struct dist_route *route)
 {
     const struct dist_filter *f = dist_index_find(s->index, route->tenant, route->filter);
     if (f == NULL)
@@ -110,7 +111,7 @@ static void wait_for_index(void *arg, usec_t now)
 {
     struct route_op *request = arg;
     bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PARTIAL;
-    if (index_has_route(request->op.client->stores, &request->route) ||
+    if (stores_index_has_route(request->op.client->stores, &request->route) ||
         (is_partial && request->route.kind == DIST_KIND_INBOX))
         route_end(request, OUTCOME_OK);
     else if (is_partial && !request->has_local_route)
@@ -229,7 +230,7 @@ bool stores_sub_is_known(const struct stores_client *c, struct str tenant, struc
                                .node = c->stores->conf.node,
                                .epoch = c->stores->conf.epoch,
                                .client = client};
-    return index_has_route(c->stores, &route);
+    return stores_index_has_route(c->stores, &route);
 }
 
 /* ---- routes of live sessions ---- */

@@ -11,3 +11,6 @@ void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, 
                            void *arg);
 
 enum dist_share stores_route_share(const struct codec_topic_filter *f);
+/* Tells whether the index of this node has the route. Without an incarnation, the session must match if
+ * there is one. */
+bool stores_index_has_route(const struct stores *s, const struct dist_route *route);

@@ -229,7 +229,8 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 {
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
-    s->has_short_queues = s->has_old_format = conf->has_old_format;
+    s->has_old_format = conf->has_old_format;
+    s->format = conf->has_old_format ? STORES_FORMAT_FIRST : STORES_FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
     if (s->conf.connect_usec == 0)
@@ -260,7 +261,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->directory = directory_loop_get(s->directory, i);
         stores_admission_init(c);
         stores_orphans_init(c);
-        stores_stuck_init(c);
+        stores_survey_init(c);
         stores_verify_init(c);
         stores_disk_budget_init(c);
         stores_local_route_init(c);
@@ -304,7 +305,7 @@ struct stores *stores_free(struct stores *s)
         stores_ops_stop(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
-        stores_stuck_deinit(c);
+        stores_survey_deinit(c);
         stores_verify_deinit(c);
         stores_disk_budget_deinit(c);
         stores_local_route_deinit(c);
@@ -353,22 +354,18 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
                : STORES_INDEX_BEHIND;
 }
 
-bool stores_has_long_queues(const struct stores_client *c)
+bool stores_has_format(const struct stores_client *c, enum stores_format format)
 {
-    return !atomic_load_explicit(&c->stores->has_short_queues, memory_order_relaxed);
-}
-
-bool stores_has_named_queues(const struct stores_client *c)
-{
-    return !atomic_load_explicit(&c->stores->has_old_format, memory_order_relaxed);
+    return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= format;
 }
 
 void stores_format_raise(struct stores *s, enum stores_format format)
 {
-    if (format >= STORES_FORMAT_LONG_QUEUES && atomic_load(&s->has_short_queues)) {
+    if (format <= s->format)
+        return;
+    if (format >= STORES_FORMAT_LONG_QUEUES && s->format < STORES_FORMAT_LONG_QUEUES)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
-        atomic_store(&s->has_short_queues, false);
-    }
+    s->format = format;
     if (format >= STORES_FORMAT_NAMED_QUEUES)
         atomic_store(&s->has_old_format, false);
 }

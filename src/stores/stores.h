@@ -220,10 +220,16 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 
 /* ---- inbox: persistent sessions ---- */
 
-/* Tells whether all nodes know data format 3, in which queues are limited by bytes on disk. */
-bool stores_has_long_queues(const struct stores_client *c);
-/* The same for data format 4. */
-bool stores_has_named_queues(const struct stores_client *c);
+/* Tells whether all nodes know this data format. */
+bool stores_has_format(const struct stores_client *c, enum stores_format format);
+static inline bool stores_has_long_queues(const struct stores_client *c)
+{
+    return stores_has_format(c, STORES_FORMAT_LONG_QUEUES);
+}
+static inline bool stores_has_named_queues(const struct stores_client *c)
+{
+    return stores_has_format(c, STORES_FORMAT_NAMED_QUEUES);
+}
 /* Switches to a later format for good. Call it on any loop. */
 void stores_format_raise(struct stores *s, enum stores_format format);
 /* Tells whether the switch to long queues is so recent that other nodes may not have made it. */
@@ -380,8 +386,9 @@ struct stores_origin {
     /* store the message only for connected receivers; the others count as away */
     bool is_for_connected;
     bool is_will;
-    bool is_moved;   /* it comes from another queue, so the disk budget has counted it */
-    bool is_awaited; /* the owner waits until it has read the message, even an expired one */
+    bool is_acknowledged; /* so nobody can repeat it, as with a will */
+    bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
+    bool is_awaited;      /* the owner waits until it has read the message, even an expired one */
 };
 /* Stores a message in inboxes. OK: all of them have committed it with the durability of the store.
  * msg->incarnation and msg->exchange identify repetitions. */

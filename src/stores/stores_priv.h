@@ -17,9 +17,10 @@
 #include "stores/disk_budget_priv.h"
 #include "stores/orphan_priv.h"
 #include "stores/local_route_priv.h"
+#include "stores/room_priv.h"
 #include "stores/table_priv.h"
 #include "stores/stores.h"
-#include "stores/stuck_priv.h"
+#include "stores/survey_priv.h"
 #include "stores/verify_priv.h"
 #include "stores/witness_priv.h"
 
@@ -47,7 +48,7 @@ struct stores_client {
     struct directory_loop *directory;
     struct stores_admission admission;
     struct stores_orphans orphans;
-    struct stores_stuck stuck;
+    struct stores_survey survey;
     struct stores_verify verify;
     struct stores_witness witness;
     struct stores_disk_loop disk;
@@ -80,8 +81,10 @@ struct stores {
     /* The smallest disk budget of any node (0: none), and the smallest unused part of one. */
     _Atomic uint64_t disk_max, disk_free;
     struct stores_disk_budget disk;
-    _Atomic bool has_short_queues, has_old_format; /* before the formats 3 and 4 */
-    _Atomic usec_t all_switched_at;                /* by then all nodes have left that format too */
+    struct stores_room room;
+    _Atomic enum stores_format format;
+    _Atomic bool has_old_format;    /* before format 4; for the stores below */
+    _Atomic usec_t all_switched_at; /* by then all nodes have long queues too */
 };
 
 /* Returns a number that is higher than every earlier result on this node. It is no time: it stays

@@ -44,6 +44,25 @@ def test_admin_manages_a_named_queue(w):
     assert info(w)[0] == 404 and not w.js("return window.hacked")
 
 
+def test_dead_letter_shows_its_origin_and_is_retried(w):
+    w.cluster.ctl("queue", "add", "jobs", "jobs/#")
+    try:
+        client(w, "sensor").publish("jobs/<b>berlin", "x", 1)
+        w.cluster.ctl("queue", "skip", "jobs")
+        w.sign_in("ann", route="#/queues/dead")
+        for text in "jobs/<b>berlin", "Dead letter of jobs: an operator has skipped it":
+            w.wait_text(text, ".queued")
+        w.picture("dead-letters")
+        w.js("location.hash = '#/queues/jobs'")
+        w.click("button", "Retry dead letters…")
+        confirm(w, "Retry")
+        w.until(lambda: info(w)[1]["queued"] == 1, "the message has not returned")
+    finally:
+        w.close_page()
+        for name in "jobs", "dead":
+            w.cluster.ctl("--yes", "queue", "remove", name)
+
+
 def test_connector_shows_state_host_backlog_and_error(w):
     def is_shown():
         state = {"state": "paused", "activeAt": 1, "error": HTML_INJECTION, "errorAt": 1}

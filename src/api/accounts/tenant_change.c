@@ -222,6 +222,11 @@ void api_tenant_put(struct api_request *req)
         codec_json_free(patch);
         return;
     }
+    if (codec_json_get(patch, "QueueGrantRequired") &&
+        !api_require_upgraded(req, API_NEEDS_FORMAT_5)) {
+        codec_json_free(patch);
+        return;
+    }
     api_audit_set_values(req, patch);
     change_begin(req, patch);
 }

@@ -110,6 +110,13 @@ static void put_session(struct buf *b, const struct broker_client_info *info,
     put_queue_problems(b, info);
     if (l->has_topic)
         api_put_bool(b, "mayRead", info->may_read);
+    if (l->is_single_client && info->denied_queues.n > 0) {
+        api_put_array(b, "deniedQueues");
+        for (struct str rest = info->denied_queues, name;
+             rest.n > 0 && str_next(&rest, '\n', &name);)
+            api_put_text(b, NULL, name);
+        buf_put_u8(b, ']');
+    }
     /* for persistent sessions the stores know the filters */
     if (l->is_single_client && !info->is_persistent) {
         api_put_object(b, "topicFilters");

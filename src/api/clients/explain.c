@@ -21,6 +21,8 @@
 #define STORE "inbox.store"
 #define GET(j, key) codec_json_get(j, key)
 
+enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
+
 struct explain {
     struct api_request *request;
     struct str tenant, client, topic, publisher;
@@ -35,6 +37,13 @@ struct explain {
     unsigned sub_count;             /* all subscriptions of the client */
     /* matching subscriptions: ordinary ones, shared ones, and those that No Local suppresses */
     unsigned direct_count, shared_count, no_local_count;
+    struct codec_json *groups; /* its shared subscriptions and named queues */
+    /* Of the named queues that collect the topic, the one that reaches the client best. */
+    struct reading {
+        enum reach reach;
+        const char *why; /* follows the name; NULL: there is none */
+        struct str filter;
+    } reading;
 };
 
 static void explain_free(struct explain *ex)
@@ -45,7 +54,54 @@ static void explain_free(struct explain *ex)
     buf_deinit(&ex->range);
     buf_deinit(&ex->subs);
     codec_json_free(ex->connection);
+    codec_json_free(ex->groups);
     mem_free(ex);
+}
+
+/* ---- named queues ---- */
+
+static bool has_item(const struct codec_json *list,
+                     bool (*matches)(struct str item, struct str text), struct str text)
+{
+    for (size_t i = 0; i < codec_json_count(list); i++)
+        if (matches(codec_json_text(codec_json_at(list, i)), text))
+            return true;
+    return false;
+}
+
+/* NULL unless the queue exists and collects the topic. */
+static const struct codec_json *collecting_queue(const struct explain *ex, struct str filter)
+{
+    for (size_t i = 0; i < codec_json_count(ex->groups); i++) {
+        const struct codec_json *q = codec_json_at(ex->groups, i);
+        if (str_eq(codec_json_text(GET(q, "clientId")), filter) &&
+            has_item(GET(GET(q, "definition"), "filter"), codec_topic_match, ex->topic))
+            return q;
+    }
+    return NULL;
+}
+
+static struct reading reading_of(const struct explain *ex, const struct api_sub_view *s,
+                                 const struct codec_json *queue)
+{
+    struct str name = s->filter;
+    if (has_item(GET(ex->connection, "deniedQueues"), str_eq, name))
+        return (struct reading){
+            REACH_NO, "collects the message, but the client has no right to read this queue", name};
+    if (!ex->connection)
+        return (struct reading){REACH_MAYBE,
+                                "stores the message for any reader, and the client is away", name};
+    if (s->qos == 0)
+        return (struct reading){
+            REACH_MAYBE,
+            "gives messages to a reader with QoS 0 only while no session subscribes with QoS 1",
+            name};
+    if (codec_json_u64(GET(queue, "members")) > 1)
+        return (struct reading){REACH_MAYBE, "gives each message to one of its readers", name};
+    if (codec_json_u64(GET(queue, "queued")) > 0)
+        return (struct reading){REACH_LATER, "has only this reader, but other messages wait", name};
+    return (struct reading){REACH_NOW, "has only this reader, which gets the message at once",
+                            name};
 }
 
 /* ---- subscriptions ---- */
@@ -55,7 +111,10 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
 {
     struct codec_topic_filter f;
     ex->sub_count++;
-    if (codec_topic_filter_parse(s->filter, NULL, &f) || !codec_topic_match(f.filter, ex->topic))
+    if (codec_topic_filter_parse(s->filter, NULL, &f))
+        return;
+    const struct codec_json *queue = f.is_queue ? collecting_queue(ex, s->filter) : NULL;
+    if (f.is_queue ? !queue : !codec_topic_match(f.filter, ex->topic))
         return;
     bool is_shared = f.kind != CODEC_TOPIC_NORMAL;
     bool is_suppressed = !is_shared && s->is_no_local && str_eq(ex->publisher, ex->client);
@@ -63,6 +122,13 @@ static void match_sub(struct explain *ex, const struct api_sub_view *s)
     api_put_text(&ex->subs, "topicFilter", s->filter);
     api_put_number(&ex->subs, "qos", s->qos);
     api_put_bool(&ex->subs, "noLocal", s->is_no_local);
+    if (queue) {
+        struct reading reading = reading_of(ex, s, queue);
+        ex->reading = reading.reach >= ex->reading.reach ? reading : ex->reading;
+        api_put_number(&ex->subs, "members", codec_json_u64(GET(queue, "members")));
+        buf_put_u8(&ex->subs, '}');
+        return;
+    }
     if (is_shared) {
         uint64_t n = broker_group_member_count(ex->request->api->conf.broker, ex->tenant, &f);
         if (n) /* this node may not have the subscriptions yet */
@@ -95,8 +161,6 @@ static void match_subs(struct explain *ex)
 
 /* ---- the answer ---- */
 
-enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
-
 /* Prefers the answer of the client's node, which also knows the rules from a plugin.  If the client
  * is not connected or its node is too old to answer this, applies the rules of this node. */
 static bool may_read(const struct explain *ex)
@@ -126,11 +190,14 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
     }
     if (!ex->connection && !ex->is_stored)
         snprintf(why, 256, "the client is not connected and has no stored session");
-    else if (ex->direct_count + ex->shared_count + ex->no_local_count == 0)
+    else if (ex->direct_count + ex->shared_count + ex->no_local_count == 0 && !ex->reading.why)
         snprintf(why, 256, "none of its %u subscriptions matches the topic", ex->sub_count);
     else if (!may_read(ex))
         snprintf(why, 256, "the access rules do not let the client read this topic");
-    else if (ex->direct_count + ex->shared_count == 0)
+    else if (ex->direct_count + ex->shared_count == 0 && ex->reading.why) {
+        snprintf(why, 256, "%.*s %s", STR_ARG(ex->reading.filter), ex->reading.why);
+        return ex->reading.reach;
+    } else if (ex->direct_count + ex->shared_count == 0)
         snprintf(why, 256, "the client publishes the message itself and subscribed with No Local");
     else if (is_queue_full(ex))
         snprintf(
@@ -193,6 +260,9 @@ static void queues_found(void *arg, const struct api_client_queues *queues)
     char why[256];
     struct buf b = {0};
     if (ex->request->api) {
+        buf_printf(&b, "[%.*s]", STR_ARG(buf_str(&queues->groups)));
+        ex->groups = api_json_parse(buf_str(&b));
+        b.n = 0;
         match_subs(ex);
         enum reach reach = decide_reach(ex, why);
         buf_put_u8(&b, '{');

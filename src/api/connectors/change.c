@@ -1,7 +1,7 @@
 /* Creates, changes and removes connectors.  SPDX-License-Identifier: Apache-2.0
  *
- * The queue is declared before the record is written, and removed after it. So a connector always has
- * its queue, and no message after the response is missed. */
+ * The queue is created before the record, and removed after it, so a connector always has its queue. A
+ * change writes the record first: if this node dies then, the leader of the queue completes it. */
 #include "api/accounts/accounts_priv.h"
 #include "api/connectors/connectors_priv.h"
 #include "api/messages/messages_priv.h"
@@ -42,6 +42,24 @@ static void on_queue_removed(void *arg, enum outcome outcome)
                    "the connector is removed, but its queue may remain: bilrostctl queue");
 }
 
+static void queue_declare(struct change *c, void (*done)(void *arg, int status, const char *text))
+{
+    struct definition_connector connector;
+    struct buf patch = {0};
+    definition_connector_init(&connector, buf_str(&c->definition));
+    definition_connector_queue_put(&connector, &patch);
+    api_queue_change(c->record.request, &(struct api_queue_change){
+                                            .tenant = connector.tenant,
+                                            .name = str_of(c->queue),
+                                            .patch = api_json_parse(buf_str(&patch)),
+                                            .mode = API_QUEUE_ANY,
+                                            .needs_dead_queue = connector.dead_letter_topic.n == 0,
+                                            .done = done,
+                                            .arg = c});
+    definition_connector_deinit(&connector);
+    buf_deinit(&patch);
+}
+
 static void on_written(void *arg, enum outcome outcome, struct str result)
 {
     struct change *c = arg;
@@ -54,8 +72,10 @@ static void on_written(void *arg, enum outcome outcome, struct str result)
     else if (!c->record.patch && api)
         stores_queue_delete(api_stores_client(api), c->tenant.view, str_of(c->queue),
                             on_queue_removed, c);
+    else if (!c->record.must_be_new && api)
+        queue_declare(c, change_end);
     else
-        change_end(c, 200, "OK");
+        change_end(c, api ? 200 : 503, api ? "OK" : "TRY_LATER");
 }
 
 static void record_write(void *arg, int queue_status, const char *text)
@@ -79,23 +99,21 @@ static void record_write(void *arg, int queue_status, const char *text)
     buf_deinit(&command);
 }
 
-static void queue_declare(struct change *c)
+static void definition_store(struct change *c)
 {
     struct definition_connector connector;
-    struct buf patch = {0};
+    struct buf queue = {0};
+    char error[DEFINITION_ERROR_MAX];
     api_audit_set_values(c->record.request, c->record.patch);
     definition_connector_init(&connector, buf_str(&c->definition));
-    definition_connector_queue_put(&connector, &patch);
-    api_queue_change(c->record.request, &(struct api_queue_change){
-                                            .tenant = connector.tenant,
-                                            .name = str_of(c->queue),
-                                            .patch = api_json_parse(buf_str(&patch)),
-                                            .mode = API_QUEUE_ANY,
-                                            .needs_dead_queue = connector.dead_letter_topic.n == 0,
-                                            .done = record_write,
-                                            .arg = c});
+    if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue, error))
+        change_end(c, 400, error);
+    else if (c->record.must_be_new)
+        queue_declare(c, record_write);
+    else
+        record_write(c, 200, "OK");
     definition_connector_deinit(&connector);
-    buf_deinit(&patch);
+    buf_deinit(&queue);
 }
 
 static void definition_change(struct change *c, struct str old)
@@ -114,7 +132,7 @@ static void definition_change(struct change *c, struct str old)
     else if (c->definition.n > ACCOUNTS_VALUE_MAX)
         change_end(c, 400, "a definition has at most 64 KiB");
     else
-        queue_declare(c);
+        definition_store(c);
 }
 
 static void on_read(void *arg, enum outcome outcome, struct accounts_reply *reply)

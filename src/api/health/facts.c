@@ -15,7 +15,6 @@
 #include "net/random.h"
 #include "base/version.h"
 #include "stores/disk_budget.h"
-#include "stores/stuck.h"
 
 uint64_t api_memory_used(void)
 {
@@ -114,9 +113,11 @@ static void put_readiness(const struct api_conf *c, struct buf *b)
     if (c->storage)
         c->storage(c->arg, &why);
     put_lines(b, "storage", buf_str(&why));
-    why.n = 0;
-    stores_stuck_describe(c->stores, &why);
-    put_lines(b, "stuckMessages", buf_str(&why));
+    for (enum stores_finding which = 0; which < STORES_FINDING_COUNT; which++) {
+        why.n = 0;
+        stores_survey_describe(c->stores, which, &why);
+        put_lines(b, api_queue_fact_name(which), buf_str(&why));
+    }
     buf_deinit(&why);
     buf_deinit(&warnings);
 }

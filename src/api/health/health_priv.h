@@ -4,6 +4,7 @@
 #include "api/core/core_priv.h"
 #include "auth/auth.h"
 #include "stores/disk_budget.h"
+#include "stores/survey.h"
 
 /* ---- facts.c ---- */
 
@@ -91,8 +92,9 @@ void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);
 /* storage_alarm.c: adds the alarm for a line of node/storage.c.  False: the line has another subject. */
 bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str line, bool is_ready);
 
-/* stuck_alarm.c */
-void api_stuck_alarms(struct api_alarms *alarms, const struct codec_json *facts);
+/* queue_alarm.c */
+const char *api_queue_fact_name(enum stores_finding which);
+void api_queue_alarms(struct api_alarms *alarms, const struct codec_json *facts);
 
 /* sick_alarm.c: adds an alarm and returns true if this reason of node `id` is a sickness. */
 bool api_sick_alarm(struct api_alarms *alarms, const char *id, struct str reason);

@@ -329,7 +329,7 @@ static void node_alarms(struct status *s, const struct codec_json *facts, const 
     durability_alarm(s, facts, id);
     clock_alarm(s, facts, id);
     auth_files_alarm(s, facts, id);
-    api_stuck_alarms(&s->alarms, facts);
+    api_queue_alarms(&s->alarms, facts);
     const struct codec_json *why = codec_json_get(facts, "reasons");
     for (size_t i = 0; i < codec_json_count(why); i++) {
         struct str text = codec_json_text(codec_json_at(why, i));

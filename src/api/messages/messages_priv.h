@@ -2,6 +2,7 @@
 #pragma once
 
 #include "api/core/core_priv.h"
+#include "stores/stores.h"
 
 /* ---- pubsub.c ---- */
 
@@ -25,6 +26,12 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s);
 
 /* ---- named.c ---- */
 
+/* Checks the parameter name. On an error, sends a 400 and returns false. */
+must_use bool api_require_queue_name(struct api_request *req);
+void api_reply_queue_outcome(void *req, enum outcome outcome);
+/* E_CONFLICT: the operator has changed the queue for dead letters. */
+void api_dead_queue_declare(struct api *api, struct str tenant, stores_done *done, void *arg);
+
 enum api_queue_mode { API_QUEUE_NEW, API_QUEUE_OLD, API_QUEUE_ANY };
 
 struct api_queue_change {
@@ -43,6 +50,13 @@ void api_queue_change(struct api_request *req, const struct api_queue_change *ch
 void api_named_queue_describe(struct api_request *req, struct str tenant, struct str name,
                               struct buf *b, void (*done)(void *arg, enum outcome outcome),
                               void *arg);
+
+/* ---- dead_letter.c ---- */
+
+/* Adds the member "dead" to the open object of a message, if it is a dead letter. */
+void api_put_dead_letter(struct buf *b, const struct codec_msg *m);
+/* Appends the topic of the dead letters of a queue, or of its connector. */
+void api_dead_topic_put(struct api *api, const struct stores_session_info *queue, struct buf *out);
 
 /* ---- named_metrics.c ---- */
 

@@ -3,12 +3,11 @@
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "definition/queue.h"
-#include "stores/accounts.h"
 #include "stores/queue.h"
 
 #define NO_QUEUE "there is no such queue"
 
-static bool name_check(struct api_request *req)
+bool api_require_queue_name(struct api_request *req)
 {
     char error[DEFINITION_ERROR_MAX];
     if (definition_name_check(api_param(req, "name"), DEFINITION_NAME_MAX, error))
@@ -17,7 +16,7 @@ static bool name_check(struct api_request *req)
     return false;
 }
 
-static void reply_outcome(void *req, enum outcome outcome)
+void api_reply_queue_outcome(void *req, enum outcome outcome)
 {
     if (outcome == OUTCOME_E_NO_SESSION)
         api_reply_text(req, 404, NO_QUEUE);
@@ -49,7 +48,8 @@ static void on_declared(void *arg, enum outcome outcome)
     else if (outcome == OUTCOME_E_CONFLICT)
         change_end(arg, 409, "CONFLICT");
     else
-        change_end(arg, 503, "a store does not answer: repeat the command to complete it");
+        change_end(arg, 503,
+                   "a store does not answer, so the change may be made or not: repeat the command");
 }
 
 /* E_CONFLICT: the operator has changed the queue for dead letters. */
@@ -65,6 +65,13 @@ static void declare(void *arg, enum outcome dead_queue_outcome)
                                                           buf_str(&c->definition),
                                                           buf_str(&c->old)},
                              on_declared, c);
+}
+
+void api_dead_queue_declare(struct api *api, struct str tenant, stores_done *done, void *arg)
+{
+    struct stores_declaration d = {tenant, STR(DEFINITION_DEAD_QUEUE),
+                                   STR("{\"filter\":[\"" DEFINITION_DEAD_PREFIX "#\"]}"), STR("")};
+    stores_queue_declare(api_stores_client(api), &d, done, arg);
 }
 
 static bool needs_dead_queue(const struct change *c)
@@ -95,11 +102,7 @@ static void on_old_definition(void *arg, enum outcome outcome, const struct stor
     else if (!needs_dead_queue(c))
         declare(c, OUTCOME_OK);
     else
-        stores_queue_declare(api_stores_client(c->request->api),
-                             &(struct stores_declaration){
-                                 c->what.tenant, STR(DEFINITION_DEAD_QUEUE),
-                                 STR("{\"filter\":[\"" DEFINITION_DEAD_PREFIX "#\"]}"), STR("")},
-                             declare, c);
+        api_dead_queue_declare(c->request->api, c->what.tenant, declare, c);
 }
 
 void api_queue_change(struct api_request *req, const struct api_queue_change *change)
@@ -119,7 +122,7 @@ void api_named_queue_put(struct api_request *req)
 {
     struct str tenant = api_param(req, "tenant_id"), name = api_param(req, "name");
     bool is_new = str_eq(api_param(req, "create"), STR("true"));
-    if (!name_check(req) || !api_require_word(req, "create", "true false"))
+    if (!api_require_queue_name(req) || !api_require_word(req, "create", "true false"))
         return;
     if (!api_tenant_find(req->api, tenant)) {
         api_reply_text(req, 404, "no such tenant");
@@ -147,16 +150,14 @@ void api_named_queue_put(struct api_request *req)
 
 void api_named_queue_delete(struct api_request *req)
 {
-    struct str name = api_param(req, "name"), prefix = STR(DEFINITION_CONNECTOR_QUEUE);
-    if (!name_check(req))
+    struct str name = api_param(req, "name");
+    if (!api_require_queue_name(req))
         return;
-    if (str_has_prefix(name, prefix) &&
-        accounts_index_find(stores_accounts(req->api->conf.stores), ACCOUNTS_CONNECTOR,
-                            str_view(name.p + prefix.n, name.n - prefix.n)))
+    if (stores_queue_connector(api_stores_client(req->api), name))
         api_reply_text(req, 409, "a connector needs this queue: remove the connector");
     else
         stores_queue_delete(api_stores_client(req->api), api_param(req, "tenant_id"), name,
-                            reply_outcome, req);
+                            api_reply_queue_outcome, req);
 }
 
 /* ---- showing ---- */
@@ -229,13 +230,13 @@ static void answer_send(void *arg, enum outcome outcome)
     if (outcome == OUTCOME_OK)
         api_reply_json(a->request, &a->json);
     else
-        reply_outcome(a->request, outcome);
+        api_reply_queue_outcome(a->request, outcome);
     answer_free(a);
 }
 
 void api_named_queue(struct api_request *req)
 {
-    if (!name_check(req))
+    if (!api_require_queue_name(req))
         return;
     struct answer *a = answer_new(req);
     api_named_queue_describe(req, api_param(req, "tenant_id"), api_param(req, "name"), &a->json,
@@ -271,7 +272,7 @@ static void on_queue_to_rewind(void *arg, enum outcome outcome, const struct sto
 void api_named_queue_rewind(struct api_request *req)
 {
     uint64_t time_ms;
-    if (!name_check(req) || !api_param_number(req, "time", 0, INT64_MAX, 0, &time_ms))
+    if (!api_require_queue_name(req) || !api_param_number(req, "time", 0, INT64_MAX, 0, &time_ms))
         return;
     struct answer *a = answer_new(req);
     a->time_ms = time_ms;

@@ -3,10 +3,11 @@
  * The node that leads a queue reports it, so the sum over all nodes has each queue once. */
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
+#include "definition/queue.h"
 #include "net/clock.h"
 #include "stores/queue.h"
 
-enum { MESSAGES, BYTES, AGE, READERS, REPEATS, DEAD_LETTERS, KEPT_BYTES, METRIC_COUNT };
+enum { MESSAGES, BYTES, AGE, READERS, REPEATS, DEAD_LETTERS, KEPT_BYTES, MAX_BYTES, METRIC_COUNT };
 
 static const struct {
     const char *name, *type, *help;
@@ -20,6 +21,7 @@ static const struct {
                       "messages that have used up their attempts"},
     [KEPT_BYTES] = {"bilrost_named_queue_kept_bytes", "gauge",
                     "bytes of the finished messages that are kept"},
+    [MAX_BYTES] = {"bilrost_named_queue_max_bytes", "gauge", "the key maxBytes; 0: no limit"},
 };
 
 struct collection {
@@ -79,6 +81,10 @@ static void on_queue(void *arg, const struct stores_session_info *s)
                                   [REPEATS] = s->named.repeats,
                                   [DEAD_LETTERS] = s->named.dead_letters,
                                   [KEPT_BYTES] = s->named.kept_bytes}};
+    struct definition_queue definition;
+    definition_queue_init(&definition, s->named.definition);
+    q->value[MAX_BYTES] = definition.byte_max;
+    definition_queue_deinit(&definition);
     api_put_label(&q->labels, "tenant", s->tenant);
     api_put_label(&q->labels, "queue", s->named.name);
     c->pending_count++;

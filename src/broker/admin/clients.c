@@ -126,7 +126,8 @@ static struct str text_put(struct entry *entry, struct str s)
 static void text_views_set(struct entry *entry)
 {
     size_t at = 0;
-    struct str *part[] = {&entry->info.client, &entry->info.user, &entry->info.listener};
+    struct str *part[] = {&entry->info.client, &entry->info.user, &entry->info.listener,
+                          &entry->info.denied_queues};
     for (size_t i = 0; i < countof(part); i++) {
         part[i]->p = (char *)entry->text.p + at;
         at += part[i]->n;
@@ -164,6 +165,9 @@ static struct entry *entry_new(const struct search *search, struct broker_conn *
     entry->info.client = text_put(entry, session_client_id(c->session));
     entry->info.user = text_put(entry, c->user.view);
     entry->info.listener = text_put(entry, str_of(c->listener->name));
+    size_t before = entry->text.n;
+    broker_member_put_denied(c, &entry->text);
+    entry->info.denied_queues.n = entry->text.n - before;
     if (c->stream) {
         (void)net_address_format(net_stream_peer(c->stream), entry->address);
         entry->info.bytes_in = net_stream_read_total(c->stream);

@@ -60,6 +60,11 @@ bool broker_access_has_service(const struct broker_conn *c)
     return c->admit.access && c->admit.access->had_service && is_service_configured(c);
 }
 
+const struct auth_acl *broker_access_login_rules(const struct broker_conn *c)
+{
+    return c->admit.access ? c->admit.access->rules : NULL;
+}
+
 /* ---- answers ---- */
 
 static uint64_t answer_key(const struct broker_conn *c, enum auth_http_acc acc, struct str topic,

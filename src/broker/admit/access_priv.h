@@ -55,6 +55,7 @@ const char *broker_access_error_text(const struct broker_conn *c);
 
 /* Also without a service. */
 bool broker_access_has_service(const struct broker_conn *c);
+const struct auth_acl *broker_access_login_rules(const struct broker_conn *c); /* NULL: none */
 /* The question about a filter (SUBSCRIBE) or the topic of a message (READ). */
 struct auth_http_values broker_access_values(const struct broker_conn *c, enum auth_http_acc acc,
                                              struct str topic, uint8_t qos);

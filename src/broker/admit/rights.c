@@ -35,6 +35,21 @@ enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str
     return acl ? broker_rights_acl_covers(c, acl, filter, qos) : AUTH_ACL_ALL;
 }
 
+enum auth_acl_verdict broker_rights_rule_for(const struct broker_conn *c, struct str name,
+                                             uint8_t qos)
+{
+    const struct auth_acl *acl[] = {broker_access_login_rules(c), broker_rights_acl(c)};
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, name, qos);
+    for (size_t i = 0; i < countof(acl); i++) {
+        if (!acl[i])
+            continue;
+        struct auth_acl_coverage found = auth_acl_coverage(acl[i], &q);
+        if (found.is_complete)
+            return found.has_deny ? AUTH_ACL_NO : AUTH_ACL_YES;
+    }
+    return AUTH_ACL_UNMATCHED;
+}
+
 bool broker_rights_may_publish(const struct broker_conn *c, const struct codec_msg *msg)
 {
     struct str topic = msg->topic;

@@ -21,6 +21,10 @@ bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *
 enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str filter,
                                          uint8_t qos);
 
+/* What the rules say about subscribing to this name: YES, NO, or UNMATCHED, also if there are none. */
+enum auth_acl_verdict broker_rights_rule_for(const struct broker_conn *c, struct str name,
+                                             uint8_t qos);
+
 static inline struct auth_acl_query broker_rights_acl_query(const struct broker_conn *c,
                                                             enum auth_acl_action action,
                                                             struct str topic, uint8_t qos)

@@ -123,8 +123,9 @@ static void on_timer(void *arg, usec_t now)
     for (unsigned n = 0; it != &l->conns && n < STEP_MAX; n++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
+        bool needed_grant = c->settings->value.queue_grant_required;
         conn_update_settings(c, &cache);
-        if (broker_account_update(c))
+        if (broker_account_update(c) || needed_grant != c->settings->value.queue_grant_required)
             broker_subscribe_reauthorize(c);
     }
     merge_cache_clear(&cache);

@@ -1,4 +1,4 @@
-/* The memory of a member and its jobs, and what all kinds of members do with them.
+/* The memory of a member and its jobs, and the steps that the files about members share.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/job_priv.h"
@@ -95,6 +95,19 @@ void broker_member_stop(struct broker_member *m, bool needs_successor)
     member_stop(&m->machine, needs_successor);
     broker_jobs_free(m, MEMBER_WAITING);
     broker_conn_mark_dirty(m->conn);
+}
+
+void broker_member_kick(struct broker_member *m, enum session_end_cause cause, uint8_t reason,
+                        const char *why)
+{
+    struct session_event ev = {.type = SESSION_EV_KICK};
+    ev.kick = (struct session_refused){.cause = cause,
+                                       .reason = reason,
+                                       .reason_string = str_of(why),
+                                       .why = why,
+                                       .topic = broker_member_filter(m)};
+    if (m->conn->is_open)
+        broker_conn_step(m->conn, &ev);
 }
 
 void broker_member_retry_later(struct broker_member *m)

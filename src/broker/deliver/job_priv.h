@@ -1,9 +1,10 @@
-/* The memory of a member and its jobs, and what all kinds of members do with them.
+/* The memory of a member and its jobs, and the steps that the files about members share.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "broker/deliver/member_priv.h"
+#include "definition/queue.h"
 #include "member/member.h"
 
 struct broker_job {
@@ -16,12 +17,26 @@ struct broker_job {
     char holder_bytes[];
 };
 
+struct broker_turn {
+    struct net_timer timer;
+    usec_t confirmed_at; /* when the queue last said that this is the active reader */
+    unsigned beat_count; /* in progress */
+    bool is_active, is_notified;
+};
+
 struct broker_member {
     struct member machine;
     struct broker_member *next; /* of the connection */
     struct broker_conn *conn;   /* referenced */
     struct broker_member_options options;
-    struct broker_queue_reader *reader; /* NULL: a shared subscription */
+    struct definition_queue terms;
+    struct str_owned
+        definition; /* of a named queue; empty: not known, or the client may not read it */
+    struct broker_turn turn;
+    struct broker_topic_question *question; /* NULL: none yet */
+    struct list dead_letters;               /* that are being published */
+    struct list ready;                      /* while the members of the connection take turns */
+    struct buf props;                       /* of the message that is being sent */
     uint64_t id;
     uint64_t incarnation, attach_seq; /* 0: it has not joined */
     size_t bytes;                     /* of the messages of its jobs */
@@ -31,9 +46,11 @@ struct broker_member {
     void (*done)(void *arg);
     void *arg;
     uint32_t subscriber_count; /* for the next command; 0: not counted since the last one */
-    bool has_denied;           /* its access rules have denied a job */
-    uint8_t refusal;           /* a reason code for SUBACK; 0: none */
-    bool is_querying;          /* for the routes of its group, or the definition of its queue */
+    bool is_named;
+    bool has_declined; /* it has left a job to others */
+    bool has_denied;   /* the same for its access rules, in a shared subscription */
+    uint8_t refusal;   /* a reason code for SUBACK; 0: none */
+    bool is_querying;  /* for the routes of its group, or the definition of its queue */
     bool delays_detach;
     size_t name_len;
     char name[]; /* of the queue */
@@ -42,6 +59,23 @@ struct broker_member {
 static inline struct str broker_member_filter(const struct broker_member *m)
 {
     return str_view(m->name + 1, m->name_len - 1);
+}
+
+static inline struct str broker_member_queue_name(const struct broker_member *m)
+{
+    size_t skip = m->is_named ? 1 + strlen(CODEC_TOPIC_QUEUE) : 1;
+    return str_view(m->name + skip, m->name_len - skip);
+}
+
+static inline bool broker_member_is_connector(const struct broker_member *m)
+{
+    return str_has_prefix(broker_member_queue_name(m), STR(DEFINITION_CONNECTOR_QUEUE));
+}
+
+/* Before data format 4, a job can only be done. */
+static inline bool broker_member_has_verdicts(const struct broker_member *m)
+{
+    return m->is_named || m->machine.role != MEMBER_NO_ROLE;
 }
 
 static inline struct stores_session broker_member_ref(const struct broker_member *m)
@@ -76,6 +110,8 @@ int broker_member_send(struct broker_member *m, const struct codec_msg *msg, uin
 bool broker_member_await_output(struct broker_member *m);
 /* Its unfinished leases return to the group when it has left. */
 void broker_member_stop(struct broker_member *m, bool needs_successor);
+void broker_member_kick(struct broker_member *m, enum session_end_cause cause, uint8_t reason,
+                        const char *why);
 void broker_member_retry_later(struct broker_member *m);
 /* Ends the waits of SUBACK, UNSUBACK and the detach. */
 void broker_member_end_waits(struct broker_member *m);

@@ -1,5 +1,5 @@
 /* Runs the machine of src/member for each shared subscription and named queue of a connection.
- * share_reader.c and queue_reader.c pass the jobs to the session.
+ * reader.c passes the jobs to the session.
  *
  * 1. The next connection of the client waits until the queue knows what this one has acknowledged.
  *
@@ -7,10 +7,14 @@
 #include "broker/deliver/member_priv.h"
 
 #include "base/mem.h"
+#include "broker/deliver/failed_job_priv.h"
+#include "broker/deliver/inbox_access_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_qos2_priv.h"
-#include "broker/deliver/queue_reader_priv.h"
-#include "broker/deliver/share_reader_priv.h"
+#include "broker/deliver/reader_priv.h"
+#include "broker/deliver/role_priv.h"
+#include "broker/deliver/terms_priv.h"
+#include "broker/deliver/turn_priv.h"
 
 #define BYTES_MAX                                                                                  \
     ((size_t)256 << 10) /* of the messages in memory; further leases are fetched later */
@@ -23,14 +27,14 @@ static bool member_eq(const void *item, const void *key)
     return ((const struct broker_member *)item)->id == *(const uint64_t *)key;
 }
 
-static bool is_single(const struct broker_member *m)
+static bool holds_more(const struct broker_member *m)
 {
-    return m->reader && broker_queue_reader_is_single(m->reader);
+    return m->terms.is_single && m->options.qos > 0;
 }
 
 static bool has_room(const struct broker_member *m)
 {
-    return m->bytes < BYTES_MAX * (is_single(m) ? SINGLE_FACTOR : 1);
+    return m->bytes < BYTES_MAX * (holds_more(m) ? SINGLE_FACTOR : 1);
 }
 
 static void timer_arm(struct broker_loop *l, usec_t span)
@@ -54,8 +58,9 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
     m->name_len = 1 + filter.n;
     m->name[0] = STORES_GROUP_PREFIX[0];
     memcpy(m->name + 1, filter.p, filter.n);
-    if (str_has_prefix(filter, STR(CODEC_TOPIC_QUEUE)))
-        m->reader = broker_queue_reader_new(m);
+    m->is_named = str_has_prefix(filter, STR(CODEC_TOPIC_QUEUE));
+    list_init(&m->dead_letters);
+    broker_turn_init(m);
     m->next = c->deliver.members;
     c->deliver.members = m;
     map_put(&l->deliver.members.by_id, m->id, m);
@@ -72,7 +77,12 @@ static void member_free(struct broker_member *m)
     while (*at != m)
         at = &(*at)->next;
     *at = m->next;
-    broker_queue_reader_free(m->reader);
+    broker_failed_jobs_free(m);
+    net_timer_del(m->conn->loop->net, &m->turn.timer);
+    broker_topic_question_free(m->question);
+    definition_queue_deinit(&m->terms);
+    str_free(&m->definition);
+    buf_deinit(&m->props);
     for (enum member_stage stage = 0; stage < MEMBER_STAGES; stage++)
         broker_jobs_free(m, stage);
     must(map_del(&m->conn->loop->deliver.members.by_id, m->id, m));
@@ -82,8 +92,8 @@ static void member_free(struct broker_member *m)
 
 static void create_successor(struct broker_member *m)
 {
-    if (m->reader && m->machine.state == MEMBER_GONE)
-        broker_queue_reader_removed(m->reader);
+    if (m->machine.state == MEMBER_GONE)
+        broker_turn_removed(m);
     if (m->conn->is_open)
         memcpy(member_create(m->conn, broker_member_filter(m), &m->options)->direct_lanes,
                m->direct_lanes, sizeof m->direct_lanes);
@@ -108,8 +118,8 @@ void broker_member_acknowledged(void *lease, uint8_t reason)
 {
     struct broker_job *job = lease;
     broker_conn_mark_dirty(job->member->conn);
-    if (job->member->reader && reason >= 0x80)
-        broker_queue_reader_refused(job->member->reader, job, reason);
+    if (reason >= 0x80)
+        broker_job_refused(job, reason);
     else
         broker_job_finish(job, MEMBER_DONE);
 }
@@ -132,7 +142,8 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
     member_fetched(&m->machine, take_outcome(m, r->outcome), r->count);
     for (size_t i = 0;
          r->outcome == OUTCOME_OK && m->machine.state == MEMBER_ACTIVE && i < r->count; i++)
-        broker_job_take(m, &r->delivery[i]);
+        if (r->delivery[i].seq >= m->machine.next_number) /* member_go_back may have returned it */
+            broker_job_take(m, &r->delivery[i]);
 }
 
 bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_leased *leased)
@@ -146,11 +157,11 @@ bool broker_member_on_leased(void *arg, unsigned loop, const struct stores_lease
         return false;
     if (d && d->seq == 0) {
         if (m->conn->is_open)
-            broker_share_reader_push(m, d->msg);
+            broker_reader_push(m, d->msg);
         return true;
     }
     if (!d && leased->next_number <= m->machine.known_number) /* a reminder: messages wait */
-        broker_share_reader_check_group(m);
+        broker_role_check_group(m);
     if (leased->next_number == 0 && m->attach_seq != 0)
         member_removed(&m->machine);
     member_announce(&m->machine, leased->next_number);
@@ -182,11 +193,11 @@ static void join_done(void *arg, enum outcome outcome, const struct stores_lease
         m->incarnation = joined->incarnation;
         m->attach_seq = joined->attach_seq;
         member_announce(&m->machine, joined->next_number);
+        broker_turn_joined(m);
+    } else if (outcome == OUTCOME_E_NO_SESSION || outcome == OUTCOME_E_CONFLICT) {
+        str_free(&m->definition); /* the queue has another one by now */
     }
-    if (m->reader)
-        broker_queue_reader_joined(m->reader, outcome);
-    else
-        broker_share_reader_check_group(m);
+    broker_role_check_group(m);
     if (m->machine.state != MEMBER_STOPPING)
         broker_member_end_waits(m);
 }
@@ -194,8 +205,7 @@ static void join_done(void *arg, enum outcome outcome, const struct stores_lease
 static void send_join(struct broker_member *m, const struct member_command *command)
 {
     struct broker_conn *c = m->conn;
-    struct str definition = {0};
-    if (m->reader && !broker_queue_reader_may_join(m->reader, &definition))
+    if (!broker_terms_prepare(m))
         return;
     if (!stores_has_long_queues(c->loop->stores)) { /* publishers choose a member themselves */
         m->options.member_max = 0;
@@ -210,7 +220,7 @@ static void send_join(struct broker_member *m, const struct member_command *comm
                                .member_id = m->id,
                                .connected_at = c->opened_hlc,
                                .credit = command->credit,
-                               .definition = definition,
+                               .definition = m->definition.view,
                                .role = command->role,
                                .member_max =
                                    command->role != MEMBER_NO_ROLE ? m->options.member_max : 0};
@@ -243,7 +253,7 @@ static void send_requests(struct broker_member *m)
         stores_fetch(c->loop->stores, &ref, /*is_qos0=*/false, m->machine.next_number,
                      SESSION_WINDOW_MAX, fetch_done, m);
     struct window_limits limits = session_window_limits(c->session);
-    if (is_single(m))
+    if (holds_more(m))
         limits.min = limits.max *= SINGLE_FACTOR;
     broker_member_passed_on_update(m);
     struct member_command command =
@@ -266,21 +276,41 @@ static bool may_have_older_messages(const struct broker_conn *c)
     return reader && !reader->is_past_old_format && reader->next_seq < reader->known_seq;
 }
 
+/* Turns the list of members so that this one is the last. */
+static void make_last(struct broker_member *m)
+{
+    struct broker_member **first = &m->conn->deliver.members, *last = m;
+    while (last->next)
+        last = last->next;
+    last->next = *first;
+    *first = m->next;
+    m->next = NULL;
+}
+
+/* The members share the send window. They take turns, so that a backlog cannot starve the other queues. */
+static void begin_jobs(struct broker_conn *c)
+{
+    struct broker_member *served = NULL;
+    struct list ready;
+    list_init(&ready);
+    for (struct broker_member *m = c->deliver.members; m; m = m->next) {
+        broker_turn_notify(m);
+        list_push_back(&ready, &m->ready);
+    }
+    list_pop_each (m, &ready, struct broker_member, ready) {
+        struct broker_job *job = broker_job_first(m, MEMBER_WAITING);
+        if (!job || !broker_reader_begin(m, job))
+            continue;
+        served = m;
+        list_push_back(&ready, &m->ready);
+    }
+    if (served)
+        make_last(served);
+}
+
 /* Does what the state of the member allows. Returns false when it can be freed. */
 static bool member_advance(struct broker_member *m)
 {
-    struct broker_conn *c = m->conn;
-    if (m->machine.needs_successor)
-        create_successor(m);
-    if (!m->reader)
-        broker_share_reader_update_role(m);
-    bool may_begin = c->subscribing == 0 && !may_have_older_messages(c);
-    for (struct broker_job *job; may_begin && (job = broker_job_first(m, MEMBER_WAITING)) != NULL;)
-        if (!(m->reader ? broker_queue_reader_begin(m->reader, job)
-                        : broker_share_reader_begin(m, job)))
-            break;
-    if (m->reader && may_begin)
-        broker_queue_reader_notify(m->reader);
     broker_member_finish_stored(m);
     if (m->machine.state != MEMBER_GONE) {
         send_requests(m);
@@ -288,13 +318,20 @@ static bool member_advance(struct broker_member *m)
     }
     give_up_claims(m);
     broker_member_end_waits(m);
-    return !member_is_done(&m->machine) || m->is_querying ||
-           (m->reader && broker_queue_reader_is_busy(m->reader));
+    return !member_is_done(&m->machine) || m->is_querying || m->turn.beat_count > 0 ||
+           broker_topic_question_is_waiting(m->question);
 }
 
 void broker_member_turn_end(struct broker_conn *c)
 {
     broker_conn_ref(c);
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        if (m->machine.needs_successor)
+            create_successor(m);
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        broker_role_update(m);
+    if (c->subscribing == 0 && !may_have_older_messages(c))
+        begin_jobs(c);
     for (struct broker_member *m = c->deliver.members, *next; m; m = next) {
         bool is_needed = member_advance(m);
         next = m->next;
@@ -337,7 +374,7 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
     c->deliver.member_changes++;
     if (m)
         m->options = *options;
-    if (m && m->reader && m->attach_seq == 0) { /* the SUBACK needs its result */
+    if (m && m->is_named && m->attach_seq == 0) { /* the SUBACK needs its result */
         member_resume(&m->machine, /*must_verify=*/false);
         broker_conn_mark_dirty(c);
         wait_for(m, done, arg);
@@ -349,6 +386,13 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
 bool broker_member_is_in(const struct broker_conn *c, struct str filter)
 {
     return member_find(c, filter) != NULL;
+}
+
+void broker_member_put_denied(const struct broker_conn *c, struct buf *out)
+{
+    for (const struct broker_member *m = c->deliver.members; m; m = m->next)
+        if (m->refusal == CODEC_MQTT_RC_NOT_AUTHORIZED)
+            buf_printf(out, "%.*s\n", STR_ARG(broker_member_filter(m)));
 }
 
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
@@ -371,10 +415,8 @@ void broker_member_conn_ended(struct broker_conn *c, bool is_by_client)
 {
     for (struct broker_member *m = c->deliver.members; m; m = m->next) {
         broker_member_stop(m, /*needs_successor=*/false);
-        if (m->reader)
-            broker_queue_reader_conn_ended(m->reader, is_by_client);
-        else
-            broker_share_reader_conn_ended(m, is_by_client);
+        if (is_by_client)
+            broker_job_blame_first(m);
         broker_jobs_free(m, MEMBER_IN_FLIGHT);
         broker_jobs_free(m, MEMBER_TO_CLAIM);
         m->delays_detach = m->machine.state != MEMBER_GONE && !m->machine.is_paused;

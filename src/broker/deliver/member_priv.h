@@ -62,3 +62,5 @@ void broker_member_init(struct broker_loop *l);
 void broker_member_deinit(struct broker_loop *l);
 
 bool broker_member_is_in(const struct broker_conn *c, struct str filter);
+/* Appends a line $queue/NAME for each queue that c subscribes to and may not read. */
+void broker_member_put_denied(const struct broker_conn *c, struct buf *out);

@@ -6,7 +6,7 @@
 #include "base/mem.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
-#include "broker/deliver/queue_reader_priv.h"
+#include "broker/deliver/terms_priv.h"
 #include "broker/report/report_priv.h"
 #include "stores/contents.h"
 
@@ -69,15 +69,15 @@ void broker_member_resume_later(struct broker_conn *c)
 void broker_member_reauthorize(struct broker_conn *c)
 {
     for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        if (m->reader && !member_has_stopped(&m->machine))
-            broker_queue_reader_reauthorize(m->reader);
+        if (m->is_named && !member_has_stopped(&m->machine))
+            broker_terms_reauthorize(m);
     if (!c->is_open || !session_is_persistent(c->session))
         return;
     if (c->deliver.reader->has_denied_group)
         broker_member_resume_later(c);
     c->deliver.reader->has_denied_group = false;
     for (struct broker_member *m = c->deliver.members; m; m = m->next)
-        if (!m->reader && !member_has_stopped(&m->machine) &&
+        if (!m->is_named && !member_has_stopped(&m->machine) &&
             !is_allowed(c, broker_member_filter(m), m->options.qos))
             broker_member_stop(m, /*needs_successor=*/false);
 }

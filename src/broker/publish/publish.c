@@ -25,7 +25,6 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
-#include "broker/core/durability_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
@@ -33,6 +32,8 @@
 #include "broker/peer/peer_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
+#include "broker/publish/reserved_priv.h"
+#include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/publish/top_priv.h"
 #include "broker/report/failure_priv.h"
@@ -40,9 +41,7 @@
 #include "broker/report/report_priv.h"
 #include "broker/report/trace_priv.h"
 #include "broker/route/lookup_priv.h"
-
-/* The most that a failure of this loop can lose, for tenants with Durability 2. */
-#define EARLY_ACKED_BYTES_MAX (8u << 20)
+#include "definition/queue.h"
 
 /* Publishes of one loop that wait for stores or other nodes. Above this limit their publishers are
  * not read, and below the half they are read again. */
@@ -102,8 +101,7 @@ static void unfinished_remove(struct broker_loop *l, const struct broker_waiting
     broker_slow_resume_key(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
 }
 
-/* A publish that ends at once allocates nothing. */
-static struct broker_waiting *waiting_ensure(struct broker_publishing *p)
+struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
 {
     if (p->waiting)
         return p->waiting;
@@ -132,7 +130,7 @@ static struct broker_waiting *waiting_ensure(struct broker_publishing *p)
 
 struct broker_waiting *broker_delivery_begin(struct broker_publishing *p)
 {
-    waiting_ensure(p)->deliveries_left++;
+    broker_waiting_ensure(p)->deliveries_left++;
     return p->waiting;
 }
 
@@ -239,7 +237,7 @@ static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
     bool is_failed = broker_result_is_failure(p->result);
     /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
     if (p->waiting || (is_failed && p->may_be_delivered && p->token)) {
-        broker_delivery_end(waiting_ensure(p), result_of(p));
+        broker_delivery_end(broker_waiting_ensure(p), result_of(p));
         return BROKER_PUBLISH_E_PENDING;
     }
     if (is_failed) {
@@ -248,216 +246,6 @@ static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
     }
     *out_reason = broker_result_code(result_of(p));
     return 0;
-}
-
-/* A message that was acknowledged before it is stored. */
-struct early_ack {
-    struct broker_loop *loop;
-    struct broker_tenant *tenant;
-    uint64_t bytes, count;
-    uint32_t topic_len, client_len; /* client: the only receiver; empty if there are more */
-    bool is_qos0;
-    char topic[]; /* for reports; the client follows */
-};
-
-/* Counts and reports the sessions whose queue was full. The leader of their range logs each of them. */
-static void report_overflow(struct broker_loop *l, struct broker_tenant *tenant,
-                            const struct stores_inserted *r, struct str topic)
-{
-    struct telemetry_event_client full = {.tenant = tenant->name.view,
-                                          .user = r->full_user,
-                                          .client_id = r->full_client,
-                                          .topic = topic};
-    if (r->dropped + r->displaced + r->refused == 0)
-        return;
-    broker_count(l, tenant, METRIC_DROP_OVERFLOW, r->dropped + r->displaced);
-    broker_loop_report(l, EVENT_OVERFLOWED, &full, r->refused ? "the publisher is refused" : "");
-}
-
-static void early_insert_done(void *arg, const struct stores_inserted *r)
-{
-    struct early_ack *e = arg;
-    if (r->outcome != OUTCOME_OK || r->refused)
-        broker_count(e->loop, e->tenant, METRIC_DROP_MEMORY,
-                     r->outcome != OUTCOME_OK ? e->count : r->refused);
-    if (r->outcome == OUTCOME_OK)
-        report_overflow(e->loop, e->tenant, r, str_view(e->topic, e->topic_len));
-    else /* other ranges may have answered */
-        broker_loss_record(e->loop, &(struct broker_loss){
-                                        .tenant = e->tenant->name.view,
-                                        .client = str_view(e->topic + e->topic_len, e->client_len),
-                                        .count = e->count - r->stored - r->pushed - r->dropped -
-                                                 r->displaced - r->duplicate - r->gone - r->away,
-                                        .cause = BROKER_LOSS_NOT_STORED,
-                                        .is_qos0 = e->is_qos0});
-    e->loop->publish.early_acked_bytes -= e->bytes;
-    mem_free(e);
-}
-
-/* Tells whether the message may be acknowledged before it is stored. Above EARLY_ACKED_BYTES_MAX
- * the publisher waits as with other tenants. */
-static bool may_ack_early(const struct broker_publishing *p)
-{
-    const struct session_settings *s =
-        p->conn ? &p->conn->settings->value : &p->tenant->loop[p->loop->index].settings->value;
-    return broker_durability_of(p->loop->broker, s) == BROKER_DURABILITY_MEMORY &&
-           p->loop->publish.early_acked_bytes < EARLY_ACKED_BYTES_MAX;
-}
-
-/* Stores the message without a delivery, so that the acknowledgement does not wait for it. */
-static void insert_early(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
-{
-    struct str topic = p->msg->topic, client = count == 1 ? r->client : STR("");
-    struct early_ack *e = mem_alloc(sizeof(*e) + topic.n + client.n);
-    *e = (struct early_ack){.loop = p->loop,
-                            .tenant = p->tenant,
-                            .bytes = sizeof(*e) + topic.n + client.n + p->msg->payload.n,
-                            .count = count,
-                            .topic_len = (uint32_t)topic.n,
-                            .client_len = (uint32_t)client.n,
-                            .is_qos0 = count == 1 ? r->qos == 0 : p->msg->qos == 0};
-    memcpy(e->topic, topic.p, topic.n);
-    memcpy(e->topic + topic.n, client.p, client.n);
-    p->loop->publish.early_acked_bytes += e->bytes;
-    broker_count(p->loop, p->tenant, METRIC_MEMORY_ACKED, 1);
-    /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
-    struct stores_origin from = broker_publishing_origin(p);
-    from.cancel_group = 0;
-    from.limits.is_rejecting = false; /* the publisher has its acknowledgement */
-    stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, early_insert_done,
-                  e);
-}
-
-struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
-{
-    return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
-                                  .floor = p->waiting ? p->waiting->exchange.floor : 0,
-                                  .cancel_group = p->token ? p->conn->conn_id : 0,
-                                  .is_will = p->done && p->done->is_needed};
-}
-
-/* Ends a delivery to inboxes with the result of stores_insert. */
-void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r)
-{
-    if (r->outcome == OUTCOME_OK) {
-        report_overflow(w->loop, w->tenant, r, str_view(w->topic, w->topic_len));
-        w->dropped += r->dropped;
-    }
-    if (r->duplicate)
-        broker_observe(w->loop, w->tenant, METRIC_EX_DEDUP, w->len * r->duplicate, r->duplicate);
-    w->may_be_delivered =
-        w->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
-    if (r->outcome != OUTCOME_OK || r->gone)
-        broker_waiting_report(w, EVENT_DELIVER_ERROR);
-    broker_delivery_end(w, r->outcome == OUTCOME_OK && r->refused ? BROKER_E_OVER_LIMIT
-                                                                  : broker_result_of(r->outcome));
-}
-
-static void insert_done(void *arg, const struct stores_inserted *r)
-{
-    broker_publishing_inserted(arg, r);
-}
-
-/* Tells whether the client published the message itself and has subscribed with No Local. */
-static bool is_excluded_by_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
-{
-    return (r->options & DIST_OPTION_NO_LOCAL) && msg->publisher.n > 0 &&
-           str_eq(str_view(r->client, r->client_len), msg->publisher);
-}
-
-/* Merges adjacent subscriptions of one session into one receiver with the highest QoS and all
- * subscription identifiers. Entries from `ordinary_count` on are shared subscriptions, each with a
- * receiver of its own. */
-static size_t receivers_make(struct arena *a, const struct dist_receiver *const *in, size_t count,
-                             size_t ordinary_count, const struct codec_msg *msg,
-                             struct stores_receiver *out)
-{
-    uint32_t *ids = arena_alloc(a, count * sizeof(*ids));
-    size_t n = 0;
-    for (size_t i = 0; i < count; i++) {
-        const struct dist_receiver *r = in[i];
-        struct str client = str_view(r->client, r->client_len);
-        if (is_excluded_by_no_local(msg, r))
-            continue;
-        struct stores_receiver *receiver = n && i < ordinary_count ? &out[n - 1] : NULL;
-        if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
-            receiver = &out[n++];
-            *receiver = (struct stores_receiver){
-                .client = client, .incarnation = r->session, .options = r->options, .sub_id = ids};
-        }
-        uint8_t granted = r->options & DIST_OPTION_QOS, old = receiver->options & DIST_OPTION_QOS;
-        receiver->options =
-            (uint8_t)((receiver->options & r->options & DIST_OPTION_NO_LOCAL) |
-                      ((receiver->options | r->options) & DIST_OPTION_AS_PUBLISHED) |
-                      (granted > old ? granted : old));
-        granted = receiver->options & DIST_OPTION_QOS;
-        receiver->qos = granted < msg->qos ? granted : msg->qos;
-        if (r->sub_id) {
-            *ids++ = r->sub_id;
-            receiver->sub_id_count++;
-        }
-    }
-    return n;
-}
-
-/* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
- * the event names the topic. */
-static void fan_out_throttled(struct broker_publishing *p, enum telemetry_event_id id)
-{
-    broker_publishing_report(p, id);
-    p->result = BROKER_E_OVER_LIMIT;
-}
-
-/* Merges the subscriptions into receivers, and cuts the list at MaxPersistentFanout and
- * MaxPersistentFanoutBytes. */
-struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
-                                                          const struct dist_receiver *const *in,
-                                                          size_t count, size_t ordinary_count,
-                                                          size_t *out_count)
-{
-    struct arena *a = net_loop_arena(p->loop->net);
-    struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r), admitted = all;
-    const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
-    uint64_t len = p->msg->topic.n + p->msg->payload.n;
-    if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
-        admitted = (size_t)s->max_persistent_fanout - p->stored_count;
-        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_THROTTLED);
-    }
-    uint64_t fit = len ? (uint64_t)s->max_persistent_fanout_bytes / len : UINT64_MAX;
-    if (p->stored_count + admitted > fit) {
-        admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
-        fan_out_throttled(p, EVENT_PERSISTENT_FANOUT_BYTES_THROTTLED);
-    }
-    for (size_t i = admitted; i < all; i++)
-        broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
-    *out_count = admitted;
-    if (admitted > 0)
-        broker_observe(p->loop, p->tenant, METRIC_PFANOUT, len * admitted, admitted);
-    p->receiver_count += admitted;
-    p->stored_count += admitted;
-    return r;
-}
-
-static void store(struct broker_publishing *p, const struct stores_receiver *r, size_t count)
-{
-    struct stores_origin from = broker_publishing_origin(p);
-    if (count == 0)
-        return;
-    if (may_ack_early(p))
-        insert_early(p, r, count);
-    else
-        stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, insert_done,
-                      broker_delivery_begin(p));
-}
-
-void broker_publishing_store(struct broker_publishing *p, const struct dist_receiver *const *in,
-                             size_t count, size_t ordinary_count)
-{
-    size_t admitted;
-    const struct stores_receiver *r =
-        broker_publishing_admit_receivers(p, in, count, ordinary_count, &admitted);
-    store(p, r, admitted);
 }
 
 static void forward_done(void *arg, enum broker_result result)
@@ -485,7 +273,7 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
         broker_forward_note_missed(p->loop, to);
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     }
-    if (broker_forward_send(p->loop, to, send, &ops, waiting_ensure(p))) {
+    if (broker_forward_send(p->loop, to, send, &ops, broker_waiting_ensure(p))) {
         (void)broker_delivery_begin(p);
         broker_publishing_note_sent(p);
         return true;
@@ -500,7 +288,7 @@ static size_t admit_groups(struct broker_publishing *p, const struct broker_targ
     size_t max = (size_t)p->tenant->loop[p->loop->index].settings->value.max_group_fanout;
     if (likely(t->group_count <= max))
         return t->group_count;
-    fan_out_throttled(p, EVENT_GROUP_FANOUT_THROTTLED);
+    broker_publishing_throttle(p, EVENT_GROUP_FANOUT_THROTTLED);
     for (size_t i = max; i < t->group_count; i++)
         broker_loss_record_over_fan_out(
             p->loop, p->tenant,
@@ -532,7 +320,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
         broker_publishing_store(p, in, count, t->inbox_count);
     p->receiver_count += queue_count;
     if (queue_count)
-        store(p, queues, queue_count);
+        broker_publishing_insert(p, queues, queue_count);
 }
 
 /* Sends the message to other loops of this node. It is copied once per loop, not per subscriber. */
@@ -626,7 +414,9 @@ void broker_publishing_match(struct broker_publishing *p)
 
 static void publish_route(struct broker_publishing *p)
 {
-    if (unlikely(broker_order_is_needed(p)))
+    if (unlikely(p->waiting && p->waiting->lacks_room))
+        broker_publishing_throttle(p, EVENT_OVERFLOWED);
+    else if (unlikely(broker_order_is_needed(p)))
         broker_order_put(p);
     else
         broker_publishing_match(p);
@@ -661,7 +451,7 @@ static void route_exchange(struct broker_waiting *w)
     broker_publishing_end(&p);
 }
 
-/* Continues a publish of QoS 0 or 1 that has waited behind one of QoS 2. */
+/* Continues a publish whose packet identifier is not stored. */
 static void route_queued(struct broker_waiting *w)
 {
     struct broker_publishing p = broker_publishing_resume(w);
@@ -673,21 +463,17 @@ static void route_queued(struct broker_waiting *w)
     broker_conn_packet_end(p.conn);
 }
 
-/* Callback of stores_qos2_receive. Answers can arrive out of order when a request was repeated. They are
- * used in the order of the publishes. */
-static void receive_done(void *arg, const struct stores_exchange *exchange)
+/* Answers can arrive out of order when a request was repeated. They are used in the order of the
+ * publishes. */
+static void receiving_continue(struct broker_conn *c)
 {
-    struct broker_waiting *w = arg;
-    struct broker_conn *c = w->conn;
     struct list *queue = &c->publish.queues->receiving;
-    w->exchange = *exchange;
-    w->is_ready = true;
     broker_conn_ref(c);
-    while (!list_empty(queue) &&
-           (w = container_of(queue->next, struct broker_waiting, link))->is_ready) {
+    for (struct broker_waiting *w; (w = list_first(queue, struct broker_waiting, link)) != NULL &&
+                                   w->is_ready && w->room_question_count == 0;) {
         list_del(&w->link);
         c->publish.queues->receiving_count--;
-        if (w->qos == 2)
+        if (w->packet_id != 0)
             route_exchange(w);
         else
             route_queued(w);
@@ -697,7 +483,31 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
     broker_conn_unref(c);
 }
 
-/* Appends a publish to the queue that receive_done works off. */
+static void receive_done(void *arg, const struct stores_exchange *exchange)
+{
+    struct broker_waiting *w = arg;
+    w->exchange = *exchange;
+    w->is_ready = true;
+    receiving_continue(w->conn);
+}
+
+/* If a queue does not answer, its insert decides. */
+static void room_answered(void *arg, enum outcome outcome)
+{
+    struct broker_waiting *w = arg;
+    w->lacks_room |= outcome == OUTCOME_E_LIMIT;
+    if (--w->room_question_count > 0)
+        return;
+    if (w->publisher) {
+        receiving_continue(w->publisher);
+        return;
+    }
+    struct broker_publishing p = broker_publishing_resume(w);
+    publish_route(&p);
+    broker_publishing_end(&p);
+}
+
+/* Appends a publish to the queue that receiving_continue works off. */
 static struct broker_waiting *receiving_append(struct broker_publishing *p)
 {
     struct broker_waiting *w = broker_publishing_wait(p);
@@ -722,6 +532,9 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
 {
     if (msg->hlc == 0)
         msg->hlc = hlc_now_bounded(&l->hlc, net_loop_time(l->net));
+    if (unlikely(broker_reserved_are_forged(msg)) &&
+        str_has_prefix(msg->topic, STR(DEFINITION_DEAD_PREFIX)))
+        msg->props = broker_reserved_remove(l, msg->props);
     struct telemetry_metrics *m = broker_loop_metrics(l, tenant);
     telemetry_metric_observe(m, METRIC_INGRESS_QOS0 + msg->qos, msg->topic.n + msg->payload.n, 1);
 }
@@ -730,6 +543,10 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
 {
     struct codec_msg msg;
     memcpy(&msg, &in->msg, sizeof(msg));
+    if (unlikely(broker_reserved_are_forged(&msg)) && !broker_reserved_admit(c, &msg)) {
+        *out_reason = CODEC_MQTT_RC_TOPIC_NAME_INVALID;
+        return 0;
+    }
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
     if (!broker_rights_admit_publish(c, &msg)) {
@@ -743,10 +560,12 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .token = in->token,
                                   .msg = &msg,
                                   .may_be_delivered = in->is_dup};
+    bool has_asked = broker_room_ask(&p, room_answered);
     if (in->is_stored) {
         publish_receive(&p, in);
-    } else if (unlikely(c->publish.queues && c->publish.queues->receiving_count > 0)) {
-        /* it must not overtake one of QoS 2 */
+    } else if (unlikely(has_asked ||
+                        (c->publish.queues && c->publish.queues->receiving_count > 0))) {
+        /* it must not overtake one that waits */
         broker_conn_packet_begin(c);
         receiving_append(&p)->is_ready = true;
     } else {
@@ -763,7 +582,10 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     atomic_init(&msg.refs, 0);
     publish_begin(l, tenant, &msg);
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg, .done = done};
-    publish_route(&p);
+    if (done && !done->is_needed && broker_room_ask(&p, room_answered))
+        (void)broker_publishing_wait(&p);
+    else
+        publish_route(&p);
     uint8_t reason;
     if (publish_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);

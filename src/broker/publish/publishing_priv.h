@@ -12,7 +12,7 @@ struct broker_lookup;
 /* A publish that outlasts the call that began it. It waits for its deliveries, and a stay in a queue is
  * one of them. It is in at most one of these queues, and passes them in this order:
  *
- *   receiving  of its connection: the inbox stores the packet identifier (publish.c)
+ *   receiving  of its connection: the inbox stores the packet identifier, or a queue may be full (publish.c)
  *   ordered    of its connection: the retain store, or a pending subscription (order.c)
  *   held       of its loop: the index is not usable (held_publish.c) */
 struct broker_waiting {
@@ -25,8 +25,10 @@ struct broker_waiting {
     usec_t began;
     uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
+    uint32_t room_question_count;
     enum broker_result result;
     uint8_t qos;
+    bool lacks_room;       /* a named queue has said that it would refuse the message */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
     bool is_ready;         /* the store that it waits for in its queue has answered */
@@ -73,6 +75,9 @@ static inline uint64_t broker_publishing_conn_id(const struct broker_publishing 
 {
     return p->conn ? p->conn->conn_id : 0;
 }
+
+/* A publish that ends at once allocates nothing. */
+struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p);
 
 /* Begins a delivery. End it with broker_delivery_end. */
 struct broker_waiting *broker_delivery_begin(struct broker_publishing *p);
@@ -126,9 +131,22 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
                                                           size_t count, size_t ordinary_count,
                                                           size_t *out_count) must_use;
 
+/* Stores the message for receivers that the limits have admitted. */
+void broker_publishing_insert(struct broker_publishing *p, const struct stores_receiver *r,
+                              size_t count);
+
 /* Raise an event about a publish, with its publisher and topic. */
 void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id);
 void broker_waiting_report(const struct broker_waiting *w, enum telemetry_event_id id);
+
+/* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
+ * the event names the topic. */
+static inline void broker_publishing_throttle(struct broker_publishing *p,
+                                              enum telemetry_event_id id)
+{
+    broker_publishing_report(p, id);
+    p->result = BROKER_E_OVER_LIMIT;
+}
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
 

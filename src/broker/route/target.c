@@ -347,7 +347,7 @@ static bool is_new_and_unwanted(struct broker_loop *l, const struct topic_key *k
         return false;
     *word |= bit;
     dist_index_match(l->routes, key->tenant->name.view, key->topic, c->match);
-    return c->match->count == 0;
+    return c->match->count == 0 && c->match->version == dist_index_version(l->routes);
 }
 
 static struct broker_targets *targets_new(struct broker_loop *l, const struct topic_key *key,
@@ -389,5 +389,9 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
     if (likely(is_fresh))
         return t;
     resolve(l, t);
+    /* A named queue gets its new route before it loses the old one. A thread that was not running
+     * meanwhile may have seen neither. */
+    if (unlikely(dist_index_version(l->routes) > t->index_version + 1))
+        resolve(l, t);
     return t;
 }

@@ -29,7 +29,7 @@ def test_openapi_description_is_valid(w):
 def populate(w, n, api):
     """Gives the objects of routes.VALUE some content. Returns clients that must stay connected."""
     Host(w, n)
-    for line in ("queue add nobody roles/# keep=1h", "connector add nobody http url=http://127.0.0.1:1/ filter=roles/#", "role set none ",
+    for line in ("queue add nobody roles/# keep=1h attempts=5", "connector add nobody http url=http://127.0.0.1:1/ filter=roles/#", "role set none ",
                  "ban client nobody --for 1h --why test", "backup %s/backup" % n.dir):
         command(w, n, *line.split(" "))
     assert_status_ok(api.send("PUT", "/user", b'{"newPassword":"x","operator":"read","rules":["read a"]}', user_id="nobody", create="true"))

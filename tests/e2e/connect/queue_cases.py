@@ -4,7 +4,7 @@ import signal
 import time
 
 from accounts import login
-from api import READ, admin_request, api_request
+from api import READ, admin_request, api_get, api_request
 from case_runner import has_speed_target, slow
 from clients import connected, connected_to, publish_acked, subscribed
 from clusters import pause, ready_cluster, wait_replicated
@@ -130,14 +130,50 @@ def test_failing_message_becomes_a_dead_letter(w):
     wait_backlog(n, "jobs", 0)
     c.disconnect(wait=True)
     publish_all(p, "a/2", ["poison", "good"])
-    for _ in range(3):
+    for passing in [], [], ["good"]:
         c = reader(n, "jobs")
-        assert payloads([c.expect(PUBLISH), c.expect(PUBLISH)]) == ["poison", "good"]
+        assert payloads(take(c, len(passing))) == passing and payloads([c.expect(PUBLISH)]) == ["poison"]
         c.drop()
-        retry(lambda: assert_equal(queue_info(n, "jobs")["inFlight"], 0))
-    assert payloads(take(reader(n, "jobs"), 1)) == ["good"]
+        retry(lambda: assert_equal(queue_info(n, "jobs")["members"], 0))
     assert [x[:2] for x in dead_letters(n, 2)] == [("a/1", b"refused"), ("a/2", b"poison")]
     assert queue_info(n, "jobs")["deadLetters"] == 2
+
+
+def test_single_reader_keeps_its_order_through_retries(w):
+    """It refuses the messages that were in flight behind a failed one. That does not use up their attempts."""
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "singleReader=true", "attempts=3")
+    visitor, c, standby = reader(n, "jobs", qos=0), reader(n, "jobs", p=[(0x21, 5)]), reader(n, "jobs", p=[(0x21, 1)])
+    publish_all(connected(n), "a", numbers(100))
+    for p in [c.expect(PUBLISH) for _ in range(5)]:
+        acknowledge(c, p, 0x80)
+    began = time.monotonic()
+    assert payloads(acknowledge(c, c.expect(PUBLISH), 0x80) for _ in range(2)) == ["0", "0"] and time.monotonic() > began + 0.9
+    assert payloads([c.expect(PUBLISH)]) == ["1"]
+    c.drop()
+    assert payloads(take(standby, 99)) == numbers(99, 1) and queue_info(n, "jobs")["deadLetters"] == 1
+    visitor.nothing()
+
+
+def test_consuming_from_a_named_queue_is_a_right(w):
+    def explained(cid, t="a/1"):
+        answer = api_get(n.api, "/explain", tenant_id="default", client_id=cid, topic=t)
+        return answer["reaches"], answer["why"]
+    n = queue_node(w, auth="password")
+    for user, rules in [("plain", "readwrite a/#"), ("granted", "read a/#\nread $queue/jobs"), ("denied", "read a/#\ndeny $queue/#")]:
+        checked_output(ctl(w, n, "user", "add", user, stdin="secret\n"))
+        command(w, n, "user", "rules", user, rules)
+    command(w, n, "queue", "add", "jobs", "a/#")
+    command(w, n, "queue", "add", "own", "a/own", "user=plain")
+    assert login(n, "denied", "secret").subscribe(("$queue/jobs", 1), ("a/#", 1)) == [0x87, 1]
+    plain = reader(n, "jobs", cid="plain", user="plain", password="secret")
+    assert explained("plain")[0] == "now" and explained("plain", "b")[0] == "no"
+    command(w, n, "tenant", "set", "default", "QueueGrantRequired=true")
+    publish_acked(plain, "a/1", "x")
+    assert login(n, "plain", "secret").subscribe(("$queue/jobs", 1), ("$queue/own", 1)) == [0x87, 1]
+    assert payloads(take(reader(n, "jobs", user="granted", password="secret"), 1)) == ["x"]
+    plain.nothing()
+    until(lambda: "no right to read this queue" in explained("plain")[1])
 
 
 def test_named_queue_is_rewound(w):

@@ -162,8 +162,8 @@ class Node:
 class World:
     """The argument of a case: the port of the shared node, and functions that run tools and other nodes."""
 
-    def __init__(self, args, port):
-        self.args, self.port, self.nodes, self.tools = args, port, [], []
+    def __init__(self, args, port, shared=None):
+        self.args, self.port, self.shared, self.nodes, self.tools = args, port, shared, [], []
         self.skip = Skip
         self.exits, self.logs = contextlib.ExitStack(), []  # of other servers
 

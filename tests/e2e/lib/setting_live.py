@@ -17,7 +17,7 @@ from setting_probes import (count_receivers, event, make_subscribers, member, pe
 from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
-OWN_TEST = {"NoLWTWhenServerShuttingDown"}
+OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired"}
 
 
 def table():

@@ -1,15 +1,18 @@
 """Consumers that work in batches, are slow, crash, or only look in.  SPDX-License-Identifier: Apache-2.0"""
+import re
 import socket
 import struct
 
+from accounts import login
 from api import api_node
 from case_runner import slow
 from clients import PERSISTENT, connected, offline_session, publish_acked, subscribed
-from ctl import ctl, wait_for_status
+from ctl import checked_output, ctl, wait_for_status
+from groups import KINDS, each_group, group
 from mqtt import PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, gather
 from names import topic, unique_name
 from queues import publish_all
-from waiting import until
+from waiting import retry, until
 
 RECEIVE_MAXIMUM, MAXIMUM_PACKET_SIZE = 0x21, 0x27
 START = 20  # the first window
@@ -33,14 +36,14 @@ def take(c, count):
 
 
 def test_consumer_with_batches_gets_larger_ones(w):
-    t = topic("batch")
-    c = silent(subscribed(w, "$share/g/" + t, 1))
-    fill(w, t, 1400)
-    batch = take(c, START)
-    c.nothing()
-    for count in (80, 300, 1000):
-        answer(c, batch)
-        batch = take(c, count)
+    for flt, t in each_group(w):
+        c = silent(subscribed(w, flt, 1))
+        fill(w, t, 1400)
+        batch = take(c, START)
+        c.nothing()
+        for count in (80, 300, 1000):
+            answer(c, batch)
+            batch = take(c, count)
 
 
 def test_consumer_that_waits_for_a_full_batch_gets_it(w):
@@ -68,26 +71,30 @@ def test_consumer_with_a_pubrec_right_after_connack_gets_the_message_once(w):
 
 
 def test_consumer_with_qos0_takes_the_backlog_only_after_the_last_worker(w):
-    for share in ("$share/g/", "$oshare/g/"):
-        t, name = topic("visit"), unique_name("worker")
-        offline_session(w.port, name, share + t, 1)
+    visits = []
+    for flt, t in each_group(w):
+        offline_session(w.port, name := unique_name("worker"), flt, 1)
         fill(w, t, 100)
-        visitor = subscribed(w, share + t, 0)
+        visits.append(visitor := subscribed(w, flt, 0))
         connected(w).publish(t, "live")
-        assert visitor.message() == (t, "live")
+        assert flt.startswith("$queue") or visitor.message() == (t, "live")  # a named queue stores QoS 0 too
         assert visitor.recv(0.5) is None
         connected(w, name).disconnect()
+    for visitor in visits:
         assert [int(m.payload) for m in take(visitor, 100)] == list(range(100))
 
 
 def test_consumer_with_a_small_packet_size_leaves_large_jobs_to_others(w):
-    for share, qos in (("$share/g/", 1), ("$oshare/g/", 1), ("$share/g/", 2)):
-        t, p = topic("size"), connected(w)
-        small = subscribed(w, share + t, qos, p=[(MAXIMUM_PACKET_SIZE, 200)])
-        for body in ("x" * 300, "fits"):
+    for qos, (flt, t) in ((qos, g) for qos in (1, 2) for g in each_group(w)):
+        p, small, large = connected(w, unique_name("p")), connected(w, p=[(MAXIMUM_PACKET_SIZE, 300)]), connected(w)
+        small.subscribe((flt, qos))
+        for body in ("x" * 400, "fits"):
             publish_acked(p, t, body, qos)
         assert small.message() == (t, "fits")
-        assert subscribed(w, share + t, qos).message() == (t, "x" * 300)
+        if qos == 2 and "share" in flt:
+            small.expect(PUBREL)
+        large.subscribe((flt, qos))
+        assert large.message() == (t, "x" * 400)
 
 
 def test_consumer_with_a_small_packet_size_keeps_the_order_of_oshare(w):
@@ -111,52 +118,91 @@ def crash(w, name, done):
 
 
 def test_consumer_that_crashes_at_one_job_does_the_others(w):
-    t, name, done = topic("crash"), unique_name("worker"), set()
-    offline_session(w.port, name, "$share/g/" + t, 1)
-    fill(w, t, START)
-    assert [crash(w, name, done).dup for _ in range(3)] == [False, True, True]
-    assert done == set(range(START)) - {5}
+    for flt, t in each_group(w):
+        name, done = unique_name("worker"), set()
+        offline_session(w.port, name, flt, 1)
+        fill(w, t, START)
+        assert [crash(w, name, done).dup for _ in range(3)] == [False, True, True]
+        assert done == (set(range(5)) if flt.startswith("$oshare") else set(range(START)) - {5})
 
 
-@slow("takes about 20 s")
+@slow("takes about a minute")
 def test_consumer_that_keeps_crashing_raises_an_alarm(w):
     n, _ = api_node(w)
-    offline_session(n.port, "worker", "$share/g/job/#", 1)
-    publish_acked(connected(n, "source"), "job/a\nb", "5")
-    for _ in range(4):
-        crash(n, "worker", set())
-    wait_for_status(w, n, r"\$share/g/job/#.* the message on .*job/a\S+b.* from source has come back 4 times")
-    worker = connected(n, "worker", **PERSISTENT)
-    assert worker.message()[1] == "5"
-    until(lambda: "has come back" not in ctl(w, n, "status")[1])
+    for kind in KINDS:
+        flt = group(w, n, kind, kind[1:] + "/#")
+        offline_session(n.port, "worker", flt, 1)
+        publish_acked(connected(n, "source"), kind[1:] + "/a\nb", "5")
+        for _ in range(4):
+            crash(n, "worker", set())
+        wait_for_status(w, n, re.escape(flt) + r".* the message on .*/a\S+b.* from source has come back 4 times")
+        worker = connected(n, "worker", **PERSISTENT)
+        assert worker.message()[1] == "5"
+        until(lambda: "has come back" not in ctl(w, n, "status")[1])
 
 
 def test_consumers_that_are_absent_do_not_fill_a_group(w):
-    n = w.node(config="tenants : { default : { MaxSharedGroupMembers = 2; }; };\n").start()
-    for i in range(3):
-        offline_session(n.port, "pod%d" % i, "$share/g/t", 1)
-    running = [subscribed(n, "$share/g/t", 1) for _ in range(2)]
-    for session in ({}, PERSISTENT):
-        c = connected(n, "third", **session)
-        assert c.subscribe(("$share/g/t", 1)) == [0x97] and c.unsubscribe("$share/g/t") == [0x11]
-    fill(n, "t", 10)
-    gather(running, 10)
+    n, _ = api_node(w, config="tenants : { default : { MaxSharedGroupMembers = 2; }; };\n")
+    for flt, t in each_group(w, n):
+        for _ in range(3):
+            offline_session(n.port, unique_name("pod"), flt, 1)
+        running = [subscribed(n, flt, 1) for _ in range(2)]
+        for session in ({}, PERSISTENT) if "share" in flt else ():  # a named queue has no such limit
+            c = connected(n, "third", **session)
+            assert c.subscribe((flt, 1)) == [0x97] and c.unsubscribe(flt) == [0x11]
+        fill(n, t, 10)
+        gather(running, 10)
 
 
 def test_consumer_behind_a_long_backlog_gets_new_qos0_at_once(w):
-    t, name, sensor = topic("mixed"), unique_name("worker"), connected(w, unique_name("sensor"))
-    offline_session(w.port, name, "$share/g/" + t, 1)
-    fill(w, t, 100)
-    sensor.publish(t, "old")
-    publish_acked(sensor, t, "100")
-    fill(w, t, 2000)
-    c = silent(connected(w, name, **PERSISTENT))
-    first = take(c, START)
-    sensor.publish(t, "new")
-    assert c.message() == (t, "new")
-    answer(c, first)
-    c.acks = True
-    assert {m.qos for m in take(c, 2101 - START)} == {1}
+    """A named queue numbers them instead, and loses none."""
+    for flt, t in each_group(w):
+        name, sensor, is_named = unique_name("worker"), connected(w, unique_name("sensor")), flt.startswith("$queue")
+        offline_session(w.port, name, flt, 1)
+        publish_all(sensor, t, ["x"] * 100)
+        sensor.publish(t, "old")
+        publish_all(sensor, t, ["x"] * 2001)
+        c = silent(connected(w, name, **PERSISTENT))
+        first = take(c, START)
+        sensor.publish(t, "new")
+        assert is_named or c.message() == (t, "new")
+        answer(c, first)
+        c.acks = True
+        assert [m.payload for m in take(c, 2101 + 2 * is_named - START) if m.payload != b"x"] == [b"old", b"new"] * is_named
+
+
+def test_consumer_of_two_groups_gets_their_messages_in_turn(w):
+    for (busy, bulk), (quiet, alarm) in zip(each_group(w), each_group(w)):
+        if busy.startswith("$queue"):
+            checked_output(ctl(w, w.shared, "queue", "set", busy.split("/")[1], "singleReader=true"))
+        c = silent(connected(w, p=[(RECEIVE_MAXIMUM, 1)]))
+        c.subscribe((quiet, 1), (busy, 1))
+        fill(w, bulk, 1000)
+        fill(w, alarm, 1)
+        for _ in range(500):
+            answer(c, got := take(c, 1))
+            if got[0].topic == alarm:
+                break
+        assert got[0].topic == alarm
+
+
+def test_consumers_with_narrow_rights_pass_the_messages_of_others(w):
+    n, _ = api_node(w, auth="password")
+    checked_output(ctl(w, n, "user", "add", "device", stdin="secret\n"))
+    checked_output(ctl(w, n, "user", "rules", "device", "read +/%c\nwrite #"))
+    for kind in KINDS:
+        flt, devices = group(w, n, kind, kind[1:] + "/#"), [retry(lambda: login(n, "device", "secret", cid, **PERSISTENT)) for cid in "abcd"]
+        assert [c.subscribe((flt, 1)) for c in devices] == [[1]] * 4
+        devices.pop().disconnect(wait=True)
+        p = login(n, "device", "secret")
+        publish_all(p, kind[1:] + "/d", ["for d"] * 300)
+        for c, cid in zip(devices, "abc"):
+            publish_acked(p, "%s/%s" % (kind[1:], cid), "own")
+            assert c.message()[1] == "own"
+        devices.append(login(n, "device", "secret", "d", **PERSISTENT))
+        assert {m.payload for m in take(devices[-1], 300)} == {b"for d"}
+        for c in devices:
+            c.unsubscribe(flt)
 
 
 def test_consumer_that_hears_its_own_burst_gets_all(w):

@@ -2,8 +2,10 @@
 SPDX-License-Identifier: Apache-2.0"""
 import struct
 
+from api import api_node
 from clients import PERSISTENT, connected, subscribed
 from clusters import wait_three_voters
+from groups import each_group
 from mqtt import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client
 from names import topic, unique_id
 from waiting import retry
@@ -49,36 +51,41 @@ def test_long_queue_survives_a_restart(w):
 
 
 def test_new_member_gets_the_backlog_of_its_group(w):
-    node, t = w.node(data=True).start(), topic("backlog")
-    subscribed(node, "$share/g/" + t, 1, unique_id(), **PERSISTENT).disconnect(wait=True)
-    publish_numbers(connected(node), t, range(3000))
+    node, _ = api_node(w, data=True)
+    groups = list(each_group(w, node))
+    for flt, t in groups:
+        subscribed(node, flt, 1, unique_id(), **PERSISTENT).disconnect(wait=True)
+        publish_numbers(connected(node), t, range(3000))
     node.kill()
     node.start()
-    assert numbers_of(subscribed(node, "$share/g/" + t, 1, unique_id()), 3000) == list(range(3000))
+    for flt, _ in groups:
+        assert numbers_of(subscribed(node, flt, 1, unique_id()), 3000) == list(range(3000))
 
 
 def test_jobs_of_a_hung_member_return_when_its_connection_ends(w):
-    for options in ({}, PERSISTENT):
-        t = topic("hung")
-        hung, healthy = hung_member(w, "$share/g/" + t, **options), subscribed(w, "$share/g/" + t, 1)
+    for options, (flt, t) in ((options, g) for options in ({}, PERSISTENT) for g in each_group(w)):
+        hung = hung_member(w, flt, **options)
         publish_numbers(connected(w), t, range(200))
-        held, done = numbers_of(hung, 10), numbers_of(healthy, 190)
+        healthy = subscribed(w, flt, 1)
+        passing = [] if flt.startswith("$oshare") else list(range(10, 200))
+        assert numbers_of(hung, 10) == list(range(10)) and numbers_of(healthy, len(passing)) == passing
         hung.drop()
-        assert numbers_of(healthy, 10) == held and sorted(held + done) == list(range(200))
+        assert numbers_of(healthy, 200 - len(passing)) == list(range(200 - len(passing)))
 
 
 def test_member_acknowledges_its_jobs_after_unsubscribe(w):
-    t = topic("leave")
-    leaving, p = hung_member(w, "$share/g/" + t, window=2), connected(w)
-    publish_numbers(p, t, range(4))
-    first, _ = leaving.expect(PUBLISH), leaving.expect(PUBLISH)
-    staying = subscribed(w, "$share/g/" + t, 1)
-    leaving.unsubscribe("$share/g/" + t)
-    assert numbers_of(staying, 2) == [2, 3]
-    leaving.send(PUBACK, 0, struct.pack(">H", first.pid))
-    leaving.disconnect(wait=True)
-    publish_numbers(p, t, [4])
-    assert sorted(numbers_of(staying, 2)) == [1, 4]
+    for flt, t in each_group(w):
+        leaving, p = hung_member(w, flt, window=2), connected(w)
+        publish_numbers(p, t, range(4))
+        first, _ = leaving.expect(PUBLISH), leaving.expect(PUBLISH)
+        staying = subscribed(w, flt, 1)
+        leaving.unsubscribe(flt)
+        passing = [] if flt.startswith("$oshare") else [2, 3]
+        assert numbers_of(staying, len(passing)) == passing
+        leaving.send(PUBACK, 0, struct.pack(">H", first.pid))
+        leaving.disconnect(wait=True)
+        publish_numbers(p, t, [4])
+        assert sorted(passing + numbers_of(staying, 4 - len(passing))) == [1, 2, 3, 4]
 
 
 def test_queue_of_a_group_ends_with_its_last_member(w):
@@ -96,21 +103,19 @@ def test_jobs_of_a_dead_node_go_to_the_other_members(w):
     """Its QoS 1 jobs return, for $oshare in their order. A QoS 2 job waits for its member."""
     nodes = w.cluster(3)
     wait_three_voters(nodes)
-    jobs, ordered, once, cid = topic("jobs"), topic("ordered"), topic("once"), unique_id()
-    dying = [hung_member(nodes[0], "$share/g/" + jobs), hung_member(nodes[0], "$oshare/g/" + ordered),
-             hung_member(nodes[0], "$share/g/" + once, 2, window=1, cid=cid, **PERSISTENT)]
+    groups, once, cid = list(each_group(w, nodes[0])), topic("once"), unique_id()
+    dying = [hung_member(nodes[0], flt) for flt, _ in groups] + [hung_member(nodes[0], "$share/g/" + once, 2, window=1, cid=cid, **PERSISTENT)]
     p = connected(nodes[1], unique_id())
-    for t in (jobs, ordered):
+    for _, t in groups:
         publish_numbers(p, t, range(50))
     for n in range(3):
         p.publish(once, str(n), 2)
-    begun = [c.expect(PUBLISH) for c in dying][2]
-    others = [subscribed(nodes[2], flt, qos, unique_id())
-              for flt, qos in (("$share/g/" + jobs, 1), ("$oshare/g/" + ordered, 1), ("$share/g/" + once, 2))]
-    assert numbers_of(others[2], 2) == [1, 2]
+    begun = [c.expect(PUBLISH) for c in dying][-1]
+    others = [subscribed(nodes[2], flt, 1, unique_id()) for flt, _ in groups] + [subscribed(nodes[2], "$share/g/" + once, 2, unique_id())]
+    assert numbers_of(others[-1], 2) == [1, 2]
     nodes[0].kill()
-    assert sorted(numbers_of(others[0], 50)) == list(range(50))
-    assert numbers_of(others[1], 50) == list(range(50))
+    for (flt, _), c in zip(groups, others):
+        assert (list if flt.startswith("$oshare") else sorted)(numbers_of(c, 50)) == list(range(50))
     back = connected(nodes[1], cid, **PERSISTENT)
     back.acks = False
     again = back.expect(PUBLISH)
@@ -118,7 +123,7 @@ def test_jobs_of_a_dead_node_go_to_the_other_members(w):
     back.send(PUBREC, 0, struct.pack(">H", again.pid))
     back.send(PUBCOMP, 0, struct.pack(">H", back.expect(PUBREL).pid))
     back.nothing()
-    others[2].nothing()
+    others[-1].nothing()
 
 
 def test_every_group_gets_a_message(w):

@@ -31,6 +31,7 @@ on h2 'pkill -x mosquitto_sub'
 token=$(openssl rand -hex 24)
 on h2 "$(book QUICKSTART '4.' 2 | sed "s/TOKEN/$token/")"
 check "the token of QUICKSTART cannot read messages" soon 30 on h2 "BILROST_TOKEN=$token bilrostctl -H http://127.0.0.1:8091 retain 2>&1 | grep 'role of this token'"
+check "QUICKSTART demands a grant for queues" on h2 "$(book QUICKSTART '4.' 3)"
 check "bilrost-setup check finds no problem on a healthy host" on h2 "$(book QUICKSTART '1.' 3 | grep -o 'bilrost-setup check')"
 check "without root it reports what it cannot check" on h2 'setpriv --reuid nobody --clear-groups bilrost-setup check | grep "^note  you are not root"'
 "$HOSTS" net nft 'table bridge one_way { chain drops { type filter hook forward priority 0; ip saddr 10.77.0.13 ip daddr 10.77.0.12 tcp dport 8898 drop; }; }'

@@ -20,6 +20,7 @@ struct queue {
     unsigned last_job;
     uint64_t expires_ms[JOBS_MAX]; /* 0: never */
     bool is_sent[JOBS_MAX], is_finished[JOBS_MAX];
+    bool has_no_row[JOBS_MAX]; /* an operator has removed it while it waited */
 };
 
 static struct inbox_session *session_of(const struct queue *q)
@@ -64,8 +65,7 @@ static void queue_open(struct queue *q, int kind)
                               &(struct inbox_declaration){.tenant = STR("t"),
                                                           .queue = q->ref.client,
                                                           .definition = STR("d"),
-                                                          .filter = &STR("a"),
-                                                          .filter_count = 1,
+
                                                           .keep_sec = kind == KEEPING ? 100 : 0});
         ck_assert_uint_eq(apply(&q->w), INBOX_OK);
     }
@@ -281,9 +281,33 @@ static void consume_group(struct queue *q, size_t acked, size_t sent)
 static void rewind_all(struct queue *q)
 {
     for (uint64_t job = inbox_session_named(session_of(q))->kept_seq; job <= q->last_job; job++)
-        q->is_finished[job] = false;
+        q->is_finished[job] = q->has_no_row[job];
     inbox_command_rewind(&q->w.command, &q->ref, 0, 0);
     apply(&q->w);
+}
+
+/* The second command is a repetition. */
+static void remove_some(struct queue *q, struct rng *rng, uint64_t one_in)
+{
+    static struct inbox_fetched row[JOBS_MAX];
+    struct buf list = {0};
+    uint64_t removed_count = 0;
+    for (size_t i = 0, count = peek(q, row); i < count; i++) {
+        uint64_t seq = row[i].head.seq;
+        if (rng_below(rng, one_in) > 0)
+            continue;
+        inbox_removed_put(&list, seq, row[i].head.offset, row[i].message.n);
+        q->is_finished[seq] = true;
+        q->has_no_row[seq] = seq >= session_of(q)->live->group->lane[0].taken;
+        removed_count++;
+    }
+    for (int i = 0; i < 2; i++, removed_count = 0) {
+        inbox_command_remove(&q->w.command, &q->ref, buf_str(&list), /*is_dead=*/false);
+        ck_assert_uint_eq(apply(&q->w), INBOX_OK);
+        ck_assert_uint_eq(q->w.reply.dropped, removed_count);
+    }
+    buf_deinit(&list);
+    reload(q);
 }
 
 static void compare_with_model(struct queue *q)
@@ -325,6 +349,8 @@ START_TEST(random_operations_remove_only_expired_messages_that_were_not_sent)
             (q.kind <= QOS0 ? consume_session : consume_group)(&q, n, n + op % 3);
         else if (op == 18 && q.kind == KEEPING)
             rewind_all(&q);
+        else if (q.kind >= NAMED && n < 4)
+            remove_some(&q, &rng, 2 + 3 * n);
         else
             reload(&q);
         inbox_machine_check(q.w.r.m);

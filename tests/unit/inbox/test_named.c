@@ -13,8 +13,6 @@ static uint8_t declare(struct fixture *w, struct inbox_declaration d)
 {
     d.tenant = STR("t");
     d.queue = STR(QUEUE);
-    d.filter = &STR("a/#");
-    d.filter_count = 1;
     inbox_command_declare(&w->command, &d);
     if (apply(w) == INBOX_OK)
         w->queue_incarnation = w->reply.incarnation;
@@ -154,6 +152,94 @@ START_TEST(kept_messages_make_room)
 }
 END_TEST
 
+START_TEST(failing_message_waits_only_for_a_reader_with_a_role)
+{
+    static const char *const next[] = {"1.2.", "2.", ""};
+    struct fixture w;
+    fixture_open(&w);
+    w.role = _i > 0 ? INBOX_ROLE_ACKNOWLEDGING : INBOX_ROLE_NONE;
+    declare(&w, (struct inbox_declaration){.definition = STR("1"), .is_single = _i == 2});
+    struct member m = reader(&w, STR("1"), 1, 1);
+    for (unsigned job = 1; job <= 2; job++)
+        publish(&w, QUEUE, job, 0, 1);
+    for (uint64_t more = 1; more <= 2; more++) {
+        ck_str(fetch(&w, &m), STR("1."));
+        judge(&w, &m, 1, INBOX_VERDICT_FAILED, more);
+    }
+    replica_reload(&w.r);
+    ck_str(fetch(&w, &m), str_of(next[_i]));
+    advance_time(&w, 2000);
+    ck_str(fetch(&w, &m), _i == 1 ? STR("2.1.") : STR("1.2."));
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(repeated_return_of_unused_leases_spares_the_new_ones)
+{
+    struct fixture w;
+    struct buf list = {0};
+    fixture_open(&w);
+    declare(&w, (struct inbox_declaration){.definition = STR("1"), .is_single = true});
+    struct member m = reader(&w, STR("1"), 1, 9);
+    for (unsigned job = 1; job <= 3; job++)
+        publish(&w, QUEUE, job, 0, 1);
+    inbox_unused_put(&list, 2, 9);
+    for (int repeat = 0; repeat < 2; repeat++) {
+        inbox_command_progress(
+            &w.command,
+            &(struct inbox_progress){.ref = m.ref, .credit = 10, .finished = buf_str(&list)});
+        apply(&w);
+        replica_reload(&w.r);
+        ck_str(fetch(&w, &m), STR("1.2."));
+        ck_assert(m.lease[1].number == 10 && m.lease[1].repeats == 0);
+    }
+    buf_deinit(&list);
+    fixture_close(&w);
+}
+END_TEST
+
+/* The filter is the definition too. Returns the filters of the reply. */
+static struct str_owned filter_set(struct fixture *w, const char *old, const char *filter)
+{
+    struct buf list = {0};
+    struct inbox_effect e;
+    inbox_filter_put(&list, str_of(filter));
+    struct inbox_declaration d = {.definition = str_of(filter),
+                                  .replaced = str_of(old),
+                                  .filters = buf_str(&list),
+                                  .retires_filters = true};
+    ck_assert_uint_eq(declare(w, d), INBOX_OK);
+    ck_assert_uint_eq(count_effects(w, INBOX_EFFECT_GONE, &e), 0);
+    buf_deinit(&list);
+    return str_dup(w->reply.results);
+}
+
+/* Returns the number of filters that are still retired. */
+static unsigned report_routed(struct fixture *w, struct str_owned filters)
+{
+    inbox_command_routed(&w->command,
+                         &(struct inbox_ref){STR("t"), STR(QUEUE), w->queue_incarnation, 0},
+                         filters.view);
+    ck_assert_uint_eq(apply(w), INBOX_OK);
+    str_free(&filters);
+    replica_reload(&w->r);
+    return state_of(w).sub_count - 1;
+}
+
+START_TEST(filter_stays_retired_until_its_route_is_gone_for_good)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct str_owned late_addition = filter_set(&w, "", "a"),
+                     late_removal = filter_set(&w, "a", "b");
+    ck_assert_uint_eq(report_routed(&w, filter_set(&w, "b", "b")), 0);
+    ck_assert_uint_eq(report_routed(&w, late_addition), 1);
+    ck_assert_uint_eq(report_routed(&w, late_removal), 1);
+    ck_assert_uint_eq(report_routed(&w, filter_set(&w, "b", "a")), 0);
+    fixture_close(&w);
+}
+END_TEST
+
 /* ---- random work against a model ---- */
 
 struct run {
@@ -175,7 +261,7 @@ static void member_step(struct run *r, struct member *m, unsigned verdict)
     for (size_t i = 0; i < m->count; i++) {
         ck_assert_uint_eq(m->job[i], FIRST_JOB + m->lease[i].seq);
         ck_assert(r->is_waiting[m->lease[i].seq]);
-        r->is_waiting[m->lease[i].seq] = i >= count || verdict == INBOX_VERDICT_FAILED;
+        r->is_waiting[m->lease[i].seq] = i >= count || verdict >= INBOX_VERDICT_FAILED;
     }
     if (m->count > 0)
         judge(&r->w, m, count, verdict, 8 - (m->count - count));
@@ -204,7 +290,7 @@ static void random_step(struct run *r)
         r->is_waiting[++r->last_seq] = true;
         ck_assert_uint_eq(publish(&r->w, QUEUE, FIRST_JOB + r->last_seq, 0, dice % 3), INBOX_OK);
     } else if (dice < 85) {
-        member_step(r, &r->member[rng_below(&r->rng, 3)], dice % 3);
+        member_step(r, &r->member[rng_below(&r->rng, 3)], dice % (r->d.is_single ? 3u : 4u));
     } else if (dice < 88) {
         node_dies(&r->w, (uint8_t)rng_between(&r->rng, 1, 3));
     } else if (dice < 91) {
@@ -241,6 +327,7 @@ START_TEST(random_readers_get_each_waiting_message)
     r = (struct run){.d = {.definition = STR("1"), .keep_sec = 10}};
     fixture_open(&r.w);
     rng_init(&r.rng, (uint64_t)_i);
+    r.w.role = _i % 2 ? INBOX_ROLE_ACKNOWLEDGING : INBOX_ROLE_NONE;
     declare(&r.w, r.d);
     for (unsigned i = 0; i < JOBS_MAX; i++) {
         random_step(&r);
@@ -249,6 +336,7 @@ START_TEST(random_readers_get_each_waiting_message)
     for (unsigned i = 0; counts_check(&r) > 0; i++) {
         ck_assert_uint_lt(i, 10000);
         member_step(&r, &r.member[i % 3], 0);
+        advance_time(&r.w, 60000);
     }
     for (int i = 0; i < 4; i++)
         advance_time(&r.w, 10000);
@@ -268,6 +356,9 @@ Suite *inbox_named_suite(void)
     tcase_add_test(t, declined_message_waits_for_another_reader);
     tcase_add_test(t, silent_reader_loses_its_turn);
     tcase_add_test(t, kept_messages_make_room);
+    tcase_add_loop_test(t, failing_message_waits_only_for_a_reader_with_a_role, 0, 3);
+    tcase_add_test(t, repeated_return_of_unused_leases_spares_the_new_ones);
+    tcase_add_test(t, filter_stays_retired_until_its_route_is_gone_for_good);
     tcase_add_loop_test(t, random_readers_get_each_waiting_message, 0, 8);
     suite_add_tcase(s, t);
     return s;

@@ -151,6 +151,34 @@ START_TEST(idle_member_takes_its_credit_back)
 }
 END_TEST
 
+START_TEST(member_that_has_gone_back_takes_one_job_until_that_is_done)
+{
+    execute(MEMBER_JOIN);
+    take(0, MEMBER_IN_FLIGHT);
+    member_go_back(&m);
+    ck_assert(!member_expects(&m, 2));
+    ck_assert_uint_eq(execute(MEMBER_PROGRESS).credit, START);
+    finish(0);
+    ck_assert_uint_eq(execute(MEMBER_PROGRESS).credit, START + 1);
+    take(1, MEMBER_IN_FLIGHT);
+    expect(MEMBER_NO_COMMAND);
+    finish(1);
+    ck_assert_uint_gt(execute(MEMBER_PROGRESS).credit, START + 8);
+}
+END_TEST
+
+START_TEST(declined_jobs_do_not_widen_the_window)
+{
+    execute(MEMBER_JOIN);
+    for (int i = 0; i < 500; i++) {
+        take(0, MEMBER_WAITING);
+        member_finish(&m, &job[0], MEMBER_DENIED, now);
+        member_drop(&m, &job[0]);
+    }
+    ck_assert_uint_eq(execute(MEMBER_PROGRESS).credit, 500 + 32);
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i > 0)
@@ -165,6 +193,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, removed_member_has_one_successor);
     tcase_add_test(t, missed_leases_are_fetched_and_purged_ones_are_skipped);
     tcase_add_test(t, idle_member_takes_its_credit_back);
+    tcase_add_test(t, member_that_has_gone_back_takes_one_job_until_that_is_done);
+    tcase_add_test(t, declined_jobs_do_not_widen_the_window);
     suite_add_tcase(s, t);
     return s;
 }

@@ -407,14 +407,9 @@ void fake_stores_enable_long_queues(struct stores *s)
     s->has_long_queues = true;
 }
 
-bool stores_has_named_queues(const struct stores_client *c)
+bool stores_has_format(const struct stores_client *c, enum stores_format format)
 {
-    return stores_has_long_queues(c);
-}
-
-bool stores_has_long_queues(const struct stores_client *c)
-{
-    return c->stores.has_long_queues;
+    return c->stores.has_long_queues || format == STORES_FORMAT_FIRST;
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,

@@ -1,0 +1,16 @@
+/* The named queues that may be full. A publisher asks these before any subscriber gets its message.
+ *
+ * Threads and lifetime are those of stores.h.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "stores/stores.h"
+
+/* These two are hints. Both are false before format 5. */
+bool stores_room_is_short(const struct stores_client *c);
+bool stores_room_is_short_in(const struct stores_client *c, uint64_t incarnation);
+
+/* E_LIMIT: the queue would refuse an encoded message of this size. */
+void stores_room_ask(struct stores_client *c, const struct stores_session *queue, size_t size,
+                     stores_done *done, void *arg);

@@ -1,0 +1,66 @@
+"""Named queues at their limits.  SPDX-License-Identifier: Apache-2.0"""
+from api import admin_request
+from clients import PERSISTENT, connected, connected_to, offline_session, subscribed
+from clusters import ready_cluster, wait_replicated
+from connectors import command, queue_info, queue_node, reader, take, wait_backlog
+from ctl import ctl, wait_for_status
+from queues import publish_all, read_to_end
+from waiting import until
+
+KB = "x" * 1000
+
+
+def test_full_queue_is_named_and_refuses_before_others_get_the_message(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "maxBytes=20000")
+    assert set(publish_all(connected(n), "a", [KB] * 16)) == {0}
+    wait_for_status(w, n, r"\$queue/jobs of tenant default has 8\d % of its maxBytes", code=0)
+    assert 0x97 in publish_all(connected(n), "a", [KB] * 10)
+    wait_for_status(w, n, r"\$queue/jobs of tenant default is full", code=1)
+    others = [subscribed(n, "#", 1), subscribed(n, "#", 1, "stored", **PERSISTENT)]
+    for p in connected(n), connected(n, "device", **PERSISTENT):
+        assert [p.publish("a", KB, qos, retain=True) for qos in (1, 2)] == [0x97] * 2
+    old = connected_to(n.port, 4)
+    old.publish("a", KB, 1, wait=False)
+    old.closed()
+    assert admin_request(n, "POST", "/pub", KB.encode(), tenant_id="default", topic="a", qos="1", client_type="test")[0] != 200
+    assert read_to_end(n, subscribed(n, "#", 1), "b") == []
+    assert [c.message()[0] for c in others] == ["b", "b"]
+    command(w, n, "--yes", "queue", "purge", "jobs")
+    assert p.publish("a", KB, 2) == 0 and others[1].message() == ("a", KB)
+    until(lambda: "maxBytes" not in ctl(w, n, "status")[1])
+
+
+def test_full_queue_is_known_to_a_node_after_one_refusal_at_most(w):
+    nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    command(w, nodes[0], "queue", "add", "jobs", "a", "maxBytes=5000")
+    assert 0x97 in publish_all(connected(nodes[0]), "a", [KB] * 10)
+    other = subscribed(nodes[1], "#", 1, "stored", **PERSISTENT)
+    assert {connected(n).publish("a", KB, 1) for n in nodes * 5} == {0x97}
+    assert len(read_to_end(nodes[1], other, "b")) <= 2
+
+
+def test_full_queue_stores_wills_or_counts_them(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "states", "a", "maxBytes=5000")
+    stored = publish_all(connected(n), "a", [KB] * 10).count(0)
+    for _ in range(40):
+        connected(n, will=("a", KB * 30, 1)).drop()
+    until(lambda: (q := queue_info(n, "states"))["queued"] + q.get("dropped", 0) == stored + 40)
+    assert queue_info(n, "states")["dropped"] == 6  # a MiB takes 34
+
+
+def test_kept_messages_give_way_to_a_session(w):
+    n, budget = queue_node(w, data=True, config="queue_disk_max = 4194304;\n"), 4 << 20
+    command(w, n, "queue", "add", "jobs", "a", "keep=1h")
+    offline_session(n.port, "device", "b", 1)
+    p, c = connected(n), reader(n, "jobs")
+    for _ in range(18):
+        take(c, publish_all(p, "a", [KB * 10] * 20).count(0))
+    wait_backlog(n, "jobs", 0)
+    assert queue_info(n, "jobs")["kept"] == 360
+    assert set(publish_all(p, "b", [KB * 10] * 200)) == {0}
+    until(lambda: queue_info(n, "jobs")["keptBytes"] < budget - 2000000)
+    assert queue_info(n, "jobs")["kept"] > 0
+    assert len(read_to_end(n, connected(n, "device", **PERSISTENT), "b")) == 200
