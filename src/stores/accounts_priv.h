@@ -18,7 +18,8 @@ struct stores_accounts_state {
     struct stores_client *client; /* on the loop that writes the index */
     uint64_t barrier;       /* random number that identifies the barrier command of this process */
     usec_t barrier_sent_at; /* 0: not sent yet */
-    usec_t range_seen_at;   /* 0: the range of accounts was never known */
+    bool has_passed_barrier;
+    usec_t range_seen_at; /* 0: the range of accounts was never known */
     struct {
         struct accounts_mirror *state; /* NULL: the replica writes the index */
         struct stores_op *request;     /* the open one */

@@ -62,6 +62,7 @@ static void renew_barrier(struct stores_accounts_state *a)
 {
     a->barrier = net_random_u64() | 1;
     a->barrier_sent_at = 0;
+    a->has_passed_barrier = false;
 }
 
 /* Proposes a command that only marks a position in the log. */
@@ -156,7 +157,10 @@ static usec_t check_source(struct stores *s, const struct kv_route *r, usec_t no
 {
     struct stores_accounts_state *a = &s->accounts;
     bool has_replica = gets_changes(s, r);
-    if (has_replica && accounts_index_barrier(a->index) == a->barrier) {
+    /* The barrier of another node may follow. Without this memory, the nodes would displace theirs for ever. */
+    a->has_passed_barrier =
+        has_replica && (a->has_passed_barrier || accounts_index_barrier(a->index) == a->barrier);
+    if (a->has_passed_barrier) {
         if (a->mirror.state) {
             mirror_end(a);
             accounts_machine_fill_index(r->machine);

@@ -1,10 +1,23 @@
 """Users and roles of the cluster, with real clients on three nodes.  SPDX-License-Identifier: Apache-2.0"""
 import threading
+import time
 
 from accounts import CHANGE_TIMEOUT, account_cluster, assert_disconnected, assert_refused, login, wait_refused
 from api import ADMIN, api_get, api_request, with_api
 from ctl import checked_output, ctl
+from ranges import ranges_of
 from waiting import assert_equal, retry
+
+
+def test_store_of_accounts_rests_without_changes(w):
+    """A node that loads its accounts again lets each reader with narrow rights decline its whole queue again."""
+    n = account_cluster(w)[0]
+
+    def assert_quiet():
+        before = ranges_of(n, "accounts.store")[0]["commit"]
+        time.sleep(2)
+        assert ranges_of(n, "accounts.store")[0]["commit"] == before
+    retry(assert_quiet)
 
 
 def test_user_can_log_in_on_all_nodes(w):
