@@ -12,6 +12,10 @@
 #include "definition/connector.h"
 #include "net/file.h"
 
+#define BOOLEANS                                                                                   \
+    "cleansession try_private bridge_outgoing_retain notifications bridge_insecure "               \
+    "bridge_tls_use_os_certs"
+
 struct bridge {
     char name[DEFINITION_CONNECTOR_NAME_MAX + 1]; /* empty: no section has begun */
     struct buf arguments, comments, addresses;
@@ -50,6 +54,14 @@ static struct str word_take(struct str *line)
         word.n++;
     *line = text_trim(str_view(line->p + word.n, line->n - word.n));
     return word;
+}
+
+static struct str without_comment(struct str value)
+{
+    struct str rest = value;
+    while (rest.n > 0 && rest.p[0] != '#')
+        (void)word_take(&rest);
+    return text_trim(str_view(value.p, value.n - rest.n));
 }
 
 /* ---- the end of a section ---- */
@@ -132,12 +144,13 @@ static void rule_put(struct bridge *b, struct str value)
          is_quoted && rest.n > 0 && (word.p[word.n - 1] != '"' || word.p + word.n == value.p + 1);)
         word = word_take(&rest);
     struct str pattern = text_trim(str_view(value.p, value.n - rest.n));
+    rest = without_comment(rest); /* no prefix has a wildcard */
     struct str direction = word_take(&rest), qos = word_take(&rest);
     buf_printf(&rule, "%.*s %.*s %.*s", STR_ARG(pattern),
                STR_ARG(direction.n ? direction : STR("out")), STR_ARG(qos.n ? qos : STR("0")));
     if (qos.n == 0 || str_eq(qos, STR("0")))
         comment_put(b, buf_str(&rule), "QoS 0 can lose messages; QoS 1 does not");
-    while (rest.n > 0 && rest.p[0] != '#') { /* no prefix has a wildcard: this is a comment */
+    while (rest.n > 0) {
         struct str prefix = word_take(&rest);
         buf_printf(&rule, " %.*s", STR_ARG(prefix));
     }
@@ -198,15 +211,34 @@ static void password_put(struct bridge *b, struct str option)
     argument_put(&b->arguments, is_local ? "localPasswordFile" : "passwordFile", str_of(file));
 }
 
+/* mosquitto reads the first word of a number or a truth value, but the whole line of a text. */
+static struct str value_of(struct bridge *b, struct str option, struct str value)
+{
+    if (is_one_of(option, BOOLEANS " keepalive_interval bridge_max_packet_size "
+                                   "bridge_session_expiry_interval bridge_protocol_version"))
+        return word_take(&value);
+    if (is_one_of(option, "address addresses"))
+        return without_comment(value);
+    if (without_comment(value).n < value.n &&
+        is_one_of(option, "remote_clientid clientid remote_username username local_username "
+                          "remote_password password local_password bridge_cafile bridge_certfile "
+                          "bridge_keyfile bridge_alpn notification_topic"))
+        comment_put(b, option, "as in mosquitto, the # and the text behind it belong to the value");
+    return value;
+}
+
+static bool is_boolean(struct str value)
+{
+    return is_one_of(word_take(&value), "true 1 false 0");
+}
+
 static void option_take(struct bridge *b, struct str option, struct str value)
 {
     bool is_false = is_one_of(value, "false 0");
     b->is_tls |=
         is_one_of(option, "bridge_cafile bridge_capath bridge_tls_use_os_certs") && !is_false;
     if (renamed_put(b, option,
-                    is_one_of(option, "cleansession try_private bridge_outgoing_retain")
-                        ? is_false ? STR("false") : STR("true")
-                        : value))
+                    is_one_of(option, BOOLEANS) ? is_false ? STR("false") : STR("true") : value))
         return;
     if (is_one_of(option, "address addresses"))
         buf_printf(&b->addresses, " %.*s", STR_ARG(value));
@@ -267,18 +299,22 @@ static void file_take(struct conversion *c, const char *path, bool is_included)
         struct str value = text_trim(line), option = word_take(&value);
         if (option.n == 0 || option.p[0] == '#')
             continue;
+        struct str checked = value.n > 0 && value.p[0] != '#' ? without_comment(value) : value;
         if (text_lookalike_find(option, &odd))
             text_character_describe(line, (size_t)(option.p - line.p) + odd.at, error);
         if (text_lookalike_find(option, &odd) ||
-            (value.n > 0 && !text_value_check(line, value, error))) {
+            (checked.n > 0 && !text_value_check(line, checked, error))) {
             fprintf(stderr, "bilrostctl: %s:%zu: %s\n", path, number, error);
             c->has_failed = true;
+        } else if (is_one_of(option, BOOLEANS) && !is_boolean(value)) {
+            fprintf(stderr, "bilrostctl: %s:%zu: the value must be true or false\n", path, number);
+            c->has_failed = true;
         } else if (str_eq(option, STR("connection"))) {
-            bridge_begin(c, value);
+            bridge_begin(c, without_comment(value));
         } else if (str_eq(option, STR("include_dir")) && !is_included) {
             directory_take(c, value);
         } else if (c->bridge.name[0]) {
-            option_take(&c->bridge, option, value);
+            option_take(&c->bridge, option, value_of(&c->bridge, option, value));
         }
     }
     buf_wipe(&text);
