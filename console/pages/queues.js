@@ -1,20 +1,15 @@
 // Named queues and connectors.  SPDX-License-Identifier: Apache-2.0
 import {api} from '../api.js';
+import {connectorView, lastError, stateBadge} from '../connector.js';
 import {askAddQueue, askChangeQueue, askRemoveQueue, askRetryQueue, askRewindQueue} from '../named.js';
 import {queuedMessages} from '../queue.js';
 import {name} from '../text.js';
 import {titleBar} from '../title.js';
-import {ago, badge, button, bytes, card, duration, el, facts, fill, number, table} from '../ui.js';
+import {ago, button, bytes, card, duration, el, facts, fill, number, table} from '../ui.js';
 
 export const title = 'Queues';
 
 const CONNECTOR = 'connector.', ROWS_MAX = 1000;
-const badges = {
-    running : 'good',
-    retrying : 'warn',
-    inactive : 'warn',
-    paused : 'bad'
-};
 const oldest = (q) => (q.oldestAt ? ago(q.oldestAt) : '–');
 
 function connectorTable(context)
@@ -31,9 +26,7 @@ function connectorTable(context)
             },
             {
                 title : 'State',
-                value : (c) => [badge(badges[c.state] ?? 'idle', c.state),
-                                c.error && el('div', {class : 'dim small'}, ago(c.errorAt), ': ',
-                                              name(c.error, 400))],
+                value : (c) => [stateBadge(c.state), c.error && el('div', {class : 'dim small'}, lastError(c))],
                 words : true,
             },
             {title : 'Host', value : (c) => (c.host ? name(c.host) : '–'), wide : true},
@@ -101,13 +94,18 @@ function showOne(root, id, context)
     const messages = queuedMessages(`$queue/${id}`, context, () => reload());
     const {tenant} = context, isAdmin = context.may('admin'), isOwn = !id.startsWith(CONNECTOR);
     titleBar(root, actions, el('a', {href : context.link('queues')}, 'Queues'), ' / ', name(id));
+    const connector = isOwn ? null : connectorView(id.slice(CONNECTOR.length), context, () => reload());
+    if (connector)
+        root.append(connector.element);
     root.append(el('div', {class : 'grid'}, card('Now', now), card('Definition', definition)),
                 messages.element);
     let queue;
     const remove = () => askRemoveQueue(tenant, id, () => context.go('queues'));
     const reload = context.refresh(5, async () => {
         const q = queue = await api('GET', '/queue/named', {tenant_id : tenant, name : id});
+        await connector?.reload();
         fill(actions,
+             isAdmin && connector?.buttons(),
              isAdmin && q.definition.keep > 0 &&
                  button('Rewind…', () => askRewindQueue(tenant, id, reload)),
              isAdmin && (q.deadLetters > 0 || !isOwn) &&

@@ -130,6 +130,53 @@ groups:
         annotations:
           summary: "the queue {{ $labels.queue }} has more than 80 % of its maxBytes"
           description: "At the limit it refuses or drops new messages: start a reader, or raise maxBytes."
+      - alert: BilrostNamedQueueLags
+        expr: max by (tenant, queue) (bilrost_named_queue_age_seconds{job="bilrost",queue!="dead"}) > 900
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the oldest message of the queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
+          description: "Its readers or its connector are absent, failing or too slow: bilrostctl queue info NAME."
+      - alert: BilrostDeadLettersWait
+        expr: max by (tenant) (bilrost_named_queue_messages{job="bilrost",queue="dead"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the tenant {{ $labels.tenant }} has {{ $value }} dead letters"
+          description: "bilrostctl queue show dead has the reasons. Remove the cause, then: bilrostctl queue retry NAME."
+      - alert: BilrostConnectorPaused
+        expr: max by (connector) (bilrost_connector_state{job="bilrost",state="paused"}) unless on (connector) bilrost_connector_state{job="bilrost",state="running"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "the connector {{ $labels.connector }} is paused"
+          description: "Its messages wait. bilrostctl connector test NAME finds the cause."
+      - alert: BilrostConnectorFails
+        expr: max by (connector) (bilrost_connector_failing_seconds{job="bilrost"}) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "the connector {{ $labels.connector }} has failed for {{ $value | humanizeDuration }}"
+          description: "bilrostctl connector test NAME finds the host and the cause."
+      - alert: BilrostConnectorRunsNowhere
+        expr: max by (connector) (label_replace(bilrost_named_queue_readers{job="bilrost",queue=~"connector[.].+"}, "connector", "$1", "queue", "connector[.](.+)")) == 0 unless on (connector) bilrost_connector_state{job="bilrost",state="disabled"}
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "no host runs the connector {{ $labels.connector }}"
+          description: "Its messages wait. On each host: systemctl status bilrost-connect."
+      - alert: BilrostConnectorStandbyFails
+        expr: max by (connector, host) (bilrost_connector_standby_error{job="bilrost"}) and on (connector) bilrost_connector_state{job="bilrost",state="running"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.host }} could not take over the connector {{ $labels.connector }}"
+          description: "bilrostctl connector test NAME finds the cause."
+      - alert: BilrostConnectorGap
+        expr: max by (connector) (bilrost_connector_gap{job="bilrost"})
+        labels: { severity: warning }
+        annotations:
+          summary: "the table of the connector {{ $labels.connector }} lacks rows"
+          description: "bilrostctl status has the positions. With the key keep of its queue, the connector fills such gaps."
       - alert: BilrostBackupMissing
         expr: max(bilrost_backup_failed{job="bilrost"} + bilrost_backup_overdue{job="bilrost"}) > 0
         labels: { severity: warning }

@@ -64,10 +64,12 @@ def test_dead_letter_shows_its_origin_and_is_retried(w):
 
 
 def test_connector_shows_state_host_backlog_and_error(w):
-    def is_shown():
-        state = {"state": "paused", "activeAt": 1, "error": HTML_INJECTION, "errorAt": 1}
-        w.cluster.api("POST", "/connector/report", body=json.dumps({"host": "host-7", "connectors": {"hook": state}}), node=2)
-        return all(text in w.text() for text in ("paused", "host-7", "onerror"))
+    def is_shown(*more):
+        answer = w.cluster.api("POST", "/connector/report", body=json.dumps({"host": "host-7", "connectors": {"hook": state}}), node=2)[1]
+        if "hook" in answer["tests"]:
+            state["test"] = {"id": answer["tests"]["hook"], "ok": False, "text": "no such table"}
+        return all(text in w.text() for text in ("paused", "host-7", "onerror", *more))
+    state = {"state": "paused", "activeAt": 1, "error": HTML_INJECTION, "errorAt": 1}
     w.cluster.ctl("connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=export/#")
     try:
         client(w, "sensor").publish("export/1", "x", 1)
@@ -77,6 +79,18 @@ def test_connector_shows_state_host_backlog_and_error(w):
         assert not w.all(".primary") and not w.js("return window.hacked")
         w.click("td a", "hook")
         w.wait_text("export/1", ".queued")
+        w.until(lambda: is_shown("http://127.0.0.1:1"), "the page of the connector lacks its state")
+        assert "Disable" not in w.text()
+        w.sign_in("ann", route="#/queues/connector.hook")
+        w.click("button", "Test")
+        w.until(lambda: is_shown("no such table", "Retry dead letters"), "the test has no result")
+        w.picture("connector")
+        for action, is_disabled in [("Disable", True), ("Enable", False)]:
+            w.click("button", action + "…")
+            confirm(w, action)
+            w.wait_text_gone(action + "…")
+            assert (w.cluster.api("GET", "/connector", {"name": "hook"})[1]["state"] == "disabled") == is_disabled
+        assert not w.js("return window.hacked")
     finally:
         w.close_page()
         w.cluster.ctl("--yes", "connector", "remove", "hook")
