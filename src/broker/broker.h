@@ -169,3 +169,6 @@ uint64_t broker_connection_count(const struct broker *b);
 
 /* The bytes of queued messages and buffers, which broker_memory_max limits. Any thread. */
 uint64_t broker_memory_used(const struct broker *b);
+
+/* The bilrost-connect of this node is not upgraded yet, so it may read without a revision. Any thread. */
+void broker_note_older_connect(struct broker *b);

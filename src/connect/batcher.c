@@ -2,14 +2,14 @@
  *
  * 1. The topic chooses the lane, and a lane has one batch in flight. This keeps the order of a topic.
  * 2. A batch is what has arrived while the last one was in flight, so a single message never waits.
- * 3. A rejected batch is halved until one message is left. The lane continues when the dead letter of
- *    that message is stored, because PostgreSQL would skip it in a later attempt.
+ * 3. A batch whose messages may be to blame is halved until one is left.
+ * 4. A lane continues when its dead letters are stored, because PostgreSQL would skip these messages in a
+ *    later attempt.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
 #include "base/mem.h"
-#include "connect/run.h"
-#include "connect/sink.h"
+#include "connect/position.h"
 
 #define BATCH_BYTES_MAX ((size_t)512 << 10)
 
@@ -18,6 +18,7 @@ struct lane {
     struct list waiting; /* with the items of the batch */
     struct connect_batch batch;
     size_t count_max;
+    size_t dead_count; /* dead letters on their way */
     usec_t backoff_usec;
     struct net_defer start;
     struct net_timer timer; /* the next attempt, or the timeout of this one */
@@ -29,7 +30,8 @@ struct batcher {
     struct net_loop *loop;
     const struct connect_sink_ops *ops;
     void *sink;
-    bool needs_trial; /* shows a wrong setup before the first message */
+    bool needs_trial;                 /* shows a wrong setup before the first message */
+    struct connect_position position; /* run NULL: the target has none */
     size_t lane_count, failing_count;
     struct lane lane[];
 };
@@ -50,18 +52,68 @@ static void lane_note(struct lane *l, const struct connect_result *fault)
         connect_health_set(b->run->health, CONNECT_TARGET, fault);
 }
 
+/* ---- messages that leave without the target ---- */
+
+static struct connect_item *lane_pop(struct lane *l)
+{
+    return container_of(list_pop_front(&l->waiting), struct connect_item, stage);
+}
+
+static void on_dead_letter(void *arg)
+{
+    struct lane *l = arg;
+    l->dead_count--;
+    net_loop_defer(l->batcher->loop, &l->start);
+}
+
+static void note_ended(struct batcher *b, const struct connect_item *item)
+{
+    b->position.ended_seq = usec_max(b->position.ended_seq, item->seq);
+}
+
+static void await_dead_letter(struct lane *l, struct connect_item *item)
+{
+    item->on_finish = on_dead_letter;
+    item->arg = l;
+    l->dead_count++;
+    note_ended(l->batcher, item);
+}
+
+/* An edit may have changed the filters and the target together. */
+static bool is_wanted(const struct batcher *b, const struct connect_item *item)
+{
+    return !connect_item_is_expired(item, net_loop_now(b->loop)) &&
+           definition_filters_match(b->run->setup->def.filters, item->msg->topic);
+}
+
+static void unwanted_remove(struct lane *l)
+{
+    struct batcher *b = l->batcher;
+    while (!list_empty(&l->waiting) &&
+           !is_wanted(b, list_first(&l->waiting, struct connect_item, stage))) {
+        struct connect_item *item = lane_pop(l);
+        if (connect_item_is_expired(item, net_loop_now(b->loop))) {
+            note_ended(b, item);
+            connect_run_finish(b->run, item, /*is_sent=*/false);
+        } else {
+            await_dead_letter(l, item);
+            connect_run_reject(b->run, item, "no filter of the connector matches it any more");
+        }
+    }
+}
+
+/* ---- batches ---- */
+
 static void batch_fill(struct lane *l)
 {
     struct connect_batch *batch = &l->batch;
     const struct connect_item *last = NULL;
     size_t bytes = 0;
-    batch->count = batch->confirmed_count = 0;
-    batch->wait_usec = 0;
-    batch->result = (struct connect_result){CONNECT_OK, ""};
     list_each_item (item, &l->waiting, struct connect_item, stage) {
         bytes += codec_msg_cost(item->msg);
         if (last && (batch->count == l->count_max || bytes > BATCH_BYTES_MAX ||
-                     item->queue_id != last->queue_id || item->seq <= last->seq))
+                     item->queue_id != last->queue_id || item->seq <= last->seq ||
+                     !is_wanted(l->batcher, item)))
             break;
         batch->item[batch->count++] = item;
         last = item;
@@ -72,9 +124,20 @@ static void lane_start(void *arg)
 {
     struct lane *l = arg;
     struct batcher *b = l->batcher;
-    if (l->is_writing || l->is_held || (list_empty(&l->waiting) && !b->needs_trial))
+    if (l->is_writing || l->is_held)
         return;
+    unwanted_remove(l);
+    if (l->dead_count > 0)
+        return;
+    l->batch = (struct connect_batch){.item = l->batch.item, .done = l->batch.done};
     batch_fill(l);
+    if (b->position.run)
+        connect_position_plan(&b->position, &l->batch);
+    if (l->batch.count == 0 && l->batch.span.to == 0 && !b->needs_trial) {
+        if (l->is_failing) /* its messages have expired or were recalled */
+            lane_note(l, NULL);
+        return;
+    }
     l->is_writing = true;
     net_timer_set(b->loop, &l->timer, net_loop_now(b->loop) + b->run->setup->timeout_usec);
     b->ops->write(b->sink, &l->batch);
@@ -102,9 +165,44 @@ static void on_timer(void *arg, usec_t now)
     net_timer_set(l->batcher->loop, &l->timer, now + USEC_SEC);
 }
 
-static struct connect_item *lane_pop(struct lane *l)
+static void lane_back_off(void *arg)
 {
-    return container_of(list_pop_front(&l->waiting), struct connect_item, stage);
+    struct lane *l = arg;
+    struct net_loop *loop = l->batcher->loop;
+    usec_t span = connect_backoff(loop, &l->backoff_usec, CONNECT_BACKOFF_USEC_MAX);
+    l->is_held = true;
+    net_timer_set(loop, &l->timer, net_loop_now(loop) + usec_max(span, l->batch.wait_usec));
+}
+
+static void lane_recall(struct lane *l)
+{
+    size_t begun = l->is_writing ? l->batch.count : 0, index = 0;
+    list_each_item (item, &l->waiting, struct connect_item, stage) {
+        if (index++ < begun)
+            continue;
+        list_del(&item->stage);
+        connect_triage_return(&l->batcher->run->triage, item);
+    }
+}
+
+/* The rest of a halved batch must not pass a message that comes again. */
+static void first_fail(struct lane *l)
+{
+    struct connect_item *item = lane_pop(l);
+    if (connect_run_fail(l->batcher->run, item, &l->batch.result))
+        await_dead_letter(l, item);
+    else
+        lane_recall(l);
+}
+
+static void on_target_fault(struct lane *l)
+{
+    struct connect_batch *batch = &l->batch;
+    batch->result.fault = batch->result.fault == CONNECT_PASSING ? CONNECT_PASSING : CONNECT_SETUP;
+    lane_note(l, &batch->result);
+    lane_back_off(l);
+    if (batch->count == 1 && batch->confirmed_count == 0 && batch->item[0]->is_probe)
+        first_fail(l); /* it must not be the first message after the outage */
 }
 
 static void on_done(struct connect_batch *batch)
@@ -113,41 +211,46 @@ static void on_done(struct connect_batch *batch)
     struct batcher *b = l->batcher;
     enum connect_fault fault = batch->result.fault;
     size_t confirmed = fault == CONNECT_OK ? batch->count : batch->confirmed_count;
-    size_t batch_max = b->run->setup->def.batch_max;
+    size_t left = batch->count - confirmed;
     l->is_writing = false;
     net_timer_del(b->loop, &l->timer);
+    if (batch->has_gap) {
+        l->is_held = true;
+        connect_position_fill_gap(&b->position, batch);
+        return;
+    }
     for (size_t i = 0; i < confirmed; i++)
         connect_run_confirm(b->run, lane_pop(l));
-    if (fault == CONNECT_PASSING || fault == CONNECT_SETUP ||
-        (fault == CONNECT_REJECTED && batch->count == 0)) {
-        usec_t span = connect_backoff(b->loop, &l->backoff_usec, CONNECT_BACKOFF_USEC_MAX);
-        batch->result.fault = fault == CONNECT_PASSING ? fault : CONNECT_SETUP;
-        l->is_held = true;
-        lane_note(l, &batch->result);
-        net_timer_set(b->loop, &l->timer, net_loop_now(b->loop) + usec_max(span, batch->wait_usec));
+    if (fault != CONNECT_OK && (left == 0 || batch->result.blame < CONNECT_BLAME_UNLIKELY)) {
+        on_target_fault(l);
         return;
+    }
+    if (left == 0) {
+        l->count_max = usec_min(2 * l->count_max, b->run->setup->def.batch_max);
+        connect_position_note_stored(&b->position, batch);
+    } else if (left > 1) {
+        l->count_max = left / 2;
+    } else {
+        first_fail(l);
     }
     b->needs_trial = false;
     l->backoff_usec = 0;
-    lane_note(l, NULL);
+    lane_note(l, left > 1 && fault != CONNECT_REJECTED ? &batch->result : NULL);
     net_loop_defer(b->loop, &l->start);
-    if (fault == CONNECT_OK) {
-        l->count_max = 2 * l->count_max < batch_max ? 2 * l->count_max : batch_max;
-    } else if (batch->count - confirmed > 1) {
-        l->count_max = (batch->count - confirmed) / 2;
-    } else {
-        struct connect_item *item = lane_pop(l);
-        item->on_finish = lane_resume;
-        item->arg = l;
-        l->is_held = true;
-        connect_run_reject(b->run, item, batch->result.text);
-    }
+}
+
+static void batcher_recall(void *target)
+{
+    struct batcher *b = target;
+    for (struct lane *l = b->lane; l < b->lane + b->lane_count; l++)
+        lane_recall(l);
 }
 
 static void batcher_send(void *target, struct connect_item *item)
 {
     struct batcher *b = target;
     struct lane *l = &b->lane[hash_str(item->msg->topic, 0) % b->lane_count];
+    connect_position_note_item(&b->position, item);
     list_push_back(&l->waiting, &item->stage);
     net_loop_defer(b->loop, &l->start);
 }
@@ -164,6 +267,9 @@ static void *batcher_open(struct connect_run *run)
     b->sink = b->ops->open(run->setup);
     b->needs_trial = def->kind != DEFINITION_HTTP; /* a receiver might take it for a message */
     b->lane_count = count;
+    if (def->kind == DEFINITION_POSTGRESQL)
+        b->position =
+            (struct connect_position){.run = run, .resume = lane_back_off, .arg = b->lane};
     for (struct lane *l = b->lane; l < b->lane + count; l++) {
         l->batcher = b;
         l->count_max = def->batch_max;
@@ -181,6 +287,7 @@ static void batcher_close(void *target)
 {
     struct batcher *b = target;
     b->ops->close(b->sink);
+    connect_position_deinit(&b->position);
     for (struct lane *l = b->lane; l < b->lane + b->lane_count; l++) {
         net_defer_del(&l->start);
         net_timer_del(b->loop, &l->timer);
@@ -189,36 +296,36 @@ static void batcher_close(void *target)
     mem_free(b);
 }
 
-/* ---- tests ---- */
+/* ---- trials ---- */
 
 struct trial {
-    struct connect_test *test;
+    struct connect_trial *owner;
     void *sink;
     struct connect_batch batch;
 };
 
 static void on_trial_done(struct connect_batch *batch)
 {
-    struct connect_test *test = container_of(batch, struct trial, batch)->test;
-    test->done(test, &batch->result);
+    connect_trial_answer(container_of(batch, struct trial, batch)->owner, &batch->result);
 }
 
-static void *trial_open(struct connect_test *test)
+static void *trial_open(struct connect_trial *owner)
 {
     struct trial *t = mem_new(sizeof *t);
-    t->test = test;
+    t->owner = owner;
+    t->batch.has_sample = owner->kind == CONNECT_TRIAL_TEST;
     t->batch.done = on_trial_done;
-    t->sink = sink_ops_of(test->setup)->open(test->setup);
-    sink_ops_of(test->setup)->write(t->sink, &t->batch);
+    t->sink = sink_ops_of(owner->setup)->open(owner->setup);
+    sink_ops_of(owner->setup)->write(t->sink, &t->batch);
     return t;
 }
 
 static void trial_close(void *state)
 {
     struct trial *t = state;
-    sink_ops_of(t->test->setup)->close(t->sink);
+    sink_ops_of(t->owner->setup)->close(t->sink);
     mem_free(t);
 }
 
-const struct connect_target_ops connect_batcher_ops = {batcher_open, batcher_send, batcher_close,
-                                                       trial_open, trial_close};
+const struct connect_target_ops connect_batcher_ops = {batcher_open,  batcher_send, batcher_recall,
+                                                       batcher_close, trial_open,   trial_close};

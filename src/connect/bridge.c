@@ -11,6 +11,9 @@
 
 #define VIA "bilrost-via"
 #define FILTERS_PER_PACKET 8 /* AWS accepts no more */
+#define RETURN_USEC (5 * USEC_SEC)
+#define RETURN_USEC_MAX (600 * USEC_SEC)
+#define DRAIN_USEC (100 * USEC_MSEC)
 
 struct bridge {
     struct connect_run *run;
@@ -26,6 +29,11 @@ struct bridge {
     size_t sub_count;
     struct net_timer timer; /* for the answer */
     bool has_subscribed;    /* in this run */
+    size_t url_index;       /* of the last connection */
+    /* at a spare broker */
+    struct connect_trial main_trial;
+    struct net_timer return_timer;
+    usec_t return_usec;
 };
 
 /* ---- messages ---- */
@@ -45,9 +53,12 @@ static void forward(struct bridge *b, enum definition_side from, struct connect_
     const struct codec_msg *m = item->msg;
     b->topic.n = b->props.n = 0;
     int qos = definition_rules_map(&b->rules, from, m->topic, &b->topic);
-    if (qos < 0 || is_looping(b, m->props)) {
-        b->run->health->skipped_count++;
-        connect_item_finish(item);
+    if (is_looping(b, m->props)) {
+        connect_run_finish(b->run, item, /*is_sent=*/false);
+        return;
+    }
+    if (qos < 0) {
+        connect_run_reject(b->run, item, "no rule of the bridge matches it any more");
         return;
     }
     if (b->topic.n > UINT16_MAX || codec_topic_name_check(buf_str(&b->topic), NULL) != 0) {
@@ -74,20 +85,57 @@ static void bridge_send(void *target, struct connect_item *item)
     forward(target, DEFINITION_LOCAL, item);
 }
 
+static void bridge_recall(void *target)
+{
+    struct bridge *b = target;
+    struct list items;
+    list_init(&items);
+    connect_sender_recall(&b->sender, &items);
+    list_pop_each (item, &items, struct connect_item, stage)
+        connect_triage_return(&b->run->triage, item);
+}
+
+/* QoS 0 says nothing about the other broker. */
 static void on_confirmed(void *arg, struct connect_item *item, uint8_t reason)
 {
     struct bridge *b = arg;
     (void)reason;
     connect_health_set(b->run->health, CONNECT_TARGET, NULL);
-    connect_run_confirm(b->run, item);
+    if (item->out->qos == 0 || b->sender.qos_max == 0)
+        connect_run_finish(b->run, item, /*is_sent=*/true);
+    else
+        connect_run_confirm(b->run, item);
 }
 
 static void on_rejected(void *arg, struct connect_item *item, uint8_t reason, const char *why)
 {
     struct bridge *b = arg;
-    (void)reason;
+    struct connect_result r;
+    connect_result_set(&r, CONNECT_REJECTED, "%s", why);
     connect_health_set(b->run->health, CONNECT_TARGET, NULL);
-    connect_run_reject(b->run, item, why);
+    if (reason == CODEC_MQTT_RC_PACKET_TOO_LARGE) /* the broker has not seen it */
+        connect_run_reject(b->run, item, why);
+    else
+        (void)connect_run_fail(b->run, item, &r);
+}
+
+static void on_failed(void *arg, struct connect_item *item, uint8_t reason, const char *why)
+{
+    struct bridge *b = arg;
+    struct connect_result r;
+    connect_result_set(&r, CONNECT_PASSING, "the broker refuses a message: %s", why);
+    r.blame = CONNECT_BLAME_UNLIKELY;
+    r.code = reason;
+    (void)connect_run_fail(b->run, item, &r);
+    connect_health_set(b->run->health, CONNECT_TARGET, NULL);
+}
+
+static void on_expired(void *arg, struct connect_item *item)
+{
+    struct bridge *b = arg;
+    if (connect_sender_is_idle(&b->sender))
+        connect_health_set(b->run->health, CONNECT_TARGET, NULL);
+    connect_run_finish(b->run, item, /*is_sent=*/false);
 }
 
 /* Incoming messages may wait for room that only outgoing ones can make. */
@@ -102,6 +150,8 @@ static void subscriptions_end(struct bridge *b)
 {
     net_timer_del(b->remote.link.loop, &b->timer);
     b->has_subscribed = b->remote.was_open = true;
+    if (b->url_index == 0)
+        b->return_usec = RETURN_USEC;
     if (connect_sender_is_idle(&b->sender))
         connect_health_set(b->run->health, CONNECT_TARGET, NULL);
     connect_run_set_target_up(b->run, true);
@@ -164,9 +214,50 @@ static bool on_suback(struct bridge *b, struct codec_mqtt_packet *p)
 
 static void on_timeout(void *arg, usec_t now)
 {
+    struct bridge *b = arg;
+    usec_t at = b->remote.link.moved_at + b->run->setup->timeout_usec;
+    if (now < at)
+        net_timer_set(b->remote.link.loop, &b->timer, at);
+    else
+        connect_link_fail(&b->remote.link, CONNECT_PASSING,
+                          "the broker does not answer a subscription; maxQos=1 may help");
+}
+
+/* ---- the return from a spare broker ---- */
+
+static void return_timer_set(struct bridge *b, usec_t span)
+{
+    net_timer_set(b->remote.link.loop, &b->return_timer, net_loop_now(b->remote.link.loop) + span);
+}
+
+static void return_stop(struct bridge *b)
+{
+    connect_trial_stop(&b->main_trial);
+    net_timer_del(b->remote.link.loop, &b->return_timer);
+}
+
+/* The spare broker first confirms what it has, so that no message goes to both. */
+static void on_main_trial(struct connect_trial *trial)
+{
+    struct bridge *b = container_of(trial, struct bridge, main_trial);
+    b->sender.is_draining = trial->result.fault == CONNECT_OK && b->remote.was_open;
+    return_timer_set(b, b->sender.is_draining ? 0 : b->return_usec);
+}
+
+/* The main broker may pass the trial and still refuse the bridge. */
+static void on_return_timer(void *arg, usec_t now)
+{
+    struct bridge *b = arg;
     (void)now;
-    connect_link_fail(&((struct bridge *)arg)->remote.link, CONNECT_PASSING,
-                      "the broker does not answer a subscription; maxQos=1 may help");
+    if (!b->sender.is_draining) {
+        connect_trial_begin(&b->main_trial);
+    } else if (b->sender.count > 0) {
+        return_timer_set(b, DRAIN_USEC);
+    } else {
+        b->return_usec = usec_min(2 * b->return_usec, RETURN_USEC_MAX);
+        b->remote.link.backoff_usec = 0;
+        connect_link_fail(&b->remote.link, CONNECT_PASSING, "returning to the first address");
+    }
 }
 
 /* ---- the connection ---- */
@@ -179,8 +270,17 @@ static void dial(void *arg)
 static void on_open(void *arg, const struct codec_mqtt_connack *ack)
 {
     struct bridge *b = arg;
-    bool is_current = ack->is_session_present && b->has_subscribed;
-    connect_sender_link_opened(&b->sender, ack);
+    if (!connect_remote_accept(&b->remote)) {
+        b->url_index =
+            ack->is_session_present ? b->url_index : SIZE_MAX; /* the next CONNACK hides it */
+        return;
+    }
+    bool is_same_broker = b->url_index == b->remote.url_index;
+    bool is_current = ack->is_session_present && b->has_subscribed && is_same_broker;
+    b->url_index = b->remote.url_index;
+    if (b->url_index > 0)
+        return_timer_set(b, b->return_usec);
+    connect_sender_link_opened(&b->sender, ack, is_same_broker);
     b->former_index = ack->is_session_present && !is_current ? 0 : SIZE_MAX;
     b->rule_index = is_current ? SIZE_MAX : 0;
     b->has_subscribed = is_current;
@@ -222,6 +322,7 @@ static void on_end(void *arg, enum connect_link_end end, const struct connect_re
 {
     struct bridge *b = arg;
     net_timer_del(b->remote.link.loop, &b->timer);
+    return_stop(b);
     connect_receiver_link_ended(&b->receiver);
     if (connect_remote_ended(&b->remote, end) == CONNECT_REMOTE_DIALECT)
         return;
@@ -239,12 +340,18 @@ static void *bridge_open(struct connect_run *run)
     b->def = &run->setup->def;
     must(definition_rules_init(&b->rules, b->def->rules, ignored));
     net_timer_init(&b->timer, on_timeout, b);
+    net_timer_init(&b->return_timer, on_return_timer, b);
+    b->return_usec = RETURN_USEC;
+    b->main_trial = (struct connect_trial){
+        .setup = run->setup, .kind = CONNECT_TRIAL_MAIN, .done = on_main_trial};
     connect_remote_init(&b->remote, run->setup, &ops, b);
     connect_receiver_init(&b->receiver, &b->remote.link);
     connect_sender_init(&b->sender,
                         &(struct connect_sender_conf){.link = &b->remote.link,
                                                       .on_confirmed = on_confirmed,
                                                       .on_rejected = on_rejected,
+                                                      .on_failed = on_failed,
+                                                      .on_expired = on_expired,
                                                       .on_blocked = on_blocked,
                                                       .arg = b,
                                                       .timeout_usec = run->setup->timeout_usec,
@@ -260,6 +367,7 @@ static void bridge_close(void *target)
 {
     struct bridge *b = target;
     net_timer_del(b->remote.link.loop, &b->timer);
+    return_stop(b);
     connect_sender_deinit(&b->sender);
     connect_link_deinit(&b->remote.link, /*has_will=*/false);
     connect_receiver_deinit(&b->receiver);
@@ -269,5 +377,9 @@ static void bridge_close(void *target)
     mem_free(b);
 }
 
-const struct connect_target_ops connect_bridge_ops = {
-    bridge_open, bridge_send, bridge_close, connect_remote_test_open, connect_remote_test_close};
+const struct connect_target_ops connect_bridge_ops = {bridge_open,
+                                                      bridge_send,
+                                                      bridge_recall,
+                                                      bridge_close,
+                                                      connect_remote_trial_open,
+                                                      connect_remote_trial_close};

@@ -4,10 +4,12 @@
 #include "base/mem.h"
 #include "codec/topic.h"
 #include "connect/run.h"
+#include "connect/succession.h"
+#include "definition/dead_letter.h"
 
 #define KEEP_ALIVE_SEC 2 /* a program that hangs loses its turn after one and a half times this */
 #define BACKOFF_USEC_MAX USEC_SEC
-#define TEST_USEC (30 * USEC_SEC)
+#define TEST_REJECTED_MAX 3u /* in a row; then a test fails */
 
 struct connect_connector {
     struct connect_setup *setup;
@@ -16,11 +18,8 @@ struct connect_connector {
     struct buf filter;
     struct connect_run *run; /* NULL: not active */
     bool has_reader;
-    struct connect_test test;
-    void *test_state; /* NULL: no test runs */
-    struct net_timer test_timer;
+    struct connect_trial test, check;
     uint64_t test_id;
-    struct connect_result test_result;
 };
 
 /* ---- the reader ---- */
@@ -44,8 +43,10 @@ static void on_open(void *arg, const struct codec_mqtt_connack *ack)
     struct buf user = {0};
     (void)ack;
     codec_mqtt_user_put(&user, STR(DEFINITION_PROP_NOTIFY), STR("1"));
+    definition_prop_put_number(&user, STR(DEFINITION_PROP_REVISION),
+                               definition_connector_revision(&c->setup->def));
     struct codec_mqtt_subscribe s = {
-        .packet_id = 1, .count = 1, .props = {.user = buf_str(&user), .user_count = 1}};
+        .packet_id = 1, .count = 1, .props = {.user = buf_str(&user), .user_count = 2}};
     struct codec_mqtt_sub sub = {
         .filter = buf_str(&c->filter), .qos = 1, .is_retain_as_published = true};
     if (codec_mqtt_subscribe_encode(connect_link_out(&c->reader), &c->reader.peer,
@@ -66,11 +67,15 @@ static bool on_suback(struct connect_connector *c, struct codec_mqtt_packet *p)
         connect_link_fail(&c->reader, CONNECT_SETUP, "the queue needs QoS 1, but 0 is granted");
     } else if (code == CODEC_MQTT_RC_NOT_AUTHORIZED) {
         connect_link_fail(&c->reader, CONNECT_SETUP,
-                          "the login may not read the queue: check localUser and its access rules");
+                          "the login may not read the queue: check localUser, its access rules, "
+                          "and the auth of the listener");
+    } else if (code == CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR) {
+        connect_link_fail(&c->reader, CONNECT_PASSING,
+                          "the queue is not ready for this definition");
     } else if (code == CODEC_MQTT_RC_TOPIC_FILTER_INVALID) {
         connect_link_fail(&c->reader, CONNECT_SETUP,
                           "the tenant of the login has no queue %s: localUser must be in the "
-                          "tenant %s, and the auth of the listener must have password",
+                          "tenant %s",
                           c->setup->queue.p, c->setup->def.tenant.p);
     } else {
         connect_link_fail(&c->reader, CONNECT_PASSING, "cannot read the queue: %s",
@@ -90,6 +95,7 @@ static bool on_packet(void *arg, struct codec_mqtt_packet *p)
         return false;
     if (!c->run) {
         connect_health_set(&c->health, CONNECT_READER, NULL);
+        connect_trial_stop(&c->check);
         c->run = connect_run_new(c->setup, &c->health, &c->reader);
     }
     return str_eq(publish.topic, buf_str(&c->filter)) ||
@@ -106,50 +112,61 @@ static void on_end(void *arg, enum connect_link_end end, const struct connect_re
 
 /* ---- tests ---- */
 
-static void test_stop(struct connect_connector *c)
-{
-    net_timer_del(c->setup->env->loop, &c->test_timer);
-    if (c->test_state)
-        connect_target_ops_of(c->setup)->test_close(c->test_state);
-    c->test_state = NULL;
-}
-
 /* A trial cannot see all that the running connector sees. */
-static void on_test_timer(void *arg, usec_t now)
-{
-    struct connect_connector *c = arg;
-    const struct connect_result *fault = connect_health_fault(&c->health);
-    (void)now;
-    test_stop(c);
-    if (c->test_result.fault == CONNECT_OK && fault)
-        connect_result_set(&c->test_result, fault->fault,
-                           "the target answers, but the connector has "
-                           "an error: %s",
-                           fault->text);
-}
-
-static void on_test_done(struct connect_test *test, const struct connect_result *r)
+static void on_test(struct connect_trial *test)
 {
     struct connect_connector *c = container_of(test, struct connect_connector, test);
-    c->test_result = *r;
-    net_timer_set(c->setup->env->loop, &c->test_timer, 0);
+    const struct connect_result *fault = connect_health_fault(&c->health);
+    if (!fault && c->run && c->run->triage.judge.rejected_count >= TEST_REJECTED_MAX)
+        fault = &c->run->triage.fault;
+    if (test->result.fault == CONNECT_OK && fault)
+        connect_result_set(&test->result, fault->fault,
+                           "the target answers, but the connector has an error: %s", fault->text);
+    else if (test->result.fault == CONNECT_OK) /* the operator may have repaired this host */
+        c->health.yielded_at = 0;
 }
 
 void connect_connector_test(struct connect_connector *c, uint64_t id)
 {
-    const struct connect_target_ops *ops = connect_target_ops_of(c->setup);
-    struct net_loop *loop = c->setup->env->loop;
     if (id == c->test_id)
         return;
-    test_stop(c);
     c->test_id = id;
-    if (!ops) {
-        c->test_result = c->health.last_error;
+    c->test.result = c->health.last_error;
+    if (connect_target_ops_of(c->setup))
+        connect_trial_begin(&c->test);
+    if (c->has_reader && !c->run)
+        connect_trial_begin(&c->check);
+}
+
+/* ---- the other hosts ---- */
+
+static void on_check(struct connect_trial *check)
+{
+    connect_health_note_check(&container_of(check, struct connect_connector, check)->health,
+                              &check->result);
+}
+
+/* The reader connects again, and is then the last one in line. */
+void connect_connector_compare(struct connect_connector *c, const struct codec_json *hosts)
+{
+    struct connect_health *h = &c->health;
+    const struct connect_result *fault = connect_health_fault(h);
+    usec_t now = net_loop_now(c->setup->env->loop);
+    uint64_t checked_sec = h->checked_at ? (now - h->checked_at) / USEC_SEC : UINT64_MAX;
+    if (c->has_reader && !c->run && !c->check.state &&
+        connect_succession_needs_check(hosts, checked_sec, h->check.fault != CONNECT_OK))
+        connect_trial_begin(&c->check);
+    if (!c->run || !fault || fault == &h->part[CONNECT_PUBLISHER] ||
+        (fault->blame != CONNECT_BLAME_TARGET && fault->blame != CONNECT_BLAME_UNLIKELY))
         return;
-    }
-    connect_result_set(&c->test_result, CONNECT_PASSING, "the target does not answer");
-    net_timer_set(loop, &c->test_timer, net_loop_now(loop) + TEST_USEC);
-    c->test_state = ops->test_open(&c->test);
+    struct str next = connect_succession_find(hosts, (now - h->failing_since) / USEC_SEC,
+                                              c->run->triage.judge.passed_at != 0);
+    if (next.n == 0)
+        return;
+    h->yielded_at = now;
+    connect_link_fail(&c->reader, CONNECT_PASSING,
+                      "this host yields, as %.*s reaches the target; here: %s", STR_ARG(next),
+                      fault->text);
 }
 
 /* ---- beginning and ending ---- */
@@ -162,8 +179,10 @@ struct connect_connector *connect_connector_new(struct connect_env *env, struct 
     struct connect_result r;
     c->setup = connect_setup_new(env, name, definition);
     c->health.setup = c->setup;
-    c->test = (struct connect_test){c->setup, on_test_done};
-    net_timer_init(&c->test_timer, on_test_timer, c);
+    c->test =
+        (struct connect_trial){.setup = c->setup, .kind = CONNECT_TRIAL_TEST, .done = on_test};
+    c->check =
+        (struct connect_trial){.setup = c->setup, .kind = CONNECT_TRIAL_CHECK, .done = on_check};
     buf_printf(&c->filter, CODEC_TOPIC_QUEUE "%s", c->setup->queue.p);
     if (!connect_target_ops_of(c->setup)) {
         connect_result_set(&r, CONNECT_SETUP, "this kind needs a newer version of bilrost-connect");
@@ -177,7 +196,8 @@ struct connect_connector *connect_connector_new(struct connect_env *env, struct 
 
 void connect_connector_free(struct connect_connector *c)
 {
-    test_stop(c);
+    connect_trial_stop(&c->test);
+    connect_trial_stop(&c->check);
     connect_run_free(c->run);
     if (c->has_reader)
         connect_link_deinit(&c->reader, /*has_will=*/false);
@@ -195,10 +215,10 @@ void connect_connector_print(const struct connect_connector *c, struct buf *b)
 {
     buf_put_u8(b, '{');
     connect_health_print(&c->health, b);
-    if (c->test_id && !c->test_state) {
+    if (c->test_id && !c->test.state) {
         buf_printf(b, ",\"test\":{\"id\":%llu,\"ok\":%s,\"text\":", (unsigned long long)c->test_id,
-                   c->test_result.fault == CONNECT_OK ? "true" : "false");
-        codec_json_put(b, str_of(c->test_result.text));
+                   c->test.result.fault == CONNECT_OK ? "true" : "false");
+        codec_json_put(b, str_of(c->test.result.text));
         buf_put_u8(b, '}');
     }
     buf_put_u8(b, '}');

@@ -15,5 +15,8 @@ const struct connect_setup *connect_connector_setup(const struct connect_connect
 /* Begins the test with this number, unless that has happened. The reports have its result. */
 void connect_connector_test(struct connect_connector *c, uint64_t id);
 
+/* Acts on the reports of all hosts: a standby checks the target, and an active host that fails yields. */
+void connect_connector_compare(struct connect_connector *c, const struct codec_json *hosts);
+
 /* Appends its report, a JSON object. */
 void connect_connector_print(const struct connect_connector *c, struct buf *b);

@@ -3,7 +3,8 @@
 
 #include "net/clock.h"
 
-#define LOG_USEC (10 * USEC_SEC) /* between two lines about a lasting fault */
+#define LOG_USEC (10 * USEC_SEC)    /* between two lines about a lasting fault */
+#define GAP_USEC (86400 * USEC_SEC) /* of its alarm */
 
 static usec_t now_of(const struct connect_health *h)
 {
@@ -52,7 +53,8 @@ void connect_health_set_active(struct connect_health *h, bool is_active)
 {
     h->active_at = is_active ? net_clock_wall() : 0;
     h->part[CONNECT_PUBLISHER].fault = h->part[CONNECT_TARGET].fault = CONNECT_OK;
-    h->failing_since = 0;
+    h->part[CONNECT_MESSAGES].fault = h->check.fault = CONNECT_OK;
+    h->failing_since = h->checked_at = 0;
     log_line(h->setup->env->log, LOG_LEVEL_NOTICE, "connector.active", "%s: %s on this host",
              h->setup->name.p, is_active ? "active" : "no longer active");
 }
@@ -65,6 +67,28 @@ void connect_health_note_rejected(struct connect_health *h, struct str topic, co
     error_note(h, &r, h->rejected_at == 0);
     h->rejected_at = now_of(h);
     h->dead_letter_count++;
+}
+
+/* A check that has seen the fault of this host will also see its end. */
+void connect_health_note_check(struct connect_health *h, const struct connect_result *r)
+{
+    if (r->fault != CONNECT_OK && h->check.fault == CONNECT_OK) {
+        h->yielded_at = 0;
+        log_line(h->setup->env->log, LOG_LEVEL_WARN, "connector.standby",
+                 "%s: this host could not take over: %s", h->setup->name.p, r->text);
+    }
+    h->check = *r;
+    h->checked_at = now_of(h);
+}
+
+void connect_health_note_gap(struct connect_health *h, const struct connect_result *r,
+                             bool needs_alarm)
+{
+    error_note(h, r, /*is_new=*/true);
+    if (needs_alarm) {
+        h->gap = *r;
+        h->gap_at = now_of(h);
+    }
 }
 
 static const char *state_of(const struct connect_health *h)
@@ -82,6 +106,12 @@ static void number_put(struct buf *b, const char *key, uint64_t value)
     buf_printf(b, ",\"%s\":%llu", key, (unsigned long long)value);
 }
 
+static void text_put(struct buf *b, const char *key, const struct connect_result *r)
+{
+    buf_printf(b, ",\"%s\":", key);
+    codec_json_put(b, str_of(r->text));
+}
+
 void connect_health_print(const struct connect_health *h, struct buf *b)
 {
     const struct connect_result *fault = connect_health_fault(h);
@@ -89,13 +119,20 @@ void connect_health_print(const struct connect_health *h, struct buf *b)
     if (h->active_at)
         number_put(b, "activeAt", h->active_at / USEC_MSEC);
     if (h->error_at) {
-        buf_put_str(b, STR(",\"error\":"));
-        codec_json_put(b, str_of(fault ? fault->text : h->last_error.text));
+        text_put(b, "error", fault ? fault : &h->last_error);
         number_put(b, "errorAt", h->error_at / USEC_MSEC);
     }
     number_put(b, "failingSeconds", fault ? (now_of(h) - h->failing_since) / USEC_SEC : 0);
     if (h->rejected_at)
         number_put(b, "rejectedSecondsAgo", (now_of(h) - h->rejected_at) / USEC_SEC);
+    if (h->checked_at)
+        number_put(b, "checkedSecondsAgo", (now_of(h) - h->checked_at) / USEC_SEC);
+    if (h->yielded_at)
+        number_put(b, "yieldedSecondsAgo", (now_of(h) - h->yielded_at) / USEC_SEC);
+    if (h->check.fault != CONNECT_OK)
+        text_put(b, "standbyError", &h->check);
+    if (h->gap_at && now_of(h) < h->gap_at + GAP_USEC)
+        text_put(b, "gap", &h->gap);
     number_put(b, "sent", h->sent_count);
     number_put(b, "received", h->received_count);
     number_put(b, "deadLetters", h->dead_letter_count);

@@ -66,40 +66,67 @@ static enum connect_fault fault_of(const struct request *r, int status)
                : CONNECT_PASSING;
 }
 
+/* A firewall answers some payloads with 403, and a proxy with 502 if they crash the server. */
+static enum connect_blame blame_of(const struct request *r)
+{
+    int status = r->job.status;
+    if (fault_of(r, status) == CONNECT_REJECTED)
+        return CONNECT_BLAME_MESSAGE;
+    if (status == 429 || r->job.retry_after_usec > 0)
+        return CONNECT_BLAME_LOAD;
+    if (!r->job.was_sent || status == 407)
+        return CONNECT_BLAME_TARGET;
+    return status == 500 || status == 409 ? CONNECT_BLAME_UNCLEAR : CONNECT_BLAME_UNLIKELY;
+}
+
 static const char *hint_of(int status)
 {
     return status / 100 == 3                ? " (redirects are not followed: change the url)"
            : status == 401 || status == 403 ? " (check headersFile and secretFile)"
+           : status == 407                  ? " (check proxyLoginFile)"
+           : status == 415                  ? " (set contentType)"
                                             : "";
+}
+
+static void result_set(struct request *r)
+{
+    const struct http_client_job *job = &r->job;
+    struct connect_batch *b = r->batch;
+    struct str text = str_view(job->answer.p, usec_min(job->answer.n, ANSWER_LEN_SHOWN));
+    enum connect_fault fault = fault_of(r, job->status);
+    if (job->outcome == HTTP_CLIENT_E_TLS) {
+        connect_result_set(&b->result, CONNECT_SETUP, "TLS fails: %s", job->why);
+        http_client_reload(r->sink->client);
+        return;
+    }
+    if (job->proxy_status >= 300)
+        connect_result_set(&b->result, job->proxy_status < 500 ? CONNECT_SETUP : CONNECT_PASSING,
+                           "the proxy answers with status %d%s", job->proxy_status,
+                           job->proxy_status == 407 ? hint_of(407) : "");
+    else if (job->status < 200 && job->outcome == HTTP_CLIENT_OK && b->count == 0)
+        connect_result_set(&b->result, CONNECT_OK, "the server is reached");
+    else if (job->status < 200)
+        connect_result_set(&b->result, CONNECT_PASSING, "%s", job->why);
+    else if (b->count == 0 && fault == CONNECT_REJECTED && job->status != 404 && job->status != 415)
+        connect_result_set(&b->result, CONNECT_OK,
+                           "the server is reached; it rejects the empty "
+                           "request of the test with status %d",
+                           job->status);
+    else
+        connect_result_set(&b->result, fault, "the server answers with status %d%s%s%.*s",
+                           job->status, hint_of(job->status), text.n > 0 ? ": " : "",
+                           STR_ARG(text));
+    b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
+    b->result.blame = blame_of(r);
+    b->result.code = (unsigned)job->status;
 }
 
 static void on_answer(struct http_client_job *job)
 {
     struct request *r = container_of(job, struct request, job);
-    struct connect_batch *b = r->batch;
-    struct str text = str_view(job->answer.p, usec_min(job->answer.n, ANSWER_LEN_SHOWN));
-    if (!r->sink->client) {
-        request_end(r);
-        return;
-    }
     redact_url_words((char *)job->answer.p, job->answer.n, r->url.view);
-    enum connect_fault fault = fault_of(r, job->status);
-    if (job->outcome == HTTP_CLIENT_E_TLS) {
-        connect_result_set(&b->result, CONNECT_SETUP, "TLS fails: %s", job->why);
-        http_client_reload(r->sink->client);
-    } else if (job->status < 200) {
-        connect_result_set(&b->result, CONNECT_PASSING, "%s", job->why);
-    } else if (b->count == 0 && fault == CONNECT_REJECTED && job->status != 404) {
-        connect_result_set(&b->result, CONNECT_OK,
-                           "the server is reached; it rejects the empty "
-                           "request of the test with status %d",
-                           job->status);
-    } else {
-        connect_result_set(&b->result, fault, "the server answers with status %d%s%s%.*s",
-                           job->status, hint_of(job->status), text.n > 0 ? ": " : "",
-                           STR_ARG(text));
-        b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
-    }
+    if (r->sink->client)
+        result_set(r);
     request_end(r);
 }
 
@@ -129,6 +156,7 @@ static bool secrets_refresh(struct sink *s, struct connect_result *out)
     connect_webhook_secrets_deinit(&s->secrets);
     if (connect_setup_urls(s->setup, &s->secrets.url, out) == 0 ||
         !file_parse(s, s->setup->def.secret_file, connect_webhook_keys_parse, out) ||
+        !file_parse(s, s->setup->def.proxy_login_file, connect_webhook_login_parse, out) ||
         !file_parse(s, s->setup->def.headers_file, connect_webhook_headers_parse, out))
         return false;
     s->secrets_until = now + FILES_USEC;
@@ -149,6 +177,10 @@ static bool request_send(struct request *r)
                                           .ca_file = s->ca_file.view,
                                           .cert_file = s->cert_file.view,
                                           .key_file = s->key_file.view,
+                                          .proxy = s->setup->def.proxy,
+                                          .proxy_login = buf_str(&s->secrets.proxy_login),
+                                          .is_connect_only =
+                                              r->batch->count == 0 && !r->batch->has_sample,
                                           .timeout_usec = s->setup->timeout_usec};
     if (is_valid)
         must(http_client_push(s->client, s->setup->env->loop, &r->job, &request, on_answer) == 0);

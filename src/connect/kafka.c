@@ -123,6 +123,10 @@ static void message_fail(struct sink *s, size_t index, rd_kafka_resp_err_t e)
     s->batch->confirmed_count = index;
     connect_result_set(&s->result, fault_of(e), "topic %s: %s", s->setup->def.topic.p,
                        rd_kafka_err2str(e));
+    s->result.code = (unsigned)e;
+    if (e == RD_KAFKA_RESP_ERR_UNKNOWN || e == RD_KAFKA_RESP_ERR_INVALID_MSG ||
+        e == RD_KAFKA_RESP_ERR_POLICY_VIOLATION)
+        s->result.blame = CONNECT_BLAME_UNCLEAR;
 }
 
 static void on_error(struct sink *s, rd_kafka_event_t *ev)
@@ -344,7 +348,7 @@ static void sink_write(void *sink, struct connect_batch *b)
 {
     struct sink *s = sink;
     s->batch = b;
-    s->result = (struct connect_result){CONNECT_OK, ""};
+    s->result = (struct connect_result){.fault = CONNECT_OK};
     if (!s->producer && !producer_open(s)) {
         batch_end(s);
         return;

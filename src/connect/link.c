@@ -30,6 +30,8 @@ static void attempt_clear(struct connect_link *l, uint8_t reason)
         net_tls_unref(l->tls);
     l->stream = NULL;
     l->query = NULL;
+    net_timer_del(l->loop, &l->progress_timer);
+    l->acked_position = l->sent_position = 0;
     l->tls = NULL;
     l->is_open = l->is_connected = l->is_paused = false;
     buf_wipe(&l->hello);
@@ -146,6 +148,7 @@ static bool on_connack(struct connect_link *l, struct codec_mqtt_packet *p)
     l->is_open = true;
     l->opened_at = net_loop_now(l->loop);
     timer_set(l, l->ping_usec);
+    net_timer_set(l->loop, &l->progress_timer, 0);
     l->ops->on_open(l->arg, &ack);
     return true;
 }
@@ -174,6 +177,7 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *bytes, siz
     size_t at = 0;
     while (l->stream == s && !l->is_paused && at < n) {
         int r = codec_mqtt_frame(str_view(bytes + at, n - at), CODEC_MQTT_PACKET_MAX, &p);
+        l->is_in_packet = r == CODEC_MQTT_E_MORE;
         if (r == CODEC_MQTT_E_MORE && (l->is_open || bytes[at] >> 4 == CODEC_MQTT_CONNACK)) {
             net_stream_set_read_min(s, p.len);
             break;
@@ -205,6 +209,20 @@ void connect_link_set_paused(struct connect_link *l, bool is_paused)
         net_stream_resume(l->stream);
 }
 
+/* The kernel of a broker that hangs takes bytes too, but then none wait from one look to the next. */
+static void on_progress_timer(void *arg, usec_t now)
+{
+    struct connect_link *l = arg;
+    uint64_t acked = net_stream_acked_position(l->stream);
+    if (acked > l->acked_position && acked < l->sent_position)
+        l->moved_at = now;
+    else if (l->is_in_packet && !l->is_paused)
+        l->moved_at = usec_max(l->moved_at, net_stream_input_at(l->stream));
+    l->acked_position = acked;
+    l->sent_position = net_stream_sent_position(l->stream) + net_stream_out_len(l->stream);
+    net_timer_set(l->loop, &l->progress_timer, now + l->timeout_usec / 4);
+}
+
 static void on_timer(void *arg, usec_t now)
 {
     struct connect_link *l = arg;
@@ -214,7 +232,7 @@ static void on_timer(void *arg, usec_t now)
     }
     if (l->is_open)
         l->heard_at = l->is_paused ? now : usec_max(l->heard_at, net_stream_input_at(l->stream));
-    if (!l->is_open || now > l->heard_at + l->ping_usec + l->timeout_usec) {
+    if (!l->is_open || now > usec_max(l->heard_at, l->moved_at) + l->ping_usec + l->timeout_usec) {
         connect_link_fail(l, CONNECT_PASSING, "the broker does not answer");
         return;
     }
@@ -262,10 +280,9 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
     else if (is_protocol)
         connect_link_fail(l, CONNECT_SETUP, "the handshake fails: %s", text);
     else if (l->is_connected)
-        connect_link_fail(
-            l, CONNECT_PASSING,
-            "the broker closes the connection without an answer; if this lasts, check "
-            "the scheme, the login and the version of MQTT");
+        attempt_end(l, CONNECT_LINK_SILENT, CONNECT_PASSING,
+                    "the broker closes the connection without an answer; if this lasts, check "
+                    "the scheme, the login and the version of MQTT");
     else
         connect_link_fail(l, CONNECT_PASSING, "cannot connect: %s",
                           why == NET_STREAM_END_TIMEOUT ? "no answer"
@@ -381,5 +398,6 @@ void connect_link_init(struct connect_link *l, struct net_loop *loop,
     *l = (struct connect_link){
         .loop = loop, .ops = ops, .arg = arg, .backoff_usec_max = backoff_usec_max};
     net_timer_init(&l->timer, on_timer, l);
+    net_timer_init(&l->progress_timer, on_progress_timer, l);
     timer_set(l, 0);
 }

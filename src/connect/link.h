@@ -11,6 +11,7 @@
 enum connect_link_end {
     CONNECT_LINK_FAILED,  /* for any other reason */
     CONNECT_LINK_VERSION, /* the broker refuses the version of MQTT */
+    CONNECT_LINK_SILENT,  /* it closes the connection without a CONNACK */
     CONNECT_LINK_CLOSED,  /* by the broker, possibly because of a message */
 };
 
@@ -43,8 +44,13 @@ struct connect_link {
     struct net_stream *stream;
     struct codec_mqtt_peer peer;
     usec_t timeout_usec, ping_usec, opened_at, heard_at;
-    bool is_connected; /* TCP, TLS and WebSocket */
-    bool is_open;      /* CONNACK */
+    /* A slow line moves bytes for a long time without an answer. */
+    struct net_timer progress_timer;
+    usec_t moved_at;
+    uint64_t acked_position, sent_position; /* at the last look */
+    bool is_in_packet;                      /* of the input */
+    bool is_connected;                      /* TCP, TLS and WebSocket */
+    bool is_open;                           /* CONNACK */
     bool is_paused;
 };
 

@@ -1,164 +1,38 @@
 /* The sink for PostgreSQL.
  *
- * One statement advances the position of the queue and inserts the rows behind the old position. The
+ * One transaction advances the position of the queue and inserts the rows behind the old position. The
  * lock on the row of the position orders hosts. So a repeat inserts nothing, whether it follows a lost
- * answer or a takeover. Messages are parameters, never a part of the statement.
+ * answer or a takeover. Probes and samples are rolled back.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include <libpq-fe.h>
 #include <poll.h>
 
+#include "base/hash.h"
 #include "base/mem.h"
-#include "codec/props_json.h"
-#include "connect/sink.h"
+#include "connect/sql.h"
 #include "connect/thread.h"
 #include "net/clock.h"
 
-#define POSITION_TABLE "bilrost_position"
-#define EPOCH_MS 946684800000u /* PostgreSQL counts from the year 2000 */
 #define UNDEFINED_TABLE "42P01"
-#define CREATE_LOCK "7091318301135893364" /* any number: hosts may create the tables at once */
-
-enum {
-    TARGET,
-    QUEUE,
-    LAST,
-    SEQ,
-    TIME,
-    TOPIC,
-    CLIENT,
-    QOS,
-    RETAIN,
-    PAYLOAD,
-    PROPS,
-    PARAMETER_COUNT
-};
-enum {
-    BOOL_OID = 16,
-    BYTEA_OID = 17,
-    INT8_OID = 20,
-    INT2_OID = 21,
-    TEXT_OID = 25,
-    TIME_OID = 1184
-};
 
 struct sink {
     struct connect_setup *setup;
     struct connect_thread thread;
     struct connect_batch *batch;
-    struct buf insert, create; /* statements */
     /* of the thread, while it works */
-    struct buf parameter[PARAMETER_COUNT];
+    struct buf insert; /* the statement; empty: the columns are not known */
+    struct buf parameter[CONNECT_SQL_PARAMETER_COUNT];
+    struct connect_span span;
+    uint64_t stored_seq;
+    bool has_gap, is_sample;
     struct connect_result result;
-    char state[6]; /* SQLSTATE */
+    char state[6];     /* SQLSTATE */
+    bool hits_any_row; /* the error needs no certain topic or payload */
     usec_t deadline;
     PGconn *conn;
+    PGresult *rows; /* of the last statement that has returned some */
 };
-
-/* ---- statements ---- */
-
-static void name_put(struct buf *b, struct str name)
-{
-    buf_put_u8(b, '"');
-    for (size_t i = 0; i < name.n; i++)
-        buf_put_str(b, name.p[i] == '"'   ? STR("\"\"")
-                       : name.p[i] == '.' ? STR("\".\"")
-                                          : str_view(name.p + i, 1));
-    buf_put(b, "\"", 2);
-}
-
-static void statements_make(struct sink *s)
-{
-    const struct definition_connector *def = &s->setup->def;
-    const char *dot = strchr(def->table.p, '.'), *type = def->payload_type.p;
-    struct buf table = {0}, position = {0}, plain = {0};
-    buf_printf(&plain, "%.*s" POSITION_TABLE, dot ? (int)(dot + 1 - def->table.p) : 0,
-               def->table.p);
-    name_put(&table, def->table);
-    name_put(&position, buf_str(&plain));
-    buf_printf(&s->create,
-               "SELECT pg_advisory_xact_lock(" CREATE_LOCK "); "
-               "CREATE TABLE IF NOT EXISTS %s (target text, queue text, seq bigint NOT NULL, "
-               "previous bigint NOT NULL, PRIMARY KEY (target, queue)); "
-               "CREATE TABLE IF NOT EXISTS %s (time timestamptz NOT NULL, id text NOT NULL, "
-               "topic text NOT NULL, client text NOT NULL, qos smallint NOT NULL, "
-               "retain boolean NOT NULL, payload %s, properties jsonb)%c",
-               position.p, table.p, type, 0);
-    buf_printf(&s->insert,
-               "WITH p AS (INSERT INTO %s AS o (target, queue, seq, previous) "
-               "SELECT $1::text, $2::text, $3::bigint, 0 WHERE $3::bigint > 0 "
-               "AND (current_setting('synchronous_commit') <> 'off' "
-               "OR set_config('synchronous_commit', 'on', true) = 'on') "
-               "ON CONFLICT (target, queue) DO UPDATE SET previous = o.seq, "
-               "seq = greatest(o.seq, excluded.seq) RETURNING previous) "
-               "INSERT INTO %s (time, id, topic, client, qos, retain, payload, properties) "
-               "SELECT m.time, $2::text || '-' || m.seq::text, "
-               "m.topic, m.client, m.qos, m.retain, %s, nullif(m.props, '')::jsonb "
-               "FROM (SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), unnest($6::text[]), "
-               "unnest($7::text[]), unnest($8::smallint[]), unnest($9::boolean[]), "
-               "unnest($10::bytea[]), unnest($11::text[])) "
-               "AS m (seq, time, topic, client, qos, retain, payload, props) "
-               "WHERE m.seq > (SELECT previous FROM p)%c",
-               position.p, table.p,
-               strcmp(type, "bytea") == 0  ? "m.payload"
-               : strcmp(type, "text") == 0 ? "convert_from(m.payload, 'UTF8')"
-                                           : "nullif(convert_from(m.payload, 'UTF8'), '')::jsonb",
-               0);
-    buf_deinit(&table);
-    buf_deinit(&position);
-    buf_deinit(&plain);
-}
-
-/* ---- parameters, in the binary format ---- */
-
-static void array_begin(struct buf *b, uint32_t element_oid, size_t count)
-{
-    const uint32_t head[] = {/*dimensions*/ 1, /*has NULL*/ 0, element_oid, (uint32_t)count,
-                             /*first index*/ 1};
-    for (size_t i = 0; i < countof(head); i++)
-        buf_put_u32(b, head[i]);
-}
-
-static void element_put(struct buf *b, struct str value)
-{
-    buf_put_u32(b, (uint32_t)value.n);
-    buf_put_str(b, value);
-}
-
-static void element_put_u64(struct buf *b, uint64_t value)
-{
-    buf_put_u32(b, sizeof value);
-    buf_put_u64(b, value);
-}
-
-static void parameters_make(struct sink *s, const struct connect_batch *b)
-{
-    static const uint32_t oid[PARAMETER_COUNT] = {
-        [SEQ] = INT8_OID, [TIME] = TIME_OID,   [TOPIC] = TEXT_OID,    [CLIENT] = TEXT_OID,
-        [QOS] = INT2_OID, [RETAIN] = BOOL_OID, [PAYLOAD] = BYTEA_OID, [PROPS] = TEXT_OID};
-    struct buf *p = s->parameter, props = {0};
-    buf_put_str(&p[TARGET], s->setup->def.table);
-    buf_printf(&p[QUEUE], "%016llx", b->count ? (unsigned long long)b->item[0]->queue_id : 0);
-    buf_put_u64(&p[LAST], b->count ? b->item[b->count - 1]->seq : 0);
-    for (size_t i = SEQ; i < PARAMETER_COUNT; i++)
-        array_begin(&p[i], oid[i], b->count);
-    for (size_t i = 0; i < b->count; i++) {
-        const struct codec_msg *m = b->item[i]->msg;
-        const uint8_t qos[] = {0, m->qos}, retain = m->is_retain;
-        props.n = 0;
-        if (m->props.n > 0)
-            codec_props_to_json(m->props, &props);
-        element_put_u64(&p[SEQ], b->item[i]->seq);
-        element_put_u64(&p[TIME], (b->item[i]->time_ms - EPOCH_MS) * USEC_MSEC);
-        element_put(&p[TOPIC], m->topic);
-        element_put(&p[CLIENT], m->publisher);
-        element_put(&p[QOS], str_view(qos, sizeof qos));
-        element_put(&p[RETAIN], str_view(&retain, 1));
-        element_put(&p[PAYLOAD], m->payload);
-        element_put(&p[PROPS], buf_str(&props));
-    }
-    buf_deinit(&props);
-}
 
 /* ---- on the thread ---- */
 
@@ -167,17 +41,20 @@ static void disconnect(void *arg)
     struct sink *s = arg;
     PQfinish(s->conn);
     s->conn = NULL;
+    s->insert.n = 0;
+}
+
+static bool is_in(const char *state, const char *classes)
+{
+    return state[0] && strstr(classes, (const char[]){state[0], state[1], ' ', 0});
 }
 
 /* By the class of the SQLSTATE. P0001 is the exception that a trigger raises. */
 static enum connect_fault fault_of(const char *state)
 {
-    const char class[] = {state[0], state[1], ' ', 0};
-    if (!state[0])
-        return CONNECT_PASSING;
-    if (strstr("22 23 54 ", class) || strcmp(state, "P0001") == 0)
+    if (is_in(state, "22 23 54 ") || strcmp(state, "P0001") == 0)
         return CONNECT_REJECTED;
-    return strstr("0A 28 3D 3F 42 ", class) ? CONNECT_SETUP : CONNECT_PASSING;
+    return is_in(state, "0A 28 3D 3F 42 ") ? CONNECT_SETUP : CONNECT_PASSING;
 }
 
 static void error_note(struct sink *s, const PGresult *r)
@@ -187,6 +64,10 @@ static void error_note(struct sink *s, const PGresult *r)
     if (s->result.fault != CONNECT_OK)
         return;
     str_copy(s->state, sizeof s->state, str_of(state));
+    /* a further column without a default, or a missing partition */
+    s->hits_any_row =
+        strcmp(s->state, "23502") == 0 ||
+        (strcmp(s->state, "23514") == 0 && !PQresultErrorField(r, PG_DIAG_CONSTRAINT_NAME));
     if (state && text)
         connect_result_set(&s->result, fault_of(s->state), "%s (SQLSTATE %s)", text, state);
     else
@@ -211,7 +92,6 @@ static bool await_result(struct sink *s)
     return false;
 }
 
-/* The commit follows the result of the statement, so only the end of all results confirms it. */
 static bool complete(struct sink *s, int is_sent)
 {
     s->result.fault = CONNECT_OK;
@@ -219,10 +99,27 @@ static bool complete(struct sink *s, int is_sent)
     s->deadline = net_clock_now() + s->setup->timeout_usec;
     if (!is_sent)
         error_note(s, NULL);
-    for (PGresult *r; is_sent && await_result(s) && (r = PQgetResult(s->conn)) != NULL; PQclear(r))
-        if (PQresultStatus(r) != PGRES_COMMAND_OK && PQresultStatus(r) != PGRES_TUPLES_OK)
+    for (PGresult *r; is_sent && await_result(s) && (r = PQgetResult(s->conn)) != NULL;) {
+        if (PQresultStatus(r) == PGRES_TUPLES_OK) {
+            PQclear(s->rows);
+            s->rows = r;
+            continue;
+        }
+        if (PQresultStatus(r) != PGRES_COMMAND_OK)
             error_note(s, r);
+        PQclear(r);
+    }
     return s->result.fault == CONNECT_OK;
+}
+
+/* Frees the statement. An error is never that of a message. */
+static bool execute(struct sink *s, struct buf *statement)
+{
+    bool is_done = complete(s, PQsendQuery(s->conn, (const char *)statement->p));
+    buf_deinit(statement);
+    s->result.fault = s->result.fault == CONNECT_REJECTED ? CONNECT_SETUP : s->result.fault;
+    s->result.blame = CONNECT_BLAME_TARGET;
+    return is_done;
 }
 
 static void on_notice(void *arg, const char *text)
@@ -235,7 +132,7 @@ static void on_notice(void *arg, const char *text)
 static bool conn_open(struct sink *s)
 {
     struct buf password = {0}, url = {0};
-    char timeout[24], limit[64];
+    char timeout[24];
     if (connect_setup_urls(s->setup, &url, &s->result) == 0 ||
         !connect_setup_read(s->setup, s->setup->def.password_file, &password, &s->result)) {
         buf_wipe(&url);
@@ -243,7 +140,6 @@ static bool conn_open(struct sink *s)
     }
     buf_put_u8(&password, 0);
     (void)snprintf(timeout, sizeof timeout, "%llu", (unsigned long long)s->setup->def.timeout_sec);
-    (void)snprintf(limit, sizeof limit, "SET statement_timeout = '%ss'", timeout);
     const char *const key[] = {"connect_timeout",
                                "application_name",
                                "target_session_attrs",
@@ -267,39 +163,115 @@ static bool conn_open(struct sink *s)
     buf_wipe(&url);
     if (is_open)
         (void)PQsetNoticeProcessor(s->conn, on_notice, NULL);
-    return is_open && complete(s, PQsendQuery(s->conn, limit));
+    return is_open;
 }
 
+static bool describe(struct sink *s)
+{
+    struct buf sql = {0};
+    connect_sql_describe(&s->setup->def, &sql);
+    if (!execute(s, &sql))
+        return false;
+    const PGresult *r = s->rows;
+    int count = PQnfields(r) == 5 ? PQntuples(r) : 0;
+    struct connect_sql_column *column = mem_new(((size_t)count + 1) * sizeof *column);
+    for (int i = 0; i < count; i++)
+        column[i] = (struct connect_sql_column){PQgetvalue(r, i, 0), PQgetvalue(r, i, 1),
+                                                PQgetvalue(r, i, 2), PQgetvalue(r, i, 3),
+                                                PQgetvalue(r, i, 4)};
+    connect_sql_insert(&s->setup->def, column, (size_t)count, &s->insert);
+    mem_free(column);
+    return true;
+}
+
+static bool position_advance(struct sink *s)
+{
+    struct buf sql = {0};
+    connect_sql_begin(&s->setup->def, &s->span, &sql);
+    if (!execute(s, &sql))
+        return false;
+    if (PQntuples(s->rows) == 0 || !str_to_u64(str_of(PQgetvalue(s->rows, 0, 0)), &s->stored_seq))
+        s->stored_seq = 0;
+    s->has_gap = s->stored_seq > 0 && s->stored_seq < s->span.from;
+    return !s->has_gap || connect_result_set(&s->result, CONNECT_PASSING, "the table has a gap");
+}
+
+/* A policy, a trigger or an extension can fail for one row with nearly any code. */
 static bool insert(struct sink *s)
 {
-    const char *value[PARAMETER_COUNT];
-    int len[PARAMETER_COUNT], is_binary[PARAMETER_COUNT];
-    for (size_t i = 0; i < PARAMETER_COUNT; i++) {
+    const char *value[CONNECT_SQL_PARAMETER_COUNT];
+    int len[countof(value)], is_binary[countof(value)];
+    s->parameter[CONNECT_SQL_AFTER].n = 0;
+    buf_put_u64(&s->parameter[CONNECT_SQL_AFTER], s->stored_seq);
+    for (size_t i = 0; i < countof(value); i++) {
         value[i] = (const char *)s->parameter[i].p;
         len[i] = (int)s->parameter[i].n;
         is_binary[i] = 1;
     }
-    return complete(s, PQsendQueryParams(s->conn, (const char *)s->insert.p, PARAMETER_COUNT, NULL,
-                                         value, len, is_binary, 0));
+    if (complete(s, PQsendQueryParams(s->conn, (const char *)s->insert.p, countof(value), NULL,
+                                      value, len, is_binary, 0)) &&
+        complete(s, PQsendQuery(s->conn,
+                                s->span.to ? "COMMIT" : "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK")))
+        return true;
+    if (s->result.fault != CONNECT_REJECTED && s->state[0] &&
+        !is_in(s->state, "08 25 40 53 55 57 58 "))
+        s->result.blame = CONNECT_BLAME_UNLIKELY;
+    s->result.code = (unsigned)hash_str(str_of(s->state), 0);
+    return false;
+}
+
+static bool store(struct sink *s)
+{
+    return (s->insert.n > 0 || describe(s)) && position_advance(s) && insert(s);
+}
+
+static bool roll_back(struct sink *s)
+{
+    return PQtransactionStatus(s->conn) == PQTRANS_IDLE ||
+           complete(s, PQsendQuery(s->conn, "ROLLBACK"));
+}
+
+static bool create_if_missing(struct sink *s)
+{
+    struct buf sql = {0};
+    if (strcmp(s->state, UNDEFINED_TABLE) != 0 || !roll_back(s))
+        return false;
+    s->insert.n = 0;
+    connect_sql_create(&s->setup->def, &sql);
+    return execute(s, &sql);
+}
+
+/* After a failure: creates missing tables, or notices changed columns. True: another attempt makes sense. */
+static bool adapt(struct sink *s)
+{
+    struct connect_result failure = s->result;
+    if (failure.blame == CONNECT_BLAME_TARGET)
+        return create_if_missing(s);
+    uint64_t before = hash_str(buf_str(&s->insert), 0);
+    if (!roll_back(s) || !describe(s))
+        return create_if_missing(s);
+    s->result = failure;
+    return hash_str(buf_str(&s->insert), 0) != before;
 }
 
 static void work(void *arg)
 {
     struct sink *s = arg;
-    bool is_done = (s->conn || conn_open(s)) && insert(s);
-    if (!is_done && s->conn && strcmp(s->state, UNDEFINED_TABLE) == 0) {
-        if (complete(s, PQsendQuery(s->conn, (const char *)s->create.p)))
-            is_done = insert(s);
-        else if (s->result.fault == CONNECT_REJECTED)
-            s->result.fault = CONNECT_SETUP;
-    }
-    if (is_done)
+    const char *table = s->setup->def.table.p;
+    s->has_gap = false;
+    if ((s->conn || conn_open(s)) && (store(s) || (adapt(s) && store(s))))
         connect_result_set(&s->result, CONNECT_OK, "the login works, and may insert into %s",
-                           s->setup->def.table.p);
-    else if (s->result.fault != CONNECT_REJECTED)
+                           table);
+    else if (s->result.blame == CONNECT_BLAME_TARGET ||
+             PQtransactionStatus(s->conn) != PQTRANS_IDLE)
         disconnect(s);
-    s->state[0] = 0;
-    for (size_t i = 0; i < PARAMETER_COUNT; i++)
+    if (s->is_sample && s->result.fault == CONNECT_REJECTED)
+        connect_result_set(&s->result, s->hits_any_row ? CONNECT_SETUP : CONNECT_OK,
+                           "the login works, but %s rejects a sample row: %s", table,
+                           s->result.text);
+    PQclear(s->rows);
+    s->rows = NULL;
+    for (size_t i = 0; i < countof(s->parameter); i++)
         buf_deinit(&s->parameter[i]);
 }
 
@@ -309,6 +281,8 @@ static void on_done(void *arg)
 {
     struct sink *s = arg;
     s->batch->result = s->result;
+    s->batch->stored_seq = s->stored_seq;
+    s->batch->has_gap = s->has_gap;
     s->batch->done(s->batch);
 }
 
@@ -317,7 +291,6 @@ static void release(void *arg)
     struct sink *s = arg;
     connect_setup_unref(s->setup);
     buf_deinit(&s->insert);
-    buf_deinit(&s->create);
     mem_free(s);
 }
 
@@ -326,16 +299,35 @@ static void *sink_open(struct connect_setup *setup)
     static const struct connect_thread_ops ops = {work, on_done, disconnect, release};
     struct sink *s = mem_new(sizeof *s);
     s->setup = connect_setup_ref(setup);
-    statements_make(s);
     connect_thread_init(&s->thread, setup->env, "postgresql", &ops, s);
     return s;
+}
+
+/* A reading of now that the first filter matches. Its payload fits text, JSON and numbers. */
+static void sample_put(struct sink *s)
+{
+    struct str filter = definition_item(s->setup->def.filters, 0);
+    struct buf topic = {0};
+    for (size_t i = 0; i < filter.n; i++)
+        buf_put_u8(&topic, filter.p[i] == '+' || filter.p[i] == '#' ? '0' : (uint8_t)filter.p[i]);
+    struct codec_msg m = {
+        .topic = buf_str(&topic), .payload = STR("0"), .publisher = STR("bilrost-test"), .qos = 1};
+    struct connect_item item = {.msg = &m, .seq = 1, .time_ms = net_clock_wall() / USEC_MSEC},
+                        *list = &item;
+    connect_sql_parameters_put(&(struct connect_batch){.item = &list, .count = 1}, s->parameter);
+    buf_deinit(&topic);
 }
 
 static void sink_write(void *sink, struct connect_batch *b)
 {
     struct sink *s = sink;
     s->batch = b;
-    parameters_make(s, b);
+    s->span = b->span;
+    s->is_sample = b->has_sample;
+    if (b->has_sample)
+        sample_put(s);
+    else
+        connect_sql_parameters_put(b, s->parameter);
     connect_thread_run(&s->thread);
 }
 

@@ -3,6 +3,7 @@
 
 #include "base/hex.h"
 #include "base/mem.h"
+#include "net/clock.h"
 
 #define BYTES_MAX ((size_t)2 << 20)
 
@@ -48,11 +49,13 @@ void connect_receiver_deinit(struct connect_receiver *r)
 
 static void pace(struct connect_receiver *r)
 {
+    r->was_paused |= r->bytes > BYTES_MAX;
     if (r->is_ignoring && list_empty(&r->items))
         connect_link_fail(r->link, CONNECT_PASSING,
                           "connecting again for the messages that had to wait");
     else if (r->link)
-        connect_link_set_paused(r->link, r->bytes > BYTES_MAX && !r->is_ignoring);
+        connect_link_set_paused(r->link, r->bytes > BYTES_MAX && !r->is_ignoring &&
+                                             !(r->needs_probe && r->items.next == r->items.prev));
 }
 
 void connect_receiver_ignore(struct connect_receiver *r)
@@ -92,6 +95,7 @@ static struct connect_item *take(struct connect_receiver *r, const struct codec_
 {
     struct connect_item *item = connect_receiver_add(r, m);
     item->packet_id = p->packet_id;
+    item->expires_at = net_loop_now(r->link->loop) + m->expiry_sec * USEC_SEC;
     item->ack_type = p->qos == 0 ? 0 : p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
     return item;
 }
@@ -108,10 +112,10 @@ struct connect_item *connect_receiver_take(struct connect_receiver *r,
 struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
                                                   const struct codec_mqtt_publish *p)
 {
-    enum { ID, SEQ, TIME, ATTEMPT, QOS, CLIENT, FIELD_COUNT, HEAD_LEN = 3 };
+    enum { ID, SEQ, TIME, ATTEMPT, QOS, CLIENT, SENT, FIELD_COUNT, HEAD_LEN = 3 };
     struct str name, value, field[FIELD_COUNT] = {{0}};
     struct codec_msg m;
-    uint64_t id, seq, time_ms, qos;
+    uint64_t id, seq, time_ms, qos, sent_ms;
     size_t count = FIELD_COUNT, own_len = 0;
     message_init(r, p, &m);
     for (struct str rest = m.props; codec_mqtt_user_next(&rest, &name, &value);) {
@@ -132,6 +136,10 @@ struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
     item->queue_id = id;
     item->seq = seq;
     item->time_ms = time_ms;
+    /* It may have waited in the socket while the link was paused. */
+    if (m.has_expiry && r->was_paused && str_to_u64(field[SENT], &sent_ms))
+        item->expires_at =
+            usec_until(usec_until(sent_ms * USEC_MSEC, net_clock_wall()), item->expires_at);
     return item;
 }
 
@@ -140,6 +148,22 @@ void connect_receiver_link_ended(struct connect_receiver *r)
     r->is_ignoring = false;
     list_each_item (item, &r->items, struct connect_item, link)
         item->ack_type = 0;
+}
+
+static void acknowledge(struct connect_item *item)
+{
+    if (item->ack_type)
+        codec_mqtt_ack_put(&item->receiver->acks, item->ack_type, item->packet_id);
+    item_free(item);
+}
+
+void connect_receiver_acknowledge_finished(struct connect_receiver *r)
+{
+    list_each_item (item, &r->items, struct connect_item, link)
+        if (item->is_finished)
+            acknowledge(item);
+    acks_write(r, 0);
+    pace(r);
 }
 
 void connect_item_finish(struct connect_item *item)
@@ -152,9 +176,7 @@ void connect_item_finish(struct connect_item *item)
     list_each_item (first, &r->items, struct connect_item, link) {
         if (!first->is_finished)
             break;
-        if (first->ack_type)
-            codec_mqtt_ack_put(&r->acks, first->ack_type, first->packet_id);
-        item_free(first);
+        acknowledge(first);
     }
     if (!is_queued || list_empty(&r->items) || r->acks.n >= ACKS_BYTES)
         acks_write(r, 0);

@@ -20,6 +20,11 @@ struct connect_item {
     uint8_t ack_type; /* 0: no acknowledgement */
     bool is_finished;
     bool is_dead_letter; /* `out` is one */
+    usec_t expires_at;   /* if the message has an expiry */
+    /* of the triage */
+    struct connect_evidence evidence;
+    uint8_t place;
+    bool is_probe, gets_no_answer;
     struct {
         uint16_t id;
         uint8_t step, strike_count;
@@ -33,6 +38,8 @@ struct connect_receiver {
     /* The link reads on, and its owner ignores messages. When the items are finished, the link ends, so
      * that the broker sends these messages again. */
     bool is_ignoring;
+    bool was_paused;
+    bool needs_probe; /* it reads a second message, however large the first one is */
     struct buf scratch;
     struct buf acks; /* for the queue: they wait for further ones */
     struct net_timer timer;
@@ -49,12 +56,27 @@ struct connect_item *connect_receiver_take(struct connect_receiver *r,
 /* The same for a message of a named queue. NULL: it lacks the properties of one. */
 struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
                                                   const struct codec_mqtt_publish *p);
+/* Only the local broker accepts this order. A message that fails then leaves the window to others. */
+void connect_receiver_acknowledge_finished(struct connect_receiver *r);
 void connect_receiver_ignore(struct connect_receiver *r);
 /* The items stay, but their packet identifiers mean nothing on the next connection. */
 void connect_receiver_link_ended(struct connect_receiver *r);
 
 /* The item must be in no stage. It may be freed at once. */
 void connect_item_finish(struct connect_item *item);
+
+/* What is left of its Message Expiry Interval, rounded up. */
+static inline uint32_t connect_item_left_sec(const struct connect_item *item, usec_t now)
+{
+    return (uint32_t)((usec_until(now, item->expires_at) + USEC_SEC - 1) / USEC_SEC);
+}
+
+/* Brokers count whole seconds, so a message may arrive with 0. */
+static inline bool connect_item_is_expired(const struct connect_item *item, usec_t now)
+{
+    return item->msg->has_expiry &&
+           now >= item->expires_at + (item->msg->expiry_sec == 0 ? USEC_SEC : 0);
+}
 
 /* The identifier of a message of the queue: the same on each host and in each attempt. */
 #define CONNECT_ID_MAX 40

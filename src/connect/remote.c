@@ -5,8 +5,6 @@
 
 #define BACKOFF_USEC_MAX (5 * USEC_SEC)
 
-/* Only a refusal leads to the next one. A silent close may come from a proxy without a backend, and
- * the bridge would lose the properties of its messages for no reason. */
 enum dialect { V5, V311_PRIVATE, V311, DIALECT_COUNT };
 
 static bool is_allowed(const struct definition_connector *def, unsigned dialect)
@@ -30,14 +28,30 @@ void connect_remote_init(struct connect_remote *r, const struct connect_setup *s
     connect_link_init(&r->link, s->env->loop, ops, arg, BACKOFF_USEC_MAX);
 }
 
+/* RabbitMQ closes the connection for a version that it lacks. So does a proxy without a backend, and the
+ * bridge would then lose the properties of its messages for no reason. */
+bool connect_remote_accept(struct connect_remote *r)
+{
+    if (!r->is_guessed || r->was_guessed)
+        return true;
+    r->is_repeating = true;
+    connect_link_fail(&r->link, CONNECT_PASSING, "trying the versions of MQTT again");
+    return false;
+}
+
 enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum connect_link_end end)
 {
     const struct definition_connector *def = &r->setup->def;
-    r->dialect = dialect_from(def, r->dialect + 1);
-    if (end == CONNECT_LINK_VERSION && r->dialect < DIALECT_COUNT) {
+    bool has_next = r->is_repeating || end == CONNECT_LINK_VERSION || end == CONNECT_LINK_SILENT;
+    r->dialect = dialect_from(def, r->is_repeating ? V5 : r->dialect + 1);
+    r->was_guessed |= r->is_repeating;
+    r->is_guessed |= end == CONNECT_LINK_SILENT;
+    r->is_repeating = false;
+    if (has_next && r->dialect < DIALECT_COUNT) {
         connect_link_hurry(&r->link);
         return CONNECT_REMOTE_DIALECT;
     }
+    r->is_guessed = r->was_guessed = false;
     r->dialect = dialect_from(def, V5);
     r->url_index = r->was_open || r->url_index + 1 >= r->url_count ? 0 : r->url_index + 1;
     r->was_open = false;
@@ -109,23 +123,25 @@ void connect_remote_dial(struct connect_remote *r, bool is_trial)
     buf_wipe(&password);
 }
 
-/* ---- tests ---- */
+/* ---- trials ---- */
 
 struct trial {
     struct connect_remote remote;
-    struct connect_test *test; /* NULL: it has ended */
+    struct connect_trial *owner; /* NULL: it has ended */
 };
 
 static void trial_end(struct trial *t, const struct connect_result *r)
 {
-    if (t->test)
-        t->test->done(t->test, r);
-    t->test = NULL;
+    if (t->owner)
+        connect_trial_answer(t->owner, r);
+    t->owner = NULL;
 }
 
 static void trial_dial(void *arg)
 {
-    connect_remote_dial(&((struct trial *)arg)->remote, /*is_trial=*/true);
+    struct trial *t = arg;
+    if (t->owner)
+        connect_remote_dial(&t->remote, /*is_trial=*/true);
 }
 
 static void trial_on_open(void *arg, const struct codec_mqtt_connack *ack)
@@ -150,21 +166,23 @@ static bool trial_on_packet(void *arg, struct codec_mqtt_packet *p)
 static void trial_on_end(void *arg, enum connect_link_end end, const struct connect_result *r)
 {
     struct trial *t = arg;
-    if (connect_remote_ended(&t->remote, end) == CONNECT_REMOTE_AGAIN)
+    enum connect_remote_next next = connect_remote_ended(&t->remote, end);
+    bool tries_all = t->owner && t->owner->kind != CONNECT_TRIAL_MAIN;
+    if (next == CONNECT_REMOTE_AGAIN || (next == CONNECT_REMOTE_URL && !tries_all))
         trial_end(t, r);
 }
 
-void *connect_remote_test_open(struct connect_test *test)
+void *connect_remote_trial_open(struct connect_trial *owner)
 {
     static const struct connect_link_ops ops = {trial_dial, trial_on_open, trial_on_packet, NULL,
                                                 trial_on_end};
     struct trial *t = mem_new(sizeof *t);
-    t->test = test;
-    connect_remote_init(&t->remote, test->setup, &ops, t);
+    t->owner = owner;
+    connect_remote_init(&t->remote, owner->setup, &ops, t);
     return t;
 }
 
-void connect_remote_test_close(void *state)
+void connect_remote_trial_close(void *state)
 {
     connect_link_deinit(&((struct trial *)state)->remote.link, /*has_will=*/false);
     mem_free(state);

@@ -9,13 +9,18 @@ struct connect_remote {
     struct connect_link link;
     size_t url_index, url_count;
     unsigned dialect;
-    bool was_open;
+    bool is_guessed,
+        was_guessed; /* a close has led to the dialect: in this round, and in the last one */
+    bool was_open, is_repeating;
 };
 
 void connect_remote_init(struct connect_remote *r, const struct connect_setup *s,
                          const struct connect_link_ops *ops, void *arg);
 /* A trial leaves the session of the bridge alone. */
 void connect_remote_dial(struct connect_remote *r, bool is_trial);
+
+/* After a CONNACK. False: it has ended the link, to try the better versions once more. */
+must_use bool connect_remote_accept(struct connect_remote *r);
 
 enum connect_remote_next {
     CONNECT_REMOTE_DIALECT, /* the same address again; the failure needs no report */
@@ -25,5 +30,5 @@ enum connect_remote_next {
 enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum connect_link_end end);
 
 /* For struct connect_target_ops. */
-void *connect_remote_test_open(struct connect_test *test);
-void connect_remote_test_close(void *state);
+void *connect_remote_trial_open(struct connect_trial *owner);
+void connect_remote_trial_close(void *state);

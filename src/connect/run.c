@@ -2,6 +2,7 @@
 #include "connect/run.h"
 
 #include "base/mem.h"
+#include "connect/call.h"
 #include "definition/dead_letter.h"
 
 #define KEEP_ALIVE_SEC 10
@@ -14,20 +15,6 @@ const struct connect_target_ops *connect_target_ops_of(const struct connect_setu
     return s->def.kind == 0                 ? NULL
            : s->def.kind == DEFINITION_MQTT ? &connect_bridge_ops
                                             : &connect_batcher_ops;
-}
-
-bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *p)
-{
-    struct connect_item *item = connect_receiver_take_queued(&run->queue, p);
-    if (item)
-        connect_target_ops_of(run->setup)->send(run->target, item);
-    return item != NULL;
-}
-
-void connect_run_confirm(struct connect_run *run, struct connect_item *item)
-{
-    run->health->sent_count++;
-    connect_item_finish(item);
 }
 
 void connect_run_publish(struct connect_run *run, struct connect_item *item,
@@ -85,9 +72,11 @@ static void dead_letter_push(struct connect_run *run, struct connect_item *item,
         buf_put_str(&props, m->props);
     else if (!is_cut)
         codec_mqtt_props_put_selected(&props, m->props, is_not_format);
-    definition_death_put(
-        &props,
-        &(struct definition_death){queue, str_of(why), item->seq, item->time_ms, m->expiry_sec}, m);
+    definition_death_put(&props,
+                         &(struct definition_death){
+                             queue, str_of(why), item->seq, item->time_ms,
+                             connect_item_left_sec(item, net_loop_now(run->setup->env->loop))},
+                         m);
     struct codec_msg letter = {
         .topic = buf_str(&topic), .payload = m->payload, .props = buf_str(&props), .qos = 1};
     if (is_cut && letter.payload.n > CUT_LEN)
@@ -98,7 +87,7 @@ static void dead_letter_push(struct connect_run *run, struct connect_item *item,
     buf_deinit(&props);
 }
 
-void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why)
+static void set_aside(struct connect_run *run, struct connect_item *item, const char *why)
 {
     struct connect_result r;
     connect_result_set(&r, CONNECT_REJECTED, "%s", why);
@@ -106,13 +95,39 @@ void connect_run_reject(struct connect_run *run, struct connect_item *item, cons
     dead_letter_push(run, item, r.text, /*is_cut=*/false);
 }
 
+/* An operator has removed the queue for the dead letters. Even an empty edit declares one. */
+static void collector_restore(struct connect_run *run)
+{
+    struct buf path = {0};
+    buf_printf(&path, "/connector?name=%s", run->setup->name.p);
+    run->repair = run->repair ? run->repair : connect_call_new(run->setup->env, run);
+    if (!connect_call_is_running(run->repair))
+        connect_call_begin(run->repair, "PUT", buf_str(&path), STR("{}"), NULL);
+    buf_deinit(&path);
+}
+
+static void dead_letter_repeat(struct connect_run *run, struct connect_item *item, const char *why)
+{
+    connect_sender_push(&run->sender, item, item->out);
+    run->publisher.backoff_usec = BACKOFF_USEC_MAX;
+    connect_link_fail(&run->publisher, CONNECT_SETUP,
+                      "the broker refuses a dead letter on %.*s: %s", STR_ARG(item->out->topic),
+                      why);
+}
+
+static void on_expired(void *arg, struct connect_item *item)
+{
+    connect_run_finish(arg, item, /*is_sent=*/false);
+}
+
 static void on_confirmed(void *arg, struct connect_item *item, uint8_t reason)
 {
     struct connect_run *run = arg;
-    if (item->is_dead_letter && reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS)
-        log_line(run->setup->env->log, LOG_LEVEL_WARN, "connector.dead_letter_lost",
-                 "%s: no queue and no subscriber has got a dead letter on %.*s", run->setup->name.p,
-                 STR_ARG(item->out->topic));
+    if (item->is_dead_letter && reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS) {
+        collector_restore(run);
+        dead_letter_repeat(run, item, "no queue collects this topic");
+        return;
+    }
     connect_health_set(run->health, CONNECT_PUBLISHER, NULL);
     if (item->receiver == &run->own) {
         state_finish(run, item);
@@ -132,18 +147,118 @@ static void on_rejected(void *arg, struct connect_item *item, uint8_t reason, co
         state_finish(run, item);
     } else if (!item->is_dead_letter) {
         connect_result_set(&r, CONNECT_REJECTED, "the local broker refuses it: %s", why);
-        connect_run_reject(run, item, r.text);
+        set_aside(run, item, r.text);
     } else if (reason == CODEC_MQTT_RC_PACKET_TOO_LARGE && item->out->payload.n > CUT_LEN) {
         connect_result_set(&r, CONNECT_REJECTED,
                            DEFINITION_REASON_CUT ": this is the beginning of %zu bytes",
                            item->msg->payload.n);
         dead_letter_push(run, item, r.text, /*is_cut=*/true);
     } else {
-        connect_sender_push(&run->sender, item, item->out);
-        connect_link_fail(&run->publisher, CONNECT_SETUP,
-                          "the broker refuses a dead letter on %.*s: %s", STR_ARG(item->out->topic),
-                          why);
+        dead_letter_repeat(run, item, why);
     }
+}
+
+/* ---- the messages of the queue ---- */
+
+static void triage_wake(struct connect_run *run)
+{
+    if (run->triage.is_examining)
+        net_timer_set(run->setup->env->loop, &run->triage_timer, 0);
+}
+
+static void on_triage_timer(void *arg, usec_t now)
+{
+    struct connect_run *run = arg;
+    usec_t at = connect_triage_step(&run->triage, now);
+    run->queue.needs_probe = run->triage.is_examining;
+    if (at == USEC_NEVER)
+        return;
+    connect_receiver_acknowledge_finished(&run->queue);
+    net_timer_set_by(run->setup->env->loop, &run->triage_timer, at);
+}
+
+static void triage_send(void *arg, struct connect_item *item)
+{
+    struct connect_run *run = arg;
+    connect_target_ops_of(run->setup)->send(run->target, item);
+}
+
+static void triage_recall(void *arg)
+{
+    struct connect_run *run = arg;
+    connect_target_ops_of(run->setup)->recall(run->target);
+}
+
+static void triage_confirm(void *arg, struct connect_item *item)
+{
+    ((struct connect_run *)arg)->health->sent_count++;
+    connect_item_finish(item);
+}
+
+static void triage_report(void *arg, const struct connect_result *fault)
+{
+    connect_health_set(((struct connect_run *)arg)->health, CONNECT_MESSAGES, fault);
+}
+
+static void triage_init(struct connect_run *run)
+{
+    static const struct connect_triage_ops ops = {triage_send, triage_recall, triage_confirm,
+                                                  triage_report};
+    const struct definition_connector *def = &run->setup->def;
+    run->triage =
+        (struct connect_triage){.ops = &ops,
+                                .arg = run,
+                                .items = &run->queue.items,
+                                .judge = {.pause_usec_max = def->pause_sec_max * USEC_SEC},
+                                .undoes_probes = def->kind == DEFINITION_POSTGRESQL};
+    net_timer_init(&run->triage_timer, on_triage_timer, run);
+}
+
+bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *p)
+{
+    struct connect_item *item = connect_receiver_take_queued(&run->queue, p);
+    if (!item)
+        return false;
+    item->gets_no_answer = run->setup->def.kind == DEFINITION_MQTT && item->msg->qos == 0;
+    connect_triage_add(&run->triage, item);
+    return true;
+}
+
+void connect_run_confirm(struct connect_run *run, struct connect_item *item)
+{
+    connect_triage_pass(&run->triage, item);
+    triage_wake(run);
+}
+
+bool connect_run_fail(struct connect_run *run, struct connect_item *item,
+                      const struct connect_result *r)
+{
+    bool is_bad = connect_triage_fail(&run->triage, item, r, net_loop_now(run->setup->env->loop));
+    if (is_bad)
+        set_aside(run, item, r->text);
+    triage_wake(run);
+    return is_bad;
+}
+
+static void triage_end(struct connect_run *run, struct connect_item *item)
+{
+    if (item->receiver == &run->queue)
+        connect_triage_end(&run->triage, item);
+    triage_wake(run);
+}
+
+void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why)
+{
+    triage_end(run, item);
+    set_aside(run, item, why);
+}
+
+void connect_run_finish(struct connect_run *run, struct connect_item *item, bool is_sent)
+{
+    run->health->sent_count += is_sent;
+    run->health->skipped_count += !is_sent;
+    triage_end(run, item);
+    connect_item_finish(item);
 }
 
 /* ---- the connection ---- */
@@ -170,7 +285,7 @@ static void on_open(void *arg, const struct codec_mqtt_connack *ack)
     struct connect_run *run = arg;
     if (connect_sender_is_idle(&run->sender))
         connect_health_set(run->health, CONNECT_PUBLISHER, NULL);
-    connect_sender_link_opened(&run->sender, ack);
+    connect_sender_link_opened(&run->sender, ack, /*is_same_broker=*/true);
     connect_sender_start(&run->sender);
     state_publish(run);
 }
@@ -206,10 +321,12 @@ struct connect_run *connect_run_new(struct connect_setup *s, struct connect_heal
     connect_sender_init(&run->sender, &(struct connect_sender_conf){.link = &run->publisher,
                                                                     .on_confirmed = on_confirmed,
                                                                     .on_rejected = on_rejected,
+                                                                    .on_expired = on_expired,
                                                                     .arg = run,
                                                                     .timeout_usec = TIMEOUT_USEC,
                                                                     .qos_max = 2,
                                                                     .sends_retain = true});
+    triage_init(run);
     run->target = connect_target_ops_of(s)->open(run);
     return run;
 }
@@ -218,6 +335,8 @@ struct connect_run *connect_run_free(struct connect_run *run)
 {
     if (!run)
         return NULL;
+    net_timer_del(run->setup->env->loop, &run->triage_timer);
+    connect_call_close(run->repair);
     connect_sender_deinit(&run->sender);
     connect_target_ops_of(run->setup)->close(run->target);
     connect_link_deinit(&run->publisher, run->setup->def.state_topic.n > 0);

@@ -6,23 +6,20 @@
 
 #include "connect/health.h"
 #include "connect/sender.h"
+#include "connect/triage.h"
+#include "connect/trial.h"
 
 struct connect_run;
-
-/* A test ends with one call of `done`, in a later turn. */
-struct connect_test {
-    struct connect_setup *setup;
-    void (*done)(struct connect_test *test, const struct connect_result *r);
-};
 
 /* A kind of connector. */
 struct connect_target_ops {
     void *(*open)(struct connect_run *run);
-    /* Ends with connect_run_confirm or connect_run_reject. */
+    /* The item leaves the target with one of the functions below. */
     void (*send)(void *target, struct connect_item *item);
+    void (*recall)(void *target); /* as in triage.h */
     void (*close)(void *target);
-    void *(*test_open)(struct connect_test *test);
-    void (*test_close)(void *state); /* not within `done` */
+    void *(*trial_open)(struct connect_trial *trial);
+    void (*trial_close)(void *state);
 };
 
 /* NULL: a kind of a later version. */
@@ -36,7 +33,10 @@ struct connect_run {
     struct connect_link publisher; /* to the local broker */
     struct connect_sender sender;
     void *target;
-    bool is_target_up; /* for stateTopic */
+    struct connect_triage triage;
+    struct net_timer triage_timer;
+    struct connect_call *repair; /* NULL: none yet */
+    bool is_target_up;           /* for stateTopic */
 };
 
 struct connect_run *connect_run_new(struct connect_setup *s, struct connect_health *h,
@@ -47,9 +47,13 @@ struct connect_run *connect_run_free(struct connect_run *run);
 /* Passes a message of the queue to the target. False: it is not one. */
 must_use bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *p);
 
-/* Each of these finishes the item: at once, or when the local broker has confirmed. */
 void connect_run_confirm(struct connect_run *run, struct connect_item *item);
+/* The target has failed with this item alone. True: it becomes a dead letter. Otherwise it comes again. */
+bool connect_run_fail(struct connect_run *run, struct connect_item *item,
+                      const struct connect_result *r);
+/* These are no evidence about the target. A dead letter finishes when the local broker has confirmed it. */
 void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why);
+void connect_run_finish(struct connect_run *run, struct connect_item *item, bool is_sent);
 void connect_run_publish(struct connect_run *run, struct connect_item *item,
                          const struct codec_msg *out);
 

@@ -55,16 +55,33 @@ void connect_sender_push(struct connect_sender *s, struct connect_item *item,
     connect_sender_wake(s);
 }
 
-/* Removes an item of the window. why NULL: it is confirmed. */
-static void item_end(struct connect_sender *s, struct connect_item *item, uint8_t reason,
-                     const char *why)
+void connect_sender_recall(struct connect_sender *s, struct list *out)
+{
+    list_each_item (item, &s->waiting, struct connect_item, stage) {
+        if (item->sending.step != NEW && qos_of(s, item) == 2)
+            continue;
+        bit_set(s->used, item->sending.id, false);
+        memset(&item->sending, 0, sizeof item->sending);
+        list_del(&item->stage);
+        list_push_back(out, &item->stage);
+    }
+}
+
+static void window_remove(struct connect_sender *s, struct connect_item *item)
 {
     list_del(&item->stage);
     bit_set(s->used, item->sending.id, false);
     memset(&item->sending, 0, sizeof item->sending);
     s->count--;
-    s->conf.link->backoff_usec = 0;
     connect_sender_wake(s);
+}
+
+/* why NULL: it is confirmed. */
+static void item_end(struct connect_sender *s, struct connect_item *item, uint8_t reason,
+                     const char *why)
+{
+    window_remove(s, item);
+    s->conf.link->backoff_usec = 0;
     if (why)
         s->conf.on_rejected(s->conf.arg, item, reason, why);
     else
@@ -96,7 +113,7 @@ static uint16_t id_take(struct connect_sender *s, const struct connect_item *ite
 static bool has_room(const struct connect_sender *s, const struct connect_item *item)
 {
     bool is_guessed = s->peer.version != CODEC_MQTT_V5 && s->conf.in_flight_max == 0;
-    return s->count < s->window &&
+    return s->count < s->window && !s->is_draining &&
            !(is_guessed && qos_of(s, item) == 2 && s->count >= V3_QOS_2_WINDOW);
 }
 
@@ -116,14 +133,29 @@ static void admit(struct connect_sender *s, struct connect_item *item)
     }
 }
 
+/* False: the broker may hold it with QoS 2, and needs a PUBREL. It has counted the time itself. */
+static bool expire(struct connect_sender *s, struct connect_item *item)
+{
+    if (qos_of(s, item) == 2 && item->sending.step != NEW) {
+        item->sending.step = RELEASED;
+        return false;
+    }
+    window_remove(s, item);
+    s->conf.on_expired(s->conf.arg, item);
+    return true;
+}
+
 static void publish(struct connect_sender *s, struct connect_item *item)
 {
     struct buf *out = connect_link_out(s->conf.link);
     const struct codec_msg *m = item->out;
+    usec_t now = net_loop_now(s->conf.link->loop);
+    if (m->has_expiry && connect_item_is_expired(item, now) && expire(s, item))
+        return;
     struct codec_mqtt_delivery d = {.qos = qos_of(s, item),
                                     .is_retain = m->is_retain && s->sends_retain,
                                     .has_expiry = m->has_expiry,
-                                    .expiry_sec = m->expiry_sec,
+                                    .expiry_sec = connect_item_left_sec(item, now),
                                     .packet_id = item->sending.id};
     d.is_dup = d.qos > 0 && item->sending.step == PUBLISHED;
     list_del(&item->stage);
@@ -210,6 +242,7 @@ static void on_ack_timer(void *arg, usec_t now)
     struct connect_sender *s = arg;
     if (!s->is_open || s->count == 0)
         return;
+    s->progress_at = usec_max(s->progress_at, s->conf.link->moved_at);
     if (s->conf.link->is_paused && now >= s->progress_at + s->conf.timeout_usec) {
         s->progress_at = now;
         s->conf.on_blocked(s->conf.arg);
@@ -239,10 +272,14 @@ static void on_refusal(struct connect_sender *s, struct connect_item *item,
     item->sending.step = NEW;
     if (ack->reason == CODEC_MQTT_RC_NOT_AUTHORIZED ||
         ack->reason == CODEC_MQTT_RC_TOPIC_NAME_INVALID ||
-        ack->reason == CODEC_MQTT_RC_PAYLOAD_FORMAT_INVALID)
+        ack->reason == CODEC_MQTT_RC_PAYLOAD_FORMAT_INVALID) {
         item_end(s, item, ack->reason, why);
-    else
+    } else if (s->conf.on_failed && s->count == 1 && ack->reason != CODEC_MQTT_RC_QUOTA_EXCEEDED) {
+        window_remove(s, item);
+        s->conf.on_failed(s->conf.arg, item, ack->reason, why);
+    } else {
         connect_link_fail(s->conf.link, CONNECT_PASSING, "the broker refuses a message: %s", why);
+    }
 }
 
 static void on_cleared(struct connect_sender *s, uint16_t id)
@@ -289,7 +326,8 @@ static uint64_t limit_min(uint64_t a, uint64_t b)
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
-void connect_sender_link_opened(struct connect_sender *s, const struct codec_mqtt_connack *ack)
+void connect_sender_link_opened(struct connect_sender *s, const struct codec_mqtt_connack *ack,
+                                bool is_same_broker)
 {
     const struct codec_mqtt_props *p = &ack->props;
     s->peer = s->conf.link->peer;
@@ -307,7 +345,7 @@ void connect_sender_link_opened(struct connect_sender *s, const struct codec_mqt
         s->window_max = limit_min(s->window_max, p->receive_max);
     memset(s->stale, ack->is_session_present ? 0xFF : 0, sizeof s->stale);
     list_each_item (item, &s->waiting, struct connect_item, stage)
-        if (!ack->is_session_present || item->sending.step == CLEARING)
+        if (!ack->is_session_present || !is_same_broker || item->sending.step == CLEARING)
             item->sending.step = NEW;
 }
 
@@ -329,7 +367,7 @@ void connect_sender_link_ended(struct connect_sender *s, enum connect_link_end e
     else if (first)
         first->sending.strike_count = 0;
     s->count = 0;
-    s->is_open = false;
+    s->is_open = s->is_draining = false;
 }
 
 void connect_sender_init(struct connect_sender *s, const struct connect_sender_conf *conf)

@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "connect/judge.h"
 #include "definition/connector.h"
 #include "net/loop.h"
 #include "net/tls.h"
@@ -26,7 +27,7 @@ enum connect_fault {
     CONNECT_OK,
     CONNECT_PASSING,  /* repeat it */
     CONNECT_SETUP,    /* an operator must act; repeat it meanwhile */
-    CONNECT_REJECTED, /* a message is to blame */
+    CONNECT_REJECTED, /* the target blames a message */
 };
 
 #define CONNECT_TEXT_MAX 400
@@ -34,9 +35,12 @@ enum connect_fault {
 struct connect_result {
     enum connect_fault fault;
     char text[CONNECT_TEXT_MAX]; /* one line */
+    enum connect_blame blame;
+    unsigned code; /* for the judge */
 };
 
-/* Returns whether the fault is CONNECT_OK. Of a URL, only the origin stays in the text. */
+/* Returns whether the fault is CONNECT_OK. Of a URL, only the origin stays in the text. The blame
+ * is that of the message for CONNECT_REJECTED, and otherwise that of the target. */
 bool connect_result_set(struct connect_result *r, enum connect_fault fault, const char *fmt, ...)
     print_like(3, 4);
 

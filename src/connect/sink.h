@@ -5,14 +5,23 @@
 
 #define CONNECT_BATCH_MAX 1000
 
-/* Items with rising sequence numbers of one queue. Without items, it tries the target. */
+/* Items with rising sequence numbers of one queue. Without items, it tries the target, or only
+ * stores the position. */
 struct connect_batch {
     struct connect_item **item;
     size_t count;
+    bool has_sample; /* without items: the target may get a sample, but must not store it */
+    /* For a target that stores the position of the queue. to 0: it stays. */
+    struct connect_span {
+        uint64_t queue_id;
+        uint64_t from, to; /* a stored position below `from` is a gap, which fails the batch */
+    } span;
     /* The sink sets these, and calls `done` in a later turn than write(). */
     struct connect_result result;
     size_t confirmed_count; /* after a fault: so many items at the beginning */
     usec_t wait_usec;       /* before the next attempt, at least */
+    uint64_t stored_seq;    /* the position before this batch; 0: none */
+    bool has_gap;
     void (*done)(struct connect_batch *b);
 };
 

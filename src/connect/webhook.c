@@ -54,11 +54,20 @@ const char *connect_webhook_headers_parse(struct str text, struct connect_webhoo
     return NULL;
 }
 
+const char *connect_webhook_login_parse(struct str text, struct connect_webhook_secrets *out)
+{
+    buf_put_str(&out->proxy_login, text);
+    return text.n > 0 && memchr(text.p, ':', text.n) && !memchr(text.p, '\n', text.n)
+               ? NULL
+               : "it must have one line USER:PASSWORD";
+}
+
 void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s)
 {
     buf_wipe(&s->url);
     buf_wipe(&s->keys);
     buf_wipe(&s->headers);
+    buf_wipe(&s->proxy_login);
     s->has_content_type = false;
 }
 
@@ -99,7 +108,19 @@ static void line_put(struct buf *b, const struct connect_item *item)
         buf_put_u8(b, ',');
     }
     codec_json_put_payload(b, m->payload, SIZE_MAX);
-    buf_put_str(b, STR("}\n"));
+    buf_put_u8(b, '}');
+}
+
+static void batch_put(struct buf *out, const struct connect_batch *b, struct str type)
+{
+    struct str rest = type;
+    bool is_array = type.n > 0 && str_next(&rest, ';', &type) &&
+                    str_eq(text_trim(type), STR("application/json"));
+    buf_put_str(out, is_array ? STR("[") : STR(""));
+    for (size_t i = 0; i < b->count; i++) {
+        line_put(out, b->item[i]);
+        buf_put_str(out, !is_array ? STR("\n") : i + 1 < b->count ? STR(",") : STR("]"));
+    }
 }
 
 static void header_put_encoded(struct buf *b, const char *name, struct str value)
@@ -186,11 +207,12 @@ bool connect_webhook_init(struct connect_webhook *w, const struct definition_con
         type = message_headers_put(&w->headers, b->item[0], &scratch);
         w->body = b->item[0]->msg->payload;
     } else {
-        for (size_t i = 0; i < b->count; i++)
-            line_put(&w->lines, b->item[i]);
+        batch_put(&w->lines, b, def->content_type);
         w->body = buf_str(&w->lines);
     }
-    type = type.n > 0 ? type : STR("application/octet-stream");
+    type = def->content_type.n > 0 ? def->content_type
+           : type.n > 0            ? type
+                                   : STR("application/octet-stream");
     if (!secrets->has_content_type)
         buf_printf(&w->headers, "Content-Type: %.*s%c", STR_ARG(type), 0);
     buf_put_str(&w->headers, buf_str(&secrets->headers));

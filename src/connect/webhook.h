@@ -11,12 +11,14 @@ struct connect_webhook_secrets {
     struct buf url;     /* ends with a NUL */
     struct buf keys;    /* each with a byte for its length */
     struct buf headers; /* each ends with a NUL */
+    struct buf proxy_login;
     bool has_content_type;
 };
 
 /* Each appends to *out, and returns NULL or what is wrong with the text. */
 const char *connect_webhook_keys_parse(struct str text, struct connect_webhook_secrets *out);
 const char *connect_webhook_headers_parse(struct str text, struct connect_webhook_secrets *out);
+const char *connect_webhook_login_parse(struct str text, struct connect_webhook_secrets *out);
 void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s);
 
 struct connect_webhook {

@@ -1,6 +1,7 @@
 /* The definition of a connector.  SPDX-License-Identifier: Apache-2.0 */
 #include "definition/connector.h"
 
+#include "base/hash.h"
 #include "codec/topic.h"
 
 enum {
@@ -171,6 +172,22 @@ static const char *urls_check(const struct definition_connector *c)
     return why;
 }
 
+static const char *http_check(const struct definition_connector *c)
+{
+    if (c->content_type.n > 0 && !has(c->content_type, "/"))
+        return "contentType must be a media type, such as application/json";
+    if (c->proxy.n == 0)
+        return c->proxy_login_file.n > 0 ? "proxyLoginFile needs a proxy" : NULL;
+    if (has(c->proxy, "@"))
+        return "secrets stay in files: write USER:PASSWORD into a proxyLoginFile";
+    bool is_known = str_has_prefix(c->proxy, STR("http://")) ||
+                    str_has_prefix(c->proxy, STR("https://")) ||
+                    str_has_prefix(c->proxy, STR("socks5h://"));
+    return is_known && has(authority_of(c->proxy), ":") && !has(c->proxy, " ")
+               ? NULL
+               : "proxy must be HOST:PORT after http://, https:// or socks5h://";
+}
+
 static const char *kafka_check(const struct definition_connector *c)
 {
     char ignored[DEFINITION_ERROR_MAX];
@@ -213,7 +230,7 @@ static const char *kind_check(const struct definition_connector *c)
     if (c->kind == KAFKA)
         return kafka_check(c);
     const char *why = c->kind == MQTT   ? mqtt_check(c)
-                      : c->kind == HTTP ? NULL
+                      : c->kind == HTTP ? http_check(c)
                                         : postgresql_check(c);
     return why ? why : urls_check(c);
 }
@@ -241,9 +258,22 @@ static void rule_filters_put(const struct definition_connector *c, enum definiti
     definition_rules_deinit(&r);
 }
 
-void definition_connector_queue_put(const struct definition_connector *c, struct buf *out)
+uint64_t definition_connector_revision(const struct definition_connector *c)
 {
-    buf_put_str(out, STR("{\"singleReader\":true,\"user\":"));
+    struct buf text = {0};
+    codec_json_print(c->json, &text);
+    uint64_t hash = hash_str(buf_str(&text), 0);
+    buf_deinit(&text);
+    return hash >> 11 | 1; /* exact in JSON */
+}
+
+void definition_connector_queue_put(const struct definition_connector *c, bool has_revision,
+                                    struct buf *out)
+{
+    buf_put_u8(out, '{');
+    if (has_revision)
+        buf_printf(out, "\"revision\":%llu,", (unsigned long long)definition_connector_revision(c));
+    buf_put_str(out, STR("\"singleReader\":true,\"user\":"));
     codec_json_put(out, c->local_user.n ? c->local_user : STR(""));
     buf_put_str(out, STR(",\"filter\":"));
     if (c->kind == MQTT)
@@ -295,7 +325,7 @@ static bool queue_check(struct str name, const struct definition_connector *c, c
     struct buf text = {0}, queue = {0}, queue_name = {0};
     struct definition_rules rules;
     buf_printf(&queue_name, DEFINITION_CONNECTOR_QUEUE "%.*s", STR_ARG(name));
-    definition_connector_queue_put(c, &text);
+    definition_connector_queue_put(c, /*has_revision=*/true, &text);
     struct codec_json *patch = parse(buf_str(&text));
     text.n = 0;
     definition_dead_topic_put(&text, c->dead_letter_topic, buf_str(&queue_name));
@@ -376,7 +406,7 @@ bool definition_connector_queue_merge(const struct definition_connector *c, stru
 {
     char ignored[CODEC_JSON_ERROR_MAX];
     struct buf text = {0};
-    definition_connector_queue_put(c, &text);
+    definition_connector_queue_put(c, /*has_revision=*/true, &text);
     struct codec_json *patch = codec_json_parse(buf_str(&text), ignored);
     bool is_valid = definition_queue_merge(name, old, patch, out, out_error);
     codec_json_free(patch);

@@ -26,10 +26,11 @@ struct definition_connector {
         *former_filters; /* of removed rules: the other broker may still have them */
     struct str local_user, local_password_file, dead_letter_topic, url, url_file;
     struct str password_file, ca_file, cert_file, key_file, secret_file, headers_file;
+    struct str proxy, proxy_login_file, content_type;
     struct str brokers, topic, properties_file, table, payload_type;
     struct str protocol, client_id, user, alpn, server_name, state_topic;
     uint64_t timeout_sec, batch_max, connection_max, keep_alive_sec, session_expiry_sec;
-    uint64_t qos_max, packet_len_max, per_sec_max, in_flight_max, hop_max;
+    uint64_t qos_max, packet_len_max, per_sec_max, in_flight_max, hop_max, pause_sec_max;
     bool is_disabled, is_clean, tries_private, sends_retain;
 };
 
@@ -52,9 +53,14 @@ struct str definition_connector_url(const struct definition_connector *c, size_t
 /* Checks such a value, or a line of urlFile. Returns NULL, or what is wrong. */
 const char *definition_connector_url_check(const struct definition_connector *c, struct str url);
 
-/* Appends the keys of its queue that follow from the connector, for definition_queue_merge. */
-void definition_connector_queue_put(const struct definition_connector *c, struct buf *out);
-/* definition_queue_merge with these keys. */
+/* A hash of the definition; never 0. It covers the random id, so no MQTT client can know it. */
+uint64_t definition_connector_revision(const struct definition_connector *c);
+
+/* Appends the keys of its queue that follow from the connector, for definition_queue_merge. With the
+ * revision, each edit of the connector changes the queue, and so ends the turn of its reader. */
+void definition_connector_queue_put(const struct definition_connector *c, bool has_revision,
+                                    struct buf *out);
+/* definition_queue_merge with all these keys. */
 must_use bool definition_connector_queue_merge(const struct definition_connector *c,
                                                struct str name, struct str old, struct buf *out,
                                                char out_error[DEFINITION_ERROR_MAX]);

@@ -18,6 +18,7 @@ static const struct definition_key keys[] = {
     KEY("deadLetterTopic", TEXT, dead_letter_topic, "", 0, 0, ""),
     KEY("keep", SECONDS, keep_sec, "0", 0, (uint64_t)3650 * 86400, ""),
     KEY("user", TEXT, user, "", 0, 0, ""),
+    KEY("revision", NUMBER, revision, "0", 0, INT64_MAX, ""),
 };
 static const struct definition_table table = {keys, countof(keys), 1};
 
@@ -31,6 +32,14 @@ void definition_queue_init(struct definition_queue *q, struct str text)
 void definition_queue_deinit(struct definition_queue *q)
 {
     q->json = codec_json_free(q->json);
+}
+
+bool definition_filters_match(const struct codec_json *filters, struct str topic)
+{
+    for (size_t i = 0; i < codec_json_count(filters); i++)
+        if (codec_topic_match(definition_item(filters, i), topic))
+            return true;
+    return false;
 }
 
 void definition_dead_topic_put(struct buf *out, struct str topic, struct str queue)
@@ -69,7 +78,7 @@ static bool queue_check(struct str name, const struct definition_queue *q, char 
         return definition_fail(error, "a queue needs a topic filter");
     if (is_for_connector && (!q->is_single || q->attempt_max > 0))
         return definition_fail(error, "the queue of a connector has a single reader, and no limit "
-                                      "of attempts");
+                                      "of attempts: the connector judges its messages");
     for (size_t i = 0; i < codec_json_count(q->filters); i++)
         if (!filter_check(definition_item(q->filters, i), error))
             return false;

@@ -17,14 +17,19 @@
 #define DEFINITION_PROP_ATTEMPT "queue-attempt"
 #define DEFINITION_PROP_QOS "queue-qos"
 #define DEFINITION_PROP_CLIENT "queue-client"
+/* Only for a connector: when the Message Expiry Interval was computed. It may read the message much later. */
+#define DEFINITION_PROP_SENT "queue-sent"
 /* The User Property of a SUBSCRIBE that asks for a message when the reader becomes the active one. */
 #define DEFINITION_PROP_NOTIFY "queue-notify"
+/* The one with which a connector shows that it has the current definition. */
+#define DEFINITION_PROP_REVISION "queue-revision"
 
 struct definition_queue {
     struct codec_json *json; /* owned; the other fields point into it */
     const struct codec_json *filters;
     struct str when_full, dead_letter_topic, user;
     uint64_t byte_max, attempt_max, keep_sec;
+    uint64_t revision; /* of its connector; 0: none, or before data format 5 */
     bool is_single;
 };
 
@@ -35,6 +40,8 @@ must_use bool definition_queue_merge(struct str name, struct str old,
 /* Reads a result of definition_queue_merge. */
 void definition_queue_init(struct definition_queue *q, struct str text);
 void definition_queue_deinit(struct definition_queue *q);
+
+bool definition_filters_match(const struct codec_json *filters, struct str topic);
 
 /* Appends `topic`, or the default for this queue if it is empty. */
 void definition_dead_topic_put(struct buf *out, struct str topic, struct str queue);

@@ -61,6 +61,8 @@ static void request_clear(struct http_client_job *job)
     job->ca_file = mem_free(job->ca_file);
     job->cert_file = mem_free(job->cert_file);
     job->key_file = mem_free(job->key_file);
+    job->proxy = mem_free(job->proxy);
+    buf_wipe(&job->proxy_login);
     buf_deinit(&job->body);
     buf_deinit(&job->headers);
 }
@@ -137,6 +139,20 @@ static void set_trust(struct http_client *c, CURL *easy, const char *ca_file)
     (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
 }
 
+/* The option for both parts of the login would decode a % in the password. */
+static void set_proxy(CURL *easy, const struct http_client_job *job)
+{
+    struct str password = buf_str(&job->proxy_login), user;
+    (void)curl_easy_setopt(easy, CURLOPT_PROXY, job->proxy);
+    (void)curl_easy_setopt(easy, CURLOPT_NOPROXY, "");
+    if (password.n == 0 || !str_next(&password, ':', &user))
+        return;
+    char *name = mem_dup(user.p, user.n);
+    (void)curl_easy_setopt(easy, CURLOPT_PROXYUSERNAME, name);
+    (void)curl_easy_setopt(easy, CURLOPT_PROXYPASSWORD, password.p);
+    mem_free(name);
+}
+
 static void set_curl_options(CURL *easy, struct http_client_job *job)
 {
     job->easy = easy;
@@ -144,6 +160,9 @@ static void set_curl_options(CURL *easy, struct http_client_job *job)
     (void)curl_easy_setopt(easy, CURLOPT_URL, job->url);
     (void)curl_easy_setopt(easy, CURLOPT_PRIVATE, job);
     http_easy_set_defaults(easy, job->why);
+    if (job->proxy)
+        set_proxy(easy, job);
+    (void)curl_easy_setopt(easy, CURLOPT_CONNECT_ONLY, (long)job->is_connect_only);
     (void)curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)(job->timeout_usec / USEC_MSEC) + 1);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, on_response_data);
     (void)curl_easy_setopt(easy, CURLOPT_WRITEDATA, job);
@@ -168,6 +187,7 @@ static enum http_client_outcome outcome_of(CURLcode r)
         return HTTP_CLIENT_E_TIMEOUT;
     case CURLE_URL_MALFORMAT:
     case CURLE_COULDNT_RESOLVE_HOST:
+    case CURLE_COULDNT_RESOLVE_PROXY:
     case CURLE_COULDNT_CONNECT:
         return HTTP_CLIENT_E_UNREACHABLE;
     case CURLE_SSL_CONNECT_ERROR:
@@ -208,12 +228,17 @@ static void end_finished_jobs(struct http_client *c)
     for (CURLMsg *m; (m = curl_multi_info_read(c->multi, &left)) != NULL;) {
         struct http_client_job *job = NULL;
         CURLcode r = m->data.result; /* m is invalid after the removal */
-        long status = 0;
+        long status = 0, proxy_status = 0, sent_bytes = 0;
         curl_off_t wait_sec = 0;
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_PRIVATE, &job);
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_RESPONSE_CODE, &status);
         (void)curl_easy_getinfo(m->easy_handle, CURLINFO_RETRY_AFTER, &wait_sec);
         job->status = (int)status;
+        (void)curl_easy_getinfo(m->easy_handle, CURLINFO_HTTP_CONNECTCODE, &proxy_status);
+        (void)curl_easy_getinfo(m->easy_handle, CURLINFO_REQUEST_SIZE, &sent_bytes);
+        job->proxy_status = (int)proxy_status;
+        job->was_sent =
+            sent_bytes > 0 && proxy_status < 300 && outcome_of(r) != HTTP_CLIENT_E_UNREACHABLE;
         job->retry_after_usec =
             wait_sec > 0 && wait_sec < INT32_MAX ? (usec_t)wait_sec * USEC_SEC : 0;
         job_remove(c, job);
@@ -401,13 +426,18 @@ static char *path_dup(struct str name)
 
 static void request_copy(struct http_client_job *job, const struct http_client_request *r)
 {
-    job->status = 0;
+    job->status = job->proxy_status = 0;
+    job->was_sent = false;
     job->answer.n = 0;
     job->why[0] = 0;
     job->url = mem_dup(r->url.p, r->url.n);
     job->ca_file = path_dup(r->ca_file);
     job->cert_file = path_dup(r->cert_file);
     job->key_file = path_dup(r->key_file);
+    job->proxy = path_dup(r->proxy);
+    job->is_connect_only = r->is_connect_only;
+    if (r->proxy_login.n > 0)
+        buf_printf(&job->proxy_login, "%.*s%c", STR_ARG(r->proxy_login), 0);
     job->content_type = r->content_type;
     job->answer_bytes_max = r->answer_bytes_max ? r->answer_bytes_max : ANSWER_BYTES_MAX;
     job->timeout_usec = r->timeout_usec;

@@ -35,10 +35,12 @@ struct http_client_request {
     struct str url;           /* http or https, encoded */
     const char *content_type; /* static; NULL: GET without a body; "": `headers` has it */
     struct str body;
-    struct str headers;   /* additional headers "NAME: VALUE", each ending with a NUL */
-    struct str ca_file;   /* PEM; empty: the CA certificates of the system */
-    struct str cert_file; /* of this client, PEM; empty: none */
-    struct str key_file;  /* empty: cert_file has the key too */
+    struct str headers;            /* additional headers "NAME: VALUE", each ending with a NUL */
+    struct str ca_file;            /* PEM; empty: the CA certificates of the system */
+    struct str cert_file;          /* of this client, PEM; empty: none */
+    struct str key_file;           /* empty: cert_file has the key too */
+    struct str proxy, proxy_login; /* a URL, and USER:PASSWORD; empty: none */
+    bool is_connect_only;          /* ends after the handshakes, without a status */
     usec_t timeout_usec;
     size_t answer_bytes_max; /* 0: 64 KiB */
     /* Waits behind all other requests, and gets E_BUSY if its answer is not expected in time. */
@@ -50,6 +52,8 @@ struct http_client_request {
 struct http_client_job {
     enum http_client_outcome outcome;
     int status;                    /* also after E_ANSWER, unless it is 0 */
+    int proxy_status;              /* of the answer to CONNECT; 0: none */
+    bool was_sent;                 /* the server may have got the request */
     usec_t retry_after_usec;       /* from the header Retry-After; 0: none */
     struct buf answer;             /* freed by http_client_job_deinit */
     char why[HTTP_CLIENT_WHY_MAX]; /* one sentence when the outcome is not OK */
@@ -57,9 +61,10 @@ struct http_client_job {
     struct list link;
     struct net_loop *loop;
     void (*done)(struct http_client_job *job);
-    char *url, *ca_file, *cert_file, *key_file;
+    char *url, *ca_file, *cert_file, *key_file, *proxy;
+    bool is_connect_only;
     const char *content_type;
-    struct buf body, headers;
+    struct buf body, headers, proxy_login;
     size_t answer_bytes_max;
     usec_t timeout_usec, since; /* since: the push, and then the start */
     void *easy, *header;        /* CURL and struct curl_slist, while the request runs */

@@ -299,12 +299,16 @@ static void apply_delete(struct inbox_apply_ctx *st, struct str fields)
 
 static void apply_purge(struct inbox_apply_ctx *st, struct str fields)
 {
-    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    const struct inbox_purge_command f = inbox_purge_command_of(fields);
     struct inbox_session *s = inbox_session_of_command(st, &f.ref);
     if (s == NULL)
         return;
     uint64_t qos0_count = inbox_qos0_count(s);
     uint64_t count = inbox_queue_clear(st, s, INBOX_DROP_PURGED);
+    if (f.removes_members && inbox_session_named(s) != NULL) {
+        inbox_group_remove_members(st, s);
+        inbox_group_changed(st, s);
+    }
     s->dropped += count;
     inbox_counters_write(st, s);
     inbox_session_schedule(st->m, s);

@@ -281,6 +281,8 @@ void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref);
 
 /* Drops all queued messages of a session; needs format 3. The reply has their number. */
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client);
+/* That command then also removes the members of a named queue. Needs data format 5. */
+void inbox_purge_put_restart(struct buf *command);
 
 /* The will was published to all its receivers. */
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,

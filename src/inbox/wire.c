@@ -331,6 +331,11 @@ void inbox_command_purge(struct buf *out, struct str tenant, struct str client)
     inbox_put_ref(out, &(struct inbox_ref){.tenant = tenant, .client = client});
 }
 
+void inbox_purge_put_restart(struct buf *command)
+{
+    inbox_put_u64(command, INBOX_TAG(purge_command, removes_members), 1);
+}
+
 void inbox_command_will_done(struct buf *out, struct str tenant, struct str client,
                              uint64_t will_id)
 {

@@ -39,52 +39,6 @@ struct codec_msg *stores_dead_letter_new(const struct stores_client *c,
     return letter;
 }
 
-/* ---- where they are ---- */
-
-struct search {
-    struct str tenant, topic;
-    stores_collectors_cb *cb;
-    void *arg;
-};
-
-static void name_add(struct buf *names, struct str client)
-{
-    size_t skip = strlen(STORES_QUEUE_PREFIX);
-    if (!inbox_is_named(client))
-        return;
-    struct str name = str_view(client.p + skip, client.n - skip), line;
-    for (struct str rest = buf_str(names); rest.n > 0 && str_next(&rest, '\n', &line);)
-        if (str_eq(line, name))
-            return;
-    buf_printf(names, "%.*s\n", STR_ARG(name));
-}
-
-static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
-{
-    struct search *search = arg;
-    struct dist_match match = {0};
-    struct buf names = {0};
-    if (index != NULL)
-        dist_index_match(index, search->tenant, search->topic, &match);
-    for (size_t i = 0; i < match.count; i++)
-        for (const struct dist_receiver *r = dist_filter_receivers(match.filter[i]); r != NULL;
-             r = dist_receiver_next(r))
-            name_add(&names, str_view(r->client, r->client_len));
-    search->cb(search->arg, outcome, buf_str(&names));
-    dist_match_deinit(&match);
-    if (index != NULL)
-        dist_index_free(index);
-    buf_deinit(&names);
-    mem_free(search);
-}
-
-void stores_collectors_find(struct stores_client *c, struct str tenant, struct str topic,
-                            stores_collectors_cb *cb, void *arg)
-{
-    struct search init = {tenant, topic, cb, arg};
-    stores_match(c, tenant, topic, on_routes, STR_PACK(&init, &init.tenant, &init.topic));
-}
-
 /* ---- retrying ---- */
 
 struct move {

@@ -21,6 +21,10 @@ must_use struct codec_msg *stores_dead_letter_new(const struct stores_client *c,
 typedef void stores_collectors_cb(void *arg, enum outcome outcome, struct str names);
 void stores_collectors_find(struct stores_client *c, struct str tenant, struct str topic,
                             stores_collectors_cb *cb, void *arg);
+/* Makes the queue `dead` collect this topic of dead letters, unless another queue does. done may be NULL.
+ * E_INVALID: that queue cannot take the filter. */
+void stores_collector_ensure(struct stores_client *c, struct str tenant, struct str topic,
+                             stores_done *done, void *arg);
 
 struct stores_retry {
     struct stores_session from,

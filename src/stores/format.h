@@ -9,7 +9,7 @@ enum stores_format {
     /* 256 ranges for a tenant, named queues, presence, and records of tenants and connectors */
     STORES_FORMAT_NAMED_QUEUES = 4,
     /* named queues with the rules of shared subscriptions, retired filters and retried dead letters;
-     * connectors whose URL is in a file */
+     * connectors with further keys, and their revision in their queue */
     STORES_FORMAT_QUEUE_RULES = 5,
     STORES_FORMAT_NEWEST = STORES_FORMAT_QUEUE_RULES,
 };

@@ -141,13 +141,13 @@ static void on_kept_message(struct stores_op *op, enum outcome outcome, const st
 }
 
 void stores_queue_rewind(struct stores_client *c, const struct stores_session_info *queue,
-                         uint64_t time_ms, stores_purged_cb *cb, void *arg)
+                         struct stores_rewind to, stores_purged_cb *cb, void *arg)
 {
     struct inbox_ref ref = {queue->tenant, queue->client, queue->incarnation, 0};
     struct queue_op *request = queue_op_new(c, ref, arg, on_kept_message);
     request->counted = cb;
-    request->time_ms = time_ms;
-    request->low = queue->named.kept_seq;
+    request->time_ms = to.time_ms;
+    request->low = usec_max(queue->named.kept_seq, to.seq);
     request->high = queue->named.last_seq + 1;
     request->offset = UINT64_MAX;
     rewind_continue(request);

@@ -55,9 +55,12 @@ uint64_t stores_queue_time_ms(const struct stores_client *c, uint64_t hlc);
 uint64_t stores_queue_arrival_ms(const struct stores_client *c, const struct codec_msg *msg,
                                  const struct stores_lease *lease);
 
-/* Makes the kept messages from this time on wait again, and passes on their number. */
+struct stores_rewind {
+    uint64_t time_ms, seq;
+};
+/* Makes the kept messages from this time and position on wait again, and passes on their number. */
 void stores_queue_rewind(struct stores_client *c, const struct stores_session_info *queue,
-                         uint64_t time_ms, stores_purged_cb *cb, void *arg);
+                         struct stores_rewind to, stores_purged_cb *cb, void *arg);
 
 /* Each member of a queue with a single reader calls this every STORES_BEAT_USEC. It removes an active
  * member that has stopped doing so. E_CONFLICT: the queue no longer has this member. */

@@ -5,6 +5,8 @@
  * incarnation. If the second one fails, the client gets an error. When it subscribes again, the
  * first command has no effect and the second one is repeated. */
 #include "base/mem.h"
+#include "definition/queue.h"
+#include "inbox/named.h"
 #include "stores/op_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
@@ -486,5 +488,9 @@ void stores_purge_queue(struct stores_client *c, struct str tenant, struct str c
     request->op.is_at_most_once = true;
     /* Every version answers an empty client identifier with INBOX_E_INVALID. */
     inbox_command_purge(&request->op.bytes, tenant, stores_has_long_queues(c) ? client : STR(""));
+    /* A connector would go on trying its copies of the messages. */
+    if (str_has_prefix(client, STR(INBOX_NAMED_PREFIX DEFINITION_CONNECTOR_QUEUE)) &&
+        stores_has_format(c, STORES_FORMAT_QUEUE_RULES))
+        inbox_purge_put_restart(&request->op.bytes);
     stores_op_send(&request->op);
 }

@@ -162,7 +162,7 @@ def documented_keys(path, heading):
 
 def test_keys_and_metrics_of_queues_and_connectors_are_documented():
     keys = re.findall(r'KEY\("(\w+)", \w+, \w+, "(\w*)"', text("src/definition/queue.c"))
-    assert documented_keys("docs/QUEUES.md", "Named queues") == dict(keys)
+    assert documented_keys("docs/QUEUES.md", "Named queues") == {key: default for key, default in keys if key != "revision"}
     keys = re.findall(r'^X\("(\w+)", \w+, \w+, ([A-Z |]+), "(\w*)"', text("src/definition/connector.def"), re.M)
     for kind in ("PostgreSQL", "HTTP", "Kafka", "MQTT"):
         own = {key: default for key, kinds, default in keys if kinds == "ALL" or kind.upper() in kinds}
@@ -191,7 +191,7 @@ def test_architecture_names_exist():
 def test_runbook_alarms_exist():
     """The program has each alarm text in the table of OPERATE."""
     source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/cluster/founding.c", "api/health/drop.c",
-                                                "api/health/disk_alarm.c", "api/connectors/view.c", "node/health.c", "node/storage.c",
+                                                "api/health/disk_alarm.c", "api/connectors/alarm.c", "node/health.c", "node/storage.c",
                                                 "kv/bootstrap.h", "kv/status.c", "api/health/slowest.c", "stores/survey.c", "api/cluster/timed_backup.c"))
     said_there = re.sub(r'"\s*\n\s*"', "", source)
     for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):

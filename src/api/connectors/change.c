@@ -45,19 +45,23 @@ static void on_queue_removed(void *arg, enum outcome outcome)
 static void queue_declare(struct change *c, void (*done)(void *arg, int status, const char *text))
 {
     struct definition_connector connector;
-    struct buf patch = {0};
+    struct buf patch = {0}, dead_topic = {0};
+    bool has_revision =
+        stores_has_format(api_stores_client(c->record.request->api), STORES_FORMAT_QUEUE_RULES);
     definition_connector_init(&connector, buf_str(&c->definition));
-    definition_connector_queue_put(&connector, &patch);
-    api_queue_change(c->record.request, &(struct api_queue_change){
-                                            .tenant = connector.tenant,
-                                            .name = str_of(c->queue),
-                                            .patch = api_json_parse(buf_str(&patch)),
-                                            .mode = API_QUEUE_ANY,
-                                            .needs_dead_queue = connector.dead_letter_topic.n == 0,
-                                            .done = done,
-                                            .arg = c});
+    definition_connector_queue_put(&connector, has_revision, &patch);
+    definition_dead_topic_put(&dead_topic, connector.dead_letter_topic, str_of(c->queue));
+    api_queue_change(c->record.request,
+                     &(struct api_queue_change){.tenant = connector.tenant,
+                                                .name = str_of(c->queue),
+                                                .patch = api_json_parse(buf_str(&patch)),
+                                                .mode = API_QUEUE_ANY,
+                                                .dead_topic = buf_str(&dead_topic),
+                                                .done = done,
+                                                .arg = c});
     definition_connector_deinit(&connector);
     buf_deinit(&patch);
+    buf_deinit(&dead_topic);
 }
 
 static void on_written(void *arg, enum outcome outcome, struct str result)
@@ -181,12 +185,22 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     stores_accounts_list(api_stores_client(req->api), &page, on_read, c);
 }
 
+/* An older node would drop these keys with its next edit. */
+static bool needs_format_5(const struct codec_json *patch)
+{
+    static const char *const key[] = {"urlFile", "maxPause", "contentType", "proxy"};
+    for (size_t i = 0; i < countof(key); i++)
+        if (codec_json_get(patch, key[i]))
+            return true;
+    return false;
+}
+
 void api_connector_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (codec_json_get(patch, "urlFile") && !api_require_upgraded(req, API_NEEDS_FORMAT_5))
+    if (needs_format_5(patch) && !api_require_upgraded(req, API_NEEDS_FORMAT_5))
         codec_json_free(patch);
     else if (patch)
         change_begin(req, patch);

@@ -15,6 +15,12 @@ struct str api_connector_definitions(struct api *api);
 /* Appends the metrics of the connectors whose bilrost-connect reports to this node. */
 void api_connector_metrics(struct api *api, struct buf *b);
 
+/* ---- alarm.c ---- */
+
+/* connector: as GET /connector shows it. report: that of its active host, or else of another one, or NULL. */
+void api_connector_alarms(struct api_alarms *alarms, struct str connector,
+                          const struct codec_json *report, bool has_service);
+
 /* ---- view.c ---- */
 
 /* Appends the connectors to `list` as JSON elements, and adds their alarms. May call done at once. */

@@ -1,12 +1,13 @@
 /* The reports of bilrost-connect, which asks its node for the definitions every second.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A report is {"host": NAME, "connectors": {NAME: {...}}}; connect/connector.c writes the inner object.
- * The node keeps the last one of each host in memory. */
+ * A report is {"host": NAME, "version": TEXT, "connectors": {NAME: {...}}}; connect/connector.c writes the
+ * inner object. The node keeps the last one of each host in memory. */
 #include "api/connectors/connectors_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "base/redact.h"
+#include "broker/broker.h"
 #include "net/loop.h"
 #include "stores/accounts.h"
 
@@ -124,6 +125,8 @@ void api_connector_report(struct api_request *req)
         return;
     }
     req->is_change = false;
+    if (!GET(report, "version"))
+        broker_note_older_connect(api->conf.broker);
     codec_json_print(GET(report, "connectors"), &b);
     entry_put(api, &api->connector_hosts->reports, host, buf_str(&b), REPORT_USEC);
     codec_json_free(report);
@@ -162,14 +165,17 @@ static const struct metric {
     {"bilrost_connector_error", "gauge", "always 1; its last error there", "error", true},
     {"bilrost_connector_failing_seconds", "gauge", "time since it last worked; 0: it works",
      "failingSeconds", false},
+    {"bilrost_connector_standby_error", "gauge", "always 1; why this host could not take over",
+     "standbyError", true},
+    {"bilrost_connector_gap", "gauge", "always 1; rows that its database has lost", "gap", true},
     {"bilrost_connector_sent_total", "counter", "messages that its target has confirmed", "sent",
      false},
     {"bilrost_connector_received_total", "counter", "messages that a bridge has published here",
      "received", false},
     {"bilrost_connector_dead_letters_total", "counter", "messages that were rejected",
      "deadLetters", false},
-    {"bilrost_connector_skipped_total", "counter", "messages of a bridge that loop or have no rule",
-     "skipped", false},
+    {"bilrost_connector_skipped_total", "counter", "messages that have expired or loop", "skipped",
+     false},
 };
 
 static void metric_put(const struct metric *m, const struct codec_json *reports, struct buf *b)

@@ -3,7 +3,6 @@
 #include "api/connectors/connectors_priv.h"
 #include "api/messages/messages_priv.h"
 #include "api/peer/peer_priv.h"
-#include "base/escape.h"
 #include "base/mem.h"
 #include "base/redact.h"
 #include "definition/connector.h"
@@ -11,8 +10,6 @@
 #include "stores/accounts.h"
 
 #define GET(j, key) codec_json_get(j, key)
-#define FAILING_SEC_MAX 60u    /* a shorter outage of a target raises no alarm */
-#define REJECTED_SEC_MAX 3600u /* of the alarm about a dead letter */
 
 struct view {
     struct api_request *request;
@@ -42,6 +39,7 @@ struct summary {
     struct str host;
     const struct codec_json *report; /* NULL: no host runs the connector */
     uint64_t active_at;              /* 0: no host is active */
+    bool has_service; /* on some host, even if that does not know the connector yet */
 };
 
 static struct summary put_hosts(const struct codec_json *nodes, struct str name, struct buf *b)
@@ -54,10 +52,11 @@ static struct summary put_hosts(const struct codec_json *nodes, struct str name,
         for (void *at = NULL; codec_json_next(codec_json_at(nodes, i), &at, &host, &connectors);) {
             const struct codec_json *report = GET(connectors, name.p);
             uint64_t active_at = codec_json_u64(GET(report, "activeAt"));
+            s.has_service = true;
             if (!report)
                 continue;
             if (active_at > s.active_at || (s.active_at == 0 && !GET(s.report, "error")))
-                s = (struct summary){host, report, active_at};
+                s = (struct summary){host, report, active_at, true};
             api_put_object(b, NULL);
             api_put_text(b, "host", host);
             for (void *in = NULL; codec_json_next(report, &in, &key, &value);)
@@ -68,45 +67,13 @@ static struct summary put_hosts(const struct codec_json *nodes, struct str name,
     return s;
 }
 
-static void alarm_add(struct api_alarms *alarms, struct str name, const struct summary *s)
-{
-    bool is_paused = str_eq(text_of(s->report, "state"), STR("paused"));
-    bool is_failing = codec_json_u64(GET(s->report, "failingSeconds")) >= FAILING_SEC_MAX;
-    const struct codec_json *rejected = GET(s->report, "rejectedSecondsAgo");
-    struct buf what = {0}, remedy = {0};
-    buf_printf(&what, "connector %s ", name.p);
-    if (s->active_at == 0) {
-        buf_put_str(&what, STR("is active on no host"));
-        buf_put_str(&remedy,
-                    s->report ? STR("wait some seconds; if it stays: journalctl -u bilrost-connect")
-                              : STR("install bilrost-connect on the hosts, and start it"));
-    } else if (is_paused || is_failing) {
-        buf_put_str(&what, is_paused ? STR("is paused") : STR("does not reach its target"));
-        buf_printf(&remedy, "its messages wait; find the cause: bilrostctl connector test %s",
-                   name.p);
-    } else if (rejected && codec_json_u64(rejected) < REJECTED_SEC_MAX) {
-        buf_put_str(&what, STR("has rejected messages in the last hour"));
-        buf_put_str(&remedy,
-                    STR("look at its dead letters: bilrostctl queue show " DEFINITION_DEAD_QUEUE));
-    }
-    if (GET(s->report, "error")) {
-        buf_put_str(&what, STR(": "));
-        escape_put(&what, text_of(s->report, "error"));
-    }
-    buf_put_u8(&what, 0);
-    buf_put_u8(&remedy, 0);
-    if (remedy.n > 1)
-        api_alarm_add(alarms, is_paused ? "critical" : "warning", (char *)what.p, (char *)remedy.p);
-    buf_deinit(&what);
-    buf_deinit(&remedy);
-}
-
 static void put_connector(const struct view *v, struct str name, const struct codec_json *nodes,
                           const struct buf *queue, struct buf *b)
 {
     const struct codec_json *definition = GET(v->definitions, name.p);
     bool is_disabled = codec_json_bool(GET(definition, "disabled"));
     api_put_object(b, NULL);
+    size_t start = b->n - 1;
     api_put_text(b, "name", name);
     api_put_text(b, "kind", text_of(definition, "kind"));
     api_put_key(b, "definition");
@@ -128,7 +95,8 @@ static void put_connector(const struct view *v, struct str name, const struct co
     api_put_json(b, "queue", buf_str(queue));
     buf_put_str(b, STR("}}"));
     if (v->alarms && !is_disabled)
-        alarm_add(v->alarms, name, &s);
+        api_connector_alarms(v->alarms, str_view(b->p + start, b->n - start), s.report,
+                             s.has_service);
 }
 
 /* ---- all connectors ---- */

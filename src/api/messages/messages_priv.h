@@ -29,8 +29,6 @@ void api_put_queue(struct buf *b, const struct stores_session_info *s);
 /* Checks the parameter name. On an error, sends a 400 and returns false. */
 must_use bool api_require_queue_name(struct api_request *req);
 void api_reply_queue_outcome(void *req, enum outcome outcome);
-/* E_CONFLICT: the operator has changed the queue for dead letters. */
-void api_dead_queue_declare(struct api *api, struct str tenant, stores_done *done, void *arg);
 
 enum api_queue_mode { API_QUEUE_NEW, API_QUEUE_OLD, API_QUEUE_ANY };
 
@@ -38,7 +36,7 @@ struct api_queue_change {
     struct str tenant, name;
     struct codec_json *patch; /* owned by the change */
     enum api_queue_mode mode;
-    bool needs_dead_queue; /* even if the queue has no limit of attempts */
+    struct str dead_topic; /* of a connector; otherwise empty */
     void (*done)(void *arg, int status, const char *text);
     void *arg;
 };

@@ -3,7 +3,7 @@
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "definition/queue.h"
-#include "stores/queue.h"
+#include "stores/dead_letter.h"
 
 #define NO_QUEUE "there is no such queue"
 
@@ -52,12 +52,13 @@ static void on_declared(void *arg, enum outcome outcome)
                    "a store does not answer, so the change may be made or not: repeat the command");
 }
 
-/* E_CONFLICT: the operator has changed the queue for dead letters. */
 static void declare(void *arg, enum outcome dead_queue_outcome)
 {
     struct change *c = arg;
-    if (!c->request->api ||
-        (dead_queue_outcome != OUTCOME_OK && dead_queue_outcome != OUTCOME_E_CONFLICT))
+    if (dead_queue_outcome == OUTCOME_E_INVALID)
+        change_end(c, 400,
+                   "the queue dead cannot collect this deadLetterTopic: first add a queue for it");
+    else if (!c->request->api || dead_queue_outcome != OUTCOME_OK)
         on_declared(c, OUTCOME_E_UNAVAILABLE);
     else
         stores_queue_declare(api_stores_client(c->request->api),
@@ -67,20 +68,21 @@ static void declare(void *arg, enum outcome dead_queue_outcome)
                              on_declared, c);
 }
 
-void api_dead_queue_declare(struct api *api, struct str tenant, stores_done *done, void *arg)
-{
-    struct stores_declaration d = {tenant, STR(DEFINITION_DEAD_QUEUE),
-                                   STR("{\"filter\":[\"" DEFINITION_DEAD_PREFIX "#\"]}"), STR("")};
-    stores_queue_declare(api_stores_client(api), &d, done, arg);
-}
-
-static bool needs_dead_queue(const struct change *c)
+static void collector_ensure(struct change *c)
 {
     struct definition_queue q;
+    struct buf topic = {0};
     definition_queue_init(&q, buf_str(&c->definition));
-    bool is_needed = c->what.needs_dead_queue || (q.attempt_max > 0 && q.dead_letter_topic.n == 0);
+    buf_put_str(&topic, c->what.dead_topic);
+    if (q.attempt_max > 0 && !str_eq(c->what.name, STR(DEFINITION_DEAD_QUEUE)))
+        definition_dead_topic_put(&topic, q.dead_letter_topic, c->what.name);
     definition_queue_deinit(&q);
-    return is_needed;
+    if (topic.n == 0)
+        declare(c, OUTCOME_OK);
+    else
+        stores_collector_ensure(api_stores_client(c->request->api), c->what.tenant, buf_str(&topic),
+                                declare, c);
+    buf_deinit(&topic);
 }
 
 static void on_old_definition(void *arg, enum outcome outcome, const struct stores_session_info *s)
@@ -99,16 +101,14 @@ static void on_old_definition(void *arg, enum outcome outcome, const struct stor
         change_end(c, 400, error);
     else if (is_new && c->old.n > 0 && !str_eq(buf_str(&c->old), buf_str(&c->definition)))
         change_end(c, 409, "this queue exists already, with another definition");
-    else if (!needs_dead_queue(c))
-        declare(c, OUTCOME_OK);
     else
-        api_dead_queue_declare(c->request->api, c->what.tenant, declare, c);
+        collector_ensure(c);
 }
 
 void api_queue_change(struct api_request *req, const struct api_queue_change *change)
 {
     struct change init = {.what = *change, .request = req};
-    struct change *c = STR_PACK(&init, &init.what.tenant, &init.what.name);
+    struct change *c = STR_PACK(&init, &init.what.tenant, &init.what.name, &init.what.dead_topic);
     stores_queue_read(api_stores_client(req->api), c->what.tenant, c->what.name, on_old_definition,
                       c);
 }
@@ -132,12 +132,13 @@ void api_named_queue_put(struct api_request *req)
     if (!patch)
         return;
     api_audit_set_values(req, patch);
-    if (str_has_prefix(name, STR(DEFINITION_CONNECTOR_QUEUE)) &&
-        (is_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user"))) {
+    if (codec_json_get(patch, "revision") ||
+        (str_has_prefix(name, STR(DEFINITION_CONNECTOR_QUEUE)) &&
+         (is_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user")))) {
         codec_json_free(patch);
-        api_reply_text(
-            req, 400,
-            "a connector creates the queue with this name, and sets its filters and user");
+        api_reply_text(req, 400,
+                       "a connector creates the queue connector.NAME, and sets its filters, user "
+                       "and revision");
         return;
     }
     api_queue_change(req, &(struct api_queue_change){.tenant = tenant,
@@ -206,7 +207,7 @@ void api_named_queue_describe(struct api_request *req, struct str tenant, struct
 struct answer {
     struct api_request *request;
     struct buf json;
-    uint64_t time_ms; /* of a rewind */
+    struct stores_rewind to;
 };
 
 static struct answer *answer_new(struct api_request *req)
@@ -261,7 +262,7 @@ static void on_queue_to_rewind(void *arg, enum outcome outcome, const struct sto
     }
     definition_queue_init(&q, s->named.definition);
     if (q.keep_sec > 0) {
-        stores_queue_rewind(api_stores_client(a->request->api), s, a->time_ms, on_rewound, a);
+        stores_queue_rewind(api_stores_client(a->request->api), s, a->to, on_rewound, a);
     } else {
         api_reply_text(a->request, 409, "the queue keeps no finished messages: set its key keep");
         answer_free(a);
@@ -271,11 +272,13 @@ static void on_queue_to_rewind(void *arg, enum outcome outcome, const struct sto
 
 void api_named_queue_rewind(struct api_request *req)
 {
-    uint64_t time_ms;
-    if (!api_require_queue_name(req) || !api_param_number(req, "time", 0, INT64_MAX, 0, &time_ms))
+    struct stores_rewind to;
+    if (!api_require_queue_name(req) ||
+        !api_param_number(req, "time", 0, INT64_MAX, 0, &to.time_ms) ||
+        !api_param_number(req, "position", 1, INT64_MAX, 0, &to.seq))
         return;
     struct answer *a = answer_new(req);
-    a->time_ms = time_ms;
+    a->to = to;
     stores_queue_read(api_stores_client(req->api), api_param(req, "tenant_id"),
                       api_param(req, "name"), on_queue_to_rewind, a);
 }

@@ -75,7 +75,7 @@ static void on_published(void *arg, uint8_t reason)
 static void publish(void *arg, enum outcome declared)
 {
     struct skip *s = arg;
-    if (end_if_failed(s, declared == OUTCOME_E_CONFLICT ? OUTCOME_OK : declared, NULL))
+    if (end_if_failed(s, declared == OUTCOME_E_INVALID ? OUTCOME_OK : declared, NULL))
         return;
     struct codec_msg *letter = codec_msg_ref(s->letter); /* the callback may come at once */
     if (!broker_publish_for_tenant(s->request->api->conf.broker, /*here=*/0, s->queue.tenant,
@@ -99,10 +99,8 @@ static void on_message(void *arg, const struct stores_fetched *f)
     s->position = stores_position_of(d);
     s->topic = str_dup(d->msg->topic);
     s->letter = stores_dead_letter_new(api_stores_client(s->request->api), &failure);
-    if (str_has_prefix(s->letter->topic, STR(DEFINITION_DEAD_PREFIX)))
-        api_dead_queue_declare(s->request->api, s->queue.tenant, publish, s);
-    else
-        publish(s, OUTCOME_OK);
+    stores_collector_ensure(api_stores_client(s->request->api), s->queue.tenant, s->letter->topic,
+                            publish, s);
 }
 
 static void on_queue(void *arg, enum outcome outcome, const struct stores_session_info *info)

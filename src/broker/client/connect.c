@@ -14,6 +14,7 @@
 #include "broker/client/connect_priv.h"
 
 #include "broker/admit/account_priv.h"
+#include "broker/admit/connector_priv.h"
 
 #include "auth/throttle.h"
 #include "base/hash.h"
@@ -240,7 +241,7 @@ static void login_begin(struct broker_conn *c)
     if (state->auth.password.p)
         net_timer_set(l->net, &state->hash_timer, usec_add(state->auth_began_at, HASH_CHECK_USEC));
     broker_conn_ref(c);
-    auth_begin(&c->client.connecting->auth, &c->listener->auth, l->auth_files,
+    auth_begin(&state->auth, broker_connector_login_chain(c, &state->auth), l->auth_files,
                l->broker->conf.worker, l->net);
 }
 

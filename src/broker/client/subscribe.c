@@ -672,8 +672,11 @@ static void subscribe_queue(struct broker_conn *c, struct filter_item *item, str
     struct broker_member_options options = {.qos = item->qos,
                                             .is_as_published = item->is_as_published,
                                             .sub_id = item->request->sub_id};
-    for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);)
+    for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);) {
         options.wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
+        if (str_eq(name, STR(DEFINITION_PROP_REVISION)) && !str_to_u64(value, &options.revision))
+            options.revision = 0;
+    }
     broker_member_subscribe(c, item->text, &options, queue_joined, item);
 }
 

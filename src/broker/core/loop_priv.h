@@ -115,6 +115,7 @@ struct broker {
     struct budget memory;
     bool is_stopping; /* broker_free has begun: the stores accept no more commands */
     _Atomic uint64_t connection_count, connection_max; /* 0: no limit */
+    _Atomic usec_t older_connect_until;                /* admit/connector.c */
     /* pending subscriptions: number of the last one, and how many there are now */
     _Atomic uint64_t pending_last, pending_count;
     /* counts changes of the loops that have subscribers of a filter */

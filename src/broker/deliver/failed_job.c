@@ -1,14 +1,13 @@
 /* Jobs that fail: they return to their queue, or become dead letters.
  *
  * 1. A job fails if the client refuses it, or leaves while it is the first one in flight.
- * 2. After its last attempt, a job is finished only when its dead letter is published.
+ * 2. After its last attempt, a job is finished only when its dead letter has a receiver.
  * 3. A dead letter that other queues have passed back has no last attempt, so it cannot circle.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/failed_job_priv.h"
 
 #include "base/mem.h"
-#include "broker/report/loss_priv.h"
 #include "definition/dead_letter.h"
 #include "stores/dead_letter.h"
 
@@ -34,6 +33,16 @@ static void job_end(struct broker_job *job, enum member_verdict verdict)
         broker_member_retry_later(m);
 }
 
+/* An operator has removed the queue for the dead letters. */
+static void collector_restore(const struct broker_member *m)
+{
+    struct buf topic = {0};
+    definition_dead_topic_put(&topic, m->terms.dead_letter_topic, broker_member_queue_name(m));
+    stores_collector_ensure(m->conn->loop->stores, m->conn->tenant->name.view, buf_str(&topic),
+                            NULL, NULL);
+    buf_deinit(&topic);
+}
+
 static void dead_letter_done(void *arg, uint8_t reason)
 {
     struct dead_letter *letter = arg;
@@ -42,14 +51,9 @@ static void dead_letter_done(void *arg, uint8_t reason)
     mem_free(letter);
     if (!job)
         return;
-    struct broker_member *m = job->member;
     if (reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS)
-        broker_loss_record(m->conn->loop,
-                           &(struct broker_loss){.tenant = m->conn->tenant->name.view,
-                                                 .client = broker_member_filter(m),
-                                                 .count = 1,
-                                                 .cause = BROKER_LOSS_DEAD_LETTER});
-    job_end(job, reason < 0x80 ? MEMBER_DEAD : MEMBER_FAILED);
+        collector_restore(job->member);
+    job_end(job, reason == 0 ? MEMBER_DEAD : MEMBER_FAILED);
 }
 
 /* In flight, a job has its message only at its last attempt. */

@@ -12,6 +12,7 @@ struct broker_member_options {
     bool is_as_published;
     uint32_t sub_id;
     bool wants_notice;   /* DEFINITION_PROP_NOTIFY */
+    uint64_t revision;   /* DEFINITION_PROP_REVISION; 0: none */
     uint32_t member_max; /* for a new shared subscription; 0: no limit */
 };
 

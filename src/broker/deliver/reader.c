@@ -18,6 +18,7 @@
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 #include "definition/dead_letter.h"
+#include "net/clock.h"
 #include "stores/queue.h"
 
 #define LABEL_PART_MAX 120u
@@ -147,6 +148,9 @@ static const struct codec_msg *stamp(struct broker_member *m, const struct broke
         definition_prop_put_number(props, STR(DEFINITION_PROP_ATTEMPT), job->lease.repeats + 1);
         definition_prop_put_number(props, STR(DEFINITION_PROP_QOS), job->msg->qos);
         definition_prop_put_text(props, STR(DEFINITION_PROP_CLIENT), job->msg->publisher);
+        if (job->msg->has_expiry && broker_member_is_connector(m))
+            definition_prop_put_number(props, STR(DEFINITION_PROP_SENT),
+                                       net_clock_wall() / USEC_MSEC);
     }
     out->props = buf_str(props);
     return out;

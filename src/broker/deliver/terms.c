@@ -7,6 +7,7 @@
 #include "broker/deliver/terms_priv.h"
 
 #include "broker/admit/access_priv.h"
+#include "broker/admit/connector_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/report/report_priv.h"
 #include "stores/queue.h"
@@ -45,11 +46,27 @@ bool broker_terms_allow(const struct broker_member *m)
                                  /*is_shared=*/true);
 }
 
+/* After an edit, the connector or its queue is ahead for a moment. The connector then tries again. */
+static uint8_t refusal_of(const struct broker_member *m)
+{
+    if (!may_read_named(m))
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    if (!broker_member_is_connector(m))
+        return 0;
+    if (!m->options.wants_notice || !broker_connector_has_client_id(m->conn))
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    if (m->terms.revision == 0 || m->terms.revision == m->options.revision)
+        return 0;
+    if (m->options.revision != 0)
+        return CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
+    return broker_connector_may_be_older(m->conn->loop) ? 0 : CODEC_MQTT_RC_NOT_AUTHORIZED;
+}
+
 static void refuse(struct broker_member *m, uint8_t reason)
 {
     if (m->refusal != reason && reason == CODEC_MQTT_RC_NOT_AUTHORIZED)
         broker_report_topic(m->conn, EVENT_SUB_ACTION_DISALLOW, broker_member_filter(m), "");
-    else if (m->refusal != reason)
+    else if (m->refusal != reason && reason == CODEC_MQTT_RC_TOPIC_FILTER_INVALID)
         broker_report_topic(m->conn, EVENT_INVALID_TOPIC_FILTER, broker_member_filter(m),
                             "there is no such queue: bilrostctl queue add creates one");
     m->refusal = reason;
@@ -76,10 +93,11 @@ static void on_definition(void *arg, enum outcome outcome, const struct stores_s
     }
     definition_queue_deinit(&m->terms);
     definition_queue_init(&m->terms, s->named.definition);
-    if (may_read_named(m))
+    uint8_t refusal = refusal_of(m);
+    if (refusal == 0)
         str_set(&m->definition, s->named.definition);
     else
-        refuse(m, CODEC_MQTT_RC_NOT_AUTHORIZED);
+        refuse(m, refusal);
 }
 
 bool broker_terms_prepare(struct broker_member *m)

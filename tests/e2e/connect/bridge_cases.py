@@ -152,6 +152,36 @@ def test_mosquitto_bridges_are_converted(w):
         wait_state(n, "my_cloud", "paused", why)
 
 
+def test_converter_reads_comments_as_mosquitto_does(w):
+    n = w.node()
+    lines = ["connection site", "address a:1 b:2", "cleansession false", "try_private 0", "keepalive_interval 9", "notifications false",
+             "topic # in", "topic a/# out 1 L/ R/"]
+
+    def convert(*more, end=""):
+        return ctl(w, n, "connector", "convert", n.file("m.conf", "".join(x + end + "\n" for x in lines + list(more))))
+    assert convert(end="\t# “the” office") == convert() and "cleanSession='false'" in convert()[1]
+    assert all(x in convert("remote_username ann #1")[1] for x in ("user='ann #1'", "# remote_username: as in mosquitto"))
+    assert "m.conf:9: the value must be true or false" in convert("cleansession no")[2]
+
+
+@slow("waits for the return")
+def test_bridge_returns_to_its_main_broker(w):
+    n, main, spare = connect_node(w), Mosquitto(w).record("up"), Mosquitto(w).record("up")
+    main.stop()
+    bridge(w, n, "b", *main.keys, spare.url, "rule=up out 2", "rule=down in")
+    main.start()
+    p, here, sent = connected(n), subscribed(n, "down", 1), []
+
+    def is_back():
+        sent.extend(numbers(20, len(sent)))
+        publish_all(p, "up", sent[-20:])
+        return main.received()
+    until(is_back)
+    retry(lambda: assert_equal([body for _, body in spare.received() + main.received()], sent))
+    publish_acked(connected(main), "down", "x")
+    assert here.message() == ("down", "x")
+
+
 def test_bridge_uses_websocket_and_a_rate(w):
     n, far = connect_node(w), w.node()
     port = far.add_listener("ws")

@@ -1,7 +1,10 @@
 """The bridge, with brokers that have limits or fail.  SPDX-License-Identifier: Apache-2.0"""
+import socket
 import ssl
 import struct
+import time
 
+from case_runner import slow
 from certificates import issue_certificate, make_authority
 from clients import connected, publish_acked, subscribed
 from connectors import assert_trial, command, connect_node, dead_letters, queue_info, wait_backlog, wait_state
@@ -108,8 +111,8 @@ def test_bridge_acknowledges_only_what_is_stored(w):
     c.expect(PUBACK)
     assert [c.publish(*m, 1) for m in [("other", "no rule"), ("$SYS/clients/x", "ours"), ("in/+/x", "wild"), ("in/big", "z" * 200_000)]] == [0] * 4
     assert c.publish("in/1/x", "exact", 2) == 0 and here.message() == ("in/1/x", "exact")
-    letters = dead_letters(n, 3)
-    assert [topic for topic, _, _ in letters] == ["$SYS/clients/x", "in/+/x", "in/big"] and "200000 bytes" in letters[2][2]
+    letters = dead_letters(n, 4)
+    assert [topic for topic, _, _ in letters] == ["other", "$SYS/clients/x", "in/+/x", "in/big"] and "200000 bytes" in letters[3][2]
     assert queue_info(n, "small")["queued"] == 2
 
 
@@ -175,3 +178,47 @@ def test_incoming_messages_that_wait_do_not_block_outgoing_ones(w):
     assert [c.expect(PUBACK).pid for _ in range(2)] == [1, 2]
     assert far.accept(present=True).publish("in", "behind", 1, dup=True, pid=3) == 0
     assert queue_info(n, "small")["queued"] == 3
+
+
+def test_bridge_finds_the_version_of_a_broker_that_closes_silently(w):
+    """First a proxy gets its backend between two attempts. Then the broker knows only MQTT 3.1.1, as RabbitMQ 3 does."""
+    n, far = setup(w, "rule=a")
+    for closes, levels in [((1, 0), [0x84, 5]), ((2, 2), [4, 4])]:
+        publish_acked(connected(n), "a", "x")
+        accepted = []
+        for count in closes:
+            for _ in range(count):
+                with far.listener.accept()[0] as s:
+                    s.recv(1000)
+            accepted.append(far.accept())
+        assert [c.level for c in accepted] == levels and bodies(confirm(accepted[-1], 1)) == ["x"]
+        wait_backlog(n, "connector.b", 0)
+        accepted[-1].drop()
+
+
+def test_expiry_counts_while_a_bridge_waits(w):
+    """The messages behind the large one wait in the socket of the connector."""
+    n, far = setup(w, "rule=a")
+    wait_state(n, "b", "running")
+    p = connected(n)
+    for body, seconds in [("stale", 2), ("x" * 2_200_000, 1000), ("stale", 2), ("last", 1000)]:
+        p.publish("a", body, 1, p=[(0x02, seconds)])
+    time.sleep(3.1)
+    got = confirm(far.accept(), 2)
+    assert [len(m.payload) for m in got] == [2_200_000, 4] and all(800 < m.prop(0x02) <= 998 for m in got)
+    wait_backlog(n, "connector.b", 0)
+
+
+@slow("a message takes 12 s")
+def test_slow_line_is_no_timeout(w):
+    n, far = connect_node(w), FarBroker(w)
+    far.listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
+    command(w, n, "connector", "add", "b", *far.keys, "rule=a", "timeout=4", "keepAlive=2")
+    publish_acked(connected(n), "a", "x" * 1_000_000 + "end")
+    c, got = far.accept(), b""
+    while b"xend" not in got:
+        assert (part := c.s.recv(4096))
+        got += part
+        time.sleep(len(part) / 80_000)
+    answer(c, PUBACK, struct.unpack_from(">H", got, got.index(b"\0\1a") + 3)[0])
+    wait_backlog(n, "connector.b", 0)

@@ -14,6 +14,7 @@ from clients import connected, publish_acked
 from connectors import Host, assert_trial, command, connect_node, dead_letters, queue_info, queue_node, wait_backlog, wait_state
 from ctl import checked_output, ctl, wait_for_status
 from outage import MEMORY_MAX
+from ports import free_port
 from queues import numbers, publish_all
 from service import raw
 from targets import Webhook
@@ -124,10 +125,37 @@ def test_webhook_verifies_and_presents_certificates(w):
     until(lambda: bodies(hook) == ["one"])
 
 
+def test_webhook_gets_json(w):
+    n, hook = connect_node(w), single(w, lambda _, request: 204 if request[0]["Content-Type"] == "application/json" else 415)
+    add(w, n, hook)
+    assert_trial(w, n, "hook", 1, "set contentType")
+    for batch, parse in [(1, json.loads), (9, lambda body: json.loads(json.loads(body)[0]["payload"]))]:
+        command(w, n, "connector", "set", "hook", "contentType=application/json", "batch=%d" % batch)
+        publish_acked(connected(n), "a/1", '{"t": %d}' % batch)
+        wait_backlog(n, "connector.hook", 0)
+        assert parse(bodies(hook)[-1]) == {"t": batch} and queue_info(n, "dead")["queued"] == 0
+
+
+@slow("needs tinyproxy")
+def test_webhook_is_reached_through_a_proxy(w):
+    n, port = connect_node(w), free_port()
+    w.server(n.dir + "/proxy.log", "tinyproxy", "-dc", n.file("proxy.conf", "Port %d\nListen 127.0.0.1\nBasicAuth ann secret\n" % port))
+    n.file("login", "ann:secret\r\n")
+    for name, certificate in [("plain", None), ("tls", issue_certificate(w, n.dir, make_authority(w, n.dir, "ca"), "server"))]:
+        hook = single(w, certificate=certificate)
+        add(w, n, hook, "proxy=http://127.0.0.1:%d" % port, "caFile=" + ("ca.crt" if certificate else ""), name=name)
+        publish_acked(connected(n), "a/1", name)
+        wait_state(n, name, "paused", "check proxyLoginFile")
+        command(w, n, "connector", "set", name, "proxyLoginFile=login")
+        wait_backlog(n, "connector." + name, 0)
+        assert bodies(hook) == [name]
+    assert "secrets stay in files" in ctl(w, n, "connector", "set", "tls", "proxy=http://ann:secret@127.0.0.1:1")[2]
+
+
 def test_connector_is_disabled_and_removed(w):
     n, hook = queue_node(w), single(w)
     add(w, n, hook)
-    wait_for_status(w, n, "connector hook is active on no host")
+    wait_for_status(w, n, "connector hook is active on no host", code=1)
     command(w, n, "connector", "set", "hook", "disabled=true")
     host, p = Host(w, n), connected(n)
     publish_acked(p, "a/1", "one")

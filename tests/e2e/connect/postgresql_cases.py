@@ -1,12 +1,17 @@
 """The connector for PostgreSQL.  SPDX-License-Identifier: Apache-2.0"""
 import json
+import os
+import re
 
 from case_runner import slow
 from clients import connected, publish_acked
 from connectors import assert_trial, command, connect_node, dead_letters, wait_backlog, wait_state
+from ctl import wait_for_status
+from paths import TOP
+from ports import free_port
 from queues import numbers, publish_all
 from targets import Postgres
-from waiting import until
+from waiting import retry, until
 
 SLOW = slow("needs PostgreSQL")
 
@@ -64,3 +69,95 @@ def test_wrong_setup_of_postgresql_is_explained(w):
     db.sql("ALTER TABLE mqtt_messages RENAME sender TO client")
     wait_backlog(n, "connector.db", 0)
     assert db.received() == [("a", "one"), ("a", "two")]
+
+
+def test_postgresql_gets_the_types_of_its_columns(w):
+    n, db = connect_node(w), Postgres(w)
+    db.create("line", time="bigint", topic="varchar(3)", retain="int", properties="text")
+    command(w, n, "connector", "add", "db", *db.keys, "filter=#", "table=line")
+    p = connected(n)
+    for kind, want in [("bytea", "\\x32312e35"), ("text", "21.5"), ("json", "21.5"), ("numeric(4, 2)", "21.50")]:
+        db.sql("TRUNCATE line", "ALTER TABLE line ALTER payload TYPE %s USING NULL" % kind)
+        publish_acked(p, "a", "21.5")
+        wait_backlog(n, "connector.db", 0)
+        assert db.sql("SELECT payload, retain FROM line WHERE abs(time / 1000 - extract(epoch FROM now())) < 600") == want + " 0\n"
+    publish_acked(p, "a", "warm")
+    publish_acked(p, "long", "1")
+    assert [x[:2] for x in dead_letters(n, 2)] == [("a", b"warm"), ("long", b"1")]
+
+
+def test_documented_grants_suffice(w):
+    n, db = connect_node(w), Postgres(w)
+    with open(os.path.join(TOP, "docs/CONNECTORS.md")) as f:
+        db.sql("CREATE ROLE export LOGIN", *re.findall(r"^    ((?:CREATE TABLE|GRANT) [^;]*);", f.read(), re.M))
+    command(w, n, "connector", "add", "db", "postgresql", "url=" + db.url("export"), "filter=#")
+    publish_acked(connected(n), "a", "one")
+    assert_trial(w, n, "db", 0, "may insert")
+    until(lambda: db.received() == [("a", "one")])
+
+
+def fail_over(w, keep, restarts=False):
+    """The standby lacks the second hundred of 300 messages."""
+    n, primary = connect_node(w), Postgres(w)
+    standby, p = Postgres(w, primary), connected(n)
+    command(w, n, "connector", "add", "db", "postgresql", "filter=a",
+            "url=postgresql://app@127.0.0.1:%d,127.0.0.1:%d/iot" % (primary.port, standby.port))
+    command(w, n, "queue", "set", "connector.db", "keep=" + keep)
+    for first, db in [(0, standby), (100, primary)]:
+        publish_all(p, "a", numbers(100, first))
+        wait_backlog(n, "connector.db", 0)
+        until(lambda db=db, first=first: len(db.received()) == first + 100)
+        db.stop()
+    if restarts:
+        n.host.kill()
+        n.host.start()
+    standby.start()
+    standby.sql("SELECT pg_promote()")
+    publish_all(p, "a", numbers(100, 200))
+    wait_backlog(n, "connector.db", 0)
+    return n, [body for _, body in standby.received()]
+
+
+def test_gap_in_a_promoted_standby_is_filled(w):
+    for restarts in False, True:
+        n, rows = fail_over(w, "1h", restarts)
+        assert rows == numbers(300) and not any("gap" in h for h in wait_state(n, "db", "running")["hosts"])
+
+
+def test_gap_without_kept_messages_is_reported(w):
+    n, rows = fail_over(w, "0")
+    assert rows == numbers(100) + numbers(100, 200)
+    wait_for_status(w, n, "connector db has a gap: the messages at the positions 101 to 200 are missing")
+
+
+def test_dead_letters_and_removed_messages_are_no_gap(w):
+    n, db = connect_node(w), Postgres(w)
+    command(w, n, "connector", "add", "db", *db.keys, "filter=a", "payload=jsonb")
+    command(w, n, "queue", "set", "connector.db", "keep=1h")
+    p = connected(n)
+    for i, verb in enumerate(["info", "skip", "purge"]):
+        command(w, n, "connector", "set", "db", "disabled=true")
+        publish_acked(p, "a", '"%s"' % verb)
+        command(w, n, "--yes", "queue", verb, "connector.db")
+        command(w, n, "connector", "set", "db", "disabled=")
+        publish_all(p, "a", [str(i), "bad"])
+        until(lambda i=i: db.sql("SELECT seq FROM bilrost_position") == "%d\n" % (3 * i + 3))
+        wait_backlog(n, "connector.db", 0)
+        assert_trial(w, n, "db", 0, "may insert")
+        assert "has a gap" not in command(w, n, "status")
+    assert db.sql("SELECT payload FROM mqtt_messages ORDER BY id").split() == ['"info"', "0", "1", "2"]
+
+
+def test_pooled_connection_keeps_its_settings(w):
+    n, db, port = connect_node(w), Postgres(w), free_port()
+    with open(db.dir + "/pool.ini", "w") as f:
+        f.write("[databases]\niot = host=127.0.0.1 port=%d user=app\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\n"
+                "unix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n" % (db.port, port))
+    w.server(db.dir + "/pool.log", "/usr/sbin/pgbouncer", db.dir + "/pool.ini", **db.owner)
+    url = "postgresql://app@127.0.0.1:%d/iot" % port
+    db.sql("ALTER ROLE app SET synchronous_commit = off")
+    before = retry(lambda: db.sql("SHOW ALL", url=url))
+    command(w, n, "connector", "add", "db", "postgresql", "url=" + url, "filter=a", "payload=jsonb")
+    publish_all(connected(n), "a", ["1", "bad", "2"])
+    wait_backlog(n, "connector.db", 0)
+    assert db.sql("SHOW ALL", url=url) == before and db.sql("SELECT sum(payload::int) FROM mqtt_messages") == "3\n"

@@ -1,7 +1,7 @@
 """The mock cluster of librdkafka, as a program.  SPDX-License-Identifier: Apache-2.0
 
 It prints its addresses, and confirms each command of its input with a line: topic NAME PARTITIONS, topic-error NAME CODE,
-produce-errors CODE..., down, up."""
+produce-errors CODE..., clear-errors, down, up."""
 import contextlib
 import ctypes
 import socket
@@ -34,6 +34,8 @@ def main():
             k.rd_kafka_mock_topic_set_error(cluster, words[0].encode(), int(words[1]))
         elif verb == "produce-errors":
             k.rd_kafka_mock_push_request_errors_array(cluster, 0, c_size_t(len(words)), (c_int * len(words))(*map(int, words)))
+        elif verb == "clear-errors":
+            k.rd_kafka_mock_clear_request_errors(cluster, 0)
         else:
             for broker in range(1, BROKERS + 1):
                 getattr(k, "rd_kafka_mock_broker_set_" + verb)(cluster, broker)

@@ -69,10 +69,27 @@ class Webhook(Service):
         return [(x["topic"], x["payload"]) for x in self.lines()]
 
 
-class Postgres(Process):
-    """The user `app` owns the database `iot`; `ann` needs a password."""
+class Picky(Webhook):
+    """Takes single messages. status(body) answers; .got has the confirmed ones as (path, body)."""
 
-    def __init__(self, w):
+    def __init__(self, w, status=lambda _: 204):
+        self.status, self.got = status, []
+        super().__init__(w, self.take, batch=1)
+
+    def take(self, path, request):
+        status = self.status(body := request[1].decode())
+        if status == 204 and "bilrost-test" not in request[0]:
+            self.got.append((path, body))
+        return status
+
+    def bodies(self):
+        return [body for _, body in self.got]
+
+
+class Postgres(Process):
+    """The user `app` owns the database `iot`; `ann` needs a password. With a primary, it is an asynchronous standby."""
+
+    def __init__(self, w, primary=None):
         self.bin = max(glob.glob("/usr/lib/postgresql/*/bin"), default=None)
         if self.bin is None:
             raise MissingTool("postgresql")
@@ -80,13 +97,18 @@ class Postgres(Process):
         self.owner = {"user": "nobody", "cwd": "/"} if os.getuid() == 0 else {}
         if self.owner:
             shutil.chown(self.dir, "nobody")
+        self.keys = ["postgresql", "url=" + self.url("app")]
+        if primary:
+            subprocess.run([self.bin + "/pg_basebackup", "-RN", "-c", "fast", "-D", self.dir + "/data", "-d", primary.url("postgres")],
+                           check=True, capture_output=True, **self.owner)
+            self.start()
+            return
         subprocess.run([self.bin + "/initdb", "-D", self.dir + "/data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale",
                         "--no-sync"], check=True, capture_output=True, **self.owner)
         with open(self.dir + "/data/pg_hba.conf", "w") as f:
-            f.write("host all ann 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
+            f.write("host all ann 127.0.0.1/32 scram-sha-256\nhost all,replication all 127.0.0.1/32 trust\n")
         self.start()
         self.sql("CREATE ROLE app LOGIN", "CREATE DATABASE iot OWNER app", database="postgres")
-        self.keys = ["postgresql", "url=" + self.url("app")]
 
     def url(self, user, database="iot"):
         return "postgresql://%s@127.0.0.1:%d/%s" % (user, self.port, database)
@@ -109,12 +131,17 @@ class Postgres(Process):
         self.process.send_signal(number)
         subprocess.run(["pkill", "--signal", str(int(number)), "--parent", str(self.process.pid)], check=False)
 
-    def sql(self, *statements, database="iot"):
-        r = subprocess.run([self.bin + "/psql", "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", self.url("postgres", database),
+    def sql(self, *statements, database="iot", url=None):
+        r = subprocess.run([self.bin + "/psql", "-XqAt", "-F", " ", "-v", "ON_ERROR_STOP=1", url or self.url("postgres", database),
                             *("--command=" + s for s in statements)], capture_output=True, text=True, check=False,
                            env={"PGCLIENTENCODING": "UTF8"})
         assert r.returncode == 0, r.stderr
         return r.stdout
+
+    def create(self, table, more="", **types):
+        columns = {"time": "timestamptz", "id": "text", "topic": "text", "client": "text", "qos": "smallint", "retain": "boolean",
+                   "payload": "bytea", "properties": "jsonb", **types}
+        self.sql("SET ROLE app", "CREATE TABLE %s (%s) %s" % (table, ", ".join(map(" ".join, columns.items())), more))
 
     def received(self):
         """Rows have no order but that of their transactions and identifiers."""
@@ -187,6 +214,24 @@ class Mosquitto(Process):
 
     def received(self):
         return pairs_in(self.file)
+
+
+class GuardedMosquitto(Mosquitto):
+    """Its clients may write only what allow() has named."""
+
+    def __init__(self, w):
+        self.acl = w.directory() + "/acl"
+        self.write_rules()
+        super().__init__(w, "acl_file " + self.acl)
+
+    def write_rules(self, *filters):
+        with open(self.acl + ".new", "w") as f:
+            f.write("topic read #\n" + "".join("topic write %s\n" % x for x in filters))
+        os.replace(self.acl + ".new", self.acl)
+
+    def allow(self, *filters):
+        self.write_rules(*filters)
+        self.signal(signal.SIGHUP)
 
 
 class Cluster(Process):

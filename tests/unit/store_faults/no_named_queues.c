@@ -41,3 +41,10 @@ struct codec_msg *stores_dead_letter_new(const struct stores_client *c,
     must(false);
     return NULL;
 }
+
+void stores_collector_ensure(struct stores_client *c, struct str tenant, struct str topic,
+                             stores_done *done, void *arg)
+{
+    (void)c, (void)tenant, (void)topic, (void)done, (void)arg;
+    must(false);
+}

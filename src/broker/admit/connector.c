@@ -1,0 +1,54 @@
+/* Recognises the connections of bilrost-connect.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/admit/connector_priv.h"
+
+#include "definition/connector.h"
+#include "net/clock.h"
+#include "stores/accounts.h"
+
+#define OLDER_USEC (10 * USEC_SEC) /* it reports every second */
+
+static bool is_local_user(const struct broker *b, struct str name, struct str user)
+{
+    struct definition_connector d;
+    const struct accounts_record *record =
+        accounts_index_find(stores_accounts(b->stores), ACCOUNTS_CONNECTOR, name);
+    definition_connector_init(&d, record ? record->value : STR(""));
+    bool is_same = str_eq(d.local_user, user);
+    definition_connector_deinit(&d);
+    return is_same;
+}
+
+/* The listener of a new installation is anonymous, and ignores logins. Other clients rely on that.
+ * In the client identifier, a dot and more may follow the name of the connector, which may have dots too. */
+const struct auth_chain *broker_connector_login_chain(const struct broker_conn *c,
+                                                      const struct auth_request *login)
+{
+    static const struct auth_chain password = {.methods = AUTH_PASSWORD};
+    struct str prefix = STR(DEFINITION_CONNECTOR_CLIENT), id = login->client_id;
+    if (c->listener->auth.methods != AUTH_ANONYMOUS || login->user.n == 0 ||
+        !str_has_prefix(id, prefix))
+        return &c->listener->auth;
+    id = str_view(id.p + prefix.n, id.n - prefix.n);
+    for (size_t n = 1; n <= id.n && n <= DEFINITION_CONNECTOR_NAME_MAX; n++)
+        if ((n == id.n || id.p[n] == '.') &&
+            is_local_user(c->loop->broker, str_view(id.p, n), login->user))
+            return &password;
+    return &c->listener->auth;
+}
+
+bool broker_connector_has_client_id(const struct broker_conn *c)
+{
+    return str_has_prefix(session_client_id(c->session), STR(DEFINITION_CONNECTOR_CLIENT));
+}
+
+void broker_note_older_connect(struct broker *b)
+{
+    b->older_connect_until = net_clock_now() + OLDER_USEC;
+}
+
+bool broker_connector_may_be_older(const struct broker_loop *l)
+{
+    return net_clock_now() < l->broker->older_connect_until;
+}

@@ -1,0 +1,228 @@
+/* The statements of the sink for PostgreSQL.  SPDX-License-Identifier: Apache-2.0
+ *
+ * All settings are local to their transaction, as a pool passes the connection to other programs. */
+#include "connect/sql.h"
+
+#include "codec/props_json.h"
+
+#define POSITION_TABLE "bilrost_position"
+#define EPOCH_MS 946684800000u            /* PostgreSQL counts from the year 2000 */
+#define CREATE_LOCK "7091318301135893364" /* any number: hosts may create the tables at once */
+#define PAYLOAD_TEXT "convert_from(m.payload, 'UTF8')"
+
+enum {
+    BOOL_OID = 16,
+    BYTEA_OID = 17,
+    INT8_OID = 20,
+    INT2_OID = 21,
+    TEXT_OID = 25,
+    TIME_OID = 1184
+};
+
+static void name_put(struct buf *b, struct str name)
+{
+    buf_put_u8(b, '"');
+    for (size_t i = 0; i < name.n; i++)
+        buf_put_str(b, name.p[i] == '"'   ? STR("\"\"")
+                       : name.p[i] == '.' ? STR("\".\"")
+                                          : str_view(name.p + i, 1));
+    buf_put_u8(b, '"');
+}
+
+static void literal_put(struct buf *b, struct str text)
+{
+    buf_put_str(b, STR("E'"));
+    for (size_t i = 0; i < text.n; i++) {
+        buf_put(b, text.p + i, 1);
+        buf_put(b, text.p + i, text.p[i] == '\'' || text.p[i] == '\\');
+    }
+    buf_put_u8(b, '\'');
+}
+
+static void position_table_put(struct buf *b, struct str table)
+{
+    struct str schema;
+    if (str_next(&table, '.', &schema) && table.p) {
+        name_put(b, schema);
+        buf_put_u8(b, '.');
+    }
+    buf_put_str(b, STR(POSITION_TABLE));
+}
+
+/* A host that hangs must not keep the lock on the position from its successor. */
+static void transaction_begin(const struct definition_connector *def, struct buf *out)
+{
+    out->n = 0;
+    buf_printf(out,
+               "BEGIN; SET LOCAL statement_timeout = '%llus'; "
+               "SET LOCAL idle_in_transaction_session_timeout = '10s'; ",
+               (unsigned long long)def->timeout_sec);
+}
+
+void connect_sql_create(const struct definition_connector *def, struct buf *out)
+{
+    transaction_begin(def, out);
+    buf_put_str(out,
+                STR("SELECT pg_advisory_xact_lock(" CREATE_LOCK "); CREATE TABLE IF NOT EXISTS "));
+    position_table_put(out, def->table);
+    buf_put_str(out,
+                STR(" (target text, queue text, seq bigint NOT NULL, previous bigint NOT NULL, "
+                    "PRIMARY KEY (target, queue)); CREATE TABLE IF NOT EXISTS "));
+    name_put(out, def->table);
+    buf_printf(out,
+               " (time timestamptz NOT NULL, id text NOT NULL, topic text NOT NULL, "
+               "client text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, payload %s, "
+               "properties jsonb); COMMIT%c",
+               def->payload_type.p, 0);
+}
+
+void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
+                       struct buf *out)
+{
+    transaction_begin(def, out);
+    buf_put_str(out, STR("INSERT INTO "));
+    position_table_put(out, def->table);
+    buf_put_str(out, STR(" AS o (target, queue, seq, previous) SELECT "));
+    literal_put(out, def->table);
+    buf_printf(out,
+               "::text, '%016llx'::text, %llu, 0 WHERE %s AND "
+               "(current_setting('synchronous_commit') <> 'off' "
+               "OR set_config('synchronous_commit', 'on', true) = 'on') "
+               "ON CONFLICT (target, queue) DO UPDATE SET previous = o.seq, "
+               "seq = greatest(o.seq, excluded.seq) RETURNING previous%c",
+               (unsigned long long)span->queue_id, (unsigned long long)span->to,
+               span->to ? "true" : "false", 0);
+}
+
+void connect_sql_describe(const struct definition_connector *def, struct buf *out)
+{
+    struct buf table = {0};
+    name_put(&table, def->table);
+    out->n = 0;
+    buf_put_str(out, STR("SELECT attname, coalesce(nullif(typbasetype, 0), atttypid)::regtype, "
+                         "typcategory, atttypid, reltype::regtype FROM pg_attribute "
+                         "JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid "
+                         "WHERE attnum > 0 AND attrelid = "));
+    literal_put(out, buf_str(&table));
+    buf_printf(out, "::regclass%c", 0);
+    buf_deinit(&table);
+}
+
+/* ---- the insert ---- */
+
+static const struct value {
+    const char *column, *plain;
+    const char *number; /* for a numeric column. NULL: the value is text, which other types parse */
+} values[] = {
+    {"time", "m.time", "round(extract(epoch FROM m.time) * 1000)"},
+    {"id", "$1::text || '-' || m.seq::text", NULL},
+    {"topic", "m.topic", NULL},
+    {"client", "m.client", NULL},
+    {"qos", "m.qos", "m.qos"},
+    {"retain", "m.retain", "m.retain::int"},
+    {"payload", PAYLOAD_TEXT, NULL},
+    {"properties", "nullif(m.props, '')::jsonb", "NULL"},
+};
+
+/* A cast to a string type would cut a long value, so the assignment converts it. */
+static void value_put(const struct definition_connector *def, const struct value *v,
+                      const struct connect_sql_column *c, struct buf *out)
+{
+    bool is_payload = strcmp(v->column, "payload") == 0, is_string = !c || c->category[0] == 'S';
+    if (v->number)
+        buf_put_str(out, str_of(c && c->category[0] == 'N' ? v->number : v->plain));
+    else if (c && strcmp(c->type, "bytea") == 0)
+        buf_printf(out, is_payload ? "m.%s" : "convert_to(%s, 'UTF8')",
+                   is_payload ? v->column : v->plain);
+    else if (is_string && !(is_payload && str_eq(def->payload_type, STR("jsonb"))))
+        buf_put_str(out, str_of(v->plain));
+    else
+        buf_printf(out, "nullif(%s, '')::%s", v->plain, is_string ? "jsonb" : c->type);
+}
+
+static const struct connect_sql_column *column_find(const struct connect_sql_column *column,
+                                                    size_t count, const char *name)
+{
+    for (size_t i = 0; i < count; i++)
+        if (strcmp(column[i].name, name) == 0)
+            return &column[i];
+    return NULL;
+}
+
+/* After ALTER TABLE, a text column would silently take the bytes as hexadecimal. The division fails then. */
+void connect_sql_insert(const struct definition_connector *def,
+                        const struct connect_sql_column *column, size_t count, struct buf *out)
+{
+    const struct connect_sql_column *payload = column_find(column, count, "payload");
+    out->n = 0;
+    buf_put_str(out, STR("INSERT INTO "));
+    name_put(out, def->table);
+    for (size_t i = 0; i < countof(values); i++)
+        buf_printf(out, "%s%s", i == 0 ? " (" : ", ", values[i].column);
+    for (size_t i = 0; i < countof(values); i++) {
+        buf_put_str(out, i == 0 ? STR(") SELECT ") : STR(", "));
+        value_put(def, &values[i], column_find(column, count, values[i].column), out);
+    }
+    buf_put_str(
+        out,
+        STR(" FROM (SELECT unnest($3::bigint[]), unnest($4::timestamptz[]), unnest($5::text[]), "
+            "unnest($6::text[]), unnest($7::smallint[]), unnest($8::boolean[]), "
+            "unnest($9::bytea[]), unnest($10::text[])) "
+            "AS m (seq, time, topic, client, qos, retain, payload, props) WHERE m.seq > "
+            "$2::bigint"));
+    if (payload)
+        buf_printf(out, " AND 1 / (pg_typeof((NULL::%s).payload)::oid = '%s')::int = 1",
+                   payload->row_type, payload->type_oid);
+    buf_put_u8(out, 0);
+}
+
+/* ---- parameters ---- */
+
+static void array_begin(struct buf *b, uint32_t element_oid, size_t count)
+{
+    const uint32_t head[] = {/*dimensions*/ 1, /*has NULL*/ 0, element_oid, (uint32_t)count,
+                             /*first index*/ 1};
+    for (size_t i = 0; i < countof(head); i++)
+        buf_put_u32(b, head[i]);
+}
+
+static void element_put(struct buf *b, struct str value)
+{
+    buf_put_u32(b, (uint32_t)value.n);
+    buf_put_str(b, value);
+}
+
+static void element_put_u64(struct buf *b, uint64_t value)
+{
+    buf_put_u32(b, sizeof value);
+    buf_put_u64(b, value);
+}
+
+void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out)
+{
+    static const uint32_t oid[CONNECT_SQL_PARAMETER_COUNT] = {
+        [CONNECT_SQL_SEQ] = INT8_OID,      [CONNECT_SQL_TIME] = TIME_OID,
+        [CONNECT_SQL_TOPIC] = TEXT_OID,    [CONNECT_SQL_CLIENT] = TEXT_OID,
+        [CONNECT_SQL_QOS] = INT2_OID,      [CONNECT_SQL_RETAIN] = BOOL_OID,
+        [CONNECT_SQL_PAYLOAD] = BYTEA_OID, [CONNECT_SQL_PROPS] = TEXT_OID};
+    struct buf props = {0};
+    buf_printf(&out[CONNECT_SQL_QUEUE], "%016llx", (unsigned long long)b->span.queue_id);
+    for (size_t i = CONNECT_SQL_SEQ; i < CONNECT_SQL_PARAMETER_COUNT; i++)
+        array_begin(&out[i], oid[i], b->count);
+    for (size_t i = 0; i < b->count; i++) {
+        const struct codec_msg *m = b->item[i]->msg;
+        const uint8_t qos[] = {0, m->qos}, retain = m->is_retain;
+        props.n = 0;
+        if (m->props.n > 0)
+            codec_props_to_json(m->props, &props);
+        element_put_u64(&out[CONNECT_SQL_SEQ], b->item[i]->seq);
+        element_put_u64(&out[CONNECT_SQL_TIME], (b->item[i]->time_ms - EPOCH_MS) * USEC_MSEC);
+        element_put(&out[CONNECT_SQL_TOPIC], m->topic);
+        element_put(&out[CONNECT_SQL_CLIENT], m->publisher);
+        element_put(&out[CONNECT_SQL_QOS], str_view(qos, sizeof qos));
+        element_put(&out[CONNECT_SQL_RETAIN], str_view(&retain, 1));
+        element_put(&out[CONNECT_SQL_PAYLOAD], m->payload);
+        element_put(&out[CONNECT_SQL_PROPS], buf_str(&props));
+    }
+    buf_deinit(&props);
+}

@@ -1,0 +1,58 @@
+"""A connector runs on a host where it works.  SPDX-License-Identifier: Apache-2.0"""
+import os
+import time
+
+from api import READ, api_request
+from case_runner import slow
+from clients import connected, publish_acked
+from clusters import ready_cluster, wait_replicated
+from connectors import Host, assert_trial, command, wait_state
+from ctl import wait_for_status
+from deadlines import DEADLINE
+from targets import Picky
+from waiting import assert_equal, retry, until
+
+SLOW = slow("waits for the checks of standbys")
+
+
+def two_hosts(w):
+    """The webhook, the active host and the standby."""
+    nodes, hook = ready_cluster(w, 3), Picky(w)
+    wait_replicated(nodes)
+    for n in nodes:
+        n.file("headers", "Authorization: x\n")
+    command(w, nodes[0], "connector", "add", "out", *hook.keys, "filter=a", "headersFile=headers")
+    active = Host(w, nodes[0], "a")
+    wait_state(active.node, "out", "running")
+    return hook, active, Host(w, nodes[1], "b")
+
+
+def test_failing_host_yields_and_is_reported(w):
+    hook, active, standby = two_hosts(w)
+    n = active.node
+    os.remove(n.dir + "/headers")
+    publish_acked(connected(n), "a", "x")
+    retry(lambda: assert_equal(hook.bodies(), ["x"]), within=3 * DEADLINE)
+    assert wait_state(n, "out", "running")["host"] == standby.name and len(hook.asked) == 1
+    wait_for_status(w, n, "could not take over on the standby a: cannot read")
+    assert 'bilrost_connector_standby_error{connector="out",host="a"' in api_request(n.api, "GET", "/metrics", READ)[1]
+    n.file("headers", "Authorization: x\n")
+    assert_trial(w, n, "out", 0, "status 204")
+    until(lambda: "standby" not in command(w, n, "status"))
+    active.stop()
+    standby.stop()
+    wait_for_status(w, n, "runs nowhere", code=1)
+
+
+def test_host_stays_while_the_target_is_down_for_all(w):
+    hook, active, _ = two_hosts(w)
+    hook.stop()
+    publish_acked(connected(active.node), "a", "x")
+    failing = 0
+    while failing < 25:
+        c = wait_state(active.node, "out", "retrying")
+        before, failing = failing, max(h["failingSeconds"] for h in c["hosts"])
+        assert c["host"] == active.name and failing >= before
+        time.sleep(1)
+    hook.start()
+    until(lambda: hook.got)

@@ -1,0 +1,82 @@
+"""Connectors tell a bad message from a bad target.  SPDX-License-Identifier: Apache-2.0"""
+from case_runner import slow
+from clients import connected, publish_acked
+from connectors import assert_trial, command, connect_node, dead_letters, queue_info, wait_backlog, wait_state
+from ctl import wait_for_status
+from queues import numbers, publish_all
+from targets import GuardedMosquitto, Picky, Postgres
+from waiting import assert_equal, retry, until
+
+BELIEVED = 20  # rejections in a row
+
+
+def webhook(w, status, *keys):
+    n, hook = connect_node(w), Picky(w, status)
+    command(w, n, "connector", "add", "out", *hook.keys, "filter=a/#", *keys)
+    return n, hook
+
+
+def assert_backlog_waits(w, n, repair, received):
+    publish_all(connected(n), "a/1", numbers(300))
+    wait_state(n, "out", "paused", "accepts no message")
+    wait_for_status(w, n, "connector out is paused", code=1)
+    assert_trial(w, n, "out", 1, "failed")
+    repair()
+    wait_backlog(n, "connector.out", 0)
+    assert queue_info(n, "dead")["queued"] == BELIEVED
+    command(w, n, "queue", "retry", "connector.out")
+    retry(lambda: assert_equal(received()[-300:], numbers(300 - BELIEVED, BELIEVED) + numbers(BELIEVED)))
+    wait_state(n, "out", "running")
+
+
+def test_backlog_waits_for_a_webhook_that_rejects_all(w):
+    n, hook = webhook(w, lambda _: 400)
+    assert_backlog_waits(w, n, lambda: setattr(hook, "status", lambda _: 204), hook.bodies)
+
+
+def test_backlog_waits_for_the_rights_of_a_bridge(w):
+    n, far = connect_node(w), GuardedMosquitto(w).record("a/#")
+    command(w, n, "connector", "add", "out", *far.keys, "rule=a/#")
+    assert_backlog_waits(w, n, lambda: far.allow("#"), lambda: [body for _, body in far.received()])
+
+
+@slow("needs PostgreSQL")
+def test_backlog_waits_for_a_late_partition(w):
+    n, db = connect_node(w), Postgres(w)
+    db.create("mqtt_messages", "PARTITION BY RANGE (time)")
+    command(w, n, "connector", "add", "out", *db.keys, "filter=a/#")
+    assert_trial(w, n, "out", 1, "no partition")
+    assert_backlog_waits(w, n, lambda: db.sql("CREATE TABLE rest PARTITION OF mqtt_messages DEFAULT"), lambda: [x for _, x in db.received()])
+    assert_trial(w, n, "out", 0, "may insert")
+    assert len(db.received()) == 300
+
+
+@slow("waits for eight failures")
+def test_message_that_causes_status_500_is_set_aside(w):
+    n, hook = webhook(w, lambda body: 500 if body == "nan" else 204)
+    publish_all(connected(n), "a/1", ["nan"] + numbers(1500))
+    (_, payload, why), = dead_letters(n, 1)
+    wait_backlog(n, "connector.out", 0)
+    assert payload == b"nan" and "status 500" in why and hook.bodies() == numbers(1500)
+
+
+@slow("waits for the window to grow")
+def test_bad_backlog_does_not_block_good_messages(w):
+    n, hook = webhook(w, lambda body: 422 if body == "bad" else 204)
+    publish_all(connected(n), "a/1", ["bad"] * 300 + ["near"] + ["bad"] * 1500 + ["far"])
+    until(lambda: hook.bodies() == ["near"])
+    wait_backlog(n, "dead", 300 + BELIEVED)
+    wait_state(n, "out", "paused", "status 422")
+    command(w, n, "connector", "set", "out", "maxPause=0")
+    wait_backlog(n, "connector.out", 0)
+    assert hook.bodies() == ["near", "far"] and queue_info(n, "dead")["queued"] == 1800
+
+
+def test_purge_removes_the_message_that_a_connector_holds(w):
+    n, hook = webhook(w, lambda body: 502 if body == "nan" else 204)
+    p = connected(n)
+    publish_acked(p, "a/1", "nan")
+    wait_state(n, "out", "retrying", "status 502")
+    command(w, n, "--yes", "queue", "purge", "connector.out")
+    publish_acked(p, "a/1", "new")
+    until(lambda: hook.bodies() == ["new"])

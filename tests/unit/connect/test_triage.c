@@ -1,0 +1,307 @@
+/* The triage and its judge, with a model of the queue and the target.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "connect/triage.h"
+
+#include "base/rng.h"
+#include "unit/unit.h"
+
+#define COUNT_MAX 4000u
+#define WINDOW 200u
+#define TOPICS 16u
+#define MINUTE (60 * USEC_SEC)
+#define HOUR (60 * MINUTE)
+
+static struct world {
+    struct connect_triage triage;
+    struct list items, sent;
+    struct connect_item item[COUNT_MAX];
+    struct codec_msg msg[TOPICS];
+    struct rng rng;
+    usec_t now;
+    enum connect_fault fault; /* the reported one */
+    size_t count, given, confirmed, dead, good_dead, attempts;
+    /* the target */
+    enum connect_blame blame;
+    unsigned failing_percent;
+    bool recovers_at_probe, is_bad[COUNT_MAX];
+    size_t stored_at[COUNT_MAX], confirmed_at[TOPICS], duplicates; /* _at: numbers of attempts */
+} w;
+
+static void on_send(void *arg, struct connect_item *item)
+{
+    (void)arg;
+    list_push_back(&w.sent, &item->stage);
+}
+
+static void on_recall(void *arg)
+{
+    (void)arg;
+    list_pop_each (item, &w.sent, struct connect_item, stage)
+        connect_triage_return(&w.triage, item);
+}
+
+/* The target has each confirmed message, and the last copies of a topic are in order. */
+static void on_confirm(void *arg, struct connect_item *item)
+{
+    size_t *last = &w.confirmed_at[item->msg - w.msg];
+    (void)arg;
+    ck_assert_uint_gt(w.stored_at[item->seq - 1], *last);
+    *last = w.stored_at[item->seq - 1];
+    for (struct list *x = item->link.prev; x != &w.items; x = x->prev)
+        ck_assert(container_of(x, struct connect_item, link)->msg != item->msg &&
+                  !w.triage.undoes_probes);
+    list_del(&item->link);
+    w.confirmed++;
+}
+
+static void on_report(void *arg, const struct connect_result *r)
+{
+    (void)arg;
+    w.fault = r ? r->fault : CONNECT_OK;
+}
+
+static void begin(enum connect_blame blame, bool undoes_probes)
+{
+    static const struct connect_triage_ops ops = {on_send, on_recall, on_confirm, on_report};
+    static const char letters[] = "abcdefghijklmnop";
+    memset(&w, 0, sizeof w);
+    w.triage = (struct connect_triage){.ops = &ops,
+                                       .items = &w.items,
+                                       .judge = {.pause_usec_max = HOUR},
+                                       .undoes_probes = undoes_probes};
+    w.blame = blame;
+    w.now = HOUR;
+    rng_init(&w.rng, 1);
+    list_init(&w.items);
+    list_init(&w.sent);
+    for (size_t i = 0; i < TOPICS; i++)
+        w.msg[i].topic = str_view(letters + i, 1);
+}
+
+static void publish(size_t count, size_t topic_count, bool is_bad)
+{
+    for (; count > 0; count--, w.count++) {
+        ck_assert_uint_lt(w.count, COUNT_MAX);
+        w.item[w.count] =
+            (struct connect_item){.msg = &w.msg[w.count % topic_count], .seq = w.count + 1};
+        w.is_bad[w.count] = is_bad;
+    }
+}
+
+static void answer(struct connect_item *item)
+{
+    size_t i = item->seq - 1;
+    struct connect_result r = {.fault = w.blame == CONNECT_BLAME_MESSAGE ? CONNECT_REJECTED
+                                                                         : CONNECT_PASSING,
+                               .blame = w.blame,
+                               .code = w.blame};
+    w.now += 2 * USEC_MSEC;
+    w.attempts++;
+    if (item->is_probe && w.recovers_at_probe)
+        w.failing_percent = 0;
+    if (!w.is_bad[i] && rng_between(&w.rng, 1, 100) > w.failing_percent) {
+        if (!item->is_probe || !w.triage.undoes_probes) {
+            w.duplicates += w.stored_at[i] != 0;
+            w.stored_at[i] = w.attempts;
+        }
+        connect_triage_pass(&w.triage, item);
+    } else if (connect_triage_fail(&w.triage, item, &r, w.now)) {
+        list_del(&item->link);
+        w.dead++;
+        w.good_dead += !w.is_bad[i];
+    }
+}
+
+static void run(usec_t span)
+{
+    for (usec_t end = w.now + span; w.now < end;) {
+        usec_t at = connect_triage_step(&w.triage, w.now);
+        for (; w.given < w.count && w.given < w.confirmed + w.dead + WINDOW; w.given++) {
+            list_push_back(&w.items, &w.item[w.given].link);
+            connect_triage_add(&w.triage, &w.item[w.given]);
+        }
+        if (list_empty(&w.sent))
+            w.now = usec_min(at, end);
+        else
+            answer(container_of(list_pop_front(&w.sent), struct connect_item, stage));
+    }
+}
+
+static void assert_settled(size_t dead, size_t good_dead)
+{
+    ck_assert_uint_eq(w.dead, dead);
+    ck_assert_uint_eq(w.good_dead, good_dead);
+    ck_assert_uint_eq(w.confirmed, w.count - dead);
+    ck_assert_int_eq(w.fault, CONNECT_OK);
+}
+
+START_TEST(rejected_message_is_a_dead_letter_at_once)
+{
+    begin(CONNECT_BLAME_MESSAGE, false);
+    for (int i = 0; i < 5; i++) {
+        publish(1, 1, false);
+        publish(CONNECT_JUDGE_CREDIT, 1, true);
+    }
+    run(USEC_SEC);
+    assert_settled(w.count - 5, 0);
+    ck_assert_uint_eq(w.attempts, w.count);
+}
+END_TEST
+
+START_TEST(backlog_waits_for_a_target_that_rejects_all)
+{
+    begin(CONNECT_BLAME_MESSAGE, _i & 2);
+    publish(3000, _i & 1 ? TOPICS : 1, false);
+    w.failing_percent = 100;
+    run(2 * USEC_SEC);
+    ck_assert_int_eq(w.fault, CONNECT_SETUP);
+    run(58 * MINUTE);
+    ck_assert_uint_lt(w.attempts, 1000);
+    w.failing_percent = 0;
+    run(MINUTE);
+    assert_settled(CONNECT_JUDGE_CREDIT, CONNECT_JUDGE_CREDIT);
+}
+END_TEST
+
+START_TEST(outage_makes_no_dead_letter)
+{
+    bool is_unclear = _i & 2;
+    begin(is_unclear ? CONNECT_BLAME_UNCLEAR : CONNECT_BLAME_UNLIKELY, false);
+    publish(3000, _i & 1 ? TOPICS : 1, false);
+    for (int i = 0; i < 3; i++) {
+        run(USEC_SEC / 2);
+        w.failing_percent = 100;
+        run(5 * USEC_SEC);
+        ck_assert_int_eq(w.fault, CONNECT_PASSING);
+        run(is_unclear ? 58 * MINUTE : 3 * HOUR);
+        ck_assert_int_eq(w.fault, is_unclear ? CONNECT_SETUP : CONNECT_PASSING);
+        for (w.failing_percent = 0; w.fault != CONNECT_OK;)
+            run(USEC_MSEC);
+    }
+    run(MINUTE);
+    assert_settled(0, 0);
+}
+END_TEST
+
+START_TEST(message_that_fails_while_others_pass_is_set_aside)
+{
+    begin(_i == 2 ? CONNECT_BLAME_UNLIKELY : CONNECT_BLAME_UNCLEAR, false);
+    publish(1, 1, true);
+    run(10 * MINUTE);
+    ck_assert_uint_eq(w.dead, 0);
+    publish(1000, _i == 0 ? 1 : TOPICS, false);
+    run(20 * USEC_SEC);
+    assert_settled(1, 0);
+    ck_assert_uint_eq(w.duplicates, 0);
+}
+END_TEST
+
+START_TEST(good_messages_pass_a_run_of_bad_ones)
+{
+    begin(_i & 2 ? CONNECT_BLAME_UNCLEAR : CONNECT_BLAME_MESSAGE, _i & 4);
+    publish(WINDOW - 1, _i & 1 ? TOPICS : 1, true);
+    publish(1, 1, false);
+    run(_i & 2 ? MINUTE : 2 * USEC_SEC);
+    assert_settled(WINDOW - 1, 0);
+    ck_assert_uint_eq(w.duplicates, 0);
+}
+END_TEST
+
+START_TEST(broken_device_does_not_slow_the_others)
+{
+    begin(CONNECT_BLAME_UNCLEAR, false);
+    for (int i = 0; i < 1000; i++) {
+        publish(1, 1, true);
+        publish(2, TOPICS, false);
+    }
+    run(30 * USEC_SEC);
+    assert_settled(1000, 0);
+}
+END_TEST
+
+START_TEST(bad_backlog_beyond_the_window_leaves_after_the_pause)
+{
+    begin(_i ? CONNECT_BLAME_UNCLEAR : CONNECT_BLAME_MESSAGE, false);
+    publish(2900, TOPICS, true);
+    publish(100, TOPICS, false);
+    run(HOUR + 2 * MINUTE);
+    ck_assert_uint_eq(w.dead, CONNECT_JUDGE_RELEASE + (_i ? 0 : CONNECT_JUDGE_CREDIT));
+    ck_assert_int_eq(w.fault, CONNECT_SETUP);
+    run(HOUR + 2 * MINUTE);
+    assert_settled(2900, 0);
+}
+END_TEST
+
+START_TEST(timeout_is_never_overtaken_in_its_topic)
+{
+    begin(CONNECT_BLAME_UNLIKELY, false);
+    publish(1, 1, true);
+    publish(10, 1, false);
+    run(2 * HOUR);
+    ck_assert_uint_eq(w.dead + w.stored_at[1], 0);
+}
+END_TEST
+
+START_TEST(early_probe_comes_again_in_its_place)
+{
+    begin(CONNECT_BLAME_UNCLEAR, false);
+    publish(10, 1, false);
+    w.failing_percent = 100;
+    w.recovers_at_probe = true;
+    run(MINUTE);
+    assert_settled(0, 0);
+    ck_assert_uint_eq(w.duplicates, 1);
+}
+END_TEST
+
+START_TEST(random_failures_make_few_dead_letters)
+{
+    static const unsigned percent[] = {10, 50, 90}, dead_max[] = {0, 3, 40};
+    begin(CONNECT_BLAME_UNCLEAR, false);
+    publish(2000, TOPICS, false);
+    w.failing_percent = percent[_i];
+    run(100 * HOUR);
+    ck_assert_uint_le(w.dead, dead_max[_i]);
+    assert_settled(w.dead, w.dead);
+}
+END_TEST
+
+START_TEST(any_history_ends_with_each_message_settled)
+{
+    begin(CONNECT_BLAME_UNCLEAR, _i % 4 == 0);
+    rng_init(&w.rng, (uint64_t)_i);
+    for (int i = 0; i < 30; i++) {
+        publish(rng_between(&w.rng, 0, 50), rng_between(&w.rng, 1, 4),
+                rng_between(&w.rng, 0, 3) == 0);
+        w.blame =
+            (enum connect_blame)rng_between(&w.rng, CONNECT_BLAME_UNLIKELY, CONNECT_BLAME_MESSAGE);
+        w.failing_percent = 50 * (unsigned)rng_between(&w.rng, 0, 2);
+        w.recovers_at_probe = rng_between(&w.rng, 0, 3) == 0;
+        run(USEC_MSEC << rng_between(&w.rng, 0, 16));
+    }
+    w.blame = _i % 2 ? CONNECT_BLAME_MESSAGE : CONNECT_BLAME_UNCLEAR;
+    w.failing_percent = 0;
+    run(20 * HOUR);
+    ck_assert_uint_eq(w.confirmed + w.dead, w.count);
+}
+END_TEST
+
+Suite *triage_suite(void)
+{
+    Suite *s = suite_create("triage");
+    TCase *t = tcase_create("triage");
+    tcase_set_timeout(t, 60);
+    tcase_add_test(t, rejected_message_is_a_dead_letter_at_once);
+    tcase_add_loop_test(t, backlog_waits_for_a_target_that_rejects_all, 0, 4);
+    tcase_add_loop_test(t, outage_makes_no_dead_letter, 0, 4);
+    tcase_add_loop_test(t, message_that_fails_while_others_pass_is_set_aside, 0, 3);
+    tcase_add_loop_test(t, good_messages_pass_a_run_of_bad_ones, 0, 8);
+    tcase_add_test(t, broken_device_does_not_slow_the_others);
+    tcase_add_loop_test(t, bad_backlog_beyond_the_window_leaves_after_the_pause, 0, 2);
+    tcase_add_test(t, timeout_is_never_overtaken_in_its_topic);
+    tcase_add_test(t, early_probe_comes_again_in_its_place);
+    tcase_add_loop_test(t, random_failures_make_few_dead_letters, 0, 3);
+    tcase_add_loop_test(t, any_history_ends_with_each_message_settled, 0, 40);
+    suite_add_tcase(s, t);
+    return s;
+}
