@@ -24,7 +24,7 @@ struct sink {
     struct buf insert; /* the statement; empty: the columns are not known */
     struct buf parameter[CONNECT_SQL_PARAMETER_COUNT];
     struct connect_span span;
-    uint64_t stored_seq;
+    uint64_t table_seq, stored_seq; /* the positions of this table and of any */
     bool has_gap, is_sample;
     struct connect_result result;
     char state[6];     /* SQLSTATE */
@@ -190,8 +190,9 @@ static bool position_advance(struct sink *s)
     connect_sql_begin(&s->setup->def, &s->span, &sql);
     if (!execute(s, &sql))
         return false;
-    if (PQntuples(s->rows) == 0 || !str_to_u64(str_of(PQgetvalue(s->rows, 0, 0)), &s->stored_seq))
-        s->stored_seq = 0;
+    if (PQntuples(s->rows) == 0 || !str_to_u64(str_of(PQgetvalue(s->rows, 0, 0)), &s->table_seq) ||
+        s->table_seq == 0 || !str_to_u64(str_of(PQgetvalue(s->rows, 0, 1)), &s->stored_seq))
+        s->table_seq = s->stored_seq = 0;
     s->has_gap = s->stored_seq > 0 && s->stored_seq < s->span.from;
     return !s->has_gap || connect_result_set(&s->result, CONNECT_PASSING, "the table has a gap");
 }
@@ -202,7 +203,7 @@ static bool insert(struct sink *s)
     const char *value[CONNECT_SQL_PARAMETER_COUNT];
     int len[countof(value)], is_binary[countof(value)];
     s->parameter[CONNECT_SQL_AFTER].n = 0;
-    buf_put_u64(&s->parameter[CONNECT_SQL_AFTER], s->stored_seq);
+    buf_put_u64(&s->parameter[CONNECT_SQL_AFTER], s->table_seq);
     for (size_t i = 0; i < countof(value); i++) {
         value[i] = (const char *)s->parameter[i].p;
         len[i] = (int)s->parameter[i].n;

@@ -89,9 +89,12 @@ void connect_sql_begin(const struct definition_connector *def, const struct conn
                "(current_setting('synchronous_commit') <> 'off' "
                "OR set_config('synchronous_commit', 'on', true) = 'on') "
                "ON CONFLICT (target, queue) DO UPDATE SET previous = o.seq, "
-               "seq = greatest(o.seq, excluded.seq) RETURNING previous%c",
+               "seq = greatest(o.seq, excluded.seq) RETURNING previous, greatest(previous, (SELECT "
+               "max(seq) FROM ",
                (unsigned long long)span->queue_id, (unsigned long long)span->to,
-               span->to ? "true" : "false", 0);
+               span->to ? "true" : "false");
+    position_table_put(out, def->table);
+    buf_printf(out, " a WHERE a.queue = o.queue))%c", 0);
 }
 
 void connect_sql_describe(const struct definition_connector *def, struct buf *out)

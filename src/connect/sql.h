@@ -24,7 +24,8 @@ enum connect_sql_parameter {
 void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out);
 
 void connect_sql_create(const struct definition_connector *def, struct buf *out);
-/* Begins a transaction, and advances the position. Returns a row with the previous one, unless `to` is 0. */
+/* Begins a transaction, and advances the position. Unless `to` is 0, returns the previous one, and the
+ * highest one of all tables: an edit may have sent messages to another table for a while. */
 void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
                        struct buf *out);
 

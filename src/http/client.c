@@ -139,18 +139,11 @@ static void set_trust(struct http_client *c, CURL *easy, const char *ca_file)
     (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
 }
 
-/* The option for both parts of the login would decode a % in the password. */
 static void set_proxy(CURL *easy, const struct http_client_job *job)
 {
-    struct str password = buf_str(&job->proxy_login), user;
     (void)curl_easy_setopt(easy, CURLOPT_PROXY, job->proxy);
     (void)curl_easy_setopt(easy, CURLOPT_NOPROXY, "");
-    if (password.n == 0 || !str_next(&password, ':', &user))
-        return;
-    char *name = mem_dup(user.p, user.n);
-    (void)curl_easy_setopt(easy, CURLOPT_PROXYUSERNAME, name);
-    (void)curl_easy_setopt(easy, CURLOPT_PROXYPASSWORD, password.p);
-    mem_free(name);
+    (void)curl_easy_setopt(easy, CURLOPT_PROXYUSERPWD, (char *)job->proxy_login.p);
 }
 
 static void set_curl_options(CURL *easy, struct http_client_job *job)
@@ -436,8 +429,11 @@ static void request_copy(struct http_client_job *job, const struct http_client_r
     job->key_file = path_dup(r->key_file);
     job->proxy = path_dup(r->proxy);
     job->is_connect_only = r->is_connect_only;
+    for (size_t i = 0; i < r->proxy_login.n; i++) /* libcurl decodes the login */
+        buf_put_str(&job->proxy_login,
+                    r->proxy_login.p[i] == '%' ? STR("%25") : str_view(r->proxy_login.p + i, 1));
     if (r->proxy_login.n > 0)
-        buf_printf(&job->proxy_login, "%.*s%c", STR_ARG(r->proxy_login), 0);
+        buf_put_u8(&job->proxy_login, 0);
     job->content_type = r->content_type;
     job->answer_bytes_max = r->answer_bytes_max ? r->answer_bytes_max : ANSWER_BYTES_MAX;
     job->timeout_usec = r->timeout_usec;

@@ -136,6 +136,15 @@ def test_webhook_gets_json(w):
         assert parse(bodies(hook)[-1]) == {"t": batch} and queue_info(n, "dead")["queued"] == 0
 
 
+def test_proxy_gets_its_password_unchanged(w):
+    n, proxy = connect_node(w), single(w)
+    n.file("login", "ann:100%41:x\n")
+    command(w, n, "connector", "add", "hook", "http", "url=http://127.0.0.1:1/in", "filter=a", "proxy=" + proxy.url(), "proxyLoginFile=login")
+    assert_trial(w, n, "hook", 0, "status 204")
+    (url, (head, _)), = proxy.asked
+    assert url == "http://127.0.0.1:1/in" and base64.b64decode(head["Proxy-Authorization"].split()[1]) == b"ann:100%41:x"
+
+
 @slow("needs tinyproxy")
 def test_webhook_is_reached_through_a_proxy(w):
     n, port = connect_node(w), free_port()

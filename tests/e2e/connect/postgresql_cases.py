@@ -148,6 +148,17 @@ def test_dead_letters_and_removed_messages_are_no_gap(w):
     assert db.sql("SELECT payload FROM mqtt_messages ORDER BY id").split() == ['"info"', "0", "1", "2"]
 
 
+def test_messages_in_another_table_are_no_gap(w):
+    n, db = connect_node(w), Postgres(w)
+    command(w, n, "connector", "add", "db", *db.keys, "filter=a")
+    command(w, n, "queue", "set", "connector.db", "keep=1h")
+    for i, table in enumerate(["", "other", ""]):
+        command(w, n, "connector", "set", "db", "table=" + table)
+        publish_acked(connected(n), "a", str(i))
+        wait_backlog(n, "connector.db", 0)
+    assert db.received() == [("a", "0"), ("a", "2")]
+
+
 def test_pooled_connection_keeps_its_settings(w):
     n, db, port = connect_node(w), Postgres(w), free_port()
     with open(db.dir + "/pool.ini", "w") as f:
