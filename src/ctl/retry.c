@@ -93,6 +93,9 @@ static void result_print(const struct retry *r)
         return;
     }
     printf("%s: %llu\n", is_dry_run ? "would be retried" : "retried", r->count);
+    if (r->count + r->expired_count + r->unfit_count == 0)
+        puts("dead letters of a former deadLetterTopic may be in another queue: from=QUEUE names "
+             "it");
     if (r->expired_count > 0)
         printf("stay, as their messages have expired: %llu\n", r->expired_count);
     if (r->unfit_count > 0)

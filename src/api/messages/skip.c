@@ -60,12 +60,11 @@ static void on_removed(void *arg, enum outcome outcome, uint64_t count)
 static void on_published(void *arg, uint8_t reason)
 {
     struct skip *s = arg;
-    const char *refusal =
-        reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS
-            ? "the message stays: no queue and no subscriber would get its dead letter"
-        : reason == CODEC_MQTT_RC_QUOTA_EXCEEDED
-            ? "the message stays: the queue for its dead letter is full"
-            : NULL;
+    const char *refusal = reason == CODEC_MQTT_RC_NO_MATCHING_SUBSCRIBERS
+                              ? "the message stays: no queue would get its dead letter"
+                          : reason == CODEC_MQTT_RC_QUOTA_EXCEEDED
+                              ? "the message stays: the queue for its dead letter is full"
+                              : NULL;
     if (!end_if_failed(s, reason == 0 || refusal ? OUTCOME_OK : OUTCOME_E_UNAVAILABLE, refusal))
         stores_queue_remove(api_stores_client(s->request->api),
                             &(struct stores_removal){s->queue, &s->position, 1, /*is_dead=*/true},

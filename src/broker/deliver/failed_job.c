@@ -1,7 +1,7 @@
 /* Jobs that fail: they return to their queue, or become dead letters.
  *
  * 1. A job fails if the client refuses it, or leaves while it is the first one in flight.
- * 2. After its last attempt, a job is finished only when its dead letter has a receiver.
+ * 2. After its last attempt, a job is finished only when a queue has its dead letter.
  * 3. A dead letter that other queues have passed back has no last attempt, so it cannot circle.
  *
  * SPDX-License-Identifier: Apache-2.0 */

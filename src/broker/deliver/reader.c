@@ -71,7 +71,8 @@ static void label_set(struct broker_job *job)
     buf_deinit(&text);
 }
 
-/* A single reader must not pass the job, and gives up its turn instead. */
+/* A single reader must not pass the job, and gives up its turn instead. That counts as a failure, so that
+ * an alarm names the message. A connector raises its own. */
 static bool leave_to_others(struct broker_member *m, struct broker_job *job,
                             enum member_verdict verdict)
 {
@@ -83,13 +84,15 @@ static bool leave_to_others(struct broker_member *m, struct broker_job *job,
                             is_denied ? EVENT_SUB_ACTION_DISALLOW : EVENT_OVERSIZE_PACKET_DROPPED,
                             job->msg->topic, why);
     m->has_declined = true;
+    label_set(job);
     if (m->terms.is_single) {
+        if (m->machine.role != MEMBER_NO_ROLE && !broker_member_is_connector(m))
+            broker_job_finish(job, MEMBER_FAILED);
         broker_member_kick(
             m, is_denied ? SESSION_END_NOT_AUTHORIZED_CLIENT : SESSION_END_BY_SERVER,
             is_denied ? CODEC_MQTT_RC_NOT_AUTHORIZED : CODEC_MQTT_RC_PACKET_TOO_LARGE, why);
         return false;
     }
-    label_set(job);
     broker_job_finish(job, verdict);
     if (!is_denied && str_has_prefix(broker_member_filter(m), STR("$oshare/")))
         broker_member_stop(m, /*needs_successor=*/true); /* the next jobs must not pass it */

@@ -371,6 +371,8 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
     const struct broker_publish_done *done = p->waiting ? &p->waiting->done : NULL;
     if (unlikely(done && done->is_needed && !done->is_needed(done->arg)))
         return;
+    if (unlikely(p->msg->is_dead_letter) && broker_reserved_lacks_queue(p, t))
+        return;
     broker_observe(p->loop, p->tenant, METRIC_DIST_QOS0 + p->msg->qos,
                    p->msg->topic.n + p->msg->payload.n, 1);
     if (unlikely(p->conn && p->conn->settings->value.debug_mode_enabled))

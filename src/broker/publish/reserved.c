@@ -6,8 +6,10 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/reserved_priv.h"
 
+#include "broker/admit/connector_priv.h"
 #include "broker/report/report_priv.h"
 #include "definition/connector.h"
+#include "dist/index.h"
 #include "stores/accounts.h"
 #include "stores/queue.h"
 
@@ -54,4 +56,14 @@ bool broker_reserved_admit(const struct broker_conn *c, struct codec_msg *msg)
         broker_report_topic(c, EVENT_PUB_ACTION_DISALLOW, msg->topic,
                             "other queues pass the dead letters of this connector back to it");
     return !is_circling;
+}
+
+/* An older bilrost-connect would drop the dead letter. */
+bool broker_reserved_lacks_queue(const struct broker_publishing *p, const struct broker_targets *t)
+{
+    for (size_t i = 0; i < t->inbox_count; i++)
+        if (str_has_prefix(str_view(t->inbox[i]->client, t->inbox[i]->client_len),
+                           STR(STORES_QUEUE_PREFIX)))
+            return false;
+    return !p->conn || !broker_connector_may_be_older(p->loop);
 }

@@ -3,7 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/core/conn_priv.h"
+#include "broker/publish/publishing_priv.h"
 #include "definition/dead_letter.h"
 
 static inline bool broker_reserved_are_forged(const struct codec_msg *msg)
@@ -17,3 +17,6 @@ struct str broker_reserved_remove(struct broker_loop *l, struct str props);
 /* Sets is_dead_letter if c is a connector and the message is its dead letter. Returns false for one that
  * other queues have passed back to the connector, so that it cannot circle. */
 must_use bool broker_reserved_admit(const struct broker_conn *c, struct codec_msg *msg);
+/* Tells whether no named queue collects this dead letter. Then nobody gets it and its message stays, as a
+ * subscriber may only be watching. */
+bool broker_reserved_lacks_queue(const struct broker_publishing *p, const struct broker_targets *t);

@@ -136,6 +136,19 @@ def test_blocking_message_is_skipped(w):
     assert [int(m.payload) for m in take(reader(n, "jobs"), 4)] == [1, 3, 0, 2]
 
 
+@slow("waits for four failures")
+def test_message_that_a_single_reader_cannot_get_raises_an_alarm(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "singleReader=true")
+    publish_all(connected(n), "a", ["x" * 5000, "small"])
+    for _ in range(4):
+        c = reader(n, "jobs", p=[(0x27, 1000)])
+        assert c.recv().kind != PUBLISH
+    until(lambda: "(position 1)" in ctl(w, n, "status")[1])
+    command(w, n, "queue", "skip", "jobs")
+    assert take(reader(n, "jobs", p=[(0x27, 1000)]), 1)[0].payload == b"small"
+
+
 def test_dead_letters_of_a_connector_are_retried(w):
     status = [422]
     n, hook = connect_node(w), Webhook(w, lambda *_: status[0])

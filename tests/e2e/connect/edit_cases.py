@@ -44,7 +44,7 @@ def test_each_dead_letter_has_a_queue(w):
     command(w, n, "queue", "add", "jobs", "b", "attempts=1", "deadLetterTopic=errors/jobs")
     assert queue_info(n, "dead")["definition"]["filter"] == ["$dead/#", "errors/out", "errors/jobs"]
     command(w, n, "--yes", "queue", "remove", "dead")
-    p, c = connected(n), reader(n, "jobs")
+    p, c = subscribed(n, "errors/#", 0), reader(n, "jobs")
     for topic in "ab":
         publish_acked(p, topic, "x")
 
