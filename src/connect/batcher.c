@@ -12,6 +12,7 @@
 #include "connect/position.h"
 
 #define BATCH_BYTES_MAX ((size_t)512 << 10)
+#define LATE_USEC (USEC_SEC / 2) /* a sink that has its own timeout reports first */
 
 struct lane {
     struct batcher *batcher;
@@ -19,7 +20,7 @@ struct lane {
     struct connect_batch batch;
     size_t count_max;
     size_t dead_count; /* dead letters on their way */
-    usec_t backoff_usec;
+    usec_t backoff_usec, written_at;
     struct net_defer start;
     struct net_timer timer; /* the next attempt, or the timeout of this one */
     bool is_writing, is_held, is_failing;
@@ -139,7 +140,8 @@ static void lane_start(void *arg)
         return;
     }
     l->is_writing = true;
-    net_timer_set(b->loop, &l->timer, net_loop_now(b->loop) + b->run->setup->timeout_usec);
+    l->written_at = net_loop_now(b->loop);
+    net_timer_set(b->loop, &l->timer, l->written_at + b->run->setup->timeout_usec + LATE_USEC);
     b->ops->write(b->sink, &l->batch);
 }
 
@@ -226,7 +228,9 @@ static void on_done(struct connect_batch *batch)
         return;
     }
     if (left == 0) {
-        l->count_max = usec_min(2 * l->count_max, b->run->setup->def.batch_max);
+        if (net_loop_now(b->loop) - l->written_at <
+            b->run->setup->timeout_usec / 3) /* twice as many fit */
+            l->count_max = usec_min(2 * l->count_max, b->run->setup->def.batch_max);
         connect_position_note_stored(&b->position, batch);
     } else if (left > 1) {
         l->count_max = left / 2;

@@ -146,6 +146,15 @@ static void on_check(struct connect_trial *check)
                               &check->result);
 }
 
+/* A message that hangs would wander from host to host, and never be judged. */
+static bool may_be_local(const struct connect_connector *c, const struct connect_result *fault)
+{
+    if (fault->code == CONNECT_CODE_TIMEOUT)
+        return c->run->triage.judge.failed_count > 1;
+    return fault != &c->health.part[CONNECT_PUBLISHER] &&
+           (fault->blame == CONNECT_BLAME_TARGET || fault->blame == CONNECT_BLAME_UNLIKELY);
+}
+
 /* The reader connects again, and is then the last one in line. */
 void connect_connector_compare(struct connect_connector *c, const struct codec_json *hosts)
 {
@@ -156,13 +165,13 @@ void connect_connector_compare(struct connect_connector *c, const struct codec_j
     if (c->has_reader && !c->run && !c->check.state &&
         connect_succession_needs_check(hosts, checked_sec, h->check.fault != CONNECT_OK))
         connect_trial_begin(&c->check);
-    if (!c->run || !fault || fault == &h->part[CONNECT_PUBLISHER] ||
-        (fault->blame != CONNECT_BLAME_TARGET && fault->blame != CONNECT_BLAME_UNLIKELY))
+    if (!c->run || !fault || !may_be_local(c, fault))
         return;
     struct str next = connect_succession_find(hosts, (now - h->failing_since) / USEC_SEC,
                                               c->run->triage.judge.passed_at != 0);
     if (next.n == 0)
         return;
+    connect_receiver_acknowledge_finished(&c->run->queue);
     h->yielded_at = now;
     connect_link_fail(&c->reader, CONNECT_PASSING,
                       "this host yields, as %.*s reaches the target; here: %s", STR_ARG(next),

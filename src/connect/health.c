@@ -84,8 +84,11 @@ void connect_health_note_check(struct connect_health *h, const struct connect_re
 void connect_health_note_gap(struct connect_health *h, const struct connect_result *r,
                              bool needs_alarm)
 {
-    error_note(h, r, /*is_new=*/true);
-    if (needs_alarm) {
+    if (!needs_alarm) {
+        log_line(h->setup->env->log, LOG_LEVEL_NOTICE, "connector.gap", "%s: %s", h->setup->name.p,
+                 r->text);
+    } else {
+        error_note(h, r, /*is_new=*/true);
         h->gap = *r;
         h->gap_at = now_of(h);
     }

@@ -118,7 +118,8 @@ static void result_set(struct request *r)
                            STR_ARG(text));
     b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
     b->result.blame = blame_of(r);
-    b->result.code = (unsigned)job->status;
+    b->result.code = job->outcome == HTTP_CLIENT_E_TIMEOUT && job->was_sent ? CONNECT_CODE_TIMEOUT
+                                                                            : (unsigned)job->status;
 }
 
 static void on_answer(struct http_client_job *job)

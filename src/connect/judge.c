@@ -8,6 +8,7 @@
 /* The first repeats have no probe between them. A load balancer could give each probe to its good server. */
 #define PROBE_FAILURES 4u
 #define OVERTAKE_FAILURES 7u
+#define TIMEOUT_STRIKES 4u
 #define PROBE_SHARE 20u /* of the waiting time, so an outage rarely ends during a probe */
 #define WAIT_USEC_MIN (25 * USEC_MSEC)
 #define WAIT_USEC_MAX (10 * USEC_SEC)
@@ -48,10 +49,12 @@ static void failure_note(struct connect_judge *j, const struct connect_attempt *
     bool is_new = e->failed_at <= j->acquitted_at && e->strike_count == 0;
     j->failed_count += e->failed_at <= j->passed_at;
     e->failed_at = ++j->clock;
-    if (e->failure_count++ == 0)
+    if (e->failure_count++ == 0) {
         e->first_failed_at = j->clock;
+        e->first_failed_time = a->now;
+    }
     if (!a->is_probe && j->do_others_pass && j->passed_at > e->first_failed_at)
-        e->strike_count++;
+        e->strike_count += a->code == CONNECT_CODE_TIMEOUT ? TIMEOUT_STRIKES : 1;
     else if (is_new)
         j->do_others_pass = false;
 }
@@ -84,9 +87,11 @@ bool connect_judge_fail(struct connect_judge *j, const struct connect_attempt *a
     if (a->is_probe)
         return false;
     unsigned proven = proven_count(j, a);
-    bool is_bad = is_rejection(j, a)
-                      ? a->seq < j->probed_seq || j->rejected_count++ < CONNECT_JUDGE_CREDIT
-                      : a->evidence->strike_count >= CONNECT_JUDGE_STRIKES >> proven;
+    bool is_bad = a->blame != CONNECT_BLAME_MESSAGE &&
+                  a->evidence->strike_count >= CONNECT_JUDGE_STRIKES >> proven;
+    if (!is_bad && is_rejection(j, a))
+        is_bad = a->seq < j->probed_seq ||
+                 (a->blame >= CONNECT_BLAME_UNCLEAR && j->rejected_count++ < CONNECT_JUDGE_CREDIT);
     if (is_bad && a->blame != CONNECT_BLAME_MESSAGE) {
         j->proven_code = a->code;
         j->proven_count = proven + (proven < PROVEN_COUNT);
@@ -101,11 +106,15 @@ struct connect_plan connect_judge_plan(const struct connect_judge *j,
     const struct connect_evidence *e = a->evidence;
     uint32_t count = j->do_others_pass && e->strike_count > 0 ? e->strike_count : e->failure_count;
     usec_t wait = usec_min(WAIT_USEC_MIN << usec_min(count, 16), WAIT_USEC_MAX);
+    bool may_overtake =
+        a->blame >= CONNECT_BLAME_UNCLEAR || a->now - e->first_failed_time >= j->pause_usec_max;
+    if (a->code == CONNECT_CODE_TIMEOUT)
+        return (struct connect_plan){true, may_overtake, 0, wait};
     if (is_rejection(j, a))
-        return (struct connect_plan){true, a->blame >= CONNECT_BLAME_UNCLEAR, USEC_SEC, wait};
+        return (struct connect_plan){true, may_overtake, USEC_SEC, wait};
     return (struct connect_plan){.needs_probe = e->failure_count >= PROBE_FAILURES,
-                                 .may_overtake = a->blame == CONNECT_BLAME_UNCLEAR &&
-                                                 e->failure_count >= OVERTAKE_FAILURES,
+                                 .may_overtake =
+                                     may_overtake && e->failure_count >= OVERTAKE_FAILURES,
                                  .probe_usec = j->do_others_pass ? 0 : wait / PROBE_SHARE,
                                  .wait_usec = e->failure_count > 1 ? wait : 0};
 }

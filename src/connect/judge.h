@@ -13,6 +13,8 @@
 #define CONNECT_JUDGE_STRIKES 8u    /* other failures of a message while the rest passes */
 #define CONNECT_JUDGE_RELEASE 1000u /* dead letters after the first long pause */
 
+#define CONNECT_CODE_TIMEOUT 1u /* each such attempt holds up all messages, so few must suffice */
+
 /* What the code of a failure suggests. */
 enum connect_blame {
     CONNECT_BLAME_TARGET, /* it has not looked at the message */
@@ -26,6 +28,7 @@ enum connect_blame {
 struct connect_evidence {
     uint64_t first_failed_at, failed_at;
     uint32_t failure_count, strike_count;
+    usec_t first_failed_time;
 };
 
 /* Of a single message. A probe is sent ahead of one that fails. */

@@ -33,11 +33,12 @@ void connect_position_plan(const struct connect_position *p, struct connect_batc
 static void gap_report(struct connect_position *p)
 {
     struct connect_result r;
-    connect_result_set(&r, CONNECT_PASSING,
-                       "the messages at the positions %llu to %llu are missing in the table: the "
-                       "database has lost them%s",
-                       (unsigned long long)p->stored_seq + 1, (unsigned long long)p->expected_seq,
-                       p->is_certain ? "" : ", unless they were purged, expired or dead letters");
+    connect_result_set(
+        &r, CONNECT_PASSING,
+        "the messages at the positions %llu to %llu are missing in the table: the "
+        "database has lost them%s",
+        (unsigned long long)p->stored_seq + 1, (unsigned long long)p->expected_seq,
+        p->is_certain ? "" : ", unless they were purged, skipped, expired or dead letters");
     connect_health_note_gap(p->run->health, &r, /*needs_alarm=*/!p->is_explained);
 }
 

@@ -15,6 +15,7 @@
 #include "net/clock.h"
 
 #define UNDEFINED_TABLE "42P01"
+#define QUERY_CANCELED "57014"
 
 struct sink {
     struct connect_setup *setup;
@@ -214,10 +215,12 @@ static bool insert(struct sink *s)
         complete(s, PQsendQuery(s->conn,
                                 s->span.to ? "COMMIT" : "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK")))
         return true;
-    if (s->result.fault != CONNECT_REJECTED && s->state[0] &&
-        !is_in(s->state, "08 25 40 53 55 57 58 "))
+    bool is_late =
+        strcmp(s->state, QUERY_CANCELED) == 0 || PQtransactionStatus(s->conn) == PQTRANS_ACTIVE;
+    if (is_late || (s->result.fault != CONNECT_REJECTED && s->state[0] &&
+                    !is_in(s->state, "08 25 40 53 55 57 58 ")))
         s->result.blame = CONNECT_BLAME_UNLIKELY;
-    s->result.code = (unsigned)hash_str(str_of(s->state), 0);
+    s->result.code = is_late ? CONNECT_CODE_TIMEOUT : (unsigned)hash_str(str_of(s->state), 0);
     return false;
 }
 
@@ -246,13 +249,26 @@ static bool create_if_missing(struct sink *s)
 static bool adapt(struct sink *s)
 {
     struct connect_result failure = s->result;
-    if (failure.blame == CONNECT_BLAME_TARGET)
+    if (failure.blame == CONNECT_BLAME_TARGET || failure.code == CONNECT_CODE_TIMEOUT)
         return create_if_missing(s);
     uint64_t before = hash_str(buf_str(&s->insert), 0);
     if (!roll_back(s) || !describe(s))
         return create_if_missing(s);
     s->result = failure;
     return hash_str(buf_str(&s->insert), 0) != before;
+}
+
+/* A constraint may only dislike the invented topic or payload. */
+static void sample_judge(struct sink *s)
+{
+    struct connect_result failure = s->result;
+    struct buf sql = {0};
+    connect_sql_is_used(&s->setup->def, &sql);
+    bool is_used = !s->hits_any_row && s->conn && execute(s, &sql) && PQntuples(s->rows) > 0;
+    buf_deinit(&sql);
+    connect_result_set(&s->result, is_used ? CONNECT_OK : CONNECT_SETUP,
+                       "the login works, but %s%s rejects a sample row: %s", s->setup->def.table.p,
+                       is_used ? ", which is in use," : "", failure.text);
 }
 
 static void work(void *arg)
@@ -267,9 +283,7 @@ static void work(void *arg)
              PQtransactionStatus(s->conn) != PQTRANS_IDLE)
         disconnect(s);
     if (s->is_sample && s->result.fault == CONNECT_REJECTED)
-        connect_result_set(&s->result, s->hits_any_row ? CONNECT_SETUP : CONNECT_OK,
-                           "the login works, but %s rejects a sample row: %s", table,
-                           s->result.text);
+        sample_judge(s);
     PQclear(s->rows);
     s->rows = NULL;
     for (size_t i = 0; i < countof(s->parameter); i++)

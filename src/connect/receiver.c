@@ -6,6 +6,7 @@
 #include "net/clock.h"
 
 #define BYTES_MAX ((size_t)2 << 20)
+#define PROBING_BYTES_MAX ((size_t)16 << 20)
 
 /* Each write of acknowledgements costs the cluster a replicated command. */
 #define ACKS_USEC (20 * USEC_MSEC)
@@ -54,8 +55,9 @@ static void pace(struct connect_receiver *r)
         connect_link_fail(r->link, CONNECT_PASSING,
                           "connecting again for the messages that had to wait");
     else if (r->link)
-        connect_link_set_paused(r->link, r->bytes > BYTES_MAX && !r->is_ignoring &&
-                                             !(r->needs_probe && r->items.next == r->items.prev));
+        connect_link_set_paused(r->link,
+                                r->bytes > (r->needs_probes ? PROBING_BYTES_MAX : BYTES_MAX) &&
+                                    !r->is_ignoring);
 }
 
 void connect_receiver_ignore(struct connect_receiver *r)

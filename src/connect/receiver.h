@@ -39,7 +39,7 @@ struct connect_receiver {
      * that the broker sends these messages again. */
     bool is_ignoring;
     bool was_paused;
-    bool needs_probe; /* it reads a second message, however large the first one is */
+    bool needs_probes; /* it takes more memory, to find a good message behind large bad ones */
     struct buf scratch;
     struct buf acks; /* for the queue: they wait for further ones */
     struct net_timer timer;

@@ -170,7 +170,7 @@ static void on_triage_timer(void *arg, usec_t now)
 {
     struct connect_run *run = arg;
     usec_t at = connect_triage_step(&run->triage, now);
-    run->queue.needs_probe = run->triage.is_examining;
+    run->queue.needs_probes = run->triage.is_examining;
     if (at == USEC_NEVER)
         return;
     connect_receiver_acknowledge_finished(&run->queue);
@@ -340,6 +340,7 @@ struct connect_run *connect_run_free(struct connect_run *run)
     connect_sender_deinit(&run->sender);
     connect_target_ops_of(run->setup)->close(run->target);
     connect_link_deinit(&run->publisher, run->setup->def.state_topic.n > 0);
+    connect_receiver_acknowledge_finished(&run->queue);
     connect_receiver_deinit(&run->queue);
     connect_receiver_deinit(&run->own);
     connect_health_set_active(run->health, false);

@@ -97,6 +97,16 @@ void connect_sql_begin(const struct definition_connector *def, const struct conn
     buf_printf(out, " a WHERE a.queue = o.queue))%c", 0);
 }
 
+void connect_sql_is_used(const struct definition_connector *def, struct buf *out)
+{
+    out->n = 0;
+    buf_put_str(out, STR("SELECT 1 FROM "));
+    position_table_put(out, def->table);
+    buf_put_str(out, STR(" WHERE target = "));
+    literal_put(out, def->table);
+    buf_put_u8(out, 0);
+}
+
 void connect_sql_describe(const struct definition_connector *def, struct buf *out)
 {
     struct buf table = {0};

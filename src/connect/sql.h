@@ -29,6 +29,9 @@ void connect_sql_create(const struct definition_connector *def, struct buf *out)
 void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
                        struct buf *out);
 
+/* Returns a row if the table has a position. */
+void connect_sql_is_used(const struct definition_connector *def, struct buf *out);
+
 /* Returns a row with these texts for each column of the table. */
 void connect_sql_describe(const struct definition_connector *def, struct buf *out);
 struct connect_sql_column {

@@ -4,13 +4,15 @@
 #include "definition/connector.h"
 
 #define GET(j, key) codec_json_get(j, key)
-#define FAILING_SEC_MAX 60u    /* a shorter outage of a target raises no alarm */
-#define STANDBY_SEC_MAX 10u    /* a standby reconnects after each edit */
+#define FAILING_SEC_MAX 60u /* a shorter outage of a target raises no alarm */
+#define STANDBY_SEC_MAX 10u /* a standby reconnects after each edit */
+#define YIELDED_SEC_MAX 900u
 #define REJECTED_SEC_MAX 3600u /* of the alarm about a dead letter */
 
 struct subject {
     struct api_alarms *alarms;
     const char *name;
+    struct str tenant;
 };
 
 struct alarm {
@@ -27,8 +29,13 @@ static void alarm_add(const struct subject *s, struct alarm a)
     buf_put_str(&what, a.detail ? STR(": ") : STR(""));
     escape_put(&what, codec_json_text(a.detail));
     buf_put_u8(&what, 0);
-    buf_printf(&remedy, "%s%s%c", a.remedy,
-               strchr(" .", a.remedy[strlen(a.remedy) - 1]) ? s->name : "", 0);
+    buf_printf(&remedy, "%s%s", a.remedy,
+               strchr(" .", a.remedy[strlen(a.remedy) - 1]) ? s->name : "");
+    if (strstr(a.remedy, "queue") && !str_eq(s->tenant, STR("default"))) {
+        buf_put_str(&remedy, STR("; these commands need --tenant "));
+        escape_put(&remedy, s->tenant);
+    }
+    buf_put_u8(&remedy, 0);
     api_alarm_add(s->alarms, a.level, (char *)what.p, (char *)remedy.p);
     buf_deinit(&what);
     buf_deinit(&remedy);
@@ -59,21 +66,29 @@ static void check_active(const struct subject *s, const struct codec_json *repor
         alarm_add(s, a);
 }
 
-static void check_standby(const struct subject *s, const struct codec_json *host)
+/* While the active host fails too, the target is probably down for all. A check cannot see each fault that
+ * has made a host yield, such as a wrong token. */
+static void check_standby(const struct subject *s, const struct codec_json *host, bool is_running)
 {
     bool is_failing = codec_json_u64(GET(host, "failingSeconds")) >= STANDBY_SEC_MAX;
-    const struct codec_json *error = GET(host, is_failing ? "error" : "standbyError");
-    if (error && !GET(host, "activeAt"))
-        alarm_add(s, (struct alarm){"warning", "could not take over on the standby ",
-                                    "repair that host, then: bilrostctl connector test ",
-                                    GET(host, "host"), error});
+    const struct codec_json *yielded = GET(host, "yieldedSecondsAgo");
+    struct alarm a = {"warning", "could not take over on the standby ",
+                      "remove the cause, then: bilrostctl connector test ", GET(host, "host"),
+                      is_running ? GET(host, is_failing ? "error" : "standbyError") : NULL};
+    if (!a.detail && yielded && codec_json_u64(yielded) < YIELDED_SEC_MAX) {
+        a.what = "has recently failed on ";
+        a.detail = GET(host, "error");
+    }
+    if (a.detail && !GET(host, "activeAt"))
+        alarm_add(s, a);
 }
 
 void api_connector_alarms(struct api_alarms *alarms, struct str connector,
                           const struct codec_json *report, bool has_service)
 {
     struct codec_json *c = api_json_parse(connector);
-    struct subject s = {alarms, codec_json_text(GET(c, "name")).p};
+    struct subject s = {alarms, codec_json_text(GET(c, "name")).p,
+                        codec_json_text(GET(GET(c, "definition"), "tenant"))};
     if (has_service)
         check_active(&s, report);
     else
@@ -83,8 +98,7 @@ void api_connector_alarms(struct api_alarms *alarms, struct str connector,
                                  .remedy = "install bilrost-connect on the hosts, and start it"});
     for (size_t i = 0; i < codec_json_count(GET(c, "hosts")); i++) {
         const struct codec_json *host = codec_json_at(GET(c, "hosts"), i);
-        if (has_state(report, "running")) /* otherwise the target is probably down for all */
-            check_standby(&s, host);
+        check_standby(&s, host, has_state(report, "running"));
         if (GET(host, "gap"))
             alarm_add(&s, (struct alarm){.level = "warning",
                                          .what = "has a gap",

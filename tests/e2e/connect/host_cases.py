@@ -6,9 +6,10 @@ from api import READ, api_request
 from case_runner import slow
 from clients import connected, publish_acked
 from clusters import ready_cluster, wait_replicated
-from connectors import Host, assert_trial, command, wait_state
+from connectors import Host, assert_trial, command, dead_letters, wait_backlog, wait_state
 from ctl import wait_for_status
 from deadlines import DEADLINE
+from queues import numbers
 from targets import Picky
 from waiting import assert_equal, retry, until
 
@@ -56,3 +57,15 @@ def test_host_stays_while_the_target_is_down_for_all(w):
         time.sleep(1)
     hook.start()
     until(lambda: hook.got)
+
+
+def test_message_that_hangs_does_not_move_the_connector(w):
+    hook, active, _ = two_hosts(w)
+    n, hook.status = active.node, lambda body: time.sleep(100) if body == "hang" else 204
+    command(w, n, "connector", "set", "out", "timeout=15", "filter=a/#")
+    p = connected(n)
+    for body in ["hang"] + numbers(100):
+        publish_acked(p, "a/" + body, body)
+    wait_backlog(n, "connector.out", 0, within=3 * DEADLINE)
+    assert sorted(hook.bodies(), key=int) == numbers(100) and dead_letters(n, 1)[0][1] == b"hang"
+    assert not any("yieldedSecondsAgo" in h for h in wait_state(n, "out", "running")["hosts"])

@@ -86,6 +86,18 @@ def test_postgresql_gets_the_types_of_its_columns(w):
     assert [x[:2] for x in dead_letters(n, 2)] == [("a", b"warm"), ("long", b"1")]
 
 
+def test_batches_shrink_for_a_slow_table(w):
+    n, db = connect_node(w), Postgres(w)
+    db.create("mqtt_messages", topic="text CHECK (topic = 'a/1')", pause="text DEFAULT pg_sleep(0.3)::text")
+    command(w, n, "connector", "add", "db", *db.keys, "filter=a/#", "timeout=3", "disabled=true")
+    assert_trial(w, n, "db", 1, "rejects a sample row")
+    publish_all(connected(n), "a/1", numbers(30))
+    command(w, n, "connector", "set", "db", "disabled=")
+    wait_backlog(n, "connector.db", 0)
+    assert [body for _, body in db.received()] == numbers(30)
+    assert_trial(w, n, "db", 0, "which is in use")
+
+
 def test_documented_grants_suffice(w):
     n, db = connect_node(w), Postgres(w)
     with open(os.path.join(TOP, "docs/CONNECTORS.md")) as f:

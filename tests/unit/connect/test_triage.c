@@ -23,7 +23,7 @@ static struct world {
     /* the target */
     enum connect_blame blame;
     unsigned failing_percent;
-    bool recovers_at_probe, is_bad[COUNT_MAX];
+    bool times_out, recovers_at_probe, is_bad[COUNT_MAX];
     size_t stored_at[COUNT_MAX], confirmed_at[TOPICS], duplicates; /* _at: numbers of attempts */
 } w;
 
@@ -94,7 +94,7 @@ static void answer(struct connect_item *item)
     struct connect_result r = {.fault = w.blame == CONNECT_BLAME_MESSAGE ? CONNECT_REJECTED
                                                                          : CONNECT_PASSING,
                                .blame = w.blame,
-                               .code = w.blame};
+                               .code = w.times_out ? CONNECT_CODE_TIMEOUT : w.blame};
     w.now += 2 * USEC_MSEC;
     w.attempts++;
     if (item->is_probe && w.recovers_at_probe)
@@ -232,13 +232,42 @@ START_TEST(bad_backlog_beyond_the_window_leaves_after_the_pause)
 }
 END_TEST
 
-START_TEST(timeout_is_never_overtaken_in_its_topic)
+START_TEST(usual_error_is_overtaken_in_its_topic_only_after_the_pause)
 {
     begin(CONNECT_BLAME_UNLIKELY, false);
     publish(1, 1, true);
     publish(10, 1, false);
-    run(2 * HOUR);
+    run(59 * MINUTE);
     ck_assert_uint_eq(w.dead + w.stored_at[1], 0);
+    run(2 * MINUTE);
+    assert_settled(1, 0);
+}
+END_TEST
+
+START_TEST(message_that_hangs_costs_three_timeouts)
+{
+    begin(CONNECT_BLAME_UNLIKELY, false);
+    w.times_out = true;
+    publish(1, 1, true);
+    publish(100, TOPICS, false);
+    run(MINUTE);
+    assert_settled(1, 0);
+    ck_assert_uint_eq(w.attempts, 103);
+}
+END_TEST
+
+START_TEST(outage_after_bad_messages_with_its_code_makes_no_dead_letter)
+{
+    begin(CONNECT_BLAME_UNLIKELY, false);
+    publish(5, 1, true);
+    publish(100, TOPICS, false);
+    run(MINUTE);
+    w.failing_percent = 100;
+    publish(100, TOPICS, false);
+    run(MINUTE);
+    w.failing_percent = 0;
+    run(MINUTE);
+    assert_settled(5, 0);
 }
 END_TEST
 
@@ -298,10 +327,12 @@ Suite *triage_suite(void)
     tcase_add_loop_test(t, good_messages_pass_a_run_of_bad_ones, 0, 8);
     tcase_add_test(t, broken_device_does_not_slow_the_others);
     tcase_add_loop_test(t, bad_backlog_beyond_the_window_leaves_after_the_pause, 0, 2);
-    tcase_add_test(t, timeout_is_never_overtaken_in_its_topic);
+    tcase_add_test(t, usual_error_is_overtaken_in_its_topic_only_after_the_pause);
     tcase_add_test(t, early_probe_comes_again_in_its_place);
     tcase_add_loop_test(t, random_failures_make_few_dead_letters, 0, 3);
     tcase_add_loop_test(t, any_history_ends_with_each_message_settled, 0, 40);
+    tcase_add_test(t, message_that_hangs_costs_three_timeouts);
+    tcase_add_test(t, outage_after_bad_messages_with_its_code_makes_no_dead_letter);
     suite_add_tcase(s, t);
     return s;
 }
