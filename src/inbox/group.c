@@ -18,6 +18,7 @@ void inbox_command_join(struct buf *out, const struct inbox_join *j)
     inbox_put_u64(out, INBOX_TAG(join_command, version), j->version);
     inbox_put_u64(out, INBOX_TAG(join_command, role), j->role);
     inbox_put_u64(out, INBOX_TAG(join_command, member_max), j->member_max);
+    inbox_put_u64(out, INBOX_TAG(join_command, takes_due_first), j->takes_due_first);
 }
 
 void inbox_command_progress(struct buf *out, const struct inbox_progress *p)
@@ -203,7 +204,7 @@ static struct inbox_member *member_add(struct inbox_apply_ctx *st, struct inbox_
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         member_remove(st, s, g->member[i]);
     }
-    if (g->member_count == 1)
+    if (g->member_count == 1 && (!f->takes_due_first || inbox_retry_has_others(g)))
         inbox_retry_postpone(st, s);
     roles_changed(st, s);
     s->detached_hlc = 0;

@@ -35,7 +35,8 @@ struct inbox_join {
     uint64_t credit;
     uint64_t version; /* of a named queue: INBOX_E_CONFLICT if it has another one */
     enum inbox_role role;
-    uint32_t member_max; /* not 0, in format 4: INBOX_E_FULL if it has so many other members */
+    uint32_t member_max;  /* not 0, in format 4: INBOX_E_FULL if it has so many other members */
+    bool takes_due_first; /* format 5: a failed message that is due waits again only for others */
 };
 /* The reply has incarnation and attach_seq, and in `next` the number of the next lease. */
 void inbox_command_join(struct buf *out, const struct inbox_join *j);

@@ -154,6 +154,8 @@ int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
 
 /* Counts a delivery that has failed or has no result, and plans the next one. */
 void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
+/* Tells whether messages wait that have not failed themselves. */
+bool inbox_retry_has_others(const struct inbox_group *g);
 /* The group has a member again. */
 void inbox_retry_postpone(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Ends the waits that are over. False: there were none. */

@@ -54,6 +54,19 @@ void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         delay(st, s, l, delay_ms_of(g, l));
 }
 
+/* Without them, a worker that stays for a few seconds would never get a postponed message. */
+bool inbox_retry_has_others(const struct inbox_group *g)
+{
+    for (size_t i = 0; i < g->lane_count; i++) {
+        if (g->lane[i].taken < g->lane[i].next)
+            return true;
+        list_each_item (l, &g->lane[i].returned, const struct inbox_lease, member_link)
+            if (l->failures < DELAYED_FROM)
+                return true;
+    }
+    return false;
+}
+
 /* The only worker may take longer to restart than its message waits. It would get nothing else done. */
 void inbox_retry_postpone(struct inbox_apply_ctx *st, struct inbox_session *s)
 {

@@ -52,11 +52,12 @@ enum inbox_fill inbox_room_fill(const struct inbox_session *s)
     uint64_t bytes = inbox_queue_bytes(s), count = inbox_queue_count(s);
     if (n->byte_max == 0 || count == 0)
         return INBOX_FILL_LOW;
-    if (bytes + bytes / count > n->byte_max)
-        return INBOX_FILL_FULL;
-    if (bytes < n->byte_max / 100 * INBOX_FILL_HIGH_PERCENT)
+    bool is_high = bytes >= n->byte_max / 100 * INBOX_FILL_HIGH_PERCENT;
+    bool lacks_room = bytes + bytes / count > n->byte_max; /* for a usual message */
+    if (!is_high && !lacks_room)
         return INBOX_FILL_LOW;
-    return bytes + n->refused_size > n->byte_max ? INBOX_FILL_FULL : INBOX_FILL_HIGH;
+    return (is_high && lacks_room) || bytes + n->refused_size > n->byte_max ? INBOX_FILL_FULL
+                                                                            : INBOX_FILL_HIGH;
 }
 
 /* --- asking before an insert */

@@ -31,6 +31,14 @@ def test_full_queue_is_named_and_refuses_before_others_get_the_message(w):
     until(lambda: "maxBytes" not in ctl(w, n, "status")[1])
 
 
+def test_one_large_message_makes_no_full_queue(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "maxBytes=100KB")
+    for reason, text in [(0, r"has 5\d % of its maxBytes"), (0x97, "is full")]:
+        assert connected(n).publish("a", KB * 55, 1) == reason
+        wait_for_status(w, n, text)
+
+
 def test_full_queue_is_known_to_a_node_after_one_refusal_at_most(w):
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)

@@ -141,6 +141,21 @@ def test_consumer_that_keeps_crashing_raises_an_alarm(w):
         until(lambda: "has come back" not in ctl(w, n, "status")[1])
 
 
+@slow("waits for three delays")
+def test_consumer_that_stays_for_a_moment_gets_a_failed_job(w):
+    def visit(name):
+        c = connected(w, name, **PERSISTENT)
+        p = c.recv(0.9)  # less than the shortest delay
+        c.disconnect()
+        return p and p.payload == b"5"
+    for flt, t in each_group(w):
+        offline_session(w.port, name := unique_name("cron"), flt, 1)
+        publish_acked(connected(w), t, "5")
+        for _ in range(2):
+            crash(w, name, set())
+        until(lambda name=name: visit(name))
+
+
 def test_consumers_that_are_absent_do_not_fill_a_group(w):
     n, _ = api_node(w, config="tenants : { default : { MaxSharedGroupMembers = 2; }; };\n")
     for flt, t in each_group(w, n):
