@@ -62,6 +62,7 @@ static bool on_suback(struct connect_connector *c, struct codec_mqtt_packet *p)
         return false;
     uint8_t code = (uint8_t)ack.codes.p[0];
     if (code == 1) {
+        connect_health_forget_passing(&c->health, CONNECT_READER);
         connect_health_set(&c->health, CONNECT_READER, NULL);
     } else if (code == 0) {
         connect_link_fail(&c->reader, CONNECT_SETUP, "the queue needs QoS 1, but 0 is granted");

@@ -49,6 +49,13 @@ void connect_health_set(struct connect_health *h, enum connect_part part,
              h->setup->name.p);
 }
 
+void connect_health_forget_passing(struct connect_health *h, enum connect_part part)
+{
+    if (h->part[part].fault == CONNECT_PASSING && h->yielded_at == 0 &&
+        strcmp(h->part[part].text, h->last_error.text) == 0)
+        h->error_at = 0;
+}
+
 void connect_health_set_active(struct connect_health *h, bool is_active)
 {
     h->active_at = is_active ? net_clock_wall() : 0;

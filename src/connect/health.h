@@ -31,6 +31,8 @@ struct connect_health {
 void connect_health_set(struct connect_health *h, enum connect_part part,
                         const struct connect_result *r);
 void connect_health_set_active(struct connect_health *h, bool is_active);
+/* Each edit interrupts the reader. That must not stay as the last error. */
+void connect_health_forget_passing(struct connect_health *h, enum connect_part part);
 void connect_health_note_rejected(struct connect_health *h, struct str topic, const char *reason);
 void connect_health_note_check(struct connect_health *h, const struct connect_result *r);
 void connect_health_note_gap(struct connect_health *h, const struct connect_result *r,

@@ -56,7 +56,8 @@ static void check_active(const struct subject *s, const struct codec_json *repor
         a.remedy = "wait some seconds; if it stays: journalctl -u bilrost-connect";
     } else if (is_paused || codec_json_u64(GET(report, "failingSeconds")) >= FAILING_SEC_MAX) {
         a.what = is_paused ? "is paused" : "does not reach its target";
-        a.remedy = "its messages wait; find the cause: bilrostctl connector test ";
+        a.remedy = "its messages wait; bilrostctl connector test NAME finds the cause; if only the "
+                   "first message is bad: bilrostctl queue skip " DEFINITION_CONNECTOR_QUEUE;
     } else if (rejected && codec_json_u64(rejected) < REJECTED_SEC_MAX) {
         a.what = "has rejected messages in the last hour";
         a.remedy = "read the reasons (bilrostctl queue show " DEFINITION_DEAD_QUEUE
