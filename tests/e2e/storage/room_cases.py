@@ -36,10 +36,10 @@ def wait_measured(n, mib):
 
 
 def assert_catches_up(nodes, queue):
-    """The last node becomes a voter that can lead, with every message."""
+    """The last node becomes a voter that can lead, with every message. While it is sick, it would give the leadership away."""
+    retry(lambda: expect(socket_request(nodes[2].dir, "/readyz")[0] == 200), within=4 * DEADLINE)
     retry(lambda: move_leaders(nodes[2], "inbox.store"), within=4 * DEADLINE)
-    retry(lambda: expect(socket_request(nodes[2].dir, "/readyz")[0] == 200))
-    assert session_leader(nodes, queue.name) is nodes[2]
+    retry(lambda: expect(session_leader(nodes, queue.name) is nodes[2]))  # as the first node sees it
     queue.read_all(nodes[2])
 
 
