@@ -16,6 +16,7 @@
 
 #define UNDEFINED_TABLE "42P01"
 #define QUERY_CANCELED "57014"
+#define PIPELINE_RESULTS_MAX 8
 
 struct sink {
     struct connect_setup *setup;
@@ -27,6 +28,7 @@ struct sink {
     struct connect_span span;
     uint64_t table_seq, stored_seq; /* the positions of this table and of any */
     bool has_gap, is_sample;
+    uint64_t committed_seq; /* the position after the last batch; 0: that has failed */
     struct connect_result result;
     char state[6];     /* SQLSTATE */
     bool hits_any_row; /* the error needs no certain topic or payload */
@@ -198,8 +200,7 @@ static bool position_advance(struct sink *s)
     return !s->has_gap || connect_result_set(&s->result, CONNECT_PASSING, "the table has a gap");
 }
 
-/* A policy, a trigger or an extension can fail for one row with nearly any code. */
-static bool insert(struct sink *s)
+static int insert_send(struct sink *s)
 {
     const char *value[CONNECT_SQL_PARAMETER_COUNT];
     int len[countof(value)], is_binary[countof(value)];
@@ -210,11 +211,13 @@ static bool insert(struct sink *s)
         len[i] = (int)s->parameter[i].n;
         is_binary[i] = 1;
     }
-    if (complete(s, PQsendQueryParams(s->conn, (const char *)s->insert.p, countof(value), NULL,
-                                      value, len, is_binary, 0)) &&
-        complete(s, PQsendQuery(s->conn,
-                                s->span.to ? "COMMIT" : "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK")))
-        return true;
+    return PQsendQueryParams(s->conn, (const char *)s->insert.p, countof(value), NULL, value, len,
+                             is_binary, 0);
+}
+
+/* A policy, a trigger or an extension can fail for one row with nearly any code. Returns false. */
+static bool insert_fail(struct sink *s)
+{
     bool is_late =
         strcmp(s->state, QUERY_CANCELED) == 0 || PQtransactionStatus(s->conn) == PQTRANS_ACTIVE;
     if (is_late || (s->result.fault != CONNECT_REJECTED && s->state[0] &&
@@ -223,6 +226,42 @@ static bool insert(struct sink *s)
     s->result.code = is_late ? CONNECT_CODE_TIMEOUT : (unsigned)hash_str(str_of(s->state), 0);
     return false;
 }
+
+static bool insert(struct sink *s)
+{
+    const char *end = s->span.to ? "COMMIT" : "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK";
+    return (complete(s, insert_send(s)) && complete(s, PQsendQuery(s->conn, end))) ||
+           insert_fail(s);
+}
+
+#ifdef LIBPQ_HAS_PIPELINING
+/* One round trip in place of three. The commit follows the results, so only the end of the pipeline
+ * confirms it. */
+static bool store_in_pipeline(struct sink *s)
+{
+    struct buf sql = {0};
+    connect_sql_advance(&s->setup->def, &s->span, &sql);
+    s->table_seq = s->stored_seq = s->span.from;
+    bool is_sent = PQenterPipelineMode(s->conn) &&
+                   PQsendQueryParams(s->conn, (const char *)sql.p, 0, NULL, NULL, NULL, NULL, 0) &&
+                   insert_send(s) && PQpipelineSync(s->conn);
+    buf_deinit(&sql);
+    (void)complete(s, is_sent);
+    for (int i = 0; is_sent && i < PIPELINE_RESULTS_MAX && await_result(s); i++) {
+        PGresult *r = PQgetResult(s->conn);
+        ExecStatusType status = r ? PQresultStatus(r) : PGRES_COMMAND_OK;
+        if (status == PGRES_FATAL_ERROR)
+            error_note(s, r);
+        PQclear(r);
+        if (status == PGRES_PIPELINE_SYNC && PQexitPipelineMode(s->conn))
+            return s->result.fault == CONNECT_OK || insert_fail(s);
+    }
+    error_note(s, NULL);
+    (void)insert_fail(s);
+    disconnect(s);
+    return false;
+}
+#endif
 
 static bool store(struct sink *s)
 {
@@ -271,12 +310,29 @@ static void sample_judge(struct sink *s)
                        is_used ? ", which is in use," : "", failure.text);
 }
 
+/* After a quick failure of the usual case, the single steps find out what is wrong. */
+static bool batch_store(struct sink *s)
+{
+#ifdef LIBPQ_HAS_PIPELINING
+    if (s->conn && s->committed_seq != 0 && s->committed_seq == s->span.from &&
+        s->span.to > s->span.from) {
+        if (store_in_pipeline(s))
+            return true;
+        if (s->result.code == CONNECT_CODE_TIMEOUT)
+            return false;
+    }
+#endif
+    return (s->conn || conn_open(s)) && (store(s) || (adapt(s) && store(s)));
+}
+
 static void work(void *arg)
 {
     struct sink *s = arg;
     const char *table = s->setup->def.table.p;
     s->has_gap = false;
-    if ((s->conn || conn_open(s)) && (store(s) || (adapt(s) && store(s))))
+    bool is_stored = batch_store(s);
+    s->committed_seq = is_stored ? usec_max(s->span.to, s->table_seq) : 0;
+    if (is_stored)
         connect_result_set(&s->result, CONNECT_OK, "the login works, and may insert into %s",
                            table);
     else if (s->result.blame == CONNECT_BLAME_TARGET ||

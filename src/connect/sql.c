@@ -9,6 +9,9 @@
 #define EPOCH_MS 946684800000u            /* PostgreSQL counts from the year 2000 */
 #define CREATE_LOCK "7091318301135893364" /* any number: hosts may create the tables at once */
 #define PAYLOAD_TEXT "convert_from(m.payload, 'UTF8')"
+#define MAKE_DURABLE                                                                               \
+    "(current_setting('synchronous_commit') <> 'off' OR set_config('synchronous_commit', 'on', "   \
+    "true) = 'on')"
 
 enum {
     BOOL_OID = 16,
@@ -85,9 +88,7 @@ void connect_sql_begin(const struct definition_connector *def, const struct conn
     buf_put_str(out, STR(" AS o (target, queue, seq, previous) SELECT "));
     literal_put(out, def->table);
     buf_printf(out,
-               "::text, '%016llx'::text, %llu, 0 WHERE %s AND "
-               "(current_setting('synchronous_commit') <> 'off' "
-               "OR set_config('synchronous_commit', 'on', true) = 'on') "
+               "::text, '%016llx'::text, %llu, 0 WHERE %s AND " MAKE_DURABLE " "
                "ON CONFLICT (target, queue) DO UPDATE SET previous = o.seq, "
                "seq = greatest(o.seq, excluded.seq) RETURNING previous, greatest(previous, (SELECT "
                "max(seq) FROM ",
@@ -95,6 +96,23 @@ void connect_sql_begin(const struct definition_connector *def, const struct conn
                span->to ? "true" : "false");
     position_table_put(out, def->table);
     buf_printf(out, " a WHERE a.queue = o.queue))%c", 0);
+}
+
+void connect_sql_advance(const struct definition_connector *def, const struct connect_span *span,
+                         struct buf *out)
+{
+    out->n = 0;
+    buf_put_str(out, STR("WITH p AS (UPDATE "));
+    position_table_put(out, def->table);
+    buf_printf(
+        out, " SET previous = seq, seq = %llu WHERE seq = %llu AND queue = '%016llx' AND target = ",
+        (unsigned long long)span->to, (unsigned long long)span->from,
+        (unsigned long long)span->queue_id);
+    literal_put(out, def->table);
+    buf_printf(out,
+               " RETURNING 1) SELECT 1 / count(*), set_config('statement_timeout', '%llus', "
+               "true), " MAKE_DURABLE " FROM p%c",
+               (unsigned long long)def->timeout_sec, 0);
 }
 
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out)

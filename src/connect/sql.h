@@ -29,6 +29,9 @@ void connect_sql_create(const struct definition_connector *def, struct buf *out)
 void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
                        struct buf *out);
 
+/* The same in one statement, for an implicit transaction. Fails unless the position is `from`. */
+void connect_sql_advance(const struct definition_connector *def, const struct connect_span *span,
+                         struct buf *out);
 /* Returns a row if the table has a position. */
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out);
 

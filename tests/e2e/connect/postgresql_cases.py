@@ -45,10 +45,11 @@ def test_late_commit_in_postgresql_makes_no_duplicate(w):
     until(lambda: db.sql("SELECT to_regclass('mqtt_messages')").strip())
     db.sql("CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3); RETURN NULL; END'",
            "CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON mqtt_messages INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()")
-    publish_acked(connected(n), "a", "one")
-    wait_backlog(n, "connector.db", 0)
+    for body in "one", "two":
+        publish_acked(connected(n), "a", body)
+        wait_backlog(n, "connector.db", 0)
     wait_state(n, "db", "running", "does not answer")
-    assert db.received() == [("a", "one")]
+    assert db.received() == [("a", "one"), ("a", "two")]
 
 
 def test_wrong_setup_of_postgresql_is_explained(w):
@@ -84,6 +85,16 @@ def test_postgresql_gets_the_types_of_its_columns(w):
     publish_acked(p, "a", "warm")
     publish_acked(p, "long", "1")
     assert [x[:2] for x in dead_letters(n, 2)] == [("a", b"warm"), ("long", b"1")]
+
+
+def test_row_that_fails_at_the_commit_is_a_dead_letter(w):
+    n, db = connect_node(w), Postgres(w)
+    db.create("mqtt_messages", payload="bytea UNIQUE DEFERRABLE INITIALLY DEFERRED")
+    command(w, n, "connector", "add", "db", *db.keys, "filter=a")
+    for body in "1223":
+        publish_acked(connected(n), "a", body)
+        wait_backlog(n, "connector.db", 0)
+    assert [body for _, body in db.received()] == list("123") and dead_letters(n, 1)[0][1] == b"2"
 
 
 def test_batches_shrink_for_a_slow_table(w):
@@ -181,6 +192,7 @@ def test_pooled_connection_keeps_its_settings(w):
     db.sql("ALTER ROLE app SET synchronous_commit = off")
     before = retry(lambda: db.sql("SHOW ALL", url=url))
     command(w, n, "connector", "add", "db", "postgresql", "url=" + url, "filter=a", "payload=jsonb")
-    publish_all(connected(n), "a", ["1", "bad", "2"])
-    wait_backlog(n, "connector.db", 0)
+    for body in "1", "bad", "0", "2":
+        publish_acked(connected(n), "a", body)
+        wait_backlog(n, "connector.db", 0)
     assert db.sql("SHOW ALL", url=url) == before and db.sql("SELECT sum(payload::int) FROM mqtt_messages") == "3\n"
