@@ -220,9 +220,14 @@ class GuardedMosquitto(Mosquitto):
     """Its clients may write only what allow() has named."""
 
     def __init__(self, w):
-        self.acl = w.directory() + "/acl"
-        self.write_rules()
+        self.acl, self.filters = w.directory() + "/acl", ()
         super().__init__(w, "acl_file " + self.acl)
+
+    def start(self):
+        """Until it reloads its rules, mosquitto 2.0.11 acknowledges and drops the messages for the sessions that it has restored."""
+        self.write_rules()
+        super().start()
+        self.allow(*self.filters)
 
     def write_rules(self, *filters):
         with open(self.acl + ".new", "w") as f:
@@ -230,6 +235,7 @@ class GuardedMosquitto(Mosquitto):
         os.replace(self.acl + ".new", self.acl)
 
     def allow(self, *filters):
+        self.filters = filters
         self.write_rules(*filters)
         self.signal(signal.SIGHUP)
 
