@@ -1,6 +1,6 @@
 /* The sink for PostgreSQL.
  *
- * One transaction advances the position of the queue and inserts the rows behind the old position. The
+ * One statement advances the position of the queue and inserts the rows behind the old position. The
  * lock on the row of the position orders hosts. So a repeat inserts nothing, whether it follows a lost
  * answer or a takeover. Probes and samples are rolled back.
  *
@@ -15,8 +15,11 @@
 #include "net/clock.h"
 
 #define UNDEFINED_TABLE "42P01"
+#define PROTOCOL_VIOLATION "08P01"
 #define QUERY_CANCELED "57014"
-#define PIPELINE_RESULTS_MAX 8
+#define CHECK_DEFERRED "SET CONSTRAINTS ALL IMMEDIATE"
+#define ATTEMPTS_MAX 3
+#define PIPELINE_RESULTS_MAX 12
 
 struct sink {
     struct connect_setup *setup;
@@ -28,6 +31,8 @@ struct sink {
     struct connect_span span;
     uint64_t table_seq, stored_seq; /* the positions of this table and of any */
     bool has_gap, is_sample;
+    bool needs_rollback; /* a probe or a sample */
+    bool is_begin_refused;
     uint64_t committed_seq; /* the position after the last batch; 0: that has failed */
     struct connect_result result;
     char state[6];     /* SQLSTATE */
@@ -187,10 +192,10 @@ static bool describe(struct sink *s)
     return true;
 }
 
-static bool position_advance(struct sink *s)
+static bool position_read(struct sink *s)
 {
     struct buf sql = {0};
-    connect_sql_begin(&s->setup->def, &s->span, &sql);
+    connect_sql_locate(&s->setup->def, &s->span, &sql);
     if (!execute(s, &sql))
         return false;
     if (PQntuples(s->rows) == 0 || !str_to_u64(str_of(PQgetvalue(s->rows, 0, 0)), &s->table_seq) ||
@@ -227,24 +232,23 @@ static bool insert_fail(struct sink *s)
     return false;
 }
 
-static bool insert(struct sink *s)
+#ifdef LIBPQ_HAS_PIPELINING
+static int statement_send(struct sink *s, const char *sql)
 {
-    const char *end = s->span.to ? "COMMIT" : "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK";
-    return (complete(s, insert_send(s)) && complete(s, PQsendQuery(s->conn, end))) ||
-           insert_fail(s);
+    return PQsendQueryParams(s->conn, sql, 0, NULL, NULL, NULL, NULL, 0);
 }
 
-#ifdef LIBPQ_HAS_PIPELINING
-/* One round trip in place of three. The commit follows the results, so only the end of the pipeline
- * confirms it. */
-static bool store_in_pipeline(struct sink *s)
+/* A pipeline is a transaction in one round trip. The commit follows the results, so only the end of the
+ * pipeline confirms it. */
+static bool insert(struct sink *s)
 {
     struct buf sql = {0};
-    connect_sql_advance(&s->setup->def, &s->span, &sql);
-    s->table_seq = s->stored_seq = s->span.from;
-    bool is_sent = PQenterPipelineMode(s->conn) &&
-                   PQsendQueryParams(s->conn, (const char *)sql.p, 0, NULL, NULL, NULL, NULL, 0) &&
-                   insert_send(s) && PQpipelineSync(s->conn);
+    connect_sql_limit(&s->setup->def, &sql);
+    bool is_sent = PQenterPipelineMode(s->conn) && statement_send(s, (const char *)sql.p) &&
+                   insert_send(s) &&
+                   (!s->needs_rollback ||
+                    (statement_send(s, CHECK_DEFERRED) && statement_send(s, "ROLLBACK"))) &&
+                   PQpipelineSync(s->conn);
     buf_deinit(&sql);
     (void)complete(s, is_sent);
     for (int i = 0; is_sent && i < PIPELINE_RESULTS_MAX && await_result(s); i++) {
@@ -261,11 +265,32 @@ static bool store_in_pipeline(struct sink *s)
     disconnect(s);
     return false;
 }
+#else
+/* A pool in statement mode closes the connection for BEGIN. Probes are impossible then. */
+static bool insert(struct sink *s)
+{
+    struct buf limit = {0}, sql = {0};
+    if (s->is_begin_refused && !s->needs_rollback)
+        return complete(s, insert_send(s)) || insert_fail(s);
+    connect_sql_limit(&s->setup->def, &limit);
+    buf_printf(&sql, "BEGIN; %s%c", (const char *)limit.p, 0);
+    buf_deinit(&limit);
+    if (!execute(s, &sql)) {
+        s->is_begin_refused = strcmp(s->state, PROTOCOL_VIOLATION) == 0;
+        return s->is_begin_refused && s->span.to == 0 && (s->is_sample || !s->needs_rollback);
+    }
+    const char *end = s->needs_rollback ? CHECK_DEFERRED "; ROLLBACK" : "COMMIT";
+    return (complete(s, insert_send(s)) && complete(s, PQsendQuery(s->conn, end))) ||
+           insert_fail(s);
+}
 #endif
 
 static bool store(struct sink *s)
 {
-    return (s->insert.n > 0 || describe(s)) && position_advance(s) && insert(s);
+    bool is_next = s->committed_seq != 0 && s->committed_seq == s->span.from && s->span.to != 0;
+    s->table_seq = s->stored_seq = s->committed_seq;
+    s->committed_seq = 0;
+    return (s->insert.n > 0 || describe(s)) && (is_next || position_read(s)) && insert(s);
 }
 
 static bool roll_back(struct sink *s)
@@ -277,24 +302,25 @@ static bool roll_back(struct sink *s)
 static bool create_if_missing(struct sink *s)
 {
     struct buf sql = {0};
-    if (strcmp(s->state, UNDEFINED_TABLE) != 0 || !roll_back(s))
+    if (strcmp(s->state, UNDEFINED_TABLE) != 0 || !s->conn || !roll_back(s))
         return false;
     s->insert.n = 0;
     connect_sql_create(&s->setup->def, &sql);
     return execute(s, &sql);
 }
 
-/* After a failure: creates missing tables, or notices changed columns. True: another attempt makes sense. */
+/* After a failure: creates missing tables, or notices changed columns or another position.
+ * True: another attempt makes sense. */
 static bool adapt(struct sink *s)
 {
     struct connect_result failure = s->result;
-    if (failure.blame == CONNECT_BLAME_TARGET || failure.code == CONNECT_CODE_TIMEOUT)
+    if (!s->conn || failure.blame == CONNECT_BLAME_TARGET || failure.code == CONNECT_CODE_TIMEOUT)
         return create_if_missing(s);
-    uint64_t before = hash_str(buf_str(&s->insert), 0);
-    if (!roll_back(s) || !describe(s))
+    uint64_t before = hash_str(buf_str(&s->insert), s->table_seq);
+    if (!roll_back(s) || !describe(s) || !position_read(s))
         return create_if_missing(s);
     s->result = failure;
-    return hash_str(buf_str(&s->insert), 0) != before;
+    return hash_str(buf_str(&s->insert), s->table_seq) != before;
 }
 
 /* A constraint may only dislike the invented topic or payload. */
@@ -310,19 +336,23 @@ static void sample_judge(struct sink *s)
                        is_used ? ", which is in use," : "", failure.text);
 }
 
-/* After a quick failure of the usual case, the single steps find out what is wrong. */
+/* A server or a pool may have closed the idle connection. */
 static bool batch_store(struct sink *s)
 {
-#ifdef LIBPQ_HAS_PIPELINING
-    if (s->conn && s->committed_seq != 0 && s->committed_seq == s->span.from &&
-        s->span.to > s->span.from) {
-        if (store_in_pipeline(s))
+    bool was_idle = s->conn != NULL;
+    for (int i = 0; i < ATTEMPTS_MAX; i++) {
+        if (PQstatus(s->conn) != CONNECTION_OK)
+            disconnect(s);
+        if (!s->conn && !conn_open(s))
+            return false;
+        if (store(s))
             return true;
-        if (s->result.code == CONNECT_CODE_TIMEOUT)
+        bool is_closed =
+            PQstatus(s->conn) != CONNECTION_OK && s->result.code != CONNECT_CODE_TIMEOUT;
+        if (is_closed ? !was_idle || i > 0 : !adapt(s))
             return false;
     }
-#endif
-    return (s->conn || conn_open(s)) && (store(s) || (adapt(s) && store(s)));
+    return connect_result_set(&s->result, CONNECT_PASSING, "the tables keep changing");
 }
 
 static void work(void *arg)
@@ -395,6 +425,7 @@ static void sink_write(void *sink, struct connect_batch *b)
     s->batch = b;
     s->span = b->span;
     s->is_sample = b->has_sample;
+    s->needs_rollback = b->span.to == 0 && (b->has_sample || b->count > 0);
     if (b->has_sample)
         sample_put(s);
     else

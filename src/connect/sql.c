@@ -53,13 +53,20 @@ static void position_table_put(struct buf *b, struct str table)
 }
 
 /* A host that hangs must not keep the lock on the position from its successor. */
-static void transaction_begin(const struct definition_connector *def, struct buf *out)
+void connect_sql_limit(const struct definition_connector *def, struct buf *out)
 {
     out->n = 0;
     buf_printf(out,
-               "BEGIN; SET LOCAL statement_timeout = '%llus'; "
-               "SET LOCAL idle_in_transaction_session_timeout = '10s'; ",
-               (unsigned long long)def->timeout_sec);
+               "SELECT set_config('statement_timeout', '%llus', true), "
+               "set_config('idle_in_transaction_session_timeout', '10s', true)%c",
+               (unsigned long long)def->timeout_sec, 0);
+}
+
+/* The statements of one query are a transaction without BEGIN, which a pool may refuse. */
+static void transaction_begin(const struct definition_connector *def, struct buf *out)
+{
+    connect_sql_limit(def, out);
+    out->p[out->n - 1] = ';';
 }
 
 void connect_sql_create(const struct definition_connector *def, struct buf *out)
@@ -75,44 +82,24 @@ void connect_sql_create(const struct definition_connector *def, struct buf *out)
     buf_printf(out,
                " (time timestamptz NOT NULL, id text NOT NULL, topic text NOT NULL, "
                "client text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, payload %s, "
-               "properties jsonb); COMMIT%c",
+               "properties jsonb)%c",
                def->payload_type.p, 0);
 }
 
-void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
-                       struct buf *out)
+void connect_sql_locate(const struct definition_connector *def, const struct connect_span *span,
+                        struct buf *out)
 {
     transaction_begin(def, out);
-    buf_put_str(out, STR("INSERT INTO "));
+    buf_put_str(out, STR("SET LOCAL synchronous_commit = off; INSERT INTO "));
     position_table_put(out, def->table);
     buf_put_str(out, STR(" AS o (target, queue, seq, previous) SELECT "));
     literal_put(out, def->table);
     buf_printf(out,
-               "::text, '%016llx'::text, %llu, 0 WHERE %s AND " MAKE_DURABLE " "
-               "ON CONFLICT (target, queue) DO UPDATE SET previous = o.seq, "
-               "seq = greatest(o.seq, excluded.seq) RETURNING previous, greatest(previous, (SELECT "
-               "max(seq) FROM ",
-               (unsigned long long)span->queue_id, (unsigned long long)span->to,
-               span->to ? "true" : "false");
+               "::text, '%016llx'::text, 0, 0 WHERE %s ON CONFLICT (target, queue) DO UPDATE SET "
+               "seq = o.seq RETURNING seq, greatest(seq, (SELECT max(seq) FROM ",
+               (unsigned long long)span->queue_id, span->to ? "true" : "false");
     position_table_put(out, def->table);
     buf_printf(out, " a WHERE a.queue = o.queue))%c", 0);
-}
-
-void connect_sql_advance(const struct definition_connector *def, const struct connect_span *span,
-                         struct buf *out)
-{
-    out->n = 0;
-    buf_put_str(out, STR("WITH p AS (UPDATE "));
-    position_table_put(out, def->table);
-    buf_printf(
-        out, " SET previous = seq, seq = %llu WHERE seq = %llu AND queue = '%016llx' AND target = ",
-        (unsigned long long)span->to, (unsigned long long)span->from,
-        (unsigned long long)span->queue_id);
-    literal_put(out, def->table);
-    buf_printf(out,
-               " RETURNING 1) SELECT 1 / count(*), set_config('statement_timeout', '%llus', "
-               "true), " MAKE_DURABLE " FROM p%c",
-               (unsigned long long)def->timeout_sec, 0);
 }
 
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out)
@@ -120,7 +107,7 @@ void connect_sql_is_used(const struct definition_connector *def, struct buf *out
     out->n = 0;
     buf_put_str(out, STR("SELECT 1 FROM "));
     position_table_put(out, def->table);
-    buf_put_str(out, STR(" WHERE target = "));
+    buf_put_str(out, STR(" WHERE seq > 0 AND target = "));
     literal_put(out, def->table);
     buf_put_u8(out, 0);
 }
@@ -186,7 +173,13 @@ void connect_sql_insert(const struct definition_connector *def,
 {
     const struct connect_sql_column *payload = column_find(column, count, "payload");
     out->n = 0;
-    buf_put_str(out, STR("INSERT INTO "));
+    buf_put_str(out, STR("WITH p AS (UPDATE "));
+    position_table_put(out, def->table);
+    buf_put_str(out,
+                STR(" SET previous = seq, seq = greatest(seq, $3::bigint) WHERE $3::bigint > 0 "
+                    "AND seq = $2::bigint AND queue = $1::text AND target = "));
+    literal_put(out, def->table);
+    buf_put_str(out, STR(" RETURNING " MAKE_DURABLE ") INSERT INTO "));
     name_put(out, def->table);
     for (size_t i = 0; i < countof(values); i++)
         buf_printf(out, "%s%s", i == 0 ? " (" : ", ", values[i].column);
@@ -196,11 +189,11 @@ void connect_sql_insert(const struct definition_connector *def,
     }
     buf_put_str(
         out,
-        STR(" FROM (SELECT unnest($3::bigint[]), unnest($4::timestamptz[]), unnest($5::text[]), "
-            "unnest($6::text[]), unnest($7::smallint[]), unnest($8::boolean[]), "
-            "unnest($9::bytea[]), unnest($10::text[])) "
-            "AS m (seq, time, topic, client, qos, retain, payload, props) WHERE m.seq > "
-            "$2::bigint"));
+        STR(" FROM (SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), unnest($6::text[]), "
+            "unnest($7::text[]), unnest($8::smallint[]), unnest($9::boolean[]), "
+            "unnest($10::bytea[]), unnest($11::text[])) "
+            "AS m (seq, time, topic, client, qos, retain, payload, props) WHERE m.seq > $2::bigint "
+            "AND ($3::bigint = 0 OR (SELECT 1 / count(*) FROM p) = 1)"));
     if (payload)
         buf_printf(out, " AND 1 / (pg_typeof((NULL::%s).payload)::oid = '%s')::int = 1",
                    payload->row_type, payload->type_oid);
@@ -238,6 +231,7 @@ void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out)
         [CONNECT_SQL_PAYLOAD] = BYTEA_OID, [CONNECT_SQL_PROPS] = TEXT_OID};
     struct buf props = {0};
     buf_printf(&out[CONNECT_SQL_QUEUE], "%016llx", (unsigned long long)b->span.queue_id);
+    buf_put_u64(&out[CONNECT_SQL_TO], b->span.to);
     for (size_t i = CONNECT_SQL_SEQ; i < CONNECT_SQL_PARAMETER_COUNT; i++)
         array_begin(&out[i], oid[i], b->count);
     for (size_t i = 0; i < b->count; i++) {

@@ -9,7 +9,8 @@
 /* In the binary format. */
 enum connect_sql_parameter {
     CONNECT_SQL_QUEUE,
-    CONNECT_SQL_AFTER, /* rows up to this position are stored already */
+    CONNECT_SQL_AFTER, /* the position of the table: rows up to it are stored already */
+    CONNECT_SQL_TO,    /* its next position; 0: it stays */
     CONNECT_SQL_SEQ,
     CONNECT_SQL_TIME,
     CONNECT_SQL_TOPIC,
@@ -24,14 +25,12 @@ enum connect_sql_parameter {
 void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out);
 
 void connect_sql_create(const struct definition_connector *def, struct buf *out);
-/* Begins a transaction, and advances the position. Unless `to` is 0, returns the previous one, and the
- * highest one of all tables: an edit may have sent messages to another table for a while. */
-void connect_sql_begin(const struct definition_connector *def, const struct connect_span *span,
-                       struct buf *out);
-
-/* The same in one statement, for an implicit transaction. Fails unless the position is `from`. */
-void connect_sql_advance(const struct definition_connector *def, const struct connect_span *span,
-                         struct buf *out);
+/* Waits for other writers. Unless `to` is 0, returns the position, and the highest one of all tables:
+ * an edit may have sent messages to another table for a while. */
+void connect_sql_locate(const struct definition_connector *def, const struct connect_span *span,
+                        struct buf *out);
+/* Limits the time of the further statements of a transaction. */
+void connect_sql_limit(const struct definition_connector *def, struct buf *out);
 /* Returns a row if the table has a position. */
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out);
 
@@ -41,5 +40,6 @@ struct connect_sql_column {
     const char *name, *type, *category; /* of the base type for a domain */
     const char *type_oid, *row_type;
 };
+/* Also advances the position, and fails unless that was CONNECT_SQL_AFTER. */
 void connect_sql_insert(const struct definition_connector *def,
                         const struct connect_sql_column *column, size_t count, struct buf *out);

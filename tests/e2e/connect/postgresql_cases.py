@@ -182,11 +182,11 @@ def test_messages_in_another_table_are_no_gap(w):
     assert db.received() == [("a", "0"), ("a", "2")]
 
 
-def test_pooled_connection_keeps_its_settings(w):
+def check_pool(w, mode):
     n, db, port = connect_node(w), Postgres(w), free_port()
     with open(db.dir + "/pool.ini", "w") as f:
         f.write("[databases]\niot = host=127.0.0.1 port=%d user=app\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\n"
-                "unix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n" % (db.port, port))
+                "unix_socket_dir =\nauth_type = any\npool_mode = %s\ndefault_pool_size = 1\n" % (db.port, port, mode))
     w.server(db.dir + "/pool.log", "/usr/sbin/pgbouncer", db.dir + "/pool.ini", **db.owner)
     url = "postgresql://app@127.0.0.1:%d/iot" % port
     db.sql("ALTER ROLE app SET synchronous_commit = off")
@@ -195,4 +195,13 @@ def test_pooled_connection_keeps_its_settings(w):
     for body in "1", "bad", "0", "2":
         publish_acked(connected(n), "a", body)
         wait_backlog(n, "connector.db", 0)
-    assert db.sql("SHOW ALL", url=url) == before and db.sql("SELECT sum(payload::int) FROM mqtt_messages") == "3\n"
+    assert_trial(w, n, "db", 0, "may insert")
+    assert db.sql("SHOW ALL", url=url) == before and db.sql("SELECT payload FROM mqtt_messages").split() == ["1", "0", "2"]
+
+
+def test_pooled_connection_keeps_its_settings(w):
+    check_pool(w, "transaction")
+
+
+def test_pool_in_statement_mode_gets_rows(w):
+    check_pool(w, "statement")
