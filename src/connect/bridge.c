@@ -82,7 +82,7 @@ static void forward(struct bridge *b, enum definition_side from, struct connect_
 
 static void bridge_send(void *target, struct connect_item *item)
 {
-    forward(target, DEFINITION_LOCAL, item);
+    forward(target, item->is_incoming ? DEFINITION_REMOTE : DEFINITION_LOCAL, item);
 }
 
 static void bridge_recall(void *target)

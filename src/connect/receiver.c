@@ -3,6 +3,7 @@
 
 #include "base/hex.h"
 #include "base/mem.h"
+#include "definition/dead_letter.h"
 #include "net/clock.h"
 
 #define BYTES_MAX ((size_t)2 << 20)
@@ -134,7 +135,9 @@ struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
     m.props.n = own_len;
     m.publisher = field[CLIENT];
     m.qos = (uint8_t)qos;
+    bool is_incoming = definition_incoming_take(&m.props);
     struct connect_item *item = take(r, p, &m);
+    item->is_incoming = is_incoming;
     item->queue_id = id;
     item->seq = seq;
     item->time_ms = time_ms;

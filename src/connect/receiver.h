@@ -19,6 +19,7 @@ struct connect_item {
     uint16_t packet_id;
     uint8_t ack_type; /* 0: no acknowledgement */
     bool is_finished;
+    bool is_incoming;    /* of the queue: a retried message of the other broker */
     bool is_dead_letter; /* `out` is one */
     usec_t expires_at;   /* if the message has an expiry */
     /* of the triage */

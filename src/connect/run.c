@@ -17,12 +17,6 @@ const struct connect_target_ops *connect_target_ops_of(const struct connect_setu
                                             : &connect_batcher_ops;
 }
 
-void connect_run_publish(struct connect_run *run, struct connect_item *item,
-                         const struct codec_msg *out)
-{
-    connect_sender_push(&run->sender, item, out);
-}
-
 /* ---- stateTopic ---- */
 
 /* One state is on its way at a time, and its end is the occasion for the next. */
@@ -74,7 +68,7 @@ static void dead_letter_push(struct connect_run *run, struct connect_item *item,
         codec_mqtt_props_put_selected(&props, m->props, is_not_format);
     definition_death_put(&props,
                          &(struct definition_death){
-                             queue, str_of(why), item->seq, item->time_ms,
+                             queue, str_of(why), item->is_incoming ? 0 : item->seq, item->time_ms,
                              connect_item_left_sec(item, net_loop_now(run->setup->env->loop))},
                          m);
     struct codec_msg letter = {
@@ -117,7 +111,8 @@ static void dead_letter_repeat(struct connect_run *run, struct connect_item *ite
 
 static void on_expired(void *arg, struct connect_item *item)
 {
-    connect_run_finish(arg, item, /*is_sent=*/false);
+    ((struct connect_run *)arg)->health->skipped_count++;
+    connect_item_finish(item);
 }
 
 static void on_confirmed(void *arg, struct connect_item *item, uint8_t reason)
@@ -219,7 +214,8 @@ bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *
     struct connect_item *item = connect_receiver_take_queued(&run->queue, p);
     if (!item)
         return false;
-    item->gets_no_answer = run->setup->def.kind == DEFINITION_MQTT && item->msg->qos == 0;
+    item->gets_no_answer =
+        run->setup->def.kind == DEFINITION_MQTT && (item->msg->qos == 0 || item->is_incoming);
     connect_triage_add(&run->triage, item);
     return true;
 }
@@ -245,6 +241,13 @@ static void triage_end(struct connect_run *run, struct connect_item *item)
     if (item->receiver == &run->queue)
         connect_triage_end(&run->triage, item);
     triage_wake(run);
+}
+
+void connect_run_publish(struct connect_run *run, struct connect_item *item,
+                         const struct codec_msg *out)
+{
+    triage_end(run, item);
+    connect_sender_push(&run->sender, item, out);
 }
 
 void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why)

@@ -99,7 +99,7 @@ static void result_print(const struct retry *r)
     if (r->expired_count > 0)
         printf("stay, as their messages have expired: %llu\n", r->expired_count);
     if (r->unfit_count > 0)
-        printf("stay, as they are cut or have come in through a bridge: %llu\n", r->unfit_count);
+        printf("stay, as they are cut or have no valid topic: %llu\n", r->unfit_count);
 }
 
 static int pages_retry(struct retry *r)

@@ -7,17 +7,29 @@
 #include "codec/mqtt.h"
 #include "definition/queue.h"
 
+#define INCOMING "queue-incoming"
 #define PROP_HEAD_LEN 3 /* before the name: the identifier and its length */
 
 enum field { QUEUE, SEQ, TOPIC, REASON, CLIENT, QOS, TIME, RETAIN, EXPIRY, ENCODED, FIELD_COUNT };
 
 static const char *const reserved[] = {
-    [QUEUE] = "dead-queue",     [SEQ] = "dead-seq",       [TOPIC] = "dead-topic",
-    [REASON] = "dead-reason",   [CLIENT] = "dead-client", [QOS] = "dead-qos",
-    [TIME] = "dead-time",       [RETAIN] = "dead-retain", [EXPIRY] = "dead-expiry",
-    [ENCODED] = "dead-encoded", DEFINITION_PROP_ID,       DEFINITION_PROP_SEQ,
-    DEFINITION_PROP_TIME,       DEFINITION_PROP_ATTEMPT,  DEFINITION_PROP_QOS,
+    [QUEUE] = "dead-queue",
+    [SEQ] = "dead-seq",
+    [TOPIC] = "dead-topic",
+    [REASON] = "dead-reason",
+    [CLIENT] = "dead-client",
+    [QOS] = "dead-qos",
+    [TIME] = "dead-time",
+    [RETAIN] = "dead-retain",
+    [EXPIRY] = "dead-expiry",
+    [ENCODED] = "dead-encoded",
+    DEFINITION_PROP_ID,
+    DEFINITION_PROP_SEQ,
+    DEFINITION_PROP_TIME,
+    DEFINITION_PROP_ATTEMPT,
+    DEFINITION_PROP_QOS,
     DEFINITION_PROP_CLIENT,
+    INCOMING,
 };
 
 /* countof(reserved): a name of the publisher. */
@@ -95,7 +107,22 @@ void definition_death_put(struct buf *props, const struct definition_death *d,
         definition_prop_put_number(props, str_of(reserved[ENCODED]), 1);
 }
 
+void definition_incoming_put(struct buf *props)
+{
+    codec_mqtt_user_put(props, STR(INCOMING), STR("1"));
+}
+
 /* ---- reading ---- */
+
+bool definition_incoming_take(struct str *props)
+{
+    for (struct str rest = *props, name, value; codec_mqtt_user_next(&rest, &name, &value);)
+        if (rest.n == 0 && str_eq(name, STR(INCOMING))) {
+            props->n = (size_t)(name.p - props->p) - PROP_HEAD_LEN;
+            return true;
+        }
+    return false;
+}
 
 bool definition_has_died_in(struct str props, struct str queue)
 {

@@ -31,6 +31,11 @@ void definition_dead_letter_deinit(struct definition_dead_letter *d);
 /* Tells whether these are the properties of a message that has been a dead letter of this queue. */
 bool definition_has_died_in(struct str props, struct str queue);
 
+/* A message that a bridge has brought in is retried through the queue of the bridge, with a last
+ * property that marks it. definition_incoming_take removes that; false: there is none. */
+void definition_incoming_put(struct buf *props);
+bool definition_incoming_take(struct str *props);
+
 bool definition_props_have_reserved(struct str props);
 /* Appends all other properties. */
 void definition_props_put_unreserved(struct buf *out, struct str props);

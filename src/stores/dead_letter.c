@@ -122,7 +122,13 @@ static void move_begin(struct page *page, const struct stores_delivery *letter,
 {
     const struct stores_session *to = &page->what.to;
     times_restore(page->client, d, letter->msg->hlc);
-    if (d->death.seq == 0 || str_has_prefix(d->death.reason, STR(DEFINITION_REASON_CUT)) ||
+    struct buf props = {0};
+    if (d->death.seq == 0) {
+        buf_put_str(&props, d->original.props);
+        definition_incoming_put(&props);
+        d->original.props = buf_str(&props);
+    }
+    if (str_has_prefix(d->death.reason, STR(DEFINITION_REASON_CUT)) ||
         codec_topic_name_check(d->original.topic, NULL) != 0) {
         page->result.unfit_count++;
     } else if (codec_msg_is_expired(&d->original, hlc_ms(stores_time(page->client)))) {
@@ -138,6 +144,7 @@ static void move_begin(struct page *page, const struct stores_delivery *letter,
         stores_insert(page->client, to->tenant, &d->original,
                       &(struct stores_origin){.is_moved = true}, &queue, 1, on_inserted, move);
     }
+    buf_deinit(&props);
 }
 
 static void on_fetched(void *arg, const struct stores_fetched *f)

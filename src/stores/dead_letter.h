@@ -37,8 +37,9 @@ struct stores_retry {
 struct stores_retried {
     enum outcome outcome; /* E_LIMIT: the queue is full, and the counts are valid */
     uint64_t count;
-    uint64_t expired_count, unfit_count; /* selected ones that stay; unfit: cut, or never queued */
-    uint64_t after;                      /* for the next page; `until` at the end */
+    uint64_t expired_count,
+        unfit_count; /* selected ones that stay; unfit: cut, or an invalid topic */
+    uint64_t after;  /* for the next page; `until` at the end */
 };
 typedef void stores_retried_cb(void *arg, const struct stores_retried *result);
 /* Moves the selected dead letters of one page. After a failure, some may be in both queues. Needs format 5. */

@@ -113,9 +113,12 @@ static bool deny(struct broker_member *m, struct broker_job *job)
     return leave_to_others(m, job, MEMBER_DENIED);
 }
 
-static enum broker_access_verdict access_check(struct broker_member *m, struct str topic)
+static enum broker_access_verdict access_check(struct broker_member *m, const struct codec_msg *msg)
 {
     struct broker_conn *c = m->conn;
+    struct str topic = msg->topic, props = msg->props;
+    if (msg->is_retried && broker_member_is_connector(m) && definition_incoming_take(&props))
+        return BROKER_ACCESS_ALLOWED; /* the topic is one of the other broker */
     if (!broker_access_is_used(c))
         return broker_rights_may_read(c, topic) ? BROKER_ACCESS_ALLOWED : BROKER_ACCESS_DENIED;
     enum broker_access_verdict known = broker_access_read(c, topic);
@@ -187,7 +190,7 @@ bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
     }
     broker_turn_note_active(m);
     broker_turn_notify(m);
-    enum broker_access_verdict verdict = access_check(m, job->msg->topic);
+    enum broker_access_verdict verdict = access_check(m, job->msg);
     if (verdict != BROKER_ACCESS_ALLOWED)
         return verdict == BROKER_ACCESS_DENIED && deny(m, job);
     const struct codec_msg *msg = m->is_named ? stamp(m, job, &stamped) : job->msg;

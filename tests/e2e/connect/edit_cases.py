@@ -38,6 +38,26 @@ def test_backlog_without_a_rule_waits_as_dead_letters(w):
     assert [there.message()[1] for _ in range(100)] == numbers(100)
 
 
+def test_incoming_dead_letter_is_retried_inwards(w):
+    n, far = connect_node(w), Mosquitto(w)
+    checked_output(ctl(w, n, "user", "add", "site", stdin="secret\n"))
+    rules = "write $dead/#\nwrite state\nread here/#"
+    command(w, n, "user", "rules", "site", rules)
+    n.file("password", "secret\n")
+    state, here, there = subscribed(n, "state", 1), subscribed(n, "here/#", 1), subscribed(far, "#", 1)
+    command(w, n, "connector", "add", "out", *far.keys, "rule=# both 1 here/ there/", "localUser=site", "localPasswordFile=password", "stateTopic=state")
+    until(lambda: state.message()[1] == "1")
+    publish_acked(connected(far), "there/a", "in")
+    for count in 1, 2:
+        until(lambda: (queue_info(n, "dead")["lastSeq"], queue_info(n, "dead")["queued"]) == (count, 1))
+        command(w, n, "user", "rules", "site", rules + "\nwrite here/#" * (count == 2))
+        assert "retried: 1" in command(w, n, "queue", "retry", "connector.out")
+    p = here.expect(PUBLISH)
+    assert (p.topic, p.payload, list(p.user())) == ("here/a", b"in", ["bilrost-via"])
+    connected(n).publish("here/a", "forged", 1, p=[(USER, ("queue-incoming", "1"))])
+    assert [there.message()[1] for _ in range(2)] == ["in", "forged"]
+
+
 def test_each_dead_letter_has_a_queue(w):
     n, hook = connect_node(w), Picky(w, lambda _: 422)
     command(w, n, "connector", "add", "out", *hook.keys, "filter=a", "deadLetterTopic=errors/out")

@@ -12,7 +12,7 @@ from connectors import Host, command, queue_info, wait_backlog
 from ctl import ctl
 from deadlines import DEADLINE
 from queues import numbers, publish_all
-from unruly import PLACES, Bridge, Http, Records, Sql
+from unruly import PLACES, Bridge, Http, Incoming, Records, Sql
 from waiting import assert_equal, retry
 
 SLOW = slow("outside servers, and a minute of failures")
@@ -37,14 +37,17 @@ class History:
         retry(lambda: command(self.w, self.n, "connector", "set", "out", *self.target.keys(place, filters)))
         self.definitions.append((place, filters))
 
+    def publisher(self):
+        return connected(self.n)
+
     def publish(self):
-        p = connected(self.n)
+        p = self.publisher()
         for _ in range(6):
             flt, is_bad = self.random.choice(self.definitions[-1][1]), self.random.random() < 0.2
             bodies = numbers(1 if is_bad else self.random.randint(1, 60), self.count)
             self.count += len(bodies)
             codes = publish_all(p, "%s/%d/%s" % (flt[0], self.random.randrange(4), "bad" if is_bad else "good"), bodies)
-            self.queued.update((body, (flt, len(self.definitions) - 1)) for body, code in zip(bodies, codes) if code < 0x80)
+            self.queued.update((body, (flt, len(self.definitions) - 1)) for body, code in zip(bodies, codes) if code == 0)
         p.disconnect()
 
     def edit(self):
@@ -93,14 +96,29 @@ class History:
                 self.assert_right_places()
         self.target.behave("good")
         wait_backlog(self.n, "connector.out", 0, within=3 * DEADLINE)
-        dead = queue_info(self.n, "dead")["queued"]
-        retry(lambda: assert_equal(len(self.assert_right_places()) + dead >= len(self.queued), True))
+        retry(lambda: assert_equal(len(self.assert_right_places()) + queue_info(self.n, "dead")["queued"] >= len(self.queued), True))
         self.define(self.definitions[-1][0], FILTERS)
         command(self.w, self.n, "queue", "retry", "connector.out")
         retry(lambda: assert_equal(self.queued.keys() - self.assert_right_places(), set()))
         state = queue_info(self.n, "dead")
         self.w.note("%d acknowledged, %d arrivals, %d dead letters" % (len(self.queued), len(self.target.arrivals()), state["lastSeq"]))
         assert state["queued"] == 0 and state["lastSeq"] > 0
+
+
+class IncomingHistory(History):
+    """The other broker has the publishers."""
+
+    def define(self, place, filters):
+        if not self.definitions:
+            self.target.attach([self.n] + [host.node for host in self.hosts])
+        super().define(place, filters)
+
+    def publisher(self):
+        return connected(self.target.server)
+
+    def interrupt_target(self):
+        self.target.server.stop()
+        self.target.server.start()
 
 
 def test_http_connector_survives_a_history(w):
@@ -117,3 +135,7 @@ def test_postgresql_connector_survives_a_history(w):
 
 def test_bridge_survives_a_history(w):
     History(w, Bridge(w)).run()
+
+
+def test_incoming_bridge_survives_a_history(w):
+    IncomingHistory(w, Incoming(w)).run()

@@ -4,7 +4,10 @@ Each has: server, one of targets.py; keys(place, filters), for `connector set`; 
 The modes are "good", "rejecting", "failing", and "picky", which fails for the topics that end in /bad."""
 import json
 
-from targets import GuardedMosquitto, Kafka, Postgres, Webhook
+from connectors import command
+from ctl import checked_output, ctl
+from targets import GuardedMosquitto, Kafka, Mosquitto, Postgres, Webhook, pairs_in
+from waiting import retry
 
 PLACES = "x", "y"
 INVALID_RECORD, POLICY_VIOLATION = 87, 44
@@ -68,6 +71,33 @@ class Bridge:
 
     def arrivals(self):
         return [(topic[0], payload) for topic, payload in self.server.received()]
+
+
+class Incoming:
+    """The target is the cluster, whose access rules reject messages of the server."""
+
+    def __init__(self, w):
+        self.w, self.server, self.node = w, Mosquitto(w), None
+
+    def attach(self, nodes):
+        self.node = nodes[0]
+        for n in nodes:
+            n.file("password", "secret\n")
+        checked_output(ctl(self.w, self.node, "user", "add", "site", stdin="secret\n"))
+        command(self.w, self.node, "queue", "add", "got", *(place + "/#" for place in PLACES))
+        with open(self.server.file, "w") as f:
+            self.w.server(self.node.dir + "/reader.log", "mosquitto_sub", "-h", "127.0.0.1", "-p", str(self.node.port), "-q", "1", "-v",
+                          "-t", "$queue/got", stdout=f)
+
+    def keys(self, place, filters):
+        return ["localUser=site", "localPasswordFile=password", *('rule=%s in 1 %s/ ""' % (f, place) for f in filters)]
+
+    def behave(self, mode):
+        allowed = {"good": "#", "picky": "+/+/+/good"}.get(mode, "none")
+        retry(lambda: command(self.w, self.node, "user", "rules", "site", "write $dead/#\nwrite " + allowed))
+
+    def arrivals(self):
+        return [(topic[0], payload) for topic, payload in pairs_in(self.server.file)]
 
 
 class Records:
