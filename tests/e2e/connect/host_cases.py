@@ -9,6 +9,7 @@ from clusters import ready_cluster, wait_replicated
 from connectors import Host, assert_trial, command, dead_letters, wait_backlog, wait_state
 from ctl import wait_for_status
 from deadlines import DEADLINE
+from prometheus import Prometheus
 from queues import numbers
 from targets import Picky
 from waiting import assert_equal, retry, until
@@ -69,3 +70,26 @@ def test_message_that_hangs_does_not_move_the_connector(w):
     wait_backlog(n, "connector.out", 0, within=3 * DEADLINE)
     assert sorted(hook.bodies(), key=int) == numbers(100) and dead_letters(n, 1)[0][1] == b"hang"
     assert not any("yieldedSecondsAgo" in h for h in wait_state(n, "out", "running")["hosts"])
+
+
+def test_alerts_and_panels_follow_a_connector(w):
+    hook, active, standby = two_hosts(w)
+    n, ours = active.node, "Connector|DeadLetters|NamedQueue"
+    monitor = Prometheus(w, w.nodes)
+    monitor.wait_alerts(ours, [])
+    hook.status = lambda body: 422 if body == "bad" else 204
+    for body in "bad", "good":
+        publish_acked(connected(n), "a", body)
+    os.remove(standby.node.dir + "/headers")
+    assert_trial(w, n, "out", 1, "cannot read")
+    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorStandbyFails"])
+    hook.status = lambda _: 401
+    command(w, n, "queue", "set", "connector.out", "maxBytes=100KB")
+    publish_acked(connected(n), "a", "x" * 90_000)
+    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorPaused", "NamedQueueFills"])
+    assert (monitor.panel("Named queues: backlog"), monitor.panel("Waiting dead letters")) == (2, 1)
+    for title in "Named queues: oldest message", "Connectors: messages", "Connectors: failing for", "New dead letters":
+        until(lambda: monitor.panel(title) > 0)
+    active.stop()
+    standby.stop()
+    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorRunsNowhere", "NamedQueueFills"])
