@@ -45,7 +45,8 @@ export function connectorView(id, context, changed)
     const summary = el('div');
     let connector, testId, isTesting = false;
     const hasResult = (h) => testId !== undefined && h.test?.id === testId;
-    const result = (h) => [badge(h.test.ok ? 'good' : 'bad', h.test.ok ? 'ok' : 'failed'),
+    const result = (h) => [h.test.unproven ? badge('warning', 'no message accepted yet')
+                                           : badge(h.test.ok ? 'good' : 'bad', h.test.ok ? 'ok' : 'failed'),
                            note(name(h.test.text, TEXT_MAX))];
     const hosts = table({
         columns : [

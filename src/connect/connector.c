@@ -18,6 +18,7 @@ struct connect_connector {
     struct buf filter;
     struct connect_run *run; /* NULL: not active */
     bool has_reader;
+    bool has_any_host_sent;
     struct connect_trial test, check;
     uint64_t test_id;
 };
@@ -118,7 +119,10 @@ static void on_test(struct connect_trial *test)
 {
     struct connect_connector *c = container_of(test, struct connect_connector, test);
     const struct connect_result *fault = connect_health_fault(&c->health);
-    if (!fault && c->run && c->run->triage.judge.rejected_count >= TEST_REJECTED_MAX)
+    bool has_sent = c->has_any_host_sent || c->health.sent_count > 0;
+    test->result.is_unproven &= !has_sent;
+    if (!fault && c->run &&
+        c->run->triage.judge.rejected_count >= (has_sent ? TEST_REJECTED_MAX : 1))
         fault = &c->run->triage.fault;
     if (test->result.fault == CONNECT_OK && fault)
         connect_result_set(&test->result, fault->fault,
@@ -163,6 +167,9 @@ void connect_connector_compare(struct connect_connector *c, const struct codec_j
     const struct connect_result *fault = connect_health_fault(h);
     usec_t now = net_loop_now(c->setup->env->loop);
     uint64_t checked_sec = h->checked_at ? (now - h->checked_at) / USEC_SEC : UINT64_MAX;
+    c->has_any_host_sent = false;
+    for (size_t i = 0; i < codec_json_count(hosts); i++)
+        c->has_any_host_sent |= codec_json_u64(codec_json_get(codec_json_at(hosts, i), "sent")) > 0;
     if (c->has_reader && !c->run && !c->check.state &&
         connect_succession_needs_check(hosts, checked_sec, h->check.fault != CONNECT_OK))
         connect_trial_begin(&c->check);
@@ -229,6 +236,7 @@ void connect_connector_print(const struct connect_connector *c, struct buf *b)
         buf_printf(b, ",\"test\":{\"id\":%llu,\"ok\":%s,\"text\":", (unsigned long long)c->test_id,
                    c->test.result.fault == CONNECT_OK ? "true" : "false");
         codec_json_put(b, str_of(c->test.result.text));
+        buf_put_str(b, c->test.result.is_unproven ? STR(",\"unproven\":true") : STR(""));
         buf_put_u8(b, '}');
     }
     buf_put_u8(b, '}');

@@ -116,6 +116,7 @@ static void result_set(struct request *r)
         connect_result_set(&b->result, fault, "the server answers with status %d%s%s%.*s",
                            job->status, hint_of(job->status), text.n > 0 ? ": " : "",
                            STR_ARG(text));
+    b->result.is_unproven = b->result.fault == CONNECT_OK && fault != CONNECT_OK;
     b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
     b->result.blame = blame_of(r);
     b->result.code = job->outcome == HTTP_CLIENT_E_TIMEOUT && job->was_sent ? CONNECT_CODE_TIMEOUT

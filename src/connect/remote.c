@@ -144,6 +144,18 @@ static void trial_dial(void *arg)
         connect_remote_dial(&t->remote, /*is_trial=*/true);
 }
 
+static bool has_outgoing_rule(const struct definition_connector *def)
+{
+    char ignored[DEFINITION_ERROR_MAX];
+    struct definition_rules rules;
+    bool has_rule = false;
+    must(definition_rules_init(&rules, def->rules, ignored));
+    for (size_t i = 0; i < rules.count; i++)
+        has_rule |= rules.rule[i].is_from[DEFINITION_LOCAL];
+    definition_rules_deinit(&rules);
+    return has_rule;
+}
+
 static void trial_on_open(void *arg, const struct codec_mqtt_connack *ack)
 {
     struct trial *t = arg;
@@ -153,6 +165,7 @@ static void trial_on_open(void *arg, const struct codec_mqtt_connack *ack)
                        !ack ? "the broker is reached; only the active host uses the clientId"
                        : l->peer.version == CODEC_MQTT_V5 ? "the login works with MQTT 5"
                                                           : "the login works with MQTT 3.1.1");
+    r.is_unproven = has_outgoing_rule(&t->remote.setup->def);
     trial_end(t, &r);
 }
 

@@ -50,6 +50,7 @@ bool connect_result_set(struct connect_result *r, enum connect_fault fault, cons
         if ((uint8_t)r->text[i] >= 0x80)
             r->text[i] = '?';
     r->fault = fault;
+    r->is_unproven = false;
     r->blame = fault == CONNECT_REJECTED ? CONNECT_BLAME_MESSAGE : CONNECT_BLAME_TARGET;
     r->code = 0;
     return fault == CONNECT_OK;

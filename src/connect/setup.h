@@ -36,7 +36,8 @@ struct connect_result {
     enum connect_fault fault;
     char text[CONNECT_TEXT_MAX]; /* one line */
     enum connect_blame blame;
-    unsigned code; /* for the judge */
+    unsigned code;    /* for the judge */
+    bool is_unproven; /* a trial has passed, but the target may still reject all messages */
 };
 
 /* Returns whether the fault is CONNECT_OK. Of a URL, only the origin stays in the text. The blame

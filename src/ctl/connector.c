@@ -62,6 +62,7 @@ static int results_print(const struct ctl_options *o, const struct codec_json *h
     struct ctl_table t;
     struct buf out = {0};
     int code = CTL_EXIT_OK;
+    bool is_proven = false;
     if (codec_json_count(hosts) == 0) {
         fputs("bilrostctl: bilrost-connect runs on no host: install it, and start it\n", stderr);
         return CTL_EXIT_REFUSED;
@@ -72,10 +73,14 @@ static int results_print(const struct ctl_options *o, const struct codec_json *h
         bool is_ok = codec_json_bool(GET(result, "ok"));
         code = is_ok ? code : CTL_EXIT_REFUSED;
         ctl_table_put(&t, text_of(host, "host"));
+        is_proven |= !GET(result, "unproven");
         ctl_table_put(&t, is_ok ? STR("ok") : STR("failed"));
         ctl_table_put(&t, result ? text_of(result, "text") : STR("bilrost-connect gave no result"));
     }
     ctl_table_end(&t, &out);
+    if (!is_proven)
+        buf_put_str(&out, STR("Not proven: the target has accepted no message yet. Publish one "
+                              "with QoS 1, and test again.\n"));
     if (o->is_json) {
         out.n = 0;
         codec_json_print(hosts, &out);

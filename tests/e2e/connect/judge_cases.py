@@ -80,3 +80,22 @@ def test_purge_removes_the_message_that_a_connector_holds(w):
     command(w, n, "--yes", "queue", "purge", "connector.out")
     publish_acked(p, "a/1", "new")
     until(lambda: hook.bodies() == ["new"])
+
+
+@slow("each test waits for the reports of the hosts")
+def test_connector_test_needs_an_accepted_message(w):
+    n, hook = webhook(w, lambda body: 204 if body == "good" else 400)
+    far = GuardedMosquitto(w)
+    far.allow("a/good")
+    command(w, n, "connector", "add", "site", *far.keys, "rule=a/#")
+    for name in "out", "site":
+        assert_trial(w, n, name, 0, "Not proven")
+    publish_acked(connected(n), "a/bad", "bad")
+    wait_backlog(n, "dead", 2)
+    for name in "out", "site":
+        assert_trial(w, n, name, 1, "failed")
+    publish_acked(connected(n), "a/good", "good")
+    for name in "out", "site":
+        wait_backlog(n, "connector." + name, 0)
+        assert "Not proven" not in command(w, n, "connector", "test", name)
+    assert hook.bodies() == ["good"]
