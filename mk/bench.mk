@@ -31,6 +31,8 @@ bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: 
 	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
 bench-recovery: all ## a queue of MB=500 megabytes under load: time, memory and disk space to replace a node, back up, restore and drain
 	@MB=$(MB) TMPDIR=$${TMPDIR:-/var/tmp} TEST_TIME_SCALE=$${TEST_TIME_SCALE:-10} tests/e2e/run -v --workers 0 test_recovery_speed
+bench-scrub: all ## the latency of clients while three nodes scrub a queue of MB=5000 megabytes
+	@MB=$(MB) TMPDIR=$${TMPDIR:-/var/tmp} TEST_TIME_SCALE=$${TEST_TIME_SCALE:-10} tests/e2e/run -v --workers 0 test_scrub_speed
 bench-connect: all ## messages per second of each connector on three nodes, and the bridge beside that of mosquitto
 	@tests/e2e/run -v -j 1 test_speed_of
 bench-targets: all ## the times that cases of tests/e2e and tests/console measure, beside their targets
@@ -45,4 +47,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-recovery bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
+  bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites

@@ -177,6 +177,26 @@ groups:
         annotations:
           summary: "the table of the connector {{ $labels.connector }} lacks rows"
           description: "bilrostctl status has the positions. With the key keep of its queue, the connector fills such gaps."
+      - alert: BilrostDamageFound
+        expr: bilrost_store_damaged{job="bilrost"} + bilrost_scrub_damaged_files{job="bilrost"} + increase(bilrost_store_damage_total{job="bilrost"}[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data"
+          description: "Its journal names the file. Check its disk, and stop no node while bilrostctl status has an alarm about it."
+      - alert: BilrostNoIntactReplica
+        expr: bilrost_store_damaged{job="bilrost"} == 2
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "no other node can replace the damaged data of {{ $labels.instance }}"
+          description: "Start the missing nodes. Otherwise bilrostctl status names the command that saves what is readable."
+      - alert: BilrostScrubOverdue
+        expr: bilrost_scrub_overdue{job="bilrost"} > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "the scrub of {{ $labels.instance }} is overdue"
+          description: "Damage may go unnoticed. Raise scrub_rate, and look for node.scrub in its journal."
       - alert: BilrostBackupMissing
         expr: max(bilrost_backup_failed{job="bilrost"} + bilrost_backup_overdue{job="bilrost"}) > 0
         labels: { severity: warning }

@@ -102,6 +102,7 @@ static void serve(struct api *api, const struct api_peer_request *request, struc
         [API_PEER_DROP_ALARMS] = api_serve_drops, [API_PEER_ACKNOWLEDGE] = api_serve_drops,
         [API_PEER_RESTORED] = api_serve_restore,  [API_PEER_TENANT_WAIT] = api_serve_tenant_wait,
         [API_PEER_MOVE] = api_serve_move,         [API_PEER_CONNECTORS] = api_serve_connectors,
+        [API_PEER_DAMAGE] = api_serve_damage,
     };
     static_assert(countof(table) == API_PEER_OP_END, "every request has a row");
     table[request->op](api, request, job);
@@ -167,6 +168,7 @@ struct api *api_free(struct api *api)
     if (!api)
         return NULL;
     api_peer_close(api);
+    net_timer_del(api->conf.loop, &api->salvage_timer);
     api_history_close(api);
     api_alarm_history_close(api);
     api_traces_close(api);

@@ -39,6 +39,13 @@ struct api_disk_space {
     uint64_t free_bytes, total_bytes; /* both 0: there is no disk */
 };
 
+/* The scrub of this node. Times are seconds since 1970; 0: never. */
+struct api_scrub {
+    uint64_t ended_sec, seconds_ago, bytes, damage_count; /* of the last complete pass */
+    bool is_running, is_overdue;
+    uint64_t read_bytes, total_bytes; /* of the running pass; the second is estimated */
+};
+
 struct api_conf {
     struct net_loop *loop; /* loop 0 of the node */
     struct broker *broker;
@@ -71,6 +78,8 @@ struct api_conf {
     void (*storage)(void *arg,
                     struct buf *out); /* a line for each problem of the disk; may be NULL */
     struct api_disk_space (*disk_space)(void *arg); /* does not wait for the disk; may be NULL */
+    /* Describes the scrub, and may first begin a pass. False: there is no disk. May be NULL. */
+    bool (*scrub)(void *arg, bool should_begin, struct api_scrub *out);
     /* Appends one line for each probable mistake in the configuration. */
     void (*warnings)(void *arg, struct buf *out);
     /* Appends metrics about the configuration and the health, Prometheus text. */

@@ -66,6 +66,13 @@ static inline bool codec_msg_is_expired(const struct codec_msg *m, uint64_t wall
     return m->has_expiry && codec_msg_left_sec(m, wall_ms) == 0;
 }
 
+/* A salvage puts this expired message in the place of a lost one. Nobody gets it, not even as a repeat. */
+#define CODEC_MSG_LOST ((struct codec_msg){.topic = STR("$lost"), .qos = 1, .has_expiry = true})
+static inline bool codec_msg_is_lost(const struct codec_msg *m)
+{
+    return m->has_expiry && m->hlc == 0 && str_eq(m->topic, CODEC_MSG_LOST.topic);
+}
+
 /* Encodes a message as a record (codec/record.h) for disk and network. */
 void codec_msg_encode(struct buf *b, const struct codec_msg *m);
 

@@ -8,6 +8,7 @@
 #include <errno.h>
 
 #include "base/escape.h"
+#include "codec/json.h"
 #include "ctl/answer.h"
 #include "ctl/older.h"
 #include "http/admin.h"
@@ -328,4 +329,15 @@ int ctl_call_stream(const struct ctl_options *o, const struct ctl_call *c, ctl_p
                     void *arg)
 {
     return run(&(struct exchange){.options = o, .call = c, .part = part, .arg = arg}, NULL);
+}
+
+int ctl_call_json(const struct ctl_options *o, const struct ctl_call *c, struct codec_json **answer)
+{
+    char ignored[CODEC_JSON_ERROR_MAX];
+    struct buf body = {0};
+    int code = ctl_call(o, c, &body);
+    codec_json_free(*answer);
+    *answer = code == 0 ? codec_json_parse(buf_str(&body), ignored) : NULL;
+    buf_deinit(&body);
+    return code;
 }

@@ -91,29 +91,18 @@ static int results_print(const struct ctl_options *o, const struct codec_json *h
     return code;
 }
 
-/* Returns 0 with the answer, or an exit code. */
-static int call(const struct ctl_options *o, const struct ctl_call *c, struct codec_json **answer)
-{
-    char ignored[CODEC_JSON_ERROR_MAX];
-    struct buf body = {0};
-    int code = ctl_call(o, c, &body);
-    codec_json_free(*answer);
-    *answer = code == 0 ? codec_json_parse(buf_str(&body), ignored) : NULL;
-    buf_deinit(&body);
-    return code;
-}
-
 int ctl_connector_test(const struct ctl_options *o, const char *name)
 {
     char param[256];
     struct codec_json *answer = NULL;
     usec_t began = net_clock_now();
     (void)snprintf(param, sizeof param, "name: %s", name);
-    int code = call(o, &(struct ctl_call){"POST", "/connector/test", {param}, {0}}, &answer);
+    int code =
+        ctl_call_json(o, &(struct ctl_call){"POST", "/connector/test", {param}, {0}}, &answer);
     uint64_t id = number_of(answer, "id");
     while (code == 0 && !is_complete(GET(answer, "hosts"), id, net_clock_now() - began)) {
         usleep(POLL_USEC);
-        code = call(o, &(struct ctl_call){"GET", "/connector", {param}, {0}}, &answer);
+        code = ctl_call_json(o, &(struct ctl_call){"GET", "/connector", {param}, {0}}, &answer);
     }
     if (code == 0)
         code = results_print(o, GET(answer, "hosts"), id);

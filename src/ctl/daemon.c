@@ -20,6 +20,9 @@ int ctl_daemon_exec(const char *subcommand, int argc, char *const *user_arg)
     if (strcmp(subcommand, "explain") == 0 || strcmp(subcommand, "verify") == 0) {
         arg[n++] = subcommand[0] == 'e' ? "--explain-config" : "--verify-data";
         arg[n++] = user_arg[0];
+    } else if (strcmp(subcommand, "salvage") == 0) {
+        arg[n++] = "--salvage-data";
+        arg[n++] = user_arg[0];
     } else {
         arg[n++] = strcmp(subcommand, "check") == 0 ? "--test-config" : "--dump-config";
         if (argc > 0) {

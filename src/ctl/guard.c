@@ -12,7 +12,7 @@ static const char *confirmation_of(const struct ctl_command *c, int argc)
 {
     if (strcmp(c->sub, "all") == 0 || strcmp(c->sub, "recover") == 0 ||
         strcmp(c->sub, "purge") == 0 || strcmp(c->name, "restore") == 0 ||
-        strcmp(c->sub, "keep") == 0)
+        strcmp(c->sub, "keep") == 0 || strcmp(c->sub, "salvage") == 0)
         return c->more;
     if ((strcmp(c->name, "queue") == 0 || strcmp(c->name, "connector") == 0) &&
         strcmp(c->sub, "remove") == 0)

@@ -9,6 +9,7 @@
 #include "ctl/backup.h"
 #include "ctl/connector.h"
 #include "ctl/daemon.h"
+#include "ctl/damage.h"
 #include "ctl/definition.h"
 #include "ctl/enrol.h"
 #include "ctl/export.h"
@@ -93,6 +94,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_founding_keep(&o->request, argv[0], argv[1]);
     if (strcmp(c->name, "rebalance") == 0)
         return ctl_rebalance(&o->request, argc ? argv[0] : NULL, /*includes_kept=*/c->sub[0] != 0);
+    if (strcmp(c->name, "store") == 0 && argc == 0)
+        return strcmp(c->sub, "scrub") == 0 ? ctl_scrub(&o->request) : ctl_salvage(&o->request);
     if (strcmp(c->name, "config") == 0 || strcmp(c->name, "store") == 0)
         return ctl_daemon_exec(c->sub, argc, argv);
     if (strcmp(c->name, "help") == 0)

@@ -52,3 +52,8 @@ int ctl_call_stream(const struct ctl_options *o, const struct ctl_call *c, ctl_p
  * exit code.  The number of arguments must be valid for the command. */
 int ctl_request_run(const struct ctl_options *o, const struct ctl_command *c, int argc,
                     char *const *arg);
+
+struct codec_json;
+/* As ctl_call. Replaces *answer, which may be NULL. */
+int ctl_call_json(const struct ctl_options *o, const struct ctl_call *c,
+                  struct codec_json **answer);

@@ -5,6 +5,7 @@
 #include "ctl/status.h"
 
 #include "ctl/connector.h"
+#include "base/usec.h"
 #include "ctl/json.h"
 #include "ctl/node_name.h"
 #include "ctl/table.h"
@@ -39,6 +40,36 @@ static void show_last_backup(const struct codec_json *backup, struct buf *out)
                    STR_ARG(ctl_format_duration(number_of(backup, "secondsAgo"), text)));
     else if (backup)
         buf_put_str(out, STR("last backup: none recorded\n"));
+}
+
+/* That of the node whose pass is the oldest. Older nodes, and those without a disk, have none. */
+static void show_last_scrub(const struct codec_json *nodes, struct buf *out)
+{
+    uint64_t oldest_sec = 0, percent = UINT64_MAX, damage_count = 0, count = 0;
+    char text[24];
+    for (size_t i = 0; i < codec_json_count(nodes); i++) {
+        const struct codec_json *scrub = GET(codec_json_at(nodes, i), "scrub");
+        if (!scrub)
+            continue;
+        count++;
+        oldest_sec = usec_max(oldest_sec, GET(scrub, "secondsAgo") ? number_of(scrub, "secondsAgo")
+                                                                   : UINT64_MAX);
+        percent =
+            usec_min(percent, GET(scrub, "percent") ? number_of(scrub, "percent") : UINT64_MAX);
+        damage_count += number_of(scrub, "damagedFiles");
+    }
+    if (count == 0)
+        return;
+    if (oldest_sec == UINT64_MAX)
+        buf_put_str(out, STR("last scrub of all nodes: none yet"));
+    else
+        buf_printf(out, "last scrub of all nodes: %.*s ago",
+                   STR_ARG(ctl_format_duration(oldest_sec, text)));
+    if (damage_count > 0)
+        buf_printf(out, "; damaged files found: %llu", (unsigned long long)damage_count);
+    if (percent != UINT64_MAX)
+        buf_printf(out, "; a pass is at %llu %%", (unsigned long long)percent);
+    buf_put_u8(out, '\n');
 }
 
 /* Older nodes do not send `survives`. */
@@ -90,6 +121,7 @@ static void show_summary(const struct codec_json *status, struct buf *out)
     if (codec_json_count(members))
         show_survival(GET(status, "survives"), out);
     show_last_backup(GET(status, "lastBackup"), out);
+    show_last_scrub(GET(status, "nodes"), out);
 }
 
 static bool has_zones(const struct codec_json *status)

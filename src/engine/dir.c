@@ -16,7 +16,6 @@
 #include "base/err.h"
 #include "base/mem.h"
 #include "codec/record.h"
-#include "engine/dir_priv.h"
 
 #define FORMAT_TEXT "bilrost-data "
 #define FILE_MAX 4096u /* upper bound only: FORMAT and NODE are far smaller */

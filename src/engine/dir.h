@@ -82,3 +82,8 @@ uint64_t engine_dir_epoch(const struct engine_dir *d);
 /* Creates the subdirectory `sub` when it is missing; its parent must exist. *out is its path on the
  * heap, which the caller frees with mem_free. Returns 0 or -errno. */
 must_use int engine_dir_ensure_subdir(struct engine_dir *d, const char *sub, char **out);
+
+/* Locks and reads an existing directory; writes no data. Returns the same values as
+ * engine_dir_open, and -ENOENT when there is no directory. */
+must_use int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **out,
+                             struct buf *out_why);

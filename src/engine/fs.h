@@ -22,6 +22,8 @@ enum engine_fs_open {
     ENGINE_FS_READ = 0,     /* must exist */
     ENGINE_FS_WRITE = 1,    /* read and write; created when missing */
     ENGINE_FS_TRUNCATE = 2, /* read and write; created or truncated */
+    /* as ENGINE_FS_READ, but from the disk itself, past the cache of the operating system */
+    ENGINE_FS_READ_UNCACHED = 3,
 };
 
 struct engine_fs_ops {

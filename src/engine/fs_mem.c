@@ -279,6 +279,7 @@ static int open_locked(struct engine_fs_mem *m, const char *path, enum engine_fs
     bool exists = n != NULL && n->now != NULL;
     if (m->is_off)
         return -EIO;
+    how = how == ENGINE_FS_READ_UNCACHED ? ENGINE_FS_READ : how;
     if (how == ENGINE_FS_READ && !exists)
         return -ENOENT;
     if (how != ENGINE_FS_READ && (!exists || how == ENGINE_FS_TRUNCATE)) {

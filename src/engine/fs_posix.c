@@ -16,15 +16,19 @@
 #include "base/mem.h"
 #include "engine/fs.h"
 
+#define DIRECT_ALIGN 4096u
+
 struct engine_file {
     int fd;
+    bool is_direct;
+    struct buf aligned; /* with is_direct, one thread reads */
 };
 
 static int posix_open(void *fs, const char *path, enum engine_fs_open how, struct engine_file **out)
 {
     (void)fs;
     int flags = O_CLOEXEC;
-    flags |= how == ENGINE_FS_READ ? O_RDONLY : O_RDWR | O_CREAT;
+    flags |= how == ENGINE_FS_READ || how == ENGINE_FS_READ_UNCACHED ? O_RDONLY : O_RDWR | O_CREAT;
     flags |= how == ENGINE_FS_TRUNCATE ? O_TRUNC : 0;
     int fd;
     do
@@ -34,6 +38,7 @@ static int posix_open(void *fs, const char *path, enum engine_fs_open how, struc
         return err_trace(-errno);
     struct engine_file *f = mem_new(sizeof *f);
     f->fd = fd;
+    f->is_direct = how == ENGINE_FS_READ_UNCACHED && fcntl(fd, F_SETFL, O_DIRECT) == 0;
     *out = f;
     return 0;
 }
@@ -41,12 +46,37 @@ static int posix_open(void *fs, const char *path, enum engine_fs_open how, struc
 static void posix_close(struct engine_file *f)
 {
     close(f->fd);
+    buf_deinit(&f->aligned);
     mem_free(f);
+}
+
+/* Returns the bytes that it has got. A file system may refuse the alignment. */
+static int64_t pread_direct(struct engine_file *f, void *p, size_t n, uint64_t off)
+{
+    size_t skip = off % DIRECT_ALIGN,
+           len = (skip + n + DIRECT_ALIGN - 1) / DIRECT_ALIGN * DIRECT_ALIGN;
+    uint8_t *to = buf_reserve(&f->aligned, len + DIRECT_ALIGN);
+    to += -(uintptr_t)to % DIRECT_ALIGN;
+    ssize_t r;
+    do
+        r = pread(f->fd, to, len, (off_t)(off - skip));
+    while (r < 0 && errno == EINTR);
+    if (r < 0)
+        return -errno;
+    size_t got = (size_t)r <= skip ? 0 : (size_t)r - skip < n ? (size_t)r - skip : n;
+    memcpy(p, to + skip, got);
+    return (int64_t)got;
 }
 
 static int64_t posix_pread(struct engine_file *f, void *p, size_t n, uint64_t off)
 {
     size_t done = 0;
+    if (f->is_direct) {
+        int64_t got = pread_direct(f, p, n, off);
+        if (got != -EINVAL || fcntl(f->fd, F_SETFL, 0) != 0)
+            return got;
+        f->is_direct = false;
+    }
     while (done < n) {
         ssize_t r = pread(f->fd, (char *)p + done, n - done, (off_t)(off + done));
         if (r < 0 && errno == EINTR)

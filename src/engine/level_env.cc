@@ -8,7 +8,7 @@
  * E3 LevelDB ignores a failed sync at close, so error() keeps it.
  * E4 A new name is durable before anything that depends on it.
  * E5 Every block of a table is checked here, for all readers: LevelDB does not name a damaged file, and
- * tells no reader about the damage that a compaction finds.
+ * tells no reader about the damage that a compaction finds. A block whose loss the owner accepts is empty.
  * E6 A write waits for disk space, because LevelDB refuses all writes after one has failed. */
 #include "engine/level_env.hh"
 
@@ -17,8 +17,9 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <set>
 
-#include "engine/level_format.hh"
+#include "engine/level_check.hh"
 
 extern "C" {
 #include "base/mem.h"
@@ -131,8 +132,13 @@ class table_file final : public leveldb::RandomAccessFile
             return engine_level_status(path_, static_cast<int>(r));
         if (result->size() == n && engine_level_is_sound_read(scratch, n, off, bytes_))
             return Status::OK();
-        return env_->damage(path_, "the block at byte " + std::to_string(off) +
-                                       (r < 0 ? " cannot be read" : " is damaged"));
+        std::lock_guard<std::mutex> hold(mutex_);
+        if (lost_.count(off) == 0 && !engine_level_lose_block(env_, path_, off))
+            return env_->damage(path_, engine_level_block_fault(off, r >= 0));
+        lost_.insert(off);
+        engine_level_make_empty_block(scratch, n);
+        *result = Slice(scratch, n);
+        return Status::OK();
     }
 
   private:
@@ -140,6 +146,8 @@ class table_file final : public leveldb::RandomAccessFile
     std::string path_;
     struct engine_file *f_;
     uint64_t bytes_;
+    mutable std::mutex mutex_;
+    mutable std::set<uint64_t> lost_; /* offsets */
 };
 
 class writable_file final : public leveldb::WritableFile
@@ -177,6 +185,8 @@ class writable_file final : public leveldb::WritableFile
             s = env_->sync_names(dir_of(path_));
         if (s.ok())
             s = engine_level_status(path_, env_->fs.ops->fdatasync(f_));
+        if (s.ok() && is_manifest(path_))
+            env_->manifest_bytes = at_;
         return s;
     }
 
@@ -268,6 +278,12 @@ Status engine_level_status(const std::string &what, int error)
     char text[128];
     const char *why = strerror_r(-error, text, sizeof text);
     return error == -ENOENT ? Status::NotFound(what, why) : Status::IOError(what, why);
+}
+
+std::string engine_level_block_fault(uint64_t offset, bool was_read)
+{
+    return "the block at byte " + std::to_string(offset) +
+           (was_read ? " is damaged" : " cannot be read");
 }
 
 engine_level_env::engine_level_env(struct engine_fs f, bool unordered, struct engine_table_owner *o)

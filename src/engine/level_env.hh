@@ -81,6 +81,7 @@ class engine_level_env final : public leveldb::Env
     const struct engine_fs fs;
     const bool is_unordered;
     struct engine_table_owner *const owner;
+    std::atomic<uint64_t> manifest_bytes{0}; /* that are synced, and so are whole records */
 
   private:
     void run();
@@ -96,3 +97,4 @@ class engine_level_env final : public leveldb::Env
 };
 
 leveldb::Status engine_level_status(const std::string &what, int error);
+std::string engine_level_block_fault(uint64_t offset, bool was_read);

@@ -20,14 +20,27 @@ constexpr size_t BLOCK_TRAILER = 5; /* compression 1, crc 4 */
 constexpr size_t FOOTER = 48;       /* offset and size of two blocks, padding, TABLE_MAGIC */
 constexpr char TABLE_MAGIC[] = "\x57\xfb\x80\x8b\x24\x75\x47\xdb";
 constexpr uint32_t CRC_MASK = 0xa282ead8u;
-constexpr uint64_t FIELD_LOG_NUMBER = 2;
+constexpr size_t KEY_TRAILER = 8;
+enum : uint64_t {
+    FIELD_ORDER = 1,
+    FIELD_LOG_NUMBER = 2,
+    FIELD_POINTER = 5,
+    FIELD_DELETED = 6,
+    FIELD_NEW = 7
+};
+
+uint32_t checksum_of(const void *p, size_t n)
+{
+    uint32_t crc = crc_update(0, p, n);
+    return ((crc >> 15) | (crc << 17)) + CRC_MASK;
+}
 
 bool has_checksum(const uint8_t *p, size_t n, const uint8_t *stored)
 {
-    uint32_t crc = crc_update(0, p, n), masked = 0;
+    uint32_t masked = 0;
     for (int i = 4; i-- > 0;)
         masked = masked << 8 | stored[i];
-    return ((crc >> 15) | (crc << 17)) + CRC_MASK == masked;
+    return checksum_of(p, n) == masked;
 }
 
 /* Returns 0 for an incomplete number. */
@@ -69,6 +82,32 @@ bool log_part(const std::string &log, size_t at, size_t *out_len, unsigned *out_
     if (p[6] < 1 || p[6] > 4 || *out_len > left || at + *out_len > log.size())
         return false;
     return has_checksum(p + 6, n + 1, p);
+}
+
+std::string next_key(const char **p, const char *end)
+{
+    size_t n = next_varint(p, end);
+    n = std::min(n, static_cast<size_t>(end - *p));
+    *p += n;
+    return engine_level_user_key(*p - n, n);
+}
+
+void edit_apply(const std::string &edit, engine_level_tables *tables)
+{
+    for (const char *p = edit.data(), *end = p + edit.size(); p < end;) {
+        uint64_t field = next_varint(&p, end);
+        if (field != FIELD_ORDER)
+            (void)next_varint(&p, end); /* its value, or a level */
+        if (field == FIELD_ORDER || field == FIELD_POINTER) {
+            (void)next_key(&p, end);
+        } else if (field == FIELD_DELETED) {
+            (*tables)[next_varint(&p, end)].is_live = false;
+        } else if (field == FIELD_NEW) {
+            engine_level_table &t = (*tables)[next_varint(&p, end)];
+            (void)next_varint(&p, end); /* its size */
+            t = {next_key(&p, end), next_key(&p, end), true};
+        }
+    }
 }
 
 } // namespace
@@ -123,4 +162,35 @@ bool engine_level_is_sound_read(const char *p, size_t n, uint64_t offset, uint64
     if (n == FOOTER && offset + n == file_bytes)
         return is_sound_footer(p, offset);
     return n >= BLOCK_TRAILER && has_checksum(block, n - 4, block + n - 4);
+}
+
+void engine_level_make_empty_block(char *p, size_t n)
+{
+    std::memset(p, 0, n);
+    uint32_t crc = checksum_of(p, n - 4);
+    for (size_t i = 0; i < 4; i++)
+        p[n - 4 + i] = static_cast<char>(crc >> 8 * i);
+}
+
+std::string engine_level_user_key(const char *p, size_t n)
+{
+    return std::string(p, n > KEY_TRAILER ? n - KEY_TRAILER : 0);
+}
+
+engine_level_tables engine_level_tables_of(const std::string &manifest)
+{
+    engine_level_tables tables;
+    std::string edit;
+    size_t n = 0;
+    unsigned type = 0;
+    for (size_t at = 0; log_part(manifest, at, &n, &type);) {
+        edit.append(manifest, at + LOG_HEADER, n - LOG_HEADER);
+        at += n;
+        at += LOG_BLOCK - at % LOG_BLOCK < LOG_HEADER ? LOG_BLOCK - at % LOG_BLOCK : 0;
+        if (type == 1 || type == 4) {
+            edit_apply(edit, &tables);
+            edit.clear();
+        }
+    }
+    return tables;
 }

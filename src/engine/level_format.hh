@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <string>
 
 /* The complete records at the start of a log or manifest. */
@@ -20,3 +21,17 @@ uint64_t engine_level_needed_log(const std::string &manifest, size_t at);
 
 /* Checks what LevelDB has read from a table at `offset`: a block with its trailer, or the footer. */
 bool engine_level_is_sound_read(const char *p, size_t n, uint64_t offset, uint64_t file_bytes);
+
+/* Makes these bytes a valid block without rows. */
+void engine_level_make_empty_block(char *p, size_t n);
+
+/* The tables that a manifest has ever named, by their numbers. */
+struct engine_level_table {
+    std::string first, last; /* keys */
+    bool is_live;
+};
+using engine_level_tables = std::map<uint64_t, engine_level_table>;
+engine_level_tables engine_level_tables_of(const std::string &manifest);
+
+/* A key of a table without its sequence number. */
+std::string engine_level_user_key(const char *p, size_t n);

@@ -36,7 +36,7 @@ static bool should_empty_oldest(const struct engine_log *log)
     const struct engine_segment *s = &log->segment[0];
     if (log->segment_count < 2)
         return false;
-    if (s->live * 4 <= s->used)
+    if (s->live * 4 <= s->used || s->number < log->retire_end)
         return true;
     uint64_t live = 0, used = 0;
     for (size_t i = 0; i < log->segment_count; i++) {
@@ -150,6 +150,10 @@ static int collect_live_records(struct gc *gc)
  * 1 when it did something, 0 when not, or -errno. */
 int engine_log_gc_step(struct engine_log *log)
 {
+    if (log->segment_count > 0 && log->segment[log->segment_count - 1].number < log->retire_end) {
+        int r = engine_writer_next_segment(log, 0);
+        return r < 0 ? err_trace(r) : 1;
+    }
     int freed = engine_segment_free_dead(log);
     if (freed != 0 || log->segment_count == 0 || !should_empty_oldest(log) ||
         log->segment[0].live == 0)

@@ -178,8 +178,9 @@ struct engine_segment {
     uint32_t number;
     /* used: offset of the next frame; live: bytes that the index still refers to */
     uint64_t first_frame, size, used, live;
-    uint32_t seed; /* start value for the checksums of its frames */
-    unsigned pins; /* number of readers that use the file now */
+    uint64_t frames_end; /* `used`, unless a recovery has given up the rest of the file */
+    uint32_t seed;       /* start value for the checksums of its frames */
+    unsigned pins;       /* number of readers that use the file now */
     struct engine_file *f;
 };
 
@@ -212,6 +213,7 @@ struct engine_log {
     uint32_t spares;       /* bit n: the file spare-<n> exists and has the usual size */
     /* segments up to this number are older than the last damage that was found */
     uint32_t damaged_to;
+    _Atomic uint64_t retire_end; /* the segments below it must be emptied */
     bool has_gap; /* during recovery: frames are missing, and no group list was read since */
     /* Recovery found damage, and nothing has been written since. If the operator puts a missing
      * file back now, the log is complete again. So nothing is moved and no CLOSE is written. */
@@ -346,6 +348,8 @@ must_use int engine_log_gc_step(struct engine_log *log);
  * changed) or -errno. */
 must_use int engine_writer_write(struct engine_log *log, struct engine_log_batch *first,
                                  size_t batch_count, bool is_synced);
+/* Starts a new segment with a list of all groups, and with space for len more bytes. */
+must_use int engine_writer_next_segment(struct engine_log *log, uint64_t len);
 /* Starts the writer thread, if the log is not inline. */
 must_use int engine_writer_start(struct engine_log *log);
 /* Writes the waiting batches and then a CLOSE record. */

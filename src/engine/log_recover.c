@@ -273,7 +273,7 @@ static void replay_segment(struct recovery *r)
         if (!skip_gap(r, &at))
             break;
     }
-    r->segment->used = at < r->segment->size ? at : r->segment->size;
+    r->segment->used = r->segment->frames_end = at < r->segment->size ? at : r->segment->size;
 }
 
 /* Skips a segment without a readable head. Its frames cannot be checked without the salt in the

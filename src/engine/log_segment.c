@@ -204,6 +204,7 @@ static int retire_file(struct engine_log *log, const struct engine_segment *s)
     } else {
         r = ops->unlink(log->conf.fs.arg, path);
     }
+    r = r == -ENOENT ? 0 : r; /* somebody has removed it while it was open */
     return r < 0 ? err_trace(r) : err_trace(ops->dirsync(log->conf.fs.arg, log->conf.dir));
 }
 

@@ -67,7 +67,7 @@ static void publish_batches(struct engine_log *log, struct engine_log_batch *fir
     pthread_mutex_lock(&log->index_mutex);
     struct engine_segment *s = &log->segment[log->segment_count - 1];
     uint64_t at = s->used + FRAME_HEAD + records * FRAME_RECORD;
-    s->used += len;
+    s->frames_end = s->used += len;
     for (struct engine_log_batch *b = first; count > 0; b = b->next, count--) {
         size_t begin = 0;
         for (size_t i = 0; i < b->rec_count; i++) {
@@ -101,8 +101,7 @@ static int write_frame(struct engine_log *log, const struct engine_log_batch *fi
     return 0;
 }
 
-/* Starts a new segment with a list of all groups, and with space for len more bytes. */
-static int next_segment(struct engine_log *log, uint64_t len)
+int engine_writer_next_segment(struct engine_log *log, uint64_t len)
 {
     struct engine_log_batch *group_list = engine_log_batch_new();
     group_list->is_internal = true;
@@ -132,7 +131,7 @@ int engine_writer_write(struct engine_log *log, struct engine_log_batch *first, 
         log->segment_count > 0 ? &log->segment[log->segment_count - 1] : NULL;
     int r = 0;
     if (s == NULL || s->used + len > s->size)
-        r = next_segment(log, len);
+        r = engine_writer_next_segment(log, len);
     if (r == 0)
         r = write_frame(log, first, batch_count, records);
     if (r < 0)
@@ -279,7 +278,8 @@ bool engine_log_step(struct engine_log *log)
     answer_syncs(log);
     if (atomic_load(&log->state) < 0 || (!did_work && log->waiting != NULL))
         return did_work;
-    int r = log->waiting == NULL && !log->is_repairable ? engine_log_gc_step(log) : 0;
+    bool may_move = !log->is_repairable || log->retire_end != 0;
+    int r = log->waiting == NULL && may_move ? engine_log_gc_step(log) : 0;
     if (r < 0 && r != -ENOSPC) {
         set_log_state(log, r);
         return did_work;

@@ -119,6 +119,17 @@ static void reserve_spaces_locked(struct engine_state *s, struct str key, uint64
     buf_deinit(&v);
 }
 
+void engine_state_skip_space(struct engine_state *s, uint64_t space)
+{
+    pthread_mutex_lock(&s->mutex);
+    if (space >= s->space_end)
+        reserve_spaces_locked(s, STR(SPACE_KEY), s->space_next = s->space_end = space + 1);
+    if (space < s->bulk_end)
+        reserve_spaces_locked(s, STR(BULK_KEY),
+                              s->bulk_next = s->bulk_end = space - space % SPACE_STEP);
+    pthread_mutex_unlock(&s->mutex);
+}
+
 uint64_t engine_state_new_space(struct engine_state *s)
 {
     pthread_mutex_lock(&s->mutex);
@@ -150,15 +161,21 @@ uint64_t engine_state_new_bulk_space(struct engine_state *s)
     return space > 0 ? space : engine_state_new_space(s);
 }
 
+void engine_state_cut(struct engine_state *s)
+{
+    struct job *j = job_new(JOB_CUT, NULL, NULL, 0);
+    j->is_internal = true;
+    enqueue(s, j);
+}
+
 uint64_t engine_state_new_provisional_space(struct engine_state *s)
 {
     uint64_t space = engine_state_new_bulk_space(s);
     struct job *put = job_new(JOB_WRITE, engine_batch_new(), NULL, 0);
-    struct job *cut = job_new(JOB_CUT, NULL, NULL, 0);
-    put->is_internal = cut->is_internal = true;
+    put->is_internal = true;
     engine_batch_put_provisional(put->batch, space);
     enqueue(s, put);
-    enqueue(s, cut);
+    engine_state_cut(s);
     return space;
 }
 
@@ -313,6 +330,9 @@ static int copy_rows(struct engine_state *s, const struct engine_batch *list)
         if (r == 0)
             engine_batch_put_raw(b, c.key, buf_str(&value));
         r = r == ENGINE_STATE_E_NONE ? 0 : r;
+        if (r == 0 && engine_holes_have_key(s, c.value, NULL) &&
+            !engine_holes_save_keys(s, c.key, c.key, "a split has copied a damaged row"))
+            r = -EBADMSG;
         if (r == 0 && b->ops.n >= COPY_BYTES)
             r = engine_state_write_now(s, b);
     }
@@ -417,6 +437,7 @@ static bool clear(struct engine_state *s)
     reserve_spaces_locked(s, STR(SPACE_KEY), s->space_end);
     reserve_spaces_locked(s, STR(BULK_KEY), s->bulk_end);
     pthread_mutex_unlock(&s->mutex);
+    engine_holes_clear(s);
     s->is_damaged = s->is_halted = s->is_unopened = false;
     s->is_clearing = false;
     return true;
@@ -527,6 +548,8 @@ static void state_free(struct engine_state *s)
     if (s->table != NULL)
         s->table->ops->close(s->table);
     pthread_mutex_destroy(&s->mutex);
+    pthread_mutex_destroy(&s->holes.file_mutex);
+    buf_deinit(&s->holes.list);
     pthread_cond_destroy(&s->cond);
     engine_merge_deinit(&s->merge);
     buf_deinit(&s->drop_record);
@@ -538,11 +561,13 @@ static void state_free(struct engine_state *s)
 
 static int open_rows(struct engine_state *s)
 {
-    int r = engine_state_table_open(s);
+    int r = engine_holes_load(s);
+    if (r == 0)
+        r = engine_state_table_open(s);
     if (r == 0)
         r = read_space_numbers(s);
     if (r == 0)
-        r = engine_state_drop_provisional(s);
+        r = engine_state_end_provisional(s, /*should_drop=*/true);
     if (r != -EBADMSG || !s->conf.may_be_damaged)
         return err_trace(r);
     engine_state_set_damaged(s, "its first rows cannot be read");
@@ -564,6 +589,7 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     s->last = &s->first;
     s->has_drops = true;
     pthread_mutex_init(&s->mutex, NULL);
+    pthread_mutex_init(&s->holes.file_mutex, NULL);
     pthread_condattr_t a;
     pthread_condattr_init(&a);
     pthread_condattr_setclock(&a, CLOCK_MONOTONIC);

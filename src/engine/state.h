@@ -15,8 +15,8 @@
  * engine_state_step does). scan and the views block on the disk: call them on a worker thread.
  * A disk error poisons the state: everything completes with -errno, and the process must end. A
  * nearly full disk is no error: batches wait, and reads
- * continue. A read that meets damage fails with -EBADMSG. When a write meets it, all jobs wait for
- * engine_state_clear. */
+ * continue. A read that meets damage fails with -EBADMSG. A damaged block of rows becomes a hole, and
+ * writes go on. When a write meets other damage, all jobs wait for engine_state_clear. */
 #pragma once
 
 #include "base/buf.h"
@@ -91,7 +91,16 @@ void engine_state_stop_waiting(struct engine_state *s);
 
 #define ENGINE_DAMAGE_MAX 320
 
-/* Tells whether damage was found. out_what (may be NULL) gets the first finding. */
+/* A hole is a span in which rows may be missing or outdated. It stays for ever, so the rows must move to
+ * another space. An empty `to` means the end of the space. out_what (may be NULL) gets the finding. */
+bool engine_state_has_hole(struct engine_state *s, uint64_t space, struct str from, struct str to,
+                           char out_what[ENGINE_DAMAGE_MAX]);
+size_t engine_state_hole_count(const struct engine_state *s);
+/* For rows that the caller misses. Does not block, so a restart may forget this hole. */
+void engine_state_add_hole(struct engine_state *s, uint64_t space, struct str from, struct str to,
+                           const char *what);
+
+/* Tells whether damage was found that concerns all rows. out_what (may be NULL) gets the first finding. */
 bool engine_state_is_damaged(struct engine_state *s, char out_what[ENGINE_DAMAGE_MAX]);
 /* Tells whether the damage prevents writes. */
 bool engine_state_is_halted(const struct engine_state *s);
@@ -180,6 +189,7 @@ struct engine_scan {
     uint64_t space;
     bool is_meta;             /* the meta rows; space is ignored */
     bool is_reverse;          /* from the end of the span to its start */
+    bool is_salvage;          /* returns what is left in holes */
     struct str from, to;      /* [from, to); an empty `to` means the end of the space */
     size_t row_max, byte_max; /* 0: no limit. At least one row is returned. */
     /* Called for each row; key and value are valid during the call. Returning false ends the

@@ -115,7 +115,7 @@ void engine_batch_settle(struct engine_batch *b, uint64_t space)
     mark_provisional(b, space, /*is_provisional=*/false);
 }
 
-int engine_state_drop_provisional(struct engine_state *s)
+int engine_state_end_provisional(struct engine_state *s, bool should_drop)
 {
     struct engine_batch *b = engine_batch_new();
     struct buf key = {0};
@@ -123,7 +123,8 @@ int engine_state_drop_provisional(struct engine_state *s)
     while (r == 0 && key.n > 0) {
         struct codec_cursor c = codec_cursor_of(buf_str(&key));
         (void)codec_cursor_bytes(&c, sizeof PROVISIONAL_PREFIX - 1);
-        engine_batch_drop(b, codec_cursor_u64(&c), STR(""), STR(""));
+        if (should_drop)
+            engine_batch_drop(b, codec_cursor_u64(&c), STR(""), STR(""));
         engine_batch_del_raw(b, buf_str(&key));
         r = engine_state_write_now(s, b);
         if (r == 0)

@@ -9,6 +9,7 @@
 #include <leveldb/db.h>
 #include <leveldb/write_batch.h>
 
+#include "engine/level_check.hh"
 #include "engine/level_compact.hh"
 #include "engine/level_env.hh"
 #include "engine/level_order.hh"
@@ -36,6 +37,7 @@ struct table {
     leveldb::Logger *logger;
     leveldb::DB *db;
     engine_level_compactor *compactor;
+    engine_level_scrubber *scrubber;
 };
 
 table *of(struct engine_table *t)
@@ -186,6 +188,7 @@ void level_close(struct engine_table *t)
 {
     table *x = of(t);
     delete x->compactor;
+    delete x->scrubber;
     delete x->db;
     delete x->cache;
     delete x->logger;
@@ -206,6 +209,7 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
 {
     auto *t = new table{};
     t->head.ops = &level_ops;
+    t->scrubber = new engine_level_scrubber;
     t->env = new engine_level_env(conf->fs, conf->is_unordered, owner);
     t->cache_bytes = conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20;
     t->cache = leveldb::NewLRUCache(t->cache_bytes);
@@ -234,4 +238,32 @@ extern "C" int engine_level_open(const struct engine_state_conf *conf,
         std::chrono::microseconds(conf->calm_usec > 0 ? conf->calm_usec : 5 * USEC_SEC));
     *out = &t->head;
     return 0;
+}
+
+extern "C" int engine_level_scrub(struct engine_table *t, const char *dir,
+                                  struct engine_scrub *scrub)
+{
+    return of(t)->scrubber->step(of(t)->env, dir, scrub);
+}
+
+/* RepairDB moves unusable files to the directory `lost`, and puts all tables into one level. A read of a
+ * single key could find an old value there, until they are merged. */
+extern "C" int engine_level_rebuild(const struct engine_state_conf *conf,
+                                    struct engine_table_owner *owner)
+{
+    engine_level_env env(conf->fs, /*is_unordered=*/true, owner);
+    leveldb::DB *db = nullptr;
+    leveldb::Options o;
+    o.comparator = engine_level_order();
+    o.env = &env;
+    o.max_open_files = OPEN_FILES_MAX;
+    Status s = leveldb::RepairDB(conf->dir, o);
+    if (s.ok())
+        s = leveldb::DB::Open(o, conf->dir, &db);
+    if (s.ok()) {
+        db->CompactRange(nullptr, nullptr);
+        s = db->Write(leveldb::WriteOptions(), nullptr); /* fails if the compaction has */
+    }
+    delete db;
+    return error_of(s);
 }

@@ -52,6 +52,7 @@ struct engine_mem {
     uint64_t synced; /* number of writes that a simulated crash cannot lose */
     struct rng rng;
     int read_error; /* error that reads of rows return; 0: none */
+    struct buf holes;
 };
 
 struct table {
@@ -108,7 +109,13 @@ struct engine_mem *engine_mem_free(struct engine_mem *m)
         row_free(r);
     }
     pthread_mutex_destroy(&m->mutex);
+    buf_deinit(&m->holes);
     return mem_free(m);
+}
+
+struct buf *engine_mem_holes(struct engine_mem *mem)
+{
+    return &mem->holes;
 }
 
 /* Finds the last row before key on every level. An empty key means the end of the list. */

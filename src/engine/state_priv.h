@@ -6,6 +6,7 @@
 #pragma once
 
 #include "base/map.h"
+#include "engine/scrub.h"
 #include "engine/state.h"
 
 #ifdef __cplusplus
@@ -61,6 +62,9 @@ struct engine_table {
 /* A table with files calls these on any thread. */
 struct engine_table_owner {
     void (*damaged)(struct engine_table_owner *owner, const char *what);
+    /* A block with keys from `first` to `last` is lost. True: readers know, so it may count as empty. */
+    bool (*lost)(struct engine_table_owner *owner, struct str first, struct str last,
+                 const char *what);
     /* The disk is full. Waits a moment; false: the write must fail. */
     bool (*wait_for_space)(struct engine_table_owner *owner);
     void (*file_bytes_changed)(struct engine_table_owner *owner, int64_t change);
@@ -68,6 +72,12 @@ struct engine_table_owner {
 
 int engine_level_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
                       struct engine_table **out, struct buf *out_why);
+/* Does engine_scrub_state for the files. */
+int engine_level_scrub(struct engine_table *t, const char *dir, struct engine_scrub *scrub);
+/* Makes a closed database of what is readable in its files. */
+int engine_level_rebuild(const struct engine_state_conf *conf, struct engine_table_owner *owner);
+/* In place of the file with the holes. */
+struct buf *engine_mem_holes(struct engine_mem *mem);
 int engine_mem_open(struct engine_mem *mem, bool is_own, struct engine_table **out);
 
 struct engine_batch {

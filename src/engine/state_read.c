@@ -8,6 +8,7 @@
 struct span {
     struct buf lo, hi;
     size_t prefix; /* number of bytes at the start of a key that callers do not see */
+    struct engine_hole_span holes;
 };
 
 /* Converts the bounds of a scan to complete keys of the table: [lo, hi). */
@@ -28,11 +29,25 @@ static void span_deinit(struct span *s)
 {
     buf_deinit(&s->lo);
     buf_deinit(&s->hi);
+    buf_deinit(&s->holes.lo);
+    buf_deinit(&s->holes.hi);
 }
 
 static bool in_span(const struct span *s, struct str key)
 {
     return str_cmp(key, buf_str(&s->lo)) >= 0 && str_cmp(key, buf_str(&s->hi)) < 0;
+}
+
+/* Tells whether a hole lies on the way to this row; NULL: to the end of the span. The step that has
+ * led here may just have found it. */
+static bool has_passed_hole(struct engine_state *state, struct span *s,
+                            const struct engine_row *row, bool is_reverse)
+{
+    engine_hole_span_update(&s->holes, state, buf_str(&s->lo), buf_str(&s->hi));
+    if (s->holes.lo.n == 0 || row == NULL)
+        return s->holes.lo.n > 0;
+    return is_reverse ? str_cmp(row->key, buf_str(&s->holes.hi)) < 0
+                      : str_cmp(row->key, buf_str(&s->holes.lo)) >= 0;
 }
 
 bool engine_state_is_cleared(const struct engine_state *s, uint64_t space)
@@ -74,6 +89,9 @@ int engine_state_scan(struct engine_state *s, const struct engine_view *view,
         bytes += row.key.n + row.value.n;
         bool is_limit_reached = (scan->row_max > 0 && rows >= scan->row_max) ||
                                 (scan->byte_max > 0 && rows > 0 && bytes > scan->byte_max);
+        if (!is_limit_reached && !scan->is_salvage &&
+            has_passed_hole(s, &span, &row, scan->is_reverse))
+            break;
         struct str key = {row.key.p + span.prefix, row.key.n - span.prefix};
         if (is_limit_reached || !scan->row(scan->arg, key, row.value)) {
             r = ENGINE_STATE_E_MORE;
@@ -83,8 +101,11 @@ int engine_state_scan(struct engine_state *s, const struct engine_view *view,
         r = ops->step(c, scan->is_reverse, &row);
     }
     ops->cursor_free(c);
-    span_deinit(&span);
     r = note_damage(s, r);
+    if (r >= 0 && r != ENGINE_STATE_E_MORE && !scan->is_salvage &&
+        has_passed_hole(s, &span, NULL, false))
+        r = -EBADMSG;
+    span_deinit(&span);
     engine_state_table_release(s);
     return r == ENGINE_STATE_E_NONE ? 0 : r;
 }
@@ -139,6 +160,8 @@ int engine_iter_next(struct engine_iter *it, struct str *out_key, struct str *ou
     struct engine_row row;
     int r = it->bytes > 0 ? ops->step(it->c, false, &row) : 0;
     if (r == 0 && it->bytes >= CURSOR_BYTES) {
+        if (has_passed_hole(it->s, &it->span, &row, false))
+            return -EBADMSG;
         it->span.lo.n = it->bytes = 0;
         buf_put_str(&it->span.lo, row.key);
         ops->cursor_free(it->c);
@@ -146,6 +169,8 @@ int engine_iter_next(struct engine_iter *it, struct str *out_key, struct str *ou
     }
     if (it->bytes == 0)
         r = ops->seek(it->c, buf_str(&it->span.lo), false, &row);
+    if (r >= 0 && has_passed_hole(it->s, &it->span, r == 0 ? &row : NULL, false))
+        return -EBADMSG;
     if (r != 0)
         return note_damage(it->s, r);
     it->bytes += row.key.n + row.value.n;

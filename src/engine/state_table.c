@@ -1,7 +1,7 @@
 /* Opens the table of a state, records its damage, and replaces it by an empty one.
  * SPDX-License-Identifier: Apache-2.0
  *
- * LevelDB cannot remove a damaged block: each compaction of its file fails. So a repair deletes all
+ * After damage that is no hole, each compaction of its file fails. So a repair deletes all
  * files. The file CLEARED exists meanwhile, so that a crash never leaves a part of the rows. */
 #include <stdio.h>
 #include <unistd.h>
@@ -40,6 +40,13 @@ bool engine_state_is_damaged(struct engine_state *s, char out_what[ENGINE_DAMAGE
 static void on_damaged(struct engine_table_owner *owner, const char *what)
 {
     engine_state_set_damaged(container_of(owner, struct engine_state, owner), what);
+}
+
+static bool on_lost(struct engine_table_owner *owner, struct str first, struct str last,
+                    const char *what)
+{
+    struct engine_state *s = container_of(owner, struct engine_state, owner);
+    return engine_holes_save_keys(s, first, last, what);
 }
 
 static bool wait_for_space(struct engine_table_owner *owner)
@@ -116,12 +123,15 @@ static int open_files(struct engine_state *s, struct buf *out_why)
         r = remove_files(&s->conf, /*is_mark=*/false);
     if (r == 0)
         r = remove_files(&s->conf, /*is_mark=*/true);
+    if (r == 0)
+        engine_holes_clear(s);
     if (r < 0 && r != -ENOENT) {
         buf_printf(out_why, "%s", strerrordesc_np(-r));
         return err_trace(r);
     }
     s->file_bytes = 0;
-    s->owner = (struct engine_table_owner){on_damaged, wait_for_space, on_file_bytes_changed};
+    s->owner =
+        (struct engine_table_owner){on_damaged, on_lost, wait_for_space, on_file_bytes_changed};
     return engine_level_open(&s->conf, &s->owner, &s->table, out_why);
 }
 
@@ -143,15 +153,19 @@ int engine_state_table_open(struct engine_state *s)
     return err_trace(r);
 }
 
-/* Reads all rows, and adds their deletions to b unless that is NULL. */
-static int visit_rows(struct engine_table *t, struct engine_batch *b)
+/* Adds the deletions of all rows to b. With NULL, it reports a hole that still has rows. */
+static int visit_rows(struct engine_state *s, struct engine_batch *b)
 {
+    struct engine_table *t = s->table;
     struct engine_cursor *c = t->ops->cursor(t, NULL);
     struct engine_row row;
+    char what[ENGINE_DAMAGE_MAX];
     int r = t->ops->seek(c, STR("\0"), false, &row);
     for (; r == 0; r = t->ops->step(c, false, &row))
         if (b != NULL)
             engine_batch_del_raw(b, row.key);
+        else if (engine_holes_have_key(s, row.key, what))
+            engine_state_set_damaged(s, what);
     t->ops->cursor_free(c);
     return r < 0 ? err_trace(r) : 0;
 }
@@ -159,7 +173,7 @@ static int visit_rows(struct engine_table *t, struct engine_batch *b)
 static int delete_rows_in_memory(struct engine_state *s)
 {
     struct engine_batch *b = engine_batch_new();
-    int r = visit_rows(s->table, b);
+    int r = visit_rows(s, b);
     if (r == 0)
         r = engine_state_write_now(s, b);
     engine_batch_free(b);
@@ -178,14 +192,42 @@ int engine_state_table_replace(struct engine_state *s)
     return err_trace(r < 0 ? r : engine_state_table_open(s));
 }
 
+int engine_scrub_state(struct engine_scrub *scrub, struct engine_state *s)
+{
+    if (s->conf.dir == NULL)
+        return 0;
+    if (!engine_state_table_hold(s)) {
+        scrub->damage_count += s->is_damaged;
+        return 0;
+    }
+    /* The rows of a quiet store stay in the log of LevelDB for months, and only the next start reads it. */
+    if (scrub->file_end == 0 && !s->is_damaged)
+        engine_state_cut(s);
+    uint64_t hole_count = s->holes.count, damage_count = scrub->damage_count;
+    int r = engine_level_scrub(s->table, s->conf.dir, scrub);
+    if (s->holes.count == hole_count && !s->is_damaged)
+        scrub->damage_count = damage_count; /* a known block stays long after its repair */
+    engine_state_table_release(s);
+    return r;
+}
+
 int engine_state_verify(const struct engine_state_conf *conf, struct buf *out_what)
 {
-    struct engine_state s = {.conf = *conf, .mutex = PTHREAD_MUTEX_INITIALIZER};
+    struct engine_state s = {.conf = *conf,
+                             .mutex = PTHREAD_MUTEX_INITIALIZER,
+                             .holes.file_mutex = PTHREAD_MUTEX_INITIALIZER,
+                             .is_verifying = true};
+    if (engine_holes_load(&s) < 0)
+        engine_state_set_damaged(&s, HOLES_NAME ": the file is damaged");
     int r = open_files(&s, out_what);
-    if (r < 0)
+    bool is_open = r == 0;
+    if (is_open) {
+        r = visit_rows(&s, NULL);
+        s.table->ops->close(s.table);
+    }
+    buf_deinit(&s.holes.list);
+    if (!is_open)
         return err_trace(r);
-    r = visit_rows(s.table, NULL);
-    s.table->ops->close(s.table);
     if (s.is_damaged)
         buf_printf(out_what, "%s", s.damage);
     else if (r < 0)

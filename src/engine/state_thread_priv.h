@@ -10,6 +10,7 @@
 #include "base/mem.h"
 #include "engine/state_priv.h"
 
+#define HOLES_NAME "HOLES"
 #define FULL_RETRY (100 * USEC_MSEC) /* interval between two checks of a full disk */
 
 struct engine_view {
@@ -22,6 +23,7 @@ struct engine_state {
     struct engine_table *table;
     pthread_t thread;
     bool has_thread;
+    bool is_verifying; /* damage must stay as it is */
 
     pthread_mutex_t mutex; /* protects the queue and the space numbers */
     pthread_cond_t cond;
@@ -48,6 +50,12 @@ struct engine_state {
     atomic_bool is_unopened; /* damage prevents reads too */
     atomic_bool is_clearing;
     char damage[ENGINE_DAMAGE_MAX]; /* with the mutex */
+    struct {                        /* state_hole.c */
+        struct buf list;            /* with the mutex */
+        atomic_size_t count;
+        size_t saved_count;
+        pthread_mutex_t file_mutex; /* comes before the other one */
+    } holes;
     /* The spaces from the first up to the second were in use before the last engine_state_clear. */
     _Atomic uint64_t cleared_from, cleared_to;
 
@@ -63,6 +71,10 @@ struct engine_state {
 
 /* state.c */
 usec_t engine_state_now(void);
+/* Makes LevelDB write its newest rows to a table soon. */
+void engine_state_cut(struct engine_state *s);
+/* This number and those between it and the used ones are not given out any more. */
+void engine_state_skip_space(struct engine_state *s, uint64_t space);
 /* Writes b to the table, bypassing the queue, and empties b. */
 must_use int engine_state_write_now(struct engine_state *s, struct engine_batch *b);
 /* Handles the -errno of a job: damage halts the state, and any other error poisons it. */
@@ -76,8 +88,26 @@ must_use int engine_state_table_replace(struct engine_state *s);
 must_use bool engine_state_table_hold(struct engine_state *s);
 void engine_state_table_release(struct engine_state *s);
 
+/* state_hole.c. The keys are complete, and spans are [lo, hi). */
+must_use int engine_holes_load(struct engine_state *s);
+void engine_holes_clear(struct engine_state *s);
+/* Adds a hole durably. */
+must_use bool engine_holes_save(struct engine_state *s, struct str lo, struct str hi,
+                                const char *what);
+/* The same for the keys from `first` to `last`. False also if others than rows may be among them. */
+must_use bool engine_holes_save_keys(struct engine_state *s, struct str first, struct str last,
+                                     const char *what);
+/* The smallest span around the holes that overlap a scan. Zero it. */
+struct engine_hole_span {
+    struct buf lo, hi; /* empty: there is none */
+    size_t count;      /* of the holes that were considered */
+};
+void engine_hole_span_update(struct engine_hole_span *h, struct engine_state *s, struct str lo,
+                             struct str hi);
+bool engine_holes_have_key(struct engine_state *s, struct str key, char *out_what);
+
 /* state_drop.c */
 /* Removes some rows of the first dropped span. True when it did something. */
 bool engine_state_drop_step(struct engine_state *s);
 void engine_batch_put_provisional(struct engine_batch *b, uint64_t space);
-must_use int engine_state_drop_provisional(struct engine_state *s);
+must_use int engine_state_end_provisional(struct engine_state *s, bool should_drop);

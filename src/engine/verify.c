@@ -9,7 +9,6 @@
 #include "base/err.h"
 #include "base/mem.h"
 #include "engine/dir.h"
-#include "engine/dir_priv.h"
 #include "engine/log.h"
 #include "engine/state.h"
 
@@ -88,7 +87,8 @@ static int verify_store(struct verify *v, struct engine_dir *d, const char *name
     if (r < 0) {
         struct buf b = {0};
         buf_printf(&b,
-                   "%s: %.*s; remove this directory, and the node copies the store from its peers",
+                   "%s: %.*s; the node copies these rows from its peers; without them: bilrostctl "
+                   "store salvage",
                    (const char *)sub.p, STR_ARG(buf_str(&what)));
         report_finding(v, &b);
     }

@@ -556,6 +556,7 @@ const struct range_machine_ops *inbox_machine(void)
                                                  .split_key = split_key,
                                                  .tick = inbox_tick,
                                                  .item_count = item_count,
-                                                 .state_hash = inbox_state_hash};
+                                                 .state_hash = inbox_state_hash,
+                                                 .mender = &inbox_mender};
     return &ops;
 }

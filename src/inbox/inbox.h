@@ -556,3 +556,9 @@ struct inbox_restore {
 /* Converts a row of a backup; the rows come in the order of their keys. Every session counts as
  * disconnected since the restore, so that it does not expire while the cluster is down. */
 void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value);
+
+/* Visits all sessions and queues. Read subs with inbox_effect_filter. */
+void inbox_machine_each_subscriber(const void *machine,
+                                   void (*fn)(void *arg, const struct inbox_ref *ref,
+                                              struct str subs),
+                                   void *arg);

@@ -11,6 +11,8 @@
 #define INBOX_SUBS_BYTES_MAX (16u << 20) /* size of all filters in one session */
 /* bytes: hlc, index and sub of the command that stored the shared message */
 #define INBOX_SHARED_ID_LEN 20
+/* More than a session can use. Far below hlc values, which number the wills of the same publisher. */
+#define INBOX_EXCHANGES_PER_MS 1024u
 
 struct inbox_tenant {
     struct inbox_stat stat;
@@ -571,6 +573,8 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
 /* Ends a query that reads these spans of messages, encoded as in range_scan.more. */
 int inbox_scan_spans(struct str spans, struct range_scan *scan);
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
+void inbox_sub_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                     const struct inbox_sub *sub);
 /* These two also change the row. The filter must be new, or present. */
 void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
                       const struct inbox_sub *sub);
@@ -594,3 +598,4 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command);
 size_t inbox_run_prefix(struct str key);
 void inbox_load(void *arg, struct str key, struct str value);
 uint64_t inbox_state_hash(void *arg);
+extern const struct range_mender_ops inbox_mender;

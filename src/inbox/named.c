@@ -21,7 +21,7 @@ static void options_put(struct buf *b, const struct inbox_declaration *d)
                   (d->is_single ? FLAG_SINGLE : 0u) | (d->is_dropping ? FLAG_DROPPING : 0u));
 }
 
-static void options_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
+void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     struct buf *v = inbox_row_begin(st);
@@ -119,7 +119,7 @@ static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session 
     if (n->keep_sec == 0 || inbox_options_row_of(fields).keep_sec == 0)
         inbox_kept_restart(st, s, s->live->group->lane[0].taken);
     inbox_named_load(n, 'o', 0, fields);
-    options_write(st, s);
+    inbox_named_write_options(st, s);
     inbox_filters_replace(st, s, &f);
     inbox_group_changed(st, s);
 }

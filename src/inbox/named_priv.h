@@ -45,7 +45,8 @@ static inline bool inbox_group_is_ordered(const struct inbox_group *g)
 struct inbox_session *inbox_named_of_command(struct inbox_apply_ctx *st,
                                              const struct inbox_ref *ref);
 void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields);
-/* Writes the row 'j'. */
+/* These write the rows 'o' and 'j'. */
+void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Loads a row 'h', 'j' or 'o'. */
 void inbox_named_load(struct inbox_named *n, char letter, uint64_t number, struct str fields);

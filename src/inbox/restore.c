@@ -16,9 +16,6 @@
 
 #include "base/hash.h"
 
-/* More than a session can use. Far below hlc values, which number the wills of the same publisher. */
-#define EXCHANGES_PER_MS 1024u
-
 static uint64_t larger_of(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
@@ -66,7 +63,7 @@ static void exchange_put(struct inbox_restore *restore, const struct row_key *r,
     inbox_key_row(&key, r->tenant, r->client, 'x');
     codec_record_begin(&value, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(&value, INBOX_TAG(inbound_row, exchange),
-                  larger_of(old_next, hlc_ms(restore->hlc) * EXCHANGES_PER_MS));
+                  larger_of(old_next, hlc_ms(restore->hlc) * INBOX_EXCHANGES_PER_MS));
     restore->put(restore->arg, buf_str(&key), buf_str(&value));
     buf_deinit(&key);
     buf_deinit(&value);

@@ -182,14 +182,33 @@ static struct str sub_key(struct inbox_apply_ctx *st, const struct inbox_session
     return buf_str(&st->m->key);
 }
 
-void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
-                      const struct inbox_sub *sub)
+void inbox_sub_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                     const struct inbox_sub *sub)
 {
-    inbox_subs_add(s, sub);
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(sub_row, options), sub->options);
     inbox_put_u64(v, INBOX_TAG(sub_row, sub_id), sub->sub_id);
     range_out_put(st->out, sub_key(st, s, sub->filter), buf_str(v));
+}
+
+void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
+                      const struct inbox_sub *sub)
+{
+    inbox_subs_add(s, sub);
+    inbox_sub_write(st, s, sub);
+}
+
+void inbox_machine_each_subscriber(const void *machine,
+                                   void (*fn)(void *arg, const struct inbox_ref *ref,
+                                              struct str subs),
+                                   void *arg)
+{
+    const struct inbox_machine *m = machine;
+    const struct inbox_session *s;
+    for (size_t at = 0; (s = map_next(&m->sessions, &at)) != NULL;)
+        fn(arg,
+           &(struct inbox_ref){inbox_session_tenant(s), inbox_session_client(s), s->incarnation, 0},
+           inbox_subs_encoded(s));
 }
 
 void inbox_subs_delete(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter)

@@ -10,6 +10,7 @@
  * 3. Effects go to the host only while the host knows that this replica leads the range.
  * 4. A command that writes outside its range is refused on every replica in the same way: the reply
  * is empty, and the machine is reloaded from its rows. */
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 #define ROWS_BYTES (1u << 20) /* approximate size of one engine batch of rows */
@@ -160,6 +161,11 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
         answer_proposal(r, proposal, OUTCOME_E_INVALID);
         return;
     }
+    if (c.salvage > r->range.salvage) {
+        r->damage.salvage = c.salvage;
+        kv_refill_stop_applying(r, "another replica of its range was salvaged");
+        return;
+    }
     if (c.kind == RANGE_CMD_SPLIT)
         kv_home_flush(r->home); /* the split copies some of these rows */
     int verdict = range_apply(&r->range, &c, &right);
@@ -232,6 +238,8 @@ static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
         apply_data(r, entry, proposal);
     else if (entry->type == RAFT_ENTRY_CONFIG)
         apply_config(r, entry);
+    if (kv_replica_is_stopped(r))
+        return;
     r->applied.index = entry->index;
     r->applied.term = entry->term;
     list_del(&r->applied.link);
@@ -258,7 +266,7 @@ static void defer_entry(struct kv_replica *r, const struct raft_entry *entry)
  * paused. */
 void kv_apply(struct kv_replica *r, const struct raft_out *out)
 {
-    for (size_t i = 0; i < out->apply_count; i++)
+    for (size_t i = 0; i < out->apply_count && !kv_replica_is_stopped(r); i++)
         if (r->loading.is_paused || kv_merge_pause_for_handoff(r, &out->apply[i]))
             defer_entry(r, &out->apply[i]);
         else
@@ -287,7 +295,7 @@ void kv_apply_end(struct kv_replica *r)
 void kv_apply_resume(struct kv_replica *r)
 {
     size_t done = 0;
-    while (done < r->loading.deferred_count && !r->loading.is_paused &&
+    while (done < r->loading.deferred_count && !r->loading.is_paused && !kv_replica_is_stopped(r) &&
            !kv_merge_pause_for_handoff(r, r->loading.deferred[done])) {
         if (r->loading.deferred[done]->index >
             r->applied.index) /* a snapshot may have replaced it in the meantime */

@@ -22,6 +22,12 @@ static void count_replica(struct kv_replica *r, usec_t now, struct kv_catch_up *
     if (!is_current && kv_range_directory_leader_of(r, &d) && d.commit > commit)
         commit = d.commit;
     uint64_t lag = kv_excess(commit, r->applied.index);
+    if (r->damage.rows >= RANGE_ROWS_HOLED) { /* its log says nothing about its rows */
+        sum->range_count += kv_snapshot_receiver_is_running(r) || r->catch_up.missing_room > 0;
+        sum->missing_room += r->catch_up.missing_room;
+        kv_snapshot_receiver_add_progress(r, sum);
+        return;
+    }
     uint64_t lag_max = r->catch_up.missing_room > 0 ? 0 : KV_BEHIND_ENTRIES;
     if (is_current || (lag <= lag_max && !kv_snapshot_receiver_is_running(r))) {
         r->catch_up.behind_at = r->catch_up.missing_room = 0;

@@ -108,6 +108,12 @@ static void run_transfer(struct kv_replica *r, struct kv_request *req)
         kv_request_done(r->loop->net, req, OUTCOME_OK);
         return;
     }
+    struct range_descriptor d;
+    if (kv_range_directory_of_node(r->home, r->range_id, &m->store, &d) &&
+        d.rows > r->damage.rows) {
+        kv_replica_answer(r, req, OUTCOME_E_CONFLICT); /* it would hand the leadership back */
+        return;
+    }
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = m->id});
     if (r->last.command != RAFT_OK) {
         kv_replica_answer(r, req, outcome_of_raft(r->last.command));
@@ -174,7 +180,8 @@ static void run_bounds_change(struct kv_replica *r, struct kv_request *req)
 void kv_command_run(struct kv_replica *r, struct kv_request *req)
 {
     const struct kv_wire_command *cmd = &req->command;
-    if (r->life.is_closed || !r->is_ready)
+    if (r->life.is_closed ||
+        (!r->is_ready && !(kv_replica_is_stopped(r) && cmd->kind == KV_CMD_RECOVER)))
         kv_replica_answer(r, req, OUTCOME_E_NO_RANGE);
     else if (cmd->kind != KV_CMD_RECOVER && !kv_replica_is_leader(r))
         kv_replica_answer(r, req, OUTCOME_E_NO_LEADER);
@@ -207,6 +214,10 @@ static bool poll_command(struct kv_replica *r, enum outcome *out)
 {
     struct raft_status st = raft_status_get(&r->raft);
     struct kv_request *req = r->command.request;
+    if (kv_replica_is_stopped(r)) {
+        *out = req->command.kind == KV_CMD_RECOVER ? OUTCOME_OK : OUTCOME_E_UNKNOWN;
+        return req->command.kind != KV_CMD_RECOVER || st.commit >= r->command.index;
+    }
     if (req->command.kind == KV_CMD_CUT || req->command.kind == KV_CMD_RESTORE)
         return kv_copy_poll(r, out);
     if (req->command.kind == KV_CMD_SEAL)

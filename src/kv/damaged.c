@@ -1,7 +1,7 @@
-/* Damaged replicas of this node.
+/* The replicas of this node whose logs are damaged.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A replica that cannot be used is put on this list. The node serves its other ranges, and the
+ * Such a replica may have forgotten its promises, so it is put on this list. The node serves its other ranges, and the
  * files of the damaged replica stay as they are (the log keeps its old segments, see engine/log.h).
  * Other members may not have a good copy either, because one power loss can damage all of them. But
  * if another node leads the range, that node has all data. Then the damaged replica is destroyed
@@ -12,9 +12,12 @@
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
+#define LEADERLESS_USEC (10 * USEC_SEC) /* after a start, the node has met the others by then */
+
 struct damaged {
     struct list link; /* of home.damaged_replicas */
     uint64_t tag;
+    usec_t since;
     struct kv_replica_init init;
     struct range range;
     struct raft_config *config;
@@ -34,6 +37,7 @@ void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
     struct damaged *damaged = mem_new(sizeof *damaged);
     damaged->tag = kv_tag(h->store, init->range_id);
     damaged->init = *init;
+    damaged->since = kv_loop_now(h->loop);
     damaged->init.spaces = kv_space_map_dup(&init->spaces);
     damaged->init.config = damaged->config = init->config ? raft_config_dup(init->config) : NULL;
     if (init->range) {
@@ -64,6 +68,20 @@ static void damaged_free(struct damaged *damaged)
     if (damaged->init.range)
         range_deinit(&damaged->range);
     mem_free(damaged);
+}
+
+static bool has_live_leader(const void *loop, const struct kv_route *route)
+{
+    return kv_node_is_live(loop, &route->leader);
+}
+
+/* A leader that wants the replica back has it destroyed at once. */
+enum kv_remedy kv_damaged_remedy(const struct kv_home *h, usec_t now)
+{
+    const struct damaged *first = list_first(&h->damaged_replicas, struct damaged, link);
+    bool is_stuck = first && now >= first->since + LEADERLESS_USEC &&
+                    !kv_client_covers_all_keys(h->client, has_live_leader, h->loop);
+    return is_stuck ? KV_REMEDY_REBUILD : KV_REMEDY_NONE;
 }
 
 bool kv_damaged_has(const struct kv_home *h, uint64_t tag)

@@ -25,19 +25,6 @@ enum kv_disk kv_disk_get(const struct kv *kv)
     return worst;
 }
 
-bool kv_disk_is_damaged(const struct kv *kv, struct buf *out_what)
-{
-    char what[ENGINE_DAMAGE_MAX];
-    for (unsigned i = 0; i < kv->store_count; i++) {
-        if (!kv->store[i]->state || !engine_state_is_damaged(kv->store[i]->state, what))
-            continue;
-        if (out_what)
-            buf_printf(out_what, "%s (%s)", kv->store[i]->name, what);
-        return true;
-    }
-    return false;
-}
-
 /* Negative: unknown. */
 static int64_t free_bytes(const struct kv_conf *c)
 {

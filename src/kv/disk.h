@@ -15,9 +15,6 @@ enum kv_disk {
 /* State of the disk with the Raft log and the rows. (A write that fails ends the process.) */
 enum kv_disk kv_disk_get(const struct kv *kv);
 
-/* Tells whether a store is damaged. Appends its name and the finding to out_what (may be NULL). */
-bool kv_disk_is_damaged(const struct kv *kv, struct buf *out_what);
-
 /* The free space of the disk; UINT64_MAX without one. */
 struct kv_room {
     uint64_t for_data;   /* without the reserve */

@@ -98,7 +98,7 @@ static bool hand_over(struct kv_replica *r)
 }
 
 /* Unfit nodes would otherwise pass the leadership around for ever. */
-void kv_drain_hand_over_to_healthy(struct kv_replica *r)
+static void hand_over_to_healthy(struct kv_replica *r)
 {
     const struct raft_member *to =
         kv_replica_is_leader(r) ? raft_config_find(raft_config_get(&r->raft), choose_successor(r))
@@ -115,7 +115,7 @@ void kv_drain_hand_over_if_sick(struct kv_loop *l)
         return;
     list_each_item (r, &l->replicas, struct kv_replica, link)
         if (!r->life.is_closed)
-            kv_drain_hand_over_to_healthy(r);
+            hand_over_to_healthy(r);
 }
 
 /* Notes that the other voters of this range must confirm that they have its data. Counts a failure

@@ -8,6 +8,7 @@
 #include "kv/custom_priv.h"
 #include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
 #include "base/crc.h"
@@ -119,6 +120,7 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
     kv->conf = *conf;
     kv->loop_count = conf->loop_count;
     kv->log_budget_bytes = UINT64_MAX;
+    pthread_mutex_init(&kv->damage_mutex, NULL);
     apply_defaults(&kv->conf);
     init_raft_conf(kv);
     kv_rule_init(kv);
@@ -374,6 +376,8 @@ struct kv *kv_free(struct kv *kv)
         kv_peer_deinit(&kv->loop[i]);
         kv_loop_deinit(&kv->loop[i]);
     }
+    kv_salvage_forget(kv);
+    pthread_mutex_destroy(&kv->damage_mutex);
     mem_free(kv->loop);
     return mem_free(kv);
 }

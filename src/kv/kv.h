@@ -129,6 +129,7 @@ struct kv_range_view {
     bool is_open;
     unsigned loop; /* the loop that owns the local replica */
     uint64_t term;
+    uint64_t salvage_hlc; /* when its rows last lost something in a salvage; 0: never */
     /* state machine of the local replica; use it only on that loop, unless the machine allows
      * more */
     void *machine;

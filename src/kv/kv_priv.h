@@ -9,6 +9,7 @@
 #pragma once
 
 #include <errno.h>
+#include <pthread.h>
 #include <stdatomic.h>
 
 #include "balance/balance.h"
@@ -17,6 +18,7 @@
 #include "base/mem.h"
 #include "engine/log.h"
 #include "engine/state.h"
+#include "kv/damage.h"
 #include "kv/disk.h"
 #include "kv_client/route.h"
 #include "raft/raft.h"
@@ -36,6 +38,7 @@ struct kv_store {
     unsigned index;
     bool is_created;
     bool has_lost_meta;                /* at the start */
+    bool has_unopened_replica;         /* the same: its rows may be the only ones */
     _Atomic uint32_t replica_count;    /* on all loops */
     _Atomic uint32_t right_half_count; /* applied splits whose right replica is not created yet */
     struct engine_state *state;
@@ -46,6 +49,8 @@ struct kv_store {
         _Atomic unsigned ended_count; /* loops that have done this step */
         usec_t due_at;                /* of loop 0; 0: the store needs no repair */
         bool is_reported;
+        _Atomic bool has_log_damage;
+        bool keeps_logs; /* of the running repair */
     } repair;
 };
 
@@ -70,6 +75,14 @@ struct kv {
     bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
     struct kv_custom *custom;                 /* array of custom_count */
     unsigned custom_count;
+    _Atomic bool is_log_damaged;  /* scrub.c: the replicas keep no entries for other members */
+    pthread_mutex_t damage_mutex; /* for kv_home.damage, and the results below */
+    struct {
+        _Atomic unsigned request;       /* counts kv_salvage_begin */
+        _Atomic unsigned running_count; /* of ranges */
+        struct kv_salvaged *result;
+        size_t count, cap;
+    } salvage;
 };
 
 /* The tag identifies a range in messages and maps: a hash of the store's name and the range id. */

@@ -4,12 +4,13 @@
  * 1. Between reset and loaded, the machine gets the rows of one view, in key order. It skips
  * the middle of a long run (range/machine.h). In the
  * meantime the replica is not ready, and entries wait to be applied.
- * 2. If a row cannot be read, only this replica is closed.
+ * 2. If a row cannot be read, only this replica stops.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
  * them. */
-#include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
+#define UNREADABLE "its rows cannot be read"
 #define PART_BYTES (512u << 10)
 #define PART_ROWS 4096
 #define RUN_ROWS 32 /* of a run; reading so many takes as long as a seek to its end */
@@ -119,6 +120,8 @@ static void read_next_part(struct load_job *j)
 void kv_load_finish(struct kv_replica *r, void (*done)(struct kv_replica *r))
 {
     r->loading.is_paused = false;
+    if (kv_replica_is_stopped(r))
+        return;
     kv_replica_set_ready(r, /*is_ready=*/true);
     r->life.ref_count++;
     kv_apply_resume(r);
@@ -160,7 +163,8 @@ static void read_part_done(struct net_worker_job *job)
         return;
     }
     if (j->result < 0) {
-        kv_meta_close_unreadable(r, j->result);
+        r->loading.is_paused = false;
+        kv_refill_stop_applying(r, UNREADABLE);
         load_job_free(j);
         return;
     }
@@ -218,6 +222,7 @@ bool kv_load_blocking(struct kv_replica *r, int *out_error)
     int result = j->result;
     load_job_free(j);
     if (result < 0) {
+        kv_refill_stop_applying(r, UNREADABLE);
         *out_error = result;
         return false;
     }

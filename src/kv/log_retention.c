@@ -7,7 +7,8 @@
  * 3. A member that gets a snapshot or makes progress may use more, and a part of the reserve. Otherwise
  * it would need one snapshot after the other under load.
  * 4. Followers keep the log for absent members too, as one of them may lead when the member returns. They
- * release only what the leader's descriptor shows on all members: a member may have stalled since. */
+ * release only what the leader's descriptor shows on all members: a member may have stalled since.
+ * 5. A damaged replica keeps the entries behind its old and its new rows, as long as the disk has room. */
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
@@ -95,7 +96,8 @@ static uint64_t unneeded_at_follower(const struct kv_replica *r, struct allowanc
 static bool has_long_log(const struct kv_replica *r, const struct kv_home *h)
 {
     return r->home == h && !r->life.is_closed &&
-           r->log.bytes >= smaller(h->loop->kv->conf.limits.log_bytes_max, COMPACT_BYTES);
+           (h->loop->kv->is_log_damaged ||
+            r->log.bytes >= smaller(h->loop->kv->conf.limits.log_bytes_max, COMPACT_BYTES));
 }
 
 /* Only the log knows how many bytes the last compaction has left. */
@@ -118,7 +120,11 @@ static void compact_log(struct kv_replica *r)
         kv_snapshot_sender_fail_oldest(r);
     uint64_t index =
         kv_replica_is_leader(r) ? unneeded_at_leader(r, a) : unneeded_at_follower(r, a);
-    index = smaller(index, r->applied.durable);
+    index = r->loop->kv->is_log_damaged ? r->applied.durable : smaller(index, r->applied.durable);
+    if (!a.for_snapshot && kv_replica_is_stopped(r))
+        index = raft_status_get(&r->raft).applied;
+    else if (a.for_snapshot && kv_snapshot_receiver_is_running(r))
+        return;
     if (index > raft_status_get(&r->raft).base)
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_COMPACT, .index = index});
 }
@@ -167,12 +173,17 @@ static void sync_rows(struct kv_home *h, usec_t now)
 void kv_log_retention_upkeep(struct kv_home *h, usec_t now)
 {
     bool needs_sync = false;
-    if (h->sync.is_running || (now < h->sync.at && h->sync.log_bytes < SYNC_BYTES))
+    bool is_due =
+        now >= h->sync.at || h->sync.log_bytes >= SYNC_BYTES || h->loop->kv->is_log_damaged;
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link)
+        if (has_long_log(r, h) && kv_replica_is_stopped(r))
+            compact_log(r); /* a halted store ends no sync */
+    if (h->sync.is_running || !is_due)
         return;
     list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (has_long_log(r, h))
             measure_log(r);
-        if (!has_long_log(r, h))
+        if (!has_long_log(r, h) || kv_replica_is_stopped(r))
             continue;
         if (r->applied.index == r->applied.durable) {
             compact_log(r); /* a member has caught up while the range was idle */

@@ -145,7 +145,12 @@ struct kv_home {
     struct kv_store_balancing balance;
     struct map tombstone;         /* range tag -> largest replica id that was destroyed here */
     struct list damaged_replicas; /* of damaged.c */
-    unsigned repair_step;         /* the last one that this loop has done */
+    struct kv_finding {           /* refill.c: the worst damage */
+        enum kv_remedy remedy;
+        char what[ENGINE_DAMAGE_MAX];
+    } damage;
+    _Atomic unsigned salvage_request; /* the last one that it has seen */
+    unsigned repair_step;             /* the last one that this loop has done */
     usec_t replaced_at; /* catch_up.c: deleted replicas count as replaced then; 0: there are none */
 };
 

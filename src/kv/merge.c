@@ -21,6 +21,7 @@
  * range was merged. This holds because the boundary version of a key's owner only grows, and a
  * range keeps its first key until it is merged. */
 #include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
 
@@ -353,12 +354,12 @@ static void delete_mergee_metadata(struct kv_replica *r, const struct kv_handoff
 }
 
 /* On the merger's loop: continues with the COMMIT that waited for the mergee's rows. If this node
- * has no mergee, deletes the merger's replica, so that it is copied again. */
+ * has no usable mergee, the merger needs the rows of another node. */
 static void on_handoff_answer(struct net_loop *here, struct net_message *message)
 {
     struct kv_handoff *h = container_of(message, struct kv_handoff, message);
     struct kv_replica *r = kv_replica_find(h->merger_loop, h->merger_tag);
-    bool is_awaited = r && !r->life.is_closed && r->loading.deferred_count > 0 &&
+    bool is_awaited = r && r->loading.is_loaded && r->loading.deferred_count > 0 &&
                       r->loading.deferred[0]->index == h->commit_index;
     (void)here;
     if (is_awaited && h->is_found) {
@@ -371,15 +372,8 @@ static void on_handoff_answer(struct net_loop *here, struct net_message *message
         r->life.ref_count--;
         return;
     }
-    if (is_awaited &&
-        r->applied.config->count > 1) { /* with a single copy, an operator must decide */
-        log_line(h->merger_loop->kv->conf.log, LOG_LEVEL_ERROR, "kv.merge.missing",
-                 "a range of %s cannot merge with its neighbour, because this node has no copy of "
-                 "the neighbour. This node deletes its copy of the range and gets a new one from "
-                 "the other nodes",
-                 h->store->name);
-        kv_replica_close(r, /*should_wipe=*/true);
-    }
+    if (is_awaited)
+        kv_refill_stop_applying(r, "it lacks the rows of a merged neighbour");
     kv_handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
 }
 
@@ -432,7 +426,7 @@ static void on_handoff_request(struct net_loop *here, struct net_message *messag
     struct kv_loop *l = kv_loop_of(h->store, h->mergee_tag);
     struct kv_replica *r = kv_replica_find(l, h->mergee_tag);
     (void)here;
-    if (!r || r->life.is_closed || r->merge.handoff) {
+    if (!r || r->life.is_closed || r->merge.handoff || kv_replica_is_stopped(r)) {
         return_handoff(h, l);
         return;
     }

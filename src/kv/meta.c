@@ -5,7 +5,7 @@
  *   'r' + group -> kv_wire_replica
  *   'a' + group -> kv_wire_applied
  *   't' + tag   -> largest destroyed replica id
- * Metadata of a group in the log: kv_wire_replica without the part about rows.
+ * Metadata of a group in the log: a copy of 'r', which may be some seconds older or newer.
  *
  * 1. The group is created in the log and synced before the replica sends anything. Its rows follow.
  * 2. The first replica of a store needs only its group: the log contains the first configuration,
@@ -20,48 +20,62 @@
  * These functions run before the loops start, except for new replicas of the calling loop. */
 #include "base/arena.h"
 #include "kv/meta_priv.h"
+#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
 
 /* --- writing */
 
-static void fill_replica_record(const struct kv_replica *r, struct kv_wire_replica *out)
+/* Members, bounds, and where its rows are. */
+static void replica_encode(const struct kv_replica *r, bool is_first_replica, struct buf *out)
 {
-    *out = (struct kv_wire_replica){
+    struct buf config = {0}, range = {0}, spaces = {0};
+    if (r->applied.config)
+        raft_config_encode(r->applied.config, &config);
+    if (r->has_range)
+        range_encode(&r->range, &range);
+    kv_space_map_encode(&r->spaces, &spaces);
+    struct kv_wire_replica w = {
         .store = str_of(r->home->store->name),
         .id = r->range_id,
         .replica = r->id,
         .space = r->spaces.space,
         .snapshot_index = r->snapshot.index,
         .is_from_split = r->life.is_from_split,
-        .config = STR(""),
-        .range = STR(""),
-        .spaces = STR(""),
+        .is_first_replica = is_first_replica,
+        .config = buf_str(&config),
+        .range = buf_str(&range),
+        .spaces = buf_str(&spaces),
     };
-}
-
-/* Adds the replica's metadata row to the batch: members, bounds, and where its rows are. */
-void kv_meta_put(struct kv_replica *r, struct engine_batch *b)
-{
-    struct kv_wire_replica w;
-    struct buf config = {0}, range = {0}, row = {0}, spaces = {0};
-    char key[KV_WIRE_KEY];
-    fill_replica_record(r, &w);
-    if (r->applied.config)
-        raft_config_encode(r->applied.config, &config);
-    range_encode(&r->range, &range);
-    w.config = buf_str(&config);
-    w.range = buf_str(&range);
-    kv_space_map_encode(&r->spaces, &spaces);
-    w.spaces = buf_str(&spaces);
-    kv_wire_replica_encode(&w, &row);
-    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, r->group, key);
-    engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&row));
+    kv_wire_replica_encode(&w, out);
     buf_deinit(&config);
     buf_deinit(&range);
     buf_deinit(&spaces);
+}
+
+void kv_meta_put(struct kv_replica *r, struct engine_batch *b)
+{
+    struct buf row = {0};
+    char key[KV_WIRE_KEY];
+    replica_encode(r, /*is_first_replica=*/false, &row);
+    kv_wire_key_encode(KV_WIRE_KEY_REPLICA, r->group, key);
+    engine_batch_put_meta(b, str_view(key, sizeof key), buf_str(&row));
     buf_deinit(&row);
     r->applied.is_meta_dirty = false;
+}
+
+void kv_meta_copy_to_log(struct kv_replica *r)
+{
+    struct buf meta = {0};
+    uint64_t hash = hash_u64(r->spaces.space) + range_version_pack(r->range.version);
+    if (hash == r->meta_copy_hash || !r->has_range || r->life.is_closed || kv_replica_is_stopped(r))
+        return;
+    r->meta_copy_hash = hash;
+    r->life.is_first &= r->range.version.boundary == 1; /* its log would repeat a split */
+    replica_encode(r, r->life.is_first, &meta);
+    engine_log_put_meta(kv_loop_log_batch(r->loop, /*needs_sync=*/false), r->group, buf_str(&meta));
+    kv_loop_wake(r->loop);
+    buf_deinit(&meta);
 }
 
 void kv_meta_put_applied(struct kv_replica *r, struct engine_batch *b)
@@ -186,11 +200,9 @@ void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, stru
 void kv_meta_create_group(struct kv_replica *r, bool is_first_replica)
 {
     struct engine_log_batch *b = engine_log_batch_new();
-    struct kv_wire_replica w;
     struct buf meta = {0}, config = {0};
-    fill_replica_record(r, &w);
-    w.is_first_replica = is_first_replica;
-    kv_wire_replica_encode(&w, &meta);
+    r->life.is_first = is_first_replica;
+    replica_encode(r, is_first_replica, &meta);
     engine_log_put_create(b, r->group, buf_str(&meta));
     if (r->applied.config) {
         raft_config_encode(r->applied.config, &config);
@@ -271,6 +283,7 @@ void kv_meta_put_right(struct kv_replica *left, const struct range *right,
                            .loop = left->loop,
                            .range_id = right->id,
                            .range = *right,
+                           .has_range = true,
                            .group = group,
                            .id = left->id,
                            .spaces = *spaces,
@@ -434,6 +447,15 @@ static void config_entries_deinit(struct config_entries *l)
     mem_free(l->entry);
 }
 
+/* A node without a cluster starts only if a salvage can help. */
+static int load(struct kv_replica *r)
+{
+    int error = 0;
+    if (kv_load_blocking(r, &error) || r->loop->cluster_view)
+        return 0;
+    return error == -EBADMSG && !engine_state_is_damaged(r->home->store->state, NULL) ? 0 : error;
+}
+
 /* Opens a replica from its log and rows. */
 static int open_replica(struct kv_home *h, struct kv_replica_init *init,
                         const struct engine_log_group *g)
@@ -462,10 +484,11 @@ static int open_replica(struct kv_home *h, struct kv_replica_init *init,
     r->log.bytes = g->bytes;
     config_entries_deinit(&configs);
     mem_free(run);
-    if (!r->has_range || kv_load_blocking(r, &e))
-        return 0;
-    kv_meta_close_unreadable(r, e);
-    return h->loop->cluster_view ? 0 : e;
+    r->life.is_first = init->is_first;
+    r->damage.lacks_entries = init->stop_reason != NULL;
+    if (init->stop_reason)
+        kv_refill_stop_applying(r, init->stop_reason);
+    return r->has_range && !init->stop_reason ? load(r) : 0;
 }
 
 /* Deletes what is left of an unusable replica and marks its id as destroyed. */
@@ -497,8 +520,8 @@ static void log_unusable(const struct kv_home *h, uint64_t group, const char *wh
     bool is_alone = !h->loop->cluster_view;
     log_line(h->store->kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.only",
              "a replica of %s cannot be used (%s, group %llu). Its files were not changed%s. If no "
-             "other node has the range, restore the missing files or a backup of the whole data "
-             "directory",
+             "other node has the range, restore the missing files, or run: bilrostctl store "
+             "salvage DATA_DIR",
              h->store->name, why, (unsigned long long)group,
              is_alone ? "" : ", and it is replaced when another node leads the range");
 }
@@ -509,17 +532,9 @@ static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, c
     log_unusable(h, init->group, why);
     if (!h->loop->cluster_view)
         return -EBADMSG;
+    h->store->has_unopened_replica = true;
     kv_damaged_put(h, init);
     return 0;
-}
-
-/* Closes a replica whose rows cannot be read, and marks it as damaged. */
-void kv_meta_close_unreadable(struct kv_replica *r, int error)
-{
-    char why[80];
-    snprintf(why, sizeof why, "its rows cannot be read, error %d", -error);
-    log_unusable(r->home, r->group, why);
-    kv_damaged_close(r);
 }
 
 /* True if the log has the last applied entry in the same term. False means that the log is older
@@ -566,6 +581,37 @@ static void destroy_group(struct kv *kv, uint64_t group)
     engine_log_submit(kv->log, b, /*is_synced=*/true, NULL, /*tag=*/0);
 }
 
+/* The log is sound, but the rows do not fit it. The replica then goes by the copy of its metadata, which older
+ * versions have not written. An emptied store uses the numbers of its spaces again, but a rebuilt one does not. */
+static int open_stopped(struct kv_home *h, const struct kv_replica_init *known,
+                        const struct engine_log_group *g, const struct kv_wire_replica *copy)
+{
+    struct range range;
+    struct kv_replica_init init = {
+        .group = known->group, .id = known->id, .range_id = known->range_id};
+    if (g->floor_index == 0)
+        return open_replica(h, &init, g); /* it waits for its first snapshot */
+    if (range_decode(copy->range, &range) != 0)
+        return mark_damaged(h, known, known->stop_reason);
+    struct kv_space_map spaces = kv_space_map_decode(copy->space, copy->spaces);
+    struct raft_config *config = raft_config_decode(g->config.view);
+    init.range = &range;
+    init.config = config;
+    init.applied = g->floor_index;
+    init.applied_term = g->floor_term;
+    init.stop_reason = known->stop_reason;
+    init.spaces = known->spaces;
+    if (!known->range && kv_spans_have_hole(h->store, &spaces, &range.bounds, NULL))
+        init.spaces = spaces;
+    bool has_remedy = h->loop->cluster_view || init.spaces.space != 0;
+    int e = config && has_remedy ? open_replica(h, &init, g)
+                                 : mark_damaged(h, known, known->stop_reason);
+    mem_free(config);
+    kv_space_map_free(&spaces);
+    range_deinit(&range);
+    return e;
+}
+
 /* Opens the replica of one group in the log. row: its metadata from the rows, or NULL. If log and
  * rows do not fit together, repairs the log or marks the replica as damaged. */
 static int open_group(struct kv_store *s, struct engine_log_group *g,
@@ -591,23 +637,24 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         init.spaces = kv_space_map_decode(w.space, w.spaces);
         init.snapshot_index = w.snapshot_index;
         init.is_from_split = w.is_from_split;
-    } else if (meta->is_first_replica && g->floor_index == 1) {
+    } else if (meta->is_first_replica && g->floor_index == 1 && !s->has_lost_meta) {
         range_init(&range, meta->id);
         init.applied = init.applied_term = 1;
         init.spaces.space = engine_state_new_space(s->state);
         has_row = true;
     } else if (g->floor_index > 0)
-        why = "its rows are missing";
+        init.stop_reason = "its rows are missing";
+    init.is_first = meta->is_first_replica;
     init.range = has_row ? &range : NULL;
     init.config = config;
-    if (s->has_lost_meta)
-        why = "the metadata of its store cannot be read";
+    if (g->is_damaged)
+        why = "its log is damaged";
+    else if (s->has_lost_meta)
+        init.stop_reason = "the metadata of its store cannot be read";
     else if (has_row && !config)
         why = "its configuration cannot be read";
-    else if (g->is_damaged)
-        why = "its log is damaged";
     else if (has_row && init.applied < g->floor_index)
-        why = "its rows are older than its log";
+        init.stop_reason = "its rows are older than its log";
     else if (has_row && !has_applied_entry(s->kv, g, &init) && !may_lack_entry(s, &init))
         why = "its log has lost its end";
     else if (has_row && !has_applied_entry(s->kv, g, &init))
@@ -617,6 +664,8 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         destroy_group(s->kv, g->group);
     else if (why)
         e = mark_damaged(h, &init, why);
+    else if (init.stop_reason)
+        e = open_stopped(h, &init, g, meta);
     else
         e = open_replica(h, &init, g);
     if (has_row)
@@ -656,10 +705,7 @@ static int open_without_group(struct kv_store *s, struct stored_replica *row)
         struct kv_replica *r = create_at_index_one(h, &init);
         r->life.is_from_split = true;
         kv_meta_create_group(r, false);
-        if (!kv_load_blocking(r, &e)) {
-            kv_meta_close_unreadable(r, e);
-            e = h->loop->cluster_view ? 0 : e;
-        }
+        e = load(r);
     } else if (has_group) {
         e = mark_damaged(h, &init, "its log is damaged");
     } else {

@@ -13,6 +13,8 @@ struct kv_tombstone {
 };
 
 void kv_meta_put(struct kv_replica *r, struct engine_batch *b);
+/* Stores the metadata in the log too, if it has changed: the rows may lose it. */
+void kv_meta_copy_to_log(struct kv_replica *r);
 void kv_meta_put_applied(struct kv_replica *r, struct engine_batch *b);
 void kv_meta_del(struct kv_replica *r, struct engine_batch *b);
 /* Record that no replica of the range may come back. kv_meta_tombstone_put also deletes the meta
@@ -33,9 +35,6 @@ void kv_meta_create_store(struct kv_home *h, uint64_t epoch);
 struct kv_replica *kv_meta_create_empty(struct kv_home *h, struct range_id id, uint64_t replica_id);
 void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool has_log,
                      const char *why);
-/* The rows cannot be read (-errno). Closes the replica and gets a new copy from its peers, unless
- * no other node has one. */
-void kv_meta_close_unreadable(struct kv_replica *r, int error);
 
 /* The right half of a split. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
@@ -49,6 +48,7 @@ struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_ini
 /* damaged.c */
 void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init);
 void kv_damaged_close(struct kv_replica *r); /* closes it, and puts it on the list */
+enum kv_remedy kv_damaged_remedy(const struct kv_home *h, usec_t now);
 bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
 bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
 void kv_damaged_destroy_all(struct kv_home *h);

@@ -11,6 +11,7 @@
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
+#include "kv/snapshot_priv.h"
 #include "net/pace.h"
 
 #define FRAME_BYTES (1u << 20) /* a larger frame is sent before the turn ends */
@@ -148,6 +149,8 @@ static bool may_create_replica(uint8_t type)
 static bool admit_append(struct kv_replica *r, const struct raft_message *m)
 {
     r->catch_up.leader_commit = m->commit;
+    if (kv_replica_is_stopped(r))
+        return true;
     if (range_serial_is_restore(r->range.frozen) && kv_disk_room(r->loop->kv).for_copies == 0)
         return false; /* the former rows must free their space first */
     return m->entry_count == 0 || engine_state_backpressure(r->home->store->state) < 100;
@@ -269,6 +272,18 @@ static void recv_applied(struct kv_loop *l, const struct cluster_from *from, uin
         kv_lease_reader_applied(r, id, applied);
 }
 
+static void recv_refill(struct kv_loop *l, const struct cluster_from *from, uint64_t tag,
+                        struct str body)
+{
+    uint64_t id;
+    struct kv_replica *r = kv_replica_find(l, tag);
+    if (!r || r->life.is_closed || kv_wire_number_decode(body, &id) != 0)
+        return;
+    const struct raft_member *m = raft_config_find(raft_config_get(&r->raft), id);
+    if (m && uuid_eq(&m->store, &from->peer))
+        kv_snapshot_sender_refill(r, id);
+}
+
 static void recv_heartbeat(struct kv_loop *l, const struct cluster_from *from, uint64_t incarnation,
                            struct str body)
 {
@@ -310,6 +325,9 @@ static void on_frame(void *arg, struct cluster_request *rq, const struct cluster
             break;
         case KV_WIRE_FRAME_NODE_HEARTBEAT:
             recv_heartbeat(l, from, tag, body);
+            break;
+        case KV_WIRE_FRAME_REFILL:
+            recv_refill(l, from, tag, body);
             break;
         case KV_WIRE_FRAME_APPLIED:
             recv_applied(l, from, tag, body);

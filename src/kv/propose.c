@@ -53,6 +53,7 @@ static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
         e = entry_new(r);
         e->boundary = r->range.version.boundary;
         range_command_begin(&e->payload, e->boundary, kv_replica_hlc(r));
+        range_command_set_salvage(&e->payload, r->range.salvage);
         e->stamped_at = now;
     } else if (now >= usec_add(e->stamped_at, ENTRY_TIME_AGE_MAX)) {
         range_command_set_time(&e->payload, kv_replica_hlc(r));
@@ -66,7 +67,7 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
 {
     enum outcome refusal = OUTCOME_OK;
     enum kv_disk disk = kv_store_disk(r->home->store);
-    if (r->life.is_closed || !r->has_range)
+    if (r->life.is_closed || !r->has_range || kv_replica_is_stopped(r))
         refusal = OUTCOME_E_NO_RANGE;
     else if (!kv_replica_is_leader(r) || kv_sequence_is_of_former_term(r, &b->sequence))
         refusal = OUTCOME_E_NO_LEADER;
@@ -100,6 +101,7 @@ void kv_propose_command(struct kv_replica *r, struct str payload)
 {
     struct kv_entry *e = entry_new(r);
     buf_put_str(&e->payload, payload);
+    range_command_set_salvage(&e->payload, r->range.salvage);
     r->proposals.queued_bytes += payload.n;
     r->command.entry = e;
 }

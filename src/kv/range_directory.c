@@ -97,6 +97,8 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
         .fanout = r->size.fanout,
         .has_hotspot = r->size.is_known && r->size.hotspot.n > 0,
         .is_ready = r->is_ready,
+        .can_refill = true,
+        .rows = r->damage.rows,
     };
     if (r->has_range) {
         out->version = r->range.version;
@@ -117,7 +119,8 @@ static void key_of(const struct kv_home *h, struct range_id range,
 /* Hash of the fields that other nodes act on. */
 static uint64_t hash_key_fields(const struct range_descriptor *d)
 {
-    uint64_t h = hash_u64(d->role * 2 + d->is_ready) + hash_u64(range_version_pack(d->version) + 3);
+    uint64_t h = hash_u64(d->rows * 16 + d->role * 2 + d->is_ready) +
+                 hash_u64(range_version_pack(d->version) + 3);
     h ^= hash_bytes(d->leader.b, sizeof d->leader.b, 7) + d->term;
     h += d->role == RANGE_ROLE_LEADER ? hash_u64(d->load * 2 + d->is_load_indivisible) : 0;
     for (unsigned i = 0; i < d->member_count; i++)
@@ -210,16 +213,22 @@ void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
 
 /* --- learning from other nodes */
 
-bool kv_range_directory_of_leader(const struct kv_home *h, struct range_id id,
-                                  const struct uuid *leader, struct range_descriptor *out)
+bool kv_range_directory_of_node(const struct kv_home *h, struct range_id id,
+                                const struct uuid *node, struct range_descriptor *out)
 {
     char key[KV_STORE_NAME_MAX + 1 + RANGE_ID_TEXT];
-    if (!h->loop->cluster_view || !kv_node_is_live(h->loop, leader))
+    if (!h->loop->cluster_view || !kv_node_is_live(h->loop, node))
         return false;
     key_of(h, id, key);
     const struct cluster_row *row =
-        cluster_row_find(h->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key), leader);
-    return row && range_descriptor_decode(row->value, out) == 0 && out->role == RANGE_ROLE_LEADER;
+        cluster_row_find(h->loop->cluster_view, CLUSTER_SPACE_RANGE_DIRECTORY, str_of(key), node);
+    return row && range_descriptor_decode(row->value, out) == 0;
+}
+
+bool kv_range_directory_of_leader(const struct kv_home *h, struct range_id id,
+                                  const struct uuid *leader, struct range_descriptor *out)
+{
+    return kv_range_directory_of_node(h, id, leader, out) && out->role == RANGE_ROLE_LEADER;
 }
 
 /* The route also names the leader of a replica that has no configuration yet. */

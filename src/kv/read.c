@@ -9,8 +9,6 @@
  * means damage. */
 #include "kv/replica_priv.h"
 
-#include "kv/recovery_priv.h"
-
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
 
@@ -19,8 +17,8 @@ struct expected_rows {
     struct numbers {
         uint64_t from, to; /* `from` advances with each row */
     } * span;
-    size_t count, cap, at;        /* count 0: any rows are right */
-    uint64_t tag, group, applied; /* of the replica, when the query ran */
+    size_t count, cap, at;                      /* count 0: any rows are right */
+    uint64_t tag, group, switch_count, applied; /* of the replica, when the query ran */
     bool has_gap;
 };
 
@@ -88,8 +86,10 @@ static void queue_scan(struct kv_replica *r, struct kv_request *req, const struc
 {
     struct kv_home *h = r->home;
     struct pending_read *p = pending_new(req, &h->scans.reads);
-    p->expected =
-        (struct expected_rows){.tag = r->tag, .group = r->group, .applied = r->applied.index};
+    p->expected = (struct expected_rows){.tag = r->tag,
+                                         .group = r->group,
+                                         .switch_count = r->snapshot.switch_count,
+                                         .applied = r->applied.index};
     struct str from = scan->from, to = scan->to;
     for (struct codec_cursor c = codec_cursor_of(scan->more); !c.bad;) {
         spans_append(r, &p->spans, from, to);
@@ -269,7 +269,7 @@ static bool expected_take(struct expected_rows *e, struct str key)
 static struct kv_replica *replica_find(const struct kv_home *h, const struct expected_rows *e)
 {
     struct kv_replica *r = kv_replica_find(h->loop, e->tag);
-    bool is_same = r != NULL && r->group == e->group && r->snapshot.index <= e->applied;
+    bool is_same = r != NULL && r->group == e->group && r->snapshot.switch_count == e->switch_count;
     return is_same && !r->life.is_closed && r->is_ready ? r : NULL;
 }
 
@@ -335,7 +335,9 @@ static void report_gap(struct kv_replica *r, const struct pending_read *p)
     for (size_t i = 0; i < key->n; i++)
         buf_put_u8(&what, key->p[i] >= ' ' && key->p[i] <= '~' ? key->p[i] : '.');
     buf_put_u8(&what, 0);
-    kv_repair_report(r, (const char *)what.p);
+    const struct kv_span *span = &p->spans.at[usec_min(p->expected.at, p->spans.count - 1)];
+    engine_state_add_hole(r->home->store->state, span->space, buf_str(&span->from),
+                          buf_str(&span->to), (const char *)what.p);
     buf_deinit(&what);
 }
 

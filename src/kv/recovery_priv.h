@@ -5,6 +5,7 @@
 #include "kv/loop_priv.h"
 
 struct range_descriptor;
+struct range;
 
 /* A member that lacks more entries is behind. One that keeps up lacks those in flight. */
 #define KV_BEHIND_ENTRIES 32u
@@ -26,14 +27,24 @@ must_use bool kv_catch_up_has_room(struct kv_replica *r, uint64_t bytes);
 
 /* repair.c */
 void kv_repair_upkeep(struct kv_home *h, usec_t now);
-/* Reports damage in the rows or the log of a replica. */
+/* Reports damage in the log of a replica. */
 void kv_repair_report(struct kv_replica *r, const char *what);
 /* True while the replicas of the store are being deleted. */
 bool kv_repair_is_running(const struct kv_store *s);
 /* True if the range of this leader has a working quorum without this node. */
 bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descriptor *leader);
 
+/* refill.c */
+void kv_refill_upkeep(struct kv_home *h, usec_t now);
+/* The replica cannot go on with its rows. May be called within its step. */
+void kv_refill_stop_applying(struct kv_replica *r, const char *why);
+/* Tells whether these rows could replace those of a damaged replica. */
+bool kv_refill_accepts(const struct kv_replica *r, const struct range *range);
+
+/* salvage.c */
+void kv_salvage_if_requested(struct kv_home *h);
+void kv_salvage_forget(struct kv *kv);
+
 /* drain.c */
-void kv_drain_hand_over_to_healthy(struct kv_replica *r);
 /* Transfers the leaderships of this loop while the node is sick or its disk has failed. */
 void kv_drain_hand_over_if_sick(struct kv_loop *l);

@@ -1,17 +1,21 @@
 /* Replaces the files of a store by copies from the other nodes.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The replicas of a store share their files, so damage concerns them all.
+ * The replicas of a store share their files, so damage that is no hole in some rows concerns them all.
  *
  * 1. They give up their leaderships, but vote and serve what they can read while a range needs them.
  * 2. When every range has a healthy leader and a quorum without this node, each loop closes its
  * replicas. The last one lets the engine delete the files.
  * 3. Each loop writes its tombstones again, and then deletes the logs. After a crash before that, the
- * replicas are damaged because their rows are missing (damaged.c).
- * 4. The balancers replace the silent members by new ones. */
+ * replicas start without rows.
+ * 4. The balancers replace the silent members by new ones.
+ *
+ * If a range needs the vote of this node but has an intact leader, the replicas only stop in step 2. They keep
+ * their logs, and get their rows as refill.c describes. */
 #include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
+#include "kv/snapshot_priv.h"
 
 /* Two nodes that find damage at the same time know of each other by then. */
 #define ANNOUNCE_USEC CONTACT_REFUTE_USEC
@@ -29,8 +33,10 @@ void kv_repair_report(struct kv_replica *r, const char *what)
     char id[RANGE_ID_TEXT], text[ENGINE_DAMAGE_MAX];
     range_id_format(r->range_id, id);
     snprintf(text, sizeof text, "range %s: %s", id, what);
-    if (!r->life.is_closed) /* its files may have been replaced since */
-        engine_state_set_damaged(r->home->store->state, text);
+    if (r->life.is_closed) /* its files may have been replaced since */
+        return;
+    r->home->store->repair.has_log_damage = true;
+    engine_state_set_damaged(r->home->store->state, text);
 }
 
 /* --- the decision, on loop 0 */
@@ -52,7 +58,7 @@ bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descri
         voters += leader->member[i].is_voter;
         staying += leader->member[i].is_voter && stays_in_quorum(l, &leader->member[i]);
     }
-    return staying > voters / 2 && !leader->is_joint &&
+    return staying > voters / 2 && !leader->is_joint && leader->rows == RANGE_ROWS_INTACT &&
            !uuid_eq(&leader->leader, &l->kv->conf.node) &&
            !cluster_member_has_flag(l->cluster_view, &leader->leader, CLUSTER_FLAG_STORAGE_FAILED);
 }
@@ -63,6 +69,34 @@ static bool is_dispensable_route(const void *home, const struct kv_route *route)
     struct range_descriptor d;
     return kv_range_directory_of_leader(h, route->id, &route->leader, &d) &&
            kv_repair_is_dispensable(h->loop, &d);
+}
+
+/* A living member that is behind will soon make this node dispensable, and a damaged one may be replacing
+ * its own files. A range that a halted store could not split off has no leader yet. */
+static bool is_refillable_route(const void *home, const struct kv_route *route)
+{
+    const struct kv_home *h = home;
+    const struct uuid *self = &h->loop->kv->conf.node;
+    struct range_descriptor d;
+    if (!route->is_local && !h->store->has_unopened_replica)
+        return true;
+    if (!kv_range_directory_of_leader(h, route->id, &route->leader, &d) || !d.can_refill ||
+        d.rows != RANGE_ROWS_INTACT || uuid_eq(&d.leader, self))
+        return false;
+    for (const struct range_member *m = d.member; m < d.member + d.member_count; m++)
+        if (!uuid_eq(&m->node, self) && !uuid_eq(&m->node, &d.leader) &&
+            kv_node_is_live(h->loop, &m->node) && !stays_in_quorum(h->loop, m))
+            return false;
+    return true;
+}
+
+/* New rows would not mend a log. */
+static bool can_refill(const struct kv_home *h)
+{
+    struct kv_store *s = h->store;
+    return engine_state_is_damaged(s->state, NULL) &&
+           (!s->repair.has_log_damage || engine_state_is_halted(s->state)) &&
+           kv_client_covers_all_keys(h->client, is_refillable_route, h);
 }
 
 /* A node with a full disk cannot apply the purge that would empty it. */
@@ -87,8 +121,8 @@ static void begin_if_possible(struct kv_home *h, usec_t now)
     if (is_damaged && !s->repair.is_reported) {
         kv_counter_add(&h->loop->count.damage_count, 1);
         log_line(s->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.damaged",
-                 "store %s is damaged (%s). This node replaces it when the other nodes have a "
-                 "quorum for all its ranges. Without other replicas, restore a backup",
+                 "store %s is damaged (%s). This node replaces it when intact replicas lead all "
+                 "its ranges",
                  s->name, what);
     }
     s->repair.is_reported = is_damaged;
@@ -96,14 +130,16 @@ static void begin_if_possible(struct kv_home *h, usec_t now)
         s->repair.due_at = 0;
     else if (s->repair.due_at == 0)
         s->repair.due_at = now + ANNOUNCE_USEC;
-    if (s->repair.due_at == 0 || now < s->repair.due_at ||
-        !kv_client_covers_all_keys(h->client, is_dispensable_route, h))
+    if (s->repair.due_at == 0 || now < s->repair.due_at)
+        return;
+    s->repair.keeps_logs = !kv_client_covers_all_keys(h->client, is_dispensable_route, h);
+    if (s->repair.keeps_logs && !can_refill(h))
         return;
     log_line(s->kv->conf.log, LOG_LEVEL_WARN, "kv.store.replaced",
              "this node deletes store %s, which %s, and copies it from the other nodes", s->name,
              is_damaged ? "is damaged" : "fills the disk with outdated rows");
     s->repair.due_at = 0;
-    s->repair.is_reported = false;
+    s->repair.has_log_damage = s->repair.is_reported = false;
     s->repair.step++;
 }
 
@@ -121,6 +157,25 @@ static bool close_replicas(struct kv_home *h)
     return is_empty;
 }
 
+/* Ends all that uses the files. */
+static bool stop_replicas(struct kv_home *h)
+{
+    kv_home_flush(h);
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
+        if (r->home != h || r->life.is_closed)
+            continue;
+        kv_snapshot_sender_stop(r);
+        kv_snapshot_receiver_stop(r);
+        if (!r->has_range)
+            continue;
+        kv_refill_stop_applying(r, "its store was damaged");
+        kv_space_map_free(&r->spaces);
+        r->spaces.space = 0;
+        r->damage.rows = RANGE_ROWS_NONE;
+    }
+    return true;
+}
+
 /* The last loop that ends a step begins the next one. */
 static void end_step(struct kv_home *h, unsigned step)
 {
@@ -134,19 +189,10 @@ static void end_step(struct kv_home *h, unsigned step)
     s->repair.step++;
 }
 
-static void hand_over_all(struct kv_home *h)
-{
-    list_each_item (r, &h->loop->replicas, struct kv_replica, link)
-        if (r->home == h && !r->life.is_closed)
-            kv_drain_hand_over_to_healthy(r);
-}
-
 void kv_repair_upkeep(struct kv_home *h, usec_t now)
 {
     unsigned step = h->store->repair.step;
     if (step % PHASE_COUNT == IDLE) {
-        if (engine_state_is_damaged(h->store->state, NULL))
-            hand_over_all(h);
         if (h->loop->index == 0)
             begin_if_possible(h, now);
         return;
@@ -154,7 +200,8 @@ void kv_repair_upkeep(struct kv_home *h, usec_t now)
     kv_catch_up_on_deleted(h);
     if (step == h->repair_step)
         return;
-    if (step % PHASE_COUNT == CLOSING && close_replicas(h)) {
+    if (step % PHASE_COUNT == CLOSING &&
+        (h->store->repair.keeps_logs ? stop_replicas(h) : close_replicas(h))) {
         end_step(h, step);
     } else if (step % PHASE_COUNT == CLEARING && !engine_state_is_clearing(h->store->state)) {
         kv_meta_put_tombstones(h);

@@ -31,7 +31,8 @@ static void put_compaction(struct kv_replica *r, struct engine_log_batch *b, uin
     struct buf *s = &r->loop->scratch;
     s->n = 0;
     if (r->applied.config)
-        raft_config_encode(r->applied.config, s);
+        raft_config_encode(
+            index > r->applied.index ? raft_config_committed(&r->raft) : r->applied.config, s);
     engine_log_put_compact(b, r->group, index, term, buf_str(s));
 }
 
@@ -212,6 +213,7 @@ void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out)
         .is_open = r->range.bounds.is_open,
         .loop = r->loop->index,
         .term = r->applied.term,
+        .salvage_hlc = r->range.salvage,
         .machine = r->machine,
     };
 }
@@ -281,6 +283,7 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
     kv_command_finish_if_done(r);
     if (r->is_route_dirty) {
         r->is_route_dirty = false;
+        kv_meta_copy_to_log(r);
         kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
         kv_range_directory_put(r, changed & RAFT_CH_ROLE);
     }
@@ -346,6 +349,14 @@ static void step_once(struct kv_replica *r, struct raft_event *ev)
     l->step.is_running = false;
 }
 
+/* Raft would otherwise keep the entries in memory, and soon accept no more. */
+static void skip_entries(struct kv_replica *r)
+{
+    struct raft_status st = raft_status_get(&r->raft);
+    for (; st.applied < st.applying && !r->life.is_closed; st = raft_status_get(&r->raft))
+        step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = st.applying});
+}
+
 /* Gives an event to raft, reports the entries that this applied, and continues the work that waited
  * for them. */
 void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
@@ -356,6 +367,8 @@ void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
         r->applied.is_unreported = false;
         step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
     }
+    if (kv_replica_is_stopped(r))
+        skip_entries(r);
     kv_propose_soon_if_queued(r);
     kv_read_on_applied(r);
     kv_safe_time_on_applied(r);

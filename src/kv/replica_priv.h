@@ -12,6 +12,7 @@
 #include "kv/time_priv.h"
 #include "net/worker.h"
 #include "raft/raft.h"
+#include "range/descriptor.h"
 #include "range/range.h"
 
 #define KV_LOG_ENTRY_OVERHEAD 32u
@@ -125,6 +126,7 @@ struct kv_replica {
     struct {             /* creation and end */
         usec_t split_at; /* when a split created it; otherwise 0 */
         bool is_from_split;
+        bool is_first; /* of its store: while its log is complete, it needs no rows */
         /* starts an election at once: right half of a split that this node led */
         bool should_campaign;
         bool is_closed;     /* it takes no more work */
@@ -152,8 +154,9 @@ struct kv_replica {
         struct net_timer timer; /* ends the reads that wait too long at a follower */
     } reads;
     struct {
-        uint64_t index; /* of the last snapshot that was installed */
-        bool is_wanted; /* raft wants the snapshot whose header it was given */
+        uint64_t index;        /* of the last snapshot that was installed */
+        uint64_t switch_count; /* times that its rows were replaced */
+        bool is_wanted;        /* raft wants the snapshot whose header it was given */
         struct kv_snapshot_receiver *receiver; /* running or suspended */
         struct list senders;
         uint64_t sent_index, sent_bytes; /* of the last one that was sent completely */
@@ -174,6 +177,18 @@ struct kv_replica {
         usec_t since; /* no living node is known as leader; 0: there is one */
         enum kv_leaderless reported;
     } leaderless;
+    struct { /* refill.c */
+        enum range_rows rows;
+        enum kv_remedy remedy;
+        const char *why;        /* it has stopped */
+        usec_t ask_at;          /* for rows */
+        usec_t alone_since;     /* no other replica could send some; 0: one can */
+        uint64_t salvage;       /* of the entry at which it has stopped */
+        bool has_whole_machine; /* at applied.index, although it has stopped */
+        bool lacks_entries;     /* between its rows and its log */
+        bool is_salvaging;
+    } damage;
+    uint64_t meta_copy_hash; /* meta.c */
     struct kv_applied applied;
     struct kv_loading loading;
     struct kv_proposals proposals;
@@ -188,6 +203,12 @@ struct kv_replica {
     struct kv_announced announced;
 };
 
+/* It takes part in raft with its log, but applies no entries and serves no requests. */
+static inline bool kv_replica_is_stopped(const struct kv_replica *r)
+{
+    return r->damage.rows >= RANGE_ROWS_STOPPED;
+}
+
 /* replica.c */
 struct kv_replica_init {
     uint64_t group, id;
@@ -196,8 +217,9 @@ struct kv_replica_init {
     const struct range *range;        /* NULL: a snapshot will bring it */
     const struct raft_config *config; /* configuration at `applied`; NULL: none */
     uint64_t applied, applied_term, snapshot_index;
-    bool is_new, is_from_split;
-    void *machine; /* ownership passes to the replica; NULL: starts empty */
+    bool is_new, is_from_split, is_first;
+    const char *stop_reason; /* its rows do not fit its log; NULL: they do */
+    void *machine;           /* ownership passes to the replica; NULL: starts empty */
 };
 struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
                                   struct raft_boot *boot);

@@ -8,9 +8,12 @@
 #define KV_SNAPSHOT_SMALL_BYTES (8u << 20)
 
 struct raft_message;
+struct range;
 
 /* snapshot_sender.c */
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer);
+/* Sends the rows to a damaged member, if they are fit. Any replica can. */
+void kv_snapshot_sender_refill(struct kv_replica *r, uint64_t peer);
 void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_message *m);
 void kv_snapshot_sender_stop(struct kv_replica *r);
 /* Ends the oldest transfer, so that the log behind it can be discarded. */
@@ -26,3 +29,17 @@ void kv_snapshot_receiver_serve(struct kv_loop *l);
 bool kv_snapshot_receiver_is_running(const struct kv_replica *r);
 void kv_snapshot_receiver_add_progress(const struct kv_replica *r, struct kv_catch_up *sum);
 void kv_snapshot_receiver_stop(struct kv_replica *r); /* the replica is closed */
+
+/* switch.c */
+struct kv_new_rows {
+    uint64_t space; /* a provisional one */
+    uint64_t index, term;
+    const struct range *range;
+    const struct raft_config *config;
+    bool keeps_log; /* raft_can_reapply holds; otherwise raft installs a snapshot */
+};
+/* Replaces the rows of a replica. When `synced` is done, the caller must call kv_load_begin. */
+void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
+                    struct kv_state_job *synced);
+/* Deletes a provisional space. */
+void kv_switch_abandon(const struct kv_store *s, uint64_t space);

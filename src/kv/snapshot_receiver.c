@@ -12,9 +12,9 @@
  * failure.
  * 4. Damaged data, or rows outside the range's bounds, end the stream, and all received rows are
  * deleted.
+ * 5. A refill (refill.c) is not resumed, and raft goes on meanwhile.
  *
  * The memory contains at most the stream's window, the rows between two checksums, and one row. */
-#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
@@ -46,7 +46,7 @@ struct kv_snapshot_receiver {
     bool has_checkpoint; /* a checksum was correct: the batch may be written */
     bool is_writing, is_switching;
     bool is_closed; /* freed when the running write ends */
-    bool has_stream_ended;
+    bool has_stream_ended, is_refill;
     bool is_suspended; /* the stream broke; the written rows wait for the rest */
 };
 
@@ -65,14 +65,8 @@ static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
         r->snapshot.receiver = NULL;
     net_timer_del(r->loop->net, &s->expiry_timer);
     set_awaited_bytes(s, 0);
-    if (delete_rows) {
-        s->batch = engine_batch_free(s->batch);
-        s->batch = engine_batch_new();
-        engine_batch_drop(s->batch, s->space, STR(""), STR(""));
-        engine_batch_settle(s->batch, s->space);
-        engine_state_write(r->home->store->state, s->batch, NULL, /*tag=*/0);
-        s->batch = NULL;
-    }
+    if (delete_rows)
+        kv_switch_abandon(r->home->store, s->space);
     s->is_closed = true;
     if (s->is_writing)
         return;
@@ -95,7 +89,7 @@ static void receiver_abort(struct kv_snapshot_receiver *s)
     if (s->stream)
         cluster_stream_abort(s->stream);
     s->stream = NULL;
-    if (!s->replica->life.is_closed && !s->is_suspended)
+    if (!s->replica->life.is_closed && !s->is_suspended && !s->is_refill)
         kv_replica_step(s->replica, &(struct raft_event){.kind = RAFT_EV_SNAPSHOT_FAILED});
 }
 
@@ -116,7 +110,7 @@ static void receiver_suspend(struct kv_snapshot_receiver *s)
 {
     struct kv_replica *r = s->replica;
     receiver_abort(s);
-    if (r->life.is_closed || s->written.count == 0) {
+    if (r->life.is_closed || s->written.count == 0 || s->is_refill) {
         receiver_free(s, true);
         return;
     }
@@ -206,6 +200,15 @@ static bool parse_rows(struct kv_snapshot_receiver *s)
 
 static void receiver_switch(struct kv_snapshot_receiver *s);
 
+static bool may_switch(const struct kv_snapshot_receiver *s)
+{
+    const struct kv_replica *r = s->replica;
+    if (s->is_refill &&
+        (!kv_refill_accepts(r, &s->range) || !raft_can_reapply(&r->raft, s->index, s->term)))
+        return false;
+    return kv_overlap_of_snapshot(r, &s->range) == KV_OVERLAP_NONE;
+}
+
 /* Parses and writes the received rows, one checked part at a time. After the last one, switches the
  * replica to the snapshot. */
 static void receiver_advance(struct kv_snapshot_receiver *s)
@@ -221,8 +224,7 @@ static void receiver_advance(struct kv_snapshot_receiver *s)
     }
     if (s->is_writing)
         return;
-    if (s->has_stream_ended && s->rows.is_end &&
-        kv_overlap_of_snapshot(s->replica, &s->range) == KV_OVERLAP_NONE)
+    if (s->has_stream_ended && s->rows.is_end && may_switch(s))
         receiver_switch(s);
     else if (s->has_stream_ended)
         receiver_fail(s);
@@ -261,7 +263,12 @@ static void on_switched(struct kv_state_job *job)
     kv_counter_add(&r->loop->count.snapshot_in, 1);
     r->applied.durable = s->index;
     kv_load_begin(r, NULL);
-    kv_replica_step(r, &ev);
+    if (s->is_refill)
+        log_line(r->loop->kv->conf.log, LOG_LEVEL_NOTICE, "kv.replica.refilled",
+                 "a damaged replica of %s has got new rows from another node",
+                 r->home->store->name);
+    else
+        kv_replica_step(r, &ev);
     if (s->stream)
         cluster_stream_finish(s->stream, STR("ok"));
     s->stream = NULL;
@@ -278,38 +285,16 @@ static void on_switch_dropped(struct kv_state_job *job)
 /* All rows are here: switches the replica to the new space. */
 static void receiver_switch(struct kv_snapshot_receiver *s)
 {
-    struct kv_replica *r = s->replica;
-    struct engine_batch *b = s->batch ? s->batch : engine_batch_new();
+    if (s->batch)
+        engine_state_write(s->replica->home->store->state, s->batch, NULL, /*tag=*/0);
     s->batch = NULL;
-    kv_home_flush(r->home);
-    kv_apply_fail_proposals(r, s->index, OUTCOME_E_UNKNOWN);
-    if (r->has_range) {
-        kv_replica_set_ready(r, /*is_ready=*/false);
-        kv_spans_drop(&r->spaces, &r->range.bounds, b);
-        range_deinit(&r->range);
-    } else
-        r->machine = r->home->store->conf.ops->new (r->home->store->conf.machine_conf);
-    r->loading.is_paused = true;
-    r->range = s->range;
-    s->has_range = false;
-    r->has_range = true;
-    kv_space_map_free(&r->spaces);
-    r->spaces.space = s->space;
-    kv_apply_drop_deferred(r); /* these entries are older than the snapshot */
-    mem_free(r->applied.config);
-    r->applied.config = raft_config_dup(s->config);
-    r->applied.index = r->snapshot.index = s->index;
-    r->applied.term = s->term;
-    r->is_route_dirty = true;
-    engine_batch_settle(b, s->space);
-    kv_meta_put(r, b);
-    kv_meta_put_applied(r, b);
-    engine_state_write(r->home->store->state, b, NULL, /*tag=*/0);
     s->is_switching = s->is_writing = true;
-    s->switch_job.loop = r->loop;
     s->switch_job.done = on_switched;
     s->switch_job.drop = on_switch_dropped;
-    kv_state_sync(r->home->store, &s->switch_job);
+    kv_switch_rows(
+        s->replica,
+        &(struct kv_new_rows){s->space, s->index, s->term, &s->range, s->config, s->is_refill},
+        &s->switch_job);
 }
 
 /* After a normal end of the stream, finishes the snapshot. After an error, keeps the written rows
@@ -414,9 +399,11 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
 
 /* Asks raft whether it wants the snapshot. Raft's answer goes to the sender. */
 static bool offer_to_raft(struct kv_replica *r, const struct uuid *from,
-                          const struct raft_message *m)
+                          const struct raft_message *m, uint64_t bytes)
 {
     struct uuid peer = *from;
+    if (m->index > r->applied.index && !kv_catch_up_has_room(r, bytes))
+        return false;
     r->loop->step.from = &peer;
     r->snapshot.is_wanted = false;
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = m});
@@ -452,6 +439,14 @@ static bool receiver_begin(struct kv_replica *r, struct cluster_stream *stream,
     return true;
 }
 
+static bool can_receive(const struct kv_replica *r)
+{
+    const struct kv_store *store = r->home->store;
+    return !r->life.is_closed && !kv_snapshot_receiver_is_running(r) && !r->loading.is_paused &&
+           !r->damage.is_salvaging && !kv_repair_is_running(store) &&
+           !engine_state_is_halted(store->state);
+}
+
 /* A sender opens a stream, either with a resume query or with a snapshot. Returns false to refuse
  * it. */
 static bool on_stream(void *arg, struct cluster_stream *stream, const struct cluster_from *from,
@@ -474,8 +469,7 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
         m.type != RAFT_MSG_SNAPSHOT)
         return false;
     struct kv_replica *r = kv_replica_find(l, kv_tag(store, head.id));
-    if (!r || r->life.is_closed || (r->snapshot.receiver && !r->snapshot.receiver->is_suspended) ||
-        r->loading.is_paused || r->id != m.to)
+    if (!r || r->id != m.to || !can_receive(r))
         return false;
     struct raft_config *config = raft_config_decode(m.config);
     if (!config)
@@ -488,9 +482,10 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
     if (is_continuation(r->snapshot.receiver, &resume, &m))
         bytes = kv_excess(bytes, r->snapshot.receiver->received_bytes);
     if (range_id_eq(range.id, head.id) && kv_overlap_of_snapshot(r, &range) != KV_OVERLAP_BLOCKED &&
-        (m.index <= r->applied.index || kv_catch_up_has_room(r, bytes)) &&
-        offer_to_raft(r, &from->peer, &m) && !r->life.is_closed &&
-        receiver_begin(r, stream, &resume, &m, &range, config)) {
+        (head.is_refill ? kv_refill_accepts(r, &range) && kv_catch_up_has_room(r, bytes)
+                        : offer_to_raft(r, &from->peer, &m, bytes)) &&
+        !r->life.is_closed && receiver_begin(r, stream, &resume, &m, &range, config)) {
+        r->snapshot.receiver->is_refill = head.is_refill;
         kv_overlap_delete_merged(r, &range);
         set_awaited_bytes(r->snapshot.receiver, bytes);
         *out_ops = &receiver_ops;

@@ -43,6 +43,7 @@ struct kv_snapshot_sender {
     struct buf head, message, range; /* encoded: kv_wire_snapshot, and two of its fields */
     struct raft_config *config;
     uint64_t index, term;
+    enum range_rows rows_state;
     uint32_t boundary;    /* version of the range's bounds in the view */
     struct buf part;      /* encoded rows that are not sent yet */
     size_t sent;          /* bytes of `part` that were sent */
@@ -55,6 +56,7 @@ struct kv_snapshot_sender {
     struct buf resume_key;  /* first key to send if the receiver has some rows */
     bool is_requested;      /* SUSPENDED: raft requested the snapshot again */
     bool is_reading, is_end, is_closed;
+    bool is_refill; /* raft has not asked for it */
     int result;
 };
 
@@ -125,7 +127,8 @@ static void sender_suspend(struct kv_snapshot_sender *s)
     if (s->keep_until == 0 || s->rows.count > s->rows_at_break)
         s->keep_until = usec_add(now, KEEP_USEC);
     s->rows_at_break = s->rows.count > s->rows_at_break ? s->rows.count : s->rows_at_break;
-    if (!report_to_raft(s, false) || now >= s->keep_until || sender_find(r, s->peer)) {
+    if (!report_to_raft(s, false) || s->is_refill || now >= s->keep_until ||
+        sender_find(r, s->peer)) {
         sender_free(s);
         return;
     }
@@ -300,6 +303,7 @@ static void record_view_state(struct kv_state_job *view)
     struct kv_replica *r = s->replica;
     s->index = r->applied.index;
     s->term = r->applied.term;
+    s->rows_state = r->damage.rows;
     s->boundary = r->range.version.boundary;
     s->config = raft_config_dup(r->applied.config);
     range_encode(&r->range, &s->range);
@@ -340,6 +344,21 @@ static void seek_resume_key(struct kv_snapshot_sender *s)
     open_next_span(s);
 }
 
+static void refill_message_put(struct kv_snapshot_sender *s)
+{
+    struct buf config = {0};
+    raft_config_encode(s->config, &config);
+    raft_message_encode(&(struct raft_message){.type = RAFT_MSG_SNAPSHOT,
+                                               .to = s->peer,
+                                               .from = s->replica->id,
+                                               .term = s->term,
+                                               .index = s->index,
+                                               .log_term = s->term,
+                                               .config = buf_str(&config)},
+                        &s->message);
+    buf_deinit(&config);
+}
+
 /* Gets the SNAPSHOT message from raft and opens the stream. resume: the rows that the receiver
  * already has, or NULL. resume_bytes: the same, encoded. */
 static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_resume *resume,
@@ -350,7 +369,10 @@ static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_re
                             .snapshot = {s->peer, s->index, s->term, s->config}};
     s->phase = SENDER_SENDING;
     s->message.n = 0;
-    kv_replica_step(r, &ev);
+    if (s->is_refill)
+        refill_message_put(s);
+    else
+        kv_replica_step(r, &ev);
     if (s->message.n == 0) { /* raft no longer wants to send this snapshot */
         sender_free(s);
         return;
@@ -370,6 +392,7 @@ static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_re
         s, &sender_ops,
         &(struct kv_wire_snapshot){.store = r->home->store->hash,
                                    .id = r->range_id,
+                                   .is_refill = s->is_refill,
                                    .range = buf_str(&s->range),
                                    .message = buf_str(&s->message),
                                    .resume = resume_bytes,
@@ -385,6 +408,8 @@ static void on_view(struct kv_state_job *view)
     if (r->life.is_closed || s->is_closed ||
         !raft_config_find(raft_config_get(&r->raft), s->peer) || !r->loop->link)
         sender_free(s);
+    else if (s->rows_state >= RANGE_ROWS_HOLED)
+        sender_finish(s, false);
     else
         start_transfer(s, NULL, STR(""));
 }
@@ -446,6 +471,22 @@ static void on_view_dropped(struct kv_state_job *view)
     sender_free(container_of(view, struct kv_snapshot_sender, view));
 }
 
+static void sender_add(struct kv_replica *r, uint64_t peer, bool is_refill)
+{
+    struct kv_snapshot_sender *s = mem_new(sizeof *s);
+    s->replica = r;
+    s->peer = peer;
+    s->is_refill = is_refill;
+    s->view.loop = r->loop;
+    s->view.before_submit = record_view_state;
+    s->view.done = on_view;
+    s->view.drop = on_view_dropped;
+    net_timer_init(&s->timer, on_timer, s);
+    r->life.ref_count++;
+    list_push_back(&r->snapshot.senders, &s->link);
+    kv_state_submit_after_flush(r, &s->view);
+}
+
 /* Raft wants to send a snapshot to a member: resumes a suspended transfer, or requests a view of
  * the rows for a new one. */
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer)
@@ -455,19 +496,21 @@ void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer)
         old->is_requested = true; /* not now: raft is in the middle of a step */
         net_timer_set(r->loop->net, &old->timer, kv_loop_now(r->loop));
     }
-    if (old)
+    if (!old)
+        sender_add(r, peer, /*is_refill=*/false);
+}
+
+/* A member whose log is behind may need the snapshot of raft. */
+void kv_snapshot_sender_refill(struct kv_replica *r, uint64_t peer)
+{
+    struct raft_peer p;
+    bool is_behind = raft_peer_get(&r->raft, peer, &p) && p.state != RAFT_PEER_REPLICATE;
+    struct kv_snapshot_sender *old = sender_find(r, peer);
+    if (!r->is_ready || is_behind || (old && old->phase != SENDER_SUSPENDED))
         return;
-    struct kv_snapshot_sender *s = mem_new(sizeof *s);
-    s->replica = r;
-    s->peer = peer;
-    s->view.loop = r->loop;
-    s->view.before_submit = record_view_state;
-    s->view.done = on_view;
-    s->view.drop = on_view_dropped;
-    net_timer_init(&s->timer, on_timer, s);
-    r->life.ref_count++;
-    list_push_back(&r->snapshot.senders, &s->link);
-    kv_state_submit_after_flush(r, &s->view);
+    if (old)
+        sender_free(old);
+    sender_add(r, peer, /*is_refill=*/true);
 }
 
 /* Stores raft's SNAPSHOT message, which is sent in the header of the stream instead of in a

@@ -134,6 +134,20 @@ void kv_spans_drop(const struct kv_space_map *map, const struct range_bounds *b,
     kv_spans_free(&s);
 }
 
+bool kv_spans_have_hole(const struct kv_store *store, const struct kv_space_map *map,
+                        const struct range_bounds *b, char *out_what)
+{
+    bool has_hole = false;
+    if (engine_state_hole_count(store->state) == 0)
+        return false;
+    struct kv_spans s = kv_spans_all(map, b);
+    for (size_t i = 0; i < s.count && !has_hole; i++)
+        has_hole = engine_state_has_hole(store->state, s.at[i].space, buf_str(&s.at[i].from),
+                                         buf_str(&s.at[i].to), out_what);
+    kv_spans_free(&s);
+    return has_hole;
+}
+
 uint64_t kv_spans_file_bytes(const struct kv_store *store, const struct kv_spans *s)
 {
     uint64_t bytes = 0;

@@ -41,6 +41,9 @@ struct kv_spans kv_spans_of(const struct kv_space_map *p, struct str from, struc
 struct kv_spans kv_spans_all(const struct kv_space_map *p, const struct range_bounds *b);
 void kv_spans_drop(const struct kv_space_map *p, const struct range_bounds *b,
                    struct engine_batch *out);
+/* As engine_state_has_hole. */
+bool kv_spans_have_hole(const struct kv_store *store, const struct kv_space_map *p,
+                        const struct range_bounds *b, char *out_what);
 uint64_t kv_spans_file_bytes(const struct kv_store *store, const struct kv_spans *s);
 void kv_spans_free(struct kv_spans *s);
 void kv_key_after_prefix(struct buf *prefix);

@@ -25,6 +25,9 @@ must_use bool kv_range_directory_of_leader(const struct kv_home *h, struct range
                                            const struct uuid *leader, struct range_descriptor *out);
 must_use bool kv_range_directory_leader_of(const struct kv_replica *r,
                                            struct range_descriptor *out);
+/* False if that node is dead, or describes no such replica. */
+bool kv_range_directory_of_node(const struct kv_home *h, struct range_id id,
+                                const struct uuid *node, struct range_descriptor *out);
 void kv_range_directory_remove(struct kv_replica *r);
 /* Fills out with views into r. */
 void kv_range_directory_describe(const struct kv_replica *r, struct range_descriptor *out);

@@ -87,7 +87,8 @@ static void log_leader_change(struct kv_replica *r, usec_t now, unsigned *lines_
 static bool is_replayed(const struct kv_loop *l)
 {
     list_each_item (r, &l->replicas, const struct kv_replica, link)
-        if (!r->life.is_closed && r->applied.index < r->applied.boot_commit)
+        if (!r->life.is_closed && !kv_replica_is_stopped(r) &&
+            r->applied.index < r->applied.boot_commit)
             return false;
     return true;
 }
@@ -100,6 +101,7 @@ static void on_upkeep(void *arg, usec_t now)
     kv_founding_upkeep(l);
     for (unsigned i = 0; i < l->kv->store_count; i++) {
         kv_log_retention_upkeep(&l->kv->store[i]->home[l->index], now);
+        kv_refill_upkeep(&l->kv->store[i]->home[l->index], now);
         kv_repair_upkeep(&l->kv->store[i]->home[l->index], now);
     }
     kv_catch_up_upkeep(l, now);

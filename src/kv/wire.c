@@ -233,6 +233,7 @@ static const struct codec_layout snapshot_layout[] = {
     CODEC_LAYOUT(struct kv_wire_snapshot, 6, is_resume_query),
     CODEC_LAYOUT(struct kv_wire_snapshot, 7, resume),
     CODEC_LAYOUT(struct kv_wire_snapshot, 8, bytes),
+    CODEC_LAYOUT(struct kv_wire_snapshot, 9, is_refill),
 };
 
 void kv_wire_snapshot_encode(const struct kv_wire_snapshot *s, struct buf *out)

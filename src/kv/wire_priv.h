@@ -43,6 +43,7 @@ enum kv_wire_frame {
     KV_WIRE_FRAME_CANDIDATE_ENSURE = 7, /* like ENSURE, but from a candidate */
     /* Body: the sender's replica id and applied index, varints (lease.c). */
     KV_WIRE_FRAME_APPLIED = 8,
+    KV_WIRE_FRAME_REFILL = 9, /* the sender needs new rows; body: its replica id, varint */
 };
 
 size_t kv_wire_frame_open(struct buf *out, enum kv_wire_frame kind, uint64_t tag);
@@ -119,6 +120,7 @@ struct kv_wire_snapshot {
     uint64_t store;
     struct range_id id;
     bool is_resume_query;
+    bool is_refill;   /* the receiver has asked for it, and raft takes no part */
     struct str range; /* range_encode; empty in a query */
     /* raft_message_encode of the SNAPSHOT message, with index and term; empty in a query */
     struct str message;

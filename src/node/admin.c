@@ -116,6 +116,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .is_health_open = c->api_health_open != 0,
         .log = n->log,
         .storage = put_storage_conditions,
+        .scrub = node_scrub_get,
         .disk_space = get_disk_space,
         .not_ready = put_not_ready_reasons,
         .warnings = put_warnings,

@@ -21,7 +21,8 @@ static int open_error(char error[NODE_ERROR_MAX], int r, const char *what)
 {
     bool is_damaged = r == -EBADMSG, is_foreign = r == -EPROTO; /* results of kv_start */
     snprintf(error, NODE_ERROR_MAX, "%s: %s", what,
-             is_damaged   ? "the data are damaged, see the log; --verify-data lists all damage"
+             is_damaged ? "the data are damaged, see the log; --verify-data lists all damage, and "
+                          "bilrostctl store salvage DATA_DIR saves the rest"
              : is_foreign ? "the data belong to another node or version, see the log"
              : r < 0      ? strerrordesc_np(-r)
                           : "rejected");
@@ -66,6 +67,38 @@ int node_verify(const char *data_dir, void (*on_problem)(void *arg, struct str s
                  : r < 0      ? strerrordesc_np(-r)
                               : "not checked");
     return r > 0 || r == -ENOENT ? NODE_E_DATA : r < 0 ? node_outcome_from_errno(r) : 0;
+}
+
+int node_rebuild(const char *data_dir, const struct log *log, bool *out_is_changed,
+                 char error[NODE_ERROR_MAX])
+{
+    struct engine_fs fs = engine_fs_posix();
+    struct engine_dir *dir = NULL;
+    struct buf why = {0};
+    char *log_path = NULL, *state_path = NULL;
+    int r = engine_dir_peek(fs, data_dir, &dir, &why);
+    if (r == 0)
+        r = engine_dir_ensure_subdir(dir, "log", &log_path);
+    if (r == 0)
+        r = engine_dir_ensure_subdir(dir, "state", &state_path);
+    if (r == 0) {
+        r = kv_rebuild(&(struct kv_conf){.node = engine_dir_node(dir),
+                                         .fs = &fs,
+                                         .log_path = log_path,
+                                         .state_path = state_path,
+                                         .log = log});
+        *out_is_changed = r > 0;
+        r = r < 0 ? r : 0;
+    }
+    if (r < 0 && why.n == 0)
+        buf_put_str(&why, str_of(r == -EBADMSG ? "it is beyond a salvage: restore a backup"
+                                               : strerrordesc_np(-r)));
+    snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %.*s", data_dir, STR_ARG(buf_str(&why)));
+    buf_deinit(&why);
+    mem_free(log_path);
+    mem_free(state_path);
+    engine_dir_close(dir);
+    return r == 0 ? 0 : NODE_E_DATA;
 }
 
 /* Enough for the new files of all stores at a start. */
@@ -184,6 +217,8 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     node_tenants_apply(n);
     broker_start(n->broker, n->stores);
     r = n->kv ? kv_start(n->kv) : 0;
+    if (r == 0)
+        r = node_scrub_start(n);
     return r ? open_error(error, r, "cannot start the replicated tables") : 0;
 }
 

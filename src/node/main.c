@@ -49,7 +49,7 @@ struct options {
     const char *argument[ARGUMENTS_MAX]; /* of -D */
     size_t argument_count;
     const char *explain, *verify, *reload;
-    bool is_test, is_dump, is_document, is_node_id;
+    bool is_test, is_dump, is_document, is_node_id, is_salvage;
 };
 
 /* The state of a running bilrostd. */
@@ -83,13 +83,14 @@ static const char usage[] =
     "      --explain-config KEY  explain one key and exit\n"
     "      --node-id          show the node's identifier (a new data directory gets one) and exit\n"
     "      --verify-data DIR  check the data of a stopped node and exit: 0 no damage, 65 damaged\n"
+    "      --salvage-data DIR  make the damaged files of a stopped node usable, and exit\n"
     "      --document-config  write the manual of all keys and exit\n"
     "  -V, --version          show the version and exit\n"
     "  -h, --help             show this help and exit\n";
 
 static int options_read(int argc, char **argv, struct options *o)
 {
-    enum { DUMP = 256, DOCUMENT, EXPLAIN, NODE_ID, VERIFY, RELOAD };
+    enum { DUMP = 256, DOCUMENT, EXPLAIN, NODE_ID, VERIFY, SALVAGE, RELOAD };
     static const struct option longs[] = {
         {"config", required_argument, NULL, 'c'},
         {"test-config", no_argument, NULL, 't'},
@@ -98,6 +99,7 @@ static int options_read(int argc, char **argv, struct options *o)
         {"node-id", no_argument, NULL, NODE_ID},
         {"explain-config", required_argument, NULL, EXPLAIN},
         {"verify-data", required_argument, NULL, VERIFY},
+        {"salvage-data", required_argument, NULL, SALVAGE},
         {"reload", required_argument, NULL, RELOAD},
         {"version", no_argument, NULL, 'V'},
         {"help", no_argument, NULL, 'h'},
@@ -127,6 +129,10 @@ static int options_read(int argc, char **argv, struct options *o)
             break;
         case EXPLAIN:
             o->explain = optarg;
+            break;
+        case SALVAGE:
+            o->is_salvage = true;
+            o->verify = optarg;
             break;
         case VERIFY:
             o->verify = optarg;
@@ -473,7 +479,33 @@ static const char *become_owner_of(const char *data_dir)
     return data_dir[0] == '/' && euidaccess(data_dir, R_OK | X_OK) == 0 ? data_dir : ".";
 }
 
-static int verify_data(const char *data_dir)
+static void print_line(void *arg, enum log_level level, const char *event, struct str text,
+                       const struct log_field *field, size_t field_count)
+{
+    (void)level;
+    (void)event;
+    (void)field;
+    (void)field_count;
+    on_verify_problem(arg, text);
+}
+
+static int salvage_data(const char *path)
+{
+    const struct log log = {.level_max = LOG_LEVEL_WARN, .write = print_line};
+    char error[NODE_ERROR_MAX];
+    bool is_changed = false;
+    raise_open_files_limit(&log); /* a rebuild merges all tables at once */
+    int outcome = node_rebuild(path, &log, &is_changed, error);
+    if (outcome != 0) {
+        fprintf(stderr, "bilrostd: %s\n", error);
+        return exit_code_of(outcome);
+    }
+    printf("%s. Start the node. If its status then asks for it, run: bilrostctl store salvage\n",
+           is_changed ? "The files are usable again" : "No file needs a rebuild");
+    return EX_OK;
+}
+
+static int verify_data(const char *data_dir, bool is_salvage)
 {
     char error[NODE_ERROR_MAX] = "";
     const char *path = become_owner_of(data_dir);
@@ -481,6 +513,8 @@ static int verify_data(const char *data_dir)
         fprintf(stderr, "bilrostd: cannot check %s as its owner: %s\n", data_dir, strerror(errno));
         return EX_NOPERM;
     }
+    if (is_salvage)
+        return salvage_data(path);
     int outcome = node_verify(path, on_verify_problem, NULL, error);
     if (error[0])
         fprintf(stderr, "bilrostd: %s\n", error);
@@ -508,7 +542,7 @@ int main(int argc, char **argv)
         return is_known ? EX_OK : EX_USAGE;
     }
     if (o.verify)
-        return verify_data(o.verify);
+        return verify_data(o.verify, o.is_salvage);
     if (o.is_test)
         node_service_exec_config_test(o.file ? o.file : CONF_FILE, argv);
     struct node_conf *conf = conf_read(&o);

@@ -181,6 +181,7 @@ struct node *node_free(struct node *n)
         net_worker_stop(n->worker);
     node_balancers_stop(n);
     auth_http_stop(n->http);
+    node_scrub_stop(n);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
     if (n->running_count)
@@ -312,6 +313,7 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     buf_deinit(&pending);
     apply_limits(n);
     node_disk_budget_apply(n);
+    node_scrub_apply(n);
     node_conf_free(conf);
     return 0;
 }

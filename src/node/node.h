@@ -88,6 +88,9 @@ must_use int node_uuid_ensure(const struct node_conf *c, char out[UUID_TEXT],
  * in use, or another outcome with one sentence in out_error.  Blocks until the end. */
 must_use int node_verify(const char *data_dir, void (*on_problem)(void *arg, struct str sentence),
                          void *arg, char out_error[NODE_ERROR_MAX]);
+/* Calls kv_rebuild for such a directory. Returns 0 and whether it has changed something, or an outcome. */
+must_use int node_rebuild(const char *data_dir, const struct log *log, bool *out_is_changed,
+                          char out_error[NODE_ERROR_MAX]);
 
 /* Serves clients until the drain of node_stop has ended. */
 void node_run(struct node *n);

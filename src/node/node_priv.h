@@ -6,6 +6,7 @@
 #include "broker/broker.h"
 #include "cluster/health.h"
 #include "engine/monitor.h"
+#include "kv/damage.h"
 #include "kv/disk.h"
 #include "net/loop.h"
 #include "net/tls.h"
@@ -69,6 +70,7 @@ struct node {
     char *log_path, *state_path;
     struct engine_monitor *monitor;     /* NULL: no data directory */
     struct engine_fs fs;                /* of the monitor */
+    struct node_scrub *scrub;           /* NULL: no data on a disk */
     struct kv *kv;                      /* NULL: stores in memory, without cluster */
     struct cluster_time *time;          /* NULL: no data directory */
     struct cluster *cluster;            /* NULL: no cluster */
@@ -147,6 +149,13 @@ void node_vitals_metrics_put(const struct node *n, struct buf *out);
 /* storage.c */
 struct engine_monitor_space node_storage_space(const struct node *n); /* zeros without a disk */
 void node_storage_update(struct node *n, usec_t now);
+
+/* scrub.c */
+must_use int node_scrub_start(struct node *n);
+void node_scrub_apply(struct node *n); /* the configuration */
+void node_scrub_stop(struct node *n);
+bool node_scrub_get(void *node, bool should_begin, struct api_scrub *out);
+bool node_scrub_is_overdue(const struct node *n);
 /* Appends a line for each reason why the node is not ready, although it can serve its clients. */
 void node_storage_reasons(const struct node *n, struct buf *why);
 /* Appends a line for each problem that raises an alarm while the node is ready. */

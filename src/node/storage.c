@@ -51,8 +51,15 @@ void node_storage_conditions(const struct node *n, struct buf *out)
 {
     struct kv_catch_up c = kv_catch_up_get(n->kv);
     struct buf damage = {0};
-    if (kv_disk_is_damaged(n->kv, &damage))
-        buf_printf(out, "damaged data in %.*s\n", STR_ARG(buf_str(&damage)));
+    static const char *const head[] = {
+        [KV_REMEDY_COPY] = "damaged data",
+        [KV_REMEDY_SALVAGE] = "no intact replica is left of damaged data",
+        [KV_REMEDY_REBUILD] = "no intact replica is left of damaged files"};
+    enum kv_remedy remedy = kv_damage_get(n->kv, &damage);
+    if (remedy != KV_REMEDY_NONE)
+        buf_printf(out, "%s in %.*s\n", head[remedy], STR_ARG(buf_str(&damage)));
+    if (node_scrub_is_overdue(n))
+        buf_put_str(out, STR("the scrub is overdue\n"));
     buf_deinit(&damage);
     const struct health *health = cluster_health_get(n->health);
     if (health->verdict.is_disk_stuck && !health_is_sick(health))

@@ -32,7 +32,8 @@ static void measure(void *arg, struct health_sample *out)
         out->written_total = disk.written_total;
     }
     out->is_disk_busy = kv_disk_get(n->kv) == KV_DISK_BUSY;
-    out->is_disk_failed = n->storage.disk != KV_DISK_OK || kv_disk_is_damaged(n->kv, NULL);
+    out->is_disk_failed =
+        n->storage.disk != KV_DISK_OK || kv_damage_get(n->kv, NULL) != KV_REMEDY_NONE;
     if (n->cluster_view)
         cluster_stats_get(n->cluster_view[0], &gossip);
     out->has_indirect_peer = gossip.indirect_count > 0;

@@ -19,6 +19,11 @@ const struct raft_config *raft_config_get(const struct raft *r)
     return r->config[r->config_count - 1].config;
 }
 
+const struct raft_config *raft_config_committed(const struct raft *r)
+{
+    return r->config[0].config;
+}
+
 static uint64_t current_config_index(const struct raft *r)
 {
     return r->config[r->config_count - 1].index;

@@ -316,12 +316,24 @@ static void on_committed(struct raft *r, struct raft_out *out, const struct raft
         raft_commit_set(r, out, s->index);
 }
 
-void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out)
+bool raft_can_reapply(const struct raft *r, uint64_t index, uint64_t term)
 {
-    if (ev->now > r->now)
-        r->now = ev->now;
-    free_payloads(r, ev);
-    out->held_from = r->held_count;
+    const struct raft_log *l = &r->log;
+    return r->installing_index == 0 && l->base <= index && index <= l->commit &&
+           index <= l->stable && raft_log_term(l, index) == term;
+}
+
+static void on_reapply(struct raft *r, struct raft_out *out, uint64_t index)
+{
+    must(raft_can_reapply(r, index, raft_log_term(&r->log, index)));
+    if (r->role == RAFT_LEADER)
+        raft_wake(r, out);
+    r->log.applying = r->log.applied = index;
+    r->log.is_fetching = false;
+}
+
+static void on_event(struct raft *r, const struct raft_event *ev, struct raft_out *out)
+{
     switch (ev->kind) {
     case RAFT_EV_TICK:
         on_tick(r, out, ev->is_unwatched);
@@ -378,10 +390,22 @@ void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out
     case RAFT_EV_RECOVER:
         raft_recover(r, out, &ev->conf);
         break;
+    case RAFT_EV_REAPPLY:
+        on_reapply(r, out, ev->index);
+        break;
     case RAFT_EV_COMMITTED:
         on_committed(r, out, &ev->snapshot);
         break;
     }
+}
+
+void raft_step(struct raft *r, const struct raft_event *ev, struct raft_out *out)
+{
+    if (ev->now > r->now)
+        r->now = ev->now;
+    free_payloads(r, ev);
+    out->held_from = r->held_count;
+    on_event(r, ev, out);
     if (r->role == RAFT_LEADER)
         raft_commit_broadcast(r, out);
     raft_out_finish(r, out);
@@ -410,6 +434,7 @@ struct raft_status raft_status_get(const struct raft *r)
         .last = r->log.last,
         .stable = r->log.stable,
         .commit = r->log.commit,
+        .applying = r->log.applying,
         .applied = r->log.applied,
         .is_quiet = r->is_quiet,
         .is_ready = r->role == RAFT_LEADER && r->log.commit >= r->term_start,

@@ -156,6 +156,8 @@ enum raft_event_kind {
     RAFT_EV_RECOVER,
     /* snapshot.index, snapshot.term: another source confirms that this entry is committed */
     RAFT_EV_COMMITTED,
+    /* index: the host has replaced a damaged state by that at this entry, for which raft_can_reapply holds */
+    RAFT_EV_REAPPLY,
 };
 
 struct raft_propose {
@@ -285,7 +287,7 @@ struct raft_out {
     struct raft_persist persist;
     struct raft_message *message;
     size_t message_count, message_cap;
-    /* entries that are committed and durable here: ascending, without gaps, each one once; types
+    /* entries that are committed and durable here: ascending, without gaps, each one once unless REAPPLY; types
      * DATA, CONFIG and NOOP */
     struct raft_entry *apply;
     size_t apply_count, apply_cap;
@@ -476,7 +478,7 @@ void raft_check(const struct raft *r);
 struct raft_status {
     uint64_t id, term, leader; /* leader 0: unknown */
     enum raft_role role;
-    uint64_t base, last, stable, commit, applied;
+    uint64_t base, last, stable, commit, applying, applied;
     bool is_quiet;
     bool is_ready;     /* it is the leader, and its first entry is committed */
     bool has_lease;    /* at the time of the last event */
@@ -486,6 +488,12 @@ struct raft_status raft_status_get(const struct raft *r);
 
 /* The current configuration; never NULL (count 0: none yet). Valid until the next step. */
 const struct raft_config *raft_config_get(const struct raft *r);
+
+/* The same for the newest one that is committed. */
+const struct raft_config *raft_config_committed(const struct raft *r);
+
+/* Tells whether this entry is committed and durable here, and the log has all later ones. */
+bool raft_can_reapply(const struct raft *r, uint64_t index, uint64_t term);
 
 /* Tells whether this replica may serve a linearizable read now, at index `commit`, without asking a
  * quorum. */

@@ -23,6 +23,7 @@ enum {
     TAG_END = 15, /* written by range_bounds_encode as the tag after TAG_START */
     TAG_MARKER = 16,
     TAG_CUT = 17,
+    TAG_SALVAGE = 18,
 };
 
 void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc)
@@ -35,6 +36,11 @@ void range_command_begin(struct buf *out, uint32_t boundary, uint64_t hlc)
 void range_command_set_time(struct buf *out, uint64_t hlc)
 {
     codec_record_u64(out, TAG_HLC, hlc);
+}
+
+void range_command_set_salvage(struct buf *out, uint64_t salvage)
+{
+    codec_record_opt_u64(out, TAG_SALVAGE, salvage);
 }
 
 void range_command_add(struct buf *out, struct str command)
@@ -174,6 +180,8 @@ int range_command_decode(struct str entry, struct range_command *out)
             cmd.version = range_version_unpack(f.u64);
         else if (f.tag == TAG_HLC && !f.is_bytes)
             cmd.hlc = f.u64;
+        else if (f.tag == TAG_SALVAGE && !f.is_bytes)
+            cmd.salvage = f.u64;
         else if (f.tag == TAG_NEW_EPOCH && !f.is_bytes)
             cmd.new_id.epoch = f.u64;
         else if (f.tag == TAG_NEW_ID && !f.is_bytes)

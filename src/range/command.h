@@ -57,6 +57,7 @@ struct range_command {
     struct codec_cursor writes;
     enum range_marker marker; /* WRITE */
     uint64_t cut;             /* WRITE: identifies the cut of the marker */
+    uint64_t salvage;         /* range.salvage of the leader */
     /* identifies the merge, the restore or the seal */
     uint64_t serial;
     struct range_id other; /* BEGIN, COMMIT: the mergee; FREEZE: the merger */
@@ -74,6 +75,9 @@ void range_command_add(struct buf *out, struct str command);
 
 /* Appends a new time for the whole batch. Every version reads the last one. */
 void range_command_set_time(struct buf *out, uint64_t hlc);
+
+/* Appends this field to any command. */
+void range_command_set_salvage(struct buf *out, uint64_t salvage);
 
 /* Appends a write batch without commands, with a marker. Older versions ignore the marker. */
 void range_command_marker(struct buf *out, const struct range_command *c);

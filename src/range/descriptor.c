@@ -24,6 +24,7 @@ enum {
     TAG_FLAGS = 15,
     TAG_MEMBER = 16,
     TAG_LOAD = 20,
+    TAG_ROWS = 21,
 };
 enum { RANGE_DESCRIPTOR = 17, FLAG_READY = 1, FLAG_JOINT = 2, FLAG_INDIVISIBLE = 64 };
 enum { MEMBER_NODE = 1, MEMBER_REPLICA = 2, MEMBER_LAG = 3, MEMBER_SILENT = 4, MEMBER_ROLE = 5 };
@@ -67,6 +68,8 @@ void range_descriptor_encode(const struct range_descriptor *d, struct buf *out)
         encode_member(&d->member[i], out);
     if (d->load > 0)
         codec_record_u64(out, TAG_LOAD, d->load);
+    if (d->can_refill)
+        codec_record_u64(out, TAG_ROWS, d->rows);
 }
 
 static bool decode_member(struct str s, struct range_member *out)
@@ -147,6 +150,10 @@ static bool decode_field(struct range_descriptor *d, const struct codec_field *f
         break;
     case TAG_RATE:
         d->rate = (uint32_t)f->u64;
+        break;
+    case TAG_ROWS:
+        d->can_refill = true;
+        d->rows = f->u64 < RANGE_ROWS_NONE ? (enum range_rows)f->u64 : RANGE_ROWS_NONE;
         break;
     case TAG_LOAD:
         d->load = (uint32_t)f->u64;

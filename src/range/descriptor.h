@@ -23,6 +23,15 @@ enum range_replica_role {
     RANGE_ROLE_LEADER = 4,
 };
 
+/* The rows of a replica, from the best to the worst. These numbers are used on the wire. */
+enum range_rows {
+    RANGE_ROWS_INTACT,
+    RANGE_ROWS_SUSPECT, /* its store has damage at an unknown place */
+    RANGE_ROWS_HOLED,   /* some cannot be read, but the replica works */
+    RANGE_ROWS_STOPPED, /* it applies no entries */
+    RANGE_ROWS_NONE,
+};
+
 struct range_member {
     struct uuid node;
     uint64_t replica;
@@ -53,6 +62,8 @@ struct range_descriptor {
     bool has_hotspot, has_middle, can_share_load;
     bool is_ready; /* the state machine is loaded */
     bool is_joint;
+    bool can_refill; /* its version sends rows to damaged replicas, and reports `rows` */
+    enum range_rows rows;
     struct range_member member[RANGE_MEMBER_MAX];
     unsigned member_count;
 };

@@ -98,6 +98,26 @@ enum range_query_outcome {
     RANGE_QUERY_E_INVALID,  /* not a valid request for this machine */
 };
 
+/* The host copies what is readable of damaged rows. In a hole, rows may be missing or outdated. */
+struct range_salvage {
+    const void *former; /* the machine at the index of these rows; NULL: it could not be loaded */
+    uint64_t hlc;
+    bool (*has_hole)(struct range_salvage *s, struct str from, struct str to);
+    void (*put)(struct range_salvage *s, struct str key, struct str value);
+    /* Reports a loss. is_exact false: it may have lost more, or other things than messages. */
+    void (*lost)(struct range_salvage *s, struct str tenant, struct str name, uint64_t count,
+                 bool is_exact);
+    bool has_reset_clients; /* a result: connections may count on a state that is gone */
+};
+
+/* Gets the readable rows in key order, and puts rows that fit together. */
+struct range_mender_ops {
+    void *(*new)(struct range_salvage *s, const struct range_bounds *b);
+    void (*row)(void *mender, struct str key, struct str value);
+    void (*end)(void *mender);
+    void (*free)(void *mender);
+};
+
 struct range_machine_ops {
     const char *name;
 
@@ -157,4 +177,7 @@ struct range_machine_ops {
     /* A hash of the whole state. It is the same on all replicas at the same index; used by
      * checks. */
     uint64_t (*state_hash)(void *m);
+
+    /* NULL: any selection of rows is a valid state. */
+    const struct range_mender_ops *mender;
 };

@@ -29,6 +29,7 @@ enum {
     TAG_FROZEN = 12,
     TAG_SEAL_STATE = 13,
     TAG_SEAL_SERIAL = 14,
+    TAG_SALVAGE = 15,
 };
 enum { RANGE_RECORD = 16, FROZEN_BY_SEAL = 4 };
 
@@ -59,6 +60,7 @@ static int apply_split(struct range *r, const struct range_command *c, struct ra
     *out_right = (struct range){
         .id = c->new_id, .version = r->version, .bounds = range_bounds_dup(&right), .hlc = r->hlc};
     out_right->seal = r->seal;
+    out_right->salvage = r->salvage;
     left = range_bounds_dup(&left);
     range_bounds_free(&r->bounds);
     r->bounds = left;
@@ -263,6 +265,7 @@ void range_encode(const struct range *r, struct buf *out)
     codec_record_opt_u64(out, TAG_FROZEN, r->frozen);
     codec_record_opt_u64(out, TAG_SEAL_STATE, r->seal.state);
     codec_record_opt_u64(out, TAG_SEAL_SERIAL, r->seal.serial);
+    codec_record_opt_u64(out, TAG_SALVAGE, r->salvage);
     if (r->merge.state == RANGE_MERGE_NONE)
         return;
     codec_record_u64(out, TAG_MERGE_STATE, r->merge.state);
@@ -328,6 +331,9 @@ int range_decode(struct str record, struct range *out)
             break;
         case TAG_END:
             r.bounds.end = f.bytes, r.bounds.is_open = false;
+            break;
+        case TAG_SALVAGE:
+            r.salvage = f.u64;
             break;
         case TAG_HLC:
             r.hlc = f.u64;

@@ -345,7 +345,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     while (f->next <= seq)
         phase_push(f, f->next == seq ? PHASE_UNSENT : PHASE_DONE);
     int r = SESSION_DELIVER_E_DROPPED;
-    if (codec_msg_is_expired(o->msg, out->wall_ms) && !o->is_dup)
+    if (codec_msg_is_expired(o->msg, out->wall_ms) && (!o->is_dup || codec_msg_is_lost(o->msg)))
         COUNT(&out->counts, dropped_expired[o->qos], 1);
     else if (!o->is_withheld &&
              publish_put(s, o, out->wall_ms, session_packet_id_of(seq), out->bytes) != 0)

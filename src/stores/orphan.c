@@ -18,11 +18,14 @@
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
 #include "stores/queue_priv.h"
+#include "stores/reroute.h"
+#include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
-#define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
-#define SWEEP_USEC (60 * USEC_SEC)  /* replicas are loaded long before */
-#define SESSIONS_MAX 1000u          /* per command; applying them takes some milliseconds */
+#define SEARCH_USEC (30 * USEC_SEC)   /* interval of searches without an event */
+#define SWEEP_USEC (60 * USEC_SEC)    /* replicas are loaded long before */
+#define REROUTE_USEC (600 * USEC_SEC) /* ranges of sessions may be in a salvage too */
+#define SESSIONS_MAX 1000u            /* per command; applying them takes some milliseconds */
 #define ROUTES_MAX 1000u
 
 /* A range whose leader is on this loop. */
@@ -34,6 +37,7 @@ struct led_range {
     uint64_t term;
     void *machine;
     struct str_owned start;
+    usec_t rerouted_until;           /* the request that it has followed */
     bool is_busy;                    /* a command is in progress */
     bool is_former_leader;           /* free it when the command has ended */
     struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
@@ -156,6 +160,10 @@ static void search_inbox(struct led_range *range, struct buf *request, struct bu
 {
     struct inbox_owner owner;
     uint64_t sessions;
+    usec_t until = range->client->orphans.reroute_until;
+    if (range->rerouted_until != until && net_loop_now(range->client->net) < until)
+        stores_reroute_range(range->client, range->machine);
+    range->rerouted_until = until;
     inbox_machine_each_idle_group(range->machine, stores_group_check_idle, range->client);
     inbox_machine_each_named(range->machine, stores_queue_heal, range->client);
     inbox_query_owners(request);
@@ -256,6 +264,28 @@ void stores_orphans_schedule_sweep(struct stores_client *c)
 void stores_orphans_schedule_search(struct stores_client *c)
 {
     net_timer_set(c->net, &c->orphans.search_timer, net_loop_now(c->net));
+}
+
+struct reroute_request {
+    struct net_message message;
+    struct stores_client *client;
+};
+
+static void on_reroute_request(struct net_loop *here, struct net_message *message)
+{
+    struct reroute_request *request = container_of(message, struct reroute_request, message);
+    request->client->orphans.reroute_until = net_loop_now(here) + REROUTE_USEC;
+    stores_orphans_schedule_search(request->client);
+    mem_free(request);
+}
+
+void stores_reroute_request(struct stores *s)
+{
+    for (unsigned i = 0; i < s->conf.loop_count; i++) {
+        struct reroute_request *request = mem_new(sizeof *request);
+        request->client = stores_client_get(s, i);
+        net_loop_post(NULL, s->conf.loop[i], &request->message, on_reroute_request);
+    }
 }
 
 /* Keeps the list of ranges that this loop leads. A new leader searches for sessions and routes of

@@ -18,6 +18,7 @@ struct stores_orphans {
     struct net_timer search_timer;
     /* removes routes whose range has moved and that no range on this node has taken over */
     struct net_timer sweep_timer;
+    usec_t reroute_until;
     usec_t members_known_at; /* from then on an unknown node counts as dead */
 };
 

@@ -111,20 +111,10 @@ static void change_session_routes(struct stores *s, unsigned loop, const struct 
     struct str rest = e->rest;
     struct inbox_sub sub;
     while (inbox_effect_filter(&rest, &sub)) {
-        struct codec_topic_filter f;
-        if (codec_topic_filter_parse(sub.filter, NULL, &f) != 0)
+        struct dist_route route;
+        if (!stores_route_of_sub(&(struct inbox_ref){e->tenant, e->client, e->incarnation, 0}, &sub,
+                                 &route))
             continue;
-        struct dist_route route = {
-            .tenant = e->tenant,
-            .filter = f.filter,
-            .share = stores_route_share(&f),
-            .group = f.group,
-            .kind = DIST_KIND_INBOX,
-            .client = e->client,
-            .session = e->incarnation,
-            .options = sub.options,
-            .sub_id = sub.sub_id,
-        };
         if (e->kind == INBOX_EFFECT_ROUTES && stores_index_has_route(s, &route))
             continue;
         route.incarnation = e->hlc;

@@ -275,3 +275,23 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
     struct dist_route route = route_of_live_sessions(c, r, conn_id);
     stores_dist_route_del(c, &route, done, arg);
 }
+
+bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub *sub,
+                         struct dist_route *out)
+{
+    struct codec_topic_filter f;
+    if (codec_topic_filter_parse(sub->filter, NULL, &f) != 0)
+        return false;
+    *out = (struct dist_route){
+        .tenant = session->tenant,
+        .filter = f.filter,
+        .share = stores_route_share(&f),
+        .group = f.group,
+        .kind = DIST_KIND_INBOX,
+        .client = session->client,
+        .session = session->incarnation,
+        .options = sub->options,
+        .sub_id = sub->sub_id,
+    };
+    return true;
+}

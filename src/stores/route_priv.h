@@ -14,3 +14,12 @@ enum dist_share stores_route_share(const struct codec_topic_filter *f);
 /* Tells whether the index of this node has the route. Without an incarnation, the session must match if
  * there is one. */
 bool stores_index_has_route(const struct stores *s, const struct dist_route *route);
+
+struct inbox_ref;
+struct inbox_sub;
+/* Leaves out the incarnation. False: the filter is invalid. */
+must_use bool stores_route_of_sub(const struct inbox_ref *session, const struct inbox_sub *sub,
+                                  struct dist_route *out);
+
+/* reroute.c */
+void stores_reroute_range(struct stores_client *c, const void *machine);

@@ -10,7 +10,10 @@
 #include "retain/retain.h"
 #include "stores/op_priv.h"
 #include "stores/retained_limit_priv.h"
+#include "stores/reroute.h"
 #include "stores/stores_priv.h"
+
+#define REROUTE_MS 86400000u /* after a salvage of the routes */
 
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
@@ -140,6 +143,10 @@ static void on_dist_ready(void *arg, const struct kv_range_view *r, bool is_read
         if (stores_process_has_ended(&s->client[r->loop], &n->uuid, n->epoch))
             dist_index_node_set_dead(s->index, &n->uuid, n->epoch, /*is_dead=*/true);
     stores_orphans_schedule_sweep(&s->client[r->loop]);
+    /* A restart may have come between the salvage and the new routes. */
+    if (r->salvage_hlc != 0 &&
+        stores_time(&s->client[r->loop]) < r->salvage_hlc + hlc_of_ms(REROUTE_MS))
+        stores_reroute_request(s);
 }
 
 static void on_dist_leader_change(void *arg, const struct kv_range_view *r, bool is_leader)

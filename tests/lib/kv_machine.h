@@ -104,6 +104,7 @@ static inline void test_machine_set_bounds(struct test_machine *m, const struct 
 static inline void test_machine_reset(void *arg, const struct range_bounds *b)
 {
     struct test_machine *m = arg;
+    m->last_index = 0;
     test_machine_clear(m);
     test_machine_set_bounds(m, b);
 }

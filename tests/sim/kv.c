@@ -363,6 +363,8 @@ static void check_history(struct world *w)
 static void print_replicas(const struct world *w)
 {
     for (unsigned i = 0; w->is_verbose && i < w->node_count; i++) {
+        if (!w->node[i].is_up)
+            continue;
         list_each (&w->node[i].kv->loop[0].replicas, x)
             print_replica(i, container_of(x, struct kv_replica, link));
         struct kv_client *c = kv_client_get(w->node[i].app, 0);
@@ -557,13 +559,18 @@ static void hibernate_and_wake(struct world *w)
 
 /* ---- a lost disk, and idle hours ------------------------------------------------------------- */
 
-static void start_faults(struct world *w)
+static void start_load(struct world *w)
 {
     w->is_chaos = true;
     world_at(w, w->now + 1, load_tick, NULL, w);
-    world_at(w, w->now + 5 * USEC_SEC + rng_below(&w->rng, 5 * USEC_SEC), random_fault, NULL, w);
     if (app_of(w)->has_safe_time)
         world_at(w, w->now + 1, safe_time_tick, NULL, w);
+}
+
+static void start_faults(struct world *w)
+{
+    start_load(w);
+    world_at(w, w->now + 5 * USEC_SEC + rng_below(&w->rng, 5 * USEC_SEC), random_fault, NULL, w);
 }
 
 #include "sim/kvsim/replica_reads.h"
@@ -582,18 +589,7 @@ static void damage_disk(struct world *w)
     heal_and_settle(w);
 }
 
-/* A running node finds damaged rows, and replaces its store under load. */
-static void damage_rows(struct world *w)
-{
-    struct kv *kv = w->node[rng_below(&w->rng, w->node_count)].kv;
-    engine_state_set_damaged(kv->store[0]->state, "planted");
-    start_faults(w);
-    run_until(w, w->now + CHAOS_USEC);
-    heal_and_settle(w);
-    for (unsigned i = 0; i < w->node_count && !w->failed; i++)
-        if (kv_disk_is_damaged(w->node[i].kv, NULL))
-            fail(w, "a damaged store was not replaced");
-}
+#include "sim/kvsim/damage.h"
 
 /* A hash of the terms and roles of all replicas: it changes with any election. */
 static uint64_t leadership_hash(const struct world *w)
@@ -690,6 +686,10 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         damage_disk(w);
     else if (!w->failed && seed % 4 == 2)
         damage_rows(w);
+    if (!w->failed && seed % 4 == 1)
+        damage_rows_and_lose_a_node(w);
+    else if (!w->failed && seed % 4 == 3)
+        damage_all_that_is_left(w);
     if (!w->failed && seed % 10 == 4) {
         await_balance(w);
         run_idle_hour(w);

@@ -173,6 +173,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
     put_disk(api, b);
     put_queue_disk(api, b);
+    api_put_scrub(api, /*should_begin=*/false, b);
     if (c->kv) {
         put_store_stats(c->kv, b);
         put_balancer_steps(c, b);

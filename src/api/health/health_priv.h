@@ -98,3 +98,6 @@ void api_queue_alarms(struct api_alarms *alarms, const struct codec_json *facts)
 
 /* sick_alarm.c: adds an alarm and returns true if this reason of node `id` is a sickness. */
 bool api_sick_alarm(struct api_alarms *alarms, const char *id, struct str reason);
+
+/* damage.c */
+void api_put_scrub(const struct api *api, bool should_begin, struct buf *b);

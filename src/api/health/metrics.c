@@ -9,6 +9,7 @@
 #include "base/version.h"
 #include "broker/broker.h"
 #include "cluster/cluster.h"
+#include "kv/damage.h"
 #include "kv/kv.h"
 #include "net/clock.h"
 #include "stores/contents.h"
@@ -70,6 +71,22 @@ static void put_metric(struct buf *b, const char *name, const char *help, const 
     buf_printf(b, "%s %.17g\n", name, v);
 }
 
+static void put_damage_metrics(const struct api_conf *c, struct buf *b)
+{
+    struct api_scrub s = {0};
+    if (c->scrub)
+        (void)c->scrub(c->arg, /*should_begin=*/false, &s);
+    put_metric(b, "bilrost_store_damaged",
+               "1 while this node replaces damaged data, 2 if no intact replica is left", "gauge",
+               c->kv ? (double)usec_min(kv_damage_get(c->kv, NULL), KV_REMEDY_SALVAGE) : 0);
+    put_metric(b, "bilrost_scrub_completed_timestamp_seconds",
+               "end of the last complete pass of the scrub; 0: none", "gauge", (double)s.ended_sec);
+    put_metric(b, "bilrost_scrub_damaged_files", "damaged files that this pass has found", "gauge",
+               (double)s.damage_count);
+    put_metric(b, "bilrost_scrub_overdue", "1 if no pass has ended for twice scrub_hours", "gauge",
+               s.is_overdue);
+}
+
 static void put_kv_metrics(const struct kv *kv, struct buf *b)
 {
     struct kv_stats s;
@@ -85,8 +102,9 @@ static void put_kv_metrics(const struct kv *kv, struct buf *b)
                (double)s.apply_count);
     put_metric(b, "bilrost_store_pending", "proposals that are not committed yet", "gauge",
                (double)s.pending_count);
-    put_metric(b, "bilrost_store_damage_total", "times that this node found a store damaged",
-               "counter", (double)s.damage_count);
+    put_metric(b, "bilrost_store_damage_total",
+               "times that this node found a replica or a store damaged", "counter",
+               (double)s.damage_count);
     put_metric(b, "bilrost_store_snapshots_received_total",
                "range snapshots installed on this node", "counter", (double)s.snapshot_in);
     put_metric(b, "bilrost_store_snapshot_received_bytes_total",
@@ -290,6 +308,7 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
     metrics_request_free(m);
     if (c->kv)
         put_kv_metrics(c->kv, &b);
+    put_damage_metrics(c, &b);
     api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
     buf_deinit(&b);
 }

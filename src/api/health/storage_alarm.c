@@ -5,9 +5,8 @@
 
 bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str line, bool is_ready)
 {
-    static const char repair[] =
-        "with healthy replicas, wait: the node replaces its data; else start the missing nodes, "
-        "or restore a backup into an empty data_dir";
+    static const char repair[] = "wait, and stop no node: it copies the data from an intact "
+                                 "replica; a further alarm says if there is none";
     static const struct {
         const char *prefix, *level, *remedy;
     } row[] = {
@@ -18,6 +17,15 @@ bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str lin
          "let consumers read their queues, purge a queue, or free space under data_dir"},
         {"the disk is slow: it hangs", "critical", "check the volume of its data_dir, and dmesg"},
         {"the disk is slow", "warning", "if it stays, lower the load or use a faster disk"},
+        {"no intact replica is left of damaged data", "critical",
+         "start the missing nodes if you can; otherwise this saves all that is readable: "
+         "bilrostctl store salvage"},
+        {"no intact replica", "critical",
+         "start the missing nodes if you can; otherwise stop this node, and run there: bilrostctl "
+         "store salvage DATA_DIR"},
+        {"the scrub is overdue", "warning",
+         "wait if the node was off; otherwise raise scrub_rate, and look for node.scrub in its "
+         "journal"},
         {"damaged data", "critical", repair},
         {"a damaged store", "critical", repair},
         {"catching up: its disk lacks", "critical",

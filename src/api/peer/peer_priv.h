@@ -26,6 +26,7 @@ enum api_peer_op {
     API_PEER_TENANT_WAIT, /* answers when the record of the tenant no longer has `version` */
     API_PEER_MOVE,        /* broker_move; reference has the targets */
     API_PEER_CONNECTORS,  /* the reports of bilrost-connect; `version` begins a test of `topic` */
+    API_PEER_DAMAGE,      /* scrub and salvage; `version` has the actions of health/damage.c */
     API_PEER_OP_END,
 };
 
@@ -95,4 +96,4 @@ void api_peer_job_end_json(struct api_peer_job *job, struct buf *json);
 /* The later parts answer the requests. */
 api_peer_serve_fn api_serve_list, api_serve_kill, api_serve_sub, api_serve_facts, api_serve_trace,
     api_serve_restore, api_serve_top, api_serve_failures, api_serve_tenants, api_serve_history,
-    api_serve_drops, api_serve_tenant_wait, api_serve_move, api_serve_connectors;
+    api_serve_drops, api_serve_tenant_wait, api_serve_move, api_serve_connectors, api_serve_damage;

@@ -184,6 +184,10 @@ bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
     struct stores_receiver holder;
     struct codec_msg stamped;
     uint32_t sub_id;
+    if (codec_msg_is_lost(job->msg)) {
+        broker_job_finish(job, MEMBER_DONE);
+        return true;
+    }
     if (stores_group_holder(job->lease.holder, &holder, &sub_id)) {
         broker_job_store_for(job, &holder);
         return true;

@@ -63,16 +63,16 @@ def delay_disk(n, operation, ms):
     pathlib.Path(n.dir, "disk").write_text("%s %d" % (operation, ms))
 
 
-def flip_bit_of(n, text):
-    """Damages the table that has this text, and returns its name."""
-    for path in data_path(n).glob("state/inbox.store/*.ldb"):
+def flip_bit_of(n, text, files="state/inbox.store/*.ldb"):
+    """Damages the file that has this text, and returns its name."""
+    for path in data_path(n).glob(files):
         at = path.read_bytes().find(text.encode())
         if at >= 0:
             with open(path, "r+b") as f:
                 f.seek(at)
                 f.write(bytes([ord(text[0]) ^ 1]))
             return path.name
-    raise AssertionError("no table has the text")
+    raise AssertionError("no file has the text")
 
 
 def store_metric(n, name):

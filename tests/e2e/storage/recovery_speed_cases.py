@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shutil
+import statistics
 import subprocess
 import threading
 import time
@@ -11,14 +12,14 @@ from pathlib import Path
 
 from api import api_get
 from clusters import assert_all_ready, live_voters, ready_cluster, wait_replicated
-from ctl import checked_output, ctl
+from ctl import checked_output, ctl, ctl_path
 from deadlines import DEADLINE
 from paths import BENCH
 from queues import drain_noise, queue_noise
 from ranges import node_id
 from waiting import retry
 
-ONLY_WHEN_NAMED = True  # make bench-recovery
+ONLY_WHEN_NAMED = True  # make bench-recovery, make bench-scrub
 MB = 1e6
 DISK_SLACK_MB = 100  # spare files of the Raft log, and the newest rows
 SPACE_SECONDS_MAX = 300
@@ -109,3 +110,25 @@ def test_recovery_speed(w):
             time.sleep(0.5)
     assert time.monotonic() < end, "the space has not come back:\n" + subprocess.check_output(
         ["du", "-m", *(n.dir + "/data" for n in nodes)], text=True)
+
+
+def p99_ms(nodes):
+    hosts = [x for n in nodes for x in ("--host", "127.0.0.1:%d" % n.port)]
+    out = subprocess.check_output([BENCH, *"failover --json --quiet --qos 1 --mqtt 5 --publishers 20 --rate 500 --size 4000 --seconds 10".split(), *hosts], text=True)
+    return json.loads(out[out.index("{"):])["p99_ms"]
+
+
+def test_scrub_speed(w):
+    nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    queue_noise(nodes[0], "long", int(os.environ.get("MB") or 5000))
+    calm = [p99_ms(nodes) for _ in range(8)][2:]  # LevelDB is still busy at first
+    began, scrub, during = time.monotonic(), w.spawn(ctl_path(w), "-H", "unix:%s/api.sock" % nodes[0].dir, "store", "scrub"), []
+    while scrub.poll() is None:
+        during.append(p99_ms(nodes))
+    print("  the scrub of three nodes took %.0f s\n%s" % (time.monotonic() - began, scrub.communicate()[0]))
+    calm += [p99_ms(nodes) for _ in range(6)]
+    for name, samples in ("without", calm), ("with", during):
+        print("  p99 of 10 s %s a scrub: median %.2f ms, from %.2f to %.2f" % (name, statistics.median(samples), min(samples), max(samples)))
+    print("  ratio %.2f" % (statistics.median(during) / statistics.median(calm)))
+    assert scrub.returncode == 0

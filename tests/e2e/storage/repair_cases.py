@@ -9,6 +9,7 @@ from deadlines import DEADLINE
 from disks import LongQueue, data_path, flip_bit_of, store_metric
 from queues import resume
 from ranges import move_leaders, session_leader
+from releases import WITHOUT_HEALTH, old_cluster, restart_with
 from waiting import expect, retry
 
 DAMAGED = 20  # number of the message
@@ -25,9 +26,12 @@ def damaged_cluster(w):
     return leader, [n for n in nodes if n is not leader], queue, table
 
 
+def wait_repaired(n, event="kv.replica.refilled"):
+    retry(lambda: expect(event in n.tail(1 << 20)), within=2 * DEADLINE)
+    retry(lambda: expect(not store_metric(n, "damaged")))
+
+
 def assert_serves_after_repair(n, others, queue):
-    retry(lambda: expect("kv.store.replaced" in n.tail(1 << 20)), within=2 * DEADLINE)
-    retry(lambda: expect("catching up" in socket_request(n.dir, "/readyz")[1]))
     retry(lambda: expect(socket_request(n.dir, "/readyz")[0] == 200), within=4 * DEADLINE)
     wait_replicated([n, *others])
     move_leaders(n, "inbox.store")
@@ -39,9 +43,42 @@ def test_consumer_of_a_damaged_leader_gets_every_message(w):
     leader, others, queue, table = damaged_cluster(w)
     others[1].kill()  # the range needs the vote of the damaged replica
     queue.read_all(leader)
-    wait_for_status(w, others[0], r"critical: node \S+: damaged data in inbox.store .*" + table, code=1)
     assert not queue.fill(leader, 1)
-    assert (data_path(leader) / "state/inbox.store" / table).exists()
+    wait_repaired(leader)
+    assert table in leader.tail(1 << 20)
+    move_leaders(leader, "inbox.store")
+    queue.read_all(leader)
+
+
+@slow("waits for the repair")
+def test_one_of_two_nodes_keeps_its_vote_without_its_store(w):
+    leader, others, queue, table = damaged_cluster(w)
+    others[0].kill()
+    assert not queue.fill(leader, 1)  # only the log of the damaged node will have these
+    others[1].kill()
+    leader.kill()
+    (data_path(leader) / "state/inbox.store" / table).unlink()
+    leader.start()
+    others[0].start()
+    wait_repaired(leader)
+    assert not queue.fill(leader, 1)
+    move_leaders(leader, "inbox.store")
+    queue.read_all(leader)
+
+
+@slow("builds an old version")
+def test_damage_is_repaired_under_an_old_leader(w):
+    nodes, ports = old_cluster(w, commit=WITHOUT_HEALTH)
+    for n, port in zip(nodes, ports):
+        n.api = port
+    queue = LongQueue(nodes[0], "backend")
+    assert not queue.fill(nodes[0], 20)
+    restart_with(nodes[2], w.args.broker)
+    retry(lambda: flip_bit_of(nodes[2], queue.body(DAMAGED)[:40]))
+    code, _, err = ctl(w, nodes[2], "store", "scrub")
+    assert code == 65 and "older version" in err
+    retry(lambda: expect(store_metric(nodes[2], "snapshots_received_total")), within=2 * DEADLINE)
+    assert_serves_after_repair(nodes[2], nodes[:2], queue)
 
 
 @slow("waits for the new replica")
@@ -50,6 +87,7 @@ def test_damage_that_a_backup_finds_is_repaired(w):
     path = os.path.join(leader.dir, "backup.zst")
     assert ctl(w, leader, "backup", path)[0] == 0
     acked = queue.acked
+    wait_repaired(leader)
     assert_serves_after_repair(leader, others, queue)
     assert ctl(w, leader, "--yes", "restore", path)[0] == 0
     queue.acked = acked
@@ -63,6 +101,7 @@ def test_damage_that_a_compaction_finds_is_repaired(w):
     while not store_metric(leader, "damage_total"):
         assert queue.sent < 3000 and not queue.fill(others[0], 5) and not before.fill(others[0], 5)
         assert ctl(w, others[0], "--yes", "queue", "purge", "a")[0] == 0
+    wait_repaired(leader)
     assert_serves_after_repair(leader, others, queue)
 
 
@@ -72,6 +111,8 @@ def test_store_that_cannot_be_opened_is_repaired(w):
     leader.kill()
     (data_path(leader) / "state/inbox.store" / table).unlink()
     leader.start()
+    wait_repaired(leader, "kv.store.replaced")
+    retry(lambda: expect("catching up" in socket_request(leader.dir, "/readyz")[1]))
     assert_serves_after_repair(leader, others, queue)
 
 
@@ -87,5 +128,5 @@ def test_single_node_names_the_damaged_file(w):
         with resume(n, "backend").s:
             retry(lambda: expect(store_metric(n, "damage_total")), within=1)
     retry(read_queue)  # until LevelDB has finished the table, it reads these rows from memory
-    wait_for_status(w, n, r"critical: node \S+: damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
+    wait_for_status(w, n, r"critical: node \S+: no intact replica is left of damaged data in inbox.store .*%s: the block at byte \d+" % table, code=1)
     assert not other.fill(n, 1)

@@ -39,12 +39,12 @@ static void print_replica(unsigned node, const struct kv_replica *r)
     struct raft_status st = raft_status_get(&r->raft);
     printf("  node %u range %016llx [%.*s, %.*s) version %u replica %llu role %d term %llu commit "
            "%llu applied %llu last %llu "
-           "ready %d paused %d frozen %d merging %d command %d entry %d config",
+           "rows %d ready %d paused %d frozen %d merging %d command %d entry %d config",
            node, (unsigned long long)r->range_id.id, STR_ARG(r->range.bounds.start),
            STR_ARG(r->range.bounds.end), r->range.version.boundary, (unsigned long long)r->id,
            (int)st.role, (unsigned long long)st.term, (unsigned long long)st.commit,
-           (unsigned long long)r->applied.index, (unsigned long long)st.last, r->is_ready,
-           r->loading.is_paused, r->range.frozen != 0, (int)r->range.merge.state,
+           (unsigned long long)r->applied.index, (unsigned long long)st.last, (int)r->damage.rows,
+           r->is_ready, r->loading.is_paused, r->range.frozen != 0, (int)r->range.merge.state,
            r->command.request ? (int)r->command.request->command.kind : -1,
            r->command.entry != NULL);
     for (size_t i = 0; i < c->count; i++)

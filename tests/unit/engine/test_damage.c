@@ -1,6 +1,7 @@
 /* Damage in the files of LevelDB.  SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <glob.h>
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -8,6 +9,8 @@
 
 #include "base/hash.h"
 #include "base/rng.h"
+#include "engine/rebuild.h"
+#include "engine/scrub.h"
 #include "lib/engine.h"
 #include "unit/unit.h"
 
@@ -72,13 +75,15 @@ static void setup(void)
     pending = 0;
 }
 
+static int remove_entry(const char *path, const struct stat *status, int kind, struct FTW *walk)
+{
+    (void)status, (void)kind, (void)walk;
+    return remove(path);
+}
+
 static void teardown(void)
 {
-    glob_t all = find_files("*");
-    for (size_t i = 0; i < all.gl_pathc; i++)
-        unlink(all.gl_pathv[i]);
-    globfree(&all);
-    rmdir(dir);
+    nftw(dir, remove_entry, 2, FTW_DEPTH);
 }
 
 /* -- The model: change n has a random key, and deletes it or puts a value that follows from n. */
@@ -155,7 +160,10 @@ static void check_scan(struct engine_state *s, unsigned count, struct rng *rng)
     }
     int r = engine_state_scan(s, NULL, &scan);
     ck_assert_msg(str_has_prefix(buf_str(&want), buf_str(&got)), "wrong rows");
-    ck_assert_msg(r == 0 ? got.n == want.n : engine_state_is_damaged(s, NULL), "rows are missing");
+    ck_assert_msg(r == 0 ? got.n == want.n
+                         : engine_state_is_damaged(s, NULL) ||
+                               engine_state_has_hole(s, space, scan.from, scan.to, NULL),
+                  "rows are missing");
     buf_deinit(&from);
     buf_deinit(&to);
     buf_deinit(&got);
@@ -218,6 +226,82 @@ START_TEST(each_read_is_right_or_fails)
     write_batches(s, count, 2 * BATCHES);
     ck_assert(check_reads(s, 2 * BATCHES, &rng) == 2 * BATCHES || engine_state_is_halted(s));
     engine_state_close(s);
+    s = open_state(); /* the damaged block may be gone by now */
+    (void)check_reads(s, 2 * BATCHES, &rng);
+    engine_state_close(s);
+}
+END_TEST
+
+static bool goes_on(struct engine_scrub *scrub, size_t bytes)
+{
+    (void)scrub, (void)bytes;
+    return true;
+}
+
+static uint64_t scrub_all(struct engine_state *s)
+{
+    struct engine_scrub scrub = {.file_end = UINT64_MAX, .pace = goes_on};
+    int r;
+    while ((r = engine_scrub_state(&scrub, s)) == ENGINE_SCRUB_MORE)
+        continue;
+    ck_assert_int_eq(r, 0);
+    return scrub.damage_count;
+}
+
+static size_t salvaged_bytes(struct engine_state *s)
+{
+    struct buf rows = {0};
+    ck_assert_int_eq(
+        engine_state_scan(s, NULL,
+                          &(struct engine_scan){
+                              .space = space, .is_salvage = true, .row = append_row, .arg = &rows}),
+        0);
+    size_t n = rows.n;
+    buf_deinit(&rows);
+    return n;
+}
+
+/* A flipped bit may be harmless, as in the padding of a footer. */
+START_TEST(reads_find_nothing_that_a_scrub_has_missed)
+{
+    struct rng rng;
+    seed = (uint64_t)_i;
+    rng_init(&rng, seed);
+    create_files();
+    flip_bit("*.ldb", &rng);
+    struct engine_state *s = open_state();
+    (void)scrub_all(s);
+    size_t hole_count = engine_state_hole_count(s);
+    if (!engine_state_is_damaged(s, NULL)) {
+        write_batches(s, BATCHES, 2 * BATCHES);
+        ck_assert_uint_gt(salvaged_bytes(s), 0);
+        ck_assert(!engine_state_is_damaged(s, NULL) && engine_state_hole_count(s) == hole_count);
+    }
+    engine_state_close(s);
+}
+END_TEST
+
+START_TEST(scrub_finds_a_damaged_manifest_and_a_rebuild_keeps_all_rows)
+{
+    struct rng rng;
+    rng_init(&rng, (uint64_t)_i);
+    struct engine_state *s = open_state();
+    space = engine_state_new_space(s);
+    write_batches(s, 0, 5); /* too few for a table, which would add to the manifest */
+    engine_state_close(s);
+    s = open_state();
+    size_t bytes = salvaged_bytes(s);
+    ck_assert_uint_eq(scrub_all(s), 0);
+    flip_bit(_i % 4 ? "MANIFEST-*" : "CURRENT", &rng);
+    ck_assert(scrub_all(s) > 0 && engine_state_is_damaged(s, NULL));
+    engine_state_close(s);
+    ck_assert_int_eq(
+        engine_rebuild_state(&(struct engine_state_conf){.dir = dir, .fs = engine_fs_posix()}, &s),
+        0);
+    ck_assert_uint_eq(salvaged_bytes(s), bytes);
+    ck_assert(engine_state_has_hole(s, space, STR(""), STR(""), NULL));
+    ck_assert(!engine_state_has_hole(s, engine_state_new_space(s), STR(""), STR(""), NULL));
+    engine_state_close(s);
 }
 END_TEST
 
@@ -272,6 +356,8 @@ Suite *suite_damage(void)
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, each_read_is_right_or_fails, 0, SEEDS);
     tcase_add_loop_test(t, missing_file_is_named_and_a_clear_ends_the_damage, 0, 2);
+    tcase_add_loop_test(t, reads_find_nothing_that_a_scrub_has_missed, 0, 30);
+    tcase_add_loop_test(t, scrub_finds_a_damaged_manifest_and_a_rebuild_keeps_all_rows, 0, 8);
     tcase_add_test(t, cleared_rows_fail_instead_of_being_empty);
     suite_add_tcase(s, t);
     return s;

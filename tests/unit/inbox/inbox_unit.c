@@ -6,12 +6,14 @@
 void fixture_open(struct fixture *w)
 {
     *w = (struct fixture){.ms = 1000000};
+    replica_open(&w->older, inbox_machine(), NULL);
     replica_open(&w->r, inbox_machine(), NULL);
 }
 
 void fixture_close(struct fixture *w)
 {
     inbox_machine_check(w->r.m);
+    replica_close(&w->older);
     replica_close(&w->r);
     buf_deinit(&w->command);
     buf_deinit(&w->query);

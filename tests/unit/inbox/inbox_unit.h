@@ -17,6 +17,7 @@ Suite *model_suite(void);
 /* A replica, its clock, and the last reply with its references. */
 struct fixture {
     struct replica r;
+    struct replica older; /* of check_salvage */
     uint64_t ms;
     uint64_t queue_incarnation; /* of the named queue */
     unsigned role;              /* of new members: enum inbox_role */
@@ -55,3 +56,6 @@ unsigned advance_time(struct fixture *w, uint64_t ms);
 unsigned count_effects(struct fixture *w, enum inbox_effect_kind kind, struct inbox_effect *out);
 /* Reads the queue from seq on: messages separated by '|', each "seq:text". */
 struct str read_backlog(struct fixture *w, const struct inbox_ref *ref, bool is_qos0, uint64_t seq);
+
+/* Now and then damages a copy of the rows: a salvage must save each readable message, and count the others. */
+void check_salvage(struct fixture *w);

@@ -355,6 +355,7 @@ START_TEST(random_operations_remove_only_expired_messages_that_were_not_sent)
             reload(&q);
         inbox_machine_check(q.w.r.m);
         compare_with_model(&q);
+        check_salvage(&q.w);
         if (is_uniform && q.kind != KEEPING)
             ck_assert_uint_eq(inbox_queue_bytes(session_of(&q)), 10 * length_of(&q));
     }

@@ -314,6 +314,7 @@ START_TEST(random_members_finish_every_job)
     r->w.role = _i < 2 ? INBOX_ROLE_NONE : INBOX_ROLE_ACKNOWLEDGING;
     for (int step = 0; step < 1500; step++) {
         random_step(r);
+        check_salvage(&r->w);
         if (step % 4 == 0)
             check_rows_and_split(r);
         if (rng_below(&r->rng, 50) == 0)

@@ -331,6 +331,7 @@ START_TEST(random_readers_get_each_waiting_message)
     declare(&r.w, r.d);
     for (unsigned i = 0; i < JOBS_MAX; i++) {
         random_step(&r);
+        check_salvage(&r.w);
         counts_check(&r);
     }
     for (unsigned i = 0; counts_check(&r) > 0; i++) {

@@ -89,7 +89,7 @@ static void check_read(struct read *read, enum outcome outcome, size_t row_count
 
 static void stop(bool is_damaged)
 {
-    ck_assert_int_eq(kv_disk_is_damaged(node.kv, NULL), is_damaged);
+    ck_assert_int_eq(engine_state_hole_count(node.kv->store[0]->state) > 0, is_damaged);
     node_stop(&node);
     node_deinit(&node);
 }

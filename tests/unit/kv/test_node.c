@@ -324,7 +324,6 @@ START_TEST(range_with_unreadable_rows_is_not_served)
 {
     struct node n;
     struct awaited_reply g = {0};
-    struct kv_stats st = {0};
     node_init(&n);
     n.is_memory = true;
     n.ops = test_machine_loading_ops();
@@ -335,11 +334,9 @@ START_TEST(range_with_unreadable_rows_is_not_served)
     engine_mem_fail_reads(n.mem, -EBADMSG);
     split(&n, STR("m")); /* both halves are loaded again */
     usec_t until = net_clock_now() + DEADLINE;
-    do {
+    while (kv_damage_get(n.kv, NULL) == KV_REMEDY_NONE && net_clock_now() < until)
         run_loops(&n);
-        kv_stats_get(n.kv, &st);
-    } while (st.replica_count > 0 && net_clock_now() < until);
-    ck_assert_uint_eq(st.replica_count, 0);
+    ck_assert_int_eq(kv_damage_get(n.kv, NULL), KV_REMEDY_REBUILD);
     struct kv_query q = {STR("a"), STR("ga"), KV_READ_LINEAR,
                          net_loop_now(n.loop[0]) + 100 * USEC_MSEC, .grace = 0};
     kv_client_query(kv_client_get(n.store, 0), &q, on_reply, &g);
