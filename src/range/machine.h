@@ -105,7 +105,7 @@ struct range_salvage {
     bool (*has_hole)(struct range_salvage *s, struct str from, struct str to);
     void (*put)(struct range_salvage *s, struct str key, struct str value);
     /* Reports a loss. is_exact false: it may have lost more, or other things than messages. */
-    void (*lost)(struct range_salvage *s, struct str tenant, struct str name, uint64_t count,
+    void (*lost)(struct range_salvage *s, struct str owner, struct str name, uint64_t count,
                  bool is_exact);
     bool has_reset_clients; /* a result: connections may count on a state that is gone */
 };
