@@ -9,7 +9,7 @@
 #include "base/crc.h"
 #include "base/mem.h"
 #include "codec/record.h"
-#include "engine/dir_priv.h"
+#include "engine/dir.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 
