@@ -10,6 +10,7 @@
 #include "engine/dir.h"
 
 #include <errno.h>
+#include <pthread.h>
 #include <stdio.h>
 
 #include "base/crc.h"
@@ -33,14 +34,14 @@ struct engine_dir {
     struct str_owned cluster;
     uint64_t epoch;
     unsigned format;
+    pthread_mutex_t mutex; /* for FORMAT, and the next field */
+    unsigned raised_format;
     uint64_t reserve_bytes;
     uint64_t released_bytes; /* of the reserve, for this start on a full disk */
 };
 
 /* Advice for a directory whose owner cannot be read any more. */
-#define DAMAGED_HINT                                                                               \
-    "; restore a copy of the directory. If other nodes have all data of this node, start it with " \
-    "an empty directory instead"
+#define DAMAGED_HINT "; run bilrostctl store salvage DATA_DIR, or restore a copy of the directory"
 
 static void explain(struct buf *why, const char *path, const char *what)
 {
@@ -314,6 +315,7 @@ static struct engine_dir *dir_new(struct engine_fs fs, const char *path)
 {
     struct engine_dir *d = mem_new(sizeof *d);
     d->fs = fs;
+    pthread_mutex_init(&d->mutex, NULL);
     d->path = mem_dup_text(path);
     return d;
 }
@@ -382,6 +384,7 @@ struct engine_dir *engine_dir_close(struct engine_dir *d)
     if (d->lock != NULL)
         d->fs.ops->close(d->lock);
     str_free(&d->cluster);
+    pthread_mutex_destroy(&d->mutex);
     mem_free(d->path);
     return mem_free(d);
 }
@@ -396,9 +399,49 @@ unsigned engine_dir_format(const struct engine_dir *d)
     return d->format;
 }
 
-int engine_dir_format_raise(const struct engine_dir *d, unsigned format)
+int engine_dir_format_raise(struct engine_dir *d, unsigned format)
 {
-    return err_trace(write_format(d, format));
+    pthread_mutex_lock(&d->mutex);
+    d->raised_format = format;
+    int r = write_format(d, format);
+    pthread_mutex_unlock(&d->mutex);
+    return err_trace(r);
+}
+
+static bool is_damage(int result)
+{
+    return result > 0 || result == -ENOENT || result == -EIO;
+}
+
+int engine_dir_scrub(struct engine_dir *d)
+{
+    struct engine_dir *found = dir_new(d->fs, d->path);
+    pthread_mutex_lock(&d->mutex);
+    unsigned format = d->raised_format != 0 ? d->raised_format : d->format;
+    int r = read_format(found, NULL);
+    bool lacks_format = is_damage(r) || (r == 0 && found->format != format);
+    bool lacks_node = is_damage(read_node(found, NULL));
+    r = lacks_node ? write_node(d) : 0;
+    if (r == 0 && lacks_format)
+        r = write_format(d, format);
+    pthread_mutex_unlock(&d->mutex);
+    engine_dir_close(found);
+    return r < 0 ? r : lacks_node + lacks_format;
+}
+
+/* The next start takes the epoch from the clock, and the name and the format from the cluster. */
+bool engine_dir_mend(struct engine_fs fs, const char *path, struct uuid node)
+{
+    struct engine_dir *d = dir_new(fs, path);
+    bool is_mended = false;
+    int r = read_format(d, NULL);
+    if (r != ENGINE_DIR_E_NEWER && !uuid_is_zero(&node) && lock_dir(d, NULL) == 0) {
+        d->node = node;
+        d->format = r == 0 ? d->format : ENGINE_DIR_FORMAT_FIRST;
+        is_mended = engine_dir_scrub(d) > 0;
+    }
+    engine_dir_close(d);
+    return is_mended;
 }
 
 uint64_t engine_dir_epoch(const struct engine_dir *d)

@@ -73,7 +73,7 @@ struct uuid engine_dir_node(const struct engine_dir *d);
 unsigned engine_dir_format(const struct engine_dir *d);
 
 /* Records a later format durably. May be called on any thread. Returns 0 or -errno. */
-must_use int engine_dir_format_raise(const struct engine_dir *d, unsigned format);
+must_use int engine_dir_format_raise(struct engine_dir *d, unsigned format);
 
 /* Counts the opens of this directory, including this one. Peers use it to tell a restarted node
  * from its former process. */
@@ -87,3 +87,8 @@ must_use int engine_dir_ensure_subdir(struct engine_dir *d, const char *sub, cha
  * engine_dir_open, and -ENOENT when there is no directory. */
 must_use int engine_dir_peek(struct engine_fs fs, const char *path, struct engine_dir **out,
                              struct buf *out_why);
+
+/* Writes NODE and FORMAT again if they are damaged. Returns the number of such files, or -errno. */
+must_use int engine_dir_scrub(struct engine_dir *d);
+/* The same for the directory of this node while it is stopped. False: it has changed nothing. */
+bool engine_dir_mend(struct engine_fs fs, const char *path, struct uuid node);

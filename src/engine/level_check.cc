@@ -157,6 +157,11 @@ class checked_table final : public leveldb::RandomAccessFile
         return Status::OK();
     }
 
+    bool has_rows() const
+    {
+        return !key_.empty();
+    }
+
     mutable std::vector<loss> losses;
 
   private:
@@ -232,6 +237,60 @@ int scrub_manifest(engine_level_env *env, const std::string &dir, struct engine_
     return r;
 }
 
+/* -- A table without its index */
+
+class blind_table final : public leveldb::RandomAccessFile
+{
+  public:
+    /* Blocks may be compressed, so LevelDB finds their keys, through an index without keys. False: it has none. */
+    bool reindex()
+    {
+        leveldb::Table *opened;
+        engine_level_blocks blocks = engine_level_blocks_of(bytes);
+        if (blocks.empty())
+            return false;
+        engine_level_index_put(blocks, &bytes);
+        must(leveldb::Table::Open(leveldb::Options(), this, bytes.size(), &opened).ok());
+        std::unique_ptr<leveldb::Table> table(opened);
+        std::unique_ptr<leveldb::Iterator> it(table->NewIterator(leveldb::ReadOptions()));
+        for (it->SeekToFirst(); it->Valid(); it->Next())
+            blocks[read_at_].last_key = it->key().ToString();
+        engine_level_index_put(blocks, &bytes);
+        return true;
+    }
+
+    Status Read(uint64_t off, size_t n, Slice *result, char *scratch) const override
+    {
+        read_at_ = off;
+        *result = Slice(scratch, bytes.copy(scratch, n, off));
+        return Status::OK();
+    }
+
+    std::string bytes;
+
+  private:
+    mutable uint64_t read_at_ = 0;
+};
+
+int mend_table(engine_level_env *env, const std::string &dir, const std::string &name)
+{
+    std::string path = dir + "/" + name;
+    reader r(env->fs, path, nullptr);
+    checked_table table(&r, NOWHERE);
+    blind_table blind;
+    bool has_index = table.walk(/*needs_keys=*/true);
+    if (r.error < 0 || table.has_rows())
+        return r.error;
+    int error = has_index ? 0 : read_whole(env->fs, path, nullptr, &blind.bytes);
+    if (error < 0 && error != -EBADMSG) /* what precedes a bad sector is still of use */
+        return error;
+    if (blind.reindex())
+        return engine_fs_replace(env->fs, dir.c_str(), name.c_str(),
+                                 str_view(blind.bytes.data(), blind.bytes.size()));
+    (void)env->damage(path, "none of its rows is readable");
+    return env->fs.ops->unlink(env->fs.arg, path.c_str());
+}
+
 } // namespace
 
 bool engine_level_lose_block(engine_level_env *env, const std::string &path, uint64_t offset)
@@ -240,6 +299,16 @@ bool engine_level_lose_block(engine_level_env *env, const std::string &path, uin
     checked_table table(&r, offset);
     return table.walk(/*needs_keys=*/true) && r.error == 0 && !table.losses.empty() &&
            report_losses(env, path, table.losses);
+}
+
+int engine_level_mend_tables(engine_level_env *env, const std::string &dir)
+{
+    std::vector<std::string> names;
+    int r = env->GetChildren(dir, &names).ok() ? 0 : -EIO;
+    for (const auto &name : names)
+        if (r == 0 && table_path("", std::strtoull(name.c_str(), nullptr, 10)).substr(1) == name)
+            r = mend_table(env, dir, name);
+    return r;
 }
 
 int engine_level_scrubber::step(engine_level_env *env, const std::string &dir,

@@ -8,6 +8,9 @@
 /* A read has failed at this offset of a table. True: the owner has accepted the loss of the block. */
 bool engine_level_lose_block(engine_level_env *env, const std::string &path, uint64_t offset);
 
+/* RepairDB would drop a table with a damaged index, and abort at one without rows. Returns 0 or -errno. */
+int engine_level_mend_tables(engine_level_env *env, const std::string &dir);
+
 class engine_level_scrubber
 {
   public:

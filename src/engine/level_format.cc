@@ -21,6 +21,7 @@ constexpr size_t FOOTER = 48;       /* offset and size of two blocks, padding, T
 constexpr char TABLE_MAGIC[] = "\x57\xfb\x80\x8b\x24\x75\x47\xdb";
 constexpr uint32_t CRC_MASK = 0xa282ead8u;
 constexpr size_t KEY_TRAILER = 8;
+constexpr size_t EMPTY_BLOCK = 8; /* such a one follows the rows, as our tables have no filters */
 enum : uint64_t {
     FIELD_ORDER = 1,
     FIELD_LOG_NUMBER = 2,
@@ -29,10 +30,37 @@ enum : uint64_t {
     FIELD_NEW = 7
 };
 
+uint32_t masked_of(uint32_t crc)
+{
+    return ((crc >> 15) | (crc << 17)) + CRC_MASK;
+}
+
 uint32_t checksum_of(const void *p, size_t n)
 {
-    uint32_t crc = crc_update(0, p, n);
-    return ((crc >> 15) | (crc << 17)) + CRC_MASK;
+    return masked_of(crc_update(0, p, n));
+}
+
+std::string fixed32(size_t value)
+{
+    return {static_cast<char>(value), static_cast<char>(value >> 8), static_cast<char>(value >> 16),
+            static_cast<char>(value >> 24)};
+}
+
+std::string varint(uint64_t value)
+{
+    std::string out;
+    for (; value >= 0x80; value >>= 7)
+        out += static_cast<char>(value | 0x80);
+    return out + static_cast<char>(value);
+}
+
+/* Appends an uncompressed block, and returns its offset and size as the footer has them. */
+std::string block_put(std::string block, std::string *table)
+{
+    std::string handle = varint(table->size()) + varint(block.size());
+    block += '\0';
+    *table += block + fixed32(checksum_of(block.data(), block.size()));
+    return handle;
 }
 
 bool has_checksum(const uint8_t *p, size_t n, const uint8_t *stored)
@@ -193,4 +221,39 @@ engine_level_tables engine_level_tables_of(const std::string &manifest)
         }
     }
     return tables;
+}
+
+engine_level_blocks engine_level_blocks_of(const std::string &table)
+{
+    engine_level_blocks blocks;
+    uint32_t crc = 0;
+    for (size_t begin = 0, at = 0; at + BLOCK_TRAILER <= table.size(); at++) {
+        crc = crc_update(crc, &table[at], 1);
+        bool is_compression = table[at] == 0 || table[at] == 1;
+        if (!is_compression || table.compare(at + 1, 4, fixed32(masked_of(crc))) != 0)
+            continue;
+        if (at - begin <= EMPTY_BLOCK)
+            break;
+        blocks[begin].bytes = at - begin;
+        begin = at + BLOCK_TRAILER;
+        at = begin - 1;
+        crc = 0;
+    }
+    return blocks;
+}
+
+void engine_level_index_put(const engine_level_blocks &blocks, std::string *table)
+{
+    std::string index, restarts;
+    for (const auto &b : blocks) {
+        std::string handle = varint(b.first) + varint(b.second.bytes);
+        restarts += fixed32(index.size());
+        index += varint(0) + varint(b.second.last_key.size()) + varint(handle.size());
+        index += b.second.last_key + handle;
+    }
+    table->resize(blocks.rbegin()->first + blocks.rbegin()->second.bytes + BLOCK_TRAILER);
+    std::string footer = block_put(fixed32(0) + fixed32(1), table);
+    footer += block_put(index + restarts + fixed32(blocks.size()), table);
+    footer.resize(FOOTER - std::strlen(TABLE_MAGIC));
+    *table += footer + TABLE_MAGIC;
 }

@@ -35,3 +35,14 @@ engine_level_tables engine_level_tables_of(const std::string &manifest);
 
 /* A key of a table without its sequence number. */
 std::string engine_level_user_key(const char *p, size_t n);
+
+/* The blocks of rows of a table by their offsets. */
+struct engine_level_block {
+    size_t bytes;
+    std::string last_key;
+};
+using engine_level_blocks = std::map<uint64_t, engine_level_block>;
+/* Finds them by their checksums, up to the first damaged one. Their keys stay empty. */
+engine_level_blocks engine_level_blocks_of(const std::string &table);
+/* Replaces what follows these blocks, at least one, by their index. */
+void engine_level_index_put(const engine_level_blocks &blocks, std::string *table);

@@ -13,6 +13,9 @@ must_use int engine_rebuild_distrust(struct engine_state *s, uint64_t space, con
 
 /* Writes a group of an inline log anew from its readable records. `from` has its number, and may have a floor and a
  * meta that count instead of the stored ones. An unreadable entry becomes an empty one of the kind
- * `filler`. Returns the number of these, or -errno. */
+ * `filler`. Returns the number of these and of damaged records at the end, or -errno. */
 must_use int64_t engine_rebuild_group(struct engine_log *log, const struct engine_log_group *from,
                                       uint8_t filler);
+
+/* The node that has written the log in this directory; zero: unknown. */
+struct uuid engine_rebuild_log_owner(struct engine_fs fs, const char *dir);

@@ -257,6 +257,9 @@ extern "C" int engine_level_rebuild(const struct engine_state_conf *conf,
     o.comparator = engine_level_order();
     o.env = &env;
     o.max_open_files = OPEN_FILES_MAX;
+    int r = engine_level_mend_tables(&env, conf->dir);
+    if (r < 0)
+        return r;
     Status s = leveldb::RepairDB(conf->dir, o);
     if (s.ok())
         s = leveldb::DB::Open(o, conf->dir, &db);

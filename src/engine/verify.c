@@ -88,7 +88,7 @@ static int verify_store(struct verify *v, struct engine_dir *d, const char *name
         struct buf b = {0};
         buf_printf(&b,
                    "%s: %.*s; the node copies these rows from its peers; without them: bilrostctl "
-                   "store salvage",
+                   "store salvage DATA_DIR",
                    (const char *)sub.p, STR_ARG(buf_str(&what)));
         report_finding(v, &b);
     }

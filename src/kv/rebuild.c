@@ -77,8 +77,8 @@ static int log_rebuild(struct rebuild *b, uint64_t group, struct stored *s)
         return (int)lost;
     b->change_count++;
     log_line(b->conf->log, LOG_LEVEL_WARN, "kv.rebuild",
-             "%s: the log of a range is rebuilt. Lost entries: %lld, and any that came after the "
-             "last readable one",
+             "%s: the log of a range is rebuilt. Unreadable entries: at least %lld. Each may have "
+             "many acknowledged messages, which are lost unless another replica has them",
              b->store, (long long)lost);
     return 0;
 }

@@ -10,6 +10,7 @@
 
 #include "base/mem.h"
 #include "engine/dir.h"
+#include "engine/rebuild.h"
 #include "engine/verify.h"
 #include "net/clock.h"
 #include "net/random.h"
@@ -76,6 +77,10 @@ int node_rebuild(const char *data_dir, const struct log *log, bool *out_is_chang
     struct engine_dir *dir = NULL;
     struct buf why = {0};
     char *log_path = NULL, *state_path = NULL;
+    buf_printf(&why, "%s/log%c", data_dir, 0);
+    bool is_mended =
+        engine_dir_mend(fs, data_dir, engine_rebuild_log_owner(fs, (const char *)why.p));
+    why.n = 0;
     int r = engine_dir_peek(fs, data_dir, &dir, &why);
     if (r == 0)
         r = engine_dir_ensure_subdir(dir, "log", &log_path);
@@ -87,7 +92,7 @@ int node_rebuild(const char *data_dir, const struct log *log, bool *out_is_chang
                                          .log_path = log_path,
                                          .state_path = state_path,
                                          .log = log});
-        *out_is_changed = r > 0;
+        *out_is_changed = r > 0 || is_mended;
         r = r < 0 ? r : 0;
     }
     if (r < 0 && why.n == 0)

@@ -7,6 +7,7 @@
 #include <time.h>
 
 #include "base/mem.h"
+#include "engine/dir.h"
 #include "kv/scrub.h"
 #include "net/clock.h"
 #include "net/random.h"
@@ -148,6 +149,11 @@ static int step(struct node_scrub *s)
     s->pass =
         (struct kv_scrub){{f[FILE_NEXT], f[FILE_END], f[DAMAGE], pass_pace}, f[PART], pass_wait};
     int r = kv_scrub_step(s->node->kv, &s->pass);
+    int mended = r == 0 ? engine_dir_scrub(s->node->dir) : 0;
+    r = mended < 0 ? mended : r;
+    if (mended > 0)
+        log_line(s->node->log, LOG_LEVEL_ERROR, "node.scrub",
+                 "the file NODE or FORMAT was damaged, and is written again");
     pthread_mutex_lock(&s->mutex);
     if (r < 0) {
         f[BYTES] = bytes;
@@ -160,6 +166,7 @@ static int step(struct node_scrub *s)
         f[IS_RUNNING] = false;
         f[ENDED_AT] = now_sec();
         f[LAST_BYTES] = f[BYTES];
+        f[DAMAGE] += (unsigned)mended;
         f[LAST_DAMAGE] = f[DAMAGE];
     }
     pthread_mutex_unlock(&s->mutex);
