@@ -108,11 +108,13 @@ static void queues_show(const struct codec_json *range, struct buf *out)
 {
     const struct codec_json *queues = GET(range, "queues");
     struct ctl_table t;
-    buf_printf(
-        out, "lost messages: %llu%s\n", number_of(range, "lostMessages"),
-        codec_json_bool(GET(range, "exact"))
-            ? ""
-            : ", as far as known. Further messages, subscriptions or whole sessions may be gone");
+    if (codec_json_bool(GET(range, "exact")))
+        buf_printf(out, "lost messages: %llu\n", number_of(range, "lostMessages"));
+    else
+        buf_printf(out,
+                   "lost messages: unknown, at least %llu. Subscriptions or whole sessions may be "
+                   "gone too\n",
+                   number_of(range, "lostMessages"));
     if (codec_json_count(queues) == 0)
         return;
     ctl_table_begin(&t, "TENANT|SESSION OR QUEUE|LOST|EXACT");

@@ -16,6 +16,7 @@ enum kv_remedy {
 };
 /* For the worst damage. Appends its store and the finding to out_what (may be NULL). */
 enum kv_remedy kv_damage_get(struct kv *kv, struct buf *out_what);
+bool kv_store_has_damage(const struct kv_store *s);
 
 /* --- salvage.c */
 

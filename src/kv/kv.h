@@ -233,6 +233,7 @@ struct kv_range_status {
     uint32_t boundary_version, config_version;
     enum kv_role role; /* of the local replica */
     bool is_local;
+    bool is_ready; /* the local replica answers queries */
     bool has_leader;
     struct uuid leader; /* when has_leader */
     uint64_t term, commit, applied;

@@ -177,7 +177,9 @@ static enum kv_remedy replica_upkeep(struct kv_replica *r, usec_t now)
 void kv_refill_upkeep(struct kv_home *h, usec_t now)
 {
     struct kv *kv = h->store->kv;
-    struct kv_finding worst = {kv_damaged_remedy(h, now), "the log of a range is damaged"};
+    struct kv_finding worst = {
+        kv_damaged_remedy(h, now),
+        "a log is damaged, and the other live replicas may lack its last entries"};
     bool is_decided = true;
     if (engine_state_is_damaged(h->store->state, worst.what) && worst.remedy == KV_REMEDY_NONE)
         worst.remedy = KV_REMEDY_COPY;
@@ -215,4 +217,14 @@ enum kv_remedy kv_damage_get(struct kv *kv, struct buf *out_what)
         buf_printf(out_what, "%s (%s)", worst->store->name, worst->damage.what);
     pthread_mutex_unlock(&kv->damage_mutex);
     return remedy;
+}
+
+bool kv_store_has_damage(const struct kv_store *s)
+{
+    bool has_damage = false;
+    pthread_mutex_lock(&s->kv->damage_mutex);
+    for (const struct kv_home *h = s->home; h < s->home + s->kv->loop_count; h++)
+        has_damage |= h->damage.remedy != KV_REMEDY_NONE;
+    pthread_mutex_unlock(&s->kv->damage_mutex);
+    return has_damage;
 }

@@ -205,6 +205,7 @@ static void add_local(struct report *report, struct kv_loop *l)
         kv_range_directory_describe(r, &d);
         struct item *item = item_add(report, l, r->home->store, &d);
         item->status.is_local = true;
+        item->status.is_ready = r->is_ready;
         if (item->status.member_count == 0)
             item->status.member_count = kv_status_members(r, item->status.member);
         if (r->reason)

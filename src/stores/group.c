@@ -11,6 +11,7 @@
 #include "codec/cursor.h"
 #include "codec/msg.h"
 #include "inbox/named.h"
+#include "kv/damage.h"
 #include "stores/op_priv.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
@@ -291,10 +292,17 @@ static bool members_check(struct stores_client *c, const struct dist_index *inde
     return g != NULL;
 }
 
+/* A node that starts with damaged routes may have missed their salvage. */
+static bool may_lack_routes(const struct stores_client *c)
+{
+    return c->stores->is_stopping || net_loop_now(c->net) < c->stores->groups_kept_until ||
+           kv_store_has_damage(c->stores->store[STORES_TABLE_DIST]);
+}
+
 static void on_routes(void *arg, enum outcome outcome, struct dist_index *index)
 {
     struct group_op *request = arg;
-    if (outcome != OUTCOME_OK ||
+    if (outcome != OUTCOME_OK || may_lack_routes(request->op.client) ||
         members_check(request->op.client, index, request->ref.tenant, request->ref.client)) {
         stores_op_free(&request->op);
     } else {

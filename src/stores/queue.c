@@ -251,7 +251,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
     const struct stores *s = request->client->stores;
     if (r == NULL) {
         led_part_done(request);
-    } else if (r->role == KV_ROLE_LEADER &&
+    } else if (r->role == KV_ROLE_LEADER && r->is_ready &&
                s->store[STORES_TABLE_INBOX] == kv_store_of_name(s->conf.kv, str_of(r->store))) {
         struct led_query *query =
             stores_op_new(request->client, STORES_TABLE_INBOX, sizeof *query, on_led_queues);

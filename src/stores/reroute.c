@@ -1,12 +1,16 @@
 /* Adds the routes of all sessions of a range again.  SPDX-License-Identifier: Apache-2.0
  *
  * The index of this node may still have the lost ones, so it cannot tell which these are. */
+#include "stores/reroute.h"
+
 #include "base/mem.h"
 #include "codec/cursor.h"
 #include "inbox/named.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
+#define GROUPS_KEPT_USEC (3600 * USEC_SEC)
+#define HOLD_USEC (3 * USEC_SEC)
 #define PAGE_ROUTES 512u
 #define FAILURES_MAX 100u /* each one takes the timeout of a request */
 
@@ -45,6 +49,7 @@ static void on_added(void *arg, enum outcome outcome)
     if (r->failure_count > FAILURES_MAX)
         log_line(r->client->stores->conf.log, LOG_LEVEL_ERROR, "stores.reroute",
                  "some sessions may lack their routes: take a backup, and restore it");
+    r->client->stores->reroute_count--;
     buf_deinit(&r->list);
     mem_free(r);
 }
@@ -78,7 +83,23 @@ void stores_reroute_range(struct stores_client *c, const void *machine)
 {
     struct reroute *r = mem_new(sizeof *r);
     r->client = c;
+    c->stores->reroute_count++;
     r->hlc = stores_time(c);
     inbox_machine_each_subscriber(machine, session_note, &r->list);
     page_send(r);
+}
+
+void stores_reroute_keep_groups(struct stores_client *c)
+{
+    c->stores->groups_kept_until = net_loop_now(c->net) + GROUPS_KEPT_USEC;
+}
+
+void stores_reroute_hold_publishes(struct stores_client *c)
+{
+    c->stores->publishes_held_until = net_loop_now(c->net) + HOLD_USEC;
+}
+
+bool stores_reroute_is_running(const struct stores *s)
+{
+    return s->reroute_count > 0;
 }

@@ -145,8 +145,10 @@ static void on_dist_ready(void *arg, const struct kv_range_view *r, bool is_read
     stores_orphans_schedule_sweep(&s->client[r->loop]);
     /* A restart may have come between the salvage and the new routes. */
     if (r->salvage_hlc != 0 &&
-        stores_time(&s->client[r->loop]) < r->salvage_hlc + hlc_of_ms(REROUTE_MS))
+        stores_time(&s->client[r->loop]) < r->salvage_hlc + hlc_of_ms(REROUTE_MS)) {
+        stores_reroute_keep_groups(&s->client[r->loop]);
         stores_reroute_request(s);
+    }
 }
 
 static void on_dist_leader_change(void *arg, const struct kv_range_view *r, bool is_leader)
@@ -354,6 +356,8 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
     const struct stores *s = c->stores;
     usec_t safe_time = s->is_stopping ? 0 : kv_safe_time_get(s->store[STORES_TABLE_DIST]);
+    if (unlikely(net_loop_now(c->net) < s->publishes_held_until))
+        return STORES_INDEX_BEHIND;
     if (safe_time == 0)
         return STORES_INDEX_PARTIAL;
     return usec_until(safe_time, net_loop_input_now(c->net)) <= CONTACT_STALENESS_USEC

@@ -82,6 +82,8 @@ struct stores {
     _Atomic uint64_t disk_max, disk_free;
     struct stores_disk_budget disk;
     struct stores_room room;
+    _Atomic usec_t groups_kept_until, publishes_held_until; /* reroute.h */
+    _Atomic unsigned reroute_count;
     _Atomic enum stores_format format;
     _Atomic bool has_old_format;    /* before format 4; for the stores below */
     _Atomic usec_t all_switched_at; /* by then all nodes have long queues too */

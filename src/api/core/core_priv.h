@@ -45,7 +45,8 @@ struct api {
     struct hlc request_id;    /* the last generated request ID */
     usec_t started_at;
     struct net_timer salvage_timer; /* damage.c */
-    uint64_t data_device;           /* from the start, as that disk may hang later; 0: none */
+    bool is_salvaging, has_damaged_routes;
+    uint64_t data_device; /* from the start, as that disk may hang later; 0: none */
     /* Each of these types is private to one file. */
     struct api_tokens *tokens;   /* NULL: no token file */
     struct api_console *console; /* NULL: no console */

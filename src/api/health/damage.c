@@ -11,7 +11,7 @@
 #define POLL_USEC (200 * USEC_MSEC)
 #define ROUTES_STORE "dist.worker"
 
-enum action { SCRUB = 1, SALVAGE = 2, RECONNECT = 4 }; /* on the wire */
+enum action { SCRUB = 1, SALVAGE = 2, RECONNECT = 4, HOLD = 8 }; /* on the wire */
 
 /* ---- this node ---- */
 
@@ -77,14 +77,21 @@ static void ignore_end(void *arg)
     (void)arg;
 }
 
-/* This must follow even if the operator's command has ended. */
+/* This must follow even if the operator's command has ended. All nodes hold their publishes as long as
+ * one of them salvages or adds routes. */
 static void on_salvage_timer(void *arg, usec_t now)
 {
     struct api *api = arg;
-    struct api_peer_request request = {.op = API_PEER_DAMAGE};
-    if (kv_salvage_each(api->conf.kv, actions_add, &request.version))
+    uint64_t actions = 0;
+    bool is_busy = api->is_salvaging || stores_reroute_is_running(api->conf.stores);
+    api->is_salvaging = api->is_salvaging && kv_salvage_each(api->conf.kv, actions_add, &actions);
+    struct api_peer_request request = {.op = API_PEER_DAMAGE,
+                                       .version = api->is_salvaging ? 0 : actions};
+    if (is_busy && api->has_damaged_routes)
+        request.version |= HOLD;
+    if (is_busy)
         net_timer_set(api->conf.loop, &api->salvage_timer, now + POLL_USEC);
-    else if (request.version != 0)
+    if (request.version != 0)
         api_peer_call_all(api, &request, ignore_answer, ignore_end, NULL);
 }
 
@@ -99,10 +106,20 @@ static void on_disconnected(void *arg, uint64_t count)
 static void actions_run(struct api *api, uint64_t actions)
 {
     if (actions & SALVAGE) {
+        stores_reroute_keep_groups(api_stores_client(api));
+        api->has_damaged_routes =
+            kv_store_has_damage(kv_store_of_name(api->conf.kv, STR(ROUTES_STORE)));
+        api->is_salvaging = true;
+    }
+    api->has_damaged_routes |= (actions & HOLD) != 0;
+    if ((actions & (SALVAGE | HOLD)) && api->has_damaged_routes)
+        stores_reroute_hold_publishes(api_stores_client(api));
+    if (actions & SALVAGE)
         kv_salvage_begin(api->conf.kv);
-        net_timer_del(api->conf.loop, &api->salvage_timer);
+    if ((actions & (SALVAGE | HOLD)) && !net_timer_is_set(&api->salvage_timer)) {
         net_timer_init(&api->salvage_timer, on_salvage_timer, api);
-        net_timer_set(api->conf.loop, &api->salvage_timer, 0);
+        net_timer_set(api->conf.loop, &api->salvage_timer,
+                      net_loop_now(api->conf.loop) + POLL_USEC);
     }
     if (actions & RECONNECT) {
         stores_reroute_request(api->conf.stores);

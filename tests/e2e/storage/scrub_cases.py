@@ -2,6 +2,7 @@
 import json
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from api import api_get, with_api
 from case_runner import slow
@@ -19,6 +20,7 @@ from waiting import expect, retry, until
 DAMAGED = 65  # exit code
 BODIES = ["%05d" % i + NOISE[i * 1000:i * 1000 + 1000] for i in range(300)]
 BLOCK_MESSAGES = 5
+NO_SUBSCRIBERS = 0x10
 
 
 def single_node(w, config=""):
@@ -169,20 +171,29 @@ def test_scrub_mends_the_log_of_a_single_node(w):
     assert missing_in_session(n.start()) == 0
 
 
+def flip_bit_at(path, offset):
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 1
+    path.write_bytes(data)
+
+
 def check_rebuild(w, n, damage):
     damage(data_path(n))
     n.launch()
     assert n.process.wait(DEADLINE) != 0 and "bilrostctl store salvage" in n.tail(4096)
-    assert "usable again" in command(w, n, "--yes", "store", "salvage", str(data_path(n)))
+    code, out, err = ctl(w, n, "--yes", "store", "salvage", str(data_path(n)))
+    assert code == 0 and "usable again" in out
     salvage(w, n.start())
     restart(n)
     assert scrub(w, n) == 0
+    return out + err
 
 
 @slow("several restarts")
 def test_node_that_does_not_start_is_salvaged(w):
     for damage in [lambda d: next(d.glob("state/inbox.store/MANIFEST-*")).write_text("x"),
                    lambda d: (d / "state/dist.worker/CURRENT").unlink(),
+                   lambda d: flip_bit_at(next(d.glob("state/inbox.store/*.ldb")), -200),  # the index
                    lambda _: flip_bit_of(n, BODIES[100][:40], "log/*.rlog")]:
         n = single_node(w)
         fill_session(n)
@@ -203,6 +214,84 @@ def test_damaged_log_of_a_killed_node_loses_one_entry(w):
     shutil.rmtree(data_path(n) / "state")  # the rows of the last seconds are only in the log
     check_rebuild(w, n, lambda _: flip_bit_of(n, BODIES[100][:40], "log/*.rlog"))
     assert missing_in_session(n) == 1
+
+
+@slow("several restarts")
+def test_last_entry_of_a_log_counts_as_lost(w):
+    n = single_node(w)
+    subscribed(n, "t", 1, "backend", **PERSISTENT).disconnect()
+    p = connected(n)
+    publish_acked(p, "t", BODIES[0])
+    for _ in range(3):  # later writes tell the damage from a torn end
+        p.publish("r", "x", 1, retain=True)
+    n.kill()
+    shutil.rmtree(data_path(n) / "state")
+    assert "Unreadable entries: at least 1" in check_rebuild(w, n, lambda _: flip_bit_of(n, BODIES[0][:40], "log/*.rlog"))
+
+
+@slow("three nodes with restarts")
+def test_salvage_of_routes_loses_no_message(w):
+    nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    subscribed(nodes[0], "$share/g/t", 1, "backend", **PERSISTENT).disconnect()
+    filler = connected(nodes[0], "filler", **PERSISTENT)
+    for body in BODIES[:50]:  # the metadata get a block of their own
+        filler.subscribe(("z/" + body[:200], 1))
+    filler.disconnect()
+    assert set(publish_all(connected(nodes[0]), "t", BODIES)) == {0}
+    for n in nodes:
+        restart(n)
+        n.wait_ready()
+    for n in nodes:
+        flip_bit_at(max(data_path(n).glob("state/dist.worker/*.ldb"), key=lambda f: f.stat().st_size), 9)
+    assert scrub(w, nodes[0]) == DAMAGED
+    codes, p = set(), connected(nodes[0])
+    with ThreadPoolExecutor() as pool:
+        done = pool.submit(salvage, w, nodes[0])
+        while not done.done():
+            try:
+                codes.add(p.publish("t", "end", 1))
+            except (AssertionError, EOFError, OSError):  # the salvage disconnects all clients
+                p = retry(lambda: connected(nodes[0]))
+    assert done.result() and NO_SUBSCRIBERS not in codes and missing_in_session(nodes[0]) == 0
+
+
+@slow("three nodes with restarts")
+def test_old_damage_in_a_log_costs_no_new_entry(w):
+    """A node that has run with a damaged log has put its files aside."""
+    n, behind, lost = nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    subscribed(n, "old", 1, "other", **PERSISTENT).disconnect()
+    publish_acked(connected(n), "old", NOISE[-100:])
+    restart(n)
+    n.wait_ready()
+    behind.terminate()
+    fill_session(n)
+    lost.kill()
+    n.kill()
+    flip_bit_of(n, NOISE[-100:], "log/*.rlog")
+    behind.start()
+    wait_for_status(w, n.start(), "salvage DATA_DIR", code=1)
+    n.terminate()
+    assert list(data_path(n).glob("log/kept-*"))
+    command(w, n, "--yes", "store", "salvage", str(data_path(n)))
+    assert missing_in_session(n.start().wait_ready()) == 0
+
+
+@slow("several restarts")
+def test_small_files_are_mended(w):
+    n = single_node(w)
+    fill_session(n)
+    for name in "NODE", "FORMAT":
+        flip_bit_at(data_path(n) / name, 9)
+        assert scrub(w, n) == DAMAGED
+        restart(n)
+    n.terminate()
+    for pattern in "NODE", "FORMAT", "state/dist.worker/*.ldb":  # that table has one block
+        flip_bit_at(min(data_path(n).glob(pattern)), 9)
+    assert "usable again" in command(w, n, "--yes", "store", "salvage", str(data_path(n)))
+    command(w, n.start().wait_ready(), "--yes", "store", "salvage")
+    assert missing_in_session(n) == 0
 
 
 @slow("a slow scrub")
