@@ -10,39 +10,11 @@
  * 3. Effects go to the host only while the host knows that this replica leads the range.
  * 4. A command that writes outside its range is refused on every replica in the same way: the reply
  * is empty, and the machine is reloaded from its rows. */
-#include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 #define ROWS_BYTES (1u << 20) /* approximate size of one engine batch of rows */
 
 /* --- entries */
-
-/* Returns the entry that this replica proposed with this index and term, or NULL. Fails earlier
- * entries of this replica, because another leader has replaced them. */
-static struct kv_entry *match_proposal(struct kv_replica *r, uint64_t index, uint64_t term)
-{
-    while (!list_empty(&r->proposals.appended)) {
-        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
-        if (e->index > index)
-            return NULL;
-        if (e->index == index && e->term == term)
-            return e;
-        kv_entry_fail(r, e, e->index == index ? OUTCOME_E_LOST : OUTCOME_E_UNKNOWN);
-    }
-    return NULL;
-}
-
-/* Fails the entries that this replica proposed, up to an index, when it will never apply them
- * itself. */
-void kv_apply_fail_proposals(struct kv_replica *r, uint64_t up_to, enum outcome status)
-{
-    while (!list_empty(&r->proposals.appended)) {
-        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
-        if (e->index > up_to)
-            return;
-        kv_entry_fail(r, e, status);
-    }
-}
 
 /* The machine wrote outside the range. Drops the rows, and reloads the machine to clear its memory
  * of the command (rule 4). */
@@ -132,24 +104,6 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
     kv_counter_add(&r->loop->count.apply_count, in.sub);
 }
 
-/* Answers the callers of an entry that this replica proposed (NULL: it did not). With read leases,
- * a success waits until all readers have applied the entry. */
-static void answer_proposal(struct kv_replica *r, struct kv_entry *proposal, enum outcome status)
-{
-    if (!proposal)
-        return;
-    if (status != OUTCOME_OK) {
-        kv_entry_fail(r, proposal, status);
-        return;
-    }
-    r->proposals.in_flight_count--;
-    if (kv_lease_defer_answer(r, proposal))
-        return;
-    for (struct list *x; (x = list_pop_front(&proposal->batches));)
-        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), OUTCOME_OK);
-    kv_entry_free(r, proposal);
-}
-
 /* Applies a write, or a step of a split, merge or restore: first to the range's description, then
  * to the machine and the rows. */
 static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
@@ -158,12 +112,12 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
     struct range_command c;
     struct range right;
     if (range_command_decode(entry->payload, &c) != 0) {
-        answer_proposal(r, proposal, OUTCOME_E_INVALID);
+        kv_propose_answer(r, proposal, OUTCOME_E_INVALID);
         return;
     }
     if (c.salvage > r->range.salvage) {
         r->damage.salvage = c.salvage;
-        kv_refill_stop_applying(r, "another replica of its range was salvaged");
+        kv_replica_stop(r, "another replica of its range was salvaged");
         return;
     }
     if (c.kind == RANGE_CMD_SPLIT)
@@ -173,8 +127,8 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
     if (verdict != RANGE_OK) {
         if (r->range.frozen != 0)
             kv_sequence_reset(r); /* after a thaw, later batches must not overtake this entry */
-        answer_proposal(r, proposal,
-                        verdict == RANGE_E_VERSION ? OUTCOME_E_VERSION : OUTCOME_E_CONFLICT);
+        kv_propose_answer(r, proposal,
+                          verdict == RANGE_E_VERSION ? OUTCOME_E_VERSION : OUTCOME_E_CONFLICT);
         return;
     }
     if (c.kind == RANGE_CMD_MERGE_COMMIT)
@@ -195,7 +149,7 @@ static void apply_data(struct kv_replica *r, const struct raft_entry *entry,
         if (r->range.frozen != 0)
             kv_safe_time_reset(r);
     }
-    answer_proposal(r, proposal, OUTCOME_OK);
+    kv_propose_answer(r, proposal, OUTCOME_OK);
 }
 
 /* Logs a change of members on every node, so that operators can follow it. Replayed entries are old
@@ -229,7 +183,7 @@ static void apply_config(struct kv_replica *r, const struct raft_entry *entry)
  * rows. */
 static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
 {
-    struct kv_entry *proposal = match_proposal(r, entry->index, entry->term);
+    struct kv_entry *proposal = kv_propose_match(r, entry->index, entry->term);
     must(entry->index == r->applied.index + 1);
     /* A new leader may apply its first proposal in one step with the first entry of its term. */
     if (proposal && !r->is_leader_announced)
@@ -288,7 +242,7 @@ void kv_apply_end(struct kv_replica *r)
     if (r->loading.is_loaded && !r->is_ready)
         kv_replica_set_ready(r, /*is_ready=*/true);
     if (r->applied.is_unreported)
-        kv_propose_tick_soon(r);
+        kv_replica_tick_soon(r);
 }
 
 /* Applies the deferred entries, until one of them pauses the replica again. */
@@ -308,12 +262,4 @@ void kv_apply_resume(struct kv_replica *r)
         memmove(r->loading.deferred, r->loading.deferred + done,
                 r->loading.deferred_count * sizeof(struct raft_entry *));
     kv_apply_end(r);
-}
-
-void kv_apply_drop_deferred(struct kv_replica *r)
-{
-    for (size_t i = 0; i < r->loading.deferred_count; i++)
-        mem_free(r->loading.deferred[i]);
-    r->loading.deferred = mem_free(r->loading.deferred);
-    r->loading.deferred_count = r->loading.deferred_cap = 0;
 }

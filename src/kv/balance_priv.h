@@ -11,6 +11,8 @@
 
 struct kv_home;
 struct kv_loop;
+struct kv_replica;
+struct kv_size;
 
 #define KV_BALANCER_ENTRY_WORDS (sizeof(struct kv_balancer_entry) / sizeof(uint64_t))
 struct kv_balancer_log {    /* balancer_log.c: written by its loop, read by any thread */
@@ -18,10 +20,6 @@ struct kv_balancer_log {    /* balancer_log.c: written by its loop, read by any 
     _Atomic uint64_t count; /* entries that were ever added */
     _Atomic uint64_t word[KV_BALANCER_LOG_MAX][KV_BALANCER_ENTRY_WORDS];
 };
-/* Returns how often the entry was added: 1 if it is new. */
-uint64_t kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry);
-struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
-                                              const struct balance_step *step, const char *why);
 
 struct kv_balancer_command {
     struct kv_home *home;
@@ -48,15 +46,6 @@ struct kv_store_balancing {
     usec_t soon_until; /* checks are more frequent until then */
 };
 
-/* balance_host.c */
-void kv_balance_init(struct kv_loop *l);
-void kv_balance_deinit(struct kv_loop *l);
-void kv_balance_check_at(struct kv_loop *l, usec_t at); /* all stores */
-/* Sends the command of a balancer to the leader of its range. key: for a split; may be empty. */
-void kv_balance_run(struct kv_home *h, const struct balance_step *step, struct str key,
-                    const struct kv_balancer_entry *entry, kv_reply_cb *cb, void *arg);
-
-/* balance_view.c: the input of the balancers, and its memory. It is valid until the turn ends. */
 struct kv_balance_view {
     struct balance_view view;
     struct balance_node *node;
@@ -66,14 +55,31 @@ struct kv_balance_view {
     size_t led_count; /* the first ranges: this loop leads them, and they can take a command */
     struct map index; /* range id -> position in `range` plus one */
 };
+
+#define KV_RULE_KEY_MAX 96
+
+/* balance_host.c */
+void kv_balance_init(struct kv_loop *l);
+void kv_balance_deinit(struct kv_loop *l);
+void kv_balance_check_at(struct kv_loop *l, usec_t at); /* all stores */
+/* Sends the command of a balancer to the leader of its range. key: for a split; may be empty. */
+void kv_balance_run(struct kv_home *h, const struct balance_step *step, struct str key,
+                    const struct kv_balancer_entry *entry, kv_reply_cb *cb, void *arg);
+
+/* balance_view.c */
 /* Returns false if no range on this loop can take a command. *v needs deinit in both cases. */
 bool kv_balance_view_init(struct kv_balance_view *v, struct kv_home *h);
 /* The view also if this loop leads no range, and without regard to custom balancers. */
 void kv_balance_view_init_all(struct kv_balance_view *v, struct kv_home *h);
 void kv_balance_view_deinit(struct kv_balance_view *v);
 
-/* rule.c */
-#define KV_RULE_KEY_MAX 96
-struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX]);
-void kv_rule_init(struct kv *kv);
-void kv_rule_of(const struct kv_loop *l, const struct kv_store *entry, struct balance_rule *out);
+/* balancer_log.c */
+/* Returns how often the entry was added: 1 if it is new. */
+uint64_t kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balancer_entry *entry);
+struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
+                                              const struct balance_step *step, const char *why);
+
+/* measure.c */
+bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now);
+void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes);
+void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */

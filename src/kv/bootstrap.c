@@ -9,8 +9,8 @@
  * it, by the node that has led the first store for a while. All members that could have created it
  * must be alive, so that two nodes do not create the same store. */
 #include "kv/bootstrap.h"
-
-#include "kv/meta_priv.h"
+#include "kv/host_priv.h"
+#include "kv/step_priv.h"
 
 /* Time after joining in which range descriptors can arrive. */
 #define GRACE_USEC (2 * USEC_SEC)
@@ -207,6 +207,6 @@ void kv_bootstrap_stores(struct kv_loop *l)
         while (kv_shard(s, (struct range_id){epoch, 0}) % kv->loop_count != l->index)
             epoch++;
         s->is_created = true;
-        kv_meta_create_store(&s->home[l->index], epoch);
+        kv_create_store(&s->home[l->index], epoch);
     }
 }

@@ -6,7 +6,7 @@
  * 2. A new voter must have been an up-to-date learner. Otherwise raft refuses the change.
  * 3. A member keeps its replica id while it stays a member. A node that joins or returns gets a new
  * id. */
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 static enum outcome outcome_of_raft(int outcome)
 {
@@ -263,10 +263,4 @@ void kv_command_finish_if_done(struct kv_replica *r)
     r->command.request = NULL;
     r->command.pending_split = NULL;
     kv_replica_answer(r, req, status);
-}
-
-/* Returns an id for a merge or a new range. It is odd, because even serials belong to restores. */
-uint64_t kv_command_new_serial(struct kv_replica *r)
-{
-    return hash_u64(kv_loop_hlc(r->loop) + hash_u64(r->tag + r->id)) | 1;
 }

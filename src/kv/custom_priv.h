@@ -25,7 +25,15 @@ struct kv_custom {
     struct kv_custom_store store[KV_STORE_MAX];
 };
 
-/* custom_row.c: what the nodes tell each other. Any loop may read it. */
+/* rule.c */
+struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX]);
+void kv_rule_init(struct kv *kv);
+void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balance_rule *out);
+/* Appends the complete rules with these changes. Returns a kv_rule_outcome. */
+must_use int kv_custom_rules(const struct kv_home *h, const struct kv_custom *c, struct str changes,
+                             struct buf *out, char out_why[KV_RULE_WHY_MAX]);
+
+/* custom_row.c */
 struct kv_custom *kv_custom_find(const struct kv *kv, struct str name);
 void kv_custom_announce(struct kv_custom *c, bool is_available);
 /* The row with the rules that were set for this store; NULL: none. */
@@ -37,10 +45,6 @@ struct str kv_custom_holder(const struct kv_home *h, unsigned duties, struct str
 /* True if this node calls c for the store. */
 bool kv_custom_runs_here(const struct kv_home *h, const struct kv_custom *c);
 void kv_custom_view_print(const struct kv_home *h, const struct balance_view *v, struct buf *out);
-
-/* rule.c. Appends the complete rules with these changes. Returns a kv_rule_outcome. */
-must_use int kv_custom_rules(const struct kv_home *h, const struct kv_custom *c, struct str changes,
-                             struct buf *out, char out_why[KV_RULE_WHY_MAX]);
 
 /* custom_host.c */
 void kv_custom_start(struct kv *kv);

@@ -12,8 +12,7 @@
  * else gets between them, such as an entry of a new leader, the cut has failed and is repeated.
  * 3. The views of all replicas of a range are equal, because they belong to the same entry. So
  * another replica can continue when a node fails. */
-#include "kv/replica_priv.h"
-
+#include "kv/step_priv.h"
 #include "kv_client/copy.h"
 
 /* Longest pause between the markers. Writes wait this long if another range does not answer. */

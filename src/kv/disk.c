@@ -1,8 +1,7 @@
 /* The state and the free space of the disk.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/disk.h"
-
 #include "engine/monitor.h"
+#include "kv/disk.h"
 #include "kv/kv_priv.h"
 
 enum kv_disk kv_store_disk(const struct kv_store *s)

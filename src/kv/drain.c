@@ -10,8 +10,8 @@
  * 2. One message visits the loops one after the other, and loop 0 checks the progress between two
  * rounds. Therefore the fields need no lock: a round reads only what loop 0 wrote before it, or
  * what it wrote itself. */
-#include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/host_priv.h"
+#include "kv/step_priv.h"
 
 #define CHECK_USEC (50 * USEC_MSEC)
 

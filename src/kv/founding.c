@@ -337,7 +337,7 @@ static void delete_replicas(struct kv_loop *l, const struct kv_founding *f)
     unsigned count = 0;
     list_each_item (r, &l->replicas, struct kv_replica, link)
         if (!r->life.is_closed && r->range_id.epoch == f->store[r->home->store->index].epoch) {
-            kv_merge_delete_replica(r);
+            kv_replica_delete_for_good(r);
             count++;
         }
     if (count > 0)

@@ -6,47 +6,17 @@
  * 2. kv_free is called after the loops have stopped. It ends all calls and closes the replicas and
  * the engine. */
 #include "kv/custom_priv.h"
-#include "kv/meta_priv.h"
+#include "kv/host_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
-#include "base/crc.h"
+#include "kv/step_priv.h"
 
 #define MEM_SEGMENT_BYTES (1u << 20) /* segment size of a log that is kept in memory */
 /* How long rows stay in memory before they are written. Most messages are delivered and
  * acknowledged within 100 ms, so their rows are deleted before they reach the disk. Those in flight
  * at each write do reach it. The cost is that a restart replays this much more of the log. */
 #define STATE_HOLD_USEC (4 * USEC_SEC)
-
-static uint64_t name_hash(struct str name)
-{
-    return hash_u64((uint64_t)crc_update(0, name.p, name.n) << 32 | name.n);
-}
-
-struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag)
-{
-    return &s->kv->loop[kv_shard_of(s, tag) % s->kv->loop_count];
-}
-
-unsigned kv_store_loop(const struct kv_store *s)
-{
-    must(s->conf.is_one_loop);
-    return kv_loop_of(s, 0)->index;
-}
-
-struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash)
-{
-    for (unsigned i = 0; i < kv->store_count; i++)
-        if (kv->store[i]->hash == hash)
-            return kv->store[i];
-    return NULL;
-}
-
-struct kv_store *kv_store_of_name(const struct kv *kv, struct str name)
-{
-    return kv_store_of_hash(kv, name_hash(name));
-}
 
 static void apply_defaults(struct kv_conf *c)
 {
@@ -84,11 +54,6 @@ static bool has_quorum(void *kv, unsigned loop)
 {
     const struct cluster_view *view = ((struct kv *)kv)->loop[loop].cluster_view;
     return view ? cluster_ranges_have_quorum(view, kv_is_ready(kv)) : kv_is_ready(kv);
-}
-
-bool kv_node_is_sick(const struct kv *kv, unsigned loop, const struct uuid *node)
-{
-    return cluster_member_has_flag(kv->loop[loop].cluster_view, node, CLUSTER_FLAG_SICK);
 }
 
 static void create_clients(struct kv *kv)
@@ -158,7 +123,7 @@ int kv_store_add(struct kv *kv, const struct kv_store_conf *conf, struct kv_stor
     s->conf.voter_count = conf->voter_count ? conf->voter_count : 3;
     str_copy(s->name, sizeof s->name, name);
     s->conf.name = s->name;
-    s->hash = name_hash(name);
+    s->hash = kv_store_hash(name);
     s->index = kv->store_count;
     s->client = kv_client_new(kv->clients, s->hash, s->conf.is_one_loop, s);
     s->home = mem_new(kv->loop_count * sizeof *s->home);
@@ -254,16 +219,16 @@ int kv_start(struct kv *kv)
     for (unsigned i = 0; i < kv->store_count && e == 0; i++)
         e = open_state(kv->store[i]);
     if (e == 0)
-        e = kv_meta_open(kv);
+        e = kv_open_replicas(kv);
     if (e != 0)
         return err_trace(e);
     kv->is_started = true;
     for (unsigned i = 0; i < kv->loop_count; i++) {
         struct kv_loop *l = &kv->loop[i];
-        kv_peer_serve(l);
+        kv_receive_init(l);
         kv_serve_init(l);
         kv_snapshot_receiver_serve(l);
-        kv_range_directory_init(l);
+        kv_watch_init(l);
         kv_upkeep_init(l);
         kv_node_heartbeat_init(l);
         kv_balance_init(l);
@@ -294,7 +259,7 @@ static void stop_serving(struct kv_loop *l)
     kv_node_heartbeat_deinit(l);
     for (unsigned k = 0; k < l->kv->store_count; k++)
         kv_safe_time_stop(&l->kv->store[k]->home[l->index]);
-    kv_range_directory_deinit(l);
+    kv_watch_deinit(l);
     kv_serve_deinit(l);
     if (l->link) {
         cluster_link_serve(l->link, CLUSTER_SERVICE_RAFT, NULL, NULL);

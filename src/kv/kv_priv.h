@@ -102,17 +102,17 @@ static inline uint32_t kv_shard(const struct kv_store *s, struct range_id id)
     return kv_shard_of(s, kv_tag(s, id));
 }
 
-/* The loop of this node that owns the range with this tag. */
-struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag);
-struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash);
-
 static inline uint64_t kv_excess(uint64_t value, uint64_t limit)
 {
     return value > limit ? value - limit : 0;
 }
 
+/* store.c */
+/* The loop of this node that owns the range with this tag. */
+struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag);
+struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash);
+bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node); /* true for this node */
+uint64_t kv_store_hash(struct str name);
+
 /* disk.c */
 enum kv_disk kv_store_disk(const struct kv_store *s);
-
-/* drain.c */
-void kv_drain_deinit(struct kv *kv);

@@ -7,8 +7,8 @@
  * 2. If a row cannot be read, only this replica stops.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
  * them. */
-#include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/host_priv.h"
+#include "kv/step_priv.h"
 
 #define UNREADABLE "its rows cannot be read"
 #define PART_BYTES (512u << 10)
@@ -164,7 +164,7 @@ static void read_part_done(struct net_worker_job *job)
     }
     if (j->result < 0) {
         r->loading.is_paused = false;
-        kv_refill_stop_applying(r, UNREADABLE);
+        kv_replica_stop(r, UNREADABLE);
         load_job_free(j);
         return;
     }
@@ -187,16 +187,6 @@ static void on_view(struct kv_state_job *view)
 static void on_view_dropped(struct kv_state_job *view)
 {
     load_job_free(container_of(view, struct load_job, view));
-}
-
-/* Queues a view or sync job behind the rows of this turn, so that it covers all applied entries. */
-void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job)
-{
-    struct kv_home *h = r->home;
-    /* Makes sure that the rows of this store are flushed at the end of the turn. */
-    (void)kv_home_batch(h);
-    job->next = h->rows.jobs;
-    h->rows.jobs = job;
 }
 
 /* Resets the machine, and returns the job that loads it. */
@@ -222,7 +212,7 @@ bool kv_load_blocking(struct kv_replica *r, int *out_error)
     int result = j->result;
     load_job_free(j);
     if (result < 0) {
-        kv_refill_stop_applying(r, UNREADABLE);
+        kv_replica_stop(r, UNREADABLE);
         *out_error = result;
         return false;
     }
@@ -243,4 +233,12 @@ void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r))
     j->view.done = on_view;
     j->view.drop = on_view_dropped;
     kv_state_submit_after_flush(r, &j->view);
+}
+
+void kv_load_drop_deferred(struct kv_replica *r)
+{
+    for (size_t i = 0; i < r->loading.deferred_count; i++)
+        mem_free(r->loading.deferred[i]);
+    r->loading.deferred = mem_free(r->loading.deferred);
+    r->loading.deferred_count = r->loading.deferred_cap = 0;
 }

@@ -10,8 +10,8 @@
  * release only what the leader's descriptor shows on all members: a member may have stalled since.
  * 5. A damaged replica keeps the entries behind its old and its new rows, as long as the disk has room. */
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 
 #define SYNC_USEC (5 * USEC_SEC) /* interval between two syncs of a store's rows, */
 #define SYNC_BYTES (64u << 20)   /* unless a log has grown by this much */
@@ -29,12 +29,6 @@ static uint64_t smaller(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-uint64_t kv_log_retention_range_bytes(const struct kv_replica *r)
-{
-    bool has_split = raft_status_get(&r->raft).base < r->log.split_index;
-    return has_split && r->log.split_bytes > r->size.bytes ? r->log.split_bytes : r->size.bytes;
-}
-
 static struct allowance allowance_of(const struct kv_replica *r)
 {
     struct kv *kv = r->loop->kv;
@@ -42,7 +36,7 @@ static struct allowance allowance_of(const struct kv_replica *r)
     struct raft_status st = raft_status_get(&r->raft);
     struct engine_log_stats all;
     engine_log_stats(kv->log, &all);
-    uint64_t range_bytes = kv_log_retention_range_bytes(r);
+    uint64_t range_bytes = kv_replica_snapshot_bytes(r);
     bool is_short = r->log.bytes < kv->conf.limits.log_bytes_max;
     bool has_room = room.for_copies > kv->reserve_bytes / 4;
     return (struct allowance){
@@ -107,7 +101,7 @@ static void measure_log(struct kv_replica *r)
     if (engine_log_group(r->loop->kv->log, r->group, &g) != 0)
         return;
     if (g.is_damaged)
-        kv_repair_report(r, "its log is damaged");
+        kv_replica_report_log(r, "its log is damaged");
     else
         r->log.bytes = g.bytes + (g.last_index - g.floor_index) * KV_LOG_ENTRY_OVERHEAD;
     engine_log_group_deinit(&g);

@@ -160,27 +160,6 @@ static inline struct kv_home *kv_home_of(const struct kv_client *c)
     return &s->home[kv_client_loop(c)];
 }
 
-int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index);
-void kv_loop_deinit(struct kv_loop *l);
-/* When kv ends: answers calls and frees replicas without another turn. */
-void kv_loop_final_flush(struct kv_loop *l);
-/* Drops jobs and views of the rows that are no longer needed. */
-void kv_loop_drop_jobs(struct kv_loop *l);
-/* After the log is closed: releases the replicas that still wait for a log write. */
-void kv_loop_drop_log_waits(struct kv_loop *l);
-void kv_loop_wake(struct kv_loop *l); /* there is work for the end of the turn */
-usec_t kv_loop_now(const struct kv_loop *l);
-usec_t kv_loop_input_now(const struct kv_loop *l); /* net_loop_input_now: for raft and leases */
-uint64_t kv_loop_hlc(struct kv_loop *l);
-
-struct engine_log_batch *kv_loop_log_batch(struct kv_loop *l, bool needs_sync); /* of this turn */
-void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq);
-void kv_log_done(void *arg, const struct engine_log_done *done, size_t count);
-
-struct engine_batch *kv_home_batch(struct kv_home *h); /* of this turn */
-void kv_home_flush(struct kv_home *h);
-void kv_state_done(void *arg, const struct engine_state_done *done, size_t count);
-
 /* A request to the engine for a view or a sync. It owns the message about the completion. */
 struct kv_state_job {
     struct net_message message;
@@ -200,20 +179,21 @@ struct kv_state_job {
     struct kv_state_job *next;
 };
 
+/* loop.c */
+/* Drops jobs and views of the rows that are no longer needed. */
+void kv_loop_drop_jobs(struct kv_loop *l);
+void kv_loop_wake(struct kv_loop *l); /* there is work for the end of the turn */
+usec_t kv_loop_now(const struct kv_loop *l);
+usec_t kv_loop_input_now(const struct kv_loop *l); /* net_loop_input_now: for raft and leases */
+uint64_t kv_loop_hlc(struct kv_loop *l);
+struct engine_log_batch *kv_loop_log_batch(struct kv_loop *l, bool needs_sync); /* of this turn */
+struct engine_batch *kv_home_batch(struct kv_home *h);                          /* of this turn */
+void kv_home_flush(struct kv_home *h);
+void kv_state_done(void *arg, const struct engine_state_done *done, size_t count);
 /* Submit a job. job->loop and job->done must be set. */
 void kv_state_view(struct kv_store *s, struct kv_state_job *job);
 void kv_state_sync(struct kv_store *s, struct kv_state_job *job);
 void kv_state_write(struct kv_store *s, struct engine_batch *b, struct kv_state_job *job);
-
-/* bootstrap.c */
-void kv_bootstrap_stores(struct kv_loop *l);
-
-/* upkeep.c */
-void kv_upkeep_init(struct kv_loop *l);
-void kv_upkeep_deinit(struct kv_loop *l);
-
-/* serve.c */
-void kv_serve_batch(void *kv, unsigned loop, struct kv_batch *b); /* from a client of this node */
-void kv_serve_request(void *kv, unsigned loop, struct kv_request *req);
-void kv_serve_init(struct kv_loop *l);
-void kv_serve_deinit(struct kv_loop *l);
+/* Submits a view or sync job after this turn's rows, so that it covers everything applied so
+ * far. */
+void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job);

@@ -10,7 +10,7 @@
  * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
  * The rows do not come from one view, so the numbers are approximate. */
-#include "kv/replica_priv.h"
+#include "kv/host_priv.h"
 
 #define PART_BYTES (2u << 20)
 #define PART_ROWS 16384

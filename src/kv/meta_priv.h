@@ -5,13 +5,26 @@
 #include "kv/loop_priv.h"
 #include "kv/span_priv.h"
 
-struct kv_replica_init;
+struct raft_config;
 
 struct kv_tombstone {
     uint64_t tag; /* of the range */
     uint64_t id;  /* replica ids up to this one must not be used on this node again */
 };
 
+struct kv_replica_init {
+    uint64_t group, id;
+    struct kv_space_map spaces; /* owned by the caller */
+    struct range_id range_id;
+    const struct range *range;        /* NULL: a snapshot will bring it */
+    const struct raft_config *config; /* configuration at `applied`; NULL: none */
+    uint64_t applied, applied_term, snapshot_index;
+    bool is_new, is_from_split, is_first;
+    const char *stop_reason; /* its rows do not fit its log; NULL: they do */
+    void *machine;           /* ownership passes to the replica; NULL: starts empty */
+};
+
+/* meta.c */
 void kv_meta_put(struct kv_replica *r, struct engine_batch *b);
 /* Stores the metadata in the log too, if it has changed: the rows may lose it. */
 void kv_meta_copy_to_log(struct kv_replica *r);
@@ -27,29 +40,15 @@ void kv_meta_put_tombstones(struct kv_home *h);
 void kv_meta_destroy_log(struct kv_home *h, uint64_t group);
 /* True if this replica was here and has been destroyed. */
 bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id);
-
-int kv_meta_open(struct kv *kv); /* opens every replica that is on the disk */
 uint64_t kv_meta_group_next(struct kv *kv);
 void kv_meta_create_group(struct kv_replica *r, bool is_first_replica);
-void kv_meta_create_store(struct kv_home *h, uint64_t epoch);
-struct kv_replica *kv_meta_create_empty(struct kv_home *h, struct range_id id, uint64_t replica_id);
 void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool has_log,
                      const char *why);
-
 /* The right half of a split. */
 void kv_meta_put_right(struct kv_replica *left, const struct range *right,
                        const struct kv_space_map *spaces, uint64_t group);
 void kv_meta_drop_right(const struct kv_replica *r, uint64_t group,
-                        const struct kv_space_map *spaces, const struct range_bounds *b);
+                        const struct kv_space_map *spaces, const struct range_bounds *bounds);
 void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_space_map *spaces,
-                        const struct range_bounds *b);
-struct kv_replica *kv_meta_create_right(struct kv_home *h, struct kv_replica_init *init);
-
-/* damaged.c */
-void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init);
-void kv_damaged_close(struct kv_replica *r); /* closes it, and puts it on the list */
-enum kv_remedy kv_damaged_remedy(const struct kv_home *h, usec_t now);
-bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
-bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
-void kv_damaged_destroy_all(struct kv_home *h);
-void kv_damaged_deinit(struct kv_home *h);
+                        const struct range_bounds *bounds);
+void kv_meta_tombstone_note(struct kv_home *h, uint64_t tag, uint64_t id);

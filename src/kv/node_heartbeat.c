@@ -13,7 +13,7 @@
  * necessary.
  * 3. Nothing else depends on these heartbeats. Leases and votes use raft's own messages. */
 #include "kv/peer_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 /* The same interval as raft's heartbeats to learners, so that both share a packet. */
 static usec_t node_heartbeat_usec(const struct kv_loop *l)

@@ -45,5 +45,5 @@ void kv_overlap_delete_merged(const struct kv_replica *r, const struct range *sn
         return;
     list_each_item (other, &r->loop->replicas, struct kv_replica, link)
         if (is_overlapping(other, r, snapshot) && !other->life.is_closed)
-            kv_merge_delete_replica(other);
+            kv_replica_delete_for_good(other);
 }

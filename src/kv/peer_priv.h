@@ -21,6 +21,7 @@ struct kv_peer { /* one loop of another node */
     } heartbeat;
 };
 
+/* peer.c */
 void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
                   enum kv_wire_frame kind, uint64_t tag, const struct raft_message *m,
                   struct str body);
@@ -33,7 +34,6 @@ struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_
 void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p);
 void kv_peer_flush(struct kv_loop *l);
 void kv_peer_deinit(struct kv_loop *l);
-void kv_peer_serve(struct kv_loop *l);
 
 /* node_heartbeat.c */
 void kv_node_heartbeat_init(struct kv_loop *l);

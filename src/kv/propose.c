@@ -4,17 +4,13 @@
  * 1. At most IN_FLIGHT_MAX proposed entries are unapplied. Further commands are queued in the next
  * entry.
  * 2. Every accepted batch is answered once, with kv_batch_done. */
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 /* If a range has this many entries that are logged but not applied, further commands wait and share
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
  * network busy. */
 #define IN_FLIGHT_MAX 2
 #define ENTRY_TIME_AGE_MAX USEC_MSEC /* the resolution of an hlc */
-/* Under backpressure of the engine, ticks are further apart, as they may delete many rows. */
-#define SLOW_TICK_PRESSURE 25
-#define SLOW_TICK_USEC (100 * USEC_MSEC)
-#define MACHINE_TICK_USEC (5 * USEC_MSEC) /* shortest interval between two ticks of a machine */
 
 void kv_propose_soon(struct kv_replica *r)
 {
@@ -112,7 +108,7 @@ void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
     if (r->proposals.tick == e) {
         r->proposals.tick = NULL;
         if (!r->life.is_closed)
-            kv_propose_tick_soon(r); /* also if raft refused the entry: the tick is still due */
+            kv_replica_tick_soon(r); /* also if raft refused the entry: the tick is still due */
     }
     if (r->command.entry == e)
         r->command.entry = NULL;
@@ -214,16 +210,52 @@ void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status
     entry_fail(r, e, status);
 }
 
-/* --- commands of the state machine */
-
-/* At the leader: schedules a tick of the machine. */
-void kv_propose_tick_soon(struct kv_replica *r)
+/* Returns the entry that this replica proposed with this index and term, or NULL. Fails earlier
+ * entries of this replica, because another leader has replaced them. */
+struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term)
 {
-    bool is_slow = engine_state_backpressure(r->home->store->state) >= SLOW_TICK_PRESSURE;
-    usec_t at = kv_loop_now(r->loop) + (is_slow ? SLOW_TICK_USEC : MACHINE_TICK_USEC);
-    if (r->is_leader_announced)
-        net_timer_set_by(r->loop->net, &r->tick, at);
+    while (!list_empty(&r->proposals.appended)) {
+        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
+        if (e->index > index)
+            return NULL;
+        if (e->index == index && e->term == term)
+            return e;
+        kv_entry_fail(r, e, e->index == index ? OUTCOME_E_LOST : OUTCOME_E_UNKNOWN);
+    }
+    return NULL;
 }
+
+/* Fails the entries that this replica proposed, up to an index, when it will never apply them
+ * itself. */
+void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status)
+{
+    while (!list_empty(&r->proposals.appended)) {
+        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
+        if (e->index > up_to)
+            return;
+        kv_entry_fail(r, e, status);
+    }
+}
+
+/* Answers the callers of an entry that this replica proposed (NULL: it did not). With read leases,
+ * a success waits until all readers have applied the entry. */
+void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum outcome status)
+{
+    if (!proposal)
+        return;
+    if (status != OUTCOME_OK) {
+        kv_entry_fail(r, proposal, status);
+        return;
+    }
+    r->proposals.in_flight_count--;
+    if (kv_lease_defer_answer(r, proposal))
+        return;
+    for (struct list *x; (x = list_pop_front(&proposal->batches));)
+        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), OUTCOME_OK);
+    kv_entry_free(r, proposal);
+}
+
+/* --- commands of the state machine */
 
 /* Lets the leader's machine propose a command of its own, for example to expire data. If it has
  * none, sleeps until the time that it names, for at most an hour. */
@@ -252,7 +284,7 @@ static void on_machine_tick(void *arg, usec_t now)
     uint64_t now_ms = hlc_ms(hlc), wait_ms = next > now_ms ? next - now_ms : 0;
     usec_t at = usec_add(now, wait_ms > 3600000 ? 3600 * USEC_SEC : wait_ms * USEC_MSEC);
     net_timer_set(r->loop->net, &r->tick,
-                  at > now + MACHINE_TICK_USEC ? at : now + MACHINE_TICK_USEC);
+                  at > now + KV_MACHINE_TICK_USEC ? at : now + KV_MACHINE_TICK_USEC);
 }
 
 void kv_propose_init(struct kv_replica *r)

@@ -8,8 +8,6 @@
  * alone are written every ten seconds if the range is busy or large or a member's lag changes, otherwise
  * every minute. This matters because each row is sent to every node of the cluster.
  * 2. Other nodes use the rows only as hints. Versions and Raft make the decisions. */
-#include "kv/peer_priv.h"
-#include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 
 #define REFRESH_USEC (10 * USEC_SEC)
@@ -241,81 +239,4 @@ bool kv_range_directory_leader_of(const struct kv_replica *r, struct range_descr
         if (route->tag == r->tag)
             leader = route->leader;
     return kv_range_directory_of_leader(r->home, r->range_id, &leader, out);
-}
-
-/* Parses the key "<store>/<range id>". Returns that store on this loop, or NULL. */
-static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row *row,
-                                     struct range_id *out_id)
-{
-    struct str rest = row->key, name;
-    if (!str_next(&rest, '/', &name) || !range_id_parse(rest, out_id))
-        return NULL;
-    struct kv_store *s = kv_store_of_name(l->kv, name);
-    return s ? &s->home[l->index] : NULL;
-}
-
-/* Updates the route of this loop's client, and the load of a follower, from a descriptor. */
-static void update_route(struct kv_loop *l, const struct cluster_row *row)
-{
-    struct range_descriptor d;
-    struct range_id id;
-    struct kv_home *h = parse_row_key(l, row, &id);
-    if (!h || range_descriptor_decode(row->value, &d) != 0 || d.version.boundary == 0 ||
-        !range_id_eq(d.id, id))
-        return;
-    struct kv_replica *r = kv_replica_find(l, kv_tag(h->store, id));
-    if (r && d.role == RANGE_ROLE_LEADER) {
-        kv_meter_follow(r, &d);
-        kv_measure_follow(r, d.bytes);
-    }
-    kv_client_update_route(h->client, &(struct kv_route_update){.id = d.id,
-                                                                .version = d.version,
-                                                                .bounds = d.bounds,
-                                                                .leader = d.leader,
-                                                                .term = d.term});
-    if (d.role == RANGE_ROLE_LEADER)
-        kv_client_update_replicas(h->client, &d);
-}
-
-/* Keeps the routes up to date with gossiped descriptors and dead nodes. */
-static void on_cluster_event(void *arg, struct cluster_view *view, const struct cluster_event *ev)
-{
-    struct kv_loop *l = arg;
-    struct range_id id;
-    bool is_relevant = !ev->row || ev->row->space == CLUSTER_SPACE_RANGE_DIRECTORY;
-    l->balance.change_count++;
-    /* writes of the nodes that cannot reach a leader wait for its transfer */
-    if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
-        kv_balance_check_at(l, kv_loop_now(l));
-    if (ev->kind == CLUSTER_EV_CHANGED && uuid_eq(&ev->member->uuid, &l->kv->conf.node))
-        kv_drain_hand_over_if_sick(l);
-    if (!is_relevant)
-        return; /* a changed rule or administrative state: the balancers check again */
-    if (ev->kind == CLUSTER_EV_ROW)
-        update_route(l, ev->row);
-    else if (ev->kind == CLUSTER_EV_ROW_GONE) {
-        struct kv_home *h = parse_row_key(l, ev->row, &id);
-        if (h && !cluster_row_find(view, CLUSTER_SPACE_RANGE_DIRECTORY, ev->row->key, NULL))
-            kv_client_remove_route(h->client, id);
-    } else if (ev->kind == CLUSTER_EV_DOWN) {
-        kv_node_heartbeat_down(l, &ev->member->uuid);
-        for (unsigned i = 0; i < l->kv->store_count; i++)
-            kv_client_node_down(l->kv->store[i]->home[l->index].client, &ev->member->uuid);
-    }
-}
-
-void kv_range_directory_init(struct kv_loop *l)
-{
-    if (l->cluster_view)
-        l->watch = cluster_watch_new(l->cluster_view,
-                                     cluster_space_bit(CLUSTER_SPACE_RANGE_DIRECTORY) |
-                                         cluster_space_bit(CLUSTER_SPACE_BALANCER_RULE) |
-                                         cluster_space_bit(CLUSTER_SPACE_SETTING),
-                                     on_cluster_event, l);
-}
-
-void kv_range_directory_deinit(struct kv_loop *l)
-{
-    if (l->watch)
-        l->watch = cluster_watch_free(l->watch);
 }

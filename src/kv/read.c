@@ -7,7 +7,7 @@
  * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large.
  * 4. The view of a scan of consecutive rows has exactly the state that the query has seen. So a missing row
  * means damage. */
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)

@@ -6,15 +6,26 @@
 
 struct range_descriptor;
 struct range;
+struct kv_replica_init;
 
 /* A member that lacks more entries is behind. One that keeps up lacks those in flight. */
 #define KV_BEHIND_ENTRIES 32u
 
+/* open.c */
+int kv_open_replicas(struct kv *kv); /* opens every replica that is on the disk */
+
+/* damaged.c */
+void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init);
+void kv_damaged_close(struct kv_replica *r); /* closes it, and puts it on the list */
+enum kv_remedy kv_damaged_remedy(const struct kv_home *h, usec_t now);
+bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
+bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
+void kv_damaged_destroy_all(struct kv_home *h);
+void kv_damaged_deinit(struct kv_home *h);
+
 /* log_retention.c */
 /* Syncs the rows of a store, and discards the log entries that no member needs. */
 void kv_log_retention_upkeep(struct kv_home *h, usec_t now);
-/* The size of the snapshots that the log can save. A member that misses a split needs both halves. */
-uint64_t kv_log_retention_range_bytes(const struct kv_replica *r);
 
 /* catch_up.c */
 void kv_catch_up_upkeep(struct kv_loop *l, usec_t now);
@@ -27,8 +38,6 @@ must_use bool kv_catch_up_has_room(struct kv_replica *r, uint64_t bytes);
 
 /* repair.c */
 void kv_repair_upkeep(struct kv_home *h, usec_t now);
-/* Reports damage in the log of a replica. */
-void kv_repair_report(struct kv_replica *r, const char *what);
 /* True while the replicas of the store are being deleted. */
 bool kv_repair_is_running(const struct kv_store *s);
 /* True if the range of this leader has a working quorum without this node. */
@@ -36,15 +45,9 @@ bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descri
 
 /* refill.c */
 void kv_refill_upkeep(struct kv_home *h, usec_t now);
-/* The replica cannot go on with its rows. May be called within its step. */
-void kv_refill_stop_applying(struct kv_replica *r, const char *why);
 /* Tells whether these rows could replace those of a damaged replica. */
 bool kv_refill_accepts(const struct kv_replica *r, const struct range *range);
 
 /* salvage.c */
 void kv_salvage_if_requested(struct kv_home *h);
 void kv_salvage_forget(struct kv *kv);
-
-/* drain.c */
-/* Transfers the leaderships of this loop while the node is sick or its disk has failed. */
-void kv_drain_hand_over_if_sick(struct kv_loop *l);

@@ -6,73 +6,29 @@
  * 3. Its old rows stay until the new ones are complete. Then it applies its own log from their index.
  * 4. It may win an election, as it may be the only one with the last entries. It then hands over to a voter
  *    with better rows. */
-#include "kv/meta_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 
 #define ASK_USEC (2 * USEC_SEC)
 #define ALONE_USEC (3 * USEC_SEC) /* a new leader knows its members and their descriptors by then */
 
 /* --- the state of the rows */
 
-static void finding_of(const struct kv_replica *r, char out[ENGINE_DAMAGE_MAX])
-{
-    if (!engine_state_is_damaged(r->home->store->state, out) &&
-        !kv_spans_have_hole(r->home->store, &r->spaces, &r->range.bounds, out))
-        str_copy(out, ENGINE_DAMAGE_MAX, str_of(r->damage.why));
-}
-
-static void rows_set(struct kv_replica *r, enum range_rows rows)
-{
-    char id[RANGE_ID_TEXT], what[ENGINE_DAMAGE_MAX];
-    bool is_news = r->damage.rows == RANGE_ROWS_INTACT && rows >= RANGE_ROWS_HOLED;
-    r->announced.is_quiet &= rows == r->damage.rows;
-    r->damage.rows = rows;
-    if (!is_news ||
-        engine_state_is_damaged(r->home->store->state, NULL)) /* repair.c reports that */
-        return;
-    range_id_format(r->range_id, id);
-    finding_of(r, what);
-    kv_counter_add(&r->loop->count.damage_count, 1);
-    log_line(r->loop->kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.damaged",
-             "range %s %s is damaged here (%s). This replica keeps its vote, and needs the rows of "
-             "an intact one",
-             r->home->store->name, id, what);
-}
-
-void kv_refill_stop_applying(struct kv_replica *r, const char *why)
-{
-    if (kv_replica_is_stopped(r))
-        return;
-    r->damage.why = why;
-    r->damage.has_whole_machine = r->loading.is_loaded && !range_serial_is_restore(r->range.frozen);
-    rows_set(r, r->spaces.space != 0 ? RANGE_ROWS_STOPPED : RANGE_ROWS_NONE);
-    r->loading.is_paused &= !r->loading.is_loaded; /* it has waited for a merge, not for a job */
-    kv_replica_set_ready(r, /*is_ready=*/false);
-    kv_replica_announce_leadership(r);
-    kv_propose_fail_queued(r, OUTCOME_E_NO_RANGE);
-    kv_apply_fail_proposals(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
-    kv_sequence_reset(r);
-    kv_read_deinit(r);
-    kv_cut_close(r);
-    kv_merge_fail_handoff(r);
-}
-
 /* The only replica of a range in a halted store still answers from its memory. */
 static void rows_update(struct kv_replica *r)
 {
     const struct kv_store *s = r->home->store;
     if (engine_state_is_halted(s->state) && raft_config_get(&r->raft)->count > 1)
-        kv_refill_stop_applying(r, "its store cannot be written");
+        kv_replica_stop(r, "its store cannot be written");
     if (kv_replica_is_stopped(r)) /* a sleeping range has no other step that tells the clients */
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_APPLIED});
     else if (kv_spans_have_hole(s, &r->spaces, &r->range.bounds, NULL))
-        rows_set(r, RANGE_ROWS_HOLED);
+        kv_replica_set_rows(r, RANGE_ROWS_HOLED);
     else
-        rows_set(r,
-                 engine_state_is_damaged(s->state, NULL) ? RANGE_ROWS_SUSPECT : RANGE_ROWS_INTACT);
+        kv_replica_set_rows(r, engine_state_is_damaged(s->state, NULL) ? RANGE_ROWS_SUSPECT
+                                                                       : RANGE_ROWS_INTACT);
 }
 
 /* --- other replicas */
@@ -189,7 +145,7 @@ void kv_refill_upkeep(struct kv_home *h, usec_t now)
         enum kv_remedy remedy = replica_upkeep(r, now);
         if (remedy > worst.remedy) {
             worst.remedy = remedy;
-            finding_of(r, worst.what);
+            kv_replica_finding(r, worst.what);
         }
         r->damage.remedy = remedy;
         is_decided &= remedy != KV_REMEDY_COPY || r->damage.alone_since == 0;

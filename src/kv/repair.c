@@ -12,10 +12,9 @@
  *
  * If a range needs the vote of this node but has an intact leader, the replicas only stop in step 2. They keep
  * their logs, and get their rows as refill.c describes. */
-#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 
 /* Two nodes that find damage at the same time know of each other by then. */
 #define ANNOUNCE_USEC CONTACT_REFUTE_USEC
@@ -26,17 +25,6 @@ enum phase { IDLE, CLOSING, CLEARING, PHASE_COUNT };
 bool kv_repair_is_running(const struct kv_store *s)
 {
     return s->repair.step % PHASE_COUNT != IDLE;
-}
-
-void kv_repair_report(struct kv_replica *r, const char *what)
-{
-    char id[RANGE_ID_TEXT], text[ENGINE_DAMAGE_MAX];
-    range_id_format(r->range_id, id);
-    snprintf(text, sizeof text, "range %s: %s", id, what);
-    if (r->life.is_closed) /* its files may have been replaced since */
-        return;
-    r->home->store->repair.has_log_damage = true;
-    engine_state_set_damaged(r->home->store->state, text);
 }
 
 /* --- the decision, on loop 0 */
@@ -168,7 +156,7 @@ static bool stop_replicas(struct kv_home *h)
         kv_snapshot_receiver_stop(r);
         if (!r->has_range)
             continue;
-        kv_refill_stop_applying(r, "its store was damaged");
+        kv_replica_stop(r, "its store was damaged");
         kv_space_map_free(&r->spaces);
         r->spaces.space = 0;
         r->damage.rows = RANGE_ROWS_NONE;

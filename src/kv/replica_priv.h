@@ -2,13 +2,13 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/copy_priv.h"
-#include "kv/lease_priv.h"
+#include "kv/backup_priv.h"
+#include "kv/requests_priv.h"
 #include "kv/loop_priv.h"
-#include "kv/merge_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/meter_priv.h"
 #include "kv/span_priv.h"
-#include "kv/status_priv.h"
+#include "kv/directory_priv.h"
 #include "kv/time_priv.h"
 #include "net/worker.h"
 #include "raft/raft.h"
@@ -16,6 +16,7 @@
 #include "range/range.h"
 
 #define KV_LOG_ENTRY_OVERHEAD 32u
+#define KV_MACHINE_TICK_USEC (5 * USEC_MSEC) /* shortest interval between two ticks of a machine */
 
 struct kv_peer;
 struct kv_snapshot_receiver;
@@ -210,22 +211,7 @@ static inline bool kv_replica_is_stopped(const struct kv_replica *r)
 }
 
 /* replica.c */
-struct kv_replica_init {
-    uint64_t group, id;
-    struct kv_space_map spaces; /* owned by the caller */
-    struct range_id range_id;
-    const struct range *range;        /* NULL: a snapshot will bring it */
-    const struct raft_config *config; /* configuration at `applied`; NULL: none */
-    uint64_t applied, applied_term, snapshot_index;
-    bool is_new, is_from_split, is_first;
-    const char *stop_reason; /* its rows do not fit its log; NULL: they do */
-    void *machine;           /* ownership passes to the replica; NULL: starts empty */
-};
-struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
-                                  struct raft_boot *boot);
-void kv_replica_step(struct kv_replica *r, struct raft_event *ev);
 void kv_replica_close(struct kv_replica *r, bool should_wipe);
-void kv_replica_reap(struct kv_replica *r); /* frees a closed replica if nothing refers to it */
 struct kv_replica *kv_replica_find(struct kv_loop *l, uint64_t tag);
 bool kv_replica_is_leader(const struct kv_replica *r);
 struct uuid kv_replica_leader(const struct kv_replica *r); /* zero: unknown */
@@ -234,60 +220,25 @@ void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out);
 void kv_replica_answer(const struct kv_replica *r, struct kv_request *req, enum outcome status);
 void kv_replica_set_ready(struct kv_replica *r, bool is_ready);
 void kv_replica_announce_leadership(struct kv_replica *r);
-
-/* propose.c */
-void kv_propose_init(struct kv_replica *r);
-void kv_propose_batch(struct kv_replica *r, struct kv_batch *b); /* ends with kv_batch_done */
-/* Proposes an entry of its own. r->command.entry points to it until it has ended. */
-void kv_propose_command(struct kv_replica *r, struct str payload);
-void kv_propose_tick_soon(struct kv_replica *r); /* lets the machine propose commands */
-void kv_propose_soon(struct kv_replica *r);      /* at the end of the turn */
-void kv_propose_soon_if_queued(struct kv_replica *r);
-void kv_propose_flush(struct kv_replica *r);
-void kv_propose_on_appended(struct kv_replica *r,
-                            const struct raft_out *out); /* by the last step */
-void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);
-void kv_entry_free(struct kv_replica *r, struct kv_entry *e); /* its batches are answered */
-void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status);
-
-/* sequence.c */
-/* Returns true if this is the next batch of its sender, and then expects the one after it. */
-bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *c);
-bool kv_sequence_is_of_former_term(const struct kv_replica *r, const struct kv_sequence *seq);
-void kv_sequence_reset(struct kv_replica *r);
-
-/* apply.c */
-void kv_apply(struct kv_replica *r, const struct raft_out *out);
-void kv_apply_fail_proposals(struct kv_replica *r, uint64_t up_to, enum outcome status);
-void kv_apply_end(struct kv_replica *r);
-void kv_apply_resume(struct kv_replica *r); /* after a pause: applies the deferred entries */
-void kv_apply_drop_deferred(struct kv_replica *r);
-
-/* read.c */
-void kv_read_init(struct kv_replica *r);
-void kv_read_start(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
-void kv_read_request_index(struct kv_replica *r); /* asks the quorum for all new reads */
-void kv_read_on_index(struct kv_replica *r, const struct raft_out *out);
-void kv_read_on_applied(struct kv_replica *r);
-void kv_read_deinit(struct kv_replica *r);   /* fails the reads that wait */
-void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
+void kv_replica_tick_soon(struct kv_replica *r); /* lets the machine propose commands */
+/* A number that is unique among ranges and over time; not 0. */
+uint64_t kv_replica_new_serial(struct kv_replica *r);
+void kv_replica_delete_for_good(struct kv_replica *r); /* its range was merged into another one */
+/* The size of the snapshots that the log can save. A member that misses a split needs both halves. */
+uint64_t kv_replica_snapshot_bytes(const struct kv_replica *r);
 
 /* load.c */
-/* Submits a view or sync job after this turn's rows, so that it covers everything applied so
- * far. */
-void kv_state_submit_after_flush(struct kv_replica *r, struct kv_state_job *job);
+void kv_load_drop_deferred(struct kv_replica *r);
 must_use bool kv_load_blocking(struct kv_replica *r, int *out_error);
-void kv_load_begin(struct kv_replica *r, void (*fn)(struct kv_replica *r));
+void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r));
 /* Ends a load. Also called directly for a machine that already has all rows. */
-void kv_load_finish(struct kv_replica *r, void (*fn)(struct kv_replica *r));
+void kv_load_finish(struct kv_replica *r, void (*done)(struct kv_replica *r));
 
-/* measure.c */
-bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now);
-void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes);
-void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */
-
-/* command.c */
-void kv_command_run(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
-void kv_command_finish_if_done(struct kv_replica *r);
-/* A number that is unique among ranges and over time; not 0. */
-uint64_t kv_command_new_serial(struct kv_replica *r);
+/* safe_time.c */
+void kv_safe_time_init(struct kv_home *h);
+void kv_safe_time_start(struct kv_home *h);
+void kv_safe_time_stop(struct kv_home *h);
+void kv_safe_time_on_read_index(struct kv_replica *r, const struct raft_read_done *read);
+void kv_safe_time_on_applied(struct kv_replica *r);
+void kv_safe_time_on_heartbeat(struct kv_replica *r); /* its leader has sent a message */
+void kv_safe_time_reset(struct kv_replica *r);        /* its machine is no longer complete */

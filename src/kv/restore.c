@@ -6,7 +6,6 @@
  * 2. BEGIN gives the replica a new space. END loads the machine from its rows, as after a snapshot.
  * 3. A node of an older version does not know these entries. The caller checks that there is none. */
 #include "kv/replica_priv.h"
-
 #include "kv_client/copy.h"
 
 /* Deletes the rows of the range, and gives it a new, empty space in the engine. */

@@ -12,7 +12,7 @@
  * changes.
  * 4. A sick node does not ask, because writes would wait for its lease. Its time is zero.
  * 5. Neither does a replica that hears no leader, such as a learner that can only send. */
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 static bool is_sick(const struct kv_loop *l)
 {

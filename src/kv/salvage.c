@@ -5,9 +5,10 @@
  *    and applies the rest of its log. A crash before the switch changes nothing.
  * 2. The new rows have a higher salvage number, and so have the entries that are proposed on them. A replica
  *    with other rows, such as one that returns, stops at the first of these and gets a refill. */
+#include "kv/host_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 
 #define PART_BYTES (1u << 20)
 #define QUEUES_BYTES_MAX 32768u
@@ -318,7 +319,7 @@ static void salvage_begin(struct kv_replica *r)
         return;
     }
     struct salvage *s = mem_new(sizeof *s);
-    kv_refill_stop_applying(r, "its salvage has not ended");
+    kv_replica_stop(r, "its salvage has not ended");
     r->damage.is_salvaging = true;
     r->life.ref_count++;
     r->loop->kv->salvage.running_count++;

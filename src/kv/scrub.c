@@ -1,7 +1,6 @@
 /* Checks the log and the stores of this node, file by file.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/scrub.h"
-
 #include "kv/kv_priv.h"
+#include "kv/scrub.h"
 
 #define UPKEEP_ROUNDS_USEC (3 * USEC_SEC)
 #define RETIRE_SEC_MAX 60u

@@ -5,7 +5,8 @@
  * only for other replies, which are sent or fail in bounded time. The queries of this node are
  * charged by their callers. */
 #include "base/budget.h"
-#include "kv/replica_priv.h"
+#include "kv/host_priv.h"
+#include "kv/step_priv.h"
 
 #define REPLY_BYTES_MAX (16u << 20)  /* of the large replies that one loop prepares at a time */
 #define BACKLOG_BYTES_MAX (2u << 20) /* unsent output of a link, above which its queries wait */

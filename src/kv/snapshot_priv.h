@@ -10,6 +10,14 @@
 struct raft_message;
 struct range;
 
+struct kv_new_rows {
+    uint64_t space; /* a provisional one */
+    uint64_t index, term;
+    const struct range *range;
+    const struct raft_config *config;
+    bool keeps_log; /* raft_can_reapply holds; otherwise raft installs a snapshot */
+};
+
 /* snapshot_sender.c */
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer);
 /* Sends the rows to a damaged member, if they are fit. Any replica can. */
@@ -31,13 +39,6 @@ void kv_snapshot_receiver_add_progress(const struct kv_replica *r, struct kv_cat
 void kv_snapshot_receiver_stop(struct kv_replica *r); /* the replica is closed */
 
 /* switch.c */
-struct kv_new_rows {
-    uint64_t space; /* a provisional one */
-    uint64_t index, term;
-    const struct range *range;
-    const struct raft_config *config;
-    bool keeps_log; /* raft_can_reapply holds; otherwise raft installs a snapshot */
-};
 /* Replaces the rows of a replica. When `synced` is done, the caller must call kv_load_begin. */
 void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
                     struct kv_state_job *synced);

@@ -15,9 +15,10 @@
  * 5. A refill (refill.c) is not resumed, and raft goes on meanwhile.
  *
  * The memory contains at most the stream's window, the rows between two checksums, and one row. */
+#include "kv/host_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 #include "kv/wire_priv.h"
 
 #define ROW_BYTES_MAX (64u << 20)

@@ -11,8 +11,9 @@
  * 3. All streams of a node together send at most snapshot_bytes_per_sec.
  *
  * The memory contains at most the stream's window. */
-#include "kv/replica_priv.h"
+#include "kv/host_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 #include "kv/wire_priv.h"
 
 #define PACE_USEC (20 * USEC_MSEC) /* the streams together may send this far ahead of the rate */

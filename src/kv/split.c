@@ -11,10 +11,10 @@
  * 3. If the machine can be split in memory (range/machine.h), the left half continues at once, and
  * the right half is ready as soon as it exists. Otherwise both machines are loaded again. Until
  * then neither half is ready, and new entries of the left half wait. */
-#include "kv/meta_priv.h"
+#include "kv/host_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/step_priv.h"
 
 /* --- preparation */
 
@@ -38,7 +38,7 @@ static struct range_id new_range_id(struct kv_replica *r, struct str key)
 {
     const struct kv_store *s = r->home->store;
     unsigned loop_count = r->loop->kv->loop_count;
-    struct range_id id = {r->range_id.epoch, kv_command_new_serial(r)};
+    struct range_id id = {r->range_id.epoch, kv_replica_new_serial(r)};
     if (s->conf.is_one_loop || !str_eq(key, buf_str(&r->meter.split_key)))
         return id;
     /* The left half uses the next loops for its own parts. */
@@ -186,7 +186,7 @@ static void on_right_half(struct net_loop *here, struct net_message *message)
     else if (existing)
         kv_meta_drop_right(existing, half->init.group, &half->init.spaces, &half->range.bounds);
     else {
-        struct kv_replica *r = kv_meta_create_right(half->home, &half->init);
+        struct kv_replica *r = kv_create_right(half->home, &half->init);
         r->life.should_campaign = half->is_leader;
         r->catch_up.is_returning = half->is_returning;
         r->life.split_at = kv_loop_now(r->loop);
@@ -267,7 +267,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     half->load = kv_meter_split(&r->meter, right->bounds.start);
     half->is_returning = r->catch_up.is_returning;
     half->bytes = r->size.bytes;
-    r->log.split_bytes = kv_log_retention_range_bytes(r);
+    r->log.split_bytes = kv_replica_snapshot_bytes(r);
     r->log.split_index = r->applied.index;
     half->init = (struct kv_replica_init){.group = group,
                                           .id = r->id,

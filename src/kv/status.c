@@ -6,7 +6,8 @@
  * 2. For ranges with a local replica, the replica's data is used. For other ranges, the leader's
  * descriptor is used, which can be as old as the last gossip. */
 #include "cluster/admin_state.h"
-#include "kv/replica_priv.h"
+#include "kv/custom_priv.h"
+#include "kv/host_priv.h"
 
 /* The status of one range, and the memory of its strings. */
 struct item {
@@ -29,14 +30,6 @@ struct report {
     size_t count, cap;
     unsigned voters_configured[KV_STORE_MAX]; /* by store index */
 };
-
-bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node)
-{
-    if (!l->cluster_view)
-        return uuid_eq(node, &l->kv->conf.node);
-    const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
-    return m && (m->state == CLUSTER_ST_ALIVE || m->state == CLUSTER_ST_SUSPECT);
-}
 
 /* During a joint change, the old and the new voters decide separately (Raft thesis 4.3). */
 static bool is_voter_in(const struct kv_member *m, bool in_next)

@@ -1,7 +1,6 @@
 /* Switches a replica to other rows, with one batch.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/meta_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
 
 void kv_switch_abandon(const struct kv_store *s, uint64_t space)
 {
@@ -19,7 +18,7 @@ static void prepare_replay(struct kv_replica *r)
     r->applied.boot_commit = st.commit;
     r->applied.durable = st.base;
     r->applied.syncing = 0;
-    kv_apply_fail_proposals(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
+    kv_propose_fail_appended(r, UINT64_MAX, OUTCOME_E_UNKNOWN);
     kv_cut_close(r);
 }
 
@@ -47,7 +46,7 @@ void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
     struct kv_store *store = r->home->store;
     struct engine_batch *b = engine_batch_new();
     kv_home_flush(r->home);
-    kv_apply_fail_proposals(r, rows->index, OUTCOME_E_UNKNOWN);
+    kv_propose_fail_appended(r, rows->index, OUTCOME_E_UNKNOWN);
     if (r->has_range) {
         kv_replica_set_ready(r, /*is_ready=*/false);
         kv_spans_drop(&r->spaces, &r->range.bounds, b);
@@ -61,7 +60,7 @@ void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
     r->loading.is_paused = true;
     r->announced.is_quiet = false;
     memset(&r->damage, 0, sizeof r->damage);
-    kv_apply_drop_deferred(r); /* these entries belong to the former rows */
+    kv_load_drop_deferred(r); /* these entries belong to the former rows */
     describe(r, rows);
     engine_batch_settle(b, rows->space);
     kv_meta_put(r, b);

@@ -4,10 +4,9 @@
  * 1. Decoding returns what was encoded. Unknown tags are skipped. A record with another kind or
  * version, or with an invalid value, is refused.
  * 2. Decoding allocates no memory and checks every length. */
-#include "kv/wire_priv.h"
-
 #include "base/crc.h"
 #include "codec/layout.h"
+#include "kv/wire_priv.h"
 
 enum {
     KIND_ENSURE = 36,

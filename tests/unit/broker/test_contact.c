@@ -5,7 +5,7 @@
 #include "cluster/link_priv.h"
 #include "directory/directory_priv.h"
 #include "kv/kv_priv.h"
-#include "kv/lease_priv.h"
+#include "kv/requests_priv.h"
 #include "kv/loop_priv.h"
 #include "stores/stores_priv.h"
 

@@ -23,6 +23,12 @@ struct kv_merging {
     bool is_merged;   /* no replica of this range will be needed again */
 };
 
+enum kv_overlap {
+    KV_OVERLAP_NONE,
+    KV_OVERLAP_MERGED, /* only with replicas of ranges that were merged into the snapshot's range */
+    KV_OVERLAP_BLOCKED, /* another replica must catch up first, or the snapshot is outdated */
+};
+
 /* split.c */
 bool kv_split_run(struct kv_replica *r, const struct kv_request *req);
 void kv_split_prepare(struct kv_replica *r); /* a member prepares for the split of its range */
@@ -38,6 +44,8 @@ bool kv_merge_poll_freeze(struct kv_replica *r, struct kv_request *req, enum out
 void kv_merge_thaw(struct kv_replica *r, struct kv_request *req);
 /* If this replica leads: takes the next step of a running merge. */
 void kv_merge_continue(struct kv_replica *r);
+
+/* handoff.c */
 /* Called before a COMMIT is applied. True: it must wait for the rows of the mergee. */
 bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *entry);
 void kv_merge_apply(struct kv_replica *r);
@@ -45,19 +53,13 @@ void kv_merge_apply(struct kv_replica *r);
 void kv_merge_hand_off(struct kv_replica *r);
 void kv_merge_fail_handoff(struct kv_replica *r); /* the replica ended without a handover */
 void kv_merge_on_machine_released(void *machine, void *arg);
-void kv_merge_close_orphan(struct kv_replica *r);
-void kv_merge_delete_replica(struct kv_replica *r); /* its range was merged into another one */
 void kv_handoff_free(struct kv_handoff *h);
 
-/* overlap.c */
-enum kv_overlap {
-    KV_OVERLAP_NONE,
-    KV_OVERLAP_MERGED, /* only with replicas of ranges that were merged into the snapshot's range */
-    KV_OVERLAP_BLOCKED, /* another replica must catch up first, or the snapshot is outdated */
-};
+/* orphan.c */
+void kv_merge_close_orphan(struct kv_replica *r);
 
+/* overlap.c */
 /* Tells whether other replicas of this node have keys of a snapshot for r. */
 enum kv_overlap kv_overlap_of_snapshot(const struct kv_replica *r, const struct range *snapshot);
-
 /* With KV_OVERLAP_MERGED, closes those replicas. They are gone at the end of the turn. */
 void kv_overlap_delete_merged(const struct kv_replica *r, const struct range *snapshot);

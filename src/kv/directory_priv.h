@@ -13,8 +13,6 @@ struct kv_announced {
 };
 
 /* range_directory.c */
-void kv_range_directory_init(struct kv_loop *l);
-void kv_range_directory_deinit(struct kv_loop *l);
 /* Tells the clients of all loops about the replica; fn as in
  * kv_client_update_route_on_all_loops. */
 void kv_range_directory_update_routes(struct kv_replica *r, bool is_gone,
@@ -35,12 +33,3 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
 void kv_range_directory_members(const struct kv_replica *r, struct range_descriptor *out);
 /* True if this node reaches some live node only through others. */
 bool kv_loop_is_apart(const struct kv_loop *l);
-
-/* status.c */
-bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node); /* true for this node */
-/* The members of the replica's configuration. Returns their number. */
-unsigned kv_status_members(const struct kv_replica *r, struct kv_member out[KV_MEMBER_MAX]);
-/* True if no more than half of the voters are alive, in the current or in the next configuration.
- * *out then names the missing ones. */
-bool kv_status_no_quorum(const struct kv_loop *l, const struct kv_member *m, unsigned count,
-                         struct buf *out);

@@ -1,0 +1,71 @@
+/* State machines that are read on every node: how current they are, and which proposals wait for
+ * them.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "kv/loop_priv.h"
+#include "base/list.h"
+#include "net/loop.h"
+
+struct kv_entry;
+struct kv_home;
+struct kv_replica;
+struct raft_out;
+
+/* A replica's ReadIndex request to its leader, and what is known from the last answer. */
+struct kv_safe_time {
+    uint64_t ctx, index; /* id of the pending request, and the index in its answer; 0: none */
+    usec_t requested_at;
+    usec_t at; /* the machine contains everything that was committed before */
+};
+
+struct kv_lease {
+    struct kv_lease_holder *reader; /* leader: the known readers */
+    size_t count, cap;
+    struct list unanswered; /* entries that are applied here but not answered */
+    struct net_timer timer;
+    uint64_t reported, reported_term; /* follower: applied index that this term's leader knows */
+};
+
+/* propose.c */
+void kv_propose_init(struct kv_replica *r);
+void kv_propose_batch(struct kv_replica *r, struct kv_batch *b); /* ends with kv_batch_done */
+/* Proposes an entry of its own. r->command.entry points to it until it has ended. */
+void kv_propose_command(struct kv_replica *r, struct str payload);
+void kv_propose_soon(struct kv_replica *r); /* at the end of the turn */
+void kv_propose_soon_if_queued(struct kv_replica *r);
+void kv_propose_flush(struct kv_replica *r);
+void kv_propose_on_appended(struct kv_replica *r,
+                            const struct raft_out *out); /* by the last step */
+void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);
+void kv_entry_free(struct kv_replica *r, struct kv_entry *e); /* its batches are answered */
+void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status);
+void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status);
+struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term);
+void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum outcome status);
+
+/* sequence.c */
+/* Returns true if this is the next batch of its sender, and then expects the one after it. */
+bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *seq);
+bool kv_sequence_is_of_former_term(const struct kv_replica *r, const struct kv_sequence *seq);
+void kv_sequence_reset(struct kv_replica *r);
+
+/* read.c */
+void kv_read_init(struct kv_replica *r);
+void kv_read_start(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
+void kv_read_request_index(struct kv_replica *r); /* asks the quorum for all new reads */
+void kv_read_on_index(struct kv_replica *r, const struct raft_out *out);
+void kv_read_on_applied(struct kv_replica *r);
+void kv_read_deinit(struct kv_replica *r);   /* fails the reads that wait */
+void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
+
+/* lease.c */
+void kv_lease_init(struct kv_replica *r);
+void kv_lease_deinit(struct kv_replica *r);
+void kv_lease_on_elected(struct kv_replica *r);
+/* True: the entry is answered later, when all readers have applied it. */
+bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e);
+void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ was answered */
+void kv_lease_report_applied(
+    struct kv_replica *r); /* tells the leader which entries are applied here */
+void kv_lease_reader_applied(struct kv_replica *r, uint64_t reader, uint64_t applied);

@@ -1,0 +1,211 @@
+/* Runs one replica: raft makes the decisions, and this file carries them out.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Only kv_replica_step calls raft_step, and never nested. The effects of a step are carried out in this order:
+ * persist, send, apply, fetch, reads, timer. */
+#include "base/mem.h"
+#include "kv/peer_priv.h"
+#include "kv/snapshot_priv.h"
+#include "kv/step_priv.h"
+
+/* Duration of the urgent election after a split; then normal elections suffice. */
+#define URGENT_USEC USEC_SEC
+/* Retry interval. It is short, because a new range without a leader accepts no writes. */
+#define URGENT_RETRY_USEC (5 * USEC_MSEC)
+
+static void replica_send(struct kv_replica *r, const struct raft_out *out)
+{
+    const struct raft_config *c = raft_config_get(&r->raft);
+    uint32_t shard = kv_shard(r->home->store, r->range_id);
+    for (size_t i = 0; i < out->message_count; i++) {
+        const struct raft_message *m = &out->message[i];
+        if (m->type == RAFT_MSG_SNAPSHOT) {
+            kv_snapshot_sender_set_message(r, m);
+            continue;
+        }
+        const struct raft_member *to = raft_config_find(c, m->to);
+        if (!to && r->applied.config)
+            to = raft_config_find(r->applied.config, m->to);
+        /* Not a member: answer the sender of the message. */
+        const struct uuid *node = to ? &to->store : r->loop->step.from;
+        /* With read leases, answers to writes wait until the followers have applied them. */
+        if (node && m->type == RAFT_MSG_COMMIT && !r->home->store->conf.has_safe_time)
+            kv_peer_send_commit(r, node, m);
+        else if (node)
+            kv_peer_send(r->loop, node, shard, KV_WIRE_FRAME_RAFT, r->tag, m, STR(""));
+        if (m->type == RAFT_MSG_READ_REPLY && !m->is_refused)
+            kv_lease_grant(r, m->to);
+    }
+}
+
+/* Tells the rest of kv about a changed role, configuration or bounds. */
+static void replica_changed(struct kv_replica *r, uint32_t changed)
+{
+    if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG))
+        r->is_route_dirty = true;
+    if (changed & (RAFT_CH_ROLE | RAFT_CH_CONFIG | RAFT_CH_QUIET))
+        kv_node_heartbeat_update_watches(r);
+    kv_replica_announce_leadership(r);
+    if ((changed & RAFT_CH_ROLE) && kv_replica_is_leader(r))
+        kv_lease_on_elected(r);
+    if ((changed & RAFT_CH_ROLE) && !kv_replica_is_leader(r)) {
+        kv_snapshot_sender_stop(r);
+        kv_propose_fail_queued(r, OUTCOME_E_NO_LEADER);
+    }
+    kv_command_finish_if_done(r);
+    if (r->is_route_dirty) {
+        r->is_route_dirty = false;
+        kv_meta_copy_to_log(r);
+        kv_range_directory_update_routes(r, /*is_gone=*/false, NULL, NULL);
+        kv_range_directory_put(r, changed & RAFT_CH_ROLE);
+    }
+    if (changed & RAFT_CH_DIVERGED)
+        log_line(r->loop->kv->conf.log, LOG_LEVEL_ERROR, "kv.replica.diverged",
+                 "most replicas of a range of %s have lost their last entries in a crash, and "
+                 "their leader continued without these entries. This replica is replaced by a copy "
+                 "of the leader's",
+                 r->home->store->name);
+    if (changed & (RAFT_CH_REMOVED | RAFT_CH_DIVERGED))
+        kv_replica_close(r, true);
+}
+
+/* True while the right half of a split repeats its election, on the node that led the range. The
+ * other members create their right half slightly later. */
+static bool is_urgent_campaign(const struct kv_replica *r)
+{
+    return r->life.should_campaign && r->raft.role == RAFT_PRECANDIDATE &&
+           kv_loop_now(r->loop) < usec_add(r->life.split_at, URGENT_USEC);
+}
+
+static void arm_raft_timer(struct kv_replica *r)
+{
+    usec_t at = raft_deadline(&r->raft);
+    if (is_urgent_campaign(r))
+        at = usec_min(at, usec_add(kv_loop_now(r->loop), URGENT_RETRY_USEC));
+    net_timer_set(r->loop->net, &r->timer, at);
+}
+
+/* Gives one event to raft and carries out the effects: persist, send, apply, fetch, reads,
+ * timer. */
+static void step_once(struct kv_replica *r, struct raft_event *ev)
+{
+    struct kv_loop *l = r->loop;
+    struct raft_out *out = &l->step.out;
+
+    must(!l->step.is_running);
+    l->step.is_running = true;
+    raft_out_reset(out);
+    ev->now = kv_loop_input_now(l);
+    raft_step(&r->raft, ev, out);
+    if (ev->kind == RAFT_EV_PROPOSE)
+        kv_propose_on_appended(r, out);
+    if (ev->kind != RAFT_EV_APPLIED)
+        r->last.outcome = out->outcome;
+    if (ev->kind == RAFT_EV_CONF || ev->kind == RAFT_EV_TRANSFER || ev->kind == RAFT_EV_RECOVER) {
+        r->last.command = out->outcome;
+        r->last.command_index = out->index;
+    }
+    kv_log_persist(r, &out->persist);
+    replica_send(r, out);
+    kv_apply(r, out);
+    kv_log_fetch(r, out);
+    r->snapshot.is_wanted = r->snapshot.is_wanted || out->install.from != 0;
+    for (size_t i = 0; i < out->snapshot_count; i++)
+        kv_snapshot_sender_start(r, out->snapshot[i]);
+    kv_read_on_index(r, out);
+    replica_changed(r, out->changed);
+    if (!r->life.is_closed) /* otherwise the timer would fire after the replica is freed */
+        arm_raft_timer(r);
+    l->step.is_running = false;
+}
+
+/* Raft would otherwise keep the entries in memory, and soon accept no more. */
+static void skip_entries(struct kv_replica *r)
+{
+    struct raft_status st = raft_status_get(&r->raft);
+    for (; st.applied < st.applying && !r->life.is_closed; st = raft_status_get(&r->raft))
+        step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = st.applying});
+}
+
+/* Gives an event to raft, reports the entries that this applied, and continues the work that waited
+ * for them. */
+void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
+{
+    must(!r->life.is_ended);
+    step_once(r, ev);
+    while (r->applied.is_unreported && !r->life.is_closed) {
+        r->applied.is_unreported = false;
+        step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
+    }
+    if (kv_replica_is_stopped(r))
+        skip_entries(r);
+    kv_propose_soon_if_queued(r);
+    kv_read_on_applied(r);
+    kv_safe_time_on_applied(r);
+    kv_lease_report_applied(r);
+    kv_merge_continue(r);
+    kv_merge_hand_off(r);
+}
+
+static void on_raft_timer(void *arg, usec_t now)
+{
+    struct kv_replica *r = arg;
+    (void)now;
+    bool is_unwatched = kv_replica_is_leader(r) && !kv_node_heartbeat_check_members(r);
+    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TICK, .is_unwatched = is_unwatched});
+    if (!r->life.is_closed && is_urgent_campaign(r))
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
+}
+
+/* Creates a replica in memory and starts its raft. The caller fills in the log's state in *boot,
+ * and loads the machine afterwards. */
+struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
+                                  struct raft_boot *boot)
+{
+    struct kv_replica *r = mem_new(sizeof *r);
+    struct kv_loop *l = home->loop;
+    struct list *heads[] = {&r->snapshot.senders, &r->applied.link, &r->link,
+                            &r->log.persisted_link, &r->life.link};
+    for (size_t i = 0; i < countof(heads); i++)
+        list_init(heads[i]);
+    r->home = home;
+    r->loop = l;
+    r->range_id = init->range_id;
+    r->tag = kv_tag(home->store, init->range_id);
+    r->group = init->group;
+    r->id = init->id;
+    r->spaces = kv_space_map_dup(&init->spaces);
+    r->applied.index = init->applied;
+    r->applied.term = init->applied_term;
+    r->snapshot.index = init->snapshot_index;
+    r->applied.config = init->config ? raft_config_dup(init->config) : NULL;
+    if (init->range) {
+        r->range = *init->range;
+        r->range.bounds = range_bounds_dup(&init->range->bounds);
+        r->has_range = true;
+        r->machine = init->machine ? init->machine
+                                   : home->store->conf.ops->new (home->store->conf.machine_conf);
+    }
+    kv_read_init(r);
+    kv_lease_init(r);
+    net_timer_init(&r->timer, on_raft_timer, r);
+    kv_propose_init(r);
+    boot->id = r->id;
+    boot->now = kv_loop_input_now(l);
+    boot->seed = rng_u64(&l->rng);
+    boot->is_new = init->is_new;
+    boot->applied = r->applied.index;
+    boot->config = r->applied.config;
+    raft_init(&r->raft, &l->kv->raft_conf, boot);
+    /* Later rows may not be on the disk yet if the last process was killed. */
+    r->applied.durable = raft_status_get(&r->raft).base;
+    r->applied.boot_commit = raft_status_get(&r->raft).commit;
+    list_push_back(&l->replicas, &r->link);
+    map_put(&l->replica, r->tag, r);
+    r->is_route_dirty = true;
+    r->catch_up.is_returning = !init->is_new;
+    arm_raft_timer(r);
+    atomic_fetch_add_explicit(&l->count.replica_count, 1, memory_order_relaxed);
+    atomic_fetch_add_explicit(&home->store->replica_count, 1, memory_order_relaxed);
+    return r;
+}
