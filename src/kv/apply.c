@@ -202,7 +202,7 @@ static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
         kv_home_flush(r->home);
     r->applied.is_unreported = true;
     if (r->loading.needs_reload && !r->loading.is_paused)
-        kv_load_begin(r, NULL);
+        kv_load_begin(r);
     r->loading.needs_reload = false;
 }
 

@@ -1,6 +1,5 @@
 /* Tracks the replicas of this node that are behind their leaders, and finds room for their snapshots.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"

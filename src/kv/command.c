@@ -50,6 +50,7 @@ static void set_running(struct kv_replica *r, struct kv_request *req)
 {
     r->command.request = req;
     list_del(&req->link);
+    kv_command_finish_if_done(r);
 }
 
 /* True if a majority of the voters is alive. Then a recovery is refused, because it would create a
@@ -85,14 +86,13 @@ static void run_config(struct kv_replica *r, struct kv_request *req, bool is_rec
         kv_replica_answer(r, req, OUTCOME_E_CONFLICT);
         return;
     }
-    kv_replica_step(r, &ev);
-    if (r->last.command != RAFT_OK) {
-        kv_replica_answer(r, req, outcome_of_raft(r->last.command));
+    struct kv_step_result result = kv_replica_step(r, &ev);
+    if (result.outcome != RAFT_OK) {
+        kv_replica_answer(r, req, outcome_of_raft(result.outcome));
         return;
     }
-    r->command.index = r->last.command_index;
+    r->command.index = result.index;
     set_running(r, req);
-    kv_command_finish_if_done(r);
 }
 
 static void run_transfer(struct kv_replica *r, struct kv_request *req)
@@ -114,13 +114,13 @@ static void run_transfer(struct kv_replica *r, struct kv_request *req)
         kv_replica_answer(r, req, OUTCOME_E_CONFLICT); /* it would hand the leadership back */
         return;
     }
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = m->id});
-    if (r->last.command != RAFT_OK) {
-        kv_replica_answer(r, req, outcome_of_raft(r->last.command));
+    struct kv_step_result result =
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TRANSFER, .peer = m->id});
+    if (result.outcome != RAFT_OK) {
+        kv_replica_answer(r, req, outcome_of_raft(result.outcome));
         return;
     }
     set_running(r, req);
-    kv_command_finish_if_done(r);
 }
 
 /* True if a majority of voters, not counting `without`, has everything up to index.
@@ -157,7 +157,6 @@ static void run_await_quorum(struct kv_replica *r, struct kv_request *req)
     }
     r->command.index = raft_status_get(&r->raft).commit;
     set_running(r, req);
-    kv_command_finish_if_done(r);
 }
 
 /* Starts a split, merge or freeze. */
@@ -172,7 +171,6 @@ static void run_bounds_change(struct kv_replica *r, struct kv_request *req)
         return;
     }
     set_running(r, req);
-    kv_command_finish_if_done(r);
 }
 
 /* Starts a command of an operator or balancer. A replica runs one at a time, and only RECOVER runs

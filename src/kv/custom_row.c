@@ -52,6 +52,8 @@ struct enabled {
     size_t at;
     struct str name;
     unsigned duties;
+    unsigned taken; /* the duties of those that run, up to this one */
+    bool runs;
     struct uuid node; /* runs it */
 };
 
@@ -64,9 +66,15 @@ static bool enabled_next(const struct kv_home *h, struct enabled *e)
         if (str_eq(name, e->name) || row->value.n == 0)
             continue;
         const struct cluster_row *rules = kv_custom_rules_row(h, name);
-        *e = (struct enabled){e->at, name, (uint8_t)row->value.p[0], row->owner};
-        if (rules && balance_custom_is_enabled(rules->value))
-            return true;
+        e->name = name;
+        if (!rules || !balance_custom_is_enabled(rules->value))
+            continue;
+        e->duties = (uint8_t)row->value.p[0];
+        e->node = row->owner;
+        e->runs = !(e->taken & e->duties); /* otherwise an earlier one has a duty of it (rule 3) */
+        if (e->runs)
+            e->taken |= e->duties;
+        return true;
     }
     return false;
 }
@@ -75,7 +83,7 @@ unsigned kv_custom_duties(const struct kv_home *h)
 {
     unsigned duties = 0;
     for (struct enabled e = {0}; enabled_next(h, &e);)
-        duties |= duties & e.duties ? 0 : e.duties;
+        duties = e.taken;
     return duties;
 }
 
@@ -89,10 +97,9 @@ struct str kv_custom_holder(const struct kv_home *h, unsigned duties, struct str
 
 bool kv_custom_runs_here(const struct kv_home *h, const struct kv_custom *c)
 {
-    unsigned taken = 0;
-    for (struct enabled e = {0}; enabled_next(h, &e); taken |= taken & e.duties ? 0 : e.duties)
+    for (struct enabled e = {0}; enabled_next(h, &e);)
         if (str_eq(e.name, str_of(c->conf.name)))
-            return !(taken & e.duties) && uuid_eq(&e.node, &c->kv->conf.node);
+            return e.runs && uuid_eq(&e.node, &c->kv->conf.node);
     return false;
 }
 

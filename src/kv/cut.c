@@ -12,7 +12,7 @@
  * else gets between them, such as an entry of a new leader, the cut has failed and is repeated.
  * 3. The views of all replicas of a range are equal, because they belong to the same entry. So
  * another replica can continue when a node fails. */
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 #include "kv_client/copy.h"
 
 /* Longest pause between the markers. Writes wait this long if another range does not answer. */
@@ -238,7 +238,7 @@ static void on_pause_timeout(void *arg, usec_t now)
     struct kv_replica *r = arg;
     (void)now;
     pause_end(r);
-    kv_command_finish_if_done(r);
+    kv_replica_report(r, KV_EVENT_COMMAND);
 }
 
 /* Between the two markers of a backup, the leader proposes no entry except the second marker. */

@@ -8,7 +8,6 @@
  * and copied again.
  *
  * A node without a cluster has no other copy. It refuses to start instead (meta.c). */
-#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/replica_priv.h"
 

@@ -12,7 +12,6 @@
  * 3. Nodes of older versions use the oldest epoch of each store, and cannot count items. So a node does
  * the same beside them. */
 #include "base/hex.h"
-#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
 #define PREFIX "founding/"

@@ -1,11 +1,13 @@
 /* On every member: the mergee hands its rows to the merger (merge.c, 2).
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 /* Goes from the merger's loop to the mergee's loop and back, and transfers the mergee's rows. */
 struct kv_handoff {
     struct net_message message;
+    struct list link;
+    bool is_answer;
     struct kv_store *store;
     struct kv_loop *merger_loop;
     uint64_t merger_tag, commit_index;          /* index of COMMIT in the merger's log */
@@ -16,7 +18,7 @@ struct kv_handoff {
     struct range_bounds bounds; /* owned if is_found */
 };
 
-void kv_handoff_free(struct kv_handoff *h)
+static void handoff_free(struct kv_handoff *h)
 {
     if (!h)
         return;
@@ -26,71 +28,23 @@ void kv_handoff_free(struct kv_handoff *h)
     mem_free(h);
 }
 
-/* Deletes the mergee's log after the batch that reassigns its rows is on the disk. */
-struct wipe_job {
-    struct kv_state_job job;
-    uint64_t group;
-};
-
-/* The mergee's metadata is gone from the disk, so its log can be deleted too. */
-static void on_metadata_deleted(struct kv_state_job *job)
-{
-    struct wipe_job *w = container_of(job, struct wipe_job, job);
-    engine_log_put_destroy(kv_loop_log_batch(job->loop, /*needs_sync=*/true), w->group);
-    kv_loop_wake(job->loop);
-    mem_free(w);
-}
-
-static void on_wipe_dropped(struct kv_state_job *job)
-{
-    /* The next start finds a group with a tombstone and deletes it. */
-    mem_free(container_of(job, struct wipe_job, job));
-}
-
-/* Deletes everything of the mergee except its rows. */
-static void delete_mergee_metadata(struct kv_replica *r, const struct kv_handoff *h)
-{
-    struct wipe_job *w = mem_new(sizeof *w);
-    w->group = h->group;
-    w->job.loop = r->loop;
-    w->job.done = on_metadata_deleted;
-    w->job.drop = on_wipe_dropped;
-    w->job.is_sync = true;
-    kv_meta_tombstone_put(r->home, h->mergee_tag, h->group, kv_home_batch(r->home));
-    kv_state_submit_after_flush(r, &w->job);
-}
-
-/* On the merger's loop: continues with the COMMIT that waited for the mergee's rows. If this node
- * has no usable mergee, the merger needs the rows of another node. */
-static void on_handoff_answer(struct net_loop *here, struct net_message *message)
+static void on_arrived(struct net_loop *here, struct net_message *message)
 {
     struct kv_handoff *h = container_of(message, struct kv_handoff, message);
-    struct kv_replica *r = kv_replica_find(h->merger_loop, h->merger_tag);
-    bool is_awaited = r && r->loading.is_loaded && r->loading.deferred_count > 0 &&
-                      r->loading.deferred[0]->index == h->commit_index;
+    struct kv_loop *l = h->is_answer ? h->merger_loop : kv_loop_of(h->store, h->mergee_tag);
     (void)here;
-    if (is_awaited && h->is_found) {
-        r->merge.absorbed = h;
-        r->loading.is_paused = false;
-        r->life.ref_count++;
-        kv_apply_resume(r);
-        kv_replica_step(r,
-                        &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
-        r->life.ref_count--;
-        return;
-    }
-    if (is_awaited)
-        kv_replica_stop(r, "it lacks the rows of a merged neighbour");
-    kv_handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
+    list_push_back(&l->turn.handoffs, &h->link);
+    kv_loop_wake(l);
 }
 
 static void return_handoff(struct kv_handoff *h, struct kv_loop *from)
 {
-    net_loop_post(from->net, h->merger_loop->net, &h->message, on_handoff_answer);
+    h->is_answer = true;
+    net_loop_post(from->net, h->merger_loop->net, &h->message, on_arrived);
 }
 
 /* Called when no loop reads the mergee's machine any more. */
-void kv_merge_on_machine_released(void *machine, void *arg)
+static void on_machine_released(void *machine, void *arg)
 {
     struct kv_handoff *h = arg;
     struct kv_loop *from = kv_loop_of(h->store, h->mergee_tag);
@@ -112,6 +66,7 @@ void kv_merge_hand_off(struct kv_replica *r)
     h->bounds = range_bounds_dup(&r->range.bounds);
     h->spaces = kv_space_map_dup(&r->spaces);
     r->merge.is_absorbed = true;
+    kv_home_flush(r->home); /* its rows must be written before the merger uses them */
     kv_meta_tombstone_all(r->home, r->tag);
     kv_replica_close(r, /*should_wipe=*/false);
 }
@@ -125,21 +80,56 @@ void kv_merge_fail_handoff(struct kv_replica *r)
         return_handoff(h, r->loop);
 }
 
-/* On the mergee's loop: tells its raft that the log is committed up to the last valid entry. The
- * handoff follows when that entry is applied. */
-static void on_handoff_request(struct net_loop *here, struct net_message *message)
+/* The replica ends. True: it was absorbed, and its machine is freed before the merger goes on. */
+bool kv_handoff_end(struct kv_replica *r)
 {
-    struct kv_handoff *h = container_of(message, struct kv_handoff, message);
-    struct kv_loop *l = kv_loop_of(h->store, h->mergee_tag);
-    struct kv_replica *r = kv_replica_find(l, h->mergee_tag);
-    (void)here;
+    handoff_free(r->merge.absorbed);
+    if (r->loop->kv->is_stopping) {
+        handoff_free(r->merge.handoff);
+    } else if (r->merge.is_absorbed) {
+        kv_range_directory_remove(r);
+        kv_range_directory_update_routes(r, /*is_gone=*/true, on_machine_released,
+                                         r->merge.handoff);
+    } else {
+        kv_merge_fail_handoff(r);
+    }
+    r->merge.absorbed = r->merge.handoff = NULL;
+    return r->merge.is_absorbed;
+}
+
+static enum kv_handoff_kind mergee_receive(struct kv_loop *l, struct kv_replica *r,
+                                           struct kv_handoff *h)
+{
     if (!r || r->life.is_closed || r->merge.handoff || kv_replica_is_stopped(r)) {
-        return_handoff(h, l);
-        return;
+        return_handoff(h, l); /* this node has no usable mergee */
+        return KV_HANDOFF_NONE;
     }
     r->merge.handoff = h;
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_COMMITTED,
-                                            .snapshot = {0, h->last_index, h->last_term, NULL}});
+    return KV_HANDOFF_ASKED;
+}
+
+static enum kv_handoff_kind merger_receive(struct kv_replica *r, struct kv_handoff *h)
+{
+    bool is_awaited = r && r->loading.is_loaded && r->loading.deferred_count > 0 &&
+                      r->loading.deferred[0]->index == h->commit_index;
+    if (is_awaited && h->is_found) {
+        r->merge.absorbed = h;
+        return KV_HANDOFF_ARRIVED;
+    }
+    handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
+    return is_awaited ? KV_HANDOFF_MISSING : KV_HANDOFF_NONE;
+}
+
+bool kv_handoff_next(struct kv_loop *l, struct kv_handoff_news *out)
+{
+    struct kv_handoff *h = list_first(&l->turn.handoffs, struct kv_handoff, link);
+    if (!h)
+        return false;
+    list_del(&h->link);
+    struct kv_replica *r = kv_replica_find(l, h->is_answer ? h->merger_tag : h->mergee_tag);
+    *out = (struct kv_handoff_news){.replica = r, .index = h->last_index, .term = h->last_term};
+    out->kind = h->is_answer ? merger_receive(r, h) : mergee_receive(l, r, h);
+    return true;
 }
 
 /* If the entry is the COMMIT of a merge, pauses the replica and asks the local replica of the right
@@ -160,8 +150,7 @@ bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *e
     h->last_index = c.other_index;
     h->last_term = c.other_term;
     r->loading.is_paused = true;
-    net_loop_post(r->loop->net, kv_loop_of(h->store, h->mergee_tag)->net, &h->message,
-                  on_handoff_request);
+    net_loop_post(r->loop->net, kv_loop_of(h->store, h->mergee_tag)->net, &h->message, on_arrived);
     return true;
 }
 
@@ -174,7 +163,8 @@ void kv_merge_apply(struct kv_replica *r)
     r->merge.absorbed = NULL;
     r->applied.is_meta_dirty = r->is_route_dirty = true;
     kv_space_map_merge(&r->spaces, h->bounds.start, &h->spaces);
-    delete_mergee_metadata(r, h);
-    kv_handoff_free(h);
-    kv_load_begin(r, NULL);
+    kv_meta_tombstone_put(r->home, h->mergee_tag, h->group, kv_home_batch(r->home));
+    kv_state_submit_after_flush(r, kv_meta_log_deletion(r->loop, h->group));
+    handoff_free(h);
+    kv_load_begin(r);
 }

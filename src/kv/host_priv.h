@@ -11,7 +11,7 @@ void kv_loop_deinit(struct kv_loop *l);
 void kv_loop_final_flush(struct kv_loop *l);
 
 /* replica_end.c */
-void kv_replica_reap(struct kv_replica *r); /* frees a closed replica if nothing refers to it */
+void kv_replica_end(struct kv_replica *r);
 
 /* receive.c */
 void kv_receive_init(struct kv_loop *l);

@@ -30,6 +30,9 @@
 struct kv_home;
 struct kv_loop;
 
+/* The files of a store are replaced in these steps (repair.c). */
+enum kv_phase { KV_PHASE_IDLE, KV_PHASE_CLOSING, KV_PHASE_CLEARING, KV_PHASE_COUNT };
+
 struct kv_store {
     struct kv *kv;
     char name[KV_STORE_NAME_MAX + 1];
@@ -41,15 +44,15 @@ struct kv_store {
     bool has_unopened_replica;         /* the same: its rows may be the only ones */
     _Atomic uint32_t replica_count;    /* on all loops */
     _Atomic uint32_t right_half_count; /* applied splits whose right replica is not created yet */
+    _Atomic unsigned phase_count;      /* of the phases that have ended */
+    _Atomic bool has_log_damage;
     struct engine_state *state;
-    struct kv_client *client; /* on loop 0 */
-    struct kv_home *home;     /* array of loop_count */
-    struct {                  /* repair.c */
-        _Atomic unsigned step;
+    struct kv_client *client;         /* on loop 0 */
+    struct kv_home *home;             /* array of loop_count */
+    struct {                          /* repair.c */
         _Atomic unsigned ended_count; /* loops that have done this step */
         usec_t due_at;                /* of loop 0; 0: the store needs no repair */
         bool is_reported;
-        _Atomic bool has_log_damage;
         bool keeps_logs; /* of the running repair */
     } repair;
 };
@@ -113,6 +116,8 @@ struct kv_loop *kv_loop_of(const struct kv_store *s, uint64_t tag);
 struct kv_store *kv_store_of_hash(const struct kv *kv, uint64_t hash);
 bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node); /* true for this node */
 uint64_t kv_store_hash(struct str name);
+/* True while the replicas of the store are being deleted. */
+bool kv_store_is_replacing(const struct kv_store *s);
 
 /* disk.c */
 enum kv_disk kv_store_disk(const struct kv_store *s);

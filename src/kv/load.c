@@ -7,10 +7,8 @@
  * 2. If a row cannot be read, only this replica stops.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
  * them. */
-#include "kv/host_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
-#define UNREADABLE "its rows cannot be read"
 #define PART_BYTES (512u << 10)
 #define PART_ROWS 4096
 #define RUN_ROWS 32 /* of a run; reading so many takes as long as a seek to its end */
@@ -19,7 +17,6 @@ struct load_job {
     struct kv_state_job view;
     struct net_worker_job job;
     struct kv_replica *replica;
-    void (*done)(struct kv_replica *r);
     struct buf part; /* repeated: varint length, key, varint length, value */
     struct kv_spans spans;
     size_t span_index;
@@ -38,9 +35,7 @@ static void load_job_free(struct load_job *j)
     buf_deinit(&j->run);
     kv_spans_free(&j->spans);
     mem_free(j);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
+    kv_replica_release(r);
 }
 
 /* Copies a row into the current part, and moves the start of the next scan behind it. */
@@ -115,33 +110,6 @@ static void read_next_part(struct load_job *j)
     read_part_done(&j->job);
 }
 
-/* The machine has all rows: makes the replica ready, applies the deferred entries, and calls `done`
- * (may be NULL). */
-void kv_load_finish(struct kv_replica *r, void (*done)(struct kv_replica *r))
-{
-    r->loading.is_paused = false;
-    if (kv_replica_is_stopped(r))
-        return;
-    kv_replica_set_ready(r, /*is_ready=*/true);
-    r->life.ref_count++;
-    kv_apply_resume(r);
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
-    if (done)
-        done(r);
-    r->life.ref_count--;
-}
-
-static void load_done(struct load_job *j)
-{
-    struct kv_replica *r = j->replica;
-    void (*done)(struct kv_replica *) = j->done;
-    r->home->store->conf.ops->loaded(r->machine);
-    r->life.ref_count++;
-    load_job_free(j);
-    r->life.ref_count--;
-    kv_load_finish(r, done);
-}
-
 static void load_part(const struct load_job *j)
 {
     const struct kv_replica *r = j->replica;
@@ -163,16 +131,18 @@ static void read_part_done(struct net_worker_job *job)
         return;
     }
     if (j->result < 0) {
-        r->loading.is_paused = false;
-        kv_replica_stop(r, UNREADABLE);
+        kv_replica_report(r, KV_EVENT_UNREADABLE);
         load_job_free(j);
         return;
     }
     load_part(j);
-    if (j->is_end)
-        load_done(j);
-    else
+    if (!j->is_end) {
         read_next_part(j);
+        return;
+    }
+    r->home->store->conf.ops->loaded(r->machine);
+    kv_replica_report(r, KV_EVENT_LOADED);
+    load_job_free(j);
 }
 
 static void on_view(struct kv_state_job *view)
@@ -200,9 +170,8 @@ static struct load_job *load_job_new(struct kv_replica *r)
     return j;
 }
 
-/* At the start of the node: loads the machine on this thread. Returns false and sets *out_error if the
- * rows cannot be read. */
-bool kv_load_blocking(struct kv_replica *r, int *out_error)
+/* At the start of the node: loads the machine on this thread. Returns 0 or -errno. */
+int kv_load_blocking(struct kv_replica *r)
 {
     struct load_job *j = load_job_new(r);
     while (!j->is_end && j->result >= 0) {
@@ -211,24 +180,20 @@ bool kv_load_blocking(struct kv_replica *r, int *out_error)
     }
     int result = j->result;
     load_job_free(j);
-    if (result < 0) {
-        kv_replica_stop(r, UNREADABLE);
-        *out_error = result;
-        return false;
-    }
+    if (result < 0)
+        return result;
     r->home->store->conf.ops->loaded(r->machine);
     kv_replica_set_ready(r, /*is_ready=*/true);
-    return true;
+    return 0;
 }
 
 /* Resets the machine and loads it from the rows in the background. Committed entries wait
  * meanwhile. */
-void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r))
+void kv_load_begin(struct kv_replica *r)
 {
     kv_replica_set_ready(r, /*is_ready=*/false);
     r->loading.is_paused = true;
     struct load_job *j = load_job_new(r);
-    j->done = done;
     j->view.loop = r->loop;
     j->view.done = on_view;
     j->view.drop = on_view_dropped;

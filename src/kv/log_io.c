@@ -6,7 +6,6 @@
  * promises to the Raft groups (engine/log.h).
  * 3. Writes complete in the order of submission. Therefore the largest tag covers all earlier ones. */
 #include "base/mem.h"
-#include "kv/host_priv.h"
 #include "kv/step_priv.h"
 
 /* Arranges that the replica gets RAFT_EV_PERSISTED with seq when this turn's log batch is
@@ -135,16 +134,16 @@ static void on_log_written(struct net_loop *here, struct net_message *message)
         l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
         l->log.submitted_count--;
         w.replica->log.persisted = w.seq;
+        if (!list_empty(&w.replica->log.persisted_link)) /* its earlier write still holds it */
+            kv_replica_release(w.replica);
         list_del(&w.replica->log.persisted_link);
         list_push_back(&ready, &w.replica->log.persisted_link);
-        w.replica->life.ref_count--;
     }
     list_pop_each (r, &ready, struct kv_replica, log.persisted_link) {
-        if (r->life.is_closed)
-            kv_replica_reap(r);
-        else
+        if (!r->life.is_closed)
             kv_replica_step(
                 r, &(struct raft_event){.kind = RAFT_EV_PERSISTED, .seq = r->log.persisted});
+        kv_replica_release(r);
     }
 }
 
@@ -177,8 +176,7 @@ void kv_loop_drop_log_waits(struct kv_loop *l)
         struct kv_replica *r = l->log.submitted[l->log.submitted_head].replica;
         l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
         l->log.submitted_count--;
-        if (--r->life.ref_count == 0 && r->life.is_closed)
-            kv_replica_reap(r);
+        kv_replica_release(r);
     }
 }
 
@@ -228,13 +226,11 @@ static void fetch_done(struct net_worker_job *job)
 {
     struct fetch_job *f = container_of(job, struct fetch_job, job);
     struct kv_replica *r = f->replica;
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
-    else if (!job->is_cancelled) /* cancelled: the worker threads are stopping */
+    if (!r->life.is_closed && !job->is_cancelled) /* cancelled: the worker threads are stopping */
         pass_entries_to_raft(f);
     buf_deinit(&f->bytes);
     mem_free(f);
+    kv_replica_release(r);
 }
 
 static void on_fetched_inline(struct net_loop *here, struct net_message *message)

@@ -2,7 +2,6 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <unistd.h>
 
-#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
 /* Makes sure that on_turn_end runs at the end of this turn. */

@@ -80,18 +80,21 @@ struct kv_loop {
 
     struct { /* work for the end of the turn */
         struct net_defer end;
-        struct net_defer gathered; /* the same work, when proposals have waited (net/pace.h) */
-        struct net_timer timer;    /* the same work, when a frame has waited (peer.c) */
-        struct list proposing;     /* replicas with commands or reads to propose */
-        struct list written;       /* homes with rows to write */
-        struct list scans;         /* homes with queries that need rows */
-        struct list closed;        /* replicas to free */
+        struct net_defer gathered;    /* the same work, when proposals have waited (net/pace.h) */
+        struct net_timer timer;       /* the same work, when a frame has waited (peer.c) */
+        struct list reported;         /* replicas with events */
+        struct list halves, handoffs; /* of splits and merges; they have arrived */
+        struct list proposing;        /* replicas with commands or reads to propose */
+        struct list written;          /* homes with rows to write */
+        struct list scans;            /* homes with queries that need rows */
+        struct list closed;           /* replicas to free */
     } turn;
     struct { /* kv_replica_step */
         bool is_running;
         struct raft_out out;
         struct raft_message_store messages;
         const struct uuid *from; /* sender of the message that is being processed */
+        struct buf *snapshot_message;
         struct range_out machine_out;
     } step;
     struct { /* serve.c: queries of other nodes with large replies */

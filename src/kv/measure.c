@@ -10,7 +10,7 @@
  * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
  * The rows do not come from one view, so the numbers are approximate. */
-#include "kv/host_priv.h"
+#include "kv/replica_priv.h"
 
 #define PART_BYTES (2u << 20)
 #define PART_ROWS 16384
@@ -156,9 +156,7 @@ static void measure_free(struct measure *m)
     buf_deinit(&m->hotspot);
     kv_spans_free(&m->spans);
     mem_free(m);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
+    kv_replica_release(r);
 }
 
 static uint64_t distance_from_half(const struct measure *m, const struct sample *s)

@@ -9,7 +9,6 @@
  *
  * The group is created in the log and synced before the replica sends anything. Its rows follow. */
 #include "base/mem.h"
-#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
 
@@ -151,14 +150,13 @@ static void on_wipe_dropped(struct kv_state_job *job)
     mem_free(container_of(job, struct wipe_job, job));
 }
 
-void kv_meta_destroy_log(struct kv_home *h, uint64_t group)
+/* A sync job that then deletes a log. It must follow the rows with the tombstone of its replica. */
+struct kv_state_job *kv_meta_log_deletion(struct kv_loop *l, uint64_t group)
 {
     struct wipe_job *w = mem_new(sizeof *w);
-    w->group = group;
-    w->job.loop = h->loop;
-    w->job.done = on_rows_deleted;
-    w->job.drop = on_wipe_dropped;
-    kv_state_sync(h->store, &w->job);
+    *w = (struct wipe_job){
+        {.loop = l, .done = on_rows_deleted, .drop = on_wipe_dropped, .is_sync = true}, group};
+    return &w->job;
 }
 
 /* After a start, every loop knows all tombstones, but only the loop of a range has its latest. */
@@ -271,5 +269,5 @@ void kv_meta_destroy(struct kv_home *h, const struct kv_replica_init *init, bool
     kv_meta_del(&r, rows);
     engine_state_write(h->store->state, rows, NULL, /*tag=*/0);
     if (has_log)
-        kv_meta_destroy_log(h, init->group);
+        kv_state_sync(h->store, kv_meta_log_deletion(h->loop, init->group));
 }

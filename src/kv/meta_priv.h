@@ -36,8 +36,6 @@ void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag);
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b);
 /* Writes all tombstones of this loop again, into a store whose files were replaced. */
 void kv_meta_put_tombstones(struct kv_home *h);
-/* Deletes a log when the submitted rows, with the tombstone of its replica, are synced. */
-void kv_meta_destroy_log(struct kv_home *h, uint64_t group);
 /* True if this replica was here and has been destroyed. */
 bool kv_meta_has_tombstone(const struct kv_home *h, uint64_t tag, uint64_t replica_id);
 uint64_t kv_meta_group_next(struct kv *kv);
@@ -52,3 +50,4 @@ void kv_meta_drop_right(const struct kv_replica *r, uint64_t group,
 void kv_meta_wipe_right(struct kv_home *h, uint64_t group, const struct kv_space_map *spaces,
                         const struct range_bounds *bounds);
 void kv_meta_tombstone_note(struct kv_home *h, uint64_t tag, uint64_t id);
+struct kv_state_job *kv_meta_log_deletion(struct kv_loop *l, uint64_t group);

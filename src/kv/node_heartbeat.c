@@ -13,7 +13,7 @@
  * necessary.
  * 3. Nothing else depends on these heartbeats. Leases and votes use raft's own messages. */
 #include "kv/peer_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 /* The same interval as raft's heartbeats to learners, so that both share a packet. */
 static usec_t node_heartbeat_usec(const struct kv_loop *l)
@@ -79,16 +79,12 @@ void kv_node_heartbeat_update_watches(struct kv_replica *r)
             watch_peer(r, &c->member[i].store);
 }
 
-/* Wakes all replicas that rely on this peer. */
 static void wake_watchers(struct kv_loop *l, const struct kv_peer *p)
 {
-    list_each_item (r, &l->replicas, struct kv_replica, link) {
-        for (size_t i = 0; i < r->watched.count && !r->life.is_closed; i++)
-            if (r->watched.peer[i] == p) {
-                kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_WAKE});
-                break; /* after the step it relies on no peer */
-            }
-    }
+    list_each_item (r, &l->replicas, struct kv_replica, link)
+        for (size_t i = 0; i < r->watched.count; i++)
+            if (r->watched.peer[i] == p)
+                kv_replica_report(r, KV_EVENT_SILENT);
 }
 
 /* Records a heartbeat. A new incarnation means that the peer has restarted, which wakes its

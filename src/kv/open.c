@@ -132,8 +132,10 @@ static void config_entries_deinit(struct config_entries *l)
 /* A node without a cluster starts only if a salvage can help. */
 static int load(struct kv_replica *r)
 {
-    int error = 0;
-    if (kv_load_blocking(r, &error) || r->loop->cluster_view)
+    int error = kv_load_blocking(r);
+    if (error != 0)
+        kv_replica_stop_unreadable(r);
+    if (error == 0 || r->loop->cluster_view)
         return 0;
     return error == -EBADMSG && !engine_state_is_damaged(r->home->store->state, NULL) ? 0 : error;
 }

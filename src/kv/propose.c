@@ -4,7 +4,7 @@
  * 1. At most IN_FLIGHT_MAX proposed entries are unapplied. Further commands are queued in the next
  * entry.
  * 2. Every accepted batch is answered once, with kv_batch_done. */
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 /* If a range has this many entries that are logged but not applied, further commands wait and share
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
@@ -153,54 +153,43 @@ static enum outcome outcome_of_raft(int outcome)
     }
 }
 
-static void subtract_queued_bytes(struct kv_replica *r, const struct kv_entry *e)
-{
-    r->proposals.queued_bytes -=
-        e->payload.n < r->proposals.queued_bytes ? e->payload.n : r->proposals.queued_bytes;
-}
-
-/* Called after raft has seen a proposal. If raft appended the entry, the log decides its result
- * from now on. */
-void kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out)
+/* Raft has appended the offered entry, so the log decides its result from now on. */
+const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out)
 {
     struct kv_entry *e = r->proposals.current;
-    if (out->outcome != RAFT_OK)
-        return;
     r->proposals.current = NULL;
-    subtract_queued_bytes(r, e);
+    r->proposals.queued_bytes = kv_excess(r->proposals.queued_bytes, e->payload.n);
     e->index = out->index;
     e->term = out->term;
-    kv_cut_on_appended(r, e);
     buf_deinit(&e->payload);
     list_del(&e->link);
     list_push_back(&r->proposals.appended, &e->link);
     r->proposals.in_flight_count++;
     kv_counter_add(&r->loop->count.entry_count, 1);
+    return e;
 }
 
-/* At the end of the turn: starts the new reads, and proposes queued entries up to IN_FLIGHT_MAX. If
- * raft refuses one, all entries behind it fail too. */
-void kv_propose_flush(struct kv_replica *r)
+/* The entry that may be proposed now, or NULL. */
+struct kv_entry *kv_propose_next(struct kv_replica *r)
 {
-    if (!r->life.is_closed)
-        kv_read_request_index(r);
-    while (!r->life.is_closed && !list_empty(&r->proposals.queued) &&
-           r->proposals.in_flight_count < IN_FLIGHT_MAX) {
-        struct kv_entry *e = container_of(r->proposals.queued.next, struct kv_entry, link);
-        struct str payload = buf_str(&e->payload);
-        if (kv_cut_is_paused(r, e))
-            return;
-        r->proposals.current = e;
-        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}});
-        if (!r->proposals.current)
-            continue; /* raft has appended it */
-        r->proposals.current = NULL;
-        subtract_queued_bytes(r, e);
-        enum outcome status = outcome_of_raft(r->last.outcome);
-        entry_fail(r, e, status);
-        kv_sequence_reset(r); /* later batches must not overtake it */
-        kv_propose_fail_queued(r, status);
-    }
+    if (r->life.is_closed || r->proposals.in_flight_count >= IN_FLIGHT_MAX)
+        return NULL;
+    return list_first(&r->proposals.queued, struct kv_entry, link);
+}
+
+/* Returns its payload. kv_propose_on_appended or kv_propose_on_refused must follow. */
+struct str kv_propose_offer(struct kv_replica *r)
+{
+    r->proposals.current = kv_propose_next(r);
+    return buf_str(&r->proposals.current->payload);
+}
+
+/* Later entries and batches must not overtake the refused one, so they fail too. */
+void kv_propose_on_refused(struct kv_replica *r, int raft_outcome)
+{
+    r->proposals.current = NULL;
+    kv_sequence_reset(r);
+    kv_propose_fail_queued(r, outcome_of_raft(raft_outcome));
 }
 
 /* Fails and frees an entry that raft had appended. */

@@ -7,7 +7,7 @@
  * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large.
  * 4. The view of a scan of consecutive rows has exactly the state that the query has seen. So a missing row
  * means damage. */
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
@@ -182,24 +182,27 @@ void kv_read_start(struct kv_replica *r, struct kv_request *req)
     }
 }
 
-/* Starts one ReadIndex request (Raft thesis 6.4) for all new reads of this turn. */
-void kv_read_request_index(struct kv_replica *r)
+/* All new reads of a turn share one ReadIndex request (Raft thesis 6.4). Returns its number, or 0. */
+uint64_t kv_read_take_new(struct kv_replica *r)
 {
     if (list_empty(&r->reads.new))
-        return;
+        return 0;
     uint64_t ctx = ++r->reads.ctx;
     for (struct list *x; (x = list_pop_front(&r->reads.new));) {
         container_of(x, struct pending_read, link)->ctx = ctx;
         list_push_back(&r->reads.waiting, x);
     }
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_READ, .read = {.ctx = ctx}});
-    if (r->last.outcome == RAFT_OK)
-        return;
+    return ctx;
+}
+
+void kv_read_on_refused(struct kv_replica *r, uint64_t ctx, int raft_outcome)
+{
+    kv_safe_time_on_read_index(r, &(struct raft_read_done){.ctx = ctx, .outcome = raft_outcome});
     list_each_item (p, &r->reads.waiting, struct pending_read, link)
         if (p->ctx == ctx)
             kv_replica_answer(r, pending_free(p),
-                              r->last.outcome == RAFT_E_NOT_LEADER ? OUTCOME_E_NO_LEADER
-                                                                   : OUTCOME_E_FULL);
+                              raft_outcome == RAFT_E_NOT_LEADER ? OUTCOME_E_NO_LEADER
+                                                                : OUTCOME_E_FULL);
 }
 
 /* Handles the answers to ReadIndex requests: each read learns the index that it must wait for, or

@@ -50,7 +50,7 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
             return;
         if (m.type == RAFT_MSG_READ && m.is_quiet) /* here the flag means that m.index is valid */
             kv_lease_reader_applied(r, m.from, m.index);
-        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = &m});
+        kv_step_receive(r, from->peer, &m);
         if (m.type == RAFT_MSG_HEARTBEAT && !r->life.is_closed)
             kv_safe_time_on_heartbeat(r);
         return;
@@ -109,7 +109,7 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
     struct kv_store *s = kv_store_of_hash(l->kv, e.store);
     if (!s || kv_tag(s, e.id) != tag || kv_shard(s, e.id) % l->kv->loop_count != l->index)
         return;
-    if (kv_repair_is_running(s) || engine_state_is_damaged(s->state, NULL))
+    if (kv_store_is_replacing(s) || engine_state_is_damaged(s->state, NULL))
         return;
     struct kv_home *h = &s->home[l->index];
     struct kv_replica *r = kv_replica_find(l, tag);
@@ -181,10 +181,8 @@ static void on_frame(void *arg, struct cluster_request *rq, const struct cluster
     enum kv_wire_frame kind;
     uint64_t tag;
     struct str body;
-    struct uuid peer = from->peer;
     uint32_t loop = 0;
 
-    l->step.from = &peer;
     while (kv_wire_frame_next(&c, &kind, &tag, &body))
         switch (kind) {
         case KV_WIRE_FRAME_FROM:
@@ -215,7 +213,6 @@ static void on_frame(void *arg, struct cluster_request *rq, const struct cluster
         default:
             break; /* sent by a newer version */
         }
-    l->step.from = NULL;
     if (rq)
         cluster_request_refuse(rq);
 }

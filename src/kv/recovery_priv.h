@@ -38,8 +38,6 @@ must_use bool kv_catch_up_has_room(struct kv_replica *r, uint64_t bytes);
 
 /* repair.c */
 void kv_repair_upkeep(struct kv_home *h, usec_t now);
-/* True while the replicas of the store are being deleted. */
-bool kv_repair_is_running(const struct kv_store *s);
 /* True if the range of this leader has a working quorum without this node. */
 bool kv_repair_is_dispensable(const struct kv_loop *l, const struct range_descriptor *leader);
 

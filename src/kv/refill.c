@@ -70,7 +70,7 @@ static bool needs_rows(const struct kv_replica *r)
 {
     const struct kv_store *s = r->home->store;
     return r->damage.rows >= RANGE_ROWS_HOLED && !r->life.is_closed && !r->loading.is_paused &&
-           !engine_state_is_damaged(s->state, NULL) && !kv_repair_is_running(s);
+           !engine_state_is_damaged(s->state, NULL) && !kv_store_is_replacing(s);
 }
 
 /* Applying a split or a merge again would concern the neighbour too. */

@@ -20,13 +20,6 @@
 #define ANNOUNCE_USEC CONTACT_REFUTE_USEC
 #define OBSOLETE_BYTES_MIN ((uint64_t)64 << 20)
 
-enum phase { IDLE, CLOSING, CLEARING, PHASE_COUNT };
-
-bool kv_repair_is_running(const struct kv_store *s)
-{
-    return s->repair.step % PHASE_COUNT != IDLE;
-}
-
 /* --- the decision, on loop 0 */
 
 /* Of two nodes with damage, the one with the lower id goes first, and the other votes meanwhile. */
@@ -83,7 +76,7 @@ static bool can_refill(const struct kv_home *h)
 {
     struct kv_store *s = h->store;
     return engine_state_is_damaged(s->state, NULL) &&
-           (!s->repair.has_log_damage || engine_state_is_halted(s->state)) &&
+           (!s->has_log_damage || engine_state_is_halted(s->state)) &&
            kv_client_covers_all_keys(h->client, is_refillable_route, h);
 }
 
@@ -127,8 +120,8 @@ static void begin_if_possible(struct kv_home *h, usec_t now)
              "this node deletes store %s, which %s, and copies it from the other nodes", s->name,
              is_damaged ? "is damaged" : "fills the disk with outdated rows");
     s->repair.due_at = 0;
-    s->repair.has_log_damage = s->repair.is_reported = false;
-    s->repair.step++;
+    s->has_log_damage = s->repair.is_reported = false;
+    s->phase_count++;
 }
 
 /* --- the steps, on every loop */
@@ -172,15 +165,15 @@ static void end_step(struct kv_home *h, unsigned step)
     if (++s->repair.ended_count < s->kv->loop_count)
         return;
     s->repair.ended_count = 0;
-    if (step % PHASE_COUNT == CLOSING)
+    if (step % KV_PHASE_COUNT == KV_PHASE_CLOSING)
         engine_state_clear(s->state);
-    s->repair.step++;
+    s->phase_count++;
 }
 
 void kv_repair_upkeep(struct kv_home *h, usec_t now)
 {
-    unsigned step = h->store->repair.step;
-    if (step % PHASE_COUNT == IDLE) {
+    unsigned step = h->store->phase_count;
+    if (step % KV_PHASE_COUNT == KV_PHASE_IDLE) {
         if (h->loop->index == 0)
             begin_if_possible(h, now);
         return;
@@ -188,10 +181,11 @@ void kv_repair_upkeep(struct kv_home *h, usec_t now)
     kv_catch_up_on_deleted(h);
     if (step == h->repair_step)
         return;
-    if (step % PHASE_COUNT == CLOSING &&
+    if (step % KV_PHASE_COUNT == KV_PHASE_CLOSING &&
         (h->store->repair.keeps_logs ? stop_replicas(h) : close_replicas(h))) {
         end_step(h, step);
-    } else if (step % PHASE_COUNT == CLEARING && !engine_state_is_clearing(h->store->state)) {
+    } else if (step % KV_PHASE_COUNT == KV_PHASE_CLEARING &&
+               !engine_state_is_clearing(h->store->state)) {
         kv_meta_put_tombstones(h);
         kv_damaged_destroy_all(h);
         end_step(h, step);

@@ -1,11 +1,20 @@
 /* The role, readiness and time of a replica.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
 /* Under backpressure of the engine, ticks are further apart, as they may delete many rows. */
 #define SLOW_TICK_PRESSURE 25
 #define SLOW_TICK_USEC (100 * USEC_MSEC)
+
+void kv_replica_report(struct kv_replica *r, enum kv_event event)
+{
+    if (r->life.is_closed)
+        return;
+    if (list_empty(&r->events.link))
+        list_push_back(&r->loop->turn.reported, &r->events.link);
+    r->events.bits |= event;
+    kv_loop_wake(r->loop);
+}
 
 bool kv_replica_is_leader(const struct kv_replica *r)
 {
@@ -181,4 +190,23 @@ void kv_replica_delete_for_good(struct kv_replica *r)
     kv_meta_tombstone_all(r->home, r->tag);
     r->merge.is_merged = true;
     kv_replica_close(r, /*should_wipe=*/true);
+}
+
+void kv_replica_release(struct kv_replica *r)
+{
+    if (--r->life.ref_count > 0)
+        return;
+    must(!net_timer_is_set(&r->timer) && !net_timer_is_set(&r->tick));
+    must(r->life.is_ended && list_empty(&r->life.link));
+    raft_deinit(&r->raft);
+    kv_load_drop_deferred(r);
+    mem_free(r->applied.config);
+    kv_meter_deinit(&r->meter);
+    buf_deinit(&r->size.middle);
+    buf_deinit(&r->size.hotspot);
+    buf_deinit(&r->events.snapshot_peers);
+    kv_space_map_free(&r->spaces);
+    if (r->has_range)
+        range_deinit(&r->range);
+    mem_free(r);
 }

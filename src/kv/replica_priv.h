@@ -51,6 +51,7 @@ struct kv_loading {
     bool is_loaded;    /* the machine contains all applied rows */
     bool is_paused;    /* during a load or merge: committed entries wait in `deferred` */
     bool needs_reload; /* the machine does not match the rows: reload it after this entry */
+    bool ends_with_campaign;
     struct raft_entry **deferred;
     size_t deferred_count, deferred_cap;
 };
@@ -103,6 +104,17 @@ enum kv_leaderless {
     KV_LEADERLESS_QUORUM, /* no election is possible: too many voters are dead */
 };
 
+/* What a part reports to those above it. turn.c passes it on at the end of the turn. */
+enum kv_event {
+    KV_EVENT_LOADED = 1,     /* the machine has all rows */
+    KV_EVENT_UNREADABLE = 2, /* its load has failed */
+    KV_EVENT_COMMAND = 4,    /* the running command may have ended */
+    KV_EVENT_SILENT = 8,     /* a peer is lost on which the sleeping replica relies */
+    KV_EVENT_STALE = 16,     /* safe_time.ctx needs a read index */
+    KV_EVENT_DEPOSED = 32,   /* it has a new role other than leader */
+    KV_EVENT_BEHIND = 64,    /* snapshot_peers need a snapshot */
+};
+
 struct kv_replica {
     struct kv_home *home;
     struct kv_loop *loop;
@@ -133,14 +145,14 @@ struct kv_replica {
         bool is_closed;     /* it takes no more work */
         bool should_wipe;   /* if closed: rows and log are deleted too */
         bool is_ended;      /* its calls are answered, and the loop no longer finds it */
-        uint32_t ref_count; /* jobs that refer to it */
+        uint32_t ref_count; /* its loop until it has ended, and jobs */
         struct list link;   /* of loop.turn.closed */
     } life;
-    struct { /* results of the last steps */
-        int outcome;
-        int command; /* of the last CONF, TRANSFER or RECOVER, and its entry */
-        uint64_t command_index;
-    } last;
+    struct {
+        unsigned bits;             /* of enum kv_event */
+        struct list link;          /* of loop.turn.reported */
+        struct buf snapshot_peers; /* ids, as varints */
+    } events;
     struct {
         uint64_t persisted;         /* sequence number that is durable; raft is told next */
         struct list persisted_link; /* used by on_log_written */
@@ -155,9 +167,8 @@ struct kv_replica {
         struct net_timer timer; /* ends the reads that wait too long at a follower */
     } reads;
     struct {
-        uint64_t index;        /* of the last snapshot that was installed */
-        uint64_t switch_count; /* times that its rows were replaced */
-        bool is_wanted;        /* raft wants the snapshot whose header it was given */
+        uint64_t index;                        /* of the last snapshot that was installed */
+        uint64_t switch_count;                 /* times that its rows were replaced */
         struct kv_snapshot_receiver *receiver; /* running or suspended */
         struct list senders;
         uint64_t sent_index, sent_bytes; /* of the last one that was sent completely */
@@ -226,13 +237,13 @@ uint64_t kv_replica_new_serial(struct kv_replica *r);
 void kv_replica_delete_for_good(struct kv_replica *r); /* its range was merged into another one */
 /* The size of the snapshots that the log can save. A member that misses a split needs both halves. */
 uint64_t kv_replica_snapshot_bytes(const struct kv_replica *r);
+void kv_replica_report(struct kv_replica *r, enum kv_event event);
+void kv_replica_release(struct kv_replica *r);
 
 /* load.c */
 void kv_load_drop_deferred(struct kv_replica *r);
-must_use bool kv_load_blocking(struct kv_replica *r, int *out_error);
-void kv_load_begin(struct kv_replica *r, void (*done)(struct kv_replica *r));
-/* Ends a load. Also called directly for a machine that already has all rows. */
-void kv_load_finish(struct kv_replica *r, void (*done)(struct kv_replica *r));
+must_use int kv_load_blocking(struct kv_replica *r);
+void kv_load_begin(struct kv_replica *r);
 
 /* safe_time.c */
 void kv_safe_time_init(struct kv_home *h);

@@ -34,15 +34,17 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b); /* ends with kv
 void kv_propose_command(struct kv_replica *r, struct str payload);
 void kv_propose_soon(struct kv_replica *r); /* at the end of the turn */
 void kv_propose_soon_if_queued(struct kv_replica *r);
-void kv_propose_flush(struct kv_replica *r);
-void kv_propose_on_appended(struct kv_replica *r,
-                            const struct raft_out *out); /* by the last step */
+const struct kv_entry *kv_propose_on_appended(struct kv_replica *r,
+                                              const struct raft_out *out); /* by the last step */
 void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);
 void kv_entry_free(struct kv_replica *r, struct kv_entry *e); /* its batches are answered */
 void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status);
 void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status);
 struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term);
 void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum outcome status);
+struct kv_entry *kv_propose_next(struct kv_replica *r);
+struct str kv_propose_offer(struct kv_replica *r);
+void kv_propose_on_refused(struct kv_replica *r, int raft_outcome);
 
 /* sequence.c */
 /* Returns true if this is the next batch of its sender, and then expects the one after it. */
@@ -53,11 +55,12 @@ void kv_sequence_reset(struct kv_replica *r);
 /* read.c */
 void kv_read_init(struct kv_replica *r);
 void kv_read_start(struct kv_replica *r, struct kv_request *req); /* ends with kv_request_done */
-void kv_read_request_index(struct kv_replica *r); /* asks the quorum for all new reads */
 void kv_read_on_index(struct kv_replica *r, const struct raft_out *out);
 void kv_read_on_applied(struct kv_replica *r);
 void kv_read_deinit(struct kv_replica *r);   /* fails the reads that wait */
 void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
+uint64_t kv_read_take_new(struct kv_replica *r);
+void kv_read_on_refused(struct kv_replica *r, uint64_t ctx, int raft_outcome);
 
 /* lease.c */
 void kv_lease_init(struct kv_replica *r);

@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 
-#include "base/usec.h"
+#include "kv/meta_priv.h"
 #include "kv_client/request.h"
 
 struct kv_handoff;
@@ -29,10 +29,23 @@ enum kv_overlap {
     KV_OVERLAP_BLOCKED, /* another replica must catch up first, or the snapshot is outdated */
 };
 
+struct kv_handoff_news {
+    enum kv_handoff_kind {
+        KV_HANDOFF_NONE,
+        KV_HANDOFF_ASKED,   /* the log of this mergee is committed up to the index */
+        KV_HANDOFF_ARRIVED, /* this merger can apply its COMMIT */
+        KV_HANDOFF_MISSING, /* this merger needs the rows of another node */
+    } kind;
+    struct kv_replica *replica;
+    uint64_t index, term;
+};
+
 /* split.c */
 bool kv_split_run(struct kv_replica *r, const struct kv_request *req);
 void kv_split_prepare(struct kv_replica *r); /* a member prepares for the split of its range */
 void kv_split_apply(struct kv_replica *r, const struct range *right);
+struct kv_replica_init *kv_split_next_half(struct kv_loop *l, struct kv_home **out_home);
+void kv_split_start_half(struct kv_replica *r, struct kv_replica_init *init);
 
 /* merge.c */
 /* Handle commands at the merger's and the mergee's leader. True: r->command waits for the result.
@@ -52,8 +65,8 @@ void kv_merge_apply(struct kv_replica *r);
 /* Hands over, if requested and all needed entries are applied. */
 void kv_merge_hand_off(struct kv_replica *r);
 void kv_merge_fail_handoff(struct kv_replica *r); /* the replica ended without a handover */
-void kv_merge_on_machine_released(void *machine, void *arg);
-void kv_handoff_free(struct kv_handoff *h);
+bool kv_handoff_end(struct kv_replica *r);
+bool kv_handoff_next(struct kv_loop *l, struct kv_handoff_news *out);
 
 /* orphan.c */
 void kv_merge_close_orphan(struct kv_replica *r);

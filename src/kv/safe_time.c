@@ -12,7 +12,7 @@
  * changes.
  * 4. A sick node does not ask, because writes would wait for its lease. Its time is zero.
  * 5. Neither does a replica that hears no leader, such as a learner that can only send. */
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 static bool is_sick(const struct kv_loop *l)
 {
@@ -56,10 +56,7 @@ static void request_read_index(struct kv_replica *r)
     r->safe_time.ctx = ++r->reads.ctx;
     r->safe_time.requested_at = now;
     r->safe_time.index = 0;
-    kv_replica_step(r,
-                    &(struct raft_event){.kind = RAFT_EV_READ, .read = {.ctx = r->safe_time.ctx}});
-    if (r->safe_time.ctx != 0 && r->last.outcome != RAFT_OK)
-        r->safe_time.ctx = 0;
+    kv_replica_report(r, KV_EVENT_STALE);
 }
 
 /* True if the last request was answered and is younger than age_max. */

@@ -5,7 +5,6 @@
  *    and applies the rest of its log. A crash before the switch changes nothing.
  * 2. The new rows have a higher salvage number, and so have the entries that are proposed on them. A replica
  *    with other rows, such as one that returns, stops at the first of these and gets a refill. */
-#include "kv/host_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
@@ -151,9 +150,7 @@ static void salvage_end(struct salvage *s, const char *failure)
     r->damage.is_salvaging = false;
     buf_deinit(&s->part);
     mem_free(s);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
+    kv_replica_release(r);
 }
 
 static void on_written(struct kv_state_job *job);
@@ -187,7 +184,7 @@ static void on_switched(struct kv_state_job *job)
 {
     struct salvage *s = container_of(job, struct salvage, written);
     if (!s->replica->life.is_closed)
-        kv_load_begin(s->replica, NULL);
+        kv_load_begin(s->replica);
     salvage_end(s, NULL);
 }
 
@@ -243,7 +240,7 @@ static void read_work(struct net_worker_job *job)
 static const char *obstacle_of(const struct salvage *s)
 {
     const struct kv_store *store = s->replica->home->store;
-    if (s->replica->life.is_closed || s->read.is_cancelled || kv_repair_is_running(store))
+    if (s->replica->life.is_closed || s->read.is_cancelled || kv_store_is_replacing(store))
         return "its replica has ended";
     if (s->scanned < 0 || engine_state_is_damaged(store->state, NULL) ||
         engine_state_is_cleared(store->state, s->space))

@@ -22,7 +22,6 @@ struct kv_new_rows {
 void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer);
 /* Sends the rows to a damaged member, if they are fit. Any replica can. */
 void kv_snapshot_sender_refill(struct kv_replica *r, uint64_t peer);
-void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_message *m);
 void kv_snapshot_sender_stop(struct kv_replica *r);
 /* Ends the oldest transfer, so that the log behind it can be discarded. */
 void kv_snapshot_sender_fail_oldest(struct kv_replica *r);

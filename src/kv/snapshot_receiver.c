@@ -15,7 +15,6 @@
  * 5. A refill (refill.c) is not resumed, and raft goes on meanwhile.
  *
  * The memory contains at most the stream's window, the rows between two checksums, and one row. */
-#include "kv/host_priv.h"
 #include "kv/recovery_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
@@ -79,9 +78,7 @@ static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
     if (s->has_range)
         range_deinit(&s->range);
     mem_free(s);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
+    kv_replica_release(r);
 }
 
 /* Aborts the stream and tells raft that the snapshot has failed. */
@@ -263,7 +260,7 @@ static void on_switched(struct kv_state_job *job)
                             .snapshot = {0, s->index, s->term, s->config}};
     kv_counter_add(&r->loop->count.snapshot_in, 1);
     r->applied.durable = s->index;
-    kv_load_begin(r, NULL);
+    kv_load_begin(r);
     if (s->is_refill)
         log_line(r->loop->kv->conf.log, LOG_LEVEL_NOTICE, "kv.replica.refilled",
                  "a damaged replica of %s has got new rows from another node",
@@ -402,14 +399,9 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
 static bool offer_to_raft(struct kv_replica *r, const struct uuid *from,
                           const struct raft_message *m, uint64_t bytes)
 {
-    struct uuid peer = *from;
     if (m->index > r->applied.index && !kv_catch_up_has_room(r, bytes))
         return false;
-    r->loop->step.from = &peer;
-    r->snapshot.is_wanted = false;
-    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = m});
-    r->loop->step.from = NULL;
-    return r->snapshot.is_wanted;
+    return kv_step_receive(r, *from, m).wants_snapshot;
 }
 
 /* Prepares for the rows. Returns false if the stream is refused; otherwise it takes ownership of
@@ -444,7 +436,7 @@ static bool can_receive(const struct kv_replica *r)
 {
     const struct kv_store *store = r->home->store;
     return !r->life.is_closed && !kv_snapshot_receiver_is_running(r) && !r->loading.is_paused &&
-           !r->damage.is_salvaging && !kv_repair_is_running(store) &&
+           !r->damage.is_salvaging && !kv_store_is_replacing(store) &&
            !engine_state_is_halted(store->state);
 }
 

@@ -11,7 +11,6 @@
  * 3. All streams of a node together send at most snapshot_bytes_per_sec.
  *
  * The memory contains at most the stream's window. */
-#include "kv/host_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 #include "kv/wire_priv.h"
@@ -82,9 +81,7 @@ static void sender_free(struct kv_snapshot_sender *s)
     buf_deinit(&s->resume_key);
     mem_free(s->config);
     mem_free(s);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
+    kv_replica_release(r);
 }
 
 /* Tells raft the result. Returns false if the replica no longer leads, so that s is not needed. */
@@ -93,7 +90,7 @@ static bool report_to_raft(struct kv_snapshot_sender *s, bool ok)
     struct kv_replica *r = s->replica;
     s->stream = NULL;
     net_timer_del(r->loop->net, &s->timer);
-    list_del(&s->link); /* the step below may stop all listed senders, but not this one */
+    list_del(&s->link);
     if (!r->life.is_closed)
         kv_replica_step(
             r, &(struct raft_event){.kind = RAFT_EV_SNAPSHOT_SENT, .peer = s->peer, .ok = ok});
@@ -373,7 +370,7 @@ static void start_transfer(struct kv_snapshot_sender *s, const struct kv_wire_re
     if (s->is_refill)
         refill_message_put(s);
     else
-        kv_replica_step(r, &ev);
+        kv_step_begin_snapshot(r, &ev, &s->message);
     if (s->message.n == 0) { /* raft no longer wants to send this snapshot */
         sender_free(s);
         return;
@@ -494,7 +491,7 @@ void kv_snapshot_sender_start(struct kv_replica *r, uint64_t peer)
 {
     struct kv_snapshot_sender *old = sender_find(r, peer);
     if (old && old->phase == SENDER_SUSPENDED) {
-        old->is_requested = true; /* not now: raft is in the middle of a step */
+        old->is_requested = true;
         net_timer_set(r->loop->net, &old->timer, kv_loop_now(r->loop));
     }
     if (!old)
@@ -512,15 +509,6 @@ void kv_snapshot_sender_refill(struct kv_replica *r, uint64_t peer)
     if (old)
         sender_free(old);
     sender_add(r, peer, /*is_refill=*/true);
-}
-
-/* Stores raft's SNAPSHOT message, which is sent in the header of the stream instead of in a
- * frame. */
-void kv_snapshot_sender_set_message(struct kv_replica *r, const struct raft_message *m)
-{
-    struct kv_snapshot_sender *s = sender_find(r, m->to);
-    if (s && s->message.n == 0)
-        raft_message_encode(m, &s->message);
 }
 
 uint64_t kv_snapshot_sender_index_min(const struct kv_replica *r)

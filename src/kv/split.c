@@ -11,10 +11,8 @@
  * 3. If the machine can be split in memory (range/machine.h), the left half continues at once, and
  * the right half is ready as soon as it exists. Otherwise both machines are loaded again. Until
  * then neither half is ready, and new entries of the left half wait. */
-#include "kv/host_priv.h"
 #include "kv/peer_priv.h"
-#include "kv/recovery_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica_priv.h"
 
 /* --- preparation */
 
@@ -64,11 +62,8 @@ static void pending_split_free(struct kv_pending_split *split)
     struct kv_replica *r = split->replica;
     buf_deinit(&split->key);
     mem_free(split);
-    r->life.ref_count--;
-    if (r->life.is_closed)
-        kv_replica_reap(r);
-    else
-        kv_command_finish_if_done(r);
+    kv_replica_report(r, KV_EVENT_COMMAND);
+    kv_replica_release(r);
 }
 
 /* The pending rows are on the disk: proposes the split, if it is still wanted and possible. */
@@ -142,6 +137,7 @@ void kv_split_prepare(struct kv_replica *r)
 
 struct right_half { /* The future right half. It waits for the sync and is then sent to its loop. */
     struct net_message message;
+    struct list link;
     struct kv_state_job durable;
     struct kv_loop *from;
     struct kv_home *home;
@@ -151,13 +147,6 @@ struct right_half { /* The future right half. It waits for the sync and is then 
     bool is_leader, is_returning;
     uint64_t load, bytes;
 };
-
-/* On the node that led the old range, the new range starts an election at once. */
-static void on_right_loaded(struct kv_replica *r)
-{
-    if (r->life.should_campaign)
-        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
-}
 
 static void right_half_free(struct right_half *half)
 {
@@ -170,35 +159,50 @@ static void right_half_free(struct right_half *half)
     mem_free(half);
 }
 
-/* Creates the right half on its loop, unless it already exists or was destroyed here. */
+/* The next right half that this loop must create and pass to kv_split_start_half, or NULL. */
+struct kv_replica_init *kv_split_next_half(struct kv_loop *l, struct kv_home **out_home)
+{
+    list_pop_each (half, &l->turn.halves, struct right_half, link) {
+        struct kv_home *h = *out_home = half->home;
+        struct kv_replica_init *init = &half->init;
+        uint64_t tag = kv_tag(h->store, half->range.id);
+        const struct kv_replica *existing = kv_replica_find(l, tag);
+        bool has_lost_rows = kv_store_is_replacing(h->store) ||
+                             engine_state_is_cleared(h->store->state, init->spaces.space);
+        if (existing) /* its leader has asked for it before this node applied the split */
+            kv_meta_drop_right(existing, init->group, &init->spaces, &half->range.bounds);
+        else if (has_lost_rows || kv_meta_has_tombstone(h, tag, init->id))
+            kv_meta_wipe_right(h, init->group, &init->spaces, &half->range.bounds);
+        else
+            return init;
+        right_half_free(half);
+    }
+    return NULL;
+}
+
+/* On the node that led the old range, the new range starts an election at once. */
+void kv_split_start_half(struct kv_replica *r, struct kv_replica_init *init)
+{
+    struct right_half *half = container_of(init, struct right_half, init);
+    r->life.should_campaign = r->loading.ends_with_campaign = half->is_leader;
+    r->catch_up.is_returning = half->is_returning;
+    r->life.split_at = kv_loop_now(r->loop);
+    kv_meter_set(&r->meter, half->load);
+    r->size.bytes = half->bytes; /* it keeps log by this size until it is measured */
+    if (init->machine)
+        kv_replica_report(r, KV_EVENT_LOADED);
+    else
+        kv_load_begin(r);
+    init->machine = NULL;
+    right_half_free(half);
+}
+
 static void on_right_half(struct net_loop *here, struct net_message *message)
 {
     struct right_half *half = container_of(message, struct right_half, message);
     (void)here;
-    struct kv_replica *existing =
-        kv_replica_find(half->home->loop, kv_tag(half->home->store, half->range.id));
-    const struct kv_store *s = half->home->store;
-    bool has_lost_rows =
-        kv_repair_is_running(s) || engine_state_is_cleared(s->state, half->init.spaces.space);
-    if (!existing && (has_lost_rows ||
-                      kv_meta_has_tombstone(half->home, kv_tag(s, half->range.id), half->init.id)))
-        kv_meta_wipe_right(half->home, half->init.group, &half->init.spaces, &half->range.bounds);
-    else if (existing)
-        kv_meta_drop_right(existing, half->init.group, &half->init.spaces, &half->range.bounds);
-    else {
-        struct kv_replica *r = kv_create_right(half->home, &half->init);
-        r->life.should_campaign = half->is_leader;
-        r->catch_up.is_returning = half->is_returning;
-        r->life.split_at = kv_loop_now(r->loop);
-        kv_meter_set(&r->meter, half->load);
-        r->size.bytes = half->bytes; /* it keeps log by this size until it is measured */
-        if (half->init.machine)
-            kv_load_finish(r, on_right_loaded);
-        else
-            kv_load_begin(r, on_right_loaded);
-        half->init.machine = NULL;
-    }
-    right_half_free(half);
+    list_push_back(&half->home->loop->turn.halves, &half->link);
+    kv_loop_wake(half->home->loop);
 }
 
 static void on_split_durable(struct kv_state_job *job)
@@ -238,7 +242,7 @@ static void *split_machine(struct kv_replica *r, const struct range *right,
     void *machine =
         ops->split ? ops->split(r->machine, &r->range.bounds, &right->bounds, out) : NULL;
     if (!machine) {
-        kv_load_begin(r, NULL);
+        kv_load_begin(r);
         return NULL;
     }
     if (out->row_count > 0)

@@ -5,7 +5,6 @@
  * persist, send, apply, fetch, reads, timer. */
 #include "base/mem.h"
 #include "kv/peer_priv.h"
-#include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 
 /* Duration of the urgent election after a split; then normal elections suffice. */
@@ -20,7 +19,7 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
     for (size_t i = 0; i < out->message_count; i++) {
         const struct raft_message *m = &out->message[i];
         if (m->type == RAFT_MSG_SNAPSHOT) {
-            kv_snapshot_sender_set_message(r, m);
+            raft_message_encode(m, r->loop->step.snapshot_message);
             continue;
         }
         const struct raft_member *to = raft_config_find(c, m->to);
@@ -49,7 +48,8 @@ static void replica_changed(struct kv_replica *r, uint32_t changed)
     if ((changed & RAFT_CH_ROLE) && kv_replica_is_leader(r))
         kv_lease_on_elected(r);
     if ((changed & RAFT_CH_ROLE) && !kv_replica_is_leader(r)) {
-        kv_snapshot_sender_stop(r);
+        r->events.snapshot_peers.n = 0;
+        kv_replica_report(r, KV_EVENT_DEPOSED);
         kv_propose_fail_queued(r, OUTCOME_E_NO_LEADER);
     }
     kv_command_finish_if_done(r);
@@ -87,7 +87,7 @@ static void arm_raft_timer(struct kv_replica *r)
 
 /* Gives one event to raft and carries out the effects: persist, send, apply, fetch, reads,
  * timer. */
-static void step_once(struct kv_replica *r, struct raft_event *ev)
+static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *ev)
 {
     struct kv_loop *l = r->loop;
     struct raft_out *out = &l->step.out;
@@ -97,26 +97,23 @@ static void step_once(struct kv_replica *r, struct raft_event *ev)
     raft_out_reset(out);
     ev->now = kv_loop_input_now(l);
     raft_step(&r->raft, ev, out);
-    if (ev->kind == RAFT_EV_PROPOSE)
-        kv_propose_on_appended(r, out);
-    if (ev->kind != RAFT_EV_APPLIED)
-        r->last.outcome = out->outcome;
-    if (ev->kind == RAFT_EV_CONF || ev->kind == RAFT_EV_TRANSFER || ev->kind == RAFT_EV_RECOVER) {
-        r->last.command = out->outcome;
-        r->last.command_index = out->index;
-    }
+    struct kv_step_result result = {out->outcome, out->index, out->install.from != 0};
+    if (ev->kind == RAFT_EV_PROPOSE && out->outcome == RAFT_OK)
+        kv_cut_on_appended(r, kv_propose_on_appended(r, out));
     kv_log_persist(r, &out->persist);
     replica_send(r, out);
     kv_apply(r, out);
     kv_log_fetch(r, out);
-    r->snapshot.is_wanted = r->snapshot.is_wanted || out->install.from != 0;
-    for (size_t i = 0; i < out->snapshot_count; i++)
-        kv_snapshot_sender_start(r, out->snapshot[i]);
+    for (size_t i = 0; i < out->snapshot_count; i++) {
+        buf_put_varint(&r->events.snapshot_peers, out->snapshot[i]);
+        kv_replica_report(r, KV_EVENT_BEHIND);
+    }
     kv_read_on_index(r, out);
     replica_changed(r, out->changed);
     if (!r->life.is_closed) /* otherwise the timer would fire after the replica is freed */
         arm_raft_timer(r);
     l->step.is_running = false;
+    return result;
 }
 
 /* Raft would otherwise keep the entries in memory, and soon accept no more. */
@@ -129,10 +126,10 @@ static void skip_entries(struct kv_replica *r)
 
 /* Gives an event to raft, reports the entries that this applied, and continues the work that waited
  * for them. */
-void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
+struct kv_step_result kv_replica_step(struct kv_replica *r, struct raft_event *ev)
 {
     must(!r->life.is_ended);
-    step_once(r, ev);
+    struct kv_step_result result = step_once(r, ev);
     while (r->applied.is_unreported && !r->life.is_closed) {
         r->applied.is_unreported = false;
         step_once(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
@@ -145,6 +142,64 @@ void kv_replica_step(struct kv_replica *r, struct raft_event *ev)
     kv_lease_report_applied(r);
     kv_merge_continue(r);
     kv_merge_hand_off(r);
+    return result;
+}
+
+struct kv_step_result kv_step_receive(struct kv_replica *r, struct uuid from,
+                                      const struct raft_message *m)
+{
+    r->loop->step.from = &from;
+    struct kv_step_result result =
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_RECV, .message = m});
+    r->loop->step.from = NULL;
+    return result;
+}
+
+/* Raft's SNAPSHOT message goes into the header of a stream instead of into a frame. */
+void kv_step_begin_snapshot(struct kv_replica *r, struct raft_event *ev, struct buf *out_message)
+{
+    r->loop->step.snapshot_message = out_message;
+    kv_replica_step(r, ev);
+    r->loop->step.snapshot_message = NULL;
+}
+
+void kv_step_read_index(struct kv_replica *r, uint64_t ctx)
+{
+    if (ctx == 0 || r->life.is_closed)
+        return;
+    int outcome =
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_READ, .read = {.ctx = ctx}})
+            .outcome;
+    if (outcome != RAFT_OK)
+        kv_read_on_refused(r, ctx, outcome);
+}
+
+/* At the end of the turn: starts the new reads, and proposes the queued entries. */
+void kv_step_requests(struct kv_replica *r)
+{
+    const struct kv_entry *e;
+    kv_step_read_index(r, kv_read_take_new(r));
+    while ((e = kv_propose_next(r)) && !kv_cut_is_paused(r, e)) {
+        struct str payload = kv_propose_offer(r);
+        struct raft_event ev = {.kind = RAFT_EV_PROPOSE, .propose = {&payload, 1}};
+        int outcome = kv_replica_step(r, &ev).outcome;
+        if (outcome != RAFT_OK)
+            kv_propose_on_refused(r, outcome);
+    }
+}
+
+/* A load has ended, or the rows of a mergee have come: applies the entries that have waited. */
+void kv_step_resume(struct kv_replica *r)
+{
+    bool should_campaign = r->loading.ends_with_campaign;
+    r->loading.is_paused = r->loading.ends_with_campaign = false;
+    if (kv_replica_is_stopped(r))
+        return;
+    kv_replica_set_ready(r, /*is_ready=*/true);
+    kv_apply_resume(r);
+    kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_APPLIED, .index = r->applied.index});
+    if (should_campaign)
+        kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
 }
 
 static void on_raft_timer(void *arg, usec_t now)
@@ -164,10 +219,11 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
 {
     struct kv_replica *r = mem_new(sizeof *r);
     struct kv_loop *l = home->loop;
-    struct list *heads[] = {&r->snapshot.senders, &r->applied.link, &r->link,
-                            &r->log.persisted_link, &r->life.link};
+    struct list *heads[] = {&r->snapshot.senders,   &r->applied.link, &r->link,
+                            &r->log.persisted_link, &r->life.link,    &r->events.link};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
+    r->life.ref_count = 1;
     r->home = home;
     r->loop = l;
     r->range_id = init->range_id;

@@ -5,10 +5,23 @@
 #include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
+/* The answer of raft to an event. */
+struct kv_step_result {
+    int outcome;
+    uint64_t index;
+    bool wants_snapshot;
+};
+
 /* step.c */
 struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_init *init,
                                   struct raft_boot *boot);
-void kv_replica_step(struct kv_replica *r, struct raft_event *ev);
+struct kv_step_result kv_replica_step(struct kv_replica *r, struct raft_event *ev);
+struct kv_step_result kv_step_receive(struct kv_replica *r, struct uuid from,
+                                      const struct raft_message *m);
+void kv_step_begin_snapshot(struct kv_replica *r, struct raft_event *ev, struct buf *out_message);
+void kv_step_read_index(struct kv_replica *r, uint64_t ctx);
+void kv_step_requests(struct kv_replica *r);
+void kv_step_resume(struct kv_replica *r);
 
 /* log_io.c */
 /* After the log is closed: releases the replicas that still wait for a log write. */
@@ -40,3 +53,4 @@ void kv_replica_report_log(struct kv_replica *r, const char *what);
 void kv_replica_stop(struct kv_replica *r, const char *why);
 void kv_replica_finding(const struct kv_replica *r, char out[ENGINE_DAMAGE_MAX]);
 void kv_replica_set_rows(struct kv_replica *r, enum range_rows rows);
+void kv_replica_stop_unreadable(struct kv_replica *r);

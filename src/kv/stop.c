@@ -52,6 +52,12 @@ void kv_replica_report_log(struct kv_replica *r, const char *what)
     snprintf(text, sizeof text, "range %s: %s", id, what);
     if (r->life.is_closed) /* its files may have been replaced since */
         return;
-    r->home->store->repair.has_log_damage = true;
+    r->home->store->has_log_damage = true;
     engine_state_set_damaged(r->home->store->state, text);
+}
+
+void kv_replica_stop_unreadable(struct kv_replica *r)
+{
+    r->loading.is_paused = r->loading.ends_with_campaign = false;
+    kv_replica_stop(r, "its rows cannot be read");
 }

@@ -44,3 +44,8 @@ bool kv_node_is_live(const struct kv_loop *l, const struct uuid *node)
     const struct cluster_member *m = cluster_member_find(l->cluster_view, node);
     return m && (m->state == CLUSTER_ST_ALIVE || m->state == CLUSTER_ST_SUSPECT);
 }
+
+bool kv_store_is_replacing(const struct kv_store *s)
+{
+    return s->phase_count % KV_PHASE_COUNT != KV_PHASE_IDLE;
+}

@@ -58,6 +58,7 @@ void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
         r->snapshot.index = rows->index;
     r->snapshot.switch_count++;
     r->loading.is_paused = true;
+    r->events.bits &= ~(unsigned)(KV_EVENT_LOADED | KV_EVENT_UNREADABLE); /* of the former rows */
     r->announced.is_quiet = false;
     memset(&r->damage, 0, sizeof r->damage);
     kv_load_drop_deferred(r); /* these entries belong to the former rows */
