@@ -10,6 +10,9 @@
  * 3. Effects go to the host only while the host knows that this replica leads the range.
  * 4. A command that writes outside its range is refused on every replica in the same way: the reply
  * is empty, and the machine is reloaded from its rows. */
+#include "kv/backup_priv.h"
+#include "kv/founding_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/step_priv.h"
 
 #define ROWS_BYTES (1u << 20) /* approximate size of one engine batch of rows */
@@ -80,7 +83,7 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
                            struct range_command *c, struct kv_entry *proposal)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
-    struct range_out *out = &r->loop->step.machine_out;
+    struct range_out *out = &r->loop->machine_out;
     struct range_apply in = {
         .index = entry->index, .hlc = c->hlc, .has_host = r->is_leader_announced};
     struct list *at = proposal ? proposal->batches.next : NULL;

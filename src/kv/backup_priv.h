@@ -3,22 +3,10 @@
  * kv_client/copy.c sends the commands, and cut.c and restore.c carry them out. */
 #pragma once
 
+#include "kv/requests_priv.h"
 #include "kv_client/copy_command.h"
 #include "kv_client/request.h"
 #include "range/command.h"
-
-struct kv_entry;
-struct kv_replica;
-
-struct kv_copying {             /* of a replica */
-    struct kv_cut *cut;         /* the view for a backup; NULL: none */
-    struct kv_cut_pause *pause; /* leader: between the two markers of a cut */
-    uint64_t restore_count;     /* number of applied commands of restores */
-    /* Of the running r->command: its operation, and restore_count when it began. */
-    enum kv_copy_op op;
-    uint64_t restore_count_before;
-    bool is_seal_applied; /* the entry of the running r->command */
-};
 
 /* cut.c */
 /* Start the command in req. They answer it at once, or keep it as r->command. */

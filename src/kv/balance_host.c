@@ -7,7 +7,7 @@
  * command for a while, so that the other ranges have their turn.
  * 3. A store is checked less often if all its ranges on this loop sleep, nothing has changed, and
  * the last check found nothing to do. */
-#include "kv/replica_priv.h"
+#include "kv/balance_priv.h"
 
 #define BALANCE_USEC (2 * USEC_SEC) /* between checks */
 /* After a successful command, because there may be more to do. */
@@ -158,4 +158,9 @@ void kv_balance_deinit(struct kv_loop *l)
 {
     for (unsigned i = 0; i < l->kv->store_count; i++)
         net_timer_del(l->net, &l->kv->store[i]->home[l->index].balance.timer);
+}
+
+void kv_balance_on_change(struct kv_loop *l)
+{
+    l->balance.change_count++;
 }

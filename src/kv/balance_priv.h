@@ -2,49 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include <stdatomic.h>
-
-#include "balance/balance.h"
-#include "base/map.h"
-#include "kv/kv.h"
-#include "net/loop.h"
-
-struct kv_home;
-struct kv_loop;
-struct kv_replica;
-struct kv_size;
-
-#define KV_BALANCER_ENTRY_WORDS (sizeof(struct kv_balancer_entry) / sizeof(uint64_t))
-struct kv_balancer_log {    /* balancer_log.c: written by its loop, read by any thread */
-    _Atomic uint64_t seq;   /* sequence lock: odd during a write */
-    _Atomic uint64_t count; /* entries that were ever added */
-    _Atomic uint64_t word[KV_BALANCER_LOG_MAX][KV_BALANCER_ENTRY_WORDS];
-};
-
-struct kv_balancer_command {
-    struct kv_home *home;
-    struct kv_balancer_entry entry;
-};
-
-/* What the balancers of all stores on one loop share. */
-struct kv_balancing {
-    usec_t joined_at;      /* when this node joined the cluster */
-    uint64_t change_count; /* counts changes of members and range descriptors */
-    struct kv_balancer_log log;
-};
-
-/* The balancers of one store on one loop. */
-struct kv_store_balancing {
-    struct net_timer timer;
-    usec_t at;             /* of the last check */
-    uint64_t change_count; /* value of kv_balancing.change_count at that time */
-    bool was_balanced;     /* there was nothing to do */
-    /* The commands of that check, of which `running` have not ended. */
-    struct kv_balancer_command command[BALANCE_STEP_MAX];
-    unsigned running;
-    usec_t pause;      /* between their end and the next check */
-    usec_t soon_until; /* checks are more frequent until then */
-};
+#include "kv/replica_priv.h"
 
 struct kv_balance_view {
     struct balance_view view;
@@ -65,6 +23,7 @@ void kv_balance_check_at(struct kv_loop *l, usec_t at); /* all stores */
 /* Sends the command of a balancer to the leader of its range. key: for a split; may be empty. */
 void kv_balance_run(struct kv_home *h, const struct balance_step *step, struct str key,
                     const struct kv_balancer_entry *entry, kv_reply_cb *cb, void *arg);
+void kv_balance_on_change(struct kv_loop *l);
 
 /* balance_view.c */
 /* Returns false if no range on this loop can take a command. *v needs deinit in both cases. */

@@ -5,7 +5,6 @@
  * replica's own data is newer and is used instead. */
 #include "cluster/admin_state.h"
 #include "kv/custom_priv.h"
-#include "kv/replica_priv.h"
 
 static void add_nodes(struct kv_loop *l, struct kv_balance_view *v)
 {

@@ -6,7 +6,7 @@
  * 2. If the newest command ends the same way again, its entry's count increases instead of a new
  * entry being added. A rejection counts as repeated as long as it is in the ring, because a custom
  * balancer repeats all commands of its answer in each round. */
-#include "kv/loop_priv.h"
+#include "kv/balance_priv.h"
 
 struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
                                               const struct balance_step *step, const char *why)

@@ -1,7 +1,7 @@
 /* Tracks the replicas of this node that are behind their leaders, and finds room for their snapshots.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 #include "kv/snapshot_priv.h"
 
 #define BURST_USEC (5 * USEC_SEC)   /* a replica that has been current may be behind for so long */
@@ -17,29 +17,29 @@ static void count_replica(struct kv_replica *r, usec_t now, struct kv_catch_up *
     bool is_current = r->raft.is_quiet || kv_replica_is_leader(r);
     if (!is_current && raft_status_get(&r->raft).leader == 0)
         return;
-    uint64_t commit = is_current ? 0 : r->catch_up.leader_commit;
+    uint64_t commit = is_current ? 0 : r->leader_commit;
     if (!is_current && kv_range_directory_leader_of(r, &d) && d.commit > commit)
         commit = d.commit;
     uint64_t lag = kv_excess(commit, r->applied.index);
     if (r->damage.rows >= RANGE_ROWS_HOLED) { /* its log says nothing about its rows */
-        sum->range_count += kv_snapshot_receiver_is_running(r) || r->catch_up.missing_room > 0;
-        sum->missing_room += r->catch_up.missing_room;
+        sum->range_count += kv_snapshot_receiver_is_running(r) || r->recovery.missing_room > 0;
+        sum->missing_room += r->recovery.missing_room;
         kv_snapshot_receiver_add_progress(r, sum);
         return;
     }
-    uint64_t lag_max = r->catch_up.missing_room > 0 ? 0 : KV_BEHIND_ENTRIES;
+    uint64_t lag_max = r->recovery.missing_room > 0 ? 0 : KV_BEHIND_ENTRIES;
     if (is_current || (lag <= lag_max && !kv_snapshot_receiver_is_running(r))) {
-        r->catch_up.behind_at = r->catch_up.missing_room = 0;
-        r->catch_up.is_returning &= ++r->catch_up.current_count < RETURN_CHECKS;
+        r->recovery.behind_at = r->recovery.missing_room = 0;
+        r->life.is_returning &= ++r->recovery.current_count < RETURN_CHECKS;
         return;
     }
-    r->catch_up.behind_at = r->catch_up.behind_at ? r->catch_up.behind_at : now;
-    if (!r->catch_up.is_returning && now < r->catch_up.behind_at + BURST_USEC)
+    r->recovery.behind_at = r->recovery.behind_at ? r->recovery.behind_at : now;
+    if (!r->life.is_returning && now < r->recovery.behind_at + BURST_USEC)
         return;
     sum->range_count++;
-    sum->returning_count += r->catch_up.is_returning;
+    sum->returning_count += r->life.is_returning;
     sum->entry_count += lag;
-    sum->missing_room += r->catch_up.missing_room;
+    sum->missing_room += r->recovery.missing_room;
     kv_snapshot_receiver_add_progress(r, sum);
 }
 
@@ -77,7 +77,7 @@ bool kv_catch_up_awaits_split(const struct kv_home *h, const struct range_bounds
 
 void kv_catch_up_on_deleted(struct kv_home *h)
 {
-    h->replaced_at = kv_loop_now(h->loop) + REPLACE_USEC;
+    h->recovery.replaced_at = kv_loop_now(h->loop) + REPLACE_USEC;
     h->loop->incarnation += 2; /* the leader of a sleeping range would not miss its member */
 }
 
@@ -89,24 +89,24 @@ void kv_catch_up_upkeep(struct kv_loop *l, usec_t now)
             count_replica(r, now, &sum);
     for (unsigned i = 0; i < l->kv->store_count; i++) {
         struct kv_home *h = &l->kv->store[i]->home[l->index];
-        if (h->replaced_at != 0 && awaits_replacement(h))
-            h->replaced_at = now + REPLACE_USEC;
-        h->replaced_at = now < h->replaced_at ? h->replaced_at : 0;
-        sum.deleted_count += h->replaced_at != 0;
+        if (h->recovery.replaced_at != 0 && awaits_replacement(h))
+            h->recovery.replaced_at = now + REPLACE_USEC;
+        h->recovery.replaced_at = now < h->recovery.replaced_at ? h->recovery.replaced_at : 0;
+        sum.deleted_count += h->recovery.replaced_at != 0;
     }
-    uint64_t number[countof(l->catch_up)];
+    uint64_t number[countof(l->recovery.catch_up)];
     memcpy(number, &sum, sizeof sum);
     for (size_t i = 0; i < countof(number); i++)
-        l->catch_up[i] = number[i];
+        l->recovery.catch_up[i] = number[i];
 }
 
 struct kv_catch_up kv_catch_up_get(const struct kv *kv)
 {
     struct kv_catch_up sum;
-    uint64_t number[countof(kv->loop->catch_up)] = {0};
+    uint64_t number[countof(kv->loop->recovery.catch_up)] = {0};
     for (unsigned k = 0; k < kv->loop_count; k++)
         for (size_t i = 0; i < countof(number); i++)
-            number[i] += kv->loop[k].catch_up[i];
+            number[i] += kv->loop[k].recovery.catch_up[i];
     memcpy(&sum, number, sizeof sum);
     return sum;
 }
@@ -141,13 +141,13 @@ bool kv_catch_up_has_room(struct kv_replica *r, uint64_t bytes)
 {
     struct kv *kv = r->loop->kv;
     struct kv_room room = kv_disk_room(kv);
-    uint64_t needed = bytes + kv->snapshot_awaited_bytes;
-    r->catch_up.missing_room = 0;
+    uint64_t needed = bytes + kv->recovery.snapshot_awaited_bytes;
+    r->recovery.missing_room = 0;
     if (bytes <= KV_SNAPSHOT_SMALL_BYTES || needed <= room.for_data)
         return true;
     /* Other snapshots free their old rows soon, so they are no reason to delete this replica. */
     if (bytes > room.for_data && delete_for_room(r, bytes, room.for_copies))
         return false;
-    r->catch_up.missing_room = kv_excess(needed, room.for_copies);
-    return r->catch_up.missing_room == 0;
+    r->recovery.missing_room = kv_excess(needed, room.for_copies);
+    return r->recovery.missing_room == 0;
 }

@@ -6,6 +6,9 @@
  * 2. A new voter must have been an up-to-date learner. Otherwise raft refuses the change.
  * 3. A member keeps its replica id while it stays a member. A node that joins or returns gets a new
  * id. */
+#include "kv/backup_priv.h"
+#include "kv/founding_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/step_priv.h"
 
 static enum outcome outcome_of_raft(int outcome)

@@ -274,10 +274,10 @@ static void on_tick(void *arg, usec_t now)
 
 void kv_custom_add(struct kv *kv, const struct kv_custom_conf *conf)
 {
-    must(!kv->is_started && kv->custom_count < KV_CUSTOM_MAX);
-    if (!kv->custom)
-        kv->custom = mem_new(KV_CUSTOM_MAX * sizeof *kv->custom);
-    struct kv_custom *c = &kv->custom[kv->custom_count++];
+    must(!kv->is_started && kv->balance.custom_count < KV_CUSTOM_MAX);
+    if (!kv->balance.custom)
+        kv->balance.custom = mem_new(KV_CUSTOM_MAX * sizeof *kv->balance.custom);
+    struct kv_custom *c = &kv->balance.custom[kv->balance.custom_count++];
     c->kv = kv;
     c->conf = *conf;
     c->duties = (conf->moves_leaders ? BALANCE_DUTY_LEADERS : 0) |
@@ -291,23 +291,23 @@ void kv_custom_add(struct kv *kv, const struct kv_custom_conf *conf)
 
 const char *kv_custom_name_at(const struct kv *kv, size_t i)
 {
-    return i < kv->custom_count ? kv->custom[i].conf.name : NULL;
+    return i < kv->balance.custom_count ? kv->balance.custom[i].conf.name : NULL;
 }
 
 void kv_custom_start(struct kv *kv)
 {
     struct kv_loop *l = &kv->loop[0];
-    for (unsigned i = 0; i < kv->custom_count && l->cluster_view; i++)
-        net_timer_set(l->net, &kv->custom[i].timer, kv_loop_now(l));
+    for (unsigned i = 0; i < kv->balance.custom_count && l->cluster_view; i++)
+        net_timer_set(l->net, &kv->balance.custom[i].timer, kv_loop_now(l));
 }
 
 void kv_custom_stop(struct kv *kv)
 {
-    for (unsigned i = 0; i < kv->custom_count; i++)
-        net_timer_del(kv->loop[0].net, &kv->custom[i].timer);
+    for (unsigned i = 0; i < kv->balance.custom_count; i++)
+        net_timer_del(kv->loop[0].net, &kv->balance.custom[i].timer);
 }
 
 void kv_custom_free_all(struct kv *kv)
 {
-    kv->custom = mem_free(kv->custom);
+    kv->balance.custom = mem_free(kv->balance.custom);
 }

@@ -4,13 +4,13 @@
 
 #include "balance/custom.h"
 #include "kv/balancer.h"
-#include "kv/loop_priv.h"
+#include "kv/balance_priv.h"
 
 /* The rounds of one custom balancer for one store. */
 struct kv_custom_store {
     struct kv_custom *custom;
     usec_t asked_at, wait_until;
-    uint64_t change_count;  /* of kv_balancing, at asked_at */
+    uint64_t change_count;  /* of kv_balance_loop, at asked_at */
     uint64_t rules_version; /* of the row with the rules, at asked_at */
     unsigned running;       /* commands */
 };

@@ -17,9 +17,9 @@
 
 struct kv_custom *kv_custom_find(const struct kv *kv, struct str name)
 {
-    for (unsigned i = 0; i < kv->custom_count; i++)
-        if (str_eq(name, str_of(kv->custom[i].conf.name)))
-            return &kv->custom[i];
+    for (unsigned i = 0; i < kv->balance.custom_count; i++)
+        if (str_eq(name, str_of(kv->balance.custom[i].conf.name)))
+            return &kv->balance.custom[i];
     return NULL;
 }
 

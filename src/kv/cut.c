@@ -12,7 +12,7 @@
  * else gets between them, such as an entry of a new leader, the cut has failed and is repeated.
  * 3. The views of all replicas of a range are equal, because they belong to the same entry. So
  * another replica can continue when a node fails. */
-#include "kv/replica_priv.h"
+#include "kv/backup_priv.h"
 #include "kv_client/copy.h"
 
 /* Longest pause between the markers. Writes wait this long if another range does not answer. */
@@ -63,8 +63,8 @@ static void cut_free(struct kv_cut *c)
 
 static void drop_cut(struct kv_replica *r)
 {
-    struct kv_cut *c = r->copying.cut;
-    r->copying.cut = NULL;
+    struct kv_cut *c = r->backup.cut;
+    r->backup.cut = NULL;
     if (c)
         cut_free(c);
 }
@@ -101,7 +101,7 @@ static void create_cut(struct kv_replica *r, uint64_t id)
     c->view.loop = r->loop;
     c->view.done = c->view.drop = on_view;
     net_timer_init(&c->expiry_timer, on_cut_expired, r);
-    r->copying.cut = c;
+    r->backup.cut = c;
     extend_lifetime(c);
     kv_state_view(r->home->store, &c->view);
 }
@@ -110,8 +110,8 @@ static void create_cut(struct kv_replica *r, uint64_t id)
  * rows. */
 void kv_cut_apply(struct kv_replica *r, uint64_t index, const struct range_command *c)
 {
-    struct kv_cut_pause *p = r->copying.pause;
-    struct kv_cut *cut = r->copying.cut;
+    struct kv_cut_pause *p = r->backup.pause;
+    struct kv_cut *cut = r->backup.cut;
     if (c->marker == RANGE_MARKER_NONE || index <= r->applied.boot_commit)
         return; /* a marker that is replayed at start belongs to a backup that has ended */
     if (c->marker == RANGE_MARKER_CUT) {
@@ -184,9 +184,9 @@ static void read_begin(struct kv_replica *r, const struct kv_copy_command *cmd,
     const struct range_seal *seal = &r->range.seal;
     /* The rows of a sealed range do not change, so its view needs no marker. */
     if (seal->state == RANGE_SEAL_ON && seal->serial == cmd->id &&
-        (!r->copying.cut || r->copying.cut->id != cmd->id))
+        (!r->backup.cut || r->backup.cut->id != cmd->id))
         create_cut(r, cmd->id);
-    struct kv_cut *c = r->copying.cut;
+    struct kv_cut *c = r->backup.cut;
     if (!c || c->id != cmd->id || (c->is_ready && !c->view.view)) {
         kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);
         return;
@@ -224,10 +224,10 @@ static void propose_marker(struct kv_replica *r, enum range_marker marker, uint6
 /* Lets the leader propose the commands that it has held back since the first marker. */
 static void pause_end(struct kv_replica *r)
 {
-    struct kv_cut_pause *p = r->copying.pause;
+    struct kv_cut_pause *p = r->backup.pause;
     if (!p)
         return;
-    r->copying.pause = NULL;
+    r->backup.pause = NULL;
     net_timer_del(r->loop->net, &p->timer);
     mem_free(p);
     kv_propose_soon_if_queued(r);
@@ -244,14 +244,14 @@ static void on_pause_timeout(void *arg, usec_t now)
 /* Between the two markers of a backup, the leader proposes no entry except the second marker. */
 bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e)
 {
-    const struct kv_cut_pause *p = r->copying.pause;
+    const struct kv_cut_pause *p = r->backup.pause;
     return p && p->state != PAUSE_REQUESTED && e != r->command.entry;
 }
 
 /* Records the log index of a backup's marker. The first marker starts the pause. */
 void kv_cut_on_appended(struct kv_replica *r, const struct kv_entry *e)
 {
-    struct kv_cut_pause *p = r->copying.pause;
+    struct kv_cut_pause *p = r->backup.pause;
     if (!p || e != r->command.entry)
         return;
     if (p->state == PAUSE_REQUESTED) {
@@ -264,7 +264,7 @@ void kv_cut_on_appended(struct kv_replica *r, const struct kv_entry *e)
 
 static bool is_other_backup_running(const struct kv_replica *r, uint64_t id)
 {
-    const struct kv_cut *c = r->copying.cut;
+    const struct kv_cut *c = r->backup.cut;
     return c && c->id >> ATTEMPT_BITS != id >> ATTEMPT_BITS &&
            kv_loop_now(r->loop) < usec_add(c->used_at, BUSY_USEC);
 }
@@ -272,14 +272,14 @@ static bool is_other_backup_running(const struct kv_replica *r, uint64_t id)
 /* Proposes the first marker. Returns false during a merge, a restore or another backup. */
 static bool cut_begin(struct kv_replica *r, uint64_t id)
 {
-    if (r->copying.pause || r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE ||
+    if (r->backup.pause || r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE ||
         is_other_backup_running(r, id))
         return false;
     struct kv_cut_pause *p = mem_new(sizeof *p);
     p->id = id;
     net_timer_init(&p->timer, on_pause_timeout, r);
     net_timer_set(r->loop->net, &p->timer, usec_add(kv_loop_now(r->loop), PAUSE_USEC));
-    r->copying.pause = p;
+    r->backup.pause = p;
     propose_marker(r, RANGE_MARKER_CUT, id);
     return true;
 }
@@ -287,13 +287,12 @@ static bool cut_begin(struct kv_replica *r, uint64_t id)
 /* Proposes the second marker. Returns false if the pause of this cut is not running. */
 static bool cut_resume(struct kv_replica *r, uint64_t id)
 {
-    struct kv_cut_pause *p = r->copying.pause;
+    struct kv_cut_pause *p = r->backup.pause;
     if (!p || p->id != id || p->state != PAUSE_ON)
         return false;
     p->state = PAUSE_ENDING;
     propose_marker(r, RANGE_MARKER_KEEP, id);
-    list_del(&r->command.entry->link); /* before the commands that wait */
-    list_push_front(&r->proposals.queued, &r->command.entry->link);
+    kv_propose_command_first(r);
     return true;
 }
 
@@ -323,7 +322,7 @@ void kv_cut_run(struct kv_replica *r, struct kv_request *req)
     else if (!start_marker_command(r, &cmd))
         kv_request_done(r->loop->net, req, OUTCOME_E_CONFLICT);
     else {
-        r->copying.op = cmd.op;
+        r->backup.op = cmd.op;
         r->command.request = req;
         list_del(&req->link);
     }
@@ -333,7 +332,7 @@ void kv_cut_run(struct kv_replica *r, struct kv_request *req)
  * leader changed, or if an entry got between its two markers. */
 static bool cut_poll(struct kv_replica *r, enum kv_copy_op op, enum outcome *out)
 {
-    const struct kv_cut_pause *p = r->copying.pause;
+    const struct kv_cut_pause *p = r->backup.pause;
     *out = OUTCOME_OK;
     if (op != KV_COPY_CUT && op != KV_COPY_RESUME)
         return !r->command.entry;
@@ -354,9 +353,9 @@ bool kv_copy_poll(struct kv_replica *r, enum outcome *out)
 {
     const struct kv_request *req = r->command.request;
     if (req->command.kind == KV_CMD_CUT)
-        return cut_poll(r, r->copying.op, out);
+        return cut_poll(r, r->backup.op, out);
     *out = OUTCOME_OK;
-    if (r->copying.restore_count != r->copying.restore_count_before)
+    if (r->backup.restore_count != r->backup.restore_count_before)
         return true;
     *out = OUTCOME_E_CONFLICT;
     return !r->command.entry || !kv_replica_is_leader(r);

@@ -8,13 +8,13 @@
  * and copied again.
  *
  * A node without a cluster has no other copy. It refuses to start instead (meta.c). */
+#include "kv/meta_priv.h"
 #include "kv/recovery_priv.h"
-#include "kv/replica_priv.h"
 
 #define LEADERLESS_USEC (10 * USEC_SEC) /* after a start, the node has met the others by then */
 
 struct damaged {
-    struct list link; /* of home.damaged_replicas */
+    struct list link; /* of home.recovery.damaged_replicas */
     uint64_t tag;
     usec_t since;
     struct kv_replica_init init;
@@ -24,7 +24,7 @@ struct damaged {
 
 static struct damaged *damaged_find(const struct kv_home *h, uint64_t tag)
 {
-    list_each_item (damaged, &h->damaged_replicas, struct damaged, link)
+    list_each_item (damaged, &h->recovery.damaged_replicas, struct damaged, link)
         if (damaged->tag == tag)
             return damaged;
     return NULL;
@@ -44,7 +44,7 @@ void kv_damaged_put(struct kv_home *h, const struct kv_replica_init *init)
         damaged->range.bounds = range_bounds_dup(&init->range->bounds);
         damaged->init.range = &damaged->range;
     }
-    list_push_back(&h->damaged_replicas, &damaged->link);
+    list_push_back(&h->recovery.damaged_replicas, &damaged->link);
     h->store->is_created = true; /* the store exists already: do not create it again */
 }
 
@@ -77,7 +77,7 @@ static bool has_live_leader(const void *loop, const struct kv_route *route)
 /* A leader that wants the replica back has it destroyed at once. */
 enum kv_remedy kv_damaged_remedy(const struct kv_home *h, usec_t now)
 {
-    const struct damaged *first = list_first(&h->damaged_replicas, struct damaged, link);
+    const struct damaged *first = list_first(&h->recovery.damaged_replicas, struct damaged, link);
     bool is_stuck = first && now >= first->since + LEADERLESS_USEC &&
                     !kv_client_covers_all_keys(h->client, has_live_leader, h->loop);
     return is_stuck ? KV_REMEDY_REBUILD : KV_REMEDY_NONE;
@@ -106,12 +106,17 @@ bool kv_damaged_destroy(struct kv_home *h, uint64_t tag)
 
 void kv_damaged_destroy_all(struct kv_home *h)
 {
-    list_each_item (damaged, &h->damaged_replicas, struct damaged, link)
+    list_each_item (damaged, &h->recovery.damaged_replicas, struct damaged, link)
         (void)kv_damaged_destroy(h, damaged->tag);
+}
+
+void kv_damaged_init(struct kv_home *h)
+{
+    list_init(&h->recovery.damaged_replicas);
 }
 
 void kv_damaged_deinit(struct kv_home *h)
 {
-    while (!list_empty(&h->damaged_replicas))
-        damaged_free(container_of(h->damaged_replicas.next, struct damaged, link));
+    while (!list_empty(&h->recovery.damaged_replicas))
+        damaged_free(container_of(h->recovery.damaged_replicas.next, struct damaged, link));
 }

@@ -12,7 +12,8 @@
  * 3. Nodes of older versions use the oldest epoch of each store, and cannot count items. So a node does
  * the same beside them. */
 #include "base/hex.h"
-#include "kv/replica_priv.h"
+#include "kv/founding_priv.h"
+#include "kv/meta_priv.h"
 
 #define PREFIX "founding/"
 #define PREFIX_REMOVED "founding-removed/"

@@ -4,27 +4,11 @@
  * whether the founding is removed, and its leader acts for the founding. */
 #pragma once
 
-#include <stdatomic.h>
-
+#include "kv/requests_priv.h"
 #include "kv/founding.h"
 #include "kv_client/request.h"
-#include "range/range.h"
 
 #define KV_SEAL_PROTOCOL 5 /* the first protocol version of nodes that know seals */
-
-struct kv_entry;
-struct kv_home;
-struct kv_loop;
-struct kv_replica;
-
-struct kv_founding_state { /* of a loop */
-    _Atomic uint64_t served;
-    /* The rest is for the anchor that this loop leads. */
-    bool is_busy; /* a job of RedundantEpochRemovalBalancer is running */
-    usec_t count_at;
-    usec_t renewed_at; /* of an operator's seal; 0: there is none */
-    uint64_t unsealed; /* all ranges have ended the seals up to this serial */
-};
 
 struct kv_foundings { /* all that were ever recorded, the oldest first */
     struct kv_founding *at;

@@ -1,7 +1,7 @@
 /* On every member: the mergee hands its rows to the merger (merge.c, 2).
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
-#include "kv/replica_priv.h"
+#include "kv/resize_priv.h"
 
 /* Goes from the merger's loop to the mergee's loop and back, and transfers the mergee's rows. */
 struct kv_handoff {
@@ -57,7 +57,7 @@ static void on_machine_released(void *machine, void *arg)
  * the replica. The end of the replica then returns the handoff to the merger. */
 void kv_merge_hand_off(struct kv_replica *r)
 {
-    struct kv_handoff *h = r->merge.handoff;
+    struct kv_handoff *h = r->resize.handoff;
     if (!h || r->life.is_closed || r->loading.is_paused || !r->is_ready ||
         r->applied.index < h->last_index)
         return;
@@ -65,7 +65,7 @@ void kv_merge_hand_off(struct kv_replica *r)
     h->group = r->group;
     h->bounds = range_bounds_dup(&r->range.bounds);
     h->spaces = kv_space_map_dup(&r->spaces);
-    r->merge.is_absorbed = true;
+    r->resize.is_absorbed = true;
     kv_home_flush(r->home); /* its rows must be written before the merger uses them */
     kv_meta_tombstone_all(r->home, r->tag);
     kv_replica_close(r, /*should_wipe=*/false);
@@ -74,8 +74,8 @@ void kv_merge_hand_off(struct kv_replica *r)
 /* The replica ends without handing off its rows: tells a waiting merger that it was not found. */
 void kv_merge_fail_handoff(struct kv_replica *r)
 {
-    struct kv_handoff *h = r->merge.handoff;
-    r->merge.handoff = NULL;
+    struct kv_handoff *h = r->resize.handoff;
+    r->resize.handoff = NULL;
     if (h)
         return_handoff(h, r->loop);
 }
@@ -83,28 +83,28 @@ void kv_merge_fail_handoff(struct kv_replica *r)
 /* The replica ends. True: it was absorbed, and its machine is freed before the merger goes on. */
 bool kv_handoff_end(struct kv_replica *r)
 {
-    handoff_free(r->merge.absorbed);
+    handoff_free(r->resize.absorbed);
     if (r->loop->kv->is_stopping) {
-        handoff_free(r->merge.handoff);
-    } else if (r->merge.is_absorbed) {
+        handoff_free(r->resize.handoff);
+    } else if (r->resize.is_absorbed) {
         kv_range_directory_remove(r);
         kv_range_directory_update_routes(r, /*is_gone=*/true, on_machine_released,
-                                         r->merge.handoff);
+                                         r->resize.handoff);
     } else {
         kv_merge_fail_handoff(r);
     }
-    r->merge.absorbed = r->merge.handoff = NULL;
-    return r->merge.is_absorbed;
+    r->resize.absorbed = r->resize.handoff = NULL;
+    return r->resize.is_absorbed;
 }
 
 static enum kv_handoff_kind mergee_receive(struct kv_loop *l, struct kv_replica *r,
                                            struct kv_handoff *h)
 {
-    if (!r || r->life.is_closed || r->merge.handoff || kv_replica_is_stopped(r)) {
+    if (!r || r->life.is_closed || r->resize.handoff || kv_replica_is_stopped(r)) {
         return_handoff(h, l); /* this node has no usable mergee */
         return KV_HANDOFF_NONE;
     }
-    r->merge.handoff = h;
+    r->resize.handoff = h;
     return KV_HANDOFF_ASKED;
 }
 
@@ -113,7 +113,7 @@ static enum kv_handoff_kind merger_receive(struct kv_replica *r, struct kv_hando
     bool is_awaited = r && r->loading.is_loaded && r->loading.deferred_count > 0 &&
                       r->loading.deferred[0]->index == h->commit_index;
     if (is_awaited && h->is_found) {
-        r->merge.absorbed = h;
+        r->resize.absorbed = h;
         return KV_HANDOFF_ARRIVED;
     }
     handoff_free(h); /* if found but not needed, the next start deletes what is on the disk */
@@ -138,7 +138,7 @@ bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *e
 {
     struct range_command c;
     if (r->range.merge.state != RANGE_MERGE_BEGUN || entry->type != RAFT_ENTRY_DATA ||
-        r->merge.absorbed || range_command_decode(entry->payload, &c) != 0 ||
+        r->resize.absorbed || range_command_decode(entry->payload, &c) != 0 ||
         c.kind != RANGE_CMD_MERGE_COMMIT || !range_can_commit(&r->range, &c))
         return false;
     struct kv_handoff *h = mem_new(sizeof *h);
@@ -158,9 +158,9 @@ bool kv_merge_pause_for_handoff(struct kv_replica *r, const struct raft_entry *e
  * the machine. */
 void kv_merge_apply(struct kv_replica *r)
 {
-    struct kv_handoff *h = r->merge.absorbed;
+    struct kv_handoff *h = r->resize.absorbed;
     must(h != NULL);
-    r->merge.absorbed = NULL;
+    r->resize.absorbed = NULL;
     r->applied.is_meta_dirty = r->is_route_dirty = true;
     kv_space_map_merge(&r->spaces, h->bounds.start, &h->spaces);
     kv_meta_tombstone_put(r->home, h->mergee_tag, h->group, kv_home_batch(r->home));

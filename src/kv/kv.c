@@ -9,6 +9,7 @@
 #include "kv/host_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
+#include "kv/requests_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 
@@ -85,7 +86,7 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
     kv->conf = *conf;
     kv->loop_count = conf->loop_count;
     kv->log_budget_bytes = UINT64_MAX;
-    pthread_mutex_init(&kv->damage_mutex, NULL);
+    kv_salvage_init(kv);
     apply_defaults(&kv->conf);
     init_raft_conf(kv);
     kv_rule_init(kv);
@@ -99,10 +100,11 @@ int kv_new(const struct kv_conf *conf, struct kv **out)
 
 static void home_init(struct kv_home *h, struct kv_store *s, struct kv_loop *l)
 {
-    struct list *heads[] = {&h->rows.dirty, &h->rows.link,  &h->scans.reads,
-                            &h->scans.link, &h->scans.jobs, &h->damaged_replicas};
-    for (size_t i = 0; i < countof(heads); i++)
-        list_init(heads[i]);
+    list_init(&h->rows.dirty);
+    list_init(&h->rows.link);
+    kv_read_init_home(h);
+    kv_damaged_init(h);
+    kv_snapshot_sender_init(h);
     h->store = s;
     h->loop = l;
     h->client = kv_client_for_loop(s->client, l->index);
@@ -341,8 +343,7 @@ struct kv *kv_free(struct kv *kv)
         kv_peer_deinit(&kv->loop[i]);
         kv_loop_deinit(&kv->loop[i]);
     }
-    kv_salvage_forget(kv);
-    pthread_mutex_destroy(&kv->damage_mutex);
+    kv_salvage_deinit(kv);
     mem_free(kv->loop);
     return mem_free(kv);
 }

@@ -9,9 +9,10 @@
 #pragma once
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdatomic.h>
 
+#include "kv/balance_state_priv.h"
+#include "kv/recovery_state_priv.h"
 #include "balance/balance.h"
 #include "base/err.h"
 #include "base/hash.h"
@@ -40,21 +41,14 @@ struct kv_store {
     uint64_t hash; /* hash of the name, used in messages */
     unsigned index;
     bool is_created;
-    bool has_lost_meta;                /* at the start */
-    bool has_unopened_replica;         /* the same: its rows may be the only ones */
     _Atomic uint32_t replica_count;    /* on all loops */
     _Atomic uint32_t right_half_count; /* applied splits whose right replica is not created yet */
     _Atomic unsigned phase_count;      /* of the phases that have ended */
     _Atomic bool has_log_damage;
     struct engine_state *state;
-    struct kv_client *client;         /* on loop 0 */
-    struct kv_home *home;             /* array of loop_count */
-    struct {                          /* repair.c */
-        _Atomic unsigned ended_count; /* loops that have done this step */
-        usec_t due_at;                /* of loop 0; 0: the store needs no repair */
-        bool is_reported;
-        bool keeps_logs; /* of the running repair */
-    } repair;
+    struct kv_client *client; /* on loop 0 */
+    struct kv_home *home;     /* array of loop_count */
+    struct kv_recovery_store recovery;
 };
 
 struct kv {
@@ -70,22 +64,10 @@ struct kv {
     bool is_started;
     _Atomic bool is_stopping;
     _Atomic uint64_t group_last; /* largest group number so far */
-    /* The snapshot bytes that were sent so far use up the rate limit until this time. */
-    _Atomic usec_t snapshot_busy_until;
-    _Atomic uint64_t snapshot_awaited_bytes; /* that the running snapshots will still bring */
     _Atomic uint64_t reserve_bytes, log_budget_bytes;
-    struct kv_drain *drain;                   /* the running drain; owned by loop 0 */
-    bool is_balancer_off[BALANCE_KIND_COUNT]; /* disabled by the configuration */
-    struct kv_custom *custom;                 /* array of custom_count */
-    unsigned custom_count;
-    _Atomic bool is_log_damaged;  /* scrub.c: the replicas keep no entries for other members */
-    pthread_mutex_t damage_mutex; /* for kv_home.damage, and the results below */
-    struct {
-        _Atomic unsigned request;       /* counts kv_salvage_begin */
-        _Atomic unsigned running_count; /* of ranges */
-        struct kv_salvaged *result;
-        size_t count, cap;
-    } salvage;
+    struct kv_drain *drain; /* the running drain; owned by loop 0 */
+    struct kv_recovery_node recovery;
+    struct kv_balance_node balance;
 };
 
 /* The tag identifies a range in messages and maps: a hash of the store's name and the range id. */

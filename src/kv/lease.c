@@ -24,7 +24,7 @@
  * 6. A lease that is requested after the commit of an entry delays no answer to it, because the reader
  * must apply the entry before it uses that lease. A reader whose disk hangs keeps asking. */
 #include "kv/peer_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
 
 struct kv_lease_holder {
     uint64_t id; /* replica id */
@@ -35,17 +35,18 @@ struct kv_lease_holder {
 
 static struct kv_lease_holder *holder_find(const struct kv_replica *r, uint64_t id)
 {
-    for (size_t i = 0; i < r->lease.count; i++)
-        if (r->lease.reader[i].id == id)
-            return &r->lease.reader[i];
+    for (size_t i = 0; i < r->requests.lease.count; i++)
+        if (r->requests.lease.reader[i].id == id)
+            return &r->requests.lease.reader[i];
     return NULL;
 }
 
 static struct kv_lease_holder *holder_add(struct kv_replica *r, uint64_t id)
 {
-    r->lease.reader = mem_grow(r->lease.reader, &r->lease.cap, r->lease.count + 1,
-                               sizeof(struct kv_lease_holder));
-    struct kv_lease_holder *holder = &r->lease.reader[r->lease.count++];
+    r->requests.lease.reader =
+        mem_grow(r->requests.lease.reader, &r->requests.lease.cap, r->requests.lease.count + 1,
+                 sizeof(struct kv_lease_holder));
+    struct kv_lease_holder *holder = &r->requests.lease.reader[r->requests.lease.count++];
     *holder = (struct kv_lease_holder){.id = id};
     return holder;
 }
@@ -55,8 +56,8 @@ static struct kv_lease_holder *holder_add(struct kv_replica *r, uint64_t id)
 static usec_t blocked_until(const struct kv_replica *r, const struct kv_entry *e)
 {
     usec_t now = kv_loop_now(r->loop), until = 0;
-    for (size_t i = 0; i < r->lease.count; i++) {
-        const struct kv_lease_holder *holder = &r->lease.reader[i];
+    for (size_t i = 0; i < r->requests.lease.count; i++) {
+        const struct kv_lease_holder *holder = &r->requests.lease.reader[i];
         if (holder->id != r->id && holder->until > now && holder->applied < e->index &&
             holder->until > until)
             until = holder->until;
@@ -75,16 +76,16 @@ static void answer_entry(struct kv_replica *r, struct kv_entry *e, enum outcome 
  * applied it. */
 static void answer_unblocked(struct kv_replica *r)
 {
-    while (!list_empty(&r->lease.unanswered)) {
-        struct kv_entry *e = container_of(r->lease.unanswered.next, struct kv_entry, link);
+    while (!list_empty(&r->requests.lease.unanswered)) {
+        struct kv_entry *e = container_of(r->requests.lease.unanswered.next, struct kv_entry, link);
         usec_t until = blocked_until(r, e);
         if (until) {
-            net_timer_set(r->loop->net, &r->lease.timer, until);
+            net_timer_set(r->loop->net, &r->requests.lease.timer, until);
             return;
         }
         answer_entry(r, e, OUTCOME_OK);
     }
-    net_timer_del(r->loop->net, &r->lease.timer);
+    net_timer_del(r->loop->net, &r->requests.lease.timer);
 }
 
 static void on_lease_expired(void *arg, usec_t now)
@@ -95,18 +96,18 @@ static void on_lease_expired(void *arg, usec_t now)
 
 void kv_lease_init(struct kv_replica *r)
 {
-    list_init(&r->lease.unanswered);
-    net_timer_init(&r->lease.timer, on_lease_expired, r);
+    list_init(&r->requests.lease.unanswered);
+    net_timer_init(&r->requests.lease.timer, on_lease_expired, r);
 }
 
 void kv_lease_deinit(struct kv_replica *r)
 {
-    while (!list_empty(&r->lease.unanswered))
-        answer_entry(r, container_of(r->lease.unanswered.next, struct kv_entry, link),
+    while (!list_empty(&r->requests.lease.unanswered))
+        answer_entry(r, container_of(r->requests.lease.unanswered.next, struct kv_entry, link),
                      OUTCOME_E_UNKNOWN);
-    net_timer_del(r->loop->net, &r->lease.timer);
-    r->lease.reader = mem_free(r->lease.reader);
-    r->lease.count = r->lease.cap = 0;
+    net_timer_del(r->loop->net, &r->requests.lease.timer);
+    r->requests.lease.reader = mem_free(r->requests.lease.reader);
+    r->requests.lease.count = r->requests.lease.cap = 0;
 }
 
 /* A new leader does not know the leases of the former one, so it assumes that every member has
@@ -114,7 +115,7 @@ void kv_lease_deinit(struct kv_replica *r)
 void kv_lease_on_elected(struct kv_replica *r)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
-    r->lease.count = 0;
+    r->requests.lease.count = 0;
     for (size_t i = 0; i < c->count; i++)
         holder_add(r, c->member[i].id)->until =
             usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
@@ -124,14 +125,14 @@ void kv_lease_on_elected(struct kv_replica *r)
  * entry waits. Returns false if the caller must answer now. */
 bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e)
 {
-    bool is_first = list_empty(&r->lease.unanswered);
+    bool is_first = list_empty(&r->requests.lease.unanswered);
     if (!r->home->store->conf.has_safe_time || list_empty(&e->batches))
         return false;
     e->leases_end_at = usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
     if (is_first && blocked_until(r, e) == 0)
         return false;
     list_del(&e->link);
-    list_push_back(&r->lease.unanswered, &e->link);
+    list_push_back(&r->requests.lease.unanswered, &e->link);
     if (is_first)
         answer_unblocked(r);
     return true;
@@ -152,14 +153,15 @@ void kv_lease_report_applied(struct kv_replica *r)
 {
     struct raft_status st = raft_status_get(&r->raft);
     if (!r->home->store->conf.has_safe_time || st.leader == r->id ||
-        (r->lease.reported == r->applied.index && r->lease.reported_term == st.term))
+        (r->requests.lease.reported == r->applied.index &&
+         r->requests.lease.reported_term == st.term))
         return;
     struct uuid leader = kv_replica_leader(r), no_leader = {{0}};
     if (uuid_eq(&leader, &no_leader))
         return;
     struct buf body = {0};
-    r->lease.reported = r->applied.index;
-    r->lease.reported_term = st.term;
+    r->requests.lease.reported = r->applied.index;
+    r->requests.lease.reported_term = st.term;
     buf_put_varint(&body, r->id);
     buf_put_varint(&body, r->applied.index);
     kv_peer_send(r->loop, &leader, kv_shard(r->home->store, r->range_id), KV_WIRE_FRAME_APPLIED,

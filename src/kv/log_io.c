@@ -12,9 +12,9 @@
  * written. */
 void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq)
 {
-    l->log.wait =
-        mem_grow(l->log.wait, &l->log.wait_cap, l->log.wait_count + 1, sizeof *l->log.wait);
-    l->log.wait[l->log.wait_count++] = (struct kv_log_wait){r, seq, 0};
+    l->step.wait =
+        mem_grow(l->step.wait, &l->step.wait_cap, l->step.wait_count + 1, sizeof *l->step.wait);
+    l->step.wait[l->step.wait_count++] = (struct kv_log_wait){r, seq, 0};
     r->life.ref_count++;
 }
 
@@ -61,7 +61,7 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
             const struct raft_entry *e = &p->entry[at];
             part[n] = (struct engine_log_entry){e->term, e->type, e->payload};
             r->log.bytes += e->payload.n + KV_LOG_ENTRY_OVERHEAD;
-            r->home->sync.log_bytes += e->payload.n;
+            r->home->unsynced_log_bytes += e->payload.n;
         }
         engine_log_put_entries(b, r->group, first, part, n);
     }
@@ -80,18 +80,18 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
  * full. */
 static void push_submitted_wait(struct kv_loop *l, struct kv_log_wait w)
 {
-    if (l->log.submitted_count == l->log.submitted_cap) {
-        size_t old = l->log.submitted_cap, cap = old ? old * 2 : 64;
+    if (l->step.submitted_count == l->step.submitted_cap) {
+        size_t old = l->step.submitted_cap, cap = old ? old * 2 : 64;
         struct kv_log_wait *grown = mem_alloc(cap * sizeof *grown);
         for (size_t i = 0; i < old; i++)
-            grown[i] = l->log.submitted[(l->log.submitted_head + i) & (old - 1)];
-        mem_free(l->log.submitted);
-        l->log.submitted = grown;
-        l->log.submitted_cap = cap;
-        l->log.submitted_head = 0;
+            grown[i] = l->step.submitted[(l->step.submitted_head + i) & (old - 1)];
+        mem_free(l->step.submitted);
+        l->step.submitted = grown;
+        l->step.submitted_cap = cap;
+        l->step.submitted_head = 0;
     }
-    l->log.submitted[(l->log.submitted_head + l->log.submitted_count++) &
-                     (l->log.submitted_cap - 1)] = w;
+    l->step.submitted[(l->step.submitted_head + l->step.submitted_count++) &
+                      (l->step.submitted_cap - 1)] = w;
 }
 
 /* Submits the log writes of this turn as one batch. */
@@ -101,15 +101,15 @@ void kv_log_flush(struct kv_loop *l)
         return;
     struct engine_log_batch *b = l->log.batch;
     bool needs_sync = l->log.needs_sync;
-    uint64_t tag = ++l->log.tag;
+    uint64_t tag = ++l->step.tag;
     l->log.batch = NULL;
     l->log.needs_sync = false;
-    for (size_t i = 0; i < l->log.wait_count; i++) {
-        struct kv_log_wait w = l->log.wait[i];
+    for (size_t i = 0; i < l->step.wait_count; i++) {
+        struct kv_log_wait w = l->step.wait[i];
         w.tag = tag;
         push_submitted_wait(l, w);
     }
-    l->log.wait_count = 0;
+    l->step.wait_count = 0;
     engine_log_submit(l->kv->log, b, needs_sync, l, tag);
 }
 
@@ -129,20 +129,20 @@ static void on_log_written(struct net_loop *here, struct net_message *message)
     /* After a plain store, the tag could be read first: a newer one would then get no message. */
     (void)atomic_exchange_explicit(&m->is_posted, false, memory_order_acq_rel);
     uint64_t tag = atomic_load_explicit(&m->tag, memory_order_acquire);
-    while (l->log.submitted_count > 0 && l->log.submitted[l->log.submitted_head].tag <= tag) {
-        struct kv_log_wait w = l->log.submitted[l->log.submitted_head];
-        l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
-        l->log.submitted_count--;
-        w.replica->log.persisted = w.seq;
-        if (!list_empty(&w.replica->log.persisted_link)) /* its earlier write still holds it */
+    while (l->step.submitted_count > 0 && l->step.submitted[l->step.submitted_head].tag <= tag) {
+        struct kv_log_wait w = l->step.submitted[l->step.submitted_head];
+        l->step.submitted_head = (l->step.submitted_head + 1) & (l->step.submitted_cap - 1);
+        l->step.submitted_count--;
+        w.replica->step.persisted = w.seq;
+        if (!list_empty(&w.replica->step.persisted_link)) /* its earlier write still holds it */
             kv_replica_release(w.replica);
-        list_del(&w.replica->log.persisted_link);
-        list_push_back(&ready, &w.replica->log.persisted_link);
+        list_del(&w.replica->step.persisted_link);
+        list_push_back(&ready, &w.replica->step.persisted_link);
     }
-    list_pop_each (r, &ready, struct kv_replica, log.persisted_link) {
+    list_pop_each (r, &ready, struct kv_replica, step.persisted_link) {
         if (!r->life.is_closed)
             kv_replica_step(
-                r, &(struct raft_event){.kind = RAFT_EV_PERSISTED, .seq = r->log.persisted});
+                r, &(struct raft_event){.kind = RAFT_EV_PERSISTED, .seq = r->step.persisted});
         kv_replica_release(r);
     }
 }
@@ -163,19 +163,19 @@ void kv_log_done(void *arg, const struct engine_log_done *done, size_t count)
         struct kv_loop *l = done[i].owner;
         if (!l || kv->is_stopping)
             continue;
-        atomic_store_explicit(&l->log.done->tag, done[i].tag, memory_order_release);
-        if (!atomic_exchange_explicit(&l->log.done->is_posted, true, memory_order_acq_rel))
-            net_loop_post(NULL, l->net, &l->log.done->message, on_log_written);
+        atomic_store_explicit(&l->step.done->tag, done[i].tag, memory_order_release);
+        if (!atomic_exchange_explicit(&l->step.done->is_posted, true, memory_order_acq_rel))
+            net_loop_post(NULL, l->net, &l->step.done->message, on_log_written);
     }
 }
 
 /* At shutdown, after the log is closed: releases the replicas that still wait for a log write. */
 void kv_loop_drop_log_waits(struct kv_loop *l)
 {
-    while (l->log.submitted_count > 0) {
-        struct kv_replica *r = l->log.submitted[l->log.submitted_head].replica;
-        l->log.submitted_head = (l->log.submitted_head + 1) & (l->log.submitted_cap - 1);
-        l->log.submitted_count--;
+    while (l->step.submitted_count > 0) {
+        struct kv_replica *r = l->step.submitted[l->step.submitted_head].replica;
+        l->step.submitted_head = (l->step.submitted_head + 1) & (l->step.submitted_cap - 1);
+        l->step.submitted_count--;
         kv_replica_release(r);
     }
 }

@@ -44,7 +44,7 @@ static struct allowance allowance_of(const struct kv_replica *r)
                       all.live_bytes <= kv->log_budget_bytes && all.disk_bytes <= room.for_data,
         .for_answering = is_short,
         /* The size of a range is that of its compressed files. */
-        .for_progressing = has_room && r->log.bytes / 2 <= range_bytes + r->snapshot.sent_bytes,
+        .for_progressing = has_room && r->log.bytes / 2 <= range_bytes + r->recovery.sent_bytes,
         .for_snapshot = has_room || is_short,
     };
 }
@@ -54,8 +54,8 @@ static bool is_allowed(const struct kv_replica *r, const struct raft_peer *p, st
     usec_t now = kv_loop_now(r->loop);
     bool is_answering = now < p->contact_at + r->loop->kv->conf.election_usec;
     /* The receiver of a snapshot acknowledges it only after the end of the stream. */
-    bool awaits_ack = p->state == RAFT_PEER_PROBE && p->next == r->snapshot.sent_index + 1;
-    usec_t progress_at = usec_max(p->match_at, awaits_ack ? r->snapshot.sent_at : 0);
+    bool awaits_ack = p->state == RAFT_PEER_PROBE && p->next == r->recovery.sent_index + 1;
+    usec_t progress_at = usec_max(p->match_at, awaits_ack ? r->recovery.sent_at : 0);
     return a.for_absent || (a.for_answering && is_answering) ||
            (a.for_progressing && now < progress_at + PROGRESS_USEC);
 }
@@ -90,7 +90,7 @@ static uint64_t unneeded_at_follower(const struct kv_replica *r, struct allowanc
 static bool has_long_log(const struct kv_replica *r, const struct kv_home *h)
 {
     return r->home == h && !r->life.is_closed &&
-           (h->loop->kv->is_log_damaged ||
+           (h->loop->kv->recovery.is_log_damaged ||
             r->log.bytes >= smaller(h->loop->kv->conf.limits.log_bytes_max, COMPACT_BYTES));
 }
 
@@ -114,7 +114,8 @@ static void compact_log(struct kv_replica *r)
         kv_snapshot_sender_fail_oldest(r);
     uint64_t index =
         kv_replica_is_leader(r) ? unneeded_at_leader(r, a) : unneeded_at_follower(r, a);
-    index = r->loop->kv->is_log_damaged ? r->applied.durable : smaller(index, r->applied.durable);
+    index = r->loop->kv->recovery.is_log_damaged ? r->applied.durable
+                                                 : smaller(index, r->applied.durable);
     if (!a.for_snapshot && kv_replica_is_stopped(r))
         index = raft_status_get(&r->raft).applied;
     else if (a.for_snapshot && kv_snapshot_receiver_is_running(r))
@@ -134,7 +135,7 @@ static void on_rows_synced(struct kv_state_job *job)
 {
     struct sync_job *sync = container_of(job, struct sync_job, job);
     struct kv_home *h = sync->home;
-    h->sync.is_running = false;
+    h->recovery.sync.is_running = false;
     mem_free(sync);
     list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (r->home != h || r->life.is_closed || r->applied.syncing == 0)
@@ -157,9 +158,9 @@ static void sync_rows(struct kv_home *h, usec_t now)
     sync->job.loop = h->loop;
     sync->job.done = on_rows_synced;
     sync->job.drop = on_sync_dropped;
-    h->sync.is_running = true;
-    h->sync.at = now + SYNC_USEC;
-    h->sync.log_bytes = 0;
+    h->recovery.sync.is_running = true;
+    h->recovery.sync.at = now + SYNC_USEC;
+    h->unsynced_log_bytes = 0;
     kv_home_flush(h);
     kv_state_sync(h->store, &sync->job);
 }
@@ -167,12 +168,12 @@ static void sync_rows(struct kv_home *h, usec_t now)
 void kv_log_retention_upkeep(struct kv_home *h, usec_t now)
 {
     bool needs_sync = false;
-    bool is_due =
-        now >= h->sync.at || h->sync.log_bytes >= SYNC_BYTES || h->loop->kv->is_log_damaged;
+    bool is_due = now >= h->recovery.sync.at || h->unsynced_log_bytes >= SYNC_BYTES ||
+                  h->loop->kv->recovery.is_log_damaged;
     list_each_item (r, &h->loop->replicas, struct kv_replica, link)
         if (has_long_log(r, h) && kv_replica_is_stopped(r))
             compact_log(r); /* a halted store ends no sync */
-    if (h->sync.is_running || !is_due)
+    if (h->recovery.sync.is_running || !is_due)
         return;
     list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
         if (has_long_log(r, h))

@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <unistd.h>
 
+#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
 /* Makes sure that on_turn_end runs at the end of this turn. */

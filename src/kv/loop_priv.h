@@ -2,14 +2,15 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "kv/founding_state_priv.h"
+#include "kv/requests_state_priv.h"
+#include "kv/step_state_priv.h"
 #include "base/hlc.h"
 #include "base/list.h"
 #include "base/map.h"
 #include "base/rng.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
-#include "kv/balance_priv.h"
-#include "kv/founding_priv.h"
 #include "kv/kv_priv.h"
 #include "kv_client/host.h"
 #include "net/loop.h"
@@ -30,33 +31,6 @@ static inline void kv_counter_add(_Atomic uint64_t *c, uint64_t n)
                           memory_order_relaxed);
 }
 
-/* A log write that a replica waits for. */
-struct kv_log_wait {
-    struct kv_replica *replica;
-    uint64_t seq; /* sequence number of raft */
-    uint64_t tag; /* number of the log batch that contains the write */
-};
-
-/* Tells a loop about finished log writes. The writer threads raise `tag` and post the message. */
-struct kv_log_message {
-    struct net_message message;
-    _Atomic uint64_t tag;
-    _Atomic bool is_posted;
-    struct kv_loop *loop;
-};
-
-/* Log writes of one loop. */
-struct kv_log_writes {
-    struct engine_log_batch *batch; /* of this turn */
-    bool needs_sync;                /* it must be synced before it counts as done */
-    uint64_t tag;                   /* of the last batch that was submitted */
-    struct kv_log_wait *wait;       /* for the batch of this turn */
-    size_t wait_count, wait_cap;
-    struct kv_log_wait *submitted; /* for earlier batches: a ring, ordered by tag */
-    size_t submitted_head, submitted_count, submitted_cap;
-    struct kv_log_message *done;
-};
-
 struct kv_loop {
     struct kv *kv;
     unsigned index;
@@ -68,16 +42,19 @@ struct kv_loop {
     struct hlc hlc;
     struct rng rng;
     struct buf scratch;
+    struct raft_message_store messages;
+    struct range_out machine_out;
     struct kv_counters count;
 
     struct map replica; /* by tag */
     struct list replicas;
     struct list peers;
     struct list state_jobs; /* kv_state_job: submitted, `done` not yet called */
-    struct kv_log_writes log;
-    struct kv_balancing balance;
-    struct kv_founding_state founding;
 
+    struct {
+        struct engine_log_batch *batch; /* of this turn */
+        bool needs_sync;                /* it must be synced before it counts as done */
+    } log;
     struct { /* work for the end of the turn */
         struct net_defer end;
         struct net_defer gathered;    /* the same work, when proposals have waited (net/pace.h) */
@@ -89,14 +66,6 @@ struct kv_loop {
         struct list scans;            /* homes with queries that need rows */
         struct list closed;           /* replicas to free */
     } turn;
-    struct { /* kv_replica_step */
-        bool is_running;
-        struct raft_out out;
-        struct raft_message_store messages;
-        const struct uuid *from; /* sender of the message that is being processed */
-        struct buf *snapshot_message;
-        struct range_out machine_out;
-    } step;
     struct { /* serve.c: queries of other nodes with large replies */
         struct list waiting;
         size_t bytes; /* reserved for those in progress */
@@ -109,12 +78,13 @@ struct kv_loop {
     } bootstrap;
     struct { /* upkeep.c */
         struct net_timer timer;
-        bool is_measuring;     /* one range at a time is measured */
         _Atomic bool is_ready; /* all ranges of every known store have leaders */
     } upkeep;
-    /* the numbers of a struct kv_catch_up, for any thread */
-    _Atomic uint64_t catch_up[sizeof(struct kv_catch_up) / sizeof(uint64_t)];
     struct net_timer node_heartbeat_timer;
+    struct kv_founding_loop founding;
+    struct kv_step_loop step;
+    struct kv_recovery_loop recovery;
+    struct kv_balance_loop balance;
 };
 
 /* One store on one loop. */
@@ -129,32 +99,18 @@ struct kv_home {
         struct kv_state_job *jobs; /* views and syncs, submitted after the batch */
         struct list link;          /* of loop.turn.written */
     } rows;
-    struct {
-        struct list reads; /* queries that need rows (read.c) */
-        struct list link;  /* of loop.turn.scans */
-        struct list jobs;  /* those with a view; the first one runs */
-    } scans;
-    struct { /* log_retention.c: syncs of the rows */
-        usec_t at;
-        uint64_t log_bytes; /* appended since the last one */
-        bool is_running;
-    } sync;
     struct { /* safe_time.c */
         struct net_timer timer;
         _Atomic uint64_t at;  /* kv_safe_time_get for this loop; UINT64_MAX: no replica here */
         _Atomic bool is_read; /* kv_safe_time_get was called since the last tick */
         usec_t read_at;       /* when the tick noticed the call */
     } safe_time;
-    struct kv_store_balancing balance;
-    struct map tombstone;         /* range tag -> largest replica id that was destroyed here */
-    struct list damaged_replicas; /* of damaged.c */
-    struct kv_finding {           /* refill.c: the worst damage */
-        enum kv_remedy remedy;
-        char what[ENGINE_DAMAGE_MAX];
-    } damage;
-    _Atomic unsigned salvage_request; /* the last one that it has seen */
-    unsigned repair_step;             /* the last one that this loop has done */
-    usec_t replaced_at; /* catch_up.c: deleted replicas count as replaced then; 0: there are none */
+    struct map tombstone;        /* range tag -> largest replica id that was destroyed here */
+    struct list scans_link;      /* of loop.turn.scans */
+    uint64_t unsynced_log_bytes; /* appended since the last sync of the rows */
+    struct kv_requests_home requests;
+    struct kv_recovery_home recovery;
+    struct kv_balance_home balance;
 };
 
 static inline struct kv_home *kv_home_of(const struct kv_client *c)

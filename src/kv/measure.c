@@ -10,7 +10,7 @@
  * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
  * The rows do not come from one view, so the numbers are approximate. */
-#include "kv/replica_priv.h"
+#include "kv/balance_priv.h"
 
 #define PART_BYTES (2u << 20)
 #define PART_ROWS 16384
@@ -148,7 +148,7 @@ static void measure_work(struct net_worker_job *job)
 static void measure_free(struct measure *m)
 {
     struct kv_replica *r = m->replica;
-    r->loop->upkeep.is_measuring = false;
+    r->loop->balance.is_measuring = false;
     for (unsigned i = 0; i < SAMPLE_MAX; i++)
         buf_deinit(&m->sample[i].key);
     buf_deinit(&m->run);
@@ -265,7 +265,7 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     /* A purge writes few bytes, but the files shrink. */
     bool has_shrunk =
         r->size.bytes > LARGE_CHANGE_BYTES && is_much_less(store_bytes, r->size.store_bytes);
-    if (l->upkeep.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
+    if (l->balance.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
         !kv_replica_is_leader(r) ||
         !(has_shrunk || kv_measure_is_due(&r->size, r->home->store->conf.split_bytes, now)))
         return;
@@ -278,7 +278,7 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     r->size.at = now;
     r->size.store_bytes = store_bytes;
     r->size.written_bytes = r->size.added_rows = r->size.deleted_rows = 0;
-    l->upkeep.is_measuring = true;
+    l->balance.is_measuring = true;
     if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)
         measure_free(m);
 }

@@ -20,7 +20,8 @@
  * 4. If another range owns a replica's first key with a higher boundary version, the replica's
  * range was merged. This holds because the boundary version of a key's owner only grows, and a
  * range keeps its first key until it is merged. */
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/wire_priv.h"
 
 #define FREEZE_USEC (2 * USEC_SEC) /* writes wait this long if a member fails during a merge */
@@ -79,7 +80,7 @@ bool kv_merge_run(struct kv_replica *r)
                               .other = right->id,
                               .other_version = right->version};
     propose_merge_command(r, &c);
-    r->merge.serial = c.serial;
+    r->resize.serial = c.serial;
     r->command.index = r->range.version.boundary;
     return true;
 }
@@ -143,7 +144,7 @@ static void merge_request_done(void *arg, const struct kv_reply *reply)
     struct kv_wire_frozen f;
     bool is_same_merge = r && !r->life.is_closed && r->range.merge.serial == request->serial;
     if (r)
-        r->merge.is_request_pending = false;
+        r->resize.is_request_pending = false;
     if (is_same_merge && r->is_leader_announced && !r->command.entry) {
         enum range_merge_state state = r->range.merge.state;
         bool is_ok = reply->outcome == OUTCOME_OK;
@@ -176,7 +177,7 @@ static void send_merge_request(struct kv_replica *r, bool is_freeze)
     };
     for (size_t i = 0; i < members->count && i < KV_MEMBER_MAX; i++)
         cmd.node[cmd.node_count++] = members->member[i].store;
-    r->merge.is_request_pending = true;
+    r->resize.is_request_pending = true;
     kv_client_run(r->home->client, &cmd, merge_request_done, request);
     buf_deinit(&encoded);
 }
@@ -187,12 +188,12 @@ void kv_merge_continue(struct kv_replica *r)
 {
     enum range_merge_state state = r->range.merge.state;
     if (state == RANGE_MERGE_NONE || !r->is_leader_announced || r->life.is_closed ||
-        r->loading.is_paused || r->command.entry || r->merge.is_request_pending)
+        r->loading.is_paused || r->command.entry || r->resize.is_request_pending)
         return;
     if (state == RANGE_MERGE_CANCELLED)
         send_merge_request(r, false);
-    else if (r->merge.serial == r->range.merge.serial) {
-        r->merge.serial = 0; /* FREEZE is requested only once */
+    else if (r->resize.serial == r->range.merge.serial) {
+        r->resize.serial = 0; /* FREEZE is requested only once */
         send_merge_request(r, true);
     } else
         propose_result(r, RANGE_CMD_MERGE_CANCEL, NULL);

@@ -9,6 +9,7 @@
  *
  * The group is created in the log and synced before the replica sends anything. Its rows follow. */
 #include "base/mem.h"
+#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 #include "kv/wire_priv.h"
 
@@ -124,7 +125,7 @@ static void del_meta_rows(struct engine_batch *b, uint64_t group)
 /* Deletes the rows and metadata of a replica and records its id as destroyed. */
 void kv_meta_del(struct kv_replica *r, struct engine_batch *b)
 {
-    uint64_t id = r->merge.is_merged ? UINT64_MAX : r->id;
+    uint64_t id = r->life.is_last ? UINT64_MAX : r->id;
     del_meta_rows(b, r->group);
     kv_meta_tombstone_note(r->home, r->tag, id);
     put_tombstone_row(b, r->tag, id);

@@ -169,7 +169,7 @@ static int open_replica(struct kv_home *h, struct kv_replica_init *init,
     config_entries_deinit(&configs);
     mem_free(run);
     r->life.is_first = init->is_first;
-    r->damage.lacks_entries = init->stop_reason != NULL;
+    r->recovery.damage.lacks_entries = init->stop_reason != NULL;
     if (init->stop_reason)
         kv_replica_stop(r, init->stop_reason);
     return r->has_range && !init->stop_reason ? load(r) : 0;
@@ -192,7 +192,7 @@ static int mark_damaged(struct kv_home *h, const struct kv_replica_init *init, c
     log_unusable(h, init->group, why);
     if (!h->loop->cluster_view)
         return -EBADMSG;
-    h->store->has_unopened_replica = true;
+    h->store->recovery.has_unopened_replica = true;
     kv_damaged_put(h, init);
     return 0;
 }
@@ -297,7 +297,7 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
         init.spaces = kv_space_map_decode(w.space, w.spaces);
         init.snapshot_index = w.snapshot_index;
         init.is_from_split = w.is_from_split;
-    } else if (meta->is_first_replica && g->floor_index == 1 && !s->has_lost_meta) {
+    } else if (meta->is_first_replica && g->floor_index == 1 && !s->recovery.has_lost_meta) {
         range_init(&range, meta->id);
         init.applied = init.applied_term = 1;
         init.spaces.space = engine_state_new_space(s->state);
@@ -309,7 +309,7 @@ static int open_group(struct kv_store *s, struct engine_log_group *g,
     init.config = config;
     if (g->is_damaged)
         why = "its log is damaged";
-    else if (s->has_lost_meta)
+    else if (s->recovery.has_lost_meta)
         init.stop_reason = "the metadata of its store cannot be read";
     else if (has_row && !config)
         why = "its configuration cannot be read";
@@ -412,13 +412,13 @@ int kv_open_replicas(struct kv *kv)
         struct engine_scan scan = {.is_meta = true, .row = collect_meta_row, .arg = &f};
         e = engine_state_scan(f.store->state, NULL, &scan);
         if (e == -EBADMSG && kv->conf.cluster_view) { /* repair.c replaces the store */
-            f.store->has_lost_meta = true;
+            f.store->recovery.has_lost_meta = true;
             e = 0;
         }
         if (e == 0)
             e = open_groups(f.store, &f, group, count);
         for (size_t k = 0; k < f.count && e == 0; k++)
-            if (!f.row[k].has_group && !f.store->has_lost_meta)
+            if (!f.row[k].has_group && !f.store->recovery.has_lost_meta)
                 e = open_without_group(f.store, &f.row[k]);
         stored_deinit(&f);
     }

@@ -1,6 +1,6 @@
 /* Deletes replicas that have missed the merge of their range (merge.c, 4).
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/replica_priv.h"
+#include "kv/resize_priv.h"
 
 /* True if a local replica of an earlier range may still need this one for a merge. There are three
  * cases:
@@ -47,7 +47,7 @@ static bool is_orphan(const struct kv_replica *r)
     if (!r->life.is_closed && !r->has_range)
         return !has_recent_leader(r) &&
                kv_client_covers_all_keys(r->home->client, is_other_range_with_leader, r);
-    if (r->life.is_closed || r->merge.handoff || r->range.bounds.start.n == 0 ||
+    if (r->life.is_closed || r->resize.handoff || r->range.bounds.start.n == 0 ||
         (r->range.frozen == 0 && has_recent_leader(r)))
         return false;
     const struct kv_route *o = kv_client_route_of(r->home->client, r->range.bounds.start);
@@ -61,12 +61,12 @@ void kv_merge_close_orphan(struct kv_replica *r)
 {
     usec_t now = kv_loop_now(r->loop);
     if (!is_orphan(r))
-        r->merge.orphan_since = 0;
-    else if (r->merge.orphan_since == 0)
-        r->merge.orphan_since = now;
-    else if (now >= r->merge.orphan_since + CONTACT_GOSSIP_USEC && r->has_range)
+        r->resize.orphan_since = 0;
+    else if (r->resize.orphan_since == 0)
+        r->resize.orphan_since = now;
+    else if (now >= r->resize.orphan_since + CONTACT_GOSSIP_USEC && r->has_range)
         kv_replica_delete_for_good(r);
-    else if (now >= r->merge.orphan_since + CONTACT_GOSSIP_USEC)
+    else if (now >= r->resize.orphan_since + CONTACT_GOSSIP_USEC)
         kv_replica_close(r,
                          /*should_wipe=*/
                          true); /* without bounds there is no proof: block only this replica id */

@@ -5,7 +5,7 @@
  * can bring the same keys. Two such machines would add and remove each other's entries in the
  * shared data. Splits and merges never cause an overlap themselves, so only snapshots are checked.
  * All replicas of such a store are on one loop (is_one_loop). */
-#include "kv/replica_priv.h"
+#include "kv/resize_priv.h"
 
 static bool is_overlapping(const struct kv_replica *other, const struct kv_replica *receiver,
                            const struct range *snapshot)

@@ -4,7 +4,7 @@
  * 1. At most IN_FLIGHT_MAX proposed entries are unapplied. Further commands are queued in the next
  * entry.
  * 2. Every accepted batch is answered once, with kv_batch_done. */
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
 
 /* If a range has this many entries that are logged but not applied, further commands wait and share
  * the next entry. This is how batches form under load. Two entries keep both the disk and the
@@ -14,15 +14,15 @@
 
 void kv_propose_soon(struct kv_replica *r)
 {
-    if (!list_empty(&r->proposals.link))
+    if (!list_empty(&r->proposing_link))
         return;
-    list_push_back(&r->loop->turn.proposing, &r->proposals.link);
+    list_push_back(&r->loop->turn.proposing, &r->proposing_link);
     kv_loop_wake(r->loop);
 }
 
 void kv_propose_soon_if_queued(struct kv_replica *r)
 {
-    if (!list_empty(&r->proposals.queued) && r->proposals.in_flight_count < IN_FLIGHT_MAX)
+    if (!list_empty(&r->requests.queued) && r->requests.in_flight_count < IN_FLIGHT_MAX)
         kv_propose_soon(r);
 }
 
@@ -30,7 +30,7 @@ static struct kv_entry *entry_new(struct kv_replica *r)
 {
     struct kv_entry *e = mem_new(sizeof *e);
     list_init(&e->batches);
-    list_push_back(&r->proposals.queued, &e->link);
+    list_push_back(&r->requests.queued, &e->link);
     kv_propose_soon(r);
     return e;
 }
@@ -40,9 +40,9 @@ static struct kv_entry *entry_new(struct kv_replica *r)
  * must not count its expiry from before its end. */
 static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
 {
-    struct kv_entry *e = list_empty(&r->proposals.queued)
+    struct kv_entry *e = list_empty(&r->requests.queued)
                              ? NULL
-                             : container_of(r->proposals.queued.prev, struct kv_entry, link);
+                             : container_of(r->requests.queued.prev, struct kv_entry, link);
     usec_t now = kv_loop_now(r->loop);
     if (!e || e->count == 0 || e->boundary != r->range.version.boundary ||
         e->payload.n + bytes > r->loop->kv->conf.limits.batch_bytes_max) {
@@ -71,7 +71,7 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
         refusal = OUTCOME_E_VERSION;
     else if (r->range.frozen != 0) /* a merge is no overload, so callers wait longer for its end */
         refusal = range_serial_is_restore(r->range.frozen) ? OUTCOME_E_FULL : OUTCOME_E_VERSION;
-    else if (r->proposals.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
+    else if (r->requests.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
              disk > KV_DISK_BUSY)
         refusal = OUTCOME_E_FULL;
     else if (disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
@@ -87,7 +87,7 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     buf_put_str(&e->payload, b->data);
     b->first = e->count;
     e->count += b->count;
-    r->proposals.queued_bytes += b->data.n;
+    r->requests.queued_bytes += b->data.n;
     list_del(&b->link);
     list_push_back(&e->batches, &b->link);
 }
@@ -98,15 +98,22 @@ void kv_propose_command(struct kv_replica *r, struct str payload)
     struct kv_entry *e = entry_new(r);
     buf_put_str(&e->payload, payload);
     range_command_set_salvage(&e->payload, r->range.salvage);
-    r->proposals.queued_bytes += payload.n;
+    r->requests.queued_bytes += payload.n;
     r->command.entry = e;
+}
+
+/* Moves that entry before those that wait. */
+void kv_propose_command_first(struct kv_replica *r)
+{
+    list_del(&r->command.entry->link);
+    list_push_front(&r->requests.queued, &r->command.entry->link);
 }
 
 void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
 {
     must(list_empty(&e->batches));
-    if (r->proposals.tick == e) {
-        r->proposals.tick = NULL;
+    if (r->requests.tick == e) {
+        r->requests.tick = NULL;
         if (!r->life.is_closed)
             kv_replica_tick_soon(r); /* also if raft refused the entry: the tick is still due */
     }
@@ -131,14 +138,14 @@ static void entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome st
 /* Fails the queued entries, up to one that raft is deciding about. */
 void kv_propose_fail_queued(struct kv_replica *r, enum outcome status)
 {
-    while (!list_empty(&r->proposals.queued)) {
-        struct kv_entry *e = container_of(r->proposals.queued.next, struct kv_entry, link);
-        if (e == r->proposals.current)
+    while (!list_empty(&r->requests.queued)) {
+        struct kv_entry *e = container_of(r->requests.queued.next, struct kv_entry, link);
+        if (e == r->requests.current)
             break;
         entry_fail(r, e, status);
     }
-    if (!r->proposals.current)
-        r->proposals.queued_bytes = 0;
+    if (!r->requests.current)
+        r->requests.queued_bytes = 0;
 }
 
 static enum outcome outcome_of_raft(int outcome)
@@ -156,15 +163,15 @@ static enum outcome outcome_of_raft(int outcome)
 /* Raft has appended the offered entry, so the log decides its result from now on. */
 const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out)
 {
-    struct kv_entry *e = r->proposals.current;
-    r->proposals.current = NULL;
-    r->proposals.queued_bytes = kv_excess(r->proposals.queued_bytes, e->payload.n);
+    struct kv_entry *e = r->requests.current;
+    r->requests.current = NULL;
+    r->requests.queued_bytes = kv_excess(r->requests.queued_bytes, e->payload.n);
     e->index = out->index;
     e->term = out->term;
     buf_deinit(&e->payload);
     list_del(&e->link);
-    list_push_back(&r->proposals.appended, &e->link);
-    r->proposals.in_flight_count++;
+    list_push_back(&r->requests.appended, &e->link);
+    r->requests.in_flight_count++;
     kv_counter_add(&r->loop->count.entry_count, 1);
     return e;
 }
@@ -172,22 +179,22 @@ const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct
 /* The entry that may be proposed now, or NULL. */
 struct kv_entry *kv_propose_next(struct kv_replica *r)
 {
-    if (r->life.is_closed || r->proposals.in_flight_count >= IN_FLIGHT_MAX)
+    if (r->life.is_closed || r->requests.in_flight_count >= IN_FLIGHT_MAX)
         return NULL;
-    return list_first(&r->proposals.queued, struct kv_entry, link);
+    return list_first(&r->requests.queued, struct kv_entry, link);
 }
 
 /* Returns its payload. kv_propose_on_appended or kv_propose_on_refused must follow. */
 struct str kv_propose_offer(struct kv_replica *r)
 {
-    r->proposals.current = kv_propose_next(r);
-    return buf_str(&r->proposals.current->payload);
+    r->requests.current = kv_propose_next(r);
+    return buf_str(&r->requests.current->payload);
 }
 
 /* Later entries and batches must not overtake the refused one, so they fail too. */
 void kv_propose_on_refused(struct kv_replica *r, int raft_outcome)
 {
-    r->proposals.current = NULL;
+    r->requests.current = NULL;
     kv_sequence_reset(r);
     kv_propose_fail_queued(r, outcome_of_raft(raft_outcome));
 }
@@ -195,7 +202,7 @@ void kv_propose_on_refused(struct kv_replica *r, int raft_outcome)
 /* Fails and frees an entry that raft had appended. */
 void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
-    r->proposals.in_flight_count--;
+    r->requests.in_flight_count--;
     entry_fail(r, e, status);
 }
 
@@ -203,8 +210,8 @@ void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status
  * entries of this replica, because another leader has replaced them. */
 struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term)
 {
-    while (!list_empty(&r->proposals.appended)) {
-        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
+    while (!list_empty(&r->requests.appended)) {
+        struct kv_entry *e = container_of(r->requests.appended.next, struct kv_entry, link);
         if (e->index > index)
             return NULL;
         if (e->index == index && e->term == term)
@@ -218,8 +225,8 @@ struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t
  * itself. */
 void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status)
 {
-    while (!list_empty(&r->proposals.appended)) {
-        struct kv_entry *e = container_of(r->proposals.appended.next, struct kv_entry, link);
+    while (!list_empty(&r->requests.appended)) {
+        struct kv_entry *e = container_of(r->requests.appended.next, struct kv_entry, link);
         if (e->index > up_to)
             return;
         kv_entry_fail(r, e, status);
@@ -236,7 +243,7 @@ void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum out
         kv_entry_fail(r, proposal, status);
         return;
     }
-    r->proposals.in_flight_count--;
+    r->requests.in_flight_count--;
     if (kv_lease_defer_answer(r, proposal))
         return;
     for (struct list *x; (x = list_pop_front(&proposal->batches));)
@@ -254,7 +261,7 @@ static void on_machine_tick(void *arg, usec_t now)
     const struct range_machine_ops *ops = r->home->store->conf.ops;
     struct buf *command = &r->loop->scratch;
 
-    if (!r->is_leader_announced || r->life.is_closed || !ops->tick || r->proposals.tick ||
+    if (!r->is_leader_announced || r->life.is_closed || !ops->tick || r->requests.tick ||
         r->range.frozen != 0)
         return; /* when the pending one is applied, the machine is asked again */
     uint64_t hlc = kv_replica_now(r);
@@ -264,8 +271,8 @@ static void on_machine_tick(void *arg, usec_t now)
         struct kv_entry *e = entry_with_room(r, command->n);
         range_command_add(&e->payload, buf_str(command));
         e->count++;
-        r->proposals.queued_bytes += command->n;
-        r->proposals.tick = e;
+        r->requests.queued_bytes += command->n;
+        r->requests.tick = e;
         return;
     }
     if (next == UINT64_MAX)
@@ -278,8 +285,8 @@ static void on_machine_tick(void *arg, usec_t now)
 
 void kv_propose_init(struct kv_replica *r)
 {
-    list_init(&r->proposals.queued);
-    list_init(&r->proposals.link);
-    list_init(&r->proposals.appended);
+    list_init(&r->requests.queued);
+    list_init(&r->proposing_link);
+    list_init(&r->requests.appended);
     net_timer_init(&r->tick, on_machine_tick, r);
 }

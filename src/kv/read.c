@@ -7,7 +7,7 @@
  * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large.
  * 4. The view of a scan of consecutive rows has exactly the state that the query has seen. So a missing row
  * means damage. */
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
@@ -85,7 +85,7 @@ static void expect_span(struct expected_rows *e, struct str from, struct str to)
 static void queue_scan(struct kv_replica *r, struct kv_request *req, const struct range_scan *scan)
 {
     struct kv_home *h = r->home;
-    struct pending_read *p = pending_new(req, &h->scans.reads);
+    struct pending_read *p = pending_new(req, &h->requests.reads);
     p->expected = (struct expected_rows){.tag = r->tag,
                                          .group = r->group,
                                          .switch_count = r->snapshot.switch_count,
@@ -101,8 +101,8 @@ static void queue_scan(struct kv_replica *r, struct kv_request *req, const struc
     }
     p->row_max = scan->row_max > 0 ? scan->row_max : UINT32_MAX;
     p->byte_max = scan->byte_max > 0 ? scan->byte_max : UINT32_MAX;
-    if (list_empty(&h->scans.link))
-        list_push_back(&h->loop->turn.scans, &h->scans.link);
+    if (list_empty(&h->scans_link))
+        list_push_back(&h->loop->turn.scans, &h->scans_link);
     kv_loop_wake(h->loop);
     kv_counter_add(&h->loop->count.scan_count, 1);
 }
@@ -137,11 +137,11 @@ static void run_query(struct kv_replica *r, struct kv_request *req)
 static void on_follower_timer(void *arg, usec_t now)
 {
     struct kv_replica *r = arg;
-    struct list *lists[] = {&r->reads.waiting, &r->reads.new};
+    struct list *lists[] = {&r->requests.reads.waiting, &r->requests.reads.new};
     for (size_t i = 0; i < countof(lists); i++)
         list_each_item (p, lists[i], struct pending_read, link) {
             if (p->give_up_at > now) {
-                net_timer_set(r->loop->net, &r->reads.timer, p->give_up_at);
+                net_timer_set(r->loop->net, &r->requests.reads.timer, p->give_up_at);
                 return;
             }
             if (p->give_up_at != 0)
@@ -157,9 +157,9 @@ static void start_at_follower(struct kv_replica *r, struct kv_request *req)
         return;
     }
     usec_t give_up_at = usec_add(kv_loop_input_now(r->loop), FOLLOWER_WAIT_USEC);
-    pending_new(req, &r->reads.new)->give_up_at = give_up_at;
-    if (!net_timer_is_set(&r->reads.timer))
-        net_timer_set(r->loop->net, &r->reads.timer, give_up_at);
+    pending_new(req, &r->requests.reads.new)->give_up_at = give_up_at;
+    if (!net_timer_is_set(&r->requests.reads.timer))
+        net_timer_set(r->loop->net, &r->requests.reads.timer, give_up_at);
     kv_propose_soon(r);
 }
 
@@ -177,7 +177,7 @@ void kv_read_start(struct kv_replica *r, struct kv_request *req)
              r->applied.index >= raft_status_get(&r->raft).commit)
         run_query(r, req);
     else {
-        (void)pending_new(req, &r->reads.new);
+        (void)pending_new(req, &r->requests.reads.new);
         kv_propose_soon(r);
     }
 }
@@ -185,12 +185,12 @@ void kv_read_start(struct kv_replica *r, struct kv_request *req)
 /* All new reads of a turn share one ReadIndex request (Raft thesis 6.4). Returns its number, or 0. */
 uint64_t kv_read_take_new(struct kv_replica *r)
 {
-    if (list_empty(&r->reads.new))
+    if (list_empty(&r->requests.reads.new))
         return 0;
-    uint64_t ctx = ++r->reads.ctx;
-    for (struct list *x; (x = list_pop_front(&r->reads.new));) {
+    uint64_t ctx = ++r->read_ctx;
+    for (struct list *x; (x = list_pop_front(&r->requests.reads.new));) {
         container_of(x, struct pending_read, link)->ctx = ctx;
-        list_push_back(&r->reads.waiting, x);
+        list_push_back(&r->requests.reads.waiting, x);
     }
     return ctx;
 }
@@ -198,7 +198,7 @@ uint64_t kv_read_take_new(struct kv_replica *r)
 void kv_read_on_refused(struct kv_replica *r, uint64_t ctx, int raft_outcome)
 {
     kv_safe_time_on_read_index(r, &(struct raft_read_done){.ctx = ctx, .outcome = raft_outcome});
-    list_each_item (p, &r->reads.waiting, struct pending_read, link)
+    list_each_item (p, &r->requests.reads.waiting, struct pending_read, link)
         if (p->ctx == ctx)
             kv_replica_answer(r, pending_free(p),
                               raft_outcome == RAFT_E_NOT_LEADER ? OUTCOME_E_NO_LEADER
@@ -211,7 +211,7 @@ void kv_read_on_index(struct kv_replica *r, const struct raft_out *out)
 {
     for (size_t i = 0; i < out->read_count; i++) {
         kv_safe_time_on_read_index(r, &out->read[i]);
-        list_each_item (p, &r->reads.waiting, struct pending_read, link) {
+        list_each_item (p, &r->requests.reads.waiting, struct pending_read, link) {
             if (p->ctx != out->read[i].ctx || p->index != 0)
                 continue;
             if (out->read[i].outcome == RAFT_OK)
@@ -225,24 +225,31 @@ void kv_read_on_index(struct kv_replica *r, const struct raft_out *out)
 /* Runs the waiting reads whose read index has been applied. */
 void kv_read_on_applied(struct kv_replica *r)
 {
-    if (list_empty(&r->reads.waiting) || !r->is_ready)
+    if (list_empty(&r->requests.reads.waiting) || !r->is_ready)
         return;
-    list_each_item (p, &r->reads.waiting, struct pending_read, link)
+    list_each_item (p, &r->requests.reads.waiting, struct pending_read, link)
         if (p->index != 0 && p->index <= r->applied.index)
             run_query(r, pending_free(p));
 }
 
 void kv_read_init(struct kv_replica *r)
 {
-    list_init(&r->reads.new);
-    list_init(&r->reads.waiting);
-    net_timer_init(&r->reads.timer, on_follower_timer, r);
+    list_init(&r->requests.reads.new);
+    list_init(&r->requests.reads.waiting);
+    net_timer_init(&r->requests.reads.timer, on_follower_timer, r);
+}
+
+void kv_read_init_home(struct kv_home *h)
+{
+    list_init(&h->requests.reads);
+    list_init(&h->requests.jobs);
+    list_init(&h->scans_link);
 }
 
 void kv_read_deinit(struct kv_replica *r)
 {
-    net_timer_del(r->loop->net, &r->reads.timer);
-    struct list *lists[] = {&r->reads.waiting, &r->reads.new};
+    net_timer_del(r->loop->net, &r->requests.reads.timer);
+    struct list *lists[] = {&r->requests.reads.waiting, &r->requests.reads.new};
     for (size_t i = 0; i < countof(lists); i++)
         for (struct list *x; (x = list_pop_front(lists[i]));)
             kv_replica_answer(r, pending_free(container_of(x, struct pending_read, link)),
@@ -255,7 +262,7 @@ struct scan_job {
     struct kv_state_job view;
     struct net_worker_job job;
     struct kv_home *home;
-    struct list link; /* of home.scans.jobs */
+    struct list link; /* of home.requests.jobs */
     struct list reads;
 };
 
@@ -368,8 +375,8 @@ static void scan_done(struct net_worker_job *job);
 /* Scans the first view on a worker thread, or fails its queries if the worker's queue is full. */
 static void run_first_job(struct kv_home *h)
 {
-    while (!list_empty(&h->scans.jobs)) {
-        struct scan_job *j = container_of(h->scans.jobs.next, struct scan_job, link);
+    while (!list_empty(&h->requests.jobs)) {
+        struct scan_job *j = container_of(h->requests.jobs.next, struct scan_job, link);
         if (net_worker_push(h->store->kv->conf.worker, h->loop->net, &j->job, scan_work,
                             scan_done) == 0)
             return;
@@ -389,8 +396,8 @@ static void scan_done(struct net_worker_job *job)
 static void on_scan_view(struct kv_state_job *view)
 {
     struct scan_job *j = container_of(view, struct scan_job, view);
-    bool is_first = list_empty(&j->home->scans.jobs);
-    list_push_back(&j->home->scans.jobs, &j->link);
+    bool is_first = list_empty(&j->home->requests.jobs);
+    list_push_back(&j->home->requests.jobs, &j->link);
     if (is_first)
         run_first_job(j->home);
 }
@@ -407,7 +414,7 @@ static void on_scan_dropped(struct kv_state_job *view)
  * query expects (rule 4). */
 static void repeat_outdated_queries(struct kv_home *h)
 {
-    list_each_item (p, &h->scans.reads, struct pending_read, link) {
+    list_each_item (p, &h->requests.reads, struct pending_read, link) {
         if (p->expected.count == 0)
             continue;
         struct kv_replica *r = replica_find(h, &p->expected);
@@ -418,7 +425,7 @@ static void repeat_outdated_queries(struct kv_home *h)
             run_query(r, pending_free(p));
         }
     }
-    list_del(&h->scans.link); /* queue_scan has asked for another view */
+    list_del(&h->scans_link); /* queue_scan has asked for another view */
 }
 
 /* At the end of the turn: requests one view of the rows for all queries that need a scan. */
@@ -427,7 +434,7 @@ void kv_read_start_scans(struct kv_home *h)
     repeat_outdated_queries(h);
     struct scan_job *j = mem_new(sizeof *j);
     list_init(&j->reads);
-    for (struct list *x; (x = list_pop_front(&h->scans.reads));)
+    for (struct list *x; (x = list_pop_front(&h->requests.reads));)
         list_push_back(&j->reads, x);
     j->home = h;
     j->view.loop = h->loop;

@@ -5,9 +5,11 @@
  * creates the replica only if the answer comes from the leader or from a member that is a
  * candidate, no tombstone forbids it, and no other local range owns the keys. A replica that never
  * existed has made no promises, so it may vote. */
+#include "kv/founding_priv.h"
 #include "kv/host_priv.h"
 #include "kv/peer_priv.h"
 #include "kv/recovery_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 
@@ -28,7 +30,7 @@ static bool may_create_replica(uint8_t type)
  * repeats a dropped append after the next heartbeat. */
 static bool admit_append(struct kv_replica *r, const struct raft_message *m)
 {
-    r->catch_up.leader_commit = m->commit;
+    r->leader_commit = m->commit;
     if (kv_replica_is_stopped(r))
         return true;
     if (range_serial_is_restore(r->range.frozen) && kv_disk_room(r->loop->kv).for_copies == 0)
@@ -42,7 +44,7 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
                       uint64_t tag, struct str body)
 {
     struct raft_message m;
-    if (raft_message_decode(body, &l->step.messages, &m) != 0 || m.type == RAFT_MSG_SNAPSHOT)
+    if (raft_message_decode(body, &l->messages, &m) != 0 || m.type == RAFT_MSG_SNAPSHOT)
         return; /* snapshots are sent as streams (snapshot_sender.c) */
     struct kv_replica *r = kv_replica_find(l, tag);
     if (r && !r->life.is_closed && r->id == m.to) {

@@ -2,11 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/loop_priv.h"
-
-struct range_descriptor;
-struct range;
-struct kv_replica_init;
+#include "kv/meta_priv.h"
+#include "kv/replica_priv.h"
 
 /* A member that lacks more entries is behind. One that keeps up lacks those in flight. */
 #define KV_BEHIND_ENTRIES 32u
@@ -22,6 +19,7 @@ bool kv_damaged_has(const struct kv_home *h, uint64_t tag);
 bool kv_damaged_destroy(struct kv_home *h, uint64_t tag); /* false: it was not in the list */
 void kv_damaged_destroy_all(struct kv_home *h);
 void kv_damaged_deinit(struct kv_home *h);
+void kv_damaged_init(struct kv_home *h);
 
 /* log_retention.c */
 /* Syncs the rows of a store, and discards the log entries that no member needs. */
@@ -48,4 +46,5 @@ bool kv_refill_accepts(const struct kv_replica *r, const struct range *range);
 
 /* salvage.c */
 void kv_salvage_if_requested(struct kv_home *h);
-void kv_salvage_forget(struct kv *kv);
+void kv_salvage_init(struct kv *kv);
+void kv_salvage_deinit(struct kv *kv);

@@ -84,9 +84,9 @@ static void ask(struct kv_replica *r, const struct uuid *node, usec_t now)
 {
     struct range_descriptor d;
     struct buf id = {0};
-    if (!needs_rows(r) || kv_snapshot_receiver_is_running(r) || now < r->damage.ask_at)
+    if (!needs_rows(r) || kv_snapshot_receiver_is_running(r) || now < r->recovery.damage.ask_at)
         return;
-    r->damage.ask_at = now + ASK_USEC;
+    r->recovery.damage.ask_at = now + ASK_USEC;
     if (kv_range_directory_leader_of(r, &d) && !d.can_refill &&
         kv_repair_is_dispensable(r->loop, &d)) {
         kv_catch_up_on_deleted(r->home);
@@ -109,11 +109,12 @@ static enum kv_remedy seek_rows(struct kv_replica *r, usec_t now)
     if (has_source)
         ask(r, &source->store, now);
     if (has_source || (!kv_replica_is_leader(r) && kv_node_is_live(r->loop, &leader)))
-        r->damage.alone_since = 0;
-    else if (r->damage.alone_since == 0)
-        r->damage.alone_since = now;
+        r->recovery.damage.alone_since = 0;
+    else if (r->recovery.damage.alone_since == 0)
+        r->recovery.damage.alone_since = now;
     bool is_only_one = raft_config_get(&r->raft)->count == 1 && kv_replica_is_leader(r);
-    if (r->damage.alone_since == 0 || (now < r->damage.alone_since + ALONE_USEC && !is_only_one))
+    if (r->recovery.damage.alone_since == 0 ||
+        (now < r->recovery.damage.alone_since + ALONE_USEC && !is_only_one))
         return KV_REMEDY_COPY;
     return engine_state_is_damaged(r->home->store->state, NULL) ? KV_REMEDY_REBUILD
                                                                 : KV_REMEDY_SALVAGE;
@@ -124,7 +125,7 @@ static enum kv_remedy replica_upkeep(struct kv_replica *r, usec_t now)
     rows_update(r);
     if (r->damage.rows == RANGE_ROWS_INTACT)
         return KV_REMEDY_NONE;
-    if (r->damage.is_salvaging)
+    if (r->recovery.damage.is_salvaging)
         return KV_REMEDY_SALVAGE;
     hand_over(r);
     return seek_rows(r, now);
@@ -147,40 +148,40 @@ void kv_refill_upkeep(struct kv_home *h, usec_t now)
             worst.remedy = remedy;
             kv_replica_finding(r, worst.what);
         }
-        r->damage.remedy = remedy;
-        is_decided &= remedy != KV_REMEDY_COPY || r->damage.alone_since == 0;
+        r->recovery.damage.remedy = remedy;
+        is_decided &= remedy != KV_REMEDY_COPY || r->recovery.damage.alone_since == 0;
     }
     if (is_decided) /* an operator may ask right after a scrub or a start */
         kv_salvage_if_requested(h);
-    pthread_mutex_lock(&kv->damage_mutex);
-    h->damage = worst;
-    pthread_mutex_unlock(&kv->damage_mutex);
+    pthread_mutex_lock(&kv->recovery.damage_mutex);
+    h->recovery.damage = worst;
+    pthread_mutex_unlock(&kv->recovery.damage_mutex);
 }
 
 enum kv_remedy kv_damage_get(struct kv *kv, struct buf *out_what)
 {
     const struct kv_home *worst = NULL;
     enum kv_remedy remedy = KV_REMEDY_NONE;
-    pthread_mutex_lock(&kv->damage_mutex);
+    pthread_mutex_lock(&kv->recovery.damage_mutex);
     for (unsigned i = 0; i < kv->store_count; i++)
         for (const struct kv_home *h = kv->store[i]->home; h < kv->store[i]->home + kv->loop_count;
              h++)
-            if (h->damage.remedy > remedy) {
+            if (h->recovery.damage.remedy > remedy) {
                 worst = h;
-                remedy = h->damage.remedy;
+                remedy = h->recovery.damage.remedy;
             }
     if (worst && out_what)
-        buf_printf(out_what, "%s (%s)", worst->store->name, worst->damage.what);
-    pthread_mutex_unlock(&kv->damage_mutex);
+        buf_printf(out_what, "%s (%s)", worst->store->name, worst->recovery.damage.what);
+    pthread_mutex_unlock(&kv->recovery.damage_mutex);
     return remedy;
 }
 
 bool kv_store_has_damage(const struct kv_store *s)
 {
     bool has_damage = false;
-    pthread_mutex_lock(&s->kv->damage_mutex);
+    pthread_mutex_lock(&s->kv->recovery.damage_mutex);
     for (const struct kv_home *h = s->home; h < s->home + s->kv->loop_count; h++)
-        has_damage |= h->damage.remedy != KV_REMEDY_NONE;
-    pthread_mutex_unlock(&s->kv->damage_mutex);
+        has_damage |= h->recovery.damage.remedy != KV_REMEDY_NONE;
+    pthread_mutex_unlock(&s->kv->recovery.damage_mutex);
     return has_damage;
 }

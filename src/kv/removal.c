@@ -12,7 +12,7 @@
  * always stays.
  * 3. The leader of the anchor ends what an interrupted removal has left: a seal of the balancer (odd
  * serial) at once, that of an operator (even serial) when it is no longer renewed. */
-#include "kv/replica_priv.h"
+#include "kv/founding_priv.h"
 
 #define COMMAND_USEC (5 * USEC_SEC) /* enough for a new leader */
 #define COUNT_USEC (2 * USEC_SEC)   /* between two counts of the items */

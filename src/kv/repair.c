@@ -59,7 +59,7 @@ static bool is_refillable_route(const void *home, const struct kv_route *route)
     const struct kv_home *h = home;
     const struct uuid *self = &h->loop->kv->conf.node;
     struct range_descriptor d;
-    if (!route->is_local && !h->store->has_unopened_replica)
+    if (!route->is_local && !h->store->recovery.has_unopened_replica)
         return true;
     if (!kv_range_directory_of_leader(h, route->id, &route->leader, &d) || !d.can_refill ||
         d.rows != RANGE_ROWS_INTACT || uuid_eq(&d.leader, self))
@@ -99,28 +99,28 @@ static void begin_if_possible(struct kv_home *h, usec_t now)
     struct kv_store *s = h->store;
     char what[ENGINE_DAMAGE_MAX];
     bool is_damaged = engine_state_is_damaged(s->state, what);
-    if (is_damaged && !s->repair.is_reported) {
+    if (is_damaged && !s->recovery.is_reported) {
         kv_counter_add(&h->loop->count.damage_count, 1);
         log_line(s->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.damaged",
                  "store %s is damaged (%s). This node replaces it when intact replicas lead all "
                  "its ranges",
                  s->name, what);
     }
-    s->repair.is_reported = is_damaged;
+    s->recovery.is_reported = is_damaged;
     if (!is_damaged && !is_full_of_obsolete_rows(h))
-        s->repair.due_at = 0;
-    else if (s->repair.due_at == 0)
-        s->repair.due_at = now + ANNOUNCE_USEC;
-    if (s->repair.due_at == 0 || now < s->repair.due_at)
+        s->recovery.due_at = 0;
+    else if (s->recovery.due_at == 0)
+        s->recovery.due_at = now + ANNOUNCE_USEC;
+    if (s->recovery.due_at == 0 || now < s->recovery.due_at)
         return;
-    s->repair.keeps_logs = !kv_client_covers_all_keys(h->client, is_dispensable_route, h);
-    if (s->repair.keeps_logs && !can_refill(h))
+    s->recovery.keeps_logs = !kv_client_covers_all_keys(h->client, is_dispensable_route, h);
+    if (s->recovery.keeps_logs && !can_refill(h))
         return;
     log_line(s->kv->conf.log, LOG_LEVEL_WARN, "kv.store.replaced",
              "this node deletes store %s, which %s, and copies it from the other nodes", s->name,
              is_damaged ? "is damaged" : "fills the disk with outdated rows");
-    s->repair.due_at = 0;
-    s->has_log_damage = s->repair.is_reported = false;
+    s->recovery.due_at = 0;
+    s->has_log_damage = s->recovery.is_reported = false;
     s->phase_count++;
 }
 
@@ -161,10 +161,10 @@ static bool stop_replicas(struct kv_home *h)
 static void end_step(struct kv_home *h, unsigned step)
 {
     struct kv_store *s = h->store;
-    h->repair_step = step;
-    if (++s->repair.ended_count < s->kv->loop_count)
+    h->recovery.repair_step = step;
+    if (++s->recovery.ended_count < s->kv->loop_count)
         return;
-    s->repair.ended_count = 0;
+    s->recovery.ended_count = 0;
     if (step % KV_PHASE_COUNT == KV_PHASE_CLOSING)
         engine_state_clear(s->state);
     s->phase_count++;
@@ -179,10 +179,10 @@ void kv_repair_upkeep(struct kv_home *h, usec_t now)
         return;
     }
     kv_catch_up_on_deleted(h);
-    if (step == h->repair_step)
+    if (step == h->recovery.repair_step)
         return;
     if (step % KV_PHASE_COUNT == KV_PHASE_CLOSING &&
-        (h->store->repair.keeps_logs ? stop_replicas(h) : close_replicas(h))) {
+        (h->store->recovery.keeps_logs ? stop_replicas(h) : close_replicas(h))) {
         end_step(h, step);
     } else if (step % KV_PHASE_COUNT == KV_PHASE_CLEARING &&
                !engine_state_is_clearing(h->store->state)) {

@@ -1,5 +1,6 @@
 /* The role, readiness and time of a replica.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/meta_priv.h"
 #include "kv/replica_priv.h"
 
 /* Under backpressure of the engine, ticks are further apart, as they may delete many rows. */
@@ -188,7 +189,7 @@ void kv_replica_close(struct kv_replica *r, bool should_wipe)
 void kv_replica_delete_for_good(struct kv_replica *r)
 {
     kv_meta_tombstone_all(r->home, r->tag);
-    r->merge.is_merged = true;
+    r->life.is_last = true;
     kv_replica_close(r, /*should_wipe=*/true);
 }
 

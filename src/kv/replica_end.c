@@ -1,7 +1,9 @@
 /* Takes a closed replica out of every part.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/backup_priv.h"
 #include "kv/host_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 
@@ -36,7 +38,7 @@ void kv_replica_end(struct kv_replica *r)
     kv_snapshot_sender_stop(r);
     kv_snapshot_receiver_stop(r);
     list_del(&r->applied.link);
-    list_del(&r->proposals.link);
+    list_del(&r->proposing_link);
     kv_node_heartbeat_unwatch(r);
     list_del(&r->events.link);
     list_del(&r->link);

@@ -2,10 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/backup_priv.h"
-#include "kv/requests_priv.h"
+#include "kv/backup_state_priv.h"
+#include "kv/resize_state_priv.h"
 #include "kv/loop_priv.h"
-#include "kv/resize_priv.h"
 #include "kv/meter_priv.h"
 #include "kv/span_priv.h"
 #include "kv/directory_priv.h"
@@ -19,19 +18,6 @@
 #define KV_MACHINE_TICK_USEC (5 * USEC_MSEC) /* shortest interval between two ticks of a machine */
 
 struct kv_peer;
-struct kv_snapshot_receiver;
-
-/* One log entry and the batches that it contains. */
-struct kv_entry {
-    struct list link;
-    struct buf payload;
-    struct list batches;
-    uint32_t count;       /* of commands */
-    uint32_t boundary;    /* the boundary version in the payload */
-    usec_t stamped_at;    /* when the time in the payload was set */
-    usec_t leases_end_at; /* of the readers that may lack this entry (lease.c) */
-    uint64_t index, term; /* 0: not proposed yet */
-};
 
 /* How far the replica has applied its log. */
 struct kv_applied {
@@ -56,24 +42,6 @@ struct kv_loading {
     size_t deferred_count, deferred_cap;
 };
 
-/* Commands on their way into the log. */
-struct kv_proposals {
-    struct list queued; /* entries that are not proposed yet */
-    size_t queued_bytes;
-    struct list link;         /* of loop.turn.proposing */
-    struct kv_entry *current; /* raft is deciding about this one */
-    struct list appended;     /* proposed entries */
-    uint32_t in_flight_count; /* of these, entries that are not applied */
-    struct kv_entry *tick;    /* the machine's own commands */
-};
-
-/* Order of the clients' batches (sequence.c): valid for one term and boundary version. */
-struct kv_senders {
-    struct map by_id;
-    uint64_t term;
-    uint32_t boundary;
-};
-
 /* The running command of an operator or balancer. */
 struct kv_running_command {
     struct kv_request *request;
@@ -82,6 +50,7 @@ struct kv_running_command {
     struct kv_entry *entry; /* its log entry, until that is applied, refused or lost */
     struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
     usec_t balance_at; /* after a failure, the balancers give no command before this time */
+    bool is_applied;   /* SEAL: its entry */
 };
 
 /* Size of the rows (measure.c). */
@@ -96,6 +65,13 @@ struct kv_size {
     bool has_middle;                   /* the machine can be split there */
     struct buf hotspot;                /* split key beside the busiest key; empty: none */
     uint64_t fanout;                   /* receivers of the busiest key */
+};
+
+/* A replica's ReadIndex request to its leader, and what is known from the last answer. */
+struct kv_safe_time {
+    uint64_t ctx, index; /* id of the pending request, and the index in its answer; 0: none */
+    usec_t requested_at;
+    usec_t at; /* the machine contains everything that was committed before */
 };
 
 enum kv_leaderless {
@@ -128,6 +104,7 @@ struct kv_replica {
     struct kv_space_map spaces;
     struct kv_time time;
     struct raft raft;
+    uint64_t leader_commit;   /* of the last append */
     struct net_timer timer;   /* of raft */
     void *machine;            /* NULL until has_range */
     struct net_timer tick;    /* of the machine */
@@ -136,14 +113,16 @@ struct kv_replica {
     bool is_route_dirty;      /* clients and other nodes have to be told about a change */
     const char *reason;       /* why it is not healthy; NULL: nothing special */
 
-    struct {             /* creation and end */
-        usec_t split_at; /* when a split created it; otherwise 0 */
+    struct {               /* creation and end */
+        usec_t split_at;   /* when a split created it; otherwise 0 */
+        bool is_returning; /* it has not caught up since the start of the node */
         bool is_from_split;
         bool is_first; /* of its store: while its log is complete, it needs no rows */
         /* starts an election at once: right half of a split that this node led */
         bool should_campaign;
         bool is_closed;     /* it takes no more work */
         bool should_wipe;   /* if closed: rows and log are deleted too */
+        bool is_last;       /* no replica of this range will be needed again */
         bool is_ended;      /* its calls are answered, and the loop no longer finds it */
         uint32_t ref_count; /* its loop until it has ended, and jobs */
         struct list link;   /* of loop.turn.closed */
@@ -154,33 +133,14 @@ struct kv_replica {
         struct buf snapshot_peers; /* ids, as varints */
     } events;
     struct {
-        uint64_t persisted;         /* sequence number that is durable; raft is told next */
-        struct list persisted_link; /* used by on_log_written */
         uint64_t bytes; /* with KV_LOG_ENTRY_OVERHEAD; too many just after a compaction */
         uint64_t split_index, split_bytes; /* the last split, and the size of the range before it */
         bool is_damaged;                   /* an entry could not be read */
     } log;
-    struct {                    /* read.c: linear reads */
-        struct list new;        /* of this turn */
-        struct list waiting;    /* for raft, or until the index is applied */
-        uint64_t ctx;           /* number of the last READ */
-        struct net_timer timer; /* ends the reads that wait too long at a follower */
-    } reads;
     struct {
-        uint64_t index;                        /* of the last snapshot that was installed */
-        uint64_t switch_count;                 /* times that its rows were replaced */
-        struct kv_snapshot_receiver *receiver; /* running or suspended */
-        struct list senders;
-        uint64_t sent_index, sent_bytes; /* of the last one that was sent completely */
-        usec_t sent_at;
+        uint64_t index;        /* of the last snapshot that was installed */
+        uint64_t switch_count; /* times that its rows were replaced */
     } snapshot;
-    struct {                    /* catch_up.c */
-        uint64_t leader_commit; /* of the last append */
-        uint64_t missing_room;  /* for the snapshot that was refused */
-        usec_t behind_at;       /* since then it is behind; 0: it is not */
-        unsigned current_count; /* checks at which it was not behind */
-        bool is_returning;      /* it has not caught up since the start of the node */
-    } catch_up;
     struct { /* node_heartbeat.c: peers that it relies on while it sleeps */
         struct kv_peer **peer;
         size_t count;
@@ -189,30 +149,27 @@ struct kv_replica {
         usec_t since; /* no living node is known as leader; 0: there is one */
         enum kv_leaderless reported;
     } leaderless;
-    struct { /* refill.c */
+    struct { /* stop.c */
         enum range_rows rows;
-        enum kv_remedy remedy;
         const char *why;        /* it has stopped */
-        usec_t ask_at;          /* for rows */
-        usec_t alone_since;     /* no other replica could send some; 0: one can */
         uint64_t salvage;       /* of the entry at which it has stopped */
         bool has_whole_machine; /* at applied.index, although it has stopped */
-        bool lacks_entries;     /* between its rows and its log */
-        bool is_salvaging;
     } damage;
-    uint64_t meta_copy_hash; /* meta.c */
+    struct list proposing_link; /* of loop.turn.proposing */
+    uint64_t read_ctx;          /* number of the last READ */
+    uint64_t meta_copy_hash;    /* meta.c */
     struct kv_applied applied;
     struct kv_loading loading;
-    struct kv_proposals proposals;
-    struct kv_senders senders;
     struct kv_running_command command;
     struct kv_safe_time safe_time;
-    struct kv_lease lease;
-    struct kv_merging merge;
-    struct kv_copying copying;
     struct kv_size size;
     struct kv_meter meter;
     struct kv_announced announced;
+    struct kv_requests_replica requests;
+    struct kv_backup_replica backup;
+    struct kv_resize_replica resize;
+    struct kv_step_replica step;
+    struct kv_recovery_replica recovery;
 };
 
 /* It takes part in raft with its log, but applies no entries and serves no requests. */

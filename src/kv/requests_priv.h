@@ -1,30 +1,19 @@
-/* State machines that are read on every node: how current they are, and which proposals wait for
- * them.
+/* Proposals and queries, from their arrival at a replica to their answer.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/loop_priv.h"
-#include "base/list.h"
-#include "net/loop.h"
+#include "kv/replica_priv.h"
 
-struct kv_entry;
-struct kv_home;
-struct kv_replica;
-struct raft_out;
-
-/* A replica's ReadIndex request to its leader, and what is known from the last answer. */
-struct kv_safe_time {
-    uint64_t ctx, index; /* id of the pending request, and the index in its answer; 0: none */
-    usec_t requested_at;
-    usec_t at; /* the machine contains everything that was committed before */
-};
-
-struct kv_lease {
-    struct kv_lease_holder *reader; /* leader: the known readers */
-    size_t count, cap;
-    struct list unanswered; /* entries that are applied here but not answered */
-    struct net_timer timer;
-    uint64_t reported, reported_term; /* follower: applied index that this term's leader knows */
+/* One log entry and the batches that it contains. */
+struct kv_entry {
+    struct list link;
+    struct buf payload;
+    struct list batches;
+    uint32_t count;       /* of commands */
+    uint32_t boundary;    /* the boundary version in the payload */
+    usec_t stamped_at;    /* when the time in the payload was set */
+    usec_t leases_end_at; /* of the readers that may lack this entry (lease.c) */
+    uint64_t index, term; /* 0: not proposed yet */
 };
 
 /* propose.c */
@@ -45,6 +34,7 @@ void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum out
 struct kv_entry *kv_propose_next(struct kv_replica *r);
 struct str kv_propose_offer(struct kv_replica *r);
 void kv_propose_on_refused(struct kv_replica *r, int raft_outcome);
+void kv_propose_command_first(struct kv_replica *r);
 
 /* sequence.c */
 /* Returns true if this is the next batch of its sender, and then expects the one after it. */
@@ -61,6 +51,7 @@ void kv_read_deinit(struct kv_replica *r);   /* fails the reads that wait */
 void kv_read_start_scans(struct kv_home *h); /* at the end of the turn */
 uint64_t kv_read_take_new(struct kv_replica *r);
 void kv_read_on_refused(struct kv_replica *r, uint64_t ctx, int raft_outcome);
+void kv_read_init_home(struct kv_home *h);
 
 /* lease.c */
 void kv_lease_init(struct kv_replica *r);

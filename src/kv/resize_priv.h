@@ -2,26 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include <stdbool.h>
-
+#include "kv/replica_priv.h"
 #include "kv/meta_priv.h"
 #include "kv_client/request.h"
-
-struct kv_handoff;
-struct kv_replica;
-struct raft_entry;
-struct range;
-
-/* The merger absorbs the mergee, its right neighbour. */
-struct kv_merging {
-    struct kv_handoff *handoff;  /* mergee: handover to the local replica of the merger */
-    struct kv_handoff *absorbed; /* merger: received handover; COMMIT is applied next */
-    uint64_t serial;             /* merge that this replica began; the mergee was not asked yet */
-    usec_t orphan_since;         /* since when another range has its keys; 0: none */
-    bool is_request_pending;
-    bool is_absorbed; /* mergee, closed: its rows belong to the merger */
-    bool is_merged;   /* no replica of this range will be needed again */
-};
 
 enum kv_overlap {
     KV_OVERLAP_NONE,

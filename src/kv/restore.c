@@ -5,7 +5,7 @@
  * have the same rows at the end, although their state machines still have the former state.
  * 2. BEGIN gives the replica a new space. END loads the machine from its rows, as after a snapshot.
  * 3. A node of an older version does not know these entries. The caller checks that there is none. */
-#include "kv/replica_priv.h"
+#include "kv/backup_priv.h"
 #include "kv_client/copy.h"
 
 /* Deletes the rows of the range, and gives it a new, empty space in the engine. */
@@ -33,7 +33,7 @@ static void put_rows(struct kv_replica *r, struct range_command *c)
 /* Applies a step of a restore: BEGIN deletes all rows, ROWS adds some, END reloads the machine. */
 void kv_restore_apply(struct kv_replica *r, struct range_command *c)
 {
-    r->copying.restore_count++;
+    r->backup.restore_count++;
     if (c->kind == RANGE_CMD_RESTORE_BEGIN)
         drop_all_rows(r);
     else if (c->kind == RANGE_CMD_RESTORE_ROWS)
@@ -108,7 +108,7 @@ void kv_restore_run(struct kv_replica *r, struct kv_request *req)
         kv_request_done(r->loop->net, req, status);
         return;
     }
-    r->copying.restore_count_before = r->copying.restore_count;
+    r->backup.restore_count_before = r->backup.restore_count;
     r->command.request = req;
     list_del(&req->link);
     propose_restore_command(r, &cmd);

@@ -41,13 +41,13 @@ void kv_rule_init(struct kv *kv)
     struct str names = str_of(kv->conf.balancers ? kv->conf.balancers : ""), name;
     char why[KV_RULE_WHY_MAX];
     for (int k = 0; k < BALANCE_KIND_COUNT; k++)
-        kv->is_balancer_off[k] = names.n > 0 && !is_always_on((enum balance_kind)k);
+        kv->balance.is_balancer_off[k] = names.n > 0 && !is_always_on((enum balance_kind)k);
     while (names.n && str_next(&names, ',', &name)) {
         enum balance_kind k = balance_kind_of(name);
         if (k == BALANCE_RECOVERY)
             warn_deprecated(kv, why);
         if (k < BALANCE_KIND_COUNT)
-            kv->is_balancer_off[k] = false;
+            kv->balance.is_balancer_off[k] = false;
     }
 }
 
@@ -61,7 +61,7 @@ void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balanc
     out->dead_usec = l->kv->conf.dead_usec;
     out->split_bytes = s->conf.split_bytes;
     out->is_automatic = s->conf.is_sharded;
-    memcpy(out->is_off, l->kv->is_balancer_off, sizeof out->is_off);
+    memcpy(out->is_off, l->kv->balance.is_balancer_off, sizeof out->is_off);
     for (int k = 0; k < BALANCE_KIND_COUNT && l->cluster_view; k++) {
         const struct cluster_row *row =
             cluster_row_find(l->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
@@ -81,7 +81,7 @@ bool kv_balancer_is_disabled(struct kv_client *c, size_t i)
     struct kv_home *h = kv_home_of(c);
     struct balance_rule r;
     kv_rule_of(h->loop, h->store, &r);
-    return i != BALANCE_RECOVERY && r.is_off[i] && !h->store->kv->is_balancer_off[i];
+    return i != BALANCE_RECOVERY && r.is_off[i] && !h->store->kv->balance.is_balancer_off[i];
 }
 
 bool kv_balancer_is_known(struct str name)

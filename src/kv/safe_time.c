@@ -53,7 +53,7 @@ static void request_read_index(struct kv_replica *r)
         (r->safe_time.ctx != 0 &&
          now < usec_add(r->safe_time.requested_at, CONTACT_RENEW_RETRY_USEC)))
         return;
-    r->safe_time.ctx = ++r->reads.ctx;
+    r->safe_time.ctx = ++r->read_ctx;
     r->safe_time.requested_at = now;
     r->safe_time.index = 0;
     kv_replica_report(r, KV_EVENT_STALE);

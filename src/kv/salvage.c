@@ -35,21 +35,21 @@ struct salvage {
 
 /* --- results */
 
-void kv_salvage_forget(struct kv *kv)
+static void forget_results(struct kv *kv)
 {
-    pthread_mutex_lock(&kv->damage_mutex);
-    while (kv->salvage.count > 0)
-        buf_deinit(&kv->salvage.result[--kv->salvage.count].queues);
-    kv->salvage.result = mem_free(kv->salvage.result);
-    kv->salvage.cap = 0;
-    pthread_mutex_unlock(&kv->damage_mutex);
+    pthread_mutex_lock(&kv->recovery.damage_mutex);
+    while (kv->recovery.salvage.count > 0)
+        buf_deinit(&kv->recovery.salvage.result[--kv->recovery.salvage.count].queues);
+    kv->recovery.salvage.result = mem_free(kv->recovery.salvage.result);
+    kv->recovery.salvage.cap = 0;
+    pthread_mutex_unlock(&kv->recovery.damage_mutex);
 }
 
 void kv_salvage_begin(struct kv *kv)
 {
-    if (kv->salvage.running_count == 0)
-        kv_salvage_forget(kv);
-    kv->salvage.request++;
+    if (kv->recovery.salvage.running_count == 0)
+        forget_results(kv);
+    kv->recovery.salvage.request++;
 }
 
 bool kv_salvage_each(struct kv *kv, void (*fn)(void *arg, const struct kv_salvaged *r), void *arg)
@@ -57,12 +57,13 @@ bool kv_salvage_each(struct kv *kv, void (*fn)(void *arg, const struct kv_salvag
     bool is_running = false;
     for (unsigned i = 0; i < kv->store_count; i++)
         for (unsigned k = 0; k < kv->loop_count; k++)
-            is_running |= kv->store[i]->home[k].salvage_request != kv->salvage.request;
-    is_running |= kv->salvage.running_count > 0;
-    pthread_mutex_lock(&kv->damage_mutex);
-    for (size_t i = 0; i < kv->salvage.count; i++)
-        fn(arg, &kv->salvage.result[i]);
-    pthread_mutex_unlock(&kv->damage_mutex);
+            is_running |=
+                kv->store[i]->home[k].recovery.salvage_request != kv->recovery.salvage.request;
+    is_running |= kv->recovery.salvage.running_count > 0;
+    pthread_mutex_lock(&kv->recovery.damage_mutex);
+    for (size_t i = 0; i < kv->recovery.salvage.count; i++)
+        fn(arg, &kv->recovery.salvage.result[i]);
+    pthread_mutex_unlock(&kv->recovery.damage_mutex);
     return is_running;
 }
 
@@ -83,11 +84,11 @@ static void result_add(const struct kv_replica *r, struct kv_salvaged *result)
                  result->store, id, (unsigned long long)result->row_count,
                  (unsigned long long)result->message_count, (unsigned long long)result->item_count,
                  result->is_exact ? "" : ", and perhaps more");
-    pthread_mutex_lock(&kv->damage_mutex);
-    kv->salvage.result =
-        mem_grow(kv->salvage.result, &kv->salvage.cap, kv->salvage.count + 1, sizeof *result);
-    kv->salvage.result[kv->salvage.count++] = *result;
-    pthread_mutex_unlock(&kv->damage_mutex);
+    pthread_mutex_lock(&kv->recovery.damage_mutex);
+    kv->recovery.salvage.result = mem_grow(kv->recovery.salvage.result, &kv->recovery.salvage.cap,
+                                           kv->recovery.salvage.count + 1, sizeof *result);
+    kv->recovery.salvage.result[kv->recovery.salvage.count++] = *result;
+    pthread_mutex_unlock(&kv->recovery.damage_mutex);
 }
 
 /* --- for the mender */
@@ -146,8 +147,8 @@ static void salvage_end(struct salvage *s, const char *failure)
     s->result.failure = failure;
     s->result.has_reset_clients = s->host.has_reset_clients;
     result_add(r, &s->result);
-    r->loop->kv->salvage.running_count--;
-    r->damage.is_salvaging = false;
+    r->loop->kv->recovery.salvage.running_count--;
+    r->recovery.damage.is_salvaging = false;
     buf_deinit(&s->part);
     mem_free(s);
     kv_replica_release(r);
@@ -161,7 +162,8 @@ static void attempt_begin(struct salvage *s)
     struct kv_replica *r = s->replica;
     struct kv_store *store = r->home->store;
     const struct range_mender_ops *mender = store->conf.ops->mender;
-    bool has_log = r->applied.index >= raft_status_get(&r->raft).base && !r->damage.lacks_entries;
+    bool has_log =
+        r->applied.index >= raft_status_get(&r->raft).base && !r->recovery.damage.lacks_entries;
     buf_deinit(&s->result.queues);
     s->result = (struct kv_salvaged){.is_exact = mender && has_log};
     s->mender = mender ? mender->new (&s->host, &r->range.bounds) : NULL;
@@ -297,7 +299,7 @@ static const char *refusal_of(const struct kv_replica *r)
     struct kv_spans spans = kv_spans_all(&r->spaces, &r->range.bounds);
     uint64_t bytes = kv_spans_file_bytes(r->home->store, &spans);
     kv_spans_free(&spans);
-    if (r->damage.remedy == KV_REMEDY_REBUILD)
+    if (r->recovery.damage.remedy == KV_REMEDY_REBUILD)
         return NEEDS_REBUILD;
     if (!kv_replica_is_leader(r))
         return "it has no leader: start its other nodes, or run bilrostctl store recover";
@@ -317,9 +319,9 @@ static void salvage_begin(struct kv_replica *r)
     }
     struct salvage *s = mem_new(sizeof *s);
     kv_replica_stop(r, "its salvage has not ended");
-    r->damage.is_salvaging = true;
+    r->recovery.damage.is_salvaging = true;
     r->life.ref_count++;
-    r->loop->kv->salvage.running_count++;
+    r->loop->kv->recovery.salvage.running_count++;
     s->host = (struct range_salvage){.former = r->damage.has_whole_machine ? r->machine : NULL,
                                      .hlc = kv_replica_hlc(r),
                                      .has_hole = has_hole,
@@ -333,12 +335,23 @@ static void salvage_begin(struct kv_replica *r)
 
 void kv_salvage_if_requested(struct kv_home *h)
 {
-    unsigned request = h->store->kv->salvage.request;
-    if (request == h->salvage_request)
+    unsigned request = h->store->kv->recovery.salvage.request;
+    if (request == h->recovery.salvage_request)
         return;
     list_each_item (r, &h->loop->replicas, struct kv_replica, link)
-        if (r->home == h && !r->life.is_closed && r->damage.remedy >= KV_REMEDY_SALVAGE &&
-            !r->damage.is_salvaging)
+        if (r->home == h && !r->life.is_closed && r->recovery.damage.remedy >= KV_REMEDY_SALVAGE &&
+            !r->recovery.damage.is_salvaging)
             salvage_begin(r);
-    h->salvage_request = request;
+    h->recovery.salvage_request = request;
+}
+
+void kv_salvage_init(struct kv *kv)
+{
+    pthread_mutex_init(&kv->recovery.damage_mutex, NULL);
+}
+
+void kv_salvage_deinit(struct kv *kv)
+{
+    forget_results(kv);
+    pthread_mutex_destroy(&kv->recovery.damage_mutex);
 }

@@ -9,13 +9,13 @@
  * file. A replica that needs a damaged entry learns that then (log_retention.c). */
 static int retire_damaged_segment(struct kv *kv, struct kv_scrub *scrub)
 {
-    kv->is_log_damaged = true;
+    kv->recovery.is_log_damaged = true;
     bool goes_on = scrub->wait(scrub, UPKEEP_ROUNDS_USEC);
     for (unsigned i = 0;
          goes_on && i < RETIRE_SEC_MAX && !engine_log_retire(kv->log, scrub->engine.file_next); i++)
         goes_on = scrub->wait(scrub, USEC_SEC);
     goes_on = goes_on && scrub->wait(scrub, UPKEEP_ROUNDS_USEC);
-    kv->is_log_damaged = false;
+    kv->recovery.is_log_damaged = false;
     return goes_on ? ENGINE_SCRUB_MORE : -ECANCELED;
 }
 

@@ -5,7 +5,7 @@
  * LOST, and kv_client tries again.
  * 2. The reply has the state of the seal and the number of items at one index, which is not before
  * that of the command. */
-#include "kv/replica_priv.h"
+#include "kv/founding_priv.h"
 
 void kv_seal_command_encode(enum kv_seal_op op, uint64_t serial, struct buf *out)
 {
@@ -66,7 +66,7 @@ void kv_seal_run(struct kv_replica *r, struct kv_request *req)
     else if (!r->is_leader_announced || r->command.request || r->command.entry)
         kv_replica_answer(r, req, OUTCOME_E_LOST);
     else {
-        r->copying.is_seal_applied = false;
+        r->command.is_applied = false;
         r->command.request = req;
         list_del(&req->link);
         propose(r, (enum kv_seal_op)op, serial);
@@ -77,11 +77,11 @@ void kv_seal_apply(struct kv_replica *r, const struct kv_entry *proposal)
 {
     r->applied.is_meta_dirty = true;
     if (proposal && proposal == r->command.entry)
-        r->copying.is_seal_applied = true;
+        r->command.is_applied = true;
 }
 
 bool kv_seal_poll(struct kv_replica *r, enum outcome *out)
 {
-    *out = r->copying.is_seal_applied ? put_reply(r, r->command.request) : OUTCOME_E_LOST;
-    return r->copying.is_seal_applied || !r->command.entry || !kv_replica_is_leader(r);
+    *out = r->command.is_applied ? put_reply(r, r->command.request) : OUTCOME_E_LOST;
+    return r->command.is_applied || !r->command.entry || !kv_replica_is_leader(r);
 }

@@ -13,7 +13,7 @@
  * 4. A batch is accepted only in the term for which it was sent. Otherwise a delayed batch could
  * take effect when its node leads again, after its sender has continued with another leader. */
 #include "base/hash.h"
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
 
 /* If there are more senders, all are forgotten. Enough for twice the loops of 500 nodes. */
 #define SENDER_MAX 4096
@@ -32,21 +32,22 @@ static bool has_id(const void *item, const void *key)
 void kv_sequence_reset(struct kv_replica *r)
 {
     struct sender *s;
-    for (size_t at = 0; (s = map_next(&r->senders.by_id, &at)) != NULL;)
+    for (size_t at = 0; (s = map_next(&r->requests.senders.by_id, &at)) != NULL;)
         mem_free(s);
-    map_deinit(&r->senders.by_id);
+    map_deinit(&r->requests.senders.by_id);
 }
 
 static struct sender *sender_ensure(struct kv_replica *r, const struct kv_sequence *seq)
 {
-    struct sender *s = map_find(&r->senders.by_id, hash_u64(seq->sender), has_id, &seq->sender);
+    struct sender *s =
+        map_find(&r->requests.senders.by_id, hash_u64(seq->sender), has_id, &seq->sender);
     if (s != NULL)
         return s;
-    if (r->senders.by_id.count >= SENDER_MAX)
+    if (r->requests.senders.by_id.count >= SENDER_MAX)
         kv_sequence_reset(r);
     s = mem_new(sizeof *s);
     s->id = seq->sender;
-    map_put(&r->senders.by_id, hash_u64(s->id), s);
+    map_put(&r->requests.senders.by_id, hash_u64(s->id), s);
     return s;
 }
 
@@ -62,10 +63,11 @@ bool kv_sequence_accept(struct kv_replica *r, const struct kv_sequence *seq)
     uint64_t term = raft_status_get(&r->raft).term;
     if (seq->sender == 0)
         return true; /* sent by a version that does not number its batches */
-    if (term != r->senders.term || r->range.version.boundary != r->senders.boundary)
+    if (term != r->requests.senders.term ||
+        r->range.version.boundary != r->requests.senders.boundary)
         kv_sequence_reset(r);
-    r->senders.term = term;
-    r->senders.boundary = r->range.version.boundary;
+    r->requests.senders.term = term;
+    r->requests.senders.boundary = r->range.version.boundary;
     struct sender *s = sender_ensure(r, seq);
     if (seq->number == 0 && seq->id > s->sequence) {
         s->sequence = seq->id;

@@ -6,6 +6,7 @@
  * charged by their callers. */
 #include "base/budget.h"
 #include "kv/host_priv.h"
+#include "kv/requests_priv.h"
 #include "kv/step_priv.h"
 
 #define REPLY_BYTES_MAX (16u << 20)  /* of the large replies that one loop prepares at a time */

@@ -2,13 +2,10 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/loop_priv.h"
+#include "kv/replica_priv.h"
 
 /* A snapshot of this size may use the reserve of the disk: logins and subscriptions wait for it. */
 #define KV_SNAPSHOT_SMALL_BYTES (8u << 20)
-
-struct raft_message;
-struct range;
 
 struct kv_new_rows {
     uint64_t space; /* a provisional one */
@@ -30,6 +27,7 @@ uint64_t kv_snapshot_sender_index_min(const struct kv_replica *r);
 /* Reserves n bytes of the node's rate limit. Returns when they may be sent, in the order of the
  * calls. */
 usec_t kv_snapshot_sender_pace(_Atomic usec_t *free_at, usec_t now, size_t n, size_t bytes_per_sec);
+void kv_snapshot_sender_init(struct kv_home *h);
 
 /* snapshot_receiver.c */
 void kv_snapshot_receiver_serve(struct kv_loop *l);

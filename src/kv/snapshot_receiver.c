@@ -16,6 +16,7 @@
  *
  * The memory contains at most the stream's window, the rows between two checksums, and one row. */
 #include "kv/recovery_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 #include "kv/wire_priv.h"
@@ -52,7 +53,7 @@ struct kv_snapshot_receiver {
 
 static void set_awaited_bytes(struct kv_snapshot_receiver *s, uint64_t bytes)
 {
-    s->replica->loop->kv->snapshot_awaited_bytes += bytes - s->awaited_bytes;
+    s->replica->loop->kv->recovery.snapshot_awaited_bytes += bytes - s->awaited_bytes;
     s->awaited_bytes = bytes;
 }
 
@@ -61,8 +62,8 @@ static void set_awaited_bytes(struct kv_snapshot_receiver *s, uint64_t bytes)
 static void receiver_free(struct kv_snapshot_receiver *s, bool delete_rows)
 {
     struct kv_replica *r = s->replica;
-    if (r->snapshot.receiver == s)
-        r->snapshot.receiver = NULL;
+    if (r->recovery.receiver == s)
+        r->recovery.receiver = NULL;
     net_timer_del(r->loop->net, &s->expiry_timer);
     set_awaited_bytes(s, 0);
     if (delete_rows)
@@ -341,17 +342,17 @@ static void on_query_closed(void *arg, struct cluster_stream *stream, int outcom
     if (outcome != 0)
         return;
     struct kv_replica *r = kv_replica_find(q.loop, q.tag);
-    if (r && r->snapshot.receiver && !r->snapshot.receiver->is_switching &&
-        !r->snapshot.receiver->is_suspended)
-        receiver_suspend(r->snapshot.receiver);
+    if (r && r->recovery.receiver && !r->recovery.receiver->is_switching &&
+        !r->recovery.receiver->is_suspended)
+        receiver_suspend(r->recovery.receiver);
     r = kv_replica_find(q.loop, q.tag); /* the step above may have changed the replica */
-    if (r && r->snapshot.receiver && r->snapshot.receiver->is_suspended)
+    if (r && r->recovery.receiver && r->recovery.receiver->is_suspended)
         kv_wire_resume_encode(
-            &(struct kv_wire_resume){.index = r->snapshot.receiver->index,
-                                     .term = r->snapshot.receiver->term,
-                                     .count = r->snapshot.receiver->written.count,
-                                     .crc = r->snapshot.receiver->written.crc,
-                                     .key = buf_str(&r->snapshot.receiver->written_key)},
+            &(struct kv_wire_resume){.index = r->recovery.receiver->index,
+                                     .term = r->recovery.receiver->term,
+                                     .count = r->recovery.receiver->written.count,
+                                     .crc = r->recovery.receiver->written.crc,
+                                     .key = buf_str(&r->recovery.receiver->written_key)},
             &resume);
     cluster_stream_finish(stream, buf_str(&resume));
     buf_deinit(&resume);
@@ -390,7 +391,7 @@ static struct kv_snapshot_receiver *receiver_new(struct kv_replica *r, const str
     s->term = m->log_term;
     s->space = engine_state_new_provisional_space(r->home->store->state);
     net_timer_init(&s->expiry_timer, on_expired, s);
-    r->snapshot.receiver = s;
+    r->recovery.receiver = s;
     r->life.ref_count++;
     return s;
 }
@@ -410,7 +411,7 @@ static bool receiver_begin(struct kv_replica *r, struct cluster_stream *stream,
                            const struct kv_wire_resume *resume, const struct raft_message *m,
                            const struct range *range, struct raft_config *config)
 {
-    struct kv_snapshot_receiver *s = r->snapshot.receiver;
+    struct kv_snapshot_receiver *s = r->recovery.receiver;
     bool is_resumed = is_continuation(s, resume, m);
     if (resume->count > 0 && !is_resumed)
         return false;
@@ -436,7 +437,7 @@ static bool can_receive(const struct kv_replica *r)
 {
     const struct kv_store *store = r->home->store;
     return !r->life.is_closed && !kv_snapshot_receiver_is_running(r) && !r->loading.is_paused &&
-           !r->damage.is_salvaging && !kv_store_is_replacing(store) &&
+           !r->recovery.damage.is_salvaging && !kv_store_is_replacing(store) &&
            !engine_state_is_halted(store->state);
 }
 
@@ -458,8 +459,7 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
     if (head.is_resume_query)
         return query_accept(l, kv_tag(store, head.id), out_ops, out_arg);
     if ((head.resume.n > 0 && kv_wire_resume_decode(head.resume, &resume) != 0) ||
-        raft_message_decode(head.message, &l->step.messages, &m) != 0 ||
-        m.type != RAFT_MSG_SNAPSHOT)
+        raft_message_decode(head.message, &l->messages, &m) != 0 || m.type != RAFT_MSG_SNAPSHOT)
         return false;
     struct kv_replica *r = kv_replica_find(l, kv_tag(store, head.id));
     if (!r || r->id != m.to || !can_receive(r))
@@ -472,17 +472,17 @@ static bool on_stream(void *arg, struct cluster_stream *stream, const struct clu
         return false;
     }
     uint64_t bytes = head.bytes > 0 ? head.bytes : r->size.bytes;
-    if (is_continuation(r->snapshot.receiver, &resume, &m))
-        bytes = kv_excess(bytes, r->snapshot.receiver->received_bytes);
+    if (is_continuation(r->recovery.receiver, &resume, &m))
+        bytes = kv_excess(bytes, r->recovery.receiver->received_bytes);
     if (range_id_eq(range.id, head.id) && kv_overlap_of_snapshot(r, &range) != KV_OVERLAP_BLOCKED &&
         (head.is_refill ? kv_refill_accepts(r, &range) && kv_catch_up_has_room(r, bytes)
                         : offer_to_raft(r, &from->peer, &m, bytes)) &&
         !r->life.is_closed && receiver_begin(r, stream, &resume, &m, &range, config)) {
-        r->snapshot.receiver->is_refill = head.is_refill;
+        r->recovery.receiver->is_refill = head.is_refill;
         kv_overlap_delete_merged(r, &range);
-        set_awaited_bytes(r->snapshot.receiver, bytes);
+        set_awaited_bytes(r->recovery.receiver, bytes);
         *out_ops = &receiver_ops;
-        *out_arg = r->snapshot.receiver;
+        *out_arg = r->recovery.receiver;
         return true;
     }
     mem_free(config);
@@ -498,20 +498,20 @@ void kv_snapshot_receiver_serve(struct kv_loop *l)
 
 bool kv_snapshot_receiver_is_running(const struct kv_replica *r)
 {
-    return r->snapshot.receiver && !r->snapshot.receiver->is_suspended;
+    return r->recovery.receiver && !r->recovery.receiver->is_suspended;
 }
 
 void kv_snapshot_receiver_add_progress(const struct kv_replica *r, struct kv_catch_up *sum)
 {
     if (!kv_snapshot_receiver_is_running(r))
         return;
-    sum->received_bytes += r->snapshot.receiver->received_bytes;
+    sum->received_bytes += r->recovery.receiver->received_bytes;
     sum->snapshot_bytes +=
-        r->snapshot.receiver->received_bytes + r->snapshot.receiver->awaited_bytes;
+        r->recovery.receiver->received_bytes + r->recovery.receiver->awaited_bytes;
 }
 
 void kv_snapshot_receiver_stop(struct kv_replica *r)
 {
-    if (r->snapshot.receiver && !r->snapshot.receiver->is_switching)
-        receiver_fail(r->snapshot.receiver);
+    if (r->recovery.receiver && !r->recovery.receiver->is_switching)
+        receiver_fail(r->recovery.receiver);
 }

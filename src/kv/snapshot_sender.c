@@ -30,7 +30,7 @@ enum sender_phase {
 };
 
 struct kv_snapshot_sender {
-    struct list link; /* of replica.snapshot.senders */
+    struct list link; /* of home.recovery.senders */
     struct kv_replica *replica;
     struct cluster_stream *stream;
     enum sender_phase phase;
@@ -100,9 +100,9 @@ static bool report_to_raft(struct kv_snapshot_sender *s, bool ok)
 static void sender_finish(struct kv_snapshot_sender *s, bool ok)
 {
     if (ok) {
-        s->replica->snapshot.sent_index = s->index;
-        s->replica->snapshot.sent_bytes = s->total_bytes;
-        s->replica->snapshot.sent_at = kv_loop_now(s->replica->loop);
+        s->replica->recovery.sent_index = s->index;
+        s->replica->recovery.sent_bytes = s->total_bytes;
+        s->replica->recovery.sent_at = kv_loop_now(s->replica->loop);
     }
     (void)report_to_raft(s, ok);
     sender_free(s);
@@ -110,8 +110,8 @@ static void sender_finish(struct kv_snapshot_sender *s, bool ok)
 
 static struct kv_snapshot_sender *sender_find(struct kv_replica *r, uint64_t peer)
 {
-    list_each_item (s, &r->snapshot.senders, struct kv_snapshot_sender, link)
-        if (s->peer == peer)
+    list_each_item (s, &r->home->recovery.senders, struct kv_snapshot_sender, link)
+        if (s->replica == r && s->peer == peer)
             return s;
     return NULL;
 }
@@ -132,7 +132,7 @@ static void sender_suspend(struct kv_snapshot_sender *s)
     }
     s->phase = SENDER_SUSPENDED;
     s->is_requested = false;
-    list_push_back(&r->snapshot.senders, &s->link);
+    list_push_back(&r->home->recovery.senders, &s->link);
     net_timer_set(r->loop->net, &s->timer, s->keep_until);
 }
 
@@ -217,8 +217,9 @@ static bool reserve_bandwidth(struct kv_snapshot_sender *s, size_t n)
     usec_t now = kv_loop_now(l);
     if (s->reserved_bytes >= n)
         return true;
-    usec_t at = kv_snapshot_sender_pace(&l->kv->snapshot_busy_until, now, n - s->reserved_bytes,
-                                        l->kv->conf.limits.snapshot_bytes_per_sec);
+    usec_t at =
+        kv_snapshot_sender_pace(&l->kv->recovery.snapshot_busy_until, now, n - s->reserved_bytes,
+                                l->kv->conf.limits.snapshot_bytes_per_sec);
     s->reserved_bytes = n;
     if (at > now)
         net_timer_set(l->net, &s->timer, at);
@@ -481,7 +482,7 @@ static void sender_add(struct kv_replica *r, uint64_t peer, bool is_refill)
     s->view.drop = on_view_dropped;
     net_timer_init(&s->timer, on_timer, s);
     r->life.ref_count++;
-    list_push_back(&r->snapshot.senders, &s->link);
+    list_push_back(&r->home->recovery.senders, &s->link);
     kv_state_submit_after_flush(r, &s->view);
 }
 
@@ -514,16 +515,16 @@ void kv_snapshot_sender_refill(struct kv_replica *r, uint64_t peer)
 uint64_t kv_snapshot_sender_index_min(const struct kv_replica *r)
 {
     uint64_t index = UINT64_MAX;
-    list_each_item (s, &r->snapshot.senders, const struct kv_snapshot_sender, link)
-        index = s->index < index ? s->index : index;
+    list_each_item (s, &r->home->recovery.senders, const struct kv_snapshot_sender, link)
+        index = s->replica == r && s->index < index ? s->index : index;
     return index;
 }
 
 void kv_snapshot_sender_fail_oldest(struct kv_replica *r)
 {
     uint64_t index = kv_snapshot_sender_index_min(r);
-    list_each_item (s, &r->snapshot.senders, struct kv_snapshot_sender, link) {
-        if (s->index != index || s->phase == SENDER_VIEW)
+    list_each_item (s, &r->home->recovery.senders, struct kv_snapshot_sender, link) {
+        if (s->replica != r || s->index != index || s->phase == SENDER_VIEW)
             continue;
         if (s->stream)
             cluster_stream_abort(s->stream);
@@ -534,9 +535,9 @@ void kv_snapshot_sender_fail_oldest(struct kv_replica *r)
 
 void kv_snapshot_sender_stop(struct kv_replica *r)
 {
-    while (!list_empty(&r->snapshot.senders)) {
-        struct kv_snapshot_sender *s =
-            container_of(r->snapshot.senders.next, struct kv_snapshot_sender, link);
+    list_each_item (s, &r->home->recovery.senders, struct kv_snapshot_sender, link) {
+        if (s->replica != r)
+            continue;
         list_del(&s->link);
         if (s->phase == SENDER_VIEW) {
             s->is_closed = true; /* freed when its view arrives */
@@ -547,4 +548,9 @@ void kv_snapshot_sender_stop(struct kv_replica *r)
         s->stream = NULL;
         sender_free(s);
     }
+}
+
+void kv_snapshot_sender_init(struct kv_home *h)
+{
+    list_init(&h->recovery.senders);
 }

@@ -12,7 +12,8 @@
  * the right half is ready as soon as it exists. Otherwise both machines are loaded again. Until
  * then neither half is ready, and new entries of the left half wait. */
 #include "kv/peer_priv.h"
-#include "kv/replica_priv.h"
+#include "kv/requests_priv.h"
+#include "kv/resize_priv.h"
 
 /* --- preparation */
 
@@ -185,7 +186,7 @@ void kv_split_start_half(struct kv_replica *r, struct kv_replica_init *init)
 {
     struct right_half *half = container_of(init, struct right_half, init);
     r->life.should_campaign = r->loading.ends_with_campaign = half->is_leader;
-    r->catch_up.is_returning = half->is_returning;
+    r->life.is_returning = half->is_returning;
     r->life.split_at = kv_loop_now(r->loop);
     kv_meter_set(&r->meter, half->load);
     r->size.bytes = half->bytes; /* it keeps log by this size until it is measured */
@@ -237,7 +238,7 @@ static void *split_machine(struct kv_replica *r, const struct range *right,
                            const struct kv_space_map *spaces)
 {
     const struct range_machine_ops *ops = r->home->store->conf.ops;
-    struct range_out *out = &r->loop->step.machine_out;
+    struct range_out *out = &r->loop->machine_out;
     range_out_reset(out);
     void *machine =
         ops->split ? ops->split(r->machine, &r->range.bounds, &right->bounds, out) : NULL;
@@ -269,7 +270,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     half->config = raft_config_dup(r->applied.config);
     half->is_leader = r->is_leader_announced;
     half->load = kv_meter_split(&r->meter, right->bounds.start);
-    half->is_returning = r->catch_up.is_returning;
+    half->is_returning = r->life.is_returning;
     half->bytes = r->size.bytes;
     r->log.split_bytes = kv_replica_snapshot_bytes(r);
     r->log.split_index = r->applied.index;

@@ -4,7 +4,9 @@
  * Only kv_replica_step calls raft_step, and never nested. The effects of a step are carried out in this order:
  * persist, send, apply, fetch, reads, timer. */
 #include "base/mem.h"
+#include "kv/backup_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/step_priv.h"
 
 /* Duration of the urgent election after a split; then normal elections suffice. */
@@ -219,8 +221,8 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
 {
     struct kv_replica *r = mem_new(sizeof *r);
     struct kv_loop *l = home->loop;
-    struct list *heads[] = {&r->snapshot.senders,   &r->applied.link, &r->link,
-                            &r->log.persisted_link, &r->life.link,    &r->events.link};
+    struct list *heads[] = {&r->applied.link, &r->link, &r->step.persisted_link, &r->life.link,
+                            &r->events.link};
     for (size_t i = 0; i < countof(heads); i++)
         list_init(heads[i]);
     r->life.ref_count = 1;
@@ -259,9 +261,26 @@ struct kv_replica *kv_replica_new(struct kv_home *home, const struct kv_replica_
     list_push_back(&l->replicas, &r->link);
     map_put(&l->replica, r->tag, r);
     r->is_route_dirty = true;
-    r->catch_up.is_returning = !init->is_new;
+    r->life.is_returning = !init->is_new;
     arm_raft_timer(r);
     atomic_fetch_add_explicit(&l->count.replica_count, 1, memory_order_relaxed);
     atomic_fetch_add_explicit(&home->store->replica_count, 1, memory_order_relaxed);
     return r;
+}
+
+void kv_step_init(struct kv_loop *l)
+{
+    l->step.done = mem_new(sizeof *l->step.done);
+    l->step.done->loop = l;
+}
+
+void kv_step_deinit(struct kv_loop *l)
+{
+    if (l->step.done && atomic_load_explicit(&l->step.done->is_posted, memory_order_acquire))
+        l->step.done->loop = NULL; /* the stopped loop still has the message in its queue */
+    else
+        mem_free(l->step.done);
+    raft_out_deinit(&l->step.out);
+    l->step.wait = mem_free(l->step.wait);
+    l->step.submitted = mem_free(l->step.submitted);
 }

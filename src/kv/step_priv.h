@@ -22,6 +22,8 @@ void kv_step_begin_snapshot(struct kv_replica *r, struct raft_event *ev, struct 
 void kv_step_read_index(struct kv_replica *r, uint64_t ctx);
 void kv_step_requests(struct kv_replica *r);
 void kv_step_resume(struct kv_replica *r);
+void kv_step_init(struct kv_loop *l);
+void kv_step_deinit(struct kv_loop *l);
 
 /* log_io.c */
 /* After the log is closed: releases the replicas that still wait for a log write. */

@@ -1,5 +1,7 @@
 /* Records the damage of a replica, and stops one that cannot go on with its rows.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/backup_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/step_priv.h"
 
 void kv_replica_finding(const struct kv_replica *r, char out[ENGINE_DAMAGE_MAX])

@@ -1,4 +1,5 @@
 /* Switches a replica to other rows, with one batch.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/backup_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 
@@ -61,6 +62,7 @@ void kv_switch_rows(struct kv_replica *r, const struct kv_new_rows *rows,
     r->events.bits &= ~(unsigned)(KV_EVENT_LOADED | KV_EVENT_UNREADABLE); /* of the former rows */
     r->announced.is_quiet = false;
     memset(&r->damage, 0, sizeof r->damage);
+    memset(&r->recovery.damage, 0, sizeof r->recovery.damage);
     kv_load_drop_deferred(r); /* these entries belong to the former rows */
     describe(r, rows);
     engine_batch_settle(b, rows->space);

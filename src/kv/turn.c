@@ -6,6 +6,8 @@
 #include "base/mem.h"
 #include "kv/host_priv.h"
 #include "kv/peer_priv.h"
+#include "kv/requests_priv.h"
+#include "kv/resize_priv.h"
 #include "kv/snapshot_priv.h"
 #include "kv/step_priv.h"
 #include "net/pace.h"
@@ -86,7 +88,7 @@ static void flush_calls(struct kv_loop *l)
         net_pace_defer_gathering(l->net, &l->turn.gathered))
         return;
     for (struct list *x; (x = list_pop_front(&l->turn.proposing));)
-        kv_step_requests(container_of(x, struct kv_replica, proposals.link));
+        kv_step_requests(container_of(x, struct kv_replica, proposing_link));
 }
 
 /* Submits the row writes first, so that the scans of queries see them. */
@@ -95,7 +97,7 @@ static void flush_rows(struct kv_loop *l)
     for (struct list *x; (x = list_pop_front(&l->turn.written));)
         kv_home_flush(container_of(x, struct kv_home, rows.link));
     for (struct list *x; (x = list_pop_front(&l->turn.scans));)
-        kv_read_start_scans(container_of(x, struct kv_home, scans.link));
+        kv_read_start_scans(container_of(x, struct kv_home, scans_link));
 }
 
 static void on_turn_end(void *arg)
@@ -145,8 +147,7 @@ int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index)
     net_defer_init(&l->turn.end, on_turn_end, l);
     net_defer_init(&l->turn.gathered, on_turn_end, l);
     net_timer_init(&l->turn.timer, on_turn_timer, l);
-    l->log.done = mem_new(sizeof *l->log.done);
-    l->log.done->loop = l;
+    kv_step_init(l);
     return 0;
 }
 
@@ -155,16 +156,10 @@ void kv_loop_deinit(struct kv_loop *l)
     net_defer_del(&l->turn.end);
     net_defer_del(&l->turn.gathered);
     net_timer_del(l->net, &l->turn.timer);
-    if (l->log.done && atomic_load_explicit(&l->log.done->is_posted, memory_order_acquire))
-        l->log.done->loop = NULL; /* the stopped loop still has the message in its queue */
-    else
-        mem_free(l->log.done);
-    raft_out_deinit(&l->step.out);
-    mem_free(l->step.messages.entry);
-    range_out_deinit(&l->step.machine_out);
+    kv_step_deinit(l);
+    mem_free(l->messages.entry);
+    range_out_deinit(&l->machine_out);
     buf_deinit(&l->scratch);
     l->log.batch = engine_log_batch_free(l->log.batch);
-    l->log.wait = mem_free(l->log.wait);
-    l->log.submitted = mem_free(l->log.submitted);
     map_deinit(&l->replica);
 }

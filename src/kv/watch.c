@@ -1,5 +1,6 @@
 /* Passes changes of the members and of the range directory to the parts.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "kv/balance_priv.h"
 #include "kv/host_priv.h"
 #include "kv/peer_priv.h"
 
@@ -43,7 +44,7 @@ static void on_cluster_event(void *arg, struct cluster_view *view, const struct 
     struct kv_loop *l = arg;
     struct range_id id;
     bool is_relevant = !ev->row || ev->row->space == CLUSTER_SPACE_RANGE_DIRECTORY;
-    l->balance.change_count++;
+    kv_balance_on_change(l);
     /* writes of the nodes that cannot reach a leader wait for its transfer */
     if (ev->kind == CLUSTER_EV_CHANGED && (ev->member->flags & CLUSTER_FLAG_INDIRECT))
         kv_balance_check_at(l, kv_loop_now(l));

@@ -1,0 +1,42 @@
+/* The state that only requests/ uses.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/map.h"
+#include "net/loop.h"
+
+/* Order of the clients' batches (sequence.c): valid for one term and boundary version. */
+struct kv_senders {
+    struct map by_id;
+    uint64_t term;
+    uint32_t boundary;
+};
+
+struct kv_lease {
+    struct kv_lease_holder *reader; /* leader: the known readers */
+    size_t count, cap;
+    struct list unanswered; /* entries that are applied here but not answered */
+    struct net_timer timer;
+    uint64_t reported, reported_term; /* follower: applied index that this term's leader knows */
+};
+
+struct kv_requests_replica {
+    struct list queued; /* entries that are not proposed yet */
+    size_t queued_bytes;
+    struct kv_entry *current; /* raft is deciding about this one */
+    struct list appended;     /* proposed entries */
+    uint32_t in_flight_count; /* of these, entries that are not applied */
+    struct kv_entry *tick;    /* the machine's own commands */
+    struct kv_senders senders;
+    struct kv_lease lease;
+    struct {                    /* read.c: linear reads */
+        struct list new;        /* of this turn */
+        struct list waiting;    /* for raft, or until the index is applied */
+        struct net_timer timer; /* ends the reads that wait too long at a follower */
+    } reads;
+};
+
+struct kv_requests_home {
+    struct list reads; /* queries that need rows (read.c) */
+    struct list jobs;  /* those with a view; the first one runs */
+};
