@@ -10,7 +10,7 @@
  * must be alive, so that two nodes do not create the same store. */
 #include "kv/bootstrap.h"
 #include "kv/host_priv.h"
-#include "kv/step_priv.h"
+#include "kv/step/step_priv.h"
 
 /* Time after joining in which range descriptors can arrive. */
 #define GRACE_USEC (2 * USEC_SEC)

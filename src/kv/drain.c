@@ -11,7 +11,7 @@
  * rounds. Therefore the fields need no lock: a round reads only what loop 0 wrote before it, or
  * what it wrote itself. */
 #include "kv/host_priv.h"
-#include "kv/step_priv.h"
+#include "kv/step/step_priv.h"
 
 #define CHECK_USEC (50 * USEC_MSEC)
 

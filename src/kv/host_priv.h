@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 
 /* turn.c */
 int kv_loop_init(struct kv_loop *l, struct kv *kv, unsigned index);

@@ -5,13 +5,13 @@
  * the loops run.
  * 2. kv_free is called after the loops have stopped. It ends all calls and closes the replicas and
  * the engine. */
-#include "kv/custom_priv.h"
+#include "kv/balance/custom_priv.h"
 #include "kv/host_priv.h"
-#include "kv/peer_priv.h"
-#include "kv/recovery_priv.h"
-#include "kv/requests_priv.h"
-#include "kv/snapshot_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica/peer_priv.h"
+#include "kv/recovery/recovery_priv.h"
+#include "kv/requests/requests_priv.h"
+#include "kv/recovery/snapshot_priv.h"
+#include "kv/step/step_priv.h"
 
 #define MEM_SEGMENT_BYTES (1u << 20) /* segment size of a log that is kept in memory */
 /* How long rows stay in memory before they are written. Most messages are delivered and

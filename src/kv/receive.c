@@ -5,13 +5,13 @@
  * creates the replica only if the answer comes from the leader or from a member that is a
  * candidate, no tombstone forbids it, and no other local range owns the keys. A replica that never
  * existed has made no promises, so it may vote. */
-#include "kv/founding_priv.h"
+#include "kv/founding/founding_priv.h"
 #include "kv/host_priv.h"
-#include "kv/peer_priv.h"
-#include "kv/recovery_priv.h"
-#include "kv/resize_priv.h"
-#include "kv/snapshot_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica/peer_priv.h"
+#include "kv/recovery/recovery_priv.h"
+#include "kv/resize/resize_priv.h"
+#include "kv/recovery/snapshot_priv.h"
+#include "kv/step/step_priv.h"
 
 /* After a split, the other members need some time to create their right half. Only after this time
  * does the leader ask them to create it from a snapshot. */

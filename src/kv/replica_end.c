@@ -1,11 +1,11 @@
 /* Takes a closed replica out of every part.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/backup_priv.h"
+#include "kv/backup/backup_priv.h"
 #include "kv/host_priv.h"
-#include "kv/peer_priv.h"
-#include "kv/resize_priv.h"
-#include "kv/snapshot_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica/peer_priv.h"
+#include "kv/resize/resize_priv.h"
+#include "kv/recovery/snapshot_priv.h"
+#include "kv/step/step_priv.h"
 
 static void free_machine(void *machine, void *arg)
 {

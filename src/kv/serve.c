@@ -6,8 +6,8 @@
  * charged by their callers. */
 #include "base/budget.h"
 #include "kv/host_priv.h"
-#include "kv/requests_priv.h"
-#include "kv/step_priv.h"
+#include "kv/requests/requests_priv.h"
+#include "kv/step/step_priv.h"
 
 #define REPLY_BYTES_MAX (16u << 20)  /* of the large replies that one loop prepares at a time */
 #define BACKLOG_BYTES_MAX (2u << 20) /* unsent output of a link, above which its queries wait */

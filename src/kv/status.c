@@ -6,7 +6,7 @@
  * 2. For ranges with a local replica, the replica's data is used. For other ranges, the leader's
  * descriptor is used, which can be as old as the last gossip. */
 #include "cluster/admin_state.h"
-#include "kv/custom_priv.h"
+#include "kv/balance/custom_priv.h"
 #include "kv/host_priv.h"
 
 /* The status of one range, and the memory of its strings. */

@@ -5,11 +5,11 @@
  * batch to the log, rows to the engine, one frame to each peer, answers to callers. */
 #include "base/mem.h"
 #include "kv/host_priv.h"
-#include "kv/peer_priv.h"
-#include "kv/requests_priv.h"
-#include "kv/resize_priv.h"
-#include "kv/snapshot_priv.h"
-#include "kv/step_priv.h"
+#include "kv/replica/peer_priv.h"
+#include "kv/requests/requests_priv.h"
+#include "kv/resize/resize_priv.h"
+#include "kv/recovery/snapshot_priv.h"
+#include "kv/step/step_priv.h"
 #include "net/pace.h"
 
 /* --- what the parts have reported */

@@ -1,10 +1,10 @@
 /* The periodic work of each loop, and its readiness.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/balance_priv.h"
-#include "kv/founding_priv.h"
+#include "kv/balance/balance_priv.h"
+#include "kv/founding/founding_priv.h"
 #include "kv/host_priv.h"
-#include "kv/recovery_priv.h"
-#include "kv/resize_priv.h"
+#include "kv/recovery/recovery_priv.h"
+#include "kv/resize/resize_priv.h"
 
 #define UPKEEP_USEC USEC_SEC
 #define LEADERLESS_USEC (10 * USEC_SEC) /* normal elections are over by then */

@@ -1,8 +1,8 @@
 /* Passes changes of the members and of the range directory to the parts.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/balance_priv.h"
+#include "kv/balance/balance_priv.h"
 #include "kv/host_priv.h"
-#include "kv/peer_priv.h"
+#include "kv/replica/peer_priv.h"
 
 /* Parses the key "<store>/<range id>". Returns that store on this loop, or NULL. */
 static struct kv_home *parse_row_key(struct kv_loop *l, const struct cluster_row *row,

@@ -3,7 +3,7 @@
  *
  * A **cut** is the state of all ranges of some stores at one moment. Each replica keeps a view of
  * its rows at the cut, so reading it does not delay writes, and another node can continue when one
- * fails. kv/cut.c describes the method.
+ * fails. kv/backup/cut.c describes the method.
  *
  * A **restore** replaces all rows of some stores. Their ranges accept no other changes until it
  * ends. If it is interrupted, the next restore begins anew.

@@ -1,7 +1,7 @@
 /* Commands that backups and restores send to the leader of a range.
  * SPDX-License-Identifier: Apache-2.0
  *
- * They are the `key` of KV_CMD_CUT and KV_CMD_RESTORE. kv/cut.c and kv/restore.c carry them out. */
+ * They are the `key` of KV_CMD_CUT and KV_CMD_RESTORE. kv/backup/cut.c and kv/backup/restore.c carry them out. */
 #pragma once
 
 #include "base/buf.h"

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * The choice only spreads the load. The replica itself makes sure that its answer is current
- * (kv/read.c), and a query that it does not answer goes to the leader. */
+ * (kv/requests/read.c), and a query that it does not answer goes to the leader. */
 #include "cluster/cluster.h"
 #include "kv_client/client_priv.h"
 

@@ -74,7 +74,7 @@ static void request_read_index(struct raft *r, struct raft_out *out)
                              .type = RAFT_MSG_READ,
                              .index = r->log.applied,
                              /* marks that `index` is valid; the leader needs it for read leases
-                              * (kv/lease.c) */
+                              * (kv/requests/lease.c) */
                              .is_quiet = true,
                              .round = r->read_round};
     raft_send(r, out, m, RAFT_NEEDS_HARD);

@@ -30,7 +30,7 @@ enum range_command_kind {
     RANGE_CMD_SEAL_FINAL = 14, /* the seal stays for ever */
 };
 
-/* A write batch without commands can carry a marker for a backup (kv/cut.c). */
+/* A write batch without commands can carry a marker for a backup (kv/backup/cut.c). */
 enum range_marker {
     RANGE_MARKER_NONE,
     RANGE_MARKER_CUT,  /* every replica keeps a view of its rows as they are at this entry */

@@ -47,7 +47,8 @@ struct range {
     /* serial of the merge (as its mergee) or of the restore; even during a seal; 0: not frozen */
     uint64_t frozen;
     struct range_seal seal;
-    uint64_t salvage; /* number of the last salvage of these rows (kv/salvage.c); 0: none */
+    uint64_t
+        salvage; /* number of the last salvage of these rows (kv/recovery/salvage.c); 0: none */
 };
 
 /* Initializes a range that covers the whole key space, with the version 1|0. */

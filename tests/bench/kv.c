@@ -13,7 +13,7 @@
 
 #include "base/rng.h"
 #include "bench/disk.h"
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
 #include "lib/kv_node.h"
 #include "net/clock.h"

@@ -4,8 +4,8 @@
  *
  * Input: a byte that chooses the decoder, then what it reads. A decoded record is encoded again and
  * must then decode to the same. */
-#include "kv/span_priv.h"
-#include "kv/wire_priv.h"
+#include "kv/replica/span_priv.h"
+#include "kv/replica/wire_priv.h"
 #include "lib/range.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);

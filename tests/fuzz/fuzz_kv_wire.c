@@ -1,5 +1,5 @@
 /* Invalid requests, replies, frames and rows of kv.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/wire_priv.h"
+#include "kv/replica/wire_priv.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -7,7 +7,7 @@
  * 3. If the state machines of a store share data, the bounds of its replicas do not overlap. */
 #pragma once
 
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 
 static bool span_ends_before(const struct kv_span *a, const struct kv_span *b)
 {

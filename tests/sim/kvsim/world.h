@@ -14,7 +14,7 @@
 #include "sim/kvsim/net.h"
 #include "engine/fs.h"
 #include "gossip/clock.h"
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
 #include "sim/kvsim/rows.h"
 

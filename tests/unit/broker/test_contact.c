@@ -4,9 +4,9 @@
 #include "cluster/cluster_priv.h"
 #include "cluster/link_priv.h"
 #include "directory/directory_priv.h"
-#include "kv/kv_priv.h"
-#include "kv/requests_priv.h"
-#include "kv/loop_priv.h"
+#include "kv/replica/kv_priv.h"
+#include "kv/requests/requests_priv.h"
+#include "kv/replica/loop_priv.h"
 #include "stores/stores_priv.h"
 
 #include "unit/broker/clients.h"

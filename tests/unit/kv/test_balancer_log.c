@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <pthread.h>
 
-#include "kv/loop_priv.h"
+#include "kv/replica/loop_priv.h"
 #include "unit/kv/suites.h"
 
 #define ROUNDS 20000u

@@ -1,5 +1,5 @@
 /* How current a replica claims to be.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 #include "unit/kv/suites.h"
 
 /* The leader may commit more writes while its answer travels and the replica applies the log. */

@@ -1,5 +1,5 @@
 /* The rate limit of snapshots.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/snapshot_priv.h"
+#include "kv/recovery/snapshot_priv.h"
 #include "unit/kv/suites.h"
 
 /* Three senders that always have data: together they are within 10 % of the rate, and none

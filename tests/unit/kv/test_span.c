@@ -1,5 +1,5 @@
 /* The spaces that contain the rows of a replica.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/span_priv.h"
+#include "kv/replica/span_priv.h"
 #include "unit/kv/suites.h"
 
 static void check_span(const struct kv_spans *s, size_t i, uint64_t space, const char *from,

@@ -1,5 +1,5 @@
 /* The status of a range without a quorum.  SPDX-License-Identifier: Apache-2.0 */
-#include "kv/directory_priv.h"
+#include "kv/replica/directory_priv.h"
 #include "unit/kv/suites.h"
 
 static struct kv_member member(uint8_t name, bool is_voter, bool is_next, bool is_live)

@@ -14,7 +14,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "kv/kv_priv.h"
+#include "kv/replica/kv_priv.h"
 #include "lib/kv_node.h"
 #include "lib/port_block.h"
 #include "net/clock.h"

@@ -1,6 +1,6 @@
 /* Records of kv: valid ones round-trip, others are rejected.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "kv/wire_priv.h"
+#include "kv/replica/wire_priv.h"
 #include "range/command.h"
 #include "unit/kv/suites.h"
 

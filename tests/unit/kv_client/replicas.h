@@ -16,7 +16,7 @@ struct replicas {
     struct kv_client *client;
     struct kv_batch *batch[BATCH_MAX]; /* received and not answered, in order */
     unsigned count;
-    struct kv_sequence next; /* as in kv/sequence.c */
+    struct kv_sequence next; /* as in kv/requests/sequence.c */
     bool has_quorum;
 };
 

@@ -2,7 +2,7 @@
 #include "base/budget.h"
 #include "cluster/cluster_priv.h"
 #include "inbox/inbox.h"
-#include "kv/replica_priv.h"
+#include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
 #include "lib/steady_clock.h"
 #include "unit/directory/register.h"

@@ -1,0 +1,236 @@
+/* The rules of the balancers, from the configuration and from changes at run time.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Changes are stored in rows of CLUSTER_SPACE_BALANCER_RULE. The key is "<store>/<balancer>", and
+ * balance/rule.h describes the value. An invalid row (for example from a newer version) is
+ * ignored. */
+#include "balance/rule.h"
+#include "codec/json.h"
+#include "kv/balance/custom_priv.h"
+
+#define CUSTOM_PROTOCOL 5 /* nodes of this version leave duties to custom balancers */
+
+struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX])
+{
+    snprintf(out, KV_RULE_KEY_MAX, "%s/%.*s", s->name, STR_ARG(balancer));
+    return str_of(out);
+}
+
+static struct str key_of(const struct kv_store *s, enum balance_kind k, char out[KV_RULE_KEY_MAX])
+{
+    return kv_rule_key(s, str_of(balance_name(k)), out);
+}
+
+/* These two cannot be disabled: one creates the stores, the other one loses no data. */
+static bool is_always_on(enum balance_kind k)
+{
+    return k == BALANCE_BOOTSTRAP || k == BALANCE_REDUNDANT;
+}
+
+static void warn_deprecated(const struct kv *kv, char out_why[KV_RULE_WHY_MAX])
+{
+    snprintf(out_why, KV_RULE_WHY_MAX,
+             "RecoveryBalancer is deprecated and does nothing. If a range has lost its majority, "
+             "use bilrostctl store recover");
+    log_line(kv->conf.log, LOG_LEVEL_WARN, "kv.rule.deprecated", "%s", out_why);
+}
+
+/* Disables the balancers that the configuration does not list. An empty list enables all. */
+void kv_rule_init(struct kv *kv)
+{
+    struct str names = str_of(kv->conf.balancers ? kv->conf.balancers : ""), name;
+    char why[KV_RULE_WHY_MAX];
+    for (int k = 0; k < BALANCE_KIND_COUNT; k++)
+        kv->balance.is_balancer_off[k] = names.n > 0 && !is_always_on((enum balance_kind)k);
+    while (names.n && str_next(&names, ',', &name)) {
+        enum balance_kind k = balance_kind_of(name);
+        if (k == BALANCE_RECOVERY)
+            warn_deprecated(kv, why);
+        if (k < BALANCE_KIND_COUNT)
+            kv->balance.is_balancer_off[k] = false;
+    }
+}
+
+/* Returns the rules for a store: the configured ones, overridden by those set at run time. */
+void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balance_rule *out)
+{
+    char key[KV_RULE_KEY_MAX], why[BALANCE_RULE_WHY_MAX];
+    *out = balance_rule_default();
+    out->voter_count = s->conf.voter_count;
+    out->learner_count = s->conf.learner_count;
+    out->dead_usec = l->kv->conf.dead_usec;
+    out->split_bytes = s->conf.split_bytes;
+    out->is_automatic = s->conf.is_sharded;
+    memcpy(out->is_off, l->kv->balance.is_balancer_off, sizeof out->is_off);
+    for (int k = 0; k < BALANCE_KIND_COUNT && l->cluster_view; k++) {
+        const struct cluster_row *row =
+            cluster_row_find(l->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                             key_of(s, (enum balance_kind)k, key), NULL);
+        if (row && balance_rule_put(out, (enum balance_kind)k, row->value, why) != 0)
+            log_line(l->kv->conf.log, LOG_LEVEL_DEBUG, "kv.rule", "%s: %s", key, why);
+    }
+}
+
+const char *kv_balancer_at(size_t i)
+{
+    return i < BALANCE_KIND_COUNT ? balance_name((enum balance_kind)i) : NULL;
+}
+
+bool kv_balancer_is_disabled(struct kv_client *c, size_t i)
+{
+    struct kv_home *h = kv_home_of(c);
+    struct balance_rule r;
+    kv_rule_of(h->loop, h->store, &r);
+    return i != BALANCE_RECOVERY && r.is_off[i] && !h->store->kv->balance.is_balancer_off[i];
+}
+
+bool kv_balancer_is_known(struct str name)
+{
+    return balance_kind_of(name) < BALANCE_KIND_COUNT;
+}
+
+bool kv_balancer_is_custom(const struct kv *kv, struct str name)
+{
+    return kv_custom_find(kv, name) != NULL;
+}
+
+const char *kv_balancer_name_of(const struct kv *kv, struct str name)
+{
+    const struct kv_custom *custom = kv_custom_find(kv, name);
+    return custom ? custom->conf.name : kv_balancer_at(balance_kind_of(name));
+}
+
+/* --- custom balancers */
+
+int kv_custom_rules(const struct kv_home *h, const struct kv_custom *c, struct str changes,
+                    struct buf *out, char out_why[KV_RULE_WHY_MAX])
+{
+    const struct cluster_row *row = kv_custom_rules_row(h, str_of(c->conf.name));
+    return balance_custom_rules_merge(str_of(c->conf.rules), row ? row->value : STR(""), changes,
+                                      out, out_why) == 0
+               ? 0
+               : KV_RULE_E_BAD;
+}
+
+/* Refuses to enable a balancer that would work against another one. */
+static int check_enabling(const struct kv_home *h, const struct kv_custom *c,
+                          char out_why[KV_RULE_WHY_MAX])
+{
+    struct str rival = kv_custom_holder(h, c->duties, str_of(c->conf.name));
+    if (rival.n > 0) {
+        snprintf(out_why, KV_RULE_WHY_MAX, "%.*s has the same duty in this store: disable it first",
+                 STR_ARG(rival));
+        return KV_RULE_E_BAD;
+    }
+    return cluster_common_protocol(h->loop->cluster_view) < CUSTOM_PROTOCOL ? KV_RULE_E_OLD_NODE
+                                                                            : 0;
+}
+
+static int custom_rule_put(struct kv_home *h, const struct kv_custom *c, struct str changes,
+                           char out_why[KV_RULE_WHY_MAX])
+{
+    struct buf row = {0};
+    char key[KV_RULE_KEY_MAX];
+    int r = h->loop->cluster_view ? kv_custom_rules(h, c, changes, &row, out_why)
+                                  : KV_RULE_E_NO_CLUSTER;
+    if (r == 0 && balance_custom_is_enabled(buf_str(&row)))
+        r = check_enabling(h, c, out_why);
+    if (r == 0)
+        must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                             kv_rule_key(h->store, str_of(c->conf.name), key), buf_str(&row)));
+    buf_deinit(&row);
+    return r;
+}
+
+/* For a balancer that only other nodes have, or had. Only the plugin can check new rules, so the
+ * stored ones stand for its defaults, and the only possible change is to disable it. */
+static int foreign_rule_put(struct kv_home *h, struct str balancer, struct str changes,
+                            char out_why[KV_RULE_WHY_MAX])
+{
+    const struct cluster_row *old = kv_custom_rules_row(h, balancer);
+    struct buf row = {0};
+    char key[KV_RULE_KEY_MAX];
+    if (!old)
+        return KV_RULE_E_UNKNOWN;
+    if (!str_eq(changes, KV_RULE_DISABLE))
+        snprintf(out_why, KV_RULE_WHY_MAX,
+                 "this node lacks the plugin: it can only disable or reset the balancer");
+    else if (balance_custom_rules_merge(old->value, STR(""), changes, &row, out_why) == 0)
+        must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                             kv_rule_key(h->store, balancer, key), buf_str(&row)));
+    buf_deinit(&row);
+    return out_why[0] ? KV_RULE_E_BAD : 0;
+}
+
+/* --- requests of operators */
+
+int kv_rule_get(struct kv_client *c, struct str balancer, struct buf *out)
+{
+    struct kv_home *h = kv_home_of(c);
+    struct balance_rule r;
+    const struct kv_custom *custom = kv_custom_find(h->store->kv, balancer);
+    char why[KV_RULE_WHY_MAX];
+    enum balance_kind k = balance_kind_of(balancer);
+    if (custom)
+        return kv_custom_rules(h, custom, STR(""), out, why);
+    if (k == BALANCE_KIND_COUNT)
+        return KV_RULE_E_UNKNOWN;
+    kv_rule_of(h->loop, h->store, &r);
+    balance_rule_print(&r, k, out);
+    struct str other =
+        h->loop->cluster_view ? kv_custom_holder(h, balance_duty_of(k), STR("")) : STR("");
+    if (other.n > 0) {
+        out->n--; /* reopens the object */
+        buf_put_str(out, STR(",\"replacedBy\":"));
+        codec_json_put(out, other);
+        buf_put_u8(out, '}');
+    }
+    return 0;
+}
+
+/* Checks the new rules, and shares the balancer's complete rules with the cluster. */
+int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
+                char out_why[KV_RULE_WHY_MAX])
+{
+    struct kv_home *h = kv_home_of(c);
+    struct balance_rule r;
+    struct buf row = {0};
+    char key[KV_RULE_KEY_MAX];
+    enum balance_kind k = balance_kind_of(balancer);
+    const struct kv_custom *custom = kv_custom_find(h->store->kv, balancer);
+    out_why[0] = 0;
+    if (custom)
+        return custom_rule_put(h, custom, rules, out_why);
+    if (k == BALANCE_KIND_COUNT)
+        return foreign_rule_put(h, balancer, rules, out_why);
+    if (!h->loop->cluster_view)
+        return KV_RULE_E_NO_CLUSTER;
+    kv_rule_of(h->loop, h->store, &r);
+    if (balance_rule_put(&r, k, rules, out_why) != 0)
+        return KV_RULE_E_BAD;
+    if (r.is_off[k] && is_always_on(k)) {
+        snprintf(out_why, KV_RULE_WHY_MAX, "%s cannot be disabled", balance_name(k));
+        return KV_RULE_E_BAD;
+    }
+    balance_rule_print(&r, k, &row);
+    must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                         key_of(h->store, k, key), buf_str(&row)));
+    buf_deinit(&row);
+    if (k == BALANCE_RECOVERY)
+        warn_deprecated(h->loop->kv, out_why);
+    return 0;
+}
+
+int kv_rule_reset(struct kv_client *c, struct str balancer)
+{
+    struct kv_home *h = kv_home_of(c);
+    char key[KV_RULE_KEY_MAX];
+    const char *name = kv_balancer_name_of(h->store->kv, balancer);
+    if (!name && !kv_custom_rules_row(h, balancer))
+        return KV_RULE_E_UNKNOWN;
+    if (!h->loop->cluster_view)
+        return KV_RULE_E_NO_CLUSTER;
+    cluster_row_del(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                    kv_rule_key(h->store, name ? str_of(name) : balancer, key));
+    return 0;
+}

@@ -1,0 +1,292 @@
+/* Commands on their way into the log.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * 1. At most IN_FLIGHT_MAX proposed entries are unapplied. Further commands are queued in the next
+ * entry.
+ * 2. Every accepted batch is answered once, with kv_batch_done. */
+#include "kv/requests/requests_priv.h"
+
+/* If a range has this many entries that are logged but not applied, further commands wait and share
+ * the next entry. This is how batches form under load. Two entries keep both the disk and the
+ * network busy. */
+#define IN_FLIGHT_MAX 2
+#define ENTRY_TIME_AGE_MAX USEC_MSEC /* the resolution of an hlc */
+
+void kv_propose_soon(struct kv_replica *r)
+{
+    if (!list_empty(&r->proposing_link))
+        return;
+    list_push_back(&r->loop->turn.proposing, &r->proposing_link);
+    kv_loop_wake(r->loop);
+}
+
+void kv_propose_soon_if_queued(struct kv_replica *r)
+{
+    if (!list_empty(&r->requests.queued) && r->requests.in_flight_count < IN_FLIGHT_MAX)
+        kv_propose_soon(r);
+}
+
+static struct kv_entry *entry_new(struct kv_replica *r)
+{
+    struct kv_entry *e = mem_new(sizeof *e);
+    list_init(&e->batches);
+    list_push_back(&r->requests.queued, &e->link);
+    kv_propose_soon(r);
+    return e;
+}
+
+/* Returns the last queued entry if it holds commands for the present bounds and has room for `bytes`
+ * more, or a new entry. All its commands get one time, which is renewed while it waits: a session
+ * must not count its expiry from before its end. */
+static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
+{
+    struct kv_entry *e = list_empty(&r->requests.queued)
+                             ? NULL
+                             : container_of(r->requests.queued.prev, struct kv_entry, link);
+    usec_t now = kv_loop_now(r->loop);
+    if (!e || e->count == 0 || e->boundary != r->range.version.boundary ||
+        e->payload.n + bytes > r->loop->kv->conf.limits.batch_bytes_max) {
+        e = entry_new(r);
+        e->boundary = r->range.version.boundary;
+        range_command_begin(&e->payload, e->boundary, kv_replica_hlc(r));
+        range_command_set_salvage(&e->payload, r->range.salvage);
+        e->stamped_at = now;
+    } else if (now >= usec_add(e->stamped_at, ENTRY_TIME_AGE_MAX)) {
+        range_command_set_time(&e->payload, kv_replica_hlc(r));
+        e->stamped_at = now;
+    }
+    return e;
+}
+
+/* Copies a client's batch into the next log entry, or refuses it at once. */
+void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
+{
+    enum outcome refusal = OUTCOME_OK;
+    enum kv_disk disk = kv_store_disk(r->home->store);
+    if (r->life.is_closed || !r->has_range || kv_replica_is_stopped(r))
+        refusal = OUTCOME_E_NO_RANGE;
+    else if (!kv_replica_is_leader(r) || kv_sequence_is_of_former_term(r, &b->sequence))
+        refusal = OUTCOME_E_NO_LEADER;
+    else if (b->boundary != r->range.version.boundary)
+        refusal = OUTCOME_E_VERSION;
+    else if (r->range.frozen != 0) /* a merge is no overload, so callers wait longer for its end */
+        refusal = range_serial_is_restore(r->range.frozen) ? OUTCOME_E_FULL : OUTCOME_E_VERSION;
+    else if (r->requests.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
+             disk > KV_DISK_BUSY)
+        refusal = OUTCOME_E_FULL;
+    else if (disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
+        refusal = OUTCOME_E_LOST; /* the caller retries for longer, so a slow disk only slows it */
+    if (refusal != OUTCOME_OK) {
+        b->answer = (struct kv_wire_answer){.status = refusal,
+                                            .leader = kv_replica_leader(r),
+                                            .term = raft_status_get(&r->raft).term};
+        kv_batch_done(r->loop->net, b, refusal);
+        return;
+    }
+    struct kv_entry *e = entry_with_room(r, b->data.n);
+    buf_put_str(&e->payload, b->data);
+    b->first = e->count;
+    e->count += b->count;
+    r->requests.queued_bytes += b->data.n;
+    list_del(&b->link);
+    list_push_back(&e->batches, &b->link);
+}
+
+/* Queues a log entry of its own for the running command, such as a split. */
+void kv_propose_command(struct kv_replica *r, struct str payload)
+{
+    struct kv_entry *e = entry_new(r);
+    buf_put_str(&e->payload, payload);
+    range_command_set_salvage(&e->payload, r->range.salvage);
+    r->requests.queued_bytes += payload.n;
+    r->command.entry = e;
+}
+
+/* Moves that entry before those that wait. */
+void kv_propose_command_first(struct kv_replica *r)
+{
+    list_del(&r->command.entry->link);
+    list_push_front(&r->requests.queued, &r->command.entry->link);
+}
+
+void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
+{
+    must(list_empty(&e->batches));
+    if (r->requests.tick == e) {
+        r->requests.tick = NULL;
+        if (!r->life.is_closed)
+            kv_replica_tick_soon(r); /* also if raft refused the entry: the tick is still due */
+    }
+    if (r->command.entry == e)
+        r->command.entry = NULL;
+    list_del(&e->link);
+    buf_deinit(&e->payload);
+    mem_free(e);
+}
+
+static void entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
+{
+    list_pop_each (b, &e->batches, struct kv_batch, link) {
+        b->answer = (struct kv_wire_answer){.status = status,
+                                            .leader = kv_replica_leader(r),
+                                            .term = raft_status_get(&r->raft).term};
+        kv_batch_done(r->loop->net, b, status);
+    }
+    kv_entry_free(r, e);
+}
+
+/* Fails the queued entries, up to one that raft is deciding about. */
+void kv_propose_fail_queued(struct kv_replica *r, enum outcome status)
+{
+    while (!list_empty(&r->requests.queued)) {
+        struct kv_entry *e = container_of(r->requests.queued.next, struct kv_entry, link);
+        if (e == r->requests.current)
+            break;
+        entry_fail(r, e, status);
+    }
+    if (!r->requests.current)
+        r->requests.queued_bytes = 0;
+}
+
+static enum outcome outcome_of_raft(int outcome)
+{
+    switch (outcome) {
+    case RAFT_E_NOT_LEADER:
+        return OUTCOME_E_NO_LEADER;
+    case RAFT_E_TOO_BIG:
+        return OUTCOME_E_INVALID;
+    default:
+        return OUTCOME_E_FULL; /* not executed; the caller can try again */
+    }
+}
+
+/* Raft has appended the offered entry, so the log decides its result from now on. */
+const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out)
+{
+    struct kv_entry *e = r->requests.current;
+    r->requests.current = NULL;
+    r->requests.queued_bytes = kv_excess(r->requests.queued_bytes, e->payload.n);
+    e->index = out->index;
+    e->term = out->term;
+    buf_deinit(&e->payload);
+    list_del(&e->link);
+    list_push_back(&r->requests.appended, &e->link);
+    r->requests.in_flight_count++;
+    kv_counter_add(&r->loop->count.entry_count, 1);
+    return e;
+}
+
+/* The entry that may be proposed now, or NULL. */
+struct kv_entry *kv_propose_next(struct kv_replica *r)
+{
+    if (r->life.is_closed || r->requests.in_flight_count >= IN_FLIGHT_MAX)
+        return NULL;
+    return list_first(&r->requests.queued, struct kv_entry, link);
+}
+
+/* Returns its payload. kv_propose_on_appended or kv_propose_on_refused must follow. */
+struct str kv_propose_offer(struct kv_replica *r)
+{
+    r->requests.current = kv_propose_next(r);
+    return buf_str(&r->requests.current->payload);
+}
+
+/* Later entries and batches must not overtake the refused one, so they fail too. */
+void kv_propose_on_refused(struct kv_replica *r, int raft_outcome)
+{
+    r->requests.current = NULL;
+    kv_sequence_reset(r);
+    kv_propose_fail_queued(r, outcome_of_raft(raft_outcome));
+}
+
+/* Fails and frees an entry that raft had appended. */
+void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
+{
+    r->requests.in_flight_count--;
+    entry_fail(r, e, status);
+}
+
+/* Returns the entry that this replica proposed with this index and term, or NULL. Fails earlier
+ * entries of this replica, because another leader has replaced them. */
+struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term)
+{
+    while (!list_empty(&r->requests.appended)) {
+        struct kv_entry *e = container_of(r->requests.appended.next, struct kv_entry, link);
+        if (e->index > index)
+            return NULL;
+        if (e->index == index && e->term == term)
+            return e;
+        kv_entry_fail(r, e, e->index == index ? OUTCOME_E_LOST : OUTCOME_E_UNKNOWN);
+    }
+    return NULL;
+}
+
+/* Fails the entries that this replica proposed, up to an index, when it will never apply them
+ * itself. */
+void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status)
+{
+    while (!list_empty(&r->requests.appended)) {
+        struct kv_entry *e = container_of(r->requests.appended.next, struct kv_entry, link);
+        if (e->index > up_to)
+            return;
+        kv_entry_fail(r, e, status);
+    }
+}
+
+/* Answers the callers of an entry that this replica proposed (NULL: it did not). With read leases,
+ * a success waits until all readers have applied the entry. */
+void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum outcome status)
+{
+    if (!proposal)
+        return;
+    if (status != OUTCOME_OK) {
+        kv_entry_fail(r, proposal, status);
+        return;
+    }
+    r->requests.in_flight_count--;
+    if (kv_lease_defer_answer(r, proposal))
+        return;
+    for (struct list *x; (x = list_pop_front(&proposal->batches));)
+        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), OUTCOME_OK);
+    kv_entry_free(r, proposal);
+}
+
+/* --- commands of the state machine */
+
+/* Lets the leader's machine propose a command of its own, for example to expire data. If it has
+ * none, sleeps until the time that it names, for at most an hour. */
+static void on_machine_tick(void *arg, usec_t now)
+{
+    struct kv_replica *r = arg;
+    const struct range_machine_ops *ops = r->home->store->conf.ops;
+    struct buf *command = &r->loop->scratch;
+
+    if (!r->is_leader_announced || r->life.is_closed || !ops->tick || r->requests.tick ||
+        r->range.frozen != 0)
+        return; /* when the pending one is applied, the machine is asked again */
+    uint64_t hlc = kv_replica_now(r);
+    command->n = 0;
+    uint64_t next = ops->tick(r->machine, hlc, command);
+    if (command->n > 0) {
+        struct kv_entry *e = entry_with_room(r, command->n);
+        range_command_add(&e->payload, buf_str(command));
+        e->count++;
+        r->requests.queued_bytes += command->n;
+        r->requests.tick = e;
+        return;
+    }
+    if (next == UINT64_MAX)
+        return;
+    uint64_t now_ms = hlc_ms(hlc), wait_ms = next > now_ms ? next - now_ms : 0;
+    usec_t at = usec_add(now, wait_ms > 3600000 ? 3600 * USEC_SEC : wait_ms * USEC_MSEC);
+    net_timer_set(r->loop->net, &r->tick,
+                  at > now + KV_MACHINE_TICK_USEC ? at : now + KV_MACHINE_TICK_USEC);
+}
+
+void kv_propose_init(struct kv_replica *r)
+{
+    list_init(&r->requests.queued);
+    list_init(&r->proposing_link);
+    list_init(&r->requests.appended);
+    net_timer_init(&r->tick, on_machine_tick, r);
+}
