@@ -10,9 +10,8 @@
  *    begin again.
  * 2. A message has a note, in memory and in a row 'n', only if it refers to a shared message or has
  *    a phase. Notes are ordered by seq. */
-#include "inbox/expiry_priv.h"
-
 #include "base/mem.h"
+#include "inbox/expiry_priv.h"
 
 /* A queue with so many notes stores its own copies of small messages, which limits its memory. */
 #define NOTES_MAX 256u

@@ -8,12 +8,11 @@
  * 2. The row of an exchange has the floor of its publisher at that time. The newest row is deleted
  *    last, so the rows always give the present floor.
  * 3. Beyond KEPT_MIN exchanges, those older than KEPT_MS are forgotten, oldest first. */
-#include "inbox/inbox_priv.h"
-
 #include <stdlib.h>
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/queue_priv.h"
 
 #define KEPT_MIN 1024u
 #define KEPT_MAX 262144u

@@ -4,6 +4,7 @@
  * live.expiry_ms only tells the leader when to propose a command. It may be too early, and may differ
  * between replicas, so the result of a command never depends on it. */
 #include "inbox/expiry_priv.h"
+#include "inbox/group_priv.h"
 
 #define PERIOD_MS 1000u       /* between two runs for one queue */
 #define RUN_DELETES_MAX 4096u /* after so many rows, another command continues */

@@ -1,8 +1,8 @@
-/* What a queue knows about its messages with a Message Expiry Interval.
+/* What a queue knows about its messages with a Message Expiry Interval. Functions accept a queue without segments.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "inbox/named_priv.h"
+#include "inbox/lanes_priv.h"
 
 /* Consecutive messages of a backlog that expire at about the same time. It becomes a gap when they are
  * removed. A pack stands for several segments: it has their first offset and their earliest expiry. */
@@ -26,23 +26,21 @@ static inline bool inbox_segment_is_pack(const struct inbox_segment *x)
     return x->packed.n > 0;
 }
 
-/* --- segment_pack.c */
-
-/* Encodes a segment of a pack. `before` is NULL for the first one. */
-void inbox_pack_put(struct buf *out, const struct inbox_segment *pack,
-                    const struct inbox_segment *before, const struct inbox_segment *x);
-
 /* Reads the segments of a pack, or a single segment. */
 struct inbox_parts {
     const struct inbox_segment *whole;
     struct codec_cursor rest;
     struct inbox_segment part;
 };
+
+/* segment_pack.c */
+/* Encodes a segment of a pack. `before` is NULL for the first one. */
+void inbox_pack_put(struct buf *out, const struct inbox_segment *pack,
+                    const struct inbox_segment *before, const struct inbox_segment *x);
 struct inbox_parts inbox_parts_of(const struct inbox_segment *x);
 must_use bool inbox_parts_next(struct inbox_parts *p);
 
-/* --- segment.c. All functions accept a queue without segments. */
-
+/* segment.c */
 /* Adds the message that was just appended to the backlog. */
 void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                           const struct inbox_segment *message);
@@ -82,8 +80,7 @@ void inbox_segment_load(struct inbox_session *s, uint64_t id, struct str fields)
 uint64_t inbox_segments_hash(const struct inbox_segments *all);
 void inbox_segments_free(struct inbox_segments *all);
 
-/* --- expiry.c */
-
+/* expiry.c */
 /* Makes the leader propose inbox_expiry_run at this time or earlier. */
 void inbox_expiry_schedule(struct inbox_machine *m, struct inbox_session *s, uint64_t ms);
 /* Removes the expired messages of a session or group. */

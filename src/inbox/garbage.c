@@ -6,10 +6,9 @@
  * 2. No query reads these rows: they are below `acked`, or have the incarnation of an ended session.
  * 3. Deleting a row takes more time than delivering its message. So the steps also delete the rows of a
  *    queue that drains fast, mostly after it is empty. */
-#include "inbox/inbox_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/queue_priv.h"
 
 #define AT_ONCE_MAX 1024u /* rows that are deleted by the command that removes their messages */
 #define STEP_ROWS 4096u

@@ -1,8 +1,8 @@
 /* The commands for the queue of a shared subscription.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/expiry_priv.h"
-
 #include "base/mem.h"
+#include "inbox/expiry_priv.h"
+#include "inbox/named_priv.h"
 
 /* --- encoding */
 
@@ -365,19 +365,6 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
 }
 
 /* --- the end */
-
-void inbox_apply_end_group(struct inbox_apply_ctx *st, struct str fields)
-{
-    const struct inbox_end_group_command f = inbox_end_group_command_of(fields);
-    struct inbox_session *s = inbox_group_of_command(st, &f.ref);
-    if (s == NULL)
-        return;
-    bool is_unchanged = s->attach_seq == f.ref.attach_seq && s->next == f.next &&
-                        !inbox_session_is_connected(s) && inbox_session_named(s) == NULL;
-    if (is_unchanged)
-        inbox_session_end(st, s, INBOX_DROP_GROUP_ENDED);
-    inbox_reply_outcome(st, is_unchanged ? INBOX_OK : INBOX_E_CONFLICT);
-}
 
 void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
 {

@@ -1,9 +1,8 @@
-/* The state of the queue of a shared subscription.
+/* The members of a group, and how they get its messages.
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "inbox/group.h"
-#include "inbox/inbox_priv.h"
+#include "inbox/lanes_priv.h"
 
 struct inbox_member {
     struct list leases; /* by number */
@@ -18,49 +17,6 @@ struct inbox_member {
     bool is_stopped;
 };
 
-/* A message that was given to a member and is not finished. */
-struct inbox_lease {
-    struct list lane_link;
-    struct list member_link;     /* in member->leases, or in lane.returned */
-    struct inbox_member *member; /* NULL: returned */
-    uint64_t seq, number;
-    uint64_t size;              /* its part of the bytes of a segment; 0: it was in none */
-    uint64_t attach_seq;        /* of the member; used while the machine is loaded */
-    struct buf holder;          /* empty: not pinned */
-    uint64_t repeats, failures; /* as in struct inbox_lease_info */
-    uint64_t *declined;         /* the members that have declined it (retry.c) */
-    size_t declined_count;
-    bool is_denied; /* all of them for their access rules */
-    struct buf label;
-    uint64_t due_ms; /* not 0: it has returned, and waits until then */
-};
-
-struct inbox_lane {
-    struct list leases, returned; /* both by seq */
-    uint64_t taken, next;         /* the messages [taken, next) have had no lease yet */
-    struct list *last_found;      /* in `returned`; the next search begins there */
-    uint64_t search_from;         /* all members have declined the returned leases before it */
-    size_t returned_count;
-    size_t out_count;               /* leases that members have */
-    struct inbox_member *holder;    /* with order: the member that has these */
-    struct inbox_member *preferred; /* with order: the member for the next leases; NULL: none */
-    bool has_qos0;                  /* a stored QoS 0 message may be in it */
-    bool is_dirty;                  /* its row must be written */
-};
-
-struct inbox_group {
-    struct list link; /* in machine.groups */
-    struct inbox_session *session;
-    struct inbox_member **member; /* by attach_seq */
-    size_t member_count, member_cap;
-    uint64_t qos0_turn;        /* not replicated */
-    uint64_t retry_ms;         /* not replicated: no due_ms is earlier */
-    uint64_t heard_ms;         /* not replicated: the last sign of a single reader */
-    struct inbox_named *named; /* NULL: a shared subscription */
-    size_t lane_count;
-    struct inbox_lane lane[];
-};
-
 static inline bool inbox_member_takes_leases(const struct inbox_member *member)
 {
     return !member->is_stopped && member->role != INBOX_ROLE_VIEWER;
@@ -69,34 +25,23 @@ static inline enum inbox_role inbox_role_of(uint64_t stored)
 {
     return stored <= INBOX_ROLE_TAKER ? (enum inbox_role)stored : INBOX_ROLE_NONE;
 }
-static inline struct inbox_lane *inbox_lane_of(struct inbox_group *g, uint64_t seq)
-{
-    return &g->lane[(seq >> INBOX_LANE_SHIFT) % g->lane_count];
-}
-/* Call it when messages have left the lane. */
-static inline void inbox_lane_changed(struct inbox_lane *lane)
-{
-    if (list_empty(&lane->leases) && lane->taken == lane->next)
-        lane->has_qos0 = false;
-    lane->is_dirty = true;
-}
 static inline struct inbox_lease *inbox_lease_of_member(const struct list *link)
 {
     return container_of(link, struct inbox_lease, member_link);
 }
-static inline struct inbox_lease *inbox_lease_of_lane(const struct list *link)
-{
-    return container_of(link, struct inbox_lease, lane_link);
-}
 
-/* --- commands: group.c */
+/* Consecutive finished messages of a named queue. They leave the backlog together, so that the rows
+ * of a long queue can be deleted later. */
+struct inbox_run {
+    uint64_t from, to, bytes;
+};
 
+/* group.c */
 /* Creates the queue. */
 struct inbox_session *inbox_group_create(struct inbox_apply_ctx *st, struct str tenant,
                                          struct str name);
 void inbox_apply_join(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields);
-void inbox_apply_end_group(struct inbox_apply_ctx *st, struct str fields);
 /* Returns the queue that a command names. Otherwise writes the reply and returns NULL. */
 struct inbox_session *inbox_group_of_command(struct inbox_apply_ctx *st,
                                              const struct inbox_ref *ref);
@@ -111,8 +56,7 @@ void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Deletes the rows of members and lanes of an empty queue. */
 void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s);
 
-/* --- giving messages to members: lease.c */
-
+/* lease.c */
 /* Passes a QoS 0 message to a member without storing it. False if it must be stored. */
 bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t lane,
                            struct str message);
@@ -126,11 +70,6 @@ void inbox_lease_offer(struct inbox_apply_ctx *st, struct inbox_session *s, uint
                        struct str message);
 /* Leases waiting messages as far as the credits allow. */
 void inbox_lease_waiting(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* Consecutive finished messages of a named queue. They leave the backlog together, so that the rows
- * of a long queue can be deleted later. */
-struct inbox_run {
-    uint64_t from, to, bytes;
-};
 /* inbox_run_end must follow the last call. */
 void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l,
                         uint64_t size, struct inbox_run *run);
@@ -150,8 +89,7 @@ int inbox_lease_query(struct inbox_machine *m, const struct inbox_session *s,
                       const struct inbox_fetch_query *f, struct buf *reply,
                       struct range_scan *scan);
 
-/* --- messages that come back: retry.c */
-
+/* retry.c */
 /* Counts a delivery that has failed or has no result, and plans the next one. */
 void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_lease *l);
 /* Tells whether messages wait that have not failed themselves. */
@@ -170,8 +108,7 @@ bool inbox_retry_has_declined(const struct inbox_member *member, const struct in
 struct inbox_member *inbox_retry_willing_member(const struct inbox_group *g,
                                                 const struct inbox_lease *l);
 
-/* --- the returned leases of a lane: returned.c */
-
+/* returned.c */
 /* Takes a lease from its member, or from the returned ones. */
 void inbox_lease_unlink(struct inbox_lane *lane, struct inbox_lease *l);
 void inbox_returned_add(struct inbox_group *g, struct inbox_lease *l);
@@ -182,21 +119,7 @@ struct inbox_lease *inbox_returned_find(struct inbox_lane *lane, struct inbox_me
 /* For a lane with order: the first one that no message may pass, or NULL. */
 struct inbox_lease *inbox_returned_first(const struct inbox_group *g, struct inbox_lane *lane);
 
-/* --- copies of new rows: recent.c */
-
-/* Keeps the value of a new row 't' if a member may soon fetch it. */
-void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
-                      struct str value);
-/* Empty: there is no copy. */
-struct str inbox_recent_find(const struct inbox_recent *r, const struct inbox_group *g,
-                             uint64_t seq);
-void inbox_recent_remove(struct inbox_recent *r, const struct inbox_group *g, uint64_t seq);
-void inbox_recent_expire(struct inbox_recent *r, uint64_t now_ms);
-void inbox_recent_clear(struct inbox_recent *r);
-
-/* --- memory and rows: group_rows.c */
-
-struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_session *s);
+/* group_rows.c */
 void inbox_group_free(struct inbox_group *g); /* accepts NULL */
 /* Appends a member with the fields of a join or of a row. */
 struct inbox_member *inbox_member_new(struct inbox_group *g, uint64_t attach_seq,

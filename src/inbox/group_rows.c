@@ -4,32 +4,11 @@
  * A new message or lease writes only its own row. Loading takes the end of a lane from its last row
  * 't', and the positions of lanes and members from the rows 'l'. So the row of a lane or member is
  * written when a lease ends. */
-#include "inbox/named_priv.h"
-
 #include <stdlib.h>
 
 #include "base/hash.h"
 #include "base/mem.h"
-
-struct inbox_group *inbox_group_new(struct inbox_machine *m, struct inbox_session *s)
-{
-    bool is_ordered = str_has_prefix(inbox_session_client(s), STR(INBOX_GROUP_PREFIX "$oshare/"));
-    size_t count = is_ordered ? INBOX_LANES : 1;
-    struct inbox_group *g = mem_new(sizeof *g + count * sizeof *g->lane);
-    g->session = s;
-    g->lane_count = count;
-    g->retry_ms = USEC_NEVER;
-    if (inbox_is_named(inbox_session_client(s)))
-        g->named = mem_new(sizeof *g->named);
-    for (size_t i = 0; i < count; i++) {
-        list_init(&g->lane[i].leases);
-        list_init(&g->lane[i].returned);
-        g->lane[i].last_found = &g->lane[i].returned;
-        g->lane[i].taken = g->lane[i].next = (uint64_t)i << INBOX_LANE_SHIFT | 1;
-    }
-    list_push_back(&m->groups, &g->link);
-    return g;
-}
+#include "inbox/named_priv.h"
 
 void inbox_group_free(struct inbox_group *g)
 {
@@ -44,16 +23,6 @@ void inbox_group_free(struct inbox_group *g)
     inbox_named_free(g->named);
     mem_free(g->member);
     mem_free(g);
-}
-
-bool inbox_session_is_connected(const struct inbox_session *s)
-{
-    return s->owner_entry != NULL || inbox_session_member_count(s) > 0;
-}
-
-size_t inbox_session_member_count(const struct inbox_session *s)
-{
-    return inbox_session_group(s) != NULL ? s->live->group->member_count : 0;
 }
 
 void inbox_machine_each_idle_group(const void *m,

@@ -1,8 +1,7 @@
 /* The QoS 2 exchanges in which the client of a session is the publisher.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/inbox_priv.h"
-
 #include "base/mem.h"
+#include "inbox/session_priv.h"
 
 /* Returns the lowest inbound QoS 2 exchange without PUBREL, or the next number if there is none. */
 uint64_t inbox_inbound_floor(const struct inbox_session *s)

@@ -3,41 +3,9 @@
  *
  * The machine has no memory for a message. It marks now and then how far the queue is finished, and
  * deletes the rows up to a mark when that is keep_sec old. */
-#include "inbox/expiry_priv.h"
-
 #include "base/mem.h"
-
-#define MARKS_PER_KEEP 64u /* so a message stays at most 1/64 longer */
-#define MARK_MS_MIN 1000u
-/* A full queue gives up its kept messages from mark to mark, in about so many steps. */
-#define MARKS_PER_SIZE 16u
-#define MARK_BYTES_MIN 16384u
-
-static struct inbox_gap_sum kept_gaps(const struct inbox_session *s)
-{
-    return inbox_session_segments(s) != NULL ? s->live->segments->kept_gaps
-                                             : (struct inbox_gap_sum){0, 0};
-}
-
-uint64_t inbox_kept_count(const struct inbox_session *s)
-{
-    const struct inbox_named *n = inbox_session_named(s);
-    uint64_t rows = n != NULL && n->keep_sec > 0 ? s->next - n->kept_seq : 0;
-    return usec_until(s->next - s->acked - 1 + kept_gaps(s).count, rows);
-}
-
-uint64_t inbox_kept_bytes(const struct inbox_session *s)
-{
-    const struct inbox_named *n = inbox_session_named(s);
-    return n != NULL ? usec_until(kept_gaps(s).bytes, s->live->acked_offset - n->kept_offset) : 0;
-}
-
-/* All messages below this seq are finished. */
-static uint64_t floor_of(const struct inbox_session *s)
-{
-    const struct inbox_lane *lane = &s->live->group->lane[0];
-    return list_empty(&lane->leases) ? lane->taken : inbox_lease_of_lane(lane->leases.next)->seq;
-}
+#include "inbox/expiry_priv.h"
+#include "inbox/named_priv.h"
 
 /* Removes the marks [from, to). */
 static void marks_remove(struct inbox_apply_ctx *st, struct inbox_session *s, size_t from,
@@ -99,35 +67,10 @@ bool inbox_kept_give_up(struct inbox_apply_ctx *st, struct inbox_session *s)
     return true;
 }
 
-/* The time for the next mark, or USEC_NEVER. */
-static uint64_t next_mark_ms(const struct inbox_session *s)
-{
-    const struct inbox_named *n = inbox_session_named(s);
-    struct inbox_mark last =
-        n->mark_count > 0 ? n->mark[n->mark_count - 1] : (struct inbox_mark){n->kept_seq, 0, 0};
-    uint64_t bytes = usec_until(last.offset, s->live->acked_offset);
-    if (n->keep_sec == 0 || floor_of(s) <= last.seq)
-        return USEC_NEVER;
-    if (bytes >= usec_max(MARK_BYTES_MIN, inbox_kept_bytes(s) / MARKS_PER_SIZE))
-        return 0;
-    return last.ms + usec_max(MARK_MS_MIN, (uint64_t)n->keep_sec * 1000 / MARKS_PER_KEEP);
-}
-
-static uint64_t next_trim_ms(const struct inbox_named *n)
-{
-    return n->mark_count > 0 ? n->mark[0].ms + (uint64_t)n->keep_sec * 1000 : USEC_NEVER;
-}
-
-uint64_t inbox_kept_deadline(const struct inbox_session *s)
-{
-    const struct inbox_named *n = inbox_session_named(s);
-    return n != NULL ? usec_min(next_mark_ms(s), next_trim_ms(n)) : USEC_NEVER;
-}
-
 static void mark_add(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_named *n = inbox_session_named(s);
-    struct inbox_mark mark = {floor_of(s), s->live->acked_offset, hlc_ms(st->in->hlc)};
+    struct inbox_mark mark = {inbox_kept_floor(s), s->live->acked_offset, hlc_ms(st->in->hlc)};
     n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
     n->mark[n->mark_count++] = mark;
     struct buf *v = inbox_row_begin(st);
@@ -140,9 +83,9 @@ void inbox_kept_update(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     uint64_t now = hlc_ms(st->in->hlc);
-    while (next_trim_ms(n) <= now)
+    while (inbox_kept_trim_ms(n) <= now)
         trim(st, s, n->mark[0].seq, n->mark[0].offset);
-    if (next_mark_ms(s) <= now)
+    if (inbox_kept_mark_ms(s) <= now)
         mark_add(st, s);
     inbox_session_schedule(st->m, s);
 }
@@ -162,7 +105,7 @@ void inbox_machine_trim_command(const void *machine, struct buf *out)
     inbox_put_ref(out, &(struct inbox_ref){inbox_session_tenant(s), inbox_session_client(s),
                                            s->incarnation, 0});
     inbox_put_u64(out, INBOX_TAG(trim_command, offset),
-                  inbox_session_named(s)->kept_offset + inbox_kept_bytes(s) / MARKS_PER_SIZE);
+                  inbox_session_named(s)->kept_offset + inbox_kept_bytes(s) / INBOX_MARKS_PER_SIZE);
 }
 
 void inbox_apply_trim(struct inbox_apply_ctx *st, struct str fields)

@@ -10,9 +10,9 @@
  * 4. A named queue is like $share. With a single reader it is like one lane of $oshare, which belongs to
  *    the oldest member that is no viewer.
  * 5. After each command, no message waits that a member may take. */
-#include "inbox/expiry_priv.h"
-
 #include "base/hash.h"
+#include "inbox/expiry_priv.h"
+#include "inbox/named_priv.h"
 
 #define LANE_TURN_MAX 16u /* leases of one lane before the next lane has its turn */
 

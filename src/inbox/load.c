@@ -5,32 +5,10 @@
  * session in the order of their letters. So the counters in 'k' are known before the queued
  * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
-#include "inbox/expiry_priv.h"
-
 #include "base/mem.h"
-
-/* Splits a key: tenant 00 bucket client 00 letter rest. A shared message has no client and no
- * letter. */
-bool inbox_key_decode(struct str key, struct row_key *out)
-{
-    const char *nul = key.n > 0 ? memchr(key.p, 0, key.n) : NULL;
-    if (nul == NULL || key.p + key.n - nul < 3)
-        return false;
-    out->tenant = str_view(key.p, (size_t)(nul - key.p));
-    const char *from = nul + 2, *end = key.p + key.n;
-    nul = memchr(from, 0, (size_t)(end - from));
-    if (nul == NULL || out->tenant.n > UINT16_MAX || nul - from > UINT16_MAX)
-        return false;
-    out->client = str_view(from, (size_t)(nul - from));
-    out->letter = 0;
-    if (out->client.n > 0) {
-        if (++nul == end)
-            return false;
-        out->letter = *nul;
-    }
-    out->rest = str_view(nul + 1, (size_t)(end - nul - 1));
-    return true;
-}
+#include "inbox/expiry_priv.h"
+#include "inbox/group_priv.h"
+#include "inbox/machine_priv.h"
 
 static uint64_t seq_decode(struct str rest)
 {

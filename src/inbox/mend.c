@@ -5,9 +5,10 @@
  * 2. Any other session with a hole is rebuilt: from the former machine if there is one, and otherwise from
  *    rows that may be outdated. It forgets its members, leases and exchanges, so a message may come twice.
  * 3. No readable message that waits is dropped, even if nothing else is left of its session. */
-#include "inbox/mend_priv.h"
-
 #include "base/mem.h"
+#include "inbox/machine_priv.h"
+#include "inbox/mend_priv.h"
+#include "inbox/named_priv.h"
 
 struct mender {
     struct range_salvage *host;

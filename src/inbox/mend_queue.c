@@ -3,9 +3,8 @@
  *
  * An expired message takes the place of each lost one, so that the others keep their numbers. A rebuilt queue
  * has neither leases nor gaps: it begins with its first row, and all rows from there on exist. */
-#include "inbox/mend_priv.h"
-
 #include "codec/msg.h"
+#include "inbox/mend_priv.h"
 
 #define LANE_LAST ((UINT64_C(1) << INBOX_LANE_SHIFT) - 1)
 

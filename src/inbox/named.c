@@ -1,9 +1,8 @@
 /* Declares named queues, and decides when the active member has been silent for too long.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/named_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/named_priv.h"
 
 /* A new leader has not heard the active member either. It listens for so long. */
 #define LISTEN_MS (3 * INBOX_BEAT_MS - 50)

@@ -3,9 +3,8 @@
  *
  * A report is a pending will with an event. So the reports and wills of a client are published once and
  * in their order, also if its node or the leader fails. */
-#include "inbox/inbox_priv.h"
-
 #include "base/mem.h"
+#include "inbox/session_priv.h"
 
 static struct str presence_of(const struct inbox_session *s)
 {

@@ -4,6 +4,8 @@
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
  * the keys of a scan, and the host appends the rows. */
 #include "inbox/expiry_priv.h"
+#include "inbox/machine_priv.h"
+#include "inbox/named_priv.h"
 
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
@@ -213,18 +215,6 @@ static void select_rows(struct selection *rows, bool is_qos0, uint64_t seq, uint
     seq = seq_after_gap(s, usec_max(seq, s->acked + 1 + s->live->queue.count));
     if (seq < s->next)
         select_backlog(rows, seq, seq + backlog_within(s, seq, byte_max));
-}
-
-int inbox_scan_spans(struct str spans, struct range_scan *scan)
-{
-    if (spans.n == 0)
-        return 0;
-    struct codec_cursor c = codec_cursor_of(spans);
-    scan->from = codec_cursor_sized(&c);
-    scan->to = codec_cursor_sized(&c);
-    scan->is_consecutive = true;
-    scan->more = str_view(c.p, codec_cursor_left(&c));
-    return RANGE_QUERY_E_SCAN;
 }
 
 /* Answers with the queued messages of a session from a seq on. */

@@ -1,20 +1,19 @@
-/* The queues of a session, the phases of its messages, and shared messages.
+/* The queues of a session, and the phases of its messages.
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. The first messages after acked have an item if they were stored in format 1. The others are the
  * backlog (backlog.c). The QoS 0 queue has an item for each message.
  * 2. An item in the phase QUEUED has a row 'q' (for QoS 0 'z') and possibly a shared message. An item in
  * another phase has a row 'p', no size and no shared message.
- * 3. The references of a shared message are the items and notes that name it. When none is left, the same
- * command deletes its row.
- * 4. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
+ * 3. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
  * the exchanges that have left the queue.
  *
  * Messages are opaque bytes here. */
-#include "inbox/expiry_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/session_priv.h"
+#include "inbox/expiry_priv.h"
+#include "inbox/group_priv.h"
 
 #define ROW_OVERHEAD 64u /* bytes on disk for a message besides its own */
 
@@ -84,25 +83,6 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
                                                  s->incarnation, s->attach_seq},
                              s->next);
     range_out_effect(st->out, buf_str(v));
-}
-
-/* A push can be lost, so the leader reminds the owners of queues without an acknowledgement since
- * the last call. A new leader notifies all owners. */
-void inbox_notify_stalled(struct inbox_apply_ctx *st)
-{
-    struct inbox_machine *m = st->m;
-    uint64_t now = hlc_ms(st->in->hlc);
-    if (!st->in->has_host || m->next_reminder_ms > now)
-        return;
-    list_each_item (live, &m->waiting, struct inbox_live, waiting) {
-        if (live->group != NULL)
-            inbox_lease_remind(st, live->session);
-        else if (!m->has_notified_owners || live->acked_at_reminder == live->session->acked)
-            inbox_notify_backlog(st, live->session);
-        live->acked_at_reminder = live->session->acked;
-    }
-    m->has_notified_owners = true;
-    m->next_reminder_ms = now + INBOX_REMINDER_MS;
 }
 
 void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session *s,
@@ -194,123 +174,6 @@ uint64_t inbox_machine_kept_bytes(const void *m)
     return ((const struct inbox_machine *)m)->kept_bytes;
 }
 
-/* --- shared messages */
-
-struct shared_key {
-    const struct inbox_tenant *tenant;
-    uint8_t shared_bucket;
-    const char *id;
-};
-
-static bool shared_eq(const void *item, const void *key)
-{
-    const struct inbox_shared_message *shared = item;
-    const struct shared_key *k = key;
-    return shared->tenant == k->tenant && shared->shared_bucket == k->shared_bucket &&
-           memcmp(shared->id, k->id, INBOX_SHARED_ID_LEN) == 0;
-}
-
-static uint64_t shared_hash(const struct shared_key *k)
-{
-    return hash_bytes(k->id, INBOX_SHARED_ID_LEN,
-                      k->shared_bucket); /* few tenants share an identifier */
-}
-
-/* Searches from the bucket of the session downwards, as the nearest copy is the one that it
- * refers to. */
-struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,
-                                               uint8_t bucket, struct str id)
-{
-    struct shared_key k = {inbox_tenant_find(m, tenant), bucket, id.p};
-    struct inbox_shared_message *shared = NULL;
-    if (id.n != INBOX_SHARED_ID_LEN || k.tenant == NULL)
-        return NULL;
-    for (int word = bucket / 64; shared == NULL && word >= 0; word--) {
-        uint64_t bits = k.tenant->shared_buckets[word];
-        if (word == bucket / 64)
-            bits &= UINT64_MAX >> (63 - bucket % 64);
-        while (shared == NULL && bits != 0) {
-            int bit = 63 - __builtin_clzll(bits);
-            bits ^= UINT64_C(1) << bit;
-            k.shared_bucket = (uint8_t)(word * 64 + bit);
-            shared = map_find(&m->shared_messages, shared_hash(&k), shared_eq, &k);
-        }
-    }
-    return shared;
-}
-
-static void shared_link(struct inbox_machine *m, struct inbox_shared_message *shared,
-                        struct inbox_tenant *t)
-{
-    struct shared_key k = {t, shared->shared_bucket, (const char *)shared->id};
-    shared->tenant = t;
-    map_put(&m->shared_messages, shared_hash(&k), shared);
-    t->stat.shared_messages++;
-    m->disk_bytes += shared->size;
-    t->shared_buckets[shared->shared_bucket / 64] |= UINT64_C(1) << shared->shared_bucket % 64;
-}
-
-static void shared_unlink(struct inbox_machine *m, struct inbox_shared_message *shared)
-{
-    struct shared_key k = {shared->tenant, shared->shared_bucket, (const char *)shared->id};
-    must(map_del(&m->shared_messages, shared_hash(&k), shared));
-    shared->tenant->stat.shared_messages--;
-    m->disk_bytes -= shared->size;
-}
-
-struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
-                                              uint8_t shared_bucket, struct str id, uint32_t size)
-{
-    struct inbox_shared_message *shared = mem_new(sizeof *shared);
-    shared->size = size;
-    shared->shared_bucket = shared_bucket;
-    memcpy(shared->id, id.p, INBOX_SHARED_ID_LEN);
-    shared_link(m, shared, inbox_tenant_ref(m, tenant));
-    return shared;
-}
-
-void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *shared)
-{
-    shared_unlink(m, shared);
-    inbox_tenant_unref(m, shared->tenant);
-    mem_free(shared);
-}
-
-void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
-                       struct inbox_shared_message *shared, struct inbox_tenant *t)
-{
-    shared_unlink(from, shared);
-    shared_link(to, shared, t);
-}
-
-struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *shared)
-{
-    m->key.n = 0;
-    inbox_key_shared(&m->key, str_view(shared->tenant->name, shared->tenant->len),
-                     shared->shared_bucket, str_view(shared->id, INBOX_SHARED_ID_LEN));
-    return buf_str(&m->key);
-}
-
-void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *shared)
-{
-    if (shared == NULL)
-        return;
-    shared->refs++;
-    l->shared_bytes += shared->size;
-}
-
-void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
-                        struct inbox_shared_message *shared)
-{
-    if (shared == NULL)
-        return;
-    l->shared_bytes -= shared->size;
-    if (--shared->refs > 0)
-        return;
-    range_out_del(st->out, inbox_shared_key(st->m, shared));
-    inbox_shared_free(st->m, shared);
-}
-
 /* --- removing items */
 
 /* Removes the row, the size and the shared message of an item. The item itself stays, to detect
@@ -394,36 +257,12 @@ void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
 }
 
 /* Removes the first item of the QoS 1 and 2 queue. */
-static void item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
+void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_item *item = inbox_ring_at(&s->live->queue, 0);
     s->acked++;
     inbox_item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
     inbox_ring_pop(&s->live->queue);
-}
-
-uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
-                           enum inbox_drop_cause cause)
-{
-    struct inbox_live *l = s->live;
-    if (l == NULL)
-        return 0;
-    uint64_t missed = inbox_queue_count(s);
-    for (size_t i = 0; i < l->note_count; i++)
-        missed -= l->note[i].phase != INBOX_PHASE_QUEUED;
-    while (l->queue.count > 0) {
-        missed -= inbox_ring_at(&l->queue, 0)->phase != INBOX_PHASE_QUEUED;
-        item_pop(st, s);
-    }
-    if (l->group != NULL)
-        inbox_group_clear(st, s);
-    else
-        inbox_backlog_remove(st, s, s->acked + 1, s->next, UINT64_MAX);
-    inbox_notify_dropped(st, s, cause, /*is_qos0=*/false, missed);
-    inbox_notify_dropped(st, s, cause, /*is_qos0=*/true, l->qos0.count);
-    while (l->qos0.count > 0)
-        inbox_qos0_drop(st, s);
-    return missed;
 }
 
 /* --- commit */
@@ -482,7 +321,7 @@ static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, ui
             seen_add(l, item->publisher, item->exchange, item->floor);
             has_seen = true;
         }
-        item_pop(st, s);
+        inbox_item_pop(st, s);
     }
     if (s->acked < acked)
         inbox_backlog_remove(st, s, s->acked + 1, acked + 1,

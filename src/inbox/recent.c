@@ -7,10 +7,9 @@
  *
  * 1. The copies are not replicated, and any of them may be missing.
  * 2. A row 't' never changes. No copy outlives its group in this machine. */
-#include "inbox/group_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/lanes_priv.h"
 
 #define BYTES_MAX (4u << 20)
 #define ROW_BYTES_MAX (16u << 10)

@@ -1,6 +1,7 @@
 /* Removes single messages that an operator has moved from a named queue to another place.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/expiry_priv.h"
+#include "inbox/named_priv.h"
 
 void inbox_removed_put(struct buf *list, uint64_t seq, uint64_t offset, uint64_t size)
 {

@@ -3,10 +3,9 @@
  *
  * A replay begins in the command that stores its subscription, and ends with it at the latest. It has
  * one row 'y'. Its position is opaque here. */
-#include "inbox/inbox_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/queue_priv.h"
 
 #define REPLY_BYTES_MAX (4u << 20) /* further replays are returned by a later attach */
 

@@ -12,9 +12,8 @@
  *    incarnation, as the inboxes of its members recognise repetitions by that and the seq.
  * 5. The cluster may have other ranges than the backup. So a shared message is written into the
  *    bucket of the first session in each range that refers to it. */
-#include "inbox/inbox_priv.h"
-
 #include "base/hash.h"
+#include "inbox/session_priv.h"
 
 static uint64_t larger_of(uint64_t a, uint64_t b)
 {

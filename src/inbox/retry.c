@@ -4,10 +4,9 @@
  * A worker that crashes returns all its messages. The first one is the probable cause, so it waits
  * first, and the others pass it. If the cause is another message of a batch, all begin to wait a little
  * later, for different times that separate them. */
-#include "inbox/named_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/named_priv.h"
 
 #define BLAMELESS_REPEATS 2u
 #define DELAYED_FROM 2u /* suspicion: one lost connection is normal */

@@ -3,7 +3,7 @@
  *
  * Many members with narrow rights decline thousands of messages each. So a search remembers where it has
  * found nothing. That is not replicated, and never changes its result. */
-#include "inbox/named_priv.h"
+#include "inbox/group_priv.h"
 
 static struct inbox_lease *lease_at(const struct inbox_lane *lane, struct list *link)
 {

@@ -7,10 +7,9 @@
  *    large. The sum stays exact, so the error ends when both parts have left the queue.
  * 4. Messages with and without expiry may alternate. So most segments of a long list are packed into about
  *    ten bytes each, and unpacked only for a change. The last one of a lane is never packed. */
-#include "inbox/expiry_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/expiry_priv.h"
 
 #define SLOT_MS 10000u /* messages share a segment if they expire in the same slot of time */
 #define PACK_MAX 32u   /* segments */

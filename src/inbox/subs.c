@@ -2,10 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Each filter is once in s->subs and has one row. Their order has no meaning. */
-#include "inbox/inbox_priv.h"
-
 #include "base/hash.h"
 #include "base/mem.h"
+#include "inbox/queue_priv.h"
 
 #define INDEX_MIN 32 /* subscriptions; fewer are searched linearly */
 
@@ -277,4 +276,38 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, struct str fields)
     }
     reply_with_old_options(st, INBOX_OK, &old);
     inbox_subs_delete(st, s, f.filter);
+}
+
+static void notify_routes(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          enum inbox_effect_kind kind, struct str subs)
+{
+    struct buf *v = &st->m->value;
+    if (!st->in->has_host)
+        return;
+    v->n = 0;
+    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), kind);
+    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
+    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
+    inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
+    inbox_put_u64(v, INBOX_TAG(effect_record, hlc), st->in->hlc);
+    inbox_put_str(v, INBOX_TAG(effect_record, rest), subs);
+    range_out_effect(st->out, buf_str(v));
+}
+
+void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              struct str subs)
+{
+    notify_routes(st, s, INBOX_EFFECT_GONE, subs);
+}
+
+/* Only the last subscriptions of an owner can have been in progress. Checking all would delay a failover. */
+void inbox_notify_routes_in_doubt(struct inbox_apply_ctx *st, struct inbox_session *s)
+{
+    enum { IN_DOUBT_MAX = 512 };
+    if (s->last_sub != 0 && s->expiry_sec > 0 &&
+        s->owner_entry->sub_count - s->last_sub < IN_DOUBT_MAX)
+        notify_routes(st, s, INBOX_EFFECT_ROUTES, inbox_subs_encoded(s));
+    s->last_sub = 0;
 }

@@ -2,10 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Lists are byte fields with consecutive elements. */
-#include "inbox/inbox_priv.h"
-
-#include "base/crc.h"
 #include "base/mem.h"
+#include "inbox/inbox_priv.h"
 
 /* --- lists */
 
@@ -61,40 +59,11 @@ void inbox_assigned_set(struct inbox_assigned *a, struct str list)
 
 /* --- keys */
 
-/* A hash byte in the key, which spreads the sessions of a tenant over ranges. */
-uint8_t inbox_bucket(struct str client)
-{
-    return (uint8_t)(crc_update(0, client.p, client.n) >> 24);
-}
-
 void inbox_key_bucket(struct buf *out, struct str tenant, uint8_t bucket)
 {
     buf_put_str(out, tenant);
     buf_put_u8(out, 0);
     buf_put_u8(out, bucket);
-}
-
-void inbox_key(struct buf *out, struct str tenant, struct str client)
-{
-    buf_put_str(out, tenant);
-    buf_put_u8(out, 0);
-    buf_put_u8(out, inbox_bucket(client));
-    buf_put_str(out, client);
-    buf_put_u8(out, 0);
-}
-
-void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter)
-{
-    inbox_key(out, tenant, client);
-    buf_put_u8(out, (uint8_t)letter);
-}
-
-/* Client identifiers are not empty, so this key is before all sessions of the bucket. */
-void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket, struct str id)
-{
-    inbox_key_bucket(out, tenant, shared_bucket);
-    buf_put_u8(out, 0);
-    buf_put_str(out, id);
 }
 
 void inbox_key_tenant(struct buf *from, struct buf *to, struct str tenant)
