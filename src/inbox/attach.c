@@ -50,9 +50,7 @@ static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
     if (will.n == 0)
         return;
     s->will = inbox_will_new((uint32_t)f->will_delay_sec, will);
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(will_row, delay_sec), s->will->delay_sec);
     inbox_put_str(v, INBOX_TAG(will_row, message), will);
     range_out_put(st->out, inbox_row_key(st->m, s, 'w'), buf_str(v));

@@ -52,9 +52,7 @@ static struct inbox_note *note_ensure(struct inbox_live *l, uint64_t seq)
 static void note_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                        const struct inbox_note *note, bool is_new)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(message_row, phase), note->phase);
     if (note->shared != NULL)
         inbox_put_str(v, INBOX_TAG(message_row, shared),

@@ -131,9 +131,7 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
     uint64_t now = hlc_ms(st->in->hlc);
     struct exchange *x = exchange_new(l, seen, now, l->dedup ? l->dedup->last_stamp + 1 : 1);
     struct publisher *p = x->publisher;
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(dedup_row, floor), p->floor);
     inbox_put_u64(v, INBOX_TAG(dedup_row, ms), x->ms);
     inbox_put_u64(v, INBOX_TAG(dedup_row, stamp), x->stamp);

@@ -4,7 +4,6 @@
  * live.expiry_ms only tells the leader when to propose a command. It may be too early, and may differ
  * between replicas, so the result of a command never depends on it. */
 #include "inbox/expiry_priv.h"
-#include "inbox/group_priv.h"
 
 #define PERIOD_MS 1000u       /* between two runs for one queue */
 #define RUN_DELETES_MAX 4096u /* after so many rows, another command continues */
@@ -125,11 +124,11 @@ static void expire_qos0(struct run *run)
     inbox_qos0_update_acked(run->s);
 }
 
-void inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
+bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
     if (l == NULL || (l->segments == NULL && l->expiry_ms == USEC_NEVER))
-        return; /* no message has an expiry */
+        return false; /* no message has an expiry */
     struct run run = {.st = st,
                       .s = s,
                       .now_ms = hlc_ms(st->in->hlc),
@@ -141,15 +140,15 @@ void inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
     l->expiry_ms = run.next_ms;
     inbox_session_schedule(st->m, s);
     if (run.count == 0)
-        return;
+        return false;
     inbox_notify_dropped(st, s, INBOX_DROP_MESSAGE_EXPIRED, /*is_qos0=*/false,
                          run.count - run.qos0_count);
     inbox_notify_dropped(st, s, INBOX_DROP_MESSAGE_EXPIRED, /*is_qos0=*/true, run.qos0_count);
     inbox_counters_write(st, s);
     if (l->group != NULL)
-        inbox_group_changed(st, s);
-    else
-        inbox_queue_changed(st->m, s);
+        return true;
+    inbox_queue_changed(st->m, s);
+    return false;
 }
 
 void inbox_expiry_loaded(struct inbox_session *s)

@@ -83,8 +83,8 @@ void inbox_segments_free(struct inbox_segments *all);
 /* expiry.c */
 /* Makes the leader propose inbox_expiry_run at this time or earlier. */
 void inbox_expiry_schedule(struct inbox_machine *m, struct inbox_session *s, uint64_t ms);
-/* Removes the expired messages of a session or group. */
-void inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Removes the expired messages of a session or group. True: inbox_group_changed must follow. */
+bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The messages below this seq were sent. True if the counters must be written. */
 bool inbox_expiry_note_sent(struct inbox_session *s, uint64_t sent);
 /* Sets s->sent to an upper bound if the last owner has not reported it. */

@@ -62,9 +62,7 @@ static void delete_rows(struct inbox_apply_ctx *st, struct buf *key, uint64_t fr
 
 static void garbage_write(struct inbox_apply_ctx *st, struct str key, uint64_t from)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(garbage_row, from), from);
     range_out_put(st->out, key, buf_str(v));
 }

@@ -232,7 +232,8 @@ void inbox_apply_join(struct inbox_apply_ctx *st, struct str fields)
     }
     if (s == NULL)
         s = inbox_group_create(st, tenant, name);
-    inbox_expiry_run(st, s);
+    if (inbox_expiry_run(st, s))
+        inbox_group_changed(st, s);
     const struct inbox_group *g = s->live->group;
     const struct inbox_member *member = NULL;
     for (size_t i = 0; i < g->member_count; i++)

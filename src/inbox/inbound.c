@@ -44,9 +44,7 @@ static struct str inbound_key(struct inbox_apply_ctx *st, const struct inbox_ses
 static void inbound_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
                           const struct inbox_inbound *inbound)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), inbound->exchange);
     inbox_put_str(v, INBOX_TAG(inbound_row, assigned),
                   str_view(inbound->assigned.p, inbound->assigned.n));

@@ -47,16 +47,38 @@ static void apply_end_group(struct inbox_apply_ctx *st, struct str fields)
     inbox_reply_outcome(st, is_unchanged ? INBOX_OK : INBOX_E_CONFLICT);
 }
 
-/* Applies one element of a list command: publishes a pending will again, detaches the session of a
- * dead owner, ends an expired session, or publishes a will whose delay has passed. Skips a session
- * that was attached again since the list was made. */
+static void apply_to_group(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t kind,
+                           uint64_t attach_seq)
+{
+    if (kind == INBOX_K_ORPHAN) /* the process of a member is dead */
+        inbox_group_remove_orphan(st, s, attach_seq);
+    else if (inbox_retry_release(st, s) || inbox_session_named(s) != NULL)
+        inbox_group_changed(st, s); /* a wait is over, or kept messages may be too old */
+}
+
+static void apply_to_session(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t kind)
+{
+    uint64_t now = hlc_ms(st->in->hlc);
+    bool is_attached = s->owner_entry != NULL;
+    if (kind == INBOX_K_ORPHAN) { /* the process of its owner is dead */
+        if (is_attached)
+            inbox_session_detach_orphan(st, s);
+    } else if (!is_attached && kind == INBOX_K_EXPIRE) { /* an operator ends absent sessions */
+        inbox_session_end(st, s, INBOX_DROP_DELETED);
+    } else if (inbox_session_end_ms(s) <= now) {
+        inbox_session_end(st, s, INBOX_DROP_EXPIRED);
+    } else if (inbox_session_will_ms(s) <= now) {
+        inbox_session_publish_will(st, s);
+        inbox_session_schedule(st->m, s);
+    }
+}
+
 static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_element *e)
 {
     struct inbox_machine *m = st->m;
-    uint64_t now = hlc_ms(st->in->hlc);
     if (inbox_validate_name(m, e->tenant, e->client) != 0)
         return;
-    if (e->is_will) {
+    if (e->is_will) { /* its publish was not confirmed */
         struct inbox_pending_will *w =
             inbox_pending_will_find(m, e->tenant, e->client, e->attach_seq);
         if (w != NULL)
@@ -66,25 +88,12 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
     struct inbox_session *s = inbox_session_find(m, e->tenant, e->client);
     if (s == NULL || s->incarnation != e->incarnation)
         return;
-    if (kind == INBOX_K_DUE)
-        inbox_expiry_run(st, s);
-    if (inbox_session_group(s) != NULL && kind == INBOX_K_ORPHAN)
-        inbox_group_remove_orphan(st, s, e->attach_seq);
-    else if (inbox_session_group(s) != NULL &&
-             (inbox_retry_release(st, s) || inbox_session_named(s) != NULL))
+    if (kind == INBOX_K_DUE && inbox_expiry_run(st, s))
         inbox_group_changed(st, s);
-    if (inbox_session_group(s) != NULL || s->attach_seq != e->attach_seq)
-        return;
-    if (kind == INBOX_K_ORPHAN) {
-        if (s->owner_entry != NULL)
-            inbox_session_detach_orphan(st, s);
-    } else if (s->owner_entry == NULL &&
-               (kind == INBOX_K_EXPIRE || inbox_session_end_ms(s) <= now)) {
-        inbox_session_end(st, s, kind == INBOX_K_EXPIRE ? INBOX_DROP_DELETED : INBOX_DROP_EXPIRED);
-    } else if (inbox_session_will_ms(s) <= now) {
-        inbox_session_publish_will(st, s);
-        inbox_session_schedule(m, s);
-    }
+    if (inbox_session_group(s) != NULL)
+        apply_to_group(st, s, kind, e->attach_seq);
+    else if (s->attach_seq == e->attach_seq) /* otherwise its client has returned since */
+        apply_to_session(st, s, kind);
 }
 
 /* A push can be lost, so the leader reminds the owners of queues without an acknowledgement since

@@ -11,9 +11,7 @@
  * Messages are opaque bytes here. */
 #include "base/hash.h"
 #include "base/mem.h"
-#include "inbox/session_priv.h"
 #include "inbox/expiry_priv.h"
-#include "inbox/group_priv.h"
 
 #define ROW_OVERHEAD 64u /* bytes on disk for a message besides its own */
 
@@ -115,10 +113,7 @@ void inbox_live_free(struct inbox_live *l)
     mem_free(l->note);
     inbox_segments_free(l->segments);
     inbox_dedup_free(l->dedup);
-    inbox_group_free(l->group);
     mem_free(l->seen);
-    for (size_t i = 0; i < l->inbound_count; i++)
-        mem_free(l->inbound[i].assigned.p);
     mem_free(l->inbound);
     mem_free(l);
 }
@@ -346,9 +341,7 @@ void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(counters_row, acked), s->acked);
     inbox_put_u64(v, INBOX_TAG(counters_row, next), s->next);
     inbox_put_u64(v, INBOX_TAG(counters_row, qos0_acked), s->qos0_acked);

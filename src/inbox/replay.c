@@ -70,9 +70,7 @@ void inbox_replay_set(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         return;
     }
     inbox_replay_load(s, filter, position);
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_str(v, INBOX_TAG(replay_row, position), position);
     range_out_put(st->out, replay_key(st->m, s, filter), buf_str(v));
 }

@@ -98,6 +98,9 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     s->tenant->stat.sessions -= inbox_session_group(s) == NULL;
     s->tenant->stat.subs -= s->sub_count;
     inbox_queue_count_usage(m, s, UINT64_MAX);
+    inbox_group_free(inbox_session_group(s));
+    for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
+        mem_free(s->live->inbound[i].assigned.p);
     inbox_live_free(s->live);
     mem_free(s->will);
     mem_free(s->presence);

@@ -96,9 +96,7 @@ struct buf *inbox_row_begin(struct inbox_apply_ctx *st)
 /* Writes the row 'm': identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(meta_row, incarnation), s->incarnation);
     inbox_put_u64(v, INBOX_TAG(meta_row, attach_seq), s->attach_seq);
     inbox_put_u64(v, INBOX_TAG(meta_row, expiry_sec), s->expiry_sec);
