@@ -42,7 +42,7 @@ static void end_former_will(struct inbox_apply_ctx *st, struct inbox_session *s)
         inbox_session_drop_will(st, s);
 }
 
-/* Stores the will of an attach command, if it has one, in the session and in its row 'w'. */
+/* Stores the will of an attach command, if it has one, in the session and in its row WILL. */
 static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
                        const struct inbox_attach_command *f)
 {
@@ -53,7 +53,7 @@ static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(will_row, delay_sec), s->will->delay_sec);
     inbox_put_str(v, INBOX_TAG(will_row, message), will);
-    range_out_put(st->out, inbox_row_key(st->m, s, 'w'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_WILL), buf_str(v));
 }
 
 /* Writes all that a connection needs to resume the session: the counters of the queues, the phases
@@ -172,7 +172,7 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     inbox_attach_reply_put(m, &st->out->reply, s, is_present, &old);
     s->sent = 0; /* unknown until the owner reports it, because the owner may die */
     inbox_session_write(st, s);
-    range_out_put(st->out, inbox_row_key(m, s, 'i'), f.user);
+    range_out_put(st->out, inbox_row_key(m, s, INBOX_ROW_USER), f.user);
     write_will(st, s, &f);
     inbox_presence_begin(st, s, f.presence);
 }

@@ -2,13 +2,13 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * The backlog is the end of the queue, behind the items that format 1 keeps in memory (queue.c).
- * Its rows 't' are not loaded, except the last one, which gives the end of the queue.
+ * Its rows BACKLOG are not loaded, except the last one, which gives the end of the queue.
  *
  * 1. The offset of a message is the number of bytes up to its end, counted from the time when the
  *    backlog was last empty. A commit names the offset of its last message, so the machine knows the
  *    size of the backlog without knowing the size of any message. The offsets of a named queue never
  *    begin again.
- * 2. A message has a note, in memory and in a row 'n', only if it refers to a shared message or has
+ * 2. A message has a note, in memory and in a row NOTE, only if it refers to a shared message or has
  *    a phase. Notes are ordered by seq. */
 #include "base/mem.h"
 #include "inbox/expiry_priv.h"
@@ -18,7 +18,7 @@
 
 struct str inbox_backlog_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq)
 {
-    (void)inbox_row_key_seq(m, s, 't', s->incarnation);
+    (void)inbox_row_key_seq(m, s, INBOX_ROW_BACKLOG, s->incarnation);
     buf_put_u64(&m->key, seq);
     return buf_str(&m->key);
 }
@@ -57,7 +57,7 @@ static void note_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     if (note->shared != NULL)
         inbox_put_str(v, INBOX_TAG(message_row, shared),
                       str_view(note->shared->id, INBOX_SHARED_ID_LEN));
-    struct str key = inbox_row_key_seq(st->m, s, 'n', note->seq);
+    struct str key = inbox_row_key_seq(st->m, s, INBOX_ROW_NOTE, note->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
     else
@@ -134,7 +134,7 @@ void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uin
     struct inbox_live *l = s->live;
     size_t first = inbox_note_position(l, from), end = first;
     for (; end < l->note_count && l->note[end].seq < to; end++) {
-        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'n', l->note[end].seq));
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_NOTE, l->note[end].seq));
         inbox_shared_unref(st, l, l->note[end].shared);
     }
     if (end > first)

@@ -1,7 +1,7 @@
 /* Recognises a QoS 2 message or a will that a queue has stored before, however long the queue is.
  * SPDX-License-Identifier: Apache-2.0
  *
- * A queue remembers the exchanges of each publisher from its floor on, each in a row 'e'. So its
+ * A queue remembers the exchanges of each publisher from its floor on, each in a row SEEN. So its
  * memory depends on the exchanges in progress, not on the stored messages.
  *
  * 1. The exchanges of a publisher are in ascending order, and none is below its floor.
@@ -99,7 +99,7 @@ static struct exchange *exchange_new(struct inbox_live *l, const struct inbox_se
 static struct str exchange_key(struct inbox_machine *m, const struct inbox_session *s,
                                const struct exchange *x)
 {
-    (void)inbox_row_key_seq(m, s, 'e', x->publisher->id);
+    (void)inbox_row_key_seq(m, s, INBOX_ROW_SEEN, x->publisher->id);
     buf_put_u64(&m->key, x->number);
     return buf_str(&m->key);
 }

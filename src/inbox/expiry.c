@@ -114,7 +114,7 @@ static void expire_qos0(struct run *run)
     for (size_t i = 0; i < ring->count; i++) {
         struct inbox_item *item = inbox_ring_at(ring, i);
         if (check_due(run, item->expires_ms))
-            inbox_item_drop_message(run->st, run->s, item, 'z', item->seq);
+            inbox_item_drop_message(run->st, run->s, item, INBOX_ROW_QOS0, item->seq);
         else
             *inbox_ring_at(ring, left++) = *item;
     }

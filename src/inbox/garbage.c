@@ -2,7 +2,7 @@
  * command never blocks the event loop.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. A row 'G' names the rows 't' that are still to be deleted. It may outlive its session.
+ * 1. A row GARBAGE names the rows BACKLOG that are still to be deleted. It may outlive its session.
  * 2. No query reads these rows: they are below `acked`, or have the incarnation of an ended session.
  * 3. Deleting a row takes more time than delivering its message. So the steps also delete the rows of a
  *    queue that drains fast, mostly after it is empty. */
@@ -18,7 +18,7 @@
 #define FAST_COMMIT_ROWS 64u
 #define SMALL_ROW_BYTES 1024u
 #define LONG_QUEUE_ROWS 16384u
-#define JOINED_ROWS_MAX 65536u /* a larger row 'G' keeps its key, so that a step finds it */
+#define JOINED_ROWS_MAX 65536u /* a larger row GARBAGE keeps its key, so that a step finds it */
 #define DRAIN_PAUSE_MS 100u    /* between two steps while a queue drains fast */
 #define DRAINED_MS 500u        /* without a fast commit: the drain has ended */
 #define YIELD_MS 60000u        /* the steps are slow for at most this time */
@@ -30,7 +30,7 @@
 struct inbox_garbage {
     uint64_t from;
     size_t key_len;
-    char key[]; /* of the row 'G' */
+    char key[]; /* of the row GARBAGE */
 };
 
 static struct str key_of(const struct inbox_garbage *g)
@@ -49,10 +49,10 @@ static bool garbage_eq(const void *item, const void *key)
     return str_eq(key_of(item), *(const struct str *)key);
 }
 
-/* Deletes rows 't'. `key` is that of any row 't' or 'G' of the same incarnation. */
+/* Deletes rows BACKLOG. `key` is that of any row BACKLOG or GARBAGE of the same incarnation. */
 static void delete_rows(struct inbox_apply_ctx *st, struct buf *key, uint64_t from, uint64_t to)
 {
-    key->p[key->n - SUFFIX_LEN] = 't';
+    key->p[key->n - SUFFIX_LEN] = INBOX_ROW_BACKLOG;
     for (uint64_t seq = from; seq < to; seq++) {
         key->n -= SEQ_LEN;
         buf_put_u64(key, seq);
@@ -90,11 +90,11 @@ static void garbage_remove(struct inbox_apply_ctx *st, struct inbox_garbage *g)
     mem_free(g);
 }
 
-/* Returns the key of the row 'G' that ends at this seq. */
+/* Returns the key of the row GARBAGE that ends at this seq. */
 static struct str garbage_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t end)
 {
     (void)inbox_backlog_key(m, s, end);
-    m->key.p[m->key.n - SUFFIX_LEN] = 'G';
+    m->key.p[m->key.n - SUFFIX_LEN] = INBOX_ROW_GARBAGE;
     return buf_str(&m->key);
 }
 
@@ -138,7 +138,7 @@ static uint64_t put_step(struct buf *out, const struct inbox_garbage *g, uint64_
     return count;
 }
 
-/* The list has the key of a row 'G' and a number of rows in each element. The smallest key comes first,
+/* The list has the key of a row GARBAGE and a number of rows in each element. The smallest key comes first,
  * as the engine removes neighbouring rows faster. */
 void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf *out_command)
 {

@@ -117,7 +117,7 @@ static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
     size_t kept = 0;
     list_each (&member->leases, it)
         return_for_repeat(st, s, inbox_lease_of_member(it));
-    range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq));
+    range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_MEMBER, member->attach_seq));
     for (size_t i = 0; i < g->member_count; i++)
         if (g->member[i] != member)
             g->member[kept++] = g->member[i];
@@ -398,13 +398,14 @@ void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s
     inbox_recent_clear(&st->m->recent);
     for (size_t i = 0; i < g->member_count; i++) {
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
-        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'u', g->member[i]->attach_seq));
+        range_out_del(st->out,
+                      inbox_row_key_seq(st->m, s, INBOX_ROW_MEMBER, g->member[i]->attach_seq));
     }
     for (size_t i = 0; i < g->lane_count; i++)
         if (g->lane[i].next != ((uint64_t)i << INBOX_LANE_SHIFT | 1))
-            range_out_del(st->out, inbox_row_key_seq(st->m, s, 'c', i));
+            range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_LANE, i));
     if (g->named == NULL)
         return;
-    range_out_del(st->out, inbox_row_key(st->m, s, 'j'));
-    range_out_del(st->out, inbox_row_key(st->m, s, 'o'));
+    range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_NAMED));
+    range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_OPTIONS));
 }

@@ -134,8 +134,9 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
                        const struct inbox_lease *l, bool is_new);
 /* Writes the lanes with is_dirty. */
 void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* Loads a row 'c', 'l' or 'u', or one of a named queue. */
-void inbox_group_load(struct inbox_group *g, char letter, uint64_t number, struct str fields);
+/* Loads a row LANE, LEASE or MEMBER, or one of a named queue. */
+void inbox_group_load(struct inbox_group *g, enum inbox_row letter, uint64_t number,
+                      struct str fields);
 void inbox_group_loaded(struct inbox_group *g);
 uint64_t inbox_group_hash(const struct inbox_group *g);
 void inbox_group_check(const struct inbox_group *g);

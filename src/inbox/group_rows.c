@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * A new message or lease writes only its own row. Loading takes the end of a lane from its last row
- * 't', and the positions of lanes and members from the rows 'l'. So the row of a lane or member is
+ * BACKLOG, and the positions of lanes and members from the rows LEASE. So the row of a lane or member is
  * written when a lease ends. */
 #include <stdlib.h>
 
@@ -97,7 +97,8 @@ void inbox_member_write(struct inbox_apply_ctx *st, const struct inbox_session *
     inbox_put_u64(v, INBOX_TAG(member_row, last_number), member->last_number);
     inbox_put_u64(v, INBOX_TAG(member_row, is_stopped), member->is_stopped);
     inbox_put_u64(v, INBOX_TAG(member_row, role), member->role);
-    range_out_put(st->out, inbox_row_key_seq(st->m, s, 'u', member->attach_seq), buf_str(v));
+    range_out_put(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_MEMBER, member->attach_seq),
+                  buf_str(v));
 }
 
 /* Replaces the contents of b. */
@@ -125,7 +126,7 @@ void inbox_lease_write(struct inbox_apply_ctx *st, const struct inbox_session *s
     inbox_put_str(v, INBOX_TAG(lease_row, label), buf_str(&l->label));
     inbox_put_u64(v, INBOX_TAG(lease_row, due_ms), l->due_ms);
     inbox_put_u64(v, INBOX_TAG(lease_row, is_denied), l->is_denied);
-    struct str key = inbox_row_key_seq(st->m, s, 'l', l->seq);
+    struct str key = inbox_row_key_seq(st->m, s, INBOX_ROW_LEASE, l->seq);
     if (is_new)
         range_out_put_new(st->out, key, buf_str(v));
     else
@@ -144,7 +145,7 @@ void inbox_lanes_write(struct inbox_apply_ctx *st, struct inbox_session *s)
         inbox_put_u64(v, INBOX_TAG(lane_row, taken), lane->taken);
         inbox_put_u64(v, INBOX_TAG(lane_row, next), lane->next);
         inbox_put_u64(v, INBOX_TAG(lane_row, has_qos0), lane->has_qos0);
-        range_out_put(st->out, inbox_row_key_seq(st->m, s, 'c', i), buf_str(v));
+        range_out_put(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_LANE, i), buf_str(v));
     }
 }
 
@@ -174,16 +175,17 @@ static void lease_load(struct inbox_group *g, uint64_t number, struct str fields
         inbox_lane_of(g, number)->taken = number + 1;
 }
 
-void inbox_group_load(struct inbox_group *g, char letter, uint64_t number, struct str fields)
+void inbox_group_load(struct inbox_group *g, enum inbox_row letter, uint64_t number,
+                      struct str fields)
 {
-    if (letter == 'c' && number < g->lane_count) {
+    if (letter == INBOX_ROW_LANE && number < g->lane_count) {
         const struct inbox_lane_row f = inbox_lane_row_of(fields);
         g->lane[number].taken = f.taken;
         g->lane[number].next = f.next;
         g->lane[number].has_qos0 = f.has_qos0 != 0;
-    } else if (letter == 'l') {
+    } else if (letter == INBOX_ROW_LEASE) {
         lease_load(g, number, fields);
-    } else if (letter == 'u') {
+    } else if (letter == INBOX_ROW_MEMBER) {
         const struct inbox_member_row f = inbox_member_row_of(fields);
         struct inbox_member *member = inbox_member_new(g, number, &f);
         member->last_number = f.last_number;

@@ -36,7 +36,7 @@ static struct inbox_inbound *inbound_find(const struct inbox_session *s, uint64_
 static struct str inbound_key(struct inbox_apply_ctx *st, const struct inbox_session *s,
                               uint16_t packet_id)
 {
-    (void)inbox_row_key(st->m, s, 'r');
+    (void)inbox_row_key(st->m, s, INBOX_ROW_INBOUND);
     buf_put_u16(&st->m->key, packet_id);
     return buf_str(&st->m->key);
 }
@@ -165,7 +165,7 @@ void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
             v->n = 0;
             codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
             inbox_put_u64(v, INBOX_TAG(inbound_row, exchange), s->exchange_next);
-            range_out_put(st->out, inbox_row_key(st->m, s, 'x'), buf_str(v));
+            range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
         }
         mem_free(inbound->assigned.p);
         struct inbox_live *l = s->live;

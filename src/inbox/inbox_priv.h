@@ -82,7 +82,7 @@ struct inbox_machine {
     struct map sessions, tenants, owners, shared_messages, wills, garbage;
     const struct inbox_conf *conf;   /* may be NULL */
     uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
-    /* Not replicated (garbage.c): the time of the next step, when the first of the present rows 'G' was
+    /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
     struct heap due, retry;    /* sessions by will or expiry time; pending wills by next attempt */
@@ -118,9 +118,40 @@ struct inbox_element {
 #define INBOX_FETCH_HAS_LEASES 0x80u /* in place of INBOX_OK: leases follow the keys of the scan */
 #define INBOX_PUSH_HAS_OFFSET 0xFFu  /* in a push, in place of the QoS: an offset comes first */
 
+/* The kinds of rows, in the order of their keys, with what follows the letter. */
+enum inbox_row {
+    INBOX_ROW_SHARED,             /* a shared message has no session and no letter */
+    INBOX_ROW_GARBAGE = 'G',      /* incarnation, seq: rows of a backlog that are to be deleted */
+    INBOX_ROW_PENDING_WILL = 'W', /* id */
+    INBOX_ROW_SEGMENT = 'a',      /* seq; also a gap */
+    INBOX_ROW_LANE = 'c',         /* lane */
+    INBOX_ROW_OLD_SEEN = 'd',     /* format 1: the exchanges that were stored */
+    INBOX_ROW_SEEN = 'e',         /* publisher, exchange */
+    INBOX_ROW_MARK = 'h',         /* seq; of a named queue (kept.c) */
+    INBOX_ROW_USER = 'i',
+    INBOX_ROW_NAMED = 'j',       /* the counters of a named queue */
+    INBOX_ROW_COUNTERS = 'k',    /* of the queues */
+    INBOX_ROW_LEASE = 'l',       /* seq */
+    INBOX_ROW_META = 'm',        /* identity, owner, limits */
+    INBOX_ROW_NOTE = 'n',        /* seq */
+    INBOX_ROW_OPTIONS = 'o',     /* of a named queue */
+    INBOX_ROW_OLD_PHASE = 'p',   /* seq; format 1: it replaces the message */
+    INBOX_ROW_OLD_MESSAGE = 'q', /* seq; format 1: a message of QoS 1 or 2 */
+    INBOX_ROW_INBOUND = 'r',     /* packet identifier: an exchange of QoS 2 */
+    INBOX_ROW_SUB = 's',         /* filter */
+    INBOX_ROW_BACKLOG = 't',     /* incarnation, seq: a message */
+    INBOX_ROW_MEMBER = 'u',      /* attach_seq */
+    INBOX_ROW_PRESENCE = 'v',
+    INBOX_ROW_WILL = 'w',
+    INBOX_ROW_EXCHANGE = 'x', /* the next number */
+    INBOX_ROW_REPLAY = 'y',   /* filter */
+    INBOX_ROW_QOS0 = 'z',     /* seq: a message */
+    INBOX_ROW_END,
+};
+
 struct row_key {
     struct str tenant, client;
-    char letter;     /* 0: a shared message */
+    enum inbox_row letter;
     struct str rest; /* the rest of the key */
 };
 
@@ -160,26 +191,13 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
 /* key.c */
 must_use bool inbox_key_decode(struct str key, struct row_key *out);
 void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket, struct str id);
-/* The key of a row of a session. The letter is the kind of the row:
- *
- *   G incarnation seq     rows t to be deleted      p seq     format 1: the phase that replaces q
- *   W id                  a pending will            q seq     format 1: a message of QoS 1 or 2
- *   c lane                the positions of a lane   r packet  an inbound QoS 2 exchange
- *   d                     format 1: exchanges seen  s filter  a subscription
- *   e publisher exchange  an exchange seen          t incarnation seq  a message of the backlog
- *   i                     the user name             u attach_seq  a member of a group
- *   k                     the counters of queues    w         the will
- *   l seq                 a lease                   x         the next exchange number
- *   m                     identity, owner, limits   y filter  the position of a replay
- *   n seq                 the note of a row t       z seq     a queued QoS 0 message
- *   v                     the presence of the owner a seq     a segment or gap
- *
- * A named queue also has 'o', its options; 'j', its counters; and 'h' seq, a mark (kept.c). */
-void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter);
+/* The key of a row of a session. */
+void inbox_key_row(struct buf *out, struct str tenant, struct str client, enum inbox_row letter);
 /* These build a key in the buffer of the machine, which is valid until the next call. */
-struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter);
-struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session *s, char letter,
-                             uint64_t seq);
+struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s,
+                         enum inbox_row letter);
+struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session *s,
+                             enum inbox_row letter, uint64_t seq);
 /* Ends a query that reads these spans of messages, encoded as in range_scan.more. */
 int inbox_scan_spans(struct str spans, struct range_scan *scan);
 

@@ -106,10 +106,10 @@ static struct inbox_shared_message *shared_ensure(struct insert *insert,
     return insert->shared;
 }
 
-/* Writes the row of a queued message: 'q' for QoS 1 and 2, 'z' for QoS 0. It has the message itself
+/* Writes the row of a queued message: OLD_MESSAGE for QoS 1 and 2, QOS0 for QoS 0. It has the message itself
  * or the id of a shared one. */
 static void item_write(struct insert *insert, const struct inbox_session *s,
-                       const struct inbox_item *item, char letter, uint64_t seq,
+                       const struct inbox_item *item, enum inbox_row letter, uint64_t seq,
                        const struct inbox_receiver *r)
 {
     struct buf *v = &insert->st->m->value;
@@ -118,7 +118,7 @@ static void item_write(struct insert *insert, const struct inbox_session *s,
     size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);
-    if (letter == 'z') {
+    if (letter == INBOX_ROW_QOS0) {
         inbox_put_u64(v, INBOX_TAG(message_row, expires_ms), item->expires_ms);
     } else {
         inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
@@ -135,15 +135,15 @@ static void item_write(struct insert *insert, const struct inbox_session *s,
 }
 
 /* Appends the current message to a queue of the session, and writes its row. Only the QoS 1 and 2
- * queue (letter 'q') records the exchange, to detect duplicates. */
+ * queue (letter OLD_MESSAGE) records the exchange, to detect duplicates. */
 static void item_store(struct insert *insert, struct inbox_session *s, struct inbox_ring *ring,
-                       char letter, uint64_t seq, const struct inbox_receiver *r)
+                       enum inbox_row letter, uint64_t seq, const struct inbox_receiver *r)
 {
     struct inbox_item *item = inbox_ring_push(ring);
     item->size = (uint32_t)insert->message.n;
     item->shared = shared_ensure(insert, s->tenant);
     inbox_shared_ref(s->live, item->shared);
-    if (letter == 'q') {
+    if (letter == INBOX_ROW_OLD_MESSAGE) {
         item->publisher = insert->fields.publisher;
         item->exchange = insert->fields.exchange;
         item->floor = insert->fields.floor;
@@ -338,7 +338,7 @@ static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
         return INBOX_E_DROPPED;
     }
     uint64_t seq = s->qos0_next++;
-    item_store(insert, s, &l->qos0, 'z', seq, r);
+    item_store(insert, s, &l->qos0, INBOX_ROW_QOS0, seq, r);
     /* with its number in the queue: the owner sees the gap and fetches the older messages */
     if (s->owner_entry != NULL)
         add_to_push(insert, s, seq, /*offset=*/0, r);
@@ -388,7 +388,7 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     if (is_long(insert, s))
         offset = backlog_store(insert, s, seq, r);
     else
-        item_store(insert, s, &inbox_live_ensure(s)->queue, 'q', s->next++, r);
+        item_store(insert, s, &inbox_live_ensure(s)->queue, INBOX_ROW_OLD_MESSAGE, s->next++, r);
     plan_expiry(insert, s, seq, r->qos);
     if (s->owner_entry == NULL)
         return INBOX_OK;

@@ -13,7 +13,7 @@ static void marks_remove(struct inbox_apply_ctx *st, struct inbox_session *s, si
 {
     struct inbox_named *n = inbox_session_named(s);
     for (size_t i = from; i < to; i++)
-        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'h', n->mark[i].seq));
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_MARK, n->mark[i].seq));
     if (to > from)
         memmove(n->mark + from, n->mark + to, (n->mark_count - to) * sizeof *n->mark);
     n->mark_count -= to - from;
@@ -76,7 +76,7 @@ static void mark_add(struct inbox_apply_ctx *st, struct inbox_session *s)
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(mark_row, offset), mark.offset);
     inbox_put_u64(v, INBOX_TAG(mark_row, ms), mark.ms);
-    range_out_put(st->out, inbox_row_key_seq(st->m, s, 'h', mark.seq), buf_str(v));
+    range_out_put(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_MARK, mark.seq), buf_str(v));
 }
 
 void inbox_kept_update(struct inbox_apply_ctx *st, struct inbox_session *s)
@@ -152,7 +152,7 @@ static uint64_t rewind_to(struct inbox_apply_ctx *st, struct inbox_session *s, u
         struct inbox_lease *l = inbox_lease_of_lane(it);
         if (l->seq < seq)
             continue;
-        range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
+        range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_LEASE, l->seq));
         inbox_lease_free(lane, l);
         count--;
     }

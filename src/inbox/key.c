@@ -18,7 +18,7 @@ void inbox_key(struct buf *out, struct str tenant, struct str client)
     buf_put_u8(out, 0);
 }
 
-void inbox_key_row(struct buf *out, struct str tenant, struct str client, char letter)
+void inbox_key_row(struct buf *out, struct str tenant, struct str client, enum inbox_row letter)
 {
     inbox_key(out, tenant, client);
     buf_put_u8(out, (uint8_t)letter);
@@ -32,7 +32,8 @@ void inbox_key_shared(struct buf *out, struct str tenant, uint8_t shared_bucket,
     buf_put_str(out, id);
 }
 
-struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s, char letter)
+struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s,
+                         enum inbox_row letter)
 {
     /* as inbox_key_row, but without hashing the client: each message needs several keys */
     size_t tenant_len = s->tenant->len;
@@ -48,8 +49,8 @@ struct str inbox_row_key(struct inbox_machine *m, const struct inbox_session *s,
     return buf_str(&m->key);
 }
 
-struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session *s, char letter,
-                             uint64_t seq)
+struct str inbox_row_key_seq(struct inbox_machine *m, const struct inbox_session *s,
+                             enum inbox_row letter, uint64_t seq)
 {
     (void)inbox_row_key(m, s, letter);
     buf_put_u64(&m->key, seq);
@@ -69,11 +70,11 @@ bool inbox_key_decode(struct str key, struct row_key *out)
     if (nul == NULL || out->tenant.n > UINT16_MAX || nul - from > UINT16_MAX)
         return false;
     out->client = str_view(from, (size_t)(nul - from));
-    out->letter = 0;
+    out->letter = INBOX_ROW_SHARED;
     if (out->client.n > 0) {
         if (++nul == end)
             return false;
-        out->letter = *nul;
+        out->letter = (uint8_t)*nul;
     }
     out->rest = str_view(nul + 1, (size_t)(end - nul - 1));
     return true;

@@ -125,7 +125,7 @@ uint64_t inbox_kept_mark_ms(const struct inbox_session *s);
 uint64_t inbox_kept_trim_ms(const struct inbox_named *n);
 
 /* recent.c */
-/* Keeps the value of a new row 't' if a member may soon fetch it. */
+/* Keeps the value of a new row BACKLOG if a member may soon fetch it. */
 void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
                       struct str value);
 /* Empty: there is no copy. */

@@ -283,7 +283,7 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
 {
     const struct inbox_named *named = inbox_session_named(s);
     struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
-    range_out_del(st->out, inbox_row_key_seq(st->m, s, 'l', l->seq));
+    range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_LEASE, l->seq));
     inbox_recent_remove(&st->m->recent, s->live->group, l->seq);
     if (l->seq != run->to || inbox_kept_has(named, l->seq) != inbox_kept_has(named, run->from)) {
         inbox_run_end(st, s, run);

@@ -2,8 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Rows come in the order of their keys: the shared messages of a bucket before its sessions; for each
- * session in the order of their letters. So the counters in 'k' are known before the queued
- * messages, and each message extends its queue. Of the rows 't', the last one is enough. Rows
+ * session in the order of their letters. So the counters in COUNTERS are known before the queued
+ * messages, and each message extends its queue. Of the rows BACKLOG, the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
 #include "base/mem.h"
 #include "inbox/expiry_priv.h"
@@ -16,7 +16,7 @@ static uint64_t seq_decode(struct str rest)
     return codec_cursor_u64(&c);
 }
 
-/* Loads the row 'm': identity, owner and limits of a session. */
+/* Loads the row META: identity, owner and limits of a session. */
 static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct str fields)
 {
     const struct inbox_meta_row f = inbox_meta_row_of(fields);
@@ -37,22 +37,22 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
         inbox_session_set_owner(m, s, &owner);
 }
 
-/* Loads one entry of a queue: a QoS 1 or 2 message ('q'), the phase that has replaced one ('p'), or
- * a QoS 0 message ('z'). Rows 'p' come before rows 'q', so the queue may get gaps that are filled
+/* Loads one entry of a queue: a QoS 1 or 2 message (OLD_MESSAGE), the phase that has replaced one (OLD_PHASE), or
+ * a QoS 0 message (QOS0). Rows OLD_PHASE come before rows OLD_MESSAGE, so the queue may get gaps that are filled
  * later. */
 static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
                       struct str fields)
 {
     const struct inbox_message_row f = inbox_message_row_of(fields);
     uint64_t seq = seq_decode(r->rest);
-    bool is_qos0 = r->letter == 'z';
+    bool is_qos0 = r->letter == INBOX_ROW_QOS0;
     uint64_t *acked = is_qos0 ? &s->qos0_acked : &s->acked,
              *next = is_qos0 ? &s->qos0_next : &s->next;
     struct inbox_ring *ring = &inbox_live_ensure(s)->queue;
     if (is_qos0) {
         ring = &s->live->qos0;
         if (ring->count == 0 &&
-            seq > *acked) /* older messages may have been dropped since 'k' was written */
+            seq > *acked) /* older messages may have been dropped since COUNTERS was written */
             *acked = seq - 1;
     }
     uint64_t position = is_qos0 ? ring->count + 1 : seq - *acked;
@@ -71,7 +71,7 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
         item->exchange = f.exchange;
         item->floor = f.floor;
     }
-    if (r->letter == 'p') {
+    if (r->letter == INBOX_ROW_OLD_PHASE) {
         item->phase = (uint8_t)f.phase;
         return;
     }
@@ -81,14 +81,15 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     s->live->item_bytes += item->size;
 }
 
-/* The rows 't' of one incarnation are a run. */
+/* The rows BACKLOG of one incarnation are a run. */
 size_t inbox_run_prefix(struct str key)
 {
     struct row_key r;
-    return inbox_key_decode(key, &r) && r.letter == 't' && r.rest.n == 16 ? key.n - 7 : 0;
+    return inbox_key_decode(key, &r) && r.letter == INBOX_ROW_BACKLOG && r.rest.n == 16 ? key.n - 7
+                                                                                        : 0;
 }
 
-/* Loads a row 't', which may be newer than the counters. Rows that wait for their deletion have
+/* Loads a row BACKLOG, which may be newer than the counters. Rows that wait for their deletion have
  * another incarnation or a lower seq. */
 static void load_backlog_end(struct inbox_session *s, const struct row_key *r, struct str fields)
 {
@@ -104,7 +105,7 @@ static void load_backlog_end(struct inbox_session *s, const struct row_key *r, s
         s->live->end_offset = f.offset;
 }
 
-/* Loads the row 'k'. */
+/* Loads the row COUNTERS. */
 static void load_counters(struct inbox_session *s, struct str fields)
 {
     const struct inbox_counters_row f = inbox_counters_row_of(fields);
@@ -120,7 +121,7 @@ static void load_counters(struct inbox_session *s, struct str fields)
     s->live->end_offset = f.end_offset;
 }
 
-/* Loads the row 'd': the exchanges that are remembered to detect duplicates. */
+/* Loads the row OLD_SEEN: the exchanges that are remembered to detect duplicates. */
 static void load_seen(struct inbox_session *s, struct str list)
 {
     struct codec_cursor c = codec_cursor_of(list);
@@ -137,7 +138,7 @@ static void load_seen(struct inbox_session *s, struct str list)
     }
 }
 
-/* Loads a row 'r': a QoS 2 message of the client whose PUBREL has not arrived. */
+/* Loads a row INBOUND: a QoS 2 message of the client whose PUBREL has not arrived. */
 static void load_inbound(struct inbox_session *s, const struct row_key *r, struct str fields)
 {
     const struct inbox_inbound_row f = inbox_inbound_row_of(fields);
@@ -154,52 +155,52 @@ static void load_inbound(struct inbox_session *s, const struct row_key *r, struc
 static void load_row(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
                      struct str fields)
 {
-    switch (r->letter) {
-    case 'm':
+    switch ((int)r->letter) {
+    case INBOX_ROW_META:
         load_meta(m, s, fields);
         break;
-    case 'k':
+    case INBOX_ROW_COUNTERS:
         load_counters(s, fields);
         break;
-    case 't':
+    case INBOX_ROW_BACKLOG:
         load_backlog_end(s, r, fields);
         break;
-    case 'a':
+    case INBOX_ROW_SEGMENT:
         inbox_segment_load(s, seq_decode(r->rest), fields);
         break;
-    case 'n':
+    case INBOX_ROW_NOTE:
         inbox_note_load(m, s, seq_decode(r->rest), fields);
         break;
-    case 'e':
+    case INBOX_ROW_SEEN:
         inbox_dedup_load(s, r->rest, fields);
         break;
-    case 'q':
-    case 'p':
-    case 'z':
+    case INBOX_ROW_OLD_MESSAGE:
+    case INBOX_ROW_OLD_PHASE:
+    case INBOX_ROW_QOS0:
         load_item(m, s, r, fields);
         break;
-    case 'd':
+    case INBOX_ROW_OLD_SEEN:
         load_seen(s, inbox_seen_row_of(fields).exchanges);
         break;
-    case 'r':
+    case INBOX_ROW_INBOUND:
         load_inbound(s, r, fields);
         break;
-    case 'x': /* next exchange number */
+    case INBOX_ROW_EXCHANGE: /* next exchange number */
         s->exchange_next = usec_max(s->exchange_next, inbox_inbound_row_of(fields).exchange);
         break;
-    case 's': {
+    case INBOX_ROW_SUB: {
         const struct inbox_sub_row f = inbox_sub_row_of(fields);
         if (r->rest.n > 0)
             inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f.options, (uint32_t)f.sub_id});
         break;
     }
-    case 'y':
+    case INBOX_ROW_REPLAY:
         inbox_replay_load(s, r->rest, inbox_replay_row_of(fields).position);
         break;
-    case 'v':
+    case INBOX_ROW_PRESENCE:
         inbox_presence_load(s, inbox_will_row_of(fields).message);
         break;
-    case 'w': {
+    case INBOX_ROW_WILL: {
         const struct inbox_will_row f = inbox_will_row_of(fields);
         mem_free(s->will);
         s->will = inbox_will_new((uint32_t)f.delay_sec, f.message);
@@ -211,7 +212,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     }
 }
 
-/* Adds one row to the machine: a shared message, a user name ('i'), a pending will ('W'), or
+/* Adds one row to the machine: a shared message, a user name (USER), a pending will (PENDING_WILL), or
  * another row of a session. The first row of a session creates it. */
 void inbox_load(void *arg, struct str key, struct str value)
 {
@@ -221,14 +222,14 @@ void inbox_load(void *arg, struct str key, struct str value)
     uint8_t kind;
     if (!inbox_key_decode(key, &r))
         return;
-    if (r.letter == 0) {
+    if (r.letter == INBOX_ROW_SHARED) {
         if (r.rest.n == INBOX_SHARED_ID_LEN)
             (void)inbox_shared_new(m, r.tenant, (uint8_t)key.p[r.tenant.n + 1], r.rest,
                                    (uint32_t)value.n);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, r.tenant, r.client);
-    if (r.letter == 'i') {
+    if (r.letter == INBOX_ROW_USER) {
         if (s == NULL)
             (void)inbox_session_new(m, r.tenant, r.client, value);
         else
@@ -237,16 +238,16 @@ void inbox_load(void *arg, struct str key, struct str value)
     }
     if (!inbox_record_check(value, &kind, &fields) || kind != INBOX_K_ROW)
         return;
-    if (r.letter == 'W') {
+    if (r.letter == INBOX_ROW_PENDING_WILL) {
         const struct inbox_pending_will_row will = inbox_pending_will_row_of(fields);
         if (r.rest.n == 8 &&
             inbox_pending_will_find(m, r.tenant, r.client, seq_decode(r.rest)) == NULL)
             (void)inbox_pending_will_new(m, r.tenant, &will, r.client, seq_decode(r.rest));
         return;
     }
-    if (r.letter == 'G')
+    if (r.letter == INBOX_ROW_GARBAGE)
         inbox_garbage_load(m, key, inbox_garbage_row_of(fields).from);
-    if (r.letter == 'G' || (r.letter == 't' && s == NULL))
+    if (r.letter == INBOX_ROW_GARBAGE || (r.letter == INBOX_ROW_BACKLOG && s == NULL))
         return; /* these rows may outlive their session */
     if (s == NULL)
         s = inbox_session_new(m, r.tenant, r.client, STR(""));

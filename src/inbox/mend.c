@@ -1,7 +1,7 @@
 /* Makes valid sessions of what a salvage can read.
  * SPDX-License-Identifier: Apache-2.0
  *
- * 1. A session whose holes are only among its rows 't' keeps all other rows.
+ * 1. A session whose holes are only among its rows BACKLOG keeps all other rows.
  * 2. Any other session with a hole is rebuilt: from the former machine if there is one, and otherwise from
  *    rows that may be outdated. It forgets its members, leases and exchanges, so a message may come twice.
  * 3. No readable message that waits is dropped, even if nothing else is left of its session. */
@@ -12,14 +12,14 @@
 
 struct mender {
     struct range_salvage *host;
-    struct inbox_apply_ctx st; /* its machine has the rows so far, except 't' */
+    struct inbox_apply_ctx st; /* its machine has the rows so far, except BACKLOG */
     struct range_out out;
     struct buf prefix; /* of the keys of the present session; empty: there is none */
     struct buf passed; /* the key behind the previous session */
     struct row_key name;
     struct buf held;    /* rows that need their session: keys and values with their lengths */
-    struct buf garbage; /* the incarnations of its rows 'G' */
-    bool is_declared;   /* its row 'm' is readable */
+    struct buf garbage; /* the incarnations of its rows GARBAGE */
+    bool is_declared;   /* its row META is readable */
     struct inbox_mended_queue queue;
 };
 
@@ -47,7 +47,7 @@ static void mender_free(void *mender)
 
 /* --- the beginning of a session */
 
-static struct str key_of(const struct mender *x, struct buf *out, char letter)
+static struct str key_of(const struct mender *x, struct buf *out, enum inbox_row letter)
 {
     out->n = 0;
     buf_put_str(out, buf_str(&x->prefix));
@@ -55,7 +55,7 @@ static struct str key_of(const struct mender *x, struct buf *out, char letter)
     return buf_str(out);
 }
 
-static bool has_hole(struct mender *x, char from, char to)
+static bool has_hole(struct mender *x, enum inbox_row from, enum inbox_row to)
 {
     return x->host->has_hole(x->host, key_of(x, &x->st.m->key, from),
                              key_of(x, &x->st.m->text, to));
@@ -73,16 +73,17 @@ static void pass_to(struct mender *x, struct str key)
 static void session_begin(struct mender *x, struct str tenant, struct str client)
 {
     x->prefix.n = x->held.n = x->garbage.n = 0;
-    inbox_key_row(&x->prefix, tenant, client, 'm');
+    inbox_key_row(&x->prefix, tenant, client, INBOX_ROW_META);
     must(inbox_key_decode(buf_str(&x->prefix), &x->name));
     x->prefix.n--;
     x->is_declared = false;
     pass_to(x, buf_str(&x->prefix));
-    (void)key_of(x, &x->passed, 'z' + 1);
-    x->queue =
-        (struct inbox_mended_queue){.host = x->host,
-                                    .st = &x->st,
-                                    .is_rebuilt = has_hole(x, 0, 't') || has_hole(x, 'u', 'z' + 1)};
+    (void)key_of(x, &x->passed, INBOX_ROW_END);
+    x->queue = (struct inbox_mended_queue){.host = x->host,
+                                           .st = &x->st,
+                                           .is_rebuilt =
+                                               has_hole(x, 0, INBOX_ROW_BACKLOG) ||
+                                               has_hole(x, INBOX_ROW_BACKLOG + 1, INBOX_ROW_END)};
 }
 
 static struct inbox_session *session_in(const struct mender *x, const struct inbox_machine *m)
@@ -117,8 +118,8 @@ static void queue_begin(struct mender *x, uint64_t incarnation)
     q->s = s;
     q->known = former != NULL ? former : s;
     /* A lost lease would hide its message, and so would the position from before a rewind. */
-    bool has_positions =
-        !is_other_life && (inbox_session_group(s) == NULL || !has_hole(x, 'c', 'm'));
+    bool has_positions = !is_other_life && (inbox_session_group(s) == NULL ||
+                                            !has_hole(x, INBOX_ROW_LANE, INBOX_ROW_META));
     q->trusts_positions = former != NULL || has_positions;
     inbox_mend_queue_begin(q);
 }
@@ -133,7 +134,7 @@ static void session_write(struct mender *x, struct inbox_session *s,
     struct inbox_sub sub;
     inbox_session_write(st, known);
     if (known->user_len > 0)
-        range_out_put(st->out, inbox_row_key(st->m, s, 'i'), inbox_session_user(known));
+        range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_USER), inbox_session_user(known));
     for (struct str rest = inbox_subs_encoded(known); inbox_sub_next(&rest, &sub);)
         inbox_sub_write(st, s, &sub);
     s->qos0_next = usec_max(s->qos0_next, known->qos0_next);
@@ -146,7 +147,7 @@ static void session_write(struct mender *x, struct inbox_session *s,
         inbox_put_u64(
             v, INBOX_TAG(inbound_row, exchange),
             usec_max(known->exchange_next, hlc_ms(x->host->hlc) * INBOX_EXCHANGES_PER_MS));
-        range_out_put(st->out, inbox_row_key(st->m, s, 'x'), buf_str(v));
+        range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_EXCHANGE), buf_str(v));
         return;
     }
     inbox_lanes_write(st, s);
@@ -204,7 +205,7 @@ static void session_end(struct mender *x)
 
 /* --- rows */
 
-/* Tells whether a row 't' belongs to the present life of the session. */
+/* Tells whether a row BACKLOG belongs to the present life of the session. */
 static bool is_current(const struct mender *x, struct str incarnation)
 {
     const struct inbox_session *s =
@@ -219,7 +220,7 @@ static bool is_current(const struct mender *x, struct str incarnation)
 static void message_take(struct mender *x, const struct row_key *r, struct str value)
 {
     struct str incarnation = str_view(r->rest.p, usec_until(sizeof(uint64_t), r->rest.n));
-    if (r->letter == 't' ? !is_current(x, incarnation) : !exists(x))
+    if (r->letter == INBOX_ROW_BACKLOG ? !is_current(x, incarnation) : !exists(x))
         return;
     if (x->queue.s == NULL)
         queue_begin(x, range_key_number(incarnation));
@@ -234,17 +235,17 @@ static void mender_row(void *mender, struct str key, struct str value)
         return;
     if (!str_has_prefix(key, buf_str(&x->prefix)))
         session_end(x);
-    if (x->prefix.n == 0 && r.letter != 0)
+    if (x->prefix.n == 0 && r.letter != INBOX_ROW_SHARED)
         session_begin(x, r.tenant, r.client);
-    bool is_rebuilt = r.letter != 0 && x->queue.is_rebuilt;
-    if (r.letter != 't')
+    bool is_rebuilt = r.letter != INBOX_ROW_SHARED && x->queue.is_rebuilt;
+    if (r.letter != INBOX_ROW_BACKLOG)
         inbox_load(x->st.m, key, value);
-    x->is_declared |= r.letter == 'm';
-    if (r.letter == 't' || (r.letter == 'q' && is_rebuilt)) {
+    x->is_declared |= r.letter == INBOX_ROW_META;
+    if (r.letter == INBOX_ROW_BACKLOG || (r.letter == INBOX_ROW_OLD_MESSAGE && is_rebuilt)) {
         message_take(x, &r, value);
-    } else if (!is_rebuilt || r.letter == 'W') {
+    } else if (!is_rebuilt || r.letter == INBOX_ROW_PENDING_WILL) {
         x->host->put(x->host, key, value);
-    } else if (r.letter == 'G') {
+    } else if (r.letter == INBOX_ROW_GARBAGE) {
         buf_put(&x->garbage, r.rest.p, usec_min(r.rest.n, sizeof(uint64_t)));
     } else if (strchr("vwyz", r.letter) != NULL) {
         buf_put_sized(&x->held, key);

@@ -33,7 +33,7 @@ static void note_put(struct inbox_mended_queue *q, uint64_t seq, struct str shar
     inbox_put_u64(v, INBOX_TAG(message_row, phase), phase);
     inbox_put_str(v, INBOX_TAG(message_row, shared), shared);
     if (phase != INBOX_PHASE_QUEUED || shared.n > 0)
-        q->host->put(q->host, inbox_row_key_seq(q->st->m, q->s, 'n', seq), buf_str(v));
+        q->host->put(q->host, inbox_row_key_seq(q->st->m, q->s, INBOX_ROW_NOTE, seq), buf_str(v));
 }
 
 /* Rows of format 1 have no offset, and a stand-in has not the size of its message. */

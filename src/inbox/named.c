@@ -29,7 +29,7 @@ void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_se
                                                .keep_sec = n->keep_sec,
                                                .is_single = n->is_single,
                                                .is_dropping = n->is_dropping});
-    range_out_put(st->out, inbox_row_key(st->m, s, 'o'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_OPTIONS), buf_str(v));
 }
 
 void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s)
@@ -40,25 +40,26 @@ void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_s
     inbox_put_u64(v, INBOX_TAG(named_row, dead_letters), n->dead_letters);
     inbox_put_u64(v, INBOX_TAG(named_row, kept_seq), n->kept_seq);
     inbox_put_u64(v, INBOX_TAG(named_row, kept_offset), n->kept_offset);
-    range_out_put(st->out, inbox_row_key(st->m, s, 'j'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_NAMED), buf_str(v));
 }
 
-void inbox_named_load(struct inbox_named *n, char letter, uint64_t number, struct str fields)
+void inbox_named_load(struct inbox_named *n, enum inbox_row letter, uint64_t number,
+                      struct str fields)
 {
-    if (letter == 'o') {
+    if (letter == INBOX_ROW_OPTIONS) {
         const struct inbox_options_row f = inbox_options_row_of(fields);
         str_set(&n->definition, f.definition);
         n->byte_max = f.byte_max;
         n->keep_sec = (uint32_t)f.keep_sec;
         n->is_single = f.flags & FLAG_SINGLE;
         n->is_dropping = f.flags & FLAG_DROPPING;
-    } else if (letter == 'j') {
+    } else if (letter == INBOX_ROW_NAMED) {
         const struct inbox_named_row f = inbox_named_row_of(fields);
         n->repeats = f.repeats;
         n->dead_letters = f.dead_letters;
         n->kept_seq = f.kept_seq;
         n->kept_offset = f.kept_offset;
-    } else if (letter == 'h') {
+    } else if (letter == INBOX_ROW_MARK) {
         const struct inbox_mark_row f = inbox_mark_row_of(fields);
         n->mark = mem_grow(n->mark, &n->mark_cap, n->mark_count + 1, sizeof *n->mark);
         n->mark[n->mark_count++] = (struct inbox_mark){number, f.offset, f.ms};
@@ -117,7 +118,7 @@ static void definition_replace(struct inbox_apply_ctx *st, struct inbox_session 
     inbox_group_remove_members(st, s);
     if (n->keep_sec == 0 || inbox_options_row_of(fields).keep_sec == 0)
         inbox_kept_restart(st, s, s->live->group->lane[0].taken);
-    inbox_named_load(n, 'o', 0, fields);
+    inbox_named_load(n, INBOX_ROW_OPTIONS, 0, fields);
     inbox_named_write_options(st, s);
     inbox_filters_replace(st, s, &f);
     inbox_group_changed(st, s);

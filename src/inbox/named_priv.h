@@ -23,11 +23,12 @@ struct inbox_need {
 struct inbox_session *inbox_named_of_command(struct inbox_apply_ctx *st,
                                              const struct inbox_ref *ref);
 void inbox_apply_declare(struct inbox_apply_ctx *st, struct str fields);
-/* These write the rows 'o' and 'j'. */
+/* These write the rows OPTIONS and NAMED. */
 void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_session *s);
-/* Loads a row 'h', 'j' or 'o'. */
-void inbox_named_load(struct inbox_named *n, char letter, uint64_t number, struct str fields);
+/* Loads a row MARK, NAMED or OPTIONS. */
+void inbox_named_load(struct inbox_named *n, enum inbox_row letter, uint64_t number,
+                      struct str fields);
 void inbox_named_free(struct inbox_named *n); /* accepts NULL */
 uint64_t inbox_named_hash(const struct inbox_named *n);
 /* Appends the fields of inbox_state.named. */

@@ -24,7 +24,7 @@ void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, s
     inbox_presence_load(s, presence);
     struct buf *v = inbox_row_begin(st);
     inbox_put_str(v, INBOX_TAG(will_row, message), presence);
-    range_out_put(st->out, inbox_row_key(st->m, s, 'v'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_PRESENCE), buf_str(v));
     inbox_pending_will_add(st, s, presence, STR(INBOX_EVENT_CONNECTED));
 }
 
@@ -33,6 +33,6 @@ void inbox_presence_end(struct inbox_apply_ctx *st, struct inbox_session *s, str
     if (s->presence == NULL)
         return;
     inbox_pending_will_add(st, s, presence_of(s), reason.n > 0 ? reason : STR("UNKNOWN"));
-    range_out_del(st->out, inbox_row_key(st->m, s, 'v'));
+    range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_PRESENCE));
     s->presence = mem_free(s->presence);
 }

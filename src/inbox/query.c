@@ -123,14 +123,14 @@ static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint
 struct selection {
     struct inbox_machine *m;
     const struct inbox_session *s;
-    char letter;
+    enum inbox_row letter;
     uint64_t left; /* further rows that the fetch may have */
     uint64_t end;  /* of the last span */
 };
 
 static void put_key(struct selection *rows, uint64_t seq)
 {
-    buf_put_sized(&rows->m->text, rows->letter == 't'
+    buf_put_sized(&rows->m->text, rows->letter == INBOX_ROW_BACKLOG
                                       ? inbox_backlog_key(rows->m, rows->s, seq)
                                       : inbox_row_key_seq(rows->m, rows->s, rows->letter, seq));
 }
@@ -197,7 +197,7 @@ static void select_items(struct selection *rows, bool is_qos0, uint64_t seq, uin
         bytes += item->size;
         if (bytes > byte_max && rows->end != 0)
             return;
-        rows->letter = is_qos0 ? 'z' : 'q';
+        rows->letter = is_qos0 ? INBOX_ROW_QOS0 : INBOX_ROW_OLD_MESSAGE;
         select_span(rows, item_seq, item_seq + 1);
     }
 }
@@ -233,7 +233,8 @@ static int query_fetch(struct inbox_machine *m, struct str fields, struct buf *r
     if (outcome == 0 && inbox_session_group(s) != NULL && f.ref.attach_seq != 0)
         return inbox_lease_query(m, s, &f, reply, scan);
     buf_put_u8(reply, outcome);
-    struct selection rows = {m, s, 't', scan->row_max > 0 ? scan->row_max : UINT32_MAX, 0};
+    struct selection rows = {m, s, INBOX_ROW_BACKLOG,
+                             scan->row_max > 0 ? scan->row_max : UINT32_MAX, 0};
     m->text.n = 0;
     if (outcome == 0 && s->live != NULL)
         select_rows(&rows, f.qos == 0, f.seq, byte_max);
@@ -314,9 +315,9 @@ static int query_state(struct inbox_machine *m, struct str fields, struct buf *r
     buf_put_varint(reply, v->n);
     buf_put_str(reply, buf_str(v));
     /* nodes of older versions read the user from its row */
-    (void)inbox_row_key(m, s, 'i');
+    (void)inbox_row_key(m, s, INBOX_ROW_USER);
     m->text.n = 0;
-    inbox_key_row(&m->text, tenant, client, 'i' + 1);
+    inbox_key_row(&m->text, tenant, client, INBOX_ROW_USER + 1);
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
     return request_scan(m, reply, scan);

@@ -3,8 +3,8 @@
  *
  * 1. The first messages after acked have an item if they were stored in format 1. The others are the
  * backlog (backlog.c). The QoS 0 queue has an item for each message.
- * 2. An item in the phase QUEUED has a row 'q' (for QoS 0 'z') and possibly a shared message. An item in
- * another phase has a row 'p', no size and no shared message.
+ * 2. An item in the phase QUEUED has a row OLD_MESSAGE (for QoS 0 QOS0) and possibly a shared message. An item in
+ * another phase has a row OLD_PHASE, no size and no shared message.
  * 3. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
  * the exchanges that have left the queue.
  *
@@ -174,7 +174,7 @@ uint64_t inbox_machine_kept_bytes(const void *m)
 /* Removes the row, the size and the shared message of an item. The item itself stays, to detect
  * duplicates. */
 void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
-                             struct inbox_item *item, char letter, uint64_t seq)
+                             struct inbox_item *item, enum inbox_row letter, uint64_t seq)
 {
     range_out_del(st->out, inbox_row_key_seq(st->m, s, letter, seq));
     s->live->item_bytes -= item->size;
@@ -222,13 +222,13 @@ static void seen_prune(struct inbox_live *l)
     memmove(l->seen, l->seen + first_kept, l->seen_count * sizeof *l->seen);
 }
 
-/* Writes the row 'd' with the exchanges that are remembered to detect duplicates, or deletes it. */
+/* Writes the row OLD_SEEN with the exchanges that are remembered to detect duplicates, or deletes it. */
 static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     struct inbox_machine *m = st->m;
     const struct inbox_live *l = s->live;
     if (l == NULL || l->seen_count == 0) {
-        range_out_del(st->out, inbox_row_key(m, s, 'd'));
+        range_out_del(st->out, inbox_row_key(m, s, INBOX_ROW_OLD_SEEN));
         return;
     }
     m->value.n = 0;
@@ -240,7 +240,7 @@ static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s
         buf_put_varint(&m->value, l->seen[i].floor);
     }
     codec_record_close(&m->value, opened);
-    range_out_put(st->out, inbox_row_key(m, s, 'd'), buf_str(&m->value));
+    range_out_put(st->out, inbox_row_key(m, s, INBOX_ROW_OLD_SEEN), buf_str(&m->value));
 }
 
 void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -256,20 +256,22 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_item *item = inbox_ring_at(&s->live->queue, 0);
     s->acked++;
-    inbox_item_drop_message(st, s, item, item->phase == INBOX_PHASE_QUEUED ? 'q' : 'p', s->acked);
+    inbox_item_drop_message(
+        st, s, item,
+        item->phase == INBOX_PHASE_QUEUED ? INBOX_ROW_OLD_MESSAGE : INBOX_ROW_OLD_PHASE, s->acked);
     inbox_ring_pop(&s->live->queue);
 }
 
 /* --- commit */
 
-/* Moves an item to a later phase. Its first phase replaces the row 'q' by a new row 'p'. */
+/* Moves an item to a later phase. Its first phase replaces the row OLD_MESSAGE by a new row OLD_PHASE. */
 static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_item *item,
                       uint64_t seq, uint8_t phase)
 {
     struct buf *v = &st->m->value;
     bool is_first = item->phase == INBOX_PHASE_QUEUED;
     if (is_first)
-        inbox_item_drop_message(st, s, item, 'q', seq);
+        inbox_item_drop_message(st, s, item, INBOX_ROW_OLD_MESSAGE, seq);
     item->phase = phase;
     v->n = 0;
     codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
@@ -277,7 +279,7 @@ static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struc
     inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
     inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
     inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
-    struct str key = inbox_row_key_seq(st->m, s, 'p', seq);
+    struct str key = inbox_row_key_seq(st->m, s, INBOX_ROW_OLD_PHASE, seq);
     if (is_first)
         range_out_put_new(st->out, key, buf_str(v));
     else
@@ -334,7 +336,7 @@ void inbox_qos0_update_acked(struct inbox_session *s)
 void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     s->qos0_acked++;
-    inbox_item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), 'z', s->qos0_acked);
+    inbox_item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), INBOX_ROW_QOS0, s->qos0_acked);
     inbox_ring_pop(&s->live->qos0);
     inbox_qos0_update_acked(s);
 }
@@ -353,7 +355,7 @@ void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session
     }
     if (inbox_session_segments(s) != NULL)
         inbox_put_u64(v, INBOX_TAG(counters_row, sent), s->live->segments->sent);
-    range_out_put(st->out, inbox_row_key(st->m, s, 'k'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_COUNTERS), buf_str(v));
 }
 
 /* Applies the acknowledgements of the client: removes finished messages and records the phases of

@@ -158,7 +158,7 @@ void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
 void inbox_ring_pop(struct inbox_ring *r);
 void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
-                             struct inbox_item *item, char letter, uint64_t seq);
+                             struct inbox_item *item, enum inbox_row letter, uint64_t seq);
 /* Moves s->qos0_acked up to the first queued message. */
 void inbox_qos0_update_acked(struct inbox_session *s);
 /* Drops the oldest QoS 0 message. */
@@ -190,7 +190,7 @@ void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
                         struct inbox_shared_message *shared);
 
 /* backlog.c */
-/* The key of a row 't', in the buffer of the machine. */
+/* The key of a row BACKLOG, in the buffer of the machine. */
 struct str inbox_backlog_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq);
 /* Tells whether a message of this size is worth another note. */
 bool inbox_backlog_may_share(const struct inbox_session *s, size_t size);
@@ -211,7 +211,7 @@ void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t 
                      struct str fields);
 
 /* garbage.c */
-/* Deletes the rows 't' of the messages [from, to), now or later. */
+/* Deletes the rows BACKLOG of the messages [from, to), now or later. */
 void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
                        uint64_t to, uint64_t bytes);
 /* The time of the next step in ms, or USEC_NEVER. */

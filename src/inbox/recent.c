@@ -6,7 +6,7 @@
  * So these fetches are answered from memory.
  *
  * 1. The copies are not replicated, and any of them may be missing.
- * 2. A row 't' never changes. No copy outlives its group in this machine. */
+ * 2. A row BACKLOG never changes. No copy outlives its group in this machine. */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/lanes_priv.h"

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * A replay begins in the command that stores its subscription, and ends with it at the latest. It has
- * one row 'y'. Its position is opaque here. */
+ * one row REPLAY. Its position is opaque here. */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queue_priv.h"
@@ -56,7 +56,7 @@ void inbox_replay_load(struct inbox_session *s, struct str filter, struct str po
 static struct str replay_key(struct inbox_machine *m, const struct inbox_session *s,
                              struct str filter)
 {
-    (void)inbox_row_key(m, s, 'y');
+    (void)inbox_row_key(m, s, INBOX_ROW_REPLAY);
     buf_put_str(&m->key, filter);
     return buf_str(&m->key);
 }

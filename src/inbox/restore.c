@@ -6,9 +6,9 @@
  *
  * 1. It has no owner, and an attach_seq that no connection had. Delayed commands are refused.
  * 2. Its exchange numbers are new, so receivers do not take its messages for duplicates.
- * 3. It has no open exchanges (rows 'r'). The client has probably ended them, and its next message
+ * 3. It has no open exchanges (rows INBOUND). The client has probably ended them, and its next message
  *    with such a packet identifier would count as a repetition.
- * 4. A shared subscription has no members (rows 'u'), so its leases return. It has a new
+ * 4. A shared subscription has no members (rows MEMBER), so its leases return. It has a new
  *    incarnation, as the inboxes of its members recognise repetitions by that and the seq.
  * 5. The cluster may have other ranges than the backup. So a shared message is written into the
  *    bucket of the first session in each range that refers to it. */
@@ -20,7 +20,7 @@ static uint64_t larger_of(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-/* The fields of the row 'm' that a restore removes or writes anew. */
+/* The fields of the row META that a restore removes or writes anew. */
 static bool is_replaced(uint32_t tag)
 {
     return tag == INBOX_T_NODE || tag == INBOX_T_EPOCH || tag == INBOX_T_SHARD ||
@@ -33,7 +33,7 @@ static uint64_t incarnation_of(const struct inbox_restore *restore, struct str c
     return inbox_is_group(client) ? hash_u64(old ^ restore->id) | 1 : old;
 }
 
-/* Copies the row 'm'. The session counts as disconnected since the restore. */
+/* Copies the row META. The session counts as disconnected since the restore. */
 static void meta_put(struct buf *out, struct str value, const struct inbox_restore *restore,
                      uint64_t old_attach_seq)
 {
@@ -59,7 +59,7 @@ static void meta_put(struct buf *out, struct str value, const struct inbox_resto
 static void exchange_put(struct inbox_restore *restore, const struct row_key *r, uint64_t old_next)
 {
     struct buf key = {0}, value = {0};
-    inbox_key_row(&key, r->tenant, r->client, 'x');
+    inbox_key_row(&key, r->tenant, r->client, INBOX_ROW_EXCHANGE);
     codec_record_begin(&value, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(&value, INBOX_TAG(inbound_row, exchange),
                   larger_of(old_next, hlc_ms(restore->hlc) * INBOX_EXCHANGES_PER_MS));
@@ -81,7 +81,7 @@ static void meta_restore(struct inbox_restore *restore, struct str key, struct s
         exchange_put(restore, r, 0); /* a session that has sent no QoS 2 message has no such row */
 }
 
-/* Copies a row 't' or 'G', whose key ends with an incarnation and a seq. */
+/* Copies a row BACKLOG or GARBAGE, whose key ends with an incarnation and a seq. */
 static void backlog_row_restore(struct inbox_restore *restore, struct str key, struct str value,
                                 const struct row_key *r)
 {
@@ -119,21 +119,23 @@ void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str
     struct str fields;
     uint8_t kind;
     bool is_known = inbox_key_decode(key, &r);
-    char letter = is_known ? r.letter : '\0';
-    if (letter == 'r' || letter == 'u' || letter == 'v')
+    enum inbox_row letter = is_known ? r.letter : '\0';
+    if (letter == INBOX_ROW_INBOUND || letter == INBOX_ROW_MEMBER || letter == INBOX_ROW_PRESENCE)
         return;
-    if ((letter == 'n' || letter == 'q' || letter == 'z') &&
+    if ((letter == INBOX_ROW_NOTE || letter == INBOX_ROW_OLD_MESSAGE || letter == INBOX_ROW_QOS0) &&
         inbox_record_check(value, &kind, &fields) && inbox_message_row_of(fields).shared.n > 0)
         shared_put(restore, &r, inbox_message_row_of(fields).shared);
     if (is_known && letter == '\0') {
         shared_keep(restore, &r, value);
-    } else if ((letter == 't' || letter == 'G') && inbox_is_group(r.client)) {
+    } else if ((letter == INBOX_ROW_BACKLOG || letter == INBOX_ROW_GARBAGE) &&
+               inbox_is_group(r.client)) {
         backlog_row_restore(restore, key, value, &r);
-    } else if (letter == 'm' && inbox_record_check(value, &kind, &fields)) {
+    } else if (letter == INBOX_ROW_META && inbox_record_check(value, &kind, &fields)) {
         meta_restore(restore, key, value, &r, fields);
-    } else if (letter == 'x' && inbox_record_check(value, &kind, &fields)) {
+    } else if (letter == INBOX_ROW_EXCHANGE && inbox_record_check(value, &kind, &fields)) {
         exchange_put(restore, &r, inbox_inbound_row_of(fields).exchange);
-    } else if (letter == 's' && r.rest.n > 0 && inbox_record_check(value, &kind, &fields)) {
+    } else if (letter == INBOX_ROW_SUB && r.rest.n > 0 &&
+               inbox_record_check(value, &kind, &fields)) {
         const struct inbox_sub_row f = inbox_sub_row_of(fields);
         struct inbox_sub sub = {r.rest, (uint8_t)f.options, (uint32_t)f.sub_id};
         restore->put(restore->arg, key, value);

@@ -1,4 +1,4 @@
-/* The segments and gaps of a backlog, in memory and in rows 'a'.
+/* The segments and gaps of a backlog, in memory and in rows SEGMENT.
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. The list of a lane has only messages that wait: those above `acked`, or from lane.taken on.
@@ -71,14 +71,14 @@ static void segment_write(struct inbox_apply_ctx *st, const struct inbox_session
     inbox_put_u64(v, INBOX_TAG(segment_row, qos0_count), x->qos0_count);
     inbox_put_u64(v, INBOX_TAG(segment_row, expires_ms), x->expires_ms);
     inbox_put_str(v, INBOX_TAG(segment_row, packed), x->packed);
-    (is_new ? range_out_put_new : range_out_put)(st->out, inbox_row_key_seq(st->m, s, 'a', x->id),
-                                                 buf_str(v));
+    (is_new ? range_out_put_new : range_out_put)(
+        st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_SEGMENT, x->id), buf_str(v));
 }
 
 static void segment_delete(struct inbox_apply_ctx *st, struct inbox_session *s,
                            struct inbox_segment *x)
 {
-    range_out_del(st->out, inbox_row_key_seq(st->m, s, 'a', x->id));
+    range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_SEGMENT, x->id));
     list_del(&x->link);
     s->live->segments->count--;
     mem_free(x);

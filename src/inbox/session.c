@@ -151,8 +151,8 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
     return missed;
 }
 
-/* Publishes the will and deletes all rows: subscriptions ('s'), queues, inbound QoS 2 exchanges
- * ('r'), and those that a session has once. Frees s. */
+/* Publishes the will and deletes all rows: subscriptions (SUB), queues, inbound QoS 2 exchanges
+ * (INBOUND), and those that a session has once. Frees s. */
 void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause)
 {
@@ -163,7 +163,7 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     while (inbox_sub_next(&rest, &sub)) {
-        (void)inbox_row_key(m, s, 's');
+        (void)inbox_row_key(m, s, INBOX_ROW_SUB);
         buf_put_str(&m->key, sub.filter);
         range_out_del(st->out, buf_str(&m->key));
     }
@@ -174,13 +174,14 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
     if (s->live != NULL) {
         inbox_dedup_delete_rows(st, s);
         for (size_t i = 0; i < s->live->inbound_count; i++) {
-            (void)inbox_row_key(m, s, 'r');
+            (void)inbox_row_key(m, s, INBOX_ROW_INBOUND);
             buf_put_u16(&m->key, s->live->inbound[i].packet_id);
             range_out_del(st->out, buf_str(&m->key));
         }
     }
-    static const char letters[] = {'m', 'i', 'k', 'x', 'd'};
-    for (size_t i = 0; i < sizeof letters; i++)
+    static const enum inbox_row letters[] = {INBOX_ROW_META, INBOX_ROW_USER, INBOX_ROW_COUNTERS,
+                                             INBOX_ROW_EXCHANGE, INBOX_ROW_OLD_SEEN};
+    for (size_t i = 0; i < countof(letters); i++)
         range_out_del(st->out, inbox_row_key(st->m, s, letters[i]));
     inbox_session_free(m, s);
 }

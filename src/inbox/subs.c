@@ -176,7 +176,7 @@ void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
 static struct str sub_key(struct inbox_apply_ctx *st, const struct inbox_session *s,
                           struct str filter)
 {
-    (void)inbox_row_key(st->m, s, 's');
+    (void)inbox_row_key(st->m, s, INBOX_ROW_SUB);
     buf_put_str(&st->m->key, filter);
     return buf_str(&st->m->key);
 }

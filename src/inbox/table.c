@@ -93,7 +93,7 @@ struct buf *inbox_row_begin(struct inbox_apply_ctx *st)
     return &st->m->value;
 }
 
-/* Writes the row 'm': identity, owner and limits. */
+/* Writes the row META: identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
     struct buf *v = inbox_row_begin(st);
@@ -110,7 +110,7 @@ void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session 
     inbox_put_u64(v, INBOX_TAG(meta_row, token), s->token);
     if (s->owner_entry != NULL)
         inbox_put_owner(v, &s->owner_entry->owner);
-    range_out_put(st->out, inbox_row_key(st->m, s, 'm'), buf_str(v));
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_META), buf_str(v));
 }
 
 /* An incarnation also identifies a publisher. */

@@ -90,7 +90,8 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
 {
     struct inbox_machine *m = st->m;
     m->key.n = m->value.n = 0;
-    inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client.view, 'W');
+    inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client.view,
+                  INBOX_ROW_PENDING_WILL);
     buf_put_u64(&m->key, w->id);
     codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
     inbox_put_u64(&m->value, INBOX_TAG(pending_will_row, incarnation), w->incarnation);
@@ -151,7 +152,7 @@ void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s
 {
     if (s->will == NULL)
         return;
-    range_out_del(st->out, inbox_row_key(st->m, s, 'w'));
+    range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_WILL));
     s->will = mem_free(s->will);
 }
 
@@ -180,7 +181,7 @@ void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session
     inbox_session_drop_will(st, s);
 }
 
-/* Deletes a pending will and its row 'W', as the host has published it. The next will of the client
+/* Deletes a pending will and its row PENDING_WILL, as the host has published it. The next will of the client
  * follows. */
 void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields)
 {
@@ -192,7 +193,7 @@ void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields)
         name_error == 0 ? inbox_pending_will_find(m, tenant, client, f.will_id) : NULL;
     if (w != NULL) {
         m->key.n = 0;
-        inbox_key_row(&m->key, tenant, client, 'W');
+        inbox_key_row(&m->key, tenant, client, INBOX_ROW_PENDING_WILL);
         buf_put_u64(&m->key, w->id);
         range_out_del(st->out, buf_str(&m->key));
         inbox_pending_will_free(m, w);
