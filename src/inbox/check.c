@@ -1,8 +1,8 @@
 /* The state hash and the invariants of a machine.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
-#include "inbox/expiry_priv.h"
-#include "inbox/group_priv.h"
+#include "inbox/queues/expiry_priv.h"
+#include "inbox/groups/group_priv.h"
 #include "inbox/machine_priv.h"
 
 #define STATE_SEED 0x696e626f78u /* fixed, because processes compare their hashes */

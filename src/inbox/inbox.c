@@ -8,9 +8,9 @@
  *
  * The machine never reads the engine. Its only clock is the time of the command. */
 #include "base/mem.h"
-#include "inbox/expiry_priv.h"
+#include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 
 /* --- commands for sessions and groups alike */
 

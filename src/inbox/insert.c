@@ -7,9 +7,9 @@
  * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
-#include "inbox/expiry_priv.h"
+#include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u

@@ -6,8 +6,8 @@
  * messages, and each message extends its queue. Of the rows BACKLOG, the last one is enough. Rows
  * that cannot be decoded are skipped, because detecting damage is the task of the engine. */
 #include "base/mem.h"
-#include "inbox/expiry_priv.h"
-#include "inbox/group_priv.h"
+#include "inbox/queues/expiry_priv.h"
+#include "inbox/groups/group_priv.h"
 #include "inbox/machine_priv.h"
 
 static uint64_t seq_decode(struct str rest)

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "inbox/session_priv.h"
+#include "inbox/sessions/session_priv.h"
 
 extern const struct range_mender_ops inbox_mender;
 

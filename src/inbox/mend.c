@@ -8,7 +8,7 @@
 #include "base/mem.h"
 #include "inbox/machine_priv.h"
 #include "inbox/mend_priv.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 
 struct mender {
     struct range_salvage *host;

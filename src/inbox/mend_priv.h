@@ -1,7 +1,7 @@
 /* The state of a salvage of sessions.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "inbox/expiry_priv.h"
+#include "inbox/queues/expiry_priv.h"
 
 /* The queue of the present session. A session without a group has one lane. */
 struct inbox_mended_queue {

@@ -3,9 +3,9 @@
  *
  * A query changes no state. The host reads messages from rows: the reply starts with an outcome and
  * the keys of a scan, and the host appends the rows. */
-#include "inbox/expiry_priv.h"
+#include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */

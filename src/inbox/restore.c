@@ -13,7 +13,7 @@
  * 5. The cluster may have other ranges than the backup. So a shared message is written into the
  *    bucket of the first session in each range that refers to it. */
 #include "base/hash.h"
-#include "inbox/session_priv.h"
+#include "inbox/sessions/session_priv.h"
 
 static uint64_t larger_of(uint64_t a, uint64_t b)
 {

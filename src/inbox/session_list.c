@@ -5,7 +5,7 @@
  * last one of the previous page, or the longest queues. */
 #include "base/mem.h"
 #include "inbox/machine_priv.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 

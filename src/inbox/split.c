@@ -8,7 +8,7 @@
  * 1. Both halves are in the state that loading them from their rows would give.
  * 2. State that is not replicated (reminders, proposals) starts empty in the right half. */
 #include "base/mem.h"
-#include "inbox/lanes_priv.h"
+#include "inbox/queues/lanes_priv.h"
 #include "inbox/machine_priv.h"
 
 struct split {

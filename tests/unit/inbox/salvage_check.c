@@ -1,7 +1,7 @@
 /* Salvages copies of a replica that have random holes.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/rng.h"
 #include "codec/msg.h"
-#include "inbox/group_priv.h"
+#include "inbox/groups/group_priv.h"
 #include "unit/inbox/inbox_unit.h"
 
 #define SALVAGE_EVERY 4 /* calls */

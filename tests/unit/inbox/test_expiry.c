@@ -1,6 +1,6 @@
 /* Expired messages leave their queues.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/rng.h"
-#include "inbox/named_priv.h"
+#include "inbox/groups/named_priv.h"
 #include "session/session.h"
 #include "unit/inbox/group_unit.h"
 

@@ -1,0 +1,89 @@
+/* Decides whether the disk budget and the limit of a named queue have room for a message.
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "inbox/groups/named_priv.h"
+
+/* The disk budget does not stop a connected client with so few bytes: it takes them at once. */
+#define CAUGHT_UP_BYTES 65536u
+/* Messages that nobody can repeat may exceed the limit of a queue by the larger one of these. */
+#define RESERVE_DIVISOR 8u
+#define RESERVE_BYTES_MIN (1u << 20)
+
+/* The free budget in the command is some seconds old, but includes the other ranges. */
+bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_need *need)
+{
+    bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
+    uint64_t used = m->disk_bytes - (counts_kept ? 0 : m->kept_bytes);
+    uint64_t bytes = inbox_queue_bytes(s);
+    if (need->disk_max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
+        return true;
+    uint64_t left = usec_min(need->disk_free, usec_until(used, need->disk_max));
+    const struct inbox_usage *own = s->live != NULL ? &s->live->counted : NULL;
+    if (own != NULL)
+        bytes = usec_max(bytes, own->disk_bytes - (counts_kept ? 0 : own->kept_bytes));
+    return need->size <= left && (bytes + need->size) / INBOX_DISK_FACTOR < left;
+}
+
+static bool fits(const struct inbox_machine *m, const struct inbox_session *s,
+                 const struct inbox_need *need, uint64_t kept_bytes)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    uint64_t max = n->byte_max;
+    if ((need->flags & INBOX_FLAG_UNREPEATABLE) && !n->is_dropping && kept_bytes == 0)
+        max += usec_max(max / RESERVE_DIVISOR, RESERVE_BYTES_MIN);
+    return (n->byte_max == 0 || inbox_queue_bytes(s) + kept_bytes + need->size <= max) &&
+           inbox_room_in_budget(m, s, need);
+}
+
+bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
+                     const struct inbox_need *need)
+{
+    while (!fits(st->m, s, need, inbox_kept_bytes(s)))
+        if (!inbox_kept_give_up(st, s)) {
+            inbox_session_named(s)->refused_size = need->size;
+            return false;
+        }
+    return true;
+}
+
+enum inbox_fill inbox_room_fill(const struct inbox_session *s)
+{
+    const struct inbox_named *n = inbox_session_named(s);
+    uint64_t bytes = inbox_queue_bytes(s), count = inbox_queue_count(s);
+    if (n->byte_max == 0 || count == 0)
+        return INBOX_FILL_LOW;
+    bool is_high = bytes >= n->byte_max / 100 * INBOX_FILL_HIGH_PERCENT;
+    bool lacks_room = bytes + bytes / count > n->byte_max; /* for a usual message */
+    if (!is_high && !lacks_room)
+        return INBOX_FILL_LOW;
+    return (is_high && lacks_room) || bytes + n->refused_size > n->byte_max ? INBOX_FILL_FULL
+                                                                            : INBOX_FILL_HIGH;
+}
+
+/* --- asking before an insert */
+
+void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t size,
+                      const struct inbox_limits *limits)
+{
+    codec_record_begin(out, INBOX_K_Q_ROOM, INBOX_VERSION);
+    inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_TAG(room_query, size), size);
+    inbox_put_u64(out, INBOX_TAG(room_query, disk_max), limits->disk_max);
+    inbox_put_u64(out, INBOX_TAG(room_query, disk_free), limits->disk_free);
+}
+
+void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
+{
+    const struct inbox_room_query f = inbox_room_query_of(fields);
+    const struct inbox_need need = {f.size, INBOX_FLAG_KEPT_YIELD, f.disk_max, f.disk_free};
+    const struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
+    struct inbox_named *n = s != NULL ? inbox_session_named(s) : NULL;
+    if (n == NULL || n->is_dropping || s->incarnation != f.ref.incarnation) {
+        buf_put_u8(reply, INBOX_FILL_LOW);
+    } else if (fits(m, s, &need, /*kept_bytes=*/0)) {
+        buf_put_u8(reply, inbox_room_fill(s) == INBOX_FILL_LOW ? INBOX_FILL_LOW : INBOX_FILL_HIGH);
+    } else {
+        n->refused_size = f.size;
+        buf_put_u8(reply, INBOX_FILL_FULL);
+    }
+}

@@ -1,0 +1,271 @@
+/* The queued messages of a session or group, and the subscriptions that bring them.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "inbox/rows/inbox_priv.h"
+
+#define INBOX_SUBS_BYTES_MAX (16u << 20) /* size of all filters in one session */
+/* bytes: hlc, index and sub of the command that stored the shared message */
+#define INBOX_SHARED_ID_LEN 20
+
+/* A message that is stored once for several sessions of this range. They all belong to its bucket
+ * `shared_bucket` or to later ones. */
+struct inbox_shared_message {
+    struct inbox_shared_message *right_copy; /* only during a split: the copy for the right half */
+    struct inbox_tenant *tenant;
+    uint64_t refs;
+    uint32_t size;
+    uint8_t shared_bucket; /* bucket of its row */
+    uint8_t id[INBOX_SHARED_ID_LEN];
+};
+
+/* One message of a QoS 0 queue, or of a queue of format 1. */
+struct inbox_item {
+    struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
+    union {
+        struct {
+            uint64_t publisher, exchange, floor;
+        };
+        struct {                      /* QoS 0 */
+            uint64_t seq, expires_ms; /* 0: it never expires */
+        };
+    };
+    uint32_t size; /* counts for byte_max */
+    uint8_t phase; /* enum inbox_phase */
+};
+
+/* Items by seq, which is consecutive unless QoS 0 messages have expired; cap is a power of two. */
+struct inbox_ring {
+    struct inbox_item *item;
+    size_t head, count, cap;
+};
+
+/* What the machine must know about one message of a backlog. */
+struct inbox_note {
+    uint64_t seq;
+    struct inbox_shared_message *shared; /* NULL: the message is in its own row */
+    uint8_t phase;                       /* enum inbox_phase */
+};
+
+struct inbox_gap_sum {
+    uint64_t count, bytes; /* of the removed messages */
+};
+
+/* The segments of a backlog (expiry_priv.h). */
+struct inbox_segments {
+    size_t count;
+    uint64_t sent;                        /* the highest inbox_commit.sent or inbox_detach.sent */
+    struct inbox_gap_sum gaps, kept_gaps; /* in `lane`, and in `kept` */
+    struct list kept;                     /* the gaps between the kept messages of a named queue */
+    size_t lane_count;
+    struct list lane[]; /* by seq; a session has one */
+};
+
+/* What a session adds to the statistics of its tenant and to the disk budget. */
+struct inbox_usage {
+    uint64_t messages, bytes, disk_bytes;
+    uint64_t kept_bytes; /* the part of disk_bytes that finished messages have */
+};
+
+/* An exchange whose message has left the queue, remembered to detect duplicates. */
+struct inbox_seen {
+    uint64_t publisher, exchange, floor;
+};
+
+/* The part of a session that exists only while messages are queued or exchanges are open. */
+struct inbox_live {
+    struct list waiting; /* in machine.waiting: the session is attached and has queued messages */
+    struct inbox_session *session;
+    /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
+    uint64_t acked_at_reminder;
+    struct inbox_ring queue, qos0;     /* queue: the first messages, if they have format 1 */
+    uint64_t item_bytes;               /* of both rings */
+    uint64_t shared_bytes;             /* of all messages that are shared */
+    uint64_t acked_offset, end_offset; /* of the backlog (backlog.c) */
+    struct inbox_note *note;
+    size_t note_count, note_cap;
+    struct inbox_segments *segments; /* NULL: none */
+    uint64_t expiry_ms;              /* not replicated: time of the next inbox_expiry_run */
+    struct inbox_usage counted;      /* as of the last inbox_queue_changed */
+    struct inbox_group *group;       /* of the queue of a shared subscription; else NULL */
+    struct inbox_dedup *dedup;       /* for format 3; NULL: none */
+    struct inbox_seen *seen;         /* for format 1; oldest first */
+    size_t seen_count, seen_cap;
+    struct inbox_inbound *inbound;
+    size_t inbound_count, inbound_cap; /* ordered by packet identifier */
+};
+
+/* NULL unless the session is the queue of a shared subscription. */
+static inline struct inbox_group *inbox_session_group(const struct inbox_session *s)
+{
+    return s->live != NULL ? s->live->group : NULL;
+}
+
+static inline struct inbox_segments *inbox_session_segments(const struct inbox_session *s)
+{
+    return s->live != NULL ? s->live->segments : NULL;
+}
+
+static inline struct inbox_gap_sum inbox_queue_gaps(const struct inbox_session *s)
+{
+    return inbox_session_segments(s) != NULL ? s->live->segments->gaps
+                                             : (struct inbox_gap_sum){0, 0};
+}
+
+/* The number of QoS 1 and 2 messages. */
+static inline uint64_t inbox_queue_count(const struct inbox_session *s)
+{
+    return s->next - s->acked - 1 - inbox_queue_gaps(s).count;
+}
+
+static inline uint64_t inbox_qos0_count(const struct inbox_session *s)
+{
+    return s->live != NULL ? s->live->qos0.count : 0;
+}
+
+/* The bytes of all messages. */
+static inline uint64_t inbox_queue_bytes(const struct inbox_session *s)
+{
+    const struct inbox_live *l = s->live;
+    if (l == NULL)
+        return 0;
+    return l->item_bytes + usec_until(inbox_queue_gaps(s).bytes, l->end_offset - l->acked_offset);
+}
+
+static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_t i)
+{
+    must(i < r->count);
+    return &r->item[(r->head + i) & (r->cap - 1)];
+}
+
+/* queue.c */
+struct inbox_live *inbox_live_ensure(struct inbox_session *s);
+/* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
+void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
+/* Adds the usage of a session to its tenant and machine. factor UINT64_MAX subtracts it. */
+void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
+                             uint64_t factor);
+/* On the leader: reports dropped messages to the host. */
+void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          enum inbox_drop_cause cause, bool is_qos0, uint64_t count);
+/* Adds the session to machine.waiting or removes it, as its state requires. */
+void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s);
+/* Sends the effect MORE for an attached session. */
+void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session *s);
+/* Frees s->live when it is empty. */
+void inbox_live_free_if_empty(struct inbox_session *s);
+void inbox_live_free(struct inbox_live *l);
+struct inbox_item *inbox_ring_push(struct inbox_ring *r);
+void inbox_ring_pop(struct inbox_ring *r);
+void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
+                             struct inbox_item *item, enum inbox_row letter, uint64_t seq);
+/* Moves s->qos0_acked up to the first queued message. */
+void inbox_qos0_update_acked(struct inbox_session *s);
+/* Drops the oldest QoS 0 message. */
+void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
+/* Remembers an exchange whose message was not queued. */
+void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
+                         const struct inbox_insert_message *f);
+void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields);
+void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s);
+
+/* shared.c */
+struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
+                                              uint8_t shared_bucket, struct str id, uint32_t size);
+/* Finds the shared message that a session of this bucket refers to. After a merge, each of
+ * the former ranges has its own copy. */
+struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,
+                                               uint8_t bucket, struct str id);
+/* The key of the shared message, in the buffer of the machine. */
+struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *shared);
+/* Moves a shared message to another machine; t is its tenant there, with a reference for the shared
+ * message. The caller drops the reference to the old tenant. */
+void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
+                       struct inbox_shared_message *shared, struct inbox_tenant *t);
+void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *shared);
+/* A message of this queue begins or ends to refer to b, which may be NULL. */
+void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *shared);
+void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
+                        struct inbox_shared_message *shared);
+
+/* backlog.c */
+/* The key of a row BACKLOG, in the buffer of the machine. */
+struct str inbox_backlog_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq);
+/* Tells whether a message of this size is worth another note. */
+bool inbox_backlog_may_share(const struct inbox_session *s, size_t size);
+/* Appends a message and returns its offset. shared: where it is stored, or NULL. */
+uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                              const struct inbox_receiver *r, struct str message,
+                              struct inbox_shared_message *shared);
+/* Removes the messages [from, to), which have so many bytes, and adds them to s->acked. */
+void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                          uint64_t to, uint64_t bytes);
+void inbox_backlog_set_phase(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                             uint8_t phase);
+void inbox_notes_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
+                        uint64_t to);
+/* The index of the first note from seq on. */
+size_t inbox_note_position(const struct inbox_live *l, uint64_t seq);
+void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t seq,
+                     struct str fields);
+
+/* garbage.c */
+/* Deletes the rows BACKLOG of the messages [from, to), now or later. */
+void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
+                       uint64_t to, uint64_t bytes);
+/* The time of the next step in ms, or USEC_NEVER. */
+uint64_t inbox_garbage_deadline(const struct inbox_machine *m);
+/* Appends the field `garbage` to a command if a step is due. inbox_garbage_apply takes it. */
+void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf *out_command);
+void inbox_garbage_apply(struct inbox_apply_ctx *st, struct str list);
+void inbox_garbage_load(struct inbox_machine *m, struct str key, uint64_t from);
+void inbox_garbage_split(struct inbox_machine *left, struct inbox_machine *right);
+uint64_t inbox_garbage_hash(const struct inbox_machine *m);
+void inbox_garbage_free_all(struct inbox_machine *m);
+
+/* dedup.c */
+/* Tells whether this exchange was stored before, or has been released. */
+bool inbox_dedup_has(const struct inbox_live *l, uint64_t publisher, uint64_t exchange);
+/* Remembers an exchange for which inbox_dedup_has is false. */
+void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
+                     const struct inbox_seen *seen);
+void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
+void inbox_dedup_load(struct inbox_session *s, struct str key_rest, struct str fields);
+/* These three accept NULL. */
+void inbox_dedup_loaded(struct inbox_dedup *d);
+uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
+void inbox_dedup_free(struct inbox_dedup *d);
+
+/* subs.c */
+/* Asks the host to remove the routes of these subscriptions. */
+void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                              struct str subs);
+/* The session loses its owner without a detach. */
+void inbox_notify_routes_in_doubt(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_unsub(struct inbox_apply_ctx *st, struct str fields);
+void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub);
+void inbox_sub_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                     const struct inbox_sub *sub);
+/* These two also change the row. The filter must be new, or present. */
+void inbox_subs_store(struct inbox_apply_ctx *st, struct inbox_session *s,
+                      const struct inbox_sub *sub);
+void inbox_subs_delete(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter);
+bool inbox_subs_has(struct inbox_session *s, struct str filter);
+/* Appends the subscriptions to shared subscriptions and named queues, for inbox_sub_next. */
+void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s);
+void inbox_subs_free(struct inbox_session *s);
+/* all subscriptions, for inbox_sub_next; valid until the next change */
+struct str inbox_subs_encoded(const struct inbox_session *s);
+
+/* replay.c */
+/* Stores the position for a subscription of s. An empty one ends the replay. */
+void inbox_replay_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter,
+                      struct str position);
+void inbox_apply_replay(struct inbox_apply_ctx *st, struct str fields);
+void inbox_replay_reply_put(struct buf *reply, const struct inbox_session *s);
+void inbox_replay_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
+void inbox_replay_load(struct inbox_session *s, struct str filter, struct str position);
+uint64_t inbox_replay_hash(const struct inbox_session *s);
+void inbox_replay_free_all(struct inbox_session *s);
