@@ -10,15 +10,10 @@
 #include "balance/rule.h"
 
 #include <stdio.h>
-#include <string.h>
+
+#include "codec/json.h"
 
 #define VOTERS_MAX 15
-
-struct reader {
-    struct str rest; /* the text that is not parsed yet */
-    char *why;       /* gets the error message */
-    bool has_automatic;
-};
 
 enum field {
     VOTERS,
@@ -117,137 +112,72 @@ static void value_set(struct balance_rule *r, enum field f, int64_t v)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-static int refuse(struct reader *c, const char *why)
+static bool flag_read(struct str name, const struct codec_json *value, bool *out, char *why)
 {
-    if (!c->why[0])
-        snprintf(c->why, BALANCE_RULE_WHY_MAX, "%s", why);
-    return BALANCE_RULE_E_BAD;
+    *out = codec_json_bool(value);
+    snprintf(why, BALANCE_RULE_WHY_MAX, "%.*s must be true or false", STR_ARG(name));
+    return codec_json_kind(value) == CODEC_JSON_BOOL;
 }
 
-static void skip_space(struct reader *c)
+/* Some programs write 3 as 3.0. The only negative value of a rule is -1. */
+static bool integer_read(const struct codec_json *value, int64_t *out)
 {
-    while (c->rest.n && strchr(" \t\r\n", c->rest.p[0]))
-        c->rest = str_view(c->rest.p + 1, c->rest.n - 1);
+    double number = codec_json_number(value);
+    *out = number < 0 ? -1 : (int64_t)(codec_json_u64(value) & INT64_MAX);
+    return codec_json_kind(value) == CODEC_JSON_NUMBER && (double)*out == number;
 }
 
-/* Skips white space, then consumes the next character if it is the expected one. */
-static bool consume_char(struct reader *c, char expected)
-{
-    skip_space(c);
-    if (c->rest.n == 0 || c->rest.p[0] != expected)
-        return false;
-    c->rest = str_view(c->rest.p + 1, c->rest.n - 1);
-    return true;
-}
-
-static bool consume_word(struct reader *c, const char *word)
-{
-    if (!str_has_prefix(c->rest, str_of(word)))
-        return false;
-    c->rest = str_view(c->rest.p + strlen(word), c->rest.n - strlen(word));
-    return true;
-}
-
-static bool parse_name(struct reader *c, struct str *out)
-{
-    size_t n = 0;
-    if (!consume_char(c, '"'))
-        return false;
-    while (n < c->rest.n && c->rest.p[n] != '"' && c->rest.p[n] != '\\')
-        n++;
-    *out = str_view(c->rest.p, n);
-    c->rest = str_view(c->rest.p + n, c->rest.n - n);
-    return consume_char(c, '"');
-}
-
-static bool parse_number(struct reader *c, int64_t *out)
-{
-    uint64_t v = 0;
-    size_t n = 0;
-    bool is_negative = consume_char(c, '-');
-    while (n < c->rest.n && c->rest.p[n] >= '0' && c->rest.p[n] <= '9')
-        n++;
-    if (!str_to_u64(str_view(c->rest.p, n), &v) || v > INT64_MAX)
-        return false;
-    if (n + 1 < c->rest.n && c->rest.p[n] == '.' && c->rest.p[n + 1] == '0')
-        /* accept 3.0, because some programs write 3 this way */
-        for (n += 2; n < c->rest.n && c->rest.p[n] == '0';)
-            n++;
-    c->rest = str_view(c->rest.p + n, c->rest.n - n);
-    *out = is_negative ? -(int64_t)v : (int64_t)v;
-    return true;
-}
-
-static int refuse_bounds(struct reader *c, size_t i)
-{
-    snprintf(c->why, BALANCE_RULE_WHY_MAX, "%s must be %lld to %lld", rules[i].name,
-             (long long)rules[i].min, (long long)rules[i].max);
-    return BALANCE_RULE_E_BAD;
-}
-
-static int parse_flag(struct reader *c, const char *error, bool *out)
-{
-    *out = consume_word(c, "true");
-    return *out || consume_word(c, "false") ? 0 : refuse(c, error);
-}
-
-/* Parses the value of the rule `name` of balancer k, checks its limits and stores it in *r. */
-static int parse_rule(struct reader *c, enum balance_kind k, struct str name,
-                      struct balance_rule *r)
+static bool limit_read(enum balance_kind k, struct str name, const struct codec_json *value,
+                       struct balance_rule *r, char *why)
 {
     int64_t v;
     size_t i = 0;
-    skip_space(c);
-    if (str_eq(name, STR("disable")))
-        return parse_flag(c, "disable must be true or false", &r->is_off[k]);
-    if (k == BALANCE_SPLIT && str_eq(name, STR("automatic"))) {
-        c->has_automatic = true;
-        return parse_flag(c, "automatic must be true or false", &r->is_automatic);
-    }
     while (i < countof(rules) && (rules[i].kind != k || !str_eq(name, str_of(rules[i].name))))
         i++;
     if (i == countof(rules)) {
-        snprintf(c->why, BALANCE_RULE_WHY_MAX, "%s has no rule \"%.*s\"", balance_name(k),
-                 (int)(name.n < 64 ? name.n : 64), name.p);
-        return BALANCE_RULE_E_BAD;
+        snprintf(why, BALANCE_RULE_WHY_MAX, "%s has no rule \"%.64s\"", balance_name(k), name.p);
+    } else if (!integer_read(value, &v) || v < rules[i].min || v > rules[i].max) {
+        snprintf(why, BALANCE_RULE_WHY_MAX, "%s must be %lld to %lld, as a whole number",
+                 rules[i].name, (long long)rules[i].min, (long long)rules[i].max);
+    } else if (rules[i].field == VOTERS && v % 2 == 0) {
+        snprintf(why, BALANCE_RULE_WHY_MAX,
+                 "votersPerRange must be odd: with an even number, no more nodes may fail than "
+                 "with one voter less");
+    } else {
+        value_set(r, rules[i].field, v);
+        return true;
     }
-    if (!parse_number(c, &v) || v < rules[i].min || v > rules[i].max)
-        return refuse_bounds(c, i);
-    if (rules[i].field == VOTERS && v % 2 == 0)
-        return refuse(c, "votersPerRange must be odd: with an even number, no more nodes may fail "
-                         "than with one voter less");
-    value_set(r, rules[i].field, v);
-    if (k == BALANCE_SPLIT && !c->has_automatic)
-        r->is_automatic = false;
-    return 0;
+    return false;
 }
 
-/* Parses a flat JSON object of rules into a copy of *r, so that an error changes nothing. */
 int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str text,
                      char out_why[BALANCE_RULE_WHY_MAX])
 {
-    struct reader c = {.rest = text, .why = out_why};
-    struct balance_rule updated = *r;
+    char error[CODEC_JSON_ERROR_MAX] = "";
+    struct balance_rule updated = *r; /* so that an error changes nothing */
+    const struct codec_json *value;
     struct str name;
-    out_why[0] = 0;
-    if (text.n > BALANCE_RULE_TEXT_MAX)
-        return refuse(&c, "the rules are too long");
-    if (!consume_char(&c, '{'))
-        return refuse(&c, "the rules must be a JSON object");
-    for (bool is_end = consume_char(&c, '}'); !is_end;) {
-        if (!parse_name(&c, &name) || !consume_char(&c, ':'))
-            return refuse(&c, "the rules must be a JSON object of names and whole numbers");
-        int e = parse_rule(&c, k, name, &updated);
-        if (e)
-            return e;
-        is_end = consume_char(&c, '}');
-        if (!is_end && !consume_char(&c, ','))
-            return refuse(&c, "the rules must be a JSON object of names and whole numbers");
+    bool is_long = text.n > BALANCE_RULE_TEXT_MAX;
+    struct codec_json *all = is_long ? NULL : codec_json_parse(text, error);
+    bool is_valid = codec_json_kind(all) == CODEC_JSON_OBJECT;
+    snprintf(out_why, BALANCE_RULE_WHY_MAX, "the rules %s%s%.100s",
+             is_long ? "are too long" : "must be a JSON object", error[0] ? "; " : "", error);
+    for (void *at = NULL; is_valid && codec_json_next(all, &at, &name, &value);) {
+        if (str_eq(name, STR("disable"))) {
+            is_valid = flag_read(name, value, &updated.is_off[k], out_why);
+        } else if (k == BALANCE_SPLIT && str_eq(name, STR("automatic"))) {
+            is_valid = flag_read(name, value, &updated.is_automatic, out_why);
+        } else {
+            is_valid = limit_read(k, name, value, &updated, out_why);
+            if (k == BALANCE_SPLIT && !codec_json_get(all, "automatic")) /* rule 3 */
+                updated.is_automatic = false;
+        }
     }
-    skip_space(&c);
-    if (c.rest.n > 0)
-        return refuse(&c, "there is unexpected text after the rules");
+    codec_json_free(all);
+    if (!is_valid)
+        return BALANCE_RULE_E_BAD;
     *r = updated;
+    out_why[0] = 0;
     return 0;
 }
 
