@@ -31,6 +31,7 @@ struct api_tenant_host {
     /* Describes the i-th key; false after the last. */
     bool (*key_at)(void *arg, struct str tenant, size_t i, struct api_tenant_key *out);
     bool (*is_in_file)(void *arg, struct str tenant);
+    bool (*is_reset)(struct str key, const struct codec_json *value);
     /* Returns false with one line per reason if this node could not apply the change. */
     bool (*check)(void *arg, const struct api_tenant_change *change, struct buf *why);
 };

@@ -9,12 +9,14 @@
 #include "net/clock.h"
 
 struct pair {
-    struct str key, value; /* key is empty if the argument is invalid */
+    struct str key, value; /* an empty key: invalid; no value: a reset */
 };
 
 static struct pair pair_of(struct str how, int i, const char *arg)
 {
-    size_t n = 0;
+    if (str_eq(how, STR("@=keys")))
+        return (struct pair){.key = str_of(arg)};
+    size_t n = str_eq(how, STR("@=filters")) ? 0 : strcspn(arg, "="); /* a filter may have a = */
     while (isalpha((unsigned char)arg[n]))
         n++;
     if (n > 0 && arg[n] == '=')
@@ -35,7 +37,10 @@ static void values_put(struct str how, int argc, char *const *arg, struct str ke
         if (!str_eq(p.key, key))
             continue;
         buf_put_str(&list, count++ ? STR(",") : STR(""));
-        codec_json_put(&list, p.value);
+        if (p.value.p)
+            codec_json_put(&list, p.value);
+        else
+            buf_put_str(&list, STR("null"));
     }
     buf_printf(out, count > 1 ? "[%.*s]" : "%.*s", STR_ARG(buf_str(&list)));
     buf_deinit(&list);
@@ -56,7 +61,9 @@ bool ctl_definition_body(struct str how, int argc, char *const *arg, struct buf 
             first++;
         if (first < i)
             continue;
-        buf_printf(out, "%s\"%.*s\":", i ? "," : "", STR_ARG(key));
+        buf_put_str(out, i ? STR(",") : STR(""));
+        codec_json_put(out, key);
+        buf_put_u8(out, ':');
         values_put(how, argc, arg, key, out);
     }
     buf_put_u8(out, '}');

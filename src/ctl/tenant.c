@@ -6,32 +6,6 @@
 #include "ctl/json.h"
 #include "ctl/table.h"
 
-/* Values are sent as texts: the node parses them as it does in its files, with units. */
-bool ctl_tenant_body(int argc, char *const *arg, bool is_reset, struct buf *out)
-{
-    buf_put_u8(out, '{');
-    for (int i = 0; i < argc; i++) {
-        struct str value = str_of(arg[i]), key = value;
-        if (!is_reset && (!str_next(&value, '=', &key) || !value.p)) {
-            fputs("bilrostctl: write a value as KEY=VALUE, such as maxConnections=1000\n", stderr);
-            return false;
-        }
-        if (!str_is_utf8(str_of(arg[i]))) {
-            fputs("bilrostctl: a key or value is not UTF-8\n", stderr);
-            return false;
-        }
-        buf_put_str(out, i ? STR(",") : STR(""));
-        codec_json_put(out, key);
-        buf_put_u8(out, ':');
-        if (is_reset)
-            buf_put_str(out, STR("null"));
-        else
-            codec_json_put(out, value);
-    }
-    buf_put_u8(out, '}');
-    return true;
-}
-
 static void tenants_begin(struct ctl_table *t)
 {
     ctl_table_begin(t, "TENANT|DEFINED IN|CLIENTS|STORED SESSIONS|RETAINED|MEMORY|DROPPED");

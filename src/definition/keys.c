@@ -3,7 +3,6 @@
 
 #include <stdarg.h>
 
-#include "base/quantity.h"
 #include "base/text.h"
 #include "codec/mqtt.h"
 #include "codec/topic.h"
@@ -26,26 +25,18 @@ bool definition_name_check(struct str name, size_t len_max, char out_error[DEFIN
 
 /* ---- one value ---- */
 
-static bool is_choice(const struct definition_key *k, struct str text)
-{
-    struct str rest = str_of(k->choices), choice;
-    while (str_next(&rest, '|', &choice))
-        if (str_eq(choice, text))
-            return true;
-    return k->choices[0] == 0;
-}
-
 static bool text_put(const struct definition_key *k, const struct codec_json *value,
                      struct buf *out, char *error)
 {
     struct str text = codec_json_text(value);
+    char why[DEFINITION_WHY_MAX];
     if (text.n == 0 || text.n > DEFINITION_TEXT_MAX || !str_is_utf8(text) ||
         codec_mqtt_has_control(text))
         return definition_fail(error, "%s must be %s of 1 to %d bytes without control characters",
                                k->name, k->type == DEFINITION_LIST ? "texts" : "one text",
                                DEFINITION_TEXT_MAX);
-    if (!is_choice(k, text))
-        return definition_fail(error, "%s must be one of %s", k->name, k->choices);
+    if (k->choices[0] && definition_choice_check(k->choices, text, why))
+        return definition_fail(error, "%s %s", k->name, why);
     codec_json_put(out, text);
     return true;
 }
@@ -67,40 +58,29 @@ static bool list_put(const struct definition_key *k, const struct codec_json *va
     return true;
 }
 
-static bool number_parse(enum definition_type type, struct str text, uint64_t *out)
+static struct definition_bounds bounds_of(const struct definition_key *k)
 {
-    if (type == DEFINITION_BYTES)
-        return quantity_size_parse(text, out);
-    if (type == DEFINITION_SECONDS)
-        return quantity_duration_parse(text, USEC_SEC, out);
-    if (type == DEFINITION_NUMBER)
-        return str_to_u64(text, out);
-    *out = str_eq(text, STR("true"));
-    return *out || str_eq(text, STR("false"));
+    const char *unit = k->type == DEFINITION_BYTES     ? "bytes"
+                       : k->type == DEFINITION_SECONDS ? "s"
+                                                       : "number";
+    return (struct definition_bounds){k->type, k->min, k->type == DEFINITION_BOOL ? 1 : k->max,
+                                      unit};
 }
 
 static bool number_put(const struct definition_key *k, const struct codec_json *value,
                        struct buf *out, char *error)
 {
-    struct buf printed = {0};
-    uint64_t n = 0;
-    if (codec_json_kind(value) == CODEC_JSON_TEXT)
-        buf_put_str(&printed, codec_json_text(value));
-    else
-        codec_json_print(value, &printed);
-    bool is_valid = number_parse(k->type, buf_str(&printed), &n);
-    buf_deinit(&printed);
-    if (k->type == DEFINITION_BOOL) {
+    struct buf scratch = {0};
+    char why[DEFINITION_WHY_MAX];
+    int64_t n = 0;
+    const char *problem =
+        definition_number_read(bounds_of(k), definition_value_text(value, &scratch), &n, why);
+    buf_deinit(&scratch);
+    if (k->type == DEFINITION_BOOL)
         buf_put_str(out, n ? STR("true") : STR("false"));
-        return is_valid || definition_fail(error, "%s must be true or false", k->name);
-    }
-    buf_printf(out, "%llu", (unsigned long long)n);
-    return (is_valid && n >= k->min && n <= k->max) ||
-           definition_fail(error, "%s must be a number from %llu to %llu%s", k->name,
-                           (unsigned long long)k->min, (unsigned long long)k->max,
-                           k->type == DEFINITION_BYTES     ? " bytes, such as 64K or 10G"
-                           : k->type == DEFINITION_SECONDS ? " seconds, such as 90s, 2h or 7d"
-                                                           : "");
+    else
+        buf_printf(out, "%lld", (long long)n);
+    return !problem || definition_fail(error, "%s %s", k->name, problem);
 }
 
 /* ---- all values ---- */
@@ -122,13 +102,6 @@ static bool key_check(const struct definition_table *t, struct str name, char *e
                            similar ? "?" : "");
 }
 
-static bool is_removal(const struct codec_json *value)
-{
-    enum codec_json_kind kind = codec_json_kind(value);
-    return kind == CODEC_JSON_NULL || (kind == CODEC_JSON_TEXT && codec_json_text(value).n == 0) ||
-           (kind == CODEC_JSON_ARRAY && codec_json_count(value) == 0);
-}
-
 bool definition_merge(const struct definition_table *t, const struct codec_json *old,
                       const struct codec_json *patch, struct buf *out,
                       char out_error[DEFINITION_ERROR_MAX])
@@ -142,7 +115,7 @@ bool definition_merge(const struct definition_table *t, const struct codec_json 
     buf_put_u8(out, '{');
     for (const struct definition_key *k = t->key; k < t->key + t->count; k++) {
         value = codec_json_get(codec_json_get(patch, k->name) ? patch : old, k->name);
-        if (!(k->kinds & t->kind) || !value || is_removal(value))
+        if (!(k->kinds & t->kind) || !value || definition_is_reset(value))
             continue;
         buf_printf(out, "%s\"%s\":", comma, k->name);
         comma = ",";
@@ -161,11 +134,12 @@ void definition_read(const struct definition_table *t, const struct codec_json *
         const struct codec_json *value = codec_json_get(j, k->name);
         struct str preset = str_of(k->preset[0] ? k->preset : NULL);
         void *field = (char *)out + k->offset;
-        uint64_t number = 0;
+        int64_t number = 0;
+        char why[DEFINITION_WHY_MAX];
         if (!(k->kinds & t->kind))
             continue;
         if (k->type >= DEFINITION_BOOL && preset.n > 0)
-            must(number_parse(k->type, preset, &number));
+            must(!definition_number_read(bounds_of(k), preset, &number, why));
         if (k->type == DEFINITION_TEXT)
             *(struct str *)field = value ? codec_json_text(value) : preset;
         else if (k->type == DEFINITION_LIST)
@@ -173,6 +147,6 @@ void definition_read(const struct definition_table *t, const struct codec_json *
         else if (k->type == DEFINITION_BOOL)
             *(bool *)field = value ? codec_json_bool(value) : number != 0;
         else
-            *(uint64_t *)field = value ? codec_json_u64(value) : number;
+            *(uint64_t *)field = value ? codec_json_u64(value) : (uint64_t)number;
     }
 }

@@ -2,29 +2,22 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "codec/json.h"
+#include "definition/value.h"
 
 #define DEFINITION_ERROR_MAX 320
 #define DEFINITION_NAME_MAX 128
 #define DEFINITION_TEXT_MAX 4096
 #define DEFINITION_LIST_MAX 256
 
-enum definition_type {
-    DEFINITION_TEXT, /* struct str, with a NUL behind it; p is NULL without a value */
-    DEFINITION_LIST, /* const struct codec_json *: texts; NULL without a value */
-    DEFINITION_BOOL,
-    DEFINITION_NUMBER, /* this and the following ones: uint64_t */
-    DEFINITION_BYTES,
-    DEFINITION_SECONDS,
-};
-
+/* The field of a text is a struct str with a NUL behind it, and that of a list a const struct codec_json *.
+ * Their pointers are NULL without a value. The others are a bool or a uint64_t. */
 struct definition_key {
     const char *name;
     enum definition_type type;
     size_t offset;      /* of its field */
     unsigned kinds;     /* the kinds of definitions that have it, one bit each */
     const char *preset; /* the default; "": none */
-    uint64_t min, max;
+    int64_t min, max;
     const char *choices; /* of a text, separated by |; "": any */
 };
 

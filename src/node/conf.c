@@ -49,7 +49,7 @@ void node_conf_check_text(struct node_conf *c, const char *where, const struct n
 {
     struct text_lookalike lookalike;
     char name[TEXT_ERROR_MAX];
-    if (node_key_is_count_with_suffix(k, value)) {
+    if (definition_is_count_with_suffix(node_key_type(k), value)) {
         buf_printf(&c->warnings,
                    "%s: %s is not a size, so write it without a suffix: \"%.*s\" acts as ", where,
                    k->path, STR_ARG(value));

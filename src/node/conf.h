@@ -13,6 +13,15 @@ struct session_settings;
 #define NODE_CONF_TYPE_STR char *
 #define NODE_CONF_TYPE_ENUM char *
 #define NODE_CONF_TYPE_LIST char *
+#define NODE_CONF_TYPE_TEXT char *
+#define NODE_CONF_TYPE_SHARE char *
+#define NODE_CONF_TYPE_PATH char *
+#define NODE_CONF_TYPE_SOURCES char *
+#define NODE_CONF_TYPE_PLUGINS char *
+#define NODE_CONF_TYPE_CERTS char *
+#define NODE_CONF_TYPE_BYTES int64_t
+#define NODE_CONF_TYPE_SEC int64_t
+#define NODE_CONF_TYPE_MSEC int64_t
 #define NODE_CONF_TYPE_NUM int64_t
 #define NODE_CONF_TYPE_BOOL int64_t
 

@@ -91,7 +91,7 @@ static void read_value(struct file_reader *r, const config_setting_t *s, const s
     struct buf text = {0};
     char why[256];
     buf_reserve(&text, 1);
-    if (!value_to_text(s, k->kind == NODE_KEY_LIST, &text))
+    if (!value_to_text(s, node_key_type(k) == DEFINITION_LIST, &text))
         node_conf_error(r->conf, location(r, s), "%s is %s, but must be %s", k->path, type_name(s),
                         node_key_kind_name(k));
     else if (base == r->conf)

@@ -1,10 +1,26 @@
 /* The table of configuration keys.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "definition/value.h"
 #include "node/conf.h"
 #include "session/settings.h"
 
-enum node_key_kind { NODE_KEY_STR, NODE_KEY_NUM, NODE_KEY_BOOL, NODE_KEY_ENUM, NODE_KEY_LIST };
+enum node_key_kind {
+    NODE_KEY_STR = DEFINITION_TEXT,  /* any bytes */
+    NODE_KEY_LIST = DEFINITION_LIST, /* such texts, separated by commas */
+    NODE_KEY_BOOL = DEFINITION_BOOL,
+    NODE_KEY_NUM = DEFINITION_NUMBER,
+    NODE_KEY_BYTES = DEFINITION_BYTES,
+    NODE_KEY_SEC = DEFINITION_SECONDS,
+    NODE_KEY_MSEC = DEFINITION_MILLISECONDS,
+    NODE_KEY_TEXT,    /* UTF-8, as clients or metrics show it */
+    NODE_KEY_ENUM,    /* one of the choices */
+    NODE_KEY_SHARE,   /* a size or a percentage */
+    NODE_KEY_PATH,    /* this and the following ones have paths */
+    NODE_KEY_SOURCES, /* this and the following ones are lists; FILE or URL */
+    NODE_KEY_PLUGINS, /* FILE or FILE=SETTINGS */
+    NODE_KEY_CERTS,   /* NAME=FILE:FILE */
+};
 
 struct node_key {
     const char *path;
@@ -34,11 +50,8 @@ struct node_key node_key_of_setting(const struct session_setting *s);
 /* Parses text and sets key k in the struct at base.  Returns NULL, or the rest of an error sentence
  * in `why`. */
 const char *node_key_set(const struct node_key *k, void *base, struct str text, char why[256]);
-/* True for "10K" as a number of things.  Existing files have such values, so they get a warning. */
-bool node_key_is_count_with_suffix(const struct node_key *k, struct str text);
-/* The unit of a text that is a size or a percentage. */
-#define NODE_KEY_SHARE "bytes or percent"
-/* Parses such a text. whole_bytes is 100 percent. */
+enum definition_type node_key_type(const struct node_key *k);
+/* Parses a NODE_KEY_SHARE. whole_bytes is 100 percent. */
 must_use bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_bytes);
 void node_keys_init(const struct node_keys *t, void *base);
 void node_keys_deinit(const struct node_keys *t, void *base);

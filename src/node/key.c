@@ -56,65 +56,31 @@ const struct node_key *node_key_find(const struct node_keys *t, struct str path)
 
 struct node_key node_key_of_setting(const struct session_setting *s)
 {
+    static const struct node_key of_kind[] = {
+        [SESSION_SETTING_BOOL] = {.kind = NODE_KEY_BOOL, .unit = "number"},
+        [SESSION_SETTING_NUM] = {.kind = NODE_KEY_NUM, .unit = "number"},
+        [SESSION_SETTING_BYTES] = {.kind = NODE_KEY_BYTES, .unit = "bytes"},
+        [SESSION_SETTING_SECONDS] = {.kind = NODE_KEY_SEC, .unit = "s"},
+    };
     return (struct node_key){.path = s->name,
-                             .kind = s->kind == SESSION_SETTING_BOOL ? NODE_KEY_BOOL : NODE_KEY_NUM,
+                             .kind = of_kind[s->kind].kind,
                              .min = s->value_min,
                              .max = s->value_max,
-                             .unit = s->kind == SESSION_SETTING_BYTES     ? "bytes"
-                                     : s->kind == SESSION_SETTING_SECONDS ? "s"
-                                                                          : "number",
+                             .unit = of_kind[s->kind].unit,
                              .meaning = s->meaning,
                              .offset = s->offset};
 }
 
+enum definition_type node_key_type(const struct node_key *k)
+{
+    if (k->kind < NODE_KEY_TEXT)
+        return (enum definition_type)k->kind;
+    return k->kind < NODE_KEY_SOURCES ? DEFINITION_TEXT : DEFINITION_LIST;
+}
+
 static bool is_number(const struct node_key *k)
 {
-    return k->kind == NODE_KEY_NUM || k->kind == NODE_KEY_BOOL;
-}
-
-static bool is_choice(const char *choices, struct str word)
-{
-    struct str all = str_of(choices), one;
-    while (str_next(&all, '|', &one))
-        if (str_eq(one, word))
-            return true;
-    return false;
-}
-
-static bool is_size(const struct node_key *k)
-{
-    return str_has_prefix(str_of(k->unit), STR("bytes"));
-}
-
-/* The unit of a duration; 0 for other keys. */
-static usec_t time_unit(const struct node_key *k)
-{
-    return strcmp(k->unit, "s") == 0 ? USEC_SEC : strcmp(k->unit, "ms") == 0 ? USEC_MSEC : 0;
-}
-
-bool node_key_is_count_with_suffix(const struct node_key *k, struct str text)
-{
-    text = text_trim(text);
-    return k->kind == NODE_KEY_NUM && !is_size(k) && !time_unit(k) && text.n > 0 &&
-           strchr("KkMmGgTt", text.p[text.n - 1]) && !memchr(text.p, '.', text.n);
-}
-
-/* Parses a number with an optional sign and unit. */
-static bool parse_number(const struct node_key *k, struct str text, int64_t *out)
-{
-    bool is_negative = text.n && text.p[0] == '-', is_valid;
-    uint64_t v = 0;
-    if (is_negative)
-        text = str_view(text.p + 1, text.n - 1);
-    if (time_unit(k))
-        is_valid = quantity_duration_parse(text, time_unit(k), &v);
-    else if (is_size(k) || node_key_is_count_with_suffix(k, text))
-        is_valid = quantity_size_parse(text, &v);
-    else
-        is_valid = str_to_u64(text, &v) && v <= INT64_MAX;
-    if (is_valid)
-        *out = is_negative ? -(int64_t)v : (int64_t)v;
-    return is_valid;
+    return node_key_type(k) >= DEFINITION_BOOL;
 }
 
 bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_bytes)
@@ -129,41 +95,6 @@ bool node_key_share_parse(struct str text, uint64_t whole_bytes, uint64_t *out_b
         return true;
     }
     return quantity_size_parse(text, out_bytes);
-}
-
-/* Parses a number or boolean into *at.  Returns NULL, or `why` with the rest of an error
- * sentence. */
-static const char *set_number(const struct node_key *k, int64_t *at, struct str text, char why[256])
-{
-    int64_t v;
-    if (k->kind == NODE_KEY_BOOL) {
-        bool is_true = str_eq(text, STR("true")) || str_eq(text, STR("1"));
-        if (!is_true && !str_eq(text, STR("false")) && !str_eq(text, STR("0"))) {
-            snprintf(why, 256, "is \"%.*s\", but must be true or false", STR_ARG(text));
-            return why;
-        }
-        v = is_true;
-    } else if (!parse_number(k, text, &v)) {
-        snprintf(why, 256, "is \"%.*s\", but must be a whole number (%s)%s",
-                 (int)(text.n < 80 ? text.n : 80), text.p, k->unit,
-                 is_size(k)     ? ", also with a unit: \"64K\", \"64 MB\", \"1.5GiB\""
-                 : time_unit(k) ? ", also with a unit: \"90s\", \"30m\", \"12h\", \"7d\""
-                                : "");
-        return why;
-    }
-    if (v < k->min || v > k->max) {
-        snprintf(why, 256, "is %lld, but must be between %lld and %lld (%s)", (long long)v,
-                 (long long)k->min, (long long)k->max, k->unit);
-        return why;
-    }
-    *at = v;
-    return NULL;
-}
-
-/* True for texts that clients or metrics show.  File names may contain any bytes. */
-static bool needs_utf8(const struct node_key *k)
-{
-    return k->unit[0] == 0 || strcmp(k->unit, "text") == 0;
 }
 
 /* Returns a copy of the text in which a leading $CREDENTIALS_DIRECTORY is replaced by its value.
@@ -188,13 +119,6 @@ static char *expand_credentials_dir(struct str text, char separator)
     return all;
 }
 
-static bool is_path(const struct node_key *k)
-{
-    return str_has_prefix(str_of(k->unit), STR("file")) || strstr(k->unit, "File") ||
-           strcmp(k->unit, "directory") == 0 ||
-           (strstr(k->unit, "path") && strcmp(k->unit, "URL path") != 0);
-}
-
 /* True for ~, $NAME or ${NAME} in a path: a shell would replace them. */
 static bool has_shell_syntax(struct str path)
 {
@@ -212,12 +136,12 @@ static bool has_shell_syntax(struct str path)
 static bool paths_have_shell_syntax(const struct node_key *k, struct str text)
 {
     struct str item, part;
-    while (text.n && str_next(&text, k->kind == NODE_KEY_LIST ? ',' : 0, &item)) {
-        if (memmem(item.p, item.n, "://", 3) && strstr(k->unit, "URL"))
+    while (text.n && str_next(&text, node_key_type(k) == DEFINITION_LIST ? ',' : 0, &item)) {
+        if (memmem(item.p, item.n, "://", 3) && k->kind == NODE_KEY_SOURCES)
             continue;
-        if (strcmp(k->unit, "file or file=settings") == 0 && str_next(&item, '=', &part))
+        if (k->kind == NODE_KEY_PLUGINS && str_next(&item, '=', &part))
             item = part;
-        if (strcmp(k->unit, "name=certFile:keyFile") == 0 && str_next(&item, '=', &part) &&
+        if (k->kind == NODE_KEY_CERTS && str_next(&item, '=', &part) &&
             str_next(&item, ':', &part) && has_shell_syntax(part))
             return true;
         if (item.n && has_shell_syntax(item))
@@ -230,29 +154,28 @@ const char *node_key_set(const struct node_key *k, void *base, struct str text, 
 {
     void *at = (char *)base + k->offset;
     if (is_number(k))
-        return set_number(k, at, text_trim(text), why);
-    if (k->kind == NODE_KEY_STR && needs_utf8(k) && !str_is_utf8(text)) {
+        return definition_number_read(
+            (struct definition_bounds){node_key_type(k), k->min, k->max, k->unit}, text, at, why);
+    if (k->kind == NODE_KEY_TEXT && !str_is_utf8(text)) {
         snprintf(why, 256, "is not UTF-8: save the file as UTF-8");
         return why;
     }
-    if (k->kind == NODE_KEY_ENUM && !is_choice(k->unit, text)) {
-        snprintf(why, 256, "is \"%.*s\", but must be one of %s", STR_ARG(text), k->unit);
+    if (k->kind == NODE_KEY_ENUM && definition_choice_check(k->unit, text, why))
         return why;
-    }
-    if (strcmp(k->unit, NODE_KEY_SHARE) == 0 && !node_key_share_parse(text, 0, &(uint64_t){0})) {
+    if (k->kind == NODE_KEY_SHARE && !node_key_share_parse(text, 0, &(uint64_t){0})) {
         snprintf(why, 256,
                  "is \"%.*s\", but must be a size such as \"20G\", or \"1%%\" to \"100%%\"",
                  (int)(text.n < 80 ? text.n : 80), text.p);
         return why;
     }
-    if (is_path(k) && paths_have_shell_syntax(k, text)) {
+    if (k->kind >= NODE_KEY_PATH && paths_have_shell_syntax(k, text)) {
         snprintf(why, 256,
                  "has ~ or a variable, but only " CREDENTIALS " is replaced: write the full path");
         return why;
     }
     char **slot = at;
     mem_free(*slot);
-    *slot = expand_credentials_dir(text, k->kind == NODE_KEY_LIST ? ',' : 0);
+    *slot = expand_credentials_dir(text, node_key_type(k) == DEFINITION_LIST ? ',' : 0);
     return NULL;
 }
 
@@ -289,9 +212,9 @@ void node_key_format(const struct node_key *k, const void *base, struct buf *out
     int64_t v = is_number(k) ? *(const int64_t *)at : 0;
     if (k->kind == NODE_KEY_BOOL) {
         buf_put_str(out, v ? STR("true") : STR("false"));
-    } else if (k->kind == NODE_KEY_NUM) {
+    } else if (node_key_type(k) >= DEFINITION_NUMBER) {
         buf_printf(out, "%lld%s", (long long)v, v > INT32_MAX || v < INT32_MIN ? "L" : "");
-    } else if (k->kind == NODE_KEY_LIST) {
+    } else if (node_key_type(k) == DEFINITION_LIST) {
         struct str all = str_of(*(char *const *)at), one;
         buf_put_u8(out, '[');
         for (bool is_first = true; all.n && str_next(&all, ',', &one); is_first = false) {
@@ -355,19 +278,19 @@ void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fre
 
 const char *node_key_kind_name(const struct node_key *k)
 {
-    static const char *const name[] = {
-        [NODE_KEY_STR] = "string",           [NODE_KEY_NUM] = "number",
-        [NODE_KEY_BOOL] = "true or false",   [NODE_KEY_ENUM] = "one of",
-        [NODE_KEY_LIST] = "list of strings",
-    };
-    return name[k->kind];
+    static const char *const name[] = {[DEFINITION_TEXT] = "string",
+                                       [DEFINITION_LIST] = "list of strings",
+                                       [DEFINITION_BOOL] = "true or false"};
+    if (k->kind == NODE_KEY_ENUM)
+        return "one of";
+    return node_key_type(k) >= DEFINITION_NUMBER ? "number" : name[node_key_type(k)];
 }
 
 void node_key_format_bounds(const struct node_key *k, struct buf *out)
 {
-    if (k->kind == NODE_KEY_NUM && k->max == INT64_MAX)
+    if (node_key_type(k) >= DEFINITION_NUMBER && k->max == INT64_MAX)
         buf_printf(out, "%lld or more (%s)", (long long)k->min, k->unit);
-    else if (k->kind == NODE_KEY_NUM)
+    else if (node_key_type(k) >= DEFINITION_NUMBER)
         buf_printf(out, "%lld to %lld (%s)", (long long)k->min, (long long)k->max, k->unit);
     else if (k->kind == NODE_KEY_BOOL)
         buf_put_str(out, STR("true or false"));

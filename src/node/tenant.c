@@ -204,4 +204,5 @@ static bool check(void *arg, const struct api_tenant_change *change, struct buf 
     return why->n == 0;
 }
 
-const struct api_tenant_host node_tenant_host = {node_tenants_update, key_at, is_in_file, check};
+const struct api_tenant_host node_tenant_host = {node_tenants_update, key_at, is_in_file,
+                                                 node_tenant_is_reset, check};

@@ -49,13 +49,13 @@ static bool key_find(struct str name, struct key *out)
 
 static bool is_text(const struct key *k)
 {
-    return k->key.kind == NODE_KEY_STR;
+    return node_key_type(&k->key) == DEFINITION_TEXT;
 }
 
 /* A path means another file on each node, and a node without that file would have no rules. */
 static bool is_file_only(const struct key *k)
 {
-    return strcmp(k->key.unit, "file") == 0;
+    return k->key.kind == NODE_KEY_PATH;
 }
 
 static void *base_of(struct node_conf_tenant *t, const struct key *k)
@@ -117,6 +117,14 @@ void node_tenant_key_check(struct str tenant, struct str name, struct buf *probl
                 similar.n ? "; did you mean \"" : "", STR_ARG(similar), similar.n ? "\"?" : "");
 }
 
+/* An empty text is a value of its own: it hides the text of the file or of the tenant "default". */
+bool node_tenant_is_reset(struct str name, const struct codec_json *value)
+{
+    struct key k;
+    return key_find(name, &k) && definition_is_reset(value) &&
+           !(is_text(&k) && codec_json_kind(value) == CODEC_JSON_TEXT);
+}
+
 /* ---- the sources ---- */
 
 static bool has_name(const void *item, const void *name)
@@ -175,10 +183,8 @@ static const char *value_read(struct node_tenant *t, const struct key *k,
     if (text.n && memchr(text.p, 0, text.n))
         return "has a zero byte";
     struct buf printed = {0};
-    if (kind != CODEC_JSON_TEXT)
-        codec_json_print(value, &printed);
     const char *problem =
-        node_key_set(&k->key, base_of(&t->value, k), printed.n ? buf_str(&printed) : text, why);
+        node_key_set(&k->key, base_of(&t->value, k), definition_value_text(value, &printed), why);
     buf_deinit(&printed);
     return problem;
 }

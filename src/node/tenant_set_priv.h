@@ -52,3 +52,4 @@ bool node_tenant_key_at(const struct node_tenant *t, size_t i, struct api_tenant
 
 /* Appends a line with the most similar key, unless the name is a key. */
 void node_tenant_key_check(struct str tenant, struct str name, struct buf *problems);
+bool node_tenant_is_reset(struct str name, const struct codec_json *value);

@@ -17,8 +17,9 @@
 #define LIMIT_MAX 1000u
 
 /* True for the members that an answer adds to a record.  A change ignores them. */
-static bool is_derived(struct str key)
+static bool is_derived(struct str key, const struct codec_json *value)
 {
+    (void)value;
     return str_eq(key, STR("name")) || str_eq(key, STR("hasPassword"));
 }
 
@@ -36,7 +37,7 @@ static void put_record(struct buf *b, const struct accounts_record *r, bool incl
     if (r->kind == ACCOUNTS_USER)
         api_put_bool(b, "hasPassword", codec_json_text(codec_json_get(j, "password")).n > 0);
     while (codec_json_next(j, &at, &key, &value)) {
-        if (is_derived(key) || (str_eq(key, STR("password")) && !includes_hash))
+        if (is_derived(key, value) || (str_eq(key, STR("password")) && !includes_hash))
             continue;
         buf_put_u8(b, ',');
         codec_json_put(b, key);

@@ -136,7 +136,7 @@ static void record_write(struct change *c, const struct accounts_record *old)
     c->old_version = old ? old->version : 0;
     accounts_command_begin(&command);
     if (c->record.patch) {
-        api_json_merge(kept, c->record.patch, /*is_ignored=*/NULL, &value);
+        api_json_merge(kept, c->record.patch, api->conf.tenant_host->is_reset, &value);
         change.record = buf_str(&value);
         accounts_command_put(&command, &(struct accounts_record){.kind = ACCOUNTS_TENANT,
                                                                  .name = change.name,

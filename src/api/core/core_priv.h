@@ -218,7 +218,8 @@ void api_put_member(struct buf *b, struct str key, const struct codec_json *valu
 void api_put_without_secrets(struct buf *b, const struct codec_json *object);
 /* Merges a patch into an object (RFC 7396, first level only).  old and is_ignored may be NULL. */
 void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
-                    bool (*is_ignored)(struct str key), struct buf *out);
+                    bool (*is_ignored)(struct str key, const struct codec_json *value),
+                    struct buf *out);
 
 /* ---- name.c ---- */
 

@@ -77,7 +77,8 @@ void api_put_member(struct buf *b, struct str key, const struct codec_json *valu
 }
 
 void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
-                    bool (*is_ignored)(struct str key), struct buf *out)
+                    bool (*is_ignored)(struct str key, const struct codec_json *value),
+                    struct buf *out)
 {
     const struct codec_json *value;
     struct str key;
@@ -89,7 +90,7 @@ void api_json_merge(const struct codec_json *old, const struct codec_json *patch
             api_put_member(out, key, value);
     }
     for (void *at = NULL; codec_json_next(patch, &at, &key, &value);)
-        if (codec_json_kind(value) != CODEC_JSON_NULL && !(is_ignored && is_ignored(key)))
+        if (codec_json_kind(value) != CODEC_JSON_NULL && !(is_ignored && is_ignored(key, value)))
             api_put_member(out, key, value);
     buf_put_u8(out, '}');
 }

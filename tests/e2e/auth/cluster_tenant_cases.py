@@ -122,6 +122,9 @@ def test_values_of_the_cluster_take_precedence_over_the_file(w):
     wait_for_status(w, n, 'not applied: tenant blue: loginName is "Red Ltd.", but tenant red has that name')
     assert "remove its section first" in ctl(w, n, "--yes", "tenant", "remove", "red")[2]
     assert "needs --yes" in ctl(w, n, "tenant", "reset", "red")[2]
+    tenant(w, n, "set", "red", "MaxTopicLevels=3")
+    tenant(w, n, "set", "red", "MaxTopicLevels=")
+    assert_equal(value_of(w, n, "red", "MaxTopicLevels"), ("6", "file"))
     tenant(w, n, "reset", "red")
     assert_equal(value_of(w, n, "red", "maxConnections"), ("9", "file"))
     assert "not applied" not in ctl(w, n, "status")[1]

@@ -49,6 +49,9 @@ START_TEST(equal_definitions_have_equal_bytes)
     out.n = 0;
     ck_assert(change(true, "{'filter':['a'],'singleReader':true,'keep':120}"));
     ck_str(buf_str(&out), first.view);
+    ck_assert(
+        change(true, "{'singleReader':'1','keep':' 120 ','attempts':''}")); /* as for a tenant */
+    ck_str(buf_str(&out), first.view);
     definition_queue_init(&q, first.view);
     ck_assert(q.keep_sec == 120 && q.is_single && q.attempt_max == 0);
     ck_str(q.when_full, STR("refuse"));
@@ -63,7 +66,7 @@ static const struct {
     {"{'filter':'$share/g/a'}", "filter"},
     {"{'filter':'$dead/#','attempts':1}", "dead letters"},
     {"{'filter':'a','whenFull':'wait'}", "refuse|drop"},
-    {"{'filter':'a','keep':-1}", "keep must be"},
+    {"{'filter':'a','keep':-1}", "keep is -1, but must be between 0"},
     {"{'kind':'amqp'}", "the kind is"},
     {"{'kind':'http','url':'http://h/'}", "filter"},
     {"{'kind':'http','filter':'a','url':'file:///etc/passwd'}", "url must be"},

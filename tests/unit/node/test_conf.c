@@ -46,7 +46,7 @@ static void change_value(const struct node_key *k, struct node_conf *c)
     struct buf was = {0}, now = {0};
     char why[256], number[32];
     struct str choices = str_of(k->unit), text = STR("7%");
-    bool is_number = k->kind == NODE_KEY_NUM || k->kind == NODE_KEY_BOOL;
+    bool is_number = node_key_type(k) >= DEFINITION_BOOL;
     node_key_format(k, c, &was);
     for (int i = 0; i < 2 && (i == 0 || str_eq(buf_str(&was), buf_str(&now))); i++) {
         snprintf(number, sizeof number, "%lld", (long long)(i == 0 ? k->min : k->max));
