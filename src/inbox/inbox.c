@@ -249,7 +249,7 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     struct buf key = {0};
     buf_put(&key, hint.p, (size_t)(nul - hint.p) + 2);
     uint8_t *bucket = &key.p[key.n - 1];
-    unsigned step = m->conf && *m->conf->has_old_format ? 16 : 1;
+    unsigned step = m->conf && *m->conf->has_coarse_splits ? 16 : 1;
     *bucket = (uint8_t)(*bucket / step * step);
     if (str_cmp(buf_str(&key), buf_str(&m->start)) <= 0 && *bucket + step < INBOX_BUCKETS)
         *bucket = (uint8_t)(*bucket + step);

@@ -83,7 +83,7 @@ const struct range_machine_ops *inbox_machine(void);
 
 struct inbox_conf { /* for inbox_machine()->new; may be NULL */
     /* While this is true, ranges begin only at each sixteenth bucket, as older versions expect. */
-    const _Atomic bool *has_old_format;
+    const _Atomic bool *has_coarse_splits;
 };
 
 /* Asserts the invariants of README.md for a machine that inbox_machine()->new created; for

@@ -120,7 +120,7 @@ static size_t recorded_count(const struct cluster_view *v, enum stores_format fo
 
 static enum stores_format latest_recorded(const struct cluster_view *v)
 {
-    for (unsigned format = STORES_FORMAT_NEWEST; format >= STORES_FORMAT_LONG_QUEUES; format--)
+    for (unsigned format = STORES_FORMAT_NEWEST; format >= STORES_FORMAT_RECORDED; format--)
         if (recorded_count(v, format) > 0)
             return format;
     return STORES_FORMAT_FIRST;

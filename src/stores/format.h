@@ -4,21 +4,37 @@
 
 enum stores_format {
     STORES_FORMAT_FIRST = 1,
-    /* queues that are limited by bytes on disk, and one queue for each shared subscription */
-    STORES_FORMAT_LONG_QUEUES = 3,
-    /* 256 ranges for a tenant, named queues, presence, and records of tenants and connectors */
-    STORES_FORMAT_NAMED_QUEUES = 4,
-    /* named queues with the rules of shared subscriptions, retired filters and retried dead letters;
-     * connectors with further keys, and their revision in their queue */
-    STORES_FORMAT_QUEUE_RULES = 5,
-    STORES_FORMAT_NEWEST = STORES_FORMAT_QUEUE_RULES,
+    /* The first that nodes record, so that no older node may return. The features before it need only the live nodes. */
+    STORES_FORMAT_RECORDED = 3,
+    STORES_FORMAT_NEWEST = 5,
 };
 
-/* The protocol version that has brought a format. */
+enum stores_feature {
+#define X(name, format, protocol) STORES_CAN_##name,
+#include "stores/format.def"
+#undef X
+};
+
+static const struct stores_need {
+    enum stores_format format;
+    unsigned protocol;
+} stores_needs[] = {
+#define X(name, format, protocol) {format, protocol},
+#include "stores/format.def"
+#undef X
+};
+
+static inline enum stores_feature stores_first_feature(enum stores_format format)
+{
+    enum stores_feature feature = 0;
+    while (stores_needs[feature].format < format)
+        feature++;
+    return feature;
+}
+
+/* The protocol version that a recorded format requires of all nodes. */
 static inline unsigned stores_format_protocol(enum stores_format format)
 {
-    static const unsigned protocol[] = {[STORES_FORMAT_LONG_QUEUES] = 4,
-                                        [STORES_FORMAT_NAMED_QUEUES] = 5,
-                                        [STORES_FORMAT_QUEUE_RULES] = 6};
-    return protocol[format];
+    return format < STORES_FORMAT_RECORDED ? 0
+                                           : stores_needs[stores_first_feature(format)].protocol;
 }

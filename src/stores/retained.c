@@ -28,7 +28,6 @@
 /* A message that is older than this when it arrives here may outlive the tombstone of a later clear,
  * as it can wait another 30 s for the store. */
 #define TOO_OLD_HLC hlc_of_ms(RETAIN_TOMBSTONE_SEC * 1000 / 3)
-#define TOMBSTONE_PROTOCOL 3
 
 struct put {
     struct stores_op op;
@@ -60,13 +59,6 @@ static void put_end(struct put *put, enum outcome outcome)
 
 static void on_put_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv);
 
-/* Tells whether all replicas would keep a tombstone. */
-static bool has_tombstones(const struct stores_client *c)
-{
-    struct cluster_view **views = c->stores->conf.cluster_view;
-    return views == NULL || cluster_common_protocol(views[c->loop]) >= TOMBSTONE_PROTOCOL;
-}
-
 /* Sends the command that stores the message. With is_forced, it first clears the topic with the
  * latest possible time. With is_late, it only replaces an existing message. */
 static void put_send(struct put *put)
@@ -92,7 +84,8 @@ static void put_send(struct put *put)
         retain_command_set(out, tenant, &empty_message, /*topic_max=*/0, /*byte_max=*/0);
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
-    else if (m.payload.n == 0 && m.publisher.n > 0 && has_tombstones(put->op.client))
+    else if (m.payload.n == 0 && m.publisher.n > 0 &&
+             stores_can(put->op.client, STORES_CAN_TOMBSTONES))
         retain_command_clear(out, tenant, &m);
     else
         retain_command_set(out, tenant, &m, put->topic_max, put->byte_max);

@@ -487,10 +487,11 @@ void stores_purge_queue(struct stores_client *c, struct str tenant, struct str c
     request->arg = arg;
     request->op.is_at_most_once = true;
     /* Every version answers an empty client identifier with INBOX_E_INVALID. */
-    inbox_command_purge(&request->op.bytes, tenant, stores_has_long_queues(c) ? client : STR(""));
+    inbox_command_purge(&request->op.bytes, tenant,
+                        stores_can(c, STORES_CAN_LONG_QUEUES) ? client : STR(""));
     /* A connector would go on trying its copies of the messages. */
     if (str_has_prefix(client, STR(INBOX_NAMED_PREFIX DEFINITION_CONNECTOR_QUEUE)) &&
-        stores_has_format(c, STORES_FORMAT_QUEUE_RULES))
+        stores_can(c, STORES_CAN_CONNECTOR_EDITS))
         inbox_purge_put_restart(&request->op.bytes);
     stores_op_send(&request->op);
 }

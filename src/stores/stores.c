@@ -188,7 +188,7 @@ static int tables_open(struct stores *s)
     static const struct retain_conf retain;
     struct dist_conf dist = {s->index};
     s->dist = dist;
-    s->inbox.has_old_format = &s->has_old_format;
+    s->inbox.has_coarse_splits = &s->has_coarse_splits;
     const struct stores_conf *c = &s->conf;
     struct kv_store_conf conf[STORES_TABLE_COUNT] = {
         [STORES_TABLE_DIST] = {.name = "dist.worker",
@@ -205,7 +205,7 @@ static int tables_open(struct stores *s)
                                 .ops = inbox_machine(),
                                 .machine_conf = &s->inbox,
                                 .is_sharded = true,
-                                .is_upgrading = &s->has_old_format,
+                                .is_upgrading = &s->has_coarse_splits,
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
                                          .leader = on_inbox_leader_change,
@@ -215,14 +215,14 @@ static int tables_open(struct stores *s)
                                  .ops = retain_machine(),
                                  .machine_conf = (void *)(uintptr_t)&retain,
                                  .is_sharded = true,
-                                 .is_upgrading = &s->has_old_format,
+                                 .is_upgrading = &s->has_coarse_splits,
                                  .voter_count = c->retain_voter_count,
                                  .learner_count = -1},
         [STORES_TABLE_ACCOUNTS] = {.name = "accounts.store",
                                    .ops = accounts_machine(),
                                    .machine_conf = &s->accounts.conf,
                                    .learner_count = -1,
-                                   .protocol = 2,
+                                   .protocol = (uint16_t)stores_needs[STORES_CAN_ACCOUNTS].protocol,
                                    .is_one_loop = true}, /* the index has one writer */
     };
     for (enum stores_table t = 0; t < STORES_TABLE_COUNT; t++) {
@@ -238,7 +238,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
 {
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
-    s->has_old_format = conf->has_old_format;
+    s->has_coarse_splits = conf->has_old_format;
     s->format = conf->has_old_format ? STORES_FORMAT_FIRST : STORES_FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
@@ -365,20 +365,25 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
                : STORES_INDEX_BEHIND;
 }
 
-bool stores_has_format(const struct stores_client *c, enum stores_format format)
+bool stores_can(const struct stores_client *c, enum stores_feature feature)
 {
-    return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= format;
+    struct cluster_view **views = c->stores->conf.cluster_view;
+    struct stores_need need = stores_needs[feature];
+    if (need.format < STORES_FORMAT_RECORDED)
+        return views == NULL || cluster_common_protocol(views[c->loop]) >= need.protocol;
+    return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= need.format;
 }
 
 void stores_format_raise(struct stores *s, enum stores_format format)
 {
     if (format <= s->format)
         return;
-    if (format >= STORES_FORMAT_LONG_QUEUES && s->format < STORES_FORMAT_LONG_QUEUES)
+    if (format >= stores_needs[STORES_CAN_GROUP_QUEUES].format &&
+        s->format < stores_needs[STORES_CAN_GROUP_QUEUES].format)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     s->format = format;
-    if (format >= STORES_FORMAT_NAMED_QUEUES)
-        atomic_store(&s->has_old_format, false);
+    if (format >= stores_needs[STORES_CAN_FINE_SPLITS].format)
+        atomic_store(&s->has_coarse_splits, false);
 }
 
 bool stores_has_just_switched(const struct stores_client *c)

@@ -47,7 +47,7 @@ static void queue_declare(struct change *c, void (*done)(void *arg, int status, 
     struct definition_connector connector;
     struct buf patch = {0}, dead_topic = {0};
     bool has_revision =
-        stores_has_format(api_stores_client(c->record.request->api), STORES_FORMAT_QUEUE_RULES);
+        stores_can(api_stores_client(c->record.request->api), STORES_CAN_CONNECTOR_EDITS);
     definition_connector_init(&connector, buf_str(&c->definition));
     definition_connector_queue_put(&connector, has_revision, &patch);
     definition_dead_topic_put(&dead_topic, connector.dead_letter_topic, str_of(c->queue));
@@ -186,7 +186,7 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
 }
 
 /* An older node would drop these keys with its next edit. */
-static bool needs_format_5(const struct codec_json *patch)
+static bool has_later_key(const struct codec_json *patch)
 {
     static const char *const key[] = {"urlFile", "maxPause", "contentType", "proxy"};
     for (size_t i = 0; i < countof(key); i++)
@@ -200,7 +200,7 @@ void api_connector_put(struct api_request *req)
     if (!api_require_word(req, "create", "true false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (needs_format_5(patch) && !api_require_upgraded(req, API_NEEDS_FORMAT_5))
+    if (has_later_key(patch) && !api_require_upgraded(req, STORES_CAN_CONNECTOR_EDITS))
         codec_json_free(patch);
     else if (patch)
         change_begin(req, patch);

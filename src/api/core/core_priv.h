@@ -177,19 +177,10 @@ void api_reply_valid(struct api_request *req);
 
 /* ---- upgrade.c ---- */
 
-/* What a request needs from all nodes, in the order in which releases have gained it. */
-enum api_need {
-    API_NEEDS_ACCOUNTS,
-    API_NEEDS_BACKUPS,
-    API_NEEDS_FORMAT_3, /* from here on, no older node may return */
-    API_NEEDS_FORMAT_4,
-    API_NEEDS_FORMAT_5,
-};
-
 /* Sends a 409 that names the nodes without it. */
-void api_reply_old_nodes(struct api_request *req, enum api_need need);
+void api_reply_old_nodes(struct api_request *req, enum stores_feature need);
 /* While a node lacks it, does the same and returns false. */
-must_use bool api_require_upgraded(struct api_request *req, enum api_need need);
+must_use bool api_require_upgraded(struct api_request *req, enum stores_feature need);
 
 /* ---- json.c ---- */
 

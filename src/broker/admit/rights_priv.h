@@ -50,5 +50,6 @@ static inline bool broker_rights_suffice(const struct broker_conn *c, enum auth_
                                          bool is_shared)
 {
     return cover == AUTH_ACL_ALL ||
-           (cover == AUTH_ACL_SOME && (!is_shared || stores_has_named_queues(c->loop->stores)));
+           (cover == AUTH_ACL_SOME &&
+            (!is_shared || stores_can(c->loop->stores, STORES_CAN_GROUP_ROLES)));
 }

@@ -207,7 +207,8 @@ static void send_join(struct broker_member *m, const struct member_command *comm
     struct broker_conn *c = m->conn;
     if (!broker_terms_prepare(m))
         return;
-    if (!stores_has_long_queues(c->loop->stores)) { /* publishers choose a member themselves */
+    if (!stores_can(c->loop->stores,
+                    STORES_CAN_GROUP_QUEUES)) { /* publishers choose a member themselves */
         m->options.member_max = 0;
         broker_member_retry_later(m);
         broker_member_end_waits(m);

@@ -36,9 +36,8 @@ void broker_role_check_group(struct broker_member *m)
 void broker_role_update(struct broker_member *m)
 {
     bool is_right = m->options.qos > 0 ? m->machine.role == MEMBER_ACKNOWLEDGING : has_qos0_role(m);
-    enum stores_format format =
-        m->is_named ? STORES_FORMAT_QUEUE_RULES : STORES_FORMAT_NAMED_QUEUES;
-    if (is_right || !stores_has_format(m->conn->loop->stores, format))
+    enum stores_feature roles = m->is_named ? STORES_CAN_NAMED_ROLES : STORES_CAN_GROUP_ROLES;
+    if (is_right || !stores_can(m->conn->loop->stores, roles))
         return;
     member_set_role(&m->machine, m->options.qos > 0 ? MEMBER_ACKNOWLEDGING : MEMBER_VIEWER);
     broker_role_check_group(m);

@@ -407,9 +407,9 @@ void fake_stores_enable_long_queues(struct stores *s)
     s->has_long_queues = true;
 }
 
-bool stores_has_format(const struct stores_client *c, enum stores_format format)
+bool stores_can(const struct stores_client *c, enum stores_feature feature)
 {
-    return c->stores.has_long_queues || format == STORES_FORMAT_FIRST;
+    return c->stores.has_long_queues || stores_needs[feature].format < STORES_FORMAT_RECORDED;
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
