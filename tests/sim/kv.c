@@ -73,7 +73,7 @@ static void check_state(struct sim_node *n, struct kv_replica *r)
     if (first_seen(&w->hashes, r->tag, r->applied.index, h) != h)
         fail(w, "replicas differ at one index");
     w->trace = hash_u64(w->trace ^ h ^ r->applied.index ^ w->now);
-    if (!list_empty(&r->reads.waiting) && r->raft.role == RAFT_FOLLOWER) {
+    if (!list_empty(&r->requests.reads.waiting) && r->raft.role == RAFT_FOLLOWER) {
         bool is_voter = raft_config_is_voter(raft_config_get(&r->raft), r->id);
         app_of(w)->has_follower_read |= is_voter;
         app_of(w)->has_learner_read |= !is_voter;

@@ -7,6 +7,7 @@
  * At the end one founding must be left, on all nodes, and accept writes. It has every acknowledged
  * write, except those that an operator could save under the seal that became final. Operators act
  * after the faults only if several foundings have data. */
+#include "kv/founding/founding_priv.h"
 #include "lib/kv_machine.h"
 #include "sim/kvsim/main.h"
 #include "sim/kvsim/shared_rows.h"

@@ -221,7 +221,8 @@ static void check_replicas_kept(struct world *w)
     unsigned hosted = 0, kept = 0;
     for (unsigned i = 0; i < w->node_count; i++) {
         hosted += replica_of(&w->node[i]) != NULL;
-        kept += !list_empty(&kv_home_of(kv_client_get(w->node[i].app, 0))->damaged_replicas);
+        kept +=
+            !list_empty(&kv_home_of(kv_client_get(w->node[i].app, 0))->recovery.damaged_replicas);
     }
     if (hosted < 2 && hosted + kept < w->node_count)
         fail(w, "a replica was dropped while no other one was known to be good");

@@ -4,7 +4,7 @@
 
 #include "broker/core/conn_priv.h"
 #include "directory/directory_priv.h"
-#include "inbox/rows/inbox_priv.h"
+#include "inbox/machine_priv.h"
 #include "retain/retain_priv.h"
 #include "session/session.h"
 #include "sim/nodesim/workload.h"

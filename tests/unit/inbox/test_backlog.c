@@ -1,6 +1,6 @@
 /* Queues of format 3: their length, limits, disk budget, duplicates and deletion.
  * SPDX-License-Identifier: Apache-2.0 */
-#include "inbox/rows/inbox_priv.h"
+#include "inbox/machine_priv.h"
 #include "unit/inbox/inbox_unit.h"
 
 #define TEXT "0123456789"

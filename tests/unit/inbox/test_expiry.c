@@ -1,4 +1,5 @@
 /* Expired messages leave their queues.  SPDX-License-Identifier: Apache-2.0 */
+#include "inbox/machine_priv.h"
 #include "base/rng.h"
 #include "inbox/groups/named_priv.h"
 #include "session/session.h"

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <stdlib.h>
 
-#include "inbox/rows/inbox_priv.h"
+#include "inbox/machine_priv.h"
 #include "unit/inbox/inbox_unit.h"
 
 #define BACKUP_MS UINT64_C(1798348014000) /* some seconds after the rows were written */

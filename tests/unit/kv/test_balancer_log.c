@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include <pthread.h>
 
+#include "kv/balance/balance_priv.h"
 #include "kv/replica/loop_priv.h"
 #include "unit/kv/suites.h"
 

@@ -1,4 +1,5 @@
 /* The load of a range, and the keys that divide it.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/balance/balance_priv.h"
 #include "kv/replica/replica_priv.h"
 #include "unit/kv/suites.h"
 

@@ -1,4 +1,5 @@
 /* A scan of consecutive rows must find all of them.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/requests/requests_priv.h"
 #include "unit/kv/one_node.h"
 
 #define KEY(number) "row0000" number

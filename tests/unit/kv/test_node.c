@@ -360,8 +360,9 @@ START_TEST(closed_replica_ends_once)
     check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
     struct kv_loop *l = &n.kv->loop[0];
     struct kv_replica *r = container_of(l->replicas.next, struct kv_replica, link);
+    r->life.ref_count++;
     kv_replica_close(r, false);
-    kv_replica_reap(r);
+    kv_replica_release(r);
     for (unsigned i = 0; i < 10; i++)
         run_loops(&n);
     kv_stats_get(n.kv, &st);

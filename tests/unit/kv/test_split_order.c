@@ -1,4 +1,5 @@
 /* Commands for several keys whose range is split meanwhile.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/requests/requests_priv.h"
 #include "kv/replica/replica_priv.h"
 #include "unit/kv/one_node.h"
 

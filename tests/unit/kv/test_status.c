@@ -1,4 +1,5 @@
 /* The status of a range without a quorum.  SPDX-License-Identifier: Apache-2.0 */
+#include "kv/host_priv.h"
 #include "kv/replica/directory_priv.h"
 #include "unit/kv/suites.h"
 
