@@ -15,102 +15,39 @@
 
 #define VOTERS_MAX 15
 
-enum field {
-    VOTERS,
-    LEARNERS,
-    MOVES,
-    DEAD_SEC,
-    UNREACHABLE_SEC,
-    SPLIT_BYTES,
-    SPLIT_RATE,
-    SPLIT_FANOUT,
-    MERGE_BYTES,
-    MERGE_RATE,
-};
+/* X(name, balancer, field, its type, its unit, min, max) */
+#define RULES(X)                                                                                   \
+    X("votersPerRange", REPLICAS, voter_count, unsigned, 1, 1, VOTERS_MAX)                         \
+    X("learnersPerRange", REPLICAS, learner_count, int, 1, -1, RANGE_MEMBER_MAX - 1)               \
+    X("maxMoves", REPLICAS, move_max, unsigned, 1, 1, 1000)                                        \
+    X("deadSeconds", REPLICAS, dead_usec, usec_t, USEC_SEC, 1, INT64_C(30) * 86400)                \
+    X("unreachableSeconds", UNREACHABLE, unreachable_usec, usec_t, USEC_SEC, 1, 86400)             \
+    X("maxBytesPerRange", SPLIT, split_bytes, uint64_t, 1, 0, INT64_MAX)                           \
+    X("maxCommandsPerSecond", SPLIT, split_rate, uint64_t, 1, 0, UINT32_MAX)                       \
+    X("maxFanoutPerRange", SPLIT, split_fanout, uint64_t, 1, 0, UINT32_MAX)                        \
+    X("minBytesPerRange", MERGE, merge_bytes, uint64_t, 1, 0, INT64_MAX)                           \
+    X("minCommandsPerSecond", MERGE, merge_rate, uint64_t, 1, 0, UINT32_MAX)
 
+#define ACCESSORS(name, kind, field, type, unit, min, max)                                         \
+    static int64_t field##_get(const struct balance_rule *r)                                       \
+    {                                                                                              \
+        return (int64_t)(r->field / (unit));                                                       \
+    }                                                                                              \
+    static void field##_set(struct balance_rule *r, int64_t v)                                     \
+    {                                                                                              \
+        r->field = (type)v * (unit);                                                               \
+    }
+RULES(ACCESSORS)
+
+#define ROW(name, kind, field, type, unit, min, max)                                               \
+    {name, BALANCE_##kind, min, max, field##_get, field##_set},
 static const struct {
     const char *name;
     enum balance_kind kind;
-    enum field field;
     int64_t min, max;
-} rules[] = {
-    {"votersPerRange", BALANCE_REPLICAS, VOTERS, 1, VOTERS_MAX},
-    {"learnersPerRange", BALANCE_REPLICAS, LEARNERS, -1, RANGE_MEMBER_MAX - 1},
-    {"maxMoves", BALANCE_REPLICAS, MOVES, 1, 1000},
-    {"deadSeconds", BALANCE_REPLICAS, DEAD_SEC, 1, INT64_C(30) * 86400},
-    {"unreachableSeconds", BALANCE_UNREACHABLE, UNREACHABLE_SEC, 1, 86400},
-    {"maxBytesPerRange", BALANCE_SPLIT, SPLIT_BYTES, 0, INT64_MAX},
-    {"maxCommandsPerSecond", BALANCE_SPLIT, SPLIT_RATE, 0, UINT32_MAX},
-    {"maxFanoutPerRange", BALANCE_SPLIT, SPLIT_FANOUT, 0, UINT32_MAX},
-    {"minBytesPerRange", BALANCE_MERGE, MERGE_BYTES, 0, INT64_MAX},
-    {"minCommandsPerSecond", BALANCE_MERGE, MERGE_RATE, 0, UINT32_MAX},
-};
-
-static int64_t value_get(const struct balance_rule *r, enum field f)
-{
-    switch (f) {
-    case VOTERS:
-        return r->voter_count;
-    case LEARNERS:
-        return r->learner_count;
-    case MOVES:
-        return r->move_max;
-    case DEAD_SEC:
-        return (int64_t)(r->dead_usec / USEC_SEC);
-    case UNREACHABLE_SEC:
-        return (int64_t)(r->unreachable_usec / USEC_SEC);
-    case SPLIT_BYTES:
-        return (int64_t)r->split_bytes;
-    case SPLIT_RATE:
-        return (int64_t)r->split_rate;
-    case SPLIT_FANOUT:
-        return (int64_t)r->split_fanout;
-    case MERGE_BYTES:
-        return (int64_t)r->merge_bytes;
-    case MERGE_RATE:
-        return (int64_t)r->merge_rate;
-    }
-    must(false);
-    return 0;
-}
-
-static void value_set(struct balance_rule *r, enum field f, int64_t v)
-{
-    switch (f) {
-    case VOTERS:
-        r->voter_count = (unsigned)v;
-        break;
-    case LEARNERS:
-        r->learner_count = (int)v;
-        break;
-    case MOVES:
-        r->move_max = (unsigned)v;
-        break;
-    case DEAD_SEC:
-        r->dead_usec = (usec_t)v * USEC_SEC;
-        break;
-    case UNREACHABLE_SEC:
-        r->unreachable_usec = (usec_t)v * USEC_SEC;
-        break;
-    case SPLIT_BYTES:
-        r->split_bytes = (uint64_t)v;
-        break;
-    case SPLIT_RATE:
-        r->split_rate = (uint64_t)v;
-        break;
-    case SPLIT_FANOUT:
-        r->split_fanout = (uint64_t)v;
-        break;
-    case MERGE_BYTES:
-        r->merge_bytes = (uint64_t)v;
-        break;
-    case MERGE_RATE:
-        r->merge_rate = (uint64_t)v;
-        break;
-    }
-}
-
-/* ---- reading --------------------------------------------------------------------------------- */
+    int64_t (*get)(const struct balance_rule *r);
+    void (*set)(struct balance_rule *r, int64_t v);
+} rules[] = {RULES(ROW)};
 
 static bool flag_read(struct str name, const struct codec_json *value, bool *out, char *why)
 {
@@ -139,12 +76,12 @@ static bool limit_read(enum balance_kind k, struct str name, const struct codec_
     } else if (!integer_read(value, &v) || v < rules[i].min || v > rules[i].max) {
         snprintf(why, BALANCE_RULE_WHY_MAX, "%s must be %lld to %lld, as a whole number",
                  rules[i].name, (long long)rules[i].min, (long long)rules[i].max);
-    } else if (rules[i].field == VOTERS && v % 2 == 0) {
+    } else if (rules[i].set == voter_count_set && v % 2 == 0) {
         snprintf(why, BALANCE_RULE_WHY_MAX,
                  "votersPerRange must be odd: with an even number, no more nodes may fail than "
                  "with one voter less");
     } else {
-        value_set(r, rules[i].field, v);
+        rules[i].set(r, v);
         return true;
     }
     return false;
@@ -188,6 +125,6 @@ void balance_rule_print(const struct balance_rule *r, enum balance_kind k, struc
         buf_put_str(out, STR(",\"automatic\":true"));
     for (size_t i = 0; i < countof(rules); i++)
         if (rules[i].kind == k)
-            buf_printf(out, ",\"%s\":%lld", rules[i].name, (long long)value_get(r, rules[i].field));
+            buf_printf(out, ",\"%s\":%lld", rules[i].name, (long long)rules[i].get(r));
     buf_put_u8(out, '}');
 }

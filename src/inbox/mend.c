@@ -247,7 +247,8 @@ static void mender_row(void *mender, struct str key, struct str value)
         x->host->put(x->host, key, value);
     } else if (r.letter == INBOX_ROW_GARBAGE) {
         buf_put(&x->garbage, r.rest.p, usec_min(r.rest.n, sizeof(uint64_t)));
-    } else if (strchr("vwyz", r.letter) != NULL) {
+    } else if (r.letter == INBOX_ROW_PRESENCE || r.letter == INBOX_ROW_WILL ||
+               r.letter == INBOX_ROW_REPLAY || r.letter == INBOX_ROW_QOS0) {
         buf_put_sized(&x->held, key);
         buf_put_sized(&x->held, value);
     }

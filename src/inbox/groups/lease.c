@@ -113,13 +113,7 @@ static void lease_info_put(struct buf *b, struct inbox_group *g, const struct in
 static struct buf *effect_begin(struct inbox_apply_ctx *st, const struct inbox_session *s,
                                 const struct inbox_member *member)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_LEASE);
-    inbox_put_owner(v, &member->owner);
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    struct buf *v = inbox_effect_begin(st, INBOX_EFFECT_LEASE, s, &member->owner);
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, member->attach_seq);
     inbox_put_u64(v, INBOX_TAG(effect_record, member_id), member->id);

@@ -101,11 +101,9 @@ uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *
                               struct inbox_shared_message *shared)
 {
     struct inbox_live *l = inbox_live_ensure(s);
-    struct buf *v = &st->m->value;
     s->next++;
     l->end_offset += message.n;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
     inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
     codec_record_close(v, opened);

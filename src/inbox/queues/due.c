@@ -27,7 +27,7 @@ uint64_t inbox_kept_trim_ms(const struct inbox_named *n)
     return n->mark_count > 0 ? n->mark[0].ms + (uint64_t)n->keep_sec * 1000 : USEC_NEVER;
 }
 
-uint64_t inbox_kept_deadline(const struct inbox_session *s)
+static uint64_t kept_deadline(const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     return n != NULL ? usec_min(inbox_kept_mark_ms(s), inbox_kept_trim_ms(n)) : USEC_NEVER;
@@ -55,7 +55,7 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s)
 uint64_t inbox_session_due_ms(const struct inbox_session *s)
 {
     uint64_t ms = inbox_session_group(s) != NULL
-                      ? usec_min(s->live->group->retry_ms, inbox_kept_deadline(s))
+                      ? usec_min(s->live->group->retry_ms, kept_deadline(s))
                       : USEC_NEVER;
     ms = usec_min(ms, usec_min(inbox_session_will_ms(s), inbox_session_end_ms(s)));
     return s->live != NULL ? usec_min(ms, s->live->expiry_ms) : ms;

@@ -119,8 +119,6 @@ uint64_t inbox_session_will_ms(const struct inbox_session *s);
 uint64_t inbox_session_end_ms(const struct inbox_session *s);
 /* The earlier one of these, or the time to remove kept or expired messages. */
 uint64_t inbox_session_due_ms(const struct inbox_session *s);
-/* The time of the next inbox_kept_update in ms, or USEC_NEVER. */
-uint64_t inbox_kept_deadline(const struct inbox_session *s);
 uint64_t inbox_kept_mark_ms(const struct inbox_session *s);
 uint64_t inbox_kept_trim_ms(const struct inbox_named *n);
 

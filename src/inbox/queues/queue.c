@@ -86,14 +86,9 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
 void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session *s,
                           enum inbox_drop_cause cause, bool is_qos0, uint64_t count)
 {
-    struct buf *v = &st->m->value;
     if (!st->in->has_host || count == 0)
         return;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_DROPPED);
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    struct buf *v = inbox_effect_begin(st, INBOX_EFFECT_DROPPED, s, /*to=*/NULL);
     inbox_put_str(v, INBOX_TAG(effect_record, user), inbox_session_user(s));
     inbox_put_u64(v, INBOX_TAG(effect_record, drop_cause), cause);
     inbox_put_u64(v, INBOX_TAG(effect_record, drop_count), count);
@@ -268,13 +263,11 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
 static void phase_set(struct inbox_apply_ctx *st, struct inbox_session *s, struct inbox_item *item,
                       uint64_t seq, uint8_t phase)
 {
-    struct buf *v = &st->m->value;
     bool is_first = item->phase == INBOX_PHASE_QUEUED;
     if (is_first)
         inbox_item_drop_message(st, s, item, INBOX_ROW_OLD_MESSAGE, seq);
     item->phase = phase;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
+    struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(message_row, phase), item->phase);
     inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
     inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);

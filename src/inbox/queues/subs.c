@@ -281,14 +281,9 @@ void inbox_apply_unsub(struct inbox_apply_ctx *st, struct str fields)
 static void notify_routes(struct inbox_apply_ctx *st, const struct inbox_session *s,
                           enum inbox_effect_kind kind, struct str subs)
 {
-    struct buf *v = &st->m->value;
     if (!st->in->has_host)
         return;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_TAG(effect_record, kind), kind);
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    struct buf *v = inbox_effect_begin(st, kind, s, /*to=*/NULL);
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
     inbox_put_u64(v, INBOX_TAG(effect_record, hlc), st->in->hlc);

@@ -212,8 +212,10 @@ struct inbox_session *inbox_session_find(const struct inbox_machine *m, struct s
                                          struct str client);
 /* Writes the row with identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
-/* Begins the value of a row in the buffer of the machine. */
+/* These begin the value of a row, or an effect, in the buffer of the machine. */
 struct buf *inbox_row_begin(struct inbox_apply_ctx *st);
+struct buf *inbox_effect_begin(struct inbox_apply_ctx *st, enum inbox_effect_kind kind,
+                               const struct inbox_session *s, const struct inbox_owner *to);
 /* Returns the session that a command names, if the sender owns it. Otherwise writes the reply with
  * the reason and returns NULL. */
 struct inbox_session *inbox_session_of_owner(struct inbox_apply_ctx *st,

@@ -93,6 +93,20 @@ struct buf *inbox_row_begin(struct inbox_apply_ctx *st)
     return &st->m->value;
 }
 
+struct buf *inbox_effect_begin(struct inbox_apply_ctx *st, enum inbox_effect_kind kind,
+                               const struct inbox_session *s, const struct inbox_owner *to)
+{
+    struct buf *v = &st->m->value;
+    v->n = 0;
+    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
+    inbox_put_u64(v, INBOX_TAG(effect_record, kind), kind);
+    if (to != NULL)
+        inbox_put_owner(v, to);
+    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
+    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    return v;
+}
+
 /* Writes the row META: identity, owner and limits. */
 void inbox_session_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {

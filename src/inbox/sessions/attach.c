@@ -16,13 +16,7 @@ static bool is_valid_attach(const struct inbox_attach_command *f, struct inbox_o
 static void notify_taken_over(struct inbox_apply_ctx *st, const struct inbox_session *s,
                               const struct inbox_owner *old)
 {
-    struct buf *v = &st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_EFFECT, INBOX_VERSION);
-    inbox_put_u64(v, INBOX_TAG(effect_record, kind), INBOX_EFFECT_TAKEN);
-    inbox_put_owner(v, old);
-    inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
-    inbox_put_str(v, INBOX_T_CLIENT, inbox_session_client(s));
+    struct buf *v = inbox_effect_begin(st, INBOX_EFFECT_TAKEN, s, old);
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq + 1);
     range_out_effect(st->out, buf_str(v));

@@ -9,7 +9,7 @@
 #include "range/command.h"
 
 /* cut.c */
-/* Start the command in req. They answer it at once, or keep it as r->command. */
+/* Starts the command in req: answers it at once, or keeps it as r->command. */
 void kv_cut_run(struct kv_replica *r, struct kv_request *req);
 /* True if r->command has ended, with *out as its result. */
 bool kv_copy_poll(struct kv_replica *r, enum outcome *out);

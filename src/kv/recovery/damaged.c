@@ -7,7 +7,7 @@
  * if another node leads the range, that node has all data. Then the damaged replica is destroyed
  * and copied again.
  *
- * A node without a cluster has no other copy. It refuses to start instead (meta.c). */
+ * A node without a cluster has no other copy. It refuses to start instead (open.c). */
 #include "kv/replica/meta_priv.h"
 #include "kv/recovery/recovery_priv.h"
 

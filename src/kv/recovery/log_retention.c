@@ -24,11 +24,6 @@ struct allowance {
     bool for_absent, for_answering, for_progressing, for_snapshot;
 };
 
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static struct allowance allowance_of(const struct kv_replica *r)
 {
     struct kv *kv = r->loop->kv;
@@ -69,7 +64,7 @@ static uint64_t unneeded_at_leader(struct kv_replica *r, struct allowance a)
         struct raft_peer p;
         if (raft_peer_get(&r->raft, c->member[i].id, &p) && p.state != RAFT_PEER_SNAPSHOT &&
             is_allowed(r, &p, a))
-            index = smaller(index, p.match);
+            index = usec_min(index, p.match);
     }
     return index;
 }
@@ -83,7 +78,7 @@ static uint64_t unneeded_at_follower(const struct kv_replica *r, struct allowanc
     if (!kv_range_directory_leader_of(r, &d))
         return 0;
     for (const struct range_member *m = d.member; m < d.member + d.member_count; m++)
-        index = smaller(index, kv_excess(d.commit, m->lag));
+        index = usec_min(index, kv_excess(d.commit, m->lag));
     return index;
 }
 
@@ -91,7 +86,7 @@ static bool has_long_log(const struct kv_replica *r, const struct kv_home *h)
 {
     return r->home == h && !r->life.is_closed &&
            (h->loop->kv->recovery.is_log_damaged ||
-            r->log.bytes >= smaller(h->loop->kv->conf.limits.log_bytes_max, COMPACT_BYTES));
+            r->log.bytes >= usec_min(h->loop->kv->conf.limits.log_bytes_max, COMPACT_BYTES));
 }
 
 /* Only the log knows how many bytes the last compaction has left. */
@@ -115,7 +110,7 @@ static void compact_log(struct kv_replica *r)
     uint64_t index =
         kv_replica_is_leader(r) ? unneeded_at_leader(r, a) : unneeded_at_follower(r, a);
     index = r->loop->kv->recovery.is_log_damaged ? r->applied.durable
-                                                 : smaller(index, r->applied.durable);
+                                                 : usec_min(index, r->applied.durable);
     if (!a.for_snapshot && kv_replica_is_stopped(r))
         index = raft_status_get(&r->raft).applied;
     else if (a.for_snapshot && kv_snapshot_receiver_is_running(r))

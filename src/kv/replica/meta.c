@@ -170,12 +170,6 @@ void kv_meta_put_tombstones(struct kv_home *h)
     kv_home_flush(h);
 }
 
-/* Blocks all replica ids of a merged range, in memory only. */
-void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag)
-{
-    kv_meta_tombstone_note(h, tag, UINT64_MAX);
-}
-
 /* Blocks all replica ids of a merged range on the disk too, and deletes its metadata rows. */
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b)
 {

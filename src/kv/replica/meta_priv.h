@@ -30,9 +30,7 @@ void kv_meta_put(struct kv_replica *r, struct engine_batch *b);
 void kv_meta_copy_to_log(struct kv_replica *r);
 void kv_meta_put_applied(struct kv_replica *r, struct engine_batch *b);
 void kv_meta_del(struct kv_replica *r, struct engine_batch *b);
-/* Record that no replica of the range may come back. kv_meta_tombstone_put also deletes the meta
- * rows of one group. */
-void kv_meta_tombstone_all(struct kv_home *h, uint64_t tag);
+/* Records that no replica of the range may come back, and deletes the meta rows of one group. */
 void kv_meta_tombstone_put(struct kv_home *h, uint64_t tag, uint64_t group, struct engine_batch *b);
 /* Writes all tombstones of this loop again, into a store whose files were replaced. */
 void kv_meta_put_tombstones(struct kv_home *h);

@@ -116,7 +116,9 @@ void kv_node_heartbeat_down(struct kv_loop *l, const struct uuid *node)
 static void send_heartbeat(struct kv_loop *l, struct kv_peer *p)
 {
     p->heartbeat.sent_at = kv_loop_now(l);
-    kv_peer_put_heartbeat(l, p);
+    size_t at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_NODE_HEARTBEAT, l->incarnation);
+    buf_put_varint(&p->frame, l->index);
+    kv_wire_frame_close(&p->frame, at);
 }
 
 /* Adds a heartbeat to a frame that is about to be sent, if half of the interval has passed. */

@@ -93,13 +93,6 @@ void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
         p->send_at = send_at;
 }
 
-void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p)
-{
-    size_t at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_NODE_HEARTBEAT, l->incarnation);
-    buf_put_varint(&p->frame, l->index);
-    kv_wire_frame_close(&p->frame, at);
-}
-
 void kv_peer_flush(struct kv_loop *l)
 {
     list_each_item (p, &l->peers, struct kv_peer, link) {

@@ -31,7 +31,6 @@ void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
 /* The peer loop that serves a shard; created if it is new. */
 struct kv_peer *kv_peer_ensure(struct kv_loop *l, const struct uuid *node, uint32_t shard);
 struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_t loop);
-void kv_peer_put_heartbeat(struct kv_loop *l, struct kv_peer *p);
 void kv_peer_flush(struct kv_loop *l);
 void kv_peer_deinit(struct kv_loop *l);
 

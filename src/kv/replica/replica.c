@@ -64,7 +64,7 @@ void kv_replica_view(const struct kv_replica *r, struct kv_range_view *out)
 void kv_replica_set_ready(struct kv_replica *r, bool is_ready)
 {
     r->loading.is_loaded = is_ready;
-    /* If the replica has not caught up yet, kv_apply_end calls this again. */
+    /* If the replica has not caught up yet, apply_end calls this again. */
     is_ready = is_ready && r->applied.index >= r->applied.boot_commit;
     if (r->is_ready == is_ready)
         return;
@@ -96,7 +96,8 @@ void kv_replica_tick_soon(struct kv_replica *r)
 void kv_replica_announce_leadership(struct kv_replica *r)
 {
     struct raft_status st = raft_status_get(&r->raft);
-    bool leads = st.role == RAFT_LEADER && r->is_ready && r->applied.term == st.term;
+    bool leads =
+        st.role == RAFT_LEADER && r->is_ready && !r->life.is_closed && r->applied.term == st.term;
     if (leads == r->is_leader_announced)
         return;
     r->is_leader_announced = leads;
@@ -165,19 +166,11 @@ struct kv_replica *kv_replica_find(struct kv_loop *l, uint64_t tag)
 void kv_replica_close(struct kv_replica *r, bool should_wipe)
 {
     struct kv_loop *l = r->loop;
-    const struct kv_host *h = &r->home->store->conf.host;
     if (r->life.is_closed)
         return;
     r->life.is_closed = true;
     r->life.should_wipe = should_wipe;
-    if (r->is_leader_announced) {
-        r->is_leader_announced = false;
-        atomic_fetch_sub_explicit(&l->count.leader_count, 1, memory_order_relaxed);
-        struct kv_range_view v;
-        kv_replica_view(r, &v);
-        if (h->leader)
-            h->leader(h->arg, &v, false);
-    }
+    kv_replica_announce_leadership(r);
     if (r->has_range)
         kv_replica_set_ready(r, false);
     net_timer_del(l->net, &r->timer);
@@ -188,7 +181,7 @@ void kv_replica_close(struct kv_replica *r, bool should_wipe)
 
 void kv_replica_delete_for_good(struct kv_replica *r)
 {
-    kv_meta_tombstone_all(r->home, r->tag);
+    kv_meta_tombstone_note(r->home, r->tag, /*id=*/UINT64_MAX);
     r->life.is_last = true;
     kv_replica_close(r, /*should_wipe=*/true);
 }

@@ -191,7 +191,7 @@ void kv_replica_announce_leadership(struct kv_replica *r);
 void kv_replica_tick_soon(struct kv_replica *r); /* lets the machine propose commands */
 /* A number that is unique among ranges and over time; not 0. */
 uint64_t kv_replica_new_serial(struct kv_replica *r);
-void kv_replica_delete_for_good(struct kv_replica *r); /* its range was merged into another one */
+void kv_replica_delete_for_good(struct kv_replica *r); /* its range has ended */
 /* The size of the snapshots that the log can save. A member that misses a split needs both halves. */
 uint64_t kv_replica_snapshot_bytes(const struct kv_replica *r);
 void kv_replica_report(struct kv_replica *r, enum kv_event event);

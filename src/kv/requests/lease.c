@@ -65,13 +65,6 @@ static usec_t blocked_until(const struct kv_replica *r, const struct kv_entry *e
     return now < e->leases_end_at ? usec_min(until, e->leases_end_at) : 0;
 }
 
-static void answer_entry(struct kv_replica *r, struct kv_entry *e, enum outcome status)
-{
-    for (struct list *x; (x = list_pop_front(&e->batches));)
-        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), status);
-    kv_entry_free(r, e);
-}
-
 /* Answers applied entries in order, until one must wait for a reader that has a lease and has not
  * applied it. */
 static void answer_unblocked(struct kv_replica *r)
@@ -83,7 +76,7 @@ static void answer_unblocked(struct kv_replica *r)
             net_timer_set(r->loop->net, &r->requests.lease.timer, until);
             return;
         }
-        answer_entry(r, e, OUTCOME_OK);
+        kv_entry_answer(r, e, OUTCOME_OK);
     }
     net_timer_del(r->loop->net, &r->requests.lease.timer);
 }
@@ -103,8 +96,8 @@ void kv_lease_init(struct kv_replica *r)
 void kv_lease_deinit(struct kv_replica *r)
 {
     while (!list_empty(&r->requests.lease.unanswered))
-        answer_entry(r, container_of(r->requests.lease.unanswered.next, struct kv_entry, link),
-                     OUTCOME_E_UNKNOWN);
+        kv_entry_answer(r, container_of(r->requests.lease.unanswered.next, struct kv_entry, link),
+                        OUTCOME_E_UNKNOWN);
     net_timer_del(r->loop->net, &r->requests.lease.timer);
     r->requests.lease.reader = mem_free(r->requests.lease.reader);
     r->requests.lease.count = r->requests.lease.cap = 0;

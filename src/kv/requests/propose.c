@@ -58,6 +58,12 @@ static struct kv_entry *entry_with_room(struct kv_replica *r, size_t bytes)
     return e;
 }
 
+static struct kv_wire_answer refusal_of(const struct kv_replica *r, enum outcome status)
+{
+    return (struct kv_wire_answer){
+        .status = status, .leader = kv_replica_leader(r), .term = raft_status_get(&r->raft).term};
+}
+
 /* Copies a client's batch into the next log entry, or refuses it at once. */
 void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
 {
@@ -77,9 +83,7 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
     else if (disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
         refusal = OUTCOME_E_LOST; /* the caller retries for longer, so a slow disk only slows it */
     if (refusal != OUTCOME_OK) {
-        b->answer = (struct kv_wire_answer){.status = refusal,
-                                            .leader = kv_replica_leader(r),
-                                            .term = raft_status_get(&r->raft).term};
+        b->answer = refusal_of(r, refusal);
         kv_batch_done(r->loop->net, b, refusal);
         return;
     }
@@ -109,9 +113,10 @@ void kv_propose_command_first(struct kv_replica *r)
     list_push_front(&r->requests.queued, &r->command.entry->link);
 }
 
-void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
+void kv_entry_answer(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
-    must(list_empty(&e->batches));
+    for (struct list *x; (x = list_pop_front(&e->batches));)
+        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), status);
     if (r->requests.tick == e) {
         r->requests.tick = NULL;
         if (!r->life.is_closed)
@@ -126,13 +131,9 @@ void kv_entry_free(struct kv_replica *r, struct kv_entry *e)
 
 static void entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
-    list_pop_each (b, &e->batches, struct kv_batch, link) {
-        b->answer = (struct kv_wire_answer){.status = status,
-                                            .leader = kv_replica_leader(r),
-                                            .term = raft_status_get(&r->raft).term};
-        kv_batch_done(r->loop->net, b, status);
-    }
-    kv_entry_free(r, e);
+    list_each_item (b, &e->batches, struct kv_batch, link)
+        b->answer = refusal_of(r, status);
+    kv_entry_answer(r, e, status);
 }
 
 /* Fails the queued entries, up to one that raft is deciding about. */
@@ -200,7 +201,7 @@ void kv_propose_on_refused(struct kv_replica *r, int raft_outcome)
 }
 
 /* Fails and frees an entry that raft had appended. */
-void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
+static void appended_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
     r->requests.in_flight_count--;
     entry_fail(r, e, status);
@@ -216,7 +217,7 @@ struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t
             return NULL;
         if (e->index == index && e->term == term)
             return e;
-        kv_entry_fail(r, e, e->index == index ? OUTCOME_E_LOST : OUTCOME_E_UNKNOWN);
+        appended_fail(r, e, e->index == index ? OUTCOME_E_LOST : OUTCOME_E_UNKNOWN);
     }
     return NULL;
 }
@@ -229,7 +230,7 @@ void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome
         struct kv_entry *e = container_of(r->requests.appended.next, struct kv_entry, link);
         if (e->index > up_to)
             return;
-        kv_entry_fail(r, e, status);
+        appended_fail(r, e, status);
     }
 }
 
@@ -240,15 +241,12 @@ void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum out
     if (!proposal)
         return;
     if (status != OUTCOME_OK) {
-        kv_entry_fail(r, proposal, status);
+        appended_fail(r, proposal, status);
         return;
     }
     r->requests.in_flight_count--;
-    if (kv_lease_defer_answer(r, proposal))
-        return;
-    for (struct list *x; (x = list_pop_front(&proposal->batches));)
-        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), OUTCOME_OK);
-    kv_entry_free(r, proposal);
+    if (!kv_lease_defer_answer(r, proposal))
+        kv_entry_answer(r, proposal, OUTCOME_OK);
 }
 
 /* --- commands of the state machine */

@@ -23,11 +23,9 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b); /* ends with kv
 void kv_propose_command(struct kv_replica *r, struct str payload);
 void kv_propose_soon(struct kv_replica *r); /* at the end of the turn */
 void kv_propose_soon_if_queued(struct kv_replica *r);
-const struct kv_entry *kv_propose_on_appended(struct kv_replica *r,
-                                              const struct raft_out *out); /* by the last step */
+const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct raft_out *out);
 void kv_propose_fail_queued(struct kv_replica *r, enum outcome status);
-void kv_entry_free(struct kv_replica *r, struct kv_entry *e); /* its batches are answered */
-void kv_entry_fail(struct kv_replica *r, struct kv_entry *e, enum outcome status);
+void kv_entry_answer(struct kv_replica *r, struct kv_entry *e, enum outcome status); /* frees it */
 void kv_propose_fail_appended(struct kv_replica *r, uint64_t up_to, enum outcome status);
 struct kv_entry *kv_propose_match(struct kv_replica *r, uint64_t index, uint64_t term);
 void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum outcome status);
@@ -60,6 +58,5 @@ void kv_lease_on_elected(struct kv_replica *r);
 /* True: the entry is answered later, when all readers have applied it. */
 bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e);
 void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ was answered */
-void kv_lease_report_applied(
-    struct kv_replica *r); /* tells the leader which entries are applied here */
+void kv_lease_report_applied(struct kv_replica *r);
 void kv_lease_reader_applied(struct kv_replica *r, uint64_t reader, uint64_t applied);

@@ -67,7 +67,7 @@ void kv_merge_hand_off(struct kv_replica *r)
     h->spaces = kv_space_map_dup(&r->spaces);
     r->resize.is_absorbed = true;
     kv_home_flush(r->home); /* its rows must be written before the merger uses them */
-    kv_meta_tombstone_all(r->home, r->tag);
+    kv_meta_tombstone_note(r->home, r->tag, /*id=*/UINT64_MAX);
     kv_replica_close(r, /*should_wipe=*/false);
 }
 

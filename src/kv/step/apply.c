@@ -219,21 +219,9 @@ static void defer_entry(struct kv_replica *r, const struct raft_entry *entry)
     r->loading.deferred[r->loading.deferred_count++] = STR_PACK(entry, &entry->payload);
 }
 
-/* Applies the entries that a raft step has committed, or defers them while the replica is
- * paused. */
-void kv_apply(struct kv_replica *r, const struct raft_out *out)
-{
-    for (size_t i = 0; i < out->apply_count && !kv_replica_is_stopped(r); i++)
-        if (r->loading.is_paused || kv_merge_pause_for_handoff(r, &out->apply[i]))
-            defer_entry(r, &out->apply[i]);
-        else
-            apply_entry(r, &out->apply[i]);
-    kv_apply_end(r);
-}
-
 /* After a series of entries: tells the host that the effects are complete, reports a replica that
  * has caught up as ready, and lets the machine propose its own commands. */
-void kv_apply_end(struct kv_replica *r)
+static void apply_end(struct kv_replica *r)
 {
     const struct kv_host *h = &r->home->store->conf.host;
     if (r->applied.has_effects && h->effects_end) {
@@ -246,6 +234,18 @@ void kv_apply_end(struct kv_replica *r)
         kv_replica_set_ready(r, /*is_ready=*/true);
     if (r->applied.is_unreported)
         kv_replica_tick_soon(r);
+}
+
+/* Applies the entries that a raft step has committed, or defers them while the replica is
+ * paused. */
+void kv_apply(struct kv_replica *r, const struct raft_out *out)
+{
+    for (size_t i = 0; i < out->apply_count && !kv_replica_is_stopped(r); i++)
+        if (r->loading.is_paused || kv_merge_pause_for_handoff(r, &out->apply[i]))
+            defer_entry(r, &out->apply[i]);
+        else
+            apply_entry(r, &out->apply[i]);
+    apply_end(r);
 }
 
 /* Applies the deferred entries, until one of them pauses the replica again. */
@@ -264,5 +264,5 @@ void kv_apply_resume(struct kv_replica *r)
     if (done > 0)
         memmove(r->loading.deferred, r->loading.deferred + done,
                 r->loading.deferred_count * sizeof(struct raft_entry *));
-    kv_apply_end(r);
+    apply_end(r);
 }

@@ -126,10 +126,8 @@ static void run_transfer(struct kv_replica *r, struct kv_request *req)
     set_running(r, req);
 }
 
-/* True if a majority of voters, not counting `without`, has everything up to index.
- * *out_is_possible: this is still possible. */
-static bool has_quorum_without(const struct kv_replica *r, const struct uuid *without,
-                               uint64_t index, bool *out_is_possible)
+/* Ends when a majority of voters, not counting `without`, has the index of the command, or is dead. */
+static bool poll_quorum(const struct kv_replica *r, const struct uuid *without, enum outcome *out)
 {
     const struct raft_config *c = raft_config_get(&r->raft);
     unsigned voters = 0, up_to_date = 0, live = 0;
@@ -141,20 +139,20 @@ static bool has_quorum_without(const struct kv_replica *r, const struct uuid *wi
         voters++;
         if (uuid_eq(&m->store, without))
             continue;
-        up_to_date += m->id == r->id || (raft_peer_get(&r->raft, m->id, &p) && p.match >= index);
+        up_to_date +=
+            m->id == r->id || (raft_peer_get(&r->raft, m->id, &p) && p.match >= r->command.index);
         live += m->id == r->id || !r->loop->cluster_view ||
                 cluster_is_live(r->loop->cluster_view, &m->store, /*epoch=*/0);
     }
-    *out_is_possible = live > voters / 2;
-    return up_to_date > voters / 2;
+    *out = up_to_date > voters / 2 ? OUTCOME_OK : OUTCOME_E_CONFLICT;
+    return *out == OUTCOME_OK || live <= voters / 2;
 }
 
 /* Waits until a quorum without node[0] has everything that is committed now, so that this node can
  * stop. */
 static void run_await_quorum(struct kv_replica *r, struct kv_request *req)
 {
-    const struct kv_wire_command *cmd = &req->command;
-    if (cmd->node_count == 0) {
+    if (req->command.node_count == 0) {
         kv_replica_answer(r, req, OUTCOME_E_INVALID);
         return;
     }
@@ -215,43 +213,44 @@ static bool poll_command(struct kv_replica *r, enum outcome *out)
 {
     struct raft_status st = raft_status_get(&r->raft);
     struct kv_request *req = r->command.request;
-    if (kv_replica_is_stopped(r)) {
-        *out = req->command.kind == KV_CMD_RECOVER ? OUTCOME_OK : OUTCOME_E_UNKNOWN;
-        return req->command.kind != KV_CMD_RECOVER || st.commit >= r->command.index;
-    }
-    if (req->command.kind == KV_CMD_CUT || req->command.kind == KV_CMD_RESTORE)
-        return kv_copy_poll(r, out);
-    if (req->command.kind == KV_CMD_SEAL)
-        return kv_seal_poll(r, out);
-    if (req->command.kind == KV_CMD_FREEZE)
-        return kv_merge_poll_freeze(r, req, out);
-    if (req->command.kind == KV_CMD_MERGE && kv_merge_has_ended(r, out))
-        return true;
+    unsigned kind = req->command.kind;
+    bool leads = st.role == RAFT_LEADER;
     *out = OUTCOME_OK;
-    if (req->command.kind == KV_CMD_TRANSFER) {
-        *out = st.role == RAFT_LEADER ? OUTCOME_E_CONFLICT : OUTCOME_OK;
+    if (kv_replica_is_stopped(r)) { /* it applies nothing, so only a recovery can succeed */
+        *out = kind == KV_CMD_RECOVER ? OUTCOME_OK : OUTCOME_E_UNKNOWN;
+        return kind != KV_CMD_RECOVER || st.commit >= r->command.index;
+    }
+    switch (kind) {
+    case KV_CMD_CUT:
+    case KV_CMD_RESTORE:
+        return kv_copy_poll(r, out);
+    case KV_CMD_SEAL:
+        return kv_seal_poll(r, out);
+    case KV_CMD_FREEZE:
+        return kv_merge_poll_freeze(r, req, out);
+    case KV_CMD_TRANSFER: /* it has failed if this replica still leads at its end */
+        *out = leads ? OUTCOME_E_CONFLICT : OUTCOME_OK;
         return st.transfer == 0;
+    case KV_CMD_AWAIT_QUORUM:
+        *out = OUTCOME_E_NO_LEADER; /* the caller asks the next leader */
+        return !leads || poll_quorum(r, &req->command.node[0], out);
+    case KV_CMD_MERGE:
+        if (kv_merge_has_ended(r, out))
+            return true;
+        break;
+    case KV_CMD_SPLIT:
+        if (r->range.version.boundary != r->command.index)
+            return true;
+        *out = OUTCOME_E_CONFLICT; /* another command has changed the range first */
+        if (leads && !r->command.entry && !r->command.pending_split)
+            return true;
+        break;
+    default: /* a change of members, which may pass through a joint configuration */
+        if (r->applied.index >= r->command.index && !raft_config_get(&r->raft)->is_joint)
+            return true;
     }
-    if (req->command.kind == KV_CMD_AWAIT_QUORUM) {
-        bool is_possible = true, has_quorum = has_quorum_without(r, &req->command.node[0],
-                                                                 r->command.index, &is_possible);
-        *out = st.role != RAFT_LEADER ? OUTCOME_E_NO_LEADER /* the caller asks the next leader */
-               : has_quorum           ? OUTCOME_OK
-                                      : OUTCOME_E_CONFLICT;
-        return st.role != RAFT_LEADER || has_quorum || !is_possible;
-    }
-    if (req->command.kind == KV_CMD_SPLIT && r->range.version.boundary != r->command.index)
-        return true;
-    if (req->command.kind == KV_CMD_SPLIT && !r->command.entry && !r->command.pending_split &&
-        st.role == RAFT_LEADER) {
-        *out = OUTCOME_E_CONFLICT; /* another command changed the range first */
-        return true;
-    }
-    if (req->command.kind != KV_CMD_SPLIT && req->command.kind != KV_CMD_MERGE &&
-        r->applied.index >= r->command.index && !raft_config_get(&r->raft)->is_joint)
-        return true;
     *out = OUTCOME_E_UNKNOWN; /* another leader may or may not finish it */
-    return st.role != RAFT_LEADER && req->command.kind != KV_CMD_RECOVER;
+    return !leads && kind != KV_CMD_RECOVER;
 }
 
 /* Answers the running command if it has ended, or if the replica was closed. */

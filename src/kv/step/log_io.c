@@ -8,14 +8,21 @@
 #include "base/mem.h"
 #include "kv/step/step_priv.h"
 
-/* Arranges that the replica gets RAFT_EV_PERSISTED with seq when this turn's log batch is
- * written. */
-void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq)
+/* Appends to the ring of writes that replicas wait for. Its capacity is a power of two, and doubles when it is
+ * full. */
+static void push_wait(struct kv_loop *l, struct kv_log_wait w)
 {
-    l->step.wait =
-        mem_grow(l->step.wait, &l->step.wait_cap, l->step.wait_count + 1, sizeof *l->step.wait);
-    l->step.wait[l->step.wait_count++] = (struct kv_log_wait){r, seq, 0};
-    r->life.ref_count++;
+    if (l->step.wait_count == l->step.wait_cap) {
+        size_t old = l->step.wait_cap, cap = old ? old * 2 : 64;
+        struct kv_log_wait *grown = mem_alloc(cap * sizeof *grown);
+        for (size_t i = 0; i < old; i++)
+            grown[i] = l->step.wait[(l->step.wait_head + i) & (old - 1)];
+        mem_free(l->step.wait);
+        l->step.wait = grown;
+        l->step.wait_cap = cap;
+        l->step.wait_head = 0;
+    }
+    l->step.wait[(l->step.wait_head + l->step.wait_count++) & (l->step.wait_cap - 1)] = w;
 }
 
 /* Terms and votes are always synced: a forgotten vote would allow two leaders in one term. */
@@ -73,25 +80,8 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
         }
         engine_log_put_hard(b, r->group, &h);
     }
-    kv_loop_log_wait(r->loop, r, p->seq);
-}
-
-/* Appends to the ring of submitted writes. Its capacity is a power of two, and doubles when it is
- * full. */
-static void push_submitted_wait(struct kv_loop *l, struct kv_log_wait w)
-{
-    if (l->step.submitted_count == l->step.submitted_cap) {
-        size_t old = l->step.submitted_cap, cap = old ? old * 2 : 64;
-        struct kv_log_wait *grown = mem_alloc(cap * sizeof *grown);
-        for (size_t i = 0; i < old; i++)
-            grown[i] = l->step.submitted[(l->step.submitted_head + i) & (old - 1)];
-        mem_free(l->step.submitted);
-        l->step.submitted = grown;
-        l->step.submitted_cap = cap;
-        l->step.submitted_head = 0;
-    }
-    l->step.submitted[(l->step.submitted_head + l->step.submitted_count++) &
-                      (l->step.submitted_cap - 1)] = w;
+    push_wait(r->loop, (struct kv_log_wait){r, p->seq, r->loop->step.tag + 1});
+    r->life.ref_count++;
 }
 
 /* Submits the log writes of this turn as one batch. */
@@ -104,12 +94,6 @@ void kv_log_flush(struct kv_loop *l)
     uint64_t tag = ++l->step.tag;
     l->log.batch = NULL;
     l->log.needs_sync = false;
-    for (size_t i = 0; i < l->step.wait_count; i++) {
-        struct kv_log_wait w = l->step.wait[i];
-        w.tag = tag;
-        push_submitted_wait(l, w);
-    }
-    l->step.wait_count = 0;
     engine_log_submit(l->kv->log, b, needs_sync, l, tag);
 }
 
@@ -129,10 +113,10 @@ static void on_log_written(struct net_loop *here, struct net_message *message)
     /* After a plain store, the tag could be read first: a newer one would then get no message. */
     (void)atomic_exchange_explicit(&m->is_posted, false, memory_order_acq_rel);
     uint64_t tag = atomic_load_explicit(&m->tag, memory_order_acquire);
-    while (l->step.submitted_count > 0 && l->step.submitted[l->step.submitted_head].tag <= tag) {
-        struct kv_log_wait w = l->step.submitted[l->step.submitted_head];
-        l->step.submitted_head = (l->step.submitted_head + 1) & (l->step.submitted_cap - 1);
-        l->step.submitted_count--;
+    while (l->step.wait_count > 0 && l->step.wait[l->step.wait_head].tag <= tag) {
+        struct kv_log_wait w = l->step.wait[l->step.wait_head];
+        l->step.wait_head = (l->step.wait_head + 1) & (l->step.wait_cap - 1);
+        l->step.wait_count--;
         w.replica->step.persisted = w.seq;
         if (!list_empty(&w.replica->step.persisted_link)) /* its earlier write still holds it */
             kv_replica_release(w.replica);
@@ -172,10 +156,10 @@ void kv_log_done(void *arg, const struct engine_log_done *done, size_t count)
 /* At shutdown, after the log is closed: releases the replicas that still wait for a log write. */
 void kv_loop_drop_log_waits(struct kv_loop *l)
 {
-    while (l->step.submitted_count > 0) {
-        struct kv_replica *r = l->step.submitted[l->step.submitted_head].replica;
-        l->step.submitted_head = (l->step.submitted_head + 1) & (l->step.submitted_cap - 1);
-        l->step.submitted_count--;
+    while (l->step.wait_count > 0) {
+        struct kv_replica *r = l->step.wait[l->step.wait_head].replica;
+        l->step.wait_head = (l->step.wait_head + 1) & (l->step.wait_cap - 1);
+        l->step.wait_count--;
         kv_replica_release(r);
     }
 }

@@ -27,10 +27,8 @@ struct kv_step_loop {
     struct buf *snapshot_message;
     /* the log writes (log_io.c) */
     uint64_t tag;             /* of the last batch that was submitted */
-    struct kv_log_wait *wait; /* for the batch of this turn */
-    size_t wait_count, wait_cap;
-    struct kv_log_wait *submitted; /* for earlier batches: a ring, ordered by tag */
-    size_t submitted_head, submitted_count, submitted_cap;
+    struct kv_log_wait *wait; /* a ring, ordered by tag */
+    size_t wait_head, wait_count, wait_cap;
     struct kv_log_message *done;
 };
 

@@ -282,5 +282,4 @@ void kv_step_deinit(struct kv_loop *l)
         mem_free(l->step.done);
     raft_out_deinit(&l->step.out);
     l->step.wait = mem_free(l->step.wait);
-    l->step.submitted = mem_free(l->step.submitted);
 }

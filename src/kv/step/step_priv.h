@@ -28,7 +28,6 @@ void kv_step_deinit(struct kv_loop *l);
 /* log_io.c */
 /* After the log is closed: releases the replicas that still wait for a log write. */
 void kv_loop_drop_log_waits(struct kv_loop *l);
-void kv_loop_log_wait(struct kv_loop *l, struct kv_replica *r, uint64_t seq);
 void kv_log_done(void *arg, const struct engine_log_done *done, size_t count);
 void kv_log_persist(struct kv_replica *r, const struct raft_persist *p);
 void kv_log_flush(struct kv_loop *l);
@@ -36,7 +35,6 @@ void kv_log_fetch(struct kv_replica *r, const struct raft_out *out);
 
 /* apply.c */
 void kv_apply(struct kv_replica *r, const struct raft_out *out);
-void kv_apply_end(struct kv_replica *r);
 void kv_apply_resume(struct kv_replica *r); /* after a pause: applies the deferred entries */
 
 /* command.c */
