@@ -206,5 +206,5 @@ void inbox_machine_check(const void *arg)
     must(list_empty(&m->pushing));
     for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
         waiting++;
-    must(waiting == sum.waiting);
+    must(waiting == sum.waiting && m->retry.count == m->wills.count); /* 3 */
 }

@@ -37,6 +37,7 @@ void kv_replica_end(struct kv_replica *r)
     kv_command_finish_if_done(r);
     kv_snapshot_sender_stop(r);
     kv_snapshot_receiver_stop(r);
+    must(!r->command.request && !r->command.entry); /* invariant 4 */
     list_del(&r->applied.link);
     list_del(&r->proposing_link);
     kv_node_heartbeat_unwatch(r);

@@ -172,6 +172,7 @@ const struct kv_entry *kv_propose_on_appended(struct kv_replica *r, const struct
     buf_deinit(&e->payload);
     list_del(&e->link);
     list_push_back(&r->requests.appended, &e->link);
+    must(r->requests.in_flight_count < IN_FLIGHT_MAX); /* invariant 19 */
     r->requests.in_flight_count++;
     kv_counter_add(&r->loop->count.entry_count, 1);
     return e;

@@ -88,6 +88,7 @@ static void apply_commands(struct kv_replica *r, const struct raft_entry *entry,
         .index = entry->index, .hlc = c->hlc, .has_host = r->is_leader_announced};
     struct list *at = proposal ? proposal->batches.next : NULL;
 
+    must(r->range.frozen == 0 && c->hlc == r->range.hlc); /* invariants 18 and 15 */
     while (range_command_next(c, &in.command)) {
         range_out_reset(out);
         ops->apply(r->machine, &in, out);
@@ -187,7 +188,8 @@ static void apply_config(struct kv_replica *r, const struct raft_entry *entry)
 static void apply_entry(struct kv_replica *r, const struct raft_entry *entry)
 {
     struct kv_entry *proposal = kv_propose_match(r, entry->index, entry->term);
-    must(entry->index == r->applied.index + 1);
+    must(entry->index == r->applied.index + 1); /* invariants 3 and 10 */
+    must(entry->index <= r->raft.log.commit && entry->index <= r->raft.log.stable);
     /* A new leader may apply its first proposal in one step with the first entry of its term. */
     if (proposal && !r->is_leader_announced)
         kv_replica_announce_leadership(r);

@@ -55,6 +55,7 @@ struct kv_replica *kv_create_empty(struct kv_home *h, struct range_id id, uint64
                                    .range_id = id,
                                    .is_new = true};
     struct raft_boot boot = {0};
+    must(!kv_meta_has_tombstone(h, kv_tag(h->store, id), replica_id)); /* invariant 7 */
     struct kv_replica *r = kv_replica_new(h, &init, &boot);
     kv_meta_create_group(r, false);
     return r;
@@ -64,6 +65,7 @@ struct kv_replica *kv_create_empty(struct kv_home *h, struct range_id id, uint64
  * disk. */
 struct kv_replica *kv_create_right(struct kv_home *h, struct kv_replica_init *init)
 {
+    must(!kv_meta_has_tombstone(h, kv_tag(h->store, init->range_id), init->id)); /* invariant 7 */
     struct kv_replica *r = create_at_index_one(h, init);
     r->life.is_from_split = true;
     kv_meta_create_group(r, false);

@@ -57,6 +57,7 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
         put_compaction(r, b, p->reset, p->reset_term);
         r->log.bytes = 0;
     }
+    must(p->compact <= r->applied.durable || kv_replica_is_stopped(r)); /* invariant 3 */
     if (p->compact)
         put_compaction(r, b, p->compact, p->compact_term);
     if (p->truncate)

@@ -94,7 +94,7 @@ static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *
     struct kv_loop *l = r->loop;
     struct raft_out *out = &l->step.out;
 
-    must(!l->step.is_running);
+    must(!l->step.is_running); /* invariant 1 */
     l->step.is_running = true;
     raft_out_reset(out);
     ev->now = kv_loop_input_now(l);
