@@ -326,7 +326,8 @@ static bool is_settled(struct world *w)
     for (unsigned i = 0; i < w->node_count && is_ok; i++) {
         struct sim_node *n = &w->node[i];
         size_t hosted = 0;
-        if (!n->is_up || !kv_is_ready(n->kv)) {
+        if (!n->is_up || !kv_is_ready(n->kv) ||
+            engine_state_is_damaged(n->kv->store[0]->state, NULL)) {
             is_ok = false;
             break;
         }
