@@ -65,9 +65,9 @@ void balance_custom_view_print(const struct balance_view *v, const char *store,
 #define BALANCE_WHY_MAX 200
 
 struct balance_command {
-    struct balance_step step;       /* without kind and why */
+    struct balance_step action;     /* without kind and why */
     struct buf key;                 /* DO_SPLIT; empty: near the middle */
-    bool is_malformed;              /* step has no meaning */
+    bool is_malformed;              /* action has no meaning */
     char why[BALANCE_WHY_MAX];      /* the reason that the balancer gave */
     char rejected[BALANCE_WHY_MAX]; /* why the command must not run; empty: it may */
 };

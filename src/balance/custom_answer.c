@@ -89,7 +89,7 @@ static const char *decode_key(struct str hex, struct buf *out)
 static const char *decode_command(const struct codec_json *j, struct balance_command *out,
                                   char scratch[CODEC_JSON_ERROR_MAX])
 {
-    struct balance_step *step = &out->step;
+    struct balance_step *step = &out->action;
     size_t a = 0;
     bool has_range = range_id_parse(codec_json_text(GET(j, "range")), &step->id);
     while (a < countof(actions) &&

@@ -186,7 +186,7 @@ static const char *check_merge(struct check *c, const struct range_descriptor *d
 static const char *check_action(struct check *c, const struct range_descriptor *d,
                                 const struct balance_command *command)
 {
-    const struct balance_step *step = &command->step;
+    const struct balance_step *step = &command->action;
     if (step->action == BALANCE_DO_TRANSFER)
         return c->duties & BALANCE_DUTY_LEADERS ? check_transfer(&c->analysis, d, &step->node[0])
                                                 : "the balancer lacks BILROST_BALANCES_LEADERS";
@@ -203,12 +203,12 @@ static const char *check_command(struct check *c, const struct balance_command *
 {
     const struct balance_view *v = c->analysis.view;
     size_t at = 0;
-    while (at < v->range_count && !range_id_eq(v->range[at].id, command->step.id))
+    while (at < v->range_count && !range_id_eq(v->range[at].id, command->action.id))
         at++;
     if (at == v->range_count)
         return "the store has no such range, or the range has no leader";
     const struct range_descriptor *d = &v->range[at];
-    if (range_version_pack(command->step.version) != range_version_pack(d->version))
+    if (range_version_pack(command->action.version) != range_version_pack(d->version))
         return "it does not name the current version of the range";
     if (c->has_command[at])
         return "an earlier command of the answer changes the range";

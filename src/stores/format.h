@@ -4,7 +4,7 @@
 
 enum stores_format {
     STORES_FORMAT_FIRST = 1,
-    /* The first that nodes record, so that no older node may return. The features before it need only the live nodes. */
+    /* The first that nodes record, so that no older node may return. Earlier features need only the live nodes. */
     STORES_FORMAT_RECORDED = 3,
     STORES_FORMAT_NEWEST = 5,
 };

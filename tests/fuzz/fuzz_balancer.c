@@ -21,7 +21,7 @@ static void check_printable(const char *text)
 
 static void check_accepted(const struct balance_command *c)
 {
-    const struct balance_step *s = &c->step;
+    const struct balance_step *s = &c->action;
     unsigned voters = 0; /* a bit for each node */
     must(!c->is_malformed && s->id.epoch == 1 && s->id.id < 2);
     must(s->version.boundary == 1 && s->version.config == 1);

@@ -51,7 +51,7 @@ static struct kv_custom_store *rounds_of(const struct call *call)
 static struct kv_balancer_entry entry_of(const struct call *call, const struct balance_command *c)
 {
     struct kv_balancer_entry entry =
-        kv_balancer_entry_of(call->home->store, call->custom->conf.name, &c->step,
+        kv_balancer_entry_of(call->home->store, call->custom->conf.name, &c->action,
                              c->rejected[0] ? c->rejected : c->why);
     entry.is_rejected = c->rejected[0] != 0;
     entry.is_malformed = c->is_malformed;
@@ -64,7 +64,7 @@ static void log_rejection(const struct call *call, const struct balance_command 
     struct kv_balancer_entry entry = entry_of(call, c);
     char id[RANGE_ID_TEXT];
     entry.at_ms = net_loop_time(l->net) / USEC_MSEC;
-    range_id_format(c->step.id, id);
+    range_id_format(c->action.id, id);
     if (kv_balancer_log_put(&l->balance.log, &entry) == 1)
         log_line(l->kv->conf.log, LOG_LEVEL_WARN, "kv.balance.rejected", "%s%s%s: %s: rejected: %s",
                  entry.store, entry.id.epoch ? " " : "", entry.id.epoch ? id : "", entry.balancer,
@@ -100,7 +100,8 @@ static void command_start(const struct call *call, const struct balance_command 
     struct command *command = mem_new(sizeof *command);
     *command = (struct command){rounds_of(call), entry_of(call, c)};
     command->rounds->running++;
-    kv_balance_run(call->home, &c->step, buf_str(&c->key), &command->entry, command_done, command);
+    kv_balance_run(call->home, &c->action, buf_str(&c->key), &command->entry, command_done,
+                   command);
 }
 
 static void carry_out(const struct call *call)

@@ -294,13 +294,13 @@ START_TEST(builtin_balancers_undo_no_accepted_command)
             init_random_cluster(&m, &rng);
             settle_beside(&m, duties);
         }
-        struct balance_command c = {.step = random_step(&m, &rng)};
+        struct balance_command c = {.action = random_step(&m, &rng)};
         struct balance_view v = view_of(&m);
         balance_answer_check(&(struct balance_answer){.command = &c, .count = 1}, &v, duties);
         if (c.rejected[0])
             continue;
         accepted++;
-        model_apply_step(&m, &c.step);
+        model_apply_step(&m, &c.action);
         model_elect(&m);
         ck_assert_uint_eq(settle_beside(&m, duties) & forbidden, 0);
     }
