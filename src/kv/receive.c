@@ -52,6 +52,8 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
             return;
         if (m.type == RAFT_MSG_READ && m.is_quiet) /* here the flag means that m.index is valid */
             kv_lease_reader_applied(r, m.from, m.index);
+        if (m.type == RAFT_MSG_READ)
+            kv_lease_grant(r, m.from);
         kv_step_receive(r, from->peer, &m);
         if (m.type == RAFT_MSG_HEARTBEAT && !r->life.is_closed)
             kv_safe_time_on_heartbeat(r);

@@ -12,8 +12,8 @@
  *   leader -> follower: the answer, which is the lease
  *   follower -> leader: APPLIED after each write
  *
- * 1. The leader counts the lease from its answer. The follower counts from its request, which is
- * earlier.
+ * 1. The leader counts the lease from the arrival of the request: the answer may wait for a quorum, and then
+ * has the commit index of that moment. The follower counts from its sending, which is earlier.
  * 2. A new leader does not know the leases of the former one. Therefore it waits for all members
  * during the first lease period.
  * 3. Nodes of older versions do not report what they have applied. The leader does not wait for
@@ -131,7 +131,7 @@ bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e)
     return true;
 }
 
-/* Starts or renews the read lease of a follower whose ReadIndex request was answered. Older
+/* Starts or renews the read lease of a follower whose ReadIndex request has arrived. Older
  * versions do not report their applied index, and get none. */
 void kv_lease_grant(struct kv_replica *r, uint64_t reader)
 {

@@ -57,6 +57,6 @@ void kv_lease_deinit(struct kv_replica *r);
 void kv_lease_on_elected(struct kv_replica *r);
 /* True: the entry is answered later, when all readers have applied it. */
 bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e);
-void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ was answered */
+void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ has arrived */
 void kv_lease_report_applied(struct kv_replica *r);
 void kv_lease_reader_applied(struct kv_replica *r, uint64_t reader, uint64_t applied);

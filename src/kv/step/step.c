@@ -34,8 +34,6 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
             kv_peer_send_commit(r, node, m);
         else if (node)
             kv_peer_send(r->loop, node, shard, KV_WIRE_FRAME_RAFT, r->tag, m, STR(""));
-        if (m->type == RAFT_MSG_READ_REPLY && !m->is_refused)
-            kv_lease_grant(r, m->to);
     }
 }
 
