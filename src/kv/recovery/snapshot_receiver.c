@@ -254,6 +254,7 @@ static void on_switched(struct kv_state_job *job)
     struct kv_replica *r = s->replica;
     s->is_writing = false;
     if (r->life.is_closed || s->is_closed) {
+        receiver_abort(s);
         receiver_free(s, false);
         return;
     }
