@@ -745,6 +745,8 @@ int main(int argc, char **argv)
         1397, /* two replicas left by merges waited for each other */
         1727, /* an overtaken append was repeated only with the next heartbeat */
         2741, /* the right half of a split restarted beside its damaged log */
+        285,  /* a write was answered between the request for a lease and its answer */
+        345,  /* a damaged store gave up its vote just after another node had died */
         0};
     static const struct sim_main m = {run_seed, 20, canary, CANARY_SEEDS, regression_seeds, 0};
     return sim_main(argc, argv, &m);

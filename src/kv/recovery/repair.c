@@ -10,8 +10,8 @@
  * replicas start without rows.
  * 4. The balancers replace the silent members by new ones.
  *
- * If a range needs the vote of this node but has an intact leader, the replicas only stop in step 2. They keep
- * their logs, and get their rows as refill.c describes. */
+ * If the logs are sound and the leaders can send rows, the replicas only stop in step 2: another node may have
+ * just died. They keep their votes, and get their rows as refill.c describes. */
 #include "kv/recovery/recovery_priv.h"
 #include "kv/recovery/snapshot_priv.h"
 #include "kv/step/step_priv.h"
@@ -113,8 +113,8 @@ static void begin_if_possible(struct kv_home *h, usec_t now)
         s->recovery.due_at = now + ANNOUNCE_USEC;
     if (s->recovery.due_at == 0 || now < s->recovery.due_at)
         return;
-    s->recovery.keeps_logs = !kv_client_covers_all_keys(h->client, is_dispensable_route, h);
-    if (s->recovery.keeps_logs && !can_refill(h))
+    s->recovery.keeps_logs = can_refill(h);
+    if (!s->recovery.keeps_logs && !kv_client_covers_all_keys(h->client, is_dispensable_route, h))
         return;
     log_line(s->kv->conf.log, LOG_LEVEL_WARN, "kv.store.replaced",
              "this node deletes store %s, which %s, and copies it from the other nodes", s->name,

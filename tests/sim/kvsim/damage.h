@@ -91,6 +91,7 @@ static unsigned lose_a_node_under_load(struct world *w)
     w->cut[lost][(lost + 2) % 3] = true;
     run_until(w, w->now + rng_below(&w->rng, 500 * USEC_MSEC));
     node_down(w, lost, false);
+    w->stall_ppm = 0; /* from now on, each pause would take the quorum */
     return lost;
 }
 
