@@ -73,7 +73,7 @@ static const struct {
     {"{'kind':'http','filter':'a','url':'http://{topic}/'}", "only be in the path"},
     {"{'kind':'http','filter':'a','url':'http://u:p@h/'}", "secrets stay in files"},
     {"{'kind':'http','filter':'a','url':'http://h/','table':'t'}", "no key table"},
-    {"{'kind':'http','filter':'a','url':'http://h/','batch':1001}", "1 to 1000"},
+    {"{'kind':'http','filter':'a','url':'http://h/','batch':1001}", "between 1 and 1000"},
     {"{'kind':'http','filter':'#','url':'http://h/','deadLetterTopic':'d'}", "dead letters"},
     {"{'kind':'postgresql','filter':'a','url':'postgresql://u:p@h/d'}", "secrets stay in files"},
     {"{'kind':'postgresql','filter':'a','url':'postgresql:///d?password=p'}", "secrets stay"},
