@@ -16,7 +16,7 @@ def test_admin_manages_a_named_queue(w):
     w.type("dialog textarea[name=filter]", "jobs/#\nmore")
     w.type("dialog input[name=keep]", "long")
     w.click("dialog .actions button", "Add")
-    w.wait_text("keep must be", "dialog .error")
+    w.wait_text("must be a whole number", "dialog .error")
     w.type("dialog input[name=keep]", "2h")
     w.picture("queue-add")
     confirm(w, "Add")

@@ -1,5 +1,6 @@
 /* How current a replica claims to be.  SPDX-License-Identifier: Apache-2.0 */
 #include "kv/replica/replica_priv.h"
+#include "unit/kv/one_node.h"
 #include "unit/kv/suites.h"
 
 /* The leader may commit more writes while its answer travels and the replica applies the log. */
@@ -25,11 +26,36 @@ START_TEST(safe_time_is_that_of_the_request)
 }
 END_TEST
 
+/* A learner that can only send would get leases, and each write would wait for their end. */
+START_TEST(replica_asks_only_while_it_hears_a_leader)
+{
+    struct node n;
+    node_init(&n);
+    node_start(&n);
+    check_propose(&n, 0, 's', STR("a"), STR("1"), STR("1"));
+    struct kv_replica *r = container_of(n.kv->loop[0].replicas.next, struct kv_replica, link);
+    struct raft leading = r->raft;
+    n.store->conf.has_safe_time = true;
+    r->raft.role = RAFT_FOLLOWER;
+    r->raft.is_quiet = false;
+    r->raft.contact_at = r->raft.now - r->raft.conf->election_usec;
+    kv_safe_time_on_heartbeat(r);
+    ck_assert(!(r->events.bits & KV_EVENT_STALE));
+    r->raft.contact_at = r->raft.now;
+    kv_safe_time_on_heartbeat(r);
+    ck_assert(r->events.bits & KV_EVENT_STALE);
+    r->raft = leading;
+    node_stop(&n);
+    node_deinit(&n);
+}
+END_TEST
+
 Suite *suite_safe_time(void)
 {
     Suite *s = suite_create("safe_time");
     TCase *t = tcase_create("safe_time");
     tcase_add_test(t, safe_time_is_that_of_the_request);
+    tcase_add_test(t, replica_asks_only_while_it_hears_a_leader);
     suite_add_tcase(s, t);
     return s;
 }
