@@ -203,7 +203,7 @@ def test_runbook_has_all_balancer_rules():
     named = re.findall(r"^\| \w* ?\| `(\w+)` \|", text("docs/OPERATE.md"), re.M)
     source = text("src/balance/rule.c")
     flags = re.findall(r'k == BALANCE_\w+ && str_eq\(name, STR\("(\w+)"\)', source)
-    assert sorted(named) == sorted(flags + re.findall(r'^    \{"(\w+)", BALANCE_', source, re.M))
+    assert sorted(named) == sorted(flags + re.findall(r'^    X\("(\w+)", ', source, re.M))
 
 
 def test_guarantees_name_every_cause_of_a_drop():
