@@ -94,6 +94,8 @@ static int request_build(struct request *req, int argc, char *const *arg)
         const char *eq = memchr(word.p, '=', word.n);
         if (str_eq(word, STR("@=password"))) {
             r = password_read(req);
+        } else if (str_eq(word, STR("@=keys")) && at == argc) {
+            param_add(req, "replace", STR("true"));
         } else if (str_has_prefix(word, STR("@="))) {
             r = ctl_definition_body(word, argc - at, arg + at, &req->body) ? 0 : CTL_EXIT_USAGE;
         } else if (eq) {
