@@ -1,6 +1,7 @@
 """No command guesses its object.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 from api import admin_request, with_api
 from case_runner import slow
@@ -81,6 +82,6 @@ def test_ambiguous_node_is_refused_with_all_identifiers(w):
 def test_command_that_misses_a_node_is_an_error(w):
     n, other = w.cluster(2, prepare=with_api)
     other.process.send_signal(signal.SIGSTOP)
-    assert_refused(w, n, "drops acknowledge", 1, "did not answer")
-    for line in "drops", "--json session list":
-        assert_refused(w, n, line, 1, "incomplete")
+    cases = [("drops acknowledge", "did not answer"), ("drops", "incomplete"), ("--json session list", "incomplete")]
+    with ThreadPoolExecutor(len(cases)) as pool:  # after the first timeout, the node may count as dead
+        list(pool.map(lambda case: assert_refused(w, n, case[0], 1, case[1]), cases))

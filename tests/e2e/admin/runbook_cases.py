@@ -110,6 +110,7 @@ def test_runbook_commands_work(w):
         run_section("Messages were dropped", lambda: expect("dropped" not in d.sh("bilrostctl status")))
         run_section("The configuration changes")
         run_section("Tenants")
+        run_section("A file is damaged")
         run_section("A node must restart", d.assert_healthy)
         run_section("A host needs maintenance", d.assert_healthy)
         run_section("The clients are spread unevenly")

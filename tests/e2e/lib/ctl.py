@@ -54,8 +54,11 @@ def run_relayed(w, n, interrupt, size, *argv):
             for s in select.select([relay, *peer], [], [], 0.1)[0][:1]:
                 if s is relay:
                     client, server = relay.accept()[0], socket.socket(socket.AF_UNIX)
-                    server.connect(os.path.join(n.dir, "api.sock"))
-                    peer.update({client: server, server: client})
+                    if server.connect_ex(os.path.join(n.dir, "api.sock")) == 0:
+                        peer.update({client: server, server: client})
+                    else:  # the interruption has killed the node between two requests
+                        client.close()
+                        server.close()
                     continue
                 try:
                     peer[s].sendall(data := s.recv(1 << 18))
