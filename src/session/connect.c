@@ -117,7 +117,7 @@ static bool is_bridge(const struct codec_mqtt_connect *c)
 {
     bool has_bridge_will =
         c->has_will && str_has_prefix(c->will.topic, STR("$SYS/broker/connection/"));
-    return c->version != CODEC_MQTT_V5 && (c->is_bridge || has_bridge_will);
+    return c->is_bridge || has_bridge_will;
 }
 
 /* Stores the options of CONNECT that apply to the whole connection. */
@@ -127,7 +127,8 @@ static void store_options(struct session *s, const struct codec_mqtt_connect *c)
     s->version = c->version;
     s->keep_alive_sec = c->keep_alive_sec;
     s->is_clean_start = c->is_clean;
-    s->is_bridge = is_bridge(c);
+    s->is_bridge = c->version != CODEC_MQTT_V5 && is_bridge(c);
+    s->obeys_receive_max = c->version == CODEC_MQTT_V5 && !is_bridge(c);
     if (CODEC_MQTT_HAS(p, REQUEST_PROBLEM_INFORMATION))
         s->wants_problem_info = p->request_problem_info != 0;
     if (CODEC_MQTT_HAS(p, MAXIMUM_PACKET_SIZE))

@@ -124,11 +124,11 @@ bool session_incoming_is_full(const struct session *s)
     uint64_t max = (uint64_t)s->settings->receiving_maximum;
     if (in->paused_until != 0 || in->sub_pending_count == SUBS_PENDING_MAX)
         return true;
-    if (s->version != CODEC_MQTT_V5)
+    if (!s->obeys_receive_max)
         return in->next - in->head >= max;
     /* Some MQTT 5.0 clients ignore the Receive Maximum of the server, for example bridges of
-     * mosquitto. Reading may pause only while QoS 1 publishes wait for the server. QoS 2 publishes
-     * wait for PUBREL, which must be read. */
+     * mosquitto without a will. Reading may pause only while QoS 1 publishes wait for the server. QoS 2
+     * publishes wait for PUBREL, which must be read. */
     return in->qos1_used > 0 && in->quota_used > max;
 }
 
@@ -517,7 +517,7 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
         return;
     if (p.qos == 2 && handle_qos2_duplicate(s, &p, out))
         return;
-    if (p.qos == 2 && s->version == CODEC_MQTT_V5 && s->in != NULL &&
+    if (p.qos == 2 && s->obeys_receive_max && s->in != NULL &&
         s->in->quota_used - s->in->qos1_used >=
             s->settings->receiving_maximum) { /* [MQTT-3.3.4-7] */
         session_end(s, out, SESSION_END_EXCEED_RECEIVING_LIMIT, RC(RECEIVE_MAXIMUM_EXCEEDED),

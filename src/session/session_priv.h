@@ -188,6 +188,7 @@ struct session {
     /* the client is another broker with MQTT 3: keep the RETAIN flag, and do not return its own
      * messages */
     bool is_bridge;
+    bool obeys_receive_max; /* ours; MQTT 3 has none, and a bridge of mosquitto ignores it */
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
 };
 

@@ -119,6 +119,16 @@ def test_bridge_may_exceed_receive_maximum(w):
         b.close()
 
 
+def test_bridge_may_exceed_receive_maximum_with_qos2(w):
+    """mosquitto does so whenever the node is slower than its publisher, and again after each reconnect."""
+    c, t, name = Client(w.port, 5), topic("burst"), new_name()
+    c.connect(name, will=("$SYS/broker/connection/%s/state" % name, "0"))
+    for _ in range(1000):
+        c.publish(t, "x", 2, wait=False)
+    assert len({c.expect(PUBREC).pid for _ in range(1000)}) == 1000
+    c.disconnect()
+
+
 def test_bridge_forwards_a_burst_of_qos2(w):
     """mosquitto accepts 20 unfinished QoS 2 messages from one connection and closes it at one more. Only MQTT 5 can
     announce this limit."""
