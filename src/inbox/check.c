@@ -84,8 +84,8 @@ static uint64_t hash_session(const struct inbox_session *s)
         hash_mix(&h, s->will->delay_sec);
         hash_mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
     }
-    if (s->presence != NULL)
-        hash_mix(&h, hash_bytes(s->presence->message, s->presence->len, STATE_SEED));
+    if (inbox_presence_of(s).n > 0)
+        hash_mix(&h, hash_str(inbox_presence_of(s), STATE_SEED));
     struct str rest = inbox_subs_encoded(s);
     struct inbox_sub sub;
     uint64_t sum = 0;
@@ -102,15 +102,17 @@ uint64_t inbox_state_hash(void *arg)
     const struct inbox_machine *m = arg;
     uint64_t sum = inbox_garbage_hash(m);
     size_t at = 0;
-    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
+    for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         sum += hash_session(s);
-    at = 0;
-    for (const struct inbox_pending_will *w; (w = map_next(&m->wills, &at)) != NULL;)
+    for (size_t i = 0; i < inbox_pending_wills(m)->count; i++) {
+        const struct inbox_pending_will *w =
+            container_of(inbox_pending_wills(m)->slot[i].node, struct inbox_pending_will, retry);
         sum += hash_str(w->message.view, hash_str(w->client.view, w->id ^ w->incarnation)) ^
                hash_bytes(w->assigned.p, w->assigned.n, w->id) ^ w->event.n;
+    }
     at = 0;
     for (const struct inbox_shared_message *shared;
-         (shared = map_next(&m->shared_messages, &at)) != NULL;)
+         (shared = map_next(inbox_shared_all(m), &at)) != NULL;)
         sum += hash_bytes(shared->id, INBOX_SHARED_ID_LEN, shared->refs) ^ shared->size;
     return hash_u64(sum);
 }
@@ -182,11 +184,11 @@ void inbox_machine_check(const void *arg)
     struct inbox_stat recorded = {0};
     size_t at = 0;
     uint64_t refs = 0, waiting = 0;
-    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
+    for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         check_session(s, &sum);
     at = 0;
     for (const struct inbox_shared_message *shared;
-         (shared = map_next(&m->shared_messages, &at)) != NULL; refs += shared->refs) {
+         (shared = map_next(inbox_shared_all(m), &at)) != NULL; refs += shared->refs) {
         must(shared->refs > 0); /* 2 */
         sum.stat.shared_messages++;
         sum.disk_bytes += shared->size;
@@ -202,9 +204,10 @@ void inbox_machine_check(const void *arg)
         recorded.shared_messages += t->stat.shared_messages;
     }
     must(memcmp(&sum.stat, &recorded, sizeof recorded) == 0); /* 5 */
-    must(sum.disk_bytes == m->disk_bytes && sum.kept_bytes == m->kept_bytes);
+    must(sum.disk_bytes == inbox_machine_disk_bytes(m) &&
+         sum.kept_bytes == inbox_machine_kept_bytes(m));
     must(list_empty(&m->pushing));
     for (const struct list *l = m->waiting.next; l != &m->waiting; l = l->next)
         waiting++;
-    must(waiting == sum.waiting && m->retry.count == m->wills.count); /* 3 */
+    must(waiting == sum.waiting); /* 3 */
 }

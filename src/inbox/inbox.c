@@ -169,7 +169,7 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
         return;
     }
     if (in->sub == 0) /* all commands of an entry have the same time */
-        inbox_recent_expire(&st.m->recent, hlc_ms(in->hlc));
+        inbox_recent_expire(st.m, hlc_ms(in->hlc));
     apply_command(&st, kind, fields);
 }
 
@@ -182,30 +182,18 @@ void *inbox_machine_new(void *conf)
     m->is_open = true;
     list_init(&m->pushing);
     list_init(&m->waiting);
-    list_init(&m->groups);
-    list_init(&m->recent.by_age);
+    list_init(&m->all_groups);
+    inbox_recent_init(m);
     return m;
 }
 
 static void free_contents(struct inbox_machine *m)
 {
-    size_t at;
     inbox_session_free_all(m);
-    inbox_garbage_free_all(m);
-    inbox_recent_clear(&m->recent);
-    for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->wills, &at)) != NULL;)
-        inbox_pending_will_free(m, w);
-    for (struct inbox_shared_message *shared;
-         at = 0, (shared = map_next(&m->shared_messages, &at)) != NULL;)
-        inbox_shared_free(m, shared);
+    inbox_queues_reset(m);
     must(m->tenants.count == 0);
-    must(m->owners.count == 0);
-    map_deinit(&m->wills);
-    map_deinit(&m->shared_messages);
     map_deinit(&m->tenants);
-    map_deinit(&m->owners);
     heap_deinit(&m->due);
-    heap_deinit(&m->retry);
 }
 
 static void machine_free(void *arg)
@@ -217,7 +205,7 @@ static void machine_free(void *arg)
     buf_deinit(&m->key);
     buf_deinit(&m->value);
     buf_deinit(&m->text);
-    mem_free(m->orphans);
+    inbox_orphans_free(m);
     mem_free(m);
 }
 
@@ -234,7 +222,7 @@ static void machine_reset(void *arg, const struct range_bounds *b)
     struct inbox_machine *m = arg;
     free_contents(m);
     inbox_machine_set_bounds(m, b);
-    m->proposal_timeout_ms = m->next_reminder_ms = m->next_garbage_ms = 0;
+    m->proposal_timeout_ms = m->next_reminder_ms = 0;
     m->has_notified_owners = false;
 }
 
@@ -263,7 +251,7 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
 static uint64_t item_count(void *arg)
 {
     const struct inbox_machine *m = arg;
-    return m->sessions.count > 0 ? m->sessions.count : m->wills.count;
+    return m->by_name.count > 0 ? m->by_name.count : inbox_pending_wills(m)->count;
 }
 
 const struct range_machine_ops *inbox_machine(void)

@@ -260,7 +260,7 @@ static void free_unused_shared(struct inbox_machine *m)
 {
     struct inbox_shared_message **unused = NULL, *shared;
     size_t n = 0, cap = 0, at = 0;
-    while ((shared = map_next(&m->shared_messages, &at)) != NULL)
+    while ((shared = map_next(inbox_shared_all(m), &at)) != NULL)
         if (shared->refs == 0) {
             unused = mem_grow(unused, &cap, n + 1, sizeof(struct inbox_shared_message *));
             unused[n++] = shared;
@@ -276,7 +276,7 @@ void inbox_loaded(void *arg)
     struct inbox_machine *m = arg;
     size_t at = 0;
     free_unused_shared(m);
-    for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;) {
+    for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;) {
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);
         if (inbox_session_group(s) != NULL)

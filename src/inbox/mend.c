@@ -261,7 +261,7 @@ static void mender_end(void *mender)
     const struct inbox_session *s;
     session_end(x);
     pass_to(x, buf_str(&x->st.m->end));
-    for (size_t at = 0; former != NULL && (s = map_next(&former->sessions, &at)) != NULL;) {
+    for (size_t at = 0; former != NULL && (s = map_next(&former->by_name, &at)) != NULL;) {
         if (inbox_session_find(x->st.m, inbox_session_tenant(s), inbox_session_client(s)) != NULL)
             continue;
         session_begin(x, inbox_session_tenant(s), inbox_session_client(s));

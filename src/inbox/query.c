@@ -368,7 +368,7 @@ next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct in
 {
     const struct inbox_owner_entry *entry;
     do
-        entry = map_next(&m->owners, at);
+        entry = inbox_owner_next(m, at);
     while (entry != NULL &&
            (entry->owner.epoch != process->epoch || !uuid_eq(&entry->owner.node, &process->node)));
     return entry;
@@ -379,7 +379,7 @@ next_owner_of_process(const struct inbox_machine *m, size_t *at, const struct in
 static void put_dead_members(struct inbox_machine *m, const struct inbox_owner *process,
                              uint64_t dead_hlc, uint64_t latest, uint64_t left)
 {
-    list_each_item (g, &m->groups, const struct inbox_group, link) {
+    list_each_item (g, &m->all_groups, const struct inbox_group, link) {
         const struct inbox_session *s = g->session;
         for (size_t i = 0; i < g->member_count && left > 0; i++) {
             const struct inbox_member *x = g->member[i];
@@ -413,7 +413,7 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields,
     at = 0;
     for (const struct inbox_owner_entry *entry;
          (entry = next_owner_of_process(m, &at, &process)) != NULL;) {
-        for (struct list *l = entry->sessions.next; l != &entry->sessions && left > 0;
+        for (struct list *l = entry->attached.next; l != &entry->attached && left > 0;
              l = l->next, left--)
             put_session_element(&m->value, container_of(l, struct inbox_session, owner_link));
     }
@@ -433,9 +433,9 @@ static void put_owner_count(struct buf *reply, const struct inbox_owner *owner, 
 static void query_owners(const struct inbox_machine *m, struct buf *reply)
 {
     size_t at = 0;
-    for (const struct inbox_owner_entry *entry; (entry = map_next(&m->owners, &at)) != NULL;)
+    for (const struct inbox_owner_entry *entry; (entry = inbox_owner_next(m, &at)) != NULL;)
         put_owner_count(reply, &entry->owner, entry->session_count);
-    list_each_item (g, &m->groups, const struct inbox_group, link) {
+    list_each_item (g, &m->all_groups, const struct inbox_group, link) {
         for (size_t i = 0; i < g->member_count; i++)
             put_owner_count(reply, &g->member[i]->owner, 1);
     }
@@ -463,7 +463,7 @@ static void query_absent(const struct inbox_machine *m, uint64_t hlc, struct str
     const struct inbox_expire_query f = inbox_expire_query_of(fields);
     struct inbox_stat sum = {0};
     size_t at = 0;
-    for (const struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
+    for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         if (is_absent(s, &f, hlc)) {
             sum.sessions++;
             sum.subs += s->sub_count;
@@ -483,7 +483,7 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
     size_t at = 0;
     m->value.n = 0;
     left = left < EXPIRE_MAX ? left : EXPIRE_MAX;
-    for (const struct inbox_session *s; left > 0 && (s = map_next(&m->sessions, &at)) != NULL;) {
+    for (const struct inbox_session *s; left > 0 && (s = map_next(&m->by_name, &at)) != NULL;) {
         if (!is_absent(s, &f, hlc))
             continue;
         put_session_element(&m->value, s);
@@ -495,7 +495,7 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
 /* The time at which the machine needs a command. */
 static uint64_t next_deadline(const struct inbox_machine *m)
 {
-    uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(&m->retry));
+    uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(inbox_pending_wills(m)));
     at = usec_min(at, inbox_garbage_deadline(m));
     return list_empty(&m->waiting) ? at : usec_min(at, m->next_reminder_ms);
 }
@@ -520,9 +520,10 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
             count++;
         }
     }
-    for (size_t i = 0; i < m->retry.count && i < 4 * DUE_MAX && count < 2 * DUE_MAX; i++) {
+    const struct heap *wills = inbox_pending_wills(m);
+    for (size_t i = 0; i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX; i++) {
         const struct inbox_pending_will *w =
-            container_of(m->retry.slot[i].node, struct inbox_pending_will, retry);
+            container_of(wills->slot[i].node, struct inbox_pending_will, retry);
         if (w->retry.at > now)
             continue;
         inbox_element_put(&m->value,

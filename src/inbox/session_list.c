@@ -176,7 +176,7 @@ void inbox_busy_group_list(const struct inbox_machine *m, struct buf *reply)
     const struct inbox_session *longest[INBOX_BUSY_GROUPS_MAX];
     struct page p = {.session = longest, .max = countof(longest), .is_ranked = true};
     struct buf entry = {0};
-    list_each_item (g, &m->groups, const struct inbox_group, link)
+    list_each_item (g, &m->all_groups, const struct inbox_group, link)
         if (g->member_count > 0 && message_count(g->session) > 0)
             page_put(&p, g->session);
     buf_put_u8(reply, 0);
@@ -189,7 +189,7 @@ void inbox_named_list(const struct inbox_machine *m, struct buf *reply)
 {
     struct buf entry = {0};
     buf_put_u8(reply, 0);
-    list_each_item (g, &m->groups, const struct inbox_group, link)
+    list_each_item (g, &m->all_groups, const struct inbox_group, link)
         if (g->named != NULL)
             entry_put(reply, g->session, &entry);
     buf_deinit(&entry);
@@ -205,7 +205,7 @@ void inbox_session_list(const struct inbox_machine *m, struct str fields, struct
     const struct inbox_tenant *t = inbox_tenant_find(m, f.tenant);
     size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
-    for (const struct inbox_session *s; t != NULL && (s = map_next(&m->sessions, &at)) != NULL;)
+    for (const struct inbox_session *s; t != NULL && (s = map_next(&m->by_name, &at)) != NULL;)
         if (s->tenant == t && is_listed(&f, s))
             page_put(&p, s);
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));

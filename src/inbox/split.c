@@ -142,7 +142,7 @@ static bool move_session(void *arg, void *item)
         inbox_session_set_owner(split->right, s, &owner);
     if (inbox_session_group(s) != NULL) {
         list_del(&s->live->group->link);
-        list_push_back(&split->right->groups, &s->live->group->link);
+        list_push_back(&split->right->all_groups, &s->live->group->link);
         list_del(&s->live->waiting);
         inbox_update_waiting_list(split->right, s);
     }
@@ -153,43 +153,6 @@ static bool due_goes_right(void *arg, const struct heap_node *x)
 {
     const struct inbox_session *s = container_of(x, const struct inbox_session, due);
     return goes_right(arg, s->tenant, s->bucket);
-}
-
-/* There are few shared messages and wills, and their hashes change with the machine. So they are
- * moved one by one. */
-static void move_shared(struct split *split)
-{
-    struct inbox_shared_message **moving = NULL, *shared;
-    size_t n = 0, cap = 0, at = 0;
-    while ((shared = map_next(&split->left->shared_messages, &at)) != NULL)
-        if (goes_right(split, shared->tenant, shared->shared_bucket)) {
-            moving = mem_grow(moving, &cap, n + 1, sizeof(struct inbox_shared_message *));
-            moving[n++] = shared;
-        }
-    for (size_t i = 0; i < n; i++) {
-        struct inbox_tenant *from = moving[i]->tenant;
-        inbox_shared_move(split->left, split->right, moving[i], right_tenant_ref(split, from));
-        left_tenant_unref(split, from);
-    }
-    mem_free(moving);
-}
-
-static void move_wills(struct split *split)
-{
-    struct inbox_pending_will **moving = NULL, *w;
-    size_t n = 0, cap = 0, at = 0;
-    while ((w = map_next(&split->left->wills, &at)) != NULL)
-        if (goes_right(split, w->tenant, inbox_bucket(w->client.view))) {
-            moving = mem_grow(moving, &cap, n + 1, sizeof(struct inbox_pending_will *));
-            moving[n++] = w;
-        }
-    for (size_t i = 0; i < n; i++) {
-        struct inbox_tenant *from = moving[i]->tenant;
-        inbox_pending_will_move(split->left, split->right, moving[i],
-                                right_tenant_ref(split, from));
-        left_tenant_unref(split, from);
-    }
-    mem_free(moving);
 }
 
 /* Keeps the left half in this machine and returns a new one with the right half. Returns NULL if
@@ -210,11 +173,11 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     split.right->conf = m->conf;
     inbox_machine_set_bounds(split.left, left);
     inbox_machine_set_bounds(split.right, right);
-    map_split(&m->sessions, &split.right->sessions, move_session, &split);
+    inbox_shared_split(m, split.right); /* before the sessions add their copies */
+    map_split(&m->by_name, &split.right->by_name, move_session, &split);
     heap_split(&m->due, &split.right->due, due_goes_right, &split);
-    move_shared(&split);
-    move_wills(&split);
-    inbox_recent_clear(&split.left->recent);
+    inbox_pending_will_split(m, split.right);
+    inbox_recent_clear(split.left);
     inbox_garbage_split(split.left, split.right);
     write_copies(&split, out);
     return split.right;

@@ -107,7 +107,7 @@ static void assign_lanes(struct inbox_apply_ctx *st, struct inbox_group *g)
     const struct inbox_member *active = g->lane[0].preferred;
     inbox_lease_assign_lanes(g);
     if (g->lane[0].preferred != active)
-        g->heard_ms = hlc_ms(st->in->hlc);
+        g->groups.heard_ms = hlc_ms(st->in->hlc);
 }
 
 static void member_remove(struct inbox_apply_ctx *st, struct inbox_session *s,
@@ -278,7 +278,7 @@ static void lease_end(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         inbox_lease_return(st, s, l);
     } else {
         if (verdict == INBOX_VERDICT_DEAD && inbox_session_named(s) != NULL)
-            inbox_session_named(s)->dead_letters++;
+            inbox_session_named(s)->groups.dead_letters++;
         inbox_lease_finish(st, s, l, size, run);
     }
 }
@@ -342,7 +342,7 @@ void inbox_apply_progress(struct inbox_apply_ctx *st, struct str fields)
     if (member == NULL)
         return;
     if (member == s->live->group->lane[0].preferred)
-        s->live->group->heard_ms = hlc_ms(st->in->hlc);
+        s->live->group->groups.heard_ms = hlc_ms(st->in->hlc);
     if (inbox_role_of(f.role) != INBOX_ROLE_NONE) {
         member->role = inbox_role_of(f.role);
         roles_changed(st, s);
@@ -395,7 +395,7 @@ void inbox_group_clear(struct inbox_apply_ctx *st, struct inbox_session *s)
 void inbox_group_delete_rows(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     const struct inbox_group *g = s->live->group;
-    inbox_recent_clear(&st->m->recent);
+    inbox_recent_clear(st->m);
     for (size_t i = 0; i < g->member_count; i++) {
         inbox_lease_notify(st, s, g->member[i], /*is_removed=*/true);
         range_out_del(st->out,

@@ -29,7 +29,8 @@ void inbox_machine_each_idle_group(const void *m,
                                    void (*fn)(void *arg, struct str tenant, struct str group),
                                    void *arg)
 {
-    list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link)
+    list_each_item (g, &((const struct inbox_machine *)m)->all_groups, const struct inbox_group,
+                    link)
         if (g->member_count == 0 && g->named == NULL)
             fn(arg, inbox_session_tenant(g->session), inbox_session_client(g->session));
 }

@@ -95,8 +95,8 @@ void inbox_kept_update(struct inbox_apply_ctx *st, struct inbox_session *s)
 void inbox_machine_trim_command(const void *machine, struct buf *out)
 {
     const struct inbox_session *s = NULL;
-    list_each_item (g, &((const struct inbox_machine *)machine)->groups, const struct inbox_group,
-                    link)
+    list_each_item (g, &((const struct inbox_machine *)machine)->all_groups,
+                    const struct inbox_group, link)
         if (inbox_kept_bytes(g->session) > (s != NULL ? inbox_kept_bytes(s) : 0))
             s = g->session;
     if (s == NULL)

@@ -204,7 +204,7 @@ bool inbox_lease_push_qos0(struct inbox_apply_ctx *st, struct inbox_session *s, 
         return false;
     /* A member without credit gets it only if no other one has any. */
     for (size_t i = 0; g->lane_count == 1 && i < g->member_count; i++) {
-        struct inbox_member *next = g->member[g->qos0_turn++ % g->member_count];
+        struct inbox_member *next = g->member[g->groups.qos0_turn++ % g->member_count];
         member = next->is_stopped ? member : next;
         if (has_credit(next) || (member == next && next->role == INBOX_ROLE_VIEWER))
             break;
@@ -278,7 +278,7 @@ void inbox_lease_finish(struct inbox_apply_ctx *st, struct inbox_session *s, str
     const struct inbox_named *named = inbox_session_named(s);
     struct inbox_lane *lane = inbox_lane_of(s->live->group, l->seq);
     range_out_del(st->out, inbox_row_key_seq(st->m, s, INBOX_ROW_LEASE, l->seq));
-    inbox_recent_remove(&st->m->recent, s->live->group, l->seq);
+    inbox_recent_remove(st->m, s->live->group, l->seq);
     if (l->seq != run->to || inbox_kept_has(named, l->seq) != inbox_kept_has(named, run->from)) {
         inbox_run_end(st, s, run);
         run->from = l->seq;
@@ -342,7 +342,7 @@ static bool put_recent_rows(struct inbox_machine *m, const struct inbox_session 
 {
     size_t start = reply->n;
     for (; count > 0; count--) {
-        struct str value = inbox_recent_find(&m->recent, s->live->group, l->seq);
+        struct str value = inbox_recent_find(m, s->live->group, l->seq);
         struct str key = inbox_backlog_key(m, s, l->seq);
         if (value.n == 0)
             reply->n = start;

@@ -25,9 +25,9 @@ void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_se
     const struct inbox_named *n = inbox_session_named(s);
     struct buf *v = inbox_row_begin(st);
     options_put(v, &(struct inbox_declaration){.definition = n->definition.view,
-                                               .byte_max = n->byte_max,
+                                               .byte_max = n->groups.byte_max,
                                                .keep_sec = n->keep_sec,
-                                               .is_single = n->is_single,
+                                               .is_single = n->groups.is_single,
                                                .is_dropping = n->is_dropping});
     range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_OPTIONS), buf_str(v));
 }
@@ -36,8 +36,8 @@ void inbox_named_write_counters(struct inbox_apply_ctx *st, const struct inbox_s
 {
     const struct inbox_named *n = inbox_session_named(s);
     struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_TAG(named_row, repeats), n->repeats);
-    inbox_put_u64(v, INBOX_TAG(named_row, dead_letters), n->dead_letters);
+    inbox_put_u64(v, INBOX_TAG(named_row, repeats), n->groups.repeats);
+    inbox_put_u64(v, INBOX_TAG(named_row, dead_letters), n->groups.dead_letters);
     inbox_put_u64(v, INBOX_TAG(named_row, kept_seq), n->kept_seq);
     inbox_put_u64(v, INBOX_TAG(named_row, kept_offset), n->kept_offset);
     range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_NAMED), buf_str(v));
@@ -49,14 +49,14 @@ void inbox_named_load(struct inbox_named *n, enum inbox_row letter, uint64_t num
     if (letter == INBOX_ROW_OPTIONS) {
         const struct inbox_options_row f = inbox_options_row_of(fields);
         str_set(&n->definition, f.definition);
-        n->byte_max = f.byte_max;
+        n->groups.byte_max = f.byte_max;
         n->keep_sec = (uint32_t)f.keep_sec;
-        n->is_single = f.flags & FLAG_SINGLE;
+        n->groups.is_single = f.flags & FLAG_SINGLE;
         n->is_dropping = f.flags & FLAG_DROPPING;
     } else if (letter == INBOX_ROW_NAMED) {
         const struct inbox_named_row f = inbox_named_row_of(fields);
-        n->repeats = f.repeats;
-        n->dead_letters = f.dead_letters;
+        n->groups.repeats = f.repeats;
+        n->groups.dead_letters = f.dead_letters;
         n->kept_seq = f.kept_seq;
         n->kept_offset = f.kept_offset;
     } else if (letter == INBOX_ROW_MARK) {
@@ -77,8 +77,9 @@ void inbox_named_free(struct inbox_named *n)
 
 uint64_t inbox_named_hash(const struct inbox_named *n)
 {
-    const uint64_t v[] = {n->byte_max, n->keep_sec,     n->is_single, n->is_dropping,
-                          n->repeats,  n->dead_letters, n->kept_seq,  n->kept_offset};
+    const uint64_t v[] = {n->groups.byte_max, n->keep_sec,       n->groups.is_single,
+                          n->is_dropping,     n->groups.repeats, n->groups.dead_letters,
+                          n->kept_seq,        n->kept_offset};
     uint64_t h = hash_bytes(v, sizeof v, hash_str(n->definition.view, 0));
     return n->mark_count > 0 ? hash_bytes(n->mark, n->mark_count * sizeof *n->mark, h) : h;
 }
@@ -157,8 +158,8 @@ void inbox_named_state_put(struct buf *v, const struct inbox_session *s)
     const struct inbox_named *n = inbox_session_named(s);
     const struct inbox_lane *lane = &s->live->group->lane[0];
     inbox_put_str(v, INBOX_TAG(state_record, definition), n->definition.view);
-    inbox_put_u64(v, INBOX_TAG(state_record, repeats), n->repeats);
-    inbox_put_u64(v, INBOX_TAG(state_record, dead_letters), n->dead_letters);
+    inbox_put_u64(v, INBOX_TAG(state_record, repeats), n->groups.repeats);
+    inbox_put_u64(v, INBOX_TAG(state_record, dead_letters), n->groups.dead_letters);
     inbox_put_u64(v, INBOX_TAG(state_record, kept_seq),
                   n->keep_sec > 0 ? n->kept_seq : lane->taken);
     inbox_put_u64(v, INBOX_TAG(state_record, taken_seq), lane->taken);
@@ -188,7 +189,8 @@ void inbox_machine_each_named(const void *m,
                               void *arg)
 {
     size_t skip = strlen(INBOX_NAMED_PREFIX);
-    list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link) {
+    list_each_item (g, &((const struct inbox_machine *)m)->all_groups, const struct inbox_group,
+                    link) {
         const struct inbox_session *s = g->session;
         if (g->named == NULL)
             continue;
@@ -198,7 +200,7 @@ void inbox_machine_each_named(const void *m,
                     .definition = g->named->definition.view,
                     .filters = inbox_subs_encoded(s),
                     .bytes = inbox_queue_bytes(s),
-                    .byte_max = g->named->byte_max,
+                    .byte_max = g->named->groups.byte_max,
                     .unread_since_hlc = s->detached_hlc,
                     .fill = inbox_room_fill(s),
                     .is_dropping = g->named->is_dropping});
@@ -220,7 +222,8 @@ static bool outlasts_active(const struct inbox_group *g, struct inbox_member *st
     if (now > standby->beat_ms + INBOX_SILENCE_MS - INBOX_BEAT_MS)
         standby->heard_since_ms = now;
     standby->beat_ms = now;
-    return now >= standby->heard_since_ms + LISTEN_MS && now >= g->heard_ms + INBOX_SILENCE_MS;
+    return now >= standby->heard_since_ms + LISTEN_MS &&
+           now >= g->groups.heard_ms + INBOX_SILENCE_MS;
 }
 
 /* Other members on the node of the active one would be as silent. */
@@ -254,7 +257,7 @@ void inbox_named_beat(struct inbox_machine *m, uint64_t hlc, struct str fields, 
     buf_put_u8(reply, outcome == 0 && member == NULL ? (uint8_t)INBOX_E_CONFLICT : outcome);
     buf_put_u8(reply, is_active);
     if (is_active)
-        g->heard_ms = hlc_ms(hlc);
+        g->groups.heard_ms = hlc_ms(hlc);
     else if (member != NULL && g->lane[0].preferred != NULL &&
              outlasts_active(g, member, hlc_ms(hlc)))
         put_removal(reply, s, member);

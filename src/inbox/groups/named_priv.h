@@ -6,7 +6,7 @@
 
 static inline bool inbox_group_is_single(const struct inbox_group *g)
 {
-    return g->named != NULL && g->named->is_single;
+    return g->named != NULL && g->named->groups.is_single;
 }
 static inline bool inbox_group_is_ordered(const struct inbox_group *g)
 {

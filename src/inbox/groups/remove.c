@@ -74,13 +74,13 @@ void inbox_apply_remove(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_group *g = s->live->group;
     struct removal removal = {.st = st, .s = s, .lease_at = g->lane[0].leases.next};
     uint64_t count = remove_all(&removal, f.messages);
-    g->named->dead_letters += f.is_dead ? count : 0;
+    g->named->groups.dead_letters += f.is_dead ? count : 0;
     g->lane[0].is_dirty = true; /* a load may no longer find the end of the lane in its last row */
     if (inbox_session_segments(s) != NULL)
         inbox_segments_pack(st, s, 0);
     inbox_gap_skip(st, s, 0);
     inbox_counters_write(st, s);
-    if (f.is_dead && g->named->is_single) /* it would go on trying its copy */
+    if (f.is_dead && g->named->groups.is_single) /* it would go on trying its copy */
         inbox_group_remove_orphan(st, s, removal.holder);
     inbox_group_changed(st, s);
     inbox_reply_outcome(st, INBOX_OK);

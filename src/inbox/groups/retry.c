@@ -48,7 +48,7 @@ void inbox_retry_plan(struct inbox_apply_ctx *st, struct inbox_session *s, struc
         return;
     l->repeats++;
     if (g->named != NULL)
-        g->named->repeats++;
+        g->named->groups.repeats++;
     if (has_role && delay_ms_of(g, l) > 0)
         delay(st, s, l, delay_ms_of(g, l));
 }
@@ -189,7 +189,8 @@ static void count_stuck(const struct inbox_group *g, const struct inbox_lane *la
 void inbox_machine_each_stuck(const void *m, void (*fn)(void *arg, const struct inbox_stuck *stuck),
                               void *arg)
 {
-    list_each_item (g, &((const struct inbox_machine *)m)->groups, const struct inbox_group, link) {
+    list_each_item (g, &((const struct inbox_machine *)m)->all_groups, const struct inbox_group,
+                    link) {
         struct inbox_stuck sum = {.tenant = inbox_session_tenant(g->session),
                                   .group = inbox_session_client(g->session)};
         for (size_t i = 0; i < g->lane_count; i++)

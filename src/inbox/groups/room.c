@@ -13,7 +13,7 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
                           const struct inbox_need *need)
 {
     bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
-    uint64_t used = m->disk_bytes - (counts_kept ? 0 : m->kept_bytes);
+    uint64_t used = inbox_machine_disk_bytes(m) - (counts_kept ? 0 : inbox_machine_kept_bytes(m));
     uint64_t bytes = inbox_queue_bytes(s);
     if (need->disk_max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
         return true;
@@ -28,10 +28,10 @@ static bool fits(const struct inbox_machine *m, const struct inbox_session *s,
                  const struct inbox_need *need, uint64_t kept_bytes)
 {
     const struct inbox_named *n = inbox_session_named(s);
-    uint64_t max = n->byte_max;
+    uint64_t max = n->groups.byte_max;
     if ((need->flags & INBOX_FLAG_UNREPEATABLE) && !n->is_dropping && kept_bytes == 0)
         max += usec_max(max / RESERVE_DIVISOR, RESERVE_BYTES_MIN);
-    return (n->byte_max == 0 || inbox_queue_bytes(s) + kept_bytes + need->size <= max) &&
+    return (n->groups.byte_max == 0 || inbox_queue_bytes(s) + kept_bytes + need->size <= max) &&
            inbox_room_in_budget(m, s, need);
 }
 
@@ -40,7 +40,7 @@ bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
 {
     while (!fits(st->m, s, need, inbox_kept_bytes(s)))
         if (!inbox_kept_give_up(st, s)) {
-            inbox_session_named(s)->refused_size = need->size;
+            inbox_session_named(s)->groups.refused_size = need->size;
             return false;
         }
     return true;
@@ -50,14 +50,15 @@ enum inbox_fill inbox_room_fill(const struct inbox_session *s)
 {
     const struct inbox_named *n = inbox_session_named(s);
     uint64_t bytes = inbox_queue_bytes(s), count = inbox_queue_count(s);
-    if (n->byte_max == 0 || count == 0)
+    if (n->groups.byte_max == 0 || count == 0)
         return INBOX_FILL_LOW;
-    bool is_high = bytes >= n->byte_max / 100 * INBOX_FILL_HIGH_PERCENT;
-    bool lacks_room = bytes + bytes / count > n->byte_max; /* for a usual message */
+    bool is_high = bytes >= n->groups.byte_max / 100 * INBOX_FILL_HIGH_PERCENT;
+    bool lacks_room = bytes + bytes / count > n->groups.byte_max; /* for a usual message */
     if (!is_high && !lacks_room)
         return INBOX_FILL_LOW;
-    return (is_high && lacks_room) || bytes + n->refused_size > n->byte_max ? INBOX_FILL_FULL
-                                                                            : INBOX_FILL_HIGH;
+    return (is_high && lacks_room) || bytes + n->groups.refused_size > n->groups.byte_max
+               ? INBOX_FILL_FULL
+               : INBOX_FILL_HIGH;
 }
 
 /* --- asking before an insert */
@@ -83,7 +84,7 @@ void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *r
     } else if (fits(m, s, &need, /*kept_bytes=*/0)) {
         buf_put_u8(reply, inbox_room_fill(s) == INBOX_FILL_LOW ? INBOX_FILL_LOW : INBOX_FILL_HIGH);
     } else {
-        n->refused_size = f.size;
+        n->groups.refused_size = f.size;
         buf_put_u8(reply, INBOX_FILL_FULL);
     }
 }

@@ -75,18 +75,18 @@ void inbox_garbage_load(struct inbox_machine *m, struct str key, uint64_t from)
     g->from = from;
     g->key_len = key.n;
     memcpy(g->key, key.p, key.n);
-    map_put(&m->garbage, hash_str(key, 0), g);
+    map_put(&m->queues.garbage, hash_str(key, 0), g);
 }
 
 static struct inbox_garbage *garbage_find(const struct inbox_machine *m, struct str key)
 {
-    return map_find(&m->garbage, hash_str(key, 0), garbage_eq, &key);
+    return map_find(&m->queues.garbage, hash_str(key, 0), garbage_eq, &key);
 }
 
 static void garbage_remove(struct inbox_apply_ctx *st, struct inbox_garbage *g)
 {
     range_out_del(st->out, key_of(g));
-    must(map_del(&st->m->garbage, hash_str(key_of(g), 0), g));
+    must(map_del(&st->m->queues.garbage, hash_str(key_of(g), 0), g));
     mem_free(g);
 }
 
@@ -110,10 +110,10 @@ void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s
         delete_rows(st, &m->key, from, to);
         return;
     }
-    if (m->garbage.count == 0)
-        m->garbage_since_ms = hlc_ms(st->in->hlc);
+    if (m->queues.garbage.count == 0)
+        m->queues.garbage_since_ms = hlc_ms(st->in->hlc);
     if (is_fast)
-        m->drained_ms = hlc_ms(st->in->hlc);
+        m->queues.drained_ms = hlc_ms(st->in->hlc);
     if (last != NULL && from - last->from < JOINED_ROWS_MAX) {
         from = last->from;
         garbage_remove(st, last);
@@ -125,7 +125,7 @@ void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s
 
 uint64_t inbox_garbage_deadline(const struct inbox_machine *m)
 {
-    return m->garbage.count > 0 ? m->next_garbage_ms : USEC_NEVER;
+    return m->queues.garbage.count > 0 ? m->queues.next_garbage_ms : USEC_NEVER;
 }
 
 /* Appends a step for at most `left` rows of g, and returns their number. */
@@ -144,15 +144,15 @@ void inbox_garbage_propose(struct inbox_machine *m, uint64_t now_ms, struct buf 
 {
     if (inbox_garbage_deadline(m) > now_ms)
         return;
-    bool is_yielding =
-        now_ms < m->drained_ms + DRAINED_MS && now_ms < m->garbage_since_ms + YIELD_MS;
-    m->next_garbage_ms = now_ms + (is_yielding ? DRAIN_PAUSE_MS : STEP_MS);
+    bool is_yielding = now_ms < m->queues.drained_ms + DRAINED_MS &&
+                       now_ms < m->queues.garbage_since_ms + YIELD_MS;
+    m->queues.next_garbage_ms = now_ms + (is_yielding ? DRAIN_PAUSE_MS : STEP_MS);
     size_t opened = codec_record_open(out_command, INBOX_TAG(list_command, garbage)), at = 0;
-    const struct inbox_garbage *first = map_next(&m->garbage, &at), *g;
-    while ((g = map_next(&m->garbage, &at)) != NULL)
+    const struct inbox_garbage *first = map_next(&m->queues.garbage, &at), *g;
+    while ((g = map_next(&m->queues.garbage, &at)) != NULL)
         first = str_cmp(key_of(g), key_of(first)) < 0 ? g : first;
     uint64_t left = STEP_ROWS - put_step(out_command, first, STEP_ROWS);
-    for (at = 0; left > 0 && (g = map_next(&m->garbage, &at)) != NULL;)
+    for (at = 0; left > 0 && (g = map_next(&m->queues.garbage, &at)) != NULL;)
         left -= g != first ? put_step(out_command, g, left) : 0;
     codec_record_close(out_command, opened);
 }
@@ -189,14 +189,14 @@ static bool is_in_right_half(void *arg, void *item)
 
 void inbox_garbage_split(struct inbox_machine *left, struct inbox_machine *right)
 {
-    map_split(&left->garbage, &right->garbage, is_in_right_half, right);
+    map_split(&left->queues.garbage, &right->queues.garbage, is_in_right_half, right);
 }
 
 uint64_t inbox_garbage_hash(const struct inbox_machine *m)
 {
     uint64_t sum = 0;
     size_t at = 0;
-    for (const struct inbox_garbage *g; (g = map_next(&m->garbage, &at)) != NULL;)
+    for (const struct inbox_garbage *g; (g = map_next(&m->queues.garbage, &at)) != NULL;)
         sum += hash_str(key_of(g), g->from);
     return sum;
 }
@@ -204,7 +204,8 @@ uint64_t inbox_garbage_hash(const struct inbox_machine *m)
 void inbox_garbage_free_all(struct inbox_machine *m)
 {
     size_t at = 0;
-    for (struct inbox_garbage *g; (g = map_next(&m->garbage, &at)) != NULL;)
+    for (struct inbox_garbage *g; (g = map_next(&m->queues.garbage, &at)) != NULL;)
         mem_free(g);
-    map_deinit(&m->garbage);
+    map_deinit(&m->queues.garbage);
+    m->queues.next_garbage_ms = 0;
 }

@@ -19,7 +19,7 @@ static struct inbox_group *group_new(struct inbox_machine *m, struct inbox_sessi
         g->lane[i].last_found = &g->lane[i].returned;
         g->lane[i].taken = g->lane[i].next = (uint64_t)i << INBOX_LANE_SHIFT | 1;
     }
-    list_push_back(&m->groups, &g->link);
+    list_push_back(&m->all_groups, &g->link);
     return g;
 }
 
@@ -35,7 +35,7 @@ struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tena
     s->bucket = inbox_bucket(client);
     s->next = s->qos0_next = s->exchange_next = 1;
     list_init(&s->owner_link);
-    map_put(&m->sessions, inbox_name_hash(tenant, client), s);
+    map_put(&m->by_name, inbox_name_hash(tenant, client), s);
     if (inbox_is_group(client))
         inbox_live_ensure(s)->group = group_new(m, s);
     else

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "inbox/group.h"
+#include "inbox/groups/state_priv.h"
 #include "inbox/named.h"
 #include "inbox/queues/queue_priv.h"
 
@@ -40,13 +41,12 @@ struct inbox_lane {
 };
 
 struct inbox_group {
-    struct list link; /* in machine.groups */
+    struct list link; /* in machine.all_groups */
     struct inbox_session *session;
     struct inbox_member **member; /* by attach_seq */
     size_t member_count, member_cap;
-    uint64_t qos0_turn;        /* not replicated */
-    uint64_t retry_ms;         /* not replicated: no due_ms is earlier */
-    uint64_t heard_ms;         /* not replicated: the last sign of a single reader */
+    uint64_t retry_ms; /* not replicated: no due_ms is earlier */
+    struct inbox_groups_group groups;
     struct inbox_named *named; /* NULL: a shared subscription */
     size_t lane_count;
     struct inbox_lane lane[];
@@ -58,17 +58,15 @@ struct inbox_mark {
 };
 
 struct inbox_named {
+    struct inbox_groups_named groups;
     struct str_owned definition;
-    uint64_t byte_max;
     uint32_t keep_sec;
-    bool is_single, is_dropping;
-    uint64_t repeats, dead_letters;
+    bool is_dropping;
     /* With keep_sec: all rows from kept_seq on exist, except in gaps. The bytes from kept_offset to acked_offset are
      * those of finished messages. */
     uint64_t kept_seq, kept_offset;
     struct inbox_mark *mark; /* by seq; all above kept_seq */
     size_t mark_count, mark_cap;
-    uint64_t refused_size; /* not replicated: of the last message that has found no room */
 };
 
 /* NULL unless the session is a named queue. */
@@ -127,8 +125,9 @@ uint64_t inbox_kept_trim_ms(const struct inbox_named *n);
 void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
                       struct str value);
 /* Empty: there is no copy. */
-struct str inbox_recent_find(const struct inbox_recent *r, const struct inbox_group *g,
+struct str inbox_recent_find(const struct inbox_machine *m, const struct inbox_group *g,
                              uint64_t seq);
-void inbox_recent_remove(struct inbox_recent *r, const struct inbox_group *g, uint64_t seq);
-void inbox_recent_expire(struct inbox_recent *r, uint64_t now_ms);
-void inbox_recent_clear(struct inbox_recent *r);
+void inbox_recent_remove(struct inbox_machine *m, const struct inbox_group *g, uint64_t seq);
+void inbox_recent_expire(struct inbox_machine *m, uint64_t now_ms);
+void inbox_recent_init(struct inbox_machine *m);
+void inbox_recent_clear(struct inbox_machine *m);

@@ -130,8 +130,8 @@ void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session
         return;
     s->tenant->stat.messages += factor * s->live->counted.messages;
     s->tenant->stat.bytes += factor * s->live->counted.bytes;
-    m->disk_bytes += factor * s->live->counted.disk_bytes;
-    m->kept_bytes += factor * s->live->counted.kept_bytes;
+    m->queues.disk_bytes += factor * s->live->counted.disk_bytes;
+    m->queues.kept_bytes += factor * s->live->counted.kept_bytes;
 }
 
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
@@ -156,12 +156,12 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
 
 uint64_t inbox_machine_disk_bytes(const void *m)
 {
-    return ((const struct inbox_machine *)m)->disk_bytes;
+    return ((const struct inbox_machine *)m)->queues.disk_bytes;
 }
 
 uint64_t inbox_machine_kept_bytes(const void *m)
 {
-    return ((const struct inbox_machine *)m)->kept_bytes;
+    return ((const struct inbox_machine *)m)->queues.kept_bytes;
 }
 
 /* --- removing items */
@@ -380,4 +380,14 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields)
     inbox_put_u64(r, INBOX_TAG(reply_record, next), s->next);
     inbox_put_u64(r, INBOX_TAG(reply_record, qos0_acked), s->qos0_acked);
     inbox_put_u64(r, INBOX_TAG(reply_record, qos0_next), s->qos0_next);
+}
+
+void inbox_queues_reset(struct inbox_machine *m)
+{
+    size_t at;
+    for (struct inbox_shared_message *x; at = 0, (x = map_next(&m->queues.shared, &at)) != NULL;)
+        inbox_shared_free(m, x);
+    map_deinit(&m->queues.shared);
+    inbox_garbage_free_all(m);
+    inbox_recent_clear(m);
 }

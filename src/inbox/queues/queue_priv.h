@@ -139,6 +139,7 @@ static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_
 }
 
 /* queue.c */
+void inbox_queues_reset(struct inbox_machine *m); /* frees what outlives the sessions */
 struct inbox_live *inbox_live_ensure(struct inbox_session *s);
 /* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
@@ -179,10 +180,8 @@ struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, st
                                                uint8_t bucket, struct str id);
 /* The key of the shared message, in the buffer of the machine. */
 struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *shared);
-/* Moves a shared message to another machine; t is its tenant there, with a reference for the shared
- * message. The caller drops the reference to the old tenant. */
-void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
-                       struct inbox_shared_message *shared, struct inbox_tenant *t);
+void inbox_shared_split(struct inbox_machine *left, struct inbox_machine *right);
+const struct map *inbox_shared_all(const struct inbox_machine *m);
 void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *shared);
 /* A message of this queue begins or ends to refer to b, which may be NULL. */
 void inbox_shared_ref(struct inbox_live *l, struct inbox_shared_message *shared);

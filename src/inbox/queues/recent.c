@@ -55,7 +55,7 @@ static void row_free(struct inbox_recent *r, struct recent_row *row)
 void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t seq,
                       struct str value)
 {
-    struct inbox_recent *r = &st->m->recent;
+    struct inbox_recent *r = &st->m->queues.recent;
     size_t bytes = sizeof(struct recent_row) + value.n;
     if (!st->in->has_host || inbox_session_member_count(s) == 0 || value.n > ROW_BYTES_MAX ||
         r->bytes + bytes > BYTES_MAX || inbox_queue_bytes(s) > BYTES_MAX)
@@ -69,31 +69,36 @@ void inbox_recent_add(struct inbox_apply_ctx *st, const struct inbox_session *s,
     r->bytes += bytes;
 }
 
-struct str inbox_recent_find(const struct inbox_recent *r, const struct inbox_group *g,
+struct str inbox_recent_find(const struct inbox_machine *m, const struct inbox_group *g,
                              uint64_t seq)
 {
-    const struct recent_row *row = row_find(r, (struct row_id){g, seq});
+    const struct recent_row *row = row_find(&m->queues.recent, (struct row_id){g, seq});
     return row != NULL ? str_view(row->value, row->len) : STR("");
 }
 
-void inbox_recent_remove(struct inbox_recent *r, const struct inbox_group *g, uint64_t seq)
+void inbox_recent_remove(struct inbox_machine *m, const struct inbox_group *g, uint64_t seq)
 {
-    struct recent_row *row = row_find(r, (struct row_id){g, seq});
+    struct recent_row *row = row_find(&m->queues.recent, (struct row_id){g, seq});
     if (row != NULL)
-        row_free(r, row);
+        row_free(&m->queues.recent, row);
 }
 
-void inbox_recent_expire(struct inbox_recent *r, uint64_t now_ms)
+void inbox_recent_expire(struct inbox_machine *m, uint64_t now_ms)
 {
-    list_each_item (row, &r->by_age, struct recent_row, link) {
+    list_each_item (row, &m->queues.recent.by_age, struct recent_row, link) {
         if (row->ms + KEEP_MS > now_ms)
             return;
-        row_free(r, row);
+        row_free(&m->queues.recent, row);
     }
 }
 
-void inbox_recent_clear(struct inbox_recent *r)
+void inbox_recent_clear(struct inbox_machine *m)
 {
-    inbox_recent_expire(r, UINT64_MAX);
-    map_deinit(&r->by_id);
+    inbox_recent_expire(m, UINT64_MAX);
+    map_deinit(&m->queues.recent.by_id);
+}
+
+void inbox_recent_init(struct inbox_machine *m)
+{
+    list_init(&m->queues.recent.by_age);
 }

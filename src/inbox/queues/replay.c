@@ -21,19 +21,20 @@ static bool replay_eq(const void *item, const void *key)
 
 static struct replay *replay_next(const struct inbox_session *s, size_t *at)
 {
-    return s->replays != NULL ? map_next(s->replays, at) : NULL;
+    return s->queues.replays != NULL ? map_next(s->queues.replays, at) : NULL;
 }
 
 /* Removes a replay from memory. Returns false if there is none. */
 static bool replay_forget(struct inbox_session *s, struct str filter)
 {
     uint64_t hash = hash_str(filter, 0);
-    struct replay *r = s->replays != NULL ? map_find(s->replays, hash, replay_eq, &filter) : NULL;
+    struct replay *r =
+        s->queues.replays != NULL ? map_find(s->queues.replays, hash, replay_eq, &filter) : NULL;
     if (r == NULL)
         return false;
-    must(map_del(s->replays, hash, r));
+    must(map_del(s->queues.replays, hash, r));
     mem_free(r);
-    if (s->replays->count == 0)
+    if (s->queues.replays->count == 0)
         inbox_replay_free_all(s);
     return true;
 }
@@ -48,9 +49,9 @@ void inbox_replay_load(struct inbox_session *s, struct str filter, struct str po
     memcpy(r->text + filter.n, position.p, position.n);
     r->filter = str_view(r->text, filter.n);
     r->position = str_view(r->text + filter.n, position.n);
-    if (s->replays == NULL)
-        s->replays = mem_new(sizeof *s->replays);
-    map_put(s->replays, hash_str(filter, 0), r);
+    if (s->queues.replays == NULL)
+        s->queues.replays = mem_new(sizeof *s->queues.replays);
+    map_put(s->queues.replays, hash_str(filter, 0), r);
 }
 
 static struct str replay_key(struct inbox_machine *m, const struct inbox_session *s,
@@ -99,9 +100,9 @@ void inbox_replay_free_all(struct inbox_session *s)
     size_t at = 0;
     for (struct replay *r; (r = replay_next(s, &at)) != NULL;)
         mem_free(r);
-    if (s->replays != NULL)
-        map_deinit(s->replays);
-    s->replays = mem_free(s->replays);
+    if (s->queues.replays != NULL)
+        map_deinit(s->queues.replays);
+    s->queues.replays = mem_free(s->queues.replays);
 }
 
 uint64_t inbox_replay_hash(const struct inbox_session *s)
@@ -116,14 +117,14 @@ uint64_t inbox_replay_hash(const struct inbox_session *s)
 /* Goes by the subscriptions, whose order does not depend on the history of a hash table. */
 void inbox_replay_reply_put(struct buf *reply, const struct inbox_session *s)
 {
-    if (s->replays == NULL)
+    if (s->queues.replays == NULL)
         return;
     size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, replays)),
            end = reply->n + REPLY_BYTES_MAX;
     struct str rest = inbox_subs_encoded(s);
     for (struct inbox_sub sub; reply->n < end && inbox_sub_next(&rest, &sub);) {
         const struct replay *r =
-            map_find(s->replays, hash_str(sub.filter, 0), replay_eq, &sub.filter);
+            map_find(s->queues.replays, hash_str(sub.filter, 0), replay_eq, &sub.filter);
         if (r == NULL)
             continue;
         buf_put_varint(reply, r->filter.n);

@@ -21,10 +21,10 @@ static bool shared_eq(const void *item, const void *key)
            memcmp(shared->id, k->id, INBOX_SHARED_ID_LEN) == 0;
 }
 
-static uint64_t shared_hash(const struct shared_key *k)
+/* Few tenants share an identifier. */
+static uint64_t shared_hash(const void *id, uint8_t bucket)
 {
-    return hash_bytes(k->id, INBOX_SHARED_ID_LEN,
-                      k->shared_bucket); /* few tenants share an identifier */
+    return hash_bytes(id, INBOX_SHARED_ID_LEN, bucket);
 }
 
 /* Searches from the bucket of the session downwards, as the nearest copy is the one that it
@@ -44,29 +44,27 @@ struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, st
             int bit = 63 - __builtin_clzll(bits);
             bits ^= UINT64_C(1) << bit;
             k.shared_bucket = (uint8_t)(word * 64 + bit);
-            shared = map_find(&m->shared_messages, shared_hash(&k), shared_eq, &k);
+            shared = map_find(&m->queues.shared, shared_hash(id.p, k.shared_bucket), shared_eq, &k);
         }
     }
     return shared;
 }
 
-static void shared_link(struct inbox_machine *m, struct inbox_shared_message *shared,
-                        struct inbox_tenant *t)
+static void shared_count(struct inbox_machine *m, struct inbox_shared_message *shared,
+                         struct inbox_tenant *t)
 {
-    struct shared_key k = {t, shared->shared_bucket, (const char *)shared->id};
     shared->tenant = t;
-    map_put(&m->shared_messages, shared_hash(&k), shared);
     t->stat.shared_messages++;
-    m->disk_bytes += shared->size;
+    m->queues.disk_bytes += shared->size;
     t->shared_buckets[shared->shared_bucket / 64] |= UINT64_C(1) << shared->shared_bucket % 64;
 }
 
-static void shared_unlink(struct inbox_machine *m, struct inbox_shared_message *shared)
+static void shared_uncount(struct inbox_machine *m, const struct inbox_shared_message *shared,
+                           struct inbox_tenant *t)
 {
-    struct shared_key k = {shared->tenant, shared->shared_bucket, (const char *)shared->id};
-    must(map_del(&m->shared_messages, shared_hash(&k), shared));
-    shared->tenant->stat.shared_messages--;
-    m->disk_bytes -= shared->size;
+    t->stat.shared_messages--;
+    m->queues.disk_bytes -= shared->size;
+    inbox_tenant_unref(m, t);
 }
 
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
@@ -76,22 +74,39 @@ struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct st
     shared->size = size;
     shared->shared_bucket = shared_bucket;
     memcpy(shared->id, id.p, INBOX_SHARED_ID_LEN);
-    shared_link(m, shared, inbox_tenant_ref(m, tenant));
+    shared_count(m, shared, inbox_tenant_ref(m, tenant));
+    map_put(&m->queues.shared, shared_hash(id.p, shared_bucket), shared);
     return shared;
 }
 
 void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *shared)
 {
-    shared_unlink(m, shared);
-    inbox_tenant_unref(m, shared->tenant);
+    must(map_del(&m->queues.shared, shared_hash(shared->id, shared->shared_bucket), shared));
+    shared_uncount(m, shared, shared->tenant);
     mem_free(shared);
 }
 
-void inbox_shared_move(struct inbox_machine *from, struct inbox_machine *to,
-                       struct inbox_shared_message *shared, struct inbox_tenant *t)
+static bool move_right(void *arg, void *item)
 {
-    shared_unlink(from, shared);
-    shared_link(to, shared, t);
+    struct inbox_machine **half = arg;
+    struct inbox_shared_message *shared = item;
+    struct inbox_tenant *from = shared->tenant;
+    if (str_cmp(inbox_shared_key(half[0], shared), buf_str(&half[1]->start)) < 0)
+        return false;
+    shared_count(half[1], shared, inbox_tenant_ref(half[1], str_view(from->name, from->len)));
+    shared_uncount(half[0], shared, from);
+    return true;
+}
+
+void inbox_shared_split(struct inbox_machine *left, struct inbox_machine *right)
+{
+    map_split(&left->queues.shared, &right->queues.shared, move_right,
+              (struct inbox_machine *[]){left, right});
+}
+
+const struct map *inbox_shared_all(const struct inbox_machine *m)
+{
+    return &m->queues.shared;
 }
 
 struct str inbox_shared_key(struct inbox_machine *m, const struct inbox_shared_message *shared)

@@ -1,7 +1,7 @@
 /* The subscriptions of a session.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Each filter is once in s->subs and has one row. Their order has no meaning. */
+ * Each filter is once in s->queues.subs and has one row. Their order has no meaning. */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/queue_priv.h"
@@ -9,9 +9,9 @@
 #define INDEX_MIN 32 /* subscriptions; fewer are searched linearly */
 
 /* Index for a client with many filters: one packet may have thousands, and each needs a lookup.
- * Removed filters stay in s->subs until they fill half of it, or until it is read as a whole. */
+ * Removed filters stay in s->queues.subs until they fill half of it, or until it is read as a whole. */
 struct inbox_subs_index {
-    struct map offsets; /* by filter: its offset in s->subs, plus one */
+    struct map offsets; /* by filter: its offset in s->queues.subs, plus one */
     uint32_t removed_bytes;
 };
 
@@ -23,8 +23,9 @@ struct filter_key {
 /* Returns the encoded subscriptions from an offset on, including removed ones. */
 static struct str subs_from(const struct inbox_session *s, size_t at)
 {
-    size_t end = s->subs_len + (s->subs_index != NULL ? s->subs_index->removed_bytes : 0);
-    return s->subs != NULL ? str_view(s->subs + at, end - at) : STR("");
+    size_t end = s->queues.subs_len +
+                 (s->queues.subs_index != NULL ? s->queues.subs_index->removed_bytes : 0);
+    return s->queues.subs != NULL ? str_view(s->queues.subs + at, end - at) : STR("");
 }
 
 static bool filter_eq(const void *item, const void *key)
@@ -49,42 +50,43 @@ static void *item_of_offset(size_t at)
 
 static void index_build(struct inbox_session *s)
 {
-    struct str rest = str_view(s->subs, s->subs_len);
+    struct str rest = str_view(s->queues.subs, s->queues.subs_len);
     struct inbox_sub sub;
     struct inbox_subs_index *index = mem_new(sizeof *index);
     for (const char *from = rest.p; inbox_sub_next(&rest, &sub); from = rest.p)
-        map_put(&index->offsets, hash_str(sub.filter, 0), item_of_offset((size_t)(from - s->subs)));
-    s->subs_index = index;
+        map_put(&index->offsets, hash_str(sub.filter, 0),
+                item_of_offset((size_t)(from - s->queues.subs)));
+    s->queues.subs_index = index;
 }
 
-/* Drops the removed subscriptions from s->subs, and builds the index of the new offsets. */
+/* Drops the removed subscriptions from s->queues.subs, and builds the index of the new offsets. */
 static void compact(const struct inbox_session *s)
 {
     struct map fresh = {0};
-    struct inbox_subs_index *index = s->subs_index;
+    struct inbox_subs_index *index = s->queues.subs_index;
     struct str rest = subs_from(s, 0);
     struct inbox_sub sub;
     size_t to = 0;
     for (const char *from = rest.p; inbox_sub_next(&rest, &sub); from = rest.p) {
         uint64_t hash = hash_str(sub.filter, 0);
         size_t n = (size_t)(rest.p - from);
-        if (map_find(&index->offsets, hash, pointer_eq, item_of_offset((size_t)(from - s->subs))) ==
-            NULL)
+        if (map_find(&index->offsets, hash, pointer_eq,
+                     item_of_offset((size_t)(from - s->queues.subs))) == NULL)
             continue;
-        memmove(s->subs + to, from, n);
+        memmove(s->queues.subs + to, from, n);
         map_put(&fresh, hash, item_of_offset(to));
         to += n;
     }
-    must(to == s->subs_len);
+    must(to == s->queues.subs_len);
     map_deinit(&index->offsets);
     *index = (struct inbox_subs_index){fresh, 0};
 }
 
 struct str inbox_subs_encoded(const struct inbox_session *s)
 {
-    if (s->subs_index != NULL && s->subs_index->removed_bytes > 0)
+    if (s->queues.subs_index != NULL && s->queues.subs_index->removed_bytes > 0)
         compact(s);
-    return str_view(s->subs, s->subs_len);
+    return str_view(s->queues.subs, s->queues.subs_len);
 }
 
 void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s)
@@ -97,16 +99,16 @@ void inbox_subs_put_shared(struct buf *b, const struct inbox_session *s)
             inbox_sub_put(b, &sub);
 }
 
-/* Finds a subscription with its offset and length in s->subs. Builds the index when the session has
+/* Finds a subscription with its offset and length in s->queues.subs. Builds the index when the session has
  * many. */
 static bool find_sub(struct inbox_session *s, struct str filter, size_t *out_at, size_t *out_len,
                      struct inbox_sub *out)
 {
     size_t at = 0;
-    if (s->subs_index == NULL && s->sub_count >= INDEX_MIN)
+    if (s->queues.subs_index == NULL && s->sub_count >= INDEX_MIN)
         index_build(s);
-    if (s->subs_index != NULL) {
-        const void *item = map_find(&s->subs_index->offsets, hash_str(filter, 0), filter_eq,
+    if (s->queues.subs_index != NULL) {
+        const void *item = map_find(&s->queues.subs_index->offsets, hash_str(filter, 0), filter_eq,
                                     &(struct filter_key){s, filter});
         if (item == NULL)
             return false;
@@ -116,7 +118,7 @@ static bool find_sub(struct inbox_session *s, struct str filter, size_t *out_at,
         const char *from = rest.p;
         must(inbox_sub_next(&rest, out));
         if (str_eq(out->filter, filter)) {
-            *out_at = (size_t)(from - s->subs);
+            *out_at = (size_t)(from - s->queues.subs);
             *out_len = (size_t)(rest.p - from);
             return true;
         }
@@ -134,28 +136,28 @@ bool inbox_subs_has(struct inbox_session *s, struct str filter)
 /* Removes a subscription from memory. With an index, its bytes stay until the next compaction. */
 static void remove_sub(struct inbox_session *s, size_t at, size_t len, struct str filter)
 {
-    struct inbox_subs_index *index = s->subs_index;
-    s->subs_len -= (uint32_t)len;
+    struct inbox_subs_index *index = s->queues.subs_index;
+    s->queues.subs_len -= (uint32_t)len;
     s->sub_count--;
     s->tenant->stat.subs--;
     if (index != NULL) {
         must(map_del(&index->offsets, hash_str(filter, 0), item_of_offset(at)));
         index->removed_bytes += (uint32_t)len;
     } else {
-        memmove(s->subs + at, s->subs + at + len, s->subs_len - at);
+        memmove(s->queues.subs + at, s->queues.subs + at + len, s->queues.subs_len - at);
     }
-    if (s->subs_len == 0)
+    if (s->queues.subs_len == 0)
         inbox_subs_free(s);
-    else if (index != NULL && index->removed_bytes > s->subs_len)
+    else if (index != NULL && index->removed_bytes > s->queues.subs_len)
         compact(s);
 }
 
 void inbox_subs_free(struct inbox_session *s)
 {
-    if (s->subs_index != NULL)
-        map_deinit(&s->subs_index->offsets);
-    s->subs_index = mem_free(s->subs_index);
-    s->subs = mem_free(s->subs);
+    if (s->queues.subs_index != NULL)
+        map_deinit(&s->queues.subs_index->offsets);
+    s->queues.subs_index = mem_free(s->queues.subs_index);
+    s->queues.subs = mem_free(s->queues.subs);
 }
 
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
@@ -163,11 +165,11 @@ void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
     struct buf b = {0};
     size_t end = subs_from(s, 0).n;
     inbox_sub_put(&b, sub);
-    if (s->subs_index != NULL)
-        map_put(&s->subs_index->offsets, hash_str(sub->filter, 0), item_of_offset(end));
-    s->subs = mem_resize(s->subs, end + b.n);
-    memcpy(s->subs + end, b.p, b.n);
-    s->subs_len += (uint32_t)b.n;
+    if (s->queues.subs_index != NULL)
+        map_put(&s->queues.subs_index->offsets, hash_str(sub->filter, 0), item_of_offset(end));
+    s->queues.subs = mem_resize(s->queues.subs, end + b.n);
+    memcpy(s->queues.subs + end, b.p, b.n);
+    s->queues.subs_len += (uint32_t)b.n;
     s->sub_count++;
     s->tenant->stat.subs++;
     buf_deinit(&b);
@@ -204,7 +206,7 @@ void inbox_machine_each_subscriber(const void *machine,
 {
     const struct inbox_machine *m = machine;
     const struct inbox_session *s;
-    for (size_t at = 0; (s = map_next(&m->sessions, &at)) != NULL;)
+    for (size_t at = 0; (s = map_next(&m->by_name, &at)) != NULL;)
         fn(arg,
            &(struct inbox_ref){inbox_session_tenant(s), inbox_session_client(s), s->incarnation, 0},
            inbox_subs_encoded(s));
@@ -242,7 +244,7 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_sub old,
         sub = {.filter = f.filter, .options = (uint8_t)f.options, .sub_id = (uint32_t)f.sub_id};
     if (sub.filter.n == 0 || sub.filter.n > UINT16_MAX || f.options > UINT8_MAX ||
-        f.sub_id > UINT32_MAX || s->subs_len > INBOX_SUBS_BYTES_MAX) {
+        f.sub_id > UINT32_MAX || s->queues.subs_len > INBOX_SUBS_BYTES_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
@@ -257,7 +259,7 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
     if (exists)
         remove_sub(s, at, len, f.filter);
     inbox_subs_store(st, s, &sub);
-    s->last_sub = ++s->owner_entry->sub_count;
+    s->queues.last_sub = ++s->owner_entry->sub_count;
     if (f.position.n > 0 && !(exists && (f.flags & INBOX_FLAG_IF_NEW)))
         inbox_replay_set(st, s, sub.filter, f.position);
 }
@@ -301,8 +303,8 @@ void inbox_notify_routes_gone(struct inbox_apply_ctx *st, const struct inbox_ses
 void inbox_notify_routes_in_doubt(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     enum { IN_DOUBT_MAX = 512 };
-    if (s->last_sub != 0 && s->expiry_sec > 0 &&
-        s->owner_entry->sub_count - s->last_sub < IN_DOUBT_MAX)
+    if (s->queues.last_sub != 0 && s->expiry_sec > 0 &&
+        s->owner_entry->sub_count - s->queues.last_sub < IN_DOUBT_MAX)
         notify_routes(st, s, INBOX_EFFECT_ROUTES, inbox_subs_encoded(s));
-    s->last_sub = 0;
+    s->queues.last_sub = 0;
 }

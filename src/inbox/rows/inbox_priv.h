@@ -2,10 +2,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "base/heap.h"
 #include "base/hlc.h"
-#include "base/list.h"
-#include "base/map.h"
+#include "inbox/queues/state_priv.h"
+#include "inbox/sessions/state_priv.h"
 #include "inbox/rows/records_priv.h"
 
 struct inbox_tenant {
@@ -21,7 +20,7 @@ struct inbox_tenant {
 /* One event loop of one process, with the sessions that it owns. */
 struct inbox_owner_entry {
     struct inbox_owner owner;
-    struct list sessions;
+    struct list attached;
     uint64_t session_count;
     uint64_t attached_hlc;     /* not replicated: time of the last attach; 0: unknown */
     uint32_t sub_count;        /* not replicated: the subscriptions that it has made */
@@ -43,16 +42,13 @@ struct inbox_will {
 
 struct inbox_session {
     struct heap_node due;   /* time of the next will or expiry, in ms */
-    struct list owner_link; /* in owner_entry->sessions */
+    struct list owner_link; /* in owner_entry->attached */
     struct inbox_tenant *tenant;
     struct inbox_owner_entry *owner_entry; /* NULL: detached */
     struct inbox_live *live;
     struct inbox_will *will;
-    struct inbox_will *presence; /* inbox_attach.presence of its owner; NULL: none */
-    /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
-    char *subs;
-    struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
-    struct map *replays;                 /* by filter (replay.c); NULL: none */
+    struct inbox_queues_session queues;
+    struct inbox_sessions_session sessions;
     uint64_t incarnation, attach_seq;
     uint64_t token; /* of the last attach */
     uint64_t created_hlc, detached_hlc;
@@ -64,41 +60,30 @@ struct inbox_session {
     uint64_t byte_max;
     uint64_t dropped; /* messages of QoS 1 and 2, in format 3 */
     /* limit: of the messages in each queue; window: Receive Maximum of the client */
-    uint32_t expiry_sec, limit, window, subs_len, sub_count;
-    uint32_t last_sub; /* not replicated: sub_count of its owner after its last one; 0: none */
+    uint32_t expiry_sec, limit, window, sub_count;
     uint16_t client_len, user_len;
     uint8_t bucket;
     bool qos0_drop_oldest;
     char client[]; /* then the user name */
 };
 
-struct inbox_recent {
-    struct map by_id;
-    struct list by_age;
-    size_t bytes;
-};
-
 struct inbox_machine {
-    struct map sessions, tenants, owners, shared_messages, wills, garbage;
-    const struct inbox_conf *conf;   /* may be NULL */
-    uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
-    /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
-     * added, and when a queue that drains fast last added rows. */
-    uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
-    struct heap due, retry;    /* sessions by will or expiry time; pending wills by next attempt */
-    struct list pushing;       /* owners with receivers of the message that is being inserted */
-    struct list waiting;       /* attached sessions with queued messages */
-    struct list groups;        /* the queues of shared subscriptions */
-    struct buf start, end;     /* bounds of the range */
-    bool is_open;              /* the range has no upper bound */
-    uint64_t next_reminder_ms; /* not replicated: time of the next inbox_notify_stalled */
+    struct map by_name; /* sessions and groups */
+    struct map tenants;
+    const struct inbox_conf *conf; /* may be NULL */
+    struct heap due;               /* sessions by will or expiry time */
+    struct list pushing;           /* owners with receivers of the message that is being inserted */
+    struct list waiting;           /* attached sessions with queued messages */
+    struct list all_groups;        /* the queues of shared subscriptions */
+    struct buf start, end;         /* bounds of the range */
+    bool is_open;                  /* the range has no upper bound */
+    uint64_t next_reminder_ms;     /* not replicated: time of the next inbox_notify_stalled */
     /* not replicated: this leader has notified the owners of all queues */
     bool has_notified_owners;
-    uint64_t
-        proposal_timeout_ms; /* not replicated: time until which tick waits for its last command */
-    struct inbox_orphan *orphans; /* not replicated: the last ones, by hash; NULL: none */
-    struct inbox_recent recent;   /* not replicated (recent.c) */
-    struct buf key, value, text;  /* temporary buffers */
+    uint64_t proposal_timeout_ms; /* not replicated: tick waits for its last command until then */
+    struct inbox_queues_machine queues;
+    struct inbox_sessions_machine sessions;
+    struct buf key, value, text; /* temporary buffers */
 };
 
 /* A command that is being applied. */

@@ -69,7 +69,7 @@ struct inbox_session *inbox_session_find(const struct inbox_machine *m, struct s
                                          struct str client)
 {
     struct session_key k = {tenant, client};
-    return map_find(&m->sessions, inbox_name_hash(tenant, client), session_eq, &k);
+    return map_find(&m->by_name, inbox_name_hash(tenant, client), session_eq, &k);
 }
 
 /* Copies the user name behind the client identifier. */

@@ -6,15 +6,16 @@
 #include "base/mem.h"
 #include "inbox/sessions/session_priv.h"
 
-static struct str presence_of(const struct inbox_session *s)
+struct str inbox_presence_of(const struct inbox_session *s)
 {
-    return str_view(s->presence->message, s->presence->len);
+    const struct inbox_will *w = s->sessions.presence;
+    return w != NULL ? str_view(w->message, w->len) : STR("");
 }
 
 void inbox_presence_load(struct inbox_session *s, struct str presence)
 {
-    mem_free(s->presence);
-    s->presence = inbox_will_new(/*delay_sec=*/0, presence);
+    mem_free(s->sessions.presence);
+    s->sessions.presence = inbox_will_new(/*delay_sec=*/0, presence);
 }
 
 void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, struct str presence)
@@ -30,9 +31,9 @@ void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, s
 
 void inbox_presence_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct str reason)
 {
-    if (s->presence == NULL)
+    if (s->sessions.presence == NULL)
         return;
-    inbox_pending_will_add(st, s, presence_of(s), reason.n > 0 ? reason : STR("UNKNOWN"));
+    inbox_pending_will_add(st, s, inbox_presence_of(s), reason.n > 0 ? reason : STR("UNKNOWN"));
     range_out_del(st->out, inbox_row_key(st->m, s, INBOX_ROW_PRESENCE));
-    s->presence = mem_free(s->presence);
+    s->sessions.presence = mem_free(s->sessions.presence);
 }

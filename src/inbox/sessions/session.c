@@ -27,19 +27,19 @@ void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
                              const struct inbox_owner *o)
 {
     must(s->owner_entry == NULL);
-    struct inbox_owner_entry *entry = map_find(&m->owners, owner_hash(o), owner_eq, o);
+    struct inbox_owner_entry *entry = map_find(&m->sessions.owners, owner_hash(o), owner_eq, o);
     if (entry == NULL) {
         entry = mem_new(sizeof *entry);
         entry->owner = *o;
-        list_init(&entry->sessions);
+        list_init(&entry->attached);
         list_init(&entry->push_link);
-        map_put(&m->owners, owner_hash(o), entry);
+        map_put(&m->sessions.owners, owner_hash(o), entry);
     }
     s->owner_entry = entry;
     entry->session_count++;
     if (s->token > entry->attached_hlc) /* the time of its claim survives a split or a reload */
         entry->attached_hlc = s->token;
-    list_push_back(&entry->sessions, &s->owner_link);
+    list_push_back(&entry->attached, &s->owner_link);
     inbox_update_waiting_list(m, s);
     s->tenant->stat.attached++;
 }
@@ -57,9 +57,14 @@ void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s)
     s->tenant->stat.attached--;
     if (--entry->session_count > 0 || !list_empty(&entry->push_link))
         return;
-    must(map_del(&m->owners, owner_hash(&entry->owner), entry));
+    must(map_del(&m->sessions.owners, owner_hash(&entry->owner), entry));
     buf_deinit(&entry->push_receivers);
     mem_free(entry);
+}
+
+const struct inbox_owner_entry *inbox_owner_next(const struct inbox_machine *m, size_t *at)
+{
+    return map_next(&m->sessions.owners, at);
 }
 
 /* --- sessions in memory */
@@ -75,22 +80,22 @@ struct inbox_session *inbox_session_set_user(struct inbox_machine *m, struct inb
         return s;
     heap_del(&m->due, &s->due);
     list_del(&s->owner_link);
-    must(map_del(&m->sessions, hash, s));
+    must(map_del(&m->by_name, hash, s));
     struct inbox_session *copy = mem_alloc(sizeof *copy + s->client_len + user.n);
     memcpy(copy, s, sizeof *s);
     memcpy(copy->client, s->client, s->client_len);
     inbox_session_put_user(copy, user);
     list_init(&copy->owner_link);
     if (copy->owner_entry != NULL)
-        list_push_back(&copy->owner_entry->sessions, &copy->owner_link);
+        list_push_back(&copy->owner_entry->attached, &copy->owner_link);
     if (copy->live != NULL)
         copy->live->session = copy;
-    map_put(&m->sessions, hash, copy);
+    map_put(&m->by_name, hash, copy);
     mem_free(s);
     return copy;
 }
 
-/* Frees a session and corrects the statistics. The caller removes it from m->sessions. */
+/* Frees a session and corrects the statistics. The caller removes it from m->by_name. */
 static void session_release(struct inbox_machine *m, struct inbox_session *s)
 {
     inbox_session_clear_owner(m, s);
@@ -103,7 +108,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
         mem_free(s->live->inbound[i].assigned.p);
     inbox_live_free(s->live);
     mem_free(s->will);
-    mem_free(s->presence);
+    mem_free(s->sessions.presence);
     inbox_subs_free(s);
     inbox_replay_free_all(s);
     inbox_tenant_unref(m, s->tenant);
@@ -112,17 +117,23 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
 
 void inbox_session_free(struct inbox_machine *m, struct inbox_session *s)
 {
-    must(map_del(&m->sessions, inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)),
-                 s));
+    must(
+        map_del(&m->by_name, inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)), s));
     session_release(m, s);
 }
 
 void inbox_session_free_all(struct inbox_machine *m)
 {
     size_t at = 0;
-    for (struct inbox_session *s; (s = map_next(&m->sessions, &at)) != NULL;)
+    for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         session_release(m, s);
-    map_deinit(&m->sessions);
+    map_deinit(&m->by_name);
+    for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->sessions.wills, &at)) != NULL;)
+        inbox_pending_will_free(m, w);
+    must(m->sessions.owners.count == 0);
+    map_deinit(&m->sessions.owners);
+    map_deinit(&m->sessions.wills);
+    heap_deinit(&m->sessions.retry);
 }
 
 /* --- the end */
@@ -183,6 +194,7 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                                              INBOX_ROW_EXCHANGE, INBOX_ROW_OLD_SEEN};
     for (size_t i = 0; i < countof(letters); i++)
         range_out_del(st->out, inbox_row_key(st->m, s, letters[i]));
+    must(s->will == NULL && inbox_queue_count(s) + inbox_qos0_count(s) == 0); /* invariant 4 */
     inbox_session_free(m, s);
 }
 
@@ -217,9 +229,9 @@ void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_sessio
     if (s->expiry_sec == 0 && s->will != NULL) {
         struct inbox_orphan o = {inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)),
                                  s->token};
-        if (m->orphans == NULL)
-            m->orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->orphans);
-        m->orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
+        if (m->sessions.orphans == NULL)
+            m->sessions.orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->sessions.orphans);
+        m->sessions.orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
     }
     inbox_session_detach(st, s);
 }
@@ -228,6 +240,11 @@ uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, st
 {
     uint64_t hash = inbox_name_hash(tenant, client);
     const struct inbox_orphan *o =
-        m->orphans != NULL ? &m->orphans[hash % INBOX_ORPHAN_SLOTS] : NULL;
+        m->sessions.orphans != NULL ? &m->sessions.orphans[hash % INBOX_ORPHAN_SLOTS] : NULL;
     return o != NULL && o->hash == hash ? o->token : 0;
+}
+
+void inbox_orphans_free(struct inbox_machine *m)
+{
+    m->sessions.orphans = mem_free(m->sessions.orphans);
 }

@@ -39,6 +39,8 @@ must_use struct inbox_session *inbox_session_set_user(struct inbox_machine *m,
 void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
                              const struct inbox_owner *o);
 void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s);
+const struct inbox_owner_entry *inbox_owner_next(const struct inbox_machine *m, size_t *at);
+void inbox_orphans_free(struct inbox_machine *m);
 /* These two change only the memory, not the rows. */
 void inbox_session_free(struct inbox_machine *m, struct inbox_session *s);
 void inbox_session_free_all(struct inbox_machine *m);
@@ -81,9 +83,8 @@ struct inbox_pending_will *inbox_pending_will_first(const struct inbox_machine *
                                                     struct str tenant, struct str client);
 struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m, struct str tenant,
                                                    struct str client, uint64_t id);
-/* Moves a will to another machine; t is its tenant there, with a reference for the will. */
-void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *to,
-                             struct inbox_pending_will *w, struct inbox_tenant *t);
+void inbox_pending_will_split(struct inbox_machine *left, struct inbox_machine *right);
+const struct heap *inbox_pending_wills(const struct inbox_machine *m); /* by `retry` */
 void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w);
 void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending_will *w);
 struct inbox_will *inbox_will_new(uint32_t delay_sec, struct str message);
@@ -101,3 +102,4 @@ uint64_t inbox_inbound_floor(const struct inbox_session *s);
 void inbox_presence_begin(struct inbox_apply_ctx *st, struct inbox_session *s, struct str presence);
 void inbox_presence_end(struct inbox_apply_ctx *st, struct inbox_session *s, struct str reason);
 void inbox_presence_load(struct inbox_session *s, struct str presence);
+struct str inbox_presence_of(const struct inbox_session *s);

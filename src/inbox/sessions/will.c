@@ -36,7 +36,7 @@ struct inbox_pending_will *inbox_pending_will_first(const struct inbox_machine *
     struct will_key k = {tenant, client, UINT64_MAX};
     uint64_t hash = inbox_name_hash(tenant, client);
     struct inbox_pending_will *first = NULL, *earlier;
-    while ((earlier = map_find(&m->wills, hash, is_earlier_will, &k)) != NULL) {
+    while ((earlier = map_find(&m->sessions.wills, hash, is_earlier_will, &k)) != NULL) {
         first = earlier;
         k.id = first->id;
     }
@@ -47,7 +47,7 @@ struct inbox_pending_will *inbox_pending_will_find(const struct inbox_machine *m
                                                    struct str client, uint64_t id)
 {
     struct will_key k = {tenant, client, id};
-    return map_find(&m->wills, inbox_name_hash(tenant, client), will_eq, &k);
+    return map_find(&m->sessions.wills, inbox_name_hash(tenant, client), will_eq, &k);
 }
 
 bool inbox_machine_has_will(const void *m, struct str tenant, struct str client, uint64_t id)
@@ -68,16 +68,16 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     w->message = str_dup(f->message);
     str_set(&w->event, f->event);
     inbox_assigned_set(&w->assigned, f->assigned);
-    map_put(&m->wills, inbox_name_hash(tenant, client), w);
-    heap_put(&m->retry, &w->retry, 0);
+    map_put(&m->sessions.wills, inbox_name_hash(tenant, client), w);
+    heap_put(&m->sessions.retry, &w->retry, 0);
     return w;
 }
 
 void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will *w)
 {
     struct str tenant = str_view(w->tenant->name, w->tenant->len);
-    must(map_del(&m->wills, inbox_name_hash(tenant, w->client.view), w));
-    heap_del(&m->retry, &w->retry);
+    must(map_del(&m->sessions.wills, inbox_name_hash(tenant, w->client.view), w));
+    heap_del(&m->sessions.retry, &w->retry);
     inbox_tenant_unref(m, w->tenant);
     str_free(&w->client);
     str_free(&w->message);
@@ -86,32 +86,50 @@ void inbox_pending_will_free(struct inbox_machine *m, struct inbox_pending_will 
     mem_free(w);
 }
 
-void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w)
+static struct str key_of(struct inbox_machine *m, const struct inbox_pending_will *w)
 {
-    struct inbox_machine *m = st->m;
-    m->key.n = m->value.n = 0;
+    m->key.n = 0;
     inbox_key_row(&m->key, str_view(w->tenant->name, w->tenant->len), w->client.view,
                   INBOX_ROW_PENDING_WILL);
     buf_put_u64(&m->key, w->id);
-    codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
-    inbox_put_u64(&m->value, INBOX_TAG(pending_will_row, incarnation), w->incarnation);
-    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, message), w->message.view);
-    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, event), w->event.view);
-    inbox_put_str(&m->value, INBOX_TAG(pending_will_row, assigned),
-                  str_view(w->assigned.p, w->assigned.n));
-    range_out_put(st->out, buf_str(&m->key), buf_str(&m->value));
+    return buf_str(&m->key);
 }
 
-void inbox_pending_will_move(struct inbox_machine *from, struct inbox_machine *to,
-                             struct inbox_pending_will *w, struct inbox_tenant *t)
+void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pending_will *w)
 {
-    uint64_t hash = inbox_name_hash(str_view(t->name, t->len), w->client.view);
+    struct buf *v = inbox_row_begin(st);
+    inbox_put_u64(v, INBOX_TAG(pending_will_row, incarnation), w->incarnation);
+    inbox_put_str(v, INBOX_TAG(pending_will_row, message), w->message.view);
+    inbox_put_str(v, INBOX_TAG(pending_will_row, event), w->event.view);
+    inbox_put_str(v, INBOX_TAG(pending_will_row, assigned), str_view(w->assigned.p, w->assigned.n));
+    range_out_put(st->out, key_of(st->m, w), buf_str(v));
+}
+
+static bool move_right(void *arg, void *item)
+{
+    struct inbox_machine **half = arg;
+    struct inbox_pending_will *w = item;
+    struct inbox_tenant *from = w->tenant;
     usec_t at = w->retry.at;
-    must(map_del(&from->wills, hash, w));
-    heap_del(&from->retry, &w->retry);
-    w->tenant = t;
-    map_put(&to->wills, hash, w);
-    heap_put(&to->retry, &w->retry, at);
+    if (str_cmp(key_of(half[0], w), buf_str(&half[1]->start)) < 0)
+        return false;
+    heap_del(&half[0]->sessions.retry, &w->retry);
+    heap_put(&half[1]->sessions.retry, &w->retry, at);
+    w->tenant = inbox_tenant_ref(half[1], str_view(from->name, from->len));
+    inbox_tenant_unref(half[0], from);
+    return true;
+}
+
+void inbox_pending_will_split(struct inbox_machine *left, struct inbox_machine *right)
+{
+    map_split(&left->sessions.wills, &right->sessions.wills, move_right,
+              (struct inbox_machine *[]){left, right});
+}
+
+const struct heap *inbox_pending_wills(const struct inbox_machine *m)
+{
+    must(m->sessions.retry.count == m->sessions.wills.count); /* invariant 3 */
+    return &m->sessions.retry;
 }
 
 /* Asks the host to publish the will, and schedules a repetition in case no confirmation comes. A
@@ -122,7 +140,8 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
     uint64_t now_ms = hlc_ms(st->in->hlc);
     /* Only the leader publishes the will. A replica that becomes the leader publishes it again at once,
      * as the former leader may have failed before. */
-    heap_put(&st->m->retry, &w->retry, st->in->has_host ? now_ms + INBOX_WILL_RETRY_MS : now_ms);
+    heap_put(&st->m->sessions.retry, &w->retry,
+             st->in->has_host ? now_ms + INBOX_WILL_RETRY_MS : now_ms);
     struct str tenant = str_view(w->tenant->name, w->tenant->len);
     if (!st->in->has_host || inbox_pending_will_first(st->m, tenant, w->client.view) != w)
         return;
@@ -192,10 +211,7 @@ void inbox_apply_will_done(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_pending_will *w =
         name_error == 0 ? inbox_pending_will_find(m, tenant, client, f.will_id) : NULL;
     if (w != NULL) {
-        m->key.n = 0;
-        inbox_key_row(&m->key, tenant, client, INBOX_ROW_PENDING_WILL);
-        buf_put_u64(&m->key, w->id);
-        range_out_del(st->out, buf_str(&m->key));
+        range_out_del(st->out, key_of(m, w));
         inbox_pending_will_free(m, w);
         struct inbox_pending_will *next = inbox_pending_will_first(m, tenant, client);
         if (next != NULL)

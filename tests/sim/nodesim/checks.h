@@ -211,7 +211,7 @@ static void exchanges_check(struct world *w)
                 continue;
             const struct inbox_machine *m = r->machine;
             const struct inbox_session *s;
-            for (size_t at = 0; (s = map_next(&m->sessions, &at));) {
+            for (size_t at = 0; (s = map_next(&m->by_name, &at));) {
                 if (!s->owner_entry || !s->live || s->live->inbound_count == 0)
                     continue;
                 if (!w->canary)
@@ -299,7 +299,8 @@ static bool has_group_queue(const struct sim_node *n)
     list_each (&n->kv->loop[0].replicas, x) {
         const struct kv_replica *r = container_of(x, struct kv_replica, link);
         const struct inbox_machine *m = r->machine;
-        if (r->home->store->conf.ops == inbox_machine() && r->is_ready && !list_empty(&m->groups))
+        if (r->home->store->conf.ops == inbox_machine() && r->is_ready &&
+            !list_empty(&m->all_groups))
             return true;
     }
     return false;

@@ -117,7 +117,7 @@ static void use(struct fixture *w)
         (void)advance_time(w, 20000);
         inbox_machine_check(m);
     }
-    for (size_t at = 0; (s = map_next(&m->sessions, &at)) != NULL; at = 0) {
+    for (size_t at = 0; (s = map_next(&m->by_name, &at)) != NULL; at = 0) {
         inbox_command_delete(&w->command, &(struct inbox_ref){inbox_session_tenant(s),
                                                               inbox_session_client(s), 0, 0});
         must(apply(w) == INBOX_OK);

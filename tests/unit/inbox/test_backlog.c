@@ -221,7 +221,7 @@ START_TEST(rows_of_a_fast_drain_are_deleted_later)
     commit(&w, &ref, 3001, 0, 0);
     ck_assert_uint_ge(w.r.row_count, row_count);
     replica_reload(&w.r);
-    ck_assert_uint_eq(((const struct inbox_machine *)w.r.m)->garbage.count, 1);
+    ck_assert_uint_eq(((const struct inbox_machine *)w.r.m)->queues.garbage.count, 1);
     ck_assert_uint_eq(inbox_queue_count(session_of(&w, &ref)), 20000 - 3001);
     advance_time(&w, 100);
     ck_assert_uint_le(w.r.row_count, row_count - 3000);

@@ -57,10 +57,10 @@ START_TEST(new_jobs_are_fetched_from_memory)
     ck_assert(!needs_scan(&w, &m));
     ck_str(fetch(&w, &m), STR("2.3.4."));
     progress(&w, &m, 2, (struct inbox_progress){.credit = 9});
-    ck_assert_uint_eq(machine->recent.by_id.count, 1);
+    ck_assert_uint_eq(machine->queues.recent.by_id.count, 1);
     w.ms += 1000;
     progress(&w, &m, 0, (struct inbox_progress){.credit = 9});
-    ck_assert_uint_eq(machine->recent.bytes, 0);
+    ck_assert_uint_eq(machine->queues.recent.bytes, 0);
     ck_str(fetch(&w, &m), STR("4."));
     fixture_close(&w);
 }

@@ -1,0 +1,30 @@
+/* The state that only queues/ uses.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/list.h"
+#include "base/map.h"
+
+struct inbox_recent {
+    struct map by_id;
+    struct list by_age;
+    size_t bytes;
+};
+
+struct inbox_queues_machine {
+    struct map shared, garbage;
+    uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
+    /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
+     * added, and when a queue that drains fast last added rows. */
+    uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
+    struct inbox_recent recent; /* not replicated (recent.c) */
+};
+
+struct inbox_queues_session {
+    /* for each filter: varint length, filter, options, varint sub id (inbox_subs_encoded) */
+    char *subs;
+    struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
+    struct map *replays;                 /* by filter (replay.c); NULL: none */
+    uint32_t subs_len;
+    uint32_t last_sub; /* not replicated: sub_count of its owner after its last one; 0: none */
+};
