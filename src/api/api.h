@@ -6,7 +6,7 @@
 #include "base/buf.h"
 #include "base/log.h"
 #include "base/uuid.h"
-#include "stores/format.h"
+#include "base/format.h"
 
 struct api;
 struct api_tenant_host;
@@ -22,9 +22,9 @@ struct stores;
 
 /* How far this node is in the switch to the newest data format. */
 struct api_data_format {
-    enum stores_format recorded; /* versions without it refuse the node's data and membership */
-    enum stores_format in_use;   /* the node writes this one */
-    struct uuid awaited_node;    /* may run an older version and prevents the switch; zero: none */
+    enum format recorded;     /* versions without it refuse the node's data and membership */
+    enum format in_use;       /* the node writes this one */
+    struct uuid awaited_node; /* may run an older version and prevents the switch; zero: none */
 };
 
 /* A virtual IP address that this node is configured with. */

@@ -22,7 +22,7 @@
 #include "node/node_priv.h"
 #include "stores/stores.h"
 
-static_assert(STORES_FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts each format");
+static_assert(FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts each format");
 
 /* A starting node waits this long for a switch that no known node prevents. */
 #define PENDING_USEC_MAX (5 * USEC_SEC)
@@ -30,12 +30,12 @@ static_assert(STORES_FORMAT_NEWEST == ENGINE_DIR_FORMAT, "the directory accepts 
 
 /* ---- step 1 ---- */
 
-static void set_recorded(struct node *n, enum stores_format format)
+static void set_recorded(struct node *n, enum format format)
 {
     n->format.state.recorded = format;
     n->format.state.awaited_node = (struct uuid){{0}};
     if (n->cluster_view)
-        cluster_protocol_min_raise(n->cluster_view[0], (uint16_t)stores_format_protocol(format));
+        cluster_protocol_min_raise(n->cluster_view[0], (uint16_t)format_protocol(format));
 }
 
 static void record_on_worker(struct net_worker_job *job)
@@ -59,7 +59,7 @@ static void record_done(struct net_worker_job *job)
     n->format.retry_at = usec_add(net_loop_now(n->loop[0]), RETRY_USEC);
 }
 
-static void record(struct node *n, enum stores_format format)
+static void record(struct node *n, enum format format)
 {
     n->format.next = format;
     if (n->dir)
@@ -73,7 +73,7 @@ static void record(struct node *n, enum stores_format format)
 static bool prevents_switch(const struct cluster_view *v, const struct uuid *node)
 {
     const struct cluster_member *m = cluster_member_find(v, node);
-    if (m && m->version_max >= stores_format_protocol(STORES_FORMAT_NEWEST))
+    if (m && m->version_max >= format_protocol(FORMAT_NEWEST))
         return false;
     return cluster_is_live(v, node, /*epoch=*/0) ||
            !(cluster_admin_state_get(v, node) == CLUSTER_ADMIN_REMOVE ||
@@ -105,25 +105,25 @@ static void on_range(void *arg, const struct kv_range_status *r)
     n->format.is_busy = false;
     n->format.state.awaited_node = n->format.found;
     if (uuid_is_zero(&n->format.found) && kv_is_ready(n->kv))
-        record(n, STORES_FORMAT_NEWEST);
+        record(n, FORMAT_NEWEST);
 }
 
 /* Counts the live members that have recorded this format or a later one. */
-static size_t recorded_count(const struct cluster_view *v, enum stores_format format)
+static size_t recorded_count(const struct cluster_view *v, enum format format)
 {
     const struct cluster_member *m;
     size_t count = 0;
     for (size_t i = 0; (m = cluster_member_at(v, i)) != NULL; i++)
-        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= stores_format_protocol(format);
+        count += m->state <= CLUSTER_ST_SUSPECT && m->version_min >= format_protocol(format);
     return count;
 }
 
-static enum stores_format latest_recorded(const struct cluster_view *v)
+static enum format latest_recorded(const struct cluster_view *v)
 {
-    for (unsigned format = STORES_FORMAT_NEWEST; format >= STORES_FORMAT_RECORDED; format--)
+    for (unsigned format = FORMAT_NEWEST; format >= FORMAT_RECORDED; format--)
         if (recorded_count(v, format) > 0)
             return format;
-    return STORES_FORMAT_FIRST;
+    return FORMAT_FIRST;
 }
 
 /* ---- step 2 ---- */
@@ -134,19 +134,19 @@ static void set_in_use(struct node *n)
     stores_format_raise(n->stores, n->format.state.in_use);
 }
 
-static enum stores_format format_at_start(const struct node *n)
+static enum format format_at_start(const struct node *n)
 {
-    return n->dir ? engine_dir_format(n->dir) : STORES_FORMAT_FIRST;
+    return n->dir ? engine_dir_format(n->dir) : FORMAT_FIRST;
 }
 
 uint16_t node_format_protocol_min(const struct node *n)
 {
-    return (uint16_t)stores_format_protocol(format_at_start(n));
+    return (uint16_t)format_protocol(format_at_start(n));
 }
 
 int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
 {
-    enum stores_format format = n->cluster_view ? format_at_start(n) : STORES_FORMAT_NEWEST;
+    enum format format = n->cluster_view ? format_at_start(n) : FORMAT_NEWEST;
     int r = n->dir && format > format_at_start(n) ? engine_dir_format_raise(n->dir, format) : 0;
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "%.200s/FORMAT: %s", n->conf->data_dir,
@@ -161,7 +161,7 @@ int node_format_open(struct node *n, char error[NODE_ERROR_MAX])
 void node_format_update(struct node *n, usec_t now)
 {
     struct node_format *f = &n->format;
-    if (f->state.in_use == STORES_FORMAT_NEWEST || f->is_busy || now < f->retry_at)
+    if (f->state.in_use == FORMAT_NEWEST || f->is_busy || now < f->retry_at)
         return;
     const struct cluster_view *v = n->cluster_view[0];
     bool knows_ranges = cluster_is_joined(v) && kv_is_ready(n->kv);
@@ -187,7 +187,7 @@ void node_format_update(struct node *n, usec_t now)
 bool node_format_is_pending(const struct node *n, usec_t now)
 {
     const struct node_format *f = &n->format;
-    return f->state.in_use < STORES_FORMAT_NEWEST &&
+    return f->state.in_use < FORMAT_NEWEST &&
            !cluster_member_find(n->cluster_view[0], &f->state.awaited_node) &&
            (f->pending_until == 0 || now < f->pending_until);
 }

@@ -133,8 +133,8 @@ static void on_health_timer(void *arg, usec_t now)
     }
     buf_deinit(&reasons);
     node_data_keep_reserve(n, now);
-    bool is_switching = n->format.state.in_use < STORES_FORMAT_NEWEST &&
-                        uuid_is_zero(&n->format.state.awaited_node);
+    bool is_switching =
+        n->format.state.in_use < FORMAT_NEWEST && uuid_is_zero(&n->format.state.awaited_node);
     net_timer_set(n->loop[0], &n->health_timer,
                   usec_add(now, n->is_ready && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));
 }

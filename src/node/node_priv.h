@@ -24,7 +24,7 @@ struct node_loop_heartbeat {
 struct node_format {
     struct api_data_format state;
     struct net_worker_job job; /* writes the file FORMAT */
-    enum stores_format next;   /* what the job writes */
+    enum format next;          /* what the job writes */
     int result;                /* of the job */
     bool is_busy;              /* the job runs, or the ranges are being checked */
     struct uuid found;         /* during that check: a node that prevents the switch */

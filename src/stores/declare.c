@@ -65,7 +65,7 @@ static void route_done(void *arg, enum outcome outcome)
         d->outcome = outcome;
     if (--d->pending_count > 0)
         return;
-    if (d->outcome != OUTCOME_OK || !stores_can(d->op.client, STORES_CAN_RETIRED_FILTERS)) {
+    if (d->outcome != OUTCOME_OK || !stores_can(d->op.client, FORMAT_CAN_RETIRED_FILTERS)) {
         declare_end(d);
     } else if (++d->step == REMOVING) {
         routes_change(d);
@@ -134,7 +134,7 @@ void stores_queue_declare(struct stores_client *c, const struct stores_declarati
         .keep_sec = (uint32_t)q.keep_sec,
         .is_single = q.is_single,
         .is_dropping = str_eq(q.when_full, STR("drop")),
-        .retires_filters = stores_can(c, STORES_CAN_RETIRED_FILTERS),
+        .retires_filters = stores_can(c, FORMAT_CAN_RETIRED_FILTERS),
     };
     inbox_key(&d->op.key, d->ref.tenant, d->ref.client);
     inbox_command_declare(&d->op.bytes, &declaration);
@@ -200,7 +200,7 @@ void stores_queue_heal(void *client, const struct inbox_named_view *queue)
     struct inbox_sub sub;
     if (c->stores->is_stopping)
         return;
-    if (stores_can(c, STORES_CAN_RETIRED_FILTERS)) /* older nodes change the queue first */
+    if (stores_can(c, FORMAT_CAN_RETIRED_FILTERS)) /* older nodes change the queue first */
         follow_connector(c, &same);
     for (struct str rest = queue->filters; inbox_effect_filter(&rest, &sub);) {
         struct dist_route route = route_of(&queue->ref, sub.filter, 0);

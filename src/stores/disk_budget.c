@@ -196,7 +196,7 @@ struct stores_disk_usage stores_disk_usage_get(const struct stores *s)
 
 static uint64_t used_by(const struct stores_client *c, const void *machine)
 {
-    bool has_rule = stores_can(c, STORES_CAN_QUEUE_ROOM);
+    bool has_rule = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
     return inbox_machine_disk_bytes(machine) - (has_rule ? inbox_machine_kept_bytes(machine) : 0);
 }
 

@@ -69,7 +69,7 @@ void stores_group_join(struct stores_client *c, const struct stores_join *j, sto
         &request->op.bytes,
         &(struct inbox_join){.tenant = j->tenant,
                              .group = j->group,
-                             .takes_due_first = stores_can(c, STORES_CAN_NAMED_ROLES),
+                             .takes_due_first = stores_can(c, FORMAT_CAN_NAMED_ROLES),
                              .owner = {conf->node, conf->epoch, c->loop},
                              .id = j->member_id,
                              .client_hash = hash_str(j->client, 0),

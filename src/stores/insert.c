@@ -284,14 +284,14 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
     batch->op.cancel_group = from->cancel_group;
     batch->op.is_will = from->is_will;
     struct buf *command = &batch->op.bytes;
-    bool has_rules = stores_can(c, STORES_CAN_QUEUE_ROOM);
+    bool has_rules = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
     struct inbox_message m = {
         .tenant = tenant,
         .publisher = msg->exchange != 0 ? msg->incarnation : 0,
         .exchange = msg->exchange,
         .floor = from->floor,
         .is_for_connected = from->is_for_connected,
-        .is_long = stores_can(c, STORES_CAN_LONG_QUEUES),
+        .is_long = stores_can(c, FORMAT_CAN_LONG_QUEUES),
         .limits = {.count_max = from->limits.count_max,
                    .byte_max = from->limits.byte_max,
                    .disk_max = from->is_moved ? 0
@@ -303,7 +303,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
         .is_never_dropped = msg->is_retried,
     };
-    if (msg->has_expiry && !from->is_awaited && stores_can(c, STORES_CAN_QUEUE_EXPIRY))
+    if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);

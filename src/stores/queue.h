@@ -1,6 +1,6 @@
 /* Named queues (inbox/named.h). Their readers are members as in stores/group.h.
  *
- * Threads and lifetime are those of stores.h. All of this needs STORES_CAN_NAMED_QUEUES. E_NO_SESSION:
+ * Threads and lifetime are those of stores.h. All of this needs FORMAT_CAN_NAMED_QUEUES. E_NO_SESSION:
  * there is no such queue.
  *
  * SPDX-License-Identifier: Apache-2.0 */

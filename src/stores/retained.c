@@ -85,7 +85,7 @@ static void put_send(struct put *put)
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
     else if (m.payload.n == 0 && m.publisher.n > 0 &&
-             stores_can(put->op.client, STORES_CAN_TOMBSTONES))
+             stores_can(put->op.client, FORMAT_CAN_TOMBSTONES))
         retain_command_clear(out, tenant, &m);
     else
         retain_command_set(out, tenant, &m, put->topic_max, put->byte_max);

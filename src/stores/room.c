@@ -34,7 +34,7 @@ bool stores_room_is_short_in(const struct stores_client *c, uint64_t incarnation
 
 void stores_room_note_short(struct stores_client *c, uint64_t incarnation)
 {
-    if (!stores_can(c, STORES_CAN_QUEUE_ROOM))
+    if (!stores_can(c, FORMAT_CAN_QUEUE_ROOM))
         return;
     *slot_of(c, incarnation) = incarnation;
     c->stores->room.short_until = net_loop_now(c->net) + REMEMBER_USEC;

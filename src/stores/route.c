@@ -197,7 +197,7 @@ void stores_dist_route_add(struct stores_client *c, const struct dist_route *r, 
                            stores_done *done, void *arg)
 {
     /* In format 4 the queue of the group counts the members, and only the connected ones. */
-    route_send(c, r, true, stores_can(c, STORES_CAN_MEMBER_LIMIT) ? 0 : member_max, done, arg);
+    route_send(c, r, true, stores_can(c, FORMAT_CAN_MEMBER_LIMIT) ? 0 : member_max, done, arg);
 }
 
 void stores_dist_route_del(struct stores_client *c, const struct dist_route *r, stores_done *done,

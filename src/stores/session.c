@@ -488,10 +488,10 @@ void stores_purge_queue(struct stores_client *c, struct str tenant, struct str c
     request->op.is_at_most_once = true;
     /* Every version answers an empty client identifier with INBOX_E_INVALID. */
     inbox_command_purge(&request->op.bytes, tenant,
-                        stores_can(c, STORES_CAN_LONG_QUEUES) ? client : STR(""));
+                        stores_can(c, FORMAT_CAN_LONG_QUEUES) ? client : STR(""));
     /* A connector would go on trying its copies of the messages. */
     if (str_has_prefix(client, STR(INBOX_NAMED_PREFIX DEFINITION_CONNECTOR_QUEUE)) &&
-        stores_can(c, STORES_CAN_CONNECTOR_EDITS))
+        stores_can(c, FORMAT_CAN_CONNECTOR_EDITS))
         inbox_purge_put_restart(&request->op.bytes);
     stores_op_send(&request->op);
 }

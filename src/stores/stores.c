@@ -222,7 +222,7 @@ static int tables_open(struct stores *s)
                                    .ops = accounts_machine(),
                                    .machine_conf = &s->accounts.conf,
                                    .learner_count = -1,
-                                   .protocol = (uint16_t)stores_needs[STORES_CAN_ACCOUNTS].protocol,
+                                   .protocol = (uint16_t)format_needs[FORMAT_CAN_ACCOUNTS].protocol,
                                    .is_one_loop = true}, /* the index has one writer */
     };
     for (enum stores_table t = 0; t < STORES_TABLE_COUNT; t++) {
@@ -239,7 +239,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
     s->has_coarse_splits = conf->has_old_format;
-    s->format = conf->has_old_format ? STORES_FORMAT_FIRST : STORES_FORMAT_NEWEST;
+    s->format = conf->has_old_format ? FORMAT_FIRST : FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
     if (s->conf.connect_usec == 0)
@@ -365,24 +365,24 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
                : STORES_INDEX_BEHIND;
 }
 
-bool stores_can(const struct stores_client *c, enum stores_feature feature)
+bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
     struct cluster_view **views = c->stores->conf.cluster_view;
-    struct stores_need need = stores_needs[feature];
-    if (need.format < STORES_FORMAT_RECORDED)
+    struct format_need need = format_needs[feature];
+    if (need.format < FORMAT_RECORDED)
         return views == NULL || cluster_common_protocol(views[c->loop]) >= need.protocol;
     return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= need.format;
 }
 
-void stores_format_raise(struct stores *s, enum stores_format format)
+void stores_format_raise(struct stores *s, enum format format)
 {
     if (format <= s->format)
         return;
-    if (format >= stores_needs[STORES_CAN_GROUP_QUEUES].format &&
-        s->format < stores_needs[STORES_CAN_GROUP_QUEUES].format)
+    if (format >= format_needs[FORMAT_CAN_GROUP_QUEUES].format &&
+        s->format < format_needs[FORMAT_CAN_GROUP_QUEUES].format)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     s->format = format;
-    if (format >= stores_needs[STORES_CAN_FINE_SPLITS].format)
+    if (format >= format_needs[FORMAT_CAN_FINE_SPLITS].format)
         atomic_store(&s->has_coarse_splits, false);
 }
 

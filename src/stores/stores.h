@@ -19,7 +19,7 @@
 #include "codec/topic.h"
 #include "contact/times.h"
 #include "directory/directory.h"
-#include "stores/format.h"
+#include "base/format.h"
 
 struct budget;
 struct codec_msg;
@@ -148,7 +148,7 @@ struct stores_conf {
     usec_t timeout_usec; /* timeout of one operation; 0: 5 s */
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
-    bool has_old_format; /* STORES_FORMAT_FIRST until stores_format_raise */
+    bool has_old_format; /* FORMAT_FIRST until stores_format_raise */
 };
 
 /* Returns 0 or -errno. With kv: call it before kv_start. */
@@ -221,9 +221,9 @@ void stores_route_del(struct stores_client *c, const struct stores_route *r, sto
 /* ---- inbox: persistent sessions ---- */
 
 /* Tells whether all nodes know this feature. */
-bool stores_can(const struct stores_client *c, enum stores_feature feature);
+bool stores_can(const struct stores_client *c, enum format_feature feature);
 /* Switches to a later format for good. Call it on any loop. */
-void stores_format_raise(struct stores *s, enum stores_format format);
+void stores_format_raise(struct stores *s, enum format format);
 /* Tells whether the switch to long queues is so recent that other nodes may not have made it. */
 bool stores_has_just_switched(const struct stores_client *c);
 
@@ -241,7 +241,7 @@ struct stores_attach {
     bool is_clean;       /* Clean Start: delete an existing session, after its will was published */
     uint32_t expiry_sec; /* 0: the session ends with the connection; UINT32_MAX: never */
     uint32_t receive_max; /* Receive Maximum of the client: limits unacknowledged pushes */
-    /* As in stores_queue_limits, until STORES_CAN_LONG_QUEUES. A queue then has at most
+    /* As in stores_queue_limits, until FORMAT_CAN_LONG_QUEUES. A queue then has at most
      * INBOX_LIMIT_MAX messages. */
     uint64_t queue_len_max, queue_byte_max;
     bool is_drop_oldest; /* QoS0DropOldest */
@@ -320,7 +320,7 @@ struct stores_sub {
     uint32_t sub_id;
     uint32_t sub_max;    /* MaxTopicFiltersPerInbox */
     uint32_t member_max; /* MaxSharedGroupMembers */
-    /* With STORES_CAN_STORED_REPLAYS: a replay begins at this position, which is opaque. Empty: none. */
+    /* With FORMAT_CAN_STORED_REPLAYS: a replay begins at this position, which is opaque. Empty: none. */
     struct str replay_position;
     bool is_replay_only_if_new;
 };
@@ -478,7 +478,7 @@ void stores_delete_session(struct stores_client *c, const struct stores_session 
                            stores_done *done, void *arg);
 
 /* Drops all queued messages of a session, and passes on their number. E_NO_SESSION; E_INVALID
- * unless STORES_CAN_LONG_QUEUES. */
+ * unless FORMAT_CAN_LONG_QUEUES. */
 typedef void stores_purged_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_purge_queue(struct stores_client *c, struct str tenant, struct str client,
                         stores_purged_cb *cb, void *arg);

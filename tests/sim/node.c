@@ -150,7 +150,7 @@ static void on_upgraded(struct world_event *ev)
 {
     const struct sim_node *n = ev->a;
     if (n->is_up)
-        stores_format_raise(((struct mqtt *)n->app)->stores, STORES_FORMAT_NEWEST);
+        stores_format_raise(((struct mqtt *)n->app)->stores, FORMAT_NEWEST);
 }
 
 /* In one of three worlds the nodes begin with the previous protocol version, and learn of the new

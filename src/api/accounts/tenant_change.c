@@ -223,7 +223,7 @@ void api_tenant_put(struct api_request *req)
         return;
     }
     if (codec_json_get(patch, "QueueGrantRequired") &&
-        !api_require_upgraded(req, STORES_CAN_QUEUE_GRANTS)) {
+        !api_require_upgraded(req, FORMAT_CAN_QUEUE_GRANTS)) {
         codec_json_free(patch);
         return;
     }

@@ -33,7 +33,7 @@ static unsigned format_of_mark(struct str name)
 {
     bool is_mark = name.n == sizeof FORMAT_MARK && str_has_prefix(name, STR(FORMAT_MARK));
     unsigned format = is_mark ? (unsigned)(name.p[name.n - 1] - '0') : 0;
-    return format >= STORES_FORMAT_RECORDED && format <= STORES_FORMAT_NEWEST ? format : 0;
+    return format >= FORMAT_RECORDED && format <= FORMAT_NEWEST ? format : 0;
 }
 
 /* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
@@ -62,7 +62,7 @@ static void reply_backup_outcome(struct api_request *req, enum outcome o)
             "another backup, a restore or a change of ranges is running, or this backup has "
             "ended: try again");
     else if (o == OUTCOME_E_INVALID)
-        api_reply_old_nodes(req, STORES_CAN_BACKUPS);
+        api_reply_old_nodes(req, FORMAT_CAN_BACKUPS);
     else
         api_reply_text(req, 503, "a range does not answer: see bilrostctl status");
 }
@@ -97,7 +97,7 @@ void api_backup_put_head(const struct api *api, uint64_t id, struct buf *b)
     api_put_key(b, "ranges");
     buf_put_str(b, STR("[{\"store\":\"" SETTINGS "\",\"id\":\"all\"}"));
     unsigned format = api->conf.data_format->recorded; /* another node may write it already */
-    if (format >= STORES_FORMAT_RECORDED)
+    if (format >= FORMAT_RECORDED)
         buf_printf(b, ",{\"store\":\"" FORMAT_MARK "%u\",\"id\":\"all\"}", format);
 }
 
@@ -402,7 +402,7 @@ static void restore_check_done(void *arg)
 static unsigned take_format_mark(struct str names, struct buf *out_stores)
 {
     struct str name;
-    unsigned format = STORES_FORMAT_FIRST;
+    unsigned format = FORMAT_FIRST;
     while (names.n && str_next(&names, ' ', &name))
         if (format_of_mark(name) != 0)
             format = format_of_mark(name);
@@ -428,7 +428,7 @@ static struct stores_restore *restore_new(struct api_request *req)
         api_reply_text(req, 404,
                        "this node does not know all stores of the backup: upgrade it first");
     else if (format > api->conf.data_format->in_use)
-        api_reply_old_nodes(req, stores_first_feature(format));
+        api_reply_old_nodes(req, format_first_feature(format));
     else if (!is_confirmed)
         api_reply_text(req, 400,
                        "confirm must be replaces-all: the contents of these stores are replaced");

@@ -157,7 +157,7 @@ static void reply_result(void *arg, const struct kv_founding_reply *reply)
                                             "begin again"},
     };
     if (reply->result == KV_FOUNDING_E_OLD_NODE)
-        api_reply_old_nodes(arg, STORES_CAN_SEALS);
+        api_reply_old_nodes(arg, FORMAT_CAN_SEALS);
     else
         api_reply_text(arg, row[reply->result].status, row[reply->result].text);
 }

@@ -47,7 +47,7 @@ static void queue_declare(struct change *c, void (*done)(void *arg, int status, 
     struct definition_connector connector;
     struct buf patch = {0}, dead_topic = {0};
     bool has_revision =
-        stores_can(api_stores_client(c->record.request->api), STORES_CAN_CONNECTOR_EDITS);
+        stores_can(api_stores_client(c->record.request->api), FORMAT_CAN_CONNECTOR_EDITS);
     definition_connector_init(&connector, buf_str(&c->definition));
     definition_connector_queue_put(&connector, has_revision, &patch);
     definition_dead_topic_put(&dead_topic, connector.dead_letter_topic, str_of(c->queue));
@@ -200,7 +200,7 @@ void api_connector_put(struct api_request *req)
     if (!api_require_word(req, "create", "true false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (has_later_key(patch) && !api_require_upgraded(req, STORES_CAN_CONNECTOR_EDITS))
+    if (has_later_key(patch) && !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))
         codec_json_free(patch);
     else if (patch)
         change_begin(req, patch);

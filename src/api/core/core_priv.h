@@ -178,9 +178,9 @@ void api_reply_valid(struct api_request *req);
 /* ---- upgrade.c ---- */
 
 /* Sends a 409 that names the nodes without it. */
-void api_reply_old_nodes(struct api_request *req, enum stores_feature need);
+void api_reply_old_nodes(struct api_request *req, enum format_feature need);
 /* While a node lacks it, does the same and returns false. */
-must_use bool api_require_upgraded(struct api_request *req, enum stores_feature need);
+must_use bool api_require_upgraded(struct api_request *req, enum format_feature need);
 
 /* ---- json.c ---- */
 

@@ -6,21 +6,21 @@
 #include "cluster/cluster.h"
 
 /* A node that is down delays the switch of the data format, but nothing else. */
-static bool depends_on_format(enum stores_feature need)
+static bool depends_on_format(enum format_feature need)
 {
-    return stores_needs[need].format >= STORES_FORMAT_RECORDED;
+    return format_needs[need].format >= FORMAT_RECORDED;
 }
 
 static bool is_too_old(const struct cluster_view *v, const struct cluster_member *m,
-                       enum stores_feature need)
+                       enum format_feature need)
 {
-    if (m->version_max >= stores_needs[need].protocol)
+    if (m->version_max >= format_needs[need].protocol)
         return false;
     return cluster_is_live(v, &m->uuid, /*epoch=*/0) ||
            (depends_on_format(need) && !api_node_is_gone(v, m));
 }
 
-static void put_old_nodes(const struct api *api, enum stores_feature need, struct buf *out)
+static void put_old_nodes(const struct api *api, enum format_feature need, struct buf *out)
 {
     const struct cluster_view *v = api->conf.cluster_view;
     const struct cluster_member **all = api_members_sorted(v);
@@ -41,7 +41,7 @@ static void put_old_nodes(const struct api *api, enum stores_feature need, struc
     }
 }
 
-void api_reply_old_nodes(struct api_request *req, enum stores_feature need)
+void api_reply_old_nodes(struct api_request *req, enum format_feature need)
 {
     struct buf nodes = {0}, text = {0};
     if (req->api)
@@ -58,19 +58,19 @@ void api_reply_old_nodes(struct api_request *req, enum stores_feature need)
     buf_deinit(&text);
 }
 
-static bool is_met(const struct api *api, enum stores_feature need)
+static bool is_met(const struct api *api, enum format_feature need)
 {
     const struct cluster_view *v = api->conf.cluster_view;
     const struct cluster_member *m;
     if (depends_on_format(need))
-        return api->conf.data_format->in_use >= stores_needs[need].format;
+        return api->conf.data_format->in_use >= format_needs[need].format;
     for (size_t i = 0; v && (m = cluster_member_at(v, i)); i++)
         if (is_too_old(v, m, need))
             return false;
     return true;
 }
 
-bool api_require_upgraded(struct api_request *req, enum stores_feature need)
+bool api_require_upgraded(struct api_request *req, enum format_feature need)
 {
     if (is_met(req->api, need))
         return true;

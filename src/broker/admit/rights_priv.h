@@ -51,5 +51,5 @@ static inline bool broker_rights_suffice(const struct broker_conn *c, enum auth_
 {
     return cover == AUTH_ACL_ALL ||
            (cover == AUTH_ACL_SOME &&
-            (!is_shared || stores_can(c->loop->stores, STORES_CAN_GROUP_ROLES)));
+            (!is_shared || stores_can(c->loop->stores, FORMAT_CAN_GROUP_ROLES)));
 }

@@ -208,7 +208,7 @@ static void send_join(struct broker_member *m, const struct member_command *comm
     if (!broker_terms_prepare(m))
         return;
     if (!stores_can(c->loop->stores,
-                    STORES_CAN_GROUP_QUEUES)) { /* publishers choose a member themselves */
+                    FORMAT_CAN_GROUP_QUEUES)) { /* publishers choose a member themselves */
         m->options.member_max = 0;
         broker_member_retry_later(m);
         broker_member_end_waits(m);

@@ -170,7 +170,7 @@ static int64_t match_limit(const struct broker_conn *c)
 static bool can_store_position(const struct broker_conn *c)
 {
     return session_is_persistent(c->session) &&
-           stores_can(c->loop->stores, STORES_CAN_STORED_REPLAYS);
+           stores_can(c->loop->stores, FORMAT_CAN_STORED_REPLAYS);
 }
 
 /* Owns filter, and replaces an earlier replay of it. */

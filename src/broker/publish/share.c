@@ -40,7 +40,7 @@ bool broker_share_has_queue(const struct broker_loop *l, const struct broker_tar
                             const struct codec_msg *msg)
 {
     return (g->has_persistent || (g->has_acknowledging && msg->qos > 0)) &&
-           stores_can(l->stores, STORES_CAN_GROUP_QUEUES);
+           stores_can(l->stores, FORMAT_CAN_GROUP_QUEUES);
 }
 
 struct stores_receiver broker_share_queue(struct arena *a, const struct broker_target_group *g,

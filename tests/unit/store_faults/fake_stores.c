@@ -407,9 +407,9 @@ void fake_stores_enable_long_queues(struct stores *s)
     s->has_long_queues = true;
 }
 
-bool stores_can(const struct stores_client *c, enum stores_feature feature)
+bool stores_can(const struct stores_client *c, enum format_feature feature)
 {
-    return c->stores.has_long_queues || stores_needs[feature].format < STORES_FORMAT_RECORDED;
+    return c->stores.has_long_queues || format_needs[feature].format < FORMAT_RECORDED;
 }
 
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
