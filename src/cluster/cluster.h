@@ -7,6 +7,7 @@
  * never change within a turn. */
 #pragma once
 
+#include "base/format.h"
 #include "base/log.h"
 #include "base/usec.h"
 #include "base/uuid.h"
@@ -45,11 +46,7 @@ enum cluster_flag {
 #define CLUSTER_ACCUSERS_MAX 4
 #define CLUSTER_HOST_NAME_MAX 64
 
-/* The protocol version of this program.  Version 2 supports the store of accounts, version 3 the
- * tombstones of retained messages, version 4 data format 3, version 5 data format 4, and version 6
- * the flags of sick members. */
-#define CLUSTER_PROTOCOL 6
-#define CLUSTER_PROTOCOL_HEALTH 6
+#define CLUSTER_PROTOCOL 6 /* of this program; base/format.def has what each version knows */
 
 struct cluster_member {
     struct uuid uuid;
@@ -131,9 +128,8 @@ bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint
 const struct cluster_member *cluster_member_at(const struct cluster_view *s, size_t i);
 size_t cluster_live_count(const struct cluster_view *s);
 
-/* The highest protocol version that all members support, including those that are down.  0
- * until this node has joined. */
-unsigned cluster_common_protocol(const struct cluster_view *s);
+/* Dead members count too. False until this node has joined. */
+bool cluster_all_know(const struct cluster_view *s, enum format_feature feature);
 
 /* Raises the lowest protocol version of this node. Nodes without that version are no members from
  * then on, and do not accept this node either. */

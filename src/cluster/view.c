@@ -268,14 +268,13 @@ size_t cluster_live_count(const struct cluster_view *s)
     return s->live_count;
 }
 
-unsigned cluster_common_protocol(const struct cluster_view *s)
+bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
 {
-    unsigned common = s->is_joined ? CLUSTER_PROTOCOL : 0;
     const struct cluster_member *m;
     for (size_t i = 0; (m = cluster_member_at(s, i)) != NULL; i++)
-        if (m->version_max < common)
-            common = m->version_max;
-    return common;
+        if (m->version_max < format_needs[feature].protocol)
+            return false;
+    return s->is_joined;
 }
 
 bool cluster_is_joined(const struct cluster_view *s)

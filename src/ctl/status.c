@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Every node and every alarm is shown. */
+#include "base/format.h"
 #include "ctl/status.h"
 
 #include "ctl/connector.h"
@@ -10,8 +11,6 @@
 #include "ctl/node_name.h"
 #include "ctl/table.h"
 
-#define FORMAT_SHORT_QUEUES 1u
-#define FORMAT_NO_NAMED_QUEUES 3u
 /* UP has a varying number of words, so scripts read VERSION as the last word of a row. */
 #define NODE_COLUMNS "NODE|ADDRESS|STATE|CLIENTS|LEADS/HOLDS|MEMORY|DISK FREE|UP|COMMIT|VERSION"
 #define RECENT_SEC 600u
@@ -101,9 +100,9 @@ static void show_summary(const struct codec_json *status, struct buf *out)
 {
     const struct codec_json *ranges = GET(status, "ranges"),
                             *members = GET(GET(status, "cluster"), "nodes");
-    if (number_of(status, "dataFormat") == FORMAT_SHORT_QUEUES)
+    if (number_of(status, "dataFormat") == FORMAT_FIRST)
         buf_put_str(out, STR("old data format: queues stay short until all nodes are upgraded\n"));
-    if (number_of(status, "dataFormat") == FORMAT_NO_NAMED_QUEUES)
+    if (number_of(status, "dataFormat") + 1 == format_needs[FORMAT_CAN_NAMED_QUEUES].format)
         buf_put_str(out, STR("old data format: new features wait until all nodes are upgraded\n"));
     uint64_t total = number_of(ranges, "total");
     if (total == 0) {

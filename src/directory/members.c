@@ -180,7 +180,7 @@ bool directory_has_registrar_failed(const struct directory_loop *d)
 static bool has_given_up(const struct directory_loop *d, const struct cluster_member *m)
 {
     return (m->flags & CLUSTER_FLAG_UNRESPONSIVE) &&
-           cluster_common_protocol(directory_cluster_view(d)) >= CLUSTER_PROTOCOL_HEALTH;
+           cluster_all_know(directory_cluster_view(d), FORMAT_CAN_SICK_FLAGS);
 }
 
 bool directory_members_check_flags(struct directory_loop *d)

@@ -370,7 +370,7 @@ bool stores_can(const struct stores_client *c, enum format_feature feature)
     struct cluster_view **views = c->stores->conf.cluster_view;
     struct format_need need = format_needs[feature];
     if (need.format < FORMAT_RECORDED)
-        return views == NULL || cluster_common_protocol(views[c->loop]) >= need.protocol;
+        return views == NULL || cluster_all_know(views[c->loop], feature);
     return atomic_load_explicit(&c->stores->format, memory_order_relaxed) >= need.format;
 }
 

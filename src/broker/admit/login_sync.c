@@ -14,7 +14,6 @@
 #include "cluster/cluster.h"
 #include "codec/cursor.h"
 
-#define LOGINS_PROTOCOL 4 /* the first protocol version with this service */
 #define TIMEOUT_USEC (10 * USEC_SEC)
 #define RETRY_USEC USEC_SEC
 
@@ -31,8 +30,8 @@ struct reader {
 
 static bool has_service(const struct cluster_view *view, const struct cluster_member *m)
 {
-    return m && m->version_max >= LOGINS_PROTOCOL && cluster_is_live(view, &m->uuid, m->epoch) &&
-           !uuid_eq(&m->uuid, cluster_self(view));
+    return m && m->version_max >= format_needs[FORMAT_CAN_SHARED_LOGINS].protocol &&
+           cluster_is_live(view, &m->uuid, m->epoch) && !uuid_eq(&m->uuid, cluster_self(view));
 }
 
 static struct cluster_call call_of(const struct uuid *node, const struct buf *payload)

@@ -8,8 +8,6 @@
 #include "codec/json.h"
 #include "kv/balance/custom_priv.h"
 
-#define CUSTOM_PROTOCOL 5 /* nodes of this version leave duties to custom balancers */
-
 struct str kv_rule_key(const struct kv_store *s, struct str balancer, char out[KV_RULE_KEY_MAX])
 {
     snprintf(out, KV_RULE_KEY_MAX, "%s/%.*s", s->name, STR_ARG(balancer));
@@ -122,8 +120,9 @@ static int check_enabling(const struct kv_home *h, const struct kv_custom *c,
                  STR_ARG(rival));
         return KV_RULE_E_BAD;
     }
-    return cluster_common_protocol(h->loop->cluster_view) < CUSTOM_PROTOCOL ? KV_RULE_E_OLD_NODE
-                                                                            : 0;
+    return !cluster_all_know(h->loop->cluster_view, FORMAT_CAN_CUSTOM_BALANCERS)
+               ? KV_RULE_E_OLD_NODE
+               : 0;
 }
 
 static int custom_rule_put(struct kv_home *h, const struct kv_custom *c, struct str changes,

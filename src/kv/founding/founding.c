@@ -286,8 +286,8 @@ static uint64_t local_epoch(const struct kv_loop *l, unsigned store)
 static void serve(struct kv_loop *l, const struct kv_foundings *all)
 {
     const struct kv_founding *own;
-    bool has_old_node = cluster_is_joined(l->cluster_view) &&
-                        cluster_common_protocol(l->cluster_view) < KV_SEAL_PROTOCOL;
+    bool has_old_node =
+        cluster_is_joined(l->cluster_view) && !cluster_all_know(l->cluster_view, FORMAT_CAN_SEALS);
     bool is_recorded = find_own(l, all, &own);
     const struct kv_founding *f = is_recorded && !has_old_node ? choose(all, own) : NULL;
     size_t present_count = 0;

@@ -8,8 +8,6 @@
 #include "kv/founding.h"
 #include "kv_client/request.h"
 
-#define KV_SEAL_PROTOCOL 5 /* the first protocol version of nodes that know seals */
-
 struct kv_foundings { /* all that were ever recorded, the oldest first */
     struct kv_founding *at;
     size_t count;

@@ -229,7 +229,7 @@ static enum kv_founding_result check_removal(const struct kv_loop *l,
 {
     if (!survivor || survivor == f || !kv_founding_is_active(survivor))
         return KV_FOUNDING_E_UNKNOWN;
-    if (cluster_common_protocol(l->cluster_view) < KV_SEAL_PROTOCOL)
+    if (!cluster_all_know(l->cluster_view, FORMAT_CAN_SEALS))
         return KV_FOUNDING_E_OLD_NODE;
     for (unsigned i = 0; i < f->store_count; i++) {
         uint64_t epoch = f->store[i].epoch;

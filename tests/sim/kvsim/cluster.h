@@ -110,9 +110,10 @@ size_t cluster_live_count(const struct cluster_view *s)
     return live;
 }
 
-unsigned cluster_common_protocol(const struct cluster_view *s)
+bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
 {
-    return world_is_upgraded(s->world, s->node) ? CLUSTER_PROTOCOL : 3; /* short queues */
+    return world_is_upgraded(s->world, s->node) ||
+           format_needs[feature].protocol <= 3; /* short queues */
 }
 
 bool cluster_is_joined(const struct cluster_view *s)

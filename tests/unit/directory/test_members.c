@@ -54,10 +54,10 @@ const struct cluster_member *cluster_member_find(const struct cluster_view *s,
     return &s->member[uuid->b[0]];
 }
 
-unsigned cluster_common_protocol(const struct cluster_view *s)
+bool cluster_all_know(const struct cluster_view *s, enum format_feature feature)
 {
     (void)s;
-    return CLUSTER_PROTOCOL;
+    return CLUSTER_PROTOCOL >= format_needs[feature].protocol;
 }
 
 bool cluster_is_live(const struct cluster_view *s, const struct uuid *uuid, uint64_t epoch)
