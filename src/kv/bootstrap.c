@@ -206,7 +206,6 @@ void kv_bootstrap_stores(struct kv_loop *l)
             kv_loop_hlc(l) + hash_bytes(kv->conf.node.b, sizeof kv->conf.node.b, 0) % UINT16_MAX;
         while (kv_shard(s, (struct range_id){epoch, 0}) % kv->loop_count != l->index)
             epoch++;
-        s->is_created = true;
         kv_create_store(&s->home[l->index], epoch);
     }
 }

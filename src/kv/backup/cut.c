@@ -252,6 +252,7 @@ bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e)
 void kv_cut_on_appended(struct kv_replica *r, const struct kv_entry *e)
 {
     struct kv_cut_pause *p = r->backup.pause;
+    must(!kv_cut_is_paused(r, e)); /* invariant 17 */
     if (!p || e != r->command.entry)
         return;
     if (p->state == PAUSE_REQUESTED) {

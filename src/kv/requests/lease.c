@@ -53,7 +53,7 @@ static struct kv_lease_holder *holder_add(struct kv_replica *r, uint64_t id)
 
 /* Returns when the last lease ends that delays the answer to this entry; 0: the answer can be
  * sent. */
-static usec_t blocked_until(const struct kv_replica *r, const struct kv_entry *e)
+usec_t kv_lease_blocked_until(const struct kv_replica *r, const struct kv_entry *e)
 {
     usec_t now = kv_loop_now(r->loop), until = 0;
     for (size_t i = 0; i < r->requests.lease.count; i++) {
@@ -71,7 +71,7 @@ static void answer_unblocked(struct kv_replica *r)
 {
     while (!list_empty(&r->requests.lease.unanswered)) {
         struct kv_entry *e = container_of(r->requests.lease.unanswered.next, struct kv_entry, link);
-        usec_t until = blocked_until(r, e);
+        usec_t until = kv_lease_blocked_until(r, e);
         if (until) {
             net_timer_set(r->loop->net, &r->requests.lease.timer, until);
             return;
@@ -122,7 +122,7 @@ bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e)
     if (!r->home->store->conf.has_safe_time || list_empty(&e->batches))
         return false;
     e->leases_end_at = usec_add(kv_loop_input_now(r->loop), CONTACT_LEASE_USEC);
-    if (is_first && blocked_until(r, e) == 0)
+    if (is_first && kv_lease_blocked_until(r, e) == 0)
         return false;
     list_del(&e->link);
     list_push_back(&r->requests.lease.unanswered, &e->link);

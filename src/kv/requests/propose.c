@@ -115,6 +115,7 @@ void kv_propose_command_first(struct kv_replica *r)
 
 void kv_entry_answer(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
+    must(status != OUTCOME_OK || kv_lease_blocked_until(r, e) == 0); /* invariant 14 */
     for (struct list *x; (x = list_pop_front(&e->batches));)
         kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), status);
     if (r->requests.tick == e) {
@@ -241,6 +242,7 @@ void kv_propose_answer(struct kv_replica *r, struct kv_entry *proposal, enum out
 {
     if (!proposal)
         return;
+    must(r->requests.appended.next == &proposal->link); /* invariant 5 */
     if (status != OUTCOME_OK) {
         appended_fail(r, proposal, status);
         return;

@@ -52,6 +52,7 @@ void kv_read_on_refused(struct kv_replica *r, uint64_t ctx, int raft_outcome);
 void kv_read_init_home(struct kv_home *h);
 
 /* lease.c */
+usec_t kv_lease_blocked_until(const struct kv_replica *r, const struct kv_entry *e);
 void kv_lease_init(struct kv_replica *r);
 void kv_lease_deinit(struct kv_replica *r);
 void kv_lease_on_elected(struct kv_replica *r);

@@ -185,6 +185,7 @@ struct kv_replica_init *kv_split_next_half(struct kv_loop *l, struct kv_home **o
 void kv_split_start_half(struct kv_replica *r, struct kv_replica_init *init)
 {
     struct right_half *half = container_of(init, struct right_half, init);
+    must(half->durable.is_done && half->durable.result == 0); /* invariant 9 */
     r->life.should_campaign = r->loading.ends_with_campaign = half->is_leader;
     r->life.is_returning = half->is_returning;
     r->life.split_at = kv_loop_now(r->loop);

@@ -31,6 +31,8 @@ void kv_create_store(struct kv_home *h, uint64_t epoch)
                                    .config = config,
                                    .range = &range};
 
+    must(!h->store->is_created && h->tombstone.count == 0); /* invariant 6 */
+    h->store->is_created = true;
     range_init(&range, init.range_id);
     init.spaces.space = engine_state_new_space(h->store->state);
     struct kv_replica *r = create_at_index_one(h, &init);

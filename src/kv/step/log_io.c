@@ -74,6 +74,7 @@ void kv_log_persist(struct kv_replica *r, const struct raft_persist *p)
         engine_log_put_entries(b, r->group, first, part, n);
     }
     if (p->has_hard) {
+        must(r->loop->log.needs_sync); /* invariant 2 */
         struct engine_log_hard h = {.term = p->hard.term, .commit = p->hard.commit};
         if (p->hard.vote) {
             h.vote_n = 8;

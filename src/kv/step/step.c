@@ -96,6 +96,7 @@ static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *
     l->step.is_running = true;
     raft_out_reset(out);
     ev->now = kv_loop_input_now(l);
+    must(ev->now >= kv_loop_now(l)); /* invariant 16 */
     raft_step(&r->raft, ev, out);
     struct kv_step_result result = {out->outcome, out->index, out->install.from != 0};
     if (ev->kind == RAFT_EV_PROPOSE && out->outcome == RAFT_OK)
@@ -112,6 +113,7 @@ static struct kv_step_result step_once(struct kv_replica *r, struct raft_event *
     replica_changed(r, out->changed);
     if (!r->life.is_closed) /* otherwise the timer would fire after the replica is freed */
         arm_raft_timer(r);
+    must(!r->is_ready || r->applied.index >= r->applied.boot_commit); /* invariant 12 */
     l->step.is_running = false;
     return result;
 }
@@ -208,6 +210,7 @@ static void on_raft_timer(void *arg, usec_t now)
     (void)now;
     bool is_unwatched = kv_replica_is_leader(r) && !kv_node_heartbeat_check_members(r);
     kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_TICK, .is_unwatched = is_unwatched});
+    must(!is_unwatched || !r->raft.is_quiet); /* invariant 13 */
     if (!r->life.is_closed && is_urgent_campaign(r))
         kv_replica_step(r, &(struct raft_event){.kind = RAFT_EV_CAMPAIGN});
 }
