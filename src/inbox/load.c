@@ -121,23 +121,6 @@ static void load_counters(struct inbox_session *s, struct str fields)
     s->live->end_offset = f.end_offset;
 }
 
-/* Loads the row OLD_SEEN: the exchanges that are remembered to detect duplicates. */
-static void load_seen(struct inbox_session *s, struct str list)
-{
-    struct codec_cursor c = codec_cursor_of(list);
-    struct inbox_live *l = inbox_live_ensure(s);
-    while (codec_cursor_left(&c) > 0) {
-        struct inbox_seen e;
-        e.publisher = codec_cursor_varint(&c);
-        e.exchange = codec_cursor_varint(&c);
-        e.floor = codec_cursor_varint(&c);
-        if (c.bad)
-            return;
-        l->seen = mem_grow(l->seen, &l->seen_cap, l->seen_count + 1, sizeof *l->seen);
-        l->seen[l->seen_count++] = e;
-    }
-}
-
 /* Loads a row INBOUND: a QoS 2 message of the client whose PUBREL has not arrived. */
 static void load_inbound(struct inbox_session *s, const struct row_key *r, struct str fields)
 {
@@ -180,7 +163,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         load_item(m, s, r, fields);
         break;
     case INBOX_ROW_OLD_SEEN:
-        load_seen(s, inbox_seen_row_of(fields).exchanges);
+        inbox_seen_load(inbox_live_ensure(s), inbox_seen_row_of(fields).exchanges);
         break;
     case INBOX_ROW_INBOUND:
         load_inbound(s, r, fields);

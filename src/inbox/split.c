@@ -37,26 +37,6 @@ static bool goes_right(struct split *split, const struct inbox_tenant *t, uint8_
     return split->cached_order > 0 || (split->cached_order == 0 && bucket >= split->bucket);
 }
 
-/* Returns the tenant of this name in the right half, with one more reference. */
-static struct inbox_tenant *right_tenant_ref(struct split *split, const struct inbox_tenant *from)
-{
-    if (from != split->cached_left || split->cached_right == NULL) {
-        (void)goes_right(split, from, 0);
-        split->cached_right = inbox_tenant_ref(split->right, str_view(from->name, from->len));
-    } else {
-        split->cached_right->refs++;
-    }
-    return split->cached_right;
-}
-
-/* Removes a reference to a tenant of the left half, which may free it. */
-static void left_tenant_unref(struct split *split, struct inbox_tenant *from)
-{
-    if (from->refs == 1)
-        split->cached_left = NULL;
-    inbox_tenant_unref(split->left, from);
-}
-
 static void add_session_stat(struct inbox_machine *m, const struct inbox_session *s,
                              uint64_t factor)
 {
@@ -135,8 +115,14 @@ static bool move_session(void *arg, void *item)
         inbox_session_clear_owner(split->left, s);
     }
     add_session_stat(split->left, s, UINT64_MAX); /* unsigned arithmetic: subtracts one */
-    s->tenant = right_tenant_ref(split, from);
-    left_tenant_unref(split, from);
+    if (split->cached_right == NULL)
+        split->cached_right = inbox_tenant_ref(split->right, inbox_session_tenant(s));
+    else
+        split->cached_right->refs++;
+    s->tenant = split->cached_right;
+    if (from->refs == 1) /* this frees it */
+        split->cached_left = NULL;
+    inbox_tenant_unref(split->left, from);
     add_session_stat(split->right, s, 1);
     if (is_owned)
         inbox_session_set_owner(split->right, s, &owner);

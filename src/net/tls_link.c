@@ -134,11 +134,6 @@ bool net_tls_link_has_received(const struct net_tls_link *k)
     return BIO_number_read(SSL_get_rbio(k->ssl)) > 0;
 }
 
-bool net_tls_link_is_distrusted(const struct net_tls_link *k)
-{
-    return SSL_get_verify_result(k->ssl) != X509_V_OK;
-}
-
 ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
 {
     size_t n = 0;

@@ -33,9 +33,6 @@ void net_tls_link_shutdown(struct net_tls_link *k);
 /* True when the peer has sent a byte. */
 bool net_tls_link_has_received(const struct net_tls_link *k);
 
-/* True when the handshake failed because the certificate of the peer is not trusted. */
-bool net_tls_link_is_distrusted(const struct net_tls_link *k);
-
 /* Static text; "" while there is no error. */
 const char *net_tls_link_error(const struct net_tls_link *k);
 bool net_tls_link_identity(struct net_tls_link *k, struct net_stream_identity *out);

@@ -505,10 +505,5 @@ bool raft_in_leader_lease(const struct raft *r);
 /* The term of an entry; 0 when it is not in the log. The term of `base` is known. */
 uint64_t raft_term_at(const struct raft *r, uint64_t index);
 
-/* The largest index <= applied up to which the log can be compacted without forcing a snapshot on a
- * follower that keeps up. A host may compact further (up to applied) when the log gets too long,
- * but not past the index of a snapshot stream in progress. */
-uint64_t raft_compact_max(const struct raft *r);
-
 /* Copies what the leader knows about a peer; false when there is no such peer. */
 bool raft_peer_get(const struct raft *r, uint64_t id, struct raft_peer *out);

@@ -111,19 +111,6 @@ static uint64_t limit_to_snapshot_streams(const struct raft *r, uint64_t index)
     return index;
 }
 
-/* The applied index, lowered to what snapshot streams and recently active followers still need. */
-uint64_t raft_compact_max(const struct raft *r)
-{
-    uint64_t index = limit_to_snapshot_streams(r, r->log.applied);
-    for (size_t i = 0; r->role == RAFT_LEADER && i < r->peer_count; i++) {
-        const struct raft_peer *p = &r->peer[i];
-        if (p->state != RAFT_PEER_SNAPSHOT && p->match < index &&
-            r->now < p->contact_at + r->conf->election_usec)
-            index = p->match;
-    }
-    return index > r->log.base ? index : r->log.base;
-}
-
 void raft_compact(struct raft *r, struct raft_out *out, uint64_t index)
 {
     index = limit_to_snapshot_streams(r, index < r->log.applied ? index : r->log.applied);

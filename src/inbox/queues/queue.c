@@ -32,7 +32,7 @@ struct inbox_item *inbox_ring_push(struct inbox_ring *r)
     return x;
 }
 
-void inbox_ring_pop(struct inbox_ring *r)
+static void ring_pop(struct inbox_ring *r)
 {
     must(r->count > 0);
     r->head = (r->head + 1) & (r->cap - 1);
@@ -184,6 +184,16 @@ static void seen_add(struct inbox_live *l, uint64_t publisher, uint64_t exchange
     l->seen[l->seen_count++] = (struct inbox_seen){publisher, exchange, floor};
 }
 
+void inbox_seen_load(struct inbox_live *l, struct str list)
+{
+    for (struct codec_cursor c = codec_cursor_of(list); !c.bad;) {
+        uint64_t publisher = codec_cursor_varint(&c), exchange = codec_cursor_varint(&c);
+        uint64_t floor = codec_cursor_varint(&c);
+        if (!c.bad)
+            seen_add(l, publisher, exchange, floor);
+    }
+}
+
 #define FLOOR_SLOTS ((size_t)2 * INBOX_DEDUP_MAX)
 
 /* Returns the slot of a publisher in the hash table `slot`. Its value is the position, counted from
@@ -226,9 +236,7 @@ static void seen_write(struct inbox_apply_ctx *st, const struct inbox_session *s
         range_out_del(st->out, inbox_row_key(m, s, INBOX_ROW_OLD_SEEN));
         return;
     }
-    m->value.n = 0;
-    codec_record_begin(&m->value, INBOX_K_ROW, INBOX_VERSION);
-    size_t opened = codec_record_open(&m->value, INBOX_TAG(seen_row, exchanges));
+    size_t opened = codec_record_open(inbox_row_begin(st), INBOX_TAG(seen_row, exchanges));
     for (size_t i = 0; i < l->seen_count; i++) {
         buf_put_varint(&m->value, l->seen[i].publisher);
         buf_put_varint(&m->value, l->seen[i].exchange);
@@ -254,7 +262,7 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_item_drop_message(
         st, s, item,
         item->phase == INBOX_PHASE_QUEUED ? INBOX_ROW_OLD_MESSAGE : INBOX_ROW_OLD_PHASE, s->acked);
-    inbox_ring_pop(&s->live->queue);
+    ring_pop(&s->live->queue);
 }
 
 /* --- commit */
@@ -330,7 +338,7 @@ void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     s->qos0_acked++;
     inbox_item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), INBOX_ROW_QOS0, s->qos0_acked);
-    inbox_ring_pop(&s->live->qos0);
+    ring_pop(&s->live->qos0);
     inbox_qos0_update_acked(s);
 }
 

@@ -157,7 +157,7 @@ void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session
 void inbox_live_free_if_empty(struct inbox_session *s);
 void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
-void inbox_ring_pop(struct inbox_ring *r);
+void inbox_seen_load(struct inbox_live *l, struct str list); /* the row OLD_SEEN */
 void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
                              struct inbox_item *item, enum inbox_row letter, uint64_t seq);
 /* Moves s->qos0_acked up to the first queued message. */

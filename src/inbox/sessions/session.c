@@ -115,13 +115,6 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     mem_free(s);
 }
 
-void inbox_session_free(struct inbox_machine *m, struct inbox_session *s)
-{
-    must(
-        map_del(&m->by_name, inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s)), s));
-    session_release(m, s);
-}
-
 void inbox_session_free_all(struct inbox_machine *m)
 {
     size_t at = 0;
@@ -195,7 +188,9 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
     for (size_t i = 0; i < countof(letters); i++)
         range_out_del(st->out, inbox_row_key(st->m, s, letters[i]));
     must(s->will == NULL && inbox_queue_count(s) + inbox_qos0_count(s) == 0); /* invariant 4 */
-    inbox_session_free(m, s);
+    uint64_t hash = inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s));
+    must(map_del(&m->by_name, hash, s));
+    session_release(m, s);
 }
 
 /* Starts the Will Delay and Session Expiry Intervals, and acts at once on those that are 0. May

@@ -41,9 +41,7 @@ void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
 void inbox_session_clear_owner(struct inbox_machine *m, struct inbox_session *s);
 const struct inbox_owner_entry *inbox_owner_next(const struct inbox_machine *m, size_t *at);
 void inbox_orphans_free(struct inbox_machine *m);
-/* These two change only the memory, not the rows. */
-void inbox_session_free(struct inbox_machine *m, struct inbox_session *s);
-void inbox_session_free_all(struct inbox_machine *m);
+void inbox_session_free_all(struct inbox_machine *m); /* with the wills; the rows stay */
 /* Ends a session: removes its rows, asks the host to remove its routes, and publishes its will. */
 void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
                        enum inbox_drop_cause cause);

@@ -126,6 +126,19 @@ static void apply_one(struct group_node *n, const struct raft_entry *e)
         group_app_copy(&n->disk.app, a);
 }
 
+/* The applied index, lowered to what recently active followers still need. */
+static uint64_t compact_max(const struct raft *r)
+{
+    uint64_t index = r->log.applied;
+    for (size_t i = 0; r->role == RAFT_LEADER && i < r->peer_count; i++) {
+        const struct raft_peer *p = &r->peer[i];
+        if (p->state != RAFT_PEER_SNAPSHOT && p->match < index &&
+            r->now < p->contact_at + r->conf->election_usec)
+            index = p->match;
+    }
+    return index > r->log.base ? index : r->log.base;
+}
+
 /* Applies the first `count` unapplied entries, reports that to raft, and sometimes compacts. */
 static void apply_entries(struct group_node *n, size_t count)
 {
@@ -144,7 +157,7 @@ static void apply_entries(struct group_node *n, size_t count)
     complete_reads(n);
     group_step(n, (struct raft_event){.kind = RAFT_EV_APPLIED, .index = n->app.applied});
     if (rng_chance(&n->g->w.rng, n->g->o.compact_ppm)) {
-        uint64_t to = raft_compact_max(&n->raft);
+        uint64_t to = compact_max(&n->raft);
         if (rng_chance(&n->g->w.rng, 300000))
             to = n->app.applied; /* the log is too long: some replicas will need a snapshot */
         if (to > n->disk.app.applied)

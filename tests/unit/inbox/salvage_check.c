@@ -86,7 +86,7 @@ static struct replica waiting_of(struct replica *r)
     struct replica out;
     const struct inbox_session *s;
     replica_open(&out, r->ops, NULL);
-    for (size_t at = 0; (s = map_next(&((struct inbox_machine *)r->m)->sessions, &at)) != NULL;)
+    for (size_t at = 0; (s = map_next(&((struct inbox_machine *)r->m)->by_name, &at)) != NULL;)
         collect(r, s, &out);
     return out;
 }
