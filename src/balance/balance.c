@@ -11,6 +11,7 @@
 #define UNREACHABLE_USEC (15 * USEC_SEC)
 #define DEAD_USEC (300 * USEC_SEC)
 #define MOVE_MAX 4
+#define IDLE_USEC (3600 * USEC_SEC)
 
 static const char *const kind_name[BALANCE_KIND_COUNT] = {
     [BALANCE_UNREACHABLE] = "UnreachableReplicaRemovalBalancer",
@@ -48,6 +49,7 @@ struct balance_rule balance_rule_default(void)
     return (struct balance_rule){.voter_count = 3,
                                  .move_max = MOVE_MAX,
                                  .dead_usec = DEAD_USEC,
+                                 .idle_usec = IDLE_USEC,
                                  .unreachable_usec = UNREACHABLE_USEC};
 }
 
@@ -164,6 +166,8 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
     balance_count_load(s);
     balance_find_range_load(s);
     balance_find_begun_moves(s);
+    if (balance_find_reunion(s))
+        return;
     if (!balance_find_zone_moves(s) && balance_find_load_moves(s))
         return;
     balance_find_leader_moves(s);

@@ -25,6 +25,7 @@
 #define BALANCE_BUSY_LOAD 50000     /* a store with less load is neither split nor moved for it */
 #define BALANCE_RANGE_LOAD_MIN 4000 /* no split for load aims at smaller parts */
 #define BALANCE_RANGE_BYTES_MAX (UINT64_C(512) << 20) /* of the predefined policy */
+#define BALANCE_IDLE_BYTES_MAX (UINT64_C(16) << 20)   /* a merge pauses both ranges to load them */
 
 struct balance_node {
     struct uuid node;
@@ -66,6 +67,7 @@ struct balance_rule {
     uint64_t split_fanout; /* receivers of one filter; 0: no split because of receivers */
     uint64_t merge_bytes;  /* limit for the size of both ranges together; 0: no merges */
     uint64_t merge_rate;   /* limit for the commands per second of both ranges together */
+    usec_t idle_usec;      /* then the predefined policy undoes its splits (reunite.c) */
     bool is_off[BALANCE_KIND_COUNT];
     bool has_custom_placement; /* a custom balancer moves the votes, with learners of its own */
 };
@@ -89,7 +91,7 @@ enum balance_action {
     BALANCE_DO_CONFIG,   /* node[0 .. voter_count) become voters, the others learners */
     BALANCE_DO_TRANSFER, /* transfer the leadership to node[0] */
     BALANCE_DO_SPLIT,
-    BALANCE_DO_MERGE, /* merge with the right neighbour, which this node leads too */
+    BALANCE_DO_MERGE, /* merge with the right neighbour */
 };
 
 struct balance_step {

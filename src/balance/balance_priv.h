@@ -46,6 +46,7 @@ struct balance_analysis {
     uint64_t load;                                /* of all ranges */
     uint64_t range_load;    /* that each should have; 0: the load is no reason for a split */
     bool has_enough_ranges; /* for all nodes and event loops */
+    const struct range_descriptor *merger, *mergee; /* of reunite.c; NULL: none is ready */
     struct balance_leader_move leader_move[BALANCE_STEP_MAX];
     unsigned leader_move_count;
     struct balance_vote_move vote_move[BALANCE_STEP_MAX];
@@ -82,6 +83,20 @@ bool balance_load_allows(const struct balance_analysis *s, uint64_t load, size_t
 void balance_find_range_load(struct balance_analysis *s);
 /* The number of ranges that the load of d asks for. With two or more, d is split before it moves. */
 unsigned balance_part_count(const struct balance_analysis *s, const struct range_descriptor *d);
+
+/* Both together stay far below the limits for a split. */
+bool balance_may_merge(const struct balance_rule *r, const struct range_descriptor *a,
+                       const struct range_descriptor *b);
+
+static inline bool balance_is_left_of(const struct range_descriptor *a,
+                                      const struct range_descriptor *b)
+{
+    return a->id.epoch == b->id.epoch && !a->bounds.is_open && b->bounds.start.n > 0 &&
+           str_eq(a->bounds.end, b->bounds.start);
+}
+
+/* reunite.c. True: a merge is on its way, which other moves would hinder. */
+bool balance_find_reunion(struct balance_analysis *s);
 
 /* zone.c. How a move of one vote of d changes its spread over the zones: positive if it gets more
  * even, negative if less. */

@@ -25,6 +25,7 @@
     X("maxBytesPerRange", SPLIT, split_bytes, uint64_t, 1, 0, INT64_MAX)                           \
     X("maxCommandsPerSecond", SPLIT, split_rate, uint64_t, 1, 0, UINT32_MAX)                       \
     X("maxFanoutPerRange", SPLIT, split_fanout, uint64_t, 1, 0, UINT32_MAX)                        \
+    X("idleSeconds", MERGE, idle_usec, usec_t, USEC_SEC, 1, INT64_C(365) * 86400)                  \
     X("minBytesPerRange", MERGE, merge_bytes, uint64_t, 1, 0, INT64_MAX)                           \
     X("minCommandsPerSecond", MERGE, merge_rate, uint64_t, 1, 0, UINT32_MAX)
 
@@ -120,11 +121,13 @@ int balance_rule_put(struct balance_rule *r, enum balance_kind k, struct str tex
 
 void balance_rule_print(const struct balance_rule *r, enum balance_kind k, struct buf *out)
 {
+    /* An older version ignores all rules of a balancer if it does not know one. */
+    bool has_own_idle_time = r->idle_usec != balance_rule_default().idle_usec;
     buf_printf(out, "{\"disable\":%s", r->is_off[k] ? "true" : "false");
     if (k == BALANCE_SPLIT && r->is_automatic)
         buf_put_str(out, STR(",\"automatic\":true"));
     for (size_t i = 0; i < countof(rules); i++)
-        if (rules[i].kind == k)
+        if (rules[i].kind == k && (rules[i].get != idle_usec_get || has_own_idle_time))
             buf_printf(out, ",\"%s\":%lld", rules[i].name, (long long)rules[i].get(r));
     buf_put_u8(out, '}');
 }

@@ -108,10 +108,8 @@ static bool has_same_members(const struct range_descriptor *a, const struct rang
     return a->member_count == b->member_count;
 }
 
-/* Tells whether both ranges together are within the merge limits, and at most half of the split
- * limits, so that the result is not split again soon. */
-static bool fits_merge_limits(const struct balance_rule *r, const struct range_descriptor *a,
-                              const struct range_descriptor *b)
+bool balance_may_merge(const struct balance_rule *r, const struct range_descriptor *a,
+                       const struct range_descriptor *b)
 {
     if (r->is_automatic && a->load + b->load > BALANCE_RANGE_LOAD_MIN / 2)
         return false;
@@ -120,26 +118,32 @@ static bool fits_merge_limits(const struct balance_rule *r, const struct range_d
         return false;
     if (r->split_rate > 0 && rate > r->split_rate / 2)
         return false;
-    if (r->split_fanout > 0 && (a->fanout > r->split_fanout / 2 || b->fanout > r->split_fanout / 2))
-        return false;
-    return bytes <= r->merge_bytes && rate <= r->merge_rate;
+    return r->split_fanout == 0 || usec_max(a->fanout, b->fanout) <= r->split_fanout / 2;
 }
 
-/* Merges only neighbours with the same leader and the same members. Moving them together for a
- * merge would work against the other balancers. */
+/* The rule of an operator merges only neighbours with the same leader and the same members. */
+static const struct range_descriptor *mergee_by_rule(const struct balance_analysis *s,
+                                                     const struct range_descriptor *d)
+{
+    const struct balance_rule *r = &s->view->rule;
+    if (r->merge_bytes == 0 || !are_members_healthy(s, d))
+        return NULL;
+    for (size_t i = 0; i < s->view->range_count; i++) {
+        const struct range_descriptor *right = &s->view->range[i];
+        if (balance_is_left_of(d, right) && uuid_eq(&right->leader, &d->leader) &&
+            are_members_healthy(s, right) && has_same_members(d, right) &&
+            balance_may_merge(r, d, right) && d->bytes + right->bytes <= r->merge_bytes &&
+            (uint64_t)d->rate + right->rate <= r->merge_rate)
+            return right;
+    }
+    return NULL;
+}
+
 bool balance_merge(const struct balance_analysis *s, const struct range_descriptor *d,
                    struct balance_step *out)
 {
-    const struct balance_rule *r = &s->view->rule;
-    if (r->merge_bytes == 0 || d->bounds.is_open || !are_members_healthy(s, d))
-        return false;
-    for (size_t i = 0; i < s->view->range_count; i++) {
-        const struct range_descriptor *right = &s->view->range[i];
-        if (right->id.epoch != d->id.epoch || right->bounds.start.n == 0 ||
-            !str_eq(right->bounds.start, d->bounds.end) || !uuid_eq(&right->leader, &d->leader) ||
-            !are_members_healthy(s, right) || !has_same_members(d, right) ||
-            !fits_merge_limits(r, d, right))
-            continue;
+    const struct range_descriptor *right = d == s->merger ? s->mergee : mergee_by_rule(s, d);
+    if (right)
         *out = (struct balance_step){
             .action = BALANCE_DO_MERGE,
             .kind = BALANCE_MERGE,
@@ -147,7 +151,5 @@ bool balance_merge(const struct balance_analysis *s, const struct range_descript
             .version = d->version,
             .neighbour = right->id,
             .why = "the range and its neighbour are small and have few commands"};
-        return true;
-    }
-    return false;
+    return right != NULL;
 }

@@ -26,7 +26,13 @@ enum {
     TAG_LOAD = 20,
     TAG_ROWS = 21,
 };
-enum { RANGE_DESCRIPTOR = 17, FLAG_READY = 1, FLAG_JOINT = 2, FLAG_INDIVISIBLE = 64 };
+enum {
+    RANGE_DESCRIPTOR = 17,
+    FLAG_READY = 1,
+    FLAG_JOINT = 2,
+    FLAG_INDIVISIBLE = 64,
+    FLAG_IDLE = 128
+};
 enum { MEMBER_NODE = 1, MEMBER_REPLICA = 2, MEMBER_LAG = 3, MEMBER_SILENT = 4, MEMBER_ROLE = 5 };
 enum { IS_VOTER = 1, IS_LEARNER = 2, IS_NEXT_VOTER = 4, IS_NEXT_LEARNER = 8, IS_CURRENT = 16 };
 
@@ -63,7 +69,8 @@ void range_descriptor_encode(const struct range_descriptor *d, struct buf *out)
     codec_record_u64(out, TAG_RATE, d->rate);
     codec_record_u64(out, TAG_FLAGS,
                      (d->is_ready ? FLAG_READY : 0u) | (d->is_joint ? FLAG_JOINT : 0u) |
-                         (d->is_load_indivisible ? FLAG_INDIVISIBLE : 0u));
+                         (d->is_load_indivisible ? FLAG_INDIVISIBLE : 0u) |
+                         (d->is_idle ? FLAG_IDLE : 0u));
     for (unsigned i = 0; i < d->member_count; i++)
         encode_member(&d->member[i], out);
     if (d->load > 0)
@@ -162,6 +169,7 @@ static bool decode_field(struct range_descriptor *d, const struct codec_field *f
         d->is_ready = f->u64 & FLAG_READY;
         d->is_joint = f->u64 & FLAG_JOINT;
         d->is_load_indivisible = f->u64 & FLAG_INDIVISIBLE;
+        d->is_idle = f->u64 & FLAG_IDLE;
         break;
     case TAG_MEMBER:
         return d->member_count < RANGE_MEMBER_MAX &&

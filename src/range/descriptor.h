@@ -55,6 +55,7 @@ struct range_descriptor {
     uint32_t rate;            /* commands per second, averaged over a short time */
     uint64_t load;            /* lasting operations per second; 0: below RANGE_LOAD_MIN */
     bool is_load_indivisible; /* no split would give both halves a part of it */
+    bool is_idle;             /* it has long been small and without load */
     /* Known only to the node itself, not distributed: the largest number of receivers of one filter
      * at the last check; whether the range can be split next to this filter, and near the middle of
      * its bytes; whether the leader knows where to divide the load. */
@@ -75,6 +76,18 @@ enum range_descriptor_outcome {
 };
 /* Decodes a descriptor; *out points into the record. */
 must_use int range_descriptor_decode(struct str record, struct range_descriptor *out);
+
+/* The id of a range that RangeSplitBalancer has split off has a mark, which every version keeps. Splits of
+ * operators and plugins are never undone by default. */
+static inline uint64_t range_id_mark_automatic(uint64_t id)
+{
+    return (id & ~UINT64_C(0xffff000000)) | UINT64_C(0xa070000000);
+}
+
+static inline bool range_id_is_automatic(struct range_id id)
+{
+    return id.id == range_id_mark_automatic(id.id);
+}
 
 /* The key of a descriptor within a store: epoch and id in hexadecimal. */
 #define RANGE_ID_TEXT 34 /* 16 + '-' + 16 and NUL */

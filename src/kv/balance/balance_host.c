@@ -8,6 +8,7 @@
  * 3. A store is checked less often if all its ranges on this loop sleep, nothing has changed, and
  * the last check found nothing to do. */
 #include "kv/balance/balance_priv.h"
+#include "kv/balance/custom_priv.h"
 
 #define BALANCE_USEC (2 * USEC_SEC) /* between checks */
 /* After a successful command, because there may be more to do. */
@@ -22,12 +23,16 @@
 #define COMMAND_USEC (30 * USEC_SEC)
 #define TRANSFER_USEC (3 * USEC_SEC) /* Raft gives a transfer up earlier */
 
+static struct kv_replica *replica_of(struct kv_home *h, const struct kv_balancer_entry *e)
+{
+    return kv_replica_find(h->loop, kv_tag(h->store, (struct range_id){e->id.epoch, e->id.id}));
+}
+
 /* After a failed command: gives the range no command for a random time. Returns this time. */
 static usec_t pause_range(struct kv_home *h, const struct kv_balancer_entry *failed)
 {
     struct kv_loop *l = h->loop;
-    struct kv_replica *r =
-        kv_replica_find(l, kv_tag(h->store, (struct range_id){failed->id.epoch, failed->id.id}));
+    struct kv_replica *r = replica_of(h, failed);
     usec_t pause = failed->kind == KV_CMD_TRANSFER && kv_loop_is_apart(l)
                        ? BALANCE_APART_USEC
                        : BALANCE_RETRY_USEC / 2 + rng_below(&l->rng, BALANCE_RETRY_USEC);
@@ -45,6 +50,9 @@ static void command_done(void *arg, const struct kv_reply *reply)
     h->balance.running--;
     if (l->kv->is_stopping)
         return; /* the timer was deleted */
+    struct kv_replica *r = replica_of(h, &command->entry);
+    if (r)
+        r->command.is_automatic = false;
     command->entry.at_ms = net_loop_time(l->net) / USEC_MSEC;
     command->entry.outcome = reply->outcome;
     kv_balancer_log_put(&l->balance.log, &command->entry);
@@ -90,9 +98,29 @@ static void start_command(struct kv_loop *l, struct kv_store *s, const struct ba
         key = buf_str(&r->size.hotspot);
     if (step->part_count > 0 && r)
         key = kv_meter_plan_split(r, step->part_count);
+    if (r)
+        r->command.is_automatic = true;
     command->home = &s->home[l->index];
     command->entry = kv_balancer_entry_of(s, balance_name(step->kind), step, step->why);
     kv_balance_run(command->home, step, key, &command->entry, command_done, command);
+}
+
+/* Followers keep the time too, so that a new leader does not begin anew. */
+static void find_idle_ranges(struct kv_home *h, usec_t now)
+{
+    struct balance_rule rule;
+    kv_rule_of(h->loop, h->store, &rule);
+    list_each_item (r, &h->loop->replicas, struct kv_replica, link) {
+        struct kv_meter *m = &r->meter;
+        if (r->home != h)
+            continue;
+        if (m->needed_at == 0 || m->load > 0 || r->size.bytes > BALANCE_IDLE_BYTES_MAX)
+            m->needed_at = now;
+        bool was_idle = m->is_idle;
+        m->is_idle = now >= m->needed_at + rule.idle_usec;
+        if (m->is_idle != was_idle && kv_replica_is_leader(r))
+            kv_range_directory_put(r, /*is_forced=*/true);
+    }
 }
 
 /* Shows the balancers the current state of one store, and runs the commands that they return. */
@@ -135,6 +163,7 @@ static void on_balance_timer(void *arg, usec_t now)
         return;
     h->balance.change_count = l->balance.change_count;
     h->balance.at = now;
+    find_idle_ranges(h, now);
     balance_store(h);
 }
 

@@ -263,8 +263,9 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     uint64_t store_bytes = engine_state_total_bytes(r->home->store->state);
     r->size.store_bytes = store_bytes > r->size.store_bytes ? store_bytes : r->size.store_bytes;
     /* A purge writes few bytes, but the files shrink. */
-    bool has_shrunk =
-        r->size.bytes > LARGE_CHANGE_BYTES && is_much_less(store_bytes, r->size.store_bytes);
+    bool has_shrunk = r->size.bytes > LARGE_CHANGE_BYTES &&
+                      (is_much_less(store_bytes, r->size.store_bytes) ||
+                       (store_bytes < r->size.store_bytes && now >= r->size.at + REPEAT_USEC));
     if (l->balance.is_measuring || r->life.is_closed || !r->is_ready || r->loading.is_paused ||
         !kv_replica_is_leader(r) ||
         !(has_shrunk || kv_measure_is_due(&r->size, r->home->store->conf.split_bytes, now)))

@@ -16,6 +16,8 @@ struct kv_meter {
     unsigned busy_count;    /* intervals in `average`; 0: the range is idle */
     uint64_t average;       /* operations per second */
     uint64_t load;          /* the average as the balancers see it */
+    usec_t needed_at;       /* when it last had load or was large; 0: not checked yet */
+    bool is_idle;
 
     struct buf *sample;    /* keys of the last rows, as a ring; NULL: the range has little load */
     uint64_t sample_count; /* keys that were ever put into it */

@@ -92,6 +92,7 @@ void kv_range_directory_describe(const struct kv_replica *r, struct range_descri
         .has_middle = r->size.is_known && r->size.has_middle,
         .can_share_load = r->meter.can_share,
         .is_load_indivisible = r->meter.is_indivisible,
+        .is_idle = r->meter.is_idle,
         .fanout = r->size.fanout,
         .has_hotspot = r->size.is_known && r->size.hotspot.n > 0,
         .is_ready = r->is_ready,

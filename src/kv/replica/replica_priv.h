@@ -51,6 +51,7 @@ struct kv_running_command {
     struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
     usec_t balance_at; /* after a failure, the balancers give no command before this time */
     bool is_applied;   /* SEAL: its entry */
+    bool is_automatic; /* SPLIT: by the built-in balancer */
 };
 
 /* Size of the rows (measure.c). */

@@ -38,6 +38,8 @@ static struct range_id new_range_id(struct kv_replica *r, struct str key)
     const struct kv_store *s = r->home->store;
     unsigned loop_count = r->loop->kv->loop_count;
     struct range_id id = {r->range_id.epoch, kv_replica_new_serial(r)};
+    if (r->command.is_automatic)
+        id.id = range_id_mark_automatic(id.id);
     if (s->conf.is_one_loop || !str_eq(key, buf_str(&r->meter.split_key)))
         return id;
     /* The left half uses the next loops for its own parts. */

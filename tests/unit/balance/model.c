@@ -48,10 +48,34 @@ static void split_by_load(struct model *m, struct range_descriptor *d, unsigned 
     right->load -= d->load;
 }
 
+static struct range_descriptor *range_of(struct model *m, struct range_id id)
+{
+    size_t i = 0;
+    while (!range_id_eq(m->range[i].id, id))
+        ck_assert(++i < m->ranges);
+    return &m->range[i];
+}
+
+static unsigned nodes_of(const struct range_descriptor *d)
+{
+    unsigned set = 0;
+    for (unsigned i = 0; i < d->member_count; i++)
+        set |= 1u << d->member[i].node.b[0];
+    return set;
+}
+
+static void merge(struct model *m, struct range_descriptor *left, struct range_descriptor *right)
+{
+    ck_assert(nodes_of(left) == nodes_of(right) && str_eq(left->bounds.end, right->bounds.start));
+    left->bounds.end = right->bounds.end;
+    left->bounds.is_open = right->bounds.is_open;
+    *right = m->range[--m->ranges];
+}
+
 void model_apply_step(struct model *m, const struct balance_step *s)
 {
-    struct range_descriptor *d = &m->range[s->id.id];
-    ck_assert(range_id_eq(d->id, s->id) && d->version.config == s->version.config);
+    struct range_descriptor *d = range_of(m, s->id);
+    ck_assert(d->version.config == s->version.config);
     d->version.config++;
     m->steps++;
     if (s->action == BALANCE_DO_TRANSFER) {
@@ -61,6 +85,10 @@ void model_apply_step(struct model *m, const struct balance_step *s)
     }
     if (s->action == BALANCE_DO_SPLIT) {
         split_by_load(m, d, s->part_count);
+        return;
+    }
+    if (s->action == BALANCE_DO_MERGE) {
+        merge(m, d, range_of(m, s->neighbour));
         return;
     }
     ck_assert_int_eq(s->action, BALANCE_DO_CONFIG);

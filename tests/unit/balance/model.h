@@ -12,7 +12,7 @@
 struct model {
     struct balance_node node[NODES];
     size_t nodes;
-    struct range_descriptor range[RANGES]; /* by its id */
+    struct range_descriptor range[RANGES];
     size_t ranges;
     struct balance_rule rule;
     unsigned steps;

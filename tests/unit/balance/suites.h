@@ -8,3 +8,4 @@ Suite *suite_settle(void);
 Suite *suite_zone(void);
 Suite *suite_load(void);
 Suite *suite_custom(void);
+Suite *suite_reunite(void);
