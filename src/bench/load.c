@@ -157,10 +157,11 @@ void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq,
     const char *format = l->conf->scenario == BENCH_RETAIN ? "%s/retain/%llu" : "%s/%llu";
     snprintf(topic, sizeof topic, format, l->conf->prefix, (unsigned long long)target);
     bench_payload_put(l->payload, &head);
-    if (l->conf->scenario ==
-        BENCH_BACKLOG) /* random, so that the broker cannot compress the queue */
-        for (size_t i = BENCH_PAYLOAD_MIN; i < l->conf->size; i++)
-            l->payload[i] = (uint8_t)rng_u64(net_loop_rng(l->loop));
+    /* Random, so that the broker cannot compress the queues. */
+    for (size_t i = BENCH_PAYLOAD_MIN; is_offline(l) && i < l->conf->size; i += sizeof(uint64_t)) {
+        uint64_t noise = rng_u64(net_loop_rng(l->loop));
+        memcpy(l->payload + i, &noise, sizeof noise);
+    }
     struct bench_message m = {.seq = seq,
                               .topic = str_of(topic),
                               .payload = str_view(l->payload, l->conf->size),
@@ -667,7 +668,7 @@ void bench_load_run(struct bench_load *l, const struct bench_conf *conf, struct 
     if (has_live_subscribers(l) || is_offline(l) || conf->scenario == BENCH_RETAIN)
         l->track_count = has_track_per_publisher(conf) ? conf->publishers : conf->subscribers;
     l->track = mem_new(l->track_count * sizeof *l->track);
-    l->payload = mem_new(conf->size);
+    l->payload = mem_new(conf->size + sizeof(uint64_t));
     if (conf->scenario == BENCH_FAILOVER)
         bench_failover_init(l);
     struct progress_timer p = {.load = l, .progress = progress};

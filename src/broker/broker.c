@@ -30,6 +30,7 @@
 #include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/held_publish_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
@@ -197,6 +198,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->turn_end, loop_turn_end, l);
     net_defer_init(&l->tick, loop_tick, l);
     broker_slow_init(l);
+    broker_admission_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
     broker_shed_init(l);
@@ -218,6 +220,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_slow_deinit(l);
     broker_member_deinit(l);
     broker_dispatch_deinit(l);
+    broker_admission_deinit(l);
     broker_held_publish_deinit(l);
     broker_lost_route_deinit(l);
     broker_trace_deinit(l);

@@ -11,6 +11,7 @@
 
 #include "base/budget.h"
 #include "base/str.h"
+#include "gate/gate.h"
 #include "session/settings.h"
 #include "telemetry/metric.h"
 
@@ -54,10 +55,18 @@ struct broker_tenant_limits {
     uint64_t session_max, subscription_max, retained_max, retained_bytes_max;
 };
 
+/* What the tenants of a loop share. */
+enum broker_gate {
+    BROKER_GATE_STORES,
+    BROKER_GATE_LINKS, /* to other loops and nodes */
+    BROKER_GATE_COUNT,
+};
+
 /* The part of a tenant that belongs to one loop. Other threads only read the metrics. */
 struct broker_tenant_loop {
     struct broker_settings *settings;
     struct telemetry_metrics metrics;
+    struct gate_group group[BROKER_GATE_COUNT];
     char pad[64]; /* keeps the data of two loops in different cache lines */
 };
 

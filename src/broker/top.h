@@ -19,7 +19,16 @@ enum broker_top_kind {
     BROKER_TOP_CLIENTS,   /* client identifiers */
     BROKER_TOP_TOPICS,    /* the first two levels of the topic */
     BROKER_TOP_LISTENERS, /* names of listeners */
+    BROKER_TOP_SLOWED, /* client identifiers; per_sec is the percentage of their time at a gate */
     BROKER_TOP_KINDS,
+};
+
+/* What slowed publishers wait for. */
+enum broker_top_cause {
+    BROKER_TOP_ROWS, /* an engine writes them too slowly */
+    BROKER_TOP_COMMITS,
+    BROKER_TOP_LINKS,
+    BROKER_TOP_CAUSES,
 };
 
 struct broker_top_row {
@@ -44,9 +53,12 @@ struct broker_top {
     size_t slow_count;
     struct broker_top_slow latest; /* the one with the oldest message; zero: none */
     uint64_t memory_queued;        /* messages that wait in the memory of connections */
+    uint64_t slowed_count;
+    usec_t waited[BROKER_TOP_CAUSES]; /* by them, lately */
+    unsigned busy_percent;            /* of the busiest loop */
 };
 
 /* The views are valid during the call. */
 typedef void broker_top_cb(void *arg, const struct broker_top *t);
-/* count_max: rows of each kind. */
+/* count_max: rows of each kind. With 0, one slowed client is still named. */
 void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void *arg);

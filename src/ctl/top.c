@@ -30,7 +30,7 @@ static void show_rates(const struct codec_json *j, const char *list_key, const c
         const struct codec_json *r = codec_json_at(rows, i);
         ctl_table_put(&t, text_of(r, name_key));
         ctl_table_put(&t, text_of(r, "tenantId"));
-        put_rate(&t, r, "perSecond");
+        put_rate(&t, r, GET(r, "perSecond") ? "perSecond" : "waitingPercent");
         if (GET(r, "node"))
             put_node(&t, r);
     }
@@ -92,4 +92,10 @@ void ctl_show_top(const struct codec_json *j, struct buf *out)
     show_rates(j, "clients", "clientId", "CLIENT|TENANT|PUBLISHED/S|NODE", out);
     show_rates(j, "topics", "topicFilter", "TOPICS|TENANT|PUBLISHED/S", out);
     show_slowest(GET(j, "slowest"), out);
+    show_rates(j, "slowed", "clientId", "SLOWED PUBLISHER|TENANT|WAITING %|NODE", out);
+    if (GET(j, "saturation")) {
+        buf_put_u8(out, '\n');
+        ctl_node_names_put(out, text_of(GET(j, "saturation"), "what"));
+        buf_put_u8(out, '\n');
+    }
 }

@@ -23,12 +23,15 @@ constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady lo
 constexpr uint64_t DEAD_DIVISOR = 8;          /* C3 */
 constexpr uint64_t STEP_BYTES = 32 << 20;     /* C4 */
 constexpr uint64_t DEAD_STEP_FACTOR = 4; /* dead rows are only read, so a step takes more of them */
-constexpr uint64_t STEP_WRITE_BYTES = 16 << 20; /* C5 */
+constexpr uint64_t STEP_WRITE_BYTES = 24 << 20; /* C5 */
+constexpr uint64_t WARNING_BYTES = 16 << 20;    /* C6: before that limit */
+constexpr int WARNING_FILES = 10;               /* C6: of level 0; LevelDB stops at 12 */
+constexpr usec_t EARLY_LAG = 50 * USEC_MSEC, LATE_LAG = 500 * USEC_MSEC;
 
 } // namespace
 
 engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache,
-                                               const engine_level_env *env,
+                                               engine_level_env *env,
                                                std::chrono::microseconds calm)
     : db_(db), cache_(cache), env_(env), calm_(calm)
 {
@@ -37,6 +40,7 @@ engine_level_compactor::engine_level_compactor(leveldb::DB *db, leveldb::Cache *
         unused_suffix_ += static_cast<char>(device());
     rng_init(&random_, 1);
     load_samples();
+    env_->set_after_job([this] { report_lag(); });
 }
 
 engine_level_compactor::~engine_level_compactor()
@@ -48,6 +52,19 @@ engine_level_compactor::~engine_level_compactor()
     }
     if (thread_.joinable())
         thread_.join();
+    env_->set_after_job(nullptr);
+}
+
+void engine_level_compactor::report_lag()
+{
+    std::lock_guard<std::mutex> hold(lag_mutex_);
+    std::string text;
+    db_->GetProperty("leveldb.num-files-at-level0", &text);
+    long files = std::strtol(text.c_str(), nullptr, 10);
+    usec_t lag = files == WARNING_FILES ? EARLY_LAG : 0;
+    if (files > WARNING_FILES || put_bytes_ + WARNING_BYTES > put_bytes_max_)
+        lag = LATE_LAG;
+    env_->owner->lag_changed(env_->owner, lag);
 }
 
 /* -- The thread that writes */
@@ -59,7 +76,7 @@ void engine_level_compactor::load_samples()
     for (it->Seek(SAMPLE_PREFIX); it->Valid() && it->key().starts_with(SAMPLE_PREFIX); it->Next())
         unwritten_.push_back({it->key().ToString().substr(sizeof SAMPLE_PREFIX - 1),
                               std::strtoull(it->value().ToString().c_str(), nullptr, 10), 0});
-    wrote(0);
+    wrote(0, 0);
 }
 
 /* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
@@ -84,13 +101,15 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     unsampled_bytes_ = 0;
 }
 
-void engine_level_compactor::wrote(uint64_t bytes)
+void engine_level_compactor::wrote(uint64_t bytes, uint64_t put_bytes)
 {
     write_++;
     write_rows_ = 0;
+    put_bytes_ += put_bytes;
+    report_lag();
     uint64_t before = written_bytes_.fetch_add(bytes);
     bool is_new_burst = before < NEW_BYTES_MIN && before + bytes >= NEW_BYTES_MIN;
-    auto may_write = [this] { return written_bytes_ <= written_bytes_max_; };
+    auto may_write = [this] { return put_bytes_ <= put_bytes_max_; };
     if (unwritten_.empty() && !is_new_burst && may_write())
         return;
     std::unique_lock<std::mutex> hold(mutex_);
@@ -218,10 +237,10 @@ void engine_level_compactor::compact(const std::vector<sample> &samples)
     }
 }
 
-void engine_level_compactor::limit_writer(uint64_t written_bytes_max)
+void engine_level_compactor::limit_writer(uint64_t put_bytes_max)
 {
     std::lock_guard<std::mutex> hold(mutex_);
-    written_bytes_max_ = written_bytes_max;
+    put_bytes_max_ = put_bytes_max;
     cond_.notify_all();
 }
 
@@ -237,9 +256,10 @@ void engine_level_compactor::compact_step(const sample *first, const sample *las
         return; /* the next write of the state gets the same error */
     std::string end_key = last->key + unused_suffix_;
     leveldb::Slice begin(first->key), end(end_key);
-    limit_writer(written_bytes_ + STEP_WRITE_BYTES);
+    limit_writer(put_bytes_ + STEP_WRITE_BYTES);
     db_->CompactRange(&begin, &end);
     limit_writer(UINT64_MAX);
+    report_lag();
     for (const sample *s = first; s <= last; s++) {
         std::lock_guard<std::mutex> hold(mutex_);
         auto known = samples_.find(s->key);

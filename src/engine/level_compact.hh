@@ -10,7 +10,8 @@
  * C3 Keys are compacted when an eighth of their bytes is dead, so the cost stays in proportion.
  * C4 One step merges few files: it needs little free space, and the destructor waits for one step.
  * C5 A fast writer waits for the end of a step. LevelDB would otherwise merge new files without end,
- * and never reach the levels with the dead rows. */
+ * and never reach the levels with the dead rows. Deletions end by themselves, and do not count.
+ * C6 Views wait behind a stopped writer. So the owner is warned in time, and slows the source of the rows. */
 #pragma once
 
 #include <atomic>
@@ -36,14 +37,14 @@ class engine_level_compactor final
 {
   public:
     /* calm: the time without new samples before a compaction begins */
-    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, const engine_level_env *env,
+    engine_level_compactor(leveldb::DB *db, leveldb::Cache *cache, engine_level_env *env,
                            std::chrono::microseconds calm);
     ~engine_level_compactor();
 
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
      * and `wrote` after the write; it may wait (C5). */
     void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch);
-    void wrote(uint64_t bytes);
+    void wrote(uint64_t bytes, uint64_t put_bytes);
     const leveldb::Snapshot *snapshot();
 
     /* Any thread may call. */
@@ -57,6 +58,7 @@ class engine_level_compactor final
     };
 
     void load_samples();
+    void report_lag();
     void run();
     void flush();
     bool sleep();
@@ -64,12 +66,12 @@ class engine_level_compactor final
     std::vector<sample> take_samples();
     void compact(const std::vector<sample> &samples);
     void compact_step(const sample *first, const sample *last);
-    void limit_writer(uint64_t written_bytes_max);
+    void limit_writer(uint64_t put_bytes_max);
     uint64_t size(const sample &from, const sample &to) const;
 
     leveldb::DB *const db_;
     leveldb::Cache *const cache_;
-    const engine_level_env *const env_;
+    engine_level_env *const env_;
     const std::chrono::microseconds calm_;
     std::string unused_suffix_; /* no key ends with it */
 
@@ -81,13 +83,13 @@ class engine_level_compactor final
     std::vector<sample> unwritten_;
     struct rng random_;
 
-    std::mutex mutex_;
+    std::mutex mutex_, lag_mutex_;
     std::map<std::string, sample> samples_;
     std::map<const leveldb::Snapshot *, uint64_t>
         snapshots_;                          /* with the last write that each sees */
     uint64_t new_bytes_ = 0;                 /* of the samples that no compaction has considered */
     std::atomic<uint64_t> written_bytes_{0}; /* since the last flush */
-    std::atomic<uint64_t> written_bytes_max_{UINT64_MAX}; /* C5 */
+    std::atomic<uint64_t> put_bytes_{0}, put_bytes_max_{UINT64_MAX}; /* C5 */
     std::atomic<bool> is_stopping_{false};
     std::condition_variable cond_;
     std::thread thread_;

@@ -486,6 +486,11 @@ void engine_level_env::run()
         jobs_.pop_front();
         hold.unlock();
         job.first(job.second);
+        {
+            std::lock_guard<std::mutex> hold_function(after_job_mutex_);
+            if (after_job_)
+                after_job_();
+        }
         hold.lock();
     }
 }

@@ -10,6 +10,7 @@
 #include <atomic>
 #include <condition_variable>
 #include <deque>
+#include <functional>
 #include <mutex>
 #include <thread>
 
@@ -78,6 +79,13 @@ class engine_level_env final : public leveldb::Env
     /* True if the operation with this result must be repeated. */
     bool waited_for_space(int error) const;
 
+    /* The function runs after each merge of LevelDB, on its thread. */
+    void set_after_job(std::function<void()> function)
+    {
+        std::lock_guard<std::mutex> hold(after_job_mutex_);
+        after_job_ = std::move(function);
+    }
+
     const struct engine_fs fs;
     const bool is_unordered;
     struct engine_table_owner *const owner;
@@ -89,7 +97,8 @@ class engine_level_env final : public leveldb::Env
     std::atomic<int> error_{0};
     std::atomic<bool> is_damaged_{false};
     std::atomic<uint64_t> name_count_{0}, synced_name_count_{0}; /* of created files */
-    std::mutex mutex_;
+    std::mutex mutex_, after_job_mutex_;
+    std::function<void()> after_job_;
     std::condition_variable cond_;
     std::deque<std::pair<void (*)(void *), void *>> jobs_;
     bool is_stopping_ = false;

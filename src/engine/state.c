@@ -19,10 +19,12 @@
 #define HOLD_BYTES_MAX (16u << 20)
 /* the same while a queue only fills or only drains, so that holding saves no writes */
 #define HOLD_BYTES_ONE_WAY (1u << 20)
-#define HOLD_BYTES_FIRST (4u << 20) /* before the first write */
-#define COPY_BYTES (1u << 20)       /* bytes of copied rows in one write */
-#define SPACE_STEP 1024u            /* numbers reserved at a time */
-#define SPACE_KEY "\x73space"       /* TAG_STORE */
+#define HOLD_BYTES_FIRST (4u << 20)    /* before the first write */
+#define COPY_BYTES (1u << 20)          /* bytes of copied rows in one write */
+#define LAG_FREE_USEC (50 * USEC_MSEC) /* a shorter queue would let the thread run dry */
+#define LAG_BYTES (8u << 20)
+#define SPACE_STEP 1024u      /* numbers reserved at a time */
+#define SPACE_KEY "\x73space" /* TAG_STORE */
 #define BULK_KEY "\x73spacebulk"
 #define SPACE_FIRST ((uint64_t)1 << 32) /* smaller numbers are for engine_state_new_bulk_space */
 
@@ -35,6 +37,7 @@ struct job {
     struct engine_batch *batch;
     void *owner;
     uint64_t tag;
+    usec_t queued_at;
     bool is_internal; /* no completion is posted */
     struct engine_view *view;
 };
@@ -64,6 +67,9 @@ static void enqueue_locked(struct engine_state *s, struct job *j)
     atomic_fetch_add_explicit(&s->queue_bytes, bytes, memory_order_relaxed);
     if (is_awaited(j))
         atomic_fetch_add(&s->awaited_count, 1);
+    j->queued_at = s->has_thread ? engine_state_now() : 0;
+    if (s->due_since == 0 && !may_hold(s))
+        s->due_since = j->queued_at;
     *s->last = j;
     s->last = &j->next;
     if ((was_empty || (could_hold && !may_hold(s))) && s->has_thread)
@@ -222,6 +228,15 @@ int engine_state_backpressure(const struct engine_state *s)
     return queue > 100 ? 100 : (int)queue;
 }
 
+usec_t engine_state_lag(const struct engine_state *s)
+{
+    usec_t since = s->due_since;
+    usec_t age = since ? usec_until(since + LAG_FREE_USEC, engine_state_now()) : 0;
+    /* One long sync with few rows behind it is no overload. */
+    return s->table_lag +
+           age * usec_min(usec_until(s->hold_bytes, s->queue_bytes), LAG_BYTES) / LAG_BYTES;
+}
+
 /* -- The work */
 
 usec_t engine_state_now(void)
@@ -378,8 +393,12 @@ static bool check_disk_space(struct engine_state *s)
 static bool run_next_job(struct engine_state *s)
 {
     struct job *j = s->waiting;
-    if (j == NULL || (may_hold(s) && !s->is_stopping && engine_state_now() < s->held_until))
+    if (j == NULL || (may_hold(s) && !s->is_stopping && engine_state_now() < s->held_until)) {
+        s->due_since = 0;
         return false;
+    }
+    if (s->has_thread)
+        s->due_since = s->due_since ? usec_max(s->due_since, j->queued_at) : engine_state_now();
     if (j->kind != JOB_VIEW && atomic_load(&s->error) == 0 && !check_disk_space(s))
         return false;
     if (s->is_halted && s->may_wait)

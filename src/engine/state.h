@@ -176,6 +176,8 @@ void engine_batch_settle(struct engine_batch *b, uint64_t space);
 /* Tells how full the queue of batches is, from 0 to 100 (no writes now). -errno: the
  * state is poisoned. */
 int engine_state_backpressure(const struct engine_state *s);
+/* How long batches wait because they come faster than they are written. 0 for an inline state. */
+usec_t engine_state_lag(const struct engine_state *s);
 /* Tells whether batches wait for disk space. */
 bool engine_state_is_full(const struct engine_state *s);
 

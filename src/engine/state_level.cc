@@ -66,9 +66,11 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
                 bool is_synced)
 {
     leveldb::WriteBatch w;
+    uint64_t put_bytes = 0;
     for (size_t i = 0; i < count; i++) {
         if (!change[i].is_new)
             of(t)->compactor->replaces(slice(change[i].key), &w);
+        put_bytes += change[i].is_del ? 0 : change[i].key.n + change[i].value.n;
         if (change[i].is_del)
             w.Delete(slice(change[i].key));
         else
@@ -77,7 +79,7 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
     leveldb::WriteOptions o;
     o.sync = is_synced;
     Status s = of(t)->db->Write(o, &w);
-    of(t)->compactor->wrote(w.ApproximateSize());
+    of(t)->compactor->wrote(w.ApproximateSize(), put_bytes);
     return of(t)->env->error() < 0 ? of(t)->env->error() : error_of(s);
 }
 

@@ -68,6 +68,8 @@ struct engine_table_owner {
     /* The disk is full. Waits a moment; false: the write must fail. */
     bool (*wait_for_space)(struct engine_table_owner *owner);
     void (*file_bytes_changed)(struct engine_table_owner *owner, int64_t change);
+    /* The table must merge files before it takes much more. lag: for engine_state_lag; 0: no longer. */
+    void (*lag_changed)(struct engine_table_owner *owner, usec_t lag);
 };
 
 int engine_level_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,

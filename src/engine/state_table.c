@@ -64,6 +64,11 @@ static void on_file_bytes_changed(struct engine_table_owner *owner, int64_t chan
     container_of(owner, struct engine_state, owner)->file_bytes += change;
 }
 
+static void on_lag_changed(struct engine_table_owner *owner, usec_t lag)
+{
+    container_of(owner, struct engine_state, owner)->table_lag = lag;
+}
+
 uint64_t engine_state_total_bytes(const struct engine_state *s)
 {
     int64_t n = s->file_bytes;
@@ -130,8 +135,8 @@ static int open_files(struct engine_state *s, struct buf *out_why)
         return err_trace(r);
     }
     s->file_bytes = 0;
-    s->owner =
-        (struct engine_table_owner){on_damaged, on_lost, wait_for_space, on_file_bytes_changed};
+    s->owner = (struct engine_table_owner){on_damaged, on_lost, wait_for_space,
+                                           on_file_bytes_changed, on_lag_changed};
     return engine_level_open(&s->conf, &s->owner, &s->table, out_why);
 }
 

@@ -14,6 +14,8 @@ enum kv_disk {
 };
 /* State of the disk with the Raft log and the rows. (A write that fails ends the process.) */
 enum kv_disk kv_disk_get(const struct kv *kv);
+/* When senders were last slowed because rows waited for this disk; 0: never. */
+usec_t kv_disk_lagged_at(const struct kv *kv);
 
 /* The free space of the disk; UINT64_MAX without one. */
 struct kv_room {

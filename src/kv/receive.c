@@ -16,6 +16,7 @@
 /* After a split, the other members need some time to create their right half. Only after this time
  * does the leader ask them to create it from a snapshot. */
 #define SPLIT_GRACE_USEC (3 * USEC_SEC)
+#define CATCHING_UP_ENTRIES 1024u /* more than a leader has in flight */
 
 /* True for messages that may create a missing replica: those of a leader, and PREVOTE. PREVOTE
  * matters if the other members lost their data: the last complete member then needs the votes of
@@ -24,6 +25,11 @@ static bool may_create_replica(uint8_t type)
 {
     return type == RAFT_MSG_APPEND || type == RAFT_MSG_HEARTBEAT || type == RAFT_MSG_COMMIT ||
            type == RAFT_MSG_PREVOTE;
+}
+
+static bool is_catching_up(const struct kv_replica *r)
+{
+    return r->leader_commit > r->applied.index + CATCHING_UP_ENTRIES;
 }
 
 /* A follower that gets entries faster than it writes rows would keep them all in memory. The leader
@@ -50,6 +56,8 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
     if (r && !r->life.is_closed && r->id == m.to) {
         if (m.type == RAFT_MSG_APPEND && !admit_append(r, &m))
             return;
+        if (m.type == RAFT_MSG_APPEND && !is_catching_up(r))
+            kv_lag_report(r, &from->peer);
         if (m.type == RAFT_MSG_READ && m.is_quiet) /* here the flag means that m.index is valid */
             kv_lease_reader_applied(r, m.from, m.index);
         if (m.type == RAFT_MSG_READ)
@@ -125,8 +133,7 @@ static void recv_ensure(struct kv_loop *l, uint64_t tag, struct str body, bool i
      * one, and blocks the new one until then. */
     if (r && r->id < e.replica)
         kv_replica_close(r, /*should_wipe=*/true);
-    if (overlaps_local_range(h->client, &e) ||
-        (is_from_leader && kv_catch_up_awaits_split(h, &e.bounds)))
+    if (overlaps_local_range(h->client, &e) || kv_catch_up_awaits_split(h, &e.bounds))
         return;
     if (!r && atomic_load_explicit(&l->count.replica_count, memory_order_relaxed) <
                   l->kv->conf.limits.range_count_max)
@@ -166,6 +173,15 @@ static void recv_refill(struct kv_loop *l, const struct cluster_from *from, uint
     const struct raft_member *m = raft_config_find(raft_config_get(&r->raft), id);
     if (m && uuid_eq(&m->store, &from->peer))
         kv_snapshot_sender_refill(r, id);
+}
+
+static void recv_lag(struct kv_loop *l, const struct cluster_from *from, uint64_t tag,
+                     struct str body)
+{
+    uint64_t lag;
+    struct kv_replica *r = kv_replica_find(l, tag);
+    if (r && kv_wire_number_decode(body, &lag) == 0)
+        kv_lag_on_report(r, &from->peer, lag);
 }
 
 static void recv_heartbeat(struct kv_loop *l, const struct cluster_from *from, uint64_t incarnation,
@@ -213,6 +229,9 @@ static void on_frame(void *arg, struct cluster_request *rq, const struct cluster
             break;
         case KV_WIRE_FRAME_APPLIED:
             recv_applied(l, from, tag, body);
+            break;
+        case KV_WIRE_FRAME_LAG:
+            recv_lag(l, from, tag, body);
             break;
         default:
             break; /* sent by a newer version */

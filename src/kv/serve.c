@@ -110,6 +110,7 @@ static struct kv_batch *remote_batch_new(struct cluster_request *rq,
     remote->batch = (struct kv_batch){.tag = p->tag,
                                       .boundary = p->boundary,
                                       .sequence = p->sequence,
+                                      .is_saturated = p->is_saturated,
                                       .data = p->data,
                                       .count = p->count,
                                       .done = batch_done};

@@ -246,6 +246,8 @@ static void send_batch(struct kv_client *c, struct kv_client_route *r, struct kv
         return;
     }
     b->peer = r->info.leader;
+    b->sent_at = kv_client_now(c);
+    b->sent.is_saturated = b->sent_at < c->loop->saturated_until;
     b->shard = r->shard;
     b->sent.sequence = r->sequence;
     b->sent.sequence.term = r->info.term > 0 ? r->info.term : 1; /* 0: the leader is a guess */
@@ -405,8 +407,8 @@ static void supersede_batches(struct kv_client *c, struct kv_client_route *r)
     resume_after_failure(c, r->info.tag, 0);
 }
 
-/* Only the former leader knows whether it has executed an expendable call. After a planned handover,
- * its answer is on the way. */
+/* Only the former leader knows what it has executed. After a planned handover its answers are on the way,
+ * so it gets the time after which a silent leader counts as failed. */
 void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
 {
     if (has_batch_in_flight(c, r->info.tag))
@@ -414,11 +416,11 @@ void kv_client_resend_to_leader(struct kv_client *c, struct kv_client_route *r)
     else
         kv_client_start_sequence(c, r);
     list_each_item (b, &c->in_flight, const struct kv_client_batch, in_flight_link)
-        for (uint32_t i = 0; i < b->sent.count; i++)
-            if (b->call[i].is_expendable && is_at_former_leader(b, r)) {
-                r->resend_at = kv_client_now(c) + KV_CLIENT_HANDOVER_USEC;
-                return;
-            }
+        if (is_at_former_leader(b, r)) {
+            r->resend_at = usec_max(b->sent_at + CONTACT_ELECTION_USEC,
+                                    kv_client_now(c) + KV_CLIENT_HANDOVER_USEC);
+            return;
+        }
     supersede_batches(c, r);
 }
 
@@ -437,6 +439,9 @@ void kv_client_batch_deliver(struct kv_client_batch *b)
     struct kv_client_route *r = kv_client_route_of_tag(c, b->sent.tag);
     list_del(&b->in_flight_link);
     if (status == OUTCOME_OK) {
+        if (r)
+            r->answered_at = kv_client_now(c);
+        kv_client_delays_update(c, b);
         deliver_ok(c, b);
     } else {
         bool is_not_executed = is_safe_to_retry(status);
@@ -702,7 +707,8 @@ static void on_tick(void *arg, usec_t now)
     struct kv_client *c = arg;
     detect_hang(c, c->tick.node.at, now);
     for (size_t i = 0; i < c->routes.count; i++)
-        if (c->routes.all[i]->resend_at != 0 && c->routes.all[i]->resend_at <= now)
+        if (c->routes.all[i]->resend_at != 0 && c->routes.all[i]->resend_at <= now &&
+            c->routes.all[i]->answered_at + CONTACT_ELECTION_USEC <= now)
             supersede_batches(c, c->routes.all[i]);
     retry_waiting(c);
     list_each (&c->in_flight, x)
@@ -757,5 +763,6 @@ void kv_client_deinit(struct kv_client *c)
     list_del(&c->open_link);
     kv_client_batch_drop_spare(c);
     kv_client_routes_free(c);
+    c->leaders.all = mem_free(c->leaders.all);
     c->cancel_groups.ended = mem_free(c->cancel_groups.ended);
 }

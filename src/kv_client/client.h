@@ -47,15 +47,15 @@ void kv_client_propose(struct kv_client *c, struct str key, struct str command, 
 /* A command that may be applied several times, or that detects repetitions itself. The client
  * repeats it until the deadline even if it may have been executed, so OUTCOME_E_UNKNOWN comes only at
  * the end. Commands from one client for one range take effect for the first time in the order in
- * which they were proposed, also if the leader dies (but not if the leader refuses some because it
- * is overloaded).
+ * which they were proposed, also if the leader dies (but not if the leader refuses some because its
+ * disk is full).
  *
  * cancel_group: calls of one group (not 0) end together. If one call misses its deadline, all later
  * calls end too, because the caller's next attempt would otherwise run after them. */
 struct kv_proposal {
     struct str key, command;
     usec_t deadline;
-    usec_t grace; /* see kv_client_is_overdue; none if the leader is overloaded */
+    usec_t grace; /* see kv_client_is_overdue; none if the leader's disk is full */
     uint64_t cancel_group;
     /* Last key of a command for several keys; `key` is the first one. Empty: the command has one
      * key. All keys must be in one range (kv_client_find_boundary). If that range is split in the
@@ -93,6 +93,16 @@ struct str kv_client_find_boundary(const struct kv_client *c, struct str from, s
 /* The epoch of the ranges that get the calls. 0: the oldest one that exists. */
 uint64_t kv_client_epoch_get(const struct kv_client *c);
 
+/* Averages over the last proposals of this loop, to all stores. */
+struct kv_client_delays {
+    usec_t horizon; /* callers that keep the work of this time pending get the full rate */
+    usec_t lag;     /* from the answer until the rows are written, if the engines are behind */
+};
+struct kv_client_delays kv_client_delays_get(const struct kv_client *c);
+
+/* The caller holds proposals back. Leaders then slow their snapshots. */
+void kv_client_note_saturated(struct kv_client *c);
+
 /* --- queries */
 
 enum kv_read {
@@ -106,6 +116,7 @@ enum kv_read {
 
 /* A reply of at most this size never waits for memory. */
 #define KV_SMALL_REPLY_BYTES (32u << 10)
+#define KV_SHORT_SCAN_ROWS 128u /* nor, with at most so many rows, for longer ones */
 
 /* The size of the rows that a query reads. */
 struct kv_query_size {

@@ -17,9 +17,9 @@
 
 /* Retry interval of calls that wait for a route or a leader. */
 #define KV_CLIENT_RETRY_USEC (10 * USEC_MSEC)
-#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC) /* how late a missed deadline may be noticed */
-#define KV_CLIENT_HANDOVER_USEC (500 * USEC_MSEC)
-#define KV_CLIENT_ATTEMPT_USEC (5 * USEC_SEC) /* timeout of an attempt after the deadline */
+#define KV_CLIENT_TICK_USEC (20 * USEC_MSEC)      /* how late a missed deadline may be noticed */
+#define KV_CLIENT_HANDOVER_USEC (100 * USEC_MSEC) /* the news of a leader may pass answers */
+#define KV_CLIENT_ATTEMPT_USEC (5 * USEC_SEC)     /* timeout of an attempt after the deadline */
 
 struct kv_client_counters { /* Written by one loop, read by any thread. */
     _Atomic uint64_t proposal_count, proposal_bytes, forward_count, retry_count, query_count,
@@ -41,6 +41,11 @@ struct kv_client_loop { /* the clients of one loop */
     struct list done_batches; /* answered; their callbacks have to run */
     struct list done_requests;
     struct kv_client_counters count;
+    struct { /* delay.c */
+        usec_t round_trip, lag;
+        uint64_t lagging_tag;
+    } delays;
+    usec_t saturated_until;
 };
 
 struct kv_client_host {
@@ -90,6 +95,7 @@ struct kv_client_batch {
     struct net_message message;
     struct kv_client *client;
     struct uuid peer; /* the node it was sent to */
+    usec_t sent_at;
     uint32_t shard;
     /* Number of its first call in the client's order; waiting batches are sent in this order. */
     uint64_t order;
@@ -128,6 +134,7 @@ struct kv_client_route {
     struct kv_client_batch *open_batch; /* batch of this turn */
     struct list link;                   /* of client.open_routes */
     size_t waiting_count;               /* batches for this range in client.waiting */
+    usec_t answered_at;                 /* of the last batch that has succeeded */
     usec_t resend_at;      /* not 0: batches wait for the answer of a former leader until then */
     bool has_failed_batch; /* a batch failed: no new one is sent until the others are answered */
     struct kv_sequence sequence; /* for the next batch */
@@ -212,6 +219,15 @@ struct kv_client {
     struct {
         uint64_t bytes, count;
     } pending;
+    struct { /* delay.c */
+        struct kv_client_leader {
+            struct uuid node;
+            usec_t round_trip;      /* without waiting behind others */
+            usec_t shortest, began; /* of the present period */
+            bool is_calm;
+        } * all;
+        size_t count, cap;
+    } leaders;
 };
 
 /* client.c */
@@ -239,7 +255,7 @@ static inline usec_t kv_client_now(const struct kv_client *c)
     return net_loop_now(c->loop->conf.net);
 }
 
-/* The timeout of one attempt over a link. During the grace time, the call is sent again at
+/* The timeout of one attempt over a link. During the grace time, a query is sent again at
  * intervals, as the link may have lost it. */
 static inline usec_t kv_client_attempt_timeout(const struct kv_client *c, usec_t deadline,
                                                usec_t grace)
@@ -264,3 +280,7 @@ static inline void kv_client_wake(struct kv_client *c) /* there is work for the 
 
 void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
                            const struct kv_client_route *r);
+
+/* --- delay.c */
+
+void kv_client_delays_update(struct kv_client *c, const struct kv_client_batch *b);

@@ -22,16 +22,26 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     kv_batch_done(b->client->loop->conf.net, &b->sent, status);
 }
 
+/* A slow leader still has the batch, and would execute a second copy too. So the attempt lasts as long as
+ * any of its calls. The link itself reports a broken or silent connection. */
+static usec_t timeout_of(const struct kv_client *c, const struct kv_client_batch *b)
+{
+    usec_t end = 0;
+    for (uint32_t i = 0; i < b->sent.count; i++)
+        end = usec_max(end, usec_add(b->call[i].deadline, b->call[i].grace));
+    return kv_client_attempt_timeout(c, end, /*grace=*/0);
+}
+
 void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
                            const struct kv_client_route *r)
 {
-    const struct kv_client_call *last = &b->call[b->sent.count - 1];
     struct buf *out = &c->loop->scratch;
     struct kv_wire_propose p = {
         .store = c->store->hash,
         .tag = b->sent.tag,
         .boundary = b->sent.boundary,
         .sequence = b->sent.sequence,
+        .is_saturated = b->sent.is_saturated,
         .data = b->sent.data,
     };
     out->n = 0;
@@ -41,7 +51,7 @@ void kv_client_send_remote(struct kv_client *c, struct kv_client_batch *b,
         .service = CLUSTER_SERVICE_KV,
         .priority = CLUSTER_PRIORITY_CONTROL,
         .shard = r->shard,
-        .timeout = kv_client_attempt_timeout(c, last->deadline, last->grace),
+        .timeout = timeout_of(c, b),
         .payload = buf_str(out),
         .payload_tail = p.data,
     };

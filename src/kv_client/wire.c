@@ -26,6 +26,7 @@ static const struct codec_layout propose_layout[] = {
     CODEC_LAYOUT(struct kv_wire_propose, 6, sequence.id),
     CODEC_LAYOUT(struct kv_wire_propose, 7, sequence.number),
     CODEC_LAYOUT(struct kv_wire_propose, 8, sequence.term),
+    CODEC_LAYOUT(struct kv_wire_propose, 9, is_saturated),
     /* The last field, so that a truncated record is refused, and so that the sender need not copy
      * it. */
     CODEC_LAYOUT(struct kv_wire_propose, PROPOSE_DATA, data),
@@ -141,6 +142,7 @@ static const struct codec_layout reply_layout[] = {
     CODEC_LAYOUT(struct kv_wire_reply, 4, end),
     CODEC_LAYOUT(struct kv_wire_reply, 5, is_last),
     CODEC_LAYOUT(struct kv_wire_reply, 7, answer.refused_bytes),
+    CODEC_LAYOUT(struct kv_wire_reply, 8, answer.lag),
     CODEC_LAYOUT(struct kv_wire_reply, 6, bytes),
 };
 

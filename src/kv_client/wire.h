@@ -14,12 +14,15 @@ enum kv_wire_outcome {
     KV_WIRE_E_BAD = 1,
 };
 
+#define KV_WIRE_LAG_USEC_MAX USEC_SEC
+
 /* A replica's answer to a request: an outcome up to E_STOPPED. */
 struct kv_wire_answer {
     enum outcome status;
     struct uuid leader; /* with E_NO_LEADER; zero: unknown */
     uint64_t term;
     uint32_t refused_bytes; /* as in struct kv_reply */
+    usec_t lag;             /* of a batch: how long its rows wait for the engines */
 };
 
 /* --- requests of CLUSTER_SERVICE_KV */
@@ -43,7 +46,8 @@ struct kv_wire_propose {
     uint32_t boundary;
     uint32_t count;
     struct kv_sequence sequence;
-    struct str data; /* count fields in the format of range_command_add */
+    bool is_saturated; /* as in struct kv_batch */
+    struct str data;   /* count fields in the format of range_command_add */
 };
 /* Appends everything except data, which follows at the end. */
 void kv_client_wire_propose_begin(const struct kv_wire_propose *p, struct buf *out);

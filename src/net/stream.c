@@ -633,8 +633,10 @@ static void report_closed(struct net_stream *s)
 }
 
 /* Delivers input for which no socket event will come: bytes in s->in, and bytes in OpenSSL. */
-static void deliver_buffered_input(struct net_stream *s)
+void net_stream_read_now(struct net_stream *s)
 {
+    must(!s->is_in_read_callback);
+    s->todo &= (uint8_t)~NET_STREAM_TODO_READ;
     if (s->stage != NET_STREAM_OPEN || s->pause_count > 0 ||
         (s->extra && s->extra->is_read_throttled))
         return;
@@ -655,7 +657,7 @@ void net_loop_run_stream_callbacks(struct net_loop *l)
             continue;
         }
         if (todo & NET_STREAM_TODO_READ)
-            deliver_buffered_input(s);
+            net_stream_read_now(s);
         if ((todo & NET_STREAM_TODO_DRAINED) && s->stage == NET_STREAM_OPEN && s->ops &&
             s->ops->drained)
             s->ops->drained(s->arg, s);

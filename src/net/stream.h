@@ -125,6 +125,8 @@ void net_stream_resume(struct net_stream *s);
  * read() is called again. net_stream_read_again causes that. */
 void net_stream_defer_end(struct net_stream *s);
 void net_stream_read_again(struct net_stream *s);
+/* Does so before it returns. Not for a callback of a stream. */
+void net_stream_read_now(struct net_stream *s);
 
 /* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
 void net_stream_set_read_min(struct net_stream *s, size_t n);

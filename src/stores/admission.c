@@ -93,7 +93,7 @@ static size_t generous_size(const struct stores_client *c, size_t bytes)
 static void grant(struct stores_client *c, struct stores_ticket *t)
 {
     list_del(&t->link);
-    t->bytes = generous_size(c, t->bytes);
+    t->bytes = t->is_modest ? t->bytes : generous_size(c, t->bytes);
     lane_of(&c->admission, t->bytes)->bytes += t->bytes;
     budget_force_charge(memory_of(c), t->bytes);
     t->granted(t);

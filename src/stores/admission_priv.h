@@ -12,6 +12,7 @@ struct stores_client;
 struct stores_ticket {
     struct list link; /* of a lane, while it waits */
     size_t bytes;     /* wanted while it waits, then granted; 0: neither */
+    bool is_modest;   /* it wants no more than it asks for */
     /* `bytes` may be more than was requested; 0: the node stops. */
     void (*granted)(struct stores_ticket *t);
 };

@@ -21,6 +21,7 @@
 #define KEEP_USEC USEC_SEC
 
 static_assert(STORES_LARGE_MESSAGE_BYTES == KV_SMALL_REPLY_BYTES, "small fetches never wait");
+static_assert(STORES_FEW_MAX <= KV_SHORT_SCAN_ROWS, "nor do their scans");
 
 struct shared_message {
     struct stores_op op;
@@ -94,6 +95,7 @@ static void fetch_restart(struct stores_fetch *fetch, size_t bytes)
 {
     replies_free(fetch);
     stores_admission_end(fetch->op.client, &fetch->ticket, /*output_bytes=*/0);
+    fetch->ticket.is_modest = false;
     stores_admission_request(fetch->op.client, &fetch->ticket, bytes);
 }
 
@@ -266,23 +268,41 @@ static void on_timer(void *arg, usec_t now)
         fetch_end(fetch, OUTCOME_E_STOPPED);
 }
 
-/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
-struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
-                                  bool is_qos0, uint64_t seq, uint32_t count_max,
-                                  stores_fetched_cb *cb, void *arg)
+static struct stores_fetch *fetch_new(struct stores_client *c, const struct stores_session *s,
+                                      uint64_t seq, uint32_t count_max, stores_fetched_cb *cb,
+                                      void *arg)
 {
     struct stores_fetch init = {.ref = {s->tenant, s->client, s->incarnation, s->attach_seq}};
     struct stores_fetch *fetch = stores_op_init(
         c, STORES_TABLE_INBOX, STR_PACK(&init, &init.ref.tenant, &init.ref.client), on_rows_reply);
     fetch->cb = cb;
     fetch->arg = arg;
-    fetch->is_qos0 = is_qos0;
     fetch->seq = seq;
     fetch->count_max = count_max;
     fetch->op.is_query = true;
     inbox_key(&fetch->op.key, s->tenant, s->client);
     net_timer_init(&fetch->timer, on_timer, fetch);
     fetch->ticket.granted = on_granted;
+    return fetch;
+}
+
+/* NOLINTNEXTLINE(readability-function-size): the callback and its argument are two of the parameters */
+struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
+                                  bool is_qos0, uint64_t seq, uint32_t count_max,
+                                  stores_fetched_cb *cb, void *arg)
+{
+    struct stores_fetch *fetch = fetch_new(c, s, seq, count_max, cb, arg);
+    fetch->is_qos0 = is_qos0;
+    stores_admission_request(c, &fetch->ticket, STORES_LARGE_MESSAGE_BYTES);
+    return fetch;
+}
+
+struct stores_fetch *stores_fetch_few(struct stores_client *c, const struct stores_session *s,
+                                      uint64_t seq, uint32_t count_max, stores_fetched_cb *cb,
+                                      void *arg)
+{
+    struct stores_fetch *fetch = fetch_new(c, s, seq, count_max, cb, arg);
+    fetch->ticket.is_modest = true;
     stores_admission_request(c, &fetch->ticket, STORES_LARGE_MESSAGE_BYTES);
     return fetch;
 }

@@ -146,3 +146,14 @@ void stores_hold_after(struct stores_client *c, usec_t time)
         return;
     kv_client_hold_after(c->kv[STORES_TABLE_INBOX], time);
 }
+
+struct stores_delays stores_delays_get(const struct stores_client *c)
+{
+    struct kv_client_delays d = kv_client_delays_get(c->kv[STORES_TABLE_INBOX]);
+    return (struct stores_delays){d.horizon, d.lag};
+}
+
+void stores_note_saturated(struct stores_client *c)
+{
+    kv_client_note_saturated(c->kv[STORES_TABLE_INBOX]);
+}

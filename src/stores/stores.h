@@ -394,6 +394,13 @@ void stores_cancel(struct stores_client *c, uint64_t cancel_group);
 /* Operations with a cancel group are not sent after this time, until it is set again. */
 void stores_hold_after(struct stores_client *c, usec_t time);
 
+/* As in kv_client/client.h. */
+struct stores_delays {
+    usec_t horizon, lag;
+};
+struct stores_delays stores_delays_get(const struct stores_client *c);
+void stores_note_saturated(struct stores_client *c);
+
 struct stores_commit {
     uint64_t acked_seq, qos0_acked_seq;    /* all messages up to these are acknowledged */
     uint64_t offset;                       /* of the delivery with acked_seq; 0: unknown */
@@ -444,6 +451,11 @@ struct stores_fetch; /* valid until its callback */
 struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_session *s,
                                   bool is_qos0, uint64_t seq, uint32_t count_max,
                                   stores_fetched_cb *cb, void *arg);
+/* The same for a short queue of QoS 1 and 2. It reads few bytes, and passes the backlogs of others. */
+#define STORES_FEW_MAX 128u
+struct stores_fetch *stores_fetch_few(struct stores_client *c, const struct stores_session *s,
+                                      uint64_t seq, uint32_t count_max, stores_fetched_cb *cb,
+                                      void *arg);
 /* The caller no longer needs the messages: a fetch that waits for memory ends with
  * OUTCOME_E_STOPPED. NULL is allowed. */
 void stores_fetch_abandon(struct stores_fetch *fetch);

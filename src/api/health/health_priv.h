@@ -3,6 +3,7 @@
 
 #include "api/core/core_priv.h"
 #include "auth/auth.h"
+#include "broker/top.h"
 #include "stores/disk_budget.h"
 #include "stores/survey.h"
 
@@ -55,13 +56,34 @@ void api_range_alarms_deinit(struct api_range_alarms *a);
 
 /* Writes members of an open object, for the clients of this node and the groups that it leads: `slowest`, a
  * list of the longest queues, and `latest`, the queue with the oldest message. done gets its age. */
-struct broker_top;
 typedef void api_put_rates_fn(struct buf *b, const struct broker_top *t); /* may be NULL */
 void api_put_slowest(struct api *api, size_t count_max, api_put_rates_fn *put_rates, struct buf *b,
                      void (*done)(void *arg, uint64_t age_sec), void *arg);
-/* Adds an alarm if a message waits too long for a connected subscriber of any node. */
+/* Adds an alarm if a message waits too long for a connected subscriber of any node, and one for
+ * saturation. */
 void api_late_alarm_read(struct api *api, struct api_alarms *alarms, void (*done)(void *arg),
                          void *arg);
+
+/* ---- saturation.c ---- */
+
+/* The sum of the answers to API_PEER_TOP. Begin with zeros, and free `client`. */
+struct api_saturation {
+    uint64_t client_count;
+    struct buf client; /* the name of one of them */
+    usec_t waited[BROKER_TOP_CAUSES];
+    struct api_culprits {
+        struct uuid last;
+        unsigned count;
+    } behind, busy; /* nodes, by their disk and by their loops */
+};
+
+bool api_saturation_is_disk_behind(const struct api *api);
+void api_saturation_put_local(struct buf *b, const struct broker_top *t);
+void api_saturation_add(struct api_saturation *s, const struct uuid *node,
+                        const struct codec_json *top);
+/* These two do nothing if nobody is slowed. */
+void api_saturation_put(const struct api_saturation *s, struct buf *b);
+void api_saturation_alarm(const struct api_saturation *s, struct api_alarms *alarms);
 
 /* ---- disk_alarm.c ---- */
 

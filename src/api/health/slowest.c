@@ -118,6 +118,7 @@ void api_put_slowest(struct api *api, size_t count_max, api_put_rates_fn *put_ra
 
 struct late_alarm {
     struct api_alarms *alarms;
+    struct api_saturation saturation;
     struct buf what;
     uint64_t age_sec;
     void (*done)(void *arg);
@@ -129,7 +130,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
     struct late_alarm *a = arg;
     struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
     const struct codec_json *latest = GET(j, "latest");
-    (void)node;
+    api_saturation_add(&a->saturation, node, j);
     if (codec_json_u64(GET(latest, "ageSeconds")) > a->age_sec) {
         a->age_sec = codec_json_u64(GET(latest, "ageSeconds"));
         a->what.n = 0;
@@ -151,6 +152,8 @@ static void nodes_done(void *arg)
         api_alarm_add(a->alarms, "warning", buf_str(&a->what).p,
                       "restart it if it hangs, or add members to its group; bilrostctl top lists "
                       "further ones");
+    api_saturation_alarm(&a->saturation, a->alarms);
+    buf_deinit(&a->saturation.client);
     a->done(a->arg);
     buf_deinit(&a->what);
     mem_free(a);

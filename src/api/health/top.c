@@ -21,6 +21,7 @@ static const struct list_kind {
     [BROKER_TOP_CLIENTS] = {"clients", "clientId", "perSecond"},
     [BROKER_TOP_TOPICS] = {"topics", "topicFilter", "perSecond"},
     [BROKER_TOP_LISTENERS] = {"listeners", "listener", "perSecond"},
+    [BROKER_TOP_SLOWED] = {"slowed", "clientId", "waitingPercent"},
     {"slowest", "clientId", "queued"},
 };
 #define KIND_COUNT countof(kinds)
@@ -52,13 +53,14 @@ static void put_rates(struct buf *b, const struct broker_top *t)
 {
     put_rate(b, "publishedPerSecond", t->published_per_sec);
     put_rate(b, "sentPerSecond", t->sent_per_sec);
+    api_saturation_put_local(b, t);
     for (size_t k = 0; k < BROKER_TOP_KINDS; k++) {
         api_put_array(b, kinds[k].list);
         for (size_t i = 0; i < t->row_count[k]; i++) {
             api_put_object(b, NULL);
             api_put_text(b, "tenantId", t->row[k][i].tenant);
             api_put_text(b, kinds[k].name, t->row[k][i].name.view);
-            put_rate(b, "perSecond", t->row[k][i].per_sec);
+            put_rate(b, kinds[k].value, t->row[k][i].per_sec);
             buf_put_u8(b, '}');
         }
         buf_put_u8(b, ']');
@@ -72,6 +74,7 @@ void api_serve_top(struct api *api, const struct api_peer_request *request,
     struct local_top *l = mem_new(sizeof *l);
     l->job = job;
     buf_put_u8(&l->json, '{');
+    api_put_bool(&l->json, "diskBehind", api_saturation_is_disk_behind(api));
     /* extra rows, because a name can rank high in the sum without ranking high on any node */
     api_put_slowest(api, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX), put_rates, &l->json,
                     local_top_end, l);
@@ -91,6 +94,7 @@ struct top {
     struct api_request *request;
     uint64_t limit;
     uint64_t now_ms; /* since 1970 */
+    struct api_saturation saturation;
     struct buf nodes,
         unanswered; /* elements of JSON arrays: rates by node; nodes that did not answer */
     struct row *row[KIND_COUNT];
@@ -124,6 +128,7 @@ static void on_node_answer(void *arg, const struct uuid *node, const struct api_
         api_put_uuid(&t->unanswered, NULL, node);
         return;
     }
+    api_saturation_add(&t->saturation, node, j);
     api_put_object(&t->nodes, NULL);
     api_put_uuid(&t->nodes, "node", node);
     put_rate(&t->nodes, "publishedPerSecond", codec_json_number(GET(j, "publishedPerSecond")));
@@ -156,9 +161,9 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
             api_put_number(b, "queued", (uint64_t)r->value);
             api_put_number(b, "ageSeconds", r->age_sec);
         } else {
-            put_rate(b, "perSecond", r->value);
+            put_rate(b, kinds[kind].value, r->value);
         }
-        if (kind == SLOWEST || kind == BROKER_TOP_CLIENTS)
+        if (kind == SLOWEST || kind == BROKER_TOP_CLIENTS || kind == BROKER_TOP_SLOWED)
             api_put_uuid(b, "node", &r->node);
         buf_put_u8(b, '}');
     }
@@ -172,6 +177,7 @@ static void top_end(struct top *t)
     api_put_list(&b, "nodes", &t->nodes);
     for (size_t k = 0; k < KIND_COUNT; k++)
         put_rows(t, k, &b);
+    api_saturation_put(&t->saturation, &b);
     api_put_incomplete(&b, &t->unanswered);
     buf_put_u8(&b, '}');
     api_reply_json(t->request, &b);
@@ -182,6 +188,7 @@ static void top_end(struct top *t)
         }
         mem_free(t->row[k]);
     }
+    buf_deinit(&t->saturation.client);
     buf_deinit(&t->nodes);
     buf_deinit(&t->unanswered);
     mem_free(t);

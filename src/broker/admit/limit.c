@@ -231,9 +231,9 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n, uint32_t publishe
     enum broker_pressure p = published > 0 ? broker_limit_pressure_of(c) : BROKER_PRESSURE_NONE;
     if (unlikely(p > BROKER_PRESSURE_NONE)) {
         broker_count(c->loop, t, METRIC_MEMORY_SLOWED, 1);
-        broker_slow_pause(c, /*key=*/0, usec_max(delay, wait[p]));
+        broker_slow_pause(c, usec_max(delay, wait[p]));
     } else if (unlikely(delay > 0)) {
-        broker_slow_pause(c, /*key=*/0, delay);
+        broker_slow_pause(c, delay);
     }
 }
 

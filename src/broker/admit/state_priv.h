@@ -16,10 +16,10 @@ struct broker_admit_conn {
     struct auth_acl *acl;         /* of its login or user; NULL: the rules of the files */
     struct broker_access *access; /* answers of a service; NULL: the access rules decide */
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
-    uint64_t acl_version;         /* of the loop, when the subscriptions were last checked */
     uint64_t bans_version;        /* when the bans were last checked */
     struct broker_conn_account *account; /* NULL: not a user of the cluster */
     const char *refused_why;             /* the limit that refuses this connection; NULL: none */
+    uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
     uint8_t refused_reason;              /* with refused_why: the reason code for CONNACK */
     bool is_counted;                     /* in connection_count of the process and the listener */
 };

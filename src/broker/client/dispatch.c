@@ -4,8 +4,8 @@
  *    It carries the effects out before anything else happens to the connection.
  * 2. is_open implies a stream and an entry in loop->by_conn_id.
  * 3. A connection is freed only when it has no stream and refs is 0.
- * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets or for
- *    subscribers; see packet_must_wait) or is_slowed is set.
+ * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets, for
+ *    subscribers or at a gate; see packet_must_wait) or is_slowed is set.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/dispatch_priv.h"
@@ -27,6 +27,7 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/retained_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
@@ -54,6 +55,7 @@ static void conn_free(struct broker_conn *c)
     net_timer_del(l->net, &c->timer);
     l->conn_count--;
     broker_backpressure_drop(c);
+    broker_admission_drop(c);
     broker_account_leave(c);
     broker_publish_conn_deinit(c);
     session_free(c->session);
@@ -355,8 +357,11 @@ static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
 
 static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
-    return (packet->type == CODEC_MQTT_PUBLISH && broker_backpressure_must_wait(c)) ||
-           broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
+    bool is_publish = packet->type == CODEC_MQTT_PUBLISH;
+    return (is_publish && broker_backpressure_must_wait(c)) ||
+           broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet) ||
+           (is_publish &&
+            broker_admission_must_wait(c, packet->len, c->client.published_total == 0));
 }
 
 static bool may_overtake(const struct codec_mqtt_packet *packet)
@@ -376,8 +381,8 @@ static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *
         conn_run_effects(c, out);
 }
 
-/* Handles the acknowledgements and pings behind a PUBLISH that waits for subscribers. Returns true if
- * more input may be read. */
+/* Handles the acknowledgements and pings behind a PUBLISH that waits for subscribers or at a gate.
+ * Returns true if more input may be read. */
 static bool read_ahead(struct broker_conn *c, struct str input, struct session_out *out)
 {
     int r = 0;
@@ -440,7 +445,8 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     }
     c->client.ahead_bytes =
         used < c->client.ahead_bytes ? c->client.ahead_bytes - (uint32_t)used : 0;
-    c->is_reading_ahead = must_wait && broker_backpressure_must_wait(c) &&
+    c->is_reading_ahead = must_wait &&
+                          (broker_backpressure_must_wait(c) || broker_admission_is_waiting(c)) &&
                           read_ahead(c, str_view(p + used, n - used), out);
     c->loop->client.depth--;
     broker_deliver_flush_counts(c, out);

@@ -39,7 +39,7 @@ struct broker_conn {
     bool is_slowed;         /* in loop->slow: reading is paused */
     bool is_dirty;          /* in loop->dirty */
     bool has_joined_tenant; /* authenticated, and in connection_count of its tenant */
-    bool is_reading_ahead;  /* a PUBLISH waits for subscribers, but reading is not paused */
+    bool is_reading_ahead;  /* a PUBLISH waits, but reading is not paused */
     uint8_t state;          /* enum broker_conn_state */
 
     /* Only the part of that name uses each of these. */

@@ -47,7 +47,7 @@ struct broker_loop {
     struct dist_index *routes; /* the match index, read without a lock */
     struct hlc hlc;            /* hybrid logical clock for the time of messages */
     struct auth_files *auth_files;
-    uint64_t acl_version; /* counts changes of auth_files */
+    uint32_t acl_version; /* counts changes of auth_files */
     struct auth_http_cache http_cache;
     struct buf scratch; /* for one call; its contents do not survive a call of another function */
     struct list conns;  /* all connections of this loop */

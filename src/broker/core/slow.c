@@ -40,7 +40,6 @@ static void try_resume(struct broker_conn *c)
         broker_slow_resume(c);
         return;
     }
-    c->slow->key = 0;
     c->slow->until = usec_add(net_loop_now(c->loop->net), REFUSED_USEC);
     net_timer_set_by(c->loop->net, &c->loop->slow_timer, c->slow->until);
 }
@@ -86,7 +85,7 @@ void broker_slow_drop(struct broker_conn *c)
     c->slow = mem_free(c->slow);
 }
 
-void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
+void broker_slow_pause(struct broker_conn *c, usec_t span)
 {
     struct broker_loop *l = c->loop;
     if (c->is_slowed || !c->is_open || !c->stream)
@@ -94,7 +93,6 @@ void broker_slow_pause(struct broker_conn *c, uint64_t key, usec_t span)
     wait_ensure(c);
     list_push_back(&l->slow, &c->slow->link);
     c->is_slowed = true;
-    c->slow->key = key;
     c->slow->until = usec_add(net_loop_now(l->net), span);
     net_timer_set_by(l->net, &l->slow_timer, c->slow->until);
     net_stream_pause(c->stream);
@@ -107,7 +105,7 @@ void broker_slow_pause_for_refusal(struct broker_conn *c, uint64_t token)
     if (token > c->slow->refused_token)
         c->slow->refused_token = token;
     c->slow->refused_position = POSITION_UNKNOWN;
-    broker_slow_pause(c, 0, REFUSED_USEC);
+    broker_slow_pause(c, REFUSED_USEC);
 }
 
 void broker_slow_resume(struct broker_conn *c)
@@ -118,30 +116,4 @@ void broker_slow_resume(struct broker_conn *c)
     c->is_slowed = false;
     if (c->stream)
         net_stream_resume(c->stream);
-}
-
-struct resume_message {
-    struct net_message message;
-    struct broker *broker;
-    uint64_t key;
-};
-
-static void on_resume_message(struct net_loop *here, struct net_message *message)
-{
-    struct resume_message *m = container_of(message, struct resume_message, message);
-    struct broker_loop *l = &m->broker->loop[net_loop_index(here)];
-    list_each_item (wait, &l->slow, struct broker_slow, link)
-        if (wait->key == m->key)
-            try_resume(wait->conn);
-    mem_free(m);
-}
-
-void broker_slow_resume_key(struct broker_loop *l, uint64_t key, uint64_t loops)
-{
-    for (; loops; loops &= loops - 1) {
-        struct resume_message *m = mem_new(sizeof *m);
-        *m = (struct resume_message){.broker = l->broker, .key = key};
-        net_loop_post(l->net, l->broker->loop[__builtin_ctzll(loops)].net, &m->message,
-                      on_resume_message);
-    }
 }

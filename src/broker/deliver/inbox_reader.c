@@ -310,11 +310,17 @@ static void continue_queue(struct broker_conn *c)
     if (stores_may_read_ahead(c->loop->stores))
         count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
     struct stores_session s = broker_inbox_of(c);
+    bool has_woken_up =
+        reader->fetch_known_seq == 0 && reader->known_seq - reader->next_seq <= STORES_FEW_MAX;
     reader->is_fetching = true;
     reader->fetch_known_seq = reader->known_seq;
     broker_conn_ref(c);
-    reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq, count,
-                                 fetch_done, c);
+    if (has_woken_up)
+        reader->fetch =
+            stores_fetch_few(c->loop->stores, &s, reader->next_seq, count, fetch_done, c);
+    else
+        reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq,
+                                     count, fetch_done, c);
 }
 
 /* Continues with each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the session

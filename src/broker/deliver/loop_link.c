@@ -8,7 +8,7 @@
 #include "broker/deliver/loop_link_priv.h"
 
 #include "base/mem.h"
-#include "broker/core/slow_priv.h"
+#include "broker/core/conn_priv.h"
 #include "net/mailbox.h"
 
 #define COPY_MAX 4096                      /* above this size a reference costs less than a copy */
@@ -17,8 +17,7 @@
 #define INBOX_DIVISOR 4 /* fewer messages may be on their way than a receiver can queue */
 #define PENDING_BYTES_MIN ((size_t)64 << 10)
 #define PENDING_BYTES_MAX                                                                          \
-    ((size_t)1 << 20) /* as much as the publishers of a loop send in one turn */
-#define RESUME_BYTES (PENDING_BYTES_MIN / 2)
+    ((size_t)1 << 20)     /* as much as the publishers of a loop send in one turn */
 #define MAILBOX_MAX 65536 /* effectively no limit, as the bytes are limited */
 
 struct broker_batch {
@@ -163,30 +162,11 @@ static size_t pending_bytes_max(const struct broker_conn *c, const struct codec_
                                    : n;
 }
 
-void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
-                                        const struct codec_msg *m)
+bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to, const struct codec_msg *m)
 {
-    struct broker_loop *l = c->loop;
-    struct broker_loop_link *loop_link = &l->broker->loop[to].deliver.loop_link;
-    size_t max = pending_bytes_max(c, m);
-    if (likely(atomic_load_explicit(&loop_link->pending_bytes[l->index], memory_order_relaxed) <=
-               max))
-        return;
-    atomic_fetch_or(&loop_link->waiting, (uint64_t)1 << l->index);
-    /* otherwise the loop has taken everything before it could see our bit */
-    if (atomic_load(&loop_link->pending_bytes[l->index]) > max)
-        broker_slow_pause(c, broker_slow_key_of_loop(to), BROKER_SLOW_USEC);
-}
-
-/* Lets the publishers of loop `from` continue. */
-static void resume_publishers(struct broker_loop *l, const struct broker_loop *from,
-                              uint64_t pending)
-{
-    uint64_t bit = (uint64_t)1 << from->index;
-    if (pending > RESUME_BYTES || !(atomic_load(&l->deliver.loop_link.waiting) & bit))
-        return;
-    atomic_fetch_and(&l->deliver.loop_link.waiting, ~bit);
-    broker_slow_resume_key(l, broker_slow_key_of_loop(l->index), bit);
+    const struct broker_loop_link *link = &c->loop->broker->loop[to].deliver.loop_link;
+    return atomic_load_explicit(&link->pending_bytes[c->loop->index], memory_order_relaxed) >
+           pending_bytes_max(c, m);
 }
 
 void broker_loop_link_flush(struct broker_loop *l)
@@ -289,9 +269,7 @@ static void on_batch(void *arg, struct net_mailbox_item *item)
         bytes += r->len + (r->msg_ref ? views_len(r->msg_ref) : 0);
         receive_record(l, r);
     }
-    resume_publishers(l, b->from,
-                      atomic_fetch_sub(&l->deliver.loop_link.pending_bytes[b->from->index], bytes) -
-                          bytes);
+    atomic_fetch_sub(&l->deliver.loop_link.pending_bytes[b->from->index], bytes);
     b->bytes.n = 0;
     if (l->deliver.loop_link.spare_count >= SPARE_MAX || b->bytes.cap > BATCH_KEEP_MAX) {
         batch_free(b);

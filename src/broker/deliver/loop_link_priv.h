@@ -46,10 +46,9 @@ bool broker_loop_link_is_full(const struct broker_loop *l);
 /* Tells whether another loop is behind with the messages of l. Any thread. */
 bool broker_loop_link_is_congested(const struct broker_loop *l);
 
-/* c has published m with QoS 1 or 2 to loop `to`. If too much is on its way to that loop, c waits
- * until the loop has taken most of it. */
-void broker_loop_link_slow_if_congested(struct broker_conn *c, unsigned to,
-                                        const struct codec_msg *m);
+/* Tells whether so much is on its way to loop `to` that c should send no more messages like m. */
+bool broker_loop_link_is_behind(const struct broker_conn *c, unsigned to,
+                                const struct codec_msg *m);
 
 /* Hands the batches over at the end of the turn. */
 void broker_loop_link_flush(struct broker_loop *l);

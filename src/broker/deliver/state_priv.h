@@ -21,7 +21,6 @@ struct broker_loop_link {
     unsigned spare_count;
     struct net_mailbox *mailbox;     /* other loops put their batches here */
     _Atomic uint64_t *pending_bytes; /* [loop_count]: bytes on their way from loop i to this one */
-    _Atomic uint64_t waiting; /* loops with publishers that wait for this loop, one bit each */
     bool is_unlimited;
 };
 

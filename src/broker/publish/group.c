@@ -32,6 +32,7 @@
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/loop_link_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/route/lookup_priv.h"
@@ -141,8 +142,8 @@ static void send_to_live_member(struct broker_publishing *p, const struct dist_r
         is_sent = broker_deliver_one(p->loop, &send);
     else {
         is_sent = to < p->loop->broker->loop_count && !broker_loop_link_put(p->loop, to, &send);
-        if (is_sent && p->msg->qos > 0 && p->conn)
-            broker_loop_link_slow_if_congested(p->conn, to, p->msg);
+        if (is_sent)
+            broker_admission_sent_to_loop(p, to);
         /* Without an acknowledgement the client sends the message again. */
         if (!is_sent && p->msg->qos > 0)
             p->result = BROKER_E_UNAVAILABLE;
@@ -294,7 +295,7 @@ static void store_in_queue(struct broker_publishing *p, const struct broker_targ
     struct stores_receiver queue = broker_share_queue(net_loop_arena(p->loop->net), g, p->msg);
     struct stores_origin from = broker_publishing_origin(p);
     stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, &queue, 1,
-                  queue_insert_done, broker_delivery_begin(p));
+                  queue_insert_done, broker_delivery_begin(p, 1));
 }
 
 /* Gives the exchange to its member. All earlier exchanges of the publisher have been given. Returns

@@ -30,6 +30,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/reserved_priv.h"
@@ -42,13 +43,6 @@
 #include "broker/report/trace_priv.h"
 #include "broker/route/lookup_priv.h"
 #include "definition/queue.h"
-
-/* Publishes of one loop that wait for stores or other nodes. Above this limit their publishers are
- * not read, and below the half they are read again. */
-#define UNFINISHED_BYTES_MAX (8u << 20)
-#define UNFINISHED_OVERHEAD 512 /* bytes of a waiting publish besides its topic and payload */
-/* the longest pause of such a publisher, so that a client still gets an answer to PINGREQ */
-#define UNFINISHED_USEC USEC_SEC
 
 /* Raises an event about a publish without a connection. will_client: NULL unless it is a will. */
 static void report_without_conn(struct broker_loop *l, const struct broker_tenant *tenant,
@@ -80,27 +74,6 @@ void broker_publishing_report(const struct broker_publishing *p, enum telemetry_
         report_without_conn(p->loop, p->tenant, p->done ? p->done->from : NULL, id, p->msg->topic);
 }
 
-/* Counts a publish that now waits, and lets its publisher wait while there are too many. */
-static void unfinished_add(struct broker_loop *l, const struct broker_waiting *w,
-                           struct broker_conn *from)
-{
-    l->publish.unfinished_bytes += w->len + UNFINISHED_OVERHEAD;
-    if (likely(l->publish.unfinished_bytes <= UNFINISHED_BYTES_MAX) || !from)
-        return;
-    l->publish.has_unfinished_waiting = true;
-    broker_slow_pause(from, BROKER_SLOW_KEY_UNFINISHED, UNFINISHED_USEC);
-}
-
-static void unfinished_remove(struct broker_loop *l, const struct broker_waiting *w)
-{
-    l->publish.unfinished_bytes -= w->len + UNFINISHED_OVERHEAD;
-    if (likely(!l->publish.has_unfinished_waiting) ||
-        l->publish.unfinished_bytes > UNFINISHED_BYTES_MAX / 2)
-        return;
-    l->publish.has_unfinished_waiting = false;
-    broker_slow_resume_key(l, BROKER_SLOW_KEY_UNFINISHED, (uint64_t)1 << l->index);
-}
-
 struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
 {
     if (p->waiting)
@@ -124,19 +97,26 @@ struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
         broker_conn_packet_begin(w->conn);
     else if (w->publisher)
         broker_conn_ref(w->publisher);
-    unfinished_add(p->loop, w, p->conn);
     return w;
 }
 
-struct broker_waiting *broker_delivery_begin(struct broker_publishing *p)
+static struct broker_waiting *delivery_begin_at(struct broker_publishing *p, enum broker_gate gate,
+                                                size_t receiver_count)
 {
-    broker_waiting_ensure(p)->deliveries_left++;
-    return p->waiting;
+    struct broker_waiting *w = broker_waiting_ensure(p);
+    w->deliveries_left++;
+    broker_admission_charge(p, gate, &w->ticket[gate], receiver_count);
+    return w;
+}
+
+struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t queue_count)
+{
+    return delivery_begin_at(p, BROKER_GATE_STORES, queue_count);
 }
 
 struct broker_waiting *broker_publishing_wait(struct broker_publishing *p)
 {
-    struct broker_waiting *w = broker_delivery_begin(p);
+    struct broker_waiting *w = broker_delivery_begin(p, 0);
     if (!w->msg)
         w->msg = codec_msg_dup(p->msg);
     p->is_continued_later = true;
@@ -187,7 +167,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         w->result = result;
     if (--w->deliveries_left > 0)
         return;
-    unfinished_remove(w->loop, w);
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
+        broker_admission_finish(w->loop, w->tenant, gate, &w->ticket[gate]);
     if (broker_result_is_failure(w->result)) {
         broker_waiting_report(w, EVENT_QOS0_DIST_ERROR + w->qos);
         broker_waiting_report(w, EVENT_DIST_ERROR);
@@ -274,7 +255,7 @@ bool broker_publishing_send_to_node(struct broker_publishing *p, const struct di
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     }
     if (broker_forward_send(p->loop, to, send, &ops, broker_waiting_ensure(p))) {
-        (void)broker_delivery_begin(p);
+        (void)delivery_begin_at(p, BROKER_GATE_LINKS, 1);
         broker_publishing_note_sent(p);
         return true;
     }
@@ -339,8 +320,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
         } else {
             broker_publishing_note_sent(p);
         }
-        if (p->msg->qos > 0 && p->conn)
-            broker_loop_link_slow_if_congested(p->conn, to, p->msg);
+        broker_admission_sent_to_loop(p, to);
         p->receiver_count++;
     }
 }
@@ -551,6 +531,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     }
     publish_begin(c->loop, c->tenant, &msg);
     broker_top_publish(c, msg.topic);
+    broker_admission_publish_begin(c);
     if (!broker_rights_admit_publish(c, &msg)) {
         *out_reason =
             broker_result_code(broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos));

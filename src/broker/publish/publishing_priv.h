@@ -22,6 +22,7 @@ struct broker_waiting {
     struct broker_tenant *tenant;
     uint64_t token;                  /* names the publish in the session of the publisher */
     struct broker_publish_done done; /* for a message without a connection */
+    struct gate_ticket ticket[BROKER_GATE_COUNT];
     usec_t began;
     uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
@@ -79,8 +80,8 @@ static inline uint64_t broker_publishing_conn_id(const struct broker_publishing 
 /* A publish that ends at once allocates nothing. */
 struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p);
 
-/* Begins a delivery. End it with broker_delivery_end. */
-struct broker_waiting *broker_delivery_begin(struct broker_publishing *p);
+/* Begins a delivery to so many queues. End it with broker_delivery_end. */
+struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t queue_count);
 
 /* Begins a delivery that routes the message later, with the state of broker_publishing_resume. */
 struct broker_waiting *broker_publishing_wait(struct broker_publishing *p);

@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "base/list.h"
+#include "broker/tenant.h"
 #include "net/loop.h"
 
 #define BROKER_SHARE_TURN_SLOTS 1024    /* Groups that share a slot choose at random. */
@@ -27,6 +28,9 @@ struct broker_top_state {
     struct net_timer timer;
     struct broker_top_window *window[2]; /* current and previous; NULL: not used yet */
     struct buf text;                     /* scratch space for a topic prefix */
+    struct {
+        usec_t at, total;
+    } busy[2]; /* two earlier readings of net_busy_usec, the older one first */
 };
 
 /* The publishes of a client that wait, in their order: until a packet identifier is stored (publish.c),
@@ -39,9 +43,17 @@ struct broker_publish_queues {
     uint64_t retained_hlc; /* when the client sent its latest retained message */
 };
 
+struct broker_flows {
+    struct gate_flow at[BROKER_GATE_COUNT];
+    struct broker_conn *conn;
+    struct broker_slowed *slowed;    /* NULL: it has never waited */
+    bool is_used[BROKER_GATE_COUNT]; /* by its last publish */
+};
+
 struct broker_publish_conn {
     struct broker_publish_queues *queues;     /* NULL: none of its publishes had to wait yet */
     struct broker_backpressure *backpressure; /* NULL: it never had to ask for room */
+    struct broker_flows *flows;               /* NULL: it has used no gate */
 };
 
 struct broker_publish_loop {
@@ -52,9 +64,14 @@ struct broker_publish_loop {
     struct broker_askers { /* the publishers that have asked in this period and the one before */
         uint64_t period, count, previous_count;
     } askers;
-    uint64_t early_acked_bytes;  /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
-    uint64_t unfinished_bytes;   /* publishes that wait for stores or other nodes (publish.c) */
-    bool has_unfinished_waiting; /* publishers wait until there are fewer */
+    uint64_t early_acked_bytes; /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
+    struct broker_admission {
+        struct gate gate[BROKER_GATE_COUNT];
+        struct list loop_tickets;
+        struct list slowed; /* slowed.c */
+        struct net_defer turns;
+        struct net_timer timer;
+    } admission;
     struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
         struct list waiting;
         uint64_t qos0_count;

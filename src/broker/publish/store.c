@@ -4,6 +4,7 @@
 #include "base/mem.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/core/durability_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/reserved_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
@@ -19,6 +20,7 @@ struct early_ack {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     uint64_t bytes, count;
+    struct gate_ticket ticket;
     uint32_t topic_len, client_len; /* client: the only receiver; empty if there are more */
     bool is_qos0;
     char topic[]; /* for reports; the client follows */
@@ -55,6 +57,7 @@ static void early_insert_done(void *arg, const struct stores_inserted *r)
                                         .cause = BROKER_LOSS_NOT_STORED,
                                         .is_qos0 = e->is_qos0});
     e->loop->publish.early_acked_bytes -= e->bytes;
+    broker_admission_finish(e->loop, e->tenant, BROKER_GATE_STORES, &e->ticket);
     mem_free(e);
 }
 
@@ -83,6 +86,7 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
     memcpy(e->topic, topic.p, topic.n);
     memcpy(e->topic + topic.n, client.p, client.n);
     p->loop->publish.early_acked_bytes += e->bytes;
+    broker_admission_charge(p, BROKER_GATE_STORES, &e->ticket, count);
     broker_count(p->loop, p->tenant, METRIC_MEMORY_ACKED, 1);
     /* Without the conn_id of the publisher, its disconnect does not cancel the insert. */
     struct stores_origin from = broker_publishing_origin(p);
@@ -206,7 +210,7 @@ void broker_publishing_insert(struct broker_publishing *p, const struct stores_r
         insert_early(p, r, count);
     else
         stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, insert_done,
-                      broker_delivery_begin(p));
+                      broker_delivery_begin(p, count));
 }
 
 /* Named queues get a copy without the forged properties. They are the only groups here. */

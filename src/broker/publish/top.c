@@ -17,12 +17,15 @@
 #include "base/mem.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/backlog_priv.h"
+#include "broker/publish/slowed_priv.h"
+#include "net/busy.h"
 
 #define WINDOW_USEC (10 * USEC_SEC)
 #define PERIOD_USEC (100 * USEC_MSEC) /* the sample is adapted to the load this often */
 #define PERIOD_SAMPLES 100u           /* publishes counted in a period, about */
 #define STEP_MAX (1u << 16)
 #define ENTRIES 128u
+#define SAMPLED_KINDS BROKER_TOP_SLOWED
 #define TEXT_MAX 104u
 #define VISITS_MAX 4096u /* subscribers behind that one request looks at on each loop */
 
@@ -37,8 +40,8 @@ struct broker_top_window {
     usec_t began; /* 0: not in use */
     uint64_t published;
     uint64_t sent; /* messages that the loop had sent when the window began */
-    uint32_t used[BROKER_TOP_KINDS];
-    struct entry entry[BROKER_TOP_KINDS][ENTRIES];
+    uint32_t used[SAMPLED_KINDS];
+    struct entry entry[SAMPLED_KINDS][ENTRIES];
 };
 
 /* ---- counting ---- */
@@ -214,7 +217,7 @@ static void rates_add(struct top_request *req, struct broker_loop *l)
         if (!w[i]->began)
             continue;
         req->top.published_per_sec += (double)w[i]->published / span;
-        for (int kind = 0; kind < BROKER_TOP_KINDS; kind++)
+        for (int kind = 0; kind < SAMPLED_KINDS; kind++)
             for (uint32_t e = 0; e < w[i]->used[kind]; e++)
                 row_add(req, (enum broker_top_kind)kind, &w[i]->entry[kind][e], span);
     }
@@ -272,7 +275,7 @@ static void request_end(struct broker_visit *v)
         if (n > 1)
             qsort(req->row[i], n, sizeof *req->row[i], by_rate);
         req->top.row[i] = req->row[i];
-        req->top.row_count[i] = n < req->count_max ? n : req->count_max;
+        req->top.row_count[i] = usec_min(n, usec_max(req->count_max, i == BROKER_TOP_SLOWED));
         if (i == BROKER_TOP_KINDS - 1)
             req->top.slow = req->slow;
         req->row_cap[i] = n; /* from here on the number of names to free */
@@ -290,6 +293,31 @@ static void request_end(struct broker_visit *v)
     mem_free(req);
 }
 
+static void slowed_add(struct broker_top *t, const struct broker_conn *c, double percent)
+{
+    struct top_request *req = container_of(t, struct top_request, top);
+    const enum broker_top_kind kind = BROKER_TOP_SLOWED;
+    size_t n = t->row_count[kind];
+    if (n == VISITS_MAX)
+        return;
+    req->row[kind] = mem_grow(req->row[kind], &req->row_cap[kind], n + 1, sizeof *req->row[kind]);
+    req->row[kind][t->row_count[kind]++] = (struct broker_top_row){
+        c->tenant->name.view, str_dup(session_client_id(c->session)), percent};
+}
+
+/* Since a request that is at least a second old. */
+static unsigned busy_percent(struct broker_loop *l)
+{
+    struct broker_top_state *s = &l->publish.top;
+    usec_t now = broker_loop_now(l), total = net_busy_usec();
+    if (now >= s->busy[1].at + USEC_SEC) {
+        s->busy[0] = s->busy[1];
+        s->busy[1].at = now;
+        s->busy[1].total = total;
+    }
+    return (unsigned)(usec_until(s->busy[0].total, total) * 100 / (now - s->busy[0].at + 1));
+}
+
 static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
     struct top_request *req = container_of(v, struct top_request, visit);
@@ -297,6 +325,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     if (req->count_max > 0)
         rates_add(req, l);
     broker_backlog_visit(l, VISITS_MAX, slow_add, req);
+    broker_slowed_visit(l, &req->top, slowed_add);
+    req->top.busy_percent = (unsigned)usec_max(req->top.busy_percent, busy_percent(l));
     slow_sort_and_trim(req);
     return true;
 }

@@ -8,7 +8,7 @@
  * 1. All rows come from one view, which matches the applied index in the header.
  * 2. If the stream breaks, the view is kept for KEEP_USEC. When raft requests the snapshot again,
  * the sender first asks the receiver which rows it has, and then sends the rest of the same view.
- * 3. All streams of a node together send at most snapshot_bytes_per_sec.
+ * 3. All streams of a node together send at most snapshot_bytes_per_sec, and less while clients wait.
  *
  * The memory contains at most the stream's window. */
 #include "kv/recovery/snapshot_priv.h"
@@ -16,6 +16,7 @@
 #include "kv/replica/wire_priv.h"
 
 #define PACE_USEC (20 * USEC_MSEC) /* the streams together may send this far ahead of the rate */
+#define YIELD_BYTES_PER_SEC (8u << 20)
 /* Lifetime of a broken transfer. Meanwhile the disk keeps deleted rows, and the log is not
  * compacted. */
 #define KEEP_USEC (60 * USEC_SEC)
@@ -210,6 +211,14 @@ usec_t kv_snapshot_sender_pace(_Atomic usec_t *free_at, usec_t now, size_t n, si
     return from > now + PACE_USEC ? from - PACE_USEC : now;
 }
 
+/* A copy must still end under a lasting overload, as the range may lack a voter until then. */
+static size_t bytes_per_sec_of(const struct kv_loop *l)
+{
+    size_t max = l->kv->conf.limits.snapshot_bytes_per_sec;
+    usec_t at = l->kv->saturated_at;
+    return at != 0 && kv_loop_now(l) < at + USEC_SEC ? usec_min(max, YIELD_BYTES_PER_SEC) : max;
+}
+
 /* True if n bytes may be sent now. Otherwise the timer fires when they may be sent. */
 static bool reserve_bandwidth(struct kv_snapshot_sender *s, size_t n)
 {
@@ -217,9 +226,8 @@ static bool reserve_bandwidth(struct kv_snapshot_sender *s, size_t n)
     usec_t now = kv_loop_now(l);
     if (s->reserved_bytes >= n)
         return true;
-    usec_t at =
-        kv_snapshot_sender_pace(&l->kv->recovery.snapshot_busy_until, now, n - s->reserved_bytes,
-                                l->kv->conf.limits.snapshot_bytes_per_sec);
+    usec_t at = kv_snapshot_sender_pace(&l->kv->recovery.snapshot_busy_until, now,
+                                        n - s->reserved_bytes, bytes_per_sec_of(l));
     s->reserved_bytes = n;
     if (at > now)
         net_timer_set(l->net, &s->timer, at);

@@ -54,3 +54,8 @@ void kv_disk_log_budget_set(struct kv *kv, uint64_t bytes)
 {
     kv->log_budget_bytes = bytes;
 }
+
+usec_t kv_disk_lagged_at(const struct kv *kv)
+{
+    return kv->lagged_at;
+}

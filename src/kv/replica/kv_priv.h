@@ -65,7 +65,9 @@ struct kv {
     _Atomic bool is_stopping;
     _Atomic uint64_t group_last; /* largest group number so far */
     _Atomic uint64_t reserve_bytes, log_budget_bytes;
-    struct kv_drain *drain; /* the running drain; owned by loop 0 */
+    _Atomic usec_t saturated_at; /* of the last batch with is_saturated; 0: none */
+    _Atomic usec_t lagged_at;    /* when an engine last had a lag; 0: never */
+    struct kv_drain *drain;      /* the running drain; owned by loop 0 */
     struct kv_recovery_node recovery;
     struct kv_balance_node balance;
 };

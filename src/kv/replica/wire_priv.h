@@ -44,6 +44,7 @@ enum kv_wire_frame {
     /* Body: the sender's replica id and applied index, varints (lease.c). */
     KV_WIRE_FRAME_APPLIED = 8,
     KV_WIRE_FRAME_REFILL = 9, /* the sender needs new rows; body: its replica id, varint */
+    KV_WIRE_FRAME_LAG = 10,   /* body: microseconds, varint (lag.c) */
 };
 
 size_t kv_wire_frame_open(struct buf *out, enum kv_wire_frame kind, uint64_t tag);

@@ -77,16 +77,18 @@ void kv_propose_batch(struct kv_replica *r, struct kv_batch *b)
         refusal = OUTCOME_E_VERSION;
     else if (r->range.frozen != 0) /* a merge is no overload, so callers wait longer for its end */
         refusal = range_serial_is_restore(r->range.frozen) ? OUTCOME_E_FULL : OUTCOME_E_VERSION;
-    else if (r->requests.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
-             disk > KV_DISK_BUSY)
+    else if (disk > KV_DISK_BUSY)
         refusal = OUTCOME_E_FULL;
-    else if (disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
+    else if (r->requests.queued_bytes > r->loop->kv->conf.limits.pending_bytes_max ||
+             disk == KV_DISK_BUSY || !kv_sequence_accept(r, &b->sequence))
         refusal = OUTCOME_E_LOST; /* the caller retries for longer, so a slow disk only slows it */
     if (refusal != OUTCOME_OK) {
         b->answer = refusal_of(r, refusal);
         kv_batch_done(r->loop->net, b, refusal);
         return;
     }
+    if (b->is_saturated)
+        r->loop->kv->saturated_at = kv_loop_now(r->loop);
     struct kv_entry *e = entry_with_room(r, b->data.n);
     buf_put_str(&e->payload, b->data);
     b->first = e->count;
@@ -116,8 +118,11 @@ void kv_propose_command_first(struct kv_replica *r)
 void kv_entry_answer(struct kv_replica *r, struct kv_entry *e, enum outcome status)
 {
     must(status != OUTCOME_OK || kv_lease_blocked_until(r, e) == 0); /* invariant 14 */
-    for (struct list *x; (x = list_pop_front(&e->batches));)
-        kv_batch_done(r->loop->net, container_of(x, struct kv_batch, link), status);
+    usec_t lag = status == OUTCOME_OK ? kv_lag_of(r) : 0;
+    list_pop_each (b, &e->batches, struct kv_batch, link) {
+        b->answer.lag = lag;
+        kv_batch_done(r->loop->net, b, status);
+    }
     if (r->requests.tick == e) {
         r->requests.tick = NULL;
         if (!r->life.is_closed)
@@ -158,7 +163,7 @@ static enum outcome outcome_of_raft(int outcome)
     case RAFT_E_TOO_BIG:
         return OUTCOME_E_INVALID;
     default:
-        return OUTCOME_E_FULL; /* not executed; the caller can try again */
+        return OUTCOME_E_LOST; /* as during a handover: the caller tries again, with its grace */
     }
 }
 

@@ -4,13 +4,15 @@
  * 1. A linear read is served at an index that was committed after the read was requested. Its rows
  * come from a view that contains this index. A follower or learner gets the index from the leader.
  * 2. The loop thread never reads rows.
- * 3. A home runs one scan at a time. A scan holds a row of each level of the engine, however large.
+ * 3. A home runs one long and one short scan at a time.
+ * A scan holds a row of each level of the engine, however large.
  * 4. The view of a scan of consecutive rows has exactly the state that the query has seen. So a missing row
  * means damage. */
 #include "kv/requests/requests_priv.h"
 
 /* A follower that needs longer for a read is behind or cut off, and leaves the read to the leader. */
 #define FOLLOWER_WAIT_USEC (250 * USEC_MSEC)
+#define LONG_SCANS_PER_JOB 8 /* then the worker thread is free for others */
 
 /* The rows that a scan with is_consecutive must find. */
 struct expected_rows {
@@ -242,7 +244,8 @@ void kv_read_init(struct kv_replica *r)
 void kv_read_init_home(struct kv_home *h)
 {
     list_init(&h->requests.reads);
-    list_init(&h->requests.jobs);
+    list_init(&h->requests.long_jobs);
+    list_init(&h->requests.short_jobs);
     list_init(&h->scans_link);
 }
 
@@ -259,10 +262,10 @@ void kv_read_deinit(struct kv_replica *r)
 /* --- rows */
 
 struct scan_job {
-    struct kv_state_job view;
+    struct kv_state_job view, barrier;
     struct net_worker_job job;
     struct kv_home *home;
-    struct list link; /* of home.requests.jobs */
+    struct list *lane, link; /* in home.requests */
     struct list reads;
 };
 
@@ -300,7 +303,8 @@ static bool scan_row(void *arg, struct str key, struct str value)
     buf_put_sized(reply, value);
     p->row_max -= p->row_max > 0;
     p->byte_max = n < p->byte_max ? p->byte_max - (uint32_t)n : 0;
-    return true;
+    /* The step behind the last row could pass a million deleted ones of a neighbour. */
+    return p->expected.count == 0 || p->expected.at < p->expected.count;
 }
 
 /* Scans one span after the other until a limit is reached. */
@@ -373,10 +377,10 @@ static void scan_end(struct scan_job *j)
 static void scan_done(struct net_worker_job *job);
 
 /* Scans the first view on a worker thread, or fails its queries if the worker's queue is full. */
-static void run_first_job(struct kv_home *h)
+static void run_first_job(struct kv_home *h, struct list *lane)
 {
-    while (!list_empty(&h->requests.jobs)) {
-        struct scan_job *j = container_of(h->requests.jobs.next, struct scan_job, link);
+    while (!list_empty(lane)) {
+        struct scan_job *j = container_of(lane->next, struct scan_job, link);
         if (net_worker_push(h->store->kv->conf.worker, h->loop->net, &j->job, scan_work,
                             scan_done) == 0)
             return;
@@ -385,29 +389,55 @@ static void run_first_job(struct kv_home *h)
     }
 }
 
-static void scan_done(struct net_worker_job *job)
-{
-    struct scan_job *j = container_of(job, struct scan_job, job);
-    struct kv_home *h = j->home;
-    scan_end(j);
-    run_first_job(h);
-}
-
-static void on_scan_view(struct kv_state_job *view)
-{
-    struct scan_job *j = container_of(view, struct scan_job, view);
-    bool is_first = list_empty(&j->home->requests.jobs);
-    list_push_back(&j->home->requests.jobs, &j->link);
-    if (is_first)
-        run_first_job(j->home);
-}
-
 static void on_scan_dropped(struct kv_state_job *view)
 {
     struct scan_job *j = container_of(view, struct scan_job, view);
     for (struct list *x; (x = list_pop_front(&j->reads));) /* their clients answer them */
         (void)pending_free(container_of(x, struct pending_read, link));
     mem_free(j);
+}
+
+static void on_barrier(struct kv_state_job *barrier)
+{
+    struct scan_job *j = container_of(barrier, struct scan_job, barrier);
+    engine_view_free(j->home->store->state, barrier->view);
+    run_first_job(j->home, j->lane);
+}
+
+static void on_barrier_dropped(struct kv_state_job *barrier)
+{
+    struct scan_job *j = container_of(barrier, struct scan_job, barrier);
+    struct list *lane = j->lane;
+    list_pop_each (waiting, lane, struct scan_job, link) {
+        engine_view_free(waiting->home->store->state, waiting->view.view);
+        on_scan_dropped(&waiting->view);
+    }
+}
+
+static void scan_done(struct net_worker_job *job)
+{
+    struct scan_job *j = container_of(job, struct scan_job, job);
+    struct kv_home *h = j->home;
+    struct list *lane = j->lane;
+    scan_end(j);
+    if (lane == &h->requests.short_jobs || list_empty(lane)) {
+        run_first_job(h, lane);
+        return;
+    }
+    /* A backlog is read faster than its rows are deleted, and each view waits for the deletions. */
+    j = container_of(lane->next, struct scan_job, link);
+    j->barrier =
+        (struct kv_state_job){.loop = h->loop, .done = on_barrier, .drop = on_barrier_dropped};
+    kv_state_view(h->store, &j->barrier);
+}
+
+static void on_scan_view(struct kv_state_job *view)
+{
+    struct scan_job *j = container_of(view, struct scan_job, view);
+    bool is_first = list_empty(j->lane);
+    list_push_back(j->lane, &j->link);
+    if (is_first)
+        run_first_job(j->home, j->lane);
 }
 
 /* A command after the query in the same turn, such as an acknowledgement, may have deleted rows that the
@@ -428,17 +458,41 @@ static void repeat_outdated_queries(struct kv_home *h)
     list_del(&h->scans_link); /* queue_scan has asked for another view */
 }
 
-/* At the end of the turn: requests one view of the rows for all queries that need a scan. */
-void kv_read_start_scans(struct kv_home *h)
+static bool is_short(const struct pending_read *p)
 {
-    repeat_outdated_queries(h);
+    uint64_t rows = 0;
+    for (size_t i = 0; i < p->expected.count; i++)
+        rows += p->expected.span[i].to - p->expected.span[i].from;
+    return rows <= KV_SHORT_SCAN_ROWS && p->request->size.bytes <= KV_SMALL_REPLY_BYTES;
+}
+
+static struct scan_job *scan_job_new(struct kv_home *h, struct list *lane)
+{
     struct scan_job *j = mem_new(sizeof *j);
     list_init(&j->reads);
-    for (struct list *x; (x = list_pop_front(&h->requests.reads));)
-        list_push_back(&j->reads, x);
     j->home = h;
+    j->lane = lane;
     j->view.loop = h->loop;
     j->view.done = on_scan_view;
     j->view.drop = on_scan_dropped;
     kv_state_view(h->store, &j->view);
+    return j;
+}
+
+/* At the end of the turn: requests views of the rows for all queries that need a scan. */
+void kv_read_start_scans(struct kv_home *h)
+{
+    struct scan_job *of_short = NULL, *of_long = NULL;
+    size_t long_count = 0;
+    repeat_outdated_queries(h);
+    list_pop_each (p, &h->requests.reads, struct pending_read, link) {
+        if (is_short(p)) {
+            of_short = of_short ? of_short : scan_job_new(h, &h->requests.short_jobs);
+            list_push_back(&of_short->reads, &p->link);
+            continue;
+        }
+        if (long_count++ % LONG_SCANS_PER_JOB == 0)
+            of_long = scan_job_new(h, &h->requests.long_jobs);
+        list_push_back(&of_long->reads, &p->link);
+    }
 }

@@ -61,3 +61,8 @@ bool kv_lease_defer_answer(struct kv_replica *r, struct kv_entry *e);
 void kv_lease_grant(struct kv_replica *r, uint64_t reader); /* the reader's READ has arrived */
 void kv_lease_report_applied(struct kv_replica *r);
 void kv_lease_reader_applied(struct kv_replica *r, uint64_t reader, uint64_t applied);
+
+/* lag.c */
+void kv_lag_report(struct kv_replica *r, const struct uuid *leader);
+void kv_lag_on_report(struct kv_replica *r, const struct uuid *from, usec_t lag);
+usec_t kv_lag_of(const struct kv_replica *r); /* at the leader */

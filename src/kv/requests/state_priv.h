@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/map.h"
+#include "base/uuid.h"
 #include "net/loop.h"
 
 /* Order of the clients' batches (sequence.c): valid for one term and boundary version. */
@@ -20,6 +21,11 @@ struct kv_lease {
     uint64_t reported, reported_term; /* follower: applied index that this term's leader knows */
 };
 
+struct kv_lag { /* of the slowest follower */
+    struct uuid node;
+    usec_t usec, until;
+};
+
 struct kv_requests_replica {
     struct list queued; /* entries that are not proposed yet */
     size_t queued_bytes;
@@ -29,6 +35,7 @@ struct kv_requests_replica {
     struct kv_entry *tick;    /* the machine's own commands */
     struct kv_senders senders;
     struct kv_lease lease;
+    struct kv_lag lag;
     struct {                    /* read.c: linear reads */
         struct list new;        /* of this turn */
         struct list waiting;    /* for raft, or until the index is applied */
@@ -37,6 +44,6 @@ struct kv_requests_replica {
 };
 
 struct kv_requests_home {
-    struct list reads; /* queries that need rows (read.c) */
-    struct list jobs;  /* those with a view; the first one runs */
+    struct list reads;                 /* queries that need rows (read.c) */
+    struct list long_jobs, short_jobs; /* those with a view; the first of each list runs */
 };

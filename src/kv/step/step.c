@@ -10,8 +10,8 @@
 #include "kv/step/step_priv.h"
 
 /* Duration of the urgent election after a split; then normal elections suffice. */
-#define URGENT_USEC USEC_SEC
-/* Retry interval. It is short, because a new range without a leader accepts no writes. */
+#define URGENT_USEC (10 * USEC_SEC)
+/* First retry interval. It is short, because a new range without a leader accepts no writes. */
 #define URGENT_RETRY_USEC (5 * USEC_MSEC)
 
 static void replica_send(struct kv_replica *r, const struct raft_out *out)
@@ -81,7 +81,8 @@ static void arm_raft_timer(struct kv_replica *r)
 {
     usec_t at = raft_deadline(&r->raft);
     if (is_urgent_campaign(r))
-        at = usec_min(at, usec_add(kv_loop_now(r->loop), URGENT_RETRY_USEC));
+        at = usec_min(at, kv_loop_now(r->loop) + URGENT_RETRY_USEC +
+                              (kv_loop_now(r->loop) - r->life.split_at) / 16);
     net_timer_set(r->loop->net, &r->timer, at);
 }
 

@@ -528,7 +528,10 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     (void)out_id;
     *call = (struct sim_call){.from = l, .cb = cb, .arg = arg, .id = ++id, .packets_count = 1};
     list_push_back(&l->calls, &call->link);
-    call->timeout = world_at(l->world, world_now(l->world) + c->timeout, call_timeout, call, NULL);
+    /* A real link breaks when it has lost a packet for some seconds. Proposals rely on that. */
+    bool is_proposal = c->service == CLUSTER_SERVICE_KV && c->payload_tail.n > 0;
+    usec_t timeout = is_proposal ? usec_min(c->timeout, 5 * USEC_SEC) : c->timeout;
+    call->timeout = world_at(l->world, world_now(l->world) + timeout, call_timeout, call, NULL);
     bool is_broken = world_is_broken(l->world, l->node, world_node_of(l->world, &c->peer));
     send_packet(l, c, call->id, c->may_relay && is_broken);
     if (c->hedge_after == 0)

@@ -290,6 +290,12 @@ void net_stream_read_again(struct net_stream *s)
     stream_process_soon(s);
 }
 
+void net_stream_read_now(struct net_stream *s)
+{
+    if (!s->is_ended && !s->is_closing && !s->is_peer_gone)
+        stream_process(s);
+}
+
 void net_stream_defer_end(struct net_stream *s)
 {
     (void)s; /* the end comes at once, as after a reset */

@@ -8,6 +8,7 @@
 
 #include "codec/mqtt.h"
 #include "sim/kvsim/stream.h"
+#include "sim/nodesim/vitals.h"
 
 #define DEVICE_KEEP_ALIVE_SEC 4
 #define DEVICE_PING_USEC USEC_SEC
@@ -444,7 +445,9 @@ static bool conn_on_packet(struct device_conn *l, struct codec_mqtt_packet *p)
         l->pinged = 0;
         return true;
     default: /* DISCONNECT too: the broker closes */
-        if (!conn_may_have_missed(l) || !is_missed_report(p))
+        /* Two failures of its network in half a minute can make a node sick. */
+        if (!conn_may_have_missed(l) ||
+            !(is_missed_report(p) || is_sick(&l->device->world->node[l->node])))
             conn_fail_if_healthy(l, "a node closed the newest connection of a client");
         return false;
     }

@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/core/slow_priv.h"
 
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "session/session_priv.h"
 #include "unit/broker/clients.h"
@@ -182,30 +183,24 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     struct broker_loop *to = clients_conn[sub]->loop, *from = clients_conn[other_loop_pub]->loop;
     uint64_t backlog_bytes = (uint64_t)2 << 20;
     atomic_fetch_add(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
-    for (unsigned i = 1; i <= 100 && !clients_conn[other_loop_pub]->is_slowed; i++)
-        publish_one(other_loop_pub, i);
-    clients_conn[other_loop_pub]->slow->until = USEC_NEVER;
-    ck_assert_uint_eq(clients_conn[other_loop_pub]->slow->key, broker_slow_key_of_loop(to->index));
+    struct broker_conn *c = clients_conn[other_loop_pub];
+    uint8_t burst[2][3 + 70 * 128] = {{0x32, 0x80, 70, 0, 1, 'f', 0, 1},
+                                      {0x32, 0x80, 70, 0, 1, 'f', 0, 2}};
+    clients_send(other_loop_pub, burst, sizeof burst);
+    FIXTURE_UNTIL(c->client.published_total == countof(burst));
+    ck_assert_uint_gt(metric_sum(METRIC_READ_PAUSED), 0);
+    ck_assert_ptr_nonnull(c->publish.flows->slowed);
     atomic_fetch_sub(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
-    unsigned other = clients_new_on_loop(clients_conn[other_loop_pub], true, 0);
-    publish_one(other, 1);
-    FIXTURE_UNTIL(!clients_conn[other_loop_pub]->is_slowed);
-    ck_assert_uint_eq(to->deliver.loop_link.waiting, 0);
+    FIXTURE_UNTIL(!broker_admission_is_waiting(c));
+    ck_assert(!from->publish.admission.gate[BROKER_GATE_LINKS].is_blocked);
 }
 END_TEST
 
 START_TEST(pause_has_a_timeout)
 {
     unsigned id = clients_new(0);
-    broker_slow_pause(clients_conn[id], 0, 1);
+    broker_slow_pause(clients_conn[id], 1);
     ck_assert(clients_conn[id]->is_slowed);
-    FIXTURE_UNTIL(!clients_conn[id]->is_slowed);
-    broker_slow_pause(clients_conn[id], 77, BROKER_SLOW_USEC);
-    broker_slow_resume_key(clients_conn[id]->loop, 78, 3);
-    for (unsigned i = 0; i < 4; i++)
-        fixture_turn();
-    ck_assert(clients_conn[id]->is_slowed);
-    broker_slow_resume_key(clients_conn[id]->loop, 77, 3);
     FIXTURE_UNTIL(!clients_conn[id]->is_slowed);
 }
 END_TEST

@@ -123,6 +123,25 @@ START_TEST(expendable_command_runs_at_most_once_and_in_order)
 }
 END_TEST
 
+/* A planned handover under load: the news of the next leader overtakes the answer. */
+START_TEST(command_is_not_repeated_while_the_former_leader_may_answer)
+{
+    struct replicas s;
+    struct answers log = {0};
+    replicas_init(&s);
+    (void)replicas_report_leader(&s, &node_a, 1, true);
+    propose(&s, "1", &log);
+    net_loop_turn(s.net, 0);
+    (void)replicas_report_leader(&s, &node_b, 2, false);
+    (void)replicas_report_leader(&s, &node_a, 3, true);
+    propose(&s, "2", &log);
+    answer_all(&s);
+    ck_assert_str_eq(log.text, "12");
+    ck_assert_uint_eq(s.client->loop->count.retry_count, 0);
+    replicas_deinit(&s);
+}
+END_TEST
+
 struct prompt {
     struct replicas *replicas;
     struct answers *log;
@@ -246,6 +265,7 @@ Suite *suite_order(void)
     TCase *t = tcase_create("one range");
     tcase_add_test(t, commands_of_one_turn_share_a_batch);
     tcase_add_loop_test(t, expendable_command_runs_at_most_once_and_in_order, 0, 3);
+    tcase_add_test(t, command_is_not_repeated_while_the_former_leader_may_answer);
     tcase_add_test(t, refused_batch_is_retried_first);
     tcase_add_test(t, new_leader_gets_the_oldest_batch_first);
     tcase_add_test(t, prompt_command_is_not_repeated_after_a_stop);

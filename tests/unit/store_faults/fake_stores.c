@@ -676,3 +676,21 @@ bool stores_has_just_switched(const struct stores_client *c)
     (void)c;
     return false;
 }
+
+struct stores_fetch *stores_fetch_few(struct stores_client *c, const struct stores_session *s,
+                                      uint64_t seq, uint32_t count_max, stores_fetched_cb *cb,
+                                      void *arg)
+{
+    return stores_fetch(c, s, /*is_qos0=*/false, seq, count_max, cb, arg);
+}
+
+struct stores_delays stores_delays_get(const struct stores_client *c)
+{
+    (void)c;
+    return (struct stores_delays){.horizon = USEC_SEC};
+}
+
+void stores_note_saturated(struct stores_client *c)
+{
+    (void)c;
+}

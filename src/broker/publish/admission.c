@@ -1,0 +1,202 @@
+/* Lets publishers wait at the gates of their loop.
+ *
+ * A PUBLISH waits before it is matched, so its receivers are not known yet. A connection therefore
+ * waits at the gates that its last messages have used: a busy disk does not slow messages for clean sessions.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/publish/admission_priv.h"
+
+#include "base/mem.h"
+#include "broker/deliver/loop_link_priv.h"
+#include "broker/publish/publishing_priv.h"
+#include "broker/publish/slowed_priv.h"
+
+/* The work for a message and for each of its queues, as bytes of payload that take as long. */
+#define MESSAGE_COST 384u
+#define RECEIVER_COST 128u
+#define STORES_WINDOW_MIN (64u << 10)
+#define LINKS_WINDOW_MIN (1u << 20)
+#define LINKS_HORIZON_USEC (150 * USEC_MSEC) /* more than a round trip between distant sites */
+
+/* A message to a loop that is behind. */
+struct loop_ticket {
+    struct list link;
+    struct broker_tenant *tenant;
+    struct gate_ticket ticket;
+};
+
+static struct gate_group *group_of(const struct broker_loop *l, const struct broker_tenant *t,
+                                   enum broker_gate gate)
+{
+    return &t->loop[l->index].group[gate];
+}
+
+static struct gate_flow *flow_ensure(struct broker_conn *c, enum broker_gate gate)
+{
+    if (!c->publish.flows) {
+        c->publish.flows = mem_new(sizeof *c->publish.flows);
+        c->publish.flows->conn = c;
+    }
+    return &c->publish.flows->at[gate];
+}
+
+/* ---- waiting ---- */
+
+bool broker_admission_is_waiting(const struct broker_conn *c)
+{
+    const struct broker_flows *f = c->publish.flows;
+    return f && (gate_flow_is_waiting(&f->at[BROKER_GATE_STORES]) ||
+                 gate_flow_is_waiting(&f->at[BROKER_GATE_LINKS]));
+}
+
+static bool must_ask(const struct broker_conn *c, enum broker_gate gate, bool is_first)
+{
+    const struct broker_flows *f = c->publish.flows;
+    const struct gate *g = &c->loop->publish.admission.gate[gate];
+    if (gate_is_idle(g))
+        return false;
+    if (is_first || (f && f->is_used[gate]))
+        return true;
+    if (f && f->at[gate].paid_at > broker_loop_now(c->loop))
+        return true; /* only some of its topics are stored */
+    /* A thousand cameras send a status to a clean session, and then each a picture to a stored one. */
+    return g->unfinished > 4 * (uint64_t)GATE_UNFINISHED_MAX;
+}
+
+bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_first)
+{
+    struct broker_loop *l = c->loop;
+    struct broker_admission *a = &l->publish.admission;
+    if (broker_admission_is_waiting(c))
+        return true;
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT && c->is_open; gate++) {
+        if (!must_ask(c, gate, is_first) ||
+            gate_ask(&a->gate[gate], group_of(l, c->tenant, gate), flow_ensure(c, gate),
+                     bytes + MESSAGE_COST, broker_loop_now(l)))
+            continue;
+        broker_slowed_wait_begin(c->publish.flows, gate);
+        broker_count(l, c->tenant, METRIC_READ_PAUSED, 1);
+        net_loop_defer(l->net, &a->turns);
+        return true;
+    }
+    return false;
+}
+
+static void give_turn(struct broker_flows *f)
+{
+    struct broker_conn *c = f->conn;
+    broker_slowed_wait_end(f);
+    if (!c->is_open)
+        return;
+    broker_conn_resume_reading(c);
+    net_stream_read_now(c->stream);
+}
+
+static void give_turns(void *arg)
+{
+    struct broker_loop *l = arg;
+    struct broker_admission *a = &l->publish.admission;
+    if (l->broker->is_stopping)
+        return;
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++) {
+        for (struct gate_flow *f; (f = gate_next_turn(&a->gate[gate], broker_loop_now(l)));)
+            give_turn(container_of(f - gate, struct broker_flows, at));
+        if (gate_has_waiting(&a->gate[gate]))
+            net_timer_set_by(l->net, &a->timer, gate_deadline(&a->gate[gate]));
+    }
+    if (gate_has_waiting(&a->gate[BROKER_GATE_STORES]))
+        stores_note_saturated(l->stores);
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    (void)now;
+    give_turns(arg);
+}
+
+void broker_admission_drop(struct broker_conn *c)
+{
+    if (!c->publish.flows)
+        return;
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
+        gate_leave(&c->loop->publish.admission.gate[gate], group_of(c->loop, c->tenant, gate),
+                   &c->publish.flows->at[gate]);
+    broker_slowed_drop(c->publish.flows);
+    c->publish.flows = mem_free(c->publish.flows);
+}
+
+/* ---- work ---- */
+
+void broker_admission_charge(const struct broker_publishing *p, enum broker_gate gate,
+                             struct gate_ticket *t, size_t receiver_count)
+{
+    struct broker_loop *l = p->loop;
+    uint64_t cost = receiver_count * RECEIVER_COST;
+    if (t->cost == 0)
+        cost += MESSAGE_COST + p->msg->topic.n + p->msg->props.n + p->msg->payload.n;
+    gate_charge(&l->publish.admission.gate[gate], group_of(l, p->tenant, gate),
+                p->conn ? flow_ensure(p->conn, gate) : NULL, t, cost, broker_loop_now(l));
+    if (p->conn)
+        p->conn->publish.flows->is_used[gate] = true;
+}
+
+void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant,
+                             enum broker_gate gate, struct gate_ticket *t)
+{
+    struct gate *g = &l->publish.admission.gate[gate];
+    if (t->cost == 0 || l->broker->is_stopping)
+        return;
+    if (gate == BROKER_GATE_STORES) {
+        struct stores_delays d = stores_delays_get(l->stores);
+        g->lag = d.lag;
+        g->horizon = d.horizon;
+    }
+    gate_finish(g, group_of(l, tenant, gate), t, broker_loop_now(l));
+    if (gate_has_waiting(g))
+        net_loop_defer(l->net, &l->publish.admission.turns);
+}
+
+static void loops_caught_up(struct broker_loop *l, void *arg)
+{
+    struct broker_admission *a = &l->publish.admission;
+    (void)arg;
+    a->gate[BROKER_GATE_LINKS].is_blocked = false;
+    list_pop_each (t, &a->loop_tickets, struct loop_ticket, link) {
+        broker_admission_finish(l, t->tenant, BROKER_GATE_LINKS, &t->ticket);
+        mem_free(t);
+    }
+}
+
+void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to)
+{
+    if (p->msg->qos == 0 || !p->conn || likely(!broker_loop_link_is_behind(p->conn, to, p->msg)))
+        return;
+    struct broker_admission *a = &p->loop->publish.admission;
+    struct loop_ticket *t = mem_new(sizeof *t);
+    t->tenant = p->tenant;
+    broker_admission_charge(p, BROKER_GATE_LINKS, &t->ticket, 0);
+    list_push_back(&a->loop_tickets, &t->link);
+    if (a->gate[BROKER_GATE_LINKS].is_blocked)
+        return;
+    a->gate[BROKER_GATE_LINKS].is_blocked = true;
+    broker_loop_link_await(p->loop, loops_caught_up, NULL);
+}
+
+void broker_admission_init(struct broker_loop *l)
+{
+    struct broker_admission *a = &l->publish.admission;
+    a->gate[BROKER_GATE_STORES] = (struct gate){.window_min = STORES_WINDOW_MIN};
+    a->gate[BROKER_GATE_LINKS] =
+        (struct gate){.window_min = LINKS_WINDOW_MIN, .horizon = LINKS_HORIZON_USEC};
+    list_init(&a->loop_tickets);
+    list_init(&a->slowed);
+    net_defer_init(&a->turns, give_turns, l);
+    net_timer_init(&a->timer, on_timer, l);
+}
+
+void broker_admission_deinit(struct broker_loop *l)
+{
+    loops_caught_up(l, NULL);
+    net_defer_del(&l->publish.admission.turns);
+    net_timer_del(l->net, &l->publish.admission.timer);
+}

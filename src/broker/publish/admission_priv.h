@@ -1,0 +1,39 @@
+/* Lets publishers wait at the gates of their loop (gate/README.md).
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+struct broker_publishing;
+
+void broker_admission_init(struct broker_loop *l);
+void broker_admission_deinit(struct broker_loop *l);
+
+/* Tells whether a PUBLISH of this size must stay unread. The turn of c then resumes its reading. */
+bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_first);
+static inline bool broker_admission_must_wait(struct broker_conn *c, size_t bytes, bool is_first)
+{
+    const struct gate *gate = c->loop->publish.admission.gate;
+    return !(gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS])) &&
+           broker_admission_is_blocked(c, bytes, is_first);
+}
+bool broker_admission_is_waiting(const struct broker_conn *c);
+
+static inline void broker_admission_publish_begin(struct broker_conn *c)
+{
+    if (c->publish.flows)
+        memset(c->publish.flows->is_used, 0, sizeof c->publish.flows->is_used);
+}
+
+/* Charges a ticket for the message, once, and for so many further receivers. */
+void broker_admission_charge(const struct broker_publishing *p, enum broker_gate gate,
+                             struct gate_ticket *t, size_t receiver_count);
+void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant,
+                             enum broker_gate gate, struct gate_ticket *t);
+
+/* The message is on its way to another loop. It is charged only if that loop is behind. */
+void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to);
+
+/* Call it when the connection is freed. */
+void broker_admission_drop(struct broker_conn *c);
