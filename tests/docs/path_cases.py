@@ -59,7 +59,7 @@ def paths_in_bilrostd():
     sources = [f for f in glob.glob(TOP + "/src/**/*.*", recursive=True) if not re.search(r"/src/(ctl|bench)/|\.md$", f)]
     found = {p for f in sources for p in re.findall(r'"(/(?:dev|etc|proc|run|sys|usr|var)(?:/[\w.%/-]*[^/" ])?)"', text(f))}
     found -= {"/proc/self/exe"}  # reading a link needs no permission
-    return {re.sub(r"^/proc/(self|%[.\d]*[sd]|(?=net/))/?", "/proc/4321/", p) for p in found}
+    return {re.sub(r"^/proc/(self|%[.\d]*[sd]|(?=net/))/?", "/proc/4321/", p.replace("thread-self", "self/task/4322")) for p in found}
 
 
 def test_apparmor_profile_has_the_paths_of_bilrostd():

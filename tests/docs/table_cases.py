@@ -192,7 +192,8 @@ def test_runbook_alarms_exist():
     """The program has each alarm text in the table of OPERATE."""
     source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/cluster/founding.c", "api/health/drop.c",
                                                 "api/health/disk_alarm.c", "api/connectors/alarm.c", "node/health.c", "node/storage.c",
-                                                "kv/bootstrap.h", "kv/status.c", "api/health/slowest.c", "stores/survey.c", "api/cluster/timed_backup.c"))
+                                                "kv/bootstrap.h", "kv/status.c", "api/health/slowest.c", "stores/survey.c", "api/cluster/timed_backup.c",
+                                                "api/health/saturation.c"))
     said_there = re.sub(r'"\s*\n\s*"', "", source)
     for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):
         for phrase in re.findall("`([^`]+)`", phrases):

@@ -50,6 +50,7 @@ class Broker:
     pid: int
     cleanup: contextlib.ExitStack
     other_nodes: str = ""  # as options of bilrost-bench
+    api_socket: str = ""
 
     def memory(self, key: str) -> int:
         with open("/proc/%d/status" % self.pid) as f:
@@ -119,14 +120,15 @@ def new_broker(program: str) -> Iterator[Broker]:
 
 
 @contextlib.contextmanager
-def new_cluster(program: str) -> Iterator[Broker]:
+def new_cluster(program: str, environment: dict[str, str] | None = None) -> Iterator[Broker]:
     with tempfile.TemporaryDirectory(prefix="bilrost-bench-") as where, contextlib.ExitStack() as cleanup:
         def run(*command: str) -> str:
             return subprocess.check_output(["scripts/virtualcluster", *command, "-d", where + "/cluster"], text=True,
-                                           env=os.environ | {"BILROSTD": os.path.abspath(program)})
+                                           env=os.environ | (environment or {}) | {"BILROSTD": os.path.abspath(program)})
 
         cleanup.callback(run, "down")
         told = run("up", "-n", "3")
         run("whole")
         (port, pid), *others = zip(re.findall(r"mqtt=\S+:(\d+)", told), re.findall(r"pid=(\d+)", told))
-        yield Broker(int(port), 0, int(pid), cleanup, " ".join("--host 127.0.0.1:%s --pid %s" % other for other in others))
+        yield Broker(int(port), 0, int(pid), cleanup, " ".join("--host 127.0.0.1:%s --pid %s" % other for other in others),
+                     where + "/cluster/n1/api.sock")

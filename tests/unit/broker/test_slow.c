@@ -181,6 +181,7 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     unsigned sub = subscriber_new(),
              other_loop_pub = clients_new_on_loop(clients_conn[sub], false, 0);
     struct broker_loop *to = clients_conn[sub]->loop, *from = clients_conn[other_loop_pub]->loop;
+    FIXTURE_UNTIL(stores_index_state_get(from->stores) == STORES_INDEX_CURRENT);
     uint64_t backlog_bytes = (uint64_t)2 << 20;
     atomic_fetch_add(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     struct broker_conn *c = clients_conn[other_loop_pub];
@@ -192,7 +193,7 @@ START_TEST(publisher_resumes_when_the_other_loop_catches_up)
     ck_assert_ptr_nonnull(c->publish.flows->slowed);
     atomic_fetch_sub(&to->deliver.loop_link.pending_bytes[from->index], backlog_bytes);
     FIXTURE_UNTIL(!broker_admission_is_waiting(c));
-    ck_assert(!from->publish.admission.gate[BROKER_GATE_LINKS].is_blocked);
+    FIXTURE_UNTIL(!from->publish.admission.gate[BROKER_GATE_LINKS].is_blocked);
 }
 END_TEST
 
