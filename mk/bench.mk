@@ -29,6 +29,8 @@ bench-burst: all ## what a node keeps after 2000000 queued messages were deliver
 	@scripts/bench/burst
 bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
 	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
+bench-backlog: all ## written bytes, fill and drain of large backlogs, beside the last release and nats-server
+	@scripts/bench/backlog
 bench-overload: all ## twice and ten times the capacity of three nodes: throughput, latency of light clients, memory
 	@scripts/bench/overload
 bench-recovery: all ## a queue of MB=500 megabytes under load: time, memory and disk space to replace a node, back up, restore and drain
@@ -49,4 +51,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
+  bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites

@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/mem.h"
 #include "bench/cpu.h"
 #include "bench/failover.h"
@@ -158,8 +159,9 @@ void bench_load_send(struct bench_load *l, struct bench_client *p, uint64_t seq,
     snprintf(topic, sizeof topic, format, l->conf->prefix, (unsigned long long)target);
     bench_payload_put(l->payload, &head);
     /* Random, so that the broker cannot compress the queues. */
-    for (size_t i = BENCH_PAYLOAD_MIN; is_offline(l) && i < l->conf->size; i += sizeof(uint64_t)) {
-        uint64_t noise = rng_u64(net_loop_rng(l->loop));
+    uint64_t start = hash_u64((uint64_t)p->index << 32 ^ seq);
+    for (size_t i = BENCH_PAYLOAD_MIN; i < l->conf->size; i += sizeof(uint64_t)) {
+        uint64_t noise = hash_u64(start + i);
         memcpy(l->payload + i, &noise, sizeof noise);
     }
     struct bench_message m = {.seq = seq,

@@ -32,6 +32,8 @@ struct engine_fs_ops {
     /* Reads up to n bytes at off into p. Returns the bytes read; fewer than n only at the end of
      * the file. */
     int64_t (*pread)(struct engine_file *f, void *p, size_t n, uint64_t off);
+    /* Begins to read these bytes into the cache. May be NULL. */
+    void (*prefetch)(struct engine_file *f, size_t n, uint64_t off);
     /* Writes all of iov at off. May change iov. */
     int (*pwritev)(struct engine_file *f, struct iovec *iov, int iov_count, uint64_t off);
     int (*fdatasync)(struct engine_file *f);

@@ -90,6 +90,11 @@ static int64_t posix_pread(struct engine_file *f, void *p, size_t n, uint64_t of
     return (int64_t)done;
 }
 
+static void posix_prefetch(struct engine_file *f, size_t n, uint64_t off)
+{
+    (void)posix_fadvise(f->fd, (off_t)off, (off_t)n, POSIX_FADV_WILLNEED);
+}
+
 static int posix_pwritev(struct engine_file *f, struct iovec *iov, int count, uint64_t off)
 {
     while (count > 0) {
@@ -226,6 +231,7 @@ static const struct engine_fs_ops posix_ops = {
     .open = posix_open,
     .close = posix_close,
     .pread = posix_pread,
+    .prefetch = posix_prefetch,
     .pwritev = posix_pwritev,
     .fdatasync = posix_fdatasync,
     .allocate = posix_allocate,

@@ -15,8 +15,9 @@ namespace
 constexpr char SAMPLE_PREFIX[] = "sdead"; /* TAG_STORE; the value is a decimal number of bytes */
 constexpr char LAST_KEY[] = "\xff";
 constexpr uint64_t SAMPLE_BYTES = 1 << 20;
-constexpr uint64_t CALM_BYTES_MAX = 1 << 20;  /* written in a period that counts as calm */
-constexpr uint64_t READ_DISTANCE = 64;        /* rows */
+constexpr uint64_t CALM_BYTES_MAX = 1 << 20; /* written in a period that counts as calm */
+constexpr uint64_t READ_DISTANCE = 64;       /* rows */
+constexpr uint64_t SMALL_READ_DISTANCE = 2048;
 constexpr uint64_t NEW_BYTES_MIN = 4 << 20;   /* fewer dead bytes are not worth a compaction */
 constexpr uint64_t NEW_BYTES_MAX = 128 << 20; /* more do not wait for the end of a burst */
 constexpr unsigned BUSY_PERIODS_MAX = 4;      /* neither do those of a steady load */
@@ -81,7 +82,8 @@ void engine_level_compactor::load_samples()
 
 /* A deletion does not say how large its row is, so some rows are read: fewer of a large write, and more
  * of large rows. Their distance is random, as the kinds of rows repeat in patterns. */
-void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch)
+void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch,
+                                      bool has_value_files)
 {
     write_rows_++;
     if (++unread_ < read_at_)
@@ -90,7 +92,12 @@ void engine_level_compactor::replaces(const leveldb::Slice &key, leveldb::WriteB
     options.fill_cache = false;
     std::string value;
     uint64_t bytes = db_->Get(options, key, &value).ok() ? key.size() + value.size() : 0;
-    uint64_t distance = std::min(READ_DISTANCE + write_rows_ / 4, SAMPLE_BYTES / (bytes + 1) + 1);
+    /* LevelDB merges a file after 100 reads in vain. Beside value files, only rows of an older format are large. */
+    bool is_small = has_value_files && value.size() < ENGINE_VALUE_BYTES_MIN;
+    small_distance_ =
+        is_small ? std::min(small_distance_ + READ_DISTANCE / 2, SMALL_READ_DISTANCE) : 0;
+    uint64_t distance =
+        std::min(READ_DISTANCE + small_distance_ + write_rows_ / 4, SAMPLE_BYTES / (bytes + 1) + 1);
     unsampled_bytes_ += unread_ * bytes;
     unread_ = 0;
     read_at_ = 1 + rng_u64(&random_) % distance;

@@ -43,7 +43,7 @@ class engine_level_compactor final
 
     /* For the thread that writes. Call `replaces` for each row that the batch deletes or may overwrite,
      * and `wrote` after the write; it may wait (C5). */
-    void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch);
+    void replaces(const leveldb::Slice &key, leveldb::WriteBatch *batch, bool has_value_files);
     void wrote(uint64_t bytes, uint64_t put_bytes);
     const leveldb::Snapshot *snapshot();
 
@@ -80,6 +80,7 @@ class engine_level_compactor final
     uint64_t write_rows_ = 0;           /* calls of `replaces` for the current write */
     uint64_t unread_ = 0, read_at_ = 1; /* rows since the last one that was read; before the next */
     uint64_t unsampled_bytes_ = 0;
+    uint64_t small_distance_ = 0;
     std::vector<sample> unwritten_;
     struct rng random_;
 

@@ -9,9 +9,11 @@
  * E4 A new name is durable before anything that depends on it.
  * E5 Every block of a table is checked here, for all readers: LevelDB does not name a damaged file, and
  * tells no reader about the damage that a compaction finds. A block whose loss the owner accepts is empty.
- * E6 A write waits for disk space, because LevelDB refuses all writes after one has failed. */
+ * E6 A write waits for disk space, because LevelDB refuses all writes after one has failed.
+ * E7 The barrier comes before each write to a log. Rows reach a table only after their log is closed. */
 #include "engine/level_env.hh"
 
+#include <algorithm>
 #include <cerrno>
 #include <chrono>
 #include <cstdio>
@@ -203,7 +205,11 @@ class writable_file final : public leveldb::WritableFile
     {
         if (buffer_.empty())
             return Status::OK();
-        int r;
+        int r = env_->error(); /* the barrier of the rows in this table may have failed */
+        if (r == 0 && is_log(path_) && env_->barrier.sync != nullptr)
+            r = env_->barrier.sync(env_->barrier.arg); /* E7 */
+        if (r < 0)
+            return engine_level_status(path_, r);
         do {
             struct iovec v = {&buffer_[0], buffer_.size()};
             r = env_->fs.ops->pwritev(f_, &v, 1, at_);
@@ -321,10 +327,11 @@ Status engine_level_env::prepare(const std::string &dir)
     std::string prefix = dir + "/";
     uint64_t total = 0, bytes = 0;
     Status s = GetChildren(dir, &names);
-    for (const auto &n : names)
-        total += is_table(n) && GetFileSize(prefix + n, &bytes).ok() ? bytes : 0;
+    for (const auto &n : names) /* value files have no number, and count themselves */
+        total +=
+            is_table(n) && number_of(n) > 0 && GetFileSize(prefix + n, &bytes).ok() ? bytes : 0;
     owner->file_bytes_changed(owner, static_cast<int64_t>(total));
-    if (total > 0 && !FileExists(prefix + "CURRENT"))
+    if (std::any_of(names.begin(), names.end(), is_table) && !FileExists(prefix + "CURRENT"))
         return damage(prefix + "CURRENT", "the file is missing");
     return s.IsNotFound() ? Status::OK() : s;
 }

@@ -89,6 +89,7 @@ class engine_level_env final : public leveldb::Env
     const struct engine_fs fs;
     const bool is_unordered;
     struct engine_table_owner *const owner;
+    struct engine_barrier barrier = {};
     std::atomic<uint64_t> manifest_bytes{0}; /* that are synced, and so are whole records */
 
   private:

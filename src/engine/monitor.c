@@ -107,6 +107,12 @@ static int64_t timed_pread(struct engine_file *f, void *p, size_t n, uint64_t of
     RETURN_TIMED(int64_t, f->monitor, pread(f->inner, p, n, off));
 }
 
+static void untimed_prefetch(struct engine_file *f, size_t n, uint64_t off)
+{
+    if (f->monitor->fs.ops->prefetch != NULL)
+        f->monitor->fs.ops->prefetch(f->inner, n, off);
+}
+
 static int timed_pwritev(struct engine_file *f, struct iovec *iov, int count, uint64_t off)
 {
     struct operation op;
@@ -174,9 +180,10 @@ static int64_t timed_space(void *fs, const char *path)
 struct engine_fs engine_monitor_fs(struct engine_monitor *m)
 {
     static const struct engine_fs_ops ops = {
-        timed_open,     timed_close,   timed_pread,   timed_pwritev, timed_fdatasync,
-        timed_allocate, timed_size,    timed_written, timed_rename,  timed_unlink,
-        timed_mkdir,    timed_dirsync, timed_list,    timed_space,   timed_lock};
+        timed_open,    timed_close,     timed_pread,    untimed_prefetch,
+        timed_pwritev, timed_fdatasync, timed_allocate, timed_size,
+        timed_written, timed_rename,    timed_unlink,   timed_mkdir,
+        timed_dirsync, timed_list,      timed_space,    timed_lock};
     return (struct engine_fs){&ops, m};
 }
 

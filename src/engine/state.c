@@ -19,6 +19,8 @@
 #define HOLD_BYTES_MAX (16u << 20)
 /* the same while a queue only fills or only drains, so that holding saves no writes */
 #define HOLD_BYTES_ONE_WAY (1u << 20)
+/* the same for large rows, so that those of a queue lie together in their value file */
+#define HOLD_BYTES_VALUES (6u << 20)
 #define HOLD_BYTES_FIRST (4u << 20)    /* before the first write */
 #define COPY_BYTES (1u << 20)          /* bytes of copied rows in one write */
 #define LAG_FREE_USEC (50 * USEC_MSEC) /* a shorter queue would let the thread run dry */
@@ -246,6 +248,15 @@ usec_t engine_state_now(void)
     return (usec_t)t.tv_sec * USEC_SEC + (usec_t)t.tv_nsec / 1000;
 }
 
+void engine_cond_init(pthread_cond_t *cond)
+{
+    pthread_condattr_t a;
+    pthread_condattr_init(&a);
+    pthread_condattr_setclock(&a, CLOCK_MONOTONIC);
+    pthread_cond_init(cond, &a);
+    pthread_condattr_destroy(&a);
+}
+
 void engine_state_fail(struct engine_state *s, int error)
 {
     if (s->is_clearing)
@@ -296,11 +307,14 @@ static int write_merged(struct engine_state *s)
 }
 
 /* Holds many batches only while the merged ones have both puts and deletions. */
-static void adapt_hold_bytes(struct engine_state *s)
+static void adapt_hold_bytes(struct engine_state *s, uint64_t merged_bytes)
 {
     const struct engine_merge *m = &s->merge;
     bool is_one_way = m->put_count / 8 >= m->del_count || m->del_count / 8 >= m->put_count;
-    uint64_t bytes = is_one_way ? HOLD_BYTES_ONE_WAY : 2 * atomic_load(&s->hold_bytes);
+    bool is_large = merged_bytes > (m->put_count + m->del_count) * ENGINE_VALUE_BYTES_MIN / 2;
+    uint64_t one_way =
+        is_large && engine_has_value_files(&s->conf) ? HOLD_BYTES_VALUES : HOLD_BYTES_ONE_WAY;
+    uint64_t bytes = is_one_way ? one_way : 2 * atomic_load(&s->hold_bytes);
     atomic_store(&s->hold_bytes, bytes < s->conf.hold_bytes_max ? bytes : s->conf.hold_bytes_max);
 }
 
@@ -318,7 +332,7 @@ static int write_waiting_batches(struct engine_state *s, size_t *out_count)
         n++;
     }
     *out_count = n;
-    adapt_hold_bytes(s);
+    adapt_hold_bytes(s, bytes);
     int r = write_merged(s);
     s->has_drops = true; /* the batches may have dropped a span */
     return r;
@@ -559,6 +573,7 @@ static void conf_defaults(struct engine_state_conf *c)
     c->space_min_bytes = c->space_min_bytes > 0 ? c->space_min_bytes : 4 * c->write_buffer_bytes;
     c->hold_bytes_max = c->hold_bytes_max > 0 ? c->hold_bytes_max : HOLD_BYTES_MAX;
     c->queue_bytes_max = c->queue_bytes_max > 0 ? c->queue_bytes_max : 64u << 20;
+    c->calm_usec = c->calm_usec > 0 ? c->calm_usec : 5 * USEC_SEC;
     c->drop_bytes_per_sec = c->drop_bytes_per_sec > 0 ? c->drop_bytes_per_sec : 256u << 20;
 }
 
@@ -609,11 +624,7 @@ int engine_state_open(const struct engine_state_conf *conf, struct engine_state 
     s->has_drops = true;
     pthread_mutex_init(&s->mutex, NULL);
     pthread_mutex_init(&s->holes.file_mutex, NULL);
-    pthread_condattr_t a;
-    pthread_condattr_init(&a);
-    pthread_condattr_setclock(&a, CLOCK_MONOTONIC);
-    pthread_cond_init(&s->cond, &a);
-    pthread_condattr_destroy(&a);
+    engine_cond_init(&s->cond);
     int r = open_rows(s);
     s->may_wait = true;
     if (r == 0 && !conf->is_inline) {

@@ -48,7 +48,7 @@ struct engine_state_conf {
      * close. */
     struct engine_mem *mem;
     struct engine_fs fs;         /* only with a dir */
-    uint64_t write_buffer_bytes; /* 0: 8 MiB */
+    uint64_t write_buffer_bytes; /* also the size of a value file; 0: 8 MiB */
     uint64_t cache_bytes;        /* 0: 8 MiB */
     /* bytes of waiting batches at which engine_state_backpressure returns 100; 0: 64 MiB */
     uint64_t queue_bytes_max;
@@ -72,6 +72,9 @@ struct engine_state_conf {
      * depend on, so that no crash leaves rows without it. Returns 0, or -errno, which poisons the
      * state. NULL: nothing to do. */
     int (*before_write)(void *arg);
+    /* Tells on any thread whether large values may go to files that older versions cannot read (VALUES.md).
+     * NULL: never, and existing files are only read. */
+    bool (*has_value_files)(void *arg);
     void (*done)(void *arg, const struct engine_state_done *done,
                  size_t count); /* as in engine/log.h */
     void *arg;
@@ -197,8 +200,16 @@ struct engine_scan {
     /* Called for each row; key and value are valid during the call. Returning false ends the
      * scan. */
     bool (*row)(void *arg, struct str key, struct str value);
+    /* True: a value in a value file stays unread. NULL: all are read. */
+    bool (*skips_value)(void *arg, struct str key);
     void *arg;
 };
+
+/* Such a value has only its length. */
+static inline bool engine_value_is_unread(struct str value)
+{
+    return value.p == NULL && value.n > 0;
+}
 
 /* Returns 0 when row() got all rows of the span, ENGINE_STATE_E_MORE when a limit or row() ended
  * the scan, or -errno. */

@@ -29,7 +29,7 @@ static int delete_rows(struct engine_state *s, struct engine_batch *b, struct st
             break;
         }
         engine_batch_del_raw(b, row.key);
-        bytes += row.key.n + row.value.n;
+        bytes += row.key.n + (engine_value_is_unread(row.value) ? 0 : row.value.n);
     }
     ops->cursor_free(c);
     s->drop_at = began + bytes * USEC_SEC / s->conf.drop_bytes_per_sec;

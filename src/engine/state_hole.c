@@ -12,6 +12,8 @@
 #include "engine/state_thread_priv.h"
 
 #define COUNT_MAX 1024u /* with more, the disk fails as a whole */
+#define EXACT_MAX 256u
+#define SPACE_PREFIX_BYTES 9u
 
 struct hole {
     struct str lo, hi, what;
@@ -175,6 +177,14 @@ bool engine_holes_save_keys(struct engine_state *s, struct str first, struct str
     if (first.n == 0 || last.n == 0 || first.p[0] != TAG_DATA || last.p[0] != TAG_DATA)
         return false;
     struct buf end = key_after(last);
+    /* A missing value file had thousands of keys, all over its spaces. */
+    if (s->holes.count >= EXACT_MAX && str_eq(first, last) && first.n >= SPACE_PREFIX_BYTES &&
+        !engine_holes_have_key(s, first, NULL)) {
+        struct codec_cursor c = codec_cursor_of(str_view(first.p + 1, first.n - 1));
+        first.n = SPACE_PREFIX_BYTES;
+        end.n = 0;
+        engine_key_put_end(&end, codec_cursor_u64(&c), STR(""));
+    }
     bool is_saved = engine_holes_save(s, first, buf_str(&end), what);
     buf_deinit(&end);
     return is_saved;

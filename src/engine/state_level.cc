@@ -31,6 +31,7 @@ constexpr int OPEN_FILES_MAX = 256;
 
 struct table {
     struct engine_table head;
+    struct engine_state_conf conf;
     engine_level_env *env;
     leveldb::Cache *cache;
     size_t cache_bytes;
@@ -67,9 +68,10 @@ int level_write(struct engine_table *t, const struct engine_change *change, size
 {
     leveldb::WriteBatch w;
     uint64_t put_bytes = 0;
+    bool has_value_files = engine_has_value_files(&of(t)->conf);
     for (size_t i = 0; i < count; i++) {
         if (!change[i].is_new)
-            of(t)->compactor->replaces(slice(change[i].key), &w);
+            of(t)->compactor->replaces(slice(change[i].key), &w, has_value_files);
         put_bytes += change[i].is_del ? 0 : change[i].key.n + change[i].value.n;
         if (change[i].is_del)
             w.Delete(slice(change[i].key));
@@ -200,19 +202,21 @@ void level_close(struct engine_table *t)
 
 const struct engine_table_ops level_ops = {
     level_write, level_get,         level_snap, level_release, level_cursor, level_seek,
-    level_step,  level_cursor_free, level_cut,  level_close,   level_size,
+    level_step,  level_cursor_free, level_cut,  level_close,   level_size,   nullptr,
 };
 
 } // namespace
 
 extern "C" int engine_level_open(const struct engine_state_conf *conf,
-                                 struct engine_table_owner *owner, struct engine_table **out,
-                                 struct buf *out_why)
+                                 struct engine_table_owner *owner, struct engine_barrier barrier,
+                                 struct engine_table **out, struct buf *out_why)
 {
     auto *t = new table{};
     t->head.ops = &level_ops;
+    t->conf = *conf;
     t->scrubber = new engine_level_scrubber;
     t->env = new engine_level_env(conf->fs, conf->is_unordered, owner);
+    t->env->barrier = barrier;
     t->cache_bytes = conf->cache_bytes > 0 ? conf->cache_bytes : size_t{8} << 20;
     t->cache = leveldb::NewLRUCache(t->cache_bytes);
     t->env->NewLogger("", &t->logger);

@@ -5,6 +5,8 @@
  * bytes big endian][key of the caller], or [tag][key] for rows outside the spaces. */
 #pragma once
 
+#include <pthread.h>
+
 #include "base/map.h"
 #include "engine/scrub.h"
 #include "engine/state.h"
@@ -19,6 +21,8 @@ extern "C" {
 #define TAG_META 'm'
 #define TAG_STORE 's'
 
+#define ENGINE_VALUE_BYTES_MIN 512u /* smaller values stay in LevelDB */
+
 struct engine_table;
 struct engine_cursor;
 
@@ -29,7 +33,7 @@ struct engine_change {
 };
 
 struct engine_row {
-    struct str key, value;
+    struct str key, value; /* the value may be unread (state.h) */
 };
 
 struct engine_table_ops {
@@ -52,6 +56,8 @@ struct engine_table_ops {
     void (*close)(struct engine_table *t);
     /* The approximate bytes of [from, to) in the files. NULL: the table has no files. */
     uint64_t (*size)(struct engine_table *t, struct str from, struct str to);
+    /* Reads an unread value. Returns 0, -errno, or ENGINE_STATE_E_NONE for a lost one, which becomes a hole. */
+    int (*load)(struct engine_cursor *c, struct engine_row *row);
 };
 
 /* Common head; each implementation adds its own fields after it. */
@@ -72,8 +78,25 @@ struct engine_table_owner {
     void (*lag_changed)(struct engine_table_owner *owner, usec_t lag);
 };
 
+/* The table of a state with files: LevelDB with value files. */
+int engine_values_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
+                       struct engine_table **out, struct buf *out_why);
+int engine_values_scrub(struct engine_table *table, struct engine_scrub *scrub);
+
+static inline bool engine_has_value_files(const struct engine_state_conf *conf)
+{
+    return conf->has_value_files != NULL && conf->has_value_files(conf->arg);
+}
+
+/* Makes durable what the written rows depend on. Returns 0 or -errno. */
+struct engine_barrier {
+    int (*sync)(void *arg); /* NULL: nothing */
+    void *arg;
+};
+
 int engine_level_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
-                      struct engine_table **out, struct buf *out_why);
+                      struct engine_barrier barrier, struct engine_table **out,
+                      struct buf *out_why);
 /* Does engine_scrub_state for the files. */
 int engine_level_scrub(struct engine_table *t, const char *dir, struct engine_scrub *scrub);
 /* Makes a closed database of what is readable in its files. */
@@ -81,6 +104,9 @@ int engine_level_rebuild(const struct engine_state_conf *conf, struct engine_tab
 /* In place of the file with the holes. */
 struct buf *engine_mem_holes(struct engine_mem *mem);
 int engine_mem_open(struct engine_mem *mem, bool is_own, struct engine_table **out);
+
+usec_t engine_state_now(void);
+void engine_cond_init(pthread_cond_t *cond); /* with that clock */
 
 struct engine_batch {
     /* per change: operation, varint length of the key, key, varint length of the value, value */

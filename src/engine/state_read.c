@@ -74,6 +74,18 @@ static int note_damage(struct engine_state *s, int result)
     return result;
 }
 
+/* Returns 0, ENGINE_STATE_E_MORE if the scan must end, ENGINE_STATE_E_NONE at a new hole, or -errno. */
+static int pass_row(struct engine_state *s, struct engine_cursor *c, const struct engine_scan *scan,
+                    struct str key, struct engine_row *row)
+{
+    bool must_load = engine_value_is_unread(row->value) &&
+                     !(scan->skips_value != NULL && scan->skips_value(scan->arg, key));
+    int r = must_load ? s->table->ops->load(c, row) : 0;
+    if (r != 0)
+        return r;
+    return scan->row(scan->arg, key, row->value) ? 0 : ENGINE_STATE_E_MORE;
+}
+
 int engine_state_scan(struct engine_state *s, const struct engine_view *view,
                       const struct engine_scan *scan)
 {
@@ -93,11 +105,10 @@ int engine_state_scan(struct engine_state *s, const struct engine_view *view,
             has_passed_hole(s, &span, &row, scan->is_reverse))
             break;
         struct str key = {row.key.p + span.prefix, row.key.n - span.prefix};
-        if (is_limit_reached || !scan->row(scan->arg, key, row.value)) {
-            r = ENGINE_STATE_E_MORE;
+        r = is_limit_reached ? ENGINE_STATE_E_MORE : pass_row(s, c, scan, key, &row);
+        if (r != 0 && !(r == ENGINE_STATE_E_NONE && scan->is_salvage))
             break;
-        }
-        rows++;
+        rows += r == 0;
         r = ops->step(c, scan->is_reverse, &row);
     }
     ops->cursor_free(c);
@@ -176,6 +187,9 @@ int engine_iter_next(struct engine_iter *it, struct str *out_key, struct str *ou
     it->bytes += row.key.n + row.value.n;
     if (!in_span(&it->span, row.key))
         return ENGINE_STATE_E_NONE;
+    r = engine_value_is_unread(row.value) ? ops->load(it->c, &row) : 0;
+    if (r != 0)
+        return r < 0 ? r : -EBADMSG;
     *out_key = (struct str){row.key.p + it->span.prefix, row.key.n - it->span.prefix};
     *out_value = row.value;
     return 0;

@@ -81,7 +81,7 @@ int engine_rebuild_state(const struct engine_state_conf *conf, struct engine_sta
     if (r == 0)
         r = engine_level_rebuild(conf, &s.owner);
     if (r == 0)
-        r = engine_level_open(conf, &s.owner, &s.table, &why);
+        r = engine_level_open(conf, &s.owner, (struct engine_barrier){0}, &s.table, &why);
     buf_deinit(&why);
     if (r < 0)
         return err_trace(r);

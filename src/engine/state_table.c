@@ -137,7 +137,7 @@ static int open_files(struct engine_state *s, struct buf *out_why)
     s->file_bytes = 0;
     s->owner = (struct engine_table_owner){on_damaged, on_lost, wait_for_space,
                                            on_file_bytes_changed, on_lag_changed};
-    return engine_level_open(&s->conf, &s->owner, &s->table, out_why);
+    return engine_values_open(&s->conf, &s->owner, &s->table, out_why);
 }
 
 int engine_state_table_open(struct engine_state *s)
@@ -171,6 +171,8 @@ static int visit_rows(struct engine_state *s, struct engine_batch *b)
             engine_batch_del_raw(b, row.key);
         else if (engine_holes_have_key(s, row.key, what))
             engine_state_set_damaged(s, what);
+        else if (engine_value_is_unread(row.value) && (r = t->ops->load(c, &row)) < 0)
+            break;
     t->ops->cursor_free(c);
     return r < 0 ? err_trace(r) : 0;
 }
@@ -209,7 +211,7 @@ int engine_scrub_state(struct engine_scrub *scrub, struct engine_state *s)
     if (scrub->file_end == 0 && !s->is_damaged)
         engine_state_cut(s);
     uint64_t hole_count = s->holes.count, damage_count = scrub->damage_count;
-    int r = engine_level_scrub(s->table, s->conf.dir, scrub);
+    int r = engine_values_scrub(s->table, scrub);
     if (s->holes.count == hole_count && !s->is_damaged)
         scrub->damage_count = damage_count; /* a known block stays long after its repair */
     engine_state_table_release(s);
@@ -222,6 +224,7 @@ int engine_state_verify(const struct engine_state_conf *conf, struct buf *out_wh
                              .mutex = PTHREAD_MUTEX_INITIALIZER,
                              .holes.file_mutex = PTHREAD_MUTEX_INITIALIZER,
                              .is_verifying = true};
+    s.conf.has_value_files = NULL;
     if (engine_holes_load(&s) < 0)
         engine_state_set_damaged(&s, HOLES_NAME ": the file is damaged");
     int r = open_files(&s, out_what);

@@ -72,7 +72,6 @@ struct engine_state {
 };
 
 /* state.c */
-usec_t engine_state_now(void);
 /* Makes LevelDB write its newest rows to a table soon. */
 void engine_state_cut(struct engine_state *s);
 /* This number and those between it and the used ones are not given out any more. */

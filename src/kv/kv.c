@@ -181,6 +181,11 @@ static int sync_log_before_rows(void *arg)
     return engine_log_sync(s->kv->log);
 }
 
+static bool has_value_files(void *arg)
+{
+    return *((const struct kv_store *)arg)->conf.has_value_files;
+}
+
 /* Opens the storage engine for the rows of one store. */
 static int open_state(struct kv_store *s)
 {
@@ -193,6 +198,7 @@ static int open_state(struct kv_store *s)
         .hold_usec = kv->conf.is_inline ? 0 : STATE_HOLD_USEC,
         .log = kv->conf.log,
         .before_write = sync_log_before_rows,
+        .has_value_files = s->conf.has_value_files ? has_value_files : NULL,
         .done = kv_state_done,
         .arg = s,
     };

@@ -206,6 +206,7 @@ static int tables_open(struct stores *s)
                                 .machine_conf = &s->inbox,
                                 .is_sharded = true,
                                 .is_upgrading = &s->has_coarse_splits,
+                                .has_value_files = &s->has_value_files,
                                 .host = {.arg = s,
                                          .effect = stores_push_effect,
                                          .leader = on_inbox_leader_change,
@@ -239,6 +240,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
     s->has_coarse_splits = conf->has_old_format;
+    s->has_value_files = !conf->has_old_format;
     s->format = conf->has_old_format ? FORMAT_FIRST : FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
         s->conf.timeout_usec = CONTACT_OPERATION_USEC;
@@ -382,6 +384,7 @@ void stores_format_raise(struct stores *s, enum format format)
         s->format < format_needs[FORMAT_CAN_GROUP_QUEUES].format)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     s->format = format;
+    s->has_value_files = format >= format_needs[FORMAT_CAN_VALUE_FILES].format;
     if (format >= format_needs[FORMAT_CAN_FINE_SPLITS].format)
         atomic_store(&s->has_coarse_splits, false);
 }

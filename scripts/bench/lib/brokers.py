@@ -52,6 +52,9 @@ class Broker:
     other_nodes: str = ""  # as options of bilrost-bench
     api_socket: str = ""
 
+    def nodes(self) -> list["Broker"]:
+        return [self, *(dataclasses.replace(self, pid=int(pid)) for pid in re.findall(r"--pid (\d+)", self.other_nodes))]
+
     def memory(self, key: str) -> int:
         with open("/proc/%d/status" % self.pid) as f:
             return 1024 * next(int(line.split()[1]) for line in f if line.startswith(key))

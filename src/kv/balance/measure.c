@@ -133,12 +133,22 @@ static bool measure_row(void *arg, struct str key, struct str value)
     return count_run(m, key, key.n + value.n);
 }
 
+static bool needs_only_size(void *arg, struct str key)
+{
+    (void)arg;
+    (void)key;
+    return true;
+}
+
 /* On a worker thread: measures the next part of the rows. */
 static void measure_work(struct net_worker_job *job)
 {
     struct measure *m = container_of(job, struct measure, job);
-    struct engine_scan scan = {
-        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = measure_row, .arg = m};
+    struct engine_scan scan = {.row_max = PART_ROWS,
+                               .byte_max = PART_BYTES,
+                               .row = measure_row,
+                               .skips_value = needs_only_size,
+                               .arg = m};
     m->result = kv_span_scan(m->replica->home->store, NULL, &m->spans.at[m->span_index], &scan);
     if (m->run_bytes >= RUN_BYTES)
         skip_run(m);

@@ -56,7 +56,13 @@ static bool is_in_long_run(const struct load_job *j)
     return j->run_rows >= RUN_ROWS || j->run_bytes >= PART_BYTES / 4;
 }
 
-/* Does the same, and ends the scan in a long run. */
+static bool is_in_run(void *arg, struct str key)
+{
+    const struct range_machine_ops *ops = ((struct load_job *)arg)->replica->home->store->conf.ops;
+    return ops->run_prefix && ops->run_prefix(key) > 0;
+}
+
+/* Like append_row, and ends the scan in a long run. */
 static bool append_row_until_run(void *arg, struct str key, struct str value)
 {
     struct load_job *j = arg;
@@ -68,6 +74,10 @@ static bool append_row_until_run(void *arg, struct str key, struct str value)
     } else {
         j->run_rows++;
         j->run_bytes += value.n;
+    }
+    if (engine_value_is_unread(value)) { /* each would be a random read */
+        j->run_rows = RUN_ROWS;
+        return false;
     }
     return append_row(j, key, value) && !is_in_long_run(j);
 }
@@ -88,13 +98,20 @@ static int skip_run(struct load_job *j)
 static void read_part_work(struct net_worker_job *job)
 {
     struct load_job *j = container_of(job, struct load_job, job);
-    struct engine_scan scan = {
-        .row_max = PART_ROWS, .byte_max = PART_BYTES, .row = append_row_until_run, .arg = j};
+    struct engine_scan scan = {.row_max = PART_ROWS,
+                               .byte_max = PART_BYTES,
+                               .row = append_row_until_run,
+                               .skips_value = is_in_run,
+                               .arg = j};
     j->part.n = 0;
-    j->result =
-        kv_span_scan(j->replica->home->store, j->view.view, &j->spans.at[j->span_index], &scan);
-    if (j->result == ENGINE_STATE_E_MORE && is_in_long_run(j))
-        j->result = skip_run(j);
+    for (bool has_skipped = true; has_skipped;) {
+        j->result =
+            kv_span_scan(j->replica->home->store, j->view.view, &j->spans.at[j->span_index], &scan);
+        has_skipped = j->result == ENGINE_STATE_E_MORE && is_in_long_run(j);
+        if (has_skipped)
+            j->result = skip_run(j);
+        has_skipped = has_skipped && j->result >= 0 && j->part.n < PART_BYTES / 4;
+    }
     j->is_end = j->result == 0 && ++j->span_index == j->spans.count;
 }
 

@@ -73,6 +73,19 @@ static void setup(void)
     put_small_row();
 }
 
+static bool has_value_files(void *arg)
+{
+    (void)arg;
+    return true;
+}
+
+static void setup_with_value_files(void)
+{
+    setup();
+    conf.has_value_files = has_value_files;
+    restart(CALM);
+}
+
 static void teardown(void)
 {
     struct buf value = {0};
@@ -241,13 +254,33 @@ START_TEST(leveldb_continues_after_a_full_disk)
 }
 END_TEST
 
-Suite *suite_compact(void);
-Suite *suite_compact(void)
+/* An absent device has a message in each file. */
+START_TEST(few_live_rows_keep_no_files)
 {
-    Suite *s = suite_create("engine compaction");
-    TCase *t = tcase_create("compaction");
+    struct engine_batch *b = engine_batch_new();
+    struct buf value = {0};
+    put_rows(1);
+    engine_view_free(state, take_view());
+    for (unsigned i = 0; i < ROWS; i++)
+        if (i % 50 != 0)
+            engine_batch_del(b, 1, str_view(&(uint32_t){htobe32(i)}, sizeof(uint32_t)));
+    engine_state_write(state, b, NULL, 0);
+    wait_until_used(USED_MAX);
+    for (unsigned i = 0; i < ROWS; i += 50)
+        ck_assert_int_eq(engine_test_get(state, (struct engine_scan){.space = 1},
+                                         str_view(&(uint32_t){htobe32(i)}, sizeof(uint32_t)),
+                                         &value),
+                         0);
+    buf_deinit(&value);
+}
+END_TEST
+
+static TCase *all_tests(const char *name, void (*set_up)(void))
+{
+    TCase *t = tcase_create(name);
     tcase_set_timeout(t, 120);
-    tcase_add_checked_fixture(t, setup, teardown);
+    tcase_add_checked_fixture(t, set_up, teardown);
+    tcase_add_test(t, few_live_rows_keep_no_files);
     tcase_add_test(t, deleted_rows_free_their_space);
     tcase_add_test(t, the_end_of_a_burst_leaves_the_write_buffer);
     tcase_add_test(t, a_restart_does_not_forget_deleted_rows);
@@ -256,6 +289,14 @@ Suite *suite_compact(void)
     tcase_add_test(t, a_writer_at_full_speed_does_not_keep_deleted_rows);
     tcase_add_test(t, a_restart_drops_the_rows_of_an_unfinished_snapshot);
     tcase_add_test(t, leveldb_continues_after_a_full_disk);
-    suite_add_tcase(s, t);
+    return t;
+}
+
+Suite *suite_compact(void);
+Suite *suite_compact(void)
+{
+    Suite *s = suite_create("engine compaction");
+    suite_add_tcase(s, all_tests("compaction", setup));
+    suite_add_tcase(s, all_tests("value files", setup_with_value_files));
     return s;
 }

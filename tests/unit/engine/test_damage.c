@@ -18,7 +18,7 @@
 #define KEYS 600u
 #define BATCHES 60u /* before the damage; as many follow it */
 #define BATCH_ROWS 20u
-#define VALUE_WORDS 40u
+#define VALUE_WORDS 40u /* half of the seeds have larger ones too, in value files */
 
 static char dir[64];
 static uint64_t seed, space;
@@ -42,6 +42,12 @@ static int skip_dirsync(void *fs, const char *path)
     return 0;
 }
 
+static bool has_value_files(void *arg)
+{
+    (void)arg;
+    return true;
+}
+
 /* Real files, without the syncs that only a power loss needs. */
 static struct engine_state *open_state(void)
 {
@@ -54,6 +60,7 @@ static struct engine_state *open_state(void)
                                   .fs = {&ops, NULL},
                                   .write_buffer_bytes = 64 << 10,
                                   .may_be_damaged = true,
+                                  .has_value_files = has_value_files,
                                   .done = on_done};
     ck_assert_int_eq(engine_state_open(&c, &s), 0);
     return s;
@@ -100,7 +107,8 @@ static bool is_deletion(unsigned change)
 
 static void put_value(struct buf *out, unsigned change)
 {
-    for (uint64_t i = 0; i < VALUE_WORDS; i++) /* LevelDB compresses those of every other seed */
+    for (uint64_t i = 0; i < VALUE_WORDS + (seed % 4 >= 2 ? change % 64 : 0);
+         i++) /* LevelDB compresses those of every other seed */
         buf_put_u64(out, hash_u64(change + (seed % 2 ? i << 32 : 0)));
 }
 
@@ -331,6 +339,36 @@ START_TEST(missing_file_is_named_and_a_clear_ends_the_damage)
 }
 END_TEST
 
+/* More values are lost than a state has holes. */
+START_TEST(missing_value_files_leave_the_other_rows_to_a_salvage)
+{
+    static const char large[600];
+    struct engine_state *s = open_state();
+    struct engine_batch *b = engine_batch_new();
+    struct buf what = {0};
+    space = engine_state_new_space(s);
+    for (unsigned key = 0; key < 3000; key++)
+        engine_batch_put(b, space, str_view(&key, sizeof key),
+                         str_view(large, key % 3 ? sizeof large : 0));
+    engine_state_write(s, b, NULL, 0);
+    engine_state_close(s);
+    glob_t files = find_files("values-*");
+    for (size_t i = 0; i < files.gl_pathc; i++)
+        ck_assert_int_eq(_i ? truncate(files.gl_pathv[i], 100) : unlink(files.gl_pathv[i]), 0);
+    globfree(&files);
+    ck_assert_int_eq(engine_state_verify(
+                         &(struct engine_state_conf){.dir = dir, .fs = engine_fs_posix()}, &what),
+                     -EBADMSG);
+    ck_assert_ptr_nonnull(memmem(what.p, what.n, "values-", 7));
+    buf_deinit(&what);
+    s = open_state();
+    ck_assert_uint_gt(scrub_all(s), 0);
+    ck_assert_uint_eq(salvaged_bytes(s), 1000 * sizeof(unsigned));
+    ck_assert(!engine_state_is_damaged(s, NULL));
+    engine_state_close(s);
+}
+END_TEST
+
 START_TEST(cleared_rows_fail_instead_of_being_empty)
 {
     struct buf value = {0};
@@ -358,6 +396,7 @@ Suite *suite_damage(void)
     tcase_add_loop_test(t, missing_file_is_named_and_a_clear_ends_the_damage, 0, 2);
     tcase_add_loop_test(t, reads_find_nothing_that_a_scrub_has_missed, 0, 30);
     tcase_add_loop_test(t, scrub_finds_a_damaged_manifest_and_a_rebuild_keeps_all_rows, 0, 8);
+    tcase_add_loop_test(t, missing_value_files_leave_the_other_rows_to_a_salvage, 0, 2);
     tcase_add_test(t, cleared_rows_fail_instead_of_being_empty);
     suite_add_tcase(s, t);
     return s;

@@ -1,0 +1,74 @@
+/* Decides when space is reclaimed.  SPDX-License-Identifier: Apache-2.0
+ *
+ * A census reads the whole index, so the pause after it is a multiple of its processor time. */
+#include <time.h>
+
+#include "engine/value_priv.h"
+
+#define EAGER_PAUSES 9u
+#define LAZY_PAUSES 40u
+#define MANY_ROWS_PART 16u
+#define LOOKS_PER_CALM 5u
+
+/* False: the table closes. */
+static bool sleep_for(struct value_table *t, usec_t span)
+{
+    usec_t until = engine_state_now() + span;
+    struct timespec at = {(time_t)(until / USEC_SEC), (long)(until % USEC_SEC * 1000)};
+    pthread_mutex_lock(&t->mutex);
+    while (!t->reclaimer.is_stopping &&
+           pthread_cond_timedwait(&t->reclaimer.cond, &t->mutex, &at) == 0)
+        continue;
+    pthread_mutex_unlock(&t->mutex);
+    return !t->reclaimer.is_stopping;
+}
+
+static usec_t pause_after(const struct value_table *t, const struct value_round *last)
+{
+    const struct value_reclaimer *r = &t->reclaimer;
+    bool has_grown = r->added_bytes > t->bytes / 2; /* by overwrites, perhaps */
+    if (!last->has_more && !has_grown && r->replaced_rows == 0)
+        return USEC_NEVER;
+    bool is_eager = last->has_more || has_grown || r->deleted_rows > last->rows / MANY_ROWS_PART ||
+                    (r->deleted_rows > 0 && value_is_space_short(t));
+    return usec_max(t->conf.calm_usec, last->census_usec * (is_eager ? EAGER_PAUSES : LAZY_PAUSES));
+}
+
+static void *reclaim_main(void *arg)
+{
+    struct value_table *t = arg;
+    struct value_round last = {.has_more = true};
+    usec_t ended_at = 0;
+    pthread_setname_np(pthread_self(), "reclaim");
+    while (sleep_for(t, t->conf.calm_usec / LOOKS_PER_CALM)) {
+        value_files_remove_retired(t);
+        if (t->bytes == 0 || engine_state_now() < usec_add(ended_at, pause_after(t, &last)))
+            continue;
+        t->reclaimer.deleted_rows = t->reclaimer.replaced_rows = t->reclaimer.added_bytes = 0;
+        /* The owner knows of any damage, and the next write of the state meets a failed disk too. */
+        if (value_reclaim(t, &last) < 0)
+            last.has_more = true;
+        ended_at = engine_state_now();
+    }
+    return NULL;
+}
+
+int value_thread_start(struct value_table *t)
+{
+    engine_cond_init(&t->reclaimer.cond);
+    int r = -pthread_create(&t->reclaimer.thread, NULL, reclaim_main, t);
+    t->reclaimer.has_thread = r == 0;
+    return err_trace(r);
+}
+
+void value_thread_stop(struct value_table *t)
+{
+    if (!t->reclaimer.has_thread)
+        return;
+    pthread_mutex_lock(&t->mutex);
+    t->reclaimer.is_stopping = true;
+    pthread_cond_signal(&t->reclaimer.cond);
+    pthread_mutex_unlock(&t->mutex);
+    pthread_join(t->reclaimer.thread, NULL);
+    pthread_cond_destroy(&t->reclaimer.cond);
+}
