@@ -135,8 +135,9 @@ static void write_next(struct writer *w)
     }
     w->key = task == TASK_FILL ? n + 1 : 0;
     key_of(s->distinct_keys ? n % s->distinct_keys : n, key);
-    c->value.n = s->bytes;
-    test_command_encode(&cmd, 's', str_of(key), buf_str(&c->value));
+    /* Equal values would be compressed on their way to the disk. */
+    const uint8_t *value = c->value.p + rng_below(&c->rng, c->value.n - s->bytes);
+    test_command_encode(&cmd, 's', str_of(key), str_view(value, s->bytes));
     w->began = net_clock_now();
     kv_client_propose(kv_client_get(c->node.store, 0), str_of(key), buf_str(&cmd),
                       net_loop_now(loop_of(c)) + 10 * USEC_SEC, on_written, w);
@@ -299,8 +300,8 @@ static void child_run(struct shared *s, unsigned index, const char *dir, const s
     usec_t began = net_clock_now();
     kv_node_open(&c->node, &conf);
     atomic_store(&s->report[index].opened_usec, net_clock_now() - began);
-    (void)buf_reserve(&c->value, 1 << 20);
-    memset(c->value.p, 'v', 1 << 20);
+    while (c->value.n < 2u << 20)
+        buf_put_u8(&c->value, (uint8_t)rng_u64(&c->rng));
     net_timer_init(&c->timer, on_timer, c);
     net_timer_set(loop_of(c), &c->timer, net_loop_now(loop_of(c)) + 1);
     must(net_loop_run(loop_of(c)) == 0);
