@@ -55,7 +55,7 @@ LIBS   = $(MODULES:%=$(B)/lib%.a)
 SYSLIBS_base    :=
 SYSLIBS_codec   := -ljansson
 SYSLIBS_net     := -levent_core -levent_extra -lssl -lcrypto -lresolv
-SYSLIBS_crypto  := -lcrypto -lsodium
+SYSLIBS_crypto  := -lcrypto -lsodium -lcrypt
 SYSLIBS_http    := -levent_openssl -Wl,--as-needed -lcurl -Wl,--no-as-needed
 LEVELDB_LIBS    ?= -lleveldb
 SYSLIBS_engine  := $(LEVELDB_LIBS) -lstdc++

@@ -25,6 +25,8 @@ bench-idle-cluster: all ## processor time, memory and gossip of three idle nodes
 	@scripts/bench/idle-cluster 60 $(or $(NODES),3)
 bench-logins: all $(B)/bench/login ## processor time of logins and access checks; users on three nodes
 	@$(B)/bench/login && scripts/bench/logins
+bench-import: all ## converting and importing 100000 users
+	@scripts/bench/import
 bench-burst: all ## what a node keeps after 2000000 queued messages were delivered
 	@scripts/bench/burst
 bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
@@ -51,4 +53,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
+  bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites

@@ -93,6 +93,26 @@ void auth_account_deinit(struct auth_account *a)
     a->acl = auth_acl_free(a->acl);
 }
 
+void auth_account_put_with_hash(struct str json, struct str hash, struct buf *out)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    struct codec_json *j = codec_json_parse(json, error);
+    const struct codec_json *value;
+    struct str key;
+    buf_put_str(out, STR("{\"password\":"));
+    codec_json_put(out, hash);
+    for (void *at = NULL; codec_json_next(j, &at, &key, &value);) {
+        if (str_eq(key, STR("password")) || str_eq(key, STR("newPassword")))
+            continue;
+        buf_put_u8(out, ',');
+        codec_json_put(out, key);
+        buf_put_u8(out, ':');
+        codec_json_print(value, out);
+    }
+    buf_put_u8(out, '}');
+    codec_json_free(j);
+}
+
 /* ---- checking a record ---- */
 
 #define FAIL(error, ...) (snprintf(error, AUTH_ACL_ERROR_MAX, __VA_ARGS__), false)

@@ -37,6 +37,9 @@ must_use bool auth_account_read(const struct accounts_index *x, struct str user,
                                 struct auth_account *a);
 void auth_account_deinit(struct auth_account *a);
 
+/* Appends a user, or a change of one, with this hash in place of any password. */
+void auth_account_put_with_hash(struct str json, struct str hash, struct buf *out);
+
 /* Appends a JSON list of rules as lines for auth_acl_parse_for_client. Returns false if an item is not a
  * text of one line. */
 bool auth_account_rules_put(const struct codec_json *rules, struct buf *out);

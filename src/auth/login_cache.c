@@ -11,6 +11,7 @@
 #include "base/mem.h"
 #include "codec/cursor.h"
 #include "crypto/password.h"
+#include "crypto/successor.h"
 
 #define SLOTS ((size_t)1 << 19) /* 12 MiB when all are used */
 #define WAYS ((size_t)16)       /* the slots in which one login can be */
@@ -43,14 +44,16 @@ static void digest(struct str user, struct str password, struct str hash, uint64
 uint64_t auth_login_id(struct str user, struct str hash)
 {
     uint64_t id[2];
-    digest(user, STR(""), hash, /*purpose=*/1, id);
+    char scratch[CRYPTO_SUCCESSOR_ID_MAX];
+    digest(user, STR(""), crypto_hash_identity(hash, scratch), /*purpose=*/1, id);
     return id[0] | (uint64_t)1 << 63;
 }
 
 struct auth_login auth_login_of(struct str user, struct str password, struct str hash)
 {
     struct auth_login login = {.id = auth_login_id(user, hash)};
-    digest(user, password, hash, /*purpose=*/2, login.proof);
+    char scratch[CRYPTO_SUCCESSOR_ID_MAX];
+    digest(user, password, crypto_hash_identity(hash, scratch), /*purpose=*/2, login.proof);
     return login;
 }
 

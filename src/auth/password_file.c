@@ -5,16 +5,6 @@
 
 #include "crypto/password.h"
 
-/* Leaves out further fields. SCRAM keys have colons of their own. */
-static struct str hash_field(struct str fields)
-{
-    struct str hash = text_trim(fields);
-    for (const char *colon;
-         !crypto_password_is_hash(hash) && (colon = memrchr(hash.p, ':', hash.n));)
-        hash = text_trim(str_view(hash.p, (size_t)(colon - hash.p)));
-    return hash;
-}
-
 enum auth_password_line auth_password_line_parse(struct str line, struct auth_password *out,
                                                  char out_why[TEXT_ERROR_MAX])
 {
@@ -28,7 +18,7 @@ enum auth_password_line auth_password_line_parse(struct str line, struct auth_pa
                  "must be name:hash as `bilrostctl passwd` or mosquitto_passwd writes it");
         return AUTH_PASSWORD_LINE_INVALID;
     }
-    struct str hash = hash_field(fields);
+    struct str hash = crypto_password_hash_field(fields);
     if (!text_value_check(line, text_trim(out->user), out_why))
         return AUTH_PASSWORD_LINE_INVALID;
     if (hash.n && (hash.p[0] == '!' || hash.p[0] == '*'))

@@ -13,6 +13,7 @@
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/login_sync_priv.h"
+#include "broker/admit/rehash_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
 #include "broker/client/lost_route_priv.h"
@@ -199,6 +200,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->tick, loop_tick, l);
     broker_slow_init(l);
     broker_admission_init(l);
+    broker_rehash_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
     broker_shed_init(l);

@@ -5,6 +5,7 @@
 #include <openssl/evp.h>
 
 #include "base/must.h"
+#include "crypto/foreign_hash.h"
 
 #define SALT_MAX 64
 #define HASH_LEN 64
@@ -68,6 +69,12 @@ bool crypto_mosquitto_is_hash(struct str text)
 {
     struct stored_hash p;
     return hash_parse(text, &p);
+}
+
+bool crypto_mosquitto_is_weak(struct str text)
+{
+    struct stored_hash p;
+    return hash_parse(text, &p) && p.iterations < CRYPTO_PBKDF2_STRONG_ITERATIONS;
 }
 
 static void sha512(struct str password, const struct stored_hash *p, uint8_t out[HASH_LEN])

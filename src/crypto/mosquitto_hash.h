@@ -9,6 +9,7 @@
 #include "base/str.h"
 
 bool crypto_mosquitto_is_hash(struct str text);
+bool crypto_mosquitto_is_weak(struct str text);
 
 /* Compares in constant time.  text must be a hash. */
 bool crypto_mosquitto_check(struct str password, struct str text);

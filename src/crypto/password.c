@@ -6,6 +6,8 @@
 #include <sodium.h>
 
 #include "base/must.h"
+#include "base/text.h"
+#include "crypto/foreign_hash.h"
 #include "crypto/mosquitto_hash.h"
 #include "crypto/scram.h"
 
@@ -63,7 +65,18 @@ static bool is_argon2id(struct str text)
 
 bool crypto_password_is_hash(struct str text)
 {
-    return crypto_scram_is_stored(text) || crypto_mosquitto_is_hash(text) || is_argon2id(text);
+    return crypto_scram_is_stored(text) || crypto_mosquitto_is_hash(text) || is_argon2id(text) ||
+           crypto_foreign_is_hash(text);
+}
+
+/* SCRAM keys have colons of their own. */
+struct str crypto_password_hash_field(struct str fields)
+{
+    struct str hash = text_trim(fields);
+    for (const char *colon;
+         !crypto_password_is_hash(hash) && (colon = memrchr(hash.p, ':', hash.n));)
+        hash = text_trim(str_view(hash.p, (size_t)(colon - hash.p)));
+    return hash;
 }
 
 const char *crypto_password_hash_problem(struct str text)
@@ -73,7 +86,7 @@ const char *crypto_password_hash_problem(struct str text)
     } known[] = {
         {"$argon2id$", "the Argon2id hash is damaged or not of version 19"},
         {"$argon2", "Argon2i and Argon2d hashes are not supported"},
-        {"$2", "bcrypt hashes are not supported"},
+        {"$2", "the bcrypt hash is damaged, or costs more than 14"},
         {"$1$", "MD5 hashes are not supported"},
         {"$apr1$", "MD5 hashes of htpasswd are not supported"},
         {"{S", "SHA hashes of htpasswd and LDAP are not supported"},
@@ -81,7 +94,8 @@ const char *crypto_password_hash_problem(struct str text)
         {"$6$", "the hash is damaged, or a SHA-512 hash of crypt, which is not supported"},
         {"$7$", "the hash is damaged, or a scrypt hash, which is not supported"},
         {"$y$", "yescrypt hashes are not supported"},
-        {"PBKDF2$", "PBKDF2 hashes of mosquitto-go-auth are not supported"},
+        {"PBKDF2$", "the PBKDF2 hash is damaged, or needs more than 2000000 iterations"},
+        {"SALTED$", "the salted hash is damaged, or does not have the length of its digest"},
         {"SCRAM-", "the SCRAM keys are damaged or not for SHA-256"},
         {"$", "this kind of hash is not supported"},
     };
@@ -101,6 +115,8 @@ int crypto_password_check(struct str password, struct str text)
         return crypto_scram_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
     if (crypto_mosquitto_is_hash(text))
         return crypto_mosquitto_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
+    if (crypto_foreign_is_hash(text))
+        return crypto_foreign_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
     if (!crypto_password_is_hash(text))
         return CRYPTO_PASSWORD_E_FORMAT;
     str_copy(z, sizeof z, text);
@@ -108,6 +124,15 @@ int crypto_password_check(struct str password, struct str text)
     if (crypto_pwhash_str_verify(z, password.p ? password.p : "", password.n) == 0)
         return 0;
     return errno == ENOMEM ? -ENOMEM : CRYPTO_PASSWORD_E_WRONG;
+}
+
+/* bcrypt cuts a password off, and PBKDF2 fills it with zeros. */
+bool crypto_password_is_current(struct str password, struct str text)
+{
+    if (password.n == 0 || (password.p[password.n - 1] == 0 && !is_argon2id(text)) ||
+        (str_has_prefix(text, STR("$2")) && password.n >= CRYPTO_BCRYPT_PASSWORD_MAX))
+        return false;
+    return crypto_password_check(password, text) == 0;
 }
 
 static void tag_add(crypto_generichash_state *state, struct str s)

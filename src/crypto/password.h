@@ -1,5 +1,5 @@
 /* Password hashes: Argon2id (RFC 9106) in its usual text form, SCRAM keys (crypto/scram.h), or those of
- * mosquitto (crypto/mosquitto_hash.h).
+ * other brokers (crypto/mosquitto_hash.h, crypto/foreign_hash.h).
  * SPDX-License-Identifier: Apache-2.0
  *
  * Hashing and checking intentionally take much time and memory.  Call them on a thread of
@@ -24,8 +24,14 @@ must_use int crypto_password_hash(struct str password, unsigned memory_kib, unsi
  * -ENOMEM. */
 must_use int crypto_password_check(struct str password, struct str text);
 
+/* The same, but false also if the hash would not notice a change at the end of this password. */
+bool crypto_password_is_current(struct str password, struct str text);
+
 /* True when crypto_password_check supports this hash.  Fast, for reading configuration files. */
 bool crypto_password_is_hash(struct str text);
+
+/* The hash in the fields behind "NAME:" of a password file. */
+struct str crypto_password_hash_field(struct str fields);
 
 /* For a text that is no supported hash: a static sentence that names its kind. */
 const char *crypto_password_hash_problem(struct str text);

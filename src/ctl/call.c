@@ -200,7 +200,7 @@ struct exchange {
     const struct ctl_options *options;
     const struct ctl_call *call;
     struct ctl_call adapted; /* for an older node */
-    bool is_quiet;
+    bool is_quiet, is_unchanged;
     ctl_part_fn *part; /* NULL: the answer has the body */
     void *arg;
     char id[24];
@@ -306,6 +306,7 @@ static int run(struct exchange *x, struct buf *out)
     int code = uses_headers ? send_with_headers(x) : send_once(x);
     code = code ? code : resend_if_query_is_unread(x);
     code = code ? code : judge(x);
+    x->is_unchanged = code == 0 && http_answer_header(&x->answer, HTTP_ADMIN_UNCHANGED).n > 0;
     if (out) {
         buf_deinit(out);
         *out = x->answer.body;
@@ -323,6 +324,15 @@ int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
 {
     return run(&(struct exchange){.options = o, .call = c, .is_quiet = true}, out);
+}
+
+int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,
+                    bool *out_is_unchanged)
+{
+    struct exchange x = {.options = o, .call = c};
+    int code = run(&x, out);
+    *out_is_unchanged = x.is_unchanged;
+    return code;
 }
 
 int ctl_call_stream(const struct ctl_options *o, const struct ctl_call *c, ctl_part_fn *part,

@@ -45,7 +45,9 @@ static const struct {
     {"--why", "TEXT", "the reason of a ban"},
     {"--every", "TIME", "backup: the next one follows after this time, or an alarm does"},
     {"--client", "", "queue show and purge: the name is that of a client"},
-    {"--dry-run", "", "queue retry: only count, and change nothing"},
+    {"--dry-run", "", "import and queue retry: only tell, and change nothing"},
+    {"--prune", "", "import: remove the definitions that the file lacks, of the kinds that it has"},
+    {"--drop-messages", "", "import: also if that drops stored messages"},
     {"--json", "", "print the JSON answer unchanged; long lists have one line per page"},
     {"--yes", "", "do not ask for confirmation"},
     {"-V, --version", "", "show the version"},
@@ -276,8 +278,9 @@ static bool put_subcommands(const char *name, struct buf *out)
     return has_any;
 }
 
-static const char long_options[] = "--host --token --tenant --qos --ca --limit --for --to --why "
-                                   "--every --client --dry-run --json --yes --version --help";
+static const char long_options[] =
+    "--host --token --tenant --qos --ca --limit --for --to --why "
+    "--every --client --dry-run --prune --drop-messages --json --yes --version --help";
 
 static void complete_bash(struct buf *out)
 {
@@ -341,7 +344,8 @@ static void complete_zsh(struct buf *out)
             "'--for[how long a trace or a ban lasts]:time:' "
             "'--why[the reason of a ban]:text:' '--to[the time of a rewind]:time:' "
             "'--every[the period of timed backups]:time:' '--client[the queue of a client]' "
-            "'--dry-run[change nothing]' "
+            "'--dry-run[change nothing]' '--prune[remove other definitions]' '--drop-messages[also "
+            "with messages]' "
             "'--json[print JSON]' '--yes[no confirmation]' '1:command:->name' "
             "'*::argument:->rest'\n"
             "    case $state in\n    name) _describe command names ;;\n    rest)\n"

@@ -1,191 +1,375 @@
-/* Exports records as lines of JSON.  SPDX-License-Identifier: Apache-2.0 */
+/* Implements export.h.  SPDX-License-Identifier: Apache-2.0 */
 #include "ctl/export.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
-#include "ctl/json.h"
+#include "base/mem.h"
+#include "codec/topic.h"
+#include "definition/queue.h"
 
-/* Copies a member of a row from the admin API to the line, unless it is missing or null. */
-static void put_field(struct buf *line, const struct codec_json *row, const char *name)
-{
-    const struct codec_json *j = codec_json_get(row, name);
-    if (!j || codec_json_kind(j) == CODEC_JSON_NULL)
-        return;
-    buf_printf(line, ",\"%s\":", name);
-    codec_json_print(j, line);
-}
+#define PAGE_ROWS 1000u
 
-static void retained_put(struct buf *line, const struct codec_json *row)
-{
-    static const char *const name[] = {"topic",   "qos",           "expirySeconds",
-                                       "payload", "payloadBase64", "properties"};
-    for (size_t i = 0; i < countof(name); i++)
-        put_field(line, row, name[i]);
-}
-
-static void subscription_put(struct buf *line, const struct codec_json *row)
-{
-    static const char *const name[] = {"clientId", "topicFilter",       "qos",
-                                       "noLocal",  "retainAsPublished", "subscriptionId"};
-    for (size_t i = 0; i < countof(name); i++)
-        put_field(line, row, name[i]);
-}
-
-static void account_put(struct buf *line, const struct codec_json *row)
-{
-    static const char *const name[] = {"name",     "password", "disabled", "tenant",
-                                       "operator", "roles",    "rules"};
-    for (size_t i = 0; i < countof(name); i++)
-        put_field(line, row, name[i]);
-}
-
-static bool is_any(const struct codec_json *row)
-{
-    return row != NULL;
-}
-
-/* The broker itself writes the topics below $SYS. */
-static bool is_of_client(const struct codec_json *row)
-{
-    return !str_has_prefix(codec_json_text(codec_json_get(row, "topic")), STR("$SYS/"));
-}
-
-/* Subscriptions of clean sessions end with their connections. */
-static bool is_persistent(const struct codec_json *row)
-{
-    return codec_json_bool(codec_json_get(row, "persistent"));
-}
-
-static const struct {
-    const char *kind, *path, *rows, *param;
-    const char *new_filter; /* a parameter that older nodes reject; NULL: none */
-    bool (*is_exported)(const struct codec_json *row);
-    void (*put)(struct buf *line, const struct codec_json *row);
-} source[] = {
-    {"retained", "/retain", "messages", "payload: true", NULL, is_any, retained_put},
-    {"retained", "/retain", "messages", "payload: true", "topic_filter: $#", is_of_client,
-     retained_put},
-    {"subscription", "/subs", "subscriptions", NULL, NULL, is_persistent, subscription_put},
-    {"role", "/roles", "accounts", NULL, NULL, is_any, account_put},
-    {"user", "/users", "accounts", NULL, NULL, is_any, account_put},
+struct listing {
+    const struct ctl_options *options;
+    enum ctl_kind kind;
+    ctl_line_fn *fn;
+    void *arg;
+    struct buf changes; /* for the next line */
+    struct buf *held;   /* lines that the API gives in no order */
+    size_t held_count, held_cap;
+    bool lacks_hashes;
 };
 
-/* Like ctl_call, but an older node causes only a warning. */
-static int call_if_supported(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+static void emit(struct listing *l, const struct codec_json *row)
 {
-    int r = ctl_call_quiet(o, c, out);
-    if (r != CTL_EXIT_REFUSED)
-        return r;
-    if (!str_has_prefix(buf_str(out), STR("TOPIC_FILTER_INVALID")))
-        return ctl_call(o, c, out);
-    fputs("bilrostctl: the node runs an older version: properties and topics that begin with $ are "
-          "missing\n",
-          stderr);
-    return 0;
+    struct buf line = {0};
+    ctl_line_put(l->kind, row, &l->changes, &line);
+    l->fn(l->arg, buf_str(&line));
+    buf_deinit(&line);
 }
 
-/* Prints one page of a source.  `after` is the parameter that asks for this page, and is set for the
- * next one; empty: the first page, or no further page. */
-static int export_page(const struct ctl_options *o, size_t source_index, struct buf *after)
+static void hold(struct listing *l, const struct codec_json *row)
 {
-    char tenant[256], why[CODEC_JSON_ERROR_MAX];
-    struct buf body = {0}, line = {0};
-    snprintf(tenant, sizeof tenant, "tenant_id: %s", o->tenant);
-    struct ctl_call c = {"GET", source[source_index].path, {tenant}, STR("")};
-    size_t n = 1;
-    if (source[source_index].param)
-        c.param[n++] = source[source_index].param;
-    if (source[source_index].new_filter)
-        c.param[n++] = source[source_index].new_filter;
-    if (after->n > 0)
-        c.param[n] = (const char *)after->p;
-    int r =
-        source[source_index].new_filter ? call_if_supported(o, &c, &body) : ctl_call(o, &c, &body);
-    struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
-    const struct codec_json *rows = codec_json_get(j, source[source_index].rows);
-    for (size_t k = 0; k < codec_json_count(rows); k++) {
-        const struct codec_json *row = codec_json_at(rows, k);
-        if (!source[source_index].is_exported(row))
-            continue;
-        line.n = 0;
-        buf_printf(&line, "{\"kind\":\"%s\"", source[source_index].kind);
-        source[source_index].put(&line, row);
-        buf_put_str(&line, STR("}\n"));
-        fwrite(line.p, 1, line.n, stdout);
-    }
-    struct str next = codec_json_text(codec_json_get(j, "after"));
-    after->n = 0;
-    if (next.n > 0) {
-        buf_printf(after, "after: %.*s", STR_ARG(next));
-        buf_put_u8(after, 0);
-    }
-    codec_json_free(j);
-    buf_deinit(&body);
-    buf_deinit(&line);
+    l->held = mem_grow(l->held, &l->held_cap, l->held_count + 1, sizeof *l->held);
+    l->held[l->held_count] = (struct buf){0};
+    ctl_line_put(l->kind, row, &l->changes, &l->held[l->held_count++]);
+}
+
+/* Frees the draft. */
+static int get(const struct ctl_options *o, struct ctl_draft *d, struct codec_json **answer)
+{
+    struct ctl_call c = ctl_draft_call(d);
+    int r = ctl_call_json(o, &c, answer);
+    ctl_draft_deinit(d);
     return r;
 }
 
-/* Prints the values that the cluster stores for a tenant.  Those of files belong to their nodes. */
-static int export_tenant(const struct ctl_options *o, struct str name)
+static bool is_refusal_of_older_node(struct str why)
 {
-    char param[256], why[CODEC_JSON_ERROR_MAX];
-    struct buf body = {0}, line = {0};
-    snprintf(param, sizeof param, "tenant_id: %.*s", STR_ARG(name));
-    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenant", {param}, STR("")}, &body);
-    struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
-    const struct codec_json *settings = GET(j, "settings");
-    buf_put_str(&line, STR("{\"kind\":\"tenant\",\"name\":"));
-    codec_json_put(&line, name);
-    buf_put_str(&line, STR(",\"settings\":{"));
-    for (size_t i = 0, count = 0; i < codec_json_count(settings); i++) {
-        const struct codec_json *s = codec_json_at(settings, i);
-        if (!str_eq(text_of(s, "source"), STR("cluster")) || codec_json_bool(GET(s, "inherited")))
-            continue;
-        buf_put_str(&line, count++ ? STR(",") : STR(""));
-        codec_json_put(&line, text_of(s, "name"));
-        buf_put_u8(&line, ':');
-        codec_json_print(GET(s, "value"), &line);
-    }
-    if (r == 0)
-        printf("%.*s}}\n", STR_ARG(buf_str(&line)));
-    codec_json_free(j);
-    buf_deinit(&body);
-    buf_deinit(&line);
-    return r;
+    static const char *const sign[] = {"no such path and method", "this needs all nodes upgraded",
+                                       " has no header ", "TOPIC_FILTER_INVALID"};
+    for (size_t i = 0; i < countof(sign) && why.n > 0; i++)
+        if (memmem(why.p, why.n, sign[i], strlen(sign[i])))
+            return true;
+    return false;
 }
 
-static int export_tenants(const struct ctl_options *o)
+/* Like get, but an older node gives no answer. missing: what it may have nevertheless; NULL: nothing. */
+static int get_if_supported(const struct ctl_options *o, struct ctl_draft *d, const char *missing,
+                            struct codec_json **answer)
 {
-    char why[CODEC_JSON_ERROR_MAX];
     struct buf body = {0};
-    int r = ctl_call(o, &(struct ctl_call){"GET", "/tenants", {0}, STR("")}, &body);
-    struct codec_json *j = r ? NULL : codec_json_parse(buf_str(&body), why);
-    const struct codec_json *tenants = GET(j, "tenants");
-    for (size_t i = 0; r == 0 && i < codec_json_count(tenants); i++)
-        if (codec_json_bool(GET(codec_json_at(tenants, i), "inCluster")))
-            r = export_tenant(o, text_of(codec_json_at(tenants, i), "tenantId"));
-    codec_json_free(j);
+    struct ctl_call c = ctl_draft_call(d);
+    int r = ctl_call_quiet(o, &c, &body);
+    bool is_older = r == CTL_EXIT_REFUSED && is_refusal_of_older_node(buf_str(&body));
+    if (is_older && missing)
+        fprintf(stderr, "bilrostctl: the node runs an older version: %s are missing\n", missing);
+    if (r == CTL_EXIT_REFUSED && !is_older)
+        r = ctl_call(o, &c, &body);
+    codec_json_free(*answer);
+    *answer = r == 0 ? ctl_line_parse(buf_str(&body)) : NULL;
     buf_deinit(&body);
+    ctl_draft_deinit(d);
+    return is_older ? 0 : r;
+}
+
+/* ---- lists with pages ---- */
+
+static void emit_row(struct listing *l, const struct codec_json *row)
+{
+    /* The broker itself writes the topics below $SYS, and clean sessions end with their connections. */
+    if (str_has_prefix(text_of(row, "topic"), STR("$SYS/")) ||
+        (l->kind == CTL_SUBSCRIPTION && !codec_json_bool(GET(row, "persistent"))))
+        return;
+    if (l->kind == CTL_BAN)
+        ctl_member_put(&l->changes, "type", GET(row, "kind"));
+    if (GET(row, "operator") &&
+        codec_json_count(GET(row, "roles")) == 0) /* an empty list would restrict it */
+        ctl_member_put(&l->changes, "roles", NULL);
+    l->lacks_hashes |= codec_json_bool(GET(row, "hasPassword")) && !GET(row, "password");
+    emit(l, row);
+}
+
+static int list_pages(struct listing *l, const char *path, const char *rows, bool has_dollar)
+{
+    struct codec_json *page = NULL;
+    int r;
+    do {
+        struct ctl_draft d = {.method = "GET", .path = path};
+        ctl_draft_param(&d, "tenant_id", str_of(l->options->tenant));
+        if (l->kind == CTL_RETAINED)
+            ctl_draft_param(&d, "payload", STR("true"));
+        if (l->kind < CTL_RETAINED)
+            ctl_draft_number(&d, "limit", PAGE_ROWS);
+        if (has_dollar)
+            ctl_draft_param(&d, "topic_filter", STR("$#"));
+        if (page)
+            ctl_draft_param(&d, "after", text_of(page, "after"));
+        r = has_dollar
+                ? get_if_supported(l->options, &d, "properties and topics that begin with $", &page)
+                : get(l->options, &d, &page);
+        for (size_t i = 0; i < codec_json_count(GET(page, rows)); i++)
+            emit_row(l, codec_json_at(GET(page, rows), i));
+    } while (text_of(page, "after").n > 0);
+    codec_json_free(page);
     return r;
+}
+
+/* ---- lists of lists ---- */
+
+typedef int item_fn(struct listing *l, const struct codec_json *item);
+
+/* rows: the member with the list; NULL: the answer is the list. */
+static int list_items(struct listing *l, const char *path, const char *rows, item_fn *fn)
+{
+    struct codec_json *answer = NULL;
+    int r = get_if_supported(l->options, &(struct ctl_draft){.method = "GET", .path = path}, NULL,
+                             &answer);
+    const struct codec_json *list = rows ? GET(answer, rows) : answer;
+    for (size_t i = 0; r == 0 && i < codec_json_count(list); i++)
+        r = fn(l, codec_json_at(list, i));
+    codec_json_free(answer);
+    return r;
+}
+
+int ctl_export_tenants(const struct ctl_options *o, struct codec_json **answer)
+{
+    return get_if_supported(o, &(struct ctl_draft){.method = "GET", .path = "/tenants"}, NULL,
+                            answer);
+}
+
+/* The values in files belong to their nodes. */
+static int list_tenant(struct listing *l, const struct codec_json *tenant)
+{
+    struct ctl_draft d = {.method = "GET", .path = "/tenant"};
+    struct codec_json *answer = NULL;
+    struct buf values = {0};
+    if (!codec_json_bool(GET(tenant, "inCluster")))
+        return 0;
+    ctl_draft_param(&d, "tenant_id", text_of(tenant, "tenantId"));
+    int r = get(l->options, &d, &answer);
+    for (size_t i = 0; i < codec_json_count(GET(answer, "settings")); i++) {
+        const struct codec_json *s = codec_json_at(GET(answer, "settings"), i);
+        if (str_eq(text_of(s, "source"), STR("cluster")) && !codec_json_bool(GET(s, "inherited")))
+            ctl_member_put(&values, text_of(s, "name").p, GET(s, "value"));
+    }
+    ctl_object_end(&values);
+    ctl_member_put(&l->changes, "name", GET(tenant, "tenantId"));
+    buf_put_str(ctl_member_begin(&l->changes, "settings"), buf_str(&values));
+    hold(l, NULL);
+    buf_deinit(&values);
+    codec_json_free(answer);
+    return r;
+}
+
+/* The traffic rules of a service, or the balancers of a store. */
+static int list_rules(struct listing *l, const struct codec_json *owner)
+{
+    const struct codec_json_member *member = ctl_kinds[l->kind].schema + 1;
+    bool is_store = l->kind == CTL_BALANCER;
+    struct ctl_draft d = {.method = "GET",
+                          .path = is_store ? "/store/balancer" : "/service/traffic"};
+    struct codec_json *answer = NULL;
+    const struct codec_json *rules;
+    struct str name;
+    ctl_draft_param(&d, is_store ? "store_name" : "service_name", codec_json_text(owner));
+    if (is_store)
+        ctl_draft_param(&d, "stored", STR("true"));
+    int r = get_if_supported(l->options, &d, NULL, &answer);
+    const struct codec_json *all = is_store ? GET(answer, "stored") : answer;
+    if (r == 0 && !all && is_store && str_eq(codec_json_text(owner), STR("inbox.store")))
+        fputs("bilrostctl: the node runs an older version: the rules of balancers are missing\n",
+              stderr);
+    for (void *at = NULL; codec_json_next(all, &at, &name, &rules);) {
+        if (codec_json_count(rules) == 0)
+            continue;
+        ctl_member_put(&l->changes, member[0].name, owner);
+        codec_json_put(ctl_member_begin(&l->changes, member[1].name), name);
+        ctl_member_put(&l->changes, member[2].name, rules);
+        hold(l, NULL);
+    }
+    codec_json_free(answer);
+    return r;
+}
+
+/* ---- queues and connectors ---- */
+
+static void hold_queue(struct listing *l, struct str tenant, const struct codec_json *queue)
+{
+    if (!GET(queue, "name") ||
+        str_has_prefix(text_of(queue, "name"), STR(DEFINITION_CONNECTOR_QUEUE)))
+        return;
+    codec_json_put(ctl_member_begin(&l->changes, "tenant"), tenant);
+    hold(l, queue);
+}
+
+/* `absence` begins the refusal that means that there is none. */
+static int get_if_present(const struct ctl_options *o, struct ctl_draft *d, const char *absence,
+                          struct codec_json **answer)
+{
+    struct buf body = {0};
+    struct ctl_call c = ctl_draft_call(d);
+    int r = ctl_call_quiet(o, &c, &body);
+    codec_json_free(*answer);
+    *answer = r == 0 ? ctl_line_parse(buf_str(&body)) : NULL;
+    if (r == CTL_EXIT_REFUSED)
+        r = str_has_prefix(buf_str(&body), str_of(absence)) ? 0 : ctl_call_json(o, &c, answer);
+    buf_deinit(&body);
+    ctl_draft_deinit(d);
+    return r;
+}
+
+int ctl_export_queue(const struct ctl_options *o, enum ctl_kind kind, struct str tenant,
+                     struct str name, struct codec_json **answer)
+{
+    struct ctl_draft d = {.method = "GET", .path = "/queue/named"};
+    char queue[DEFINITION_NAME_MAX + 1];
+    snprintf(queue, sizeof queue, "%s%.*s", kind == CTL_CONNECTOR ? DEFINITION_CONNECTOR_QUEUE : "",
+             STR_ARG(name));
+    ctl_draft_param(&d, "tenant_id", tenant);
+    ctl_draft_param(&d, "name", str_of(queue));
+    return get_if_present(o, &d, "there is no such queue", answer);
+}
+
+/* The API ranks queues and has no pages for them. So a full answer is divided by the next character. */
+static int list_queues_from(struct listing *l, struct str tenant, const char *prefix)
+{
+    struct ctl_draft d = {.method = "GET", .path = "/queues"};
+    struct codec_json *answer = NULL;
+    char text[DEFINITION_NAME_MAX + 16];
+    snprintf(text, sizeof text, "$queue/%s", prefix);
+    ctl_draft_param(&d, "tenant_id", tenant);
+    ctl_draft_param(&d, "kind", STR("named"));
+    ctl_draft_param(&d, "contains", str_of(text));
+    ctl_draft_number(&d, "limit", PAGE_ROWS);
+    int r = get_if_supported(l->options, &d, NULL, &answer);
+    bool is_full = codec_json_count(GET(answer, "queues")) >= PAGE_ROWS &&
+                   strlen(prefix) < DEFINITION_NAME_MAX;
+    for (size_t i = 0; !is_full && i < codec_json_count(GET(answer, "queues")); i++)
+        hold_queue(l, tenant, codec_json_at(GET(answer, "queues"), i));
+    if (is_full && prefix[0]) {
+        r = ctl_export_queue(l->options, CTL_QUEUE, tenant, str_of(prefix), &answer);
+        hold_queue(l, tenant, answer);
+    }
+    for (int c = '!'; is_full && r == 0 && c <= '~'; c++) {
+        snprintf(text, sizeof text, "%s%c", prefix, c);
+        r = codec_topic_is_queue_name(str_of(text)) ? list_queues_from(l, tenant, text) : 0;
+    }
+    codec_json_free(answer);
+    return r;
+}
+
+static int list_queues(struct listing *l, const struct codec_json *tenant)
+{
+    return list_queues_from(l, text_of(tenant, "tenantId"), "");
+}
+
+static int list_connector(struct listing *l, const struct codec_json *connector)
+{
+    const struct codec_json *definition = GET(connector, "definition");
+    struct codec_json *queue = NULL;
+    int r = ctl_export_queue(l->options, CTL_CONNECTOR, text_of(definition, "tenant"),
+                             text_of(connector, "name"), &queue);
+    ctl_member_put(&l->changes, "tenant", GET(definition, "tenant"));
+    ctl_object_put_without(ctl_member_begin(&l->changes, "definition"), definition,
+                           CTL_CONNECTOR_OWN_KEYS);
+    ctl_object_put_without(ctl_member_begin(&l->changes, "queue"), GET(queue, "definition"),
+                           CTL_CONNECTOR_QUEUE_OWN_KEYS);
+    hold(l, connector);
+    codec_json_free(queue);
+    return r;
+}
+
+/* ---- all kinds ---- */
+
+static int by_text(const void *a, const void *b)
+{
+    return str_cmp(buf_str(a), buf_str(b));
+}
+
+int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn *fn, void *arg)
+{
+    static const struct source {
+        const char *path, *rows;
+        item_fn *list_item; /* NULL: the rows are the lines, by pages */
+    } sources[CTL_KIND_COUNT] = {
+        [CTL_TENANT] = {"/tenants", "tenants", list_tenant},
+        [CTL_ROLE] = {"/roles", "accounts", NULL},
+        [CTL_USER] = {"/users", "accounts", NULL},
+        [CTL_BAN] = {"/bans", "bans", NULL},
+        [CTL_TRAFFIC] = {"/services", NULL, list_rules},
+        [CTL_BALANCER] = {"/stores", NULL, list_rules},
+        [CTL_QUEUE] = {"/tenants", "tenants", list_queues},
+        [CTL_CONNECTOR] = {"/connectors", "connectors", list_connector},
+        [CTL_RETAINED] = {"/retain", "messages", NULL},
+        [CTL_SUBSCRIPTION] = {"/subs", "subscriptions", NULL},
+    };
+    const struct source *s = &sources[kind];
+    struct listing l = {.options = o, .kind = kind, .fn = fn, .arg = arg};
+    int r = s->list_item ? list_items(&l, s->path, s->rows, s->list_item)
+                         : list_pages(&l, s->path, s->rows, false);
+    if (r == 0 && kind == CTL_RETAINED)
+        r = list_pages(&l, s->path, s->rows, /*has_dollar=*/true);
+    if (l.held_count > 1)
+        qsort(l.held, l.held_count, sizeof *l.held, by_text);
+    for (size_t i = 0; i < l.held_count; i++) {
+        if (r == 0)
+            fn(arg, buf_str(&l.held[i]));
+        buf_deinit(&l.held[i]);
+    }
+    mem_free(l.held);
+    if (l.lacks_hashes)
+        fputs("bilrostctl: only an admin gets password hashes and the full URLs of connectors: do "
+              "not import this file\n",
+              stderr);
+    return r;
+}
+
+/* After any refusal the line counts as new. Its own request then tells the reason. */
+int ctl_export_counterpart(const struct ctl_options *o, enum ctl_kind kind,
+                           const struct codec_json *line, struct buf *out)
+{
+    bool is_message = kind == CTL_RETAINED;
+    struct ctl_draft d = {.method = "GET", .path = is_message ? "/retain" : "/session/inbox"};
+    struct codec_json *answer = NULL;
+    struct buf changes = {0};
+    ctl_draft_param(&d, "tenant_id", str_of(o->tenant));
+    ctl_draft_param(&d, is_message ? "topic_filter" : "client_id",
+                    text_of(line, is_message ? "topic" : "clientId"));
+    if (is_message)
+        ctl_draft_param(&d, "payload", STR("true"));
+    int r = get_if_present(o, &d, "", &answer);
+    const struct codec_json *row =
+        is_message ? codec_json_at(GET(answer, "messages"), 0)
+                   : GET(GET(answer, "topicFilters"), text_of(line, "topicFilter").p);
+    if (row) {
+        ctl_member_put(&changes, "clientId", GET(line, "clientId"));
+        ctl_member_put(&changes, "topicFilter", GET(line, "topicFilter"));
+        ctl_member_put(&changes, "subscriptionId", GET(row, "subId"));
+        ctl_line_put(kind, row, &changes, out);
+    }
+    codec_json_free(answer);
+    return r;
+}
+
+static void print_line(void *arg, struct str line)
+{
+    (void)arg;
+    printf("%.*s\n", STR_ARG(line));
 }
 
 int ctl_export(const struct ctl_options *o, const char *kind)
 {
-    bool has_tenants = !kind || strcmp(kind, "tenant") == 0, is_known = has_tenants;
+    bool is_one = kind && strcmp(kind, "definitions") != 0;
+    enum ctl_kind next = is_one ? ctl_kind_of(str_of(kind)) : 0;
+    unsigned end = is_one ? next + 1 : kind ? CTL_RETAINED : CTL_KIND_COUNT;
     int r = 0;
-    for (size_t i = 0; r == 0 && i < countof(source); i++) {
-        struct buf after = {0};
-        if (kind && strcmp(kind, source[i].kind) != 0)
-            continue;
-        is_known = true;
-        do
-            r = export_page(o, i, &after);
-        while (r == 0 && after.n > 0);
-        buf_deinit(&after);
+    if (next == CTL_KIND_COUNT) {
+        fputs("bilrostctl: KIND is definitions, " CTL_KIND_NAMES "\n", stderr);
+        return CTL_EXIT_USAGE;
     }
-    if (r == 0 && has_tenants)
-        r = export_tenants(o);
-    if (!is_known)
-        fputs("bilrostctl: KIND is retained, subscription, role, user or tenant\n", stderr);
-    return is_known ? r : CTL_EXIT_USAGE;
+    while (r == 0 && next < end)
+        r = ctl_export_kind(o, next++, print_line, NULL);
+    return r;
 }

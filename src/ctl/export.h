@@ -1,13 +1,22 @@
-/* Retained messages, subscriptions, users and roles as lines of JSON.  SPDX-License-Identifier: Apache-2.0
+/* Reads the definitions and data of a cluster as lines (line.h).  SPDX-License-Identifier: Apache-2.0
  *
- * Each line is an object whose "kind" names what it is.  A new kind needs a row in export.c and one
- * in import_line.c. */
+ * The functions return exit codes. */
 #pragma once
 
-#include "ctl/request.h"
+#include "ctl/line.h"
 
-/* Prints all records of the tenant, or those of one kind (NULL: all).  Returns an exit code. */
+/* Prints the lines of all kinds (NULL), of one, or of all "definitions". */
 int ctl_export(const struct ctl_options *o, const char *kind);
 
-/* Reads a file; "-": standard input.  Nothing is changed if a line is wrong. */
-int ctl_import(const struct ctl_options *o, const char *file);
+/* Passes on the lines of one kind, in a stable order. */
+typedef void ctl_line_fn(void *arg, struct str line);
+int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn *fn, void *arg);
+
+/* Appends the retained message or subscription that the cluster has in place of this one, if any. */
+int ctl_export_counterpart(const struct ctl_options *o, enum ctl_kind kind,
+                           const struct codec_json *line, struct buf *out);
+
+/* These two replace *answer. The second gets the state of a queue, or of the queue of a connector. */
+int ctl_export_tenants(const struct ctl_options *o, struct codec_json **answer);
+int ctl_export_queue(const struct ctl_options *o, enum ctl_kind kind, struct str tenant,
+                     struct str name, struct codec_json **answer);

@@ -82,6 +82,7 @@ static bool ignores_tenant(const struct ctl_command *c)
 /* "queue purge --limit 10" would drop all messages, and "user disable --for 1h" last for ever. */
 static bool check_options_apply(const struct ctl_options *o, const struct ctl_command *c)
 {
+    bool is_import = strcmp(c->name, "import") == 0;
     const struct {
         bool is_ignored;
         const char *name, *why;
@@ -90,7 +91,9 @@ static bool check_options_apply(const struct ctl_options *o, const struct ctl_co
         {o->seconds[0] && is_change(c) && !strstr(c->params, "@S"), "--for", ""},
         {o->time_ms[0] && is_change(c) && !strstr(c->params, "@R"), "--to", ""},
         {o->is_client && !strstr(c->params, "@C"), "--client", ""},
-        {o->is_dry_run && strcmp(c->sub, "retry") != 0, "--dry-run", ""},
+        {o->is_dry_run && strcmp(c->sub, "retry") != 0 && !is_import, "--dry-run", ""},
+        {o->is_pruning && !is_import, "--prune", ""},
+        {o->may_drop_messages && !is_import, "--drop-messages", ""},
         {o->period_sec[0] && strcmp(c->name, "backup") != 0, "--every", ""},
         {strcmp(o->tenant, "default") != 0 && ignores_tenant(c), "--tenant",
          ": it affects all tenants"},

@@ -5,6 +5,8 @@
 
 #include "base/quantity.h"
 #include "base/version.h"
+#include "ctl/convert.h"
+#include "ctl/import.h"
 #include "ctl/request.h"
 #include "ctl/backup.h"
 #include "ctl/connector.h"
@@ -88,6 +90,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_export(&o->request, argc > 0 ? argv[0] : NULL);
     if (strcmp(c->name, "import") == 0)
         return ctl_import(&o->request, argv[0]);
+    if (strcmp(c->name, "user") == 0)
+        return ctl_convert(argv[0], argc - 1, argv + 1);
     if (strcmp(c->name, "restore") == 0)
         return ctl_restore(&o->request, argv[0]);
     if (strcmp(c->name, "founding") == 0)
@@ -181,29 +185,32 @@ static bool parse_duration(const char *option, const char *text, char out[24])
     return true;
 }
 
+enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY, EVERY, CLIENT, DRY_RUN, PRUNE, DROP_MESSAGES };
+static const struct option long_options[] = {
+    {"host", required_argument, NULL, 'H'},
+    {"token", required_argument, NULL, 't'},
+    {"tenant", required_argument, NULL, 'T'},
+    {"qos", required_argument, NULL, 'q'},
+    {"ca", required_argument, NULL, CA},
+    {"limit", required_argument, NULL, LIMIT},
+    {"for", required_argument, NULL, FOR},
+    {"to", required_argument, NULL, TO},
+    {"why", required_argument, NULL, WHY},
+    {"json", no_argument, NULL, JSON},
+    {"yes", no_argument, NULL, YES},
+    {"version", no_argument, NULL, 'V'},
+    {"help", no_argument, NULL, 'h'},
+    {"every", required_argument, NULL, EVERY},
+    {"client", no_argument, NULL, CLIENT},
+    {"dry-run", no_argument, NULL, DRY_RUN},
+    {"prune", no_argument, NULL, PRUNE},
+    {"drop-messages", no_argument, NULL, DROP_MESSAGES},
+    {NULL, 0, NULL, 0},
+};
+
 /* Returns 0 or an exit code.  Options may follow the command; "--" ends them. */
 static int options_read(int argc, char **argv, struct options *o)
 {
-    enum { CA = 256, JSON, LIMIT, YES, FOR, TO, WHY, EVERY, CLIENT, DRY_RUN };
-    static const struct option long_options[] = {
-        {"host", required_argument, NULL, 'H'},
-        {"token", required_argument, NULL, 't'},
-        {"tenant", required_argument, NULL, 'T'},
-        {"qos", required_argument, NULL, 'q'},
-        {"ca", required_argument, NULL, CA},
-        {"limit", required_argument, NULL, LIMIT},
-        {"for", required_argument, NULL, FOR},
-        {"to", required_argument, NULL, TO},
-        {"why", required_argument, NULL, WHY},
-        {"json", no_argument, NULL, JSON},
-        {"yes", no_argument, NULL, YES},
-        {"version", no_argument, NULL, 'V'},
-        {"help", no_argument, NULL, 'h'},
-        {"every", required_argument, NULL, EVERY},
-        {"client", no_argument, NULL, CLIENT},
-        {"dry-run", no_argument, NULL, DRY_RUN},
-        {NULL, 0, NULL, 0},
-    };
     for (int c; (c = getopt_long(argc, argv, "-H:t:T:q:sxVh", long_options, NULL)) != -1;) {
         if (c == 1)
             argv[++o->word_count] = optarg;
@@ -230,6 +237,10 @@ static int options_read(int argc, char **argv, struct options *o)
             o->request.is_client = true;
         else if (c == DRY_RUN)
             o->request.is_dry_run = true;
+        else if (c == PRUNE)
+            o->request.is_pruning = true;
+        else if (c == DROP_MESSAGES)
+            o->request.may_drop_messages = true;
         else if (c == YES)
             o->request.is_confirmed = true;
         else if (c == 'h')

@@ -84,7 +84,7 @@ int ctl_older_prepare(const struct ctl_options *o, struct ctl_call *c)
     if (o->has_tenant)
         return check_owner(o, is_connector ? "/connector" : "/user",
                            *param_find(c, is_connector ? "name:" : "user_id:"));
-    if (is_connector && strcmp(c->method, "PUT") == 0)
+    if (is_connector && strcmp(c->method, "PUT") == 0 && !*param_find(c, "tenant_id:"))
         *param_find(c, "tenant_id:") = "tenant_id: default"; /* it requires one */
     return 0;
 }

@@ -17,15 +17,16 @@ enum ctl_exit {
 
 struct ctl_options {
     const char *target, *token, *tenant, *qos, *ca;
-    uint64_t limit;                /* 0: no limit */
-    char seconds[24];              /* of --for; empty: not given */
-    char time_ms[24];              /* of --to; empty: not given */
-    char period_sec[24];           /* of --every; empty: not given */
-    bool is_client, is_dry_run;    /* --client, --dry-run */
-    const char *why;               /* the reason of a ban */
-    bool has_tenant;               /* --tenant was given */
-    enum ctl_passwd_action passwd; /* -s or -x */
-    bool is_json, is_confirmed;    /* --json, --yes */
+    uint64_t limit;                     /* 0: no limit */
+    char seconds[24];                   /* of --for; empty: not given */
+    char time_ms[24];                   /* of --to; empty: not given */
+    char period_sec[24];                /* of --every; empty: not given */
+    bool is_client, is_dry_run;         /* --client, --dry-run */
+    bool is_pruning, may_drop_messages; /* --prune, --drop-messages */
+    const char *why;                    /* the reason of a ban */
+    bool has_tenant;                    /* --tenant was given */
+    enum ctl_passwd_action passwd;      /* -s or -x */
+    bool is_json, is_confirmed;         /* --json, --yes */
 };
 
 #define CTL_PARAMS_MAX 9
@@ -42,6 +43,9 @@ struct ctl_call {
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 /* The same, but a rejection is not printed: it gives CTL_EXIT_REFUSED with the reason in `out`. */
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
+/* As ctl_call. Also tells whether the node has found everything as wanted. */
+int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,
+                    bool *out_is_unchanged);
 
 /* Passes the body on as it comes. The function returns false for an invalid one. */
 typedef bool ctl_part_fn(void *arg, struct str bytes);

@@ -12,3 +12,6 @@
 
 /* Answer: the length of the body. Proxies rewrite Content-Length, also for a body that is cut off. */
 #define HTTP_ADMIN_LENGTH "Bilrost-Length"
+
+/* Answer: the request has found everything as it wants it. */
+#define HTTP_ADMIN_UNCHANGED "Bilrost-Unchanged"

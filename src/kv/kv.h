@@ -321,6 +321,18 @@ must_use int kv_rule_get(struct kv_client *c, struct str balancer, struct buf *o
 must_use int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
                          char out_why[KV_RULE_WHY_MAX]);
 
+/* The same with options. */
+struct kv_rule_change {
+    struct str balancer, rules;
+    bool is_replacement; /* the other rules return to the configured ones */
+    bool is_check_only;
+    bool out_is_unchanged;
+};
+must_use int kv_rule_change(struct kv_client *c, struct kv_rule_change *change,
+                            char out_why[KV_RULE_WHY_MAX]);
+/* The rules that an operator has set, as JSON; empty: none. */
+struct str kv_rule_stored(struct kv_client *c, struct str balancer);
+
 /* Removes all changes: the configured rules apply again. */
 must_use int kv_rule_reset(struct kv_client *c, struct str balancer);
 

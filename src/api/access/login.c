@@ -21,6 +21,7 @@
 #include "codec/json_schema.h"
 #include "contact/times.h"
 #include "crypto/password.h"
+#include "crypto/successor.h"
 #include "net/loop.h"
 #include "net/random.h"
 #include "net/worker.h"
@@ -125,7 +126,7 @@ static enum api_role session_role(const struct api *api, const struct session *s
     if (s->user.n == 0)
         return api_token_find(api, s->secret.view);
     enum api_role role = operator_read(api, s->user.view, &hash);
-    if (!str_eq(buf_str(&hash), s->secret.view))
+    if (!crypto_hash_stands_for(buf_str(&hash), s->secret.view))
         role = API_ROLE_NONE;
     buf_deinit(&hash);
     return role;

@@ -10,7 +10,9 @@
 #include "base/mem.h"
 #include "base/text.h"
 #include "codec/json_schema.h"
+#include "crypto/foreign_hash.h"
 #include "crypto/password.h"
+#include "crypto/successor.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
 
@@ -136,13 +138,13 @@ void api_role_find(struct api_request *req)
 
 /* ---- changing ---- */
 
-/* A change of a user or role.  It begins with the hash of a new password. */
+/* A change of a user or role. */
 struct change {
     struct api_record_change record;
     struct stores_client *stores;
     enum accounts_kind kind;
     struct net_worker_job job; /* hashes newPassword */
-    char hash[CRYPTO_PASSWORD_TEXT_MAX];
+    struct str_owned hash;     /* meanwhile: the stored one, then that of newPassword */
     int hash_result;
 };
 
@@ -224,17 +226,75 @@ static void change_write_record(struct change *c, const struct accounts_record *
                                       .version = old ? old->version : 0};
         accounts_command_put(&command, &new);
     }
+    c->record.request->is_unchanged =
+        old && c->record.patch && api_json_text_eq(old->value, buf_str(&value));
     if (!is_valid)
         api_record_change_end(&c->record, 400, error);
     else if (c->record.is_check_only &&
              (c->record.name.n > ACCOUNTS_NAME_MAX || value.n > ACCOUNTS_VALUE_MAX))
         api_record_change_end(&c->record, 400, "the name or the value is too long");
-    else if (c->record.is_check_only)
+    else if (c->record.is_check_only || c->record.request->is_unchanged)
         api_record_change_end(&c->record, 200, "OK");
     else
         stores_accounts_change(c->stores, buf_str(&command), change_write_done, c);
     buf_deinit(&command);
     buf_deinit(&value);
+}
+
+static void patch_set_hash(struct change *c, struct str hash)
+{
+    struct buf old = {0}, text = {0};
+    codec_json_print(c->record.patch, &old);
+    auth_account_put_with_hash(buf_str(&old), hash, &text);
+    codec_json_free(c->record.patch);
+    c->record.patch = api_json_parse(buf_str(&text));
+    buf_wipe(&old);
+    buf_deinit(&text);
+}
+
+/* Runs on a worker thread. A new hash of the same password would disconnect the user. */
+static void password_hash(struct net_worker_job *job)
+{
+    struct change *c = container_of(job, struct change, job);
+    struct str password = codec_json_text(codec_json_get(c->record.patch, "newPassword"));
+    char hash[CRYPTO_PASSWORD_TEXT_MAX] = "";
+    if (crypto_password_is_current(password, c->hash.view))
+        return;
+    c->hash_result = crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, hash);
+    str_set(&c->hash, str_of(hash));
+}
+
+static void password_hash_done(struct net_worker_job *job)
+{
+    struct change *c = container_of(job, struct change, job);
+    patch_set_hash(c, c->hash.view);
+    str_free(&c->hash);
+    if (job->is_cancelled || c->hash_result || !c->record.request->api)
+        api_record_change_end(&c->record, 503, "TRY_LATER");
+    else
+        c->record.read(&c->record);
+}
+
+/* Keeps the stored hash if it stands for the given password, and then writes the record. */
+static void change_settle_password(struct change *c, const struct accounts_record *old)
+{
+    const struct api *api = c->record.request->api;
+    struct codec_json *user = old ? api_json_parse(old->value) : NULL;
+    struct str stored = codec_json_text(codec_json_get(user, "password"));
+    if (!codec_json_get(c->record.patch, "newPassword")) {
+        if (stored.n > 0 && crypto_hash_stands_for(stored, codec_json_text(codec_json_get(
+                                                               c->record.patch, "password"))))
+            patch_set_hash(c, stored);
+        change_write_record(c, old);
+    } else {
+        c->hash = str_dup(stored.n > 0 ? stored : STR(""));
+        if (!api || net_worker_push(api->conf.worker, api->conf.loop, &c->job, password_hash,
+                                    password_hash_done)) {
+            c->job.is_cancelled = true;
+            password_hash_done(&c->job);
+        }
+    }
+    codec_json_free(user);
 }
 
 /* An import sends the tenant of its messages with each line. */
@@ -265,7 +325,7 @@ static void change_read_done(void *arg, enum outcome outcome, struct accounts_re
         api_record_change_end(&c->record, 404,
                               "this user does not belong to that tenant: see bilrostctl user show");
     else
-        change_write_record(c, exists ? &old : NULL);
+        change_settle_password(c, exists ? &old : NULL);
 }
 
 static void change_read_record(struct api_record_change *record)
@@ -273,36 +333,6 @@ static void change_read_record(struct api_record_change *record)
     struct change *c = container_of(record, struct change, record);
     struct accounts_page page = {.kind = c->kind, .name = c->record.name.view, .count_max = 1};
     stores_accounts_list(c->stores, &page, change_read_done, c);
-}
-
-/* Runs on a worker thread. */
-static void password_hash(struct net_worker_job *job)
-{
-    struct change *c = container_of(job, struct change, job);
-    struct str password = codec_json_text(codec_json_get(c->record.patch, "newPassword"));
-    c->hash_result = crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, c->hash);
-}
-
-/* Replaces newPassword in the patch by its hash, and continues the change. */
-static void password_hash_done(struct net_worker_job *job)
-{
-    struct change *c = container_of(job, struct change, job);
-    struct buf hash = {0}, text = {0};
-    if (job->is_cancelled || c->hash_result || !c->record.request->api) {
-        api_record_change_end(&c->record, 503, "TRY_LATER");
-        return;
-    }
-    buf_put_str(&hash, STR("{\"newPassword\":null,\"password\":"));
-    codec_json_put(&hash, str_of(c->hash));
-    buf_put_u8(&hash, '}');
-    struct codec_json *j = api_json_parse(buf_str(&hash));
-    api_json_merge(c->record.patch, j, is_derived, &text);
-    codec_json_free(j);
-    codec_json_free(c->record.patch);
-    c->record.patch = api_json_parse(buf_str(&text));
-    buf_deinit(&hash);
-    buf_deinit(&text);
-    change_read_record(&c->record);
 }
 
 /* Takes ownership of patch; NULL removes the record.  Without the header "create", a user must
@@ -321,13 +351,11 @@ static void change_start(struct api_request *req, enum accounts_kind kind, struc
     c->record.must_exist = patch && kind == ACCOUNTS_USER && !c->record.must_be_new &&
                            !str_eq(api_param(req, "create"), STR("if-missing"));
     c->record.is_check_only = api_is_check_only(req);
-    if (kind != ACCOUNTS_USER || !codec_json_get(patch, "newPassword"))
-        change_read_record(&c->record);
-    else if (codec_json_text(codec_json_get(patch, "newPassword")).n == 0)
+    const struct codec_json *password = codec_json_get(patch, "newPassword");
+    if (password && codec_json_text(password).n == 0)
         api_record_change_end(&c->record, 400, "newPassword must be a text that is not empty");
-    else if (net_worker_push(req->api->conf.worker, req->api->conf.loop, &c->job, password_hash,
-                             password_hash_done))
-        api_record_change_end(&c->record, 503, "TRY_LATER");
+    else
+        change_read_record(&c->record);
 }
 
 /* Writes null for an empty value, so that the patch removes the member. */
@@ -436,6 +464,9 @@ void api_user_put(struct api_request *req)
     struct str tenant = codec_json_text(codec_json_get(patch, "tenant"));
     if (tenant.n && !api_tenant_find(req->api, tenant)) {
         api_reply_text(req, 400, "there is no such tenant");
+        codec_json_free(patch);
+    } else if (crypto_foreign_is_hash(codec_json_text(codec_json_get(patch, "password"))) &&
+               !api_require_upgraded(req, FORMAT_CAN_FOREIGN_HASHES)) {
         codec_json_free(patch);
     } else if (patch) {
         change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);

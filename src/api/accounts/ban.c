@@ -94,8 +94,10 @@ static bool parse_record_name(struct api_request *req, struct buf *out, struct s
     return true;
 }
 
-static void put_record_value(const struct api_request *req, struct str subject, struct buf *out)
+static void put_record_value(const struct api_request *req, struct str subject,
+                             const struct accounts_record *old, struct buf *out)
 {
+    struct codec_json *before = old ? api_json_parse(old->value) : NULL;
     bool is_client = str_eq(api_param(req, "kind"), STR("client"));
     buf_put_u8(out, '{');
     api_put_text(out, "kind", api_param(req, "kind"));
@@ -104,7 +106,10 @@ static void put_record_value(const struct api_request *req, struct str subject, 
         api_put_text(out, "tenant", api_param(req, "tenant_id"));
     if (api_param(req, "why").n)
         api_put_text(out, "why", api_param(req, "why"));
-    api_put_number(out, "at", api_wall_time(req->api) / USEC_MSEC);
+    api_put_number(out, "at",
+                   before ? codec_json_u64(codec_json_get(before, "at"))
+                          : api_wall_time(req->api) / USEC_MSEC);
+    codec_json_free(before);
     buf_put_u8(out, '}');
 }
 
@@ -119,7 +124,12 @@ void api_ban(struct api_request *req)
         buf_deinit(&name);
         return;
     }
-    put_record_value(req, subject, &value);
+    /* The index may lack a removal of the last milliseconds, so the same ban is written too. */
+    const struct accounts_record *old =
+        accounts_index_find(stores_accounts(req->api->conf.stores), ACCOUNTS_BAN, buf_str(&name));
+    put_record_value(req, subject, old, &value);
+    req->is_unchanged =
+        old && old->until_ms == 0 && duration_sec == 0 && str_eq(old->value, buf_str(&value));
     struct accounts_record r = {.kind = ACCOUNTS_BAN,
                                 .name = buf_str(&name),
                                 .value = buf_str(&value),

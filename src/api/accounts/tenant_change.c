@@ -145,10 +145,12 @@ static void record_write(struct change *c, const struct accounts_record *old)
     } else {
         accounts_command_del(&command, ACCOUNTS_TENANT, change.name, c->old_version);
     }
+    c->record.request->is_unchanged =
+        old && c->record.patch && api_json_text_eq(old->value, change.record);
     if (!api->conf.tenant_host->check(api->conf.arg, &change, &why)) {
         why.p[why.n - 1] = 0;
         api_record_change_end(&c->record, 400, (const char *)why.p);
-    } else if (c->record.is_check_only) {
+    } else if (c->record.is_check_only || c->record.request->is_unchanged) {
         api_record_change_end(&c->record, 200, "OK");
     } else {
         stores_accounts_change(api_stores_client(api), buf_str(&command), on_written, c);

@@ -450,10 +450,12 @@ void api_traffic_put(struct api_request *req)
     api_audit_set_values(req, j);
     while (codec_json_next(j, &at, &prefix, &v)) /* check everything before changing anything */
         is_valid = is_valid && parse_traffic_rule(v, prefix, &rule);
-    for (at = NULL; is_valid && codec_json_next(j, &at, &prefix, &v);)
+    for (at = NULL; is_valid && !api_is_check_only(req) && codec_json_next(j, &at, &prefix, &v);)
         is_valid = parse_traffic_rule(v, prefix, &rule) &&
                    cluster_traffic_put(req->api->conf.cluster_view, service, &rule);
-    if (is_valid)
+    if (is_valid && api_is_check_only(req))
+        api_reply_valid(req);
+    else if (is_valid)
         reply_traffic_changed(req, service);
     else
         api_reply_text(

@@ -43,10 +43,15 @@ void api_reply_rule_error(struct api_request *req, int outcome, const char *why)
     }
 }
 
-static void put_balancer(struct kv_client *c, const char *name, struct buf *b)
+static void put_balancer(bool is_stored, struct kv_client *c, const char *name, struct buf *b)
 {
-    api_put_key(b, name);
-    must(kv_rule_get(c, str_of(name), b) == 0);
+    if (!is_stored) {
+        api_put_key(b, name);
+        must(kv_rule_get(c, str_of(name), b) == 0);
+    } else {
+        struct str rules = kv_rule_stored(c, str_of(name));
+        api_put_json(b, name, rules.n > 0 ? rules : STR("{}"));
+    }
 }
 
 /* Shows the rules and state of the balancer that the request names, or of all balancers of the
@@ -57,18 +62,20 @@ void api_balancers(struct api_request *req)
     struct kv_client *c = api_require_balanced_store(req); /* NULL: req is freed */
     struct buf b = {0};
     int r = 0;
-    if (!c)
+    if (!c || !api_require_word(req, "stored", "true false"))
         return;
     if (name.n)
         r = kv_rule_get(c, name, &b);
     else {
-        buf_put_u8(&b, '{');
+        /* An older node ignores the parameter, and the caller must see that. */
+        bool is_stored = str_eq(api_param(req, "stored"), STR("true"));
+        buf_put_str(&b, is_stored ? STR("{\"stored\":{") : STR("{"));
         const char *balancer;
         for (size_t i = 0; (balancer = kv_balancer_at(i)); i++)
-            put_balancer(c, balancer, &b);
+            put_balancer(is_stored, c, balancer, &b);
         for (size_t i = 0; (balancer = kv_custom_name_at(req->api->conf.kv, i)); i++)
-            put_balancer(c, balancer, &b);
-        buf_put_u8(&b, '}');
+            put_balancer(is_stored, c, balancer, &b);
+        buf_put_str(&b, is_stored ? STR("}}") : STR("}"));
     }
     if (r)
         api_reply_rule_error(req, r, "");
@@ -79,9 +86,17 @@ void api_balancers(struct api_request *req)
 static void put_rules(struct api_request *req, struct kv_client *c, struct str rules)
 {
     char why[KV_RULE_WHY_MAX];
-    int r = kv_rule_put(c, api_param(req, "balancer_factory_class"), rules, why);
+    struct kv_rule_change change = {.balancer = api_param(req, "balancer_factory_class"),
+                                    .rules = rules,
+                                    .is_replacement =
+                                        str_eq(api_param(req, "replace"), STR("true")),
+                                    .is_check_only = api_is_check_only(req)};
+    int r = kv_rule_change(c, &change, why);
+    req->is_unchanged = change.out_is_unchanged;
     if (r)
         api_reply_rule_error(req, r, why);
+    else if (change.is_check_only)
+        api_reply_valid(req);
     else
         api_reply_text(req, 200, why[0] ? why : "OK");
 }
@@ -138,6 +153,8 @@ void api_balancer_disable(struct api_request *req)
 
 void api_balancer_rules_put(struct api_request *req)
 {
+    if (!api_require_word(req, "replace", "true false"))
+        return;
     struct codec_json *j = api_body_parse(req, CODEC_JSON_OBJECT);
     struct buf rules = {0};
     if (!j)

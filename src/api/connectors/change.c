@@ -103,17 +103,20 @@ static void record_write(void *arg, int queue_status, const char *text)
     buf_deinit(&command);
 }
 
-static void definition_store(struct change *c)
+static void definition_store(struct change *c, struct str old)
 {
     struct definition_connector connector;
     struct buf queue = {0};
     char error[DEFINITION_ERROR_MAX];
     api_audit_set_values(c->record.request, c->record.patch);
+    c->record.request->is_unchanged = str_eq(old, buf_str(&c->definition));
     definition_connector_init(&connector, buf_str(&c->definition));
     if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue, error))
         change_end(c, 400, error);
     else if (c->record.must_be_new)
         queue_declare(c, record_write);
+    else if (str_eq(old, buf_str(&c->definition))) /* completes an interrupted change */
+        queue_declare(c, change_end);
     else
         record_write(c, 200, "OK");
     definition_connector_deinit(&connector);
@@ -136,7 +139,7 @@ static void definition_change(struct change *c, struct str old)
     else if (c->definition.n > ACCOUNTS_VALUE_MAX)
         change_end(c, 400, "a definition has at most 64 KiB");
     else
-        definition_store(c);
+        definition_store(c, old);
 }
 
 static void on_read(void *arg, enum outcome outcome, struct accounts_reply *reply)
@@ -148,6 +151,8 @@ static void on_read(void *arg, enum outcome outcome, struct accounts_reply *repl
         return;
     }
     bool exists = accounts_reply_next(reply, &old);
+    if (str_eq(api_param(c->record.request, "create"), STR("if-missing")))
+        c->record.must_be_new = !exists;
     if (exists == c->record.must_be_new) {
         change_end(c, exists ? 409 : 404,
                    exists ? "this connector exists already" : API_NO_CONNECTOR);
@@ -197,7 +202,7 @@ static bool has_later_key(const struct codec_json *patch)
 
 void api_connector_put(struct api_request *req)
 {
-    if (!api_require_word(req, "create", "true false"))
+    if (!api_require_word(req, "create", "true if-missing false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
     if (has_later_key(patch) && !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))

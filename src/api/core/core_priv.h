@@ -73,6 +73,7 @@ struct api_request {
     char who[208];                 /* the caller, as the audit log names it */
     const struct api_route *route; /* NULL: unknown path or method */
     uint64_t id;                   /* req_id of the client, or a generated one */
+    bool is_unchanged;             /* for HTTP_ADMIN_UNCHANGED */
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
     struct buf audit, audit_values;
     struct api_param *param;
@@ -203,6 +204,7 @@ void api_put_label(struct buf *b, const char *name, struct str value);
 void api_put_incomplete(struct buf *b, const struct buf *unanswered);
 /* Parses JSON of a node or a store; NULL if it is invalid.  The caller frees the result. */
 struct codec_json *api_json_parse(struct str text);
+bool api_json_text_eq(struct str a, struct str b);
 /* Appends a member to an object that begins at the start of b. */
 void api_put_member(struct buf *b, struct str key, const struct codec_json *value);
 /* Appends a record or definition without its password, and with only the origins of its url. */

@@ -138,3 +138,12 @@ void api_put_without_secrets(struct buf *b, const struct codec_json *object)
     buf_printf(b, "%.*s}", STR_ARG(buf_str(&text)));
     buf_deinit(&text);
 }
+
+bool api_json_text_eq(struct str a, struct str b)
+{
+    struct codec_json *x = api_json_parse(a), *y = api_json_parse(b);
+    bool is_equal = x && y && codec_json_eq(x, y);
+    codec_json_free(x);
+    codec_json_free(y);
+    return is_equal;
+}

@@ -88,6 +88,8 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
     if (req->http) {
         add_number_header(req, "req_id", req->id);
         add_number_header(req, HTTP_ADMIN_LENGTH, body.n);
+        if (req->is_unchanged && status == 200)
+            add_number_header(req, HTTP_ADMIN_UNCHANGED, 1);
         http_reply(req->http, status, type, body);
     }
     request_free(req);

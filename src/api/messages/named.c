@@ -34,6 +34,7 @@ struct change {
 
 static void change_end(struct change *c, int status, const char *text)
 {
+    c->request->is_unchanged &= str_eq(buf_str(&c->old), buf_str(&c->definition));
     c->what.done(c->what.arg, status, text);
     codec_json_free(c->what.patch);
     buf_deinit(&c->old);
@@ -122,7 +123,8 @@ void api_named_queue_put(struct api_request *req)
 {
     struct str tenant = api_param(req, "tenant_id"), name = api_param(req, "name");
     bool is_new = str_eq(api_param(req, "create"), STR("true"));
-    if (!api_require_queue_name(req) || !api_require_word(req, "create", "true false"))
+    bool may_be_new = is_new || str_eq(api_param(req, "create"), STR("if-missing"));
+    if (!api_require_queue_name(req) || !api_require_word(req, "create", "true if-missing false"))
         return;
     if (!api_tenant_find(req->api, tenant)) {
         api_reply_text(req, 404, "no such tenant");
@@ -134,17 +136,20 @@ void api_named_queue_put(struct api_request *req)
     api_audit_set_values(req, patch);
     if (codec_json_get(patch, "revision") ||
         (str_has_prefix(name, STR(DEFINITION_CONNECTOR_QUEUE)) &&
-         (is_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user")))) {
+         (may_be_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user")))) {
         codec_json_free(patch);
         api_reply_text(req, 400,
                        "a connector creates the queue connector.NAME, and sets its filters, user "
                        "and revision");
         return;
     }
+    req->is_unchanged = true; /* until the definitions are compared */
     api_queue_change(req, &(struct api_queue_change){.tenant = tenant,
                                                      .name = name,
                                                      .patch = patch,
-                                                     .mode = is_new ? API_QUEUE_NEW : API_QUEUE_OLD,
+                                                     .mode = is_new       ? API_QUEUE_NEW
+                                                             : may_be_new ? API_QUEUE_ANY
+                                                                          : API_QUEUE_OLD,
                                                      .done = reply_text,
                                                      .arg = req});
 }

@@ -21,6 +21,8 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
+#include "broker/admit/rehash_priv.h"
+#include "crypto/successor.h"
 #include "stores/accounts.h"
 
 static const struct accounts_index *accounts_of(const struct broker_conn *c)
@@ -52,7 +54,8 @@ bool broker_ban_applies(struct broker_conn *c, struct str client_id, struct str 
 
 static uint64_t password_digest(const struct auth_account *a)
 {
-    return hash_str(buf_str(&a->hash), 0);
+    char scratch[CRYPTO_SUCCESSOR_ID_MAX];
+    return hash_str(crypto_hash_identity(buf_str(&a->hash), scratch), 0);
 }
 
 static const char *unknown_tenant_text(struct broker_conn *c, struct str tenant)
@@ -97,6 +100,7 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
                                               .password_digest = password_digest(a),
                                               .has_fixed_tenant = auth->out_tenant.n > 0};
         c->admit.account = mem_dup(&account, sizeof(account));
+        broker_rehash_offer(c->loop, auth);
     }
     if (a->is_console_only && !c->admit.acl) {
         auth->out_why = "the user is for the web console only: give it roles or rules";

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/list.h"
 #include "base/map.h"
 
 /* The user of a connection, as last applied. */
@@ -27,4 +28,6 @@ struct broker_admit_conn {
 struct broker_admit_loop {
     struct map tenants;     /* by the names that logins use (join.c) */
     uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
+    struct list rehashes;
+    size_t rehash_bytes;
 };

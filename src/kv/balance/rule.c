@@ -49,10 +49,9 @@ void kv_rule_init(struct kv *kv)
     }
 }
 
-/* Returns the rules for a store: the configured ones, overridden by those set at run time. */
-void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balance_rule *out)
+static void configured_rule_of(const struct kv_loop *l, const struct kv_store *s,
+                               struct balance_rule *out)
 {
-    char key[KV_RULE_KEY_MAX], why[BALANCE_RULE_WHY_MAX];
     *out = balance_rule_default();
     out->voter_count = s->conf.voter_count;
     out->learner_count = s->conf.learner_count;
@@ -60,6 +59,13 @@ void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balanc
     out->split_bytes = s->conf.split_bytes;
     out->is_automatic = s->conf.is_sharded;
     memcpy(out->is_off, l->kv->balance.is_balancer_off, sizeof out->is_off);
+}
+
+/* Returns the rules for a store: the configured ones, overridden by those set at run time. */
+void kv_rule_of(const struct kv_loop *l, const struct kv_store *s, struct balance_rule *out)
+{
+    char key[KV_RULE_KEY_MAX], why[BALANCE_RULE_WHY_MAX];
+    configured_rule_of(l, s, out);
     for (int k = 0; k < BALANCE_KIND_COUNT && l->cluster_view; k++) {
         const struct cluster_row *row =
             cluster_row_find(l->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
@@ -125,40 +131,30 @@ static int check_enabling(const struct kv_home *h, const struct kv_custom *c,
                : 0;
 }
 
-static int custom_rule_put(struct kv_home *h, const struct kv_custom *c, struct str changes,
-                           char out_why[KV_RULE_WHY_MAX])
+static int custom_row_put(struct kv_home *h, const struct kv_custom *c,
+                          const struct kv_rule_change *change, struct buf *row,
+                          char out_why[KV_RULE_WHY_MAX])
 {
-    struct buf row = {0};
-    char key[KV_RULE_KEY_MAX];
-    int r = h->loop->cluster_view ? kv_custom_rules(h, c, changes, &row, out_why)
-                                  : KV_RULE_E_NO_CLUSTER;
-    if (r == 0 && balance_custom_is_enabled(buf_str(&row)))
-        r = check_enabling(h, c, out_why);
-    if (r == 0)
-        must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
-                             kv_rule_key(h->store, str_of(c->conf.name), key), buf_str(&row)));
-    buf_deinit(&row);
-    return r;
+    int r = change->is_replacement ? balance_custom_rules_merge(str_of(c->conf.rules), STR(""),
+                                                                change->rules, row, out_why)
+                                   : kv_custom_rules(h, c, change->rules, row, out_why);
+    if (r != 0)
+        return KV_RULE_E_BAD;
+    return balance_custom_is_enabled(buf_str(row)) ? check_enabling(h, c, out_why) : 0;
 }
 
 /* For a balancer that only other nodes have, or had. Only the plugin can check new rules, so the
  * stored ones stand for its defaults, and the only possible change is to disable it. */
-static int foreign_rule_put(struct kv_home *h, struct str balancer, struct str changes,
-                            char out_why[KV_RULE_WHY_MAX])
+static int foreign_row_put(const struct cluster_row *old, struct str changes, struct buf *row,
+                           char out_why[KV_RULE_WHY_MAX])
 {
-    const struct cluster_row *old = kv_custom_rules_row(h, balancer);
-    struct buf row = {0};
-    char key[KV_RULE_KEY_MAX];
-    if (!old)
-        return KV_RULE_E_UNKNOWN;
-    if (!str_eq(changes, KV_RULE_DISABLE))
-        snprintf(out_why, KV_RULE_WHY_MAX,
-                 "this node lacks the plugin: it can only disable or reset the balancer");
-    else if (balance_custom_rules_merge(old->value, STR(""), changes, &row, out_why) == 0)
-        must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
-                             kv_rule_key(h->store, balancer, key), buf_str(&row)));
-    buf_deinit(&row);
-    return out_why[0] ? KV_RULE_E_BAD : 0;
+    if (str_eq(changes, KV_RULE_DISABLE))
+        return balance_custom_rules_merge(old->value, STR(""), changes, row, out_why) == 0
+                   ? 0
+                   : KV_RULE_E_BAD;
+    snprintf(out_why, KV_RULE_WHY_MAX,
+             "this node lacks the plugin: it can only disable or reset the balancer");
+    return KV_RULE_E_BAD;
 }
 
 /* --- requests of operators */
@@ -187,37 +183,62 @@ int kv_rule_get(struct kv_client *c, struct str balancer, struct buf *out)
     return 0;
 }
 
-/* Checks the new rules, and shares the balancer's complete rules with the cluster. */
-int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
-                char out_why[KV_RULE_WHY_MAX])
+struct str kv_rule_stored(struct kv_client *c, struct str balancer)
 {
-    struct kv_home *h = kv_home_of(c);
+    const struct cluster_row *row = kv_custom_rules_row(kv_home_of(c), balancer);
+    return row ? row->value : STR("");
+}
+
+static int predefined_row_put(struct kv_home *h, const struct kv_rule_change *change,
+                              struct buf *row, char out_why[KV_RULE_WHY_MAX])
+{
     struct balance_rule r;
-    struct buf row = {0};
-    char key[KV_RULE_KEY_MAX];
-    enum balance_kind k = balance_kind_of(balancer);
-    const struct kv_custom *custom = kv_custom_find(h->store->kv, balancer);
-    out_why[0] = 0;
-    if (custom)
-        return custom_rule_put(h, custom, rules, out_why);
-    if (k == BALANCE_KIND_COUNT)
-        return foreign_rule_put(h, balancer, rules, out_why);
-    if (!h->loop->cluster_view)
-        return KV_RULE_E_NO_CLUSTER;
-    kv_rule_of(h->loop, h->store, &r);
-    if (balance_rule_put(&r, k, rules, out_why) != 0)
+    enum balance_kind k = balance_kind_of(change->balancer);
+    (change->is_replacement ? configured_rule_of : kv_rule_of)(h->loop, h->store, &r);
+    if (balance_rule_put(&r, k, change->rules, out_why) != 0)
         return KV_RULE_E_BAD;
     if (r.is_off[k] && is_always_on(k)) {
         snprintf(out_why, KV_RULE_WHY_MAX, "%s cannot be disabled", balance_name(k));
         return KV_RULE_E_BAD;
     }
-    balance_rule_print(&r, k, &row);
-    must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
-                         key_of(h->store, k, key), buf_str(&row)));
-    buf_deinit(&row);
+    balance_rule_print(&r, k, row);
     if (k == BALANCE_RECOVERY)
         warn_deprecated(h->loop->kv, out_why);
     return 0;
+}
+
+/* Shares the complete rules with the cluster. Also unchanged ones, as other rules may be on their way here. */
+int kv_rule_change(struct kv_client *c, struct kv_rule_change *change,
+                   char out_why[KV_RULE_WHY_MAX])
+{
+    struct kv_home *h = kv_home_of(c);
+    struct buf row = {0};
+    char key[KV_RULE_KEY_MAX];
+    const struct kv_custom *custom = kv_custom_find(h->store->kv, change->balancer);
+    const char *known = kv_balancer_name_of(h->store->kv, change->balancer);
+    struct str name = known ? str_of(known) : change->balancer;
+    const struct cluster_row *old = kv_custom_rules_row(h, name);
+    out_why[0] = 0;
+    if (!known && !old)
+        return KV_RULE_E_UNKNOWN;
+    if (!h->loop->cluster_view)
+        return KV_RULE_E_NO_CLUSTER;
+    int r = custom  ? custom_row_put(h, custom, change, &row, out_why)
+            : known ? predefined_row_put(h, change, &row, out_why)
+                    : foreign_row_put(old, change->rules, &row, out_why);
+    change->out_is_unchanged = old && str_eq(old->value, buf_str(&row));
+    if (r == 0 && !change->is_check_only)
+        must(cluster_row_put(h->loop->cluster_view, CLUSTER_SPACE_BALANCER_RULE,
+                             kv_rule_key(h->store, name, key), buf_str(&row)));
+    buf_deinit(&row);
+    return r;
+}
+
+int kv_rule_put(struct kv_client *c, struct str balancer, struct str rules,
+                char out_why[KV_RULE_WHY_MAX])
+{
+    return kv_rule_change(c, &(struct kv_rule_change){.balancer = balancer, .rules = rules},
+                          out_why);
 }
 
 int kv_rule_reset(struct kv_client *c, struct str balancer)

@@ -12,7 +12,7 @@ from proxies import Relay, remote
 from waiting import assert_equal, retry
 
 WITHOUT_REQUEST = {"store verify", "connector convert", "config check", "config show", "config explain", "enrol", "passwd", "help",
-                   "completion", "manual"}
+                   "completion", "manual", "user convert"}
 
 
 def commands():

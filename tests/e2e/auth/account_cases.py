@@ -198,7 +198,7 @@ def test_users_are_exported_and_imported(w):
     checked_output(ctl(w, n, "role", "remove", "r"))
     assert checked_output(ctl(w, n, "export")) == ""
     for _ in range(2):  # existing users are left unchanged
-        assert checked_output(ctl(w, n, "import", "-", stdin=lines)) == ""
+        assert "0 changed, 0 removed" in checked_output(ctl(w, n, "import", "-", stdin=lines))
         assert checked_output(ctl(w, n, "export")) == lines
     c = retry(lambda: login(n, "ann", "x"), CHANGE_TIMEOUT)
     assert c.subscribe(("a/b", 1), ("b", 1)) == [1, 0x87]

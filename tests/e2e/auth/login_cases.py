@@ -142,7 +142,7 @@ def test_token_of_a_new_key_and_secrets(w):
         assert reason("x", as_name) == 0x86
         wait_logged(n, "(token)")
     status, tested = api_request(port, "GET", "/status", READ)[1], bilrostd(w, n, "--test-config")
-    for warning in ("jwt_audience is empty", "acl:1: the comment", "passwords:1: bcrypt"):
+    for warning in ("jwt_audience is empty", "acl:1: the comment", "passwords:1: the bcrypt"):
         assert warning in status and tested.count(warning) == 1, (status, tested)
     shown = status + tested + log_of(n) + api_request(port, "GET", "/metrics", READ)[1]
     assert "hush" not in shown and as_name[-20:] not in shown, shown

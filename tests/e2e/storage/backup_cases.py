@@ -246,9 +246,9 @@ def test_exported_sessions_are_imported(w):
         delete_all()
         with open(n.file("lines", ""), "wb") as f:
             f.write(text.encode(how))
-        assert checked_output(ctl(w, n, "import", f.name)) == ""
+        assert "0 changed, 0 removed" in checked_output(ctl(w, n, "import", f.name))
         assert_imported()
-    assert checked_output(ctl(w, n, "import", "-", stdin=lines)) == ""  # what is there already does no harm
+    assert "0 changed, 0 removed" in checked_output(ctl(w, n, "import", "-", stdin=lines))  # what is there already does no harm
     assert_imported()
     good = lines.splitlines()
     for i, bad in enumerate(("{", '{"kind":"user"}', '{"kind":"retained","topic":"x"}', '{"kind":"retained","topic":"x","payload":"y","qos":3}',

@@ -162,7 +162,7 @@ START_TEST(invalid_password_lines_are_rejected)
         {"jos\xE9:@\n", ":1: column 4 has a byte that is not UTF-8"},
         {"alice:$6$k5Gh$abc\n", ":1: the hash is damaged, or a SHA-512 hash of crypt"},
         {"alice:$7$101$k5Gh$abc\n", ":1: the hash is damaged"},
-        {"alice:$2y$05$abc\n", ":1: bcrypt hashes are not supported"},
+        {"alice:$2y$05$abc\n", ":1: the bcrypt hash is damaged, or costs more than 14"},
         {"alice:$argon2id$v=19$m=64,t=1,p=1$AAAAAAAAAAA$\n", ":1: the Argon2id hash is damaged"},
     };
     char hash[CRYPTO_PASSWORD_TEXT_MAX], error[AUTH_ERROR_MAX], text[512], path[32];
@@ -204,7 +204,7 @@ START_TEST(password_lines_of_mosquitto)
     snprintf(want, sizeof want,
              "%s:2: must be name:hash as `bilrostctl passwd` or mosquitto_passwd writes it; the "
              "line is ignored\n"
-             "%s:7: bcrypt hashes are not supported; this user cannot log in\n",
+             "%s:7: the bcrypt hash is damaged, or costs more than 14; this user cannot log in\n",
              path, path);
     ck_str(auth_files_warnings(f), str_of(want));
     auth_files_unref(f);

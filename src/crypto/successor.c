@@ -1,0 +1,68 @@
+/* Implements successor.h.  SPDX-License-Identifier: Apache-2.0 */
+#include "crypto/successor.h"
+
+#include <sodium.h>
+#include <stdio.h>
+
+#include "crypto/foreign_hash.h"
+#include "crypto/mosquitto_hash.h"
+
+/* Stored successors are recognised by these values, so they cannot follow the defaults of password.c. */
+#define MEMORY_KIB 19456u
+#define PASSES 2u
+#define HEAD "$argon2id$v=19$m=19456,t=2,p=1$"
+#define MARK "\x9d\xec\x6d"
+#define MARK_BASE64 "next"
+#define ID_LEN (sizeof HEAD - 1 + 22)
+#define BASE64 sodium_base64_VARIANT_ORIGINAL_NO_PADDING
+
+bool crypto_hash_is_weak(struct str text)
+{
+    return !str_has_prefix(text, STR("$argon2")) &&
+           (crypto_foreign_is_weak(text) || crypto_mosquitto_is_weak(text));
+}
+
+/* Writes the successor up to the end of its salt. */
+static void head_of(struct str weak, uint8_t salt[crypto_pwhash_SALTBYTES],
+                    char out[CRYPTO_SUCCESSOR_ID_MAX])
+{
+    crypto_generichash(salt, crypto_pwhash_SALTBYTES, (const uint8_t *)weak.p, weak.n, NULL, 0);
+    memcpy(salt, MARK, sizeof MARK - 1);
+    size_t at = (size_t)snprintf(out, CRYPTO_SUCCESSOR_ID_MAX, HEAD);
+    sodium_bin2base64(out + at, CRYPTO_SUCCESSOR_ID_MAX - at, salt, crypto_pwhash_SALTBYTES,
+                      BASE64);
+}
+
+bool crypto_successor_make(struct str password, struct str weak, char out[CRYPTO_PASSWORD_TEXT_MAX])
+{
+    uint8_t salt[crypto_pwhash_SALTBYTES], hash[32];
+    if (!crypto_password_is_current(password, weak))
+        return false;
+    head_of(weak, salt, out);
+    if (crypto_pwhash(hash, sizeof hash, password.p, password.n, salt, PASSES,
+                      (size_t)MEMORY_KIB * 1024, crypto_pwhash_ALG_ARGON2ID13) != 0)
+        return false;
+    out[ID_LEN] = '$';
+    sodium_bin2base64(out + ID_LEN + 1, CRYPTO_PASSWORD_TEXT_MAX - ID_LEN - 1, hash, sizeof hash,
+                      BASE64);
+    return true;
+}
+
+struct str crypto_hash_identity(struct str text, char scratch[CRYPTO_SUCCESSOR_ID_MAX])
+{
+    uint8_t salt[crypto_pwhash_SALTBYTES];
+    if (str_has_prefix(text, STR(HEAD MARK_BASE64)) && text.n > ID_LEN && text.p[ID_LEN] == '$')
+        return str_view(text.p, ID_LEN);
+    if (!crypto_hash_is_weak(text))
+        return text;
+    head_of(text, salt, scratch);
+    return str_of(scratch);
+}
+
+bool crypto_hash_stands_for(struct str stored, struct str given)
+{
+    char a[CRYPTO_SUCCESSOR_ID_MAX], b[CRYPTO_SUCCESSOR_ID_MAX];
+    return str_eq(stored, given) ||
+           (crypto_hash_is_weak(given) &&
+            str_eq(crypto_hash_identity(stored, a), crypto_hash_identity(given, b)));
+}

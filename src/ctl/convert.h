@@ -1,0 +1,5 @@
+/* Converts the users of another broker to lines for an import.  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+/* The arguments are KEY=VALUE. Returns an exit code. */
+int ctl_convert(const char *file, int argc, char *const *arg);

@@ -1,0 +1,62 @@
+/* The formats of `user convert`.  SPDX-License-Identifier: Apache-2.0
+ *
+ * No user gets a right that it lacks in the source. A function that returns an int prints its error, and returns an exit code. */
+#pragma once
+
+#include <stdio.h>
+
+#include "base/mem.h"
+#include "base/text.h"
+#include "ctl/line.h"
+#include "definition/keys.h"
+
+struct convert {
+    const char *file;
+    /* the keys */
+    const struct codec_json *roles;
+    struct str tenant, hash, salt, mac;
+    uint64_t iterations;
+    bool has_acl_file, has_patterns, allows_any_client;
+
+    struct buf out;
+    size_t user_count;
+    bool has_default_role;
+};
+
+/* convert.c */
+/* Names what cannot be converted, in the output and on standard error. */
+void convert_note(struct convert *c, const char *fmt, ...) print_like(2, 3);
+int convert_fail(const struct convert *c, int code, const char *why);
+/* False, with a note, for a name that no client can have. */
+bool convert_name_check(struct convert *c, struct str name);
+/* Appends a user. Empties `members`, which has its rights; without any it gets those of the keys. hash may be empty. */
+void convert_user_put(struct convert *c, struct str name, struct str hash, struct buf *members);
+
+/* convert_emqx.c */
+bool convert_is_csv(struct str text);
+int convert_emqx_csv(struct convert *c, struct str text);
+int convert_emqx_json(struct convert *c, const struct codec_json *users);
+
+/* convert_dynsec.c */
+int convert_dynsec(struct convert *c, const struct codec_json *all);
+
+/* convert_rules.c. A role of mosquitto, as a client has it. */
+struct convert_grant {
+    const struct codec_json *role, *group; /* group: NULL for the client's own roles */
+    double priority;
+};
+/* Sorted and distinct texts. */
+struct convert_rules {
+    struct str_owned *rule;
+    size_t count, cap;
+    bool is_narrower; /* than the source */
+};
+/* Adds the rules for a client with these roles. */
+void convert_rules_add(struct convert_rules *out, const struct convert *c,
+                       const struct codec_json *defaults, const struct convert_grant *grant,
+                       size_t count);
+/* Appends them as a JSON list, and empties them. */
+void convert_rules_put(struct convert_rules *rules, struct buf *out);
+/* NULL, or why this ACL of this role grants nothing here. */
+const char *convert_acl_obstacle(const struct convert *c, const struct codec_json *role,
+                                 const struct codec_json *acl);

@@ -1,0 +1,10 @@
+/* Makes a cluster as a file describes it (line.h).  SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "ctl/request.h"
+
+/* "-" is standard input. Returns an exit code. */
+int ctl_import(const struct ctl_options *o, const char *file);
+
+/* Appends such a file as UTF-8, or prints why it cannot. Returns an exit code. */
+int ctl_import_read_text(const char *file, struct buf *out);

@@ -1,0 +1,154 @@
+/* Reads the file of an import, which people may have written.  SPDX-License-Identifier: Apache-2.0 */
+#include <errno.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "base/escape.h"
+#include "base/hash.h"
+#include "base/text.h"
+#include "ctl/import_priv.h"
+
+#define FILE_BYTES_MAX ((size_t)1 << 30)
+#define READ_BYTES 65536
+
+int ctl_import_read_text(const char *file, struct buf *out)
+{
+    int fd = strcmp(file, "-") == 0 ? dup(STDIN_FILENO) : open(file, O_RDONLY | O_CLOEXEC);
+    char why[TEXT_ERROR_MAX];
+    struct buf bytes = {0};
+    ssize_t n = fd < 0 ? -1 : 1;
+    int r = 0;
+    while (n > 0 && bytes.n < FILE_BYTES_MAX) {
+        n = read(fd, buf_reserve(&bytes, READ_BYTES), READ_BYTES);
+        bytes.n += n > 0 ? (size_t)n : 0;
+    }
+    if (n != 0) {
+        fprintf(stderr, "bilrostctl: %s: %s\n", file, strerrordesc_np(n < 0 ? errno : EFBIG));
+        r = CTL_EXIT_REFUSED;
+    } else if (text_decode(buf_str(&bytes), out, why)) {
+        fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, why);
+        r = CTL_EXIT_DAMAGED;
+    }
+    if (fd >= 0)
+        close(fd);
+    buf_deinit(&bytes);
+    return r;
+}
+
+int import_refuse(const struct import *import, unsigned line, const char *why)
+{
+    struct buf text = {0};
+    if (line > 0)
+        buf_printf(&text, "line %u: ", line);
+    escape_put(&text, str_of(why));
+    fprintf(stderr, "bilrostctl: %s: %.*s. Nothing was changed\n", import->file,
+            STR_ARG(buf_str(&text)));
+    buf_deinit(&text);
+    return CTL_EXIT_DAMAGED;
+}
+
+/* ---- items: a key has the kind, and each name with a NUL behind it ---- */
+
+static bool has_key(const void *item, const void *key)
+{
+    return str_eq(((const struct import_item *)item)->key.view, buf_str(key));
+}
+
+struct import_item *import_item_find(const struct import *import, enum ctl_kind kind,
+                                     struct str name)
+{
+    struct buf key = {0};
+    buf_printf(&key, "%c%.*s%c", kind, STR_ARG(name), 0);
+    struct import_item *item = map_find(&import->by_key, hash_str(buf_str(&key), 0), has_key, &key);
+    buf_deinit(&key);
+    return item;
+}
+
+struct import_item *import_item_ensure(struct import *import, const struct codec_json *line)
+{
+    enum ctl_kind kind = ctl_kind_of(text_of(line, "kind"));
+    struct buf key = {0};
+    must(kind < CTL_KIND_COUNT);
+    buf_put_u8(&key, (uint8_t)kind);
+    for (size_t i = 1; i <= ctl_kinds[kind].key_count; i++) {
+        buf_put_str(&key, text_of(line, ctl_kinds[kind].schema[i].name));
+        buf_put_u8(&key, 0);
+    }
+    uint64_t hash = hash_str(buf_str(&key), 0);
+    struct import_item *item = map_find(&import->by_key, hash, has_key, &key);
+    if (!item) {
+        item = mem_new(sizeof *item);
+        *item = (struct import_item){.kind = kind, .key = str_dup(buf_str(&key))};
+        map_put(&import->by_key, hash, item);
+        import->item =
+            mem_grow(import->item, &import->cap, import->count + 1, sizeof(struct import_item *));
+        import->item[import->count++] = item;
+    }
+    buf_deinit(&key);
+    return item;
+}
+
+static int object_add(struct import *import, struct str text, unsigned number)
+{
+    char why[DEFINITION_ERROR_MAX];
+    struct buf line = {0};
+    struct codec_json *j = codec_json_parse(text, why);
+    bool is_valid = j && import_line_check(import, j, &line, why);
+    j = codec_json_free(j);
+    if (is_valid) {
+        j = ctl_line_parse(buf_str(&line));
+        struct import_item *item = import_item_ensure(import, j);
+        if (item->line > 0 && !str_eq(item->wanted.view, buf_str(&line)))
+            fprintf(stderr, "bilrostctl: %s: line %u replaces line %u\n", import->file, number,
+                    item->line);
+        item->line = number;
+        item->has_dead_letters = number_of(GET(j, "definition"), "attempts") > 0;
+        str_set(&item->wanted, buf_str(&line));
+        import->has_kind[item->kind] = true;
+    }
+    codec_json_free(j);
+    buf_deinit(&line);
+    return is_valid ? 0 : import_refuse(import, number, why);
+}
+
+/* ---- the text ---- */
+
+/* Returns the line without its comment, and counts its open braces. */
+static struct str without_comment(struct str line, int *depth)
+{
+    bool is_in_text = false;
+    for (size_t i = 0; i < line.n; i++) {
+        char c = line.p[i];
+        if (c == '"')
+            is_in_text = !is_in_text;
+        else if (is_in_text)
+            i += c == '\\';
+        else if (c == '#' || (c == '/' && i + 1 < line.n && line.p[i + 1] == '/'))
+            line.n = i;
+        else
+            *depth += (c == '{') - (c == '}');
+    }
+    return text_trim(line);
+}
+
+int import_file_read(struct import *import)
+{
+    struct buf text = {0}, object = {0};
+    int r = ctl_import_read_text(import->file, &text), depth = 0;
+    struct str rest = buf_str(&text), line;
+    for (unsigned number = 1, first = 1; r == 0 && rest.n > 0 && str_next(&rest, '\n', &line);
+         number++) {
+        if (object.n == 0)
+            first = number;
+        else
+            buf_put_u8(&object, '\n');
+        buf_put_str(&object, without_comment(line, &depth));
+        if (object.n > 0 && (depth <= 0 || rest.n == 0)) {
+            r = object_add(import, buf_str(&object), first);
+            object.n = 0;
+        }
+    }
+    buf_deinit(&text);
+    buf_deinit(&object);
+    return r;
+}

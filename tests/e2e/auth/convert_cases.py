@@ -1,0 +1,170 @@
+"""Users of other brokers log in with their passwords.  SPDX-License-Identifier: Apache-2.0"""
+import base64
+import glob
+import hashlib
+import itertools
+import json
+import pathlib
+import random
+import shutil
+import subprocess
+
+from accounts import account_cluster, assert_disconnected, assert_refused, login
+from api import with_api
+from clients import answers_ping
+from connectors import command
+from ctl import checked_output, ctl, run_ctl
+from mqtt import PUBLISH, Client
+from ports import free_port
+from waiting import assert_equal, retry
+
+PASSWORD = "sécret"
+
+
+def converted(w, path, *keys):
+    code, out, err = run_ctl(w, "user", "convert", str(path), *keys)
+    assert code == 0, err
+    return out
+
+
+def objects(text):
+    return {j["name"]: j for j in (json.loads(line) for line in text.splitlines() if line[0] == "{")}
+
+
+def imported(w, n, text):
+    return checked_output(ctl(w, n, "import", "-", stdin=text))
+
+
+def foreign_users(w, n):
+    secret, salt, path = PASSWORD.encode(), b"c2FsdA==", n.file("passwords", "")
+    subprocess.run(["mosquitto_passwd", "-b", path, "mosquitto", PASSWORD], check=True, capture_output=True)
+    subprocess.run(["htpasswd", "-bB", path, "htpasswd", PASSWORD], check=True, capture_output=True)
+    subprocess.run(["htpasswd", "-bB", "-C", "10", path, "strong", PASSWORD], check=True, capture_output=True)
+    with open(path, "ab") as f:
+        for name, used in (b"go-base64", b"salt"), (b"go-text", salt):
+            f.write(b"%s:PBKDF2$sha512$1000$%s$%s\n" % (name, salt, base64.b64encode(hashlib.pbkdf2_hmac("sha512", secret, used, 1000))))
+    text = converted(w, path)
+    for keys, digest in (("hash=sha256 salt=suffix", hashlib.sha256(secret + salt).digest()), ("hash=sha salt=prefix", hashlib.sha1(salt + secret).digest()),
+                         ("hash=sha512 salt=disable", hashlib.sha512(secret).digest()),
+                         ("hash=pbkdf2 mac=sha256 iterations=4096", hashlib.pbkdf2_hmac("sha256", secret, salt, 4096, 40))):
+        user = {"user_id": keys, "password_hash": digest.hex(), "salt": salt.decode(), "is_superuser": False}
+        text += converted(w, n.file("emqx", json.dumps([user])), *keys.split())
+    return text
+
+
+def test_converted_weak_hashes_are_replaced_unnoticed(w):
+    n, = account_cluster(w, 1)
+    text = foreign_users(w, n)
+    imported(w, n, text)
+    users = objects(text)
+    clients = {}
+    for name in users:
+        assert_refused(n, name, PASSWORD + "x")
+        clients[name] = retry(lambda: login(n, name, PASSWORD))
+        assert clients[name].publish("any", "x", 1) == 0x87
+
+    def assert_replaced():
+        stored = objects(command(w, n, "export", "user"))
+        assert_equal([name for name in users if not stored[name]["password"].startswith("$argon2id$")], ["strong"])
+    retry(assert_replaced)
+    assert_equal(imported(w, n, text), "0 added, 0 changed, 0 removed, 9 unchanged\n")
+    assert "password" not in imported(w, n, text.replace('["imported"]', '["other"]'))
+    assert_replaced()
+    assert all(answers_ping(c) for c in clients.values())
+    imported(w, n, json.dumps({**users["htpasswd"], "password": users["go-text"]["password"]}))
+    assert_disconnected(clients["htpasswd"])
+    n.kill()  # it forgets the logins
+    n.start()
+    for name in users:
+        retry(lambda: login(n, name, PASSWORD))
+        assert_refused(n, name, PASSWORD[:-1])
+
+
+def test_convert_names_what_it_leaves_out(w):
+    path = pathlib.Path(w.directory(), "users")
+    path.write_text("good:$2y$14$%s\ncostly:$2y$15$%s\nlong:PBKDF2$sha256$2000001$AAAA$%s=\nplain:hush\nnothing\n" % ("a" * 53, "a" * 53, "A" * 43))
+    text = converted(w, path)
+    assert [name for name, user in objects(text).items() if "password" in user] == ["good"] and "hush" not in text
+    assert all(word in text for word in ("more than 14", "2000000 iterations", "plain text", "line 5")), text
+    path.write_text("user_id,password_hash,salt\n8.61E+14,%s,s\nann,%s,s\n" % ("a" * 64, "a" * 64))
+    assert run_ctl(w, "user", "convert", str(path), "hash=sha256")[:2] == (64, "")
+    assert "8.61E+14 is left out" in converted(w, path, "hash=sha256", "salt=prefix")
+
+
+def test_convert_reads_files_of_spreadsheets(w):
+    path, results = pathlib.Path(w.directory(), "users"), set()
+    plain = 'user_id,password_hash,salt,is_superuser\n"a ""b""",%s,007,true\nü,%s,,false\n' % ("ab" * 32, "cd" * 32)
+    for text, encoding in ((plain, "utf-8"), (plain.replace("\n", ",,\r\n,,,\r\n"), "utf-8-sig"), (plain.replace(",", "\t"), "utf-16"),
+                           ("sep=;\n" + plain.replace(",", ";").replace("true", "WAHR").replace("ab", "AB"), "utf-8")):
+        path.write_bytes(text.encode(encoding))
+        results.add(converted(w, path, "hash=sha256", "salt=prefix", "role=r"))
+    users, = map(objects, results)
+    assert "readwrite #" in users['a "b"']["rules"] and users["ü"]["roles"] == ["r"]
+
+
+# ---- dynamic security, beside mosquitto itself
+
+TOPICS = ["/".join(levels) for count in (1, 2, 3) for levels in itertools.product("ab", repeat=count)]
+FILTERS = "#", "a/#", "b/#", "+/a", "a/+", "a/b", "a/b/#", "+/+/b", "a", "+", "%u/#"
+TYPES = "publishClientSend", "publishClientReceive", "subscribePattern", "subscribeLiteral"
+
+
+def add_random_users(security, rng):
+    """The user `allowed` meets no denial."""
+    def some(key, names, most):
+        return [{key: name, "priority": rng.randrange(-1, 3)} for name in rng.sample(names, rng.randint(0, most))]
+    roles, users = ["r%d" % i for i in range(8)], ["a"] + ["u%d" % i for i in range(14)]
+    for name in roles:
+        acls = [{**acl, "acltype": kind, "allow": name in roles[:2] or rng.random() < 0.6} for kind in TYPES for acl in some("topic", FILTERS, 3)]
+        security["roles"].append({"rolename": name, "acls": acls})
+    security["roles"].append({"rolename": "all", "acls": [{"acltype": kind, "topic": "#", "allow": True} for kind in TYPES]})
+    admin = security["clients"][0]
+    security["clients"] += [{**admin, "username": name, "roles": some("rolename", roles, 3)} for name in users]
+    security["clients"] += [{**admin, "username": "allowed", "roles": [{"rolename": name} for name in roles[:2]]},
+                            {**admin, "username": "source", "roles": [{"rolename": "all"}]}, {**admin, "username": "bound", "clientid": "only"}]
+    security["groups"] = [{"groupname": name, "roles": some("rolename", roles, 2), "clients": some("username", users, 6)} for name in "gh"]
+    return users + ["allowed"]
+
+
+def rights_at(port, users):
+    """What each user may write, and which messages it gets."""
+    def client(name):
+        c = Client(port, 5)
+        c.connect(user=name, password=PASSWORD)
+        return c
+    source, rights = retry(lambda: client("source")), set()
+    for name in users:
+        c = client(name)
+        rights |= {(name, "write", topic) for topic in TOPICS if c.publish(topic, "x", 1) < 0x80}
+        c.subscribe(*((f, 0) for f in {*FILTERS, *TOPICS}))
+        assert all(source.publish(topic, "x", 1) < 0x80 for topic in TOPICS)
+        c.subscribe(("end", 0))  # with one event loop, its answer follows the messages
+        rights |= {(name, "read", p.topic) for p in c.inbox if p.kind == PUBLISH}
+        c.disconnect()
+    return rights
+
+
+def test_converted_roles_grant_no_more_than_mosquitto(w):
+    n = w.node(auth="password")
+    n.edit("workers = %d;" % w.args.workers, "workers = 1;")
+    with_api(n)
+    n.start()
+    retry(lambda: command(w, n, "ready"))
+    plugin = glob.glob("/usr/lib*/mosquitto_dynamic_security.so") + glob.glob("/usr/lib/*/mosquitto_dynamic_security.so")
+    for seed in range(4):
+        path, port = pathlib.Path(n.dir, "security%d.json" % seed), free_port()
+        subprocess.run(["mosquitto_ctrl", "dynsec", "init", path, "admin", PASSWORD], check=True, capture_output=True)
+        security = json.loads(path.read_text())
+        users = add_random_users(security, random.Random(seed))
+        security["defaultACLAccess"].update(publishClientReceive=seed != 1, publishClientSend=seed == 2, subscribe=seed == 3)
+        path.write_text(json.dumps(security))
+        conf = "user root\nset_tcp_nodelay true\nlistener %d 127.0.0.1\nplugin %s\nplugin_opt_config_file %s\n" % (port, plugin[0], path)
+        mosquitto = w.exits.enter_context(subprocess.Popen([shutil.which("mosquitto") or "/usr/sbin/mosquitto", "-c", n.file("mosquitto", conf)],
+                                                           stderr=subprocess.DEVNULL))
+        w.exits.callback(mosquitto.kill)
+        imported(w, n, converted(w, path))
+        theirs, ours = rights_at(port, users), rights_at(n.port, users)
+        assert_equal(ours - theirs, set())
+        assert len(ours) > len(theirs) / 2 and not any(name == "allowed" for name, _, _ in theirs - ours), (seed, theirs - ours)
+    assert login(n, "admin", PASSWORD).subscribe(("$SYS/#", 0)) == [0]
+    assert_refused(n, "bound", PASSWORD, 0x87)
