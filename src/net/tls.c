@@ -17,15 +17,18 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <strings.h>
+#include <sys/stat.h>
 
 #include "base/arena.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/mem.h"
 #include "net/tls_priv.h"
 
 struct context_set {
     SSL_CTX *ctx;       /* the context of new connections */
     SSL_CTX **name_ctx; /* one for each conf.name */
+    uint64_t stamp;     /* of the files, before they were read */
 };
 
 struct net_tls {
@@ -37,6 +40,7 @@ struct net_tls {
     pthread_mutex_t lock; /* protects set */
     struct context_set *set;
     struct context_set *prepared; /* by net_tls_reload_prepare; NULL: none */
+    uint64_t seen_stamp;          /* by the last net_tls_renew */
     struct net_tls_resume *resume;
     _Atomic unsigned refs;
 };
@@ -197,12 +201,36 @@ static void join_same_name(const struct net_tls_conf *c, struct context_set *set
             return;
 }
 
+/* Follows links: certbot and the kubelet leave the files alone, and let a link point elsewhere. */
+static uint64_t file_stamp(const char *path, uint64_t seed)
+{
+    struct stat st;
+    if (!path || stat(path, &st) != 0)
+        return hash_u64(seed);
+    const uint64_t facts[] = {st.st_dev, st.st_ino, (uint64_t)st.st_size,
+                              (uint64_t)st.st_ctim.tv_sec, (uint64_t)st.st_ctim.tv_nsec};
+    return hash_bytes(facts, sizeof facts, seed);
+}
+
+static uint64_t files_stamp(const struct net_tls_conf *c)
+{
+    const char *path[] = {c->cert_file,    c->key_file, c->alt_cert_file,
+                          c->alt_key_file, c->ca_file,  c->crl_file};
+    uint64_t stamp = 0;
+    for (size_t i = 0; i < countof(path); i++)
+        stamp = file_stamp(path[i], stamp);
+    for (size_t i = 0; i < c->name_count; i++)
+        stamp = file_stamp(c->name[i].key_file, file_stamp(c->name[i].cert_file, stamp));
+    return stamp;
+}
+
 /* Loads all certificates: the default one and those for server names (SNI). */
 static int context_set_new(struct net_tls *t, char *out_error, struct context_set **out_set)
 {
     const struct net_tls_conf *c = &t->conf;
     struct context_set *set = mem_new(sizeof *set);
     int r = 0;
+    set->stamp = files_stamp(c);
     set->name_ctx = mem_new((c->name_count + 1) * sizeof(SSL_CTX *));
     set->ctx = ctx_new(t, c->cert_file, c->key_file, out_error, &r);
     if (set->ctx && c->is_server && c->name_count) {
@@ -323,6 +351,23 @@ void net_tls_reload_finish(struct net_tls *t, bool is_applied)
     }
     t->prepared = NULL;
     context_set_free(unused, t->conf.name_count);
+}
+
+enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
+{
+    uint64_t before = t->seen_stamp;
+    t->seen_stamp = files_stamp(&t->conf);
+    if (t->seen_stamp == t->set->stamp)
+        return NET_TLS_CURRENT;
+    /* A chain whose issuers are not written yet would load, and clients would refuse it. */
+    if (t->seen_stamp != before) {
+        snprintf(out_error, NET_TLS_ERROR_MAX, "its files are changing");
+        return NET_TLS_OUTDATED;
+    }
+    if (net_tls_reload_prepare(t, out_error) != 0)
+        return NET_TLS_OUTDATED;
+    net_tls_reload_finish(t, /*is_applied=*/true);
+    return NET_TLS_RENEWED;
 }
 
 bool net_tls_is_revoked(struct net_tls *t, void *chain)

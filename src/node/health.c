@@ -99,6 +99,7 @@ static void on_health_timer(void *arg, usec_t now)
     struct node *n = arg;
     struct buf reasons = {0};
     node_storage_update(n, now);
+    node_renewal_update(n, now);
     node_warnings_check(n, now);
     node_tickets_update(n, now);
     cluster_time_save(n->time);

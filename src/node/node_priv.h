@@ -115,7 +115,14 @@ struct node {
     struct buf restart_warnings;     /* keys whose new value takes effect only with a restart */
     struct buf certificate_schedule; /* present and future warnings about certificates */
     struct buf expiry_metrics;       /* when certificates and revocation lists expire */
+    struct buf certificate_list;     /* the files of these two */
     usec_t warned_at;
+    struct {
+        usec_t due_at;
+        struct buf failures;   /* of the last look, as lines */
+        unsigned failed_looks; /* in a row */
+        bool has_new_dates;
+    } renewal; /* renewal.c */
     struct uuid uuid;
     uint64_t epoch; /* grows with each start; always 1 without a data directory */
     struct net_timer admin_state_timer; /* drain.c */
@@ -196,7 +203,13 @@ void node_certificates_metrics_put(const struct node *n, struct buf *out);
 void node_warnings_put(const struct node *n, struct buf *out);
 /* Adds and removes warnings as time passes. */
 void node_warnings_check(struct node *n, usec_t now);
+/* Call it when all files of certificates are in use. */
+void node_warnings_read_dates(struct node *n);
 void node_warnings_deinit(struct node *n);
+
+/* renewal.c: takes certificates that another program has replaced. */
+void node_renewal_update(struct node *n, usec_t now);
+void node_renewal_warnings_put(const struct node *n, struct buf *out);
 
 /* ticket.c: rotates the keys of TLS session tickets, and exchanges them with the other nodes. */
 void node_tickets_update(struct node *n, usec_t now);

@@ -2,8 +2,8 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * An expired certificate does not prevent the start: other listeners can serve, and a reload can
- * replace the certificate.  The dates are read together with the certificates, so a file that was
- * replaced without a reload does not end a warning. */
+ * replace the certificate.  The dates are read together with the certificates, so a file that is
+ * not in use does not end a warning. */
 #include <sys/stat.h>
 
 #include "codec/json.h"
@@ -183,6 +183,7 @@ static void warnings_refresh(struct node *n, bool is_due)
     struct buf all = {0};
     struct str rest, line;
     schedule_put_current(buf_str(&n->certificate_schedule), &all);
+    node_renewal_warnings_put(n, &all);
     buf_put_str(&all, buf_str(&n->value_warnings));
     is_due = is_due || !str_eq(buf_str(&all), buf_str(&n->warnings));
     buf_deinit(&n->warnings);
@@ -196,14 +197,20 @@ static void warnings_refresh(struct node *n, bool is_due)
     n->warned_at = net_clock_now();
 }
 
+void node_warnings_read_dates(struct node *n)
+{
+    n->renewal.has_new_dates = false;
+    n->renewal.failed_looks = 0;
+    n->certificate_schedule.n = n->expiry_metrics.n = 0;
+    schedule_build(buf_str(&n->certificate_list), &n->certificate_schedule);
+    expiry_metrics_put(buf_str(&n->certificate_list), &n->expiry_metrics);
+}
+
 void node_warnings_update(struct node *n, const struct node_conf *c)
 {
-    struct buf list = {0};
-    n->certificate_schedule.n = n->value_warnings.n = n->expiry_metrics.n = 0;
-    certificate_list_build(c, &list);
-    schedule_build(buf_str(&list), &n->certificate_schedule);
-    expiry_metrics_put(buf_str(&list), &n->expiry_metrics);
-    buf_deinit(&list);
+    n->certificate_list.n = n->value_warnings.n = 0;
+    certificate_list_build(c, &n->certificate_list);
+    node_warnings_read_dates(n);
     check_values(c, &n->value_warnings);
     warnings_refresh(n, /*is_due=*/true);
 }
@@ -215,8 +222,9 @@ void node_warnings_check(struct node *n, usec_t now)
 
 void node_warnings_deinit(struct node *n)
 {
-    struct buf *all[] = {&n->warnings,         &n->reload_warning, &n->certificate_schedule,
-                         &n->restart_warnings, &n->value_warnings, &n->expiry_metrics};
+    struct buf *all[] = {&n->warnings,         &n->reload_warning,  &n->certificate_schedule,
+                         &n->restart_warnings, &n->value_warnings,  &n->expiry_metrics,
+                         &n->certificate_list, &n->renewal.failures};
     for (size_t i = 0; i < countof(all); i++)
         buf_deinit(all[i]);
 }

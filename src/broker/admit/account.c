@@ -165,7 +165,7 @@ bool broker_account_update(struct broker_conn *c)
     if (c->admit.acl_version == c->loop->acl_version)
         return false;
     c->admit.acl_version = c->loop->acl_version;
-    if (net_stream_is_revoked(c->stream)) { /* a reload has read a new revocation list */
+    if (net_stream_is_revoked(c->stream)) { /* the node has read a new revocation list */
         broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
         return false;
     }

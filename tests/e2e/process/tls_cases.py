@@ -7,12 +7,13 @@ import ssl
 import time
 
 from api import READ, api_request, with_api
+from case_runner import slow
 from certificates import openssl
 from clients import client_on_socket
 from clusters import wait_three_voters
 from deadlines import DEADLINE
 from ports import free_port
-from waiting import retry
+from waiting import assert_equal, retry
 
 V12, V13 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 METHODS = [(V13, True), (V12, True), (V12, False)]  # the version, and whether the client takes tickets
@@ -183,13 +184,66 @@ def test_short_lived_crl_has_a_metric_and_warnings(w):
     n.reload()
     expires = re.search(r'expires_timestamp_seconds\{file=".*/crl"} (\d+)', api_request(api, "GET", "/metrics", READ)[1])
     assert before + 3 <= int(expires[1]) <= time.time() + 4
-    n.file("crl", root.crl())  # without a reload, the old list stays in use
 
     def warned():
         assert "the revocation list expired on" in api_request(api, "GET", "/status", READ)[1]
     retry(warned, within=DEADLINE)
+    n.file("crl", root.crl())
     n.reload()
     assert "revocation list" not in api_request(api, "GET", "/status", READ)[1]
+
+
+def shown_at(port):
+    return ssl.get_server_certificate(("127.0.0.1", port))
+
+
+@slow("waits for the looks of the node at its files")
+def test_renewed_files_apply_without_a_reload(w):
+    """A link that points elsewhere, as with certbot and in a pod; a revocation list that is overwritten."""
+    n = w.node()
+    api, root = with_api(n), Certificate(w, n, "root")
+    old, new, kept, revoked = (Certificate(w, n, name, root, seconds=seconds) for name, seconds in (
+        ("old", 3600), ("new", 86400 * 90), ("kept", 3600), ("revoked", 3600)))
+    link = os.path.join(n.dir, "live")
+    os.symlink(old.file, link)
+    port = n.add_listener("tls", 'certFile = "{0}"; keyFile = "{0}";'.format(link))
+    mutual_port = mutual(n, root, read(root.crt), root.crl())
+    n.start().wait_ready()
+    devices = Device(), Device(cert=kept), Device(cert=revoked)
+    assert logins(devices[:1], port) | logins(devices[1:], mutual_port) == {"full"}
+    n.edit("listeners = ", "an unfinished edit ")
+    os.symlink(new.file, link + ".new")
+    os.rename(link + ".new", link)
+    n.file("crl", root.crl(revoked))
+
+    def is_renewed():
+        expires = re.search(r'expires_timestamp_seconds\{file=".*/live"} (\d+)', api_request(api, "GET", "/metrics", READ)[1])
+        assert shown_at(port) == read(new.crt) and int(expires[1]) > time.time() + 86400
+    retry(is_renewed, within=2 * DEADLINE)
+    assert devices[2].client.recv(1) == b""
+    for d in devices[:2]:
+        d.client.sendall(b"\xc0\0")
+        assert d.client.recv(2) == b"\xd0\0"
+
+
+@slow("waits for the looks of the node at its files")
+def test_broken_renewal_keeps_the_old_certificate(w):
+    n = w.node()
+    api, (cut, mixed, new) = with_api(n), (Certificate(w, n, name) for name in ("cut", "mixed", "new"))
+    ports = {c: n.add_listener("tls", files_of(c)) for c in (cut, mixed)}
+    n.start().wait_ready()
+    n.file("cut.pem", read(new.file)[:300])
+    n.file("mixed.pem", read(new.crt) + read(mixed.key))
+
+    def alarms_are(*wanted):
+        status = api_request(api, "GET", "/status", READ)[1]
+        assert set(re.findall(r"(cut off|does not belong)[a-z ]*; the old certificate stays", status)) == set(wanted), status
+    retry(lambda: alarms_are("cut off", "does not belong"), within=3 * DEADLINE)
+    for c, port in ports.items():
+        assert shown_at(port) == read(c.crt)
+        shutil.copy(new.file, c.file)
+    retry(lambda: assert_equal({shown_at(port) for port in ports.values()}, {read(new.crt)}), within=2 * DEADLINE)
+    assert "the old certificate stays" not in api_request(api, "GET", "/status", READ)[1]
 
 
 def test_reload_that_cannot_bind_changes_nothing(w):
