@@ -275,6 +275,14 @@ const struct accounts_index *stores_accounts(const struct stores *s)
     return s->accounts;
 }
 
+/* No user of these tests has a weak hash. */
+void stores_accounts_change(struct stores_client *c, struct str command,
+                            stores_accounts_changed *done, void *arg)
+{
+    (void)c, (void)command, (void)done, (void)arg;
+    must(false);
+}
+
 bool stores_accounts_are_current(const struct stores *s)
 {
     (void)s;
