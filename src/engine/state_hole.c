@@ -11,6 +11,7 @@
 #include "codec/cursor.h"
 #include "engine/state_thread_priv.h"
 
+#define LOGGED_MAX 16u
 #define COUNT_MAX 1024u /* with more, the disk fails as a whole */
 #define EXACT_MAX 256u
 #define SPACE_PREFIX_BYTES 9u
@@ -136,8 +137,10 @@ static bool add(struct engine_state *s, struct str lo, struct str hi, const char
         buf_put_sized(&s->holes.list, str_of(what));
         s->holes.count++;
     }
+    /* A missing file makes a hole for each of its values. */
+    bool is_logged = is_added && s->holes.count <= LOGGED_MAX;
     pthread_mutex_unlock(&s->mutex);
-    if (is_added)
+    if (is_logged)
         log_line(s->conf.log, LOG_LEVEL_ERROR, "engine.state.unreadable", "%s", what);
     if (is_added && s->conf.mem != NULL)
         (void)encode(s, engine_mem_holes(s->conf.mem));

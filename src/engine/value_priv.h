@@ -156,6 +156,9 @@ must_use int value_reclaim(struct value_table *t, struct value_round *out);
 uint64_t value_free_bytes(const struct value_table *t);
 bool value_is_space_short(const struct value_table *t);
 
+/* value_scrub.c: makes holes for the values of files that are missing or short. */
+void value_find_missing(struct value_table *t);
+
 /* value_thread.c */
 must_use int value_thread_start(struct value_table *t);
 void value_thread_stop(struct value_table *t);

@@ -60,6 +60,17 @@ static int audit(struct value_table *t, struct engine_scrub *scrub, uint32_t sus
     return r < 0 && r != -EBADMSG ? (int)r : ENGINE_SCRUB_MORE;
 }
 
+static bool never_pause(struct engine_scrub *scrub, size_t bytes)
+{
+    (void)scrub, (void)bytes;
+    return true;
+}
+
+void value_find_missing(struct value_table *t)
+{
+    (void)audit(t, &(struct engine_scrub){.pace = never_pause}, 0); /* the scrub repeats it */
+}
+
 /* Removes the whole records from the window. False: one is bad. */
 static bool take_records(struct buf *window, uint64_t *position)
 {

@@ -44,6 +44,8 @@ static void *reclaim_main(void *arg)
         value_files_remove_retired(t);
         if (t->bytes == 0 || engine_state_now() < usec_add(ended_at, pause_after(t, &last)))
             continue;
+        if (ended_at == 0) /* somebody may have made room on the disk while the node was stopped */
+            value_find_missing(t);
         t->reclaimer.deleted_rows = t->reclaimer.replaced_rows = t->reclaimer.added_bytes = 0;
         /* The owner knows of any damage, and the next write of the state meets a failed disk too. */
         if (value_reclaim(t, &last) < 0)
