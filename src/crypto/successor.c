@@ -13,6 +13,7 @@
 #define HEAD "$argon2id$v=19$m=19456,t=2,p=1$"
 #define MARK "\x9d\xec\x6d"
 #define MARK_BASE64 "next"
+#define PLAIN_MARK "usr" /* such a salt says nothing about the password */
 #define ID_LEN (sizeof HEAD - 1 + 22)
 #define BASE64 sodium_base64_VARIANT_ORIGINAL_NO_PADDING
 
@@ -22,30 +23,41 @@ bool crypto_hash_is_weak(struct str text)
            (crypto_foreign_is_weak(text) || crypto_mosquitto_is_weak(text));
 }
 
-/* Writes the successor up to the end of its salt. */
-static void head_of(struct str weak, uint8_t salt[crypto_pwhash_SALTBYTES],
+/* Writes a hash up to the end of its salt, which is derived from the seed. */
+static void head_of(struct str seed, const char *mark, uint8_t salt[crypto_pwhash_SALTBYTES],
                     char out[CRYPTO_SUCCESSOR_ID_MAX])
 {
-    crypto_generichash(salt, crypto_pwhash_SALTBYTES, (const uint8_t *)weak.p, weak.n, NULL, 0);
-    memcpy(salt, MARK, sizeof MARK - 1);
+    crypto_generichash(salt, crypto_pwhash_SALTBYTES, (const uint8_t *)seed.p, seed.n, NULL, 0);
+    memcpy(salt, mark, sizeof MARK - 1);
     size_t at = (size_t)snprintf(out, CRYPTO_SUCCESSOR_ID_MAX, HEAD);
     sodium_bin2base64(out + at, CRYPTO_SUCCESSOR_ID_MAX - at, salt, crypto_pwhash_SALTBYTES,
                       BASE64);
 }
 
-bool crypto_successor_make(struct str password, struct str weak, char out[CRYPTO_PASSWORD_TEXT_MAX])
+static bool hash_make(struct str password, struct str seed, const char *mark,
+                      char out[CRYPTO_PASSWORD_TEXT_MAX])
 {
     uint8_t salt[crypto_pwhash_SALTBYTES], hash[32];
-    if (!crypto_password_is_current(password, weak))
-        return false;
-    head_of(weak, salt, out);
-    if (crypto_pwhash(hash, sizeof hash, password.p, password.n, salt, PASSES,
+    head_of(seed, mark, salt, out);
+    if (sodium_init() < 0 ||
+        crypto_pwhash(hash, sizeof hash, password.p, password.n, salt, PASSES,
                       (size_t)MEMORY_KIB * 1024, crypto_pwhash_ALG_ARGON2ID13) != 0)
         return false;
     out[ID_LEN] = '$';
     sodium_bin2base64(out + ID_LEN + 1, CRYPTO_PASSWORD_TEXT_MAX - ID_LEN - 1, hash, sizeof hash,
                       BASE64);
     return true;
+}
+
+bool crypto_successor_make(struct str password, struct str weak, char out[CRYPTO_PASSWORD_TEXT_MAX])
+{
+    return crypto_password_is_current(password, weak) && hash_make(password, weak, MARK, out);
+}
+
+bool crypto_successor_of_plain(struct str password, struct str user,
+                               char out[CRYPTO_PASSWORD_TEXT_MAX])
+{
+    return hash_make(password, user, PLAIN_MARK, out);
 }
 
 struct str crypto_hash_identity(struct str text, char scratch[CRYPTO_SUCCESSOR_ID_MAX])
@@ -55,7 +67,7 @@ struct str crypto_hash_identity(struct str text, char scratch[CRYPTO_SUCCESSOR_I
         return str_view(text.p, ID_LEN);
     if (!crypto_hash_is_weak(text))
         return text;
-    head_of(text, salt, scratch);
+    head_of(text, MARK, salt, scratch);
     return str_of(scratch);
 }
 

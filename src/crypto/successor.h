@@ -14,6 +14,10 @@ bool crypto_hash_is_weak(struct str text);
 must_use bool crypto_successor_make(struct str password, struct str weak,
                                     char out[CRYPTO_PASSWORD_TEXT_MAX]);
 
+/* Slow. For a password that another broker kept as text. The name gives the salt, so a second conversion changes nothing. */
+must_use bool crypto_successor_of_plain(struct str password, struct str user,
+                                        char out[CRYPTO_PASSWORD_TEXT_MAX]);
+
 /* Equal for a weak hash and its successor. For any other text, it is that text. */
 struct str crypto_hash_identity(struct str text, char scratch[CRYPTO_SUCCESSOR_ID_MAX]);
 /* Tells whether `stored` is `given` or its successor. */

@@ -1,6 +1,7 @@
 /* The keys and the output of `user convert`, and password files.  SPDX-License-Identifier: Apache-2.0 */
 #include "ctl/convert.h"
 
+#include <iconv.h>
 #include <stdarg.h>
 
 #include "base/escape.h"
@@ -125,6 +126,27 @@ static int convert_text(struct convert *c, struct str text)
     return r;
 }
 
+/* Excel saves a plain CSV in the code page of the system. */
+static void code_page_decode(struct convert *c, struct buf *text)
+{
+    if (str_is_utf8(buf_str(text)) || !convert_is_csv(buf_str(text)))
+        return;
+    iconv_t decoder = iconv_open("UTF-8", "WINDOWS-1252");
+    if ((intptr_t)decoder == -1)
+        return;
+    struct buf decoded = {0};
+    size_t left = text->n, room = 3 * left;
+    char *from = (char *)text->p, *to = (char *)buf_reserve(&decoded, room);
+    bool is_decoded = iconv(decoder, &from, &left, &to, &room) == 0;
+    decoded.n = 3 * text->n - room;
+    buf_wipe(is_decoded ? text : &decoded);
+    iconv_close(decoder);
+    if (!is_decoded)
+        return;
+    *text = decoded;
+    convert_note(c, "The file is not UTF-8, and was read as Windows-1252: check the names");
+}
+
 /* NULL after an error. */
 static struct codec_json *keys_read(struct convert *c, int argc, char *const *arg)
 {
@@ -151,6 +173,8 @@ int ctl_convert(const char *file, int argc, char *const *arg)
     struct buf text = {0};
     struct codec_json *values = keys_read(&c, argc, arg);
     int r = values ? ctl_import_read_text(file, &text) : CTL_EXIT_USAGE;
+    if (r == 0)
+        code_page_decode(&c, &text);
     r = r ? r : convert_text(&c, buf_str(&text));
     if (r == 0 && c.user_count == 0)
         r = convert_fail(&c, CTL_EXIT_DAMAGED, "it has no users");

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <strings.h>
 
-#include "crypto/password.h"
+#include "crypto/successor.h"
 #include "ctl/convert_priv.h"
 #include "definition/value.h"
 
@@ -40,10 +40,10 @@ static void hex_field_put(struct buf *out, struct str hex)
     buf_deinit(&bytes);
 }
 
-static void new_hash_put(struct buf *out, struct str password)
+static void new_hash_put(struct buf *out, struct str user, struct str password)
 {
     char hash[CRYPTO_PASSWORD_TEXT_MAX];
-    if (password.n > 0 && crypto_password_hash(password, /*memory_kib=*/0, /*passes=*/0, hash) == 0)
+    if (password.n > 0 && crypto_successor_of_plain(password, user, hash))
         buf_put_str(out, str_of(hash));
 }
 
@@ -55,7 +55,7 @@ static const char *hash_put(const struct convert *c, const struct str *field, st
     bool is_pbkdf2 = is_word(c->hash, "pbkdf2");
     struct str digest = is_pbkdf2 ? c->mac : c->hash;
     if (hash.n == 0 || is_word(c->hash, "plain")) {
-        new_hash_put(out, hash.n > 0 ? hash : field[PASSWORD]);
+        new_hash_put(out, field[USER_ID], hash.n > 0 ? hash : field[PASSWORD]);
         return hash.n > 0 && salt.n > 0 ? "hash=plain needs salt=disable" : NULL;
     }
     if (hash.p[0] == '$' || is_word(c->hash, "bcrypt")) {

@@ -108,6 +108,7 @@ static int plan_and_apply(struct import *import)
     r = r ? r : phase_run(import, PHASE_CHECK);
     if (r)
         return r;
+    import_warn(import);
     r = check_all_messages(import);
     if (r && !import->options->is_dry_run)
         return r;

@@ -41,6 +41,7 @@ static bool is_pruned(const struct import *import, enum ctl_kind kind)
 static bool is_relevant(const struct import *import, enum ctl_kind kind)
 {
     return import->has_kind[kind] || (kind == CTL_USER && is_pruned(import, CTL_ROLE)) ||
+           (kind == CTL_ROLE && import->has_kind[CTL_USER]) ||
            (kind == CTL_CONNECTOR && import->has_kind[CTL_QUEUE]) ||
            ((kind == CTL_USER || kind >= CTL_QUEUE) && is_pruned(import, CTL_TENANT));
 }
@@ -95,6 +96,24 @@ static bool user_adapt(struct pair *p)
         return password_file_hash(p, file, stored);
     if (stored.n > 0 && crypto_hash_stands_for(stored, text_of(p->wanted, "password")))
         ctl_member_put(&p->changes, "password", GET(p->current, "password"));
+    return true;
+}
+
+/* The node checks each line only against the tenants that it has. */
+static bool tenant_adapt(struct pair *p)
+{
+    struct str name = text_of(GET(p->wanted, "settings"), "loginName");
+    for (size_t i = 0; name.n > 0 && i < p->import->count && p->import->item[i]->kind == CTL_TENANT;
+         i++) {
+        const struct import_item *other = p->import->item[i];
+        struct codec_json *j = other != p->item ? ctl_line_parse(other->wanted.view) : NULL;
+        bool is_taken = str_eq(text_of(j, "name"), name) ||
+                        str_eq(text_of(GET(j, "settings"), "loginName"), name);
+        codec_json_free(j);
+        if (is_taken)
+            return definition_fail(p->why, "its loginName also names the tenant of line %u",
+                                   other->line);
+    }
     return true;
 }
 
@@ -190,43 +209,12 @@ static bool mark_needs(struct pair *p, const struct codec_json *line)
                            tenant.p);
 }
 
-static uint64_t keep_sec_of(enum ctl_kind kind, struct str line)
-{
-    struct codec_json *j = ctl_line_parse(line);
-    uint64_t sec = number_of(GET(j, kind == CTL_QUEUE ? "definition" : "queue"), "keep");
-    codec_json_free(j);
-    return sec;
-}
-
-int import_check_messages(const struct import *import, const struct import_item *item)
-{
-    bool is_removed = item->wanted.n == 0;
-    if ((item->kind != CTL_QUEUE && item->kind != CTL_CONNECTOR) ||
-        import->options->may_drop_messages ||
-        (!is_removed &&
-         keep_sec_of(item->kind, item->wanted.view) >= keep_sec_of(item->kind, item->current.view)))
-        return 0;
-    struct codec_json *line = ctl_line_parse(item->current.view), *queue = NULL;
-    struct buf name = {0};
-    int r = ctl_export_queue(import->options, item->kind, text_of(line, "tenant"),
-                             text_of(line, "name"), &queue);
-    unsigned long long count =
-        number_of(queue, "kept") + (is_removed ? number_of(queue, "queued") : 0);
-    import_name_put(item, &name);
-    if (count > 0)
-        fprintf(stderr, "bilrostctl: %.*s has %llu stored messages: %s needs --drop-messages\n",
-                STR_ARG(buf_str(&name)), count, is_removed ? "removing it" : "a shorter keep");
-    buf_deinit(&name);
-    codec_json_free(line);
-    codec_json_free(queue);
-    return count > 0 ? CTL_EXIT_REFUSED : r;
-}
-
 /* ---- actions ---- */
 
 static bool plan_wanted(struct pair *p, uint8_t *out_action)
 {
-    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_USER] = user_adapt,
+    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_TENANT] = tenant_adapt,
+                                                                   [CTL_USER] = user_adapt,
                                                                    [CTL_BAN] = ban_adapt,
                                                                    [CTL_QUEUE] = queue_adapt,
                                                                    [CTL_CONNECTOR] =

@@ -61,6 +61,9 @@ int import_plan_read_cluster(struct import *import);
 int import_plan(struct import *import);
 /* NULL: the cluster lacks it. */
 const struct codec_json *import_tenant_find(const struct import *import, struct str name);
+
+/* import_risk.c */
+void import_warn(const struct import *import);
 /* Refuses an action that would drop messages without --drop-messages. */
 int import_check_messages(const struct import *import, const struct import_item *item);
 

@@ -227,7 +227,9 @@ int import_ask(const struct import *import, size_t i)
     if (c.is_unchanged && c.kind != CTL_USER)
         state->action = IMPORT_KEEP;
     if (r != 0)
-        (void)import_refuse(import, import->item[i]->line, "the node does not accept it");
+        (void)import_refuse(import, import->item[i]->line,
+                            r == CTL_EXIT_DAMAGED ? "the node does not accept it"
+                                                  : "the node could not check it");
     buf_deinit(&found);
     codec_json_free(c.line);
     codec_json_free(c.current);

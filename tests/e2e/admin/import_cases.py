@@ -11,7 +11,7 @@ from api import ADMIN, api_get, api_node
 from case_runner import slow
 from clients import PERSISTENT, answers_ping, connected, publish_acked, subscribed
 from connectors import command, queue_info
-from ctl import checked_output, ctl, ctl_path
+from ctl import ctl, ctl_path
 from paths import TOP
 from releases import WITHOUT_HEALTH, old_cluster
 from waiting import assert_equal, retry
@@ -27,7 +27,9 @@ def text_of(*lines):
 
 
 def changes(w, n, text, *options):
-    told = json.loads(checked_output(ctl(w, n, "import", "--json", *options, n.file("definitions", text))))
+    code, out, err = ctl(w, n, "import", "--json", *options, n.file("definitions", text))
+    assert code == 0 and all("stay stored" in line for line in err.splitlines()), err
+    told = json.loads(out)
     assert told["changed"] == bool(told["changes"])
     return {(c["action"], c["kind"], c.get("name")): c["keys"] for c in told["changes"]}
 
@@ -76,6 +78,8 @@ def test_import_prunes_with_care(w):
     for line, wanted, why in (stays, 1, "full has 1 stored messages: removing it needs --drop-messages"), ({**role, "name": "s"}, 65, "still in use"):
         code, out, err = ctl(w, n, "import", "--prune", "-", stdin=text_of(line))
         assert (code, out) == (wanted, "") and why in err and command(w, n, "export") == before, err
+    code, _, err = ctl(w, n, "import", "-", stdin=text_of(queue("full", maxBytes=1, whenFull="drop")))
+    assert code == 1 and "a lower maxBytes needs --drop-messages" in err, err
     assert changes(w, n, "# nothing\n", "--prune") == changes(w, n, text_of(stays)) == {}
     assert_equal(set(changes(w, n, text_of(stays), "--prune", "--drop-messages")), {("remove", "queue", "full"), ("remove", "queue", "empty")})
 
@@ -86,6 +90,7 @@ def test_import_with_an_invalid_definition_changes_nothing(w):
     for bad, named in ((queue("q", maxByte=1), "maxBytes?"), ({**queue("q"), "tenant": "none"}, "none"), (queue("connector.c"), "connector"),
                        ({**hook, "queue": {"attempts": 1}}, "attempts"), ({**hook, "definition": {"kind": "ftp"}}, "kind"),
                        ({"kind": "ban", "type": "address", "name": "host"}, "IP address"),
+                       ({"kind": "tenant", "name": "other", "settings": {"loginName": "new"}}, "tenant of line 1"),
                        ({"kind": "user", "name": "u", "passwordFile": "/nonexistent"}, "/nonexistent"),
                        ({"kind": "user", "name": "u", "tenant": "new", "rules": ["red a"]}, "red"),
                        ({"kind": "traffic", "service": "session.dict", "prefix": "", "groups": {"g": -1}}, "weights"),
@@ -93,6 +98,14 @@ def test_import_with_an_invalid_definition_changes_nothing(w):
         code, out, err = ctl(w, n, "import", "-", stdin='{"kind": "tenant", // a {\n"name": "new"}\n' + text_of(bad))
         assert (code, out) == (65, "") and named in err and "line 3: " in err, (bad, err)
     assert command(w, n, "export") == ""
+
+
+def test_import_warns_of_lines_without_effect(w):
+    n, _ = api_node(w)
+    ban = {"kind": "ban", "type": "client", "name": "c"}
+    code, _, err = ctl(w, n, "import", "-", stdin=text_of({"kind": "user", "name": "u", "roles": ["no-secrte"]}, {**ban, "tenant": "acne"},
+                                                          {**ban, "endsAt": int(time.time()) + 3600}))
+    assert code == 0 and all(text in err for text in ("no role no-secrte", "no tenant acne", "milliseconds")), err
 
 
 def test_import_leaves_a_connected_subscriber_alone(w):

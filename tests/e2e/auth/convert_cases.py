@@ -49,13 +49,14 @@ def foreign_users(w, n):
                          ("hash=pbkdf2 mac=sha256 iterations=4096", hashlib.pbkdf2_hmac("sha256", secret, salt, 4096, 40))):
         user = {"user_id": keys, "password_hash": digest.hex(), "salt": salt.decode(), "is_superuser": False}
         text += converted(w, n.file("emqx", json.dumps([user])), *keys.split())
-    return text
+    plain, = {converted(w, n.file("emqx", "user_id,password_hash\nplain," + PASSWORD), "hash=plain") for _ in range(2)}
+    return text + plain
 
 
 def test_converted_weak_hashes_are_replaced_unnoticed(w):
     n, = account_cluster(w, 1)
     text = foreign_users(w, n)
-    imported(w, n, text)
+    imported(w, n, '{"kind": "role", "name": "imported"}\n{"kind": "role", "name": "other"}\n' + text)
     users = objects(text)
     clients = {}
     for name in users:
@@ -67,7 +68,7 @@ def test_converted_weak_hashes_are_replaced_unnoticed(w):
         stored = objects(command(w, n, "export", "user"))
         assert_equal([name for name in users if not stored[name]["password"].startswith("$argon2id$")], ["strong"])
     retry(assert_replaced)
-    assert_equal(imported(w, n, text), "0 added, 0 changed, 0 removed, 9 unchanged\n")
+    assert_equal(imported(w, n, text), "0 added, 0 changed, 0 removed, 10 unchanged\n")
     assert "password" not in imported(w, n, text.replace('["imported"]', '["other"]'))
     assert_replaced()
     assert all(answers_ping(c) for c in clients.values())
@@ -99,6 +100,8 @@ def test_convert_reads_files_of_spreadsheets(w):
         path.write_bytes(text.encode(encoding))
         results.add(converted(w, path, "hash=sha256", "salt=prefix", "role=r"))
     users, = map(objects, results)
+    path.write_bytes(plain.encode("cp1252"))
+    assert objects(converted(w, path, "hash=sha256", "salt=prefix", "role=r")) == users
     assert "readwrite #" in users['a "b"']["rules"] and users["ü"]["roles"] == ["r"]
 
 
