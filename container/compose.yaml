@@ -20,9 +20,17 @@ x-node: &node
     secrets: {condition: service_completed_successfully}
   restart: unless-stopped
   stop_grace_period: 30s
-  tmpfs: ["/run/bilrost:uid=10883,gid=10883,mode=0750"]
   networks:
     default: {aliases: [nodes]}
+
+x-connect: &connect
+  <<: *container
+  profiles: [connectors]
+  entrypoint: [bilrost-connect]
+  healthcheck: {disable: true}
+  depends_on: [node1, node2, node3]
+  restart: unless-stopped
+x-files: &files "${BILROST_CONNECTOR_FILES:-files}:/etc/bilrost-connect:ro"
 
 services:
   secrets:
@@ -37,18 +45,30 @@ services:
     hostname: node1
     environment: {<<: *environment, clusterConfig_host: node1}
     ports: ["${BILROST_BIND:-127.0.0.1}:8883:8883", "127.0.0.1:8091:8091"]
-    volumes: ["data1:/var/lib/bilrost", "secrets:/etc/bilrost/secrets:ro"]
+    volumes: ["data1:/var/lib/bilrost", "run1:/run/bilrost", "secrets:/etc/bilrost/secrets:ro"]
   node2:
     <<: *node
     hostname: node2
     environment: {<<: *environment, clusterConfig_host: node2}
     ports: ["${BILROST_BIND:-127.0.0.1}:8884:8883", "127.0.0.1:8092:8091"]
-    volumes: ["data2:/var/lib/bilrost", "secrets:/etc/bilrost/secrets:ro"]
+    volumes: ["data2:/var/lib/bilrost", "run2:/run/bilrost", "secrets:/etc/bilrost/secrets:ro"]
   node3:
     <<: *node
     hostname: node3
     environment: {<<: *environment, clusterConfig_host: node3}
     ports: ["${BILROST_BIND:-127.0.0.1}:8885:8883", "127.0.0.1:8093:8091"]
-    volumes: ["data3:/var/lib/bilrost", "secrets:/etc/bilrost/secrets:ro"]
+    volumes: ["data3:/var/lib/bilrost", "run3:/run/bilrost", "secrets:/etc/bilrost/secrets:ro"]
+  connect1:
+    <<: *connect
+    command: [--host, node1, --broker, "unix:/run/bilrost/connect.sock"]
+    volumes: ["run1:/run/bilrost", *files]
+  connect2:
+    <<: *connect
+    command: [--host, node2, --broker, "unix:/run/bilrost/connect.sock"]
+    volumes: ["run2:/run/bilrost", *files]
+  connect3:
+    <<: *connect
+    command: [--host, node3, --broker, "unix:/run/bilrost/connect.sock"]
+    volumes: ["run3:/run/bilrost", *files]
 
-volumes: {secrets: {}, data1: {}, data2: {}, data3: {}}
+volumes: {secrets: {}, files: {}, data1: {}, data2: {}, data3: {}, run1: {}, run2: {}, run3: {}}

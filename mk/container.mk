@@ -6,7 +6,7 @@ image: ## build/bilrost-image.tar: the container image of what is committed, or 
 	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null) container/build-image '$(DEB)' $(IMAGE)
 chart: ## build/bilrost-VERSION.tgz: the Helm chart for that image
 	helm package container/chart -d build --version $$(container/tag '$(VERSION)' chart) --app-version $$(container/tag '$(VERSION)')
-container-check: image ## the image in namespaces, as the chart and the compose file run it (root; CASES="lost_volume")
+container-check: image ## the image and compose under Podman, and the chart under Kubernetes (root; CASES="lost_volume")
 	@scripts/install-deps lab
 	@tests/container/run -v $(CASES)
 

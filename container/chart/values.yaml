@@ -10,6 +10,8 @@ image:
 replicas: 3
 # How long `helm upgrade` may take to empty them; its --timeout must be as long.
 shrinkSeconds: 1800
+# false: an upgrade restarts no pod, and so works while one is down.  A pod that you delete gets the new values.
+restartPods: true
 
 # Nodes refuse the volumes and the nodes of other clusters.  Empty: NAMESPACE.NAME.  It cannot change later.
 clusterName: ""
@@ -19,7 +21,7 @@ clusterDomain: cluster.local
 secrets:
   # A Secret with the files of bilrost-secrets.  Empty: the chart generates one, and keeps it at upgrades.
   existingSecret: ""
-  # Further host names for the generated certificate.
+  # Further host names and addresses for the generated certificate.
   names: []
 
 tls:
@@ -33,6 +35,36 @@ listeners:
   wss: {enabled: false, kind: wss, port: 8443}
   # Without encryption.
   mqtt: {enabled: false, kind: tcp, port: 1883}
+
+# The lines of `bilrostctl import`; see docs/BACKUP.md.  Each install and upgrade imports them.
+definitions: []
+# Secrets whose keys are the names in `passwordFile` of these users.
+passwordSecrets: []
+# As `import --prune`.
+pruneDefinitions: false
+
+connectors:
+  # Runs bilrost-connect in each pod.  A connector in `definitions` does so too.
+  enabled: false
+  # A Secret whose keys are the files that connectors name.
+  existingSecret: ""
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {cpu: "1", memory: 512Mi}
+
+backup:
+  # A PersistentVolumeClaim for timed backups.  Empty: none.
+  existingClaim: ""
+  schedule: "17 3 * * *"
+  # The period of the schedule, for the alarm about a late backup.
+  every: 1d
+  keep: 7
+
+# For the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
 
 service:
   type: ClusterIP
@@ -49,13 +81,19 @@ persistence:
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {cpu: "2", memory: 1Gi}
+# Of hooks and backups.
+jobResources:
+  requests: {cpu: 10m, memory: 32Mi}
+  limits: {cpu: "1", memory: 512Mi}
 
-# A pod that is deleted serves for `delaySeconds`, until the service sends it no new clients.  Then it drains.
+# A pod that is deleted stays for up to `quorumSeconds` while the quorum needs it.  It serves for `delaySeconds` more, until the
+# service sends it no new clients.  Then it drains.
 drain:
+  quorumSeconds: 1800
   delaySeconds: 5
   seconds: 20
 
-# DoNotSchedule or ScheduleAnyway.
+# DoNotSchedule or ScheduleAnyway.  By default each pod needs its own host; hosts: ScheduleAnyway allows a trial on a single one.
 spread:
   hosts: DoNotSchedule
   zones: ScheduleAnyway
@@ -75,6 +113,8 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 
+# true: OpenShift assigns runAsUser, runAsGroup and fsGroup.
+openShift: false
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 10883

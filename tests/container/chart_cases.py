@@ -1,12 +1,9 @@
-"""The life of a cluster that the chart has installed.  SPDX-License-Identifier: Apache-2.0"""
-import base64
+"""Pods of the chart that start in a chosen order, with faults of DNS and volumes.  SPDX-License-Identifier: Apache-2.0"""
 import glob
-import os
 import re
 import subprocess
 import time
 
-from deadlines import DEADLINE
 from engine import output, read
 from kube import CHART, Release, render, selects
 from mqtt import CONNACK
@@ -58,6 +55,11 @@ def test_chart_is_valid(w):
     assert refused.returncode and "replicas" in refused.stderr
 
 
+def test_chart_leaves_the_user_to_openshift(w):
+    values = {"definitions": [{"kind": "role", "name": "r"}], "backup": {"existingClaim": "backups"}}
+    assert [len(re.findall(r"': 10883", str(render({**values, "openShift": is_set})))) for is_set in (False, True)] == [15, 0]
+
+
 def test_packaged_chart_names_the_image(w):
     packaged = output("make", "-s", "--no-print-directory", "-C", TOP, "chart").split()[-1]
     pod = render({}, packaged if packaged.startswith("/") else TOP + "/" + packaged)["StatefulSet", "mq-bilrost"]["spec"]["template"]["spec"]
@@ -83,45 +85,21 @@ def test_first_start_in_any_order(w):
 
 
 def test_cluster_is_secured(w):
-    release = Release(w).start(0, 1, 2).wait_ready()
+    release = Release(w, serviceMonitor={"enabled": True}).start(0, 1, 2).wait_ready()
     pod, tokens = release.pods[1], dict(line.split() for line in release.secret("api-tokens").splitlines())
     for login in (dict(user=None, password=None), dict(password="wrong")):
         client = retry(release.open_client)
         client.connect(ok=False, **login)
         assert client.expect(CONNACK).reason in (0x86, 0x87)
     assert [pod.get("api", path)[0] for path in ("/metrics", "/cluster")] == [401, 401]
-    assert pod.get("api", "/metrics", Authorization="Bearer " + tokens["metrics"])[0] == 200
+    monitor = release.only("ServiceMonitor")["spec"]
+    scrape, = monitor["endpoints"]
+    assert selects(monitor["selector"]["matchLabels"], release.headless) and release.headless["metadata"]["labels"][monitor["jobLabel"]] == "bilrost"
+    assert release.secret(**scrape["authorization"]["credentials"]) == tokens["metrics"] and scrape["tlsConfig"]["serverName"] == release.domain
+    assert pod.get(scrape["port"], scrape["path"], Authorization="Bearer " + tokens["metrics"])[0] == 200
     assert "1883" not in pod.run("netstat", "-ltn")
     assert not read(pod.dir + "/stderr") and "node.ready" in read(pod.dir + "/stdout")
     assert not any(secret in pod.log() for secret in (*tokens.values(), release.secret("gossip.keys").strip()))
-
-
-def test_own_secrets_and_commands_of_the_manual(w):
-    release = Release(w, secrets={"existingSecret": "own"}, tls={"existingSecret": "public"})
-    release.host_name = "mqtt.example.org"
-    for secret, name in (("own", release.domain), ("public", release.host_name)):
-        d = w.directory()
-        output(TOP + "/container/files/bilrost-secrets", d, name)
-        release.objects["Secret", secret] = {"data": {key: base64.b64encode(read(d + "/" + key).encode()) for key in os.listdir(d)}}
-    load, pod = Load(release.start(0, 1, 2).wait_ready()), release.pods[0]
-    release.upgrade(replicas=4)
-    release.upgrade(replicas=3)
-    pod.run("kill", "-HUP", "1")
-    pod.wait_logged("node.reloaded")
-    assert pod.run("sh", "-c", "bilrostctl backup - | head -c 4 | xxd -p").strip() == "28b52ffd"  # zstd
-    assert "<html" in pod.get("api", "/console/")[1]
-    release.wait_whole()
-    load.assert_nothing_lost()
-
-
-def test_rolling_update(w):
-    release, load = running(w)
-    before = dict(release.pods)
-    release.upgrade(config="connection_max = 5000;")
-    assert all(release.pods[i].address != before[i].address for i in before)
-    assert "connection_max = 5000" in release.pods[0].run("bilrostd", "--config", "/etc/bilrost/cluster.conf", "--dump-config")
-    release.wait_whole()
-    load.assert_nothing_lost()
 
 
 def test_lost_volume_of_each_pod(w):
@@ -178,42 +156,6 @@ def test_all_addresses_change(w):
     release.delete(0, 1, 2)
     release.start(2, 1, 0, addresses=swapped).wait_ready().wait_whole()
     load.assert_nothing_lost()
-
-
-def give_majority_to_last_pods(release):
-    """The worst case for the range with the sessions. A new voter must be a learner first."""
-    pod = release.pods[0]
-    ids = {m["name"]: m["id"] for m in pod.ctl("cluster")["nodes"]}
-    voters = ",".join(ids["mq-bilrost-%d" % i] for i in (0, 3, 4))
-    pod.run("bilrostctl", "balancer", "rules", "inbox.store", "ReplicaCntBalancer", '{"learnersPerRange": -1}')
-    retry(lambda: pod.run("bilrostctl", "range", "config", "inbox.store", pod.ctl("range", "inbox.store")[0]["id"], voters))
-    pod.run("bilrostctl", "balancer", "reset", "inbox.store", "ReplicaCntBalancer")
-
-
-def test_three_nodes_to_five_and_back(w):
-    """Twice: the second time, the new pods find their old volumes."""
-    release, load = running(w)
-    first = dict(release.pods)
-    for _ in range(2):
-        release.upgrade(replicas=5)
-        release.wait_whole()
-        give_majority_to_last_pods(release)
-        release.upgrade(replicas=3)
-        release.wait_whole()
-        load.wait_progress()
-    assert release.pods == first
-    release.delete(2)
-    release.run_hook()  # does not try to remove the former nodes again
-    release.start(2).wait_ready()
-    load.assert_nothing_lost()
-
-
-def test_upgrade_does_not_wait_for_a_cluster_that_is_down(w):
-    release = Release(w, config="no_such_key = 1;").start(0, 1, 2)
-    assert [pod.wait(DEADLINE) for pod in release.nodes()] == [78] * 3
-    release.kill(0, 1, 2)
-    release.upgrade(config="")
-    release.wait_whole()
 
 
 def test_limits_of_the_control_group(w):

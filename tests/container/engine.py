@@ -1,4 +1,5 @@
-"""What a container engine does: a network with DNS, and containers in namespaces.  SPDX-License-Identifier: Apache-2.0"""
+"""A network with DNS for each case, and the containers of pods in namespaces.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import ctypes
 import itertools
 import json
@@ -85,7 +86,8 @@ class Container:
         groups = self.group.dirs if self.group else {}
         join = "".join("echo $$ >%s/cgroup.procs && " % path for path in groups.values())
         script = self.start_script(argv, [*files, *mounts, *[(d, path, True) for path, d in groups.items()]], is_read_only)
-        with open(self.dir + "/stdout", "w") as out, open(self.dir + "/stderr", "w") as err:
+        with open(self.dir + "/stdout", "a") as out, open(self.dir + "/stderr", "w") as err:
+            os.fchown(out.fileno(), int(self.uid), -1)  # as runc does, so that a hook can write to the log
             self.process = subprocess.Popen([*inside, "sh", "-c", join + 'exec "$@"', "sh", "unshare", "--mount", "--uts", "--ipc", "--cgroup",
                                              "--pid", "--kill-child", "sh", "-ec", script], stdin=subprocess.DEVNULL, stdout=out, stderr=err)
 
@@ -114,9 +116,6 @@ class Container:
 
     def ctl(self, *argv):
         return json.loads(self.run("bilrostctl", "--json", *argv))
-
-    def check_health(self):
-        self.run(*self.engine.image.config["Healthcheck"]["Test"][1:])
 
     def log(self):
         return read(self.dir + "/stdout") + read(self.dir + "/stderr")
@@ -155,7 +154,7 @@ class Engine:
     def __init__(self, image):
         assert ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0, "network namespaces are not allowed here"
         self.image, self.containers, self.numbers, self.threads = image, [], itertools.count(), []
-        self.dir = tempfile.mkdtemp(prefix="bilrost-container-")
+        self.dir, self.exits = tempfile.mkdtemp(prefix="bilrost-container-"), contextlib.ExitStack()
         self.addresses = ("10.88.%d.%d" % (200 - i // 200, 250 - i % 200) for i in itertools.count())
         output("ip", "-batch", "-", input="link set lo up\nlink add br0 address 02:00:00:00:00:01 type bridge\n"
                "address add %s/16 dev br0\nlink set br0 up\n" % GATEWAY)
@@ -176,10 +175,11 @@ class Engine:
         os.chmod(path, mode)
         return path
 
-    def volume(self, path):
-        """A new volume of Docker, which has the owner and mode of its path in the image."""
-        s = os.stat(self.image.root + path)
-        return self.directory(s.st_uid, s.st_gid, s.st_mode & 0o7777)
+    def serve(self, *argv):
+        """Runs a server until the end of the case."""
+        with open("%s/%s.log" % (self.dir, argv[0]), "w") as log:
+            server = self.exits.enter_context(subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+        self.exits.callback(server.kill)
 
     def founders(self):
         """The containers, also removed ones, that have created the store of the sessions."""
@@ -193,6 +193,7 @@ class Engine:
             thread.is_over = True
         for c in self.containers:
             c.remove()
+        self.exits.close()
         self.dns.kill()
         self.dns.communicate()
         shutil.rmtree(self.dir)

@@ -22,7 +22,7 @@ def assert_fails(release, ordinal, code, expected):
 def test_missing_secret(w):
     release = Release(w)
     data = release.only("Secret")["data"]
-    for key in list(data):
+    for key in set(data) - {"metrics-token"}:
         value = data.pop(key)
         assert_fails(release, 0, 78, "/etc/bilrost/secrets/%s.*No such file" % key)
         data[key] = value

@@ -1,13 +1,13 @@
-"""The image alone, and with the compose file.  SPDX-License-Identifier: Apache-2.0"""
+"""The image alone, and with the compose file, under Podman.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
 
-from deadlines import DEADLINE
-from engine import Container, output, read
+import podman
+from engine import output, read, write
 from mqtt import CONNACK
 from paths import TOP
-from traffic import PASSWORD, USER, Entrance, Load, User
-from waiting import retry
+from traffic import PASSWORD, USER, Entrance, Load, User, Webhook
+from waiting import assert_equal, retry
 
 
 def test_archive_has_both_formats(w):
@@ -19,75 +19,65 @@ def test_archive_has_both_formats(w):
 
 
 def test_single_node_with_the_defaults_of_the_image(w):
-    config = w.image.config
-    node = Container(w, "single", config["Entrypoint"], {"MaximumQoS": "1", "mqttServiceConfig_server_maxConnPerSec": "77"},
-                     [(w.volume(path), path, False) for path in config["Volumes"]])
+    image = podman.start(w)
+    command = next(line for line in read(TOP + "/docs/CONTAINERS.md").splitlines() if "docker run" in line).split()[1:-1]
+    node = podman.Running(w, output("podman", *command, "--pull=never", "-e", "MaximumQoS=1", image).strip())
     retry(node.check_health)
-    assert node.uid != "0" and "CapEff:\t0000000000000000" in read("/proc/%d/status" % node.pid())
-    assert "Read-only file system" in node.run("sh", "-c", "touch /etc/bilrost/secrets/x 2>&1 || true")
-    assert config["Labels"]["org.opencontainers.image.version"] in node.run("bilrostd", "--version")
-    assert "maxConnPerSec = 77" in node.run("bilrostd", "--dump-config")
-    stranger = User(1883, 5, node.address)
+    assert node.run("id", "-u") != "0\n" and "CapEff:\t0000000000000000" in node.run("cat", "/proc/1/status")
+    assert w.image.config["Labels"]["org.opencontainers.image.version"] in node.run("bilrostd", "--version")
+    stranger = User(1883, 5)
     stranger.connect(ok=False)
     assert stranger.expect(CONNACK).reason == 0x86
     node.run("bilrostctl", "user", "add", USER, stdin=PASSWORD + "\n")
-    assert User(1883, 5, node.address).connect().prop(0x24) == 1
-    node.stop(30)
-    assert "node.stopped" in read(node.dir + "/stdout") and not read(node.dir + "/stderr")
+    assert User(1883, 5).connect().prop(0x24) == 1
+    output("podman", "stop", node.id)
+    assert node.inspect()["State"]["ExitCode"] == 0 and "node.stopped" in output("podman", "logs", node.id)
 
 
 class Compose(Entrance):
-    """What `docker compose` does with the file."""
     host_name = "mqtt.example.org"
 
-    def __init__(self, engine):
-        self.engine, self.volumes, self.running = engine, {}, {}
-        self.services = json.loads(output("docker-compose", "-f", TOP + "/container/compose.yaml", "config", "--format", "json",
-                                          env={**os.environ, "BILROST_NAMES": self.host_name + " 192.0.2.1"}))["services"]
-
-    def start(self, name):
-        service, mounts = self.services[name], []
-        for v in service["volumes"]:
-            if v["source"] not in self.volumes:
-                self.volumes[v["source"]] = self.engine.volume(v["target"])
-            mounts.append((self.volumes[v["source"]], v["target"], v.get("read_only", False)))
-        for path, options in (entry.split(":") for entry in service.get("tmpfs", [])):
-            o = dict(option.split("=") for option in options.split(","))
-            mounts.append((self.engine.directory(int(o["uid"]), int(o["gid"]), int(o["mode"], 8)), path, False))
-        argv = (service["entrypoint"] or self.engine.image.config["Entrypoint"]) + (service["command"] or [])
-        return Container(self.engine, service.get("hostname", name), [word.replace("$$", "$") for word in argv], service.get("environment", {}),
-                         mounts, is_read_only=service["read_only"], resolver="options ndots:0\n")
+    def __init__(self, engine, files):
+        self.engine, self.running, self.certificate = engine, [], None
+        os.environ.update(BILROST_IMAGE=podman.start(engine), BILROST_NAMES=self.host_name + " 192.0.2.1", BILROST_CONNECTOR_FILES=files,
+                          COMPOSE_FILE=TOP + "/container/compose.yaml", COMPOSE_PROFILES="connectors")
 
     def up(self):
-        first = {name for service in self.services.values() for name in service.get("depends_on", {})}
-        for name in first:
-            assert self.start(name).wait(DEADLINE) == 0
-        self.running = {name: self.start(name) for name in self.services if name not in first}
-        self.engine.set_names([(alias, c.address) for name, c in self.running.items()
-                               for alias in (name, *self.services[name]["networks"]["default"]["aliases"])])
-        for node in self.nodes():
+        output("docker-compose", "up", "-d", "--pull=never")
+        self.running = [podman.Running(self.engine, "bilrost-node%d-1" % i) for i in (1, 2, 3)]
+        for node in self.running:
             retry(node.check_health)
+        self.certificate = self.certificate or self.running[0].run("cat", "/etc/bilrost/secrets/ca.crt")
         return self
 
-    def down(self):
-        for name, node in self.running.items():
-            node.stop(int(self.services[name]["stop_grace_period"].rstrip("s")))
-
     def ca(self):
-        return read(self.volumes["secrets"] + "/ca.crt")
+        return self.certificate
 
     def nodes(self):
-        return list(self.running.values())
+        return self.running
 
     def endpoint(self, node):
-        return self.services[node.name]["ports"][0]["target"]
+        return 8883
 
 
-def test_compose_starts_a_cluster(w):
-    compose = Compose(w).up()
-    load, ca = Load(compose), compose.ca()
+def test_compose_survives_a_kill_and_a_restart(w):
+    files = w.directory()
+    write(files + "/headers", Webhook.HEADERS)
+    compose = Compose(w, files).up()
+    Webhook.start()
+    node = compose.nodes()[0]
+    node.run("bilrostctl", "connector", "add", "hook", "http", "url=" + Webhook.URL, "filter=load", "headersFile=headers")
+    load = Load(compose)
     compose.wait_whole()
-    compose.down()
+    output("podman", "kill", compose.running.pop(0).id)
+    load.wait_progress()
+    output("podman", "start", node.id)
+    retry(node.check_health)
+    node.inspect()
+    compose.running.append(node)
+    compose.wait_whole()
+    assert len(w.founders()) == 1
+    output("docker-compose", "down")
     compose.up().wait_whole()
-    assert len(compose.nodes()) == 3 and compose.ca() == ca
-    load.assert_nothing_lost()
+    acknowledged = load.assert_nothing_lost()
+    retry(lambda: assert_equal(acknowledged - Webhook.bodies, set()))

@@ -1,4 +1,4 @@
-"""What Helm and Kubernetes do with the rendered chart.  SPDX-License-Identifier: Apache-2.0"""
+"""Pods of the chart as containers in namespaces, in place of a kubelet.  SPDX-License-Identifier: Apache-2.0"""
 import base64
 import concurrent.futures
 import http.client
@@ -36,12 +36,13 @@ def parse_limits(limits):
 
 
 class Pod(Container):
-    def __init__(self, release, name, template, claims=(), address=None):
-        self.pod, (self.spec,) = template["spec"], template["spec"]["containers"]
-        self.template, self.is_terminating = template, False
+    """One container of a pod, by default the first. volumes: the directories that exist already, by name; it adds the others."""
+
+    def __init__(self, release, name, template, volumes, address=None, spec=None):
+        self.pod, self.spec, self.is_terminating = template["spec"], spec or template["spec"]["containers"][0], False
         engine, security = release.engine, self.pod["securityContext"]
         address = address or engine.new_address()
-        volumes = {**dict(claims), **{v["name"]: release.volume(v, security["fsGroup"]) for v in self.pod["volumes"]}}
+        volumes.update({v["name"]: release.volume(v, template) for v in self.pod["volumes"] if v["name"] not in volumes})
         fields = {"status.podIP": address, "metadata.labels['topology.kubernetes.io/zone']": release.zones.get(name, "")}
         env = {e["name"]: e["value"] if "value" in e else fields[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in self.spec.get("env", [])}
         mounts = [(volumes[m["name"]], m["mountPath"], m.get("readOnly", m["name"] in release.read_only)) for m in self.spec["volumeMounts"]]
@@ -75,7 +76,7 @@ class Pod(Container):
 
 
 class Release(Entrance):
-    """An installed chart. Its pods start when a case says so."""
+    """A rendered chart. Its pods start when a case says so."""
 
     def __init__(self, engine, **values):
         self.engine, self.values, self.objects = engine, values, render(values)
@@ -95,24 +96,32 @@ class Release(Entrance):
     def set(self):
         return self.only("StatefulSet")["spec"]
 
+    def secret_data(self, name):
+        return self.objects["Secret", name]["data"]
+
     def secret(self, key, name="mq-bilrost"):
-        return base64.b64decode(self.objects["Secret", name]["data"][key]).decode()
+        return base64.b64decode(self.secret_data(name)[key]).decode()
 
     def ca(self):
         return self.secret("ca.crt", self.values.get("tls", {}).get("existingSecret", "mq-bilrost"))
 
-    def volume(self, volume, group):
-        path = self.engine.directory(0, group, 0o2777 if "emptyDir" in volume else 0o755)
-        if "configMap" in volume:
-            for name, text in self.objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
-                write("%s/%s" % (path, name), text)
-        elif "secret" in volume:
-            source = volume["secret"]
-            data = self.objects["Secret", source["secretName"]]["data"]
-            for item in source.get("items", [{"key": key, "path": key} for key in data]):
-                file = write("%s/%s" % (path, item["path"]), base64.b64decode(data[item["key"]]).decode())
-                os.chown(file, 0, group)
-                os.chmod(file, source["defaultMode"])
+    def files_of(self, volume, template):
+        if "downwardAPI" in volume:
+            return {i["path"]: template["metadata"]["annotations"][i["fieldRef"]["fieldPath"].split("'")[1]] for i in volume["downwardAPI"]["items"]}
+        files = {}
+        for source in (s["secret"] for s in volume.get("projected", {}).get("sources", [volume]) if "secret" in s):
+            name = source.get("secretName") or source["name"]
+            for item in source.get("items", [{"key": key, "path": key} for key in self.secret_data(name)]):
+                files[item["path"]] = self.secret(item["key"], name)
+        return files
+
+    def volume(self, volume, template):
+        if "persistentVolumeClaim" in volume:
+            return self.claim(volume["persistentVolumeClaim"]["claimName"])
+        group, (source,) = template["spec"]["securityContext"]["fsGroup"], (volume[key] for key in volume if key != "name")
+        path = self.engine.directory(0, group, 0o2777 if "emptyDir" in volume else 0o2755)
+        for name, text in self.files_of(volume, template).items():
+            os.chmod(write("%s/%s" % (path, name), text), source.get("defaultMode", 0o644))
         return path
 
     def claim(self, ordinal):
@@ -155,26 +164,6 @@ class Release(Entrance):
             for kind in ("startup", "readiness", "liveness"):
                 retry(lambda: pod.probe(kind))
         return self
-
-    def run_hook(self):
-        job = self.only("Job")
-        assert "pre-upgrade" in job["metadata"]["annotations"]["helm.sh/hook"]
-        assert not any(selects(s["spec"]["selector"], job["spec"]["template"]) for s in (self.service, self.headless))
-        assert Pod(self, job["metadata"]["name"], job["spec"]["template"]).wait(4 * DEADLINE) == 0
-
-    def upgrade(self, **values):
-        """As `helm upgrade`: the hook, then the number of pods, then a rolling update. The chart looks its secret up."""
-        self.values.update(values)
-        self.objects = {**render(self.values), **{key: o for key, o in self.objects.items() if key[0] == "Secret"}}
-        self.run_hook()
-        wanted = range(self.set()["replicas"])
-        self.delete(*[i for i in self.pods if i not in wanted])
-        self.start(*[i for i in wanted if i not in self.pods]).wait_ready()
-        for i in reversed(wanted):
-            if self.pods[i].template != self.set()["template"]:
-                self.delete(i)
-                self.start(i).wait_ready()
-                time.sleep(self.set()["minReadySeconds"])
 
     def nodes(self):
         return list(self.pods.values())

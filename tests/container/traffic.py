@@ -1,9 +1,12 @@
 """Clients of a cluster of containers, and the proof that it has lost nothing.  SPDX-License-Identifier: Apache-2.0"""
+import http.server
 import random
 import ssl
+import threading
 
 from clients import PERSISTENT, connected, subscribed
 from deadlines import DEADLINE
+from engine import GATEWAY
 from load import Publisher, Subscriber, wait_progress
 from mqtt import Client
 from waiting import assert_equal, retry
@@ -42,9 +45,10 @@ class Entrance:
 class Load:
     """Publishers of QoS 1 and 2, a subscriber, and a session whose messages stay on the disks until the end."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, has_user=False):
         self.cluster = cluster
-        retry(lambda: cluster.nodes()[0].run("bilrostctl", "user", "add", USER, stdin=PASSWORD + "\n"))
+        if not has_user:
+            retry(lambda: cluster.nodes()[0].run("bilrostctl", "user", "add", USER, stdin=PASSWORD + "\n"))
         retry(lambda: subscribed(cluster, "load", 1, "absent", **PERSISTENT).disconnect(wait=True))
         self.subscriber = retry(lambda: Subscriber([cluster], 0, "present", "load"))
         self.publishers = [Publisher([cluster], qos, pause=0.1) for qos in (1, 2)]
@@ -69,3 +73,23 @@ class Load:
         absent.disconnect()
         assert len(self.cluster.engine.founders()) == 1, self.cluster.engine.founders()
         print("%d acknowledged, 0 lost" % len(acknowledged), end="; ")
+        return acknowledged
+
+
+class Webhook(http.server.BaseHTTPRequestHandler):
+    """The target of a connector. It demands the header that a secret file has."""
+    URL, HEADERS, bodies = "http://%s:8080/" % GATEWAY, "Authorization: secret\n", set()
+
+    @classmethod
+    def start(cls):
+        threading.Thread(target=http.server.ThreadingHTTPServer((GATEWAY, 8080), cls).serve_forever, daemon=True).start()
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        if is_allowed := self.headers["Authorization"] == "secret":
+            self.bodies.add(body)
+        self.send_response(204 if is_allowed else 401)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass

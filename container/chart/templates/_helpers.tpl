@@ -24,11 +24,11 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
-{{/* What the pods of the nodes and of the hook share. */}}
+{{/* What the pods of the nodes and of the jobs share. */}}
 {{- define "bilrost.pod" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
+securityContext: {{ .Values.openShift | ternary (omit .Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup") .Values.podSecurityContext | toJson }}
 imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
 nodeSelector: {{ toJson .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
@@ -51,4 +51,16 @@ securityContext: {{ toJson .Values.securityContext }}
 listeners = (
 {{ join ",\n" $all }}
 );
+{{- end -}}
+
+{{/* A spread constraint does not count a drained host, so its pod would join another one for good. */}}
+{{- define "bilrost.affinity" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- if eq .Values.spread.hosts "DoNotSchedule" -}}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "bilrost.selector" . | fromYaml)) -}}
+{{- $anti := $affinity.podAntiAffinity | default dict -}}
+{{- $_ := set $affinity "podAntiAffinity" (set $anti $key (append (get $anti $key | default list) $term)) -}}
+{{- end -}}
+{{- toJson $affinity -}}
 {{- end -}}

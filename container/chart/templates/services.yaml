@@ -3,6 +3,7 @@ kind: Service
 metadata:
   name: {{ include "bilrost.name" . }}-nodes
   labels: {{- include "bilrost.labels" . | nindent 4 }}
+    app.kubernetes.io/component: node
 spec:
   clusterIP: None
   # A node is ready only after it has found the others.

@@ -1,31 +1,10 @@
-# Kubernetes deletes all surplus pods at once, and they may have a majority of the voters of a range.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "bilrost.name" . }}-shrink
-  labels: {{- include "bilrost.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- /* After a failed install, the next attempt is an upgrade that has no nodes and no secrets yet.  Without a server, lookup finds nothing. */}}
+{{- $isRetry := and .Release.IsUpgrade (lookup "v1" "Secret" .Release.Namespace "") (not (lookup "v1" "Secret" .Release.Namespace (include "bilrost.secret" .))) }}
+# Kubernetes deletes all surplus pods at once, and restarts a pod while another one is down.
+{{ include "bilrost.hook" (list . "shrink" (ternary "pre-upgrade,pre-rollback" "pre-rollback" (not $isRetry))) }}
 spec:
-  backoffLimit: 2
+  backoffLimit: 0
   activeDeadlineSeconds: {{ int .Values.shrinkSeconds }}
-  template:
-    metadata:
-      labels: {{- include "bilrost.labels" . | nindent 8 }}
-    spec:
-      {{- include "bilrost.pod" . | nindent 6 }}
-      restartPolicy: Never
-      containers:
-        - name: shrink
-          {{- include "bilrost.container" . | nindent 10 }}
-          command: [bilrost-shrink, {{ include "bilrost.name" . }}, {{ int .Values.replicas | quote }}, {{ include "bilrost.domain" . }}]
-          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}}
-          volumeMounts:
-            - {name: secrets, mountPath: /etc/bilrost/secrets, readOnly: true}
-      volumes:
-        - name: secrets
-          secret:
-            secretName: {{ include "bilrost.secret" . }}
-            defaultMode: 288 # 0440
-            items: [{key: ca.crt, path: ca.crt}, {key: api-tokens, path: api-tokens}]
+  {{- $command := list "bilrost-shrink" (include "bilrost.name" .) (int .Values.replicas | toString) (include "bilrost.domain" .) }}
+  {{- $env := list (dict "name" "BILROST_RESTARTS" "value" (toString .Values.restartPods)) }}
+  template: {{- include "bilrost.adminPod" (dict "root" . "command" $command "env" $env) | nindent 4 }}

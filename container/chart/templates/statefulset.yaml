@@ -1,15 +1,22 @@
 {{- $name := include "bilrost.name" . }}
+{{- $hasConnectors := .Values.connectors.enabled }}
+{{- range .Values.definitions }}{{ $hasConnectors = or $hasConnectors (eq .kind "connector") }}{{ end }}
+{{- $size := toString .Values.persistence.size }}
+{{- if ne $size (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "bilrost/size" $size) }}
+{{- fail "Kubernetes cannot change persistence.size of a StatefulSet: see \"Larger volumes\" in docs/CONTAINERS.md" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "bilrost.labels" . | nindent 4 }}
+  annotations: {bilrost/size: {{ quote $size }}}
 spec:
   replicas: {{ int .Values.replicas }}
   serviceName: {{ $name }}-nodes
   # No node is ready without a quorum, so pods must not wait for each other.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  updateStrategy: {type: {{ ternary "RollingUpdate" "OnDelete" .Values.restartPods }}}
   # Clients and leaderships settle before the next pod stops.
   minReadySeconds: 10
   selector:
@@ -20,13 +27,14 @@ spec:
         {{- include "bilrost.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum }}
+        kubectl.kubernetes.io/default-container: bilrost
+        {{- include "bilrost.config" . | nindent 8 }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "bilrost.pod" . | nindent 6 }}
-      affinity: {{ toJson .Values.affinity }}
+      affinity: {{ include "bilrost.affinity" . }}
       priorityClassName: {{ .Values.priorityClassName | quote }}
-      terminationGracePeriodSeconds: {{ add .Values.drain.delaySeconds .Values.drain.seconds 10 }}
+      terminationGracePeriodSeconds: {{ add .Values.drain.quorumSeconds .Values.drain.delaySeconds .Values.drain.seconds 10 }}
       topologySpreadConstraints:
         {{- range $key, $rule := dict "kubernetes.io/hostname" .Values.spread.hosts "topology.kubernetes.io/zone" .Values.spread.zones }}
         - topologyKey: {{ $key }}
@@ -40,20 +48,7 @@ spec:
         - name: bilrost
           {{- include "bilrost.container" . | nindent 10 }}
           args: [--config, /etc/bilrost/cluster.conf]
-          env:
-            - name: clusterConfig_env
-              value: {{ .Values.clusterName | default (printf "%s.%s" .Release.Namespace $name | trunc 63) | quote }}
-            - name: clusterConfig_clusterDomainName
-              value: {{ include "bilrost.domain" . }}
-            # Independent of the replicas, so that scaling restarts no pod.
-            - name: clusterConfig_founders
-              value: {{ $name }}-0,{{ $name }}-1,{{ $name }}-2
-            - name: clusterConfig_host
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            # Empty where Kubernetes does not copy this label from the host to the pod.
-            - name: clusterConfig_zone
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- include "bilrost.nodeInput" . | nindent 10 }}
           ports:
             {{- range $listener, $l := .Values.listeners }}
             {{- if $l.enabled }}
@@ -82,26 +77,28 @@ spec:
             failureThreshold: 3
           lifecycle:
             preStop:
-              exec: {command: [sleep, {{ int .Values.drain.delaySeconds | quote }}]}
+              exec:
+                command:
+                  - bilrost-prestop
+                  - {{ include "bilrost.domain" . }}
+                  - {{ int .Values.drain.quorumSeconds | quote }}
+                  - {{ int .Values.drain.delaySeconds | quote }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.resources }}
+        {{- if $hasConnectors }}
+        - name: connect
+          {{- include "bilrost.container" . | nindent 10 }}
+          command: [bilrost-connect, --broker, "unix:/run/bilrost/connect.sock"]
+          resources: {{ toJson .Values.connectors.resources }}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/bilrost}
             - {name: run, mountPath: /run/bilrost}
-            - {name: config, mountPath: /etc/bilrost/conf.d, readOnly: true}
-            - {name: secrets, mountPath: /etc/bilrost/secrets, readOnly: true}
-            {{- if .Values.tls.existingSecret }}
-            - {name: tls, mountPath: /etc/bilrost/tls, readOnly: true}
+            {{- if .Values.connectors.existingSecret }}
+            - {name: connector-files, mountPath: /etc/bilrost-connect, readOnly: true}
             {{- end }}
-            {{- with .Values.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
-      volumes:
-        - {name: run, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
-        - {name: config, configMap: {name: {{ $name }}}}
-        - {name: secrets, secret: {secretName: {{ include "bilrost.secret" . }}, defaultMode: 288}} # 0440
-        {{- with .Values.tls.existingSecret }}
-        - {name: tls, secret: {secretName: {{ . }}, defaultMode: 288}}
         {{- end }}
-        {{- with .Values.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
+      volumes:
+        {{- include "bilrost.nodeVolumes" . | nindent 8 }}
+        - {name: secrets, secret: {secretName: {{ include "bilrost.secret" . }}, defaultMode: 288}} # 0440
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
