@@ -14,7 +14,8 @@ bool crypto_hash_is_weak(struct str text);
 must_use bool crypto_successor_make(struct str password, struct str weak,
                                     char out[CRYPTO_PASSWORD_TEXT_MAX]);
 
-/* Slow. For a password that another broker kept as text. The name gives the salt, so a second conversion changes nothing. */
+/* Slow. For a password that another broker kept as text. The name gives the salt, so a second
+ * conversion changes nothing. */
 must_use bool crypto_successor_of_plain(struct str password, struct str user,
                                         char out[CRYPTO_PASSWORD_TEXT_MAX]);
 

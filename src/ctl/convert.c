@@ -31,7 +31,7 @@ static const struct definition_key keys[] = {
     KEY("anyClientId", BOOL, allows_any_client, "false", ""),
 };
 
-void convert_note(struct convert *c, const char *fmt, ...)
+void ctl_convert_note(struct convert *c, const char *fmt, ...)
 {
     char text[1024];
     va_list args;
@@ -45,7 +45,7 @@ void convert_note(struct convert *c, const char *fmt, ...)
     fprintf(stderr, "bilrostctl: %.*s", (int)(c->out.n - at), (const char *)c->out.p + at);
 }
 
-int convert_fail(const struct convert *c, int code, const char *why)
+int ctl_convert_fail(const struct convert *c, int code, const char *why)
 {
     struct buf text = {0};
     escape_put(&text, str_of(why));
@@ -54,19 +54,19 @@ int convert_fail(const struct convert *c, int code, const char *why)
     return code;
 }
 
-bool convert_name_check(struct convert *c, struct str name)
+bool ctl_convert_name_check(struct convert *c, struct str name)
 {
     struct text_lookalike lookalike;
     if (name.n > 0 && name.n <= UINT16_MAX && str_is_utf8(name) && !codec_mqtt_has_control(name) &&
         !text_lookalike_at_ends(name, &lookalike))
         return true;
-    convert_note(
+    ctl_convert_note(
         c, "\"%.*s\" is left out: the name is empty, is not UTF-8, or has invisible characters",
         STR_ARG(name));
     return false;
 }
 
-void convert_user_put(struct convert *c, struct str name, struct str hash, struct buf *members)
+void ctl_convert_user_put(struct convert *c, struct str name, struct str hash, struct buf *members)
 {
     if (members->n == 0 && c->roles) {
         ctl_member_put(members, "roles", c->roles);
@@ -80,8 +80,8 @@ void convert_user_put(struct convert *c, struct str name, struct str hash, struc
     if (hash.n > 0 && str_is_utf8(hash) && crypto_password_is_hash(hash))
         codec_json_put(ctl_member_begin(members, "password"), hash);
     else
-        convert_note(c, "user %.*s gets no password: %s", STR_ARG(name),
-                     crypto_password_hash_problem(hash));
+        ctl_convert_note(c, "user %.*s gets no password: %s", STR_ARG(name),
+                         crypto_password_hash_problem(hash));
     ctl_line_put(CTL_USER, NULL, members, &c->out);
     buf_put_u8(&c->out, '\n');
     c->user_count++;
@@ -97,17 +97,18 @@ static int convert_passwords(struct convert *c, struct str rest)
         if (line.n == 0 || line.p[0] == '#')
             continue;
         if (!str_next(&line, ':', &name) || !line.p) {
-            convert_note(c, "line %u is left out: it is not NAME:HASH", number);
-        } else if (convert_name_check(c, text_trim(name))) {
+            ctl_convert_note(c, "line %u is left out: it is not NAME:HASH", number);
+        } else if (ctl_convert_name_check(c, text_trim(name))) {
             struct str hash = crypto_password_hash_field(line);
             hash_count += crypto_password_is_hash(hash);
-            convert_user_put(c, text_trim(name), hash, &(struct buf){0});
+            ctl_convert_user_put(c, text_trim(name), hash, &(struct buf){0});
         }
     }
-    return hash_count > 0 ? 0
-                          : convert_fail(c, CTL_EXIT_DAMAGED,
-                                         "it has no line NAME:HASH with a supported hash, and no "
-                                         "CSV header with user_id");
+    return hash_count > 0
+               ? 0
+               : ctl_convert_fail(c, CTL_EXIT_DAMAGED,
+                                  "it has no line NAME:HASH with a supported hash, and no "
+                                  "CSV header with user_id");
 }
 
 static int convert_text(struct convert *c, struct str text)
@@ -117,11 +118,12 @@ static int convert_text(struct convert *c, struct str text)
     while (at < text.n && strchr(" \t\n", text.p[at]))
         at++;
     if (at == text.n || (text.p[at] != '{' && text.p[at] != '['))
-        return convert_is_csv(text) ? convert_emqx_csv(c, text) : convert_passwords(c, text);
+        return ctl_convert_is_csv(text) ? ctl_convert_emqx_csv(c, text)
+                                        : convert_passwords(c, text);
     struct codec_json *j = codec_json_parse(text, why);
-    int r = !j                  ? convert_fail(c, CTL_EXIT_DAMAGED, why)
-            : text.p[at] == '{' ? convert_dynsec(c, j)
-                                : convert_emqx_json(c, j);
+    int r = !j                  ? ctl_convert_fail(c, CTL_EXIT_DAMAGED, why)
+            : text.p[at] == '{' ? ctl_convert_dynsec(c, j)
+                                : ctl_convert_emqx_json(c, j);
     codec_json_free(j);
     return r;
 }
@@ -129,7 +131,7 @@ static int convert_text(struct convert *c, struct str text)
 /* Excel saves a plain CSV in the code page of the system. */
 static void code_page_decode(struct convert *c, struct buf *text)
 {
-    if (str_is_utf8(buf_str(text)) || !convert_is_csv(buf_str(text)))
+    if (str_is_utf8(buf_str(text)) || !ctl_convert_is_csv(buf_str(text)))
         return;
     iconv_t decoder = iconv_open("UTF-8", "WINDOWS-1252");
     if ((intptr_t)decoder == -1)
@@ -144,7 +146,7 @@ static void code_page_decode(struct convert *c, struct buf *text)
     if (!is_decoded)
         return;
     *text = decoded;
-    convert_note(c, "The file is not UTF-8, and was read as Windows-1252: check the names");
+    ctl_convert_note(c, "The file is not UTF-8, and was read as Windows-1252: check the names");
 }
 
 /* NULL after an error. */
@@ -158,7 +160,7 @@ static struct codec_json *keys_read(struct convert *c, int argc, char *const *ar
                                    : NULL;
     bool is_valid = patch && definition_merge(&table, NULL, patch, &checked, why);
     if (patch && !is_valid)
-        (void)convert_fail(c, 0, why);
+        (void)ctl_convert_fail(c, 0, why);
     struct codec_json *values = is_valid ? ctl_line_parse(buf_str(&checked)) : NULL;
     definition_read(&table, values, c);
     codec_json_free(patch);
@@ -177,10 +179,10 @@ int ctl_convert(const char *file, int argc, char *const *arg)
         code_page_decode(&c, &text);
     r = r ? r : convert_text(&c, buf_str(&text));
     if (r == 0 && c.user_count == 0)
-        r = convert_fail(&c, CTL_EXIT_DAMAGED, "it has no users");
+        r = ctl_convert_fail(&c, CTL_EXIT_DAMAGED, "it has no users");
     if (r == 0 && c.has_default_role)
-        convert_note(&c, "The source has no access rules. Its users may use no topic until you "
-                         "define the role " DEFAULT_ROLE);
+        ctl_convert_note(&c, "The source has no access rules. Its users may use no topic until you "
+                             "define the role " DEFAULT_ROLE);
     if (r == 0)
         fwrite(c.out.p, 1, c.out.n, stdout);
     codec_json_free(values);

@@ -62,17 +62,17 @@ static void role_put(struct dynsec *d, const struct entry *role)
     struct buf members = {0};
     for (size_t i = 0; i < codec_json_count(GET(role->json, "acls")); i++) {
         const struct codec_json *acl = codec_json_at(GET(role->json, "acls"), i);
-        const char *why = convert_acl_obstacle(d->convert, role->json, acl);
+        const char *why = ctl_convert_acl_obstacle(d->convert, role->json, acl);
         if (why)
-            convert_note(d->convert, "role %s: %.*s %.*s is left out: %s", role->name.p,
-                         STR_ARG(text_of(acl, "acltype")), STR_ARG(text_of(acl, "topic")), why);
+            ctl_convert_note(d->convert, "role %s: %.*s %.*s is left out: %s", role->name.p,
+                             STR_ARG(text_of(acl, "acltype")), STR_ARG(text_of(acl, "topic")), why);
     }
-    convert_rules_add(&rules, d->convert, d->defaults, &(struct convert_grant){.role = role->json},
-                      1);
+    ctl_convert_rules_add(&rules, d->convert, d->defaults,
+                          &(struct convert_grant){.role = role->json}, 1);
     if (rules.is_narrower)
-        convert_note(d->convert, "role %s " NARROWER, role->name.p);
+        ctl_convert_note(d->convert, "role %s " NARROWER, role->name.p);
     codec_json_put(ctl_member_begin(&members, "name"), role->name);
-    convert_rules_put(&rules, ctl_member_begin(&members, "rules"));
+    ctl_convert_rules_put(&rules, ctl_member_begin(&members, "rules"));
     ctl_line_put(CTL_ROLE, NULL, &members, &d->convert->out);
     buf_put_u8(&d->convert->out, '\n');
 }
@@ -97,12 +97,12 @@ static void rights_put(struct dynsec *d, struct str name, struct buf *members)
 {
     struct convert_rules together = {0}, apart = {0};
     struct buf own = {0}, of_roles = {0};
-    convert_rules_add(&together, d->convert, d->defaults, d->grant, d->grant_count);
+    ctl_convert_rules_add(&together, d->convert, d->defaults, d->grant, d->grant_count);
     for (size_t i = 0; i < d->grant_count; i++)
-        convert_rules_add(&apart, d->convert, d->defaults, &d->grant[i], 1);
+        ctl_convert_rules_add(&apart, d->convert, d->defaults, &d->grant[i], 1);
     bool has_rights = together.count > 0;
-    convert_rules_put(&together, &own);
-    convert_rules_put(&apart, &of_roles);
+    ctl_convert_rules_put(&together, &own);
+    ctl_convert_rules_put(&apart, &of_roles);
     if (d->grant_count > 0 && str_eq(buf_str(&own), buf_str(&of_roles))) {
         (void)ctl_member_begin(members, "roles");
         for (size_t i = 0; i < d->grant_count; i++) {
@@ -114,9 +114,9 @@ static void rights_put(struct dynsec *d, struct str name, struct buf *members)
         buf_put_str(ctl_member_begin(members, "rules"),
                     has_rights ? buf_str(&own) : STR("[\"deny #\"]"));
         if (d->grant_count > 0)
-            convert_note(d->convert,
-                         "user %s has rules in place of its roles, which affect each other%s",
-                         name.p, together.is_narrower ? "; it " NARROWER : "");
+            ctl_convert_note(d->convert,
+                             "user %s has rules in place of its roles, which affect each other%s",
+                             name.p, together.is_narrower ? "; it " NARROWER : "");
     }
     buf_deinit(&own);
     buf_deinit(&of_roles);
@@ -135,33 +135,34 @@ static void client_put(struct dynsec *d, const struct codec_json *client)
     for (size_t i = 0; (group = codec_json_at(GET(client, "groups"), i)); i++)
         if (index_find(&d->groups, text_of(group, "groupname"), 0) &&
             !index_find(&d->memberships, name, 0))
-            convert_note(d->convert,
-                         "user %s is in no group: only the list of clients in a group counts",
-                         name.p);
+            ctl_convert_note(d->convert,
+                             "user %s is in no group: only the list of clients in a group counts",
+                             name.p);
     rights_put(d, name, &members);
     if (is_bound)
-        convert_note(d->convert,
-                     "user %s is disabled, as it cannot be bound to one client identifier: "
-                     "anyClientId=true enables it",
-                     name.p);
+        ctl_convert_note(d->convert,
+                         "user %s is disabled, as it cannot be bound to one client identifier: "
+                         "anyClientId=true enables it",
+                         name.p);
     if (is_bound || codec_json_bool(GET(client, "disabled")))
         buf_put_str(ctl_member_begin(&members, "disabled"), STR("true"));
     buf_put_str(&hash, text_of(client, "encoded_password")); /* from version 2.1 on */
     if (hash.n == 0 && GET(client, "password"))
         buf_printf(&hash, "$7$%llu$%.*s$%.*s", number_of(client, "iterations"),
                    STR_ARG(text_of(client, "salt")), STR_ARG(text_of(client, "password")));
-    convert_user_put(d->convert, name, buf_str(&hash), &members);
+    ctl_convert_user_put(d->convert, name, buf_str(&hash), &members);
     buf_deinit(&hash);
 }
 
-int convert_dynsec(struct convert *c, const struct codec_json *all)
+int ctl_convert_dynsec(struct convert *c, const struct codec_json *all)
 {
     struct dynsec d = {.convert = c, .defaults = GET(all, "defaultACLAccess")};
     const struct codec_json *client;
-    int r = c->roles || c->has_acl_file
-                ? convert_fail(c, CTL_EXIT_USAGE,
+    int r =
+        c->roles || c->has_acl_file
+            ? ctl_convert_fail(c, CTL_EXIT_USAGE,
                                "it has its own roles, so the keys role and aclFile do not apply")
-                : 0;
+            : 0;
     index_add(&d.roles, GET(all, "roles"), "rolename", NULL);
     index_add(&d.groups, GET(all, "groups"), "groupname", NULL);
     for (size_t i = 0; i < d.groups.count; i++)
@@ -171,17 +172,17 @@ int convert_dynsec(struct convert *c, const struct codec_json *all)
     index_sort(&d.groups);
     index_sort(&d.memberships);
     for (size_t i = 0; r == 0 && i < d.roles.count; i++)
-        if (!convert_name_check(c, d.roles.at[i].name) ||
+        if (!ctl_convert_name_check(c, d.roles.at[i].name) ||
             index_find(&d.roles, d.roles.at[i].name, 1))
-            r = convert_fail(c, CTL_EXIT_DAMAGED,
-                             "the name of a role is invalid, or is there twice");
+            r = ctl_convert_fail(c, CTL_EXIT_DAMAGED,
+                                 "the name of a role is invalid, or is there twice");
         else
             role_put(&d, &d.roles.at[i]);
     if (GET(all, "anonymousGroup"))
-        convert_note(
+        ctl_convert_note(
             c, "anonymousGroup is left out: clients without a name have the rules of the ACL file");
     for (size_t i = 0; r == 0 && (client = codec_json_at(GET(all, "clients"), i)); i++)
-        if (convert_name_check(c, text_of(client, "username")))
+        if (ctl_convert_name_check(c, text_of(client, "username")))
             client_put(&d, client);
     mem_free(d.roles.at);
     mem_free(d.groups.at);

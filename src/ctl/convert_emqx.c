@@ -87,8 +87,8 @@ static bool is_superuser(struct convert *c, const struct str *field)
     for (size_t i = 0; i < countof(word); i++)
         if (is_word(field[IS_SUPERUSER], word[i][0]) || is_word(field[IS_SUPERUSER], word[i][1]))
             return is_word(field[IS_SUPERUSER], word[i][0]);
-    convert_note(c, "user %.*s is no superuser: is_superuser is neither true nor false",
-                 STR_ARG(field[USER_ID]));
+    ctl_convert_note(c, "user %.*s is no superuser: is_superuser is neither true nor false",
+                     STR_ARG(field[USER_ID]));
     return false;
 }
 
@@ -105,23 +105,23 @@ static bool is_rounded(struct str s)
 static int user_put(struct convert *c, const struct str *field)
 {
     struct buf hash = {0}, members = {0};
-    if (!convert_name_check(c, field[USER_ID]))
+    if (!ctl_convert_name_check(c, field[USER_ID]))
         return 0;
     if (is_rounded(field[USER_ID]) || is_rounded(field[SALT])) {
-        convert_note(c, "user %.*s is left out: a spreadsheet has rounded its name or salt",
-                     STR_ARG(field[USER_ID]));
+        ctl_convert_note(c, "user %.*s is left out: a spreadsheet has rounded its name or salt",
+                         STR_ARG(field[USER_ID]));
         return 0;
     }
     const char *why = hash_put(c, field, &hash);
     if (!why && is_superuser(c, field))
         buf_put_str(ctl_member_begin(&members, "rules"), STR("[\"readwrite #\",\"read $SYS/#\"]"));
     if (!why)
-        convert_user_put(c, field[USER_ID], buf_str(&hash), &members);
+        ctl_convert_user_put(c, field[USER_ID], buf_str(&hash), &members);
     buf_deinit(&hash);
-    return why ? convert_fail(c, CTL_EXIT_USAGE, why) : 0;
+    return why ? ctl_convert_fail(c, CTL_EXIT_USAGE, why) : 0;
 }
 
-int convert_emqx_json(struct convert *c, const struct codec_json *users)
+int ctl_convert_emqx_json(struct convert *c, const struct codec_json *users)
 {
     int r = 0;
     for (size_t i = 0; r == 0 && i < codec_json_count(users); i++) {
@@ -208,7 +208,7 @@ static bool header_read(struct csv *csv)
     return false;
 }
 
-bool convert_is_csv(struct str text)
+bool ctl_convert_is_csv(struct str text)
 {
     struct csv csv = {.rest = text};
     bool has_header = header_read(&csv);
@@ -216,7 +216,7 @@ bool convert_is_csv(struct str text)
     return has_header;
 }
 
-int convert_emqx_csv(struct convert *c, struct str text)
+int ctl_convert_emqx_csv(struct convert *c, struct str text)
 {
     struct csv csv = {.rest = text};
     struct str line, field[COLUMN_COUNT];
@@ -230,7 +230,7 @@ int convert_emqx_csv(struct convert *c, struct str text)
         for (size_t k = 0; k < COLUMN_COUNT; k++)
             field[k] = csv.at[k] < csv.count ? csv.cell[csv.at[k]] : STR("");
         if (csv.is_broken || csv.count > csv.header_count)
-            r = convert_fail(c, CTL_EXIT_DAMAGED, why);
+            r = ctl_convert_fail(c, CTL_EXIT_DAMAGED, why);
         else if (csv.count > 0)
             r = user_put(c, field);
     }

@@ -1,6 +1,7 @@
 /* The formats of `user convert`.  SPDX-License-Identifier: Apache-2.0
  *
- * No user gets a right that it lacks in the source. A function that returns an int prints its error, and returns an exit code. */
+ * No user gets a right that it lacks in the source. A function that returns an int prints its error,
+ * and returns an exit code. */
 #pragma once
 
 #include <stdio.h>
@@ -25,20 +26,20 @@ struct convert {
 
 /* convert.c */
 /* Names what cannot be converted, in the output and on standard error. */
-void convert_note(struct convert *c, const char *fmt, ...) print_like(2, 3);
-int convert_fail(const struct convert *c, int code, const char *why);
+void ctl_convert_note(struct convert *c, const char *fmt, ...) print_like(2, 3);
+int ctl_convert_fail(const struct convert *c, int code, const char *why);
 /* False, with a note, for a name that no client can have. */
-bool convert_name_check(struct convert *c, struct str name);
+bool ctl_convert_name_check(struct convert *c, struct str name);
 /* Appends a user. Empties `members`, which has its rights; without any it gets those of the keys. hash may be empty. */
-void convert_user_put(struct convert *c, struct str name, struct str hash, struct buf *members);
+void ctl_convert_user_put(struct convert *c, struct str name, struct str hash, struct buf *members);
 
 /* convert_emqx.c */
-bool convert_is_csv(struct str text);
-int convert_emqx_csv(struct convert *c, struct str text);
-int convert_emqx_json(struct convert *c, const struct codec_json *users);
+bool ctl_convert_is_csv(struct str text);
+int ctl_convert_emqx_csv(struct convert *c, struct str text);
+int ctl_convert_emqx_json(struct convert *c, const struct codec_json *users);
 
 /* convert_dynsec.c */
-int convert_dynsec(struct convert *c, const struct codec_json *all);
+int ctl_convert_dynsec(struct convert *c, const struct codec_json *all);
 
 /* convert_rules.c. A role of mosquitto, as a client has it. */
 struct convert_grant {
@@ -52,11 +53,11 @@ struct convert_rules {
     bool is_narrower; /* than the source */
 };
 /* Adds the rules for a client with these roles. */
-void convert_rules_add(struct convert_rules *out, const struct convert *c,
-                       const struct codec_json *defaults, const struct convert_grant *grant,
-                       size_t count);
+void ctl_convert_rules_add(struct convert_rules *out, const struct convert *c,
+                           const struct codec_json *defaults, const struct convert_grant *grant,
+                           size_t count);
 /* Appends them as a JSON list, and empties them. */
-void convert_rules_put(struct convert_rules *rules, struct buf *out);
+void ctl_convert_rules_put(struct convert_rules *rules, struct buf *out);
 /* NULL, or why this ACL of this role grants nothing here. */
-const char *convert_acl_obstacle(const struct convert *c, const struct codec_json *role,
-                                 const struct codec_json *acl);
+const char *ctl_convert_acl_obstacle(const struct convert *c, const struct codec_json *role,
+                                     const struct codec_json *acl);

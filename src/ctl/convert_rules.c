@@ -1,7 +1,9 @@
 /* Turns the ACLs of mosquitto's dynamic security into access rules.  SPDX-License-Identifier: Apache-2.0
  *
- * There, the first match by priority decides, and reading needs both a subscription and the right to receive. Here, a deny rule comes
- * first and covers both directions. So each allowed filter becomes a rule, and its overlaps with earlier denials become deny rules. */
+ * There, the first match by priority decides, and reading needs both a subscription and the right to
+ * receive. Here, a deny rule comes
+ * first and covers both directions. So each allowed filter becomes a rule, and its overlaps with
+ * earlier denials become deny rules. */
 #include "codec/mqtt.h"
 #include "codec/topic.h"
 #include "ctl/convert_priv.h"
@@ -44,7 +46,8 @@ static bool is_plain(struct str s)
                         !text_lookalike_at_ends(s, &lookalike));
 }
 
-/* Replaces `out` by the filter of the topics that both match; false: there are none. If b denies, any doubt counts as a match. */
+/* Replaces `out` by the filter of the topics that both match; false: there are none. If b denies, any
+ * doubt counts as a match. */
 static bool intersect(struct str a, struct str b, bool is_denial, struct buf *out)
 {
     const struct str all = STR("#"), one = STR("+");
@@ -79,8 +82,8 @@ static enum question question_of(const struct codec_json *acl)
     return QUESTION_COUNT;
 }
 
-const char *convert_acl_obstacle(const struct convert *c, const struct codec_json *role,
-                                 const struct codec_json *acl)
+const char *ctl_convert_acl_obstacle(const struct convert *c, const struct codec_json *role,
+                                     const struct codec_json *acl)
 {
     struct str filter = text_of(acl, "topic"), rest = filter, level;
     struct codec_topic_filter parsed;
@@ -122,7 +125,7 @@ static void rule_add(struct convert_rules *r, const char *access, struct str fil
     buf_deinit(&text);
 }
 
-void convert_rules_put(struct convert_rules *rules, struct buf *out)
+void ctl_convert_rules_put(struct convert_rules *rules, struct buf *out)
 {
     buf_put_u8(out, '[');
     for (size_t i = 0; i < rules->count; i++) {
@@ -177,16 +180,16 @@ static void acl_add(struct acls *all, struct acl acl)
     all->at[all->count++] = acl;
 }
 
-void convert_rules_add(struct convert_rules *out, const struct convert *c,
-                       const struct codec_json *defaults, const struct convert_grant *grant,
-                       size_t count)
+void ctl_convert_rules_add(struct convert_rules *out, const struct convert *c,
+                           const struct codec_json *defaults, const struct convert_grant *grant,
+                           size_t count)
 {
     struct acls all = {.out = out};
     struct buf both = {0};
     for (const struct convert_grant *g = grant; count > 0; g++, count--)
         for (size_t i = 0; i < codec_json_count(GET(g->role, "acls")); i++) {
             const struct codec_json *j = codec_json_at(GET(g->role, "acls"), i);
-            if (!convert_acl_obstacle(c, g->role, j))
+            if (!ctl_convert_acl_obstacle(c, g->role, j))
                 acl_add(&all, (struct acl){g, j, question_of(j), text_of(j, "topic"),
                                            codec_json_bool(GET(j, "allow"))});
         }

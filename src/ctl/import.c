@@ -29,7 +29,8 @@ static bool is_in_phase(const struct import *import, size_t i, unsigned phase)
     return action != IMPORT_KEEP && (phase == PHASE_CHECK || phase == own);
 }
 
-/* Its errors are captured, and only the first sender that fails prints them, as the others often fail for the same reason. */
+/* Its errors are captured, and only the first sender that fails prints them, as the others often fail
+ * for the same reason. */
 static int sender_run(const struct import *import, unsigned phase, size_t index, size_t count)
 {
     int terminal = dup(STDERR_FILENO), captured = memfd_create("errors", MFD_CLOEXEC), code = 0;
@@ -41,7 +42,7 @@ static int sender_run(const struct import *import, unsigned phase, size_t index,
     for (size_t i = 0; code == 0 && i < import->count && !import->shared->has_failed; i++)
         if (hash_str(str_of(import->item[i]->key.p + 1), 0) % count == index &&
             is_in_phase(import, i, phase))
-            code = (phase == PHASE_CHECK ? import_ask : import_apply)(import, i);
+            code = (phase == PHASE_CHECK ? ctl_import_ask : ctl_import_apply)(import, i);
     if (code && !atomic_exchange(&import->shared->has_failed, true)) {
         ssize_t n = pread(captured, why, sizeof why, 0);
         if (n > 0)
@@ -92,7 +93,7 @@ static int check_all_messages(const struct import *import)
     int first = 0;
     for (size_t i = 0; i < import->count; i++) {
         int r = import->shared->state[i].action > IMPORT_ADD
-                    ? import_check_messages(import, import->item[i])
+                    ? ctl_import_check_messages(import, import->item[i])
                     : 0;
         first = first ? first : r;
     }
@@ -103,26 +104,26 @@ static int check_all_messages(const struct import *import)
 
 static int plan_and_apply(struct import *import)
 {
-    int r = import_plan(import);
+    int r = ctl_import_plan(import);
     r = r ? r : probe_check_only(import);
     r = r ? r : phase_run(import, PHASE_CHECK);
     if (r)
         return r;
-    import_warn(import);
+    ctl_import_warn(import);
     r = check_all_messages(import);
     if (r && !import->options->is_dry_run)
         return r;
     for (unsigned phase = 0; r == 0 && phase < PHASE_COUNT && !import->options->is_dry_run; phase++)
         r = phase_run(import, phase);
-    import_report(import);
+    ctl_import_report(import);
     return r;
 }
 
 int ctl_import(const struct ctl_options *o, const char *file)
 {
     struct import import = {.options = o, .file = file};
-    int r = import_file_read(&import);
-    r = r ? r : import_plan_read_cluster(&import);
+    int r = ctl_import_file_read(&import);
+    r = r ? r : ctl_import_plan_read_cluster(&import);
     size_t size = sizeof *import.shared + import.count * sizeof *import.shared->state;
     import.shared = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     must(import.shared != MAP_FAILED);

@@ -132,8 +132,8 @@ static bool retained_check(struct check *c)
     return codec_json_count(props) == 0 || codec_props_from_json(props, &c->scratch, c->why);
 }
 
-bool import_line_check(const struct import *import, const struct codec_json *line, struct buf *out,
-                       char why[DEFINITION_ERROR_MAX])
+bool ctl_import_line_check(const struct import *import, const struct codec_json *line,
+                           struct buf *out, char why[DEFINITION_ERROR_MAX])
 {
     static bool (*const check[CTL_KIND_COUNT])(struct check *
                                                c) = {[CTL_USER] = user_check,

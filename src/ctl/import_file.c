@@ -35,7 +35,7 @@ int ctl_import_read_text(const char *file, struct buf *out)
     return r;
 }
 
-int import_refuse(const struct import *import, unsigned line, const char *why)
+int ctl_import_refuse(const struct import *import, unsigned line, const char *why)
 {
     struct buf text = {0};
     if (line > 0)
@@ -54,8 +54,8 @@ static bool has_key(const void *item, const void *key)
     return str_eq(((const struct import_item *)item)->key.view, buf_str(key));
 }
 
-struct import_item *import_item_find(const struct import *import, enum ctl_kind kind,
-                                     struct str name)
+struct import_item *ctl_import_item_find(const struct import *import, enum ctl_kind kind,
+                                         struct str name)
 {
     struct buf key = {0};
     buf_printf(&key, "%c%.*s%c", kind, STR_ARG(name), 0);
@@ -64,7 +64,7 @@ struct import_item *import_item_find(const struct import *import, enum ctl_kind 
     return item;
 }
 
-struct import_item *import_item_ensure(struct import *import, const struct codec_json *line)
+struct import_item *ctl_import_item_ensure(struct import *import, const struct codec_json *line)
 {
     enum ctl_kind kind = ctl_kind_of(text_of(line, "kind"));
     struct buf key = {0};
@@ -93,11 +93,11 @@ static int object_add(struct import *import, struct str text, unsigned number)
     char why[DEFINITION_ERROR_MAX];
     struct buf line = {0};
     struct codec_json *j = codec_json_parse(text, why);
-    bool is_valid = j && import_line_check(import, j, &line, why);
+    bool is_valid = j && ctl_import_line_check(import, j, &line, why);
     j = codec_json_free(j);
     if (is_valid) {
         j = ctl_line_parse(buf_str(&line));
-        struct import_item *item = import_item_ensure(import, j);
+        struct import_item *item = ctl_import_item_ensure(import, j);
         if (item->line > 0 && !str_eq(item->wanted.view, buf_str(&line)))
             fprintf(stderr, "bilrostctl: %s: line %u replaces line %u\n", import->file, number,
                     item->line);
@@ -108,7 +108,7 @@ static int object_add(struct import *import, struct str text, unsigned number)
     }
     codec_json_free(j);
     buf_deinit(&line);
-    return is_valid ? 0 : import_refuse(import, number, why);
+    return is_valid ? 0 : ctl_import_refuse(import, number, why);
 }
 
 /* ---- the text ---- */
@@ -131,7 +131,7 @@ static struct str without_comment(struct str line, int *depth)
     return text_trim(line);
 }
 
-int import_file_read(struct import *import)
+int ctl_import_file_read(struct import *import)
 {
     struct buf text = {0}, object = {0};
     int r = ctl_import_read_text(import->file, &text), depth = 0;

@@ -21,7 +21,7 @@ struct pair {
 static void on_current(void *import, struct str line)
 {
     struct codec_json *j = ctl_line_parse(line);
-    str_set(&import_item_ensure(import, j)->current, line);
+    str_set(&ctl_import_item_ensure(import, j)->current, line);
     codec_json_free(j);
 }
 
@@ -46,7 +46,7 @@ static bool is_relevant(const struct import *import, enum ctl_kind kind)
            ((kind == CTL_USER || kind >= CTL_QUEUE) && is_pruned(import, CTL_TENANT));
 }
 
-int import_plan_read_cluster(struct import *import)
+int ctl_import_plan_read_cluster(struct import *import)
 {
     int r = ctl_export_tenants(import->options, &import->tenants);
     for (enum ctl_kind kind = 0; r == 0 && kind < CTL_RETAINED; kind++)
@@ -57,7 +57,7 @@ int import_plan_read_cluster(struct import *import)
     return r;
 }
 
-const struct codec_json *import_tenant_find(const struct import *import, struct str name)
+const struct codec_json *ctl_import_tenant_find(const struct import *import, struct str name)
 {
     const struct codec_json *list = GET(import->tenants, "tenants");
     for (size_t i = 0; i < codec_json_count(list); i++)
@@ -195,16 +195,16 @@ static bool mark_needs(struct pair *p, const struct codec_json *line)
                                                       : text_of(line, "tenant");
     for (size_t i = 0; i < codec_json_count(GET(line, "roles")); i++) {
         struct import_item *role =
-            import_item_find(p->import, CTL_ROLE, definition_item(GET(line, "roles"), i));
+            ctl_import_item_find(p->import, CTL_ROLE, definition_item(GET(line, "roles"), i));
         if (role)
             role->is_needed = true;
     }
     if (tenant.n == 0 || p->item->kind == CTL_BAN)
         return true;
-    struct import_item *item = import_item_find(p->import, CTL_TENANT, tenant);
+    struct import_item *item = ctl_import_item_find(p->import, CTL_TENANT, tenant);
     if (item)
         item->is_needed = true;
-    return item || !p->import->tenants || import_tenant_find(p->import, tenant) ||
+    return item || !p->import->tenants || ctl_import_tenant_find(p->import, tenant) ||
            definition_fail(p->why, "there is no such tenant in the cluster or in the file: %.100s",
                            tenant.p);
 }
@@ -249,7 +249,7 @@ static bool plan_unwanted(struct pair *p, uint8_t *out_action)
     if (!is_pruned(p->import, kind)) {
         (void)mark_needs(p, p->current);
     } else if (kind == CTL_TENANT &&
-               codec_json_bool(GET(import_tenant_find(p->import, name), "inFile"))) {
+               codec_json_bool(GET(ctl_import_tenant_find(p->import, name), "inFile"))) {
         /* The configuration keeps it, so only its values go. */
         buf_printf(&p->changes, "{\"kind\":\"tenant\",\"name\":\"%.*s\"}", STR_ARG(name));
         str_set(&p->item->wanted, buf_str(&p->changes));
@@ -265,7 +265,7 @@ static bool plan_unwanted(struct pair *p, uint8_t *out_action)
 }
 
 /* Backwards, as later kinds need earlier ones. */
-int import_plan(struct import *import)
+int ctl_import_plan(struct import *import)
 {
     int r = 0;
     for (size_t i = import->count; r == 0 && i-- > 0;) {
@@ -275,7 +275,7 @@ int import_plan(struct import *import)
                          .wanted = ctl_line_parse(item->wanted.view),
                          .current = ctl_line_parse(item->current.view)};
         if (!(p.wanted ? plan_wanted : plan_unwanted)(&p, &import->shared->state[i].action))
-            r = import_refuse(import, item->line, p.why);
+            r = ctl_import_refuse(import, item->line, p.why);
         codec_json_free(p.wanted);
         codec_json_free(p.current);
         buf_deinit(&p.changes);

@@ -43,36 +43,36 @@ struct import {
 };
 
 /* import_file.c */
-int import_file_read(struct import *import);
+int ctl_import_file_read(struct import *import);
 /* The item of this line. */
-struct import_item *import_item_ensure(struct import *import, const struct codec_json *line);
+struct import_item *ctl_import_item_ensure(struct import *import, const struct codec_json *line);
 /* Of a kind with only a name; NULL: none. */
-struct import_item *import_item_find(const struct import *import, enum ctl_kind kind,
-                                     struct str name);
-int import_refuse(const struct import *import, unsigned line, const char *why);
+struct import_item *ctl_import_item_find(const struct import *import, enum ctl_kind kind,
+                                         struct str name);
+int ctl_import_refuse(const struct import *import, unsigned line, const char *why);
 
 /* import_check.c: checks a line without the cluster, and appends it in the form of an export. */
-must_use bool import_line_check(const struct import *import, const struct codec_json *line,
-                                struct buf *out, char why[DEFINITION_ERROR_MAX]);
+must_use bool ctl_import_line_check(const struct import *import, const struct codec_json *line,
+                                    struct buf *out, char why[DEFINITION_ERROR_MAX]);
 
 /* import_plan.c */
-int import_plan_read_cluster(struct import *import);
+int ctl_import_plan_read_cluster(struct import *import);
 /* Gives each item its action, as far as this program can tell. */
-int import_plan(struct import *import);
+int ctl_import_plan(struct import *import);
 /* NULL: the cluster lacks it. */
-const struct codec_json *import_tenant_find(const struct import *import, struct str name);
+const struct codec_json *ctl_import_tenant_find(const struct import *import, struct str name);
 
 /* import_risk.c */
-void import_warn(const struct import *import);
+void ctl_import_warn(const struct import *import);
 /* Refuses an action that would drop messages without --drop-messages. */
-int import_check_messages(const struct import *import, const struct import_item *item);
+int ctl_import_check_messages(const struct import *import, const struct import_item *item);
 
 /* import_send.c */
 /* Lets the node check an item, and corrects its action. */
-int import_ask(const struct import *import, size_t i);
-int import_apply(const struct import *import, size_t i);
+int ctl_import_ask(const struct import *import, size_t i);
+int ctl_import_apply(const struct import *import, size_t i);
 
 /* import_report.c */
-void import_report(const struct import *import);
+void ctl_import_report(const struct import *import);
 /* Appends the kind and name, for people. */
-void import_name_put(const struct import_item *item, struct buf *out);
+void ctl_import_name_put(const struct import_item *item, struct buf *out);

@@ -12,7 +12,7 @@ struct report {
     size_t difference_count; /* of the item */
 };
 
-void import_name_put(const struct import_item *item, struct buf *out)
+void ctl_import_name_put(const struct import_item *item, struct buf *out)
 {
     struct str rest = str_view(item->key.p + 1, item->key.n - 1), name;
     buf_put_str(out, str_of(ctl_kinds[item->kind].name));
@@ -76,7 +76,7 @@ static void item_put(struct report *r, const struct import_item *item, enum impo
         buf_put_str(&r->text, STR(",\"keys\":{"));
     } else {
         buf_printf(&r->text, "%s ", action_name[action]);
-        import_name_put(item, &r->text);
+        ctl_import_name_put(item, &r->text);
     }
     for (const struct codec_json_member *m = kind->schema;
          from && action == IMPORT_CHANGE && m->name; m++)
@@ -89,7 +89,7 @@ static void item_put(struct report *r, const struct import_item *item, enum impo
     codec_json_free(to);
 }
 
-void import_report(const struct import *import)
+void ctl_import_report(const struct import *import)
 {
     struct report r = {.is_json = import->options->is_json};
     bool is_dry_run = import->options->is_dry_run;

@@ -22,7 +22,7 @@ static struct risk risk_of(const struct codec_json *wanted, const struct codec_j
         number_of(wanted, "keep") < number_of(current, "keep") ? "a shorter keep" : NULL, false};
 }
 
-int import_check_messages(const struct import *import, const struct import_item *item)
+int ctl_import_check_messages(const struct import *import, const struct import_item *item)
 {
     if ((item->kind != CTL_QUEUE && item->kind != CTL_CONNECTOR) ||
         import->options->may_drop_messages)
@@ -39,7 +39,7 @@ int import_check_messages(const struct import *import, const struct import_item 
         number_of(queue, "kept") + (risk.includes_waiting ? number_of(queue, "queued") : 0);
     if (risk.cause && count > 0) {
         struct buf name = {0};
-        import_name_put(item, &name);
+        ctl_import_name_put(item, &name);
         fprintf(stderr, "bilrostctl: %.*s has %llu stored messages: %s needs --drop-messages\n",
                 STR_ARG(buf_str(&name)), count, risk.cause);
         buf_deinit(&name);
@@ -62,17 +62,17 @@ static const char *warning_of(const struct import *import, const struct codec_js
         return "it has ended; endsAt counts milliseconds";
     for (size_t i = 0; i < codec_json_count(GET(line, "roles")); i++) {
         *out_name = definition_item(GET(line, "roles"), i);
-        if (!import_item_find(import, CTL_ROLE, *out_name))
+        if (!ctl_import_item_find(import, CTL_ROLE, *out_name))
             return "there is no role ";
     }
     *out_name = text_of(line, "tenant");
     bool is_unknown = out_name->n > 0 && import->tenants &&
-                      !import_tenant_find(import, *out_name) &&
-                      !import_item_find(import, CTL_TENANT, *out_name);
+                      !ctl_import_tenant_find(import, *out_name) &&
+                      !ctl_import_item_find(import, CTL_TENANT, *out_name);
     return is_unknown ? "there is no tenant " : NULL;
 }
 
-void import_warn(const struct import *import)
+void ctl_import_warn(const struct import *import)
 {
     for (size_t i = 0, count = 0; i < import->count && count < WARNINGS_MAX; i++) {
         const struct import_item *item = import->item[i];
@@ -86,7 +86,7 @@ void import_warn(const struct import *import)
                 : warning_of(import, line, &name);
         if (warning) {
             struct buf text = {0};
-            import_name_put(item, &text);
+            ctl_import_name_put(item, &text);
             buf_printf(&text, ": %s", warning);
             escape_put(&text, name);
             fprintf(stderr, "bilrostctl: warning: %.*s%s\n", STR_ARG(buf_str(&text)),

@@ -19,7 +19,7 @@ static void copy_param(struct change *c, const char *param, const char *member)
 /* A tenant of the file does not exist yet during the check. */
 static struct str tenant_for(const struct change *c, struct str name)
 {
-    return c->is_check && c->import->tenants && !import_tenant_find(c->import, name)
+    return c->is_check && c->import->tenants && !ctl_import_tenant_find(c->import, name)
                ? STR("default")
                : name;
 }
@@ -207,7 +207,7 @@ static struct change change_of(const struct import *import, size_t i)
                            .current = ctl_line_parse(item->current.view)};
 }
 
-int import_ask(const struct import *import, size_t i)
+int ctl_import_ask(const struct import *import, size_t i)
 {
     struct import_state *state = &import->shared->state[i];
     struct change c = change_of(import, i);
@@ -227,20 +227,20 @@ int import_ask(const struct import *import, size_t i)
     if (c.is_unchanged && c.kind != CTL_USER)
         state->action = IMPORT_KEEP;
     if (r != 0)
-        (void)import_refuse(import, import->item[i]->line,
-                            r == CTL_EXIT_DAMAGED ? "the node does not accept it"
-                                                  : "the node could not check it");
+        (void)ctl_import_refuse(import, import->item[i]->line,
+                                r == CTL_EXIT_DAMAGED ? "the node does not accept it"
+                                                      : "the node could not check it");
     buf_deinit(&found);
     codec_json_free(c.line);
     codec_json_free(c.current);
     return r;
 }
 
-int import_apply(const struct import *import, size_t i)
+int ctl_import_apply(const struct import *import, size_t i)
 {
     struct change c = change_of(import, i);
     struct buf name = {0};
-    int r = c.is_removal ? import_check_messages(import, import->item[i])
+    int r = c.is_removal ? ctl_import_check_messages(import, import->item[i])
                          : 0; /* some may have come since the plan */
     r = r ? r : change_send(&c);
     import->shared->state[i].is_done = r == 0;
@@ -251,7 +251,7 @@ int import_apply(const struct import *import, size_t i)
         if (import->item[i]->line > 0)
             buf_printf(&name, "line %u", import->item[i]->line);
         else
-            import_name_put(import->item[i], &name);
+            ctl_import_name_put(import->item[i], &name);
         fprintf(stderr,
                 "bilrostctl: %s: %.*s has failed, and other changes may be missing: remove the "
                 "cause, and import the file again\n",

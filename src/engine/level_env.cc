@@ -152,6 +152,15 @@ class table_file final : public leveldb::RandomAccessFile
     mutable std::set<uint64_t> lost_; /* offsets */
 };
 
+/* E7. For a table, the barrier of its rows may have failed earlier. */
+int pass_barrier(engine_level_env *env, const std::string &path)
+{
+    int r = env->error();
+    return r == 0 && is_log(path) && env->barrier.sync != nullptr
+               ? env->barrier.sync(env->barrier.arg)
+               : r;
+}
+
 class writable_file final : public leveldb::WritableFile
 {
   public:
@@ -205,9 +214,7 @@ class writable_file final : public leveldb::WritableFile
     {
         if (buffer_.empty())
             return Status::OK();
-        int r = env_->error(); /* the barrier of the rows in this table may have failed */
-        if (r == 0 && is_log(path_) && env_->barrier.sync != nullptr)
-            r = env_->barrier.sync(env_->barrier.arg); /* E7 */
+        int r = pass_barrier(env_, path_);
         if (r < 0)
             return engine_level_status(path_, r);
         do {

@@ -9,7 +9,7 @@ static void count_bytes(struct value_table *t, int64_t change)
     t->owner->file_bytes_changed(t->owner, change);
 }
 
-void value_files_grow(struct value_table *t, uint64_t end)
+void engine_value_files_grow(struct value_table *t, uint64_t end)
 {
     pthread_mutex_lock(&t->mutex);
     if (t->file_count == 0 || t->file[t->file_count - 1].number != value_file_number(end)) {
@@ -28,7 +28,7 @@ static int load_file(struct value_table *t, uint32_t number)
     const struct engine_fs fs = t->conf.fs;
     char path[VALUE_PATH_BYTES];
     struct engine_file *f;
-    value_path(t, number, path);
+    engine_value_path(t, number, path);
     int r = fs.ops->open(fs.arg, path, ENGINE_FS_READ, &f);
     if (r < 0)
         return err_trace(r);
@@ -36,7 +36,7 @@ static int load_file(struct value_table *t, uint32_t number)
     fs.ops->close(f);
     if (bytes < 0)
         return err_trace((int)bytes);
-    value_files_grow(t, (uint64_t)number << 32 | (uint32_t)bytes);
+    engine_value_files_grow(t, (uint64_t)number << 32 | (uint32_t)bytes);
     return 0;
 }
 
@@ -47,12 +47,12 @@ static int by_number(const void *a, const void *b)
 }
 
 /* The last file may have a torn end, so it is never continued. */
-int value_files_load(struct value_table *t)
+int engine_value_files_load(struct value_table *t)
 {
     struct buf names = {0};
     int r = t->conf.fs.ops->list(t->conf.fs.arg, t->conf.dir, &names);
     for (size_t at = 0; r == 0 && at < names.n; at += strlen((const char *)names.p + at) + 1) {
-        uint32_t number = value_number_of_name((const char *)names.p + at);
+        uint32_t number = engine_value_number_of_name((const char *)names.p + at);
         r = number > 0 ? load_file(t, number) : 0;
     }
     buf_deinit(&names);
@@ -64,7 +64,7 @@ int value_files_load(struct value_table *t)
     return r == -ENOENT && last == 0 ? 0 : err_trace(r); /* LevelDB creates the directory */
 }
 
-struct value_file *value_files_copy(struct value_table *t, size_t *out_count)
+struct value_file *engine_value_files_copy(struct value_table *t, size_t *out_count)
 {
     pthread_mutex_lock(&t->mutex);
     struct value_file *copy = mem_alloc((t->file_count + 1) * sizeof *copy);
@@ -76,7 +76,7 @@ struct value_file *value_files_copy(struct value_table *t, size_t *out_count)
     return copy;
 }
 
-size_t value_files_search(const struct value_file *file, size_t count, uint32_t number)
+size_t engine_value_files_search(const struct value_file *file, size_t count, uint32_t number)
 {
     size_t low = 0;
     while (low < count) {
@@ -91,7 +91,8 @@ size_t value_files_search(const struct value_file *file, size_t count, uint32_t 
 
 /* -- Pins */
 
-void value_pin_add(struct value_table *t, struct value_pin *pin, const struct value_pin *like)
+void engine_value_pin_add(struct value_table *t, struct value_pin *pin,
+                          const struct value_pin *like)
 {
     pthread_mutex_lock(&t->mutex);
     *pin = like != NULL ? *like : (struct value_pin){.serial = t->serial, .last_file = UINT32_MAX};
@@ -100,7 +101,7 @@ void value_pin_add(struct value_table *t, struct value_pin *pin, const struct va
     pthread_mutex_unlock(&t->mutex);
 }
 
-void value_pin_del(struct value_table *t, struct value_pin *pin)
+void engine_value_pin_del(struct value_table *t, struct value_pin *pin)
 {
     pthread_mutex_lock(&t->mutex);
     list_del(&pin->link);
@@ -118,7 +119,7 @@ static bool is_needed(const struct value_table *t, const struct value_file *f)
 }
 
 /* A file that stays, as after a power loss, is found empty again after the next start. */
-void value_files_remove_retired(struct value_table *t)
+void engine_value_files_remove_retired(struct value_table *t)
 {
     struct value_file *gone = NULL;
     size_t count = 0, cap = 0;
@@ -135,7 +136,7 @@ void value_files_remove_retired(struct value_table *t)
     pthread_mutex_unlock(&t->mutex);
     for (size_t i = 0; i < count && !t->reclaimer.is_stopping; i++) {
         char path[VALUE_PATH_BYTES];
-        value_path(t, gone[i].number, path);
+        engine_value_path(t, gone[i].number, path);
         (void)t->conf.fs.ops->unlink(t->conf.fs.arg, path);
         count_bytes(t, -(int64_t)gone[i].bytes);
     }

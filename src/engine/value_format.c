@@ -1,5 +1,4 @@
 /* The stored forms of values, pointers and file names.  SPDX-License-Identifier: Apache-2.0 */
-#include <endian.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -13,26 +12,28 @@
 #define NAME_FORMAT NAME_PREFIX "%06u.ldb"
 
 /* With the position, so that a scrub notices a misplaced write. */
-uint32_t value_crc(uint64_t position, struct str value)
+uint32_t engine_value_crc(uint64_t position, struct str value)
 {
-    uint64_t stored = htobe64(position);
-    return crc_update(crc_update(0, &stored, sizeof stored), value.p, value.n);
+    uint8_t stored[8];
+    for (size_t i = 0; i < sizeof stored; i++)
+        stored[i] = (uint8_t)(position >> (56 - 8 * i));
+    return crc_update(crc_update(0, stored, sizeof stored), value.p, value.n);
 }
 
-void value_head_put(struct buf *out, const struct value_pointer *p)
+void engine_value_head_put(struct buf *out, const struct value_pointer *p)
 {
     buf_put_u32(out, p->bytes);
     buf_put_u32(out, p->crc);
 }
 
-void value_pointer_put(struct buf *out, const struct value_pointer *p)
+void engine_value_pointer_put(struct buf *out, const struct value_pointer *p)
 {
     buf_put_u64(out, MAGIC);
     buf_put_u64(out, p->position);
-    value_head_put(out, p);
+    engine_value_head_put(out, p);
 }
 
-bool value_pointer_of(struct str key, struct str stored, struct value_pointer *out)
+bool engine_value_pointer_of(struct str key, struct str stored, struct value_pointer *out)
 {
     if (stored.n != VALUE_POINTER_BYTES || key.p[0] != TAG_DATA)
         return false;
@@ -44,12 +45,12 @@ bool value_pointer_of(struct str key, struct str stored, struct value_pointer *o
     return magic == MAGIC;
 }
 
-void value_path(const struct value_table *t, uint32_t number, char out[VALUE_PATH_BYTES])
+void engine_value_path(const struct value_table *t, uint32_t number, char out[VALUE_PATH_BYTES])
 {
     snprintf(out, VALUE_PATH_BYTES, "%s/" NAME_FORMAT, t->conf.dir, number);
 }
 
-uint32_t value_number_of_name(const char *name)
+uint32_t engine_value_number_of_name(const char *name)
 {
     char own[32];
     if (!str_has_prefix(str_of(name), STR(NAME_PREFIX)))

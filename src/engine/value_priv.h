@@ -88,37 +88,38 @@ static inline struct value_table *value_table_of(struct engine_table *t)
 }
 
 /* value_format.c */
-uint32_t value_crc(uint64_t position, struct str value);
-void value_head_put(struct buf *out, const struct value_pointer *p);
-void value_pointer_put(struct buf *out, const struct value_pointer *p);
+uint32_t engine_value_crc(uint64_t position, struct str value);
+void engine_value_head_put(struct buf *out, const struct value_pointer *p);
+void engine_value_pointer_put(struct buf *out, const struct value_pointer *p);
 /* False: this row of the index has its value itself. */
-bool value_pointer_of(struct str key, struct str stored, struct value_pointer *out);
-void value_path(const struct value_table *t, uint32_t number, char out[VALUE_PATH_BYTES]);
+bool engine_value_pointer_of(struct str key, struct str stored, struct value_pointer *out);
+void engine_value_path(const struct value_table *t, uint32_t number, char out[VALUE_PATH_BYTES]);
 /* 0: it is another file. */
-uint32_t value_number_of_name(const char *name);
+uint32_t engine_value_number_of_name(const char *name);
 
 /* value_files.c */
-must_use int value_files_load(struct value_table *t);
-void value_files_grow(struct value_table *t, uint64_t end);
+must_use int engine_value_files_load(struct value_table *t);
+void engine_value_files_grow(struct value_table *t, uint64_t end);
 /* A copy of the files that are not retired, for mem_free. */
-struct value_file *value_files_copy(struct value_table *t, size_t *out_count) must_use;
+struct value_file *engine_value_files_copy(struct value_table *t, size_t *out_count) must_use;
 /* The index of the first file with at least this number. */
-size_t value_files_search(const struct value_file *file, size_t count, uint32_t number);
+size_t engine_value_files_search(const struct value_file *file, size_t count, uint32_t number);
 /* like: a pin whose files it keeps; NULL: it keeps the present ones and all later ones. */
-void value_pin_add(struct value_table *t, struct value_pin *pin, const struct value_pin *like);
-void value_pin_del(struct value_table *t, struct value_pin *pin);
-void value_files_remove_retired(struct value_table *t);
+void engine_value_pin_add(struct value_table *t, struct value_pin *pin,
+                          const struct value_pin *like);
+void engine_value_pin_del(struct value_table *t, struct value_pin *pin);
+void engine_value_files_remove_retired(struct value_table *t);
 
 /* value_write.c */
 /* With write_mutex. Reorders the changes, and replaces their large values by pointers. */
-must_use int value_write(struct value_table *t, struct engine_change *change, size_t count,
-                         bool is_synced);
-bool value_belongs_in_file(const struct value_table *t, const struct engine_change *c);
-must_use int value_tail_sync(void *table);
+must_use int engine_value_write(struct value_table *t, struct engine_change *change, size_t count,
+                                bool is_synced);
+bool engine_value_belongs_in_file(const struct value_table *t, const struct engine_change *c);
+must_use int engine_value_tail_sync(void *table);
 /* Later values go to a file with a higher number. */
-must_use int value_tail_seal(struct value_table *t, uint32_t number);
+must_use int engine_value_tail_seal(struct value_table *t, uint32_t number);
 /* All values before this position have had their pointers written. */
-uint64_t value_tail_end(struct value_table *t);
+uint64_t engine_value_tail_end(struct value_table *t);
 
 /* value_read.c. A reader needs `table`, and is for one thread. */
 struct value_reader {
@@ -129,21 +130,23 @@ struct value_reader {
     char what[ENGINE_DAMAGE_MAX];
 };
 /* Appends the value. Returns 0, -EBADMSG with `what`, or -errno. */
-must_use int value_read(struct value_reader *r, const struct value_pointer *p, struct buf *out);
+must_use int engine_value_read(struct value_reader *r, const struct value_pointer *p,
+                               struct buf *out);
 /* Prefetches the values of up to `count` rows behind this key. Returns their number. */
-unsigned value_prefetch(struct value_table *t, const void *snap, struct str key, unsigned count);
+unsigned engine_value_prefetch(struct value_table *t, const void *snap, struct str key,
+                               unsigned count);
 /* Makes a hole for a damaged value. Returns ENGINE_STATE_E_NONE, or -EBADMSG if the owner refuses it. */
-int value_lose(const struct value_reader *r, struct str key);
-void value_reader_deinit(struct value_reader *r);
+int engine_value_lose(const struct value_reader *r, struct str key);
+void engine_value_reader_deinit(struct value_reader *r);
 /* Passes each pointer of the index to fn, until that returns -errno. It may miss those that are written
  * meanwhile. Returns the number of rows, or -errno. */
 typedef int value_visit_fn(void *arg, struct str key, const struct value_pointer *p);
-must_use int64_t value_visit(struct value_table *t, value_visit_fn *fn, void *arg);
+must_use int64_t engine_value_visit(struct value_table *t, value_visit_fn *fn, void *arg);
 
 /* value_size.c */
-void value_samples_add(const struct value_table *t, struct value_samples *s, struct str key,
-                       size_t bytes);
-uint64_t value_size(struct engine_table *table, struct str from, struct str to);
+void engine_value_samples_add(const struct value_table *t, struct value_samples *s, struct str key,
+                              size_t bytes);
+uint64_t engine_value_size(struct engine_table *table, struct str from, struct str to);
 
 /* value_reclaim.c */
 struct value_round {
@@ -152,13 +155,13 @@ struct value_round {
     bool has_more;      /* sparse files are left */
 };
 /* Takes a census, empties sparse files, and retires the empty ones. */
-must_use int value_reclaim(struct value_table *t, struct value_round *out);
-uint64_t value_free_bytes(const struct value_table *t);
-bool value_is_space_short(const struct value_table *t);
+must_use int engine_value_reclaim(struct value_table *t, struct value_round *out);
+uint64_t engine_value_free_bytes(const struct value_table *t);
+bool engine_value_is_space_short(const struct value_table *t);
 
 /* value_scrub.c: makes holes for the values of files that are missing or short. */
-void value_find_missing(struct value_table *t);
+void engine_value_find_missing(struct value_table *t);
 
 /* value_thread.c */
-must_use int value_thread_start(struct value_table *t);
-void value_thread_stop(struct value_table *t);
+must_use int engine_value_thread_start(struct value_table *t);
+void engine_value_thread_stop(struct value_table *t);

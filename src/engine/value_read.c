@@ -6,7 +6,7 @@
 #define CURSOR_ROWS 65536 /* a cursor keeps the files and write buffers of its moment */
 #define PREFETCH_BYTES_MAX (1u << 20)
 
-void value_reader_deinit(struct value_reader *r)
+void engine_value_reader_deinit(struct value_reader *r)
 {
     if (r->file != NULL)
         r->table->conf.fs.ops->close(r->file);
@@ -19,13 +19,13 @@ static int open_file(struct value_reader *r, uint32_t number)
     char path[VALUE_PATH_BYTES];
     if (r->file != NULL && r->number == number)
         return 0;
-    value_reader_deinit(r);
+    engine_value_reader_deinit(r);
     r->number = number;
-    value_path(r->table, number, path);
+    engine_value_path(r->table, number, path);
     return fs.ops->open(fs.arg, path, r->how, &r->file);
 }
 
-int value_read(struct value_reader *r, const struct value_pointer *p, struct buf *out)
+int engine_value_read(struct value_reader *r, const struct value_pointer *p, struct buf *out)
 {
     char path[VALUE_PATH_BYTES];
     uint32_t offset = (uint32_t)p->position + VALUE_HEAD_BYTES;
@@ -33,14 +33,14 @@ int value_read(struct value_reader *r, const struct value_pointer *p, struct buf
     int64_t n = open_file(r, value_file_number(p->position));
     if (n == 0)
         n = r->table->conf.fs.ops->pread(r->file, to, p->bytes, offset);
-    if (n == p->bytes && value_crc(p->position, str_view(to, p->bytes)) == p->crc) {
+    if (n == p->bytes && engine_value_crc(p->position, str_view(to, p->bytes)) == p->crc) {
         out->n += p->bytes;
         return 0;
     }
     if (n < 0 && n != -EIO &&
         n != -ENOENT) /* as without a free descriptor: the value may be sound */
         return err_trace((int)n);
-    value_path(r->table, r->number, path);
+    engine_value_path(r->table, r->number, path);
     if (n == -ENOENT)
         snprintf(r->what, sizeof r->what, "%.250s: the file is missing", path);
     else
@@ -55,7 +55,8 @@ static void prefetch_span(struct value_reader *r, uint64_t from, uint64_t to)
         r->table->conf.fs.ops->prefetch(r->file, to - from, (uint32_t)from);
 }
 
-unsigned value_prefetch(struct value_table *t, const void *snap, struct str key, unsigned count)
+unsigned engine_value_prefetch(struct value_table *t, const void *snap, struct str key,
+                               unsigned count)
 {
     const struct engine_table_ops *ops = t->index->ops;
     struct engine_cursor *c = ops->cursor(t->index, snap);
@@ -68,7 +69,7 @@ unsigned value_prefetch(struct value_table *t, const void *snap, struct str key,
     while (is_found && count-- > 0 && bytes < PREFETCH_BYTES_MAX &&
            ops->step(c, false, &row) == 0 && row.key.n == key.n) {
         struct value_pointer p;
-        if (!value_pointer_of(row.key, row.value, &p))
+        if (!engine_value_pointer_of(row.key, row.value, &p))
             continue;
         if (p.position != to) {
             prefetch_span(&reader, from, to);
@@ -79,12 +80,12 @@ unsigned value_prefetch(struct value_table *t, const void *snap, struct str key,
         n++;
     }
     prefetch_span(&reader, from, to);
-    value_reader_deinit(&reader);
+    engine_value_reader_deinit(&reader);
     ops->cursor_free(c);
     return n;
 }
 
-int value_lose(const struct value_reader *r, struct str key)
+int engine_value_lose(const struct value_reader *r, struct str key)
 {
     struct engine_table_owner *owner = r->table->owner;
     if (owner->lost(owner, key, key, r->what))
@@ -93,7 +94,7 @@ int value_lose(const struct value_reader *r, struct str key)
     return -EBADMSG;
 }
 
-int64_t value_visit(struct value_table *t, value_visit_fn *fn, void *arg)
+int64_t engine_value_visit(struct value_table *t, value_visit_fn *fn, void *arg)
 {
     const struct engine_table_ops *ops = t->index->ops;
     struct engine_cursor *c = ops->cursor(t->index, NULL);
@@ -105,7 +106,7 @@ int64_t value_visit(struct value_table *t, value_visit_fn *fn, void *arg)
     while (r == 0 && row.key.p[0] == TAG_DATA) {
         struct value_pointer p;
         r = t->reclaimer.is_stopping ? -ECANCELED : 0;
-        if (r == 0 && value_pointer_of(row.key, row.value, &p))
+        if (r == 0 && engine_value_pointer_of(row.key, row.value, &p))
             r = fn(arg, row.key, &p);
         if (r == 0)
             r = ops->step(c, false, &row);

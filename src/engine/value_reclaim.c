@@ -27,22 +27,22 @@ struct round {
     size_t move_count;
 };
 
-uint64_t value_free_bytes(const struct value_table *t)
+uint64_t engine_value_free_bytes(const struct value_table *t)
 {
     int64_t n = t->conf.fs.ops->space(t->conf.fs.arg, t->conf.dir);
     return n < 0 ? 0 : (uint64_t)n;
 }
 
-bool value_is_space_short(const struct value_table *t)
+bool engine_value_is_space_short(const struct value_table *t)
 {
-    return value_free_bytes(t) < t->bytes / 2;
+    return engine_value_free_bytes(t) < t->bytes / 2;
 }
 
 /* NULL: the file is new or missing. */
 static struct tally *tally_of(const struct round *r, const struct value_pointer *p)
 {
     uint32_t number = value_file_number(p->position);
-    size_t i = value_files_search(r->file, r->count, number);
+    size_t i = engine_value_files_search(r->file, r->count, number);
     return p->position < r->end && i < r->count && r->file[i].number == number ? &r->tally[i]
                                                                                : NULL;
 }
@@ -55,7 +55,7 @@ static int count_value(void *arg, struct str key, const struct value_pointer *p)
     struct tally *tally = tally_of(r, p);
     if (tally != NULL) {
         tally->live_bytes += VALUE_HEAD_BYTES + p->bytes;
-        value_samples_add(r->t, &r->samples, key, p->bytes);
+        engine_value_samples_add(r->t, &r->samples, key, p->bytes);
     }
     return 0;
 }
@@ -71,13 +71,13 @@ static int take_census(struct round *r, struct value_round *out)
 {
     struct value_table *t = r->t;
     usec_t began = processor_time();
-    r->end = value_tail_end(t);
+    r->end = engine_value_tail_end(t);
     pthread_mutex_lock(&t->mutex);
     size_t old_samples = t->fresh.list.n;
     pthread_mutex_unlock(&t->mutex);
-    r->file = value_files_copy(t, &r->count);
+    r->file = engine_value_files_copy(t, &r->count);
     r->tally = mem_new((r->count + 1) * sizeof *r->tally);
-    int64_t rows = value_visit(t, count_value, r);
+    int64_t rows = engine_value_visit(t, count_value, r);
     out->census_usec = processor_time() - began;
     if (rows < 0)
         return (int)rows;
@@ -101,11 +101,11 @@ static bool is_at_most(const struct round *r, size_t i, uint64_t eighths)
 /* The tail may have got values behind the census (V4). If it is sparse, the next round takes it. */
 static int spare_tail(struct round *r, struct value_round *out)
 {
-    size_t tail = value_files_search(r->file, r->count, value_file_number(r->end));
+    size_t tail = engine_value_files_search(r->file, r->count, value_file_number(r->end));
     bool is_sparse = tail < r->count && is_at_most(r, tail, SPARSE_EIGHTHS);
     r->count = tail;
     out->has_more |= is_sparse;
-    return is_sparse ? value_tail_seal(r->t, r->file[tail].number) : 0;
+    return is_sparse ? engine_value_tail_seal(r->t, r->file[tail].number) : 0;
 }
 
 /* -- Moving */
@@ -113,9 +113,9 @@ static int spare_tail(struct round *r, struct value_round *out)
 /* Dooms the sparsest files first. Returns their live bytes. */
 static uint64_t choose(struct round *r, struct value_round *out)
 {
-    uint64_t bytes = 0, max = usec_min(value_free_bytes(r->t) / 2,
+    uint64_t bytes = 0, max = usec_min(engine_value_free_bytes(r->t) / 2,
                                        usec_max(ROUND_BYTES_MIN, r->t->bytes / ROUND_PART));
-    bool is_urgent = value_is_space_short(r->t);
+    bool is_urgent = engine_value_is_space_short(r->t);
     for (unsigned eighths = 1; eighths <= SPARSE_EIGHTHS; eighths++)
         for (size_t i = 0; i < r->count; i++) {
             uint64_t live = r->tally[i].live_bytes;
@@ -145,7 +145,8 @@ static int64_t list_moves(const struct round *r, struct engine_change *out)
         struct value_pointer now;
         stored.n = 0;
         e = index->ops->get(index, NULL, key, &stored);
-        if (e == 0 && value_pointer_of(key, buf_str(&stored), &now) && now.position == position)
+        if (e == 0 && engine_value_pointer_of(key, buf_str(&stored), &now) &&
+            now.position == position)
             out[count++] = (struct engine_change){.key = key, .value = value};
     }
     buf_deinit(&stored);
@@ -154,12 +155,12 @@ static int64_t list_moves(const struct round *r, struct engine_change *out)
 
 static int write_moves(struct round *r)
 {
-    if (value_free_bytes(r->t) < 2 * r->moves.n) /* another program fills the disk */
+    if (engine_value_free_bytes(r->t) < 2 * r->moves.n) /* another program fills the disk */
         return -ENOSPC;
     struct engine_change *change = mem_alloc((r->move_count + 1) * sizeof *change);
     pthread_mutex_lock(&r->t->write_mutex);
     int64_t count = list_moves(r, change);
-    int e = count > 0 ? value_write(r->t, change, (size_t)count, false) : (int)count;
+    int e = count > 0 ? engine_value_write(r->t, change, (size_t)count, false) : (int)count;
     pthread_mutex_unlock(&r->t->write_mutex);
     r->moves.n = r->move_count = 0;
     mem_free(change);
@@ -176,11 +177,11 @@ static int move_value(void *arg, struct str key, const struct value_pointer *p)
     buf_put_sized(&r->moves, key);
     buf_put_u64(&r->moves, p->position);
     buf_put_varint(&r->moves, p->bytes);
-    int e = value_read(&r->reader, p, &r->moves);
+    int e = engine_value_read(&r->reader, p, &r->moves);
     if (e == -EBADMSG) { /* the file stays until the repair has replaced this row */
         r->moves.n = at;
         tally->is_doomed = false;
-        return value_lose(&r->reader, key) < 0 ? e : 0;
+        return engine_value_lose(&r->reader, key) < 0 ? e : 0;
     }
     r->move_count++;
     return e == 0 && r->moves.n >= MOVE_BYTES ? write_moves(r) : e;
@@ -209,19 +210,19 @@ static int retire_doomed(const struct round *r)
         f->retired_at = tally->is_doomed ? t->serial : 0;
     }
     pthread_mutex_unlock(&t->mutex);
-    value_files_remove_retired(t);
+    engine_value_files_remove_retired(t);
     return 0;
 }
 
 static int empty_doomed(struct round *r)
 {
-    int64_t rows = value_visit(r->t, move_value, r);
+    int64_t rows = engine_value_visit(r->t, move_value, r);
     int e = rows < 0 ? (int)rows : write_moves(r);
-    value_reader_deinit(&r->reader);
+    engine_value_reader_deinit(&r->reader);
     return e < 0 ? e : retire_doomed(r);
 }
 
-int value_reclaim(struct value_table *t, struct value_round *out)
+int engine_value_reclaim(struct value_table *t, struct value_round *out)
 {
     struct round r = {.t = t, .reader.table = t};
     *out = (struct value_round){0};

@@ -23,7 +23,7 @@ static bool is_doubtful(const struct audit *a, const struct value_pointer *p)
     uint32_t number = value_file_number(p->position);
     if (a->suspect != 0)
         return number == a->suspect;
-    size_t i = value_files_search(a->file, a->count, number);
+    size_t i = engine_value_files_search(a->file, a->count, number);
     return i == a->count || a->file[i].number != number ||
            (uint32_t)p->position + VALUE_HEAD_BYTES + p->bytes > a->file[i].bytes;
 }
@@ -34,11 +34,11 @@ static int audit_value(void *arg, struct str key, const struct value_pointer *p)
     if (++a->rows % PACE_ROWS == 0 && !a->scrub->pace(a->scrub, 0))
         return -ECANCELED;
     a->value.n = 0;
-    int r = is_doubtful(a, p) ? value_read(&a->reader, p, &a->value) : 0;
+    int r = is_doubtful(a, p) ? engine_value_read(&a->reader, p, &a->value) : 0;
     if (r != -EBADMSG)
         return r;
     a->lost_count++;
-    return value_lose(&a->reader, key) < 0 ? r : 0;
+    return engine_value_lose(&a->reader, key) < 0 ? r : 0;
 }
 
 /* Reads the live values of one file; with 0, those of files that were missing or short at the start. */
@@ -49,12 +49,12 @@ static int audit(struct value_table *t, struct engine_scrub *scrub, uint32_t sus
         .suspect = suspect,
         .reader = {.table = t, .how = suspect != 0 ? ENGINE_FS_READ_UNCACHED : ENGINE_FS_READ}};
     struct value_pin pin;
-    value_pin_add(t, &pin, NULL);
-    a.file = value_files_copy(t, &a.count);
-    int64_t r = value_visit(t, audit_value, &a);
-    value_pin_del(t, &pin);
+    engine_value_pin_add(t, &pin, NULL);
+    a.file = engine_value_files_copy(t, &a.count);
+    int64_t r = engine_value_visit(t, audit_value, &a);
+    engine_value_pin_del(t, &pin);
     scrub->damage_count += a.lost_count > 0;
-    value_reader_deinit(&a.reader);
+    engine_value_reader_deinit(&a.reader);
     buf_deinit(&a.value);
     mem_free(a.file);
     return r < 0 && r != -EBADMSG ? (int)r : ENGINE_SCRUB_MORE;
@@ -66,7 +66,7 @@ static bool never_pause(struct engine_scrub *scrub, size_t bytes)
     return true;
 }
 
-void value_find_missing(struct value_table *t)
+void engine_value_find_missing(struct value_table *t)
 {
     (void)audit(t, &(struct engine_scrub){.pace = never_pause}, 0); /* the scrub repeats it */
 }
@@ -80,7 +80,7 @@ static bool take_records(struct buf *window, uint64_t *position)
         struct str value = codec_cursor_bytes(&c, bytes);
         if (c.bad)
             break;
-        if (bytes == 0 || value_crc(*position + taken, value) != crc)
+        if (bytes == 0 || engine_value_crc(*position + taken, value) != crc)
             return false;
         taken += VALUE_HEAD_BYTES + bytes;
     }
@@ -98,7 +98,7 @@ static int check_file(struct value_table *t, struct engine_scrub *scrub, const s
     struct engine_file *file;
     struct buf window = {0};
     uint64_t position = (uint64_t)f->number << 32;
-    value_path(t, f->number, path);
+    engine_value_path(t, f->number, path);
     int r = fs.ops->open(fs.arg, path, ENGINE_FS_READ_UNCACHED, &file);
     if (r < 0)
         return r;
@@ -131,7 +131,7 @@ int engine_values_scrub(struct engine_table *table, struct engine_scrub *scrub)
         return audit(t, scrub, 0);
     }
     pthread_mutex_lock(&t->mutex);
-    size_t i = value_files_search(t->file, t->file_count, (uint32_t)scrub->file_next);
+    size_t i = engine_value_files_search(t->file, t->file_count, (uint32_t)scrub->file_next);
     struct value_file f =
         i < t->file_count ? t->file[i] : (struct value_file){.number = UINT32_MAX};
     pthread_mutex_unlock(&t->mutex);

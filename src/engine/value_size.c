@@ -6,8 +6,8 @@
 #define SAMPLES 2048u
 #define KEY_BYTES_MAX 512u
 
-void value_samples_add(const struct value_table *t, struct value_samples *s, struct str key,
-                       size_t bytes)
+void engine_value_samples_add(const struct value_table *t, struct value_samples *s, struct str key,
+                              size_t bytes)
 {
     s->unsampled_bytes += bytes;
     if (s->unsampled_bytes < usec_max(SAMPLE_BYTES_MIN, t->bytes / SAMPLES))
@@ -28,7 +28,7 @@ static uint64_t sum_of(const struct value_samples *s, struct str from, struct st
     return sum;
 }
 
-uint64_t value_size(struct engine_table *table, struct str from, struct str to)
+uint64_t engine_value_size(struct engine_table *table, struct str from, struct str to)
 {
     struct value_table *t = value_table_of(table);
     uint64_t in_index = t->index->ops->size(t->index, from, to);

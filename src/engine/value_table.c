@@ -22,10 +22,10 @@ static void note_changes(struct value_table *t, const struct engine_change *chan
     for (const struct engine_change *c = change; c < change + count; c++) {
         deleted += c->key.p[0] == TAG_DATA && c->is_del;
         replaced += c->key.p[0] == TAG_DATA && !c->is_new;
-        if (!value_belongs_in_file(t, c))
+        if (!engine_value_belongs_in_file(t, c))
             continue;
         added += c->value.n;
-        value_samples_add(t, &t->fresh, c->key, c->value.n);
+        engine_value_samples_add(t, &t->fresh, c->key, c->value.n);
     }
     pthread_mutex_unlock(&t->mutex);
     t->reclaimer.deleted_rows += deleted;
@@ -38,13 +38,13 @@ static int table_write(struct engine_table *table, const struct engine_change *c
 {
     struct value_table *t = value_table_of(table);
     size_t small = 0;
-    while (small < count && !value_belongs_in_file(t, &change[small]))
+    while (small < count && !engine_value_belongs_in_file(t, &change[small]))
         small++;
     struct engine_change *copy = small < count ? mem_dup(change, count * sizeof *change) : NULL;
     pthread_mutex_lock(&t->write_mutex);
     int r = t->error;
     if (r == 0)
-        r = copy != NULL ? value_write(t, copy, count, is_synced)
+        r = copy != NULL ? engine_value_write(t, copy, count, is_synced)
                          : t->index->ops->write(t->index, change, count, is_synced);
     if (count > 0 && t->bytes > 0)
         note_changes(t, change, count);
@@ -60,15 +60,16 @@ static int table_get(struct engine_table *table, const void *snap, struct str ke
     struct value_pointer p;
     struct value_pin pin;
     size_t at = out->n;
-    value_pin_add(t, &pin, snap);
+    engine_value_pin_add(t, &pin, snap);
     int r = t->index->ops->get(t->index, pin.snap, key, out);
-    if (r == 0 && out->n > at && value_pointer_of(key, str_view(out->p + at, out->n - at), &p)) {
+    if (r == 0 && out->n > at &&
+        engine_value_pointer_of(key, str_view(out->p + at, out->n - at), &p)) {
         out->n = at;
-        r = value_read(&reader, &p, out);
-        r = r == -EBADMSG ? value_lose(&reader, key) : r;
+        r = engine_value_read(&reader, &p, out);
+        r = r == -EBADMSG ? engine_value_lose(&reader, key) : r;
     }
-    value_reader_deinit(&reader);
-    value_pin_del(t, &pin);
+    engine_value_reader_deinit(&reader);
+    engine_value_pin_del(t, &pin);
     return r;
 }
 
@@ -77,7 +78,7 @@ static const void *table_snap(struct engine_table *table)
 {
     struct value_table *t = value_table_of(table);
     struct value_pin *pin = mem_new(sizeof *pin);
-    value_pin_add(t, pin, NULL);
+    engine_value_pin_add(t, pin, NULL);
     pthread_mutex_lock(&t->write_mutex);
     pin->snap = t->index->ops->snap(t->index);
     pthread_mutex_unlock(&t->write_mutex);
@@ -92,7 +93,7 @@ static void table_release(struct engine_table *table, const void *snap)
     struct value_table *t = value_table_of(table);
     struct value_pin *pin = (struct value_pin *)(uintptr_t)snap;
     t->index->ops->release(t->index, pin->snap);
-    value_pin_del(t, pin);
+    engine_value_pin_del(t, pin);
     mem_free(pin);
 }
 
@@ -103,14 +104,14 @@ static struct engine_cursor *table_cursor(struct engine_table *table, const void
     struct value_table *t = value_table_of(table);
     struct cursor *c = mem_new(sizeof *c);
     c->reader.table = t;
-    value_pin_add(t, &c->pin, snap);
+    engine_value_pin_add(t, &c->pin, snap);
     c->index = t->index->ops->cursor(t->index, c->pin.snap);
     return (struct engine_cursor *)c;
 }
 
 static int arrive(struct cursor *c, int result, struct engine_row *row)
 {
-    if (result == 0 && value_pointer_of(row->key, row->value, &c->pointer))
+    if (result == 0 && engine_value_pointer_of(row->key, row->value, &c->pointer))
         row->value = (struct str){NULL, c->pointer.bytes};
     return result;
 }
@@ -135,22 +136,22 @@ static int cursor_load(struct engine_cursor *cursor, struct engine_row *row)
     c->value.n = 0;
     struct value_table *t = c->reader.table;
     usec_t began = engine_state_now();
-    int r = value_read(&c->reader, &c->pointer, &c->value);
+    int r = engine_value_read(&c->reader, &c->pointer, &c->value);
     if (c->prefetched_count > 0)
         c->prefetched_count--;
     else if (c->is_forward && t->conf.fs.ops->prefetch != NULL &&
              engine_state_now() > began + COLD_USEC)
-        c->prefetched_count = value_prefetch(t, c->pin.snap, row->key, PREFETCH_ROWS);
+        c->prefetched_count = engine_value_prefetch(t, c->pin.snap, row->key, PREFETCH_ROWS);
     row->value = buf_str(&c->value);
-    return r == -EBADMSG ? value_lose(&c->reader, row->key) : r;
+    return r == -EBADMSG ? engine_value_lose(&c->reader, row->key) : r;
 }
 
 static void cursor_free(struct engine_cursor *cursor)
 {
     struct cursor *c = (struct cursor *)cursor;
     c->reader.table->index->ops->cursor_free(c->index);
-    value_reader_deinit(&c->reader);
-    value_pin_del(c->reader.table, &c->pin);
+    engine_value_reader_deinit(&c->reader);
+    engine_value_pin_del(c->reader.table, &c->pin);
     buf_deinit(&c->value);
     mem_free(c);
 }
@@ -166,7 +167,7 @@ static int table_cut(struct engine_table *table)
 static void table_close(struct engine_table *table)
 {
     struct value_table *t = value_table_of(table);
-    value_thread_stop(t);
+    engine_value_thread_stop(t);
     if (t->index != NULL)
         t->index->ops->close(t->index); /* syncs the tail */
     if (t->tail.file != NULL)
@@ -189,7 +190,7 @@ static const struct engine_table_ops value_ops = {
     .cursor_free = cursor_free,
     .cut = table_cut,
     .close = table_close,
-    .size = value_size,
+    .size = engine_value_size,
 };
 
 int engine_values_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
@@ -203,14 +204,14 @@ int engine_values_open(const struct engine_state_conf *conf, struct engine_table
                               .tail.mutex = PTHREAD_MUTEX_INITIALIZER,
                               .mutex = PTHREAD_MUTEX_INITIALIZER};
     list_init(&t->pins);
-    int r = value_files_load(t);
+    int r = engine_value_files_load(t);
     if (r < 0)
         buf_printf(out_why, "%s", strerrordesc_np(-r));
     else
-        r = engine_level_open(conf, owner, (struct engine_barrier){value_tail_sync, t}, &t->index,
-                              out_why);
+        r = engine_level_open(conf, owner, (struct engine_barrier){engine_value_tail_sync, t},
+                              &t->index, out_why);
     if (r == 0 && conf->has_value_files != NULL && !conf->is_inline)
-        r = value_thread_start(t);
+        r = engine_value_thread_start(t);
     if (r < 0) {
         table_close(&t->head);
         return err_trace(r);

@@ -30,7 +30,7 @@ static usec_t pause_after(const struct value_table *t, const struct value_round 
     if (!last->has_more && !has_grown && r->replaced_rows == 0)
         return USEC_NEVER;
     bool is_eager = last->has_more || has_grown || r->deleted_rows > last->rows / MANY_ROWS_PART ||
-                    (r->deleted_rows > 0 && value_is_space_short(t));
+                    (r->deleted_rows > 0 && engine_value_is_space_short(t));
     return usec_max(t->conf.calm_usec, last->census_usec * (is_eager ? EAGER_PAUSES : LAZY_PAUSES));
 }
 
@@ -41,21 +41,21 @@ static void *reclaim_main(void *arg)
     usec_t ended_at = 0;
     pthread_setname_np(pthread_self(), "reclaim");
     while (sleep_for(t, t->conf.calm_usec / LOOKS_PER_CALM)) {
-        value_files_remove_retired(t);
+        engine_value_files_remove_retired(t);
         if (t->bytes == 0 || engine_state_now() < usec_add(ended_at, pause_after(t, &last)))
             continue;
         if (ended_at == 0) /* somebody may have made room on the disk while the node was stopped */
-            value_find_missing(t);
+            engine_value_find_missing(t);
         t->reclaimer.deleted_rows = t->reclaimer.replaced_rows = t->reclaimer.added_bytes = 0;
         /* The owner knows of any damage, and the next write of the state meets a failed disk too. */
-        if (value_reclaim(t, &last) < 0)
+        if (engine_value_reclaim(t, &last) < 0)
             last.has_more = true;
         ended_at = engine_state_now();
     }
     return NULL;
 }
 
-int value_thread_start(struct value_table *t)
+int engine_value_thread_start(struct value_table *t)
 {
     engine_cond_init(&t->reclaimer.cond);
     int r = -pthread_create(&t->reclaimer.thread, NULL, reclaim_main, t);
@@ -63,7 +63,7 @@ int value_thread_start(struct value_table *t)
     return err_trace(r);
 }
 
-void value_thread_stop(struct value_table *t)
+void engine_value_thread_stop(struct value_table *t)
 {
     if (!t->reclaimer.has_thread)
         return;

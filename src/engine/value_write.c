@@ -49,7 +49,7 @@ static int append_locked(struct value_table *t, struct buf *records, struct str 
     const struct engine_fs fs = t->conf.fs;
     char path[VALUE_PATH_BYTES];
     int r;
-    value_path(t, value_file_number(t->tail.end), path);
+    engine_value_path(t, value_file_number(t->tail.end), path);
     do {
         struct iovec v[] = {{records->p, records->n}, {(void *)(uintptr_t)last.p, last.n}};
         r = t->tail.file != NULL ? 0
@@ -61,13 +61,13 @@ static int append_locked(struct value_table *t, struct buf *records, struct str 
         return note_error(t, r);
     t->tail.end += records->n + last.n;
     records->n = 0;
-    value_files_grow(t, t->tail.end);
+    engine_value_files_grow(t, t->tail.end);
     return (uint32_t)t->tail.end >= t->conf.write_buffer_bytes ? seal_locked(t) : 0;
 }
 
 /* -- Any thread */
 
-int value_tail_sync(void *table)
+int engine_value_tail_sync(void *table)
 {
     struct value_table *t = table;
     pthread_mutex_lock(&t->tail.mutex);
@@ -76,7 +76,7 @@ int value_tail_sync(void *table)
     return r;
 }
 
-int value_tail_seal(struct value_table *t, uint32_t number)
+int engine_value_tail_seal(struct value_table *t, uint32_t number)
 {
     pthread_mutex_lock(&t->tail.mutex);
     int r = value_file_number(t->tail.end) <= number ? seal_locked(t) : 0;
@@ -84,7 +84,7 @@ int value_tail_seal(struct value_table *t, uint32_t number)
     return r;
 }
 
-uint64_t value_tail_end(struct value_table *t)
+uint64_t engine_value_tail_end(struct value_table *t)
 {
     pthread_mutex_lock(&t->write_mutex);
     pthread_mutex_lock(&t->tail.mutex);
@@ -94,11 +94,11 @@ uint64_t value_tail_end(struct value_table *t)
     return end;
 }
 
-bool value_belongs_in_file(const struct value_table *t, const struct engine_change *c)
+bool engine_value_belongs_in_file(const struct value_table *t, const struct engine_change *c)
 {
     struct value_pointer p;
     if (c->value.n < ENGINE_VALUE_BYTES_MIN)
-        return value_pointer_of(c->key, c->value, &p); /* readers would take it for one */
+        return engine_value_pointer_of(c->key, c->value, &p); /* readers would take it for one */
     return c->key.p[0] == TAG_DATA && engine_has_value_files(&t->conf);
 }
 
@@ -107,7 +107,8 @@ static int by_key(const void *a, const void *b)
     return str_cmp(((const struct engine_change *)a)->key, ((const struct engine_change *)b)->key);
 }
 
-int value_write(struct value_table *t, struct engine_change *change, size_t count, bool is_synced)
+int engine_value_write(struct value_table *t, struct engine_change *change, size_t count,
+                       bool is_synced)
 {
     struct buf records = {0}, pointers = {0};
     int r = t->error;
@@ -115,17 +116,17 @@ int value_write(struct value_table *t, struct engine_change *change, size_t coun
     (void)buf_reserve(&pointers, count * VALUE_POINTER_BYTES);
     pthread_mutex_lock(&t->tail.mutex);
     for (struct engine_change *c = change; r == 0 && c < change + count; c++) {
-        if (!value_belongs_in_file(t, c))
+        if (!engine_value_belongs_in_file(t, c))
             continue;
         uint64_t at = t->tail.end + records.n;
-        struct value_pointer p = {at, (uint32_t)c->value.n, value_crc(at, c->value)};
-        value_head_put(&records, &p);
+        struct value_pointer p = {at, (uint32_t)c->value.n, engine_value_crc(at, c->value)};
+        engine_value_head_put(&records, &p);
         if (records.n + c->value.n >= WRITE_BYTES)
             r = append_locked(t, &records, c->value);
         else
             buf_put_str(&records, c->value);
         c->value = str_view(pointers.p + pointers.n, VALUE_POINTER_BYTES);
-        value_pointer_put(&pointers, &p);
+        engine_value_pointer_put(&pointers, &p);
     }
     if (r == 0 && records.n > 0)
         r = append_locked(t, &records, STR(""));

@@ -63,7 +63,8 @@ void net_tls_reload_finish(struct net_tls *t, bool is_applied);
 
 enum net_tls_renewal { NET_TLS_CURRENT, NET_TLS_RENEWED, NET_TLS_OUTDATED };
 
-/* Reloads the files if they have changed, but not since the previous call.  NET_TLS_OUTDATED has its reason in out_error.  On the thread that reloads. */
+/* Reloads the files if they have changed, but not since the previous call.  NET_TLS_OUTDATED has its
+ * reason in out_error.  On the thread that reloads. */
 enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
 
 /* The earliest expiry of the certificates and revocation lists of a file, in seconds since 1970; 0

@@ -1,7 +1,8 @@
 /* LevelDB with value files on a disk that fails, against a model.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The model has the rows after each write. Each view must keep the rows of its moment, and a crash must leave those of a
+ * The model has the rows after each write. Each view must keep the rows of its moment, and a crash must
+ * leave those of a
  * moment since the last sync. The reclaimer has no thread: other work runs inside its disk operations instead. */
 #include <stdio.h>
 #include <stdlib.h>
@@ -60,7 +61,7 @@ static void value_put(struct buf *out, unsigned write, unsigned key)
 {
     uint64_t hash = hash_u64(w.seed << 32 | write << 8 | key);
     if (hash % 16 == 0 && write > STEPS / 8) {
-        value_pointer_put(out, &(struct value_pointer){(uint64_t)1 << 32, write, key});
+        engine_value_pointer_put(out, &(struct value_pointer){(uint64_t)1 << 32, write, key});
         return;
     }
     for (uint64_t i = hash / 16 % (VALUE_BYTES_MAX / 8); i > 0; i--)
@@ -159,7 +160,7 @@ static bool reclaim(bool may_interrupt)
 {
     struct value_round round;
     w.may_interrupt = may_interrupt;
-    bool is_ok = value_reclaim(value_table_of(w.table), &round) == 0;
+    bool is_ok = engine_value_reclaim(value_table_of(w.table), &round) == 0;
     check(is_ok || w.is_failing);
     return is_ok;
 }
@@ -274,7 +275,7 @@ static void damage_a_file(void)
     if (t->file_count == 0)
         return;
     const struct value_file f = t->file[below(t->file_count)];
-    value_path(t, f.number, path);
+    engine_value_path(t, f.number, path);
     w.table->ops->close(w.table);
     open_table();
     if (w.seed % 3 == 0)
