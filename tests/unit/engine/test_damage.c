@@ -362,9 +362,11 @@ START_TEST(missing_value_files_leave_the_other_rows_to_a_salvage)
     ck_assert_ptr_nonnull(memmem(what.p, what.n, "values-", 7));
     buf_deinit(&what);
     s = open_state();
-    while (_i && !engine_state_is_damaged(s, NULL)) /* without a scrub, if any file is left */
-        usleep(10000);
-    ck_assert(scrub_all(s) > 0 || _i);
+    for (unsigned ms = 0; _i && engine_state_hole_count(s) == 0; ms++) {
+        ck_assert_msg(ms < 60000, "short files are not found without a scrub");
+        usleep(1000);
+    }
+    ck_assert_uint_gt(scrub_all(s), 0);
     ck_assert_uint_eq(salvaged_bytes(s), 1000 * sizeof(unsigned));
     ck_assert(!engine_state_is_damaged(s, NULL));
     engine_state_close(s);
