@@ -134,6 +134,8 @@ def test_old_and_new_bilrostctl_work_with_the_other_nodes(w):
             run(*line.split(" "))
         run("kill", ODD)
         assert target.expect(DISCONNECT)
-        run("import", n.file("export", run("export")))
+        code, exported, err = ctl_of(program, n, "export")
+        assert code == 0 and ("rules of balancers are missing" in err) == (program != old), err
+        run("import", n.file("export", exported))
         run("restore", n.dir + "/backup")
         drain_noise(n, "away", count)

@@ -15,12 +15,14 @@ from waiting import expect, retry
 DAMAGED = 20  # number of the message
 
 
-def damaged_cluster(w):
+def damaged_cluster(w, neighbours=()):
+    """neighbours: further queues, which share its value files."""
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     disable_balancer([n.api for n in nodes], "inbox.store", "RangeLeaderBalancer")
     queue = LongQueue(nodes[0], "backend")
-    assert not queue.fill(nodes[0], 20)
+    for q in [queue, *(LongQueue(nodes[0], name) for name in neighbours)] * 10:
+        assert not q.fill(nodes[0], 2)
     leader = session_leader(nodes, "backend")
     table = retry(lambda: flip_bit_of(leader, queue.body(DAMAGED)[:40]))
     return leader, [n for n in nodes if n is not leader], queue, table
@@ -52,12 +54,12 @@ def test_consumer_of_a_damaged_leader_gets_every_message(w):
 
 @slow("waits for the repair")
 def test_one_of_two_nodes_keeps_its_vote_without_its_store(w):
-    leader, others, queue, table = damaged_cluster(w)
+    leader, others, queue, _ = damaged_cluster(w)
     others[0].kill()
     assert not queue.fill(leader, 1)  # only the log of the damaged node will have these
     others[1].kill()
     leader.kill()
-    (data_path(leader) / "state/inbox.store" / table).unlink()
+    (data_path(leader) / "state/inbox.store/CURRENT").unlink()
     leader.start()
     others[0].start()
     wait_repaired(leader)
@@ -95,21 +97,27 @@ def test_damage_that_a_backup_finds_is_repaired(w):
 
 
 @slow("waits for the new replica")
-def test_damage_that_a_compaction_finds_is_repaired(w):
-    leader, others, queue, _ = damaged_cluster(w)
-    before = LongQueue(leader, "a")
-    while not store_metric(leader, "damage_total"):
-        assert queue.sent < 3000 and not queue.fill(others[0], 5) and not before.fill(others[0], 5)
-        assert ctl(w, others[0], "--yes", "queue", "purge", "a")[0] == 0
+def test_missing_value_file_is_repaired_after_the_start(w):
+    leader, others, queue, file = damaged_cluster(w)
+    leader.terminate()
+    (data_path(leader) / "state/inbox.store" / file).unlink()
+    wait_repaired(leader.start())
+    assert_serves_after_repair(leader, others, queue)
+
+
+@slow("waits for the new replica")
+def test_damage_that_reclaiming_finds_is_repaired(w):
+    leader, others, queue, _ = damaged_cluster(w, ["a"])
+    assert ctl(w, others[0], "--yes", "queue", "purge", "a")[0] == 0
     wait_repaired(leader)
     assert_serves_after_repair(leader, others, queue)
 
 
 @slow("waits for the new replica")
 def test_store_that_cannot_be_opened_is_repaired(w):
-    leader, others, queue, table = damaged_cluster(w)
+    leader, others, queue, _ = damaged_cluster(w)
     leader.kill()
-    (data_path(leader) / "state/inbox.store" / table).unlink()
+    (data_path(leader) / "state/inbox.store/CURRENT").unlink()
     leader.start()
     wait_repaired(leader, "kv.store.replaced")
     retry(lambda: expect("catching up" in socket_request(leader.dir, "/readyz")[1]))

@@ -20,6 +20,8 @@ from waiting import expect, retry, until
 DAMAGED = 65  # exit code
 BODIES = ["%05d" % i + NOISE[i * 1000:i * 1000 + 1000] for i in range(300)]
 BLOCK_MESSAGES = 5
+BLOCK_POINTERS = 4096 // 24
+TABLES = "state/inbox.store/[0-9]*.ldb"  # without the value files
 NO_SUBSCRIBERS = 0x10
 
 
@@ -131,12 +133,12 @@ def test_backlog_outlives_the_rows_of_its_session(w):
         n = single_node(w)
         fill_session(n)
         restart(n)
-        flip_bit_of(n, BODIES[0][500:520])
+        flip_bit_at(next(data_path(n).glob(TABLES)), 1000)
         if is_stopped:
             restart(n)
         assert scrub(w, n) == DAMAGED
         (result,) = salvage(w, n)
-        assert result["exact"] != is_stopped and result["lostMessages"] == missing_in_session(n) <= BLOCK_MESSAGES
+        assert result["exact"] != is_stopped and result["lostMessages"] == missing_in_session(n) <= BLOCK_POINTERS
 
 
 @slow("several restarts")
@@ -193,7 +195,7 @@ def check_rebuild(w, n, damage):
 def test_node_that_does_not_start_is_salvaged(w):
     for damage in [lambda d: next(d.glob("state/inbox.store/MANIFEST-*")).write_text("x"),
                    lambda d: (d / "state/dist.worker/CURRENT").unlink(),
-                   lambda d: flip_bit_at(next(d.glob("state/inbox.store/*.ldb")), -200),  # the index
+                   lambda d: flip_bit_at(next(d.glob(TABLES)), -70),  # the index
                    lambda _: flip_bit_of(n, BODIES[100][:40], "log/*.rlog")]:
         n = single_node(w)
         fill_session(n)
