@@ -1,10 +1,11 @@
 """Publishers that offer more than the stores finish.  SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import json
+import re
 import subprocess
 import time
 
-from api import with_api
+from api import socket_request, with_api
 from balancers import STORE, balancer
 from case_runner import slow
 from clients import PERSISTENT, connected, subscribed
@@ -94,6 +95,7 @@ def test_saturation_is_shared_between_tenants(w):
     with flood([n.port], 240), flood([port], 24):
         wait_for_status(w, n, "saturated")
         retry(assert_even)
+    assert re.search(r'^mqtt_saturated_wait_microseconds\S*"default"\S* [1-9]', socket_request(n.dir, "/metrics")[1], re.M)
 
 
 @slow("full load, and then idle ranges", "alone")
