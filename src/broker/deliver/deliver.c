@@ -18,9 +18,6 @@
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 
-/* A repeated QoS 2 message is delivered twice if other exchanges have overwritten its slot. */
-#define BROKER_DELIVERED_EXCHANGES_MAX 8192
-
 /* Messages that a connected client did not get, by reason. */
 struct broker_drops {
     uint64_t overflow, expired, oversize, memory;
@@ -202,13 +199,8 @@ static bool mark_delivered(struct broker_loop *l, struct broker_tenant *tenant,
 {
     if (likely(msg->exchange == 0))
         return false;
-    if (!l->deliver.delivered_exchanges)
-        l->deliver.delivered_exchanges =
-            mem_new(BROKER_DELIVERED_EXCHANGES_MAX * sizeof(*l->deliver.delivered_exchanges));
-    uint64_t h = hash_u64(hash_u64(hash_u64(msg->incarnation) + msg->exchange) + conn_id) | 1;
-    uint64_t *slot = &l->deliver.delivered_exchanges[(h >> 1) % BROKER_DELIVERED_EXCHANGES_MAX];
-    bool is_seen = *slot == h;
-    *slot = h;
+    uint64_t hash = hash_u64(hash_u64(hash_u64(msg->incarnation) + msg->exchange) + conn_id);
+    bool is_seen = !seen_add(&l->deliver.delivered_exchanges, hash);
     if (is_seen)
         broker_observe(l, tenant, METRIC_EX_DEDUP, msg->topic.n + msg->payload.n, 1);
     return is_seen;
@@ -330,7 +322,7 @@ void broker_deliver_deinit(struct broker_loop *l)
 {
     session_out_deinit(&l->deliver.out);
     codec_mqtt_images_deinit(&l->deliver.images);
-    mem_free(l->deliver.delivered_exchanges);
+    seen_deinit(&l->deliver.delivered_exchanges);
 }
 
 void broker_deliver_conn_init(struct broker_conn *c)

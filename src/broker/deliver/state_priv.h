@@ -5,6 +5,7 @@
 
 #include "base/list.h"
 #include "base/map.h"
+#include "base/seen.h"
 #include "codec/mqtt.h"
 #include "net/loop.h"
 #include "session/session.h"
@@ -54,8 +55,8 @@ struct broker_deliver_loop {
     struct codec_mqtt_images images; /* encoded forms of the message being delivered */
     size_t
         qos0_bytes_max; /* QoS 0 is queued for a client while fewer bytes wait for it; 0: no limit */
-    struct net_timer shed_timer;   /* runs while the pressure is SHED or FULL */
-    uint64_t *delivered_exchanges; /* QoS 2 exchanges that live sessions of this loop got */
+    struct net_timer shed_timer;         /* runs while the pressure is SHED or FULL */
+    struct seen_set delivered_exchanges; /* QoS 2 exchanges that live sessions of this loop got */
     struct broker_loop_link loop_link;
     struct list behind;        /* connected subscribers with waiting messages */
     uint64_t backlogged_count; /* those with is_backlogged */

@@ -72,8 +72,9 @@ def test_wills_of_a_dead_node_are_published_once(w):
 def assert_next_message(p, t, *subs):
     """Checks that the next message of these clients is this one. Retries the publish, because a node has failed."""
     retry(lambda: publish_acked(p, t, "end", 2), within=RECOVERY_TIMEOUT)
-    for s in subs:
-        assert s.message(CLUSTER_TIMEOUT) == (t, "end")
+    for i, s in enumerate(subs):
+        got = s.message(CLUSTER_TIMEOUT)
+        assert got == (t, "end"), (i, got)
 
 
 def finish_qos2(c, open_, received):
@@ -160,6 +161,23 @@ def test_qos2_is_exactly_once_when_the_node_of_the_publisher_fails(w):
             got[where].append(int(body))
         assert all(row == list(range(60)) for row in got.values()), got
     assert_next_message(connected(nodes[1]), t + "/end", *subs)
+
+
+def test_clean_subscriber_gets_no_repeated_qos2_publish(w):
+    """A thousand exchanges are open when the connections break, and none displaces the memory of another."""
+    n, t = w.node().start(), topic("many")
+    s = subscribed(n, t + "/#", 0)
+    cids = [unique_name("p") for _ in range(10)]
+    open_ = {pid: (t + "/open", str(pid)) for pid in range(1, 101)}
+    for cid in cids:
+        c = publisher(n, 5, cid)
+        for pid, (where, body) in open_.items():
+            c.publish(where, body, 2, pid=pid, wait=False)
+        assert [s.message(CLUSTER_TIMEOUT) for _ in open_] == list(open_.values())
+        c.drop()
+    for cid in cids:
+        finish_qos2(publisher(n, 5, cid), dict(open_), set())
+    assert_next_message(connected(n), t + "/end", s)
 
 
 def publisher(n, version, cid):

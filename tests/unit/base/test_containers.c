@@ -6,6 +6,7 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "base/rng.h"
+#include "base/seen.h"
 #include "base/skip.h"
 #include "unit/base/suites.h"
 
@@ -214,6 +215,21 @@ START_TEST(arena_pieces_do_not_overlap)
 }
 END_TEST
 
+START_TEST(seen_has_exactly_the_latest)
+{
+    struct seen_set s = {0};
+    uint64_t wrong = 0;
+    for (uint64_t i = 0; i < 4 * SEEN_MIN; i++) {
+        wrong += !seen_add(&s, hash_u64(i));
+        wrong += seen_add(&s, hash_u64(i));
+        wrong += seen_add(&s, hash_u64(i < SEEN_MIN ? 0 : i - SEEN_MIN));
+    }
+    ck_assert_uint_eq(wrong, 0);
+    ck_assert(seen_add(&s, hash_u64(0)));
+    seen_deinit(&s);
+}
+END_TEST
+
 Suite *suite_containers(void)
 {
     Suite *s = suite_create("containers");
@@ -224,6 +240,7 @@ Suite *suite_containers(void)
     tcase_add_test(t, skip_list_is_split);
     tcase_add_test(t, heap_returns_the_least);
     tcase_add_test(t, list_keeps_order_during_deletion);
+    tcase_add_test(t, seen_has_exactly_the_latest);
     tcase_add_test(t, arena_pieces_do_not_overlap);
     suite_add_tcase(s, t);
     return s;
