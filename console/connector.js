@@ -1,5 +1,6 @@
 // The state of a connector, and what an operator can do with it.  SPDX-License-Identifier: Apache-2.0
 import {api} from './api.js';
+import {askPreview} from './preview.js';
 import {name} from './text.js';
 import {act, ago, badge, button, card, el, facts, fill, number, table, toast} from './ui.js';
 
@@ -25,6 +26,12 @@ function connectorFacts(c)
         [ 'Topic', lines(d.topic) ],
         [ 'Proxy', lines(d.proxy) ],
         [ 'Rules', lines(d.rule) ],
+        [ 'Each item of', lines(d.each) ],
+        [ 'Fields', lines(d.field) ],
+        [ 'Only where', lines(d.where) ],
+        [ 'Body', lines(d.body) ],
+        [ 'Measurement', lines(d.measurement) ],
+        [ 'Tags', lines(d.tag) ],
         [ 'Dead letters go to', name(d.deadLetterTopic ?? `$dead/connector.${c.name}`) ],
     ]);
 }
@@ -54,6 +61,7 @@ export function connectorView(id, context, changed)
             {title : 'State', value : hostState, words : true},
             {title : 'Test', value : (h) => (hasResult(h) ? result(h) : isTesting ? '…' : '–'), words : true},
             {title : 'Sent', value : (h) => number(h.sent), number : true, wide : true},
+            {title : 'Skipped', value : (h) => number(h.skipped), number : true, wide : true},
             {title : 'Dead letters', value : (h) => number(h.deadLetters), number : true, wide : true},
         ],
         load : async () => ({rows : connector?.hosts ?? []}),
@@ -96,6 +104,7 @@ export function connectorView(id, context, changed)
     );
     const buttons = () => connector && [
         button('Test', test),
+        connector.kind !== 'mqtt' && button('Preview…', () => askPreview(id)),
         button(connector.definition.disabled ? 'Enable…' : 'Disable…', () => setDisabled(!connector.definition.disabled)),
     ];
     return {element, reload, buttons};

@@ -59,8 +59,9 @@ function values(form)
 
 // Opens a dialog.  submit(values) does the work; when it throws, the dialog shows the reason and stays open.
 // fields: [{name, label, type, value, options: [[value, text]], required, help}]
+// result: an element that submit fills; the dialog then stays open.
 // Resolves to true after submit has succeeded, and to false when the user cancels.
-export function ask({title, text, fields, action, danger = false, submit})
+export function ask({title, text, fields, action, danger = false, result, submit})
 {
     const say = el('p', {class : 'error', role : 'alert'}),
           yes = el('button', {class : danger ? 'danger' : 'primary'}, action);
@@ -70,7 +71,8 @@ export function ask({title, text, fields, action, danger = false, submit})
         say.textContent = '';
         try {
             await submit(values(form));
-            return true;
+            yes.disabled = !result;
+            return !result;
         } catch (error) {
             say.textContent = error.message;
             yes.disabled = false;
@@ -82,5 +84,6 @@ export function ask({title, text, fields, action, danger = false, submit})
         text && el('p', {class : 'dim'}, text),
         fields.map(labelled),
         say,
+        result,
     );
 }

@@ -41,6 +41,8 @@ bench-scrub: all ## the latency of clients while three nodes scrub a queue of MB
 	@MB=$(MB) TMPDIR=$${TMPDIR:-/var/tmp} TEST_TIME_SCALE=$${TEST_TIME_SCALE:-10} tests/e2e/run -v --workers 0 test_scrub_speed
 bench-connect: all ## messages per second of each connector on three nodes, and the bridge beside that of mosquitto
 	@tests/e2e/run -v -j 1 test_speed_of
+bench-mapping: $(B)/bench/mapping ## processor time for five fields of a payload of 256 bytes
+	@$<
 bench-targets: all ## the times that cases of tests/e2e and tests/console measure, beside their targets
 	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
@@ -52,5 +54,5 @@ bench-scaling: all ## processor time per message of the busiest node, with 1, 3,
 bench-versions: all ## three nodes of this version beside three of the one that is built in TREE=DIRECTORY
 	@scripts/bench/versions $(TREE)
 
-.PHONY: bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
+.PHONY: bench-mapping bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
   bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites

@@ -71,6 +71,7 @@ static const struct {
     {api_connector, FORMAT_CAN_CONNECTORS},
     {api_connector_put, FORMAT_CAN_CONNECTORS},
     {api_connector_delete, FORMAT_CAN_CONNECTORS},
+    {api_connector_preview, FORMAT_CAN_CONNECTORS},
     {api_connector_test, FORMAT_CAN_CONNECTORS},
 };
 

@@ -1,7 +1,7 @@
 /* Passes the messages of a queue to a sink, in batches.
  *
  * 1. The topic chooses the lane, and a lane has one batch in flight. This keeps the order of a topic.
- * 2. A batch is what has arrived while the last one was in flight, so a single message never waits.
+ * 2. A batch is what has arrived while the last one was in flight, or during batchWait.
  * 3. A batch whose messages may be to blame is halved until one is left.
  * 4. A lane continues when its dead letters are stored, because PostgreSQL would skip these messages in a
  *    later attempt.
@@ -24,6 +24,7 @@ struct lane {
     struct net_defer start;
     struct net_timer timer; /* the next attempt, or the timeout of this one */
     bool is_writing, is_held, is_failing;
+    bool is_flushing; /* waiting would bring no further messages */
 };
 
 struct batcher {
@@ -109,16 +110,33 @@ static void batch_fill(struct lane *l)
 {
     struct connect_batch *batch = &l->batch;
     const struct connect_item *last = NULL;
-    size_t bytes = 0;
+    size_t bytes = 0, record_count = 0;
     list_each_item (item, &l->waiting, struct connect_item, stage) {
-        bytes += codec_msg_cost(item->msg);
+        bytes += item->verdict == MAPPING_UNCHANGED ? codec_msg_cost(item->msg) : item->mapped.n;
+        record_count += item->record_count;
         if (last && (batch->count == l->count_max || bytes > BATCH_BYTES_MAX ||
-                     item->queue_id != last->queue_id || item->seq <= last->seq ||
-                     !is_wanted(l->batcher, item)))
+                     record_count > MAPPING_RECORDS_MAX || item->queue_id != last->queue_id ||
+                     item->seq <= last->seq || !is_wanted(l->batcher, item)))
             break;
         batch->item[batch->count++] = item;
         last = item;
     }
+}
+
+/* Until when the lane waits for further messages. */
+static usec_t lane_due_time(const struct lane *l)
+{
+    const struct connect_run *run = l->batcher->run;
+    usec_t at = USEC_NEVER;
+    size_t count = 0;
+    if (run->triage.is_examining || l->count_max < run->setup->def.batch_max || l->is_flushing)
+        return 0;
+    list_each_item (item, &l->waiting, const struct connect_item, stage) {
+        at = usec_min(at, item->due_at);
+        if (at == 0 || ++count == l->count_max)
+            return 0;
+    }
+    return count > 0 ? at : 0;
 }
 
 static void lane_start(void *arg)
@@ -130,6 +148,12 @@ static void lane_start(void *arg)
     unwanted_remove(l);
     if (l->dead_count > 0)
         return;
+    usec_t due_at = lane_due_time(l);
+    if (due_at > net_loop_now(b->loop)) {
+        net_timer_set(b->loop, &l->timer, due_at);
+        return;
+    }
+    l->is_flushing = false;
     l->batch = (struct connect_batch){.item = l->batch.item, .done = l->batch.done};
     batch_fill(l);
     if (b->position.run)
@@ -207,6 +231,24 @@ static void on_target_fault(struct lane *l)
         first_fail(l); /* it must not be the first message after the outage */
 }
 
+/* A skipped message has only advanced the position, and says nothing about the target. */
+static void first_confirm(struct lane *l)
+{
+    struct connect_item *item = lane_pop(l);
+    if (item->verdict == MAPPING_SKIPPED)
+        connect_run_finish(l->batcher->run, item, /*is_sent=*/false);
+    else
+        connect_run_confirm(l->batcher->run, item);
+}
+
+static bool has_suspect(const struct connect_batch *batch, size_t confirmed)
+{
+    for (size_t i = confirmed; i < batch->count; i++)
+        if (batch->item[i]->verdict != MAPPING_SKIPPED)
+            return batch->result.blame >= CONNECT_BLAME_UNLIKELY;
+    return false;
+}
+
 static void on_done(struct connect_batch *batch)
 {
     struct lane *l = container_of(batch, struct lane, batch);
@@ -222,8 +264,8 @@ static void on_done(struct connect_batch *batch)
         return;
     }
     for (size_t i = 0; i < confirmed; i++)
-        connect_run_confirm(b->run, lane_pop(l));
-    if (fault != CONNECT_OK && (left == 0 || batch->result.blame < CONNECT_BLAME_UNLIKELY)) {
+        first_confirm(l);
+    if (fault != CONNECT_OK && !has_suspect(batch, confirmed)) {
         on_target_fault(l);
         return;
     }
@@ -250,13 +292,31 @@ static void batcher_recall(void *target)
         lane_recall(l);
 }
 
+static void lanes_flush(struct batcher *b)
+{
+    for (struct lane *l = b->lane; l < b->lane + b->lane_count; l++) {
+        l->is_flushing = true;
+        net_loop_defer(b->loop, &l->start);
+    }
+}
+
 static void batcher_send(void *target, struct connect_item *item)
 {
     struct batcher *b = target;
     struct lane *l = &b->lane[hash_str(item->msg->topic, 0) % b->lane_count];
     connect_position_note_item(&b->position, item);
-    list_push_back(&l->waiting, &item->stage);
-    net_loop_defer(b->loop, &l->start);
+    if (item->due_at != 0 && connect_receiver_is_full(&b->run->queue))
+        lanes_flush(b);
+    if (!item->needs_no_target) {
+        list_push_back(&l->waiting, &item->stage);
+        net_loop_defer(b->loop, &l->start);
+    } else if (item->verdict == MAPPING_SKIPPED) {
+        connect_run_finish(b->run, item, /*is_sent=*/false);
+    } else {
+        if (b->position.run)
+            await_dead_letter(l, item);
+        connect_run_reject(b->run, item, item->mapped.p);
+    }
 }
 
 static void *batcher_open(struct connect_run *run)

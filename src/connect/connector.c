@@ -202,7 +202,9 @@ struct connect_connector *connect_connector_new(struct connect_env *env, struct 
         (struct connect_trial){.setup = c->setup, .kind = CONNECT_TRIAL_CHECK, .done = on_check};
     buf_printf(&c->filter, CODEC_TOPIC_QUEUE "%s", c->setup->queue.p);
     if (!connect_target_ops_of(c->setup)) {
-        connect_result_set(&r, CONNECT_SETUP, "this kind needs a newer version of bilrost-connect");
+        connect_result_set(&r, CONNECT_SETUP,
+                           "this definition needs a newer version of bilrost-connect: %s",
+                           c->setup->refusal);
         connect_health_set(&c->health, CONNECT_TARGET, &r);
     } else if (!c->setup->def.is_disabled) {
         c->has_reader = true;

@@ -143,6 +143,7 @@ void connect_host_close(struct connect_host *h)
     net_timer_del(h->env->loop, &h->timer);
     connect_call_close(h->report);
     connect_call_close(h->survey);
+    mapping_result_deinit(&h->env->mapped);
     mem_free(h->connector);
     mem_free(h);
 }

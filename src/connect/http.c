@@ -23,7 +23,8 @@ struct request {
     struct net_message message; /* ends a request that was not sent */
     struct sink *sink;
     struct connect_batch *batch;
-    struct str_owned url; /* with {topic} */
+    struct str_owned url; /* with its placeholders */
+    size_t left_len;      /* as in connect_webhook */
 };
 
 static void sink_release(struct sink *s)
@@ -39,10 +40,19 @@ static void sink_release(struct sink *s)
     mem_free(s);
 }
 
+static void sink_write(void *sink, struct connect_batch *b);
+
+/* After status 429, a message goes on with the record that has failed. It would never end otherwise. */
 static void request_end(struct request *r)
 {
     struct sink *s = r->sink;
-    if (s->client)
+    bool is_confirmed = s->client && r->batch->count == 1 && r->batch->result.fault == CONNECT_OK;
+    if (is_confirmed)
+        r->batch->item[0]->confirmed_len =
+            r->left_len > 0 ? r->batch->item[0]->mapped.n - r->left_len : 0;
+    if (is_confirmed && r->left_len > 0)
+        sink_write(s, r->batch);
+    else if (s->client)
         r->batch->done(r->batch);
     http_client_job_deinit(&r->job);
     str_free(&r->url);
@@ -51,14 +61,14 @@ static void request_end(struct request *r)
     sink_release(s);
 }
 
-/* With the topic in the URL, one publisher could otherwise stop all messages. */
+/* With the topic or a field in the URL, one publisher could otherwise stop all messages. */
 static enum connect_fault fault_of(const struct request *r, int status)
 {
-    bool has_topic = strstr(r->url.p, CONNECT_WEBHOOK_TOPIC) != NULL;
+    bool varies = mapping_url_check(r->sink->setup->mapping, r->url.view) == MAPPING_URL_VARIES;
     if (status / 100 == 2)
         return CONNECT_OK;
     if (status == 400 || status == 413 || status == 414 || status == 415 || status == 422 ||
-        status == 431 || (status == 404 && has_topic))
+        status == 431 || (status == 404 && varies))
         return CONNECT_REJECTED;
     return status / 100 == 3 || status == 401 || status == 403 || status == 404 || status == 405 ||
                    status == 407 || status == 410
@@ -170,8 +180,8 @@ static bool request_send(struct request *r)
     struct sink *s = r->sink;
     struct connect_webhook w;
     r->url = str_dup(str_of((const char *)s->secrets.url.p));
-    bool is_valid = connect_webhook_init(&w, &s->setup->def, &s->secrets, r->batch,
-                                         net_clock_wall() / USEC_SEC);
+    bool is_valid =
+        connect_webhook_init(&w, s->setup, &s->secrets, r->batch, net_clock_wall() / USEC_SEC);
     struct http_client_request request = {.url = buf_str(&w.url),
                                           .content_type = "",
                                           .body = w.body,
@@ -184,11 +194,11 @@ static bool request_send(struct request *r)
                                           .is_connect_only =
                                               r->batch->count == 0 && !r->batch->has_sample,
                                           .timeout_usec = s->setup->timeout_usec};
+    r->left_len = w.left_len;
     if (is_valid)
         must(http_client_push(s->client, s->setup->env->loop, &r->job, &request, on_answer) == 0);
     connect_webhook_deinit(&w);
-    return is_valid || connect_result_set(&r->batch->result, CONNECT_REJECTED,
-                                          "a URL cannot hold a topic with the level . or ..");
+    return is_valid || connect_result_set(&r->batch->result, CONNECT_REJECTED, "%s", w.refusal);
 }
 
 static void sink_write(void *sink, struct connect_batch *b)

@@ -301,15 +301,15 @@ static void header_add(rd_kafka_headers_t *h, struct str name, struct str value)
 }
 
 /* Readers take the last header with a name, so a publisher cannot replace ours. */
-static rd_kafka_headers_t *headers_new(const struct connect_item *item)
+static rd_kafka_headers_t *headers_new(const struct connect_item *item, uint64_t record_number)
 {
     const struct codec_msg *m = item->msg;
-    char id[CONNECT_ID_MAX], qos = (char)('0' + m->qos);
+    char id[MAPPING_ID_MAX], qos = (char)('0' + m->qos);
     struct buf props = {0};
     rd_kafka_headers_t *h = rd_kafka_headers_new(8);
     for (struct str rest = m->props, name, value; codec_mqtt_user_next(&rest, &name, &value);)
         header_add(h, name, value);
-    header_add(h, STR("mqtt-id"), connect_item_id(item, id));
+    header_add(h, STR("mqtt-id"), connect_item_id(item, record_number, id));
     header_add(h, STR("mqtt-client"), m->publisher);
     header_add(h, STR("mqtt-qos"), str_view(&qos, 1));
     header_add(h, STR("mqtt-retain"), m->is_retain ? STR("true") : STR("false"));
@@ -322,15 +322,16 @@ static rd_kafka_headers_t *headers_new(const struct connect_item *item)
 }
 
 /* A value of NULL would delete the key in a compacted topic. */
-static rd_kafka_resp_err_t produce(struct producer *p, struct connect_item **at)
+static rd_kafka_resp_err_t produce(struct producer *p, struct connect_item **at,
+                                   const struct mapping_record *r)
 {
     const struct codec_msg *m = (*at)->msg;
-    rd_kafka_headers_t *h = headers_new(*at);
+    rd_kafka_headers_t *h = headers_new(*at, r->number);
     const rd_kafka_vu_t field[] = {
         {RD_KAFKA_VTYPE_RKT, {.rkt = p->topic}},
         {RD_KAFKA_VTYPE_MSGFLAGS, {.i = RD_KAFKA_MSG_F_COPY}},
         {RD_KAFKA_VTYPE_KEY, {.mem = {(void *)m->topic.p, m->topic.n}}},
-        {RD_KAFKA_VTYPE_VALUE, {.mem = {(void *)(m->payload.n ? m->payload.p : ""), m->payload.n}}},
+        {RD_KAFKA_VTYPE_VALUE, {.mem = {(void *)(r->text.n ? r->text.p : ""), r->text.n}}},
         {RD_KAFKA_VTYPE_TIMESTAMP, {.i64 = (int64_t)(*at)->time_ms}},
         {RD_KAFKA_VTYPE_OPAQUE, {.ptr = at}},
         {RD_KAFKA_VTYPE_HEADERS, {.headers = h}},
@@ -342,6 +343,22 @@ static rd_kafka_resp_err_t produce(struct producer *p, struct connect_item **at)
         rd_kafka_error_destroy(error);
     }
     return e;
+}
+
+static void message_produce(struct sink *s, size_t index)
+{
+    struct connect_item **at = &s->batch->item[index];
+    struct mapping_record record = {.text = (*at)->msg->payload};
+    struct str rest = (*at)->mapped.view;
+    (void)mapping_record_next(&rest, &record);
+    do {
+        rd_kafka_resp_err_t e = produce(s->producer, at, &record);
+        if (e) {
+            message_fail(s, index, e);
+            return;
+        }
+        s->pending_count++;
+    } while (mapping_record_next(&rest, &record));
 }
 
 static void sink_write(void *sink, struct connect_batch *b)
@@ -359,11 +376,8 @@ static void sink_write(void *sink, struct connect_batch *b)
     }
     b->confirmed_count = b->count;
     b->result = s->producer->last_error;
-    for (rd_kafka_resp_err_t e; s->pending_count < b->confirmed_count;)
-        if ((e = produce(s->producer, &b->item[s->pending_count])) != 0)
-            message_fail(s, s->pending_count, e);
-        else
-            s->pending_count++;
+    for (size_t i = 0; i < b->confirmed_count; i++)
+        message_produce(s, i);
     if (s->pending_count == 0)
         batch_end(s);
 }

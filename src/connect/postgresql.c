@@ -28,9 +28,12 @@ struct sink {
     /* of the thread, while it works */
     struct buf insert; /* the statement; empty: the columns are not known */
     struct buf parameter[CONNECT_SQL_PARAMETER_COUNT];
+    struct buf records; /* of connect_rows_pack */
+    struct connect_table table;
+    PGresult *description; /* has the texts of the table */
     struct connect_span span;
     uint64_t table_seq, stored_seq; /* the positions of this table and of any */
-    bool has_gap, is_sample;
+    bool has_gap, is_sample, is_one_message;
     bool needs_rollback; /* a probe or a sample */
     bool is_begin_refused;
     uint64_t committed_seq; /* the position after the last batch; 0: that has failed */
@@ -181,14 +184,18 @@ static bool describe(struct sink *s)
     if (!execute(s, &sql))
         return false;
     const PGresult *r = s->rows;
-    int count = PQnfields(r) == 5 ? PQntuples(r) : 0;
-    struct connect_sql_column *column = mem_new(((size_t)count + 1) * sizeof *column);
+    int count = PQnfields(r) == 6 ? PQntuples(r) : 0;
+    PQclear(s->description);
+    mem_free(s->table.column);
+    s->description = s->rows;
+    s->rows = NULL;
+    s->table = (struct connect_table){mem_new(((size_t)count + 1) * sizeof *s->table.column),
+                                      (size_t)count};
     for (int i = 0; i < count; i++)
-        column[i] = (struct connect_sql_column){PQgetvalue(r, i, 0), PQgetvalue(r, i, 1),
-                                                PQgetvalue(r, i, 2), PQgetvalue(r, i, 3),
-                                                PQgetvalue(r, i, 4)};
-    connect_sql_insert(&s->setup->def, column, (size_t)count, &s->insert);
-    mem_free(column);
+        s->table.column[i] =
+            (struct connect_column){PQgetvalue(r, i, 0), PQgetvalue(r, i, 1), PQgetvalue(r, i, 2),
+                                    PQgetvalue(r, i, 3), PQgetvalue(r, i, 4), PQgetvalue(r, i, 5)};
+    connect_sql_insert(s->setup, &s->table, &s->insert);
     return true;
 }
 
@@ -209,6 +216,7 @@ static int insert_send(struct sink *s)
 {
     const char *value[CONNECT_SQL_PARAMETER_COUNT];
     int len[countof(value)], is_binary[countof(value)];
+    int count = s->setup->def.fields ? CONNECT_SQL_ROWS + 1 : CONNECT_SQL_PARAMETER_COUNT;
     s->parameter[CONNECT_SQL_AFTER].n = 0;
     buf_put_u64(&s->parameter[CONNECT_SQL_AFTER], s->table_seq);
     for (size_t i = 0; i < countof(value); i++) {
@@ -216,8 +224,8 @@ static int insert_send(struct sink *s)
         len[i] = (int)s->parameter[i].n;
         is_binary[i] = 1;
     }
-    return PQsendQueryParams(s->conn, (const char *)s->insert.p, countof(value), NULL, value, len,
-                             is_binary, 0);
+    return PQsendQueryParams(s->conn, (const char *)s->insert.p, count, NULL, value, len, is_binary,
+                             0);
 }
 
 /* A policy, a trigger or an extension can fail for one row with nearly any code. Returns false. */
@@ -285,12 +293,21 @@ static bool insert(struct sink *s)
 }
 #endif
 
+/* After an edit, a row that is stored already may not fit any more. So it is left out here too. */
+static bool rows_put(struct sink *s, size_t only_field)
+{
+    struct connect_rows rows = {buf_str(&s->records), s->table_seq, only_field};
+    return !s->setup->def.fields || connect_rows_put(s->setup->mapping, &s->table, &rows,
+                                                     &s->parameter[CONNECT_SQL_ROWS], &s->result);
+}
+
 static bool store(struct sink *s)
 {
     bool is_next = s->committed_seq != 0 && s->committed_seq == s->span.from && s->span.to != 0;
     s->table_seq = s->stored_seq = s->committed_seq;
     s->committed_seq = 0;
-    return (s->insert.n > 0 || describe(s)) && (is_next || position_read(s)) && insert(s);
+    return (s->insert.n > 0 || describe(s)) && (is_next || position_read(s)) &&
+           rows_put(s, CONNECT_ALL_FIELDS) && insert(s);
 }
 
 static bool roll_back(struct sink *s)
@@ -336,6 +353,36 @@ static void sample_judge(struct sink *s)
                        is_used ? ", which is in use," : "", failure.text);
 }
 
+static bool field_try(struct sink *s, const struct connect_column *c, size_t field)
+{
+    struct buf sql = {0}, *rows = &s->parameter[CONNECT_SQL_ROWS];
+    buf_put_u8(rows, 0);
+    connect_sql_try_field(c, field, &sql);
+    const char *value = (const char *)rows->p;
+    bool fits = complete(
+        s, PQsendQueryParams(s->conn, (const char *)sql.p, 1, NULL, &value, NULL, NULL, 0));
+    buf_deinit(&sql);
+    return fits;
+}
+
+/* An error about a value does not name its column, so each field is tried alone. */
+static void field_blame(struct sink *s)
+{
+    const struct mapping *m = s->setup->mapping;
+    struct connect_result failure = s->result;
+    for (size_t i = 0; i < mapping_field_count(m) && rows_put(s, i); i++) {
+        const struct connect_column *c = connect_table_find(&s->table, mapping_field_name(m, i));
+        if (!c || field_try(s, c, i))
+            continue;
+        unsigned code = failure.code;
+        if (s->result.fault == CONNECT_REJECTED)
+            connect_result_set(&failure, CONNECT_REJECTED, "field %s: %s", c->name, s->result.text);
+        failure.code = code;
+        break;
+    }
+    s->result = failure;
+}
+
 /* A server or a pool may have closed the idle connection. */
 static bool batch_store(struct sink *s)
 {
@@ -362,6 +409,8 @@ static void work(void *arg)
     s->has_gap = false;
     bool is_stored = batch_store(s);
     s->committed_seq = is_stored ? usec_max(s->span.to, s->table_seq) : 0;
+    if (!is_stored && s->is_one_message && s->result.fault == CONNECT_REJECTED && s->conn)
+        field_blame(s);
     if (is_stored)
         connect_result_set(&s->result, CONNECT_OK, "the login works, and may insert into %s",
                            table);
@@ -372,6 +421,7 @@ static void work(void *arg)
         sample_judge(s);
     PQclear(s->rows);
     s->rows = NULL;
+    buf_deinit(&s->records);
     for (size_t i = 0; i < countof(s->parameter); i++)
         buf_deinit(&s->parameter[i]);
 }
@@ -382,6 +432,8 @@ static void on_done(void *arg)
 {
     struct sink *s = arg;
     s->batch->result = s->result;
+    s->batch->result.is_unproven =
+        s->result.fault == CONNECT_OK && s->batch->has_sample && !s->is_sample;
     s->batch->stored_seq = s->stored_seq;
     s->batch->has_gap = s->has_gap;
     s->batch->done(s->batch);
@@ -392,6 +444,8 @@ static void release(void *arg)
     struct sink *s = arg;
     connect_setup_unref(s->setup);
     buf_deinit(&s->insert);
+    PQclear(s->description);
+    mem_free(s->table.column);
     mem_free(s);
 }
 
@@ -415,7 +469,7 @@ static void sample_put(struct sink *s)
         .topic = buf_str(&topic), .payload = STR("0"), .publisher = STR("bilrost-test"), .qos = 1};
     struct connect_item item = {.msg = &m, .seq = 1, .time_ms = net_clock_wall() / USEC_MSEC},
                         *list = &item;
-    connect_sql_parameters_put(&(struct connect_batch){.item = &list, .count = 1}, s->parameter);
+    connect_sql_messages_put(&(struct connect_batch){.item = &list, .count = 1}, s->parameter);
     buf_deinit(&topic);
 }
 
@@ -424,12 +478,16 @@ static void sink_write(void *sink, struct connect_batch *b)
     struct sink *s = sink;
     s->batch = b;
     s->span = b->span;
-    s->is_sample = b->has_sample;
-    s->needs_rollback = b->span.to == 0 && (b->has_sample || b->count > 0);
-    if (b->has_sample)
+    s->is_sample = b->has_sample && !s->setup->def.fields; /* nobody can invent their values */
+    s->is_one_message = b->count == 1;
+    s->needs_rollback = b->span.to == 0 && (s->is_sample || b->count > 0);
+    connect_sql_span_put(&b->span, s->parameter);
+    if (s->setup->def.fields)
+        connect_rows_pack(b, &s->records);
+    else if (s->is_sample)
         sample_put(s);
     else
-        connect_sql_parameters_put(b, s->parameter);
+        connect_sql_messages_put(b, s->parameter);
     connect_thread_run(&s->thread);
 }
 

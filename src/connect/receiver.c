@@ -8,10 +8,11 @@
 
 #define BYTES_MAX ((size_t)2 << 20)
 #define PROBING_BYTES_MAX ((size_t)16 << 20)
+#define WINDOW ((size_t)1024) /* messages of a queue */
 
 /* Each write of acknowledgements costs the cluster a replicated command. */
 #define ACKS_USEC (20 * USEC_MSEC)
-#define ACKS_BYTES ((size_t)256 * 4) /* a quarter of the window of a queue */
+#define ACKS_BYTES WINDOW /* those for a quarter of it */
 
 static void acks_write(void *arg, usec_t now)
 {
@@ -33,7 +34,9 @@ void connect_receiver_init(struct connect_receiver *r, struct connect_link *link
 
 static void item_free(struct connect_item *item)
 {
-    item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg);
+    item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg) + item->mapped.n;
+    item->receiver->count--;
+    str_free(&item->mapped);
     list_del(&item->link);
     codec_msg_unref(item->msg);
     codec_msg_unref(item->out);
@@ -74,6 +77,7 @@ struct connect_item *connect_receiver_add(struct connect_receiver *r, const stru
     item->msg = codec_msg_dup(m);
     list_init(&item->stage);
     list_push_back(&r->items, &item->link);
+    r->count++;
     r->bytes += sizeof *item + codec_msg_cost(item->msg);
     pace(r);
     return item;
@@ -190,9 +194,19 @@ void connect_item_finish(struct connect_item *item)
     pace(r);
 }
 
-struct str connect_item_id(const struct connect_item *item, char out[CONNECT_ID_MAX])
+bool connect_receiver_is_full(const struct connect_receiver *r)
 {
-    int n = snprintf(out, CONNECT_ID_MAX, "%016llx-%llu", (unsigned long long)item->queue_id,
-                     (unsigned long long)item->seq);
-    return str_view(out, (size_t)n);
+    return r->count >= WINDOW || r->bytes > BYTES_MAX;
+}
+
+void connect_item_map(struct connect_item *item, const struct mapping *m,
+                      struct mapping_result *scratch)
+{
+    struct mapping_input in = {item->msg, item->queue_id, item->seq, item->time_ms};
+    item->verdict = mapping_apply(m, &in, scratch);
+    item->record_count = scratch->count;
+    str_set(&item->mapped,
+            item->verdict == MAPPING_UNFIT ? str_of(scratch->reason) : buf_str(&scratch->records));
+    item->receiver->bytes += item->mapped.n;
+    pace(item->receiver);
 }

@@ -22,10 +22,16 @@ struct connect_item {
     bool is_incoming;    /* of the queue: a retried message of the other broker */
     bool is_dead_letter; /* `out` is one */
     usec_t expires_at;   /* if the message has an expiry */
+    usec_t due_at;       /* then its batch waits for no further messages */
+    enum mapping_verdict verdict;
+    struct str_owned mapped; /* its records, or why it is unfit */
+    size_t record_count;
+    size_t confirmed_len; /* of the records, if each one is a request */
     /* of the triage */
     struct connect_evidence evidence;
     uint8_t place;
     bool is_probe, gets_no_answer;
+    bool needs_no_target; /* it ends at once, also during an examination */
     struct {
         uint16_t id;
         uint8_t step, strike_count;
@@ -35,7 +41,7 @@ struct connect_item {
 struct connect_receiver {
     struct connect_link *link; /* NULL: the messages are our own */
     struct list items;
-    size_t bytes;
+    size_t count, bytes;
     /* The link reads on, and its owner ignores messages. When the items are finished, the link ends, so
      * that the broker sends these messages again. */
     bool is_ignoring;
@@ -63,6 +69,13 @@ void connect_receiver_ignore(struct connect_receiver *r);
 /* The items stay, but their packet identifiers mean nothing on the next connection. */
 void connect_receiver_link_ended(struct connect_receiver *r);
 
+/* Tells whether further messages of a queue may only come when some have finished. */
+bool connect_receiver_is_full(const struct connect_receiver *r);
+
+/* Sets the verdict. The records count as memory of the receiver. */
+void connect_item_map(struct connect_item *item, const struct mapping *m,
+                      struct mapping_result *scratch);
+
 /* The item must be in no stage. It may be freed at once. */
 void connect_item_finish(struct connect_item *item);
 
@@ -80,5 +93,8 @@ static inline bool connect_item_is_expired(const struct connect_item *item, usec
 }
 
 /* The identifier of a message of the queue: the same on each host and in each attempt. */
-#define CONNECT_ID_MAX 40
-struct str connect_item_id(const struct connect_item *item, char out[CONNECT_ID_MAX]);
+static inline struct str connect_item_id(const struct connect_item *item, uint64_t record_number,
+                                         char out[MAPPING_ID_MAX])
+{
+    return mapping_id(item->queue_id, item->seq, record_number, out);
+}

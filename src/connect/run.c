@@ -4,15 +4,17 @@
 #include "base/mem.h"
 #include "connect/call.h"
 #include "definition/dead_letter.h"
+#include "net/clock.h"
 
 #define KEEP_ALIVE_SEC 10
 #define TIMEOUT_USEC (30 * USEC_SEC)
 #define BACKOFF_USEC_MAX USEC_SEC
+#define BACKLOG_WAIT_USEC (50 * USEC_MSEC)
 #define CUT_LEN 1024u /* of the payload of a dead letter that is too large for the local broker */
 
 const struct connect_target_ops *connect_target_ops_of(const struct connect_setup *s)
 {
-    return s->def.kind == 0                 ? NULL
+    return !s->mapping                      ? NULL
            : s->def.kind == DEFINITION_MQTT ? &connect_bridge_ops
                                             : &connect_batcher_ops;
 }
@@ -209,6 +211,33 @@ static void triage_init(struct connect_run *run)
     net_timer_init(&run->triage_timer, on_triage_timer, run);
 }
 
+/* The wait counts from the arrival in the queue, so a backlog only waits for the messages on the line.
+ * No message expires because of it. */
+static usec_t due_time(const struct connect_setup *s, const struct connect_item *item)
+{
+    usec_t now = net_loop_now(s->env->loop), wait = s->def.batch_wait_ms * USEC_MSEC;
+    if (wait == 0)
+        return 0;
+    usec_t left = usec_until(net_clock_wall(), item->time_ms * USEC_MSEC + wait);
+    wait = usec_min(wait, usec_max(left, BACKLOG_WAIT_USEC));
+    return now +
+           (item->msg->has_expiry ? usec_min(wait, usec_until(now, item->expires_at) / 4) : wait);
+}
+
+/* A message that no filter matches any more is a dead letter, even if a condition excludes it.
+ * PostgreSQL must store the position of a skipped one, or the next run would report a gap. */
+static void item_map(const struct connect_setup *s, struct connect_item *item)
+{
+    if ((!s->def.conditions && !mapping_has_records(s->mapping)) ||
+        !definition_filters_match(s->def.filters, item->msg->topic))
+        return;
+    connect_item_map(item, s->mapping, &s->env->mapped);
+    item->gets_no_answer = item->verdict >= MAPPING_SKIPPED;
+    item->needs_no_target =
+        item->verdict == MAPPING_UNFIT ||
+        (item->verdict == MAPPING_SKIPPED && s->def.kind != DEFINITION_POSTGRESQL);
+}
+
 bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *p)
 {
     struct connect_item *item = connect_receiver_take_queued(&run->queue, p);
@@ -216,6 +245,8 @@ bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *
         return false;
     item->gets_no_answer =
         run->setup->def.kind == DEFINITION_MQTT && (item->msg->qos == 0 || item->is_incoming);
+    item->due_at = due_time(run->setup, item);
+    item_map(run->setup, item);
     connect_triage_add(&run->triage, item);
     return true;
 }

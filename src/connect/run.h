@@ -22,7 +22,7 @@ struct connect_target_ops {
     void (*trial_close)(void *state);
 };
 
-/* NULL: a kind of a later version. */
+/* NULL: a definition of a later version. */
 const struct connect_target_ops *connect_target_ops_of(const struct connect_setup *s);
 extern const struct connect_target_ops connect_bridge_ops, connect_batcher_ops;
 

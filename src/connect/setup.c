@@ -68,6 +68,7 @@ struct connect_setup *connect_setup_new(struct connect_env *env, struct str name
                                 .ref_count = 1};
     buf_deinit(&queue);
     definition_connector_init(&s->def, text);
+    s->mapping = definition_connector_mapping_new(&s->def, s->refusal);
     s->timeout_usec = s->def.timeout_sec * USEC_SEC;
     return s;
 }
@@ -82,6 +83,7 @@ void connect_setup_unref(struct connect_setup *s)
 {
     if (--s->ref_count > 0)
         return;
+    mapping_free(s->mapping);
     definition_connector_deinit(&s->def);
     str_free(&s->name);
     str_free(&s->text);

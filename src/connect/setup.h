@@ -4,6 +4,7 @@
 
 #include "connect/judge.h"
 #include "definition/connector.h"
+#include "mapping/mapping.h"
 #include "net/loop.h"
 #include "net/tls.h"
 
@@ -17,8 +18,9 @@ struct connect_env {
     const char *broker;    /* the URL of the local broker; NULL: see connect_env_broker */
     char socket_url[128];
     const char *api, *token;
-    const char *ca_file;  /* for broker and api; NULL: the CAs of the system */
-    size_t closing_count; /* closed objects that still wait for a thread */
+    const char *ca_file;          /* for broker and api; NULL: the CAs of the system */
+    struct mapping_result mapped; /* scratch of all connectors */
+    size_t closing_count;         /* closed objects that still wait for a thread */
 };
 
 const char *connect_env_broker(struct connect_env *env);
@@ -51,6 +53,8 @@ struct connect_setup {
     struct str_owned name, text;
     struct str_owned queue; /* its name */
     struct definition_connector def;
+    struct mapping *mapping; /* NULL: this version cannot run the definition */
+    char refusal[DEFINITION_ERROR_MAX];
     usec_t timeout_usec;
     size_t ref_count;
 };

@@ -77,8 +77,13 @@ void connect_sql_create(const struct definition_connector *def, struct buf *out)
     position_table_put(out, def->table);
     buf_put_str(out,
                 STR(" (target text, queue text, seq bigint NOT NULL, previous bigint NOT NULL, "
-                    "PRIMARY KEY (target, queue)); CREATE TABLE IF NOT EXISTS "));
+                    "PRIMARY KEY (target, queue)); "));
+    buf_put_str(out, def->fields ? STR("SELECT FROM ") : STR("CREATE TABLE IF NOT EXISTS "));
     name_put(out, def->table);
+    if (def->fields) { /* only its owner knows the types, so a missing table stays an error */
+        buf_printf(out, " LIMIT 0%c", 0);
+        return;
+    }
     buf_printf(out,
                " (time timestamptz NOT NULL, id text NOT NULL, topic text NOT NULL, "
                "client text NOT NULL, qos smallint NOT NULL, retain boolean NOT NULL, payload %s, "
@@ -117,10 +122,12 @@ void connect_sql_describe(const struct definition_connector *def, struct buf *ou
     struct buf table = {0};
     name_put(&table, def->table);
     out->n = 0;
-    buf_put_str(out, STR("SELECT attname, coalesce(nullif(typbasetype, 0), atttypid)::regtype, "
-                         "typcategory, atttypid, reltype::regtype FROM pg_attribute "
-                         "JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid "
-                         "WHERE attnum > 0 AND attrelid = "));
+    buf_put_str(out,
+                STR("SELECT attname, format_type(coalesce(nullif(typbasetype, 0), atttypid), -1), "
+                    "typcategory, atttypid, reltype::regtype, "
+                    "format_type(atttypid, atttypmod) FROM pg_attribute "
+                    "JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid "
+                    "WHERE attnum > 0 AND attrelid = "));
     literal_put(out, buf_str(&table));
     buf_printf(out, "::regclass%c", 0);
     buf_deinit(&table);
@@ -144,7 +151,7 @@ static const struct value {
 
 /* A cast to a string type would cut a long value, so the assignment converts it. */
 static void value_put(const struct definition_connector *def, const struct value *v,
-                      const struct connect_sql_column *c, struct buf *out)
+                      const struct connect_column *c, struct buf *out)
 {
     bool is_payload = strcmp(v->column, "payload") == 0, is_string = !c || c->category[0] == 'S';
     if (v->number)
@@ -158,20 +165,59 @@ static void value_put(const struct definition_connector *def, const struct value
         buf_printf(out, "nullif(%s, '')::%s", v->plain, is_string ? "jsonb" : c->type);
 }
 
-static const struct connect_sql_column *column_find(const struct connect_sql_column *column,
-                                                    size_t count, const char *name)
+#define ONLY_NEW                                                                                   \
+    " WHERE m.seq > $2::bigint AND ($3::bigint = 0 OR (SELECT 1 / count(*) FROM p) = 1)"
+
+/* After ALTER TABLE, a text column would silently take bytes as hexadecimal, and a wider number would
+ * still be rounded. The division fails then. */
+static void guard_put(const struct connect_column *c, struct buf *out)
 {
-    for (size_t i = 0; i < count; i++)
-        if (strcmp(column[i].name, name) == 0)
-            return &column[i];
-    return NULL;
+    if (c)
+        buf_printf(out, " AND 1 / (pg_typeof((NULL::%s).\"%s\")::oid = '%s')::int = 1", c->row_type,
+                   c->name, c->type_oid);
 }
 
-/* After ALTER TABLE, a text column would silently take the bytes as hexadecimal. The division fails then. */
-void connect_sql_insert(const struct definition_connector *def,
-                        const struct connect_sql_column *column, size_t count, struct buf *out)
+static void messages_select(const struct definition_connector *def, const struct connect_table *t,
+                            struct buf *out)
 {
-    const struct connect_sql_column *payload = column_find(column, count, "payload");
+    for (size_t i = 0; i < countof(values); i++)
+        buf_printf(out, "%s%s", i == 0 ? " (" : ", ", values[i].column);
+    for (size_t i = 0; i < countof(values); i++) {
+        buf_put_str(out, i == 0 ? STR(") SELECT ") : STR(", "));
+        value_put(def, &values[i], connect_table_find(t, str_of(values[i].column)), out);
+    }
+    buf_put_str(
+        out,
+        STR(" FROM (SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), unnest($6::text[]), "
+            "unnest($7::text[]), unnest($8::smallint[]), unnest($9::boolean[]), "
+            "unnest($10::bytea[]), unnest($11::text[])) "
+            "AS m (seq, time, topic, client, qos, retain, payload, props)" ONLY_NEW));
+    guard_put(connect_table_find(t, STR("payload")), out);
+}
+
+static void fields_select(const struct mapping *m, const struct connect_table *t, struct buf *out)
+{
+    size_t count = mapping_field_count(m);
+    for (size_t i = 0; i < count; i++) {
+        buf_put_str(out, i == 0 ? STR(" (") : STR(", "));
+        name_put(out, mapping_field_name(m, i));
+    }
+    for (size_t i = 0; i < count; i++)
+        buf_printf(out, "%sm.\"%zu\"", i == 0 ? ") SELECT " : ", ", i);
+    buf_put_str(out, STR(" FROM json_to_recordset($4::json) AS m (seq bigint"));
+    for (size_t i = 0; i < count; i++) {
+        const struct connect_column *c = connect_table_find(t, mapping_field_name(m, i));
+        buf_printf(out, ", \"%zu\" %s", i, c ? c->type : "text");
+    }
+    buf_put_str(out, STR(")" ONLY_NEW));
+    for (size_t i = 0; i < count; i++)
+        guard_put(connect_table_find(t, mapping_field_name(m, i)), out);
+}
+
+void connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
+                        struct buf *out)
+{
+    const struct definition_connector *def = &s->def;
     out->n = 0;
     buf_put_str(out, STR("WITH p AS (UPDATE "));
     position_table_put(out, def->table);
@@ -181,23 +227,18 @@ void connect_sql_insert(const struct definition_connector *def,
     literal_put(out, def->table);
     buf_put_str(out, STR(" RETURNING " MAKE_DURABLE ") INSERT INTO "));
     name_put(out, def->table);
-    for (size_t i = 0; i < countof(values); i++)
-        buf_printf(out, "%s%s", i == 0 ? " (" : ", ", values[i].column);
-    for (size_t i = 0; i < countof(values); i++) {
-        buf_put_str(out, i == 0 ? STR(") SELECT ") : STR(", "));
-        value_put(def, &values[i], column_find(column, count, values[i].column), out);
-    }
-    buf_put_str(
-        out,
-        STR(" FROM (SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), unnest($6::text[]), "
-            "unnest($7::text[]), unnest($8::smallint[]), unnest($9::boolean[]), "
-            "unnest($10::bytea[]), unnest($11::text[])) "
-            "AS m (seq, time, topic, client, qos, retain, payload, props) WHERE m.seq > $2::bigint "
-            "AND ($3::bigint = 0 OR (SELECT 1 / count(*) FROM p) = 1)"));
-    if (payload)
-        buf_printf(out, " AND 1 / (pg_typeof((NULL::%s).payload)::oid = '%s')::int = 1",
-                   payload->row_type, payload->type_oid);
+    if (def->fields)
+        fields_select(s->mapping, t, out);
+    else
+        messages_select(def, t, out);
     buf_put_u8(out, 0);
+}
+
+void connect_sql_try_field(const struct connect_column *c, size_t field, struct buf *out)
+{
+    out->n = 0;
+    buf_printf(out, "SELECT count(*) FROM json_to_recordset($1::json) AS m (\"%zu\" %s)%c", field,
+               c->declared_type, 0);
 }
 
 /* ---- parameters ---- */
@@ -222,7 +263,13 @@ static void element_put_u64(struct buf *b, uint64_t value)
     buf_put_u64(b, value);
 }
 
-void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out)
+void connect_sql_span_put(const struct connect_span *span, struct buf *out)
+{
+    buf_printf(&out[CONNECT_SQL_QUEUE], "%016llx", (unsigned long long)span->queue_id);
+    buf_put_u64(&out[CONNECT_SQL_TO], span->to);
+}
+
+void connect_sql_messages_put(const struct connect_batch *b, struct buf *out)
 {
     static const uint32_t oid[CONNECT_SQL_PARAMETER_COUNT] = {
         [CONNECT_SQL_SEQ] = INT8_OID,      [CONNECT_SQL_TIME] = TIME_OID,
@@ -230,13 +277,16 @@ void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out)
         [CONNECT_SQL_QOS] = INT2_OID,      [CONNECT_SQL_RETAIN] = BOOL_OID,
         [CONNECT_SQL_PAYLOAD] = BYTEA_OID, [CONNECT_SQL_PROPS] = TEXT_OID};
     struct buf props = {0};
-    buf_printf(&out[CONNECT_SQL_QUEUE], "%016llx", (unsigned long long)b->span.queue_id);
-    buf_put_u64(&out[CONNECT_SQL_TO], b->span.to);
+    size_t count = 0;
+    for (size_t i = 0; i < b->count; i++)
+        count += b->item[i]->verdict != MAPPING_SKIPPED;
     for (size_t i = CONNECT_SQL_SEQ; i < CONNECT_SQL_PARAMETER_COUNT; i++)
-        array_begin(&out[i], oid[i], b->count);
+        array_begin(&out[i], oid[i], count);
     for (size_t i = 0; i < b->count; i++) {
         const struct codec_msg *m = b->item[i]->msg;
         const uint8_t qos[] = {0, m->qos}, retain = m->is_retain;
+        if (b->item[i]->verdict == MAPPING_SKIPPED)
+            continue;
         props.n = 0;
         if (m->props.n > 0)
             codec_props_to_json(m->props, &props);

@@ -4,14 +4,15 @@
  * Each function replaces *out with a text that a NUL ends. Messages are parameters, never a part of it. */
 #pragma once
 
-#include "connect/sink.h"
+#include "connect/row.h"
 
 /* In the binary format. */
 enum connect_sql_parameter {
     CONNECT_SQL_QUEUE,
     CONNECT_SQL_AFTER, /* the position of the table: rows up to it are stored already */
     CONNECT_SQL_TO,    /* its next position; 0: it stays */
-    CONNECT_SQL_SEQ,
+    CONNECT_SQL_ROWS,  /* with fields, the last one */
+    CONNECT_SQL_SEQ = CONNECT_SQL_ROWS,
     CONNECT_SQL_TIME,
     CONNECT_SQL_TOPIC,
     CONNECT_SQL_CLIENT,
@@ -21,8 +22,9 @@ enum connect_sql_parameter {
     CONNECT_SQL_PROPS,
     CONNECT_SQL_PARAMETER_COUNT
 };
-/* Appends to each one except CONNECT_SQL_AFTER. */
-void connect_sql_parameters_put(const struct connect_batch *b, struct buf *out);
+/* These append to the parameters of the span, and to those of messages without fields. */
+void connect_sql_span_put(const struct connect_span *span, struct buf *out);
+void connect_sql_messages_put(const struct connect_batch *b, struct buf *out);
 
 void connect_sql_create(const struct definition_connector *def, struct buf *out);
 /* Waits for other writers. Unless `to` is 0, returns the position, and the highest one of all tables:
@@ -34,12 +36,10 @@ void connect_sql_limit(const struct definition_connector *def, struct buf *out);
 /* Returns a row if the table has a position. */
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out);
 
-/* Returns a row with these texts for each column of the table. */
+/* Returns a connect_column for each column of the table. */
 void connect_sql_describe(const struct definition_connector *def, struct buf *out);
-struct connect_sql_column {
-    const char *name, *type, *category; /* of the base type for a domain */
-    const char *type_oid, *row_type;
-};
 /* Also advances the position, and fails unless that was CONNECT_SQL_AFTER. */
-void connect_sql_insert(const struct definition_connector *def,
-                        const struct connect_sql_column *column, size_t count, struct buf *out);
+void connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
+                        struct buf *out);
+/* Fails if a value of this field does not fit its column. The rows are its only parameter. */
+void connect_sql_try_field(const struct connect_column *c, size_t field, struct buf *out);

@@ -23,7 +23,7 @@ static void item_send(struct connect_triage *t, struct connect_item *item, bool 
 
 void connect_triage_add(struct connect_triage *t, struct connect_item *item)
 {
-    if (!t->is_examining)
+    if (!t->is_examining || item->needs_no_target)
         item_send(t, item, /*is_probe=*/false);
 }
 

@@ -73,28 +73,11 @@ void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s)
 
 /* ---- requests ---- */
 
-/* Servers would resolve a level of dots, however it is encoded. */
-static bool url_put(struct buf *out, struct str url, struct str topic)
-{
-    const size_t len = strlen(CONNECT_WEBHOOK_TOPIC);
-    bool has_dots = false, has_topic = false;
-    for (struct str rest = topic, level; str_next(&rest, '/', &level);)
-        has_dots |= str_eq(level, STR(".")) || str_eq(level, STR(".."));
-    for (const char *at; (at = memmem(url.p, url.n, CONNECT_WEBHOOK_TOPIC, len)) != NULL;) {
-        buf_put(out, url.p, (size_t)(at - url.p));
-        escape_put_percent(out, topic);
-        url = str_view(at + len, url.n - (size_t)(at - url.p) - len);
-        has_topic = true;
-    }
-    buf_put_str(out, url);
-    return !(has_topic && has_dots);
-}
-
 static void line_put(struct buf *b, const struct connect_item *item)
 {
     const struct codec_msg *m = item->msg;
-    char id[CONNECT_ID_MAX];
-    buf_printf(b, "{\"id\":\"%s\",\"time\":%llu,\"topic\":", connect_item_id(item, id).p,
+    char id[MAPPING_ID_MAX];
+    buf_printf(b, "{\"id\":\"%s\",\"time\":%llu,\"topic\":", connect_item_id(item, 0, id).p,
                (unsigned long long)item->time_ms);
     codec_json_put(b, m->topic);
     buf_put_str(b, STR(",\"client\":"));
@@ -117,10 +100,19 @@ static void batch_put(struct buf *out, const struct connect_batch *b, struct str
     bool is_array = type.n > 0 && str_next(&rest, ';', &type) &&
                     str_eq(text_trim(type), STR("application/json"));
     buf_put_str(out, is_array ? STR("[") : STR(""));
+    uint8_t end = is_array ? ',' : '\n';
     for (size_t i = 0; i < b->count; i++) {
-        line_put(out, b->item[i]);
-        buf_put_str(out, !is_array ? STR("\n") : i + 1 < b->count ? STR(",") : STR("]"));
+        struct mapping_record record;
+        if (b->item[i]->verdict == MAPPING_UNCHANGED) {
+            line_put(out, b->item[i]);
+            buf_put_u8(out, end);
+        }
+        for (rest = b->item[i]->mapped.view; mapping_record_next(&rest, &record);) {
+            buf_put_str(out, record.text);
+            buf_put_u8(out, end);
+        }
     }
+    out->p[out->n - 1] = is_array ? ']' : '\n';
 }
 
 static void header_put_encoded(struct buf *b, const char *name, struct str value)
@@ -172,15 +164,15 @@ static void signatures_put(struct buf *b, struct str keys, struct str head, stru
 }
 
 /* A batch that is cut differently has another identifier. */
-static void identity_put(struct connect_webhook *w, const struct connect_batch *b, struct str keys,
-                         uint64_t now_sec)
+static void identity_put(struct connect_webhook *w, const struct connect_batch *b,
+                         uint64_t record_number, struct str keys, uint64_t now_sec)
 {
-    char text[CONNECT_ID_MAX];
+    char text[MAPPING_ID_MAX];
     struct buf id = {0};
     if (b->count == 0)
         buf_printf(&id, "test-%llu", (unsigned long long)now_sec);
     else
-        buf_put_str(&id, connect_item_id(b->item[0], text));
+        buf_put_str(&id, connect_item_id(b->item[0], record_number, text));
     if (b->count > 1)
         buf_printf(&id, "-%llu-%zu", (unsigned long long)b->item[b->count - 1]->seq, b->count);
     buf_printf(&w->headers, "webhook-id: %.*s%cwebhook-timestamp: %llu%c", STR_ARG(buf_str(&id)), 0,
@@ -191,32 +183,68 @@ static void identity_put(struct connect_webhook *w, const struct connect_batch *
     buf_deinit(&id);
 }
 
-bool connect_webhook_init(struct connect_webhook *w, const struct definition_connector *def,
+/* The payload, or the first record that the target has not confirmed. */
+static struct mapping_record record_of(struct connect_webhook *w, const struct connect_item *item)
+{
+    struct mapping_record record = {.text = item->msg->payload};
+    if (item->verdict == MAPPING_UNCHANGED)
+        return record;
+    struct str rest =
+        str_view(item->mapped.p + item->confirmed_len, item->mapped.n - item->confirmed_len);
+    (void)mapping_record_next(&rest, &record);
+    w->left_len = rest.n;
+    return record;
+}
+
+/* A dead letter must not have sent some of its records. */
+static bool urls_check(struct connect_webhook *w, const struct mapping *m, struct str url,
+                       const struct connect_item *item)
+{
+    struct mapping_record record;
+    for (struct str rest = item->mapped.view; mapping_record_next(&rest, &record); w->url.n = 0)
+        if (!mapping_url_put(m, url, item->msg->topic, record.values, &w->url, w->refusal))
+            return false;
+    return true;
+}
+
+static struct str content_type_of(const struct connect_setup *s, struct str of_message)
+{
+    return s->def.content_type.n > 0         ? s->def.content_type
+           : s->def.measurement.n > 0        ? STR("text/plain; charset=utf-8")
+           : s->def.batch_max > 1            ? STR("application/x-ndjson")
+           : mapping_has_records(s->mapping) ? STR("application/json")
+           : of_message.n > 0                ? of_message
+                                             : STR("application/octet-stream");
+}
+
+bool connect_webhook_init(struct connect_webhook *w, const struct connect_setup *s,
                           const struct connect_webhook_secrets *secrets,
                           const struct connect_batch *b, uint64_t now_sec)
 {
     struct buf scratch = {0};
-    struct str type = def->batch_max > 1 ? STR("application/x-ndjson") : STR("");
+    struct str type = STR(""), url = str_of((const char *)secrets->url.p);
+    const struct connect_item *single =
+        b->count > 0 && definition_connector_is_single(&s->def) ? b->item[0] : NULL;
     *w = (struct connect_webhook){.body = STR("")};
-    if (!url_put(&w->url, str_of((const char *)secrets->url.p),
-                 b->count > 0 ? b->item[0]->msg->topic : STR("test")))
+    struct mapping_record record = single ? record_of(w, single) : (struct mapping_record){0};
+    if ((single && single->confirmed_len == 0 && !urls_check(w, s->mapping, url, single)) ||
+        !mapping_url_put(s->mapping, url, single ? single->msg->topic : STR("test"), record.values,
+                         &w->url, w->refusal))
         return false;
     if (b->count == 0) {
         buf_printf(&w->headers, "bilrost-test: true%c", 0);
-    } else if (def->batch_max == 1) {
-        type = message_headers_put(&w->headers, b->item[0], &scratch);
-        w->body = b->item[0]->msg->payload;
+    } else if (single) {
+        type = message_headers_put(&w->headers, single, &scratch);
+        w->body = record.text;
     } else {
-        batch_put(&w->lines, b, def->content_type);
+        batch_put(&w->lines, b, s->def.measurement.n > 0 ? STR("") : s->def.content_type);
         w->body = buf_str(&w->lines);
     }
-    type = def->content_type.n > 0 ? def->content_type
-           : type.n > 0            ? type
-                                   : STR("application/octet-stream");
+    type = content_type_of(s, type);
     if (!secrets->has_content_type)
         buf_printf(&w->headers, "Content-Type: %.*s%c", STR_ARG(type), 0);
     buf_put_str(&w->headers, buf_str(&secrets->headers));
-    identity_put(w, b, buf_str(&secrets->keys), now_sec);
+    identity_put(w, b, record.number, buf_str(&secrets->keys), now_sec);
     buf_deinit(&scratch);
     return true;
 }

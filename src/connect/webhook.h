@@ -4,8 +4,6 @@
 
 #include "connect/sink.h"
 
-#define CONNECT_WEBHOOK_TOPIC "{topic}" /* in a URL */
-
 /* The content of the files of a connector. */
 struct connect_webhook_secrets {
     struct buf url;     /* ends with a NUL */
@@ -23,12 +21,13 @@ void connect_webhook_secrets_deinit(struct connect_webhook_secrets *s);
 
 struct connect_webhook {
     struct buf url, headers, lines;
-    struct str body; /* `lines`, or the payload of the item */
+    struct str body; /* `lines`, or the payload or record of the item */
+    size_t left_len; /* of the records that need further requests */
+    char refusal[MAPPING_ERROR_MAX];
 };
 
-/* Returns false for a topic that the URL cannot hold. Call connect_webhook_deinit in both cases. */
-must_use bool connect_webhook_init(struct connect_webhook *w,
-                                   const struct definition_connector *def,
+/* Returns false for a value that the URL cannot hold. Call connect_webhook_deinit in both cases. */
+must_use bool connect_webhook_init(struct connect_webhook *w, const struct connect_setup *s,
                                    const struct connect_webhook_secrets *secrets,
                                    const struct connect_batch *b, uint64_t now_sec);
 void connect_webhook_deinit(struct connect_webhook *w);

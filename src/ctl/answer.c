@@ -36,6 +36,7 @@ static const struct shape {
     {"POST", "/queue/skip", OBJECT, "skipped"},
     {"GET", "/connectors", OBJECT, "connectors"},
     {"GET", "/connector", OBJECT, "definition hosts state"},
+    {"POST", "/connector/preview", OBJECT, "result records"},
     {"POST", "/connector/test", OBJECT, "id"},
     {"GET", "/store/damage", OBJECT, "nodes"},
     {"POST", "/store/scrub", OBJECT, "nodes"},

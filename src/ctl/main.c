@@ -7,6 +7,7 @@
 #include "base/version.h"
 #include "ctl/convert.h"
 #include "ctl/import.h"
+#include "ctl/preview.h"
 #include "ctl/request.h"
 #include "ctl/backup.h"
 #include "ctl/connector.h"
@@ -81,6 +82,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_passwd(argv[0], argv[1], o->request.passwd);
     if (strcmp(c->name, "backup") == 0)
         return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
+    if (strcmp(c->sub, "preview") == 0)
+        return ctl_preview(&o->request, argc, argv);
     if (strcmp(c->name, "connector") == 0)
         return strcmp(c->sub, "test") == 0 ? ctl_connector_test(&o->request, argv[0])
                                            : ctl_mosquitto_convert(argv[0]);

@@ -3,6 +3,7 @@
 
 #include "base/hash.h"
 #include "codec/topic.h"
+#include "mapping/mapping.h"
 
 enum {
     MQTT = DEFINITION_MQTT,
@@ -53,6 +54,40 @@ void definition_connector_init(struct definition_connector *c, struct str text)
 void definition_connector_deinit(struct definition_connector *c)
 {
     c->json = codec_json_free(c->json);
+}
+
+bool definition_connector_is_single(const struct definition_connector *c)
+{
+    return c->kind == HTTP && c->batch_max == 1 && c->measurement.n == 0;
+}
+
+struct mapping *definition_connector_mapping_new(const struct definition_connector *c,
+                                                 char out_error[DEFINITION_ERROR_MAX])
+{
+    struct definition_table t = table_of(c->json);
+    struct mapping_conf conf = {.fields = c->fields,
+                                .conditions = c->conditions,
+                                .tags = c->tags,
+                                .each = c->each,
+                                .body = c->body,
+                                .measurement = c->measurement,
+                                .content_type = c->content_type,
+                                .is_for_table = c->kind == POSTGRESQL,
+                                .is_single = definition_connector_is_single(c)};
+    bool is_known = c->kind != 0 ? definition_keys_check(&t, c->json, out_error)
+                                 : definition_fail(out_error, "its kind is unknown");
+    return is_known ? mapping_new(&conf, out_error) : NULL;
+}
+
+bool definition_connector_has_later_key(const struct codec_json *j)
+{
+    static const char *const key[] = {"urlFile", "maxPause",    "contentType", "proxy",
+                                      "field",   "where",       "each",        "batchWait",
+                                      "body",    "measurement", "tag"};
+    for (size_t i = 0; i < countof(key); i++)
+        if (codec_json_get(j, key[i]))
+            return true;
+    return false;
 }
 
 /* ---- addresses ---- */
@@ -112,6 +147,15 @@ static bool has_password(struct str url)
     return (str_next(&rest, '@', &user) && rest.p && has(user, ":")) || has(url, "password=");
 }
 
+static enum mapping_url placeholders_of(const struct definition_connector *c, struct str url)
+{
+    char ignored[DEFINITION_ERROR_MAX];
+    struct mapping *m = definition_connector_mapping_new(c, ignored);
+    enum mapping_url result = m ? mapping_url_check(m, url) : MAPPING_URL_FIXED;
+    mapping_free(m);
+    return result;
+}
+
 static const char *http_url_check(const struct definition_connector *c, struct str url)
 {
     bool is_tls = str_has_prefix(url, STR("https://"));
@@ -121,9 +165,13 @@ static const char *http_url_check(const struct definition_connector *c, struct s
     if (has(authority_of(url), "@"))
         return "secrets stay in files: write the header Authorization into a headersFile";
     if (has(authority_of(url), "{"))
-        return "{topic} may only be in the path or the query of the url";
-    if (has(url, "{topic}") && c->batch_max > 1)
-        return "a batch has several topics, so its url cannot have {topic}";
+        return "a field or {topic} may only be in the path or the query of the url";
+    if (placeholders_of(c, url) == MAPPING_URL_UNKNOWN_FIELD)
+        return "a name in braces in the url is neither a field nor topic";
+    if (placeholders_of(c, url) == MAPPING_URL_VARIES && !definition_connector_is_single(c))
+        return "a batch has several topics, so its url cannot have {topic} or a field";
+    if (c->measurement.n > 0 && has(url, "precision=") && !has(url, "precision=n"))
+        return "points have nanoseconds: remove precision from the url";
     return !is_tls && (c->ca_file.n || c->cert_file.n) ? "certificates need a url with https://"
                                                        : NULL;
 }
@@ -204,7 +252,9 @@ static const char *postgresql_check(const struct definition_connector *c)
     for (int i = 0; str_next(&rest, '.', &part); i++)
         if (i > 1 || part.n == 0 || part.n > 63)
             return "table must be NAME or SCHEMA.NAME, each with at most 63 bytes";
-    return NULL;
+    return c->fields && codec_json_get(c->json, "payload")
+               ? "with fields, the key payload has no effect: payload= removes it"
+               : NULL;
 }
 
 static const char *mqtt_check(const struct definition_connector *c)
@@ -227,6 +277,8 @@ static const char *kind_check(const struct definition_connector *c)
         return "keyFile needs a certFile";
     if (c->local_password_file.n && !c->local_user.n)
         return "localPasswordFile needs a localUser";
+    if (c->batch_wait_ms > 0 && c->batch_max == 1)
+        return "batchWait needs a batch above 1";
     if (c->kind == KAFKA)
         return kafka_check(c);
     const char *why = c->kind == MQTT   ? mqtt_check(c)
@@ -264,7 +316,7 @@ uint64_t definition_connector_revision(const struct definition_connector *c)
     codec_json_print(c->json, &text);
     uint64_t hash = hash_str(buf_str(&text), 0);
     buf_deinit(&text);
-    return hash >> 11 | 1; /* exact in JSON */
+    return (hash >> 11 | 1) + definition_connector_has_later_key(c->json); /* exact in JSON */
 }
 
 void definition_connector_queue_put(const struct definition_connector *c, bool has_revision,
@@ -389,6 +441,9 @@ bool definition_connector_merge(const struct definition_change *change, struct b
     bool is_valid = patch_check(change, &old, out_error) &&
                     definition_merge(&t, old.json, change->patch, &merged, out_error);
     definition_connector_init(&c, is_valid ? buf_str(&merged) : STR(""));
+    struct mapping *mapping = is_valid ? definition_connector_mapping_new(&c, out_error) : NULL;
+    is_valid = mapping != NULL;
+    mapping_free(mapping);
     const char *why = is_valid ? kind_check(&c) : NULL;
     if (why)
         is_valid = definition_fail(out_error, "%s", why);

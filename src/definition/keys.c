@@ -60,9 +60,10 @@ static bool list_put(const struct definition_key *k, const struct codec_json *va
 
 static struct definition_bounds bounds_of(const struct definition_key *k)
 {
-    const char *unit = k->type == DEFINITION_BYTES     ? "bytes"
-                       : k->type == DEFINITION_SECONDS ? "s"
-                                                       : "number";
+    const char *unit = k->type == DEFINITION_BYTES          ? "bytes"
+                       : k->type == DEFINITION_SECONDS      ? "s"
+                       : k->type == DEFINITION_MILLISECONDS ? "ms"
+                                                            : "number";
     return (struct definition_bounds){k->type, k->min, k->type == DEFINITION_BOOL ? 1 : k->max,
                                       unit};
 }
@@ -102,16 +103,25 @@ static bool key_check(const struct definition_table *t, struct str name, char *e
                            similar ? "?" : "");
 }
 
+bool definition_keys_check(const struct definition_table *t, const struct codec_json *j,
+                           char out_error[DEFINITION_ERROR_MAX])
+{
+    const struct codec_json *value;
+    struct str name;
+    for (void *at = NULL; codec_json_next(j, &at, &name, &value);)
+        if (!key_check(t, name, out_error))
+            return false;
+    return true;
+}
+
 bool definition_merge(const struct definition_table *t, const struct codec_json *old,
                       const struct codec_json *patch, struct buf *out,
                       char out_error[DEFINITION_ERROR_MAX])
 {
     const struct codec_json *value;
     const char *comma = "";
-    struct str name;
-    for (void *at = NULL; codec_json_next(patch, &at, &name, &value);)
-        if (!key_check(t, name, out_error))
-            return false;
+    if (!definition_keys_check(t, patch, out_error))
+        return false;
     buf_put_u8(out, '{');
     for (const struct definition_key *k = t->key; k < t->key + t->count; k++) {
         value = codec_json_get(codec_json_get(patch, k->name) ? patch : old, k->name);

@@ -27,6 +27,10 @@ struct definition_table {
     unsigned kind;
 };
 
+/* Refuses a key that the table lacks. */
+must_use bool definition_keys_check(const struct definition_table *t, const struct codec_json *j,
+                                    char out_error[DEFINITION_ERROR_MAX]);
+
 /* Appends `old`, which may be NULL, with the changes of `patch`. Null and an empty text remove a key.
  * Each value may be written as a text. Equal definitions give equal bytes. */
 must_use bool definition_merge(const struct definition_table *t, const struct codec_json *old,

@@ -483,6 +483,8 @@ uint64_t session_head_seq(const struct session *s);
 /* How many messages may be in flight; at least 1. */
 uint32_t session_window_size(const struct session *s);
 struct window_limits session_window_limits(const struct session *s);
+/* From now on, only its Receive Maximum limits the window. */
+void session_window_open(struct session *s);
 size_t session_memory(const struct session *s); /* bytes it holds */
 
 /* Tells whether a shared subscription should choose another member: the session is not open, its

@@ -189,6 +189,7 @@ struct session {
      * messages */
     bool is_bridge;
     bool obeys_receive_max; /* ours; MQTT 3 has none, and a bridge of mosquitto ignores it */
+    bool has_full_window;
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
 };
 

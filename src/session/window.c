@@ -7,11 +7,17 @@
 
 struct window_limits session_window_limits(const struct session *s)
 {
-    uint32_t fixed = (uint32_t)s->settings->max_inflight_messages;
+    uint32_t fixed =
+        s->has_full_window ? SESSION_WINDOW_MAX : (uint32_t)s->settings->max_inflight_messages;
     uint32_t max = s->receive_max < SESSION_WINDOW_MAX ? s->receive_max : SESSION_WINDOW_MAX;
     if (fixed == 0)
         return (struct window_limits){(uint32_t)s->settings->min_send_per_sec, max};
     return (struct window_limits){fixed, fixed < max ? fixed : max};
+}
+
+void session_window_open(struct session *s)
+{
+    s->has_full_window = true;
 }
 
 uint32_t session_window_size(const struct session *s)

@@ -131,6 +131,10 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "characters in the name of a named queue": ("definition/keys.h", "DEFINITION_NAME_MAX"),
          "filters of a named queue, or rules of a bridge": ("definition/keys.h", "DEFINITION_LIST_MAX"),
          "messages that a reader may not get, before it gets no further ones": ("inbox/named.h", "INBOX_DECLINED_MAX"),
+         "bytes of a payload that a field or condition reads": ("mapping/mapping.h", "MAPPING_PAYLOAD_MAX"),
+         "levels of its JSON": ("mapping/mapping.h", "MAPPING_DEPTH_MAX"),
+         "items of `each`": ("mapping/mapping.h", "MAPPING_RECORDS_MAX"),
+         "bytes of the records of one message": ("mapping/mapping.h", "MAPPING_BYTES_MAX"),
          "connectors": ("api/connectors/change.c", "CONNECTORS_MAX"),
          "characters in the name of a connector": ("definition/connector.h", "DEFINITION_CONNECTOR_NAME_MAX"),
          "replicas of a range": ("range/descriptor.h", "RANGE_MEMBER_MAX"),
@@ -156,7 +160,7 @@ def test_limits_match_the_program():
 
 def documented_keys(path, heading):
     """Key: default, of the tables of keys in this section."""
-    rows = [row for row in table(path, heading) if len(row) >= 2 and re.fullmatch(r"(`[a-zA-Z]+`(, )?)+", row[0])]
+    rows = [row for row in table(path, heading) if " | ".join(row).count("|") == 2 and re.fullmatch(r"(`[a-zA-Z]+`(, )?)+", row[0])]
     return {key: "" if row[1].startswith("| ") else row[1] for row in rows for key in re.findall(r"\w+", row[0])}
 
 
@@ -167,6 +171,7 @@ def test_keys_and_metrics_of_queues_and_connectors_are_documented():
     for kind in ("PostgreSQL", "HTTP", "Kafka", "MQTT"):
         own = {key: default for key, kinds, default in keys if kinds == "ALL" or kind.upper() in kinds}
         got = {**documented_keys("docs/CONNECTORS.md", "Commands"), **documented_keys("docs/CONNECTORS.md", kind)}
+        got.update(documented_keys("docs/CONNECTORS.md", "Fields") if kind != "MQTT" else {})
         unset = {"kind", "tenant", "id", "formerFilter", "filter"}
         assert {k: got[k] for k in got.keys() - unset} == {k: own[k] for k in own.keys() - unset}, (kind, got, own)
     for page, source in [("QUEUES", "messages/named_metrics.c"), ("CONNECTORS", "connectors/hosts.c")]:

@@ -165,8 +165,7 @@ static void on_read(void *arg, enum outcome outcome, struct accounts_reply *repl
         c->old_version = old.version;
     }
     if (!api_param_allows_tenant(c->record.request, c->tenant.view))
-        change_end(c, 404,
-                   "this connector belongs to another tenant: see bilrostctl connector show");
+        change_end(c, 404, API_OTHER_TENANT);
     else if (c->record.patch)
         definition_change(c, exists ? old.value : STR(""));
     else
@@ -190,22 +189,14 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     stores_accounts_list(api_stores_client(req->api), &page, on_read, c);
 }
 
-/* An older node would drop these keys with its next edit. */
-static bool has_later_key(const struct codec_json *patch)
-{
-    static const char *const key[] = {"urlFile", "maxPause", "contentType", "proxy"};
-    for (size_t i = 0; i < countof(key); i++)
-        if (codec_json_get(patch, key[i]))
-            return true;
-    return false;
-}
-
+/* An older node would drop a later key with its next edit. */
 void api_connector_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true if-missing false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
-    if (has_later_key(patch) && !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))
+    if (definition_connector_has_later_key(patch) &&
+        !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))
         codec_json_free(patch);
     else if (patch)
         change_begin(req, patch);

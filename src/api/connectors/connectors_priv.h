@@ -5,6 +5,7 @@
 #include "api/core/core_priv.h"
 
 #define API_NO_CONNECTOR "there is no such connector"
+#define API_OTHER_TENANT "this connector belongs to another tenant: see bilrostctl connector show"
 
 /* ---- hosts.c ---- */
 

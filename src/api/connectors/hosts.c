@@ -8,6 +8,7 @@
 #include "base/mem.h"
 #include "base/redact.h"
 #include "broker/broker.h"
+#include "definition/connector.h"
 #include "net/loop.h"
 #include "stores/accounts.h"
 
@@ -111,6 +112,25 @@ struct str api_connector_definitions(struct api *api)
     return buf_str(&h->definitions);
 }
 
+/* An older bilrost-connect ignores keys that it does not know, and would send what `where` excludes.
+ * With an unknown kind it stands back, and says that it needs a newer version. */
+static void definitions_put_for_older(struct api *api, struct buf *b)
+{
+    struct codec_json *all = api_json_parse(api_connector_definitions(api));
+    const struct codec_json *definition;
+    struct str name;
+    api_put_object(b, "connectors");
+    for (void *at = NULL; codec_json_next(all, &at, &name, &definition);) {
+        api_put_key(b, name.p);
+        if (definition_connector_has_later_key(definition))
+            buf_put_str(b, STR("{\"kind\":\"later\"}"));
+        else
+            codec_json_print(definition, b);
+    }
+    buf_put_u8(b, '}');
+    codec_json_free(all);
+}
+
 void api_connector_report(struct api_request *req)
 {
     struct api *api = req->api;
@@ -125,14 +145,18 @@ void api_connector_report(struct api_request *req)
         return;
     }
     req->is_change = false;
-    if (!GET(report, "version"))
+    bool is_older = !GET(report, "version");
+    if (is_older)
         broker_note_older_connect(api->conf.broker);
     codec_json_print(GET(report, "connectors"), &b);
     entry_put(api, &api->connector_hosts->reports, host, buf_str(&b), REPORT_USEC);
     codec_json_free(report);
     b.n = 0;
     buf_put_u8(&b, '{');
-    if (stores_accounts_are_current(api->conf.stores))
+    bool is_current = stores_accounts_are_current(api->conf.stores);
+    if (is_current && is_older)
+        definitions_put_for_older(api, &b);
+    else if (is_current)
         api_put_json(&b, "connectors", api_connector_definitions(api));
     api_put_key(&b, "tests");
     entries_print(api, &api->connector_hosts->tests, &b);
@@ -174,8 +198,8 @@ static const struct metric {
      "received", false},
     {"bilrost_connector_dead_letters_total", "counter", "messages that were rejected",
      "deadLetters", false},
-    {"bilrost_connector_skipped_total", "counter", "messages that have expired or loop", "skipped",
-     false},
+    {"bilrost_connector_skipped_total", "counter",
+     "messages that a condition excludes, have expired or loop", "skipped", false},
 };
 
 static void metric_put(const struct metric *m, const struct codec_json *reports, struct buf *b)

@@ -10,6 +10,7 @@
 #include "broker/admit/connector_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/report/report_priv.h"
+#include "definition/connector.h"
 #include "stores/queue.h"
 
 static bool may_read_some_filter(const struct broker_member *m)
@@ -57,7 +58,7 @@ static uint8_t refusal_of(const struct broker_member *m)
         return CODEC_MQTT_RC_NOT_AUTHORIZED;
     if (m->terms.revision == 0 || m->terms.revision == m->options.revision)
         return 0;
-    if (m->options.revision != 0)
+    if (m->options.revision != 0 || definition_revision_has_later_key(m->terms.revision))
         return CODEC_MQTT_RC_IMPLEMENTATION_SPECIFIC_ERROR;
     return broker_connector_may_be_older(m->conn->loop) ? 0 : CODEC_MQTT_RC_NOT_AUTHORIZED;
 }
@@ -94,6 +95,9 @@ static void on_definition(void *arg, enum outcome outcome, const struct stores_s
     definition_queue_deinit(&m->terms);
     definition_queue_init(&m->terms, s->named.definition);
     uint8_t refusal = refusal_of(m);
+    /* A connector that waits for a batch looks slow, and would get too few messages to fill it. */
+    if (refusal == 0 && broker_member_is_connector(m))
+        session_window_open(m->conn->session);
     if (refusal == 0)
         str_set(&m->definition, s->named.definition);
     else

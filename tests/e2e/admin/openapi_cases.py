@@ -47,7 +47,8 @@ def test_answers_match_the_openapi_description(w):
     api = Described(n.api)
     clients = populate(w, n, api)
     assert_status_ok(api.send("PUT", "/drain", node_id=api_get(other.api, "/status")["id"]))
-    bodies = {**BODY, "POST /connector/report": b'{"host":"h","connectors":{}}'}
+    bodies = {**BODY, "POST /connector/report": b'{"host":"h","connectors":{}}',
+              "POST /connector/preview": b'{"topic":"roles","definition":{"field":"a:topic"}}'}
     optional = {"/trace": dict(client_id="kept", seconds=1), "/messages": dict(seconds=1), "/retain": dict(payload="true")}
     for method, path, _, _, params in sorted(endpoints(), key=lambda e: ("GET", "POST", "PUT", "DELETE").index(e[0])):
         # DELETE /queue needs the session. A node searches long for a range or founding that does not exist.

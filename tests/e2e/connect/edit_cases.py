@@ -124,3 +124,19 @@ def test_connector_works_through_an_upgrade_in_either_order(w):
     until(lambda: "revision" in queue_info(n, "connector.out")["definition"])
     assert_exported("old service, new nodes", release(WITHOUT_HEALTH))
     assert_exported("all new")
+
+
+@slow("an old release")
+def test_older_service_runs_no_definition_with_later_keys(w):
+    n, hook = queue_node(w), Picky(w)
+    Host(w, n, "old", release(WITHOUT_HEALTH))
+    command(w, n, "connector", "add", "out", *hook.keys, "filter=a")
+    publish_acked(p := connected(n), "a", "1")
+    wait_backlog(n, "connector.out", 0)
+    command(w, n, "connector", "set", "out", "where=payload > 30")
+    for body in "2", "31":
+        publish_acked(p, "a", body)
+    wait_state(n, "out", "inactive", "needs a newer version")
+    Host(w, n, "new")
+    wait_backlog(n, "connector.out", 0)
+    assert hook.bodies() == ["1", "31"]

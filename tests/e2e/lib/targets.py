@@ -1,6 +1,6 @@
 """The systems that connectors write to.  SPDX-License-Identifier: Apache-2.0
 
-Each has: keys, for `connector add`; stop() and start(); hang() and resume(), between which it accepts connections without
+Those for outages have: keys, for `connector add`; stop() and start(); hang() and resume(), between which it accepts connections without
 answering; and received(), the topics and payloads of Flood in the order of their arrival."""
 import glob
 import json
@@ -10,6 +10,8 @@ import signal
 import subprocess
 import sys
 import threading
+import urllib.parse
+import urllib.request
 
 from case_runner import MissingTool
 from clients import connected
@@ -147,6 +149,41 @@ class Postgres(Process):
         """Rows have no order but that of their transactions and identifiers."""
         return pairs_of(self.sql("SELECT topic, convert_from(payload, 'UTF8') FROM mqtt_messages "
                                  "ORDER BY xmin::text::bigint, split_part(id, '-', 2)::bigint"))
+
+
+def post(url, body):
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body.encode(), DEADLINE) as answer:
+        return answer.read().decode()
+
+
+class Influx:
+    def __init__(self, w):
+        home, self.address = w.directory(), "127.0.0.1:%d" % free_port()
+        with open(home + "/conf", "w") as f:
+            f.write('reporting-enabled = false\nreporting-disabled = true\nbind-address = "127.0.0.1:{1}"\n[meta]\ndir = "{0}/meta"\n'
+                    '[data]\ndir = "{0}/data"\nwal-dir = "{0}/wal"\n[http]\nbind-address = "{2}"\n'.format(home, free_port(), self.address))
+        w.server(home + "/influxdb.log", "influxd", "-config", home + "/conf")
+        retry(lambda: self.query("SHOW DATABASES"))
+
+    def query(self, text):
+        result, = json.loads(post("http://%s/query?db=iot" % self.address, urllib.parse.urlencode({"q": text})))["results"]
+        return [row for series in result.get("series", []) for row in series.get("values", [])]
+
+
+class ClickHouse:
+    def __init__(self, w):
+        home, port = w.directory(), free_port()
+        self.address = "127.0.0.1:%d" % port
+        with open(home + "/config.xml", "w") as f:
+            f.write("<yandex><logger><console>1</console><level>warning</level></logger><listen_host>127.0.0.1</listen_host>"
+                    "<http_port>%d</http_port><path>%s/</path><timezone>UTC</timezone><mark_cache_size>1000000</mark_cache_size>"
+                    "<profiles><default/></profiles><quotas><default/></quotas><users><default><password/><networks><ip>127.0.0.1</ip>"
+                    "</networks><profile>default</profile><quota>default</quota></default></users></yandex>" % (port, home))
+        w.server(home + "/clickhouse.log", "clickhouse-server", "--config-file=" + home + "/config.xml", cwd=home)
+        retry(lambda: self.query("SELECT 1"))
+
+    def query(self, text):
+        return json.loads(post("http://%s/" % self.address, text + " FORMAT JSONCompact"))["data"]
 
 
 class Kafka(Process):

@@ -137,6 +137,20 @@ START_TEST(rule_maps_a_topic)
 }
 END_TEST
 
+START_TEST(definition_of_a_later_version_is_not_run)
+{
+    static const char *const later[] = {"{\"kind\":\"amqp\"}",
+                                        "{\"kind\":\"http\",\"encrypt\":true}",
+                                        "{\"kind\":\"http\",\"field\":[\"a:cbor:payload\"]}"};
+    struct definition_connector c;
+    for (size_t i = 0; i < countof(later); i++) {
+        definition_connector_init(&c, str_of(later[i]));
+        ck_assert_ptr_null(definition_connector_mapping_new(&c, error));
+        definition_connector_deinit(&c);
+    }
+}
+END_TEST
+
 Suite *unit_suites(int i)
 {
     if (i > 0)
@@ -148,6 +162,7 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, wrong_definition_is_explained, 0, countof(refused));
     tcase_add_test(t, bridge_remembers_the_filters_of_removed_rules);
     tcase_add_loop_test(t, rule_maps_a_topic, 0, countof(mapped));
+    tcase_add_test(t, definition_of_a_later_version_is_not_run);
     suite_add_tcase(s, t);
     return s;
 }
