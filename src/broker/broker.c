@@ -369,7 +369,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
         .mqtt5_client_id_len_max = CLIENT_ID_MAX,
     };
     struct net_listener_conf net = conf->net;
-    net.limits.may_pace = true;
+    net.limits.may_pace = !b->conf.has_no_ticks;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
     net.accepted = broker_dispatch_accept;

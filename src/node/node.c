@@ -96,6 +96,7 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .sys_interval_tenant = c->sys_tenant,
         .durability = node_durability(c),
         .sys_interval_usec = (usec_t)c->sys_interval_seconds * USEC_SEC,
+        .has_no_ticks = !c->ticks,
         .accounts_changed = node_tenants_update,
         .arg = n,
     };

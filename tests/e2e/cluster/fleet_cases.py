@@ -1,5 +1,7 @@
 """Many devices that each send little, so that the nodes read them in ticks (src/net/pace.h).  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import json
+import pathlib
 import time
 
 from clients import answers_ping, connected, subscribed
@@ -8,6 +10,7 @@ from load import wait_for_load
 from mqtt import PUBLISH
 from names import topic, unique_id
 from paths import BENCH
+from waiting import until
 
 
 def start_fleet(w, nodes, scenario, *options):
@@ -29,6 +32,27 @@ def test_fleet_reaches_persistent_sessions(w):
     nodes = w.cluster(3)
     for scenario, qos, options in (("shared", "1", ("--subscribers", "6")), ("fanin", "1", ()), ("fanin", "2", ())):
         assert_complete(start_fleet(w, nodes, scenario, "--qos", qos, "--persistent", "--prefix", topic("fleet"), "--seconds", "1", *options))
+
+
+def used_epoll_count(n):
+    """The sockets that wait for ticks have an epoll instance of their own."""
+    count = 0
+    for path in pathlib.Path("/proc/%d/fdinfo" % n.process.pid).iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            count += "tfd:" in path.read_text()
+    return count
+
+
+def test_ticks_can_be_switched_off(w):
+    without, usual = w.node(), w.node()
+    without.edit("workers = ", "ticks = false; workers = ")
+    for n in without, usual:
+        n.start().wait_ready()
+        n.idle_count = used_epoll_count(n)
+        start_fleet(w, [n], "fanin", "--prefix", prefix := topic("fleet"), "--seconds", "900")
+        wait_for_load(n, prefix)
+    until(lambda: used_epoll_count(usual) > usual.idle_count)
+    assert used_epoll_count(without) == without.idle_count
 
 
 def test_takeover_reads_the_last_packet_of_a_quiet_client(w):
