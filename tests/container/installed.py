@@ -27,10 +27,15 @@ class Installed(Release):
     def secret_data(self, name):
         return self.api.call("GET", "%s/secrets/%s" % (INSIDE, name))["data"]
 
-    def helm(self, *options, **values):
+    def files_of(self, volume, template):
+        if "configMap" in volume:
+            return self.api.call("GET", "%s/configmaps/%s" % (INSIDE, volume["configMap"]["name"]))["data"]
+        return super().files_of(volume, template)
+
+    def helm(self, *options, chart=CHART, **values):
         """Installs or upgrades. Returns the error of Helm, or keeps the values."""
         values = {**self.values, **values}
-        r = subprocess.run(["helm", "upgrade", "--install", "mq", CHART, "--values=-", *options], input=json.dumps(values), capture_output=True,
+        r = subprocess.run(["helm", "upgrade", "--install", "mq", chart, "--values=-", *options], input=json.dumps(values), capture_output=True,
                            text=True, timeout=5 * DEADLINE, check=False)
         self.values = self.values if r.returncode else values
         return r.stderr if r.returncode else ""
