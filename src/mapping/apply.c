@@ -83,7 +83,8 @@ static bool items_map(struct mapping_run *run)
         if (++run->number > MAPPING_RECORDS_MAX)
             return mapping_fail(r->reason, "each: the array has more than %d items",
                                 MAPPING_RECORDS_MAX);
-        if (item_map(run) == MAPPING_UNFIT)
+        if ((str_eq(each, STR("senml")) && !mapping_senml_resolve(run)) ||
+            item_map(run) == MAPPING_UNFIT)
             return false;
     }
     return true;
@@ -105,6 +106,8 @@ enum mapping_verdict mapping_apply(const struct mapping *m, const struct mapping
                                    : MAPPING_SKIPPED;
     if (verdict != MAPPING_RECORDS)
         out->records.n = out->count = 0;
+    buf_deinit(&run.resolved);
+    map_deinit(&run.points);
     arena_reset(&out->arena);
     return verdict;
 }

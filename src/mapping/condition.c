@@ -35,6 +35,15 @@ static bool needs_order(const struct mapping_condition *c)
     return c->orders != EQUAL && c->orders != UNEQUAL;
 }
 
+static bool is_doubtful(struct str word)
+{
+    static const char *const meant[] = {"true", "false", "null", "none"};
+    for (size_t i = 0; i < countof(meant); i++)
+        if (text_edit_distance(word, str_of(meant[i])) == 0)
+            return true;
+    return span_without(word, "+#") < word.n;
+}
+
 /* A condition that never holds drops all messages, so a doubtful constant is refused. */
 static const char *constant_parse(struct mapping *m, struct str text, struct mapping_condition *c)
 {
@@ -59,6 +68,9 @@ static const char *constant_parse(struct mapping *m, struct str text, struct map
     }
     if (c->constant.kind == MAPPING_NUMBER && mapping_number_parse(c->constant.text, &c->number))
         return NULL;
+    if (!is_json && is_doubtful(text))
+        return "there are no wildcards, and true, false and null are in lower case; write such a "
+               "\"text\" in quotes";
     enum mapping_type type = m->field[c->field].type;
     if (c->constant.kind == MAPPING_TEXT && type >= MAPPING_AS_FLOAT)
         return type == MAPPING_AS_BOOL ? "this field is true or false" : "this field is a number";

@@ -95,6 +95,9 @@ static const char *field_parse(const struct mapping *m, struct str source, struc
     if (f->type == MAPPING_AS_ANY && rest.p && is_name(type))
         return "in NAME:TYPE:SOURCE, the type is text, base64, float, int, bool, iso, s, ms, us or "
                "ns";
+    if (memchr(source.p, ',', source.n) && memmem(source.p, source.n, ":/", 2) &&
+        f->type == MAPPING_AS_ANY)
+        return "a further field needs a further field=";
     if (!source_parse(f->type == MAPPING_AS_ANY ? source : rest, f))
         return "the source is " SOURCES ", item or item/POINTER";
     if (f->source == MAPPING_FROM_TIME && f->type != MAPPING_AS_ANY && f->type != MAPPING_AS_INT)

@@ -35,9 +35,10 @@ static bool each_check(const struct mapping *m, char *error)
         uses_item |= m->field[i].source == MAPPING_FROM_ITEM;
     if (m->conf.each.n == 0)
         return !uses_item || mapping_fail(error, "the source item needs the key each");
-    if (!str_eq(m->conf.each, STR("payload")) &&
+    if (!str_eq(m->conf.each, STR("payload")) && !str_eq(m->conf.each, STR("senml")) &&
         (!mapping_is_pointer(m->conf.each) || m->conf.each.n == 1))
-        return mapping_fail(error, "each is the /POINTER of an array, or payload if that is one");
+        return mapping_fail(error,
+                            "each is the /POINTER of an array, payload if that is one, or senml");
     return (uses_item && mapping_has_records(m)) ||
            mapping_fail(error, "each needs a field with the source item or item/POINTER");
 }

@@ -10,6 +10,7 @@
 #define MAPPING_PAYLOAD_MAX 1048576
 #define MAPPING_DEPTH_MAX 64
 #define MAPPING_RECORDS_MAX 10000
+#define MAPPING_SENML_BASE_MAX 512
 #define MAPPING_BYTES_MAX 4194304 /* of the records of one message */
 
 /* The keys of a connector. They must outlive the mapping. */

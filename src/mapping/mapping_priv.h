@@ -2,6 +2,7 @@
 #pragma once
 
 #include "mapping/mapping.h"
+#include "base/map.h"
 
 /* ---- scan.c: a token with p NULL is a missing value ---- */
 
@@ -28,6 +29,10 @@ must_use bool mapping_number_parse(struct str text, struct mapping_number *out);
 int mapping_number_cmp(const struct mapping_number *a, const struct mapping_number *b);
 /* The whole part of its magnitude times 10^power. False: that is too large. */
 must_use bool mapping_number_scale(const struct mapping_number *n, int power, uint64_t *out);
+
+/* Keeps 18 digits. False: one is no number, or has more before its point. `out` may hold a or b. */
+#define MAPPING_SUM_MAX 48
+must_use bool mapping_number_add(struct str a, struct str b, char out[MAPPING_SUM_MAX]);
 
 /* ---- timestamp.c ---- */
 
@@ -127,6 +132,9 @@ struct mapping_run {
     struct str item;
     uint64_t number;             /* of the item */
     struct mapping_value *value; /* of each field; text.p NULL: not read yet */
+    struct str senml[10];        /* the tokens of the bases so far, and of the item */
+    struct buf resolved;
+    struct map points; /* hashes of their tags and times */
 };
 
 /* ---- field.c ---- */
@@ -149,6 +157,11 @@ const char *mapping_payload_scan(struct mapping_run *run);
 must_use bool mapping_field_read(struct mapping_run *run, size_t i);
 /* why: the rest of a sentence about the value. Returns false. */
 bool mapping_field_fail(struct mapping_run *run, size_t i, const char *why);
+
+/* ---- senml.c ---- */
+
+/* Replaces run->item by one to which the bases are applied. */
+must_use bool mapping_senml_resolve(struct mapping_run *run);
 
 /* ---- condition.c ---- */
 

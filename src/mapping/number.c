@@ -1,8 +1,10 @@
 /* Decimal numbers, without rounding.  SPDX-License-Identifier: Apache-2.0 */
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "mapping/mapping_priv.h"
 
+#define SUM_DIGITS 18
 #define EXPONENT_MAX 1000000000 /* larger ones count as this one */
 
 static bool take(struct str *rest, char wanted)
@@ -100,5 +102,29 @@ bool mapping_integer_format(struct str number, char out[MAPPING_INTEGER_MAX])
         return false;
     (void)snprintf(out, MAPPING_INTEGER_MAX, "%s%llu", n.is_negative ? "-" : "",
                    (unsigned long long)magnitude);
+    return true;
+}
+
+bool mapping_number_add(struct str a, struct str b, char out[MAPPING_SUM_MAX])
+{
+    struct mapping_number n[2];
+    int64_t sum = 0, unit = 1;
+    if (!mapping_number_parse(a, &n[0]) || !mapping_number_parse(b, &n[1]))
+        return false;
+    int64_t point = n[0].point > n[1].point ? n[0].point : n[1].point;
+    if (point > SUM_DIGITS)
+        return false;
+    int decimals = SUM_DIGITS - (point > 0 ? (int)point : 0);
+    for (size_t i = 0; i < countof(n); i++) {
+        uint64_t magnitude;
+        must(mapping_number_scale(&n[i], decimals, &magnitude));
+        sum += sign_of(&n[i]) * (int64_t)magnitude;
+    }
+    for (; decimals > 0 && sum % 10 == 0; decimals--)
+        sum /= 10;
+    for (int i = 0; i < decimals; i++)
+        unit *= 10;
+    (void)snprintf(out, MAPPING_SUM_MAX, "%s%lld%s%.*lld", sum < 0 ? "-" : "", llabs(sum) / unit,
+                   decimals > 0 ? "." : "", decimals, llabs(sum) % unit);
     return true;
 }

@@ -1,6 +1,7 @@
 /* The line protocol of InfluxDB: MEASUREMENT,TAG=TEXT FIELD=VALUE NANOSECONDS.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "mapping/mapping_priv.h"
+#include "base/hash.h"
 
 #define NS_MSEC 1000000
 #define ITEMS_STRIDE 10007 /* a prime above the number of records */
@@ -161,10 +162,31 @@ static int64_t time_of(const struct mapping_run *run)
     return (int64_t)(run->in->time_ms * NS_MSEC + position % NS_MSEC);
 }
 
+static bool hash_eq(const void *item, const void *key)
+{
+    return *(const uint64_t *)item == *(const uint64_t *)key;
+}
+
+/* After a forgotten tag, the server would confirm all items and keep only the last one. */
+static bool item_note(struct mapping_run *run, uint64_t hash)
+{
+    if (map_find(&run->points, hash, hash_eq, &hash))
+        return mapping_fail(
+            run->result->reason,
+            "each: item %llu would replace a point with the same tags and time: add a tag",
+            (unsigned long long)run->number);
+    map_put(&run->points, hash,
+            memcpy(arena_alloc(&run->result->arena, sizeof hash), &hash, sizeof hash));
+    return true;
+}
+
 bool mapping_point_put(struct mapping_run *run, struct buf *out)
 {
-    if (!measurement_put(run, out) || !tags_put(run, out) || !values_put(run, out))
+    int64_t ns = time_of(run);
+    if (!measurement_put(run, out) || !tags_put(run, out) ||
+        (run->number > 0 && !item_note(run, hash_str(buf_str(out), hash_u64((uint64_t)ns)))) ||
+        !values_put(run, out))
         return false;
-    buf_printf(out, " %lld", (long long)time_of(run));
+    buf_printf(out, " %lld", (long long)ns);
     return true;
 }

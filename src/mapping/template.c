@@ -173,11 +173,12 @@ bool mapping_url_put(const struct mapping *m, struct str url, struct str topic, 
             buf_printf(out, "{%.*s}", STR_ARG(name));
         else if (!is_field && has_dots(text))
             return mapping_fail(out_error, "a URL cannot hold a topic with the level . or ..");
-        else if (text.n > UINT16_MAX || (is_path && (text.n == 0 || has_dots(text))))
-            return mapping_fail(
-                out_error,
-                "field %.*s: a URL cannot hold 64 KiB, and its path no empty value, . or ..",
-                STR_ARG(name));
+        else if (text.n > UINT16_MAX)
+            return mapping_fail(out_error, "field %.*s: it is too long for a URL", STR_ARG(name));
+        else if (is_path && (text.n == 0 || has_dots(text)))
+            return mapping_fail(out_error, "field %.*s: a URL cannot have %s in its path",
+                                STR_ARG(name),
+                                text.n == 0 ? "a missing value" : "the level . or ..");
         else
             escape_put_percent(out, text);
     }

@@ -134,6 +134,7 @@ FIXED = {"subscriptions of a persistent session": ("inbox/inbox.h", "INBOX_SUBS_
          "bytes of a payload that a field or condition reads": ("mapping/mapping.h", "MAPPING_PAYLOAD_MAX"),
          "levels of its JSON": ("mapping/mapping.h", "MAPPING_DEPTH_MAX"),
          "items of `each`": ("mapping/mapping.h", "MAPPING_RECORDS_MAX"),
+         "bytes of a base in SenML": ("mapping/mapping.h", "MAPPING_SENML_BASE_MAX"),
          "bytes of the records of one message": ("mapping/mapping.h", "MAPPING_BYTES_MAX"),
          "connectors": ("api/connectors/change.c", "CONNECTORS_MAX"),
          "characters in the name of a connector": ("definition/connector.h", "DEFINITION_CONNECTOR_NAME_MAX"),

@@ -53,7 +53,8 @@ static void check_active(const struct subject *s, const struct codec_json *repor
     struct alarm a = {.level = is_paused ? "critical" : "warning", .detail = GET(report, "error")};
     if (!GET(report, "activeAt")) {
         a.what = "is active on no host";
-        a.remedy = "wait some seconds; if it stays: journalctl -u bilrost-connect";
+        a.remedy = is_paused ? "remove this cause on the hosts of bilrost-connect"
+                             : "wait some seconds; if it stays: journalctl -u bilrost-connect";
     } else if (is_paused || codec_json_u64(GET(report, "failingSeconds")) >= FAILING_SEC_MAX) {
         a.what = is_paused ? "is paused" : "does not reach its target";
         a.remedy = "its messages wait; bilrostctl connector test NAME finds the cause; if only the "

@@ -17,6 +17,7 @@
 
 #define GET(j, key) codec_json_get(j, key)
 #define RECORDS_SHOWN 100u
+#define PASSED_MAX 1000u
 
 struct preview {
     struct api_request *request;
@@ -24,7 +25,9 @@ struct preview {
     struct definition_connector connector;
     struct str_owned session;
     struct stores_session queue;
-    uint64_t position; /* 0: the first one */
+    uint64_t position;             /* 0: the first one */
+    uint64_t passed_count;         /* of dead letters of other queues */
+    char own[DEFINITION_NAME_MAX]; /* the queue of the connector */
 };
 
 /* refusal NULL: it is answered. */
@@ -158,8 +161,9 @@ static void on_message(void *arg, const struct stores_fetched *f)
         return;
     if (f->count == 0 || (p->position != 0 && d->seq != p->position)) {
         preview_end(p, 409,
-                    p->position != 0 ? "the queue has no message at this position"
-                                     : "no message waits in the queue: give a topic and a payload");
+                    p->position != 0
+                        ? "the queue has no message at this position"
+                        : "no message waits there for this connector: give a topic and a payload");
         return;
     }
     struct mapping_input in = {
@@ -171,8 +175,15 @@ static void on_message(void *arg, const struct stores_fetched *f)
         in.msg = &letter.original;
         in.time_ms = letter.death.time_ms ? letter.death.time_ms : in.time_ms;
     }
-    p->position = d->seq;
-    answer(p, &in);
+    if (!is_dead || p->position != 0 || str_eq(letter.death.queue, str_of(p->own))) {
+        p->position = d->seq;
+        answer(p, &in);
+    } else if (++p->passed_count == PASSED_MAX) {
+        preview_end(p, 409, "the first dead letters are those of other queues: give a position");
+    } else {
+        stores_fetch(api_stores_client(p->request->api), &p->queue, /*is_qos0=*/false, d->seq + 1,
+                     1, on_message, p);
+    }
     if (is_dead)
         definition_dead_letter_deinit(&letter);
 }
@@ -190,12 +201,11 @@ static void on_queue(void *arg, enum outcome outcome, const struct stores_sessio
 
 static void queued_show(struct preview *p)
 {
-    char own[DEFINITION_NAME_MAX];
     struct str from = api_param(p->request, "from");
-    (void)snprintf(own, sizeof own, DEFINITION_CONNECTOR_QUEUE "%s",
+    (void)snprintf(p->own, sizeof p->own, DEFINITION_CONNECTOR_QUEUE "%s",
                    api_param(p->request, "name").p);
     stores_queue_read(api_stores_client(p->request->api), p->connector.tenant,
-                      from.n > 0 ? from : str_of(own), on_queue, p);
+                      from.n > 0 ? from : str_of(p->own), on_queue, p);
 }
 
 /* ---- the definition ---- */

@@ -98,3 +98,8 @@ def test_preview_shows_records_and_sends_nothing(w):
             code, _, err = ctl(w, n, "connector", action, "c", key)
             assert code == 1 and why in err, (key, err)
     assert preview("c").endswith('{"t":9007199254740993}\n') and queue_info(n, "connector.c")["queued"] == 2
+    command(w, n, "queue", "add", "other", "b")
+    publish_acked(connected(n), "b", "x")
+    for name in "other", "connector.c":
+        command(w, n, "queue", "skip", name)
+    assert preview("c", "from=dead").startswith("position 2, topic a/1\nPOST")

@@ -42,7 +42,8 @@ def test_recipe_for_columns(w):
     n, db = connect_node(w), Postgres(w)
     db.sql("SET ROLE app", blocks("Readings into columns")[0])
     paste(w, n, "Readings into columns", "postgresql:///iot", db.url("app"))
-    publish_all(connected(n), "tele/%s/SENSOR" % HOSTILE, ['{"AM2301":{"Temperature":"warm"}}', '{"AM2301":{"Temperature":null}}', '{"Time":"now"}'])
+    publish_all(connected(n), "tele/%s/SENSOR" % HOSTILE, ['{"AM2301":{"Temperature":"warm"}}', '{"AM2301":{"Temperature":null}}', '{"ENERGY":{}}',
+                                                           '{"Time":"now","AM2301":{}}'])
     wait_backlog(n, "connector.readings", 0)
     assert rows(db, "readings") == [dict(at="2026-05-01T14:30:00+00:00", device="cellar", temp=21.5), dict(at=None, device=HOSTILE, temp=None)]
     assert sorted(why.split(":")[0] for _, _, why in dead_letters(n, 2)) == ["field at", "field temp"]
@@ -123,7 +124,7 @@ def test_recipe_for_clickhouse(w):
     n, db = connect_node(w), ClickHouse(w)
     paste(w, n, "Readings into ClickHouse", "localhost:8123", db.address)
     wait_backlog(n, "connector.house", 0)
-    assert db.query("SELECT * FROM readings") == [["2026-05-01 14:30:00", "pump7:", "current", 1.2], ["2026-05-01 14:30:00", "pump7:", "voltage", 230.1]]
+    assert db.query("SELECT * FROM readings") == [["2026-05-01 14:29:55", "pump7:", "current", 1.2], ["2026-05-01 14:30:00", "pump7:", "voltage", 230.1]]
     p, began = connected(n), time.monotonic()
     for i in range(1000):
         publish_acked(p, "senml/%d" % i, json.dumps([{"bn": HOSTILE + "\n\\", "bt": 1_777_000_000 + i, "n": "door", "vb": True}], indent=1))
