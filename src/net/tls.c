@@ -353,6 +353,12 @@ void net_tls_reload_finish(struct net_tls *t, bool is_applied)
     context_set_free(unused, t->conf.name_count);
 }
 
+static bool has_expired(const struct context_set *set)
+{
+    const X509 *cert = SSL_CTX_get0_certificate(set->ctx);
+    return cert && X509_cmp_current_time(X509_get0_notAfter(cert)) < 0;
+}
+
 enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
 {
     uint64_t before = t->seen_stamp;
@@ -366,8 +372,12 @@ enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERR
     }
     if (net_tls_reload_prepare(t, out_error) != 0)
         return NET_TLS_OUTDATED;
-    net_tls_reload_finish(t, /*is_applied=*/true);
-    return NET_TLS_RENEWED;
+    /* A restore of /etc or a job that copies files can bring back an old pair. */
+    bool is_worse = has_expired(t->prepared) && !has_expired(t->set);
+    if (is_worse)
+        snprintf(out_error, NET_TLS_ERROR_MAX, "the new certificate has expired");
+    net_tls_reload_finish(t, /*is_applied=*/!is_worse);
+    return is_worse ? NET_TLS_OUTDATED : NET_TLS_RENEWED;
 }
 
 bool net_tls_is_revoked(struct net_tls *t, void *chain)

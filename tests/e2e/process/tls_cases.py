@@ -229,16 +229,17 @@ def test_renewed_files_apply_without_a_reload(w):
 @slow("waits for the looks of the node at its files")
 def test_broken_renewal_keeps_the_old_certificate(w):
     n = w.node()
-    api, (cut, mixed, new) = with_api(n), (Certificate(w, n, name) for name in ("cut", "mixed", "new"))
-    ports = {c: n.add_listener("tls", files_of(c)) for c in (cut, mixed)}
+    api, (cut, mixed, old, new) = with_api(n), (Certificate(w, n, name) for name in ("cut", "mixed", "old", "new"))
+    ports = {c: n.add_listener("tls", files_of(c)) for c in (cut, mixed, old)}
     n.start().wait_ready()
     n.file("cut.pem", read(new.file)[:300])
     n.file("mixed.pem", read(new.crt) + read(mixed.key))
+    shutil.copy(Certificate(w, n, "expired", new, seconds=-30).file, old.file)
 
     def alarms_are(*wanted):
         status = api_request(api, "GET", "/status", READ)[1]
-        assert set(re.findall(r"(cut off|does not belong)[a-z ]*; the old certificate stays", status)) == set(wanted), status
-    retry(lambda: alarms_are("cut off", "does not belong"), within=3 * DEADLINE)
+        assert set(re.findall(r"(cut off|does not belong|has expired)[a-z ]*; the old certificate stays", status)) == set(wanted), status
+    retry(lambda: alarms_are("cut off", "does not belong", "has expired"), within=3 * DEADLINE)
     for c, port in ports.items():
         assert shown_at(port) == read(c.crt)
         shutil.copy(new.file, c.file)
