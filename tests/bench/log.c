@@ -6,6 +6,7 @@
 #include <pthread.h>
 
 #include "bench/disk.h"
+#include "base/hash.h"
 #include "engine/log.h"
 
 #define SECONDS 3.0
@@ -29,9 +30,16 @@ struct bench {
     pthread_cond_t cond;
 };
 
+static void noise_fill(uint64_t *data, size_t count, uint64_t seed)
+{
+    for (size_t i = 0; i < count; i++)
+        data[i] = seed = hash_u64(seed + 1);
+}
+
 static void propose(struct writer *w, double now)
 {
-    static const char data[ENTRY];
+    uint64_t data[ENTRY / sizeof(uint64_t)];
+    noise_fill(data, countof(data), w->group << 32 | w->index);
     struct engine_log_batch *batch = engine_log_batch_new();
     struct engine_log_entry e = {1, 0, str_view(data, sizeof data)};
     w->index++;
@@ -137,16 +145,17 @@ static void measure_writers(struct bench *b, const char *dir, size_t writers)
 static void measure_recovery(struct bench *b, const char *dir, double gib)
 {
     enum { GROUPS = 100, ENTRIES = 64 };
-    static char data[1024];
+    static uint64_t data[ENTRIES][128];
     bench_open(b, dir);
-    uint64_t index[GROUPS] = {0},
-             want = (uint64_t)(gib * (double)(1u << 30)) / sizeof data / ENTRIES;
+    uint64_t index[GROUPS] = {0}, want = (uint64_t)(gib * (double)(1u << 30)) / sizeof data;
     struct engine_log_entry e[ENTRIES];
     for (size_t i = 0; i < ENTRIES; i++)
-        e[i] = (struct engine_log_entry){1, 0, str_view(data, sizeof data)};
+        e[i] = (struct engine_log_entry){1, 0, str_view(data[i], sizeof data[i])};
     for (uint64_t i = 0; i < want; i++) {
         struct engine_log_batch *batch = engine_log_batch_new();
         uint64_t g = i % GROUPS;
+        for (size_t k = 0; k < ENTRIES; k++)
+            noise_fill(data[k], countof(data[k]), i * ENTRIES + k);
         if (index[g] == 0)
             engine_log_put_create(batch, g + 1, STR(""));
         engine_log_put_entries(batch, g + 1, index[g] + 1, e, ENTRIES);
