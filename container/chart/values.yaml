@@ -36,16 +36,16 @@ listeners:
   # Without encryption.
   mqtt: {enabled: false, kind: tcp, port: 1883}
 
-# The lines of `bilrostctl import`; see docs/BACKUP.md.  Each install and upgrade imports them.
+# The lines of `bilrostctl import`; see docs/BACKUP.md.  Each install and upgrade imports them, and so undoes other changes to them.
 definitions: []
 # Secrets whose keys are the names in `passwordFile` of these users.
 passwordSecrets: []
-# As `import --prune`.
+# As `import --prune`, which removes only the kinds that `definitions` still has.  Remove the last one of a kind with bilrostctl.
 pruneDefinitions: false
 
 connectors:
-  # Runs bilrost-connect in each pod.  A connector in `definitions` does so too.
-  enabled: false
+  # Runs bilrost-connect in each pod.  true, false, or auto: from the first connector in `definitions` on.
+  enabled: auto
   # A Secret whose keys are the files that connectors name.
   existingSecret: ""
   resources:
@@ -86,8 +86,8 @@ jobResources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {cpu: "1", memory: 512Mi}
 
-# A pod that is deleted stays for up to `quorumSeconds` while the quorum needs it.  It serves for `delaySeconds` more, until the
-# service sends it no new clients.  Then it drains.
+# A pod that is deleted serves for `delaySeconds`, until the service sends it no new clients.  It stays for up to `quorumSeconds`
+# while the quorum needs it.  Then it drains.
 drain:
   quorumSeconds: 1800
   delaySeconds: 5

@@ -107,6 +107,34 @@ def test_restart_waits_for_a_pod_that_is_down(w):
     load.assert_nothing_lost()
 
 
+def test_deleted_pods_stop_in_turn(w):
+    release, load = running(w)
+    pods = dict(release.pods)
+    output("kubectl", "cordon", *(hosts := release.hosts()))
+    output("kubectl", "delete", "pod", "mq-bilrost-1", "mq-bilrost-2", "--wait=false")
+    until(lambda: len(release.pods) < 3)
+    load.wait_progress()
+    _, waiting = sorted(release.pods)
+    pods[waiting].wait_logged("this one stays")
+    output("kubectl", "uncordon", *hosts)
+    until(lambda: release.pods.get(waiting) is not pods[waiting])
+    release.wait_rollout().wait_whole()
+    load.assert_nothing_lost()
+
+
+def test_rollback_repairs_a_bad_upgrade(w):
+    release, load = running(w, connectors={"enabled": True})
+    assert "cannot change" in release.helm(clusterName="other") and "cannot change" in release.helm(persistence={"storageClass": "other"})
+    assert_equal(release.helm("--set=nodeSelector.no=such", "--no-hooks"), "")
+    until(lambda: 2 not in release.pods)
+    output("helm", "rollback", "mq")
+    pods = dict(release.wait_rollout().pods)
+    assert release.upgrade(connectors={}).pods == pods and "bilrost-connect" in output("helm", "get", "manifest", "mq")
+    load.assert_nothing_lost()
+    output("kubectl", "delete", "secret", "mq-bilrost")
+    assert "is missing" in release.helm()
+
+
 def test_names_and_size_change_later(w):
     release = Installed(w).upgrade()
     pods, before = dict(release.pods), release.secret_data("mq-bilrost")
@@ -135,7 +163,7 @@ def give_majority_to_last_pods(release):
 
 
 def test_three_nodes_to_five_and_back(w):
-    """With own secrets. `kubectl scale` takes a quorum, and the manual leads out. The second time, the new pods find their old volumes."""
+    """With own secrets. After `kubectl scale` a pod stays for its quorum, and the manual leads out. The second time, the new pods find their old volumes."""
     release = Installed(w, hosts=5, secrets={"existingSecret": "own"}, tls={"existingSecret": "public"})
     release.host_name = "mqtt.example.org"
     for secret, name in (("own", release.domain), ("public", release.host_name)):
@@ -147,7 +175,8 @@ def test_three_nodes_to_five_and_back(w):
         give_majority_to_last_pods(release)
         for count in (3, 5) if is_scaled_by_hand else ():
             output("kubectl", "scale", "statefulset/mq-bilrost", "--replicas=%d" % count)
-            until(lambda: len(release.pods) == count)
+            until(lambda: len(release.pods) == max(count, 4))
+        until(lambda: len(release.pods) == 5 and not any(pod.is_terminating for pod in release.nodes()))
         release.wait_rollout().upgrade(*["--force-conflicts"] * is_scaled_by_hand, replicas=3).wait_whole()
         load.wait_progress()
     assert release.upgrade().pods == first  # the hook does not try to remove the former nodes again

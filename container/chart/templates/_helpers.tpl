@@ -3,6 +3,10 @@
 {{- ternary .Release.Name (printf "%s-bilrost" .Release.Name) (contains "bilrost" .Release.Name) | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
+{{- define "bilrost.clusterName" -}}
+{{ .Values.clusterName | default (printf "%s.%s" .Release.Namespace (include "bilrost.name" .) | trunc 63) }}
+{{- end -}}
+
 {{- define "bilrost.domain" -}}
 {{ include "bilrost.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}

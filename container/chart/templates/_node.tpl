@@ -12,7 +12,7 @@ bilrost/values.conf: {{ .Values.config | default "" | quote }}
 {{- $name := include "bilrost.name" . -}}
 env:
   - name: clusterConfig_env
-    value: {{ .Values.clusterName | default (printf "%s.%s" .Release.Namespace $name | trunc 63) | quote }}
+    value: {{ include "bilrost.clusterName" . | quote }}
   - name: clusterConfig_clusterDomainName
     value: {{ include "bilrost.domain" . }}
   # Independent of the replicas, so that scaling restarts no pod.

@@ -3,6 +3,9 @@
 {{- $old := lookup "v1" "Secret" .Release.Namespace $name }}
 {{- $data := $old.data }}
 {{- if not $data }}
+  {{- if lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+  {{- fail (printf "the Secret %s is missing, and new keys would lock out nodes and clients: see \"Secrets\" in docs/CONTAINERS.md" $name) }}
+  {{- end }}
   {{- $ca := genCA "Bilrost cluster CA" 3650 }}
   {{- $keys := printf "%s\n" (randBytes 32 | sha256sum) }}
   {{- $tokens := printf "admin %s\nread %s\nmetrics %s\n" (randAlphaNum 40) (randAlphaNum 40) (randAlphaNum 40) }}

@@ -1,8 +1,24 @@
 {{- $name := include "bilrost.name" . }}
-{{- $hasConnectors := .Values.connectors.enabled }}
+{{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $hasConnectors := false }}
 {{- range .Values.definitions }}{{ $hasConnectors = or $hasConnectors (eq .kind "connector") }}{{ end }}
+{{- range dig "spec" "template" "spec" "containers" list $old }}
+  {{- /* A connector that has left the definitions may still exist, and would collect messages until publishers are refused. */}}
+  {{- $hasConnectors = or $hasConnectors (eq .name "connect") }}
+  {{- with first (.env | default list) }}
+  {{- if and (eq .name "clusterConfig_env") (ne .value (include "bilrost.clusterName" $)) }}
+  {{- fail (printf "clusterName cannot change: the volumes belong to %q" .value) }}
+  {{- end }}
+  {{- end }}
+{{- end }}
+{{- if kindIs "bool" .Values.connectors.enabled }}{{ $hasConnectors = .Values.connectors.enabled }}{{ end }}
+{{- range dig "spec" "volumeClaimTemplates" list $old }}
+  {{- if ne (.spec.storageClassName | default "") ($.Values.persistence.storageClass | default "") }}
+  {{- fail "Kubernetes cannot change persistence.storageClass of a StatefulSet" }}
+  {{- end }}
+{{- end }}
 {{- $size := toString .Values.persistence.size }}
-{{- if ne $size (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "bilrost/size" $size) }}
+{{- if ne $size (dig "metadata" "annotations" "bilrost/size" $size $old) }}
 {{- fail "Kubernetes cannot change persistence.size of a StatefulSet: see \"Larger volumes\" in docs/CONTAINERS.md" }}
 {{- end }}
 apiVersion: apps/v1
@@ -83,6 +99,7 @@ spec:
                   - {{ include "bilrost.domain" . }}
                   - {{ int .Values.drain.quorumSeconds | quote }}
                   - {{ int .Values.drain.delaySeconds | quote }}
+                  - {{ int .Values.drain.seconds | quote }}
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.resources }}
         {{- if $hasConnectors }}
