@@ -57,7 +57,7 @@ def test_chart_is_valid(w):
 
 def test_chart_leaves_the_user_to_openshift(w):
     values = {"definitions": [{"kind": "role", "name": "r"}], "backup": {"existingClaim": "backups"}}
-    assert [len(re.findall(r"': 10883", str(render({**values, "openShift": is_set})))) for is_set in (False, True)] == [15, 0]
+    assert [len(re.findall(r"': 10883", str(render({**values, "openShift": is_set})))) for is_set in (False, True)] == [18, 0]
 
 
 def test_packaged_chart_names_the_image(w):

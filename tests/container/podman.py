@@ -32,7 +32,7 @@ def start(engine):
     output("mount", "--bind", write(d + "/resolv.conf", "nameserver %s\n" % GATEWAY), "/etc/resolv.conf")
     output("mount", "-t", "tmpfs", "tmpfs", "/run")
     output("mount", "--bind", d, d)
-    engine.exits.callback(output, "umount", "--lazy", d)
+    engine.exits.callback(output, "umount", "--lazy", d, "/etc/resolv.conf", "/run")  # this process may run a further case
     os.environ.update(CONTAINERS_CONF=write(d + "/containers.conf", SETTINGS.format(d)), DOCKER_HOST="unix:///run/podman.sock",
                       CONTAINERS_STORAGE_CONF=write(d + "/storage.conf", '[storage]\ndriver = "overlay"\ngraphroot = "%s/root"\nrunroot = "/run/c"\n' % d))
     name = output("podman", "load", "-i", engine.image.archive).split()[-1]
