@@ -121,22 +121,28 @@ bool balance_may_merge(const struct balance_rule *r, const struct range_descript
     return r->split_fanout == 0 || usec_max(a->fanout, b->fanout) <= r->split_fanout / 2;
 }
 
-/* The rule of an operator merges only neighbours with the same leader and the same members. */
+static bool is_pair_by_rule(const struct balance_analysis *s, const struct range_descriptor *left,
+                            const struct range_descriptor *right)
+{
+    const struct balance_rule *r = &s->view->rule;
+    return balance_is_left_of(left, right) && are_members_healthy(s, left) &&
+           are_members_healthy(s, right) && has_same_members(left, right) &&
+           balance_may_merge(r, left, right) && left->bytes + right->bytes <= r->merge_bytes &&
+           (uint64_t)left->rate + right->rate <= r->merge_rate;
+}
+
+/* Only the first of several small ranges takes its neighbour, or their leaders would refuse each other. */
 static const struct range_descriptor *mergee_by_rule(const struct balance_analysis *s,
                                                      const struct range_descriptor *d)
 {
-    const struct balance_rule *r = &s->view->rule;
-    if (r->merge_bytes == 0 || !are_members_healthy(s, d))
-        return NULL;
-    for (size_t i = 0; i < s->view->range_count; i++) {
-        const struct range_descriptor *right = &s->view->range[i];
-        if (balance_is_left_of(d, right) && uuid_eq(&right->leader, &d->leader) &&
-            are_members_healthy(s, right) && has_same_members(d, right) &&
-            balance_may_merge(r, d, right) && d->bytes + right->bytes <= r->merge_bytes &&
-            (uint64_t)d->rate + right->rate <= r->merge_rate)
-            return right;
+    const struct range_descriptor *right = NULL;
+    for (size_t i = 0; i < s->view->range_count && s->view->rule.merge_bytes > 0; i++) {
+        if (is_pair_by_rule(s, &s->view->range[i], d))
+            return NULL;
+        if (is_pair_by_rule(s, d, &s->view->range[i]))
+            right = &s->view->range[i];
     }
-    return NULL;
+    return right;
 }
 
 bool balance_merge(const struct balance_analysis *s, const struct range_descriptor *d,

@@ -50,12 +50,24 @@ START_TEST(needed_range_stays)
 }
 END_TEST
 
+START_TEST(rule_merges_ranges_with_different_leaders)
+{
+    struct model m;
+    spread_idle_ranges(&m, 3, RANGES);
+    m.rule.is_automatic = false;
+    m.rule.merge_bytes = BALANCE_IDLE_BYTES_MAX;
+    model_settle(&m, STEPS_MAX);
+    ck_assert_uint_eq(m.ranges, 1);
+}
+END_TEST
+
 Suite *suite_reunite(void)
 {
     Suite *s = suite_create("reunite");
     TCase *t = tcase_create("all");
     tcase_add_loop_test(t, idle_ranges_on_any_nodes_become_one, 3, NODES + 1);
     tcase_add_loop_test(t, needed_range_stays, 0, 4);
+    tcase_add_test(t, rule_merges_ranges_with_different_leaders);
     suite_add_tcase(s, t);
     return s;
 }
