@@ -69,7 +69,7 @@ sim-long: ## many seeds of each simulator (NODE_SEEDS=N, SEEDS=N, HOURS=N)
 	@scripts/ci/run-sim long $(SIMS:$(B)/%=$(B)/fast/%)
 release-check: all ## before a release, some hours: the full suite, long searches, simulators under sanitizers, the whole lab
 	@TEST_TIMEOUT=28800 scripts/ci/run-tests "scripts/check all" "$(MAKE) -s sim-long" \
-	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" "tests/e2e/chaos --minutes 60" \
+	  "$(MAKE) -s SAN=address,undefined check" "scripts/torture 100" scripts/soak "tests/e2e/chaos --minutes 60" \
 	  tests/lab/run "tests/lab/run --trixie" "$(MAKE) -s fuzz-million" \
 	  "tests/lab/run --rpm" "$(MAKE) -s container-check" scripts/ci/check-arm64 scripts/ci/check-newest \
 	  scripts/ci/check-oldest
@@ -105,8 +105,10 @@ scale: all ## under load three nodes become five and three again, and one that i
 	@tests/e2e/run -v test_scale_to_five test_lost_node
 torture: all ## three nodes, load, kills: nothing acknowledged may be lost (KILLS=10)
 	@scripts/torture $${KILLS:-10}
+soak: all ## 30 minutes with all features, a rolling upgrade and all faults: nothing may be lost or grow (root)
+	@scripts/soak
 
 FORCE:
-.PHONY: FORCE tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest check-oldest canaries unit-programs \
+.PHONY: FORCE soak tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest check-oldest canaries unit-programs \
   tsan-programs tsan check check-quick lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)
