@@ -1,6 +1,6 @@
 """Common defects of brokers, from the view of a client.  SPDX-License-Identifier: Apache-2.0
 
-docs/CONFORMANCE.md lists them, with the tests for the others."""
+tests/CONFORMANCE.md lists them, with the tests for the others."""
 import socket
 import struct
 import time
