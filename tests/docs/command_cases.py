@@ -43,8 +43,8 @@ def test_documented_cluster_commands():
         loads = [c for c in commands("docs/PERFORMANCE.md") if c.startswith("bilrost-bench")]
         assert loads
         for i, c in enumerate(loads):
-            c = re.sub(r" +#.*| --seconds \d+", "", c).replace("--count 1000", "--count 10").replace("--rate 30000", "--rate 1000").replace(" 5000", " 50")
-            assert "lost 0" in sh(TOP, "%s --quiet --prefix p%d%s%s" % (c, i, hosts, "" if "--count" in c else " --seconds 1"), **env), c
+            c = re.sub(r" +#.*| --seconds \d+", "", c).replace("--rate 30000", "--rate 1000")
+            assert "lost 0" in sh(TOP, "%s --quiet --prefix p%d%s --seconds 1" % (c, i, hosts), **env), c
         socket = d + "/vc/n1/api.sock"
         if not shutil.which("curl") or not shutil.which("mosquitto_sub"):
             raise MissingTool("curl or mosquitto-clients")
