@@ -278,7 +278,7 @@ static void on_failed(void *arg, enum node_outcome outcome, const char *why)
 {
     struct process *proc = arg;
     log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
-    proc->exit_code = exit_code_of(outcome);
+    proc->exit_code = exit_code_of((int)outcome);
     node_stop(proc->node);
 }
 

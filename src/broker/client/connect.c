@@ -392,7 +392,7 @@ static void state_set(struct broker_conn *c, enum broker_conn_state next)
         [BROKER_CONN_RELEASED] = ~(FROM(LOGIN) | FROM(RELEASED)),
     };
     must(follows[next] & 1u << c->state);
-    c->state = next;
+    c->state = (uint8_t)next;
 }
 
 static void claim_release(struct broker_conn *c)
