@@ -308,7 +308,8 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
 static const struct net_stream_ops stream_ops = {
     .read = on_read, .drained = on_drained, .closed = on_closed};
 /* an incomplete packet stays in the input */
-static const struct net_stream_limits stream_limits = {.unused_bytes_max = CODEC_MQTT_PACKET_MAX};
+static const struct net_stream_limits stream_limits = {.unused_bytes_max = CODEC_MQTT_PACKET_MAX,
+                                                       .queues_handshakes = true};
 
 /* Opens a connection and sends CONNECT.  Each call uses the next host of the configuration. */
 void bench_client_connect(struct bench_client *c)

@@ -370,6 +370,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     };
     struct net_listener_conf net = conf->net;
     net.limits.may_pace = !b->conf.has_no_ticks;
+    net.limits.queues_handshakes = true;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
     net.accepted = broker_dispatch_accept;

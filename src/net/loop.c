@@ -119,6 +119,8 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     list_init(&l->later);
     list_init(&l->unowned);
     list_init(&l->closing);
+    list_init(&l->begun_handshakes);
+    list_init(&l->new_handshakes);
     rng_init(&l->rng, conf->seed);
     l->read_buffer_bytes = conf->read_buffer_bytes ? conf->read_buffer_bytes : READ_BUFFER_BYTES;
     l->read_buffer = mem_alloc(l->read_buffer_bytes);
@@ -432,7 +434,7 @@ static usec_t timers_wake_at(const struct net_loop *l)
 static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
 {
     if (sleep_usec_max == 0 || l->has_message || !list_empty(&l->deferred) ||
-        !list_empty(&l->later) || !list_empty(&l->flush))
+        !list_empty(&l->later) || !list_empty(&l->flush) || net_loop_has_handshakes(l))
         return false;
     usec_t at = timers_wake_at(l);
     if (sleep_usec_max != USEC_NEVER || l->batch_first) {
@@ -476,6 +478,7 @@ void net_loop_turn(struct net_loop *l, usec_t sleep_usec_max)
     inbound_receive(l);
     timers_fire(l);
     reclaim_run(l);
+    net_loop_run_handshakes(l);
     deferred_run(l);
     turn_end(l);
 }

@@ -61,7 +61,8 @@ struct net_loop {
     struct list later;   /* streams with pending callbacks (net_stream.later) */
     struct list unowned; /* streams without an owner (net_stream.flush) */
     struct list closing; /* streams that write their last bytes (net_stream_extra.closing) */
-    struct net_stream_block *block_pool; /* unused blocks */
+    struct list begun_handshakes, new_handshakes; /* net_stream_extra.handshake */
+    struct net_stream_block *block_pool;          /* unused blocks */
     size_t block_pool_count;
     struct buf discarded; /* takes the output of streams that have ended */
     struct buf frames;    /* scratch buffer of stream_out.c */
@@ -95,7 +96,9 @@ struct net_loop {
     int64_t date_offset;         /* wall clock - net_loop_time, for people */
 };
 
-/* The parts of a turn that belong to the streams (stream.c, stream_out.c). */
+/* The parts of a turn that belong to the streams (stream.c, stream_out.c, stream_tls.c). */
+bool net_loop_has_handshakes(const struct net_loop *l);
+void net_loop_run_handshakes(struct net_loop *l);
 void net_loop_run_stream_callbacks(struct net_loop *l);
 void net_loop_flush(struct net_loop *l);
 void net_loop_unowned_free(struct net_loop *l);

@@ -61,6 +61,7 @@ struct net_stream_extra *net_stream_extra(struct net_stream *s)
         s->extra = mem_new(sizeof *s->extra);
         s->extra->stream = s;
         list_init(&s->extra->closing);
+        list_init(&s->extra->handshake);
     }
     return s->extra;
 }
@@ -86,6 +87,7 @@ static void extra_free(struct net_stream *s)
         return;
     net_timer_del(s->loop, &extra->timer);
     list_del(&extra->closing);
+    list_del(&extra->handshake);
     net_tls_unref(extra->tls);
     mem_free(extra->tls_name);
     mem_free(extra->ws_path);
@@ -152,6 +154,8 @@ static short wanted_events(const struct net_stream *s)
     case NET_STREAM_WS:
         return EV_READ | EV_PERSIST;
     case NET_STREAM_TLS:
+        if (!list_empty(&s->extra->handshake))
+            return 0;
         return (short)((s->tls_wants_write ? EV_WRITE : EV_READ) | EV_PERSIST);
     case NET_STREAM_OPEN:
         if (!s->has_unread_input && !(s->extra && s->extra->is_read_throttled))
@@ -514,23 +518,6 @@ static void connect_done(struct net_stream *s)
         net_stream_advance(s);
 }
 
-/* Continues the TLS handshake. */
-static void tls_step(struct net_stream *s)
-{
-    unsigned events = 0;
-    int r = net_tls_link_handshake(s->tls, &events);
-    if (r == 0) {
-        net_stream_advance(s);
-        return;
-    }
-    if (r != -EAGAIN) {
-        net_stream_end(s, NET_STREAM_END_ERROR, r);
-        return;
-    }
-    s->tls_wants_write = events == NET_WATCH_WRITE;
-    net_stream_update_events(s);
-}
-
 void net_stream_handle_events(struct net_stream *s, short what)
 {
     switch ((enum net_stream_stage)s->stage) {
@@ -551,7 +538,7 @@ void net_stream_handle_events(struct net_stream *s, short what)
         connect_done(s);
         return;
     case NET_STREAM_TLS:
-        tls_step(s);
+        net_stream_tls_step(s);
         return;
     case NET_STREAM_WS:
         net_stream_ws_step(s);
@@ -604,7 +591,7 @@ void net_stream_advance(struct net_stream *s)
     if (s->stage < NET_STREAM_TLS && extra && extra->tls) {
         s->stage = NET_STREAM_TLS;
         s->tls = net_tls_link_new(extra->tls, s->fd, extra->tls_name);
-        tls_step(s);
+        net_stream_tls_step(s);
     } else if (s->stage < NET_STREAM_WS && extra && extra->ws_path) {
         s->stage = NET_STREAM_WS;
         net_stream_update_events(s);

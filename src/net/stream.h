@@ -70,7 +70,8 @@ struct net_stream_limits {
      * unused input.  May be NULL.  Must live longer than the owner of the stream (net_stream_detach
      * ends the charge). */
     struct budget *budget;
-    bool may_pace; /* the input of a quiet stream may wait for a tick (net/pace.h) */
+    bool may_pace;          /* the input of a quiet stream may wait for a tick (net/pace.h) */
+    bool queues_handshakes; /* thousands may come at once: TLS gets only a part of each turn */
 };
 
 /* Sets the owner.  Called once, before the turn in which the stream was accepted or connected

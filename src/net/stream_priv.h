@@ -46,6 +46,7 @@ struct net_stream_block {
 struct net_stream_extra {
     struct net_timer timer; /* its purpose depends on the stage */
     struct list closing;    /* link in loop->closing, from stage CLOSING on */
+    struct list handshake;  /* link in a queue of stream_tls.c */
     struct net_stream *stream;
     struct net_tls *tls; /* for the coming handshake */
     char *tls_name, *ws_path, *ws_protocol;
@@ -113,6 +114,9 @@ void net_stream_set_timer(struct net_stream *s, usec_t at);
 
 /* counts n written bytes and charges them to the write rate */
 void net_stream_written_add(struct net_stream *s, size_t n);
+
+/* stream_tls.c */
+void net_stream_tls_step(struct net_stream *s);
 
 /* stream_out.c */
 /* Adapts the charge to the memory that the buffers use now. */

@@ -134,6 +134,11 @@ bool net_tls_link_has_received(const struct net_tls_link *k)
     return BIO_number_read(SSL_get_rbio(k->ssl)) > 0;
 }
 
+bool net_tls_link_has_sent(const struct net_tls_link *k)
+{
+    return BIO_number_written(SSL_get_wbio(k->ssl)) > 0;
+}
+
 ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
 {
     size_t n = 0;

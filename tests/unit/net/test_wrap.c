@@ -1,5 +1,6 @@
 /* TLS, WebSocket and the PROXY protocol on a stream.  SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
+#include <poll.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -114,6 +115,43 @@ START_TEST(tls_carries_data)
     ck_str(id.cn, STR("sensor-7"));
     ck_str(id.san, STR("sensor.test"));
     ck_str(id.san_uri, STR("urn:x:7"));
+    pair_finish();
+    net_tls_unref(st);
+    net_tls_unref(ct);
+    certs_remove();
+}
+END_TEST
+
+START_TEST(a_storm_of_handshakes_takes_many_turns)
+{
+    enum { COUNT = 400 };
+    struct pollfd client[COUNT];
+    struct net_tls_link *link[COUNT];
+    certs_make();
+    struct net_tls *st = server_tls(NET_TLS_VERIFY_NONE), *ct = client_tls(NULL);
+    pair_listen((struct net_listener_conf){
+        .tls = st, .limits = {.queues_handshakes = true, .handshake_usec_max = 600 * USEC_SEC}});
+    const struct net_address *to = net_listener_address(pair_listener);
+    for (size_t i = 0; i < COUNT; i++) {
+        client[i] = (struct pollfd){.fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK, 0),
+                                    .events = POLLIN};
+        ck_assert(connect(client[i].fd, &to->sa, sizeof(struct sockaddr_in)) == 0 ||
+                  errno == EINPROGRESS);
+        turn_until(pair_loop, pair_loop->stream_count == i + 1);
+    }
+    for (size_t i = 0; i < COUNT; i++) {
+        link[i] = net_tls_link_new(ct, client[i].fd, "broker.test");
+        ck_assert_int_eq(net_tls_link_handshake(link[i], NULL), -EAGAIN);
+    }
+    for (int answered = 0, before = 0; answered < COUNT; before = answered) {
+        net_loop_turn(pair_loop, USEC_SEC);
+        answered = poll(client, COUNT, 0);
+        ck_assert_int_lt(answered - before, COUNT / 3);
+    }
+    for (size_t i = 0; i < COUNT; i++) {
+        net_tls_link_free(link[i]);
+        close(client[i].fd);
+    }
     pair_finish();
     net_tls_unref(st);
     net_tls_unref(ct);
@@ -712,6 +750,7 @@ Suite *wrap_suite(void)
     TCase *t = tcase_create("wrap");
     tcase_set_timeout(t, 30);
     tcase_add_test(t, tls_carries_data);
+    tcase_add_test(t, a_storm_of_handshakes_takes_many_turns);
     tcase_add_test(t, tls_handshake_failures);
     tcase_add_test(t, tls_reload_keeps_connections);
     tcase_add_test(t, tls_errors_do_not_affect_other_connections);
