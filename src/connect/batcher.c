@@ -11,13 +11,13 @@
 #include "base/mem.h"
 #include "connect/position.h"
 
-#define BATCH_BYTES_MAX ((size_t)512 << 10)
 #define LATE_USEC (USEC_SEC / 2) /* a sink that has its own timeout reports first */
 
 struct lane {
     struct batcher *batcher;
     struct list waiting; /* with the items of the batch */
     struct connect_batch batch;
+    struct connect_permit permit;
     size_t count_max;
     size_t dead_count; /* dead letters on their way */
     usec_t backoff_usec, written_at;
@@ -112,9 +112,9 @@ static void batch_fill(struct lane *l)
     const struct connect_item *last = NULL;
     size_t bytes = 0, record_count = 0;
     list_each_item (item, &l->waiting, struct connect_item, stage) {
-        bytes += item->verdict == MAPPING_UNCHANGED ? codec_msg_cost(item->msg) : item->mapped.n;
+        bytes += item->verdict == MAPPING_UNCHANGED ? codec_msg_cost(item->msg) : item->mapped_len;
         record_count += item->record_count;
-        if (last && (batch->count == l->count_max || bytes > BATCH_BYTES_MAX ||
+        if (last && (batch->count == l->count_max || bytes > CONNECT_BATCH_BYTES_MAX ||
                      record_count > MAPPING_RECORDS_MAX || item->queue_id != last->queue_id ||
                      item->seq <= last->seq || !is_wanted(l->batcher, item)))
             break;
@@ -137,6 +137,11 @@ static usec_t lane_due_time(const struct lane *l)
             return 0;
     }
     return count > 0 ? at : 0;
+}
+
+static struct connect_item *large_item_of(const struct connect_batch *batch)
+{
+    return batch->count == 1 && connect_item_is_large(batch->item[0]) ? batch->item[0] : NULL;
 }
 
 static void lane_start(void *arg)
@@ -163,6 +168,11 @@ static void lane_start(void *arg)
             lane_note(l, NULL);
         return;
     }
+    struct connect_item *large = large_item_of(&l->batch);
+    if (large && !connect_permit_take(&l->permit))
+        return;
+    if (large)
+        connect_item_load(large, b->run->setup);
     l->is_writing = true;
     l->written_at = net_loop_now(b->loop);
     net_timer_set(b->loop, &l->timer, l->written_at + b->run->setup->timeout_usec + LATE_USEC);
@@ -188,6 +198,7 @@ static void on_timer(void *arg, usec_t now)
     if (r.fault != CONNECT_PASSING && r.fault != CONNECT_SETUP)
         connect_result_set(&r, CONNECT_PASSING, "the target does not answer");
     lane_note(l, &r);
+    connect_permit_return(&l->permit); /* Kafka waits for as long as an outage lasts */
     net_timer_set(l->batcher->loop, &l->timer, now + USEC_SEC);
 }
 
@@ -258,6 +269,9 @@ static void on_done(struct connect_batch *batch)
     size_t left = batch->count - confirmed;
     l->is_writing = false;
     net_timer_del(b->loop, &l->timer);
+    connect_permit_return(&l->permit);
+    if (large_item_of(batch))
+        str_free(&batch->item[0]->mapped);
     if (batch->has_gap) {
         l->is_held = true;
         connect_position_fill_gap(&b->position, batch);
@@ -341,6 +355,7 @@ static void *batcher_open(struct connect_run *run)
         l->batch.done = on_done;
         list_init(&l->waiting);
         net_defer_init(&l->start, lane_start, l);
+        connect_permit_init(&l->permit, &run->setup->env->permits, b, &l->start);
         net_timer_init(&l->timer, on_timer, l);
     }
     net_loop_defer(b->loop, &b->lane[0].start);
@@ -353,6 +368,7 @@ static void batcher_close(void *target)
     b->ops->close(b->sink);
     connect_position_deinit(&b->position);
     for (struct lane *l = b->lane; l < b->lane + b->lane_count; l++) {
+        connect_permit_return(&l->permit);
         net_defer_del(&l->start);
         net_timer_del(b->loop, &l->timer);
         mem_free(l->batch.item);

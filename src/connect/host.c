@@ -130,6 +130,7 @@ struct connect_host *connect_host_new(struct connect_env *env)
 {
     struct connect_host *h = mem_new(sizeof *h);
     h->env = env;
+    connect_permits_init(&env->permits, env->loop);
     h->report = connect_call_new(env, h);
     h->survey = connect_call_new(env, h);
     net_timer_init(&h->timer, on_timer, h);

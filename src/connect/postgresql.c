@@ -18,6 +18,7 @@
 #define PROTOCOL_VIOLATION "08P01"
 #define QUERY_CANCELED "57014"
 #define CHECK_DEFERRED "SET CONSTRAINTS ALL IMMEDIATE"
+#define KEPT_BYTES_MAX ((size_t)2 << 20) /* libpq never shrinks the buffer of a connection */
 #define ATTEMPTS_MAX 3
 #define PIPELINE_RESULTS_MAX 12
 
@@ -419,6 +420,8 @@ static void work(void *arg)
         disconnect(s);
     if (s->is_sample && s->result.fault == CONNECT_REJECTED)
         sample_judge(s);
+    if (s->setup->def.fields && s->parameter[CONNECT_SQL_ROWS].cap > KEPT_BYTES_MAX)
+        disconnect(s);
     PQclear(s->rows);
     s->rows = NULL;
     buf_deinit(&s->records);

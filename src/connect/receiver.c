@@ -34,7 +34,7 @@ void connect_receiver_init(struct connect_receiver *r, struct connect_link *link
 
 static void item_free(struct connect_item *item)
 {
-    item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg) + item->mapped.n;
+    item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg) + item->mapped_len;
     item->receiver->count--;
     str_free(&item->mapped);
     list_del(&item->link);
@@ -199,14 +199,28 @@ bool connect_receiver_is_full(const struct connect_receiver *r)
     return r->count >= WINDOW || r->bytes > BYTES_MAX;
 }
 
-void connect_item_map(struct connect_item *item, const struct mapping *m,
-                      struct mapping_result *scratch)
+/* Valid until the next call. */
+static struct str records_of(struct connect_item *item, const struct connect_setup *s)
 {
     struct mapping_input in = {item->msg, item->queue_id, item->seq, item->time_ms};
-    item->verdict = mapping_apply(m, &in, scratch);
-    item->record_count = scratch->count;
-    str_set(&item->mapped,
-            item->verdict == MAPPING_UNFIT ? str_of(scratch->reason) : buf_str(&scratch->records));
-    item->receiver->bytes += item->mapped.n;
+    struct mapping_result *r = &s->env->mapped;
+    item->verdict = mapping_apply(s->mapping, &in, r);
+    item->record_count = r->count;
+    return item->verdict == MAPPING_UNFIT ? str_of(r->reason) : buf_str(&r->records);
+}
+
+void connect_item_map(struct connect_item *item, const struct connect_setup *s)
+{
+    struct str records = records_of(item, s);
+    item->mapped_len = records.n;
+    if (!connect_item_is_large(item))
+        str_set(&item->mapped, records);
+    item->receiver->bytes += item->mapped_len;
     pace(item->receiver);
+}
+
+void connect_item_load(struct connect_item *item, const struct connect_setup *s)
+{
+    str_set(&item->mapped, records_of(item, s));
+    must(item->mapped.n == item->mapped_len);
 }

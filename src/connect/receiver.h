@@ -24,9 +24,9 @@ struct connect_item {
     usec_t expires_at;   /* if the message has an expiry */
     usec_t due_at;       /* then its batch waits for no further messages */
     enum mapping_verdict verdict;
-    struct str_owned mapped; /* its records, or why it is unfit */
-    size_t record_count;
-    size_t confirmed_len; /* of the records, if each one is a request */
+    struct str_owned mapped;         /* its records, or why it is unfit */
+    size_t mapped_len, record_count; /* also while large records are not kept */
+    size_t confirmed_len;            /* of the records, if each one is a request */
     /* of the triage */
     struct connect_evidence evidence;
     uint8_t place;
@@ -72,9 +72,18 @@ void connect_receiver_link_ended(struct connect_receiver *r);
 /* Tells whether further messages of a queue may only come when some have finished. */
 bool connect_receiver_is_full(const struct connect_receiver *r);
 
+#define CONNECT_BATCH_BYTES_MAX ((size_t)512 << 10)
+
+/* It is a batch of its own, and has its records only while that is in flight. */
+static inline bool connect_item_is_large(const struct connect_item *item)
+{
+    return item->mapped_len > CONNECT_BATCH_BYTES_MAX;
+}
+
 /* Sets the verdict. The records count as memory of the receiver. */
-void connect_item_map(struct connect_item *item, const struct mapping *m,
-                      struct mapping_result *scratch);
+void connect_item_map(struct connect_item *item, const struct connect_setup *s);
+/* Makes the records of a large item again. */
+void connect_item_load(struct connect_item *item, const struct connect_setup *s);
 
 /* The item must be in no stage. It may be freed at once. */
 void connect_item_finish(struct connect_item *item);

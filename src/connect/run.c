@@ -231,7 +231,7 @@ static void item_map(const struct connect_setup *s, struct connect_item *item)
     if ((!s->def.conditions && !mapping_has_records(s->mapping)) ||
         !definition_filters_match(s->def.filters, item->msg->topic))
         return;
-    connect_item_map(item, s->mapping, &s->env->mapped);
+    connect_item_map(item, s);
     item->gets_no_answer = item->verdict >= MAPPING_SKIPPED;
     item->needs_no_target =
         item->verdict == MAPPING_UNFIT ||

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "connect/judge.h"
+#include "connect/permit.h"
 #include "definition/connector.h"
 #include "mapping/mapping.h"
 #include "net/loop.h"
@@ -20,7 +21,8 @@ struct connect_env {
     const char *api, *token;
     const char *ca_file;          /* for broker and api; NULL: the CAs of the system */
     struct mapping_result mapped; /* scratch of all connectors */
-    size_t closing_count;         /* closed objects that still wait for a thread */
+    struct connect_permits permits;
+    size_t closing_count; /* closed objects that still wait for a thread */
 };
 
 const char *connect_env_broker(struct connect_env *env);

@@ -1,5 +1,6 @@
 """Fields, conditions and previews, with webhooks.  SPDX-License-Identifier: Apache-2.0"""
 import json
+import socket
 
 from clients import connected, publish_acked
 from connectors import command, connect_node, dead_letters, queue_info, queue_node, wait_backlog, wait_state
@@ -77,6 +78,21 @@ def test_records_of_large_payloads_take_bounded_memory(w):
     wait_backlog(n, "connector.c", 0)
     assert all(why.endswith(limit) for limit, (_, _, why) in zip(bad, dead_letters(n, len(bad))))
     assert sum(body.count(b"\n") for _, (_, body) in hook.asked) == 4500 and n.host.peak_bytes() < MEMORY_MAX
+
+
+def test_large_records_pass_targets_that_hang(w):
+    n, hook = connect_node(w), Webhook(w)
+    keys = "filter=a/+", "each=/v", "field=v:item", "field=base:/b"
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        for name, seconds in ("long", 300), ("short", 1):
+            command(w, n, "connector", "add", name, "http", "url=http://127.0.0.1:%d/" % silent.getsockname()[1],
+                    "timeout=%d" % seconds, *keys)
+        command(w, n, "connector", "add", "c", *hook.keys, *keys)
+        p = connected(n)
+        for i in range(6):
+            publish_acked(p, "a/%d" % i, json.dumps({"b": "x" * 6000, "v": [0] * 100}))
+        wait_backlog(n, "connector.c", 0)
+    assert len(list(hook.lines())) == 600
 
 
 def test_preview_shows_records_and_sends_nothing(w):

@@ -156,3 +156,18 @@ def test_kafka_gets_each_record(w):
     publish_all(p, "a", [json.dumps([{"v": 1}] * 10_000)] * 20)
     wait_backlog(n, "connector.k", 0)
     assert n.host.peak_bytes() < MEMORY_MAX
+
+
+def test_large_records_of_many_connectors_take_bounded_memory(w):
+    """Each message of 30 KB grows to 3 MB."""
+    n, db = connect_node(w), Postgres(w)
+    db.sql("SET ROLE app", "CREATE UNLOGGED TABLE t (v int, s text)")
+    names = ["c%d" % i for i in range(10)]
+    for name in names:
+        command(w, n, "connector", "add", name, *db.keys, "table=t", "filter=a", "each=/a", "field=v:item", "field=s:/s")
+        wait_state(n, name, "running")
+    publish_all(connected(n), "a", [json.dumps({"s": "x" * 280, "a": [1] * 10_000})] * 4)
+    for name in names:
+        wait_backlog(n, "connector." + name, 0)
+    w.note("%.0f MB" % (n.host.peak_bytes() / 1e6))
+    assert db.sql("SELECT count(*) FROM t") == "400000\n" and n.host.peak_bytes() < MEMORY_MAX
