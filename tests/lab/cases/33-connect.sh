@@ -3,14 +3,8 @@
 on h1 'DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost-connect </dev/null' >/dev/null 2>&1
 book CONNECTORS 'From nothing' 1 >"$work/five"
 check "the manual has five commands" test "$(wc -l <"$work/five")" = 5
-while read -r line; do
-    case $line in
-    apt*) check "$line" apt h1 "${line#apt }" ;;
-    *SELECT*) check "$line" soon 30 on h1 "cd /; $line | grep 'sensors/room1 .* 21.5'" ;;
-    *) check "$line" on h1 "cd /; $line" ;;
-    esac </dev/null
-done <"$work/five"
-show
+check "they work as one block" on h1 "cd /; export DEBIAN_FRONTEND=noninteractive; set -e
+    $(cat "$work/five") | grep 'sensors/room1 .* 21.5'" </dev/null
 check "connector test succeeds" on h1 'bilrostctl connector test db'
 check "systemd-analyze security: at most 1.4" on h1 'systemd-analyze security --no-pager --threshold=14 bilrost-connect | tail -1; exit ${PIPESTATUS[0]}'
 show
