@@ -29,9 +29,9 @@
 #include "ctl/backup_ranges.h"
 #include "net/clock.h"
 
-#define ATTEMPT_MAX 5              /* a backup starts again if a node fails during it */
-#define RENEW_USEC (20 * USEC_SEC) /* the nodes drop a backup that is not renewed for a minute */
-#define BYTES_PER_SEC (32u << 20)  /* so that clients do not notice the backup */
+#define ATTEMPT_MAX 5             /* a backup starts again if a node fails during it */
+#define RENEW_USEC (3 * USEC_SEC) /* after 10 s, another backup may take the ranges of this one */
+#define BYTES_PER_SEC (32u << 20) /* so that clients do not notice the backup */
 #define CHUNK_BYTES ((size_t)128 << 10)   /* for older nodes, which do not tell their limit */
 #define CHUNK_BYTES_MAX ((size_t)1 << 20) /* the default limit of nginx */
 #define UNWRITTEN_BYTES (1u << 20)        /* more than zstd holds back and adds */
@@ -142,8 +142,12 @@ static int throttle_and_renew(struct backup *b)
         return 0;
     b->renewed_at = net_clock_now();
     const struct ctl_backup_source *s = b->source;
-    return ctl_call(b->options, &(struct ctl_call){"PUT", s->path, {s->id, s->founding}, STR("")},
-                    NULL);
+    struct ctl_call renew = {"PUT", s->path, {s->id, s->founding}, STR("")};
+    if (s->founding)
+        return ctl_call(b->options, &renew, NULL);
+    /* A range may be busy with a move. If it loses its view, a later page fails. */
+    (void)ctl_call_quiet(b->options, &renew, NULL);
+    return 0;
 }
 
 /* Copies all pages of a range to the archive.  Returns 0 or an exit code, which is negated if

@@ -10,7 +10,7 @@
 #include "kv_client/copy_command.h"
 
 #define RETRY_USEC (50 * USEC_MSEC)    /* interval of repeated commands */
-#define ATTEMPT_USEC (100 * USEC_MSEC) /* pause between two attempts of a cut */
+#define ATTEMPT_USEC (100 * USEC_MSEC) /* shortest pause between two attempts of a cut */
 #define MARKER_USEC (300 * USEC_MSEC)  /* writes pause this long if a leader is dead */
 #define COMMAND_USEC (10 * USEC_SEC)   /* for commands without a deadline of the caller */
 #define UNREADABLE_MAX 100u /* failed reads of a page; meanwhile a damaged leader is replaced */
@@ -276,18 +276,33 @@ static usec_t now_of(const struct kv_copy_stores *s)
     return kv_client_now(s->client[0]);
 }
 
-/* Ends an attempt: schedules the next one after a failure, or reports the result. */
-static void on_second_markers_written(void *arg, enum outcome outcome)
+/* Schedules the next attempt after a failure, or reports the result. */
+static void attempt_end(void *arg, enum outcome of_drop)
 {
     struct cut *cut = arg;
-    usec_t next = usec_add(now_of(&cut->stores), ATTEMPT_USEC);
-    cut->outcome = cut->outcome == OUTCOME_OK ? outcome : cut->outcome;
-    if (cut->outcome != OUTCOME_OK && cut->outcome != OUTCOME_E_INVALID && next < cut->deadline) {
-        net_timer_set(cut->stores.client[0]->loop->conf.net, &cut->retry_timer, next);
+    const struct kv_client_loop *l = cut->stores.client[0]->loop;
+    (void)of_drop;
+    if (cut->outcome != OUTCOME_OK && cut->outcome != OUTCOME_E_INVALID &&
+        usec_add(now_of(&cut->stores), ATTEMPT_USEC) < cut->deadline) {
+        net_timer_set(l->conf.net, &cut->retry_timer,
+                      now_of(&cut->stores) + ATTEMPT_USEC +
+                          rng_below(l->conf.rng, 2 * ATTEMPT_USEC));
         return;
     }
     cut->done(cut->arg, cut->outcome, cut->id);
     mem_free(cut);
+}
+
+/* Two backups that begin together each get some ranges, and must give them up. */
+static void on_second_markers_written(void *arg, enum outcome outcome)
+{
+    struct cut *cut = arg;
+    cut->outcome = cut->outcome == OUTCOME_OK ? outcome : cut->outcome;
+    if (cut->outcome == OUTCOME_E_CONFLICT)
+        fanout_start(&cut->stores, KV_COPY_DROP, cut->id,
+                     usec_add(now_of(&cut->stores), MARKER_USEC), attempt_end, cut);
+    else
+        attempt_end(cut, OUTCOME_OK);
 }
 
 /* Sends the second markers. They end the pause of each range, so they follow even after a

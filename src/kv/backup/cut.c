@@ -306,6 +306,8 @@ static bool start_marker_command(struct kv_replica *r, const struct kv_copy_comm
         return cut_begin(r, cmd->id);
     if (cmd->op == KV_COPY_RESUME)
         return cut_resume(r, cmd->id);
+    if (r->backup.pause) /* this marker would get between those of another backup */
+        return false;
     propose_marker(r, cmd->op == KV_COPY_KEEP ? RANGE_MARKER_KEEP : RANGE_MARKER_DROP, cmd->id);
     return true;
 }

@@ -1,4 +1,5 @@
 """Backups of a running cluster, and restores into others.  SPDX-License-Identifier: Apache-2.0"""
+import concurrent.futures
 import os
 import random
 import re
@@ -151,6 +152,31 @@ def test_shared_messages_are_restored_into_other_ranges(w):
         c = resume(n, name)
         assert [c.message(CLUSTER_TIMEOUT)[1] for _ in bodies] == bodies, name
         c.drop()
+
+
+@slow("a backup takes 16 s")
+def test_long_backup_is_not_broken_by_the_next_one(w):
+    n, _ = api_node(w, data=True)
+    p = connected(n)
+    for i in range(80):
+        p.publish("r/%d" % i, os.urandom(200_000), 1, retain=True)
+    command = [ctl_path(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), "backup", "-"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as first, concurrent.futures.ThreadPoolExecutor() as pool:
+        assert first.stdout.read(1)
+        second = pool.submit(ctl, w, n, "backup", os.path.join(n.dir, "backup"))
+        while first.stdout.read(100_000):
+            time.sleep(0.1)
+    assert first.returncode == 0
+    assert second.result()[0] == 0 or "another backup" in second.result()[2]
+
+
+def test_backups_that_begin_together_take_turns(w):
+    """As from the same line in the crontab of each node."""
+    nodes, ports = cluster_with_api(w, 3)
+    retry(lambda: assert_voter_count(ports[0], 3))
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        for _ in range(8):
+            list(pool.map(lambda n: checked_output(ctl(w, n, "backup", os.path.join(n.dir, "backup"))), nodes))
 
 
 def content_of(backup):
