@@ -185,6 +185,7 @@ void api_backup_renew(struct api_request *req)
 {
     struct kv_copy_stores stores;
     uint64_t id;
+    req->is_change = false; /* it would fill the audit log every few seconds */
     if (require_backup(req, &stores, &id))
         kv_client_cut_keep(&stores, id, cut_command_done, req);
 }
