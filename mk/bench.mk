@@ -31,7 +31,7 @@ bench-burst: all ## what a node keeps after 2000000 queued messages were deliver
 	@scripts/bench/burst
 bench-queue: all ## one session with COUNT=10000000 queued messages on NODES=3: memory, restart, drain rate, disk space, latency
 	@scripts/bench/queue $(or $(COUNT),10000000) $(or $(NODES),3)
-bench-backlog: all ## written bytes, fill and drain of large backlogs, beside the last release and nats-server
+bench-backlog: all ## written bytes, fill and drain of large backlogs, beside release d685ea38 and nats-server
 	@scripts/bench/backlog
 bench-overload: all ## twice and ten times the capacity of three nodes: throughput, latency of light clients, memory
 	@scripts/bench/overload
@@ -47,7 +47,7 @@ bench-targets: all ## the times that cases of tests/e2e and tests/console measur
 	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
-bench-cost: all ## a fleet of devices, a group, subscriptions, retained topics and connections, beside the last release and mosquitto
+bench-cost: all ## a fleet of devices, a group, subscriptions, retained topics and connections, beside release d685ea38 and mosquitto
 	@scripts/bench/cost
 bench-scaling: all ## processor time per message of the busiest node, with 1, 3, 6 and 9 nodes
 	@scripts/bench/scaling

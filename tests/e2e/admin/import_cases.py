@@ -145,7 +145,7 @@ def test_repeated_put_imports_no_change(w):
     assert_disconnected(c)
 
 
-@slow("builds the last release")
+@slow("an old release")
 def test_import_works_with_the_last_release(w):
     (n, *_), (port, *_) = old_cluster(w, commit=WITHOUT_HEALTH)
     n.file("ann.txt", "secret")

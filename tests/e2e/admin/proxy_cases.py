@@ -12,7 +12,7 @@ from logs import wait_logged
 from mqtt import DISCONNECT
 from proxies import Relay, proxy, remote
 from queues import drain_noise, queue_noise
-from releases import FIRST, PREVIOUS, SECOND, WITHOUT_HEALTH, ctl_of, old_cluster, release
+from releases import FIRST, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, old_cluster, release
 from waiting import assert_equal, retry
 
 ODD = " a+b&client_id=c %41#ü? "
@@ -101,7 +101,7 @@ def test_lost_parameter_never_redirects_a_drain(w):
 
 @slow("old releases")
 def test_old_nodes_behind_a_proxy_get_all_parameters_or_no_command(w):
-    for commit in FIRST, SECOND, PREVIOUS, WITHOUT_HEALTH:
+    for commit in FIRST, SECOND, THIRD, WITHOUT_HEALTH:
         nodes, ports = old_cluster(w, commit=commit)
         third = api_get(ports[2], "/status")["id"]
         with proxy("nginx", ports[0]) as url:

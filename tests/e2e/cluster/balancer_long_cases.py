@@ -10,7 +10,7 @@ from ctl import ctl, ctl_path
 from deadlines import DEADLINE
 from logs import log_count
 from mqtt import Client
-from releases import FIRST, PREVIOUS, SECOND, install, release, restart_with
+from releases import FIRST, SECOND, THIRD, install, release, restart_with
 from waiting import assert_equal, retry, until
 
 SLOW = slow("long waits for balancers, and old releases")
@@ -109,7 +109,7 @@ def test_scripted_balancer_waits_for_the_upgrade_of_all_nodes(w):
     def prepare(n):
         n.api = with_api(n)
         if n is w.nodes[0]:
-            install(n, release(PREVIOUS))
+            install(n, release(THIRD))
         else:
             add_scripted(w, n)
     old, n = w.cluster(2, prepare=prepare)
@@ -121,7 +121,7 @@ def test_scripted_balancer_waits_for_the_upgrade_of_all_nodes(w):
 
 
 def test_plugins_of_released_versions_work(w):
-    for commit in (FIRST, SECOND, PREVIOUS):
+    for commit in (FIRST, SECOND, THIRD):
         tree = os.path.dirname(os.path.dirname(release(commit)))
         n = w.node(auth="plugin", config='plugins = ["@DIR@/door.so=swordfish"];\n')
         shutil.copy(tree + "/build/door.so", n.dir)

@@ -12,7 +12,7 @@ from foundings import bridge, foundings, lone_nodes, member, retained, wait_one_
 from logs import log_count, wait_logged
 from mqtt import DISCONNECT
 from ports import free_port
-from releases import PREVIOUS, install, release, restart_with
+from releases import THIRD, install, release, restart_with
 from startup import assert_start_fails
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
@@ -147,13 +147,13 @@ def test_operator_chooses_one_of_two_foundings(w):
 
 
 @slow("an old release")
-def test_two_foundings_of_the_previous_release_are_upgraded(w):
+def test_two_foundings_of_the_third_release_are_upgraded(w):
     """That release uses the older one and cannot count items. An upgraded node must not turn to its own, empty founding."""
     env = free_port()
     old, young = [member(w, env, free_port()) for _ in range(2)]
     nodes = [old, young, bridge(w, [old, young])]
     for n in nodes:
-        install(n, release(PREVIOUS))
+        install(n, release(THIRD))
     nodes[2].edit("bootstrap = false;", "")
     assert connected(old.start().wait_ready()).publish("kept/ann", "ann", 1, retain=True) in (0, 0x10)
     young.start().wait_ready()

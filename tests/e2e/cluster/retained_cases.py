@@ -82,7 +82,7 @@ def test_every_replica_matches_retained_messages(w):
 
 
 @slow("an old release")
-def test_retained_messages_are_matched_beside_the_previous_release(w):
+def test_retained_messages_are_matched_beside_the_third_release(w):
     """Its leaders give a read index, and its other replicas leave the match to the leader."""
     nodes, ports = old_cluster(w)
     for n, port in zip(nodes, ports):

@@ -12,7 +12,7 @@ from deadlines import DEADLINE
 from load import lossless_load
 from paths import BENCH
 from queues import resume
-from releases import PREVIOUS, ctl_of, old_cluster, release, restart_with, wait_switched
+from releases import THIRD, ctl_of, old_cluster, release, restart_with, wait_switched
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
 SLOW = slow("full load, and hundreds of ranges", "alone")
@@ -46,7 +46,7 @@ def test_sharding_begins_after_an_upgrade(w):
 
 def test_sharding_respects_the_rules_of_an_operator(w):
     nodes, ports = old_cluster(w)
-    checked_output(ctl_of(release(PREVIOUS), nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer",
+    checked_output(ctl_of(release(THIRD), nodes[0], "balancer", "rules", "inbox.store", "RangeSplitBalancer",
                           '{"maxBytesPerRange": 10000000000}'))
     upgrade(w, nodes, ports)
     run_load(nodes)

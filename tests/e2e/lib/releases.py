@@ -8,9 +8,9 @@ from deadlines import DEADLINE
 from paths import TOP
 from waiting import assert_equal, retry
 
-FIRST, SECOND, PREVIOUS = "6edf0a0", "54607200", "fecb4bd6"
+FIRST, SECOND, THIRD = "6edf0a0", "54607200", "fecb4bd6"
 WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
-FORMAT_OF = {FIRST: 1, SECOND: 1, PREVIOUS: 3, WITHOUT_HEALTH: 4}  # in the file FORMAT
+FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4}  # in the file FORMAT
 FORMAT = 5
 
 
@@ -33,7 +33,7 @@ def ctl_of(broker, node, *argv):
     return r.returncode, r.stdout, r.stderr
 
 
-def old_cluster(w, count=3, commit=PREVIOUS):
+def old_cluster(w, count=3, commit=THIRD):
     """A cluster of a release, in which each range has three voters; its nodes and API ports."""
     ports = []
 

@@ -8,7 +8,7 @@ from clients import PERSISTENT, subscribed
 from clusters import STORES, disable_balancer, wait_three_voters
 from ctl import checked_output, ctl
 from ranges import range_at, session_key
-from releases import FIRST, PREVIOUS, SECOND, install, release, restart_with
+from releases import FIRST, SECOND, THIRD, install, release, restart_with
 from routes import BODY, endpoints, valid_headers
 from waiting import assert_equal, retry
 
@@ -75,8 +75,8 @@ def test_mixed_cluster_with_the_second_release(w):
     assert_routes_answer_or_name_old_nodes(mixed_cluster(w, SECOND), NEED_PROTOCOL_4 | NEED_PROTOCOL_5)
 
 
-def test_mixed_cluster_with_the_previous_release(w):
-    nodes = mixed_cluster(w, PREVIOUS)
+def test_mixed_cluster_with_the_third_release(w):
+    nodes = mixed_cluster(w, THIRD)
     new = nodes[2]
     version, commit = re.fullmatch(r"bilrostd (\S+) \(commit (\S+)\)\n", subprocess.check_output([w.args.broker, "-V"], text=True)).groups()
     rows = [line.split()[-2:] for line in ctl(w, new, "status")[1].splitlines() if " ready " in line]

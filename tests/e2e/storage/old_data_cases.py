@@ -11,7 +11,7 @@ from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume
-from releases import FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from releases import FIRST, FORMAT, FORMAT_OF, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
@@ -98,8 +98,8 @@ def test_old_data_directory_of_the_second_release(w):
     assert_directory_opens(w, SECOND)
 
 
-def test_old_data_directory_of_the_previous_release(w):
-    assert_directory_opens(w, PREVIOUS)
+def test_old_data_directory_of_the_third_release(w):
+    assert_directory_opens(w, THIRD)
 
 
 def test_old_data_directory_in_format_4(w):
@@ -135,7 +135,7 @@ def test_old_data_of_a_cluster_of_the_first_release(w):
 
 
 def test_old_data_in_a_backup_are_restored(w):
-    for commit in SECOND, PREVIOUS, WITHOUT_HEALTH:
+    for commit in SECOND, THIRD, WITHOUT_HEALTH:
         old = old_node(w, commit)
         path = os.path.join(old.dir, "backup")
         with fill(old).s:
@@ -147,7 +147,7 @@ def test_old_data_in_a_backup_are_restored(w):
 
 def test_old_data_format_refuses_a_new_backup(w):
     """Whichever version of bilrostctl writes and restores the backup."""
-    programs = (w.args.broker, release(PREVIOUS))
+    programs = (w.args.broker, release(THIRD))
     source, _ = api_node(w, data=True)
     nodes, _ = old_cluster(w)
     subscribed(nodes[0], "t", 1, "stays", **PERSISTENT).disconnect(wait=True)
@@ -174,6 +174,6 @@ def test_old_data_format_stays_for_a_node_that_gossip_has_forgotten(w):
     for n in nodes[:2]:
         n.wait_ready()
     assert "node %s is down and may run an older version" % missing in ctl(w, nodes[0], "--json", "status")[1]
-    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[PREVIOUS]] * 3
+    assert [format_on_disk(n) for n in nodes] == [FORMAT_OF[THIRD]] * 3
     checked_output(ctl(w, nodes[0], "--yes", "cluster", "forget", missing))
     wait_switched(nodes[:2], ports[:2])

@@ -12,7 +12,7 @@ from deadlines import DEADLINE
 from load import Publisher, Subscriber, wait_progress
 from mqtt import PUBLISH, PUBREC, PUBREL, Client
 from queues import BIG, drain_noise, numbers, publish_all, queue_noise, read_to_end, resume
-from releases import PREVIOUS, ctl_of, old_cluster, release
+from releases import THIRD, ctl_of, old_cluster, release
 from timing import report_speed, seconds
 from waiting import assert_equal, retry
 
@@ -201,7 +201,7 @@ def test_node_stops_during_a_restore(w):
 
 @slow("needs an old release")
 def test_restore_with_bilrostctl_of_another_version(w):
-    for n, tools in ((old_cluster(w)[0][0], w.args.broker), (api_node(w, data=True)[0], release(PREVIOUS))):
+    for n, tools in ((old_cluster(w)[0][0], w.args.broker), (api_node(w, data=True)[0], release(THIRD))):
         count = queue_noise(n, "long", 6)
         for command in ("backup", "restore"):
             checked_output(ctl_of(tools, n, "--yes", command, n.dir + "/backup"))

@@ -9,7 +9,7 @@ from load import Publisher, Subscriber, assert_nothing_lost, wait_progress
 from logs import log_of
 from queues import numbers, publish_all, read_to_end
 from ranges import move_leaders
-from releases import FORMAT, FORMAT_OF, PREVIOUS, SECOND, format_on_disk, install, old_cluster, release, restart_with, wait_switched
+from releases import FORMAT, FORMAT_OF, SECOND, THIRD, format_on_disk, install, old_cluster, release, restart_with, wait_switched
 from waiting import assert_equal, retry
 
 EXIT_CONFIG = 78
@@ -72,8 +72,8 @@ def test_second_release_is_upgraded_under_load(w):
 
 
 @slow("an old release")
-def test_previous_release_is_upgraded_under_load(w):
-    upgrade_under_load(w, PREVIOUS)
+def test_third_release_is_upgraded_under_load(w):
+    upgrade_under_load(w, THIRD)
 
 
 @slow("an old release")
@@ -94,11 +94,11 @@ def test_groups_work_between_nodes_of_two_releases(w):
 
 
 @slow("an old release")
-def test_new_node_follows_the_previous_release_to_its_format(w):
+def test_new_node_follows_the_third_release_to_its_format(w):
     nodes, ports = old_cluster(w, 4)
     install(nodes[3], w.args.broker)
     nodes[3].start().wait_ready()
-    wait_switched(nodes, ports, FORMAT_OF[PREVIOUS])
+    wait_switched(nodes, ports, FORMAT_OF[THIRD])
 
 
 def test_new_cluster_has_switched_before_it_serves(w):

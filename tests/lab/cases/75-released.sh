@@ -1,5 +1,5 @@
 #!/bin/bash
-# a cluster of the last release is upgraded under load, one host after the other; one host goes back; the data format switches
+# a cluster of an older release is upgraded under load, one host after the other; one host goes back; the data format switches
 if [ "$kind" = deb ]; then
     remove() { on "$1" 'DEBIAN_FRONTEND=noninteractive apt-get -y -qq purge bilrost </dev/null'; }
     install_released() { apt "$1" install --allow-downgrades '/lab/released/bilrost_*.deb'; }
@@ -12,7 +12,7 @@ fi
 runs() { on "$1" "bilrostctl ready && bilrostctl --json status | grep -o '\"version\":\"[^\"]*\"' | head -n 1 | grep -F '\"$2\"'"; } # HOST VERSION
 for h in h1 h2 h3; do
     { remove $h; on $h 'rm -rf /var/lib/bilrost* /etc/bilrost'; } >/dev/null 2>&1
-    check "$h: the last release is installed" install_released $h
+    check "$h: an older release is installed" install_released $h
 done
 old=$(on h1 'bilrostd --version' | cut -d' ' -f2)
 on h1 "bilrost-setup init --env lab --host $(address_of h1)" >"$work/join" 2>"$work/init.err"

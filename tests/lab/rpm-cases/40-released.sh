@@ -1,3 +1,3 @@
 #!/bin/bash
-# a cluster of the last release is upgraded with dnf under load
+# a cluster of an older release is upgraded with dnf under load
 . tests/lab/cases/75-released.sh
