@@ -16,7 +16,10 @@ static enum session_will_verdict will_verdict(const struct session *s,
         return SESSION_WILL_NONE;
     if (has_disconnect && end->reason == CODEC_MQTT_RC_NORMAL_DISCONNECTION)
         return SESSION_WILL_NONE; /* [MQTT-3.1.2-10] [MQTT-3.14.4-3] */
-    if (end->cause == SESSION_END_BY_SERVER && s->settings->no_lwt_when_server_shutting_down)
+    bool is_sent_away =
+        end->cause == SESSION_END_BY_SERVER && (end->reason == CODEC_MQTT_RC_SERVER_SHUTTING_DOWN ||
+                                                end->reason == CODEC_MQTT_RC_USE_ANOTHER_SERVER);
+    if (is_sent_away && s->settings->no_lwt_when_server_shutting_down)
         return SESSION_WILL_SUPPRESS;
     return SESSION_WILL_DUE; /* [MQTT-3.1.2-8] */
 }
