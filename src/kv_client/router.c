@@ -166,6 +166,12 @@ bool kv_client_route_would_overtake(const struct kv_client *c, struct kv_client_
         if (has_older_call(container_of(x, struct kv_client_batch, sent.link), r))
             return true;
     }
+    /* The calls of this turn are in neither list yet. */
+    if (c->unrouted && has_older_call(c->unrouted, r))
+        return true;
+    list_each_item (other, &c->open_routes, const struct kv_client_route, link)
+        if (other != r && has_older_call(other->open_batch, r))
+            return true;
     r->moved_order = 0;
     return false;
 }

@@ -259,6 +259,36 @@ START_TEST(held_commands_are_sent_later_or_cancelled)
 }
 END_TEST
 
+static void report_half(struct replicas *s, bool is_right)
+{
+    struct kv_route_update update = {.id = {1, is_right},
+                                     .version = {2, 1},
+                                     .bounds = {.start = str_of(is_right ? "b" : ""),
+                                                .end = str_of(is_right ? "" : "b"),
+                                                .is_open = is_right},
+                                     .leader = node_a,
+                                     .term = 1,
+                                     .is_local = true};
+    kv_client_update_route(s->client, &update);
+}
+
+/* The halves of a split are reported one after the other. In between, a key has no route. */
+START_TEST(command_without_a_route_is_not_overtaken)
+{
+    struct replicas s;
+    struct answers log = {0};
+    replicas_init(&s);
+    report_half(&s, false);
+    propose(&s, "1", &log);
+    report_half(&s, true);
+    propose(&s, "2", &log);
+    while (log.n < 2)
+        answer_all(&s);
+    ck_assert_str_eq(log.text, "12");
+    replicas_deinit(&s);
+}
+END_TEST
+
 Suite *suite_order(void)
 {
     Suite *s = suite_create("order");
@@ -272,6 +302,7 @@ Suite *suite_order(void)
     tcase_add_loop_test(t, local_command_runs_only_in_its_term, 0, 3);
     tcase_add_test(t, repeated_command_ends_as_unknown_when_the_node_stops);
     tcase_add_test(t, held_commands_are_sent_later_or_cancelled);
+    tcase_add_test(t, command_without_a_route_is_not_overtaken);
     suite_add_tcase(s, t);
     return s;
 }
