@@ -177,7 +177,8 @@ static void retain_put_done(void *arg, enum outcome outcome)
         broker_waiting_report(w, EVENT_OUT_OF_TENANT_RESOURCE);
     if (outcome == OUTCOME_OK && !is_clear)
         broker_observe(l, tenant, METRIC_RETAINED, w->msg->topic.n + w->msg->payload.n, 1);
-    w->ordered.result = broker_result_of(outcome);
+    w->ordered.result =
+        outcome == OUTCOME_E_LIMIT ? broker_result_of_partial(w->conn) : broker_result_of(outcome);
     if (outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         w->may_be_delivered = true;
     w->ordered.is_superseded = outcome == OUTCOME_E_CONFLICT;

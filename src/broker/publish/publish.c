@@ -396,12 +396,14 @@ void broker_publishing_match(struct broker_publishing *p)
 
 static void publish_route(struct broker_publishing *p)
 {
-    if (unlikely(p->waiting && p->waiting->lacks_room))
-        broker_publishing_throttle(p, EVENT_OVERFLOWED);
-    else if (unlikely(broker_order_is_needed(p)))
+    if (unlikely(p->waiting && p->waiting->lacks_room)) {
+        broker_publishing_report(p, EVENT_OVERFLOWED);
+        p->result = BROKER_E_OVER_LIMIT;
+    } else if (unlikely(broker_order_is_needed(p))) {
         broker_order_put(p);
-    else
+    } else {
         broker_publishing_match(p);
+    }
 }
 
 /* Continues a QoS 2 publish after the inbox has stored its packet identifier. */

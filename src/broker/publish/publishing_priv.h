@@ -140,13 +140,23 @@ void broker_publishing_insert(struct broker_publishing *p, const struct stores_r
 void broker_publishing_report(const struct broker_publishing *p, enum telemetry_event_id id);
 void broker_waiting_report(const struct broker_waiting *w, enum telemetry_event_id id);
 
-/* Some receivers do not get the message because of a limit. The publisher gets a reason code, and
- * the event names the topic. */
+/* The result of a message that reaches subscribers, although a limit keeps it from some or from being
+ * retained. A refusal would disconnect a client of MQTT 3, which would repeat the message for ever. */
+static inline enum broker_result broker_result_of_partial(const struct broker_conn *publisher)
+{
+    bool is_mqtt3 =
+        publisher && publisher->is_open && session_version(publisher->session) != CODEC_MQTT_V5;
+    return is_mqtt3 ? BROKER_OK : BROKER_E_OVER_LIMIT;
+}
+
+/* A fan-out limit keeps the message from some receivers. The event names the topic. */
 static inline void broker_publishing_throttle(struct broker_publishing *p,
                                               enum telemetry_event_id id)
 {
+    enum broker_result result = broker_result_of_partial(p->waiting ? p->waiting->conn : p->conn);
     broker_publishing_report(p, id);
-    p->result = BROKER_E_OVER_LIMIT;
+    if (result > p->result)
+        p->result = result;
 }
 
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */

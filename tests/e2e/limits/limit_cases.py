@@ -4,7 +4,7 @@ import contextlib
 import time
 
 from case_runner import slow
-from clients import connected
+from clients import PERSISTENT, connected, connected_to, subscribed
 from clusters import wait_three_voters
 from deadlines import DEADLINE
 from logs import wait_logged
@@ -131,3 +131,18 @@ def test_retained_will_over_a_limit_is_published_once(w):
     first.publish(t + "/end", "", 1)
     got = [m for m in iter(watch.message, (t + "/end", "")) if m[0] == t + "/will"]
     assert got == [(t + "/will", str(attempt)) for attempt in range(3)], got
+
+
+def test_mqtt_3_does_not_repeat_a_message_that_a_limit_has_cut(w):
+    """Without an acknowledgement it would reconnect for ever, and subscribers would get the message each time."""
+    n = w.node(config="tenants: { default: { maxRetained = 1; MaxGroupFanout = 1; MaxPersistentFanout = 1; }; };").start().wait_ready()
+    assert connected(n).publish("first", "x", 1, retain=True) == 0x10
+    for i, topic_filter in enumerate(("sessions", "sessions", "$share/a/groups", "$share/b/groups")):
+        subscribed(n, topic_filter, 1, "absent%d" % i, **PERSISTENT).disconnect(wait=True)
+    for t in "sessions", "groups", "retained":
+        watch = subscribed(n, t, 1)
+        for version, qos, reason in (5, 1, 0x97), (4, 1, 0), (4, 2, 0):
+            p, body = connected_to(n.port, version, cid=unique_id(), clean=False), unique_id()
+            assert_equal(p.publish(t, body, qos, retain=t == "retained"), reason)
+            assert_equal(watch.message(), (t, body))
+    wait_logged(n, "message could not be retained")
