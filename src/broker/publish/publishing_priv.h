@@ -159,6 +159,9 @@ static inline void broker_publishing_throttle(struct broker_publishing *p,
         p->result = result;
 }
 
+/* Tells whether the client published the message itself and has subscribed with No Local. */
+bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dist_receiver *r);
+
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p); /* for inserts */
 
 /* Ends a delivery to inboxes. */

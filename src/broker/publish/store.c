@@ -127,8 +127,7 @@ static void insert_done(void *arg, const struct stores_inserted *r)
     broker_publishing_inserted(arg, r);
 }
 
-/* Tells whether the client published the message itself and has subscribed with No Local. */
-static bool is_excluded_by_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
+bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dist_receiver *r)
 {
     return (r->options & DIST_OPTION_NO_LOCAL) && msg->publisher.n > 0 &&
            str_eq(str_view(r->client, r->client_len), msg->publisher);
@@ -146,7 +145,7 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
     for (size_t i = 0; i < count; i++) {
         const struct dist_receiver *r = in[i];
         struct str client = str_view(r->client, r->client_len);
-        if (is_excluded_by_no_local(msg, r))
+        if (broker_publishing_is_no_local(msg, r))
             continue;
         struct stores_receiver *receiver = n && i < ordinary_count ? &out[n - 1] : NULL;
         if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
@@ -169,7 +168,21 @@ static size_t receivers_make(struct arena *a, const struct dist_receiver *const 
     return n;
 }
 
-/* Merges the subscriptions into receivers, and cuts the list at MaxPersistentFanout and
+/* Moves the named queues before the sessions, and returns their number. */
+static size_t put_named_first(struct stores_receiver *r, size_t count)
+{
+    size_t named = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (likely(!str_has_prefix(r[i].client, STR(STORES_GROUP_PREFIX))))
+            continue;
+        struct stores_receiver queue = r[i];
+        r[i] = r[named];
+        r[named++] = queue;
+    }
+    return named;
+}
+
+/* Merges the subscriptions into receivers, and cuts the sessions at MaxPersistentFanout and
  * MaxPersistentFanoutBytes. */
 struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishing *p,
                                                           const struct dist_receiver *const *in,
@@ -178,7 +191,8 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
 {
     struct arena *a = net_loop_arena(p->loop->net);
     struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r), admitted = all;
+    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r);
+    size_t named = put_named_first(r, all), admitted = all - named;
     const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
     uint64_t len = p->msg->topic.n + p->msg->payload.n;
     if (p->stored_count + admitted > (uint64_t)s->max_persistent_fanout) {
@@ -190,13 +204,14 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
         admitted = fit > p->stored_count ? (size_t)(fit - p->stored_count) : 0;
         broker_publishing_throttle(p, EVENT_PERSISTENT_FANOUT_BYTES_THROTTLED);
     }
+    p->stored_count += admitted;
+    admitted += named;
     for (size_t i = admitted; i < all; i++)
         broker_loss_record_over_fan_out(p->loop, p->tenant, r[i]);
     *out_count = admitted;
     if (admitted > 0)
         broker_observe(p->loop, p->tenant, METRIC_PFANOUT, len * admitted, admitted);
     p->receiver_count += admitted;
-    p->stored_count += admitted;
     return r;
 }
 

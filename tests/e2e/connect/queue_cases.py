@@ -6,7 +6,7 @@ import time
 from accounts import login
 from api import READ, admin_request, api_get, api_request
 from case_runner import has_speed_target, slow
-from clients import connected, connected_to, publish_acked, subscribed
+from clients import PERSISTENT, connected, connected_to, publish_acked, subscribed
 from clusters import pause, ready_cluster, wait_replicated
 from connectors import acknowledge, command, dead_letters, queue_info, queue_node, reader, take, wait_backlog
 from ctl import checked_output, ctl
@@ -291,3 +291,13 @@ def test_named_queue_does_not_disturb_subscribers(w):
     publish_acked(p, "a", "fresh")
     assert payloads(take(reader(n, "jobs"), 1)) == ["fresh"]
     wait_backlog(n, "jobs", 0)
+
+
+def test_named_queue_is_no_session_for_the_fan_out_limit(w):
+    n = queue_node(w)
+    command(w, n, "tenant", "set", "default", "MaxPersistentFanout=1")
+    command(w, n, "queue", "add", "jobs", "a")
+    for count, reason in (1, 0), (2, 0x97):
+        subscribed(n, "a", 1, "absent%d" % count, **PERSISTENT).disconnect(wait=True)
+        assert connected(n).publish("a", "x", 1) == reason
+        wait_backlog(n, "jobs", count)
