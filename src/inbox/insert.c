@@ -304,8 +304,7 @@ static uint8_t admit(struct insert *insert, struct inbox_session *s)
     bool is_over_limit = !is_within_limits(insert, s, inbox_queue_count(s), /*is_qos0=*/false);
     if (!is_over_limit && is_within_budget(insert, s))
         return INBOX_OK;
-    bool would_refuse = (insert->fields.flags & INBOX_FLAG_REJECTING) ||
-                        (!is_over_limit && inbox_session_is_connected(s));
+    bool would_refuse = inbox_room_refuses(s, insert->fields.flags, is_over_limit);
     return refuse_or_drop(insert, s, would_refuse,
                           is_over_limit ? INBOX_DROP_LIMIT : INBOX_DROP_DISK, /*is_qos0=*/false);
 }

@@ -134,8 +134,9 @@ static void on_insert_reply(struct stores_op *op, enum outcome outcome, const st
             outcome = OUTCOME_E_UNAVAILABLE;
         if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || result == INBOX_E_REFUSED)
             record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
-        if (result == INBOX_E_REFUSED && inbox_is_named(batch->receiver[i].client))
-            stores_room_note_short(op->client, batch->receiver[i].incarnation);
+        if (result == INBOX_E_REFUSED)
+            stores_room_note_short(op->client, stores_room_id(batch->receiver[i].client,
+                                                              batch->receiver[i].incarnation));
     }
     batch_end(batch, outcome);
 }

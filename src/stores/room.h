@@ -1,4 +1,4 @@
-/* The named queues that may be full. A publisher asks these before any subscriber gets its message.
+/* The queues that may be full. A publisher asks these before any subscriber gets its message.
  *
  * Threads and lifetime are those of stores.h.
  *
@@ -7,10 +7,13 @@
 
 #include "stores/stores.h"
 
+/* Publishers know no incarnation of a shared subscription, and pass 0. */
+uint64_t stores_room_id(struct str client, uint64_t incarnation);
+
 /* These two are hints. Both are false before format 5. */
 bool stores_room_is_short(const struct stores_client *c);
-bool stores_room_is_short_in(const struct stores_client *c, uint64_t incarnation);
+bool stores_room_is_short_in(const struct stores_client *c, uint64_t id);
 
 /* E_LIMIT: the queue would refuse an encoded message of this size. */
 void stores_room_ask(struct stores_client *c, const struct stores_session *queue, size_t size,
-                     stores_done *done, void *arg);
+                     struct stores_queue_limits of_tenant, stores_done *done, void *arg);

@@ -6,10 +6,10 @@
 /* All loops read and write it. */
 struct stores_room {
     _Atomic usec_t short_until;
-    _Atomic uint64_t incarnation[4096]; /* by hash; a queue that loses its slot is found again */
+    _Atomic uint64_t id[4096]; /* by hash; a queue that loses its slot is found again */
 };
 
-void stores_room_note_short(struct stores_client *c, uint64_t incarnation);
+void stores_room_note_short(struct stores_client *c, uint64_t id);
 /* On loop 0: tells the other nodes about the queues that this one leads, and learns of theirs.
- * incarnations: eight bytes each. */
-void stores_room_share(struct stores_client *c, struct str incarnations);
+ * ids: eight bytes each. */
+void stores_room_share(struct stores_client *c, struct str ids);

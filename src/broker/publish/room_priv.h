@@ -1,4 +1,4 @@
-/* Asks named queues that may be full before any subscriber gets a message.
+/* Asks queues that may be full before any subscriber gets a message.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once

@@ -1,4 +1,4 @@
-/* Decides whether the disk budget and the limit of a named queue have room for a message.
+/* Decides whether the disk budget and the limits of a queue have room for a message.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "inbox/groups/named_priv.h"
 
@@ -22,6 +22,11 @@ bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_sess
     if (own != NULL)
         bytes = usec_max(bytes, own->disk_bytes - (counts_kept ? 0 : own->kept_bytes));
     return need->size <= left && (bytes + need->size) / INBOX_DISK_FACTOR < left;
+}
+
+bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_over_limit)
+{
+    return (flags & INBOX_FLAG_REJECTING) || (!is_over_limit && inbox_session_is_connected(s));
 }
 
 static bool fits(const struct inbox_machine *m, const struct inbox_session *s,
@@ -68,9 +73,45 @@ void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t siz
 {
     codec_record_begin(out, INBOX_K_Q_ROOM, INBOX_VERSION);
     inbox_put_ref(out, ref);
+    inbox_put_u64(out, INBOX_TAG(room_query, flags),
+                  limits->is_rejecting ? INBOX_FLAG_REJECTING : 0);
+    inbox_put_u64(out, INBOX_TAG(room_query, count_max), limits->count_max);
+    inbox_put_u64(out, INBOX_TAG(room_query, byte_max), limits->byte_max);
     inbox_put_u64(out, INBOX_TAG(room_query, size), size);
     inbox_put_u64(out, INBOX_TAG(room_query, disk_max), limits->disk_max);
     inbox_put_u64(out, INBOX_TAG(room_query, disk_free), limits->disk_free);
+}
+
+/* LOW ends the questions. A small message must not do so while a device repeats a larger one. */
+static enum inbox_fill named_fill_for(const struct inbox_machine *m, const struct inbox_session *s,
+                                      struct inbox_need need)
+{
+    struct inbox_named *n = inbox_session_named(s);
+    if (n->is_dropping)
+        return INBOX_FILL_LOW;
+    if (!fits(m, s, &need, /*kept_bytes=*/0)) {
+        n->groups.refused_size = need.size;
+        return INBOX_FILL_FULL;
+    }
+    need.size = n->groups.refused_size;
+    bool is_low = inbox_room_fill(s) == INBOX_FILL_LOW && fits(m, s, &need, /*kept_bytes=*/0);
+    return is_low ? INBOX_FILL_LOW : INBOX_FILL_HIGH;
+}
+
+/* The same for a session or shared subscription, which does not remember the refused size. */
+static enum inbox_fill session_fill_for(const struct inbox_machine *m,
+                                        const struct inbox_session *s,
+                                        const struct inbox_need *need,
+                                        const struct inbox_room_query *f)
+{
+    uint64_t count = inbox_queue_count(s);
+    bool is_over_limit = (f->count_max > 0 && count >= f->count_max) ||
+                         (f->byte_max > 0 && inbox_queue_bytes(s) + need->size > f->byte_max);
+    if (!inbox_room_refuses(s, f->flags, is_over_limit))
+        return INBOX_FILL_LOW;
+    if (is_over_limit || !inbox_room_in_budget(m, s, need))
+        return INBOX_FILL_FULL;
+    return count > 0 || f->byte_max > 0 ? INBOX_FILL_HIGH : INBOX_FILL_LOW;
 }
 
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply)
@@ -78,13 +119,10 @@ void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *r
     const struct inbox_room_query f = inbox_room_query_of(fields);
     const struct inbox_need need = {f.size, INBOX_FLAG_KEPT_YIELD, f.disk_max, f.disk_free};
     const struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
-    struct inbox_named *n = s != NULL ? inbox_session_named(s) : NULL;
-    if (n == NULL || n->is_dropping || s->incarnation != f.ref.incarnation) {
+    if (s == NULL || (f.ref.incarnation != 0 && s->incarnation != f.ref.incarnation))
         buf_put_u8(reply, INBOX_FILL_LOW);
-    } else if (fits(m, s, &need, /*kept_bytes=*/0)) {
-        buf_put_u8(reply, inbox_room_fill(s) == INBOX_FILL_LOW ? INBOX_FILL_LOW : INBOX_FILL_HIGH);
-    } else {
-        n->groups.refused_size = f.size;
-        buf_put_u8(reply, INBOX_FILL_FULL);
-    }
+    else if (inbox_session_named(s) != NULL)
+        buf_put_u8(reply, (uint8_t)named_fill_for(m, s, need));
+    else
+        buf_put_u8(reply, (uint8_t)session_fill_for(m, s, &need, &f));
 }

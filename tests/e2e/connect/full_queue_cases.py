@@ -1,4 +1,4 @@
-"""Named queues at their limits.  SPDX-License-Identifier: Apache-2.0"""
+"""Queues at their limits.  SPDX-License-Identifier: Apache-2.0"""
 from api import admin_request
 from clients import PERSISTENT, connected, connected_to, offline_session, subscribed
 from clusters import ready_cluster, wait_replicated
@@ -72,3 +72,29 @@ def test_kept_messages_give_way_to_a_session(w):
     until(lambda: queue_info(n, "jobs")["keptBytes"] < budget - 2000000)
     assert queue_info(n, "jobs")["kept"] > 0
     assert len(read_to_end(n, connected(n, "device", **PERSISTENT), "b")) == 200
+
+
+def test_full_queue_refuses_an_oversized_message_early_between_small_ones(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "maxBytes=20000")
+    p = connected(n)
+    assert p.publish("a", KB * 30, 1) == 0x97
+    other = subscribed(n, "a", 1)
+    assert [p.publish("a", body, 1) for body in ("small", KB * 30) * 3] == [0, 0x97] * 3
+    assert [len(body) for body in read_to_end(n, other, "a")] == [len("small")] * 3
+
+
+def test_full_queue_of_a_session_or_group_refuses_before_others_get_the_message(w):
+    n = queue_node(w)
+    command(w, n, "tenant", "set", "default", "SessionInboxSize=5", "RejectWhenQueuesFull=true")
+    for t, topic_filter in ("a", "a"), ("b", "$share/g/b"):
+        offline_session(n.port, "absent-" + t, topic_filter, 1)
+        p = connected(n)
+        until(lambda: p.publish(t, "x", 1) == 0x97)
+        other = subscribed(n, "#", 1)
+        assert [p.publish(t, "refused", qos) for qos in (1, 2)] == [0x97] * 2
+        assert read_to_end(n, other, "c") == []
+    command(w, n, "tenant", "set", "default", "RejectWhenQueuesFull=false")
+    for t in "ab":
+        until(lambda: p.publish(t, "accepted", 1) == 0)
+        assert other.message() == (t, "accepted")

@@ -2,6 +2,12 @@
 #include "stores/dead_letter.h"
 #include "stores/room.h"
 
+uint64_t stores_room_id(struct str client, uint64_t incarnation)
+{
+    (void)client;
+    return incarnation;
+}
+
 bool stores_room_is_short(const struct stores_client *c)
 {
     (void)c;
@@ -15,9 +21,9 @@ bool stores_room_is_short_in(const struct stores_client *c, uint64_t incarnation
 }
 
 void stores_room_ask(struct stores_client *c, const struct stores_session *queue, size_t size,
-                     stores_done *done, void *arg)
+                     struct stores_queue_limits of_tenant, stores_done *done, void *arg)
 {
-    (void)c, (void)queue, (void)size, (void)done, (void)arg;
+    (void)c, (void)queue, (void)size, (void)of_tenant, (void)done, (void)arg;
     must(false);
 }
 
