@@ -18,6 +18,7 @@
 #include <stdio.h>
 #include <strings.h>
 #include <sys/stat.h>
+#include <time.h>
 
 #include "base/arena.h"
 #include "base/err.h"
@@ -356,7 +357,7 @@ void net_tls_reload_finish(struct net_tls *t, bool is_applied)
 static bool has_expired(const struct context_set *set)
 {
     const X509 *cert = SSL_CTX_get0_certificate(set->ctx);
-    return cert && X509_cmp_current_time(X509_get0_notAfter(cert)) < 0;
+    return cert && ASN1_TIME_cmp_time_t(X509_get0_notAfter(cert), time(NULL)) == -1;
 }
 
 enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
