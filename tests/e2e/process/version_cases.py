@@ -76,6 +76,16 @@ def test_versions_sort_for_apt_and_dnf(w):
     assert output(p.dir + "/scripts/package/version", "commit").endswith("-dirty")
 
 
+def test_changelog_of_a_build_is_newer_than_the_release(w):
+    p = Project(w.node().dir)
+    for time, expected in ("11:00:00", "12:00:01"), ("12:00:00", "12:00:01"), ("13:00:00", "13:00:00"):
+        p.commit("(0.2.0) unstable", "Release 0.2.0", "2026-01-11T%s+0000" % time)
+        with open(p.dir + "/debian/changelog", "a") as f:
+            f.write("\n  * Changes.\n\n -- a <a@localhost>  Sun, 11 Jan 2026 14:00:00 +0200\n")
+        changelog = output(p.dir + "/scripts/package/version", "changelog", BUILD_AS_VERSION="0.2.0+1")
+        assert_equal(re.findall(r"Jan 2026 (.*)", changelog), [expected + " +0000", "14:00:00 +0200"])
+
+
 def test_version_changes_one_object(w):
     before, after = [set(output("make", "-n", "all", BUILD_AS_VERSION=v).splitlines()) for v in ("7", "8")]
     assert_equal([line.split()[-1] for line in after - before if " -c " in line], ["build/version.o"])
