@@ -51,6 +51,12 @@ lose_packets() { # only those of the broker, so that VRRP alone would not move t
     done
     "$HOSTS" net nft "table bridge lossy { chain drops { $chain }; }" && soon 60 on "$1" 'bilrostctl ready 2>&1 | grep sick'
 }
+is_no_holder_while_resetting() { # a standby runs the hook, with an ss that saves the status of that moment
+    on "$(printf '%s\n' h1 h2 | grep -m 1 -vx "$(holder)")" "cd \$(mktemp -d /root/hook-XXXXXX) &&
+        printf '#!/bin/sh\nbilrostctl status >status\n' >ss && chmod +x ss &&
+        PATH=\$PWD:\$PATH RUNTIME_DIRECTORY=/run/bilrost-address /usr/libexec/keepalived/bilrost lost $vip eth0 &&
+        grep '^$vip ' status && ! grep 'both have' status && ! ip route show table local | grep $vip"
+}
 reboot_all() { for h in h1 h2 h3; do on $h 'systemctl reboot' & done; wait %% 2>/dev/null; sleep 2; }
 
 for h in h1 h2 h3; do
@@ -61,6 +67,7 @@ done
 check "one node has it" soon 20 is_on_one
 check "status shows the node" soon 20 on h2 "bilrostctl status | grep '^$vip .*10.77.0.1[123]'"
 check "check finds no problem" soon 10 on h3 "bilrost-setup check | tee /tmp/said | grep '^ok    virtual address: $vip is on 10.77.0.1' && ! grep '^BAD   virtual' /tmp/said"
+check "a node that resets the connections to the address does not count as its holder" is_no_holder_while_resetting
 check "the service of the timer updates the peers" on h1 'sed -i "/^ *10.77.0.13$/d" /etc/bilrost/keepalived.conf
     systemctl start bilrost-sync && grep 10.77.0.13 /etc/bilrost/keepalived.conf && systemctl is-active bilrost-address'
 check "an address of another machine is refused" on h1 'bilrost-setup address 10.77.0.1 2>&1 | grep "another machine uses 10.77.0.1 already"'
