@@ -95,6 +95,7 @@ function shownValue(v)
 const sources = {
     cluster : 'cluster',
     file : 'configuration',
+    upgrade : 'kept by an upgrade',
     'built-in' : 'built\u2011in'
 };
 

@@ -12,7 +12,7 @@ struct api_tenant_key {
     enum { API_TENANT_KEY_BOOL, API_TENANT_KEY_NUMBER, API_TENANT_KEY_TEXT } kind;
     int64_t value, value_default;
     const char *text;            /* the value of a text */
-    const char *source;          /* "cluster", "file" or "built-in" */
+    const char *source;          /* "cluster", "file", "upgrade" or "built-in" */
     bool is_inherited;           /* the source sets it for the tenant "default" */
     bool is_for_new_connections; /* connected clients keep their value */
     bool is_file_only;           /* the cluster cannot set it */

@@ -330,7 +330,6 @@ struct broker *broker_free(struct broker *b)
     for (unsigned i = 0; i < b->loop_count; i++)
         loop_deinit(&b->loop[i]);
     for (size_t i = 0; i < b->listener_count; i++) {
-        broker_settings_unref(b->listener[i]->settings);
         mem_free(b->listener[i]->name);
         mem_free(b->listener[i]);
     }
@@ -358,9 +357,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     listener->auth = conf->auth;
     listener->in_max = conf->in_max;
     listener->name = mem_dup_text(conf->name);
-    listener->settings = broker_settings_ref(listener->tenant->loop[0].settings);
     listener->session_conf = (struct session_conf){
-        .settings = &listener->settings->value,
         .budget = &b->memory, /* until the client joins its tenant (limit.c) */
         .connect_timeout_usec = conf->connect_usec_max ? conf->connect_usec_max : CONNECT_USEC_MAX,
         .connect_len_max = CONNECT_LEN_MAX,
@@ -388,7 +385,6 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(listener));
     int r = net_listener_new(b->loop[0].net, &net, out_error, &listener->net);
     if (r) {
-        broker_settings_unref(listener->settings);
         mem_free(listener->name);
         mem_free(listener);
         return err_trace(r);

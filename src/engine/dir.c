@@ -24,7 +24,8 @@
 #define PATH_BYTES 4096u
 
 enum { KIND_NODE = 1 }; /* disk format */
-enum { TAG_NODE = 1, TAG_CLUSTER, TAG_EPOCH };
+/* Older versions write NODE at each start, and omit TAG_NEVER_UPGRADED, which they do not know. */
+enum { TAG_NODE = 1, TAG_CLUSTER, TAG_EPOCH, TAG_NEVER_UPGRADED };
 
 struct engine_dir {
     char *path;
@@ -34,8 +35,9 @@ struct engine_dir {
     struct str_owned cluster;
     uint64_t epoch;
     unsigned format;
-    pthread_mutex_t mutex; /* for FORMAT, and the next field */
+    pthread_mutex_t mutex; /* for FORMAT and NODE, and the next two fields */
     unsigned raised_format;
+    bool is_upgraded;
     uint64_t reserve_bytes;
     uint64_t released_bytes; /* of the reserve, for this start on a full disk */
 };
@@ -99,6 +101,7 @@ static int read_node(struct engine_dir *d, struct buf *why)
     codec_record_head(&c, &kind, &version);
     is_valid = is_valid && !c.bad && kind == KIND_NODE;
     str_free(&d->cluster);
+    d->is_upgraded = true;
     for (struct codec_field f; is_valid && codec_record_next(&c, &f);) {
         if (f.tag == TAG_NODE && f.is_bytes)
             (void)uuid_of_bytes(f.bytes, &d->node);
@@ -106,6 +109,8 @@ static int read_node(struct engine_dir *d, struct buf *why)
             d->cluster = str_dup(f.bytes);
         else if (f.tag == TAG_EPOCH && !f.is_bytes)
             d->epoch = f.u64;
+        else if (f.tag == TAG_NEVER_UPGRADED)
+            d->is_upgraded = false;
     }
     if (!is_valid || c.bad || uuid_is_zero(&d->node)) {
         explain(why, d->path, "the file NODE is damaged" DAMAGED_HINT);
@@ -123,6 +128,8 @@ static int write_node(struct engine_dir *d)
     if (d->cluster.n > 0)
         codec_record_bytes(&rec, TAG_CLUSTER, d->cluster.view);
     codec_record_u64(&rec, TAG_EPOCH, d->epoch);
+    if (!d->is_upgraded)
+        codec_record_u64(&rec, TAG_NEVER_UPGRADED, 1);
     buf_put_u32(&b, crc_update(0, rec.p, rec.n));
     buf_put_str(&b, buf_str(&rec));
     int r = engine_fs_replace(d->fs, d->path, "NODE", buf_str(&b));
@@ -404,6 +411,20 @@ int engine_dir_format_raise(struct engine_dir *d, unsigned format)
     pthread_mutex_lock(&d->mutex);
     d->raised_format = format;
     int r = write_format(d, format);
+    pthread_mutex_unlock(&d->mutex);
+    return err_trace(r);
+}
+
+bool engine_dir_is_upgraded(const struct engine_dir *d)
+{
+    return d->is_upgraded;
+}
+
+int engine_dir_mark_upgraded(struct engine_dir *d)
+{
+    pthread_mutex_lock(&d->mutex);
+    d->is_upgraded = true;
+    int r = write_node(d);
     pthread_mutex_unlock(&d->mutex);
     return err_trace(r);
 }

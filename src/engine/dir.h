@@ -18,7 +18,7 @@
 /* A new directory has the first format, so that its node can join a cluster of older versions and
  * be replaced by one. */
 #define ENGINE_DIR_FORMAT_FIRST 1u
-#define ENGINE_DIR_FORMAT 5u
+#define ENGINE_DIR_FORMAT 6u
 
 struct engine_dir;
 
@@ -74,6 +74,11 @@ unsigned engine_dir_format(const struct engine_dir *d);
 
 /* Records a later format durably. May be called on any thread. Returns 0 or -errno. */
 must_use int engine_dir_format_raise(struct engine_dir *d, unsigned format);
+
+/* Tells whether a version before format 6 has used the directory, or has written its data. */
+bool engine_dir_is_upgraded(const struct engine_dir *d);
+/* Records that durably. Returns 0 or -errno. */
+must_use int engine_dir_mark_upgraded(struct engine_dir *d);
 
 /* Counts the opens of this directory, including this one. Peers use it to tell a restarted node
  * from its former process. */

@@ -101,6 +101,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .data_path = node_null_if_empty(c->data_dir),
         .durability = c->data_dir[0] ? c->durability : "memory",
         .data_format = &n->format.state,
+        .mark_upgraded = node_upgraded_mark,
         .memory_limit = n->memory_limit,
         .address = c->api_host[0] ? address : NULL,
         .unix_path = socket_path(n),

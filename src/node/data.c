@@ -219,6 +219,7 @@ int node_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     if (r)
         return r;
     node_disk_budget_apply(n);
+    node_upgraded_open(n);
     node_tenants_apply(n);
     broker_start(n->broker, n->stores);
     r = n->kv ? kv_start(n->kv) : 0;

@@ -192,6 +192,11 @@ void node_format_update(struct node *n, usec_t now);
 /* True if the switch is probably a moment away, so that the first clients should wait for it. */
 bool node_format_is_pending(const struct node *n, usec_t now);
 
+/* upgraded.c: sets format.state.is_upgraded. */
+void node_upgraded_open(struct node *n);
+void node_upgraded_update(struct node *n);
+void node_upgraded_mark(void *node);
+
 /* warning.c: warnings about the configuration in effect and about a rejected reload. */
 void node_warnings_update(struct node *n, const struct node_conf *c);
 /* After a refused reload, the first line of `report` is a warning until the next reload. */

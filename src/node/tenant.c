@@ -27,6 +27,8 @@ static struct node_tenant_set *set_build(const struct node *n, const struct node
         record[count++] = (struct node_tenant_record){change->name, change->record};
     struct node_tenant_set *set =
         node_tenant_set_new(files, node_conf_durability(n->conf), record, count);
+    if (n->format.state.is_upgraded)
+        node_tenant_set_keep_former_defaults(set);
     mem_free(record);
     mem_free(found);
     return set;

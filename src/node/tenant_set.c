@@ -333,6 +333,21 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
     return set;
 }
 
+void node_tenant_set_keep_former_defaults(struct node_tenant_set *set)
+{
+    const struct node_tenant_origin upgrade = {NODE_TENANT_UPGRADE, false};
+    struct key k;
+    for (size_t i = node_keys_tenant.count; key_at(i, &k); i++) {
+        int64_t former = session_settings_former_default(k.setting);
+        if (former == k.setting->value_default)
+            continue;
+
+        for (size_t t = 0; t < set->count; t++)
+            if (set->tenant[t]->origin[i].source == NODE_TENANT_BUILT_IN)
+                number_set(set->tenant[t], &k, former, upgrade);
+    }
+}
+
 struct node_tenant_set *node_tenant_set_free(struct node_tenant_set *set)
 {
     if (!set)
@@ -360,6 +375,7 @@ bool node_tenant_has_same_values(const struct node_tenant *a, const struct node_
 bool node_tenant_key_at(const struct node_tenant *t, size_t i, struct api_tenant_key *out)
 {
     static const char *const source[] = {[NODE_TENANT_BUILT_IN] = "built-in",
+                                         [NODE_TENANT_UPGRADE] = "upgrade",
                                          [NODE_TENANT_FILE] = "file",
                                          [NODE_TENANT_CLUSTER] = "cluster"};
     struct key k;

@@ -19,7 +19,12 @@ struct node_tenant_record {
     struct str name, json;
 };
 
-enum node_tenant_source { NODE_TENANT_BUILT_IN, NODE_TENANT_FILE, NODE_TENANT_CLUSTER };
+enum node_tenant_source {
+    NODE_TENANT_BUILT_IN,
+    NODE_TENANT_UPGRADE,
+    NODE_TENANT_FILE,
+    NODE_TENANT_CLUSTER
+};
 
 struct node_tenant {
     struct node_conf_tenant value;
@@ -43,6 +48,9 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
                                             struct node_tenant_record *record,
                                             size_t count) must_use;
 struct node_tenant_set *node_tenant_set_free(struct node_tenant_set *set);
+
+/* Gives the settings that nobody has set their session_settings_former_default. */
+void node_tenant_set_keep_former_defaults(struct node_tenant_set *set);
 
 /* set may be NULL. */
 const struct node_tenant *node_tenant_find(const struct node_tenant_set *set, struct str name);

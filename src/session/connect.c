@@ -2,9 +2,8 @@
  *
  * 1. A client gets one CONNACK. A CONNACK that refuses is followed by the end of the connection
  *    [MQTT-3.2.2-5].
- * 2. A connection that is taken over before its CONNACK is closed without one. After a node has
- *    failed, it can be the only connection that the client has left, and some clients do not
- *    reconnect after a CONNACK that refuses.
+ * 2. A connection that meets a passing failure, or is taken over, is closed without CONNACK. Libraries
+ *    reconnect after a closed connection, but some never do after a refusal.
  * 3. The views of the pending CONNECT are valid until CONNACK.
  * 4. A CONNECT that the settings of the tenant forbid is refused before the host attaches anything.
  *
@@ -54,6 +53,22 @@ static uint8_t mqtt3_return_code(uint8_t reason)
     }
 }
 
+/* The same CONNECT may succeed a moment later, or at another node. */
+static bool is_passing_failure(const struct session_refused *r)
+{
+    switch (r->reason) {
+    case RC(UNSPECIFIED_ERROR):
+    case RC(IMPLEMENTATION_SPECIFIC_ERROR):
+    case RC(SERVER_UNAVAILABLE):
+    case RC(SERVER_BUSY):
+    case RC(SERVER_SHUTTING_DOWN):
+    case RC(USE_ANOTHER_SERVER):
+        return true;
+    default:
+        return false;
+    }
+}
+
 void session_connack_refuse(struct session *s, struct session_out *out,
                             const struct session_refused *r)
 {
@@ -62,6 +77,9 @@ void session_connack_refuse(struct session *s, struct session_out *out,
     if (s->version == 0 /* the protocol version of the client is unknown */ ||
         r->reason == RC(SESSION_TAKEN_OVER))
         return;
+    if (is_passing_failure(r) && !s->settings->refuse_connect_when_unavailable)
+        return;
+
     if (s->version != CODEC_MQTT_V5) {
         c.reason = mqtt3_return_code(r->reason);
         if (c.reason == 0)
@@ -419,6 +437,15 @@ void session_connect_refused(struct session *s, const struct session_refused *r,
     session_end_with(s, out, &refusal, refusal.why);
 }
 
+/* Paho Java uses aliases unasked, and repeats a message on the next connection with the alias of the
+ * former one. That is a protocol error each time, so it never publishes again. */
+static bool offers_topic_aliases(const struct session *s)
+{
+    if (session_is_resumable(s) && !s->settings->persistent_topic_alias)
+        return false;
+    return s->settings->max_topic_alias > 0;
+}
+
 /* Sets the properties of CONNACK for a client of MQTT 5.0. */
 static void connack_props(const struct session *s, struct codec_mqtt_props *p)
 {
@@ -443,7 +470,7 @@ static void connack_props(const struct session *s, struct codec_mqtt_props *p)
         (uint32_t)(len_max < ANNOUNCED_PACKET_SIZE_MAX ? len_max : ANNOUNCED_PACKET_SIZE_MAX));
     if (s->is_assigned_id)
         CODEC_MQTT_SET(p, ASSIGNED_CLIENT_IDENTIFIER, assigned_client_id, s->client_id.view);
-    if (settings->max_topic_alias > 0)
+    if (offers_topic_aliases(s))
         CODEC_MQTT_SET(p, TOPIC_ALIAS_MAXIMUM, topic_alias_max,
                        (uint16_t)settings->max_topic_alias);
     if (!settings->wildcard_subscription_enabled)

@@ -510,6 +510,11 @@ bool session_is_persistent(const struct session *s)
     return s->incarnation != 0 || (is_connecting(s) && s->expiry_sec > 0);
 }
 
+bool session_is_resumable(const struct session *s)
+{
+    return s->expiry_sec > 0 || !s->is_clean_start;
+}
+
 void session_will_drop(struct session *s)
 {
     s->will = codec_msg_unref(s->will);

@@ -457,6 +457,8 @@ struct str session_client_id(const struct session *s);
 struct str session_alias_topic(const struct session *s, bool is_in, uint16_t alias);
 unsigned session_version(const struct session *s); /* codec_mqtt_version, 0 before CONNECT */
 bool session_is_persistent(const struct session *s);
+/* The client means to continue its session, so it repeats unacknowledged packets when it reconnects. */
+bool session_is_resumable(const struct session *s);
 const struct codec_msg *session_will(const struct session *s);
 /* Removes the will, before SESSION_EV_ATTACHED. */
 void session_will_drop(struct session *s);

@@ -31,11 +31,26 @@ const struct session_setting *session_settings_find(struct str name)
     return NULL;
 }
 
-/* Limits of other parts: the stores, the match index and the size of a CONNECT. */
-static const struct {
+struct named_value {
     const char *name;
     int64_t value;
-} effective_max[] = {
+};
+
+static const struct named_value former_default[] = {
+    {"RefuseConnectWhenUnavailable", 1},
+    {"PersistentTopicAlias", 1},
+};
+
+int64_t session_settings_former_default(const struct session_setting *row)
+{
+    for (size_t i = 0; i < countof(former_default); i++)
+        if (str_eq(str_of(row->name), str_of(former_default[i].name)))
+            return former_default[i].value;
+    return row->value_default;
+}
+
+/* Limits of other parts: the stores, the match index and the size of a CONNECT. */
+static const struct named_value effective_max[] = {
     {"MaxUserPayloadBytes", SESSION_PAYLOAD_MAX},
     {"MaxTopicLevels", 256},
     {"MaxTopicLength", 65000},

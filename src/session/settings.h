@@ -69,6 +69,10 @@ void session_settings_clamp(struct session_settings *s);
 /* Every setting at its default. */
 void session_settings_init(struct session_settings *s);
 
+/* The default of a setting in a cluster that began before data format 6, whose clients may rely on
+ * the behaviour of that time. */
+int64_t session_settings_former_default(const struct session_setting *row);
+
 /* Returns the settings for a connected client after a change. `at_connect` has the settings at its
  * CONNECT and `now` those of the tenant. Each setting comes from one or the other, depending on
  * session_setting.when. out may be at_connect. */

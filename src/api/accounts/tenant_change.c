@@ -210,6 +210,23 @@ static void change_begin(struct api_request *req, struct codec_json *patch)
     record_read(&c->record);
 }
 
+/* Refuses the request if an older node would ignore one of its keys. */
+static bool require_known_keys(struct api_request *req, const struct codec_json *patch)
+{
+    static const struct {
+        const char *key;
+        enum format_feature need;
+    } later[] = {
+        {"QueueGrantRequired", FORMAT_CAN_QUEUE_GRANTS},
+        {"RefuseConnectWhenUnavailable", FORMAT_CAN_LIBRARY_SETTINGS},
+        {"PersistentTopicAlias", FORMAT_CAN_LIBRARY_SETTINGS},
+    };
+    for (size_t i = 0; i < countof(later); i++)
+        if (codec_json_get(patch, later[i].key) && !api_require_upgraded(req, later[i].need))
+            return false;
+    return true;
+}
+
 void api_tenant_put(struct api_request *req)
 {
     if (!api_require_word(req, "create", "true if-missing false") ||
@@ -224,8 +241,7 @@ void api_tenant_put(struct api_request *req)
         codec_json_free(patch);
         return;
     }
-    if (codec_json_get(patch, "QueueGrantRequired") &&
-        !api_require_upgraded(req, FORMAT_CAN_QUEUE_GRANTS)) {
+    if (!require_known_keys(req, patch)) {
         codec_json_free(patch);
         return;
     }

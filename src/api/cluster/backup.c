@@ -4,7 +4,8 @@
  * ends the backup.  Every replica of a range keeps the cut, so any node can answer each request.
  * A restore belongs to the node that began it, because a row can be split over two requests.
  *
- * The settings are rows as well: the traffic rules and the rules of the balancers.
+ * The settings are rows as well: the traffic rules, the rules of the balancers, and whether the
+ * cluster keeps the defaults of an older version.
  *
  * A backup in data format 3 or later has one more store, without rows.  Every version of
  * bilrostctl copies its name and asks the cluster for it, so older nodes refuse the restore before
@@ -24,7 +25,8 @@
 #define TAKE_USEC (20 * USEC_SEC) /* for repeated attempts while leaders change */
 #define READ_USEC (30 * USEC_SEC) /* enough for a new leader */
 #define SETTINGS "settings"
-#define FORMAT_MARK "format." /* and its number */
+#define FORMAT_MARK "format."        /* and its number */
+#define ROW_UPGRADED STR("upgraded") /* of the settings; older formats imply it */
 
 static const uint8_t setting_spaces[] = {CLUSTER_SPACE_TRAFFIC, CLUSTER_SPACE_BALANCER_RULE};
 
@@ -34,6 +36,11 @@ static unsigned format_of_mark(struct str name)
     bool is_mark = name.n == sizeof FORMAT_MARK && str_has_prefix(name, STR(FORMAT_MARK));
     unsigned format = is_mark ? (unsigned)(name.p[name.n - 1] - '0') : 0;
     return format >= FORMAT_RECORDED && format <= FORMAT_NEWEST ? format : 0;
+}
+
+static bool implies_upgraded(unsigned format)
+{
+    return format < format_needs[FORMAT_CAN_LIBRARY_SETTINGS].format;
 }
 
 /* Gets the clients of the stores that a backup contains; during an upgrade, the accounts store may
@@ -211,6 +218,11 @@ static void reply_settings(struct api_request *req)
             buf_put_str(&key, row->key);
             kv_client_row_put(&rows, buf_str(&key), row->value);
         }
+
+    const struct api_data_format *format = req->api->conf.data_format;
+    if (format->is_upgraded && !implies_upgraded(format->recorded))
+        kv_client_row_put(&rows, ROW_UPGRADED, STR("1"));
+
     api_reply(req, 200, "application/octet-stream", buf_str(&rows));
     buf_deinit(&rows);
     buf_deinit(&key);
@@ -277,7 +289,8 @@ struct api_restore {
     struct api_request *request; /* the request in progress; NULL: none */
     uint64_t id;                 /* the ID of the request that began the restore */
     bool is_ending;              /* the client has sent all rows */
-    unsigned unable_node_count;  /* nodes that did not answer or do not support restores */
+    bool is_upgraded; /* api_data_format.is_upgraded of the cluster that took the backup */
+    unsigned unable_node_count; /* nodes that did not answer or do not support restores */
 };
 
 static struct api_restore *restore_free(struct api_restore *r)
@@ -307,8 +320,11 @@ static void restore_step_done(void *arg, enum outcome outcome)
         api_reply_text(req, 503, "");
         return;
     }
-    if (r->is_ending && outcome == OUTCOME_OK)
+    if (r->is_ending && outcome == OUTCOME_OK) {
+        if (r->is_upgraded)
+            req->api->conf.mark_upgraded(req->api->conf.arg);
         req->api->restore = restore_free(r);
+    }
     snprintf(text, sizeof text, "{\"id\":\"%016llx\",\"maxContentLength\":%zu}",
              (unsigned long long)req->id, req->api->conf.body_bytes_max);
     if (outcome == OUTCOME_OK)
@@ -414,14 +430,14 @@ static unsigned take_format_mark(struct str names, struct buf *out_stores)
 
 /* Checks the request and prepares the restore.  On an error, sends the response and returns
  * NULL. */
-static struct stores_restore *restore_new(struct api_request *req)
+static struct stores_restore *restore_new(struct api_request *req, unsigned *out_format)
 {
     struct api *api = req->api;
     struct kv_copy_stores stores;
     if (!require_stores(req, &stores))
         return NULL;
     struct buf names = {0};
-    unsigned format = take_format_mark(api_param(req, "store_name"), &names);
+    unsigned format = *out_format = take_format_mark(api_param(req, "store_name"), &names);
     struct stores_restore *r = stores_restore_new(api_stores_client(api), buf_str(&names));
     buf_deinit(&names);
     bool is_confirmed = str_eq(api_param(req, "confirm"), STR("replaces-all"));
@@ -443,12 +459,14 @@ static struct stores_restore *restore_new(struct api_request *req)
 void api_restore_begin(struct api_request *req)
 {
     struct api *api = req->api;
-    struct stores_restore *stores = restore_new(req);
+    unsigned format;
+    struct stores_restore *stores = restore_new(req, &format);
     if (!stores)
         return;
     api_restore_free(api);
     struct api_restore *r = api->restore = mem_new(sizeof *r);
     r->stores = stores;
+    r->is_upgraded = implies_upgraded(format);
     r->request = req;
     r->id = req->id;
     api_peer_call_all(api, &(struct api_peer_request){.op = API_PEER_RESTORE}, on_node_answer,
@@ -476,6 +494,10 @@ static void restore_settings(struct api_restore *r, struct str rows)
     struct str key, value;
     bool is_valid = true;
     while (is_valid && kv_client_row_next(&rows, &key, &value)) {
+        if (str_eq(key, ROW_UPGRADED)) {
+            r->is_upgraded = true;
+            continue;
+        }
         is_valid = key.n > 1 && memchr(setting_spaces, key.p[0], sizeof setting_spaces);
         if (is_valid && view) /* a node without a cluster has no such settings */
             is_valid =

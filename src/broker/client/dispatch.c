@@ -568,7 +568,9 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
     c->tenant = listener->tenant;
     c->settings = broker_settings_ref(listener->tenant->loop[l->index].settings);
     c->stream = s;
-    c->session = session_new(&listener->session_conf, net_loop_now(here));
+    struct session_conf conf = listener->session_conf;
+    conf.settings = &c->settings->value;
+    c->session = session_new(&conf, net_loop_now(here));
     net_timer_init(&c->timer, on_timer, c);
     list_init(&c->dirty);
     broker_deliver_conn_init(c);

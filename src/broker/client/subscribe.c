@@ -21,7 +21,6 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/deliver/retained_priv.h"
-#include "broker/peer/contact_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/route/pending_priv.h"
 #include "broker/route/target_priv.h"
@@ -55,7 +54,7 @@ struct subscribe_request {
     struct broker_conn *conn;
     uint16_t packet_id;
     bool is_unsubscribe;
-    bool is_unavailable; /* a filter has this result */
+    bool has_failed; /* a store or service has failed for one of the filters */
     uint32_t sub_id;
     uint32_t count, filters_left;
     usec_t began;
@@ -147,7 +146,7 @@ static void subscribe_retained(struct subscribe_request *s)
 static uint8_t result_set(struct filter_item *item, enum broker_result result)
 {
     item->result = result;
-    item->request->is_unavailable |= result == BROKER_E_UNAVAILABLE;
+    item->request->has_failed |= broker_result_is_failure(result);
     return broker_result_code(result);
 }
 
@@ -169,9 +168,8 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
 
 static void subscribe_answer(struct subscribe_request *s)
 {
-    /* The cluster may be healthy. Clients connect again, but do not repeat a refused request. */
-    if (s->conn->is_open && s->is_unavailable &&
-        contact_has_hang_timeouts(broker_contact_get(s->conn->loop), net_clock_now())) {
+    /* Clients connect again, but do not repeat a refused request: they would stay without messages. */
+    if (s->conn->is_open && s->has_failed) {
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
@@ -661,6 +659,8 @@ static void queue_joined(void *arg)
     struct session_sub in = {.qos = item->qos, .is_retain_as_published = item->is_as_published};
     uint8_t code = broker_member_refusal(c, item->text);
     must(codec_topic_filter_parse(item->text, NULL, &in.filter) == 0);
+    if (code == CODEC_MQTT_RC_SERVER_UNAVAILABLE)
+        code = result_set(item, BROKER_E_UNAVAILABLE);
     if (code != 0)
         subscribe_filter_done(item->request, item->index, code);
     else

@@ -27,7 +27,8 @@ static inline uint8_t broker_member_lane_of(const struct codec_msg *msg)
 void broker_member_subscribe(struct broker_conn *c, struct str filter,
                              const struct broker_member_options *options, void (*done)(void *arg),
                              void *arg);
-/* After that: 0, or the reason code that refuses the subscription. */
+/* After that: 0, or the reason code that refuses the subscription. SERVER_UNAVAILABLE: a named
+ * queue has not answered. */
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter);
 /* c gets no further messages of the group. It may still acknowledge those in flight. */
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),

@@ -87,7 +87,7 @@ static void on_definition(void *arg, enum outcome outcome, const struct stores_s
         return;
     }
     if (outcome != OUTCOME_OK) {
-        m->refusal = broker_result_code(BROKER_E_UNAVAILABLE);
+        m->refusal = CODEC_MQTT_RC_SERVER_UNAVAILABLE;
         broker_member_retry_later(m);
         broker_member_end_waits(m);
         return;

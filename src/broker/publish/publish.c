@@ -159,6 +159,22 @@ static void release_packet_id(struct broker_waiting *w)
     stores_qos2_release(w->loop->stores, &s, w->packet_id, release_done, w);
 }
 
+/* Tells whether the failure of a publish ends the connection, so that the client repeats the message on
+ * the next one. No library repeats a refused message, and several report it as sent. */
+static bool must_disconnect(const struct broker_waiting *w)
+{
+    if (!broker_result_is_failure(w->result) || w->qos == 0 || !w->conn || !w->conn->is_open)
+        return false;
+    if (session_is_resumable(w->conn->session))
+        return true;
+    if (w->result != BROKER_E_UNAVAILABLE)
+        return false;
+
+    /* A refusal tells a clean session that nobody gets the message, and that the cluster has failed. */
+    return w->may_be_delivered || w->must_repeat ||
+           contact_has_hang_timeouts(broker_contact_get(w->loop), net_clock_now());
+}
+
 /* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
 void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
@@ -177,11 +193,7 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
                    usec_until(w->began, broker_loop_now(w->loop)), 1);
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
-    /* The client sends its messages again over the next connection, and the cluster takes them.
-     * A refusal would tell it that nobody gets the message. */
-    if (unlikely(is_failed) && w->qos > 0 && w->conn && w->conn->is_open &&
-        (w->may_be_delivered || w->must_repeat ||
-         contact_has_hang_timeouts(broker_contact_get(w->loop), net_clock_now())))
+    if (unlikely(must_disconnect(w)))
         broker_conn_kick(w->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (w->conn && is_failed)
         broker_held_publish_refuse(w->conn);
@@ -216,8 +228,8 @@ void broker_publishing_end(struct broker_publishing *p)
 static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
 {
     bool is_failed = broker_result_is_failure(p->result);
-    /* broker_delivery_end disconnects a publisher that cannot be refused any more. */
-    if (p->waiting || (is_failed && p->may_be_delivered && p->token)) {
+    /* broker_delivery_end chooses between a refusal and the end of the connection. */
+    if (p->waiting || (is_failed && p->token)) {
         broker_delivery_end(broker_waiting_ensure(p), result_of(p));
         return BROKER_PUBLISH_E_PENDING;
     }
@@ -535,8 +547,10 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     broker_top_publish(c, msg.topic);
     broker_admission_publish_begin(c);
     if (!broker_rights_admit_publish(c, &msg)) {
-        *out_reason =
-            broker_result_code(broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos));
+        enum broker_result result = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
+        if (broker_result_is_failure(result) && in->token && session_is_resumable(c->session))
+            broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        *out_reason = broker_result_code(result);
         return 0;
     }
     struct broker_publishing p = {.loop = c->loop,
