@@ -405,6 +405,19 @@ void broker_listen_begin(struct broker *b)
         net_listener_begin(b->listener[i]->net);
 }
 
+int broker_listen_set_closed(struct broker *b, bool is_closed)
+{
+    int result = 0;
+    for (size_t i = 0; i < b->listener_count; i++) {
+        const struct broker_listener *listener = b->listener[i];
+        bool stays_open = listener->tenant->loop[0].settings->value.refuse_connect_when_unavailable;
+        int r = net_listener_set_closed(listener->net, is_closed && !stays_open);
+        if (r)
+            result = r;
+    }
+    return result;
+}
+
 void broker_listen_stop(struct broker *b, size_t i)
 {
     must(i < b->listener_count);

@@ -122,6 +122,10 @@ size_t broker_listen_count(const struct broker *b);
 /* Starts to accept on the listeners that have net.is_waiting. Loop 0. */
 void broker_listen_begin(struct broker *b);
 
+/* Closes the TCP ports while the node takes no clients, as libraries try their next address only when
+ * TCP fails. A listener whose tenant has RefuseConnectWhenUnavailable stays open. Returns 0 or -errno. */
+must_use int broker_listen_set_closed(struct broker *b, bool is_closed);
+
 /* Stops accepting on the i-th listener. Its clients stay connected. */
 void broker_listen_stop(struct broker *b, size_t i);
 
@@ -136,8 +140,8 @@ const struct net_address *broker_listen_address(const struct broker *b, size_t i
 void broker_drain(struct broker *b, unsigned disconnect_per_sec_max, usec_t deadline,
                   void (*done)(void *arg), void *arg);
 
-/* Starts or ends a drain on behalf of an operator. The listeners stay open and redirect new
- * clients. */
+/* Starts or ends a drain on behalf of an operator. New clients that still reach the node are
+ * sent away too. */
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max);
 
 struct codec_msg;

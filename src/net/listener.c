@@ -43,7 +43,7 @@ struct net_listener {
     uint64_t tokens; /* connections that may still be accepted in this second, in millionths */
     usec_t refilled_at;
     int fd;
-    bool is_waiting, is_stopped, owns_socket_file;
+    bool is_waiting, is_closed, is_stopped, owns_socket_file;
     _Atomic bool is_freed;      /* the owner has called net_listener_free */
     _Atomic unsigned rate;      /* conf.connect_per_sec_max */
     _Atomic uint64_t count_max; /* conf.connection_count_max */
@@ -343,6 +343,11 @@ static int tcp_address_parse(struct str text, struct net_address *out, char *out
     return -EINVAL;
 }
 
+static int bind_to(int fd, const struct net_address *a)
+{
+    return bind(fd, &a->sa, a->sa.sa_family == AF_INET ? sizeof a->v4 : sizeof a->v6);
+}
+
 /* Returns a bound socket, or -errno. */
 static int tcp_bind(struct net_address *a)
 {
@@ -361,8 +366,7 @@ static int tcp_bind(struct net_address *a)
     (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
     if (a->sa.sa_family == AF_INET6)
         (void)setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
-    socklen_t len = a->sa.sa_family == AF_INET ? sizeof a->v4 : sizeof a->v6;
-    if (bind(fd, &a->sa, len) < 0) {
+    if (bind_to(fd, a) < 0) {
         int r = -errno;
         close(fd);
         return r;
@@ -501,12 +505,50 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
     return 0;
 }
 
+static void accept_if_allowed(struct net_listener *n)
+{
+    if (!n->is_waiting && !n->is_closed)
+        n->watch = net_watch_new(n->accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
+}
+
 void net_listener_begin(struct net_listener *n)
 {
     if (!n->is_waiting || n->is_stopped)
         return;
     n->is_waiting = false;
-    n->watch = net_watch_new(n->accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
+    accept_if_allowed(n);
+}
+
+static int port_close(struct net_listener *n)
+{
+    if (shutdown(n->fd, SHUT_RD) < 0)
+        return -errno;
+    n->is_closed = true;
+    n->watch = net_watch_free(n->watch);
+    net_timer_del(n->accept_loop, &n->pause_timer);
+
+    /* The kernel has taken back a port that it had chosen.  For any other port, this bind fails. */
+    (void)bind_to(n->fd, &n->bound);
+    /* With this option, another process could take the port of a socket that does not listen. */
+    (void)setsockopt(n->fd, SOL_SOCKET, SO_REUSEADDR, &(int){0}, sizeof(int));
+    return 0;
+}
+
+static int port_open(struct net_listener *n)
+{
+    (void)setsockopt(n->fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
+    if (listen(n->fd, BACKLOG) < 0)
+        return -errno;
+    n->is_closed = false;
+    accept_if_allowed(n);
+    return 0;
+}
+
+int net_listener_set_closed(struct net_listener *n, bool is_closed)
+{
+    if (n->conf.kind != NET_LISTENER_TCP || n->is_stopped || n->is_closed == is_closed)
+        return 0;
+    return is_closed ? port_close(n) : port_open(n);
 }
 
 void net_listener_stop(struct net_listener *n)

@@ -76,7 +76,11 @@ must_use int net_listener_probe_bind(const char *address, char out_error[NET_LIS
 /* Starts to accept if conf.is_waiting was set; otherwise does nothing.  On accept_loop's thread. */
 void net_listener_begin(struct net_listener *n);
 
-/* Stops accepting (drain).  Existing connections stay open.  On accept_loop's thread. */
+/* A closed TCP port refuses connections, but stays reserved for this listener.  Other kinds of
+ * listeners stay open.  Returns 0 or -errno.  On accept_loop's thread. */
+must_use int net_listener_set_closed(struct net_listener *n, bool is_closed);
+
+/* Stops accepting for good.  Existing connections stay open.  On accept_loop's thread. */
 void net_listener_stop(struct net_listener *n);
 
 /* The connections of this listener must have ended or been forgotten.  A connection whose handshake

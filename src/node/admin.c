@@ -12,8 +12,7 @@
 
 static void put_not_ready_reasons(void *arg, struct buf *why)
 {
-    node_health_reasons(arg, why);
-    node_health_further_reasons(arg, why);
+    node_health_all_reasons(arg, why);
 }
 
 static void put_storage_conditions(void *arg, struct buf *out)

@@ -9,8 +9,9 @@
  * other nodes do.  A second stop request ends the node at once.
  *
  * Out of service (cluster/admin_state.h) has the same steps, except that the node
- * stays in the cluster, until the operator puts it back.  The cluster row "drain" shows how many
- * clients, leaderships and replicas the node still has. */
+ * stays in the cluster, until the operator puts it back.  It is unready for drain_notice_seconds
+ * before it moves a client: a load balancer that has not noticed yet would send the client back.
+ * The cluster row "drain" shows how many clients, leaderships and replicas the node still has. */
 #include <stdio.h>
 
 #include "cluster/cluster.h"
@@ -77,8 +78,23 @@ void node_drain_for_stop(struct node *n)
  * into service, or a stop may have begun. */
 static void disconnect_out_of_service(struct node *n)
 {
-    if (n->is_out_of_service && !n->is_draining)
-        broker_drain_set(n->broker, /*is_on=*/true, (unsigned)n->conf->mqtt_disconn_per_sec);
+    if (!n->is_out_of_service || n->is_draining || n->notice_until != 0)
+        return;
+
+    n->is_drained = true;
+    node_listen_update(n);
+    broker_drain_set(n->broker, /*is_on=*/true, (unsigned)n->conf->mqtt_disconn_per_sec);
+}
+
+static void end_notice_if_due(struct node *n, usec_t now)
+{
+    if (n->notice_until == 0)
+        return;
+    if (now < n->notice_until && broker_connection_count(n->broker) > 0)
+        return;
+
+    n->notice_until = 0;
+    node_address_release(n, disconnect_out_of_service);
 }
 
 /* Takes the node out of service, or back, when an operator has changed its state. */
@@ -93,10 +109,15 @@ static void admin_state_apply(struct node *n, enum cluster_admin_state admin_sta
                                : "an operator puts this node back into service",
              cluster_admin_state_name(admin_state));
     node_cluster_announce_draining(n, is_out_of_service);
-    if (is_out_of_service)
-        node_address_release(n, disconnect_out_of_service);
-    else
+    if (is_out_of_service) {
+        n->notice_until =
+            net_loop_now(n->loop[0]) + (usec_t)n->conf->drain_notice_seconds * USEC_SEC;
+    } else {
+        n->notice_until = 0;
+        n->is_drained = false;
         broker_drain_set(n->broker, /*is_on=*/false, /*disconnect_per_sec_max=*/0);
+        node_listen_update(n);
+    }
     if (is_out_of_service && n->kv)
         kv_hand_over(n->kv, usec_add(net_loop_now(n->loop[0]), 5 * USEC_SEC), NULL, NULL);
     node_health_check_soon(n);
@@ -136,6 +157,7 @@ static void on_admin_state_timer(void *arg, usec_t now)
     const struct uuid *awaited = may_wait ? node_storage_other_catching_up(n) : NULL;
     if (!awaited)
         admin_state_apply(n, admin_state);
+    end_notice_if_due(n, now);
     if (admin_state != CLUSTER_ADMIN_NONE)
         publish_remaining(n, admin_state, awaited);
     else if (n->drain_published[0]) {

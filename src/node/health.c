@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  * 1. `ready` is reported at most once: when nothing prevents the node from serving, or after
  *    READY_USEC_MAX together with the reasons.  Before that, other nodes send no clients to this one,
- *    and clients that connect wait.
+ *    and its ports are closed.
  * 2. At most one heartbeat is on its way to each loop.  A loop that does not answer in time is not
  *    alive. */
 
@@ -32,8 +32,8 @@ static void put_not_joined_reason(const struct node *n, struct buf *why)
     buf_deinit(&seeds);
 }
 
-/* api/health/status.c finds the remedy by the first words of each reason. */
-void node_health_reasons(const struct node *n, struct buf *why)
+/* Why the node cannot serve. api/health/status.c finds the remedy by the first words of each line. */
+static void put_reasons(const struct node *n, struct buf *why)
 {
     if (n->is_draining)
         buf_put_str(why, STR("draining\n"));
@@ -60,7 +60,8 @@ void node_health_reasons(const struct node *n, struct buf *why)
         buf_put_str(why, STR("isolated: this node reaches too few of the other nodes\n"));
 }
 
-void node_health_further_reasons(const struct node *n, struct buf *why)
+/* Why it is not ready, although it can serve. */
+static void put_further_reasons(const struct node *n, struct buf *why)
 {
     const struct health *health = cluster_health_get(n->health);
     if (health_is_sick(health)) {
@@ -68,6 +69,18 @@ void node_health_further_reasons(const struct node *n, struct buf *why)
         buf_put_u8(why, '\n');
     }
     node_storage_reasons(n, why);
+}
+
+void node_health_all_reasons(const struct node *n, struct buf *why)
+{
+    size_t before = why->n;
+    put_reasons(n, why);
+    put_further_reasons(n, why);
+
+    if (n->ports.error)
+        buf_printf(why, "a port for MQTT cannot be opened: %s\n", strerrordesc_np(-n->ports.error));
+    else if (!n->ports.are_open && why->n == before)
+        buf_put_str(why, STR("starting: the ports for MQTT are not open yet\n"));
 }
 
 static void put_reasons_on_one_line(struct buf *out, const struct buf *reasons)
@@ -110,11 +123,11 @@ static void on_health_timer(void *arg, usec_t now)
     node_founding_update(n);
     node_founders_update(n, now);
     node_name_check_domain(n, now);
-    node_health_reasons(n, &reasons);
+    put_reasons(n, &reasons);
     bool can_serve = reasons.n == 0;
     if (can_serve)
         node_cluster_announce_serving(n);
-    node_health_further_reasons(n, &reasons);
+    put_further_reasons(n, &reasons);
     usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
         ((can_serve && !node_format_is_pending(n, now)) || n->is_out_of_service ||
@@ -124,6 +137,7 @@ static void on_health_timer(void *arg, usec_t now)
         if (!n->is_out_of_service)
             node_cluster_announce_ready(n);
         broker_listen_begin(n->broker);
+        node_listen_update(n);
         report_status(n, n->events.ready, "serving", &reasons);
     } else if (now >= usec_add(n->status_reported_at, status_interval)) {
         n->status_reported_at = now;
@@ -134,11 +148,13 @@ static void on_health_timer(void *arg, usec_t now)
                       &reasons);
     }
     buf_deinit(&reasons);
+    node_listen_update(n);
     node_data_keep_reserve(n, now);
     bool is_switching =
         n->format.state.in_use < FORMAT_NEWEST && uuid_is_zero(&n->format.state.awaited_node);
+    bool has_started = n->ports.are_open || n->is_drained;
     net_timer_set(n->loop[0], &n->health_timer,
-                  usec_add(now, n->is_ready && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));
+                  usec_add(now, has_started && !is_switching ? SHORT_INTERVAL_USEC : CHECK_USEC));
 }
 
 void node_health_init(struct node *n)

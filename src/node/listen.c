@@ -11,6 +11,7 @@
 #include "base/mem.h"
 #include "node/conf_priv.h"
 #include "node/node_priv.h"
+#include "stores/accounts.h"
 
 /* WebSocket subprotocols: "mqtt" of MQTT 5 (6.0-3), and those of MQTT 3.1 clients */
 #define WS_PROTOCOLS "mqtt,mqttv3.1,mqttv3.1.1"
@@ -271,8 +272,8 @@ static int listener_open(struct node *n, const struct node_conf *c,
     };
     net_conf_init(n, c, l, range, &conf.net);
     conf.net.tls = entry->tls;
-    /* Clients wait until the node is ready: before that, it does not know their connections on
-     * other nodes. */
+    /* On a listener that cannot close, clients wait until the node is ready: before that, it does
+     * not know their connections on other nodes. */
     conf.net.is_waiting = !n->is_ready;
     if (strcmp(l->kind, "systemd") == 0) {
         conf.net.kind = NET_LISTENER_FD;
@@ -296,11 +297,20 @@ static int listener_open(struct node *n, const struct node_conf *c,
     return node_outcome_from_errno(r);
 }
 
+void node_listen_update(struct node *n)
+{
+    /* A node that has started without a quorum may lack bans, and admits nobody. */
+    bool takes_clients = n->is_ready && !n->is_drained && stores_accounts_are_current(n->stores);
+    n->ports.error = broker_listen_set_closed(n->broker, !takes_clients);
+    n->ports.are_open = takes_clients && n->ports.error == 0;
+}
+
 int node_listen(struct node *n, const struct node_params *params, char error[NODE_ERROR_MAX])
 {
     int r = 0;
     for (size_t i = 0; i < n->conf->listener_count && r == 0; i++)
         r = listener_open(n, n->conf, &n->conf->listener[i], &n->listener[i], params, error);
+    node_listen_update(n);
     return r;
 }
 

@@ -291,6 +291,7 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
         r = node_admin_reload_prepare(n, report);
     if (r == 0)
         r = node_listen_reload(n, conf, report);
+    node_listen_update(n);
     node_listeners_reload_finish(n, r == 0);
     node_admin_reload_finish(n, r == 0, report);
     node_cluster_reload_finish(n, conf, r == 0, report);

@@ -77,7 +77,8 @@ struct node {
     struct cluster_view **cluster_view; /* by loop; NULL: no cluster */
     struct net_tls *rpc_tls[2];         /* of links: server, client; NULL: no TLS */
     bool has_gossip_keys;
-    usec_t drain_until; /* deadline of the stop */
+    usec_t drain_until;  /* deadline of the stop */
+    usec_t notice_until; /* out of service, but serving clients until then; 0: not so */
     struct node_listener {
         char *settings_text; /* identifies the listener across reloads */
         char *origin;        /* "file:line" of its configuration */
@@ -87,6 +88,10 @@ struct node {
         bool is_wanted;      /* the configuration of the current reload has it */
     } * listener;
     size_t listener_count, listener_cap;
+    struct {
+        bool are_open;
+        int error; /* of the last attempt to open or close them */
+    } ports;       /* of the listeners */
     struct {
         _Atomic bool may_found; /* read by all loops */
         bool has_started;
@@ -138,16 +143,15 @@ struct node {
     bool is_freeing;        /* node_free has begun: callbacks must not start further steps */
     bool has_served;        /* at least one health check found no reason against serving */
     bool is_out_of_service; /* an operator took the node out of service */
+    bool is_drained; /* with is_out_of_service: it takes no clients, and sends its own away */
 };
 
 /* health.c: readiness, heartbeats and the status line. */
 void node_health_init(struct node *n);
 void node_health_start(struct node *n);
 void node_health_check_soon(struct node *n); /* checks again in this turn, after a change */
-/* Appends one line for each reason why the node cannot serve. */
-void node_health_reasons(const struct node *n, struct buf *why);
-/* Appends one line for each further reason why it is not ready. */
-void node_health_further_reasons(const struct node *n, struct buf *why);
+/* Appends one line for each reason why clients should not be sent to it. */
+void node_health_all_reasons(const struct node *n, struct buf *why);
 
 /* vitals.c: the measurements from which cluster/health.h judges this node. */
 void node_vitals_open(struct node *n);
@@ -238,6 +242,8 @@ bool node_address_get(const struct node *n, size_t i, struct api_local_address *
 /* listen.c: the TLS contexts and listeners of the configuration. */
 must_use int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX]);
 void node_listeners_free(struct node *n);
+/* Opens the ports if the node takes clients now, and closes them otherwise. */
+void node_listen_update(struct node *n);
 /* Uses or discards the certificates that node_listen_reload has read. */
 void node_listeners_reload_finish(struct node *n, bool is_applied);
 /* Opens the listeners that c adds and closes those that it no longer has.  All other listeners and
