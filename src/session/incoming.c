@@ -6,6 +6,7 @@
  *    the first publish of the ring is answered.
  * 5. The table has the packet identifier of a received QoS 2 message from its first PUBLISH until
  *    PUBREL or its refusal [MQTT-4.3.3-10].
+ * 12. No PUBREC or PUBCOMP reports success for a message that was not taken.
  *
  * Packet identifiers of QoS 1 are not stored, as a repeated PUBLISH is a new message
  * [MQTT-4.3.2-5].
@@ -86,6 +87,58 @@ static void qos2_remove(struct session_in *in, uint32_t *slot)
     in->qos2_table[hole] = 0;
 }
 
+/* ---- Refused QoS 2 messages ---- */
+
+static bool is_refused(const struct session_in *in, uint16_t id)
+{
+    return in != NULL && in->refused_ids != NULL && (in->refused_ids[id / 8] >> id % 8 & 1);
+}
+
+static void forget_refusal(struct session_in *in, uint16_t id)
+{
+    if (unlikely(in->refused_ids != NULL))
+        in->refused_ids[id / 8] &= (uint8_t) ~(1u << id % 8);
+}
+
+/* Ends an exchange whose PUBREC refuses it. The packet identifier then stands for a new message
+ * [MQTT-4.3.3-9]. */
+static void qos2_refuse(struct session_in *in, uint32_t *slot, struct session_out *out)
+{
+    uint16_t id = (uint16_t)*slot;
+    if (in->refused_ids == NULL)
+        in->refused_ids = mem_new((PACKET_ID_COUNT + 1) / 8);
+    in->refused_ids[id / 8] |= (uint8_t)(1u << id % 8);
+
+    bool is_restored = !(*slot & USES_QUOTA);
+    if (!is_restored) {
+        qos2_remove(in, slot);
+        return;
+    }
+
+    /* The rules have changed since the first attempt. While the inbox has its exchange, receivers
+     * would take the new message for a repetition. */
+    qos2_set_state(slot, QOS2_DISCARDING);
+    session_effect_put(out, SESSION_FX_RELEASE)->release.packet_id = id;
+}
+
+static bool is_being_released(const uint32_t *slot)
+{
+    return slot != NULL &&
+           (qos2_state_of(*slot) == QOS2_RELEASING || qos2_state_of(*slot) == QOS2_DISCARDING);
+}
+
+bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet)
+{
+    if (likely(s->in == NULL || s->in->qos2_count == 0 || s->incarnation == 0))
+        return false;
+
+    struct codec_mqtt_packet copy = *packet;
+    struct codec_mqtt_publish p;
+    if (codec_mqtt_publish_decode(&copy, s->version, &p) != 0 || p.qos != 2)
+        return false;
+    return is_being_released(qos2_find(s->in, p.packet_id));
+}
+
 /* ---- Creation and release ---- */
 
 struct session_in *session_incoming_ensure(struct session *s)
@@ -103,6 +156,7 @@ void session_incoming_free(struct session *s)
         return;
     mem_free(s->in->ring);
     mem_free(s->in->qos2_table);
+    mem_free(s->in->refused_ids);
     s->in = mem_free(s->in);
 }
 
@@ -230,7 +284,7 @@ static void acknowledge(struct session *s, struct session_out *out,
         uint32_t *slot = qos2_find(in, p->packet_id);
         must(slot != NULL);
         if (p->reason >= 0x80 && s->version == CODEC_MQTT_V5)
-            qos2_remove(in, slot);
+            qos2_refuse(in, slot, out);
         else
             qos2_set_state(slot, QOS2_WAIT_PUBREL);
     }
@@ -284,23 +338,33 @@ static uint64_t ring_push(struct session_in *in, uint16_t packet_id, uint8_t qos
 
 /* ---- PUBLISH ---------------------------------------------------------------------------------------------------- */
 
+/* Creates the entry for a publish and returns its token. A restored QoS 2 packet identifier is
+ * used again. */
+static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish *p)
+{
+    struct session_in *in = session_incoming_ensure(s);
+    if (p->qos == 2) {
+        uint32_t *slot = qos2_find(in, p->packet_id);
+        forget_refusal(in, p->packet_id);
+        if (slot == NULL) {
+            qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
+            in->quota_used++;
+        } else {
+            qos2_set_state(slot, QOS2_ROUTING);
+        }
+    } else {
+        in->quota_used++;
+        in->qos1_used++;
+    }
+    return ring_push(in, p->packet_id, p->qos);
+}
+
 /* Acknowledges a refused publish of QoS 1 or 2 with this reason, after all earlier publishes. */
 static void ack_without_routing(struct session *s, const struct codec_mqtt_publish *p,
                                 uint8_t reason, const char *why, struct session_out *out)
 {
-    struct session_in *in = session_incoming_ensure(s);
-    struct session_published done = {.reason = reason, .reason_string = str_of(why)};
-    if (p->qos == 2) {
-        uint32_t *slot = qos2_find(in, p->packet_id);
-        if (slot != NULL) { /* a repetition: the first answer still applies */
-            codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
-            return;
-        }
-        qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
-    }
-    in->quota_used++;
-    in->qos1_used += p->qos == 1;
-    done.token = ring_push(in, p->packet_id, p->qos);
+    struct session_published done = {
+        .token = track_publish(s, p), .reason = reason, .reason_string = str_of(why)};
     session_incoming_done(s, &done, out);
 }
 
@@ -428,33 +492,18 @@ static bool handle_qos2_duplicate(struct session *s, const struct codec_mqtt_pub
     case QOS2_ROUTING:
         return true; /* its PUBREC follows */
     case QOS2_WAIT_PUBREL:
-    case QOS2_RELEASING:
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBREC, p->packet_id);
+        return true;
+    case QOS2_RELEASING:
+    case QOS2_DISCARDING:
+        /* A new message, which the host has passed despite session_publish_must_wait. */
+        session_end(s, out, SESSION_END_SERVER_BUSY, RC(SERVER_BUSY),
+                    "the packet identifier is still being released");
         return true;
     case QOS2_RESTORED:
         break;
     }
     return false; /* routed again: receivers detect the duplicate by its msg.exchange */
-}
-
-/* Creates the entry for a publish and returns its token. A restored QoS 2 packet identifier is
- * used again. */
-static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish *p)
-{
-    struct session_in *in = session_incoming_ensure(s);
-    if (p->qos == 2) {
-        uint32_t *slot = qos2_find(in, p->packet_id);
-        if (slot == NULL) {
-            qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
-            in->quota_used++;
-        } else {
-            qos2_set_state(slot, QOS2_ROUTING);
-        }
-    } else {
-        in->quota_used++;
-        in->qos1_used++;
-    }
-    return ring_push(in, p->packet_id, p->qos);
 }
 
 /* Counts a publish against MsgPubPerSec. At the limit reading pauses until the next second, and no
@@ -541,6 +590,15 @@ void session_incoming_publish(struct session *s, struct codec_mqtt_packet *packe
 
 /* ---- PUBREL ----------------------------------------------------------------------------------------------------- */
 
+/* paho-mqtt answers every PUBREC with PUBREL, and reports only the reason code of PUBCOMP. */
+static void pubcomp_refuse(struct session *s, uint16_t packet_id, struct session_out *out)
+{
+    struct codec_mqtt_peer peer = session_peer(s);
+    struct codec_mqtt_ack a = {.packet_id = packet_id, .reason = RC(PACKET_IDENTIFIER_NOT_FOUND)};
+    if (codec_mqtt_ack_encode(out->bytes, &peer, CODEC_MQTT_PUBCOMP, &a) != 0)
+        session_note(out, SESSION_NOTE_OVERSIZE_PACKET_DROPPED, STR(""), "PUBCOMP");
+}
+
 /* Answers PUBREL with PUBCOMP. A persistent session first has the host delete the packet identifier
  * from the inbox; session_incoming_released then sends PUBCOMP. */
 void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet,
@@ -552,6 +610,11 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
         session_end_bad_packet(s, out, r, packet->why);
         return;
     }
+    if (is_refused(s->in, a.packet_id)) {
+        pubcomp_refuse(s, a.packet_id, out);
+        return;
+    }
+
     uint32_t *slot = s->in != NULL ? qos2_find(s->in, a.packet_id) : NULL;
     if (slot == NULL) {
         /* The exchange ended before, and its PUBCOMP was lost: the message was published before its
@@ -564,6 +627,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PROTOCOL_ERROR),
                     "MQTT-4.3.3-4: PUBREL before PUBREC");
         return;
+    case QOS2_DISCARDING:
     case QOS2_RELEASING:
         return; /* its PUBCOMP follows */
     case QOS2_WAIT_PUBREL:
@@ -583,7 +647,8 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
 void session_incoming_released(struct session *s, uint16_t packet_id, struct session_out *out)
 {
     uint32_t *slot = s->in != NULL ? qos2_find(s->in, packet_id) : NULL;
-    must(slot != NULL && qos2_state_of(*slot) == QOS2_RELEASING);
+    must(is_being_released(slot));
+    if (qos2_state_of(*slot) == QOS2_RELEASING)
+        codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, packet_id);
     qos2_remove(s->in, slot);
-    codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, packet_id);
 }

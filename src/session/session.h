@@ -345,6 +345,10 @@ void session_step(struct session *s, const struct session_event *ev, struct sess
 /* Does the same as SESSION_EV_PACKET, but is faster for publishes and acknowledgements. */
 void session_packet(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
 
+/* Tells whether the host must keep this PUBLISH until the next SESSION_EV_RELEASED. rumqttc uses a
+ * packet identifier again right behind its PUBREL, without waiting for PUBCOMP. */
+bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet);
+
 /* Does the same as SESSION_EV_PUBLISHED with this reason and no further texts. */
 void session_published(struct session *s, uint64_t token, uint8_t reason, struct session_out *out);
 

@@ -34,7 +34,8 @@ enum qos2_state {
     QOS2_WAIT_PUBREL, /* PUBREC was sent */
     /* from an earlier connection: the inbox knows whether the message was routed */
     QOS2_RESTORED,
-    QOS2_RELEASING, /* PUBREL was received and is being committed */
+    QOS2_RELEASING,  /* PUBREL was received and is being committed */
+    QOS2_DISCARDING, /* a restored message was refused, and the inbox is forgetting it */
 };
 
 /* Requests of the client that are in progress. */
@@ -46,6 +47,8 @@ struct session_in {
      * packet identifier | enum qos2_state << 16 | USES_QUOTA, or 0 if it is free. */
     uint32_t *qos2_table;
     uint32_t qos2_cap, qos2_count;
+    /* one bit for each packet identifier whose last QoS 2 message was refused; NULL: none was */
+    uint8_t *refused_ids;
     /* publishes of this connection without a final acknowledgement, limited by ReceivingMaximum */
     uint32_t quota_used;
     uint32_t qos1_used; /* those with QoS 1, which end without another packet of the client */

@@ -185,6 +185,7 @@ static void conn_release_done(void *arg, enum outcome outcome)
         broker_conn_step(c, &ev);
     else /* no PUBCOMP without a commit: the client repeats PUBREL on its next connection */
         broker_conn_kick_for_store(c);
+    broker_conn_resume_reading(c); /* a PUBLISH may wait for the packet identifier */
     broker_conn_unref(c);
 }
 
@@ -357,11 +358,12 @@ static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
 
 static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
-    bool is_publish = packet->type == CODEC_MQTT_PUBLISH;
-    return (is_publish && broker_backpressure_must_wait(c)) ||
+    if (packet->type != CODEC_MQTT_PUBLISH)
+        return broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
+
+    return session_publish_must_wait(c->session, packet) || broker_backpressure_must_wait(c) ||
            broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet) ||
-           (is_publish &&
-            broker_admission_must_wait(c, packet->len, c->client.published_total == 0));
+           broker_admission_must_wait(c, packet->len, c->client.published_total == 0);
 }
 
 static bool may_overtake(const struct codec_mqtt_packet *packet)
