@@ -69,6 +69,7 @@ struct net_loop {
     uint8_t *read_buffer;
     size_t read_buffer_bytes;
     size_t stream_count;
+    size_t prefetched_bytes; /* of all streams (stream_prefetch.c) */
 
     struct net_loop_outbox *outbox; /* by loop index */
     size_t outbox_count;

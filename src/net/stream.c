@@ -14,8 +14,7 @@
  *    stage CLOSING on, a stream is in loop->closing, because its owner may end before the last bytes
  *    are written.
  *
- * A stream reads at most once per turn, except that TLS may have to fetch bytes that OpenSSL
- * holds. */
+ * A stream reads at most once per turn, except for bytes that OpenSSL or a prefetch holds. */
 #include "net/stream_priv.h"
 
 #include <errno.h>
@@ -86,6 +85,7 @@ static void extra_free(struct net_stream *s)
     if (!extra)
         return;
     net_timer_del(s->loop, &extra->timer);
+    net_prefetch_free(s);
     list_del(&extra->closing);
     list_del(&extra->handshake);
     net_tls_unref(extra->tls);
@@ -242,7 +242,7 @@ static void throttle_expire(struct net_stream *s, usec_t now)
     struct net_stream_extra *extra = s->extra;
     if (extra->is_read_throttled && s->read_clock <= now) {
         extra->is_read_throttled = false;
-        if (s->in || (s->tls && net_tls_link_has_pending(s->tls)))
+        if (s->in || net_stream_has_pending(s))
             net_stream_schedule(s, NET_STREAM_TODO_READ);
     }
     if (extra->is_write_throttled && extra->write_clock <= now) {
@@ -402,19 +402,11 @@ static void ws_end(struct net_stream *s, int err)
         linger_begin(s, err ? NET_STREAM_END_ERROR : NET_STREAM_END_PEER, err);
 }
 
-/* Handles n new bytes at base + kept, which follow `kept` unused bytes of earlier reads: decodes
- * WebSocket frames, calls read() and applies the rate limit. */
-static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_t n,
-                         bool is_in_own_buffer)
+/* Handles n new bytes of payload at base + kept, which follow `kept` unused bytes of earlier reads:
+ * calls read() and applies the rate limit.  r: the result of net_stream_ws_decode. */
+static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_t n, int r)
 {
-    int r = 0;
-    if (s->ws) {
-        struct buf answer = {0};
-        r = net_ws_decode(s->ws, base + kept, n, &n, &answer);
-        if (answer.n)
-            net_stream_out_raw(s, answer.p, answer.n);
-        buf_deinit(&answer);
-    }
+    bool is_in_own_buffer = s->in && base == s->in->buf.p;
     s->read_total += n;
     if (s->ops && s->ops->on_transfer)
         s->ops->on_transfer(s->arg, n, 0);
@@ -431,15 +423,18 @@ static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_
         net_stream_extra(s)->is_read_throttled = true;
         throttle_set_timer(s);
         net_stream_update_events(s);
+        if (s->ops && s->ops->on_throttled)
+            s->ops->on_throttled(s->arg);
     }
 }
 
 void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n)
 {
-    handle_input(s, p, 0, n, false);
+    int r = net_stream_ws_decode(s, p, &n);
+    handle_input(s, p, 0, n, r);
 }
 
-static ssize_t raw_read(struct net_stream *s, void *p, size_t cap)
+ssize_t net_stream_raw_read(struct net_stream *s, void *p, size_t cap)
 {
     if (s->tls)
         return net_tls_link_read(s->tls, p, cap);
@@ -448,6 +443,33 @@ static ssize_t raw_read(struct net_stream *s, void *p, size_t cap)
         n = recv(s->fd, p, cap, 0);
     while (n < 0 && errno == EINTR);
     return n < 0 ? -errno : n;
+}
+
+/* Reads new payload from a prefetch or from the socket.  Returns false if there is nothing to handle. */
+static bool read_payload(struct net_stream *s, uint8_t *p, size_t *len, int *out_ws_end)
+{
+    if (net_prefetch_exists(s) && !(s->is_end_deferred && net_prefetch_has_only_end(s))) {
+        *len = net_prefetch_take(s, p, *len, out_ws_end);
+        return true;
+    }
+
+    ssize_t n = net_prefetch_exists(s) ? 0 : net_stream_raw_read(s, p, *len);
+    if (n > 0) {
+        *len = (size_t)n;
+        *out_ws_end = net_stream_ws_decode(s, p, len);
+        return true;
+    }
+
+    if (n == -EAGAIN) {
+        if (s->tls) /* a part of a record */
+            s->input_at = s->loop->now;
+    } else if (s->is_end_deferred) {
+        s->has_unread_input = true;
+        net_stream_update_events(s);
+    } else {
+        net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
+    }
+    return false;
 }
 
 /* Reads from the socket into the buffer that all streams of the loop share.  Bytes of an incomplete
@@ -469,24 +491,15 @@ static void read_input(struct net_stream *s)
     } else if (kept) {
         memcpy(base, s->in->buf.p, kept);
     }
-    ssize_t n = raw_read(s, base + kept, cap - kept);
+
+    size_t n = cap - kept;
+    int ws_result;
     l->input_now = 0;
-    if (n == -EAGAIN && s->tls) /* a part of a record */
-        s->input_at = l->now;
-    if (n == -EAGAIN || n == -EWOULDBLOCK)
+    if (!read_payload(s, base + kept, &n, &ws_result))
         return;
-    if (n <= 0 && s->is_end_deferred) {
-        s->has_unread_input = true;
-        net_stream_update_events(s);
-        return;
-    }
-    if (n <= 0) {
-        net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
-        return;
-    }
-    handle_input(s, base, kept, (size_t)n, is_large);
-    if (s->stage == NET_STREAM_OPEN && s->tls && net_tls_link_has_pending(s->tls) &&
-        wanted_events(s) & EV_READ)
+
+    handle_input(s, base, kept, n, ws_result);
+    if (s->stage == NET_STREAM_OPEN && net_stream_has_pending(s) && wanted_events(s) & EV_READ)
         net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 
@@ -619,7 +632,7 @@ static void report_closed(struct net_stream *s)
     stream_free(s);
 }
 
-/* Delivers input for which no socket event will come: bytes in s->in, and bytes in OpenSSL. */
+/* Delivers input for which no socket event will come: bytes in s->in, a prefetch or OpenSSL. */
 void net_stream_read_now(struct net_stream *s)
 {
     must(!s->is_in_read_callback);
@@ -629,8 +642,7 @@ void net_stream_read_now(struct net_stream *s)
         return;
     if (s->in)
         deliver_input(s, s->in->buf.p, s->in->buf.n, true);
-    if (s->stage == NET_STREAM_OPEN && s->pause_count == 0 && s->tls &&
-        net_tls_link_has_pending(s->tls))
+    if (s->stage == NET_STREAM_OPEN && s->pause_count == 0 && net_stream_has_pending(s))
         read_input(s);
 }
 

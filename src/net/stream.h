@@ -54,6 +54,8 @@ struct net_stream_ops {
     /* Gets the growth of net_stream_read_total and net_stream_written_total.  May be NULL.  Must
      * not call functions of streams that change them. */
     void (*on_transfer)(void *arg, size_t read, size_t written);
+    /* The read rate has begun to hold the input back.  May be NULL. */
+    void (*on_throttled)(void *arg);
 };
 
 /* Settings that many streams share, such as those of one listener.  Must live longer than the
@@ -129,6 +131,14 @@ void net_stream_read_again(struct net_stream *s);
 /* Does so before it returns. Not for a callback of a stream. */
 void net_stream_read_now(struct net_stream *s);
 
+/* Tells whether a pause or the read rate holds the input back. */
+bool net_stream_is_held(const struct net_stream *s);
+/* Takes input of a held stream from the socket, as far as memory allows, and keeps it for read().
+ * Returns the number of bytes.  Not for a callback of the stream. */
+size_t net_stream_prefetch(struct net_stream *s);
+/* Copies kept input, from `offset` behind the last byte that read() has used.  Returns the length. */
+size_t net_stream_peek(const struct net_stream *s, size_t offset, uint8_t *out, size_t cap);
+
 /* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
 void net_stream_set_read_min(struct net_stream *s, size_t n);
 
@@ -185,6 +195,8 @@ bool net_stream_is_closed_by_peer(const struct net_stream *s);
 /* True when bytes have arrived that read() has not used.  With TLS or WebSocket they may be only
  * the closing message. */
 bool net_stream_has_unread(const struct net_stream *s);
+/* True when some of them are still in the socket, so that net_stream_input_at does not show them. */
+bool net_stream_has_socket_input(const struct net_stream *s);
 
 /* The error of NET_STREAM_END_ERROR: -errno, or -EPROTO for TLS and WebSocket.  The text is static
  * and meant for a log line. */

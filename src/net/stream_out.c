@@ -90,6 +90,8 @@ void net_stream_update_charge(struct net_stream *s)
 {
     struct budget *b = s->budget;
     uint64_t held = (s->out ? s->out->buf.cap : 0) + (s->in ? s->in->buf.cap : 0);
+    if (net_prefetch_exists(s))
+        held += net_prefetch_memory(s);
     if (s->stage > NET_STREAM_CLOSING)
         held = 0;
     if (likely(!b || held == s->charged))

@@ -23,13 +23,18 @@ void net_stream_defer_end(struct net_stream *s)
     s->is_end_deferred = true;
 }
 
+bool net_stream_has_pending(const struct net_stream *s)
+{
+    return net_prefetch_exists(s) || (s->tls && net_tls_link_has_pending(s->tls));
+}
+
 void net_stream_read_again(struct net_stream *s)
 {
     if (s->pause_count > 0 || s->stage != NET_STREAM_OPEN)
         return;
     s->has_unread_input = false;
     net_stream_update_events(s);
-    if (s->in || s->is_in_read_callback || (s->tls && net_tls_link_has_pending(s->tls)))
+    if (s->in || s->is_in_read_callback || net_stream_has_pending(s))
         net_stream_schedule(s, NET_STREAM_TODO_READ);
 }
 

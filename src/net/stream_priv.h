@@ -56,6 +56,7 @@ struct net_stream_extra {
     bool is_close_delayed; /* the delay of net_stream_close_later is running */
     struct buf head;       /* received part of the PROXY header or the WebSocket handshake */
     const char *refusal;   /* why the handshake failed, when errno is not precise enough */
+    struct net_prefetch *prefetch; /* input that comes before that of the socket; NULL: none */
 };
 
 struct net_stream {
@@ -115,6 +116,22 @@ void net_stream_set_timer(struct net_stream *s, usec_t at);
 /* counts n written bytes and charges them to the write rate */
 void net_stream_written_add(struct net_stream *s, size_t n);
 
+/* Reads from the socket or from TLS. Returns the number of bytes or -errno. */
+ssize_t net_stream_raw_read(struct net_stream *s, void *p, size_t cap);
+/* Tells whether there is input for which no event of the socket will come. */
+bool net_stream_has_pending(const struct net_stream *s);
+
+/* stream_prefetch.c */
+static inline bool net_prefetch_exists(const struct net_stream *s)
+{
+    return unlikely(s->extra && s->extra->prefetch);
+}
+size_t net_prefetch_memory(const struct net_stream *s);
+/* Takes the next bytes. After the last one, it returns 0 with the result of net_ws_decode. */
+size_t net_prefetch_take(struct net_stream *s, uint8_t *out, size_t cap, int *out_ws_end);
+bool net_prefetch_has_only_end(const struct net_stream *s);
+void net_prefetch_free(struct net_stream *s);
+
 /* stream_tls.c */
 void net_stream_tls_step(struct net_stream *s);
 
@@ -136,6 +153,9 @@ void net_pace_note_input(struct net_stream *s, size_t n); /* before s->input_at 
 /* stream_ws.c */
 void net_stream_ws_begin(struct net_stream *s);
 void net_stream_ws_step(struct net_stream *s);
+/* Replaces *n bytes by their payload, and answers control frames. Returns the result of net_ws_decode.
+ * Does nothing for a stream without WebSocket. */
+int net_stream_ws_decode(struct net_stream *s, uint8_t *p, size_t *n);
 
 static inline size_t net_stream_high_bytes(const struct net_stream *s)
 {

@@ -92,3 +92,16 @@ void net_stream_ws_step(struct net_stream *s)
         net_stream_handle_input(s, rest.p + used, rest.n - used);
     buf_deinit(&rest);
 }
+
+int net_stream_ws_decode(struct net_stream *s, uint8_t *p, size_t *n)
+{
+    if (!s->ws)
+        return 0;
+
+    struct buf answer = {0};
+    int r = net_ws_decode(s->ws, p, *n, n, &answer);
+    if (answer.n)
+        net_stream_out_raw(s, answer.p, answer.n);
+    buf_deinit(&answer);
+    return r;
+}

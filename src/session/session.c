@@ -252,7 +252,7 @@ static void on_packet(struct session *s, struct codec_mqtt_packet *p, struct ses
 {
     if (unlikely(s->state == SESSION_ST_ENDED))
         return;
-    must(is_ready(s));
+    must(is_ready(s) || (s->state == SESSION_ST_OPEN && session_may_overtake(p)));
     s->last_packet_at = out->now;
     if (likely(s->state == SESSION_ST_OPEN))
         on_open_session_packet(s, p, out);

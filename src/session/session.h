@@ -345,6 +345,13 @@ void session_step(struct session *s, const struct session_event *ev, struct sess
 /* Does the same as SESSION_EV_PACKET, but is faster for publishes and acknowledgements. */
 void session_packet(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
 
+/* An open session takes such a packet before earlier ones, and also while it is not ready. */
+static inline bool session_may_overtake(const struct codec_mqtt_packet *packet)
+{
+    return packet->type == CODEC_MQTT_PUBACK || packet->type == CODEC_MQTT_PUBREC ||
+           packet->type == CODEC_MQTT_PUBCOMP || packet->type == CODEC_MQTT_PINGREQ;
+}
+
 /* Tells whether the host must keep this PUBLISH until the next SESSION_EV_RELEASED. rumqttc uses a
  * packet identifier again right behind its PUBREL, without waiting for PUBCOMP. */
 bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet);

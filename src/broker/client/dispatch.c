@@ -6,6 +6,7 @@
  * 3. A connection is freed only when it has no stream and refs is 0.
  * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets, for
  *    subscribers or at a gate; see packet_must_wait) or is_slowed is set.
+ * 5. The acknowledgements and pings in the first ahead_bytes of the unused input have been handled.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/dispatch_priv.h"
@@ -42,6 +43,10 @@
  * acknowledgements. */
 #define AHEAD_BYTES_MAX ((size_t)64 << 10)
 #define AHEAD_BYTES_MAX_SUBSCRIBER ((size_t)4 << 20)
+/* Between two searches for pings in input that is held back, and while a search gets new input. */
+#define SEARCH_USEC_MAX (2 * USEC_SEC)
+#define SEARCH_AGAIN_USEC (20 * USEC_MSEC)
+#define SEARCHED_PACKET_MAX 4096 /* bytes; a longer acknowledgement waits for its turn */
 
 /* ---- release and end ---- */
 
@@ -366,12 +371,6 @@ static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_pack
            broker_admission_must_wait(c, packet->len, c->client.published_total == 0);
 }
 
-static bool may_overtake(const struct codec_mqtt_packet *packet)
-{
-    return packet->type == CODEC_MQTT_PUBACK || packet->type == CODEC_MQTT_PUBREC ||
-           packet->type == CODEC_MQTT_PUBCOMP || packet->type == CODEC_MQTT_PINGREQ;
-}
-
 static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,
                                struct session_out *out)
 {
@@ -388,20 +387,82 @@ static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *
 static bool read_ahead(struct broker_conn *c, struct str input, struct session_out *out)
 {
     int r = 0;
-    while (session_is_ready(c->session)) {
+    while (c->is_open) {
         struct codec_mqtt_packet packet;
-        size_t at = c->client.ahead_bytes;
+        size_t at = usec_min(c->client.ahead_bytes, input.n);
         r = codec_mqtt_frame(str_view(input.p + at, input.n - at),
                              session_packet_len_max(c->session), &packet);
         if (r != 0 || packet.type == CODEC_MQTT_DISCONNECT)
             break;
         c->client.ahead_bytes += (uint32_t)packet.len;
-        if (may_overtake(&packet))
+        if (session_may_overtake(&packet))
             conn_packet(c, &packet, out);
     }
     return r == CODEC_MQTT_E_MORE && broker_limit_pressure_of(c) == BROKER_PRESSURE_NONE &&
            input.n <
                (session_queue_count(c->session) > 0 ? AHEAD_BYTES_MAX_SUBSCRIBER : AHEAD_BYTES_MAX);
+}
+
+/* Acknowledgements may have made room for further messages to the client. */
+static void continue_deliveries(struct broker_conn *c)
+{
+    broker_retained_continue(c);
+    broker_deliver_update_backpressure(c);
+    if (broker_inbox_reader_exists(c))
+        broker_inbox_reader_fetch(c);
+    if (broker_member_exists(c))
+        broker_conn_mark_dirty(c);
+}
+
+/* Libraries give up when PINGRESP takes one keep alive, or some seconds. */
+static void plan_search(struct broker_conn *c)
+{
+    usec_t keep_alive = session_keep_alive_sec(c->session) * USEC_SEC;
+    usec_t wait = keep_alive > 0 ? usec_min(keep_alive / 4, SEARCH_USEC_MAX) : SEARCH_USEC_MAX;
+    net_timer_set_by(c->loop->net, &c->timer, broker_loop_now(c->loop) + wait);
+}
+
+/* Handles or skips the next packet of the held input. Returns false if the search ends before it. */
+static bool search_packet(struct broker_conn *c, struct session_out *out)
+{
+    enum { FIXED_HEADER_MAX = 5 };
+    uint8_t bytes[SEARCHED_PACKET_MAX];
+    struct codec_mqtt_packet packet;
+    size_t at = c->client.ahead_bytes, len_max = session_packet_len_max(c->session);
+
+    size_t n = net_stream_peek(c->stream, at, bytes, FIXED_HEADER_MAX);
+    int r = codec_mqtt_frame(str_view(bytes, n), len_max, &packet);
+    bool has_header = (r == 0 || r == CODEC_MQTT_E_MORE) && packet.len > 0;
+    if (!has_header || packet.type == CODEC_MQTT_DISCONNECT)
+        return false;
+
+    if (session_may_overtake(&packet)) {
+        n = net_stream_peek(c->stream, at, bytes, usec_min(packet.len, sizeof bytes));
+        if (codec_mqtt_frame(str_view(bytes, n), len_max, &packet) != 0)
+            return false;
+        conn_packet(c, &packet, out);
+    }
+    c->client.ahead_bytes += (uint32_t)packet.len;
+    return c->is_open;
+}
+
+/* Answers the pings of a client that has been slowed for a while, whatever the reason. They can lie
+ * behind a whole window of its messages. */
+static void search_held_input(struct broker_conn *c)
+{
+    bool has_new_input = net_stream_prefetch(c->stream) > 0;
+    struct session_out *out = out_begin(c);
+    while (search_packet(c, out))
+        continue;
+    out->effect_count = 0; /* conn_packet has carried them out */
+    out_end(c, out);
+    if (!c->is_open)
+        return;
+
+    plan_search(c);
+    if (has_new_input)
+        net_timer_set_by(c->loop->net, &c->timer, broker_loop_now(c->loop) + SEARCH_AGAIN_USEC);
+    continue_deliveries(c);
 }
 
 /* Callback of the stream with the received bytes. Returns how many have been processed. The
@@ -433,7 +494,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
             conn_run_effects(c, out);
             break;
         }
-        if (likely(used >= c->client.ahead_bytes) || !may_overtake(&packet))
+        if (likely(used >= c->client.ahead_bytes) || !session_may_overtake(&packet))
             conn_packet(c, &packet, out);
         used += packet.len;
         if (used - charged >= chunk_size) {
@@ -465,12 +526,9 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     if (used > charged)
         broker_limit_charge_read(c, used - charged,
                                  (uint32_t)(c->client.published_total - published));
-    broker_retained_continue(c);
-    broker_deliver_update_backpressure(c);
-    if (broker_inbox_reader_exists(c))
-        broker_inbox_reader_fetch(c);
-    if (broker_member_exists(c))
-        broker_conn_mark_dirty(c);
+    if (unlikely(c->is_waiting || c->is_slowed) && c->is_open)
+        plan_search(c);
+    continue_deliveries(c);
     return used;
 }
 
@@ -484,6 +542,11 @@ static void on_drained(void *arg, struct net_stream *s)
         broker_inbox_reader_fetch(c);
     else
         broker_backlog_update_behind(c);
+}
+
+static void on_throttled(void *arg)
+{
+    plan_search(arg);
 }
 
 static void on_transfer(void *arg, size_t read, size_t written)
@@ -527,10 +590,10 @@ static void kick_expired_login(struct broker_conn *c)
 
 /* Wakes the session at its deadline, and ends the connection when the login expires. The timer may
  * fire too early, as packets move the deadline. */
-static void on_timer(void *arg, usec_t now)
+static void check_deadlines(struct broker_conn *c, usec_t now)
 {
-    struct broker_conn *c = arg;
-    bool is_unread = c->is_slowed || (c->is_waiting && session_is_ready(c->session));
+    bool is_unread = c->stream && net_stream_is_held(c->stream) &&
+                     (c->is_slowed || session_is_ready(c->session));
     if (is_unread &&
         !broker_slow_has_unconfirmed_refusal(c)) /* packets of the client may be waiting unread */
         session_keep_alive_restart(c->session, now);
@@ -553,6 +616,14 @@ static void on_timer(void *arg, usec_t now)
         broker_backlog_update_behind(c);
 }
 
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_conn *c = arg;
+    check_deadlines(c, now);
+    if (c->is_open && net_stream_is_held(c->stream))
+        search_held_input(c);
+}
+
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)
 {
     static const struct net_stream_ops ops = {.read = conn_read,
@@ -560,6 +631,7 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
                                               .closed = on_closed,
                                               .message_len = codec_mqtt_packet_len,
                                               .on_output = broker_trace_sends,
+                                              .on_throttled = on_throttled,
                                               .on_transfer = on_transfer};
     struct broker_listener *listener = arg;
     struct broker *b = listener->broker;
