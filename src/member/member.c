@@ -16,7 +16,7 @@ void member_init(struct member *m)
     *m = (struct member){.next_number = 1};
     for (size_t i = 0; i < MEMBER_STAGES; i++)
         list_init(&m->jobs[i]);
-    window_init(&m->window);
+    window_init(&m->window, MEMBER_WINDOW_START);
 }
 
 void member_deinit(struct member *m)
@@ -130,6 +130,11 @@ void member_move(struct member *m, struct member_job *job, enum member_stage sta
 void member_label(struct member *m, struct str label)
 {
     inbox_label_put(&m->finished, label);
+}
+
+void member_note_overtaken(struct member *m, uint32_t count)
+{
+    window_note_overtaken(&m->window, count);
 }
 
 void member_finish(struct member *m, const struct member_job *job, enum member_verdict verdict,

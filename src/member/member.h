@@ -7,6 +7,10 @@
 #include "base/list.h"
 #include "window/window.h"
 
+/* Above the minimum. That is twice the first window of its session, which widens to it for a client that
+ * acknowledges only full batches. */
+#define MEMBER_WINDOW_START 12u
+
 enum member_state {
     MEMBER_NEW,         /* the queue cannot know it */
     MEMBER_JOINING,     /* the queue may know it */
@@ -98,6 +102,8 @@ void member_take(struct member *m, struct member_job *job, usec_t now);
 void member_move(struct member *m, struct member_job *job, enum member_stage stage);
 /* Describes the job of the next member_finish for operators. */
 void member_label(struct member *m, struct str label);
+/* As window_note_overtaken, for the job of the next member_finish. */
+void member_note_overtaken(struct member *m, uint32_t count);
 /* The next command ends the lease. member_drop must follow. */
 void member_finish(struct member *m, const struct member_job *job, enum member_verdict verdict,
                    usec_t now);

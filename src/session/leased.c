@@ -50,13 +50,14 @@ void session_leased_add(struct session_flow *f, uint16_t packet_id, void *lease)
 }
 
 /* Clients acknowledge in the order of the messages [MQTT-4.6.0-2], so this is mostly the first one. */
-void *session_leased_take(struct session_flow *f, uint16_t packet_id)
+void *session_leased_take(struct session_flow *f, uint16_t packet_id, uint32_t *out_older)
 {
     struct session_leased *l = f->leased;
     struct session_leased_message *first = l->message + l->first, *found = first;
     while (found->packet_id != packet_id)
         found++;
     void *lease = found->lease;
+    *out_older = (uint32_t)(found - first);
     memmove(first + 1, first, (size_t)(found - first) * sizeof *first);
     l->first = --f->leased_count > 0 ? l->first + 1 : 0;
     mark(l, packet_id, false);

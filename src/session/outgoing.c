@@ -35,7 +35,7 @@ static struct session_flow *flow_ensure(struct session *s)
 {
     if (unlikely(s->flow == NULL)) {
         s->flow = mem_new(sizeof *s->flow);
-        window_init(&s->flow->window);
+        window_init(&s->flow->window, SESSION_WINDOW_START);
     }
     return s->flow;
 }
@@ -473,12 +473,23 @@ bool session_is_stalled(const struct session *s, const struct session_out *out)
 
 /* ---- Acknowledgements ---- */
 
+/* The messages before this one that wait for the same packet of the client. */
+static uint32_t count_overtaken(const struct session_flow *f, uint64_t seq)
+{
+    uint32_t count = 0;
+    for (uint64_t q = seq - usec_min(seq - f->head, SESSION_WINDOW_MAX); q < seq; q++)
+        count += *phase_at(f, q) == *phase_at(f, seq);
+    return count;
+}
+
 /* The client has finally acknowledged a message. This makes room for queued ones. */
 static void message_done(struct session *s, uint64_t seq, struct session_out *out)
 {
     struct session_flow *f = s->flow;
     unsigned qos = *phase_at(f, seq) == PHASE_WAIT_PUBACK ? 1 : 2;
     uint64_t bytes = f->inflight_bytes / f->inflight; /* the average: sizes are not stored */
+    if (unlikely(seq > f->head))
+        window_note_overtaken(&f->window, count_overtaken(f, seq));
     window_acked(&f->window, out->now);
     *phase_at(f, seq) = PHASE_DONE;
     f->inflight--;
@@ -497,10 +508,11 @@ static void leased_done(struct session *s, const struct codec_mqtt_ack *a, struc
     struct session_flow *f = s->flow;
     uint64_t bytes = f->leased_bytes / f->leased_count;
     f->leased_bytes -= bytes;
-    window_acked(&f->window, out->now);
     struct session_effect *fx = session_effect_put(out, SESSION_FX_LEASE_DONE);
-    fx->lease = session_leased_take(f, a->packet_id);
+    fx->lease = session_leased_take(f, a->packet_id, &fx->lease_overtaken);
     fx->lease_reason = a->reason;
+    window_note_overtaken(&f->window, fx->lease_overtaken);
+    window_acked(&f->window, out->now);
     COUNT(&out->counts, confirmed[1], 1);
     out->counts.confirmed_bytes[1] += bytes;
     f->progress_at = out->now;

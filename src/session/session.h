@@ -176,7 +176,8 @@ struct session_effect {
         struct session_end end;
         struct {
             void *lease;
-            uint8_t lease_reason; /* of the PUBACK */
+            uint8_t lease_reason;     /* of the PUBACK */
+            uint32_t lease_overtaken; /* older leases that are still in flight */
         };
         /* topic: the refused topic or filter, or empty; why: a static string, or NULL */
         struct {

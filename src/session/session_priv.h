@@ -11,6 +11,9 @@
 #define SUBS_PENDING_MAX 16
 /* bytes of a PUBLISH besides its payload: the longest topic and 16 KiB of properties */
 #define PACKET_HEADROOM 81920
+/* Above MinSendPerSec, which makes a first window of 10. Paho Java stops reading at the eleventh message
+ * that it has not handled, and Spring handles none before its SUBACK. */
+#define SESSION_WINDOW_START 2u
 #define PACKET_ID_COUNT 65535 /* number of packet identifiers */
 #define SESSION_TOPIC_TOO_LONG "a topic over MaxTopicLength, MaxTopicLevelLength or MaxTopicLevels"
 
@@ -278,8 +281,9 @@ static inline bool session_leased_has(const struct session_flow *f, uint16_t pac
 /* A free packet identifier for session_leased_add; 0: there is none now. */
 uint16_t session_leased_next_id(struct session_flow *f, usec_t now);
 void session_leased_add(struct session_flow *f, uint16_t packet_id, void *lease);
-/* Removes a message for which session_leased_has is true, and returns its lease. */
-void *session_leased_take(struct session_flow *f, uint16_t packet_id);
+/* Removes a message for which session_leased_has is true, and returns its lease. *out_older: how many
+ * earlier ones stay. */
+void *session_leased_take(struct session_flow *f, uint16_t packet_id, uint32_t *out_older);
 void session_leased_free(struct session_flow *f);
 
 /* ---- window.c */

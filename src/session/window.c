@@ -11,8 +11,10 @@ struct window_limits session_window_limits(const struct session *s)
         s->has_full_window ? SESSION_WINDOW_MAX : (uint32_t)s->settings->max_inflight_messages;
     uint32_t max = s->receive_max < SESSION_WINDOW_MAX ? s->receive_max : SESSION_WINDOW_MAX;
     if (fixed == 0)
-        return (struct window_limits){(uint32_t)s->settings->min_send_per_sec, max};
-    return (struct window_limits){fixed, fixed < max ? fixed : max};
+        return (struct window_limits){.min = (uint32_t)s->settings->min_send_per_sec,
+                                      .max = max,
+                                      .is_max_requested = max == s->receive_max};
+    return (struct window_limits){.min = fixed, .max = fixed < max ? fixed : max};
 }
 
 void session_window_open(struct session *s)
@@ -22,7 +24,7 @@ void session_window_open(struct session *s)
 
 uint32_t session_window_size(const struct session *s)
 {
-    static const struct window unused = {.extra = WINDOW_START};
+    static const struct window unused = {.extra = SESSION_WINDOW_START};
     return window_size(s->flow != NULL ? &s->flow->window : &unused, session_window_limits(s));
 }
 
@@ -54,6 +56,10 @@ usec_t session_window_deadline(const struct session *s)
     const struct session_flow *f = s->flow;
     if (f == NULL || f->inflight + f->leased_count <= f->window.extra)
         return USEC_NEVER;
+    /* The client may be silent because it waits for its SUBACK, which is slow during a failover. */
+    if (s->in != NULL && s->in->sub_pending_count > 0)
+        return USEC_NEVER;
+
     uint32_t size = session_window_size(s);
     if (f->inflight + f->leased_count < size || size == session_window_limits(s).max)
         return USEC_NEVER;

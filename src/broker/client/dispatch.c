@@ -250,7 +250,7 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         broker_conn_mark_dirty(c);
         break;
     case SESSION_FX_LEASE_DONE:
-        broker_member_acknowledged(fx->lease, fx->lease_reason);
+        broker_member_acknowledged(fx->lease, fx->lease_reason, fx->lease_overtaken);
         break;
     case SESSION_FX_RESUME:
         broker_conn_resume_reading(c);

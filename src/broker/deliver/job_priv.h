@@ -33,6 +33,7 @@ struct broker_member {
     struct str_owned
         definition; /* of a named queue; empty: not known, or the client may not read it */
     struct broker_turn turn;
+    struct net_timer return_timer;          /* while it runs, the member waits for a SUBSCRIBE */
     struct broker_topic_question *question; /* NULL: none yet */
     struct list dead_letters;               /* that are being published */
     struct list ready;                      /* while the members of the connection take turns */

@@ -20,6 +20,9 @@
     ((size_t)256 << 10) /* of the messages in memory; further leases are fetched later */
 /* A single reader takes nothing from others. It holds more, so that it does not wait for the log. */
 #define SINGLE_FACTOR 16u
+/* A restarted worker gives its library the handler together with the SUBSCRIBE. Until then the library
+ * discards messages, and would empty the queue of the whole group. */
+#define RETURN_WAIT_USEC USEC_SEC
 #define VERIFY_USEC (10 * USEC_SEC) /* the queue cannot tell a node that it takes for dead */
 
 static bool member_eq(const void *item, const void *key)
@@ -45,6 +48,12 @@ static void timer_arm(struct broker_loop *l, usec_t span)
 
 /* ---- beginning and ending ---- */
 
+static void on_return_wait_over(void *conn, usec_t now)
+{
+    (void)now;
+    broker_conn_mark_dirty(conn);
+}
+
 static struct broker_member *member_create(struct broker_conn *c, struct str filter,
                                            const struct broker_member_options *options)
 {
@@ -61,6 +70,7 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
     m->is_named = str_has_prefix(filter, STR(CODEC_TOPIC_QUEUE));
     list_init(&m->dead_letters);
     broker_turn_init(m);
+    net_timer_init(&m->return_timer, on_return_wait_over, c);
     m->next = c->deliver.members;
     c->deliver.members = m;
     map_put(&l->deliver.members.by_id, m->id, m);
@@ -79,6 +89,7 @@ static void member_free(struct broker_member *m)
     *at = m->next;
     broker_failed_jobs_free(m);
     net_timer_del(m->conn->loop->net, &m->turn.timer);
+    net_timer_del(m->conn->loop->net, &m->return_timer);
     broker_topic_question_free(m->question);
     definition_queue_deinit(&m->terms);
     str_free(&m->definition);
@@ -114,10 +125,11 @@ static void give_up_claims(struct broker_member *m)
 
 /* ---- leases ---- */
 
-void broker_member_acknowledged(void *lease, uint8_t reason)
+void broker_member_acknowledged(void *lease, uint8_t reason, uint32_t overtaken)
 {
     struct broker_job *job = lease;
     broker_conn_mark_dirty(job->member->conn);
+    member_note_overtaken(&job->member->machine, overtaken);
     if (reason >= 0x80)
         broker_job_refused(job, reason);
     else
@@ -205,7 +217,7 @@ static void join_done(void *arg, enum outcome outcome, const struct stores_lease
 static void send_join(struct broker_member *m, const struct member_command *command)
 {
     struct broker_conn *c = m->conn;
-    if (!broker_terms_prepare(m))
+    if (net_timer_is_set(&m->return_timer) || !broker_terms_prepare(m))
         return;
     if (!stores_can(c->loop->stores,
                     FORMAT_CAN_GROUP_QUEUES)) { /* publishers choose a member themselves */
@@ -373,15 +385,29 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
 {
     struct broker_member *m = member_find(c, filter);
     c->deliver.member_changes++;
-    if (m)
-        m->options = *options;
-    if (m && m->is_named && m->attach_seq == 0) { /* the SUBACK needs its result */
-        member_resume(&m->machine, /*must_verify=*/false);
-        broker_conn_mark_dirty(c);
-        wait_for(m, done, arg);
+    if (!m) {
+        wait_for(c->is_open ? member_create(c, filter, options) : NULL, done, arg);
         return;
     }
-    wait_for(m || !c->is_open ? NULL : member_create(c, filter, options), done, arg);
+
+    m->options = *options;
+    bool must_join = net_timer_is_set(&m->return_timer) || (m->is_named && m->attach_seq == 0);
+    if (must_join) { /* the SUBACK needs its result */
+        net_timer_del(c->loop->net, &m->return_timer);
+        member_resume(&m->machine, /*must_verify=*/false);
+        broker_conn_mark_dirty(c);
+    }
+    wait_for(must_join ? m : NULL, done, arg);
+}
+
+void broker_member_return(struct broker_conn *c, struct str filter,
+                          const struct broker_member_options *options)
+{
+    if (!c->is_open || member_find(c, filter))
+        return;
+
+    struct broker_member *m = member_create(c, filter, options);
+    net_timer_set(c->loop->net, &m->return_timer, broker_loop_now(c->loop) + RETURN_WAIT_USEC);
 }
 
 bool broker_member_is_in(const struct broker_conn *c, struct str filter)

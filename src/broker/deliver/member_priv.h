@@ -27,6 +27,10 @@ static inline uint8_t broker_member_lane_of(const struct codec_msg *msg)
 void broker_member_subscribe(struct broker_conn *c, struct str filter,
                              const struct broker_member_options *options, void (*done)(void *arg),
                              void *arg);
+/* The same for a subscription of a continued session. It gets messages when the client repeats its
+ * SUBSCRIBE, or after a short wait. */
+void broker_member_return(struct broker_conn *c, struct str filter,
+                          const struct broker_member_options *options);
 /* After that: 0, or the reason code that refuses the subscription. SERVER_UNAVAILABLE: a named
  * queue has not answered. */
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter);
@@ -46,7 +50,7 @@ void broker_member_reauthorize(struct broker_conn *c);
 void broker_member_conn_ended(struct broker_conn *c, bool is_by_client);
 
 /* SESSION_FX_LEASE_DONE */
-void broker_member_acknowledged(void *lease, uint8_t reason);
+void broker_member_acknowledged(void *lease, uint8_t reason, uint32_t overtaken);
 static inline bool broker_member_exists(const struct broker_conn *c)
 {
     return c->deliver.members != NULL;
