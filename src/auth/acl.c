@@ -391,40 +391,6 @@ static struct str expand_filter(const struct rule *r, struct str user, struct st
     return buf_str(scratch);
 }
 
-enum relation { DISJOINT, OVERLAPS, COVERS };
-
-/* Compares filter a with filter b. COVERS: a matches every topic that b matches. OVERLAPS: a
- * matches some of them. DISJOINT: a matches none. A topic name is a filter without wildcards. A
- * wildcard at the front does not match topics that begin with $ [MQTT-4.7.2-1]. */
-static enum relation compare_filters(struct str a, struct str b)
-{
-    struct str la, lb;
-    enum relation r = COVERS;
-    if (a.n && b.n && (a.p[0] == '+' || a.p[0] == '#') && b.p[0] == '$')
-        return DISJOINT;
-    if (a.n && b.n && a.p[0] == '$' && (b.p[0] == '+' || b.p[0] == '#'))
-        return DISJOINT;
-    for (;;) {
-        bool has_a = str_next(&a, '/', &la), has_b = str_next(&b, '/', &lb);
-        if (has_a && str_eq(la, STR("#")))
-            return r;
-        if (has_b && str_eq(lb, STR("#")))
-            return OVERLAPS;
-        if (has_a != has_b) {
-            /* "x/#" also matches "x", so the rest of the longer filter may be a single #. */
-            return DISJOINT;
-        }
-        if (!has_a)
-            return r;
-        if (str_eq(la, STR("+")))
-            continue;
-        if (str_eq(lb, STR("+")))
-            r = OVERLAPS;
-        else if (!str_eq(la, lb))
-            return DISJOINT;
-    }
-}
-
 /* Iterates over the rules for one client: the rules of its user, then the patterns. */
 struct rule_iter {
     const struct auth_acl *acl;
@@ -469,12 +435,13 @@ static const struct rule *rule_iter_next(struct rule_iter *iter)
     return iter->next < acl->count ? &acl->rule[iter->next++] : NULL;
 }
 
-static enum relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
-                                       struct str topic)
+static enum codec_topic_relation rule_iter_compare(struct rule_iter *iter, const struct rule *r,
+                                                   struct str topic)
 {
     if (r->filter.n == 0)
-        return COVERS;
-    return compare_filters(expand_filter(r, iter->user, iter->client_id, &iter->scratch), topic);
+        return CODEC_TOPIC_COVERS;
+    return codec_topic_compare(expand_filter(r, iter->user, iter->client_id, &iter->scratch),
+                               topic);
 }
 
 /* A quick check, as most rules are about other topics: false if the action or the literal prefix
@@ -514,7 +481,7 @@ static enum auth_acl_verdict decide_for_qos(const struct auth_acl *acl,
             iter.next++;
         r = rule_iter_next(&iter);
         if (!r || (may_match(r, action, topic, first) && conditions_hold(r, q, qos) &&
-                   rule_iter_compare(&iter, r, topic) == COVERS))
+                   rule_iter_compare(&iter, r, topic) == CODEC_TOPIC_COVERS))
             break;
     }
     buf_deinit(&iter.scratch);
@@ -545,13 +512,14 @@ enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user
     return v == AUTH_ACL_UNMATCHED ? AUTH_ACL_NO : v;
 }
 
-static enum relation compare_to_subscription(struct rule_iter *iter, const struct rule *r,
-                                             const struct auth_acl_query *q)
+static enum codec_topic_relation compare_to_subscription(struct rule_iter *iter,
+                                                         const struct rule *r,
+                                                         const struct auth_acl_query *q)
 {
     if (!(r->access & AUTH_ACL_READ) || (r->excluded_qos >> q->qos & 1))
-        return DISJOINT;
+        return CODEC_TOPIC_DISJOINT;
     if (r->is_exact)
-        return str_eq(r->filter, q->topic) ? COVERS : DISJOINT;
+        return str_eq(r->filter, q->topic) ? CODEC_TOPIC_COVERS : CODEC_TOPIC_DISJOINT;
     return rule_iter_compare(iter, r, q->topic);
 }
 
@@ -561,12 +529,12 @@ struct auth_acl_coverage auth_acl_coverage(const struct auth_acl *acl,
     struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
     struct auth_acl_coverage c = {.cover = AUTH_ACL_NONE};
     for (const struct rule *r; !c.is_complete && (r = rule_iter_next(&iter)) != NULL;) {
-        enum relation rel = compare_to_subscription(&iter, r, q);
-        c.is_complete = rel == COVERS;
-        if (rel != DISJOINT && (r->access & ACCESS_DENY))
+        enum codec_topic_relation rel = compare_to_subscription(&iter, r, q);
+        c.is_complete = rel == CODEC_TOPIC_COVERS;
+        if (rel != CODEC_TOPIC_DISJOINT && (r->access & ACCESS_DENY))
             c.has_deny = true;
-        else if (rel != DISJOINT)
-            c.cover = rel == COVERS && !c.has_deny ? AUTH_ACL_ALL : AUTH_ACL_SOME;
+        else if (rel != CODEC_TOPIC_DISJOINT)
+            c.cover = rel == CODEC_TOPIC_COVERS && !c.has_deny ? AUTH_ACL_ALL : AUTH_ACL_SOME;
     }
     buf_deinit(&iter.scratch);
     return c;

@@ -8,6 +8,8 @@
 #define SHARE STR("$share/")
 #define OSHARE STR("$oshare/")
 #define QUEUE STR(CODEC_TOPIC_QUEUE)
+#define GROUP_OF_QUEUE STR("$queue:")
+#define GROUP_OF_ORDERED STR("$ordered:")
 #define QUEUE_NAME_MAX 128
 
 enum byte_class {
@@ -173,6 +175,43 @@ int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *l
     return topic_check(out->filter, limits, true, &out->has_wildcard);
 }
 
+/* Writes the prefix and the text without its first `skip` bytes. */
+static struct str replace_prefix(char *room, struct str prefix, struct str text, size_t skip)
+{
+    memcpy(room, prefix.p, prefix.n);
+    memcpy(room + prefix.n, text.p + skip, text.n - skip);
+    return str_view(room, prefix.n + text.n - skip);
+}
+
+int codec_topic_subscription_parse(struct str text, const struct codec_topic_limits *limits,
+                                   char *room, struct codec_topic_filter *out)
+{
+    int r = codec_topic_filter_parse(text, limits, out);
+    if (r != 0 || out->kind != CODEC_TOPIC_SHARE)
+        return r;
+
+    if (str_has_prefix(out->group, GROUP_OF_ORDERED)) {
+        struct str plain = replace_prefix(room, OSHARE, text, SHARE.n + GROUP_OF_ORDERED.n);
+        return codec_topic_filter_parse(plain, limits, out);
+    }
+    if (!str_has_prefix(out->group, GROUP_OF_QUEUE))
+        return 0;
+
+    struct str plain = replace_prefix(room, QUEUE, out->group, GROUP_OF_QUEUE.n);
+    if (codec_topic_filter_parse(plain, NULL, out) != 0 || !out->is_queue)
+        return CODEC_TOPIC_E_INVALID;
+    out->spelling = text;
+    return 0;
+}
+
+struct str codec_topic_spelled_filter(struct str spelling)
+{
+    struct codec_topic_filter f;
+    if (spelling.n == 0 || codec_topic_filter_parse(spelling, NULL, &f) != 0)
+        return STR("");
+    return f.filter;
+}
+
 bool codec_topic_match(struct str filter, struct str name)
 {
     struct str filter_level, name_level, filter_rest = filter, name_rest = name;
@@ -188,4 +227,33 @@ bool codec_topic_match(struct str filter, struct str name)
             return false;
     }
     return name_rest.p == NULL;
+}
+
+enum codec_topic_relation codec_topic_compare(struct str a, struct str b)
+{
+    struct str la, lb;
+    enum codec_topic_relation r = CODEC_TOPIC_COVERS;
+    if (a.n && b.n && (a.p[0] == '+' || a.p[0] == '#') && b.p[0] == '$')
+        return CODEC_TOPIC_DISJOINT;
+    if (a.n && b.n && a.p[0] == '$' && (b.p[0] == '+' || b.p[0] == '#'))
+        return CODEC_TOPIC_DISJOINT;
+    for (;;) {
+        bool has_a = str_next(&a, '/', &la), has_b = str_next(&b, '/', &lb);
+        if (has_a && str_eq(la, STR("#")))
+            return r;
+        if (has_b && str_eq(lb, STR("#")))
+            return CODEC_TOPIC_OVERLAPS;
+        if (has_a != has_b) {
+            /* "x/#" also matches "x", so the rest of the longer filter may be a single #. */
+            return CODEC_TOPIC_DISJOINT;
+        }
+        if (!has_a)
+            return r;
+        if (str_eq(la, STR("+")))
+            continue;
+        if (str_eq(lb, STR("+")))
+            r = CODEC_TOPIC_OVERLAPS;
+        else if (!str_eq(la, lb))
+            return CODEC_TOPIC_DISJOINT;
+    }
 }

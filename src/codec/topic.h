@@ -49,6 +49,8 @@ struct codec_topic_filter {
     struct str text;   /* the filter as subscribed */
     bool has_wildcard;
     bool is_queue; /* $queue/NAME; no message has this topic */
+    /* with is_queue: $share/$queue:NAME/FILTER, if the client has written that; otherwise empty */
+    struct str spelling;
 };
 
 /* As codec_topic_unsupported, for a subscription. */
@@ -60,6 +62,19 @@ static inline const char *codec_topic_filter_unsupported(const struct codec_topi
 /* Parses and checks a filter.  limits may be NULL. */
 must_use int codec_topic_filter_parse(struct str text, const struct codec_topic_limits *limits,
                                       struct codec_topic_filter *out);
+
+/* Parses a filter that a client or operator gives.  Libraries choose a handler by what follows
+ * $share/GROUP/, so there are two further spellings:
+ *
+ *   $share/$ordered:GROUP/FILTER  is  $oshare/GROUP/FILTER
+ *   $share/$queue:NAME/FILTER     is  $queue/NAME
+ *
+ * The result has the text on the right.  It is written to `room`, which has text.n bytes. */
+must_use int codec_topic_subscription_parse(struct str text,
+                                            const struct codec_topic_limits *limits, char *room,
+                                            struct codec_topic_filter *out);
+/* The FILTER of a codec_topic_filter.spelling; empty if that is. */
+struct str codec_topic_spelled_filter(struct str spelling);
 
 /* Iterates over the levels, with *rest = the topic at the start.  Returns false after the last one.
  * "a//b" has three levels, "/" has two. */
@@ -81,3 +96,10 @@ static inline bool codec_topic_next(struct str *rest, struct str *out_level)
 /* Returns whether a valid filter without share prefix matches the name.  A wildcard on the first
  * level does not match names that begin with $ [MQTT-4.7.2-1]. */
 bool codec_topic_match(struct str filter, struct str name);
+
+enum codec_topic_relation { CODEC_TOPIC_DISJOINT, CODEC_TOPIC_OVERLAPS, CODEC_TOPIC_COVERS };
+
+/* Compares filter a with filter b. COVERS: a matches every topic that b matches. OVERLAPS: a
+ * matches some of them. DISJOINT: a matches none. A topic name is a filter without wildcards. A
+ * wildcard at the front does not match topics that begin with $ [MQTT-4.7.2-1]. */
+enum codec_topic_relation codec_topic_compare(struct str a, struct str b);

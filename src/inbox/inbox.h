@@ -173,6 +173,7 @@ struct inbox_sub {
     /* the subscription options byte of SUBSCRIBE (QoS, NL, RAP, RH); opaque here */
     uint8_t options;
     uint32_t sub_id;
+    struct str spelling; /* another text for the filter; opaque here, and empty before format 6 */
 };
 /* The hlc of the reply is the incarnation of the route in dist. It orders all routes of this
  * session and filter. */

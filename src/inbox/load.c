@@ -174,7 +174,8 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
     case INBOX_ROW_SUB: {
         const struct inbox_sub_row f = inbox_sub_row_of(fields);
         if (r->rest.n > 0)
-            inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f.options, (uint32_t)f.sub_id});
+            inbox_subs_add(s, &(struct inbox_sub){r->rest, (uint8_t)f.options, (uint32_t)f.sub_id,
+                                                  f.spelling});
         break;
     }
     case INBOX_ROW_REPLAY:

@@ -137,7 +137,7 @@ void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str
     } else if (letter == INBOX_ROW_SUB && r.rest.n > 0 &&
                inbox_record_check(value, &kind, &fields)) {
         const struct inbox_sub_row f = inbox_sub_row_of(fields);
-        struct inbox_sub sub = {r.rest, (uint8_t)f.options, (uint32_t)f.sub_id};
+        struct inbox_sub sub = {r.rest, (uint8_t)f.options, (uint32_t)f.sub_id, f.spelling};
         restore->put(restore->arg, key, value);
         restore->subscribe(restore->arg, r.tenant, r.client, restore->incarnation, &sub);
     } else {

@@ -11,9 +11,9 @@
 #define FILTERS_MAX 65535 /* limits the memory for one packet */
 
 /* Checks one filter. Returns SESSION_SUB_PERFORM, or a reason code that refuses the filter. If *why
- * is set, the reason code ends the session. */
+ * is set, the reason code ends the session. room: for codec_topic_subscription_parse. */
 static uint8_t filter_check(const struct session *s, unsigned type, const struct codec_mqtt_sub *in,
-                            struct session_sub *sub, const char **why)
+                            char *room, struct session_sub *sub, const char **why)
 {
     const struct session_settings *settings = s->settings;
     struct codec_topic_limits limits = session_settings_topic_limits(settings);
@@ -21,7 +21,7 @@ static uint8_t filter_check(const struct session *s, unsigned type, const struct
         *why = "MQTT-4.7.3-1: empty topic filter";
         return RC(PROTOCOL_ERROR);
     }
-    int r = codec_topic_filter_parse(in->filter, &limits, &sub->filter);
+    int r = codec_topic_subscription_parse(in->filter, &limits, room, &sub->filter);
     if (r == CODEC_TOPIC_E_MALFORMED || (s->is_utf8_strict && codec_mqtt_has_control(in->filter))) {
         *why = "MQTT-3.8.3-1: topic filter";
         return RC(MALFORMED_PACKET);
@@ -60,6 +60,11 @@ static int64_t parse_filters(struct session *s, unsigned type,
     uint32_t n = 0;
     bool is_limit_reported = false;
     out->sub = mem_grow(out->sub, &out->sub_cap, req->count, sizeof *out->sub);
+
+    /* The codes of refuse_all must not move the texts. */
+    char *room = (char *)buf_reserve(&out->scratch, req->list.n + req->count);
+    out->scratch.n += req->list.n;
+
     for (struct str rest = req->list; codec_mqtt_sub_next(&rest, type, &in); n++) {
         struct session_sub *sub = &out->sub[n];
         const char *why = NULL;
@@ -69,7 +74,8 @@ static int64_t parse_filters(struct session *s, unsigned type,
                                     .retain_handling = in.retain_handling};
         if (sub->qos > s->settings->maximum_qos)
             sub->qos = (uint8_t)s->settings->maximum_qos;
-        sub->reason = filter_check(s, type, &in, sub, &why);
+        sub->reason = filter_check(s, type, &in, room, sub, &why);
+        room += in.filter.n;
         if (why != NULL) {
             session_end_topic(s, out,
                               sub->reason == RC(MALFORMED_PACKET)

@@ -24,9 +24,12 @@ bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
     struct inbox_sub s;
     if (!inbox_effect_filter(rest, &s))
         return false;
-    *out = (struct stores_session_filter){s.filter, s.options & DIST_OPTION_QOS,
+    *out = (struct stores_session_filter){s.filter,
+                                          s.options & DIST_OPTION_QOS,
                                           s.options & DIST_OPTION_NO_LOCAL,
-                                          s.options & DIST_OPTION_AS_PUBLISHED, s.sub_id};
+                                          s.options & DIST_OPTION_AS_PUBLISHED,
+                                          s.sub_id,
+                                          s.spelling};
     return true;
 }
 

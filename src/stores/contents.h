@@ -53,7 +53,13 @@ struct stores_session_filter {
     uint8_t qos;
     bool is_no_local, is_as_published;
     uint32_t sub_id;
+    struct str spelling; /* of struct codec_topic_filter */
 };
+/* The text with which an import creates the same subscription. */
+static inline struct str stores_session_filter_spelled(const struct stores_session_filter *f)
+{
+    return f->spelling.n > 0 ? f->spelling : f->filter;
+}
 /* Reads the next entry of s->filters. Begin with rest = s->filters. Returns false at the end. */
 must_use bool stores_session_filter(struct str *rest, struct stores_session_filter *out);
 

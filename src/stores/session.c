@@ -316,7 +316,10 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
 {
     struct session_op *request = sub_op_new(c, s, sub, done, arg);
     struct inbox_ref ref = ref_of(s);
-    struct inbox_sub in = {sub->filter.text, sub->options, sub->sub_id};
+    struct inbox_sub in = {
+        .filter = sub->filter.text, .options = sub->options, .sub_id = sub->sub_id};
+    if (stores_can(c, FORMAT_CAN_STORED_SPELLINGS))
+        in.spelling = sub->filter.spelling;
     request->is_add = true;
     latest_sub_begin(request);
     inbox_command_sub(&request->op.bytes, &ref, &in, sub->sub_max);

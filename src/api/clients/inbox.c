@@ -44,7 +44,7 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
     api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
     api_put_object(b, "topicFilters");
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);)
-        api_put_filter(b, &(struct api_sub_view){.filter = f.filter,
+        api_put_filter(b, &(struct api_sub_view){.filter = stores_session_filter_spelled(&f),
                                                  .qos = f.qos,
                                                  .is_no_local = f.is_no_local,
                                                  .is_as_published = f.is_as_published,

@@ -184,9 +184,9 @@ static void put_stored_subs(const struct list_request *l, const struct stores_se
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);) {
         if (l->filter.n && !str_eq(l->filter, f.filter))
             continue;
-        api_put_sub(b,
-                    &(struct api_sub_view){s->client, f.filter, f.qos, f.is_no_local,
-                                           f.is_as_published, true, s->detached_ms == 0, f.sub_id});
+        api_put_sub(b, &(struct api_sub_view){s->client, stores_session_filter_spelled(&f), f.qos,
+                                              f.is_no_local, f.is_as_published, true,
+                                              s->detached_ms == 0, f.sub_id});
     }
 }
 

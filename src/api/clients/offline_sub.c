@@ -18,6 +18,7 @@
 /* The steps: find the session, check that the client is not connected, claim it, attach, subscribe,
  * detach. */
 struct offline_subscribe {
+    struct net_loop *loop;
     struct api_request *request;
     struct stores_client *stores;
     struct str_owned tenant, client, user;
@@ -85,8 +86,9 @@ static bool parse_sub(const struct offline_subscribe *op, struct str filter,
                                .member_max = (uint32_t)s->max_shared_group_members};
     out->options = (uint8_t)(qos | (codec_json_bool(codec_json_get(j, "noLocal")) ? 4 : 0) |
                              (codec_json_bool(codec_json_get(j, "retainAsPublished")) ? 8 : 0));
+    char *room = arena_alloc(net_loop_arena(op->loop), filter.n + 1);
     return qos <= (uint64_t)s->maximum_qos &&
-           codec_topic_filter_parse(filter, &limits, &out->filter) == 0;
+           codec_topic_subscription_parse(filter, &limits, room, &out->filter) == 0;
 }
 
 /* Stores all subscriptions.  pending_subs starts at 1, so that the session stays attached until all
@@ -202,6 +204,7 @@ void api_inbox_sub(struct api_request *req)
     }
     struct offline_subscribe *op = mem_new(sizeof *op);
     op->request = req;
+    op->loop = req->api->conf.loop;
     op->broker_tenant = t;
     op->is_check_only = api_is_check_only(req);
     op->stores = api_stores_client(req->api);

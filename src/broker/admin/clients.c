@@ -368,11 +368,11 @@ static void subscribe_done(void *arg, uint8_t code, bool is_new)
 
 /* Applies the checks for a SUBSCRIBE of the client itself. */
 static uint8_t filter_check(const struct session_settings *settings,
-                            const struct operator_subscribe *s, struct session_sub *out)
+                            const struct operator_subscribe *s, char *room, struct session_sub *out)
 {
     struct codec_topic_limits limits = session_settings_topic_limits(settings);
     *out = (struct session_sub){.qos = s->request.qos};
-    if (codec_topic_filter_parse(s->request.filter, &limits, &out->filter))
+    if (codec_topic_subscription_parse(s->request.filter, &limits, room, &out->filter))
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
     if (s->request.is_unsubscribe)
         return SESSION_SUB_PERFORM;
@@ -392,12 +392,12 @@ static void on_subscribe_request(struct net_loop *here, struct net_message *mess
     struct broker_conn *c =
         s->broker ? broker_conn_find(&s->broker->loop[s->request.loop], s->request.conn_id) : NULL;
     struct session_sub sub;
-    (void)here;
+    char *room = arena_alloc(net_loop_arena(here), s->request.filter.n + 1);
     if (!c || !c->is_open || (s->request.user.p && !str_eq(s->request.user, c->user.view))) {
         subscribe_done(s, BROKER_CLIENT_GONE, false);
         return;
     }
-    sub.reason = filter_check(&c->settings->value, s, &sub);
+    sub.reason = filter_check(&c->settings->value, s, room, &sub);
     if (sub.reason == SESSION_SUB_PERFORM)
         broker_subscribe_for_operator(c, &sub, s->request.is_unsubscribe, subscribe_done, s);
     else

@@ -314,9 +314,14 @@ static bool subscribe_must_wait(struct broker_conn *c, struct codec_mqtt_packet 
         return false;
     while (codec_mqtt_sub_next(&s.list, CODEC_MQTT_SUBSCRIBE, &sub)) {
         uint8_t qos = sub.qos < settings->maximum_qos ? sub.qos : (uint8_t)settings->maximum_qos;
-        if (codec_topic_filter_parse(sub.filter, NULL, &f) ||
-            !broker_access_needs_answer(c, f.filter, qos))
+        char *room = arena_alloc(net_loop_arena(c->loop->net), sub.filter.n + 1);
+        if (codec_topic_subscription_parse(sub.filter, NULL, room, &f))
             continue;
+        if (f.is_queue && qos == 2) /* as the session grants it */
+            qos = 1;
+        if (!broker_access_needs_answer(c, f.filter, qos))
+            continue;
+
         struct auth_http_values v = broker_access_values(c, AUTH_HTTP_SUBSCRIBE, f.filter, qos);
         if (!answer_ensure(c, &v))
             return true;

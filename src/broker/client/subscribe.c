@@ -36,7 +36,7 @@ struct filter_item {
     uint32_t index;
     /* for a shared subscription of a clean session: number of its broker_shared_sub */
     uint64_t shared_number;
-    struct str text; /* the filter as received, for reports; in the memory of `request` */
+    struct str text, spelling; /* of struct codec_topic_filter; in the memory of `request` */
     bool may_get_retained;
     uint8_t qos;
     uint8_t retain_handling;
@@ -249,12 +249,20 @@ static void subscribe_filter_stored(struct filter_item *item, uint8_t code)
         broker_member_subscribe(s->conn, item->text, &options, group_joined, item);
 }
 
+static struct str text_append(char **end, struct str text)
+{
+    if (text.n > 0)
+        memcpy(*end, text.p, text.n);
+    *end += text.n;
+    return str_view(*end - text.n, text.n);
+}
+
 static struct subscribe_request *
 request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_unsubscribe)
 {
     size_t text_len = 0;
     for (uint32_t i = 0; i < in->count; i++)
-        text_len += in->sub[i].filter.text.n;
+        text_len += in->sub[i].filter.text.n + in->sub[i].filter.spelling.n;
     struct subscribe_request *s =
         mem_new(sizeof(*s) + in->count * sizeof(struct filter_item) + text_len);
     char *text = (char *)&s->item[in->count];
@@ -267,14 +275,13 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     s->filters_left = in->count + 1; /* one more for the loop over the filters */
     s->code = mem_new(in->count + 1);
     for (uint32_t i = 0; i < in->count; i++) {
-        struct str from = in->sub[i].filter.text;
-        memcpy(text, from.p, from.n);
+        const struct codec_topic_filter *f = &in->sub[i].filter;
         s->item[i] = (struct filter_item){.request = s,
                                           .index = i,
-                                          .text = str_view(text, from.n),
-                                          .is_shared = in->sub[i].filter.kind != CODEC_TOPIC_NORMAL,
-                                          .is_queue = in->sub[i].filter.is_queue};
-        text += from.n;
+                                          .is_shared = f->kind != CODEC_TOPIC_NORMAL,
+                                          .is_queue = f->is_queue};
+        s->item[i].text = text_append(&text, f->text);
+        s->item[i].spelling = text_append(&text, f->spelling);
     }
     broker_conn_packet_begin(c);
     if (!is_unsubscribe)
@@ -384,33 +391,6 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
 
 /* ---- shared subscriptions of clean sessions ---- */
 
-static struct stores_route shared_route(struct broker_conn *c, const struct broker_shared_sub *s)
-{
-    return (struct stores_route){
-        .tenant = c->tenant->name.view,
-        .filter = s->filter,
-        .group = s->group,
-        .is_ordered = s->is_ordered,
-        .conn_id = c->conn_id,
-        .options = (uint8_t)(s->qos | (s->is_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
-        .sub_id = s->sub_id,
-        .member_max = (uint32_t)c->settings->value.max_shared_group_members};
-}
-
-bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
-                              stores_done *done, void *arg)
-{
-    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next) {
-        if (s->is_ordered != lost->is_ordered || !str_eq(s->group, lost->group) ||
-            !str_eq(s->filter, lost->filter))
-            continue;
-        struct stores_route r = shared_route(c, s);
-        stores_route_add(c->loop->stores, &r, done, arg);
-        return true;
-    }
-    return false;
-}
-
 static struct broker_shared_sub *shared_find(struct broker_conn *c, struct str text)
 {
     for (struct broker_shared_sub *s = c->client.shared; s; s = s->next)
@@ -447,7 +427,7 @@ static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
             c->client.sub_count--;
             break;
         }
-    struct stores_route r = shared_route(c, s);
+    struct stores_route r = broker_subscribe_shared_route(c, s);
     broker_conn_ref(c);
     if (item)
         stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
@@ -523,7 +503,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
     s->qos = in->qos;
     s->sub_id = item->request->sub_id;
     s->is_as_published = in->is_retain_as_published;
-    struct stores_route r = shared_route(c, s);
+    struct stores_route r = broker_subscribe_shared_route(c, s);
     item->shared_number = s->number;
     s->adding++;
     stores_route_add(c->loop->stores, &r, shared_add_done, item);
@@ -659,6 +639,7 @@ static void queue_joined(void *arg)
     struct session_sub in = {.qos = item->qos, .is_retain_as_published = item->is_as_published};
     uint8_t code = broker_member_refusal(c, item->text);
     must(codec_topic_filter_parse(item->text, NULL, &in.filter) == 0);
+    in.filter.spelling = item->spelling;
     if (code == CODEC_MQTT_RC_SERVER_UNAVAILABLE)
         code = result_set(item, BROKER_E_UNAVAILABLE);
     if (code != 0)
@@ -671,7 +652,8 @@ static void subscribe_queue(struct broker_conn *c, struct filter_item *item, str
 {
     struct broker_member_options options = {.qos = item->qos,
                                             .is_as_published = item->is_as_published,
-                                            .sub_id = item->request->sub_id};
+                                            .sub_id = item->request->sub_id,
+                                            .handled = codec_topic_spelled_filter(item->spelling)};
     for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);) {
         options.wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
         if (str_eq(name, STR(DEFINITION_PROP_REVISION)) && !str_to_u64(value, &options.revision))

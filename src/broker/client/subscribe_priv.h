@@ -23,6 +23,9 @@ struct broker_shared_sub {
     char bytes[];
 };
 
+struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
+                                                  const struct broker_shared_sub *s);
+
 /* Adds the route of a shared subscription of this clean session again. Returns false when the
  * subscription no longer exists. done is called later, when the connection may have ended. */
 bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,

@@ -10,6 +10,34 @@
 #include "broker/route/target_priv.h"
 #include "dist/index.h"
 
+struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
+                                                  const struct broker_shared_sub *s)
+{
+    return (struct stores_route){
+        .tenant = c->tenant->name.view,
+        .filter = s->filter,
+        .group = s->group,
+        .is_ordered = s->is_ordered,
+        .conn_id = c->conn_id,
+        .options = (uint8_t)(s->qos | (s->is_as_published ? DIST_OPTION_AS_PUBLISHED : 0)),
+        .sub_id = s->sub_id,
+        .member_max = (uint32_t)c->settings->value.max_shared_group_members};
+}
+
+bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
+                              stores_done *done, void *arg)
+{
+    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next) {
+        if (s->is_ordered != lost->is_ordered || !str_eq(s->group, lost->group) ||
+            !str_eq(s->filter, lost->filter))
+            continue;
+        struct stores_route r = broker_subscribe_shared_route(c, s);
+        stores_route_add(c->loop->stores, &r, done, arg);
+        return true;
+    }
+    return false;
+}
+
 bool broker_subscribe_has_qos(const struct broker_conn *c)
 {
     for (const struct broker_sub *s = c->client.subs; s; s = s->next)

@@ -29,6 +29,7 @@ struct broker_member {
     struct broker_member *next; /* of the connection */
     struct broker_conn *conn;   /* referenced */
     struct broker_member_options options;
+    struct str_owned handled; /* owns options.handled */
     struct definition_queue terms;
     struct str_owned
         definition; /* of a named queue; empty: not known, or the client may not read it */

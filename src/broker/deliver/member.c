@@ -48,6 +48,13 @@ static void timer_arm(struct broker_loop *l, usec_t span)
 
 /* ---- beginning and ending ---- */
 
+static void options_set(struct broker_member *m, const struct broker_member_options *options)
+{
+    str_set(&m->handled, options->handled);
+    m->options = *options;
+    m->options.handled = m->handled.view;
+}
+
 static void on_return_wait_over(void *conn, usec_t now)
 {
     (void)now;
@@ -60,7 +67,7 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
     struct broker_loop *l = c->loop;
     struct broker_member *m = mem_new(sizeof(*m) + 1 + filter.n);
     m->conn = c;
-    m->options = *options;
+    options_set(m, options);
     m->id = rng_u64(net_loop_rng(l->net)) ^ hash_u64(l->broker->conf.epoch);
     member_init(&m->machine);
     broker_member_passed_on_init(m);
@@ -93,6 +100,7 @@ static void member_free(struct broker_member *m)
     broker_topic_question_free(m->question);
     definition_queue_deinit(&m->terms);
     str_free(&m->definition);
+    str_free(&m->handled);
     buf_deinit(&m->props);
     for (enum member_stage stage = 0; stage < MEMBER_STAGES; stage++)
         broker_jobs_free(m, stage);
@@ -390,7 +398,11 @@ void broker_member_subscribe(struct broker_conn *c, struct str filter,
         return;
     }
 
-    m->options = *options;
+    /* A successor is offered the messages for which this member had no handler. */
+    if (m->has_declined && !str_eq(m->options.handled, options->handled))
+        broker_member_stop(m, /*needs_successor=*/true);
+    options_set(m, options);
+
     bool must_join = net_timer_is_set(&m->return_timer) || (m->is_named && m->attach_seq == 0);
     if (must_join) { /* the SUBACK needs its result */
         net_timer_del(c->loop->net, &m->return_timer);
@@ -425,7 +437,9 @@ void broker_member_put_denied(const struct broker_conn *c, struct buf *out)
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
 {
     const struct broker_member *m = member_find(c, filter);
-    return m ? m->refusal : CODEC_MQTT_RC_UNSPECIFIED_ERROR;
+    if (!m)
+        return CODEC_MQTT_RC_UNSPECIFIED_ERROR;
+    return m->refusal != 0 ? m->refusal : broker_terms_check_handled(m);
 }
 
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),

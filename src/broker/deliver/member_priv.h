@@ -14,6 +14,8 @@ struct broker_member_options {
     bool wants_notice;   /* DEFINITION_PROP_NOTIFY */
     uint64_t revision;   /* DEFINITION_PROP_REVISION; 0: none */
     uint32_t member_max; /* for a new shared subscription; 0: no limit */
+    /* The client has a handler only for the topics of this filter. Empty: for all. */
+    struct str handled;
 };
 
 /* The lane of a message in $oshare. */

@@ -29,10 +29,12 @@ void broker_member_resume(struct broker_conn *c, struct str filters)
     while (stores_session_filter(&filters, &sub))
         if (codec_topic_filter_parse(sub.filter, NULL, &f) == 0 &&
             (f.is_queue || (f.kind != CODEC_TOPIC_NORMAL && is_allowed(c, sub.filter, sub.qos))))
-            broker_member_return(
-                c, sub.filter,
-                &(struct broker_member_options){
-                    .qos = sub.qos, .is_as_published = sub.is_as_published, .sub_id = sub.sub_id});
+            broker_member_return(c, sub.filter,
+                                 &(struct broker_member_options){
+                                     .qos = sub.qos,
+                                     .is_as_published = sub.is_as_published,
+                                     .sub_id = sub.sub_id,
+                                     .handled = codec_topic_spelled_filter(sub.spelling)});
 }
 
 struct resume {

@@ -71,30 +71,44 @@ static void label_set(struct broker_job *job)
     buf_deinit(&text);
 }
 
+/* Why a member cannot take a job. */
+struct obstacle {
+    enum member_verdict verdict;
+    enum telemetry_event_id event;
+    enum session_end_cause cause; /* for a single reader, with the reason code */
+    uint8_t reason;
+    const char *why;
+};
+
+static const struct obstacle denied = {
+    MEMBER_DENIED, EVENT_SUB_ACTION_DISALLOW, SESSION_END_NOT_AUTHORIZED_CLIENT,
+    CODEC_MQTT_RC_NOT_AUTHORIZED, "the access rules deny a message of the queue"};
+static const struct obstacle oversized = {MEMBER_DECLINED, EVENT_OVERSIZE_PACKET_DROPPED,
+                                          SESSION_END_BY_SERVER, CODEC_MQTT_RC_PACKET_TOO_LARGE,
+                                          "a message of the queue exceeds the Maximum Packet Size"};
+/* The queue has got other filters. The library would acknowledge the message and discard it. */
+static const struct obstacle unhandled = {
+    MEMBER_DECLINED, EVENT_INVALID_TOPIC_FILTER, SESSION_END_BY_SERVER,
+    CODEC_MQTT_RC_TOPIC_FILTER_INVALID,
+    "a message of the queue does not match the filter of the subscription"};
+
 /* A single reader must not pass the job, and gives up its turn instead. That counts as a failure, so that
  * an alarm names the message. A connector raises its own. */
 static bool leave_to_others(struct broker_member *m, struct broker_job *job,
-                            enum member_verdict verdict)
+                            const struct obstacle *obstacle)
 {
-    bool is_denied = verdict == MEMBER_DENIED;
-    const char *why = is_denied ? "the access rules deny a message of the queue"
-                                : "a message of the queue exceeds the Maximum Packet Size";
     if (!m->has_declined)
-        broker_report_topic(m->conn,
-                            is_denied ? EVENT_SUB_ACTION_DISALLOW : EVENT_OVERSIZE_PACKET_DROPPED,
-                            job->msg->topic, why);
+        broker_report_topic(m->conn, obstacle->event, job->msg->topic, obstacle->why);
     m->has_declined = true;
     label_set(job);
     if (m->terms.is_single) {
         if (m->machine.role != MEMBER_NO_ROLE && !broker_member_is_connector(m))
             broker_job_finish(job, MEMBER_FAILED);
-        broker_member_kick(
-            m, is_denied ? SESSION_END_NOT_AUTHORIZED_CLIENT : SESSION_END_BY_SERVER,
-            is_denied ? CODEC_MQTT_RC_NOT_AUTHORIZED : CODEC_MQTT_RC_PACKET_TOO_LARGE, why);
+        broker_member_kick(m, obstacle->cause, obstacle->reason, obstacle->why);
         return false;
     }
-    broker_job_finish(job, verdict);
-    if (!is_denied && str_has_prefix(broker_member_filter(m), STR("$oshare/")))
+    broker_job_finish(job, obstacle->verdict);
+    if (obstacle != &denied && str_has_prefix(broker_member_filter(m), STR("$oshare/")))
         broker_member_stop(m, /*needs_successor=*/true); /* the next jobs must not pass it */
     return true;
 }
@@ -110,7 +124,7 @@ static bool deny(struct broker_member *m, struct broker_job *job)
     }
     m->has_denied = !m->is_named;
     broker_role_check_group(m);
-    return leave_to_others(m, job, MEMBER_DENIED);
+    return leave_to_others(m, job, &denied);
 }
 
 static enum broker_access_verdict access_check(struct broker_member *m, const struct codec_msg *msg)
@@ -197,13 +211,16 @@ bool broker_reader_begin(struct broker_member *m, struct broker_job *job)
     enum broker_access_verdict verdict = access_check(m, job->msg);
     if (verdict != BROKER_ACCESS_ALLOWED)
         return verdict == BROKER_ACCESS_DENIED && deny(m, job);
+    if (m->options.handled.n > 0 && !codec_topic_match(m->options.handled, job->msg->topic))
+        return leave_to_others(m, job, &unhandled);
+
     const struct codec_msg *msg = m->is_named ? stamp(m, job, &stamped) : job->msg;
     uint8_t qos = msg->qos < m->options.qos ? msg->qos : m->options.qos;
     if (msg->qos == 0 && drop_if_overtaken(m, job))
         return true;
     if (!broker_member_fits(m, msg, qos) && msg->qos > 0 && broker_member_has_verdicts(m) &&
         !codec_msg_is_expired(msg, broker_loop_time_ms(m->conn->loop)))
-        return leave_to_others(m, job, MEMBER_DECLINED);
+        return leave_to_others(m, job, &oversized);
     if (qos != 1 && broker_member_await_output(m))
         return false;
     if (qos < 2)

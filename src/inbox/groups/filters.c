@@ -9,7 +9,7 @@
 
 void inbox_filter_put(struct buf *list, struct str filter)
 {
-    inbox_sub_put(list, &(struct inbox_sub){filter, INBOX_FILTER_OPTIONS, 0});
+    inbox_sub_put(list, &(struct inbox_sub){filter, INBOX_FILTER_OPTIONS, 0, STR("")});
 }
 
 static bool filter_find(struct str list, struct str filter, struct inbox_sub *out)
@@ -34,7 +34,7 @@ static void filter_store(struct inbox_apply_ctx *st, struct inbox_session *s,
 static void retire(struct inbox_apply_ctx *st, struct inbox_session *s, struct str filter)
 {
     uint32_t stamp = (uint32_t)((st->in->index << 10 | st->in->sub % 1024) % STAMP_MAX) + 1;
-    filter_store(st, s, &(struct inbox_sub){filter, INBOX_FILTER_OPTIONS, stamp});
+    filter_store(st, s, &(struct inbox_sub){filter, INBOX_FILTER_OPTIONS, stamp, STR("")});
 }
 
 static bool is_current(const struct inbox_session *s, struct str filter)

@@ -189,6 +189,7 @@ void inbox_sub_write(struct inbox_apply_ctx *st, const struct inbox_session *s,
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(sub_row, options), sub->options);
     inbox_put_u64(v, INBOX_TAG(sub_row, sub_id), sub->sub_id);
+    inbox_put_str(v, INBOX_TAG(sub_row, spelling), sub->spelling);
     range_out_put(st->out, sub_key(st, s, sub->filter), buf_str(v));
 }
 
@@ -241,8 +242,10 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    struct inbox_sub old,
-        sub = {.filter = f.filter, .options = (uint8_t)f.options, .sub_id = (uint32_t)f.sub_id};
+    struct inbox_sub old, sub = {.filter = f.filter,
+                                 .options = (uint8_t)f.options,
+                                 .sub_id = (uint32_t)f.sub_id,
+                                 .spelling = f.spelling};
     if (sub.filter.n == 0 || sub.filter.n > UINT16_MAX || f.options > UINT8_MAX ||
         f.sub_id > UINT32_MAX || s->queues.subs_len > INBOX_SUBS_BYTES_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);

@@ -123,6 +123,7 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
     inbox_put_str(out, INBOX_TAG(sub_command, filter), s->filter);
     inbox_put_u64(out, INBOX_TAG(sub_command, options), s->options);
     inbox_put_u64(out, INBOX_TAG(sub_command, sub_id), s->sub_id);
+    inbox_put_str(out, INBOX_TAG(sub_command, spelling), s->spelling);
     inbox_put_u64(out, INBOX_TAG(sub_command, sub_max), sub_max);
 }
 
@@ -439,11 +440,18 @@ bool inbox_effect_push(struct str *rest, struct inbox_push *out)
     return advance(rest, &c) && is_valid;
 }
 
+#define SUB_HAS_SPELLING ((uint64_t)1 << 32) /* a bit of the encoded sub_id */
+
 void inbox_sub_put(struct buf *b, const struct inbox_sub *s)
 {
     buf_put_sized(b, s->filter);
     buf_put_u8(b, s->options);
-    buf_put_varint(b, s->sub_id);
+    if (s->spelling.n == 0) {
+        buf_put_varint(b, s->sub_id);
+        return;
+    }
+    buf_put_varint(b, s->sub_id | SUB_HAS_SPELLING);
+    buf_put_sized(b, s->spelling);
 }
 
 bool inbox_sub_next(struct str *rest, struct inbox_sub *out)
@@ -455,7 +463,8 @@ bool inbox_sub_next(struct str *rest, struct inbox_sub *out)
     out->options = codec_cursor_u8(&c);
     uint64_t id = codec_cursor_varint(&c);
     out->sub_id = (uint32_t)id;
-    return advance(rest, &c) && id <= UINT32_MAX;
+    out->spelling = (id & SUB_HAS_SPELLING) ? codec_cursor_sized(&c) : STR("");
+    return advance(rest, &c) && (id & ~SUB_HAS_SPELLING) <= UINT32_MAX;
 }
 
 bool inbox_effect_filter(struct str *rest, struct inbox_sub *out)
