@@ -217,6 +217,8 @@ struct inbox_message {
     /* These need format 5. */
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
+    /* A receiver that is listed again gets another copy, which is no duplicate. Needs format 6. */
+    bool has_copies;
 };
 struct inbox_receiver {
     struct str client;

@@ -7,6 +7,8 @@
  * message is created with its first reference.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
+#include "base/hash.h"
+#include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
@@ -23,6 +25,10 @@ struct insert {
     uint64_t expires_ms; /* 0: never */
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */
+    /* With INBOX_FLAG_COPIES: the session of each stored copy, and the sessions that have refused one. */
+    struct inbox_session **copied;
+    size_t copied_count, copied_cap;
+    struct map refusing;
 };
 
 /* --- reading */
@@ -464,6 +470,54 @@ static void remember_exchange(struct insert *insert, struct inbox_session *s, bo
         inbox_seen_remember(insert->st, s, &insert->fields);
 }
 
+static bool is_same_session(const void *item, const void *key)
+{
+    return item == key;
+}
+
+static bool has_refused_copy(const struct insert *insert, const struct inbox_session *s)
+{
+    return map_find(&insert->refusing, hash_u64((uintptr_t)s), is_same_session, s) != NULL;
+}
+
+/* Remembers the exchange if the session has taken the message. A further copy would then be a
+ * duplicate, so a message with copies leaves that to end_message. */
+static void note_outcome(struct insert *insert, struct inbox_session *s,
+                         const struct inbox_receiver *r, uint8_t outcome)
+{
+    bool has_copies = insert->fields.flags & INBOX_FLAG_COPIES;
+    if (insert->fields.publisher == 0 || outcome == INBOX_E_DROPPED)
+        return;
+
+    if (outcome == INBOX_E_REFUSED) {
+        if (has_copies && !has_refused_copy(insert, s))
+            map_put(&insert->refusing, hash_u64((uintptr_t)s), s);
+    } else if (has_copies) {
+        insert->copied = mem_grow(insert->copied, &insert->copied_cap, insert->copied_count + 1,
+                                  sizeof(struct inbox_session *));
+        insert->copied[insert->copied_count++] = s;
+    } else {
+        remember_exchange(insert, s, /*has_item=*/r->qos > 0);
+    }
+}
+
+static void end_message(struct insert *insert)
+{
+    flush_pushes(insert);
+
+    /* A session that had room for only some copies must take the repetition of the publisher. */
+    for (size_t i = 0; i < insert->copied_count; i++) {
+        struct inbox_session *s = insert->copied[i];
+        if (has_refused_copy(insert, s) || is_duplicate(insert, s))
+            continue;
+        remember_exchange(insert, s, /*has_item=*/false);
+        inbox_queue_changed(insert->st->m, s);
+    }
+    insert->copied_count = 0;
+    if (insert->refusing.count > 0)
+        map_clear(&insert->refusing);
+}
+
 /* Gives the current message to one session. Returns an enum inbox_outcome. */
 static uint8_t store_for_receiver(struct insert *insert, const struct inbox_receiver *r)
 {
@@ -484,8 +538,7 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
     uint8_t outcome = is_group      ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);
-    if (insert->fields.publisher != 0 && outcome != INBOX_E_DROPPED && outcome != INBOX_E_REFUSED)
-        remember_exchange(insert, s, /*has_item=*/r->qos > 0);
+    note_outcome(insert, s, r, outcome);
     inbox_queue_changed(m, s);
     return outcome;
 }
@@ -517,7 +570,7 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
     codec_record_head(&c, &kind, &version);
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_TAG(insert_command, message)) {
-            flush_pushes(&insert);
+            end_message(&insert);
             insert.fields = inbox_insert_message_of(field.bytes);
             insert.tenant = insert.fields.tenant;
             insert.message = insert.fields.message;
@@ -535,7 +588,9 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
             }
         }
     }
-    flush_pushes(&insert);
+    end_message(&insert);
+    mem_free(insert.copied);
+    map_deinit(&insert.refusing);
     codec_record_close(&st->out->reply, opened);
     if (full_client.n > 0)
         reply_full_queue_user(st, full_tenant, full_client);

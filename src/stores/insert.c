@@ -303,6 +303,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    .ignores_kept = has_rules},
         .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
         .is_never_dropped = msg->is_retried,
+        .has_copies = from->has_copies,
     };
     if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;

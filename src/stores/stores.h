@@ -339,7 +339,7 @@ void stores_replay_save(struct stores_client *c, const struct stores_session *s,
 void stores_unsub(struct stores_client *c, const struct stores_session *s,
                   const struct stores_sub *sub, stores_done *done, void *arg);
 
-/* A persistent session that gets a message. Each session is listed once. */
+/* A persistent session that gets a message. Each is listed once, except with has_copies. */
 struct stores_receiver {
     struct str client;
     uint64_t incarnation;
@@ -378,6 +378,7 @@ struct stores_origin {
     /* store the message only for connected receivers; the others count as away */
     bool is_for_connected;
     bool is_will;
+    bool has_copies;      /* a session may be listed several times, and stores each copy */
     bool is_acknowledged; /* so nobody can repeat it, as with a will */
     bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
     bool is_awaited;      /* the owner waits until it has read the message, even an expired one */

@@ -188,6 +188,7 @@ static void on_update(struct net_loop *here, struct net_message *message)
     if (update->settings) {
         broker_tenant_settings_set(update->tenant, l->index, update->settings);
         broker_join_forget(l);
+        broker_targets_invalidate(l); /* for CopyPerSubscription */
         update_begin(l);
     }
     broker_settings_unref(update->settings);

@@ -97,11 +97,18 @@ static void insert_early(struct broker_publishing *p, const struct stores_receiv
                   e);
 }
 
+static bool stores_copies(const struct broker_publishing *p)
+{
+    return unlikely(p->tenant->loop[p->loop->index].settings->value.copy_per_subscription) &&
+           stores_can(p->loop->stores, FORMAT_CAN_SUBSCRIPTION_COPIES);
+}
+
 struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 {
     return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
                                   .floor = p->waiting ? p->waiting->exchange.floor : 0,
                                   .cancel_group = p->token ? p->conn->conn_id : 0,
+                                  .has_copies = stores_copies(p),
                                   .is_will = p->done && p->done->is_needed};
 }
 
@@ -135,19 +142,24 @@ bool broker_publishing_is_no_local(const struct codec_msg *msg, const struct dis
 
 /* Merges adjacent subscriptions of one session into one receiver with the highest QoS and all
  * subscription identifiers. Entries from `ordinary_count` on are shared subscriptions, each with a
- * receiver of its own. */
-static size_t receivers_make(struct arena *a, const struct dist_receiver *const *in, size_t count,
-                             size_t ordinary_count, const struct codec_msg *msg,
-                             struct stores_receiver *out)
+ * receiver of its own. With CopyPerSubscription, only the filters of a named queue are merged. */
+static size_t receivers_make(const struct broker_publishing *p,
+                             const struct dist_receiver *const *in, size_t count,
+                             size_t ordinary_count, struct stores_receiver *out)
 {
-    uint32_t *ids = arena_alloc(a, count * sizeof(*ids));
+    const struct codec_msg *msg = p->msg;
+    bool has_copies = stores_copies(p);
+    uint32_t *ids = arena_alloc(net_loop_arena(p->loop->net), count * sizeof(*ids));
     size_t n = 0;
     for (size_t i = 0; i < count; i++) {
         const struct dist_receiver *r = in[i];
         struct str client = str_view(r->client, r->client_len);
         if (broker_publishing_is_no_local(msg, r))
             continue;
-        struct stores_receiver *receiver = n && i < ordinary_count ? &out[n - 1] : NULL;
+
+        bool is_copy = has_copies && !str_has_prefix(client, STR(STORES_GROUP_PREFIX));
+        bool may_merge = n > 0 && i < ordinary_count && !is_copy;
+        struct stores_receiver *receiver = may_merge ? &out[n - 1] : NULL;
         if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
             receiver = &out[n++];
             *receiver = (struct stores_receiver){
@@ -191,7 +203,7 @@ struct stores_receiver *broker_publishing_admit_receivers(struct broker_publishi
 {
     struct arena *a = net_loop_arena(p->loop->net);
     struct stores_receiver *r = arena_alloc(a, count * sizeof(*r));
-    size_t all = receivers_make(a, in, count, ordinary_count, p->msg, r);
+    size_t all = receivers_make(p, in, count, ordinary_count, r);
     size_t named = put_named_first(r, all), admitted = all - named;
     const struct session_settings *s = &p->tenant->loop[p->loop->index].settings->value;
     uint64_t len = p->msg->topic.n + p->msg->payload.n;

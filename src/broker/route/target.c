@@ -1,7 +1,7 @@
 /* The cache of receivers by topic, one per loop.
  *
  * 1. An entry with current versions names only live connections.
- * 2. An entry names each connection once.
+ * 2. An entry names each connection once, unless its tenant has CopyPerSubscription.
  * 3. The cache has at most BROKER_TARGETS_MAX entries.
  * 4. An entry that was not used for IDLE_USEC is freed at the next sweep.
  * 5. A topic without receivers gets an entry only with its second publish between two sweeps.
@@ -284,9 +284,9 @@ static void resolve_begin(struct broker_loop *l, struct broker_targets *t)
     t->node_count = t->dead_count = t->inbox_count = t->group_count = 0;
 }
 
-static void resolve_end(struct broker_targets *t, size_t filters)
+static void resolve_end(const struct broker_loop *l, struct broker_targets *t, size_t filters)
 {
-    if (filters > 1)
+    if (filters > 1 && !t->tenant->loop[l->index].settings->value.copy_per_subscription)
         merge_local(t);
     if (t->inbox_count > 1)
         qsort(t->inbox, t->inbox_count, sizeof(struct dist_receiver *), receiver_cmp);
@@ -301,7 +301,7 @@ static void resolve(struct broker_loop *l, struct broker_targets *t)
     t->index_version = m->version;
     for (size_t i = 0; i < m->count; i++)
         add_filter(l, t, m->filter[i]);
-    resolve_end(t, m->count);
+    resolve_end(l, t, m->count);
 }
 
 /* Takes the live subscribers of this node from its own index, as the other index does not have
@@ -323,7 +323,7 @@ const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
     dist_index_match(index, tenant->name.view, topic, m);
     for (size_t i = 0; i < m->count; i++)
         add_filter(l, t, m->filter[i]);
-    resolve_end(t, filters);
+    resolve_end(l, t, filters);
     return t;
 }
 

@@ -24,6 +24,7 @@ enum inbox_flag {
     INBOX_FLAG_KEPT_YIELD = 1024,
     INBOX_FLAG_UNREPEATABLE = 2048,
     INBOX_FLAG_NEVER_DROPPED = 4096,
+    INBOX_FLAG_COPIES = 8192,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */

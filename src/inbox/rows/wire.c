@@ -169,6 +169,7 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->limits.ignores_kept ? INBOX_FLAG_KEPT_YIELD : 0u) |
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
+                      (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
                       (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
     if (m->is_long) {
         inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);
