@@ -22,7 +22,11 @@ function fieldsOf(d)
             name : 'whenFull',
             label : 'When it is full',
             value : d.whenFull,
-            options : [ [ 'refuse', 'refuse publishers' ], [ 'drop', 'drop new messages' ] ],
+            options : [
+                [ 'refuse', 'refuse publishers' ],
+                [ 'wait', 'let publishers wait' ],
+                [ 'drop', 'drop new messages' ],
+            ],
         },
         text('attempts', 'Attempts', 'Then a message becomes a dead letter. Empty: no limit.'),
         text('keep', 'Keep finished messages', 'Such as 2d, for rewinding.'),

@@ -34,6 +34,7 @@
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/held_publish_priv.h"
 #include "broker/publish/order_priv.h"
+#include "broker/publish/room_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/top_priv.h"
 #include "broker/report/failure_priv.h"
@@ -221,6 +222,7 @@ static void loop_deinit(struct broker_loop *l)
     auth_http_cache_deinit(&l->http_cache);
     broker_slow_deinit(l);
     broker_member_deinit(l);
+    broker_room_deinit(l);
     broker_dispatch_deinit(l);
     broker_admission_deinit(l);
     broker_held_publish_deinit(l);

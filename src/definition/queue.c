@@ -12,7 +12,7 @@
 static const struct definition_key keys[] = {
     KEY("filter", LIST, filters, "", 0, 0, ""),
     KEY("maxBytes", BYTES, byte_max, "0", 0, (uint64_t)1 << 50, ""),
-    KEY("whenFull", TEXT, when_full, "refuse", 0, 0, "refuse|drop"),
+    KEY("whenFull", TEXT, when_full, "refuse", 0, 0, "refuse|wait|drop"),
     KEY("singleReader", BOOL, is_single, "false", 0, 0, ""),
     KEY("attempts", NUMBER, attempt_max, "0", 0, 1000000, ""),
     KEY("deadLetterTopic", TEXT, dead_letter_topic, "", 0, 0, ""),

@@ -70,6 +70,10 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_AWAY,
                      /* insert: there is no room, and the publisher must be refused */
                      INBOX_E_REFUSED,
+                     /* insert with is_delaying: stored; further messages must ask for room first */
+                     INBOX_E_CROWDED,
+                     /* insert with is_delaying: there is no room, and the publisher must repeat the message */
+                     INBOX_E_DEFERRED,
 };
 
 enum inbox_phase {

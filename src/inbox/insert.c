@@ -435,6 +435,17 @@ static uint8_t admit_named(struct insert *insert, struct inbox_session *s, uint8
     struct inbox_need need = need_of(insert);
     if (inbox_room_make(insert->st, s, &need))
         return INBOX_OK;
+
+    /* A retry of dead letters does not ask for room, and QoS 0 does not wait. */
+    bool is_unrepeatable = need.flags & INBOX_FLAG_UNREPEATABLE;
+    bool may_exceed = (qos > 0 || is_unrepeatable) && !(need.flags & INBOX_FLAG_NEVER_DROPPED);
+    if (inbox_session_named(s)->is_delaying && may_exceed) {
+        if (inbox_room_in_margin(insert->st->m, s, &need))
+            return INBOX_OK;
+        if (!is_unrepeatable)
+            return INBOX_E_DEFERRED;
+    }
+
     bool would_refuse = (qos > 0 && !inbox_session_named(s)->is_dropping) ||
                         (need.flags & INBOX_FLAG_NEVER_DROPPED);
     return refuse_or_drop(insert, s, would_refuse,
@@ -457,6 +468,9 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     (void)backlog_store(insert, s, seq, r);
     inbox_lease_offer(insert->st, s, seq, insert->message);
     plan_expiry(insert, s, seq, r->qos);
+
+    if (is_named && inbox_session_named(s)->is_delaying && inbox_room_fill(s) != INBOX_FILL_LOW)
+        return INBOX_E_CROWDED;
     return INBOX_OK;
 }
 
@@ -489,7 +503,7 @@ static void note_outcome(struct insert *insert, struct inbox_session *s,
     if (insert->fields.publisher == 0 || outcome == INBOX_E_DROPPED)
         return;
 
-    if (outcome == INBOX_E_REFUSED) {
+    if (outcome == INBOX_E_REFUSED || outcome == INBOX_E_DEFERRED) {
         if (has_copies && !has_refused_copy(insert, s))
             map_put(&insert->refusing, hash_u64((uintptr_t)s), s);
     } else if (has_copies) {

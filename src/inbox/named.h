@@ -31,6 +31,7 @@ struct inbox_declaration {
     uint32_t keep_sec;     /* finished messages are kept for so long */
     bool is_single;        /* only the oldest member gets messages */
     bool is_dropping;      /* a full queue drops new messages instead of refusing them */
+    bool is_delaying;      /* it lets their publishers wait instead; needs format 6 */
     bool retires_filters;  /* instead of INBOX_EFFECT_GONE; needs format 5 */
 };
 /* May be repeated. A change removes all members. The reply has the incarnation, the hlc for the
@@ -81,7 +82,8 @@ void inbox_machine_trim_command(const void *machine, struct buf *out);
 
 #define INBOX_FILL_HIGH_PERCENT 80u
 enum inbox_fill { INBOX_FILL_LOW, INBOX_FILL_HIGH, INBOX_FILL_FULL };
-/* The reply is one byte, an enum inbox_fill. FULL: the queue would refuse a message of this size. */
+/* The reply is one byte, an enum inbox_fill. FULL: the queue would refuse a message of this size.
+ * A queue with is_delaying appends its free bytes as a varint: with FULL, the message must wait. */
 void inbox_query_room(struct buf *out, const struct inbox_ref *ref, uint64_t size,
                       const struct inbox_limits *limits);
 
@@ -94,7 +96,7 @@ struct inbox_named_view {
     uint64_t bytes, byte_max;
     uint64_t unread_since_hlc; /* 0: it has members */
     enum inbox_fill fill;
-    bool is_dropping;
+    bool is_dropping, is_delaying;
 };
 void inbox_machine_each_named(const void *m,
                               void (*fn)(void *arg, const struct inbox_named_view *queue),

@@ -134,6 +134,7 @@ void stores_queue_declare(struct stores_client *c, const struct stores_declarati
         .keep_sec = (uint32_t)q.keep_sec,
         .is_single = q.is_single,
         .is_dropping = str_eq(q.when_full, STR("drop")),
+        .is_delaying = str_eq(q.when_full, STR("wait")) && stores_can(c, FORMAT_CAN_WAITING_QUEUES),
         .retires_filters = stores_can(c, FORMAT_CAN_RETIRED_FILTERS),
     };
     inbox_key(&d->op.key, d->ref.tenant, d->ref.client);

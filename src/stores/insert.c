@@ -80,6 +80,7 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
 {
     switch ((enum inbox_outcome)result) {
     case INBOX_OK:
+    case INBOX_E_CROWDED:
         r->stored++;
         return true;
     case INBOX_E_PUSHED:
@@ -96,6 +97,10 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
         return true;
     case INBOX_E_AWAY:
         r->away++;
+        return true;
+    case INBOX_E_DEFERRED:
+        r->deferred++;
+        r->refused++;
         return true;
     case INBOX_E_REFUSED:
         r->refused++;
@@ -132,9 +137,10 @@ static void on_insert_reply(struct stores_op *op, enum outcome outcome, const st
         uint8_t result = (uint8_t)reply.results.p[i];
         if (!add_result(&batch->insert->result, result))
             outcome = OUTCOME_E_UNAVAILABLE;
-        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || result == INBOX_E_REFUSED)
+        bool is_refused = result == INBOX_E_REFUSED || result == INBOX_E_DEFERRED;
+        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || is_refused)
             record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
-        if (result == INBOX_E_REFUSED)
+        if (is_refused || result == INBOX_E_CROWDED)
             stores_room_note_short(op->client, stores_room_id(batch->receiver[i].client,
                                                               batch->receiver[i].incarnation));
     }

@@ -72,24 +72,31 @@ void stores_room_share(struct stores_client *c, struct str ids)
 struct question {
     struct stores_op op;
     uint64_t id;
-    stores_done *done;
+    stores_room_cb *done;
     void *arg;
 };
 
 static void on_answer(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct question *q = container_of(op, struct question, op);
-    int fill = outcome == OUTCOME_OK && kv->bytes.n == 1 ? kv->bytes.p[0] : INBOX_FILL_HIGH;
+    struct codec_cursor reply = codec_cursor_of(outcome == OUTCOME_OK ? kv->bytes : STR(""));
+    int fill = codec_cursor_left(&reply) > 0 ? codec_cursor_u8(&reply) : INBOX_FILL_HIGH;
+    struct stores_room_answer answer = {.free_bytes = UINT64_MAX};
+    if (codec_cursor_left(&reply) > 0)
+        answer.free_bytes = codec_cursor_varint(&reply);
+    else
+        answer.is_refused = fill == INBOX_FILL_FULL;
+
     if (fill == INBOX_FILL_LOW)
         (void)atomic_compare_exchange_strong(slot_of(op->client, q->id), &q->id, 0);
     else if (fill == INBOX_FILL_FULL)
         stores_room_note_short(op->client, q->id);
-    q->done(q->arg, fill == INBOX_FILL_FULL ? OUTCOME_E_LIMIT : outcome);
+    q->done(q->arg, answer);
     stores_op_free(op);
 }
 
 void stores_room_ask(struct stores_client *c, const struct stores_session *queue, size_t size,
-                     struct stores_queue_limits of_tenant, stores_done *done, void *arg)
+                     struct stores_queue_limits of_tenant, stores_room_cb *done, void *arg)
 {
     struct question *q = stores_op_new(c, STORES_TABLE_INBOX, sizeof *q, on_answer);
     q->id = stores_room_id(queue->client, queue->incarnation);

@@ -84,6 +84,8 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
     case INBOX_E_DUPLICATE:
     case INBOX_E_AWAY:
     case INBOX_E_REFUSED:
+    case INBOX_E_CROWDED:
+    case INBOX_E_DEFERRED:
     case INBOX_E_PUSHED:
         break;
     }

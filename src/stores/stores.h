@@ -355,7 +355,8 @@ struct stores_inserted {
     enum outcome outcome;
     /* number of receivers by result (enum inbox_outcome); gone: the session no longer exists */
     uint32_t stored, pushed, dropped, displaced, duplicate, gone, away;
-    uint32_t refused; /* the publisher must not get a successful acknowledgement */
+    uint32_t refused;  /* the publisher must not get a successful acknowledgement */
+    uint32_t deferred; /* those of them that let a repetition of the message wait for room */
     /* A receiver whose queue was full, and its user name: views for the callback. Empty: none, or
      * unknown. */
     struct str full_client, full_user;

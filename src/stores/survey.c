@@ -98,8 +98,12 @@ static void on_named(void *arg, const struct inbox_named_view *q)
     else
         buf_printf(b, " has %u %% of its maxBytes: at the limit it",
                    (unsigned)(q->bytes * 100 / q->byte_max));
-    buf_put_str(b, q->is_dropping ? STR(" drops new messages\n")
-                                  : STR(" refuses the publishers of its topics\n"));
+    if (q->is_dropping)
+        buf_put_str(b, STR(" drops new messages\n"));
+    else if (q->is_delaying)
+        buf_put_str(b, STR(" lets the publishers of its topics wait\n"));
+    else
+        buf_put_str(b, STR(" refuses the publishers of its topics\n"));
 }
 
 static void survey_machine(void *report, const void *machine)

@@ -32,6 +32,7 @@
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
+#include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/report_priv.h"
@@ -146,6 +147,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     if (c->conn_id)
         (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);
     c->is_open = false;
+    broker_room_abandon(c);
     net_timer_del(l->net, &c->timer);
     if (c->stream && !end->was_open && !end->is_by_client)
         net_stream_close_later(
@@ -382,7 +384,17 @@ static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *
         conn_run_effects(c, out);
 }
 
-/* Handles the acknowledgements and pings behind a PUBLISH that waits for subscribers or at a gate.
+/* Tells whether the input waits for subscribers, at a gate or for room. The client's own
+ * acknowledgements may end such a wait. */
+static bool waits_for_others(struct broker_conn *c, bool is_packet_blocked)
+{
+    if (unlikely(broker_room_is_waiting(c)))
+        return is_packet_blocked || !session_is_ready(c->session);
+    return is_packet_blocked &&
+           (broker_backpressure_must_wait(c) || broker_admission_is_waiting(c));
+}
+
+/* Handles the acknowledgements and pings behind a PUBLISH that waits for others.
  * Returns true if more input may be read. */
 static bool read_ahead(struct broker_conn *c, struct str input, struct session_out *out)
 {
@@ -508,9 +520,8 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     }
     c->client.ahead_bytes =
         used < c->client.ahead_bytes ? c->client.ahead_bytes - (uint32_t)used : 0;
-    c->is_reading_ahead = must_wait &&
-                          (broker_backpressure_must_wait(c) || broker_admission_is_waiting(c)) &&
-                          read_ahead(c, str_view(p + used, n - used), out);
+    c->is_reading_ahead =
+        waits_for_others(c, must_wait) && read_ahead(c, str_view(p + used, n - used), out);
     c->loop->client.depth--;
     broker_deliver_flush_counts(c, out);
     if (broker_conn_has_ended(c))
@@ -526,7 +537,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     if (used > charged)
         broker_limit_charge_read(c, used - charged,
                                  (uint32_t)(c->client.published_total - published));
-    if (unlikely(c->is_waiting || c->is_slowed) && c->is_open)
+    if (unlikely(c->is_waiting || c->is_slowed || c->is_reading_ahead) && c->is_open)
         plan_search(c);
     continue_deliveries(c);
     return used;
@@ -568,14 +579,14 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
     c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
     c->stream = NULL;
+    broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {
         struct session_event ev = {.type = SESSION_EV_LOST};
         ev.lost.is_by_client = why == NET_STREAM_END_PEER;
         broker_conn_step(c, &ev);
     }
     c->is_open = false;
-    if (c->refs == 0)
-        conn_free(c);
+    broker_conn_unref(c);
 }
 
 static void kick_expired_login(struct broker_conn *c)
@@ -616,12 +627,31 @@ static void check_deadlines(struct broker_conn *c, usec_t now)
         broker_backlog_update_behind(c);
 }
 
+/* A wait for room has no end of its own, and hides that of the input. The will of a client that has left
+ * or died must not wait as long. */
+static void check_waiting_client(struct broker_conn *c, usec_t now)
+{
+    usec_t silence_max = session_keep_alive_sec(c->session) * (USEC_SEC * 3 / 2);
+    bool is_silent = silence_max > 0 && now > net_stream_input_at(c->stream) + silence_max &&
+                     !net_stream_has_socket_input(c->stream);
+
+    if (net_stream_is_closed_by_peer(c->stream))
+        broker_conn_step(
+            c, &(struct session_event){.type = SESSION_EV_LOST, .lost.is_by_client = true});
+    else if (is_silent)
+        broker_conn_kick(c, SESSION_END_IDLE, CODEC_MQTT_RC_KEEP_ALIVE_TIMEOUT);
+    else
+        plan_search(c);
+}
+
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
     check_deadlines(c, now);
     if (c->is_open && net_stream_is_held(c->stream))
         search_held_input(c);
+    if (c->is_open && broker_room_is_waiting(c))
+        check_waiting_client(c, now);
 }
 
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)

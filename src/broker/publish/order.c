@@ -17,6 +17,7 @@
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/room_priv.h"
 #include "broker/route/pending_priv.h"
 #include "net/clock.h"
 
@@ -30,6 +31,7 @@ struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c)
         list_init(&c->publish.queues->receiving);
         list_init(&c->publish.queues->ordered);
         list_init(&c->publish.queues->assigning);
+        list_init(&c->publish.queues->room_waits);
     }
     return c->publish.queues;
 }
@@ -46,7 +48,7 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
     switch (type) {
     case CODEC_MQTT_PUBLISH:
         return c->subscribing + c->unsubscribing + broker_retained_first_pages(c) > 0 ||
-               ordered_bytes(c) > BYTES_MAX;
+               ordered_bytes(c) > BYTES_MAX || broker_room_is_waiting(c);
     case CODEC_MQTT_SUBSCRIBE:
         return c->unsubscribing > 0 || has_unmatched;
     case CODEC_MQTT_UNSUBSCRIBE:

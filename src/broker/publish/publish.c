@@ -408,9 +408,9 @@ void broker_publishing_match(struct broker_publishing *p)
 
 static void publish_route(struct broker_publishing *p)
 {
-    if (unlikely(p->waiting && p->waiting->lacks_room)) {
+    if (unlikely(p->waiting && p->waiting->room_result != BROKER_OK)) {
         broker_publishing_report(p, EVENT_OVERFLOWED);
-        p->result = BROKER_E_OVER_LIMIT;
+        p->result = p->waiting->room_result;
     } else if (unlikely(broker_order_is_needed(p))) {
         broker_order_put(p);
     } else {
@@ -487,13 +487,8 @@ static void receive_done(void *arg, const struct stores_exchange *exchange)
     receiving_continue(w->conn);
 }
 
-/* If a queue does not answer, its insert decides. */
-static void room_answered(void *arg, enum outcome outcome)
+static void room_answered(struct broker_waiting *w)
 {
-    struct broker_waiting *w = arg;
-    w->lacks_room |= outcome == OUTCOME_E_LIMIT;
-    if (--w->room_question_count > 0)
-        return;
     if (w->publisher) {
         receiving_continue(w->publisher);
         return;
@@ -570,6 +565,8 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     } else {
         publish_route(&p);
     }
+    if (unlikely(broker_room_is_waiting(c)))
+        broker_room_leave_gates(c);
     return publish_end(&p, out_reason);
 }
 
@@ -588,4 +585,17 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     uint8_t reason;
     if (publish_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
+}
+
+void broker_publish_conn_deinit(struct broker_conn *c)
+{
+    if (!c->publish.queues)
+        return;
+
+    /* A node that ends at once may have messages that wait for room. */
+    list_pop_each (w, &c->publish.queues->receiving, struct broker_waiting, link) {
+        codec_msg_unref(w->msg);
+        mem_free(w);
+    }
+    c->publish.queues = mem_free(c->publish.queues);
 }

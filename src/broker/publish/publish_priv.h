@@ -31,7 +31,4 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
 /* stores_host.will; arg is the broker. */
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
 
-static inline void broker_publish_conn_deinit(struct broker_conn *c)
-{
-    c->publish.queues = mem_free(c->publish.queues);
-}
+void broker_publish_conn_deinit(struct broker_conn *c);

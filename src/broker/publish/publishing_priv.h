@@ -28,8 +28,8 @@ struct broker_waiting {
     uint32_t dropped; /* persistent sessions whose queue was full */
     uint32_t room_question_count;
     enum broker_result result;
+    enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;
-    bool lacks_room;       /* a named queue has said that it would refuse the message */
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
     bool is_ready;         /* the store that it waits for in its queue has answered */

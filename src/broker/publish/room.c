@@ -3,31 +3,230 @@
  * A device repeats a refused message for as long as the queue is full. Without the question, all other
  * subscribers would get each attempt.
  *
+ * A queue with whenFull=wait answers that the message must wait. Each loop has one line of such messages
+ * for the queue, and repeats one question for all of them. It lets as many go as the queue has room for.
+ *
+ * 1. A line has its timer or a question running.
+ * 2. Only messages of open connections are in a line, and no new message passes them.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/room_priv.h"
 
+#include "base/hash.h"
 #include "broker/admit/quota_priv.h"
+#include "broker/publish/admission_priv.h"
+#include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
 #include "dist/index.h"
 #include "stores/room.h"
 
 /* On a full disk, thousands of sessions refuse a broadcast, and any of them can say so. */
 #define QUESTIONS_MAX 16u
+#define POLL_USEC (50 * USEC_MSEC) /* the queue has stored the last release by then */
+/* For one answer, as released messages do not wait at the gates. */
+#define RELEASE_BYTES_MAX ((uint64_t)1 << 20)
+#define RELEASE_COUNT_MAX 2048u
+
+/* One message at one queue. */
+struct question {
+    struct broker_waiting *waiting;
+    broker_room_answered *answered;
+    struct stores_session queue;
+    size_t size;
+    struct list in_line, in_conn; /* while it waits */
+};
+
+struct line {
+    struct broker_loop *loop;
+    struct broker_tenant *tenant;
+    struct stores_session queue;
+    struct list questions;
+    struct net_timer timer;
+};
+
+static uint64_t hash_of(const struct stores_session *queue)
+{
+    return hash_u64(stores_room_id(queue->client, queue->incarnation));
+}
+
+static void question_end(struct question *q, enum broker_result result)
+{
+    struct broker_waiting *w = q->waiting;
+    broker_room_answered *answered = q->answered;
+    mem_free(q);
+
+    if (result > w->room_result)
+        w->room_result = result;
+    if (--w->room_question_count == 0)
+        answered(w);
+}
+
+/* ---- waiting ---- */
+
+static bool is_line_of(const void *item, const void *key)
+{
+    const struct stores_session *a = &((const struct line *)item)->queue, *b = key;
+    return a->incarnation == b->incarnation && str_eq(a->client, b->client) &&
+           str_eq(a->tenant, b->tenant);
+}
+
+static struct line *line_find(const struct broker_loop *l, const struct stores_session *queue)
+{
+    return map_find(&l->publish.room_lines, hash_of(queue), is_line_of, queue);
+}
+
+static void line_free(struct line *line)
+{
+    must(list_empty(&line->questions));
+    must(map_del(&line->loop->publish.room_lines, hash_of(&line->queue), line));
+    net_timer_del(line->loop->net, &line->timer);
+    mem_free(line);
+}
+
+static void line_leave(struct question *q, enum broker_result result)
+{
+    struct broker_conn *c = q->waiting->publisher;
+    list_del(&q->in_line);
+    list_del(&q->in_conn);
+    budget_return(&c->tenant->memory, q->size);
+
+    if (!broker_room_is_waiting(c))
+        broker_conn_resume_reading(c);
+    question_end(q, result);
+}
+
+/* If the queue has not answered, the messages go on: they fail as any other without a quorum. */
+static void on_line_answer(void *arg, struct stores_room_answer answer)
+{
+    struct line *line = arg;
+    uint64_t room = usec_min(answer.free_bytes, RELEASE_BYTES_MAX);
+    for (unsigned count = 0; room > 0 && count < RELEASE_COUNT_MAX; count++) {
+        struct question *q = list_first(&line->questions, struct question, in_line);
+        if (!q)
+            break;
+        room -= usec_min(room, q->size);
+        line_leave(q, answer.is_refused ? BROKER_E_OVER_LIMIT : BROKER_OK);
+    }
+
+    if (list_empty(&line->questions))
+        line_free(line);
+    else
+        net_timer_set(line->loop->net, &line->timer, broker_loop_now(line->loop) + POLL_USEC);
+}
+
+static void on_line_timer(void *arg, usec_t now)
+{
+    struct line *line = arg;
+    const struct question *first = list_first(&line->questions, struct question, in_line);
+    (void)now;
+    if (!first) {
+        line_free(line);
+        return;
+    }
+    stores_room_ask(line->loop->stores, &line->queue, first->size,
+                    broker_quota_queue_limits(line->loop, line->tenant), on_line_answer, line);
+}
+
+static struct line *line_ensure(const struct question *q)
+{
+    struct broker_loop *l = q->waiting->loop;
+    struct line *line = line_find(l, &q->queue);
+    if (line)
+        return line;
+
+    struct line init = {.loop = l, .tenant = q->waiting->tenant, .queue = q->queue};
+    line = STR_PACK(&init, &init.queue.client);
+    list_init(&line->questions);
+    net_timer_init(&line->timer, on_line_timer, line);
+    net_timer_set(l->net, &line->timer, broker_loop_now(l) + POLL_USEC);
+    map_put(&l->publish.room_lines, hash_of(&line->queue), line);
+    return line;
+}
+
+static void line_join(struct question *q)
+{
+    struct broker_conn *c = q->waiting->publisher;
+    struct list *waits = &broker_order_queues_ensure(c)->room_waits;
+    if (list_empty(waits)) {
+        broker_room_leave_gates(c);
+        broker_count(c->loop, c->tenant, METRIC_READ_PAUSED, 1);
+    }
+
+    list_push_back(&line_ensure(q)->questions, &q->in_line);
+    list_push_back(waits, &q->in_conn);
+    budget_force_charge(&c->tenant->memory, q->size);
+}
+
+void broker_room_leave_gates(struct broker_conn *c)
+{
+    list_each_item (w, &c->publish.queues->receiving, struct broker_waiting, link)
+        broker_admission_finish(c->loop, c->tenant, BROKER_GATE_STORES,
+                                &w->ticket[BROKER_GATE_STORES]);
+}
+
+void broker_room_abandon(struct broker_conn *c)
+{
+    while (broker_room_is_waiting(c))
+        line_leave(container_of(c->publish.queues->room_waits.next, struct question, in_conn),
+                   BROKER_E_UNAVAILABLE);
+}
+
+void broker_room_deinit(struct broker_loop *l)
+{
+    size_t at;
+    for (struct line *line; at = 0, (line = map_next(&l->publish.room_lines, &at)) != NULL;) {
+        list_pop_each (q, &line->questions, struct question, in_line) {
+            list_del(&q->in_conn);
+            budget_return(&line->tenant->memory, q->size);
+            mem_free(q);
+        }
+        line_free(line);
+    }
+    map_deinit(&l->publish.room_lines);
+}
+
+/* ---- asking ---- */
+
+/* If a queue does not answer, its insert decides. */
+static void on_answer(void *arg, struct stores_room_answer answer)
+{
+    struct question *q = arg;
+    const struct broker_conn *c = q->waiting->publisher;
+    if (answer.free_bytes > 0)
+        question_end(q, answer.is_refused ? BROKER_E_OVER_LIMIT : BROKER_OK);
+    else if (!c) /* the API and dead letters repeat a refused message */
+        question_end(q, BROKER_E_OVER_LIMIT);
+    else if (!c->is_open)
+        question_end(q, BROKER_E_UNAVAILABLE);
+    else
+        line_join(q);
+}
 
 static void ask_if_short(struct broker_publishing *p, struct str client, uint64_t incarnation,
-                         stores_done *answered)
+                         broker_room_answered *answered)
 {
     struct stores_client *stores = p->loop->stores;
     struct stores_session queue = {p->tenant->name.view, client, incarnation, 0};
-    if (!stores_room_is_short_in(stores, stores_room_id(client, incarnation)) ||
-        broker_waiting_ensure(p)->room_question_count == QUESTIONS_MAX)
+    bool has_line = p->conn && p->conn->is_open && line_find(p->loop, &queue);
+    if (!has_line && !stores_room_is_short_in(stores, stores_room_id(client, incarnation)))
         return;
+    if (broker_waiting_ensure(p)->room_question_count == QUESTIONS_MAX)
+        return;
+
+    struct question init = {.waiting = p->waiting,
+                            .answered = answered,
+                            .queue = queue,
+                            .size = codec_msg_encoded_size_max(p->msg)};
+    struct question *q = STR_PACK(&init, &init.queue.client);
     p->waiting->room_question_count++;
-    stores_room_ask(stores, &queue, codec_msg_encoded_size_max(p->msg),
-                    broker_quota_queue_limits(p->loop, p->tenant), answered, p->waiting);
+    if (has_line)
+        line_join(q);
+    else
+        stores_room_ask(stores, &queue, q->size, broker_quota_queue_limits(p->loop, p->tenant),
+                        on_answer, q);
 }
 
-bool broker_room_ask(struct broker_publishing *p, stores_done *answered)
+bool broker_room_ask(struct broker_publishing *p, broker_room_answered *answered)
 {
     if (p->msg->qos == 0 || likely(!stores_room_is_short(p->loop->stores)))
         return false;

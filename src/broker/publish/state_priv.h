@@ -5,6 +5,7 @@
 
 #include "base/buf.h"
 #include "base/list.h"
+#include "base/map.h"
 #include "broker/tenant.h"
 #include "net/loop.h"
 
@@ -37,6 +38,7 @@ struct broker_top_state {
  * until they can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
 struct broker_publish_queues {
     struct list receiving, ordered, assigning;
+    struct list room_waits; /* of those in `receiving`, at full queues (room.c) */
     uint32_t receiving_count;
     uint32_t held_count; /* its messages in held_publish.c */
     size_t ordered_bytes;
@@ -58,6 +60,7 @@ struct broker_publish_conn {
 
 struct broker_publish_loop {
     struct broker_top_state top;
+    struct map room_lines; /* by stores_room_id (room.c) */
     struct list unmatched; /* messages that wait for pending subscriptions of any loop (order.c) */
     struct net_timer unmatched_timer;
     uint64_t asking_count; /* publishers that ask for room (backpressure.c) */

@@ -125,8 +125,11 @@ void broker_publishing_inserted(struct broker_waiting *w, const struct stores_in
         w->may_be_delivered || r->outcome == OUTCOME_E_UNKNOWN || r->outcome == OUTCOME_OK;
     if (r->outcome != OUTCOME_OK || r->gone)
         broker_waiting_report(w, EVENT_DELIVER_ERROR);
-    broker_delivery_end(w, r->outcome == OUTCOME_OK && r->refused ? BROKER_E_OVER_LIMIT
-                                                                  : broker_result_of(r->outcome));
+
+    enum broker_result result = broker_result_of(r->outcome);
+    if (r->outcome == OUTCOME_OK && r->refused > 0)
+        result = r->refused > r->deferred ? BROKER_E_OVER_LIMIT : BROKER_E_UNAVAILABLE;
+    broker_delivery_end(w, result);
 }
 
 static void insert_done(void *arg, const struct stores_inserted *r)

@@ -7,7 +7,7 @@
 /* A new leader has not heard the active member either. It listens for so long. */
 #define LISTEN_MS (3 * INBOX_BEAT_MS - 50)
 
-enum { FLAG_SINGLE = 1, FLAG_DROPPING = 2 };
+enum { FLAG_SINGLE = 1, FLAG_DROPPING = 2, FLAG_DELAYING = 4 };
 
 /* --- rows */
 
@@ -17,7 +17,8 @@ static void options_put(struct buf *b, const struct inbox_declaration *d)
     inbox_put_u64(b, INBOX_TAG(options_row, byte_max), d->byte_max);
     inbox_put_u64(b, INBOX_TAG(options_row, keep_sec), d->keep_sec);
     inbox_put_u64(b, INBOX_TAG(options_row, flags),
-                  (d->is_single ? FLAG_SINGLE : 0u) | (d->is_dropping ? FLAG_DROPPING : 0u));
+                  (d->is_single ? FLAG_SINGLE : 0u) | (d->is_dropping ? FLAG_DROPPING : 0u) |
+                      (d->is_delaying ? FLAG_DELAYING : 0u));
 }
 
 void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_session *s)
@@ -28,7 +29,8 @@ void inbox_named_write_options(struct inbox_apply_ctx *st, const struct inbox_se
                                                .byte_max = n->groups.byte_max,
                                                .keep_sec = n->keep_sec,
                                                .is_single = n->groups.is_single,
-                                               .is_dropping = n->is_dropping});
+                                               .is_dropping = n->is_dropping,
+                                               .is_delaying = n->is_delaying});
     range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_OPTIONS), buf_str(v));
 }
 
@@ -53,6 +55,7 @@ void inbox_named_load(struct inbox_named *n, enum inbox_row letter, uint64_t num
         n->keep_sec = (uint32_t)f.keep_sec;
         n->groups.is_single = f.flags & FLAG_SINGLE;
         n->is_dropping = f.flags & FLAG_DROPPING;
+        n->is_delaying = f.flags & FLAG_DELAYING;
     } else if (letter == INBOX_ROW_NAMED) {
         const struct inbox_named_row f = inbox_named_row_of(fields);
         n->groups.repeats = f.repeats;
@@ -203,7 +206,8 @@ void inbox_machine_each_named(const void *m,
                     .byte_max = g->named->groups.byte_max,
                     .unread_since_hlc = s->detached_hlc,
                     .fill = inbox_room_fill(s),
-                    .is_dropping = g->named->is_dropping});
+                    .is_dropping = g->named->is_dropping,
+                    .is_delaying = g->named->is_delaying});
     }
 }
 

@@ -63,5 +63,8 @@ bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_o
 /* Gives up kept messages until it fits. False: it does not. */
 bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
                      const struct inbox_need *need);
+/* Tells whether a full queue with is_delaying still takes a message that is on its way. */
+bool inbox_room_in_margin(const struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_need *need);
 enum inbox_fill inbox_room_fill(const struct inbox_session *s);
 void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *reply);

@@ -7,6 +7,9 @@
 /* Messages that nobody can repeat may exceed the limit of a queue by the larger one of these. */
 #define RESERVE_DIVISOR 8u
 #define RESERVE_BYTES_MIN (1u << 20)
+/* A queue that lets publishers wait cannot stop the messages that other subscribers have got already.
+ * They may exceed its limit by so much. */
+#define MARGIN_BYTES (32u << 20)
 
 /* The free budget in the command is some seconds old, but includes the other ranges. */
 bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
@@ -49,6 +52,13 @@ bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
             return false;
         }
     return true;
+}
+
+bool inbox_room_in_margin(const struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_need *need)
+{
+    uint64_t max = inbox_session_named(s)->groups.byte_max + MARGIN_BYTES;
+    return inbox_queue_bytes(s) + need->size <= max && inbox_room_in_budget(m, s, need);
 }
 
 enum inbox_fill inbox_room_fill(const struct inbox_session *s)
@@ -98,7 +108,26 @@ static enum inbox_fill named_fill_for(const struct inbox_machine *m, const struc
     return is_low ? INBOX_FILL_LOW : INBOX_FILL_HIGH;
 }
 
-/* The same for a session or shared subscription, which does not remember the refused size. */
+/* A message of any size passes while the queue is below its limit, so none waits for ever. */
+static void answer_for_delaying(const struct inbox_machine *m, const struct inbox_session *s,
+                                const struct inbox_need *need, struct buf *reply)
+{
+    uint64_t max = inbox_session_named(s)->groups.byte_max;
+    uint64_t free_bytes = max > 0 ? usec_until(inbox_queue_bytes(s), max) : UINT64_MAX;
+    if (!inbox_room_in_budget(m, s, need))
+        free_bytes = 0;
+
+    enum inbox_fill fill = INBOX_FILL_HIGH;
+    if (free_bytes == 0)
+        fill = INBOX_FILL_FULL;
+    else if (inbox_room_fill(s) == INBOX_FILL_LOW)
+        fill = INBOX_FILL_LOW;
+
+    buf_put_u8(reply, (uint8_t)fill);
+    buf_put_varint(reply, free_bytes);
+}
+
+/* As named_fill_for, for a session or shared subscription, which does not remember the refused size. */
 static enum inbox_fill session_fill_for(const struct inbox_machine *m,
                                         const struct inbox_session *s,
                                         const struct inbox_need *need,
@@ -121,6 +150,8 @@ void inbox_room_answer(struct inbox_machine *m, struct str fields, struct buf *r
     const struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
     if (s == NULL || (f.ref.incarnation != 0 && s->incarnation != f.ref.incarnation))
         buf_put_u8(reply, INBOX_FILL_LOW);
+    else if (inbox_session_named(s) != NULL && inbox_session_named(s)->is_delaying)
+        answer_for_delaying(m, s, &need, reply);
     else if (inbox_session_named(s) != NULL)
         buf_put_u8(reply, (uint8_t)named_fill_for(m, s, need));
     else

@@ -61,7 +61,7 @@ struct inbox_named {
     struct inbox_groups_named groups;
     struct str_owned definition;
     uint32_t keep_sec;
-    bool is_dropping;
+    bool is_dropping, is_delaying;
     /* With keep_sec: all rows from kept_seq on exist, except in gaps. The bytes from kept_offset to acked_offset are
      * those of finished messages. */
     uint64_t kept_seq, kept_offset;

@@ -21,7 +21,7 @@ bool stores_room_is_short_in(const struct stores_client *c, uint64_t incarnation
 }
 
 void stores_room_ask(struct stores_client *c, const struct stores_session *queue, size_t size,
-                     struct stores_queue_limits of_tenant, stores_done *done, void *arg)
+                     struct stores_queue_limits of_tenant, stores_room_cb *done, void *arg)
 {
     (void)c, (void)queue, (void)size, (void)of_tenant, (void)done, (void)arg;
     must(false);
