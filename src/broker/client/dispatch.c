@@ -616,7 +616,7 @@ static void check_deadlines(struct broker_conn *c, usec_t now)
     }
     usec_t at = broker_conn_deadline(c);
     if (at > now) {
-        net_timer_set(c->loop->net, &c->timer, at);
+        net_timer_set_by(c->loop->net, &c->timer, at);
         return;
     }
     struct session_event ev = {.type = SESSION_EV_TICK};
@@ -647,9 +647,12 @@ static void check_waiting_client(struct broker_conn *c, usec_t now)
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
-    check_deadlines(c, now);
+
+    /* The search comes first: a deadline may resume the input for just one packet. */
     if (c->is_open && net_stream_is_held(c->stream))
         search_held_input(c);
+    if (!broker_conn_has_ended(c))
+        check_deadlines(c, now);
     if (c->is_open && broker_room_is_waiting(c))
         check_waiting_client(c, now);
 }
