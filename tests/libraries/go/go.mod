@@ -1,0 +1,14 @@
+module bilrost/tests/libraries
+
+go 1.26.0
+
+require (
+	github.com/eclipse/paho.golang v0.24.0
+	github.com/eclipse/paho.mqtt.golang v1.5.2
+)
+
+require (
+	github.com/gorilla/websocket v1.5.3 // indirect
+	golang.org/x/net v0.58.0 // indirect
+	golang.org/x/sync v0.19.0 // indirect
+)
