@@ -158,6 +158,7 @@ static void not_ready_alarm(struct status *s, const char *id, struct str reason)
         {"isolated", "critical",
          "check the network of this node: it then recovers automatically; do not remove the "
          "other nodes"},
+        {"a port for MQTT", "critical", "stop the program that has taken the port: ss -ltnp"},
         {"", "warning", "wait a minute; if it stays, look at its journal"},
     };
     char what[1024];

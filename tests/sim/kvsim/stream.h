@@ -427,6 +427,33 @@ bool net_stream_has_unread(const struct net_stream *s)
     return true; /* only passwords depend on it, and simulated clients have none */
 }
 
+bool net_stream_is_held(const struct net_stream *s)
+{
+    return s->paused > 0;
+}
+
+/* What has arrived is in s->in, as if it were prefetched. */
+bool net_stream_has_socket_input(const struct net_stream *s)
+{
+    (void)s;
+    return false;
+}
+
+size_t net_stream_prefetch(struct net_stream *s)
+{
+    (void)s;
+    return 0;
+}
+
+size_t net_stream_peek(const struct net_stream *s, size_t offset, uint8_t *out, size_t cap)
+{
+    if (offset >= s->in.n)
+        return 0;
+    size_t n = usec_min(s->in.n - offset, cap);
+    memcpy(out, s->in.p + offset, n);
+    return n;
+}
+
 usec_t net_stream_input_at(const struct net_stream *s)
 {
     (void)s;
@@ -511,6 +538,12 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
 void net_listener_begin(struct net_listener *n)
 {
     (void)n; /* no connection waits for this call */
+}
+
+int net_listener_set_closed(struct net_listener *n, bool is_closed)
+{
+    n->loop->listener = is_closed ? NULL : n;
+    return 0;
 }
 
 void net_listener_stop(struct net_listener *n)

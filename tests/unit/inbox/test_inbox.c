@@ -9,7 +9,7 @@ START_TEST(session_subscriptions)
     fixture_open(&w);
     struct inbox_attach a = attach_of("c", 1);
     struct inbox_ref ref = attach(&w, &a);
-    struct inbox_sub sub = {STR("a/+"), 1, 5};
+    struct inbox_sub sub = {.filter = STR("a/+"), .options = 1, .sub_id = 5};
     inbox_command_sub(&w.command, &ref, &sub, 2);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     uint64_t first = w.reply.hlc;
@@ -59,7 +59,7 @@ START_TEST(many_subscriptions)
         size_t k = rng_below(&r, countof(exists));
         bool is_sub = rng_below(&r, 12000) > (uint64_t)i / 2;
         int n = snprintf(text, sizeof text, "%zu/%.*s", k, (int)(k % 9), "abcdefgh");
-        struct inbox_sub sub = {str_view(text, (size_t)n), 1, 5};
+        struct inbox_sub sub = {.filter = str_view(text, (size_t)n), .options = 1, .sub_id = 5};
         if (is_sub)
             inbox_command_sub(&w.command, &ref, &sub, 5000);
         else
@@ -602,7 +602,7 @@ START_TEST(state_query)
     a.will = STR("bye");
     a.will_delay_sec = 7;
     struct inbox_ref ref = attach(&w, &a);
-    struct inbox_sub sub = {STR("a/+"), 1, 5};
+    struct inbox_sub sub = {.filter = STR("a/+"), .options = 1, .sub_id = 5};
     inbox_command_sub(&w.command, &ref, &sub, 2);
     ck_assert_uint_eq(apply(&w), INBOX_OK);
     struct buf reply = {0};

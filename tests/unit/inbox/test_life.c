@@ -29,7 +29,7 @@ START_TEST(attach_fences_the_former_owner)
     ck_assert_uint_eq(commit(&w, &one, 0, 0, 0), INBOX_E_CONFLICT);
     inbox_command_receive(&w.command, &one, 1);
     ck_assert_uint_eq(apply(&w), INBOX_E_CONFLICT);
-    struct inbox_sub sub = {STR("a/+"), 1, 5};
+    struct inbox_sub sub = {.filter = STR("a/+"), .options = 1, .sub_id = 5};
     inbox_command_sub(&w.command, &one, &sub, 0);
     ck_assert_uint_eq(apply(&w), INBOX_E_CONFLICT);
 

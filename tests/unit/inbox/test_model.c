@@ -90,7 +90,7 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
     struct inbox_msg_phase phase[3];
     static const char *const filter[] = {"a", "b/+", "$share/g/c", "#"};
     struct inbox_sub sub = {str_of(filter[rng_below(r, 4)]), (uint8_t)rng_below(r, 3),
-                            (uint32_t)rng_below(r, 9)};
+                            (uint32_t)rng_below(r, 9), STR("")};
     switch (rng_below(r, 13)) {
     case 0:
     case 1:

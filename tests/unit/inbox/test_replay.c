@@ -17,7 +17,8 @@ static struct inbox_ref attach_with_replay(struct fixture *w, const char *positi
 
 static void sub_with_replay(struct fixture *w, const struct inbox_ref *ref, bool is_only_if_new)
 {
-    inbox_command_sub(&w->command, ref, &(struct inbox_sub){STR("a/#"), 1, 0}, 0);
+    inbox_command_sub(&w->command, ref,
+                      &(struct inbox_sub){.filter = STR("a/#"), .options = 1, .sub_id = 0}, 0);
     inbox_command_sub_replay(&w->command, STR("start"), is_only_if_new);
     (void)apply(w);
 }

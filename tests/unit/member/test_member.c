@@ -3,7 +3,7 @@
 
 #include "unit/unit.h"
 
-#define START (8 + WINDOW_START)
+#define START (8 + MEMBER_WINDOW_START)
 
 static struct member m;
 static struct member_job job[3];
@@ -23,7 +23,8 @@ static void teardown(void)
 
 static struct member_command expect(enum member_command_kind kind)
 {
-    struct member_command command = member_plan(&m, (struct window_limits){8, 1024}, 0, now);
+    struct member_command command =
+        member_plan(&m, (struct window_limits){.min = 8, .max = 1024}, 0, now);
     ck_assert_int_eq(command.kind, kind);
     if (kind != MEMBER_NO_COMMAND)
         member_send(&m, &command);

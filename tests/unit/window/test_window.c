@@ -4,16 +4,16 @@
 #include "unit/unit.h"
 
 #define LARGEST 1024u
-#define START (8 + WINDOW_START)
+#define START 20u
 
-static const struct window_limits limits = {8, LARGEST};
+static const struct window_limits limits = {.min = 8, .max = LARGEST};
 static struct window w;
 static usec_t now, busy_until, due[LARGEST];
 static uint32_t sent, acked;
 
 static void setup(void)
 {
-    window_init(&w);
+    window_init(&w, START - limits.min);
     now = busy_until = USEC_SEC;
     sent = acked = 0;
 }
@@ -67,6 +67,40 @@ START_TEST(distant_or_parallel_consumer_stays_busy)
 }
 END_TEST
 
+/* A pool runs all its jobs at once, each for one second and up to `spread` more. Returns the
+ * size after `span`. */
+static uint32_t run_pool(struct window_limits requested, usec_t span, usec_t spread)
+{
+    uint32_t running = 0;
+    for (usec_t end = now + span; now < end;) {
+        while (running < window_size(&w, requested)) {
+            due[running++] = now + USEC_SEC + spread * (sent++ * 37 % 100) / 100;
+            window_sent(&w, running, now);
+        }
+
+        uint32_t first = 0;
+        for (uint32_t i = 1; i < running; i++)
+            if (due[i] < due[first])
+                first = i;
+        now = due[first];
+        running--;
+        memmove(&due[first], &due[first + 1], (running - first) * sizeof *due);
+        window_note_overtaken(&w, first);
+        window_acked(&w, now);
+    }
+    return window_size(&w, requested);
+}
+
+START_TEST(pool_fills_its_receive_maximum_and_keeps_it)
+{
+    struct window_limits requested = {.min = 8, .max = 500, .is_max_requested = true};
+    usec_t spread = (usec_t)_i * 10 * USEC_SEC;
+    (void)run_pool(requested, 3 * (USEC_SEC + spread), spread);
+    for (unsigned i = 0; i < 100; i++)
+        ck_assert_uint_eq(run_pool(requested, USEC_SEC, spread), 500);
+}
+END_TEST
+
 START_TEST(idle_consumer_starts_anew)
 {
     (void)consume(USEC_SEC, 10, 0, 1);
@@ -81,7 +115,7 @@ START_TEST(widened_window_lasts_until_an_acknowledgement)
 {
     window_widen(&w, limits);
     ck_assert_uint_eq(window_size(&w, limits), START + START);
-    ck_assert_uint_eq(window_size(&w, (struct window_limits){8, 3}), 3);
+    ck_assert_uint_eq(window_size(&w, (struct window_limits){.min = 8, .max = 3}), 3);
     window_acked(&w, now);
     ck_assert_uint_eq(window_size(&w, limits), START);
 }
@@ -98,6 +132,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, collector_gets_the_maximum_in_three_flushes_and_keeps_it);
     tcase_add_test(t, slow_consumer_holds_about_a_second_of_work);
     tcase_add_test(t, distant_or_parallel_consumer_stays_busy);
+    tcase_add_loop_test(t, pool_fills_its_receive_maximum_and_keeps_it, 0, 3);
     tcase_add_test(t, idle_consumer_starts_anew);
     tcase_add_test(t, widened_window_lasts_until_an_acknowledgement);
     suite_add_tcase(s, t);
