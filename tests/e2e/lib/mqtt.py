@@ -5,6 +5,7 @@ import struct
 import time
 
 from deadlines import DEADLINE
+from ports import open_connection
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 1, 2, 3, 4, 5, 6, 7
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = 8, 9, 10, 11, 12, 13, 14, 15
@@ -141,7 +142,7 @@ class Client:
     def __init__(self, port, version=4, host="127.0.0.1"):
         self.version, self.buf, self.pid, self.acks = version, b"", 0, True
         self.inbox = []
-        self.s = socket.create_connection((host, port), timeout=DEADLINE)
+        self.s = open_connection(port, host)
         self.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def raw(self, b):

@@ -12,7 +12,7 @@ import time
 from case_runner import MissingTool, Skip
 from deadlines import DEADLINE
 from failures import keep_log
-from ports import free_port
+from ports import OPENING, free_port
 
 
 class Node:
@@ -76,10 +76,16 @@ class Node:
         return self.wait()
 
     def wait(self):
-        """Waits until the MQTT port is open, and the API if the node has one."""
+        """Waits until the API is open, if the node has one, and the MQTT port of a single node.
+        In a cluster, that port may need nodes that the case starts later."""
         with open(self.conf) as f:
             text = f.read()
-        addresses = [(socket.AF_INET, ("127.0.0.1", int(port))) for port in [self.port, *re.findall(r"httpPort = (\d+)", text)]]
+        ports = re.findall(r"httpPort = (\d+)", text)
+        if "clusterConfig" in text:
+            OPENING[self.port] = self.process
+        else:
+            ports.append(self.port)
+        addresses = [(socket.AF_INET, ("127.0.0.1", int(port))) for port in ports]
         addresses += [(socket.AF_UNIX, path) for path in re.findall(r'unixSocket = "(%s/[^"]+)"' % re.escape(self.dir), text)]
         end = time.monotonic() + DEADLINE
         while addresses:
@@ -96,7 +102,7 @@ class Node:
         return self
 
     def wait_ready(self, within=2 * DEADLINE):
-        """Waits until the node serves clients. Its ports open earlier, while it joins and its ranges elect leaders.
+        """Waits until the node serves clients. Its API opens earlier, while it joins and its ranges elect leaders.
         Reads the log, because a probing client would change metrics and events."""
         end = time.monotonic() + within
         while True:

@@ -3,12 +3,16 @@ import collections
 import functools
 import random
 import socket
+import time
+
+from deadlines import DEADLINE
 
 # Below the ports for outgoing connections, which could occupy a port before its node listens, and below those of
 # scripts/virtualcluster.
 RANGE = range(10000, 20000)
 BLOCK = 250
 HELD = []  # sockets whose names reserve the blocks of this process
+OPENING = {}  # by port: the process of a node that has started, and has not accepted a client there yet
 
 
 def is_free(port):
@@ -62,3 +66,26 @@ TURN = ports()
 def free_port():
     """A port of 127.0.0.1 that is free for TCP and UDP."""
     return next(TURN)
+
+
+def open_connection(port, host="127.0.0.1"):
+    """Connects. Only the first client of a node that starts waits for the port to open."""
+    end = time.monotonic() + DEADLINE
+    process = OPENING.get(port)
+    while True:
+        try:
+            connection = socket.create_connection((host, port), timeout=DEADLINE)
+            OPENING.pop(port, None)
+            return connection
+        except ConnectionRefusedError:
+            if process is None or process.poll() is not None or time.monotonic() > end:
+                raise
+            time.sleep(0.02)
+
+
+def refuses_connections(port):
+    try:
+        socket.create_connection(("127.0.0.1", port), timeout=DEADLINE).close()
+        return False
+    except (ConnectionRefusedError, ConnectionResetError):
+        return True

@@ -13,7 +13,7 @@ static uint32_t sent, acked;
 
 static void setup(void)
 {
-    window_init(&w, START - limits.min);
+    window_init(&w, (uint16_t)(START - limits.min));
     now = busy_until = USEC_SEC;
     sent = acked = 0;
 }
