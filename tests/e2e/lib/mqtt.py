@@ -9,6 +9,7 @@ from ports import open_connection
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = 1, 2, 3, 4, 5, 6, 7
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = 8, 9, 10, 11, 12, 13, 14, 15
+CLOSED = -1  # in place of a reason code: the broker has closed the connection without CONNACK
 KEEP_ALIVE = 600  # the client sends no PINGREQ by itself, and may be idle during a whole case
 
 BYTE, TWO, FOUR, VARINT, STRING, BINARY, PAIR = range(7)
@@ -240,6 +241,13 @@ class Client:
         assert ack.reason == 0, "CONNACK 0x%02x" % ack.reason
         return ack
 
+    def connect_result(self, within=DEADLINE):
+        """The reason code of CONNACK, or CLOSED."""
+        try:
+            return self.expect(CONNACK, within).reason
+        except Closed:
+            return CLOSED
+
     def next_pid(self):
         self.pid = self.pid % 65535 + 1
         return self.pid
@@ -291,3 +299,18 @@ class Client:
     def drop(self):
         """Closes the socket without DISCONNECT."""
         self.s.close()
+
+
+class Refused(Exception):
+    """No test repeats a request after this."""
+
+
+class StrictClient(Client):
+    """Like most libraries, it recovers from a closed connection, but not from a refusal."""
+
+    def expect(self, kind, within=DEADLINE):
+        p = super().expect(kind, within)
+        reason = max([p.reason, *getattr(p, "codes", ())])
+        if reason >= 0x80:
+            raise Refused("0x%02x in a packet of kind %d" % (reason, kind))
+        return p

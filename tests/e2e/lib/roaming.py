@@ -8,7 +8,7 @@ import threading
 import time
 
 from deadlines import scaled
-from mqtt import CONNACK, PINGREQ, PINGRESP, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, props, text
+from mqtt import CONNACK, PINGREQ, PINGRESP, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, StrictClient, props, text
 from paths import TOP
 
 ANSWER_TIMEOUT = 3.0  # then a client tries another node
@@ -18,13 +18,14 @@ signal.signal(signal.SIGTERM, lambda *_: signals.append(1))
 
 
 class Nodes:
-    def __init__(self, words):
-        """Each word is HOST:PORT,DIRECTORY."""
+    def __init__(self, words, is_upgraded=False):
+        """Each word is HOST:PORT,DIRECTORY. An upgraded cluster may refuse a client during a failure."""
+        self.is_upgraded = is_upgraded
         self.nodes = [word.split(",") for word in words]
 
     def connect(self, cid="", topic_filter=None, qos=1, **kw):
         host, port = random.choice(self.nodes)[0].rsplit(":", 1)
-        c = Client(int(port), 5, host)
+        c = (Client if self.is_upgraded else StrictClient)(int(port), 5, host)
         c.acks = False
         c.connect(cid, ok=False, **kw)
         assert c.expect(CONNACK, ANSWER_TIMEOUT).reason == 0
