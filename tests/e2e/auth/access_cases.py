@@ -2,7 +2,7 @@
 import time
 
 from logs import wait_logged
-from mqtt import Client, Closed
+from mqtt import CLOSED, DISCONNECT, SUBSCRIBE, Client, Closed, text
 from ports import free_port
 from service import Service, access_node, auth_count, service_login
 
@@ -79,14 +79,17 @@ def test_access_is_not_granted_without_a_valid_answer(w):
         n = access_node(w, s, "http_cache_seconds = 0;")
         c = service_login(n.port)
         assert c.publish("ann/1", "", 1) == 0x10
+        subscribers = [service_login(n.port, cid="subscriber%d" % i) for i in range(6)]
         for bad in (500, 302, "allow", 429, {"result": 1}, []):
             now[0] = lambda *_, bad=bad: bad
             assert c.publish("ann/1", "", 1) == 0x83, bad
-            assert c.subscribe(("ann/1", 1)) == [0x83], bad
+            subscriber = subscribers.pop()
+            subscriber.send(SUBSCRIBE, 2, b"\0\1\0" + text("ann/1") + b"\1")
+            assert subscriber.expect(DISCONNECT).reason == 0x89, bad
         assert auth_count(n, "answer") == 12
         assert "PUB_ACTION_DISALLOW" in n.tail(5000) and "the authentication service gave no valid answer" in n.tail(5000)
         now[0] = lambda path, _: {"result": "allow"} if path == "/login" else 503
-        service_login(n.port, cid="will", want=0x88, will=("ann/will", "gone"))
+        service_login(n.port, cid="will", want=CLOSED, will=("ann/will", "gone"))
         old = service_login(n.port, cid="old", version=4)
         old.publish("ann/1", "", 1, wait=False)
         assert_closed_without_packet(old)

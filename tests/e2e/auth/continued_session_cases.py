@@ -10,7 +10,7 @@ from clusters import wait_three_voters
 from ctl import checked_output, ctl, ctl_path
 from deadlines import DEADLINE
 from logs import wait_logged
-from mqtt import CONNACK, PUBACK, PUBLISH, Client
+from mqtt import CLOSED, PUBACK, PUBLISH, Client
 from programs import copy_plugin
 from queues import publish_all
 from service import Service, access_node, auth_count
@@ -25,7 +25,7 @@ def connect(n, user, cid="tablet", want=0, p=(), c=None, password=None):
     c = c or Client(n.port, 5)
     rules = {} if user == "backend" else {"acl": ["read %u/#", "read all/#"]}
     c.connect(cid, clean=False, ok=False, user=user, password=password or token(sub=user, **rules), p=[(0x11, 600), *p])
-    assert_equal(c.expect(CONNACK).reason, want)
+    assert_equal(c.connect_result(), want)
     return c
 
 
@@ -203,7 +203,7 @@ def test_shared_filter_may_be_wider_than_the_rules(w):
 
 
 def test_failing_access_service_drops_no_stored_message(w):
-    """The CONNECT is refused if the service fails for a subscription. A message without one waits in its queue."""
+    """The CONNECT fails if the service fails for a subscription. A message without one waits in its queue."""
     failing, revoked, release = set(), set(), threading.Event()
 
     def decide(path, fields):
@@ -225,7 +225,7 @@ def test_failing_access_service_drops_no_stored_message(w):
         assert ann.unsubscribe("ann/left/#") == [0]
         ann.disconnect(wait=True)
         failing.update(["ann/19/#", "ann/left/a"])
-        connect(n, "ann", want=0x88)
+        connect(n, "ann", want=CLOSED)
         failing.remove("ann/19/#")
         revoked.update(["ann/left/revoked", "ann/1/#", "ann/1/a"])
         before = auth_count(n, "answer")

@@ -14,7 +14,7 @@ from clusters import wait_three_voters
 from console_page import Page, console, operator
 from ctl import checked_output, ctl, run_ctl
 from logs import log_of, wait_logged
-from mqtt import CONNACK, Client
+from mqtt import CLOSED, Client
 from service import Service
 from waiting import assert_equal, retry
 from web_tokens import SECRET, jwks, signed, token
@@ -124,7 +124,7 @@ def test_token_of_a_new_key_and_secrets(w):
     def reason(password, user="bob"):
         c = Client(n.port, 5)
         c.connect("x", ok=False, user=user, password=password)
-        return c.expect(CONNACK).reason
+        return c.connect_result()
 
     with Service(lambda *_: jwks(SECRET)) as s:
         url = s.url("/jwks?key=hush").replace("://", "://ann:hush@")
@@ -136,7 +136,7 @@ def test_token_of_a_new_key_and_secrets(w):
         port = with_api(n)
         n.start()
         retry(lambda: assert_equal(reason(token()), 0))
-        assert reason(signed(lambda _: b"x" * 32, {"alg": "HS256", "kid": "new"}, {})) == 0x88
+        assert reason(signed(lambda _: b"x" * 32, {"alg": "HS256", "kid": "new"}, {})) == CLOSED
         assert reason("eagle.river.stone") == 0
         as_name = token()
         assert reason("x", as_name) == 0x86

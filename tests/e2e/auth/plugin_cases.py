@@ -4,7 +4,7 @@ import subprocess
 import time
 
 from deadlines import DEADLINE
-from mqtt import AUTH, CONNACK, Client
+from mqtt import AUTH, CLOSED, CONNACK, Client
 from passwords import DATA, METHOD, auth_send
 from programs import copy_plugin
 
@@ -12,7 +12,7 @@ from programs import copy_plugin
 def assert_refused(port, reason, **kw):
     c = Client(port, 5)
     c.connect("x", ok=False, **kw)
-    assert c.expect(CONNACK).reason == reason, kw
+    assert c.connect_result() == reason, kw
 
 
 def check_config(w, n):
@@ -94,7 +94,7 @@ def test_plugin_answers_asynchronously(w):
     gone.connect("gone", ok=False, user="left")
     waits.connect("waits", ok=False, user="wait")
     gone.drop()  # the client has disconnected when the answer arrives
-    assert_refused(n.port, 0x88, user="rules")
+    assert_refused(n.port, CLOSED, user="rules")
     end, answer = time.monotonic() + DEADLINE, None
     while answer is None:  # repeated until the plugin has received "go"
         go = Client(n.port, 5)
@@ -152,8 +152,8 @@ def test_plugin_enhanced_authentication(w):
     assert_refused(n.port, 0x8C, p=[(METHOD, "THREE"), (DATA, b"x")])
     assert_refused(n.port, 0x8C, p=[(METHOD, "SCRAM-SHA-256"), (DATA, b"x")])  # not in this listener's chain
     assert_refused(n.port, 0x87, p=[(METHOD, "TWO"), (DATA, b"not its id")])
-    assert_refused(n.port, 0x88, p=[(METHOD, "TWO"), (DATA, b"busy")])
-    assert_refused(n.port, 0x88, p=[(METHOD, "ONE"), (DATA, b"much")])  # longer than AUTH allows
+    assert_refused(n.port, CLOSED, p=[(METHOD, "TWO"), (DATA, b"busy")])
+    assert_refused(n.port, CLOSED, p=[(METHOD, "ONE"), (DATA, b"much")])  # longer than AUTH allows
     assert_refused(n.port, 0x87, user="ann", password="x")  # no plugin checks passwords
     assert n.terminate() == 0
 

@@ -9,7 +9,7 @@ from api import READ, api_request, with_api
 from case_runner import MissingTool, slow
 from clusters import wait_three_voters
 from logs import wait_logged
-from mqtt import CONNACK, DISCONNECT, Client
+from mqtt import CLOSED, DISCONNECT, Client
 from ports import free_port
 from service import Service, auth_count, raw, service_login
 from waiting import assert_equal, retry
@@ -135,7 +135,7 @@ def test_failed_login_service_refuses_clients(w):
             c = Client(n.port, 5)
             c.connect("x", ok=False, user="ann", password="secret")
             assert other.publish("a", "1", 1) in (0, 0x10)  # meanwhile
-            assert c.expect(CONNACK).reason == 0x88, str(bad)[:80]
+            assert c.connect_result() == CLOSED, str(bad)[:80]
             assert auth_count(n, want) == before + 1, (want, str(bad)[:80])
         wait_logged(n, "the authentication service gave no valid answer")
         wait_logged(n, "no valid answer (status 429)")
@@ -144,7 +144,7 @@ def test_failed_login_service_refuses_clients(w):
         service_login(n.port)
         wait_logged(n, "the authentication service answers again")
         s.stop()
-        retry(lambda: service_login(n.port, want=0x88))
+        retry(lambda: service_login(n.port, want=CLOSED))
         assert auth_count(n, "unreachable") > 0
         s.start(s.port)
         service_login(n.port)
@@ -171,7 +171,7 @@ def test_login_service_certificate_is_verified(w):
         s.stop()
         s.certificate = wrong
         s.start(s.port)
-        service_login(n.port, "ben", want=0x88)
+        service_login(n.port, "ben", want=CLOSED)
         assert auth_count(n, "tls") == 1 and "no trusted certificate" in n.tail(3000)
 
 
@@ -192,7 +192,7 @@ def test_reload_replaces_the_cas_of_the_login_service(w):
                 s.start(s.port)
                 service_login(n.port, "ben")
             n.reload()
-            service_login(n.port, want=0x88)
+            service_login(n.port, want=CLOSED)
             s.stop()
             s.certificate = new
             s.start(s.port)
@@ -209,7 +209,7 @@ def test_broker_authenticates_to_the_login_service(w):
         keys = 'http_login = "%s"; http_ca_file = "%s"; http_cache_seconds = 0; http_header_file = "%s/headers"; ' % (s.url("/login"), server[0], n.dir)
         n.edit("listeners", "auth : { %s};\nlisteners" % keys)
         n.start()
-        service_login(n.port, want=0x88)
+        service_login(n.port, want=CLOSED)
         n.edit(keys, keys + 'http_cert_file = "%s"; http_key_file = "%s"; ' % tuple(client))
         n.reload()
         retry(lambda: service_login(n.port))
@@ -250,7 +250,7 @@ def test_keys_from_a_url_are_refreshed(w):
     def reason(secret, text=None):
         c = Client(n.port, 5)
         c.connect("x", ok=False, password=text or token(secret))
-        return c.expect(CONNACK).reason
+        return c.connect_result()
 
     def renewed(secret, want=0):
         got = reason(secret)
@@ -261,12 +261,12 @@ def test_keys_from_a_url_are_refreshed(w):
         n = w.node(auth="jwt", config='auth : { jwt_keys = ["%s"]; };\n' % s.url("/jwks"))
         n.api = with_api(n)
         n.start()
-        assert reason(old) == 0x88  # undecided: the client may retry
+        assert reason(old) == CLOSED  # undecided: the client may retry
         wait_logged(n, "its tokens are refused")
         assert "/jwks: " in status(n)
         s.start(s.port)
         retry(lambda: renewed(old))
-        assert reason(new) == 0x88 and "/jwks: " not in status(n)
+        assert reason(new) == CLOSED and "/jwks: " not in status(n)
         now[0] = jwks(old, new)
         retry(lambda: renewed(new))  # an unknown key: requested before the interval has ended
         assert reason(old) == 0

@@ -10,7 +10,7 @@ from clients import assert_delivered, connected, publish_acked, subscribed
 from clusters import STORES, cluster_with_api, disable_balancer, wait_three_voters
 from deadlines import DEADLINE
 from logs import log_count, wait_for_log
-from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
+from mqtt import DISCONNECT, PUBACK, Client, Closed, gather
 from names import topic
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry
 
@@ -157,7 +157,7 @@ def test_client_finds_its_session_during_a_failover(w):
         else:
             refused.add((c.version, ack.reason if ack else None))
             waiting.append((i, name))
-    assert refused <= {(5, 0x88), (5, 0x89), (4, 3)}, refused
+    assert refused <= {(5, None), (4, None)}, refused
 
 
 def test_killed_node_loses_no_acknowledged_message(w):
@@ -274,7 +274,7 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
     assert live.message() == (t + "/live", "also from a new client")
     refused = Client(nodes[0].port, 5)
     refused.connect(cid, clean=False, ok=False)
-    assert refused.expect(CONNACK, CLUSTER_TIMEOUT).reason in (0x88, 0x89)
+    assert refused.closed(CLUSTER_TIMEOUT) is None
     assert_quorum_loss_reported(w, nodes)
     nodes[1].launch()
     for store in STORES:

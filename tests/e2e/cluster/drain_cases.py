@@ -11,12 +11,13 @@ from api import admin_request, api_get, with_api
 from case_runner import has_speed_target, slow
 from clients import connected
 from clusters import STORES, even_voters, live_voters, ready_cluster, wait_replicated, wait_three_voters
+from connectors import command
 from deadlines import DEADLINE
 from load import wait_for_load
 from logs import log_count
 from mqtt import CONNACK, DISCONNECT, PUBLISH, Client, Closed
 from paths import BENCH
-from ports import free_port
+from ports import free_port, refuses_connections
 from ranges import ranges_of
 from timing import report_speed
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, assert_equal, retry, until
@@ -296,9 +297,7 @@ def test_drain_and_undrain_a_node(w):
     assert admin_request(nodes[1], "PUT", "/drain", node_id=uuid) == (200, "OK")  # requested on another node
     p = disconnect_packet(c)
     assert p is not None and p.reason == 0x9C and p.prop(0x1C) in ["127.0.0.1:%d" % n.port for n in nodes[1:]]
-    late = Client(nodes[0].port, 5)
-    late.connect("late", ok=False)
-    assert late.expect(CONNACK).reason == 0x9C
+    assert refuses_connections(nodes[0].port)
 
     def left():
         return api_get(nodes[2].api, "/drain")
@@ -367,6 +366,7 @@ def test_restart_with_socket_activation_refuses_no_client(w):
 
 def test_server_reference_omits_closed_listeners(w):
     nodes = ready_cluster(w, 2)
+    retry(lambda: command(w, nodes[0], "tenant", "set", "default", "RefuseConnectWhenUnavailable=true"))
     uuid = api_get(nodes[0].api, "/cluster")["local"]
     more = [n.add_listener("tcp", 'name = "second";') for n in nodes]
 

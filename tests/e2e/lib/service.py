@@ -9,7 +9,7 @@ import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from api import api_request, with_api
-from mqtt import CONNACK, Client
+from mqtt import Client
 
 
 class Service:
@@ -131,7 +131,7 @@ def access_node(w, s, more=""):
 def service_login(port, user="ann", password="secret", want=0, version=5, cid="x", **kw):
     c = Client(port, version)
     c.connect(cid, ok=False, user=user, password=password, **kw)
-    reason = c.expect(CONNACK).reason
+    reason = c.connect_result()
     assert reason == want, (user[:80], password[:80], hex(reason), want)
     return c
 

@@ -17,7 +17,7 @@ from setting_probes import (count_receivers, event, make_subscribers, member, pe
 from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
-OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired"}
+OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired", "RefuseConnectWhenUnavailable", "CopyPerSubscription"}
 
 
 def table():
@@ -185,7 +185,7 @@ def resend_timeout(port, other):
 
 
 def first_window(port, count):
-    """The window of a member does not grow while the member is silent."""
+    """The window of a silent member stops growing at this count."""
     c, p, t = connected_to(port), connected_to(port), topic("window")
     c.acks = False
 

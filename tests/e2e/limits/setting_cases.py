@@ -74,6 +74,11 @@ def version_5(port, other):
     assert (connack(port, 5)[1].reason, connack(other, 5)[1].reason) == (0x84, 0)
 
 
+@case(PersistentTopicAlias="true")
+def persistent_topic_alias(port, other):
+    assert [connack_property(p, 0x22, clean=False, p=[(0x11, 100)]) for p in (port, other)] == [10, None]
+
+
 @case(DebugModeEnabled="true")
 def debug_mode(port, other):
     for p, is_reported in ((other, False), (port, True)):

@@ -245,6 +245,7 @@ def test_share_skips_a_disconnected_persistent_member(w):
     gather([here, stored], 20)
     assert len(here.inbox) >= 5 and len(stored.inbox) >= 5
     back, _ = persistent(w, cid, 5)
+    back.subscribe(("$share/g/" + t, 1))
     back.nothing()
     p.publish(t, "x", 1)
     p.publish(t, "y", 1)

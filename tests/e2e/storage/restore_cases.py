@@ -194,8 +194,9 @@ def test_node_stops_during_a_restore(w):
         process.wait()
         assert n.terminate() == 0
     run_relayed(w, n, stop, 5 * len(BIG), "--yes", "restore", path)
-    n.start()
+    n.launch()  # it takes no clients before a complete restore
     retry(lambda: restore(w, n, path))
+    n.wait()
     drain_noise(n, "long", count)
 
 

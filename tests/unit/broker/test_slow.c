@@ -8,7 +8,7 @@
 #include "unit/broker/clients.h"
 #include "unit/broker/suites.h"
 
-#define FIRST_WINDOW 20
+#define FIRST_WINDOW 10
 #define INBOX_SIZE 64 /* publishers wait from 16 on */
 
 static void setup(void)

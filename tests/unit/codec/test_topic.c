@@ -140,6 +140,35 @@ START_TEST(filter_matching)
 }
 END_TEST
 
+START_TEST(spellings_for_libraries)
+{
+    static const struct {
+        const char *given, *text, *spelled_filter; /* text: NULL if it is refused */
+    } row[] = {
+        {"$share/$ordered:g/a/#", "$oshare/g/a/#", ""},
+        {"$share/$queue:jobs/a/+", "$queue/jobs", "a/+"},
+        {"$share/$queue:dead/$dead/#", "$queue/dead", "$dead/#"},
+        {"$share/queue:jobs/a", "$share/queue:jobs/a", ""},
+        {"$queue/jobs", "$queue/jobs", ""},
+        {"$share/$ordered:/a", NULL, NULL},
+        {"$share/$queue:/a", NULL, NULL},
+        {"$share/$queue:jobs", NULL, NULL},
+        {"$share/$queue:jobs/a/#/b", NULL, NULL},
+    };
+    const struct codec_topic_limits wide = {100, 100, 100};
+    for (size_t i = 0; i < countof(row); i++) {
+        char room[64];
+        struct codec_topic_filter f;
+        int r = codec_topic_subscription_parse(str_of(row[i].given), &wide, room, &f);
+        ck_assert_msg((r == 0) == (row[i].text != NULL), "%s", row[i].given);
+        if (r != 0)
+            continue;
+        ck_str(f.text, str_of(row[i].text));
+        ck_str(codec_topic_spelled_filter(f.spelling), str_of(row[i].spelled_filter));
+    }
+}
+END_TEST
+
 START_TEST(topic_levels)
 {
     struct str rest = STR("a//b"), level;
@@ -160,6 +189,7 @@ Suite *suite_topic(void)
     tcase_add_test(t, topic_names);
     tcase_add_test(t, topic_filters);
     tcase_add_test(t, filter_matching);
+    tcase_add_test(t, spellings_for_libraries);
     tcase_add_test(t, topic_levels);
     suite_add_tcase(s, t);
     return s;

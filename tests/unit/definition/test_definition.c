@@ -65,7 +65,7 @@ static const struct {
 } refused[] = {
     {"{'filter':'$share/g/a'}", "filter"},
     {"{'filter':'$dead/#','attempts':1}", "dead letters"},
-    {"{'filter':'a','whenFull':'wait'}", "refuse|drop"},
+    {"{'filter':'a','whenFull':'block'}", "refuse|wait|drop"},
     {"{'filter':'a','keep':-1}", "keep is -1, but must be between 0"},
     {"{'kind':'amqp'}", "the kind is"},
     {"{'kind':'http','url':'http://h/'}", "filter"},

@@ -102,7 +102,7 @@ START_TEST(test_foreign_directories_are_refused)
     c.node.b[3] = 1;
     ck_assert_int_eq(engine_dir_open(&c, &d, NULL), ENGINE_DIR_E_FOREIGN);
     c = conf_of("alpha");
-    put_file("FORMAT", STR("bilrost-data 6\n"));
+    put_file("FORMAT", STR("bilrost-data 99\n"));
     uint64_t before = engine_fs_mem_ops(disk);
     ck_assert_int_eq(engine_dir_open(&c, &d, NULL), ENGINE_DIR_E_NEWER);
     ck_assert_uint_le(engine_fs_mem_ops(disk), before + 2); /* mkdir and its sync */

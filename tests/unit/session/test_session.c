@@ -140,6 +140,7 @@ START_TEST(qos2_window_of_a_mosquitto_bridge)
         struct fixture f;
         fixture_init(&f, is_stored);
         f.s->is_bridge = true;
+        session_window_open(f.s);
         struct session_delivery d = {.msg = &m, .qos = 2, .is_stored = is_stored, .seq = 1};
         for (; d.seq <= 20; d.seq++)
             ck_assert_int_eq(session_deliver(f.s, &d, &f.out), 0);

@@ -41,6 +41,13 @@ static void on_line(void *arg, enum log_level level, const char *event, struct s
 
 static const struct log test_log = {LOG_LEVEL_INFO, on_line, NULL};
 
+static void open_connection(void)
+{
+    const struct net_address *a = broker_listen_address(broker, 0);
+    fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    ck_assert_int_eq(connect(fd, &a->sa, sizeof a->v4), 0);
+}
+
 static void setup_with(usec_t sys_interval)
 {
     struct net_loop_conf lc = {.seed = 1};
@@ -64,9 +71,7 @@ static void setup_with(usec_t sys_interval)
     struct broker_listen_conf conf = {
         .name = "tcp", .net = {.address = "127.0.0.1:0"}, .auth = {.methods = AUTH_ANONYMOUS}};
     ck_assert_int_eq(broker_listen(broker, &conf, error), 0);
-    const struct net_address *a = broker_listen_address(broker, 0);
-    fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    ck_assert_int_eq(connect(fd, &a->sa, sizeof a->v4), 0);
+    open_connection();
 }
 
 static void setup(void)
@@ -129,21 +134,43 @@ static void wait_for_event(enum telemetry_event_id id)
     }
 }
 
+/* Waits for the next byte from the broker, or for the end of the connection. */
+static bool is_closed_by_broker(void)
+{
+    for (usec_t end = net_clock_now() + WAIT_USEC;; net_loop_turn(loop, USEC_MSEC)) {
+        char byte;
+        ssize_t r = recv(fd, &byte, 1, MSG_DONTWAIT | MSG_PEEK);
+        if (r >= 0)
+            return r == 0;
+        ck_assert_msg(errno == EAGAIN && net_clock_now() < end, "no answer");
+    }
+}
+
+/* The answer to a passing failure. */
+static void expect_server_busy(void)
+{
+    ck_assert_uint_eq((uint8_t)receive_packet(CODEC_MQTT_DISCONNECT).p[0], 0x89);
+}
+
+#define NO_CONNACK 0xff
+
 /* Sends a CONNECT with this body, and returns the reason code of the CONNACK. */
 static uint8_t connect_with(const char *body, size_t n)
 {
     char p[64] = {0x10, (char)n};
     memcpy(p + 2, body, n);
     send_bytes(p, n + 2);
-    return (uint8_t)receive_packet(2).p[1];
+    return is_closed_by_broker() ? NO_CONNACK : (uint8_t)receive_packet(2).p[1];
 }
 #define CONNECT_CLEAN() connect_with("\0\4MQTT\5\2\0\0\0\0\1c", 14)
 #define CONNECT_STORED() connect_with("\0\4MQTT\5\2\0\0\5\x11\0\0\1\0\0\1c", 19)
 
+#define SUBSCRIBE_F "\x82\x07\0\1\0\0\1f\1"
+
 /* Subscribes to "f" with QoS 1, and returns the reason code of the SUBACK. */
 static uint8_t subscribe(void)
 {
-    SEND("\x82\x07\0\1\0\0\1f\1");
+    SEND(SUBSCRIBE_F);
     struct str s = receive_packet(9);
     return (uint8_t)s.p[s.n - 1];
 }
@@ -157,7 +184,7 @@ static uint8_t subscribe(void)
 START_TEST(connect_fails_without_a_registrar)
 {
     fake_stores_set_outcome(stores, FAKE_STORES_CLAIM, OUTCOME_E_UNAVAILABLE);
-    ck_assert_uint_eq(CONNECT_CLEAN(), 0x89);
+    ck_assert_uint_eq(CONNECT_CLEAN(), NO_CONNACK);
     RAISED(SERVER_BUSY);
 }
 END_TEST
@@ -165,7 +192,7 @@ END_TEST
 START_TEST(connect_fails_when_the_session_cannot_be_attached)
 {
     fake_stores_set_outcome(stores, FAKE_STORES_ATTACH, OUTCOME_E_NO_SESSION);
-    ck_assert_uint_eq(CONNECT_STORED(), 0x88);
+    ck_assert_uint_eq(CONNECT_STORED(), NO_CONNACK);
     RAISED(INBOX_TRANSIENT_ERROR);
 }
 END_TEST
@@ -195,9 +222,14 @@ START_TEST(subscribe_fails_when_the_route_is_not_added)
 {
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNAVAILABLE);
-    ck_assert_uint_eq(subscribe(), 0x83);
+    SEND(SUBSCRIBE_F);
+    expect_server_busy();
     RAISED(MATCH_ERROR);
     NOT_RAISED(MATCHED);
+
+    close(fd);
+    open_connection();
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_OK);
     ck_assert_uint_eq(subscribe(), 1);
     RAISED(MATCHED);
@@ -252,9 +284,7 @@ START_TEST(subscribe_fails_when_the_group_is_full)
     RAISED(MATCHED);
     fake_stores_set_outcome(stores, FAKE_STORES_ROUTE_ADD, OUTCOME_E_UNKNOWN);
     SEND("\x82\x10\0\4\0\0\x0a$share/g/f\0");
-    ck_assert_uint_eq((uint8_t)receive_packet(9).p[3], 0x83);
-    SEND("\xa2\x0f\0\5\0\0\x0a$share/g/f"); /* the previous subscription still exists */
-    ck_assert_uint_eq((uint8_t)receive_packet(11).p[3], 0);
+    expect_server_busy();
 }
 END_TEST
 
@@ -262,12 +292,16 @@ START_TEST(subscribe_fails_when_the_subscription_is_not_stored)
 {
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_SUB, OUTCOME_E_UNAVAILABLE);
-    ck_assert_uint_eq(subscribe(), 0x83);
+    SEND(SUBSCRIBE_F);
+    expect_server_busy();
     RAISED(MATCH_ERROR);
+
+    close(fd);
+    open_connection();
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_UNSUB, OUTCOME_E_UNKNOWN);
     SEND("\xa2\x06\0\2\0\0\1f");
-    struct str s = receive_packet(11);
-    ck_assert_uint_eq((uint8_t)s.p[s.n - 1], 0x83);
+    expect_server_busy();
     RAISED(UNMATCH_ERROR);
     NOT_RAISED(UNMATCHED);
 }
@@ -325,7 +359,7 @@ START_TEST(qos2_publish_fails_when_its_packet_id_is_not_stored)
     ck_assert_uint_eq(CONNECT_STORED(), 0);
     fake_stores_set_outcome(stores, FAKE_STORES_RECEIVE, OUTCOME_E_UNAVAILABLE);
     SEND("\x34\x07\0\1t\0\2\0x");
-    ck_assert_uint_eq((uint8_t)receive_packet(5).p[2], 0x83);
+    expect_server_busy();
     RAISED(QOS2_DIST_ERROR);
 }
 END_TEST

@@ -9,13 +9,13 @@
 static const struct window_limits limits = {.min = 8, .max = LARGEST};
 static struct window w;
 static usec_t now, busy_until, due[LARGEST];
-static uint32_t sent, acked;
+static uint32_t sent, acked, running;
 
 static void setup(void)
 {
     window_init(&w, (uint16_t)(START - limits.min));
     now = busy_until = USEC_SEC;
-    sent = acked = 0;
+    sent = acked = running = 0;
 }
 
 /* A consumer with an endless backlog needs `work` for each message, and acknowledges it `delay` later, at
@@ -71,7 +71,6 @@ END_TEST
  * size after `span`. */
 static uint32_t run_pool(struct window_limits requested, usec_t span, usec_t spread)
 {
-    uint32_t running = 0;
     for (usec_t end = now + span; now < end;) {
         while (running < window_size(&w, requested)) {
             due[running++] = now + USEC_SEC + spread * (sent++ * 37 % 100) / 100;

@@ -1,0 +1,99 @@
+"""Habits of common client libraries, replayed with the test client.  SPDX-License-Identifier: Apache-2.0"""
+import struct
+import time
+
+from clients import PERSISTENT, connected, publish_acked, subscribed
+from connectors import command, queue_info, queue_node
+from mqtt import PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, props, text
+from names import topic, unique_id
+from queues import numbers, publish_all, read_to_end, resume
+
+TOPIC_ALIAS, TOPIC_ALIAS_MAXIMUM, SUBSCRIPTION_ID = 0x23, 0x22, 0x0B
+FIRST_ID = struct.pack(">H", 1)
+
+
+def test_publish_directly_behind_the_pubrel_of_its_identifier_arrives(w):
+    n = queue_node(w, data=True)
+    s, p = subscribed(n, "a", 1), connected(n, "device", **PERSISTENT)
+    p.publish("a", "0", 2, pid=1, wait=False)
+    p.expect(PUBREC)
+    for number in numbers(20, 1):
+        body = text("a") + FIRST_ID + props(()) + number.encode()
+        p.raw(b"\x62\2" + FIRST_ID + bytes([0x34, len(body)]) + body)
+        assert (p.expect(PUBCOMP).reason, p.expect(PUBREC).reason) == (0, 0)
+    assert read_to_end(n, s, "a") == numbers(21)
+
+
+def test_pubrel_of_a_refused_message_gets_no_success(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a", "maxBytes=5000")
+    for p in connected(n), connected(n, "device", **PERSISTENT):
+        assert p.publish("a", "x" * 6000, 2, pid=1) == 0x97
+        p.send(PUBREL, 2, FIRST_ID)
+        assert p.expect(PUBCOMP).reason == 0x92
+
+
+def test_persistent_session_is_offered_no_aliases_but_may_send_them(w):
+    assert Client(w.port, 5).connect().prop(TOPIC_ALIAS_MAXIMUM) == 10
+    p, t = Client(w.port, 5), topic("alias")
+    assert p.connect(unique_id(), **PERSISTENT).prop(TOPIC_ALIAS_MAXIMUM) is None
+
+    s = subscribed(w, t, 1)
+    for name in t, "":
+        assert p.publish(name, "x", 1, p=[(TOPIC_ALIAS, 1)]) == 0
+        assert s.message() == (t, "x")
+
+
+def test_ping_passes_the_messages_of_a_publisher_above_its_rate(w):
+    n = queue_node(w)
+    for limit in "MsgPubPerSec=5", "InBoundBandWidth=20000":
+        command(w, n, "tenant", "set", "default", limit)
+        p = connected(n, keepalive=4)
+        for _ in range(150):
+            p.publish("a", "x" * 4000, 1, wait=False)
+        p.send(PINGREQ, 0, b"")
+
+        kinds = list(iter(lambda: p.recv().kind, PINGRESP))
+        assert set(kinds) <= {PUBACK} and len(kinds) < 100, (limit, len(kinds))
+        p.drop()
+        command(w, n, "tenant", "reset", "default", limit.split("=")[0])
+
+
+def test_returning_member_gets_its_backlog_after_its_subscribe_or_a_wait(w):
+    for subscribes in True, False:
+        name, t = unique_id(), topic("jobs")
+        subscribed(w, "$share/g/" + t, 1, name, **PERSISTENT).disconnect(wait=True)
+        publish_all(connected(w), t, numbers(5))
+        began, member = time.monotonic(), resume(w, name)
+        if subscribes:
+            assert member.subscribe(("$share/g/" + t, 1)) == [1]
+        came_unasked = not subscribes or bool(member.inbox)
+
+        assert [member.message()[1] for _ in range(5)] == numbers(5)
+        assert not came_unasked or time.monotonic() - began >= 1
+
+
+def copies(c):
+    """QoS and Subscription Identifiers of the messages before one to a/end."""
+    got = []
+    while (p := c.expect(PUBLISH)).topic != "a/end":
+        got.append((p.qos, sorted(value for key, value in p.props if key == SUBSCRIPTION_ID)))
+    return sorted(got)
+
+
+def test_overlapping_subscriptions_get_a_copy_each_with_the_setting(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "once", "a/b", "+/b")
+    for is_on, expected in ("false", [(2, [1, 2])]), ("true", [(1, [1]), (2, [2])]):
+        command(w, n, "tenant", "set", "default", "CopyPerSubscription=" + is_on)
+        clean, stored, away = connected(n), *(connected(n, name + is_on, **PERSISTENT) for name in ("stored", "away"))
+        for c in clean, stored, away:
+            c.subscribe(("a/b", 1), p=[(SUBSCRIPTION_ID, 1)])
+            c.subscribe(("a/#", 2), p=[(SUBSCRIPTION_ID, 2)])
+        away.disconnect(wait=True)
+
+        p = connected(n, "publisher", **PERSISTENT)
+        for t in "a/b", "a/end":
+            publish_acked(p, t, "x", 2)
+        assert [copies(c) for c in (clean, stored, resume(n, "away" + is_on))] == [expected] * 3
+    assert queue_info(n, "once")["queued"] == 2
