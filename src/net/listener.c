@@ -425,6 +425,12 @@ int net_listener_probe_bind(const char *address, char out_error[NET_LISTENER_ERR
     return fd < 0 ? listen_error(out_error, fd, address, bind_hint(fd, false)) : fd;
 }
 
+/* With SO_REUSEADDR, another process could take the port of a socket that does not listen. */
+static void port_reserve(int fd)
+{
+    (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){0}, sizeof(int));
+}
+
 /* Binds or adopts the socket of conf and listens on it. Sets n->fd and n->bound. */
 static int socket_open(struct net_listener *n, const struct net_listener_conf *conf,
                        char *out_error)
@@ -449,7 +455,10 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
     }
     if (fd < 0)
         r = fd;
-    if (r == 0 && listen(fd, BACKLOG) < 0)
+    n->is_closed = conf->is_closed && conf->kind == NET_LISTENER_TCP;
+    if (r == 0 && n->is_closed)
+        port_reserve(fd);
+    else if (r == 0 && listen(fd, BACKLOG) < 0)
         r = -errno;
     if (r) {
         if (fd >= 0)
@@ -469,6 +478,12 @@ static int socket_open(struct net_listener *n, const struct net_listener_conf *c
         memcpy(&n->bound.v6, &ss, sizeof n->bound.v6);
     n->fd = fd;
     return 0;
+}
+
+static void accept_if_allowed(struct net_listener *n)
+{
+    if (!n->is_waiting && !n->is_closed)
+        n->watch = net_watch_new(n->accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
 }
 
 int net_listener_new(struct net_loop *accept_loop, const struct net_listener_conf *conf,
@@ -499,16 +514,9 @@ int net_listener_new(struct net_loop *accept_loop, const struct net_listener_con
     n->refilled_at = accept_loop->now;
     net_timer_init(&n->pause_timer, on_pause_over, n);
     n->is_waiting = conf->is_waiting;
-    if (!n->is_waiting)
-        n->watch = net_watch_new(accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
+    accept_if_allowed(n);
     *out_listener = n;
     return 0;
-}
-
-static void accept_if_allowed(struct net_listener *n)
-{
-    if (!n->is_waiting && !n->is_closed)
-        n->watch = net_watch_new(n->accept_loop, n->fd, NET_WATCH_READ, on_acceptable, n);
 }
 
 void net_listener_begin(struct net_listener *n)
@@ -529,8 +537,7 @@ static int port_close(struct net_listener *n)
 
     /* The kernel has taken back a port that it had chosen.  For any other port, this bind fails. */
     (void)bind_to(n->fd, &n->bound);
-    /* With this option, another process could take the port of a socket that does not listen. */
-    (void)setsockopt(n->fd, SOL_SOCKET, SO_REUSEADDR, &(int){0}, sizeof(int));
+    port_reserve(n->fd);
     return 0;
 }
 

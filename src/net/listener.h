@@ -29,6 +29,7 @@ struct net_listener_conf {
     int fd; /* FD: the listener owns it, also after a failure */
     /* do not accept before net_listener_begin; until then clients wait in the backlog */
     bool is_waiting;
+    bool is_closed;         /* it begins as after net_listener_set_closed */
     unsigned unix_mode;     /* UNIX: mode of the socket file; 0: 0660 */
     const char *unix_group; /* UNIX: may be NULL */
     struct net_tls *tls;    /* NULL: no TLS; the listener takes a reference */

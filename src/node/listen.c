@@ -275,6 +275,7 @@ static int listener_open(struct node *n, const struct node_conf *c,
     /* On a listener that cannot close, clients wait until the node is ready: before that, it does
      * not know their connections on other nodes. */
     conf.net.is_waiting = !n->is_ready;
+    conf.net.is_closed = !n->ports.are_open;
     if (strcmp(l->kind, "systemd") == 0) {
         conf.net.kind = NET_LISTENER_FD;
         conf.net.fd = passed_socket_fd(params, l->address);
