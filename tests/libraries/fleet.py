@@ -23,6 +23,7 @@ HAPROXY = """listen bilrost
     timeout client 2h
     timeout server 2h
     option allbackups
+    option redispatch 1
     option httpchk GET /readyz
     http-check expect status 200
     default-server inter 2s fall 2 rise 2 check

@@ -17,6 +17,16 @@ from waiting import RECOVERY_TIMEOUT, expect, retry
 
 
 @slow("takes about 10 s")
+def test_virtualcluster_starts_all_nodes_again_in_turn(w):
+    with Nodes(w) as n:
+        n.run("whole")
+        for command in "kill", "start":
+            for i in "123":
+                n.run(command, i)
+        n.run("whole")
+
+
+@slow("takes about 10 s")
 def test_virtualcluster_commands_affect_only_its_nodes(w):
     with Nodes(w, 2) as n:
         def status():
