@@ -469,9 +469,10 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     inbox_lease_offer(insert->st, s, seq, insert->message);
     plan_expiry(insert, s, seq, r->qos);
 
-    if (is_named && inbox_session_named(s)->is_delaying && inbox_room_fill(s) != INBOX_FILL_LOW)
-        return INBOX_E_CROWDED;
-    return INBOX_OK;
+    if (!is_named || !inbox_session_named(s)->is_delaying)
+        return INBOX_OK;
+    struct inbox_need need = need_of(insert);
+    return inbox_room_is_crowded(insert->st->m, s, &need) ? INBOX_E_CROWDED : INBOX_OK;
 }
 
 /* Remembers the exchange of a message that the session has got. In format 1 an item does that. */

@@ -195,8 +195,6 @@ bool net_stream_is_closed_by_peer(const struct net_stream *s);
 /* True when bytes have arrived that read() has not used.  With TLS or WebSocket they may be only
  * the closing message. */
 bool net_stream_has_unread(const struct net_stream *s);
-/* True when some of them are still in the socket, so that net_stream_input_at does not show them. */
-bool net_stream_has_socket_input(const struct net_stream *s);
 
 /* The error of NET_STREAM_END_ERROR: -errno, or -EPROTO for TLS and WebSocket.  The text is static
  * and meant for a log line. */

@@ -17,15 +17,10 @@ const struct net_address *net_stream_peer(const struct net_stream *s)
     return &s->peer;
 }
 
-bool net_stream_has_socket_input(const struct net_stream *s)
-{
-    int n = 0;
-    return ioctl(s->fd, SIOCINQ, &n) != 0 || n > 0;
-}
-
 bool net_stream_has_unread(const struct net_stream *s)
 {
-    return s->in != NULL || net_prefetch_exists(s) || net_stream_has_socket_input(s);
+    int n = 0;
+    return s->in != NULL || net_prefetch_exists(s) || ioctl(s->fd, SIOCINQ, &n) != 0 || n > 0;
 }
 
 bool net_stream_is_closed_by_peer(const struct net_stream *s)

@@ -445,10 +445,15 @@ static bool search_packet(struct broker_conn *c, struct session_out *out)
     size_t n = net_stream_peek(c->stream, at, bytes, FIXED_HEADER_MAX);
     int r = codec_mqtt_frame(str_view(bytes, n), len_max, &packet);
     bool has_header = (r == 0 || r == CODEC_MQTT_E_MORE) && packet.len > 0;
-    if (!has_header || packet.type == CODEC_MQTT_DISCONNECT)
+    if (!has_header)
         return false;
 
-    if (session_may_overtake(&packet)) {
+    /* Other waits end soon, and the messages before a DISCONNECT are then published. */
+    bool is_disconnect = packet.type == CODEC_MQTT_DISCONNECT;
+    if (is_disconnect && !broker_room_is_waiting(c))
+        return false;
+
+    if (is_disconnect || session_may_overtake(&packet)) {
         n = net_stream_peek(c->stream, at, bytes, usec_min(packet.len, sizeof bytes));
         if (codec_mqtt_frame(str_view(bytes, n), len_max, &packet) != 0)
             return false;
@@ -632,14 +637,15 @@ static void check_deadlines(struct broker_conn *c, usec_t now)
 static void check_waiting_client(struct broker_conn *c, usec_t now)
 {
     usec_t silence_max = session_keep_alive_sec(c->session) * (USEC_SEC * 3 / 2);
-    bool is_silent = silence_max > 0 && now > net_stream_input_at(c->stream) + silence_max &&
-                     !net_stream_has_socket_input(c->stream);
+    bool is_silent = silence_max > 0 && now > net_stream_input_at(c->stream) + silence_max;
 
     if (net_stream_is_closed_by_peer(c->stream))
         broker_conn_step(
             c, &(struct session_event){.type = SESSION_EV_LOST, .lost.is_by_client = true});
     else if (is_silent)
         broker_conn_kick(c, SESSION_END_IDLE, CODEC_MQTT_RC_KEEP_ALIVE_TIMEOUT);
+    else if (!broker_room_has_memory(c))
+        broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     else
         plan_search(c);
 }

@@ -8,11 +8,13 @@
  *
  * 1. A line has its timer or a question running.
  * 2. Only messages of open connections are in a line, and no new message passes them.
+ * 3. Waiting connections give way when memory is short, as the reader of the queue must get in.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/room_priv.h"
 
 #include "base/hash.h"
+#include "broker/admit/limit_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
@@ -152,9 +154,16 @@ static void line_join(struct question *q)
         broker_count(c->loop, c->tenant, METRIC_READ_PAUSED, 1);
     }
 
+    q->waiting->must_repeat = true;
     list_push_back(&line_ensure(q)->questions, &q->in_line);
     list_push_back(waits, &q->in_conn);
     budget_force_charge(&c->tenant->memory, q->size);
+}
+
+bool broker_room_has_memory(const struct broker_conn *c)
+{
+    return broker_limit_pressure(&c->tenant->memory) == BROKER_PRESSURE_NONE &&
+           broker_limit_pressure(&c->loop->broker->memory) == BROKER_PRESSURE_NONE;
 }
 
 void broker_room_leave_gates(struct broker_conn *c)
@@ -192,11 +201,12 @@ static void on_answer(void *arg, struct stores_room_answer answer)
 {
     struct question *q = arg;
     const struct broker_conn *c = q->waiting->publisher;
+    q->waiting->must_repeat |= answer.free_bytes == 0;
     if (answer.free_bytes > 0)
         question_end(q, answer.is_refused ? BROKER_E_OVER_LIMIT : BROKER_OK);
     else if (!c) /* the API and dead letters repeat a refused message */
         question_end(q, BROKER_E_OVER_LIMIT);
-    else if (!c->is_open)
+    else if (!c->is_open || !broker_room_has_memory(c))
         question_end(q, BROKER_E_UNAVAILABLE);
     else
         line_join(q);
@@ -219,7 +229,7 @@ static void ask_if_short(struct broker_publishing *p, struct str client, uint64_
                             .size = codec_msg_encoded_size_max(p->msg)};
     struct question *q = STR_PACK(&init, &init.queue.client);
     p->waiting->room_question_count++;
-    if (has_line)
+    if (has_line && broker_room_has_memory(p->conn))
         line_join(q);
     else
         stores_room_ask(stores, &queue, q->size, broker_quota_queue_limits(p->loop, p->tenant),

@@ -16,6 +16,9 @@ static inline bool broker_room_is_waiting(const struct broker_conn *c)
     return c->publish.queues && !list_empty(&c->publish.queues->room_waits);
 }
 
+/* False: the connection must close instead of waiting. */
+bool broker_room_has_memory(const struct broker_conn *c);
+
 /* Such a wait can last for hours, so its messages must not count as work that others wait for. */
 void broker_room_leave_gates(struct broker_conn *c);
 

@@ -10,21 +10,39 @@
 /* A queue that lets publishers wait cannot stop the messages that other subscribers have got already.
  * They may exceed its limit by so much. */
 #define MARGIN_BYTES (32u << 20)
+/* In place of INBOX_DISK_FACTOR. Alone, such a queue has its publishers ask from 80 % of the disk budget
+ * on, and takes messages in flight up to 98 %. The rest stays for smaller queues. */
+#define ASKING_DISK_FACTOR 4u
+#define MARGIN_DISK_FACTOR 64u
+#define GRANT_DIVISOR 16u /* of the free budget for one answer, as all loops ask at once */
 
 /* The free budget in the command is some seconds old, but includes the other ranges. */
-bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
-                          const struct inbox_need *need)
+static uint64_t budget_left(const struct inbox_machine *m, const struct inbox_need *need)
 {
     bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
     uint64_t used = inbox_machine_disk_bytes(m) - (counts_kept ? 0 : inbox_machine_kept_bytes(m));
+    return usec_min(need->disk_free, usec_until(used, need->disk_max));
+}
+
+/* Tells whether the queue stays below `factor` times the free budget. */
+static bool is_within_share(const struct inbox_machine *m, const struct inbox_session *s,
+                            const struct inbox_need *need, unsigned factor)
+{
+    bool counts_kept = !(need->flags & INBOX_FLAG_KEPT_YIELD);
     uint64_t bytes = inbox_queue_bytes(s);
     if (need->disk_max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
         return true;
-    uint64_t left = usec_min(need->disk_free, usec_until(used, need->disk_max));
+    uint64_t left = budget_left(m, need);
     const struct inbox_usage *own = s->live != NULL ? &s->live->counted : NULL;
     if (own != NULL)
         bytes = usec_max(bytes, own->disk_bytes - (counts_kept ? 0 : own->kept_bytes));
-    return need->size <= left && (bytes + need->size) / INBOX_DISK_FACTOR < left;
+    return need->size <= left && (bytes + need->size) / factor < left;
+}
+
+bool inbox_room_in_budget(const struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_need *need)
+{
+    return is_within_share(m, s, need, INBOX_DISK_FACTOR);
 }
 
 bool inbox_room_refuses(const struct inbox_session *s, uint64_t flags, bool is_over_limit)
@@ -57,8 +75,20 @@ bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
 bool inbox_room_in_margin(const struct inbox_machine *m, const struct inbox_session *s,
                           const struct inbox_need *need)
 {
-    uint64_t max = inbox_session_named(s)->groups.byte_max + MARGIN_BYTES;
-    return inbox_queue_bytes(s) + need->size <= max && inbox_room_in_budget(m, s, need);
+    /* The size does not count, or a small message would pass a larger one before it. */
+    struct inbox_need any = *need;
+    any.size = 0;
+
+    uint64_t max = inbox_session_named(s)->groups.byte_max;
+    if (max > 0 && inbox_queue_bytes(s) > max + MARGIN_BYTES)
+        return false;
+    return is_within_share(m, s, &any, MARGIN_DISK_FACTOR);
+}
+
+bool inbox_room_is_crowded(const struct inbox_machine *m, const struct inbox_session *s,
+                           const struct inbox_need *need)
+{
+    return inbox_room_fill(s) != INBOX_FILL_LOW || !is_within_share(m, s, need, ASKING_DISK_FACTOR);
 }
 
 enum inbox_fill inbox_room_fill(const struct inbox_session *s)
@@ -116,11 +146,13 @@ static void answer_for_delaying(const struct inbox_machine *m, const struct inbo
     uint64_t free_bytes = max > 0 ? usec_until(inbox_queue_bytes(s), max) : UINT64_MAX;
     if (!inbox_room_in_budget(m, s, need))
         free_bytes = 0;
+    else if (need->disk_max > 0)
+        free_bytes = usec_min(free_bytes, budget_left(m, need) / GRANT_DIVISOR + 1);
 
     enum inbox_fill fill = INBOX_FILL_HIGH;
     if (free_bytes == 0)
         fill = INBOX_FILL_FULL;
-    else if (inbox_room_fill(s) == INBOX_FILL_LOW)
+    else if (!inbox_room_is_crowded(m, s, need))
         fill = INBOX_FILL_LOW;
 
     buf_put_u8(reply, (uint8_t)fill);

@@ -1,12 +1,15 @@
 """Queues with whenFull=wait.  SPDX-License-Identifier: Apache-2.0"""
+from concurrent.futures import ThreadPoolExecutor
+
 from api import with_api
 from certificates import tls
 from clients import PERSISTENT, client_on_socket, connected, connected_to, publish_acked, subscribed
 from clusters import ready_cluster, wait_replicated
 from connectors import command, queue_info, queue_node, reader, take
 from ctl import wait_for_status
-from mqtt import PUBACK, PUBREC
-from queues import numbers, read_to_end
+from mqtt import PINGREQ, PINGRESP, PUBACK, PUBREC
+from queues import numbers, publish_all, read_to_end
+from waiting import retry
 from websocket_client import WebSocket
 
 PADDING = " " * 4000
@@ -78,6 +81,44 @@ def test_waiting_publisher_that_leaves_gets_its_will_published(w):
     p.nothing()
     p.drop()
     assert watcher.message() == ("will", "gone")
+
+
+def test_disconnect_behind_waiting_messages_cancels_the_will(w):
+    n = queue_node(w)
+    add_full_queue(w, n)
+    watcher, p = subscribed(n, "will", 1), connected(n, "polite", will=("will", "gone", 1))
+    publish_numbers(p, "a/b", 50)
+    p.disconnect(wait=True)
+    connected(n, "polite")  # a will would come before this CONNACK
+    assert read_to_end(n, watcher, "will") == []
+
+
+def test_waiting_publishers_leave_memory_for_the_reader(w):
+    n = queue_node(w, config='memory_max = "32M";')
+    add_full_queue(w, n)
+    publishers, waiting = [connected(n) for _ in range(200)], 0
+    for p in publishers:
+        p.publish("a/b", "x" * 250000, 1, wait=False)
+        p.send(PINGREQ, 0, b"")
+        waiting += p.recv().kind == PINGRESP
+    assert waiting > 20
+    assert len(take(retry(lambda: reader(n, "jobs")), 20)) == 20
+
+
+def test_publisher_waits_at_the_disk_budget_and_keeps_its_order(w):
+    n = queue_node(w, config='queue_disk_max = "16M";', data=True)
+    command(w, n, "queue", "add", "jobs", "a", "whenFull=wait")
+    p, count = connected(n), 1200
+
+    def publish():
+        for first in range(0, count, 10):
+            assert publish_all(p, "a", [str(i).ljust(i % 2 * 60000) for i in range(first, first + 10)]) == [0] * 10
+
+    with ThreadPoolExecutor() as pool:
+        published = pool.submit(publish)
+        wait_for_status(w, n, "budget", code=1)
+        assert [int(m.payload) for m in take(reader(n, "jobs"), count)] == list(range(count))
+        published.result()
 
 
 def test_waiting_publisher_follows_the_changes_of_its_connector(w):

@@ -433,12 +433,6 @@ bool net_stream_is_held(const struct net_stream *s)
 }
 
 /* What has arrived is in s->in, as if it were prefetched. */
-bool net_stream_has_socket_input(const struct net_stream *s)
-{
-    (void)s;
-    return false;
-}
-
 size_t net_stream_prefetch(struct net_stream *s)
 {
     (void)s;
