@@ -301,7 +301,8 @@ static int listener_open(struct node *n, const struct node_conf *c,
 void node_listen_update(struct node *n)
 {
     /* A node that has started without a quorum may lack bans, and admits nobody. */
-    bool takes_clients = n->is_ready && !n->is_drained && stores_accounts_are_current(n->stores);
+    bool takes_clients = n->is_ready && !n->is_drained && n->tenants.are_loaded &&
+                         stores_accounts_are_current(n->stores);
     n->ports.error = broker_listen_set_closed(n->broker, !takes_clients);
     n->ports.are_open = takes_clients && n->ports.error == 0;
 }

@@ -59,6 +59,7 @@ struct node {
     struct {
         struct node_tenant_set *set; /* what the broker has */
         uint64_t version;            /* of the records in it */
+        bool are_loaded; /* the node has read the records of the cluster since its start */
     } tenants;
     struct api *api; /* NULL: disabled */
     struct net_tls *api_tls;

@@ -27,7 +27,8 @@ static struct node_tenant_set *set_build(const struct node *n, const struct node
         record[count++] = (struct node_tenant_record){change->name, change->record};
     struct node_tenant_set *set =
         node_tenant_set_new(files, node_conf_durability(n->conf), record, count);
-    if (n->format.state.is_upgraded)
+    /* After a power cut, the node does not know yet whether the operator has turned them off. */
+    if (n->format.state.is_upgraded && n->tenants.are_loaded)
         node_tenant_set_keep_former_defaults(set);
     mem_free(record);
     mem_free(found);

@@ -87,32 +87,41 @@ static bool is_bound_by_bilrostd(const struct bound_socket *sock)
     return is_bound;
 }
 
-/* Returns whether a table such as /proc/net/tcp has a socket of a running bilrostd with this port
- * and state.  Each line describes a socket: number, local and remote address, state, queues, timer,
- * retransmits, user, timeout, inode. */
-static bool is_port_in_proc_table(const char *table, uint16_t port, unsigned state)
+enum port_user { PORT_USER_NONE, PORT_USER_OTHER, PORT_USER_BILROSTD };
+
+/* Returns who has a socket with this port and state in a table such as /proc/net/tcp.  Each line
+ * describes a socket: number, local and remote address, state, queues, timer, retransmits, user,
+ * timeout, inode. */
+static enum port_user port_user_in(const char *table, uint16_t port, unsigned state)
 {
     char line[256];
     struct bound_socket sock;
-    bool is_bound = false;
+    enum port_user user = PORT_USER_NONE;
     FILE *f = fopen(table, "re");
-    while (f && !is_bound && fgets(line, sizeof line, f))
-        is_bound = sscanf(line, " %*u: %*[0-9A-F]:%x %*s %x %*s %*s %*s %u %*s %lu", &sock.port,
-                          &sock.state, &sock.user, &sock.inode) == 4 &&
-                   sock.port == port && sock.state == state && is_bound_by_bilrostd(&sock);
+    while (f && user != PORT_USER_BILROSTD && fgets(line, sizeof line, f)) {
+        int count = sscanf(line, " %*u: %*[0-9A-F]:%x %*s %x %*s %*s %*s %u %*s %lu", &sock.port,
+                           &sock.state, &sock.user, &sock.inode);
+        if (count == 4 && sock.port == port && sock.state == state)
+            user = is_bound_by_bilrostd(&sock) ? PORT_USER_BILROSTD : PORT_USER_OTHER;
+    }
     if (f)
         (void)fclose(f);
-    return is_bound;
+    return user;
 }
 
+/* For a port that is in use. */
 static bool is_port_used_by_bilrostd(uint16_t port, bool is_udp)
 {
     /* values of net/tcp_states.h; a bound UDP socket has the state "closed" */
     enum { LISTENS = 10, BOUND = 7 };
-    return is_udp ? is_port_in_proc_table("/proc/net/udp", port, BOUND) ||
-                        is_port_in_proc_table("/proc/net/udp6", port, BOUND)
-                  : is_port_in_proc_table("/proc/net/tcp", port, LISTENS) ||
-                        is_port_in_proc_table("/proc/net/tcp6", port, LISTENS);
+    unsigned state = is_udp ? BOUND : LISTENS;
+    enum port_user v4 = port_user_in(is_udp ? "/proc/net/udp" : "/proc/net/tcp", port, state);
+    enum port_user v6 = port_user_in(is_udp ? "/proc/net/udp6" : "/proc/net/tcp6", port, state);
+
+    /* A drained node holds its ports without listening, which no table shows. */
+    if (!is_udp && v4 == PORT_USER_NONE && v6 == PORT_USER_NONE)
+        return true;
+    return v4 == PORT_USER_BILROSTD || v6 == PORT_USER_BILROSTD;
 }
 
 static bool is_port_configured(const struct node_conf *c, uint16_t port)

@@ -10,6 +10,7 @@
 #include "cluster/cluster.h"
 #include "engine/dir.h"
 #include "node/node_priv.h"
+#include "stores/accounts.h"
 
 #define ROW_UPGRADED STR("upgraded") /* in CLUSTER_SPACE_SETTING */
 
@@ -52,6 +53,10 @@ void node_upgraded_mark(void *node)
 
 void node_upgraded_update(struct node *n)
 {
+    if (!n->tenants.are_loaded && stores_accounts_are_current(n->stores)) {
+        n->tenants.are_loaded = true;
+        node_tenants_apply(n);
+    }
     if (!n->cluster_view)
         return;
 

@@ -68,6 +68,7 @@ def test_drain_turns_unready_and_closes_its_port_before_it_moves_clients(w):
     until(lambda: api_request(n.api, "GET", "/readyz")[0] == 503)
     assert c.closed() == 0x9C
     assert time.monotonic() - began >= NOTICE_SECONDS and refuses_connections(n.port)
+    w.tool(w.args.broker, "--test-config", "--config", n.conf)
     publish_acked(connected(other), "a", "x")
     assert resume(other, "moved").message() == ("a", "x")
 

@@ -40,6 +40,10 @@ def test_upgraded_cluster_keeps_former_defaults_until_they_are_turned_off(w):
     until(lambda: refuses_connections(newcomer.port))
     assert not any(offers_aliases(n) for n in nodes[:3])
 
+    for n in nodes:
+        n.kill()
+    assert refuses_connections(nodes[0].start().port)
+
 
 @slow("old releases")
 def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
