@@ -46,7 +46,7 @@ export function askAddQueue(tenant_id, then)
     return ask({
         title : 'Add a queue',
         action : 'Add',
-        text : 'It collects messages from now on. Clients read it by subscribing to $queue/NAME.',
+        text : 'It collects messages from now on. Clients read it by subscribing to $share/$queue:NAME/#.',
         fields : [
             {name : 'name', label : 'Name', required : true, help : 'Letters, digits, and _ - .'},
             ...fieldsOf({}),

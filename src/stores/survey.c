@@ -60,6 +60,9 @@ static void on_stuck(void *report, const struct inbox_stuck *stuck)
         buf_printf(b, " has come back %llu times", (unsigned long long)stuck->repeats);
     else if (stuck->is_denied)
         buf_put_str(b, STR(" is denied to all connected members"));
+    else if (is_named)
+        buf_put_str(
+            b, STR(" is outside the FILTER or exceeds the Maximum Packet Size of all members"));
     else
         buf_put_str(b, STR(" exceeds the Maximum Packet Size of all members"));
     if (is_named)

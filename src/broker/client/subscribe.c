@@ -17,6 +17,7 @@
 #include "broker/admit/access_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
+#include "broker/client/queue_filter_priv.h"
 #include "broker/client/sick_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
@@ -54,7 +55,9 @@ struct subscribe_request {
     struct broker_conn *conn;
     uint16_t packet_id;
     bool is_unsubscribe;
-    bool has_failed; /* a store or service has failed for one of the filters */
+    bool has_failed;   /* a store or service has failed for one of the filters */
+    bool wants_notice; /* these two: of struct broker_member_options */
+    uint64_t revision;
     uint32_t sub_id;
     uint32_t count, filters_left;
     usec_t began;
@@ -298,26 +301,6 @@ static void request_all_started(struct subscribe_request *s)
 
 /* ---- ordinary subscriptions of clean sessions ---- */
 
-/* Finds a subscription of c to this filter other than `except`, or returns NULL. Searches the
- * subscribers of the filter or the subscriptions of c, whichever list is shorter. f may be NULL. */
-static struct broker_sub *sub_find(struct broker_conn *c, struct broker_filter *f,
-                                   const struct broker_sub *except)
-{
-    const struct broker_members *m = f ? broker_filter_members(c->loop, f) : NULL;
-    if (!m)
-        return NULL;
-    if (m->count < c->client.sub_count) {
-        for (uint32_t i = 0; i < m->count; i++)
-            if (m->sub[i]->conn == c && m->sub[i] != except)
-                return m->sub[i];
-        return NULL;
-    }
-    for (struct broker_sub *s = c->client.subs; s; s = s->next)
-        if (s != except && s->filter == f)
-            return s;
-    return NULL;
-}
-
 static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
 {
     for (struct broker_sub **at = &c->client.subs; *at; at = &(*at)->next)
@@ -355,7 +338,7 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
                                       : 0);
         return;
     }
-    struct broker_sub *duplicate = sub_find(c, sub->filter, sub);
+    struct broker_sub *duplicate = broker_sub_find(c, sub->filter, sub);
     /* The client subscribed to the filter twice, and the second SUBSCRIBE came before the first was
      * done. The second one counts. */
     if (duplicate)
@@ -368,7 +351,7 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
                             const struct session_sub *in)
 {
     struct broker_filter *found = broker_filter_find(c->loop, c->tenant, in->filter.filter);
-    struct broker_sub *sub = sub_find(c, found, NULL);
+    struct broker_sub *sub = broker_sub_find(c, found, NULL);
     if (sub) {
         sub_set_options(item, sub, in);
         subscribe_filter_done(item->request, item->index, in->qos);
@@ -648,18 +631,41 @@ static void queue_joined(void *arg)
         subscribe_one(c, item, &in);
 }
 
-static void subscribe_queue(struct broker_conn *c, struct filter_item *item, struct str user_props)
+static void queue_filter_checked(void *arg, enum outcome outcome, bool is_too_narrow)
 {
+    struct filter_item *item = arg;
+    struct subscribe_request *s = item->request;
+    if (outcome != OUTCOME_OK || is_too_narrow) {
+        item->is_queue = false; /* an earlier subscription of the queue stays */
+        subscribe_filter_done(s, item->index,
+                              is_too_narrow ? CODEC_MQTT_RC_TOPIC_FILTER_INVALID
+                                            : result_set(item, BROKER_E_UNAVAILABLE));
+        return;
+    }
+
     struct broker_member_options options = {.qos = item->qos,
                                             .is_as_published = item->is_as_published,
-                                            .sub_id = item->request->sub_id,
+                                            .sub_id = s->sub_id,
+                                            .wants_notice = s->wants_notice,
+                                            .revision = s->revision,
                                             .handled = codec_topic_spelled_filter(item->spelling)};
+    broker_member_subscribe(s->conn, item->text, &options, queue_joined, item);
+}
+
+static void subscribe_queue(struct broker_conn *c, struct filter_item *item, struct str user_props)
+{
+    struct subscribe_request *s = item->request;
     for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);) {
-        options.wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
-        if (str_eq(name, STR(DEFINITION_PROP_REVISION)) && !str_to_u64(value, &options.revision))
-            options.revision = 0;
+        s->wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
+        if (str_eq(name, STR(DEFINITION_PROP_REVISION)) && !str_to_u64(value, &s->revision))
+            s->revision = 0;
     }
-    broker_member_subscribe(c, item->text, &options, queue_joined, item);
+
+    struct str filter = codec_topic_spelled_filter(item->spelling);
+    if (filter.n > 0)
+        broker_queue_filter_check(c, item->text, filter, queue_filter_checked, item);
+    else
+        queue_filter_checked(item, OUTCOME_OK, /*is_too_narrow=*/false);
 }
 
 static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
@@ -712,7 +718,7 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
         return;
     }
     struct broker_sub *sub =
-        sub_find(c, broker_filter_find(c->loop, c->tenant, in->filter.filter), NULL);
+        broker_sub_find(c, broker_filter_find(c->loop, c->tenant, in->filter.filter), NULL);
     if (sub)
         sub_remove(c, sub);
     subscribe_filter_done(item->request, item->index,
@@ -728,6 +734,8 @@ static void unsubscribe_all(struct subscribe_request *s, const struct session_su
     for (uint32_t i = 0; i < in->count; i++) {
         if (in->sub[i].reason != SESSION_SUB_PERFORM) {
             subscribe_filter_done(s, i, in->sub[i].reason);
+        } else if (broker_member_has_other_filter(c, &in->sub[i].filter)) {
+            subscribe_filter_done(s, i, CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
         } else if (is_stored) {
             struct stores_session who = broker_inbox_of(c);
             struct stores_sub sub = stored_sub(c, &in->sub[i], 0);

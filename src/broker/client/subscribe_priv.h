@@ -23,6 +23,11 @@ struct broker_shared_sub {
     char bytes[];
 };
 
+/* Finds a subscription of c to this filter other than `except`, or returns NULL. Searches the
+ * subscribers of the filter or the subscriptions of c, whichever list is shorter. f may be NULL. */
+struct broker_sub *broker_sub_find(struct broker_conn *c, struct broker_filter *f,
+                                   const struct broker_sub *except);
+
 struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
                                                   const struct broker_shared_sub *s);
 

@@ -10,6 +10,24 @@
 #include "broker/route/target_priv.h"
 #include "dist/index.h"
 
+struct broker_sub *broker_sub_find(struct broker_conn *c, struct broker_filter *f,
+                                   const struct broker_sub *except)
+{
+    const struct broker_members *m = f ? broker_filter_members(c->loop, f) : NULL;
+    if (!m)
+        return NULL;
+    if (m->count < c->client.sub_count) {
+        for (uint32_t i = 0; i < m->count; i++)
+            if (m->sub[i]->conn == c && m->sub[i] != except)
+                return m->sub[i];
+        return NULL;
+    }
+    for (struct broker_sub *s = c->client.subs; s; s = s->next)
+        if (s != except && s->filter == f)
+            return s;
+    return NULL;
+}
+
 struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
                                                   const struct broker_shared_sub *s)
 {

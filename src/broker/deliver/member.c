@@ -427,6 +427,12 @@ bool broker_member_is_in(const struct broker_conn *c, struct str filter)
     return member_find(c, filter) != NULL;
 }
 
+bool broker_member_has_other_filter(const struct broker_conn *c, const struct codec_topic_filter *f)
+{
+    const struct broker_member *m = f->spelling.n > 0 ? member_find(c, f->text) : NULL;
+    return m && !str_eq(m->options.handled, codec_topic_spelled_filter(f->spelling));
+}
+
 void broker_member_put_denied(const struct broker_conn *c, struct buf *out)
 {
     for (const struct broker_member *m = c->deliver.members; m; m = m->next)
@@ -437,9 +443,7 @@ void broker_member_put_denied(const struct broker_conn *c, struct buf *out)
 uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
 {
     const struct broker_member *m = member_find(c, filter);
-    if (!m)
-        return CODEC_MQTT_RC_UNSPECIFIED_ERROR;
-    return m->refusal != 0 ? m->refusal : broker_terms_check_handled(m);
+    return m ? m->refusal : CODEC_MQTT_RC_UNSPECIFIED_ERROR;
 }
 
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),

@@ -70,5 +70,8 @@ void broker_member_init(struct broker_loop *l);
 void broker_member_deinit(struct broker_loop *l);
 
 bool broker_member_is_in(const struct broker_conn *c, struct str filter);
+/* Tells whether f is $share/$queue:NAME/FILTER, and c reads that queue, but not with this FILTER. */
+bool broker_member_has_other_filter(const struct broker_conn *c,
+                                    const struct codec_topic_filter *f);
 /* Appends a line $queue/NAME for each queue that c subscribes to and may not read. */
 void broker_member_put_denied(const struct broker_conn *c, struct buf *out);

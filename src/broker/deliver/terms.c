@@ -47,24 +47,6 @@ bool broker_terms_allow(const struct broker_member *m)
                                  /*is_shared=*/true);
 }
 
-uint8_t broker_terms_check_handled(const struct broker_member *m)
-{
-    const struct codec_json *filters = m->terms.filters;
-    if (m->options.handled.n == 0)
-        return 0;
-
-    for (size_t i = 0; i < codec_json_count(filters); i++) {
-        if (codec_topic_compare(m->options.handled, definition_item(filters, i)) ==
-            CODEC_TOPIC_COVERS)
-            continue;
-        broker_report_topic(
-            m->conn, EVENT_INVALID_TOPIC_FILTER, broker_member_filter(m),
-            "the FILTER of $share/$queue:NAME/FILTER must cover all filters of the queue");
-        return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
-    }
-    return 0;
-}
-
 /* After an edit, the connector or its queue is ahead for a moment. The connector then tries again. */
 static uint8_t refusal_of(const struct broker_member *m)
 {

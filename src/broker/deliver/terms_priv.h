@@ -10,6 +10,3 @@ bool broker_terms_prepare(struct broker_member *m);
 bool broker_terms_allow(const struct broker_member *m);
 /* The rights of the reader of a named queue may have changed. */
 void broker_terms_reauthorize(struct broker_member *m);
-/* Returns 0 if options.handled covers the filters of the queue. Otherwise reports that, and returns the
- * reason code for SUBACK. */
-uint8_t broker_terms_check_handled(const struct broker_member *m);

@@ -17,6 +17,16 @@ def test_spelled_filter_must_cover_the_topics_of_its_queue(w):
     wait_backlog(n, "jobs", 0)
 
 
+def test_refused_filter_leaves_the_subscription_of_its_queue_alone(w):
+    n = queue_node(w)
+    command(w, n, "queue", "add", "jobs", "a/#")
+    c, wide, narrow = connected(n), "$share/$queue:jobs/#", "$share/$queue:jobs/a/b"
+    assert c.subscribe((wide, 1), (narrow, 1)) == [1, 0x8F]
+    assert c.subscribe((narrow, 1)) == [0x8F] and c.unsubscribe(narrow) == [0x11]
+    publish_acked(connected(n), "a/c", "x")
+    assert c.message() == ("a/c", "x")
+
+
 def test_message_outside_a_spelled_filter_stays_in_its_queue(w):
     n = queue_node(w, data=True)
     command(w, n, "queue", "add", "jobs", "jobs/#")
