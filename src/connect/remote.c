@@ -4,6 +4,7 @@
 #include "base/mem.h"
 
 #define BACKOFF_USEC_MAX (5 * USEC_SEC)
+#define V5_CLOSES_MAX 20u /* after that, the broker may have been replaced */
 
 enum dialect { V5, V311_PRIVATE, V311, DIALECT_COUNT };
 
@@ -32,6 +33,11 @@ void connect_remote_init(struct connect_remote *r, const struct connect_setup *s
  * bridge would then lose the properties of its messages for no reason. */
 bool connect_remote_accept(struct connect_remote *r)
 {
+    if (r->dialect == V5) {
+        r->v5_url_index = r->url_index;
+        r->v5_closes_left = V5_CLOSES_MAX;
+    }
+
     if (!r->is_guessed || r->was_guessed)
         return true;
     r->is_repeating = true;
@@ -43,6 +49,14 @@ enum connect_remote_next connect_remote_ended(struct connect_remote *r, enum con
 {
     const struct definition_connector *def = &r->setup->def;
     bool has_next = r->is_repeating || end == CONNECT_LINK_VERSION || end == CONNECT_LINK_SILENT;
+
+    /* A cluster of Bilrost closes during a passing failure, and may accept the very next attempt. */
+    if (end == CONNECT_LINK_SILENT && r->dialect == V5 && r->url_index == r->v5_url_index &&
+        r->v5_closes_left > 0) {
+        r->v5_closes_left--;
+        has_next = false;
+    }
+
     r->dialect = dialect_from(def, r->is_repeating ? V5 : r->dialect + 1);
     r->was_guessed |= r->is_repeating;
     r->is_guessed |= end == CONNECT_LINK_SILENT;

@@ -12,6 +12,8 @@ struct connect_remote {
     bool is_guessed,
         was_guessed; /* a close has led to the dialect: in this round, and in the last one */
     bool was_open, is_repeating;
+    size_t v5_url_index;     /* the last address that has accepted MQTT 5 */
+    unsigned v5_closes_left; /* so many of its closes do not count against that version */
 };
 
 void connect_remote_init(struct connect_remote *r, const struct connect_setup *s,

@@ -181,9 +181,10 @@ def test_incoming_messages_that_wait_do_not_block_outgoing_ones(w):
 
 
 def test_bridge_finds_the_version_of_a_broker_that_closes_silently(w):
-    """First a proxy gets its backend between two attempts. Then the broker knows only MQTT 3.1.1, as RabbitMQ 3 does."""
+    """First the broker knows only MQTT 3.1.1, as RabbitMQ 3 does. Then a proxy gets its backend between two attempts.
+    At last that backend has a passing failure."""
     n, far = setup(w, "rule=a")
-    for closes, levels in [((1, 0), [0x84, 5]), ((2, 2), [4, 4])]:
+    for closes, levels in [((2, 2), [4, 4]), ((1, 0), [0x84, 5]), ((2,), [5])]:
         publish_acked(connected(n), "a", "x")
         accepted = []
         for count in closes:
