@@ -410,9 +410,11 @@ static bool read_ahead(struct broker_conn *c, struct str input, struct session_o
         if (session_may_overtake(&packet))
             conn_packet(c, &packet, out);
     }
+
+    bool has_queue = session_queue_count(c->session) > 0 ||
+                     (broker_member_exists(c) && broker_room_is_waiting(c));
     return r == CODEC_MQTT_E_MORE && broker_limit_pressure_of(c) == BROKER_PRESSURE_NONE &&
-           input.n <
-               (session_queue_count(c->session) > 0 ? AHEAD_BYTES_MAX_SUBSCRIBER : AHEAD_BYTES_MAX);
+           input.n < (has_queue ? AHEAD_BYTES_MAX_SUBSCRIBER : AHEAD_BYTES_MAX);
 }
 
 /* Acknowledgements may have made room for further messages to the client. */
