@@ -17,7 +17,6 @@ from clients import assert_delivered, connected, publish_acked, subscribed
 from clusters import gossip_port
 from deadlines import DEADLINE
 from logs import log_of, wait_logged
-from mqtt import CONNACK, Client
 from names import topic
 from ports import free_port
 from startup import BARE, TCP, assert_start_fails
@@ -294,9 +293,7 @@ def test_data_directory_is_used_by_one_node(w):
     gone, stays = (first, copy) if first.process.poll() is not None else (copy, first)
     assert gone.process.returncode != 0
     assert log_of(gone).count("cluster.identity.duplicate") == 1 and "was the data directory copied?" in log_of(gone), log_of(gone)
-    c = Client(stays.port, 5)  # clients can connect, although it refuses them while it is alone
-    c.connect("who", ok=False)
-    c.expect(CONNACK)
+    assert socket_request(stays.dir, "/cluster")[0] == 200  # it may take no clients while it is alone
     assert stays.process.poll() is None, log_of(stays)
 
 

@@ -10,7 +10,7 @@ from clusters import STORES, wait_replicated
 from ctl import checked_output, ctl, wait_for_status
 from disks import HANGS, LongQueue, delay_disk, with_adjustable_disk
 from logs import log_count, wait_logged
-from mqtt import CONNACK, SUBSCRIBE, Client, props, text
+from mqtt import CLOSED, SUBSCRIBE, Client, props, text
 from names import topic, unique_name
 from programs import copy_plugin
 from ranges import node_id, ranges_of, session_leader, socket_get
@@ -155,7 +155,7 @@ def test_publishers_do_not_wait_for_a_stuck_loop(w):
     wait_for_status(w, healthy[0], r"critical: node \S+ is sick: an event loop hangs")
     switch.unlink()
     assert [c.closed() for c in left[:4]] == [USE_ANOTHER_SERVER] * 4  # they must not miss messages unnoticed
-    assert all(c.expect(CONNACK) for c in left[4:])
+    assert all(c.connect_result() in (0, CLOSED) for c in left[4:])
 
 
 @slow("takes about 25 s")

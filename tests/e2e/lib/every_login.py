@@ -108,5 +108,7 @@ class LoginCluster:
         n.kill()
         retry(lambda: self.ctl("ban", "client", "evil"))
         n.start()
+        for port in n.ports.values():
+            retry(lambda port=port: Client(port).drop())
         self.assert_banned(n, "evil")
         n.wait_ready()

@@ -15,7 +15,7 @@ from queues import publish_all
 from waiting import retry, until
 
 RECEIVE_MAXIMUM, MAXIMUM_PACKET_SIZE = 0x21, 0x27
-START = 20  # the first window
+START = 20  # the window of a member that is silent
 
 
 def fill(w, t, count, size=0):
@@ -143,9 +143,9 @@ def test_consumer_that_keeps_crashing_raises_an_alarm(w):
 
 @slow("waits for three delays")
 def test_consumer_that_stays_for_a_moment_gets_a_failed_job(w):
-    def visit(name):
-        c = connected(w, name, **PERSISTENT)
-        p = c.recv(0.9)  # less than the shortest delay
+    def visit(name, flt):
+        c = subscribed(w, flt, 1, name, **PERSISTENT)
+        p = c.inbox[0] if c.inbox else c.recv(0.9)  # less than the shortest delay
         c.disconnect()
         return p and p.payload == b"5"
     for flt, t in each_group(w):
@@ -153,7 +153,7 @@ def test_consumer_that_stays_for_a_moment_gets_a_failed_job(w):
         publish_acked(connected(w), t, "5")
         for _ in range(2):
             crash(w, name, set())
-        until(lambda name=name: visit(name))
+        until(lambda name=name, flt=flt: visit(name, flt))
 
 
 def test_consumers_that_are_absent_do_not_fill_a_group(w):

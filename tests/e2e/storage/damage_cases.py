@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import time
 
+import mqtt
 from api import READ, api_get, api_request, with_api
 from case_runner import slow
 from clients import PERSISTENT, connected, publish_acked, subscribed
@@ -184,6 +185,12 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
         def not_ready():
             assert api_request(port, "GET", "/readyz")[0] == 503
 
+        def subscribes(c, topic_filter):
+            c.send(mqtt.SUBSCRIBE, 2, b"\0\1\0" + mqtt.text(topic_filter) + b"\0")
+            answer = c.recv()
+            assert answer.codes == [0] if answer.kind == mqtt.SUBACK else answer.reason == 0x89
+            return answer.kind == mqtt.SUBACK
+
         refused, sent, end = 0, ["first"], time.monotonic() + 2 * DEADLINE
         with open(os.path.join(data, "filler"), "wb", buffering=0) as f:
             while not refused:  # a batch that is held back or fits into the log still succeeds
@@ -199,7 +206,7 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
             assert "no disk space left for" in log_text(n), log_text(n)
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
             late, count = retry(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
-            while late.subscribe((t + "/late/%d" % count, 0))[0] < 0x80:  # refused after as long as a publish waits
+            while subscribes(late, t + "/late/%d" % count):  # fails after as long as a publish waits
                 assert time.monotonic() < end
                 fill(f)
                 count += 1
