@@ -30,12 +30,12 @@ struct broker_waiting {
     enum broker_result result;
     enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;
-    bool may_be_delivered;    /* a receiver may have the message although the publish failed */
-    bool must_repeat;         /* disconnect the client instead of refusing the message */
-    bool is_ready;            /* the store that it waits for in its queue has answered */
-    size_t len;               /* bytes of topic and payload */
-    struct codec_msg *msg;    /* a copy, since broker_publishing_wait */
-    struct list link;         /* in its queue */
+    bool may_be_delivered; /* a receiver may have the message although the publish failed */
+    bool must_repeat;      /* disconnect the client instead of refusing the message */
+    bool is_ready;         /* the store that it waits for in its queue has answered */
+    size_t len;            /* bytes of topic and payload */
+    struct codec_msg *msg; /* a copy, since broker_publishing_wait */
+    struct list link;      /* in its queue */
     struct stores_exchange exchange; /* the answer of the inbox about the packet identifier */
     struct {
         struct list
