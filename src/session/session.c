@@ -252,8 +252,9 @@ static void on_packet(struct session *s, struct codec_mqtt_packet *p, struct ses
 {
     if (unlikely(s->state == SESSION_ST_ENDED))
         return;
-    must(is_ready(s) || (s->state == SESSION_ST_OPEN &&
-                         (session_may_overtake(p) || p->type == CODEC_MQTT_DISCONNECT)));
+    must(is_ready(s) ||
+         (s->state == SESSION_ST_OPEN &&
+          (session_may_overtake(p) || session_is_request(p) || p->type == CODEC_MQTT_DISCONNECT)));
     s->last_packet_at = out->now;
     if (likely(s->state == SESSION_ST_OPEN))
         on_open_session_packet(s, p, out);

@@ -353,6 +353,12 @@ static inline bool session_may_overtake(const struct codec_mqtt_packet *packet)
            packet->type == CODEC_MQTT_PUBCOMP || packet->type == CODEC_MQTT_PINGREQ;
 }
 
+/* An open session also takes such a packet while it is not ready, if no other one is in progress. */
+static inline bool session_is_request(const struct codec_mqtt_packet *packet)
+{
+    return packet->type == CODEC_MQTT_SUBSCRIBE || packet->type == CODEC_MQTT_UNSUBSCRIBE;
+}
+
 /* Tells whether the host must keep this PUBLISH until the next SESSION_EV_RELEASED. rumqttc uses a
  * packet identifier again right behind its PUBREL, without waiting for PUBCOMP. */
 bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_packet *packet);

@@ -15,10 +15,19 @@
 #define ROW_BYTES_MAX 4096u
 #define REMEMBER_USEC (300 * USEC_SEC) /* longer than devices wait before they repeat a message */
 
+/* Returns the slot that has this queue, or else the one that it would take. */
 static _Atomic uint64_t *slot_of(const struct stores_client *c, uint64_t id)
 {
     struct stores_room *room = &c->stores->room;
-    return &room->id[hash_u64(id) % countof(room->id)];
+    _Atomic uint64_t *set = room->id[hash_u64(id) % countof(room->id)];
+    _Atomic uint64_t *spare = &set[net_loop_now(c->net) % STORES_ROOM_SET_SIZE];
+    for (size_t i = 0; i < STORES_ROOM_SET_SIZE; i++) {
+        if (set[i] == id)
+            return &set[i];
+        if (set[i] == 0)
+            spare = &set[i];
+    }
+    return spare;
 }
 
 uint64_t stores_room_id(struct str client, uint64_t incarnation)

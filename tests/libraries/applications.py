@@ -50,7 +50,7 @@ LIBRARIES = (
 
 
 def chosen_libraries(w):
-    libraries = [library for library in LIBRARIES if w.args.library in str(library)]
+    libraries = [library for library in LIBRARIES if w.args.client in str(library)]
     assert libraries, "no library matches"
     return libraries
 
@@ -59,7 +59,7 @@ class Application:
     """One process with one client. The README describes the roles."""
 
     def __init__(self, w, library, role, qos, topic, ports):
-        self.w, self.library, self.role, self.qos = w, library, role, qos
+        self.w, self.built_on, self.role, self.qos = w, library, role, qos
         self.name = "%s-%s-qos%d" % (library, role, qos)
         urls = ",".join("tcp://127.0.0.1:%d" % port for port in ports)
         self.command = (*library.command, role, str(library.version), str(qos), self.name, topic, urls)
@@ -98,7 +98,7 @@ def wait_for_all(stage, find_problems):
 
     for application, text in problems:
         print("%s: %s %s" % (stage, application.name, text))
-    libraries = sorted({str(application.library) for application, _ in problems})
+    libraries = sorted({str(application.built_on) for application, _ in problems})
     assert not problems, "%s: %s" % (stage, ", ".join(libraries))
 
 

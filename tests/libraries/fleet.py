@@ -56,7 +56,7 @@ class Fleet:
         wait_subscribed(self.first_node, self.workers)
         self.clean_subscribers = [self.start(library, "clean", 1) for library in libraries]
         wait_subscribed(self.first_node, self.clean_subscribers)
-        self.publishers = [self.start(worker.library, "publisher", worker.qos) for worker in self.workers]
+        self.publishers = [self.start(worker.built_on, "publisher", worker.qos) for worker in self.workers]
         self.assert_messages_flow("start")
 
         names = {application.name for application in self.workers + self.clean_subscribers + self.publishers}

@@ -20,6 +20,7 @@
 #include "broker/admit/account_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/client/connect_priv.h"
+#include "broker/client/overtake_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
@@ -47,7 +48,6 @@
 /* Between two searches for pings in input that is held back, and while a search gets new input. */
 #define SEARCH_USEC_MAX (2 * USEC_SEC)
 #define SEARCH_AGAIN_USEC (20 * USEC_MSEC)
-#define SEARCHED_PACKET_MAX 4096 /* bytes; a longer acknowledgement waits for its turn */
 
 /* ---- release and end ---- */
 
@@ -436,33 +436,24 @@ static void plan_search(struct broker_conn *c)
     net_timer_set_by(c->loop->net, &c->timer, broker_loop_now(c->loop) + wait);
 }
 
-/* Handles or skips the next packet of the held input. Returns false if the search ends before it. */
-static bool search_packet(struct broker_conn *c, struct session_out *out)
+/* Returns true if the connection is still open. */
+static bool handle_overtaking(struct broker_conn *c, broker_overtake_next *next)
 {
-    enum { FIXED_HEADER_MAX = 5 };
-    uint8_t bytes[SEARCHED_PACKET_MAX];
+    struct buf bytes = {0};
     struct codec_mqtt_packet packet;
-    size_t at = c->client.ahead_bytes, len_max = session_packet_len_max(c->session);
-
-    size_t n = net_stream_peek(c->stream, at, bytes, FIXED_HEADER_MAX);
-    int r = codec_mqtt_frame(str_view(bytes, n), len_max, &packet);
-    bool has_header = (r == 0 || r == CODEC_MQTT_E_MORE) && packet.len > 0;
-    if (!has_header)
-        return false;
-
-    /* Other waits end soon, and the messages before a DISCONNECT are then published. */
-    bool is_disconnect = packet.type == CODEC_MQTT_DISCONNECT;
-    if (is_disconnect && !broker_room_is_waiting(c))
-        return false;
-
-    if (is_disconnect || session_may_overtake(&packet)) {
-        n = net_stream_peek(c->stream, at, bytes, usec_min(packet.len, sizeof bytes));
-        if (codec_mqtt_frame(str_view(bytes, n), len_max, &packet) != 0)
-            return false;
+    struct session_out *out = out_begin(c);
+    while (c->is_open && next(c, &bytes, &packet))
         conn_packet(c, &packet, out);
-    }
-    c->client.ahead_bytes += (uint32_t)packet.len;
+
+    out->effect_count = 0; /* conn_packet has carried them out */
+    out_end(c, out);
+    buf_deinit(&bytes);
     return c->is_open;
+}
+
+static void search_again_soon(struct broker_conn *c)
+{
+    net_timer_set_by(c->loop->net, &c->timer, broker_loop_now(c->loop) + SEARCH_AGAIN_USEC);
 }
 
 /* Answers the pings of a client that has been slowed for a while, whatever the reason. They can lie
@@ -470,18 +461,23 @@ static bool search_packet(struct broker_conn *c, struct session_out *out)
 static void search_held_input(struct broker_conn *c)
 {
     bool has_new_input = net_stream_prefetch(c->stream) > 0;
-    struct session_out *out = out_begin(c);
-    while (search_packet(c, out))
-        continue;
-    out->effect_count = 0; /* conn_packet has carried them out */
-    out_end(c, out);
-    if (!c->is_open)
+    if (!handle_overtaking(c, broker_overtake_next_answer))
         return;
 
     plan_search(c);
     if (has_new_input)
-        net_timer_set_by(c->loop->net, &c->timer, broker_loop_now(c->loop) + SEARCH_AGAIN_USEC);
+        search_again_soon(c);
     continue_deliveries(c);
+}
+
+static void search_requests(struct broker_conn *c)
+{
+    if (!handle_overtaking(c, broker_overtake_next_request))
+        return;
+
+    plan_search(c);
+    if (c->subscribing + c->unsubscribing > 0)
+        search_again_soon(c);
 }
 
 /* Callback of the stream with the received bytes. Returns how many have been processed. The
@@ -502,7 +498,8 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
                 net_stream_set_read_min(s, packet.len);
             break;
         }
-        must_wait = r == 0 && packet_must_wait(c, &packet);
+        bool is_done = r == 0 && broker_overtake_is_done(c, used, &packet);
+        must_wait = r == 0 && !is_done && packet_must_wait(c, &packet);
         if (must_wait)
             break;
         if (r) {
@@ -513,7 +510,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
             conn_run_effects(c, out);
             break;
         }
-        if (likely(used >= c->client.ahead_bytes) || !session_may_overtake(&packet))
+        if (!is_done)
             conn_packet(c, &packet, out);
         used += packet.len;
         if (used - charged >= chunk_size) {
@@ -525,8 +522,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         if (used == n || c->is_slowed)
             break;
     }
-    c->client.ahead_bytes =
-        used < c->client.ahead_bytes ? c->client.ahead_bytes - (uint32_t)used : 0;
+    broker_overtake_advance(c, used);
     c->is_reading_ahead =
         waits_for_others(c, must_wait) && read_ahead(c, str_view(p + used, n - used), out);
     c->loop->client.depth--;
@@ -649,7 +645,7 @@ static void check_waiting_client(struct broker_conn *c, usec_t now)
     else if (!broker_room_has_memory(c))
         broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     else
-        plan_search(c);
+        search_requests(c);
 }
 
 static void on_timer(void *arg, usec_t now)

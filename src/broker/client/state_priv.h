@@ -14,9 +14,9 @@ struct broker_client_conn {
     struct broker_connect_state *connecting; /* until CONNACK */
     struct broker_sub *subs;                 /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;        /* shared subscriptions of a clean session */
-    uint32_t ahead_bytes;  /* of the unused input, whose acknowledgements and pings are handled */
-    uint32_t shared_last;  /* number of the last shared subscription */
-    uint64_t connected_ms; /* wall clock at CONNACK, since 1970 */
+    uint32_t ahead_bytes; /* of the unused input, whose acknowledgements and pings are handled */
+    uint32_t requested_bytes;     /* the same for SUBSCRIBE and UNSUBSCRIBE */
+    uint64_t connected_ms;        /* wall clock at CONNACK, since 1970 */
     uint64_t published_total;     /* messages from the client */
     uint32_t sub_count;           /* of subs and shared */
     uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
@@ -31,6 +31,7 @@ struct broker_client_loop {
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
     unsigned depth;                            /* the number of nested steps */
     uint64_t conn_id_last;
+    uint64_t shared_last;                  /* number of the last shared subscription */
     struct list lost_routes;               /* of live sessions; they are being added again */
     struct net_message accounts_message;   /* users or roles have changed */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */

@@ -476,7 +476,7 @@ static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
         s->filter =
             str_view(s->bytes + (in->filter.filter.p - in->filter.text.p), in->filter.filter.n);
         s->is_ordered = in->filter.kind == CODEC_TOPIC_OSHARE;
-        s->number = ++c->client.shared_last;
+        s->number = ++c->loop->client.shared_last;
         item->is_new = true;
         s->next = c->client.shared;
         c->client.shared = s;

@@ -28,6 +28,7 @@
 /* For one answer, as released messages do not wait at the gates. */
 #define RELEASE_BYTES_MAX ((uint64_t)1 << 20)
 #define RELEASE_COUNT_MAX 2048u
+#define REVIEW_COUNT_MAX 64u /* messages of a line that are matched again with each question */
 
 /* One message at one queue. */
 struct question {
@@ -35,7 +36,7 @@ struct question {
     broker_room_answered *answered;
     struct stores_session queue;
     size_t size;
-    struct list in_line, in_conn; /* while it waits */
+    struct list in_line, in_review, in_conn; /* while it waits */
 };
 
 struct line {
@@ -43,6 +44,7 @@ struct line {
     struct broker_tenant *tenant;
     struct stores_session queue;
     struct list questions;
+    struct list review; /* the same questions; the last one was matched last */
     struct net_timer timer;
 };
 
@@ -89,6 +91,7 @@ static void line_leave(struct question *q, enum broker_result result)
 {
     struct broker_conn *c = q->waiting->publisher;
     list_del(&q->in_line);
+    list_del(&q->in_review);
     list_del(&q->in_conn);
     budget_return(&c->tenant->memory, q->size);
 
@@ -116,11 +119,43 @@ static void on_line_answer(void *arg, struct stores_room_answer answer)
         net_timer_set(line->loop->net, &line->timer, broker_loop_now(line->loop) + POLL_USEC);
 }
 
+static bool is_still_routed(const struct question *q)
+{
+    const struct broker_waiting *w = q->waiting;
+    const struct broker_targets *t = broker_targets_match(w->loop, w->tenant, w->msg->topic);
+    for (size_t i = 0; i < t->inbox_count; i++)
+        if (t->inbox[i]->session == q->queue.incarnation)
+            return true;
+    return stores_index_state_get(w->loop->stores) != STORES_INDEX_CURRENT;
+}
+
+/* An operator may free the publishers of a topic by taking it out of the filters of the queue. */
+static void line_review(struct line *line)
+{
+    const struct question *first_kept = NULL;
+    for (unsigned count = 0; count < REVIEW_COUNT_MAX; count++) {
+        struct question *q = list_first(&line->review, struct question, in_review);
+        if (!q || q == first_kept)
+            return;
+        if (!is_still_routed(q)) {
+            line_leave(q, BROKER_OK);
+            continue;
+        }
+
+        list_del(&q->in_review);
+        list_push_back(&line->review, &q->in_review);
+        if (!first_kept)
+            first_kept = q;
+    }
+}
+
 static void on_line_timer(void *arg, usec_t now)
 {
     struct line *line = arg;
-    const struct question *first = list_first(&line->questions, struct question, in_line);
     (void)now;
+    line_review(line);
+
+    const struct question *first = list_first(&line->questions, struct question, in_line);
     if (!first) {
         line_free(line);
         return;
@@ -139,6 +174,7 @@ static struct line *line_ensure(const struct question *q)
     struct line init = {.loop = l, .tenant = q->waiting->tenant, .queue = q->queue};
     line = STR_PACK(&init, &init.queue.client);
     list_init(&line->questions);
+    list_init(&line->review);
     net_timer_init(&line->timer, on_line_timer, line);
     net_timer_set(l->net, &line->timer, broker_loop_now(l) + POLL_USEC);
     map_put(&l->publish.room_lines, hash_of(&line->queue), line);
@@ -155,7 +191,9 @@ static void line_join(struct question *q)
     }
 
     q->waiting->must_repeat = true;
-    list_push_back(&line_ensure(q)->questions, &q->in_line);
+    struct line *line = line_ensure(q);
+    list_push_back(&line->questions, &q->in_line);
+    list_push_back(&line->review, &q->in_review);
     list_push_back(waits, &q->in_conn);
     budget_force_charge(&c->tenant->memory, q->size);
 }

@@ -73,6 +73,33 @@ def test_waiting_queue_takes_each_message_once_from_all_nodes(w):
         assert [p.expect(PUBREC).reason for _ in range(100)] == [0] * 100
 
 
+def test_reader_subscribes_behind_its_own_waiting_messages(w):
+    n = queue_node(w)
+    add_full_queue(w, n)
+    worker = connected_to(n.port, 4)
+    publish_numbers(worker, "a/b", 50)
+    assert worker.subscribe(("other", 1)) == [1]
+    worker.unsubscribe("other")
+    assert worker.subscribe(("$share/$queue:jobs/a/#", 1)) == [1]
+
+    assert [worker.expect(PUBACK).pid for _ in range(50)] == list(range(1, 51))
+    assert [worker.message()[1].strip() for _ in range(51)][1:] == numbers(50)
+    worker.nothing()
+
+
+def test_publisher_goes_on_when_its_topic_leaves_the_queue(w):
+    n = queue_node(w)
+    add_full_queue(w, n)
+    staying, leaving = connected(n), connected(n)
+    for p, t in (staying, "a/stays"), (leaving, "a/leaves"):
+        publish_numbers(p, t, 1)
+        p.nothing()
+
+    command(w, n, "queue", "set", "jobs", "filter=a/stays")
+    assert leaving.expect(PUBACK).reason < 0x80
+    staying.nothing()
+
+
 def test_waiting_publisher_that_leaves_gets_its_will_published(w):
     n = queue_node(w)
     add_full_queue(w, n)
