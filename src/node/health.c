@@ -47,7 +47,8 @@ static void put_reasons(const struct node *n, struct buf *why)
             STR("some ranges have no leader: persistent sessions and retained messages wait\n"));
     else if (n->founders.unreplicated_until != 0)
         buf_put_str(why, STR("the new stores wait for their replicas\n"));
-    if (n->kv && kv_is_ready(n->kv) && !stores_accounts_are_current(n->stores))
+    bool has_accounts = n->tenants.are_loaded && stores_accounts_are_current(n->stores);
+    if (n->kv && kv_is_ready(n->kv) && !has_accounts)
         buf_put_str(why, STR("users and bans are not up to date: logins wait\n"));
     if (n->storage.disk == KV_DISK_FULL)
         buf_put_str(why, STR("the disk is full: new data are rejected\n"));

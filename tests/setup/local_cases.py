@@ -43,5 +43,5 @@ def test_init_closes_the_local_listener_unless_connectors_name_it(w):
     h.refused(78, "the connectors would stop", "init", *h.place(), "--enrol-port", h.enrol, "--close-local")
     h.write("../default/bilrost-connect", "")
     h.init("--close-local", serve=False)
-    h.start()
+    h.start_for_clients()
     assert not answers(h.mqtt)

@@ -103,7 +103,7 @@ def test_password_prompt(w):
     assert r.returncode == 0 and "secret" not in r.said, r.said
     text = h.read("bilrostd.conf").replace('auth = ["anonymous"]', 'auth = ["password"]')
     h.write("bilrostd.conf", text)
-    h.start()
+    h.start_for_clients()
     c = Client(h.mqtt, 5)
     c.connect("x", user="u", password="secret")
     c = Client(h.mqtt, 5)
@@ -368,7 +368,7 @@ def test_expose_self_signed(w):
     at = ("--bind", "127.0.0.1", "--tls-port", port, "--wss-port", wss)
     r = h.setup("expose", "--self-signed", "--name", "localhost", *at)
     assert r.returncode == 0 and re.search(r"([0-9A-F]{2}:){31}[0-9A-F]{2}", r.said), r.said
-    h.start()
+    h.start_for_clients()
     assert tls(port, h.etc + "/tls/server.pem") == b"\x20\x02\x00\x05"  # clients from the network need a password
     assert answers(wss) and Client(h.mqtt).connect("x")  # and open listeners stay open
     before = h.files()
@@ -415,7 +415,7 @@ def test_expose_own_certificate(w):
         s.listen()
         h.refused(69, r"port %d \(tcp\) is in use" % port, "expose", "--cert", crt, "--key", key, *at)
     assert h.setup("expose", "--cert", crt, "--key", key, *at).returncode == 0
-    h.start()
+    h.start_for_clients()
     assert tls(port, crt) == b"\x20\x02\x00\x05"
     # the files of certbot, and the hook that installs renewed ones
     live = h.root + "/etc/letsencrypt/live/h.example"

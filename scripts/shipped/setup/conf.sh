@@ -90,6 +90,10 @@ service_reload() {
     systemctl reload bilrostd.service || fail 69 "bilrostd refused the change: see journalctl -u bilrostd"
     for p in "$tls_port" "$wss_port"; do
         until [ "$p" = 0 ] || port_taken tcp "$bind" "$p"; do
+            if ! ctl ready >/dev/null 2>&1; then # it is drained, or has started without a quorum
+                say "This node takes no clients now.  Its ports open when it is ready: see bilrostctl status."
+                return 0
+            fi
             [ "$SECONDS" -lt "$end" ] || fail 69 "bilrostd does not listen on $p: $(journalctl -u bilrostd.service -n 20 -o cat 2>/dev/null | grep -v systemd | tail -n 1)"
             sleep 0.1
         done

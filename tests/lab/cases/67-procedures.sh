@@ -12,7 +12,11 @@ accepts() { net timeout 5 bash -c "exec 3<>/dev/tcp/$(address_of "$1")/$2" 2>/de
 is_trusted() { net openssl s_client -connect "$1:8883" -CAfile "$work/bundle.pem" -verify_ip $vip -verify_return_error </dev/null; }
 
 check "status lists the nodes by name, in order" test "$(on h2 'bilrostctl status' | awk '/^h[0-9] / {printf "%s ", $1}')" = "h1 h2 h3 "
-check "drain and undrain take a name" on h1 'bilrostctl drain h2 && until bilrostctl drain list | grep "^h2 "; do sleep 1; done; bilrostctl undrain h2'
+check "drain takes a name" on h1 'bilrostctl drain h2 && until bilrostctl drain list | grep "^h2 "; do sleep 1; done'
+check "the drained node closes its port" soon 30 on h2 '! ss -Hltn | grep ":1883 "'
+check "expose works on a drained node" on h2 'bilrost-setup expose --self-signed --name mqtt.example.org'
+check "undrain takes a name" on h1 'bilrostctl undrain h2'
+check "the node opens its port" soon 30 accepts h2 8883
 for h in h1 h2 h3; do
     apt $h install keepalived >/dev/null 2>&1 &
     installer[$h]=$!
