@@ -296,7 +296,7 @@ void api_sub_list(struct api_request *req)
     if (!parse_list_params(req, SUBS_MAX, &peer_request))
         return;
     peer_request.wants_subs = true;
-    peer_request.filter = api_param(req, "topic_filter");
+    peer_request.filter = api_param_filter(req, "topic_filter");
     peer_request.client = api_param(req, "client_id");
     peer_request.has_client = peer_request.client.n > 0;
     list_begin(req, &peer_request, true);

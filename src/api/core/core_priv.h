@@ -149,6 +149,8 @@ bool api_query_next(struct str *rest, struct buf *out_name, struct str *out_enco
 struct str api_header(const struct api_request *req, const char *name);
 /* Empty when absent. It lives until the response. */
 struct str api_param(const struct api_request *req, const char *name);
+/* The same for a subscription, in the spelling of the stores. It lives until the end of the turn. */
+struct str api_param_filter(const struct api_request *req, const char *name);
 /* For objects whose names are unique in the cluster: false if tenant_id names another tenant than
  * their owner. */
 bool api_param_allows_tenant(const struct api_request *req, struct str owner);

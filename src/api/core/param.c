@@ -4,6 +4,7 @@
 #include "api/core/core_priv.h"
 #include "base/quantity.h"
 #include "base/text.h"
+#include "codec/topic.h"
 
 static_assert(CODEC_JSON_ERROR_MAX >= TEXT_ERROR_MAX, "an error of base/text fits");
 
@@ -17,6 +18,14 @@ struct str api_param(const struct api_request *req, const char *name)
 {
     const struct api_param *p = api_param_find(req, name);
     return p ? p->value.view : STR("");
+}
+
+struct str api_param_filter(const struct api_request *req, const char *name)
+{
+    struct str text = api_param(req, name);
+    struct codec_topic_filter f;
+    char *room = arena_alloc(net_loop_arena(req->api->conf.loop), text.n + 1);
+    return codec_topic_subscription_parse(text, NULL, room, &f) == 0 ? f.text : text;
 }
 
 /* An older bilrostctl sends the header "tenant_id: default" also without --tenant, except to

@@ -111,14 +111,10 @@ static void queue_find(struct queue_request *q, stores_session_info_cb *found)
     bool is_filter = str_has_prefix(name, STR("$share/")) ||
                      str_has_prefix(name, STR("$oshare/")) ||
                      str_has_prefix(name, STR(CODEC_TOPIC_QUEUE));
-    struct codec_topic_filter f;
-    char *room = arena_alloc(net_loop_arena(q->request->api->conf.loop), name.n + 1);
-    if (is_filter && codec_topic_subscription_parse(name, NULL, room, &f) == 0)
-        name = f.text;
-
     q->found = found;
     if (!is_client && is_filter)
-        stores_queue_find(q->stores, q->session.tenant, name, found, q);
+        stores_queue_find(q->stores, q->session.tenant, api_param_filter(q->request, "client_id"),
+                          found, q);
     else if (!is_client && codec_topic_is_queue_name(name))
         stores_queue_read(q->stores, q->session.tenant, name, on_named_queue, q);
     else

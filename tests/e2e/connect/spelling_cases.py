@@ -1,4 +1,5 @@
 """The spellings of queues and ordered groups that libraries can route.  SPDX-License-Identifier: Apache-2.0"""
+from api import api_get
 from clients import PERSISTENT, connected, connected_to, publish_acked, subscribed
 from connectors import command, queue_node, reader, take, wait_backlog
 from queues import numbers, publish_all, resume
@@ -31,6 +32,8 @@ def test_message_outside_a_spelled_filter_stays_in_its_queue(w):
     n = queue_node(w, data=True)
     command(w, n, "queue", "add", "jobs", "jobs/#")
     subscribed(n, "$share/$queue:jobs/jobs/#", 1, "worker", **PERSISTENT).disconnect(wait=True)
+    (listed,) = api_get(n.api, "/subs", tenant_id="default", topic_filter="$share/$queue:jobs/jobs/#")["subscriptions"]
+    assert listed["topicFilter"] == "$share/$queue:jobs/jobs/#"
     command(w, n, "queue", "set", "jobs", "filter=#")
     for t in "other", "jobs/1":
         publish_acked(connected(n), t, "x")
