@@ -113,8 +113,10 @@ static const char *on_connack(struct bench_client *c, struct codec_mqtt_packet *
     if (c->state != BENCH_CLIENT_ST_CONNECTING ||
         codec_mqtt_connack_decode(p, c->conf->version, &m) != 0)
         return "invalid CONNACK";
-    if (m.reason != 0)
+    if (m.reason != 0) {
+        c->refused_requests++;
         return "the broker refused the connection";
+    }
     if (remove_old_session(c))
         return NULL;
     c->receive_max = CODEC_MQTT_HAS(&m.props, RECEIVE_MAXIMUM) ? m.props.receive_max : UINT16_MAX;
@@ -135,8 +137,10 @@ static const char *on_suback(struct bench_client *c, struct codec_mqtt_packet *p
         codec_mqtt_suback_decode(p, c->conf->version, &m) != 0)
         return "invalid SUBACK";
     for (size_t i = 0; i < m.codes.n; i++)
-        if ((uint8_t)m.codes.p[i] >= 0x80)
+        if ((uint8_t)m.codes.p[i] >= 0x80) {
+            c->refused_requests++;
             return "the broker refused a subscription";
+        }
     if (--c->subacks_pending == 0) {
         c->is_subscribed = true;
         become_ready(c);

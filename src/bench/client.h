@@ -76,6 +76,7 @@ struct bench_client {
     uint64_t oldest_unacked;   /* a message number (only with publish_state) */
     uint64_t seq;              /* number of the next message */
     uint64_t acked;            /* number of acknowledged messages */
+    uint64_t refused_requests; /* CONNECT and SUBSCRIBE */
     uint64_t refused;          /* number of refused messages (only with publish_state) */
     uint16_t receive_max;      /* Receive Maximum of the broker */
     uint64_t delivered;        /* how many times subscribers received messages of this client */

@@ -270,7 +270,10 @@ static void finish_run(struct bench_load *l)
     for (uint32_t i = 0; i < l->conf->publishers; i++) {
         r->acked += l->publisher[i].acked;
         r->refused += l->publisher[i].refused;
+        r->refused_requests += l->publisher[i].refused_requests;
     }
+    for (uint32_t i = 0; i < l->conf->subscribers; i++)
+        r->refused_requests += l->subscriber[i].refused_requests;
     net_loop_stop(l->loop);
 }
 

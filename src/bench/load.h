@@ -22,6 +22,7 @@ struct bench_result {
     uint64_t received_in_run; /* until publishing stopped */
     /* failover: messages that the broker refused; a refused message may still arrive */
     uint64_t refused;
+    uint64_t refused_requests; /* CONNECT and SUBSCRIBE; many libraries give up after one */
     uint64_t lost, duplicate, reordered;
     /* messages that this run did not send to the receiver, such as retained ones of an earlier
      * run */

@@ -71,6 +71,9 @@ void bench_report_text(const struct bench_load *l)
     printf("  received          %10llu, lost %llu, duplicate %llu, reordered %llu\n",
            (unsigned long long)r->received, (unsigned long long)r->lost,
            (unsigned long long)r->duplicate, (unsigned long long)r->reordered);
+    if (r->refused_requests > 0)
+        printf("  refused requests  %10llu, to connect or subscribe\n",
+               (unsigned long long)r->refused_requests);
     if (r->stray > 0)
         printf("  stray             %10llu, not sent by this run\n", (unsigned long long)r->stray);
     if (l->hist.count > 0)
@@ -121,6 +124,7 @@ void bench_report_json(const struct bench_load *l)
            (unsigned long long)r->connections_lost, (unsigned long long)r->sessions_lost,
            (unsigned long long)l->outage.count, ms(bench_hist_quantile(&l->outage, 500)),
            ms(bench_hist_quantile(&l->outage, 990)), ms(l->outage.max));
+    printf("\"refused_requests\":%llu,", (unsigned long long)r->refused_requests);
     printf("\"p50_ms\":%.3f,\"p99_ms\":%.3f,\"p999_ms\":%.3f,\"max_ms\":%.3f,",
            ms(bench_hist_quantile(&l->hist, 500)), ms(bench_hist_quantile(&l->hist, 990)),
            ms(bench_hist_quantile(&l->hist, 999)), ms(l->hist.max));
