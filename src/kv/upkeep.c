@@ -119,9 +119,14 @@ static void on_upkeep(void *arg, usec_t now)
         kv_merge_close_orphan(r);
         kv_range_directory_put(r, /*is_forced=*/false);
     }
-    bool is_ready = is_replayed(l) && all_ranges_have_leaders(l);
-    atomic_store_explicit(&l->upkeep.is_ready, is_ready, memory_order_relaxed);
-    net_timer_set(l->net, &l->upkeep.timer, now + (is_ready ? UPKEEP_USEC : UPKEEP_USEC / 5));
+
+    /* A round may fall into the milliseconds in which a balancer hands a range over. Load balancers
+     * and scripts would take the node for failed, so the next round must confirm it. */
+    bool has_leaders = is_replayed(l) && all_ranges_have_leaders(l);
+    atomic_store_explicit(&l->upkeep.is_ready, has_leaders || l->upkeep.had_leaders,
+                          memory_order_relaxed);
+    l->upkeep.had_leaders = has_leaders;
+    net_timer_set(l->net, &l->upkeep.timer, now + (has_leaders ? UPKEEP_USEC : UPKEEP_USEC / 5));
 }
 
 void kv_upkeep_init(struct kv_loop *l)

@@ -248,6 +248,8 @@ static void lose_log_tails(struct world *w)
     heal_and_settle(w);
 }
 
+#include "sim/kvsim/handover.h"
+
 static const struct world_app quorum_app = {.stores = add_store, .ended = on_ended};
 
 static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim_result *out)
@@ -284,6 +286,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
         lose_log_tails(w);
         acked = w->failed ? 0 : check_writes(w);
     }
+    if (!w->failed && seed % 4 == 1)
+        check_ready_through_handovers(w);
     if (!w->failed && (acked < 100 || g->loss_count == 0))
         fail(w, "almost nothing happened");
     if (is_verbose)

@@ -79,6 +79,7 @@ struct kv_loop {
     struct { /* upkeep.c */
         struct net_timer timer;
         _Atomic bool is_ready; /* all ranges of every known store have leaders */
+        bool had_leaders;      /* in the last round */
     } upkeep;
     struct net_timer node_heartbeat_timer;
     struct kv_founding_loop founding;
