@@ -118,6 +118,8 @@ wait_joined() { # waits until this node is ready; the other nodes may have to ac
     has_service || return 0
     while [ "$SECONDS" -lt "$end" ]; do
         why=$(ctl ready 2>&1) && return 0
+        # An operator who has drained the node for this change ends the drain afterwards.
+        grep -qv 'out of service:' <<<"$why" || return 0
         sleep 0.5
     done
     fail 75 "the node is running but not ready after 150 s: ${why#bilrostctl: }; see bilrost-setup check"
