@@ -119,9 +119,16 @@ static enum phase phase_find(const struct session_flow *f, uint16_t id, uint64_t
 
 /* ---- Writing ---- */
 
-static bool has_output_room(const struct session_out *out)
+static inline bool may_write(const struct session *s, const struct session_out *out)
 {
-    return out->bytes->n < out->bytes_max;
+    return out->bytes->n < out->bytes_max && (likely(!s->is_opening) || !session_awaits_suback(s));
+}
+
+static inline void count_sent(struct session *s, uint8_t qos, struct session_out *out)
+{
+    out->counts.sent[qos]++;
+    if (unlikely(s->is_opening))
+        session_opening_count(s);
 }
 
 /* Appends a PUBLISH, from the shared cache of encoded packets (images) if this client needs no
@@ -164,7 +171,7 @@ static inline int write_publish(struct session *s, const struct outgoing *o, uin
         COUNT(&out->counts, dropped_oversize[o->qos], 1); /* as if delivered [MQTT-3.1.2-25] */
         return SESSION_DELIVER_E_DROPPED;
     }
-    out->counts.sent[o->qos]++;
+    count_sent(s, o->qos, out);
     return 0;
 }
 
@@ -300,7 +307,7 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
 static void send_from_queue(struct session *s, struct session_queue *q, struct session_out *out)
 {
     struct session_queued *queued;
-    while ((queued = queue_head(q)) != NULL && has_output_room(out) &&
+    while ((queued = queue_head(q)) != NULL && may_write(s, out) &&
            (queued->qos == 0 || has_window(s, queued->qos))) {
         struct outgoing o = {.msg = queued->msg,
                              .qos = queued->qos,
@@ -336,7 +343,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
         f->head = f->next = seq;
     f->is_out_of_ids =
         seq - f->head >= PACKET_ID_COUNT - 1 || session_leased_has(f, session_packet_id_of(seq));
-    if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !has_output_room(out))
+    if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !may_write(s, out))
         return SESSION_DELIVER_E_FULL;
     /* messages that the inbox skipped no longer exist */
     for (uint64_t q = f->head; q < seq && q < f->restored_next; q++)
@@ -353,7 +360,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     else if (!o->is_withheld)
         r = 0;
     if (r == 0) {
-        out->counts.sent[o->qos]++;
+        count_sent(s, o->qos, out);
         if (f->inflight++ == 0)
             f->progress_at = out->now;
         f->inflight_bytes += o->msg->topic.n + o->msg->payload.n;
@@ -375,7 +382,7 @@ static int deliver_leased(struct session *s, const struct outgoing *o, void *lea
 {
     struct session_flow *f = flow_ensure(s);
     uint16_t id = session_leased_next_id(f, out->now);
-    if (id == 0 || window_left(s, 1) == 0 || !has_output_room(out))
+    if (id == 0 || window_left(s, 1) == 0 || !may_write(s, out))
         return SESSION_DELIVER_E_FULL;
     if (write_publish(s, o, id, out) != 0)
         return SESSION_DELIVER_E_DROPPED;
@@ -416,8 +423,10 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     /* the inbox provides QoS 1 and 2 messages of a persistent session */
     must(qos == 0 || s->incarnation == 0);
     o.is_dup = false;
+    if (unlikely(s->is_opening) && !session_has_spare_room(s, qos, codec_msg_cost(o.msg), out))
+        session_opening_end(s, out);
     bool has_queued = f != NULL && (f->queue[qos > 0].count > 0 || f->overflow_why != NULL);
-    if (likely(!has_queued && has_output_room(out) && (qos == 0 || has_window(s, qos))))
+    if (likely(!has_queued && may_write(s, out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
     return enqueue(s, &o, out);
 }
@@ -444,7 +453,7 @@ bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
 {
     const struct session_flow *f = s->flow;
     uint64_t count = f != NULL ? f->queue[qos > 0].count : 0;
-    if (count == 0 && has_output_room(out) && (qos == 0 || has_window(s, qos)))
+    if (count == 0 && may_write(s, out) && (qos == 0 || has_window(s, qos)))
         return true;
     uint64_t count_max = qos == 0 ? session_settings_qos0_count_max(s->settings)
                                   : (uint64_t)s->settings->session_inbox_size;
@@ -458,7 +467,7 @@ bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
 /* The number of messages from the inbox that can be sent now. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out)
 {
-    if (s->state != SESSION_ST_OPEN || !has_output_room(out) ||
+    if (s->state != SESSION_ST_OPEN || !may_write(s, out) ||
         (s->flow != NULL && s->flow->is_out_of_ids))
         return 0;
     return window_left(s, s->flow != NULL ? s->flow->last_qos : 0);
@@ -467,7 +476,7 @@ uint32_t session_send_capacity(const struct session *s, const struct session_out
 bool session_is_stalled(const struct session *s, const struct session_out *out)
 {
     const struct session_flow *f = s->flow;
-    return s->state != SESSION_ST_OPEN || !has_output_room(out) ||
+    return s->state != SESSION_ST_OPEN || !may_write(s, out) ||
            (f != NULL && f->queue[0].count + f->queue[1].count > 0);
 }
 
@@ -520,13 +529,19 @@ static void leased_done(struct session *s, const struct codec_mqtt_ack *a, struc
     session_outgoing_send_queued(s, out);
 }
 
-static void pubrel_put(struct session *s, uint16_t packet_id, uint8_t reason,
-                       struct session_out *out)
+static void pubrel_put_into(struct session *s, uint16_t packet_id, uint8_t reason, struct buf *b,
+                            struct session_out *out)
 {
     struct codec_mqtt_peer peer = session_peer(s);
     struct codec_mqtt_ack a = {.packet_id = packet_id, .reason = reason};
-    if (codec_mqtt_ack_encode(out->bytes, &peer, CODEC_MQTT_PUBREL, &a) != 0)
+    if (codec_mqtt_ack_encode(b, &peer, CODEC_MQTT_PUBREL, &a) != 0)
         session_note(out, SESSION_NOTE_OVERSIZE_PACKET_DROPPED, STR(""), "PUBREL");
+}
+
+static void pubrel_put(struct session *s, uint16_t packet_id, uint8_t reason,
+                       struct session_out *out)
+{
+    pubrel_put_into(s, packet_id, reason, out->bytes, out);
 }
 
 /* The PUBREL of a persistent session must wait until its PUBREC is committed. */
@@ -567,6 +582,14 @@ static bool is_ack_expected(unsigned type, enum phase phase)
                                        : phase == PHASE_WAIT_PUBCOMP;
 }
 
+/* Paho Java sends the other acknowledgements before its handler has the message. */
+static bool is_from_handler(const struct session *s, unsigned type, uint64_t seq)
+{
+    if (type == CODEC_MQTT_PUBCOMP)
+        return s->version != CODEC_MQTT_V5 && seq >= s->flow->restored_next;
+    return type == CODEC_MQTT_PUBACK;
+}
+
 /* Processes PUBACK, PUBREC or PUBCOMP for a message to the client. */
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                           struct session_out *out)
@@ -594,6 +617,8 @@ void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *packet,
                     "MQTT-4.3.3-1: an acknowledgement of the other QoS");
         return;
     }
+    if (unlikely(s->is_opening) && is_from_handler(s, packet->type, seq))
+        session_opening_end(s, out);
     session_window_sample(s, a.packet_id, packet->type == CODEC_MQTT_PUBACK ? 1 : 2, out);
     if (is_leased)
         leased_done(s, &a, out);
@@ -650,14 +675,15 @@ void session_outgoing_committed(struct session *s, struct session_out *out)
         request_commit(s, out);
 }
 
-/* After a reconnect, sends all outstanding PUBRELs at once [MQTT-4.4.0-1]. The inbox provides the
+/* After a reconnect, repeats the outstanding PUBRELs [MQTT-4.4.0-1]. The inbox provides the
  * messages. */
 void session_outgoing_restore(struct session *s, const struct session_attached *a,
                               struct session_out *out)
 {
-    if (s->incarnation == 0)
+    struct session_flow *f = s->incarnation != 0 ? flow_ensure(s) : NULL;
+    session_opening_begin(s, a->is_session_present, out->now);
+    if (f == NULL)
         return;
-    struct session_flow *f = flow_ensure(s);
     f->head = f->next = a->head_seq;
     f->restored_sent = a->sent_seq;
     f->progress_at = out->now;
@@ -671,7 +697,8 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
             continue;
         *phase_at(f, seq) = PHASE_WAIT_PUBCOMP;
         f->inflight++;
-        pubrel_put(s, session_packet_id_of(seq), 0, out);
+        pubrel_put_into(s, session_packet_id_of(seq), 0, session_opening_pubrel_buffer(s, out),
+                        out);
     }
     f->restored_next = f->next;
 }
@@ -682,6 +709,7 @@ void session_release_all(struct session *s, struct session_out *out)
 {
     if (s->flow == NULL || s->state != SESSION_ST_OPEN)
         return;
+    session_opening_end(s, out);
     for (uint64_t seq = s->flow->head; seq < s->flow->next; seq++) {
         enum phase phase = *phase_at(s->flow, seq);
         if (phase == PHASE_WAIT_PUBREC || phase == PHASE_COMMIT_PUBREC)
@@ -716,6 +744,7 @@ void session_outgoing_free(struct session *s)
     if (s->flow == NULL)
         return;
     session_leased_free(s->flow);
+    session_opening_free(s->flow);
     mem_free(s->flow->phase);
     mem_free(s->flow->pubrec_seq);
     s->flow = mem_free(s->flow);

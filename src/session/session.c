@@ -331,6 +331,8 @@ static void on_tick(struct session *s, struct session_out *out)
     }
     if (s->in != NULL && s->in->paused_until != 0 && out->now >= s->in->paused_until)
         s->in->paused_until = 0;
+    if (out->now >= session_opening_deadline(s))
+        session_opening_end(s, out);
     if (out->now >= session_window_deadline(s)) {
         session_window_widen(s, out->now);
         session_outgoing_send_queued(s, out);
@@ -349,7 +351,7 @@ usec_t session_deadline(const struct session *s)
         return s->handshake->deadline;
     if (s->flow != NULL && s->flow->overflow_why != NULL)
         return s->last_packet_at; /* has passed */
-    usec_t at = keep_alive_deadline(s);
+    usec_t at = usec_min(keep_alive_deadline(s), session_opening_deadline(s));
     if (s->in != NULL && s->in->paused_until != 0)
         at = usec_min(at, s->in->paused_until);
     return usec_min(at, usec_min(stall_deadline(s), session_window_deadline(s)));

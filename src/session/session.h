@@ -440,6 +440,9 @@ bool session_fits(const struct session *s, const struct session_delivery *d);
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
                             const struct session_out *out);
 
+/* True while further messages wait for the first SUBACK of the connection (opening.c). */
+bool session_awaits_suback(const struct session *s);
+
 /* The number of stored messages that can be sent now; 0 while the output buffer is full. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out);
 

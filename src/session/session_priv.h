@@ -11,8 +11,7 @@
 #define SUBS_PENDING_MAX 16
 /* bytes of a PUBLISH besides its payload: the longest topic and 16 KiB of properties */
 #define PACKET_HEADROOM 81920
-/* Above MinSendPerSec, which makes a first window of 10. Paho Java stops reading at the eleventh message
- * that it has not handled, and Spring handles none before its SUBACK. */
+/* Above MinSendPerSec, which makes a first window of 10, as opening.c needs it. */
 #define SESSION_WINDOW_START 2u
 #define PACKET_ID_COUNT 65535 /* number of packet identifiers */
 #define SESSION_TOPIC_TOO_LONG "a topic over MaxTopicLength, MaxTopicLevelLength or MaxTopicLevels"
@@ -130,7 +129,10 @@ struct session_flow {
     const char *overflow_why;
     uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
     size_t pubrec_count, pubrec_cap;
-    size_t pubrec_committing; /* how many of them the commit in progress contains */
+    size_t pubrec_committing;  /* how many of them the commit in progress contains */
+    usec_t subscribe_deadline; /* of the opening; 0: the session is new */
+    struct buf
+        *held_pubrels; /* repeated packets that wait for the end of the opening; NULL: none */
 };
 
 /* ---- Aliases ---------------------------------------------------------------------------------------------------- */
@@ -177,7 +179,7 @@ struct session {
     bool wants_problem_info; /* Request Problem Information */
     bool is_utf8_strict;
     bool awaits_auth_packet; /* the client must send AUTH */
-    bool is_auth_running;    /* the host is processing an AUTH */
+    bool is_opening;         /* see opening.c */
     /* Each delivery reads the fields above, so they share one cache line. */
 
     struct budget *budget;
@@ -196,6 +198,8 @@ struct session {
     bool is_bridge;
     bool obeys_receive_max; /* ours; MQTT 3 has none, and a bridge of mosquitto ignores it */
     bool has_full_window;
+    bool is_auth_running;            /* the host is processing an AUTH */
+    uint8_t opening_left;            /* messages that may still come before the first SUBACK */
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
 };
 
@@ -294,6 +298,17 @@ void session_window_sample(struct session *s, uint16_t packet_id, unsigned qos,
 /* A client that is silent with a full window may acknowledge only complete batches. */
 usec_t session_window_deadline(const struct session *s);
 void session_window_widen(struct session *s, usec_t now);
+
+/* ---- opening.c */
+void session_opening_begin(struct session *s, bool is_resumed, usec_t now);
+/* A message was sent while is_opening is set. */
+void session_opening_count(struct session *s);
+/* Counts the PUBREL of an earlier connection, and returns the place for its repetition. */
+struct buf *session_opening_pubrel_buffer(struct session *s, struct session_out *out);
+usec_t session_opening_deadline(const struct session *s);
+/* Sends what has waited. Does nothing if the opening is over. */
+void session_opening_end(struct session *s, struct session_out *out);
+void session_opening_free(struct session_flow *f);
 
 /* ---- subscribe.c */
 void session_subscribe(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);

@@ -185,6 +185,8 @@ static void subscribe_answer(struct subscribe_request *s)
     ev.subscribed.codes = s->code;
     ev.subscribed.count = s->count;
     broker_conn_step(s->conn, &ev);
+    if (broker_inbox_reader_exists(s->conn)) /* its backlog may have waited for the answer */
+        broker_inbox_reader_fetch(s->conn);
 }
 
 static void subscribe_record_latency(const struct subscribe_request *s)

@@ -170,7 +170,9 @@ static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_deliv
     struct broker_inbox_reader *reader = c->deliver.reader;
     if (d->seq && d->seq < reader->qos0_next_seq)
         return true;
-    if (deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
+    /* In the queue of the session, it would be lost with a device that leaves at once. */
+    bool stays_stored = d->seq && session_awaits_suback(c->session);
+    if (stays_stored || deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
         if (d->seq >= reader->qos0_known_seq)
             reader->qos0_known_seq = d->seq + 1;
         return false;
@@ -333,7 +335,8 @@ void broker_inbox_reader_fetch(struct broker_conn *c)
     if (!c->is_open)
         return;
     if (reader->qos0_next_seq < reader->qos0_known_seq && reader->qos0_fetch == NULL &&
-        session_queue_count(c->session) == 0 && !waits_for_service(c, /*is_qos0=*/true)) {
+        session_queue_count(c->session) == 0 && !session_awaits_suback(c->session) &&
+        !waits_for_service(c, /*is_qos0=*/true)) {
         struct stores_session s = broker_inbox_of(c);
         reader->qos0_fetch_known_seq = reader->qos0_known_seq;
         broker_conn_ref(c);

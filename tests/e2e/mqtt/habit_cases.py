@@ -4,12 +4,13 @@ import time
 
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from connectors import command, queue_info, queue_node
-from mqtt import PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Client, props, text
+from mqtt import PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, Client, props, text
 from names import topic, unique_id
 from queues import numbers, publish_all, read_to_end, resume
 
 TOPIC_ALIAS, TOPIC_ALIAS_MAXIMUM, SUBSCRIPTION_ID = 0x23, 0x22, 0x0B
 FIRST_ID = struct.pack(">H", 1)
+UNHANDLED_MAX = 10  # Paho Java stops reading at the next message
 
 
 def test_publish_directly_behind_the_pubrel_of_its_identifier_arrives(w):
@@ -71,6 +72,78 @@ def test_returning_member_gets_its_backlog_after_its_subscribe_or_a_wait(w):
 
         assert [member.message()[1] for _ in range(5)] == numbers(5)
         assert not came_unasked or time.monotonic() - began >= 1
+
+
+def complete_qos2_until(c, last_kind):
+    """Answers as the reader thread of Paho Java 5 does, without a handler. Returns the packets before the last one."""
+    packets = []
+    while (p := c.recv()).kind != last_kind:
+        packets.append(p)
+        if p.kind == PUBREL:
+            c.send(PUBCOMP, 0, struct.pack(">H", p.pid))
+        elif p.qos == 2:
+            c.send(PUBREC, 0, struct.pack(">H", p.pid))
+    return packets
+
+
+def packets_before_a_late_suback(c, t, qos):
+    packets = []
+    for _ in range(5):
+        time.sleep(0.03)
+        c.send(PINGREQ, 0, b"")
+        packets += complete_qos2_until(c, PINGRESP)
+    c.send(SUBSCRIBE, 2, FIRST_ID + props(()) + text(t) + bytes([qos]))
+    return packets + complete_qos2_until(c, SUBACK)
+
+
+def leave_with_backlog(w, qos):
+    name, t, p = unique_id(), topic("backlog"), connected(w)
+    subscribed(w, t, qos, name, **PERSISTENT).disconnect(wait=True)
+    for number in numbers(30):
+        publish_acked(p, t, number, 2)
+    return name, t
+
+
+def test_backlog_of_qos_0_or_2_does_not_block_the_suback(w):
+    for qos in 0, 2:
+        name, t = leave_with_backlog(w, qos)
+        began, c = time.monotonic(), resume(w, name)
+        early = [p.payload.decode() for p in packets_before_a_late_suback(c, t, qos) if p.kind == PUBLISH]
+
+        assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, (qos, len(early))
+        assert early + [c.message()[1] for _ in range(30 - len(early))] == numbers(30)
+
+
+def test_backlog_of_qos_0_or_2_arrives_without_a_subscribe(w):
+    for c in [resume(w, leave_with_backlog(w, qos)[0]) for qos in (0, 2)]:
+        assert [c.message()[1] for _ in range(30)] == numbers(30)
+
+
+def test_burst_of_qos_0_before_a_subscribe_is_not_dropped(w):
+    name, t = unique_id(), topic("burst")
+    subscribed(w, t, 0, name, **PERSISTENT).disconnect(wait=True)
+    c, p = resume(w, name), connected(w)
+    for number in numbers(3000):
+        p.publish(t, number)
+    assert [c.message()[1] for _ in range(3000)] == numbers(3000)
+
+
+def test_repeated_pubrels_do_not_block_the_suback(w):
+    """Paho Java 3 passes a message to its handler at the PUBREL."""
+    name, t = leave_with_backlog(w, 2)
+    c, released = resume(w, name), []
+    while len(released) < 30:  # the window widens for a client that finishes nothing
+        p = c.recv()
+        if p.kind == PUBLISH:
+            c.send(PUBREC, 0, struct.pack(">H", p.pid))
+        else:
+            released.append(p.pid)
+    c.drop()
+
+    began, c = time.monotonic(), resume(w, name)
+    early = [p.pid for p in packets_before_a_late_suback(c, t, 2)]
+    assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, len(early)
+    assert early + [c.recv().pid for _ in range(30 - len(early))] == released
 
 
 def copies(c):
