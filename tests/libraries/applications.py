@@ -75,7 +75,7 @@ class Application:
             self.process = self.w.server(log, *self.command, stdin=subprocess.PIPE, stdout=output, cwd=self.directory)
 
     def stop(self):
-        """Lets a program with the role "bound" disconnect and end."""
+        """Lets a worker of Spring or a program with the role "bound" end."""
         self.process.communicate(timeout=DEADLINE)
         assert self.process.returncode == 0, "%s ends with code %d" % (self.name, self.process.returncode)
 

@@ -1,12 +1,19 @@
-"""Workers whose only handler is bound to their subscription read the backlog of a group.  SPDX-License-Identifier: Apache-2.0"""
+"""Workers that start read the backlog of their group or session.  SPDX-License-Identifier: Apache-2.0"""
+from api import api_get
 from applications import Application, chosen_libraries, describe, wait_for_all, wait_subscribed
-from clients import connected
+from clients import connected, publish_acked
 from clusters import ready_cluster, wait_replicated
 from connectors import command
 from queues import numbers, publish_all
-from waiting import assert_equal
+from waiting import assert_equal, retry
 
 BACKLOG_COUNT = 500
+
+
+def find_losses(workers, sent):
+    for worker in workers:
+        if missing := sent - worker.messages():
+            yield worker, "lacks " + describe(missing)
 
 
 class Groups:
@@ -35,9 +42,7 @@ class Groups:
         self.sent.update(payloads)
 
     def find_losses(self):
-        for worker in self.workers:
-            if missing := self.sent - worker.messages():
-                yield worker, "lacks " + describe(missing)
+        return find_losses(self.workers, self.sent)
 
     def assert_all_read_across_a_restart(self):
         wait_for_all(self.prefix + " first connection", self.find_losses)
@@ -74,3 +79,25 @@ def test_backlog_of_an_ordered_group(w):
 
 def test_backlog_of_a_plain_group(w):
     check_shared_subscription(w, "$share/")
+
+
+def test_backlog_of_a_spring_session(w):
+    """Spring handles no message before its SUBACK, and Paho Java buffers only ten."""
+    libraries = [library for library in chosen_libraries(w) if library.name == "spring"]
+    if not libraries:
+        raise w.skip("only Spring waits for its SUBACK")
+    nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+
+    workers = [Application(w, library, "worker", qos, "jobs", [nodes[0].port]) for library in libraries for qos in (0, 1, 2)]
+    wait_subscribed(nodes[0], workers)
+    for worker in workers:
+        worker.stop()
+    retry(lambda: assert_equal(api_get(nodes[0].api, "/sessions", tenant_id="default", online="true")["sessions"], []))
+
+    publisher, sent = connected(nodes[0]), set(numbers(BACKLOG_COUNT))
+    for payload in sent:
+        publish_acked(publisher, "jobs", payload, 2)
+    for worker in workers:
+        worker.start()
+    wait_for_all("restart of the worker", lambda: find_losses(workers, sent))

@@ -60,6 +60,7 @@ final class Spring {
         context.registerBean(AbstractMqttMessageDrivenChannelAdapter.class, () -> adapter);
         context.refresh();
         Program.awaitEndOfInput();
+        System.exit(0);
     }
 
     private static void handle(Message<?> message) {
