@@ -1,11 +1,11 @@
 """Workers that start read the backlog of their group or session.  SPDX-License-Identifier: Apache-2.0"""
-from api import api_get
+from api import wait_detached
 from applications import Application, chosen_libraries, describe, wait_for_all, wait_subscribed
 from clients import connected, publish_acked
 from clusters import ready_cluster, wait_replicated
 from connectors import command
 from queues import numbers, publish_all
-from waiting import assert_equal, retry
+from waiting import assert_equal
 
 BACKLOG_COUNT = 500
 
@@ -93,7 +93,7 @@ def test_backlog_of_a_spring_session(w):
     wait_subscribed(nodes[0], workers)
     for worker in workers:
         worker.stop()
-    retry(lambda: assert_equal(api_get(nodes[0].api, "/sessions", tenant_id="default", online="true")["sessions"], []))
+        wait_detached(nodes[0].api, worker.name)  # until then, QoS 0 goes to the connection
 
     publisher, sent = connected(nodes[0]), set(numbers(BACKLOG_COUNT))
     for payload in sent:

@@ -2,6 +2,7 @@
 import struct
 import time
 
+from api import wait_detached
 from clients import PERSISTENT, connected, publish_acked, subscribed
 from connectors import command, queue_info, queue_node
 from mqtt import PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, Client, props, text
@@ -96,18 +97,20 @@ def packets_before_a_late_suback(c, t, qos):
     return packets + complete_qos2_until(c, SUBACK)
 
 
-def leave_with_backlog(w, qos):
-    name, t, p = unique_id(), topic("backlog"), connected(w)
-    subscribed(w, t, qos, name, **PERSISTENT).disconnect(wait=True)
+def leave_with_backlog(n, qos):
+    name, t, p = unique_id(), topic("backlog"), connected(n)
+    subscribed(n, t, qos, name, **PERSISTENT).disconnect(wait=True)
+    wait_detached(n.api, name)  # until then, QoS 0 goes to the connection
     for number in numbers(30):
         publish_acked(p, t, number, 2)
     return name, t
 
 
 def test_backlog_of_qos_0_or_2_does_not_block_the_suback(w):
+    n = queue_node(w)
     for qos in 0, 2:
-        name, t = leave_with_backlog(w, qos)
-        began, c = time.monotonic(), resume(w, name)
+        name, t = leave_with_backlog(n, qos)
+        began, c = time.monotonic(), resume(n, name)
         early = [p.payload.decode() for p in packets_before_a_late_suback(c, t, qos) if p.kind == PUBLISH]
 
         assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, (qos, len(early))
@@ -115,7 +118,8 @@ def test_backlog_of_qos_0_or_2_does_not_block_the_suback(w):
 
 
 def test_backlog_of_qos_0_or_2_arrives_without_a_subscribe(w):
-    for c in [resume(w, leave_with_backlog(w, qos)[0]) for qos in (0, 2)]:
+    n = queue_node(w)
+    for c in [resume(n, leave_with_backlog(n, qos)[0]) for qos in (0, 2)]:
         assert [c.message()[1] for _ in range(30)] == numbers(30)
 
 
@@ -130,8 +134,9 @@ def test_burst_of_qos_0_before_a_subscribe_is_not_dropped(w):
 
 def test_repeated_pubrels_do_not_block_the_suback(w):
     """Paho Java 3 passes a message to its handler at the PUBREL."""
-    name, t = leave_with_backlog(w, 2)
-    c, released = resume(w, name), []
+    n = queue_node(w)
+    name, t = leave_with_backlog(n, 2)
+    c, released = resume(n, name), []
     while len(released) < 30:  # the window widens for a client that finishes nothing
         p = c.recv()
         if p.kind == PUBLISH:
@@ -140,7 +145,7 @@ def test_repeated_pubrels_do_not_block_the_suback(w):
             released.append(p.pid)
     c.drop()
 
-    began, c = time.monotonic(), resume(w, name)
+    began, c = time.monotonic(), resume(n, name)
     early = [p.pid for p in packets_before_a_late_suback(c, t, 2)]
     assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, len(early)
     assert early + [c.recv().pid for _ in range(30 - len(early))] == released
