@@ -324,6 +324,7 @@ struct inbox_reply {
     /* attach: the shared subscriptions, for inbox_effect_filter; older leaders do not list them */
     struct str groups;
     bool has_groups;
+    uint32_t sub_count; /* attach; older leaders omit it */
     struct str results; /* insert: one byte for each receiver; declare: the filters */
     /* insert: user of the last receiver whose queue was full; leaders of older versions omit it */
     struct str user;

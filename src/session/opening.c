@@ -1,4 +1,4 @@
-/* The opening of a connection: at most ten messages come before its first SUBACK.
+/* The opening of a connection: at most ten messages come until the client has subscribed.
  *
  * Spring subscribes on each connection, and handles no message until it has the SUBACK. Paho Java
  * below it stops reading at the eleventh message that is not handled. The client then times out, and
@@ -13,14 +13,23 @@
 
 #define OPENING_MESSAGES_MAX 10u
 #define SUBSCRIBE_WAIT_USEC USEC_SEC
+#define SHORT_WAIT_USEC (200 * USEC_MSEC)
 
-void session_opening_begin(struct session *s, bool is_resumed, usec_t now)
+void session_opening_begin(struct session *s, const struct session_attached *a, usec_t now)
 {
     /* An operator who has widened the first window prefers speed. */
     s->is_opening = !s->is_bridge && session_window_size(s) <= OPENING_MESSAGES_MAX;
     s->opening_left = OPENING_MESSAGES_MAX;
-    if (is_resumed && s->flow != NULL)
+    if (a->is_session_present && s->flow != NULL) {
         s->flow->subscribe_deadline = now + SUBSCRIBE_WAIT_USEC;
+        s->flow->awaited_filters = a->sub_count;
+    }
+}
+
+void session_opening_shorten(struct session *s, usec_t now)
+{
+    if (s->flow != NULL)
+        s->flow->subscribe_deadline = usec_min(s->flow->subscribe_deadline, now + SHORT_WAIT_USEC);
 }
 
 static bool is_subscribing(const struct session *s)
@@ -80,4 +89,17 @@ void session_opening_end(struct session *s, struct session_out *out)
         session_opening_free(s->flow);
     }
     session_outgoing_send_queued(s, out);
+}
+
+void session_opening_subscribed(struct session *s, size_t filter_count, struct session_out *out)
+{
+    struct session_flow *f = s->flow;
+
+    /* Several adapters of Spring share a connection, and subscribe one after the other. */
+    if (f != NULL && f->awaited_filters > filter_count) {
+        f->awaited_filters -= (uint32_t)filter_count;
+        f->subscribe_deadline = usec_max(f->subscribe_deadline, out->now + SHORT_WAIT_USEC);
+    } else if (!is_subscribing(s)) {
+        session_opening_end(s, out);
+    }
 }

@@ -428,6 +428,8 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     bool has_queued = f != NULL && (f->queue[qos > 0].count > 0 || f->overflow_why != NULL);
     if (likely(!has_queued && may_write(s, out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
+    if (unlikely(s->is_opening))
+        session_opening_shorten(s, out->now);
     return enqueue(s, &o, out);
 }
 
@@ -681,7 +683,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
                               struct session_out *out)
 {
     struct session_flow *f = s->incarnation != 0 ? flow_ensure(s) : NULL;
-    session_opening_begin(s, a->is_session_present, out->now);
+    session_opening_begin(s, a, out->now);
     if (f == NULL)
         return;
     f->head = f->next = a->head_seq;

@@ -211,6 +211,8 @@ static void on_open_session_packet(struct session *s, struct codec_mqtt_packet *
 {
     switch ((enum codec_mqtt_type)p->type) {
     case CODEC_MQTT_PUBLISH:
+        if (unlikely(s->is_opening))
+            session_opening_shorten(s, out->now);
         session_incoming_publish(s, p, out);
         return;
     case CODEC_MQTT_PUBACK:

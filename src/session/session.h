@@ -280,6 +280,7 @@ struct session_refused {
 
 struct session_attached {
     bool is_session_present;
+    uint32_t sub_count;   /* its stored subscriptions */
     uint64_t incarnation; /* of the persistent session */
     /* The inbox numbers the messages to a persistent session. A packet identifier is
      * seq % 65535 + 1. */
@@ -440,8 +441,11 @@ bool session_fits(const struct session *s, const struct session_delivery *d);
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
                             const struct session_out *out);
 
-/* True while further messages wait for the first SUBACK of the connection (opening.c). */
+/* True while further messages wait until the client has subscribed (opening.c). */
 bool session_awaits_suback(const struct session *s);
+/* New traffic must not wait as long as a backlog: a device may leave again within a second, and QoS 0
+ * fills its queue. This moves session_deadline. */
+void session_opening_shorten(struct session *s, usec_t now);
 
 /* The number of stored messages that can be sent now; 0 while the output buffer is full. */
 uint32_t session_send_capacity(const struct session *s, const struct session_out *out);

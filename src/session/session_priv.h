@@ -121,8 +121,9 @@ struct session_flow {
     struct session_leased *leased; /* NULL: never used */
     struct window window;
     usec_t widened_at, sample_at;
-    uint16_t sample_id;     /* the packet that the metrics measure; 0: none */
-    uint64_t restored_sent; /* earlier connections may have sent the messages below this number */
+    uint16_t sample_id;       /* the packet that the metrics measure; 0: none */
+    uint32_t awaited_filters; /* stored ones that the client has not subscribed again yet */
+    uint64_t restored_sent;   /* earlier connections may have sent the messages below this number */
     struct session_queue queue[2];    /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
     uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
     /* a message of QoS 1 or 2 did not fit, and the next tick ends the session; NULL: all did */
@@ -199,7 +200,7 @@ struct session {
     bool obeys_receive_max; /* ours; MQTT 3 has none, and a bridge of mosquitto ignores it */
     bool has_full_window;
     bool is_auth_running;            /* the host is processing an AUTH */
-    uint8_t opening_left;            /* messages that may still come before the first SUBACK */
+    uint8_t opening_left;            /* messages that may still come in the opening */
     struct str_owned ack_user_props; /* User Properties for every PUBACK and PUBREC */
 };
 
@@ -300,7 +301,9 @@ usec_t session_window_deadline(const struct session *s);
 void session_window_widen(struct session *s, usec_t now);
 
 /* ---- opening.c */
-void session_opening_begin(struct session *s, bool is_resumed, usec_t now);
+void session_opening_begin(struct session *s, const struct session_attached *a, usec_t now);
+/* A SUBACK or UNSUBACK was sent. */
+void session_opening_subscribed(struct session *s, size_t filter_count, struct session_out *out);
 /* A message was sent while is_opening is set. */
 void session_opening_count(struct session *s);
 /* Counts the PUBREL of an earlier connection, and returns the place for its repetition. */

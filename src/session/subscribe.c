@@ -107,8 +107,8 @@ static void suback_put(struct session *s, unsigned type, const struct codec_mqtt
     if (codec_mqtt_suback_encode(out->bytes, &peer, type, a) != 0)
         session_end(s, out, SESSION_END_PROTOCOL_VIOLATION, RC(PACKET_TOO_LARGE),
                     "an acknowledgement is over the client's Maximum Packet Size");
-    else if (s->in->sub_pending_count == 0)
-        session_opening_end(s, out);
+    else if (s->is_opening)
+        session_opening_subscribed(s, a->codes.n, out);
 }
 
 /* Answers with one code for all filters or, if code is 0, with the code that each filter has. */

@@ -134,6 +134,7 @@ static void report_result(struct attach *attach, enum outcome outcome,
                                      .qos0_next_seq = reply->qos0_next,
                                      .sent_seq = reply->sent,
                                      .floor = reply->floor,
+                                     .sub_count = reply->sub_count,
                                      .groups = reply->groups,
                                      .has_groups = reply->has_groups};
     struct stores_msg_phase *phases = NULL;

@@ -288,8 +288,9 @@ struct stores_attached {
     size_t received_count;
     const struct stores_replay *replays;
     size_t replay_count;
-    struct str groups; /* its shared subscriptions, for stores_session_filter */
-    bool has_groups;   /* false: the leader has an older version and has not listed them */
+    struct str groups;  /* its shared subscriptions, for stores_session_filter */
+    bool has_groups;    /* false: the leader has an older version and has not listed them */
+    uint32_t sub_count; /* of all kinds; 0 from a leader of an older version */
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
 

@@ -486,6 +486,7 @@ static void cmd_attached(struct world *w, struct str line)
     struct session_event ev = {.type = SESSION_EV_ATTACHED};
     ev.attached.is_session_present = scenario_num(line, "present", 0) != 0;
     ev.attached.incarnation = scenario_num(line, "inc", 0);
+    ev.attached.sub_count = (uint32_t)scenario_num(line, "subs", 0);
     ev.attached.head_seq = scenario_num(line, "head", 1);
     ev.attached.rec_seq = w->rec;
     ev.attached.rec_count = parse_list(line, "rec", w->rec);

@@ -462,6 +462,7 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     uint16_t *received = arena_alloc(mem, (a->received_count + 1) * sizeof(*received));
     ev.attached.is_session_present = a->is_present;
     ev.attached.incarnation = a->incarnation;
+    ev.attached.sub_count = a->sub_count;
     ev.attached.head_seq = a->acked_seq + 1;
     ev.attached.sent_seq = broker_inbox_reader_sent_before(a);
     ev.attached.rec_seq = rec;

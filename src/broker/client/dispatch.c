@@ -652,13 +652,14 @@ static void on_timer(void *arg, usec_t now)
 {
     struct broker_conn *c = arg;
 
-    /* The search comes first: a deadline may resume the input for just one packet. */
+    /* The searches come first: a deadline may resume the input for just one packet, or end the wait
+     * for a SUBSCRIBE that has arrived. */
     if (c->is_open && net_stream_is_held(c->stream))
         search_held_input(c);
-    if (!broker_conn_has_ended(c))
-        check_deadlines(c, now);
     if (c->is_open && broker_room_is_waiting(c))
         check_waiting_client(c, now);
+    if (!broker_conn_has_ended(c))
+        check_deadlines(c, now);
 }
 
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s)

@@ -173,7 +173,8 @@ static void note_queued(struct broker_conn *to, int outcome)
     struct session_out *out = &to->loop->deliver.out;
     broker_conn_request_drained(to, out);
     to->deliver.total += outcome != SESSION_DELIVER_E_DROPPED;
-    if (outcome == SESSION_DELIVER_E_DROPPED) /* the session may have to end */
+    /* the session or its opening may have to end */
+    if (outcome == SESSION_DELIVER_E_DROPPED || session_awaits_suback(to->session))
         broker_conn_arm_timer(to);
     if (out->counts.has_changed)
         broker_deliver_flush_counts(to, out);

@@ -193,6 +193,12 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
     if (!reader || !c->is_open)
         return;
     for (size_t i = 0; i < count; i++) {
+        /* QoS 2 loses nothing by waiting, but may be lost in a client that is not ready for it. */
+        if (d[i].qos < 2 && unlikely(session_awaits_suback(c->session))) {
+            session_opening_shorten(c->session, broker_loop_now(c->loop));
+            broker_conn_arm_timer(c);
+        }
+
         /* earlier messages must be fetched first */
         if (d[i].qos == 0 && d[i].seq > reader->qos0_next_seq) {
             if (d[i].seq >= reader->qos0_known_seq)

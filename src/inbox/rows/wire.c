@@ -350,6 +350,7 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     out->received = f.received;
     out->replays = f.replays;
     out->groups = f.groups;
+    out->sub_count = (uint32_t)f.sub_count;
     out->has_groups = (f.flags & INBOX_FLAG_LISTS_GROUPS) != 0;
     out->results = f.results;
     out->user = f.user;

@@ -70,6 +70,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     inbox_put_u64(reply, INBOX_TAG(reply_record, qos0_next), s->qos0_next);
     inbox_put_u64(reply, INBOX_TAG(reply_record, sent), s->sent);
     inbox_put_u64(reply, INBOX_TAG(reply_record, floor), inbox_inbound_floor(s));
+    inbox_put_u64(reply, INBOX_TAG(reply_record, sub_count), s->sub_count);
     inbox_put_owner(reply, old);
     inbox_replay_reply_put(reply, s);
     size_t opened = codec_record_open(reply, INBOX_TAG(reply_record, groups));

@@ -97,9 +97,11 @@ def packets_before_a_late_suback(c, t, qos):
     return packets + complete_qos2_until(c, SUBACK)
 
 
-def leave_with_backlog(n, qos):
+def leave_with_backlog(n, qos, *other_filters):
     name, t, p = unique_id(), topic("backlog"), connected(n)
-    subscribed(n, t, qos, name, **PERSISTENT).disconnect(wait=True)
+    c = connected(n, name, **PERSISTENT)
+    c.subscribe((t, qos), *other_filters)
+    c.disconnect(wait=True)
     wait_detached(n.api, name)  # until then, QoS 0 goes to the connection
     for number in numbers(30):
         publish_acked(p, t, number, 2)
@@ -115,6 +117,18 @@ def test_backlog_of_qos_0_or_2_does_not_block_the_suback(w):
 
         assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, (qos, len(early))
         assert early + [c.message()[1] for _ in range(30 - len(early))] == numbers(30)
+
+
+def test_backlog_waits_until_all_filters_are_subscribed_again(w):
+    """Several adapters of Spring share a connection, and subscribe one after the other."""
+    n = queue_node(w)
+    name, t = leave_with_backlog(n, 2, ("other", 1))
+    began, c = time.monotonic(), resume(n, name)
+    packets = packets_before_a_late_suback(c, t, 2) + packets_before_a_late_suback(c, "other", 1)
+    early = [p.payload.decode() for p in packets if p.kind == PUBLISH]
+
+    assert len(early) <= UNHANDLED_MAX or time.monotonic() - began >= 1, len(early)
+    assert early + [c.message()[1] for _ in range(30 - len(early))] == numbers(30)
 
 
 def test_backlog_of_qos_0_or_2_arrives_without_a_subscribe(w):
