@@ -247,6 +247,12 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     buf_deinit(&key);
 }
 
+static bool is_common(struct str key)
+{
+    struct row_key r;
+    return inbox_key_decode(key, &r) && r.letter == INBOX_ROW_SHARED;
+}
+
 /* A will can outlive its session. */
 static uint64_t item_count(void *arg)
 {
@@ -262,6 +268,7 @@ const struct range_machine_ops *inbox_machine(void)
                                                  .reset = machine_reset,
                                                  .load = inbox_load,
                                                  .run_prefix = inbox_run_prefix,
+                                                 .is_common = is_common,
                                                  .loaded = inbox_loaded,
                                                  .split = inbox_split,
                                                  .apply = apply,

@@ -138,6 +138,11 @@ struct range_machine_ops {
      * Needs no machine and may run on any thread. May be NULL. */
     size_t (*run_prefix)(struct str key);
 
+    /* Tells whether a row is common: many parts of the range may need it, so a split copies it instead
+     * of dividing it, and the machine deletes its second copy after a merge. load() needs only the
+     * length of its value. Needs no machine and may run on any thread. May be NULL. */
+    bool (*is_common)(struct str key);
+
     /* Splits the machine without reading rows. Keys from right->start on move to the returned
      * machine, whose bounds are `right`; the bounds of m become `left`. Both are then in the state
      * that loading their rows would give, but no operation has to wait. It must be fast, because it
