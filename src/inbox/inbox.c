@@ -125,6 +125,8 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
         st->m->proposal_timeout_ms = 0;
         notify_stalled(st);
         inbox_garbage_apply(st, f.garbage);
+        if (f.joins_copies)
+            inbox_shared_join(st);
     }
     while (inbox_element_next(&c, &e))
         apply_element(st, kind, &e);

@@ -88,6 +88,8 @@ const struct range_machine_ops *inbox_machine(void);
 struct inbox_conf { /* for inbox_machine()->new; may be NULL */
     /* While this is true, ranges begin only at each sixteenth bucket, as older versions expect. */
     const _Atomic bool *has_coarse_splits;
+    /* While this is true, a merged range keeps the shared messages of both parts, as older versions do. */
+    const _Atomic bool *keeps_copies;
 };
 
 /* Asserts the invariants of README.md for a machine that inbox_machine()->new created; for

@@ -105,8 +105,8 @@ static struct inbox_shared_message *shared_ensure(struct insert *insert,
     /* several messages of one command differ in the last bytes */
     while (inbox_shared_find(m, insert->tenant, t->shared_bucket, buf_str(&id)) != NULL)
         id.p[INBOX_SHARED_ID_LEN - 4]++;
-    insert->shared = inbox_shared_new(m, insert->tenant, t->shared_bucket, buf_str(&id),
-                                      (uint32_t)insert->message.n);
+    insert->shared =
+        inbox_shared_new(m, insert->tenant, t->shared_bucket, buf_str(&id), insert->message);
     range_out_put_new(insert->st->out, inbox_shared_key(m, insert->shared), insert->message);
     buf_deinit(&id);
     return insert->shared;

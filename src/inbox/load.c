@@ -208,8 +208,7 @@ void inbox_load(void *arg, struct str key, struct str value)
         return;
     if (r.letter == INBOX_ROW_SHARED) {
         if (r.rest.n == INBOX_SHARED_ID_LEN)
-            (void)inbox_shared_new(m, r.tenant, (uint8_t)key.p[r.tenant.n + 1], r.rest,
-                                   (uint32_t)value.n);
+            (void)inbox_shared_new(m, r.tenant, (uint8_t)key.p[r.tenant.n + 1], r.rest, value);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, r.tenant, r.client);
@@ -238,28 +237,12 @@ void inbox_load(void *arg, struct str key, struct str value)
     load_row(m, s, &r, fields);
 }
 
-/* Frees shared messages without references. A crash during a split leaves such copies, and the
- * split is repeated. */
-static void free_unused_shared(struct inbox_machine *m)
-{
-    struct inbox_shared_message **unused = NULL, *shared;
-    size_t n = 0, cap = 0, at = 0;
-    while ((shared = map_next(inbox_shared_all(m), &at)) != NULL)
-        if (shared->refs == 0) {
-            unused = mem_grow(unused, &cap, n + 1, sizeof(struct inbox_shared_message *));
-            unused[n++] = shared;
-        }
-    while (n > 0)
-        inbox_shared_free(m, unused[--n]);
-    mem_free(unused);
-}
-
 /* Called after the last row: builds the timers and lists, which no row contains. */
 void inbox_loaded(void *arg)
 {
     struct inbox_machine *m = arg;
     size_t at = 0;
-    free_unused_shared(m);
+    inbox_shared_loaded(m);
     for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;) {
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);

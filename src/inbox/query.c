@@ -495,6 +495,9 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
 /* The time at which the machine needs a command. */
 static uint64_t next_deadline(const struct inbox_machine *m)
 {
+    if (inbox_shared_is_join_due(m))
+        return 0;
+
     uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(inbox_pending_wills(m)));
     at = usec_min(at, inbox_garbage_deadline(m));
     return list_empty(&m->waiting) ? at : usec_min(at, m->next_reminder_ms);
@@ -535,6 +538,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
     inbox_put_str(out_command, INBOX_TAG(list_command, elements), buf_str(&m->value));
     inbox_garbage_propose(m, now, out_command);
+    inbox_put_u64(out_command, INBOX_TAG(list_command, joins_copies), inbox_shared_is_join_due(m));
     m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
     return m->proposal_timeout_ms;
 }

@@ -49,9 +49,7 @@ static struct inbox_shared_message *right_copy_ensure(struct split *split,
                                                       struct inbox_shared_message *shared)
 {
     if (shared->right_copy == NULL) {
-        shared->right_copy =
-            inbox_shared_new(split->right, split->tenant, split->bucket,
-                             str_view(shared->id, INBOX_SHARED_ID_LEN), shared->size);
+        shared->right_copy = inbox_shared_copy(split->right, shared, split->bucket);
         split->copied = mem_grow(split->copied, &split->copied_cap, split->copied_count + 1,
                                  sizeof(struct inbox_shared_message *));
         split->copied[split->copied_count++] = shared;
@@ -61,23 +59,14 @@ static struct inbox_shared_message *right_copy_ensure(struct split *split,
 
 /* Points a reference of a session that moves right to a copy, if the shared message stays in the left
  * half. */
-static void copy_shared(struct split *split, struct inbox_shared_message **ref)
+static void copy_shared(void *arg, struct inbox_shared_message **ref)
 {
+    struct split *split = arg;
     if (*ref == NULL || (*ref)->shared_bucket >= split->bucket)
         return;
     (*ref)->refs--;
     *ref = right_copy_ensure(split, *ref);
     (*ref)->refs++;
-}
-
-static void copy_shared_of(struct split *split, struct inbox_live *l)
-{
-    for (size_t i = 0; i < l->queue.count; i++)
-        copy_shared(split, &inbox_ring_at(&l->queue, i)->shared);
-    for (size_t i = 0; i < l->qos0.count; i++)
-        copy_shared(split, &inbox_ring_at(&l->qos0, i)->shared);
-    for (size_t i = 0; i < l->note_count; i++)
-        copy_shared(split, &l->note[i].shared);
 }
 
 /* Writes a row for each copied shared message, and removes the originals that the left half no
@@ -107,7 +96,7 @@ static bool move_session(void *arg, void *item)
     if (!goes_right(split, from, s->bucket))
         return false;
     if (split->cached_order == 0 && s->live != NULL)
-        copy_shared_of(split, s->live);
+        inbox_shared_each_ref(s->live, copy_shared, split);
     struct inbox_owner owner;
     bool is_owned = s->owner_entry != NULL;
     if (is_owned) {

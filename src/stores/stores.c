@@ -189,6 +189,7 @@ static int tables_open(struct stores *s)
     struct dist_conf dist = {s->index};
     s->dist = dist;
     s->inbox.has_coarse_splits = &s->has_coarse_splits;
+    s->inbox.keeps_copies = &s->keeps_copies;
     const struct stores_conf *c = &s->conf;
     struct kv_store_conf conf[STORES_TABLE_COUNT] = {
         [STORES_TABLE_DIST] = {.name = "dist.worker",
@@ -240,6 +241,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     struct stores *s = mem_new(sizeof *s);
     s->conf = *conf;
     s->has_coarse_splits = conf->has_old_format;
+    s->keeps_copies = conf->has_old_format;
     s->has_value_files = !conf->has_old_format;
     s->format = conf->has_old_format ? FORMAT_FIRST : FORMAT_NEWEST;
     if (s->conf.timeout_usec == 0)
@@ -385,6 +387,7 @@ void stores_format_raise(struct stores *s, enum format format)
         atomic_store(&s->all_switched_at, usec_add(net_clock_now(), CONTACT_GOSSIP_USEC));
     s->format = format;
     s->has_value_files = format >= format_needs[FORMAT_CAN_VALUE_FILES].format;
+    s->keeps_copies = format < format_needs[FORMAT_CAN_BROADCASTS].format;
     if (format >= format_needs[FORMAT_CAN_FINE_SPLITS].format)
         atomic_store(&s->has_coarse_splits, false);
 }

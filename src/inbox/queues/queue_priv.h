@@ -15,6 +15,7 @@ struct inbox_shared_message {
     struct inbox_tenant *tenant;
     uint64_t refs;
     uint32_t size;
+    uint32_t crc;          /* two ranges may have given one id to different messages */
     uint8_t shared_bucket; /* bucket of its row */
     uint8_t id[INBOX_SHARED_ID_LEN];
 };
@@ -173,7 +174,20 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s);
 
 /* shared.c */
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
-                                              uint8_t shared_bucket, struct str id, uint32_t size);
+                                              uint8_t shared_bucket, struct str id,
+                                              struct str message);
+/* The copy of a shared message for the right half of a split, which begins with this bucket. */
+struct inbox_shared_message *inbox_shared_copy(struct inbox_machine *right,
+                                               const struct inbox_shared_message *original,
+                                               uint8_t bucket);
+/* Visits the references of a session, which fn may replace. */
+void inbox_shared_each_ref(struct inbox_live *l,
+                           void (*fn)(void *arg, struct inbox_shared_message **ref), void *arg);
+/* Call it after a load. It notices the second copies of a merged range. */
+void inbox_shared_loaded(struct inbox_machine *m);
+/* Tells whether the leader should propose inbox_shared_join, which deletes those copies. */
+bool inbox_shared_is_join_due(const struct inbox_machine *m);
+void inbox_shared_join(struct inbox_apply_ctx *st);
 /* Finds the shared message that a session of this bucket refers to. After a merge, each of
  * the former ranges has its own copy. */
 struct inbox_shared_message *inbox_shared_find(const struct inbox_machine *m, struct str tenant,

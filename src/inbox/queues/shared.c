@@ -3,6 +3,7 @@
  *
  * The references of a shared message are the items and notes that name it. When none is left, the same
  * command deletes its row. */
+#include "base/crc.h"
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/queue_priv.h"
@@ -67,16 +68,36 @@ static void shared_uncount(struct inbox_machine *m, const struct inbox_shared_me
     inbox_tenant_unref(m, t);
 }
 
-struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
-                                              uint8_t shared_bucket, struct str id, uint32_t size)
+static struct inbox_shared_message *shared_add(struct inbox_machine *m, struct str tenant,
+                                               const void *id, struct inbox_shared_message init)
 {
-    struct inbox_shared_message *shared = mem_new(sizeof *shared);
-    shared->size = size;
-    shared->shared_bucket = shared_bucket;
-    memcpy(shared->id, id.p, INBOX_SHARED_ID_LEN);
+    struct inbox_shared_message *shared = mem_alloc(sizeof *shared);
+    *shared = init;
+    memcpy(shared->id, id, INBOX_SHARED_ID_LEN);
     shared_count(m, shared, inbox_tenant_ref(m, tenant));
-    map_put(&m->queues.shared, shared_hash(id.p, shared_bucket), shared);
+    map_put(&m->queues.shared, shared_hash(id, shared->shared_bucket), shared);
     return shared;
+}
+
+struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
+                                              uint8_t shared_bucket, struct str id,
+                                              struct str message)
+{
+    struct inbox_shared_message init = {.size = (uint32_t)message.n,
+                                        .shared_bucket = shared_bucket};
+    if (message.p != NULL)
+        init.crc = crc_update(0, message.p, message.n);
+    return shared_add(m, tenant, id.p, init);
+}
+
+struct inbox_shared_message *inbox_shared_copy(struct inbox_machine *right,
+                                               const struct inbox_shared_message *original,
+                                               uint8_t bucket)
+{
+    struct inbox_shared_message init = {
+        .size = original->size, .crc = original->crc, .shared_bucket = bucket};
+    return shared_add(right, str_view(original->tenant->name, original->tenant->len), original->id,
+                      init);
 }
 
 void inbox_shared_free(struct inbox_machine *m, struct inbox_shared_message *shared)
@@ -100,6 +121,7 @@ static bool move_right(void *arg, void *item)
 
 void inbox_shared_split(struct inbox_machine *left, struct inbox_machine *right)
 {
+    right->queues.may_have_copies = left->queues.may_have_copies;
     map_split(&left->queues.shared, &right->queues.shared, move_right,
               (struct inbox_machine *[]){left, right});
 }
@@ -135,4 +157,89 @@ void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
         return;
     range_out_del(st->out, inbox_shared_key(st->m, shared));
     inbox_shared_free(st->m, shared);
+}
+
+void inbox_shared_each_ref(struct inbox_live *l,
+                           void (*fn)(void *arg, struct inbox_shared_message **ref), void *arg)
+{
+    for (size_t i = 0; i < l->queue.count; i++)
+        fn(arg, &inbox_ring_at(&l->queue, i)->shared);
+    for (size_t i = 0; i < l->qos0.count; i++)
+        fn(arg, &inbox_ring_at(&l->qos0, i)->shared);
+    for (size_t i = 0; i < l->note_count; i++)
+        fn(arg, &l->note[i].shared);
+}
+
+/* --- copies */
+
+/* The message that sessions would find without this one, if it is the same. Otherwise NULL. */
+static struct inbox_shared_message *original_of(const struct inbox_machine *m,
+                                                const struct inbox_shared_message *copy)
+{
+    if (copy == NULL || copy->shared_bucket == 0)
+        return NULL;
+
+    struct inbox_shared_message *before = inbox_shared_find(
+        m, str_view(copy->tenant->name, copy->tenant->len), (uint8_t)(copy->shared_bucket - 1),
+        str_view(copy->id, INBOX_SHARED_ID_LEN));
+    if (before == NULL || before->size != copy->size || before->crc != copy->crc)
+        return NULL;
+    return before;
+}
+
+static bool is_unused(void *arg, void *item)
+{
+    (void)arg;
+    return ((const struct inbox_shared_message *)item)->refs == 0;
+}
+
+/* Frees the messages without references. With `out`, also deletes their rows. */
+static void free_unused(struct inbox_machine *m, struct range_out *out)
+{
+    struct map unused = {0};
+    struct inbox_shared_message *shared;
+    map_split(&m->queues.shared, &unused, is_unused, NULL);
+    for (size_t at = 0; (shared = map_next(&unused, &at)) != NULL;) {
+        if (out != NULL)
+            range_out_del(out, inbox_shared_key(m, shared));
+        shared_uncount(m, shared, shared->tenant);
+        mem_free(shared);
+    }
+    map_deinit(&unused);
+}
+
+void inbox_shared_loaded(struct inbox_machine *m)
+{
+    /* A crash during a split leaves copies without references, and the split is repeated. */
+    free_unused(m, NULL);
+
+    const struct inbox_shared_message *shared;
+    m->queues.may_have_copies = false;
+    for (size_t at = 0; (shared = map_next(&m->queues.shared, &at)) != NULL;)
+        m->queues.may_have_copies |= original_of(m, shared) != NULL;
+}
+
+bool inbox_shared_is_join_due(const struct inbox_machine *m)
+{
+    return m->queues.may_have_copies && (m->conf == NULL || !*m->conf->keeps_copies);
+}
+
+static void refer_to_original(void *arg, struct inbox_shared_message **ref)
+{
+    for (struct inbox_shared_message *original; (original = original_of(arg, *ref)) != NULL;) {
+        (*ref)->refs--;
+        original->refs++;
+        *ref = original;
+    }
+}
+
+void inbox_shared_join(struct inbox_apply_ctx *st)
+{
+    struct inbox_session *s;
+    for (size_t at = 0; (s = map_next(&st->m->by_name, &at)) != NULL;)
+        if (s->live != NULL)
+            inbox_shared_each_ref(s->live, refer_to_original, st->m);
+
+    free_unused(st->m, st->out);
+    st->m->queues.may_have_copies = false;
 }

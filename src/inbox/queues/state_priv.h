@@ -13,6 +13,7 @@ struct inbox_recent {
 
 struct inbox_queues_machine {
     struct map shared, garbage;
+    bool may_have_copies;            /* not replicated: of shared messages, since a merge */
     uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
      * added, and when a queue that drains fast last added rows. */
