@@ -4,6 +4,7 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/groups/group_priv.h"
 #include "inbox/machine_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 #define STATE_SEED 0x696e626f78u /* fixed, because processes compare their hashes */
 
@@ -20,7 +21,7 @@ static uint64_t hash_ring(const struct inbox_ring *r, uint64_t qos0_first)
         const struct inbox_item *item = inbox_ring_at(r, i);
         hash_mix(&h, qos0_first != 0 ? item->seq - qos0_first - i : item->publisher);
         hash_mix(&h, qos0_first != 0 ? item->expires_ms : item->exchange);
-        hash_mix(&h, item->floor);
+        hash_mix(&h, qos0_first != 0 ? (item->run << 16) + item->count - 1 : item->floor);
         hash_mix(&h, item->size);
         hash_mix(&h, item->phase);
         hash_mix(&h, item->shared != NULL
@@ -30,13 +31,15 @@ static uint64_t hash_ring(const struct inbox_ring *r, uint64_t qos0_first)
     return h;
 }
 
-static uint64_t hash_live(const struct inbox_live *l)
+static uint64_t hash_live(const struct inbox_session *s)
 {
+    struct inbox_live room;
+    const struct inbox_live *l = inbox_live_view(s, &room);
     uint64_t h = 0, sum = 0;
     if (l == NULL)
         return 0;
     hash_mix(&h, hash_ring(&l->queue, 0));
-    hash_mix(&h, hash_ring(&l->qos0, l->session->qos0_acked + 1));
+    hash_mix(&h, hash_ring(&l->qos0, s->qos0_acked + 1));
     hash_mix(&h, l->counted.disk_bytes);
     hash_mix(&h, l->acked_offset);
     hash_mix(&h, l->end_offset);
@@ -58,7 +61,7 @@ static uint64_t hash_live(const struct inbox_live *l)
         sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
                           inbound->exchange << 16 ^ inbound->packet_id);
     }
-    hash_mix(&h, sum + inbox_segments_hash(l->segments));
+    hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(l).hash);
     return h;
 }
 
@@ -93,14 +96,14 @@ static uint64_t hash_session(const struct inbox_session *s)
         sum += hash_str(sub.filter, (uint64_t)sub.sub_id << 8 | sub.options);
     hash_mix(&h, sum + inbox_replay_hash(s));
     hash_mix(&h, hash_str(inbox_session_user(s), STATE_SEED));
-    hash_mix(&h, hash_live(s->live));
+    hash_mix(&h, hash_live(s));
     return h;
 }
 
 uint64_t inbox_state_hash(void *arg)
 {
     const struct inbox_machine *m = arg;
-    uint64_t sum = inbox_garbage_hash(m);
+    uint64_t sum = inbox_garbage_hash(m) + inbox_payloads_sum(m).hash;
     size_t at = 0;
     for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         sum += hash_session(s);
@@ -120,16 +123,18 @@ uint64_t inbox_state_hash(void *arg)
 /* The sums over a machine, to be compared with its counters. */
 struct totals {
     struct inbox_stat stat;
-    uint64_t shared_refs, disk_bytes, kept_bytes, waiting;
+    uint64_t shared_refs, hold_count, disk_bytes, kept_bytes, waiting;
 };
 
 /* Asserts the invariants of the queues of a session. The numbers in comments are those in
  * README.md. */
 static void check_queues(const struct inbox_session *s, struct totals *sum)
 {
-    const struct inbox_live *l = s->live;
+    struct inbox_live room;
+    const struct inbox_live *l = inbox_live_view(s, &room);
     const struct inbox_ring *rings[] = {&l->queue, &l->qos0};
-    uint64_t bytes = 0, shared_bytes = 0;
+    uint64_t bytes = 0, qos0_count = 0, shared_bytes = inbox_holds_sum(l).bytes;
+    sum->hold_count += inbox_holds_sum(l).hold_count;
     must(l->queue.count <= inbox_queue_count(s)); /* 1 */
     must(s->qos0_acked + 1 == (l->qos0.count > 0 ? inbox_ring_at(&l->qos0, 0)->seq : s->qos0_next));
     must(l->acked_offset <= l->end_offset);
@@ -142,7 +147,8 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
         for (size_t i = 0; i < rings[k]->count; i++) {
             const struct inbox_item *item = inbox_ring_at(rings[k], i);
             must(item->phase == INBOX_PHASE_QUEUED || (item->size == 0 && item->shared == NULL));
-            bytes += item->size;
+            bytes += rings[k] == &l->qos0 ? inbox_qos0_item_bytes(item) : item->size;
+            qos0_count += item->count;
             shared_bytes += item->shared != NULL ? item->size : 0;
             sum->shared_refs += item->shared != NULL;
         }
@@ -151,9 +157,9 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
         shared_bytes += l->note[i].shared != NULL ? l->note[i].shared->size : 0;
         sum->shared_refs += l->note[i].shared != NULL;
     }
-    must(bytes == l->item_bytes && shared_bytes == l->shared_bytes);
+    must(bytes == l->item_bytes && shared_bytes == l->shared_bytes && qos0_count == l->qos0_count);
     must(l->seen_count <= INBOX_DEDUP_MAX);
-    sum->stat.messages += inbox_queue_count(s) + l->qos0.count;
+    sum->stat.messages += inbox_queue_count(s) + l->qos0_count;
     sum->stat.bytes += inbox_queue_bytes(s);
     sum->disk_bytes += l->counted.disk_bytes;
     sum->kept_bytes += l->counted.kept_bytes;
@@ -163,7 +169,7 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
 static void check_session(const struct inbox_session *s, struct totals *sum)
 {
     must(s->acked < s->next && s->qos0_acked < s->qos0_next);
-    if (s->live != NULL)
+    if (s->live != NULL || inbox_session_rests(s))
         check_queues(s, sum);
     else
         must(inbox_queue_count(s) == 0 && s->qos0_acked + 1 == s->qos0_next);
@@ -193,7 +199,10 @@ void inbox_machine_check(const void *arg)
         sum.stat.shared_messages++;
         sum.disk_bytes += shared->size;
     }
-    must(refs == sum.shared_refs);
+    struct inbox_payload_sums payloads = inbox_payloads_sum(m);
+    sum.stat.shared_messages += payloads.count;
+    sum.disk_bytes += payloads.bytes;
+    must(refs == sum.shared_refs && payloads.hold_count == sum.hold_count);
     at = 0;
     for (const struct inbox_tenant *t; (t = map_next(&m->tenants, &at)) != NULL;) {
         recorded.sessions += t->stat.sessions;

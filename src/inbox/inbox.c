@@ -11,6 +11,7 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 /* --- commands for sessions and groups alike */
 
@@ -125,6 +126,7 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
         st->m->proposal_timeout_ms = 0;
         notify_stalled(st);
         inbox_garbage_apply(st, f.garbage);
+        inbox_payloads_delete_spare(st, f.spare_payloads);
         if (f.joins_copies)
             inbox_shared_join(st);
     }

@@ -74,6 +74,8 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_CROWDED,
                      /* insert with is_delaying: there is no room, and the publisher must repeat the message */
                      INBOX_E_DEFERRED,
+                     /* insert without the bytes of its message: repeat it with them for this receiver */
+                     INBOX_E_NEEDS_BYTES,
 };
 
 enum inbox_phase {
@@ -203,6 +205,18 @@ struct inbox_limits {
     bool ignores_kept; /* the budget does not count kept messages; needs format 5 */
 };
 
+/* Names a payload: a message that each range stores once for all its sessions. The sender gives
+ * consecutive numbers to messages for the same receivers. So a queue needs memory only for each
+ * series, which has the numbers from a multiple of INBOX_SERIES_LENGTH on. */
+struct inbox_payload_id {
+    uint64_t origin; /* no other sender has it; 0: no payload */
+    uint64_t number;
+};
+#define INBOX_SERIES_LENGTH 1024u
+void inbox_payload_id_put(struct buf *out, struct inbox_payload_id id);
+/* The origin is 0 unless inbox_payload_id_put has written these bytes. */
+struct inbox_payload_id inbox_payload_id_of(struct str bytes);
+
 /* An insert consists of a begin and any number of messages, each followed by its receivers. All
  * receivers must be in one range. */
 struct inbox_message {
@@ -223,8 +237,13 @@ struct inbox_message {
     /* These need format 5. */
     bool is_unrepeatable;  /* no queue refuses it: it is stored, or dropped and counted */
     bool is_never_dropped; /* each full named queue refuses it */
-    /* A receiver that is listed again gets another copy, which is no duplicate. Needs format 6. */
-    bool has_copies;
+    /* These need format 6. */
+    bool has_copies; /* a receiver that is listed again gets another copy, which is no duplicate */
+    bool is_compact; /* sessions keep nothing in memory for this one message */
+    bool is_broadcast; /* its expiry may be late, which saves memory in each queue */
+    struct inbox_payload_id payload;
+    /* Not 0: the command lacks so many bytes of the payload, as an earlier one has stored them. */
+    uint32_t omitted_size;
 };
 struct inbox_receiver {
     struct str client;
@@ -242,6 +261,9 @@ struct inbox_message_offsets {
 } inbox_command_insert_message(struct buf *out, const struct inbox_message *m);
 void inbox_command_insert_message_end(struct buf *out, struct inbox_message_offsets at);
 void inbox_command_insert_receiver(struct buf *out, const struct inbox_receiver *r);
+/* Reads the next of the receivers that this function has appended, and returns its bytes.
+ * out->sub_id is not set. */
+struct str inbox_insert_receiver_next(struct str *rest, struct inbox_receiver *out);
 /* The reply is INBOX_OK and one byte for each receiver, in order. */
 
 struct inbox_commit {
@@ -438,13 +460,15 @@ must_use bool inbox_lease_info_next(struct str *rest, struct inbox_lease_info *o
 
 /* Fetches the messages of one session from seq on (is_qos0: of the QoS 0 queue). Read the reply
  * with inbox_fetch_begin and inbox_fetch_next. It has at least one message if there is one. byte_max
- * limits the rows, and also the shared messages that they name. */
+ * limits the rows, and also the shared messages that they name, but not their payloads. */
 void inbox_query_fetch(struct buf *out, const struct inbox_ref *ref, bool is_qos0, uint64_t seq,
                        uint32_t row_max, uint32_t byte_max);
 struct inbox_fetched {
-    struct inbox_push head; /* client, incarnation and attach_seq are not set */
-    struct str message;     /* empty when `shared` is set */
-    struct str shared;      /* id of a shared message; inbox_query_shared returns the message */
+    struct inbox_push head;          /* client, incarnation and attach_seq are not set */
+    struct str message;              /* empty when `shared` or `payload` is set */
+    struct inbox_payload_id payload; /* for inbox_query_payloads */
+    uint32_t payload_size;
+    struct str shared; /* id of a shared message; inbox_query_shared returns the message */
     struct inbox_lease_info lease;
     uint64_t hlc; /* in a named queue: the time of its insert */
 };
@@ -459,6 +483,11 @@ must_use bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
  * one range. */
 void inbox_query_shared(struct buf *out, struct str tenant, struct str client, struct str shared);
 must_use bool inbox_reply_shared(struct str reply, struct str *out_message);
+/* The same for a list of inbox_payload_id_put. The reply, for inbox_fetch_begin, has them in this
+ * order. It leaves out those that no queue has any more, and may end early. */
+void inbox_query_payloads(struct buf *out, struct str tenant, struct str client, struct str ids);
+must_use bool inbox_fetch_next_payload(struct inbox_fetch *f, struct inbox_payload_id *out_id,
+                                       struct str *out_message);
 
 /* Describes a named queue (inbox/named.h). */
 struct inbox_named_state {

@@ -3,8 +3,8 @@
  *
  * 1. Each receiver gets exactly one byte of the reply, in order.
  * 2. A command is decoded completely before any part of it takes effect.
- * 3. A large message with many receivers in the command is stored once (should_share). The shared
- * message is created with its first reference.
+ * 3. A payload is stored with its first reference. So is a shared message (should_share), which
+ * takes its place for groups and before format 6.
  * 4. The state decides what is pushed: messages for an attached session with fewer than `window`
  * messages after acked. */
 #include "base/hash.h"
@@ -12,16 +12,24 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
 #define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */
+#define LATE_EXPIRY_DIVISOR 4u    /* of the lifetime */
+/* A run of QoS 0 messages with different sizes, and its part of a limit for bytes. */
+#define MIXED_RUN_BYTES (256u << 10)
+#define MIXED_RUN_DIVISOR 16u
 
 /* One message of the command, and what was stored for it so far. */
 struct insert {
     struct inbox_apply_ctx *st;
     struct inbox_insert_message fields;
-    struct str tenant, message;
+    struct str tenant, message; /* the message is empty if the command omits it */
+    uint32_t size;
+    struct inbox_payload_id payload;
+    bool has_payload;    /* the range has it for the current receiver */
     uint64_t expires_ms; /* 0: never */
     bool is_shared;
     struct inbox_shared_message *shared; /* with is_shared: NULL until a receiver needs it */
@@ -35,13 +43,15 @@ struct insert {
 
 static bool is_valid_message(struct str bytes)
 {
-    struct codec_cursor c = codec_cursor_of(bytes);
-    struct codec_field field;
-    size_t len = 0;
-    while (codec_record_next(&c, &field))
-        if (field.tag == INBOX_TAG(insert_message, message) && field.is_bytes)
-            len = field.bytes.n;
-    return !c.bad && len > 0 && len <= UINT32_MAX;
+    const struct inbox_insert_message f = inbox_insert_message_of(bytes);
+    uint64_t size = f.message.n;
+    if (f.payload.n > 0) {
+        if (inbox_payload_id_of(f.payload).origin == 0 || !(f.flags & INBOX_FLAG_LONG) ||
+            !(f.flags & INBOX_FLAG_COMPACT))
+            return false;
+        size = size > 0 ? size : f.omitted_size;
+    }
+    return !f.is_truncated && size > 0 && size <= UINT32_MAX;
 }
 
 /* Checks the whole command first, so that an invalid command changes nothing. */
@@ -73,7 +83,7 @@ static bool should_share(const struct insert *insert, struct codec_cursor c)
 {
     struct codec_field field;
     bool is_long = (insert->fields.flags & INBOX_FLAG_LONG) != 0;
-    size_t size = insert->message.n;
+    size_t size = insert->size;
     unsigned count = 0, wanted = is_long && size >= SHARE_ALWAYS_BYTES ? 2 : INBOX_SHARE_MIN;
     while (size > (is_long ? LONG_INLINE_MAX : INBOX_INLINE_MAX) && count < wanted &&
            codec_record_next(&c, &field) && field.tag != INBOX_TAG(insert_command, message))
@@ -81,11 +91,32 @@ static bool should_share(const struct insert *insert, struct codec_cursor c)
     return count == wanted;
 }
 
-static uint64_t expires_ms_of(const struct insert *insert)
+/* Rounds the expiry up, so that a queue has only a few different times, however long it is. */
+static uint64_t late_expiry(const struct insert *insert)
+{
+    if (insert->expires_ms == 0)
+        return 0;
+    uint64_t late_ms = insert->fields.lifetime_ms / LATE_EXPIRY_DIVISOR + 1;
+    uint64_t step_ms = UINT64_C(1) << (63 - __builtin_clzll(late_ms));
+    return insert->expires_ms | (step_ms - 1);
+}
+
+/* c is at the fields after the message. */
+static void begin_message(struct insert *insert, struct str bytes, struct codec_cursor c)
 {
     const struct inbox_insert_message *f = &insert->fields;
+    insert->fields = inbox_insert_message_of(bytes);
+    insert->tenant = f->tenant;
+    insert->message = f->message;
+    insert->size = (uint32_t)(f->message.n > 0 ? f->message.n : f->omitted_size);
+    insert->payload = inbox_payload_id_of(f->payload);
+    insert->is_shared = insert->payload.origin == 0 && should_share(insert, c);
+    insert->shared = NULL;
+
     bool has_expiry = (f->flags & INBOX_FLAG_LONG) && f->lifetime_ms != 0;
-    return has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
+    insert->expires_ms = has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
+    if (f->flags & INBOX_FLAG_BROADCAST)
+        insert->expires_ms = late_expiry(insert);
 }
 
 /* --- storing */
@@ -112,55 +143,86 @@ static struct inbox_shared_message *shared_ensure(struct insert *insert,
     return insert->shared;
 }
 
-/* Writes the row of a queued message: OLD_MESSAGE for QoS 1 and 2, QOS0 for QoS 0. It has the message itself
- * or the id of a shared one. */
-static void item_write(struct insert *insert, const struct inbox_session *s,
-                       const struct inbox_item *item, enum inbox_row letter, uint64_t seq,
+/* Decides where the message lies for this receiver, and stores it if that is a row of its own. */
+static struct inbox_content content_store(struct insert *insert, const struct inbox_session *s,
+                                          const struct inbox_receiver *r, bool may_share)
+{
+    struct inbox_content content = {.receiver = r, .size = insert->size};
+    bool is_compact = (insert->fields.flags & INBOX_FLAG_COMPACT) && inbox_session_group(s) == NULL;
+    if (is_compact && insert->payload.origin != 0) {
+        if (!insert->has_payload)
+            inbox_payload_store(insert->st, s->tenant, insert->payload, insert->message);
+        content.payload = insert->fields.payload;
+    } else if (!is_compact && insert->is_shared && may_share) {
+        content.shared = shared_ensure(insert, s->tenant);
+    } else {
+        content.message = insert->message;
+    }
+    return content;
+}
+
+/* Keeps the payload of a message that was just queued, if it has one. */
+static void payload_hold(struct insert *insert, struct inbox_session *s,
+                         const struct inbox_content *content, uint64_t seq, uint64_t expires_ms)
+{
+    if (content->payload.n == 0)
+        return;
+
+    /* The segment of the message may last until the end of its slot. */
+    if (expires_ms != 0)
+        expires_ms = usec_add(expires_ms, INBOX_SLOT_MS);
+    struct inbox_reference ref = {.payload = insert->payload,
+                                  .seq = seq,
+                                  .size = insert->size,
+                                  .expires_ms = expires_ms,
+                                  .is_qos0 = content->receiver->qos == 0};
+    inbox_hold_add(insert->st, s, &ref);
+}
+
+/* Appends the current message to a queue of format 1. Its item records the exchange, to detect
+ * duplicates. */
+static void item_store(struct insert *insert, struct inbox_session *s,
                        const struct inbox_receiver *r)
 {
-    struct buf *v = &insert->st->m->value;
-    v->n = 0;
-    codec_record_begin(v, INBOX_K_ROW, INBOX_VERSION);
-    size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
-    inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
-    codec_record_close(v, opened);
-    if (letter == INBOX_ROW_QOS0) {
-        inbox_put_u64(v, INBOX_TAG(message_row, expires_ms), item->expires_ms);
-    } else {
-        inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
-        inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
-        inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
-    }
-    if (item->shared != NULL)
-        inbox_put_str(v, INBOX_TAG(message_row, shared),
-                      str_view(item->shared->id, INBOX_SHARED_ID_LEN));
-    else
-        inbox_put_str(v, INBOX_TAG(message_row, message), insert->message);
-    range_out_put_new(insert->st->out, inbox_row_key_seq(insert->st->m, s, letter, seq),
+    struct inbox_content content = content_store(insert, s, r, /*may_share=*/true);
+    struct inbox_item *item = inbox_ring_push(&inbox_live_ensure(s)->queue);
+    item->size = insert->size;
+    item->shared = content.shared;
+    item->publisher = insert->fields.publisher;
+    item->exchange = insert->fields.exchange;
+    item->floor = insert->fields.floor;
+    inbox_shared_ref(s->live, item->shared);
+    s->live->item_bytes += item->size;
+
+    struct buf *v = inbox_message_row_begin(insert->st, &content);
+    inbox_put_u64(v, INBOX_TAG(message_row, publisher), item->publisher);
+    inbox_put_u64(v, INBOX_TAG(message_row, exchange), item->exchange);
+    inbox_put_u64(v, INBOX_TAG(message_row, floor), item->floor);
+    inbox_message_row_end(v, &content);
+    range_out_put_new(insert->st->out,
+                      inbox_row_key_seq(insert->st->m, s, INBOX_ROW_OLD_MESSAGE, s->next++),
                       buf_str(v));
 }
 
-/* Appends the current message to a queue of the session, and writes its row. Only the QoS 1 and 2
- * queue (letter OLD_MESSAGE) records the exchange, to detect duplicates. */
-static void item_store(struct insert *insert, struct inbox_session *s, struct inbox_ring *ring,
-                       enum inbox_row letter, uint64_t seq, const struct inbox_receiver *r)
+/* Appends the current message to the QoS 0 queue, and returns its seq. */
+static uint64_t qos0_store(struct insert *insert, struct inbox_session *s,
+                           const struct inbox_receiver *r)
 {
-    struct inbox_item *item = inbox_ring_push(ring);
-    item->size = (uint32_t)insert->message.n;
-    item->shared = shared_ensure(insert, s->tenant);
-    inbox_shared_ref(s->live, item->shared);
-    if (letter == INBOX_ROW_OLD_MESSAGE) {
-        item->publisher = insert->fields.publisher;
-        item->exchange = insert->fields.exchange;
-        item->floor = insert->fields.floor;
-    } else {
-        item->seq = seq;
-        item->expires_ms = insert->expires_ms;
-        if (item->expires_ms != 0)
-            inbox_expiry_schedule(insert->st->m, s, item->expires_ms);
+    uint64_t expires_ms = insert->expires_ms, mixed_bytes_max = 0;
+    if (insert->fields.flags & INBOX_FLAG_COMPACT) {
+        expires_ms = late_expiry(insert);
+        mixed_bytes_max = MIXED_RUN_BYTES;
+        if (insert->fields.byte_max > 0)
+            mixed_bytes_max =
+                usec_min(mixed_bytes_max, insert->fields.byte_max / MIXED_RUN_DIVISOR + 1);
     }
-    s->live->item_bytes += item->size;
-    item_write(insert, s, item, letter, seq, r);
+
+    struct inbox_content content = content_store(insert, s, r, /*may_share=*/true);
+    uint64_t seq = inbox_qos0_append(insert->st, s, &content, expires_ms, mixed_bytes_max);
+    payload_hold(insert, s, &content, seq, expires_ms);
+    if (expires_ms != 0)
+        inbox_expiry_schedule(insert->st->m, s, expires_ms);
+    return seq;
 }
 
 /* Tells whether the message was stored before, or whether its publisher has already released the
@@ -274,18 +336,23 @@ static bool is_within_limits(const struct insert *insert, const struct inbox_ses
     if (is_qos0 && (count_max == 0 || count_max > INBOX_LIMIT_MAX))
         count_max = count_max == 0 ? INBOX_QOS0_COUNT_DEFAULT : INBOX_LIMIT_MAX;
     return (count_max == 0 || count < count_max) &&
-           (byte_max == 0 || inbox_queue_bytes(s) + insert->message.n <= byte_max);
+           (byte_max == 0 || inbox_queue_bytes(s) + insert->size <= byte_max);
 }
 
 static struct inbox_need need_of(const struct insert *insert)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    return (struct inbox_need){insert->message.n, f->flags, f->disk_max, f->disk_free};
+    return (struct inbox_need){insert->size, f->flags, f->disk_max, f->disk_free};
 }
 
 static bool is_within_budget(const struct insert *insert, const struct inbox_session *s)
 {
     struct inbox_need need = need_of(insert);
+
+    /* The first receiver has paid for the payload. The others must not lose it for that reason. */
+    if (insert->has_payload && need.disk_max != 0) {
+        need.disk_max = usec_add(need.disk_max, insert->size);
+    }
     return inbox_room_in_budget(insert->st->m, s, &need);
 }
 
@@ -331,19 +398,24 @@ static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
         return INBOX_E_DROPPED;
     }
     struct inbox_live *l = inbox_live_ensure(s);
-    for (; s->qos0_drop_oldest && l->qos0.count > 0 &&
-           !is_within_limits(insert, s, l->qos0.count, /*is_qos0=*/true);
+    bool has_cut_run = false;
+    for (; s->qos0_drop_oldest && l->qos0_count > 0 &&
+           !is_within_limits(insert, s, l->qos0_count, /*is_qos0=*/true);
          displaced++)
-        inbox_qos0_drop(insert->st, s);
-    bool is_dropped = !is_within_limits(insert, s, l->qos0.count, /*is_qos0=*/true);
+        has_cut_run = inbox_qos0_drop(insert->st, s);
+    bool is_dropped = !is_within_limits(insert, s, l->qos0_count, /*is_qos0=*/true);
     inbox_notify_dropped(insert->st, s, INBOX_DROP_LIMIT, /*is_qos0=*/true, displaced + is_dropped);
-    if (is_dropped) {
-        if (displaced > 0 && l->qos0.count == 0) /* no row contains the counters any more */
+
+    uint64_t seq = is_dropped ? 0 : qos0_store(insert, s, r);
+    if (displaced > 0) {
+        inbox_holds_pass(insert->st, s);
+        if (has_cut_run ||
+            l->qos0_count == 0) /* no row of a message tells where the queue begins */
             inbox_counters_write(insert->st, s);
-        return INBOX_E_DROPPED;
     }
-    uint64_t seq = s->qos0_next++;
-    item_store(insert, s, &l->qos0, INBOX_ROW_QOS0, seq, r);
+    if (is_dropped)
+        return INBOX_E_DROPPED;
+
     /* with its number in the queue: the owner sees the gap and fetches the older messages */
     if (s->owner_entry != NULL)
         add_to_push(insert, s, seq, /*offset=*/0, r);
@@ -354,9 +426,11 @@ static uint8_t store_qos0(struct insert *insert, struct inbox_session *s,
 static uint64_t backlog_store(struct insert *insert, struct inbox_session *s, uint64_t seq,
                               const struct inbox_receiver *r)
 {
-    bool may_share = insert->is_shared && inbox_backlog_may_share(s, insert->message.n);
-    return inbox_backlog_append(insert->st, s, seq, r, insert->message,
-                                may_share ? shared_ensure(insert, s->tenant) : NULL);
+    bool may_share = insert->is_shared && inbox_backlog_may_share(s, insert->size);
+    struct inbox_content content = content_store(insert, s, r, may_share);
+    uint64_t offset = inbox_backlog_append(insert->st, s, seq, &content);
+    payload_hold(insert, s, &content, seq, insert->expires_ms);
+    return offset;
 }
 
 /* Plans the expiry of the message that was just appended to the backlog, unless it has a lease. */
@@ -374,8 +448,8 @@ static void plan_expiry(struct insert *insert, struct inbox_session *s, uint64_t
     inbox_segment_append(insert->st, s,
                          &(struct inbox_segment){.from = seq,
                                                  .to = seq + 1,
-                                                 .offset = s->live->end_offset - insert->message.n,
-                                                 .bytes = insert->message.n,
+                                                 .offset = s->live->end_offset - insert->size,
+                                                 .bytes = insert->size,
                                                  .qos0_count = qos == 0,
                                                  .expires_ms = insert->expires_ms});
     inbox_expiry_schedule(insert->st->m, s, insert->expires_ms);
@@ -393,14 +467,14 @@ static uint8_t store_acknowledged(struct insert *insert, struct inbox_session *s
     if (is_long(insert, s))
         offset = backlog_store(insert, s, seq, r);
     else
-        item_store(insert, s, &inbox_live_ensure(s)->queue, INBOX_ROW_OLD_MESSAGE, s->next++, r);
+        item_store(insert, s, r);
     plan_expiry(insert, s, seq, r->qos);
     if (s->owner_entry == NULL)
         return INBOX_OK;
-    if (inbox_queue_count(s) <= s->window)
+    if (inbox_queue_count(s) <= s->window && insert->message.n > 0)
         add_to_push(insert, s, seq, offset, r);
-    else if (inbox_queue_count(s) == (uint64_t)s->window + 1)
-        inbox_notify_backlog(insert->st, s); /* once: the owner fetches the following messages */
+    else if (inbox_queue_count(s) <= (uint64_t)s->window + 1)
+        inbox_notify_backlog(insert->st, s); /* the owner fetches it, and the following messages */
     return INBOX_OK;
 }
 
@@ -533,6 +607,15 @@ static void end_message(struct insert *insert)
         map_clear(&insert->refusing);
 }
 
+/* The earlier receivers may all have finished the payload, and a split may have taken it away. A
+ * connected client cannot fetch QoS 0. Its copies stay together, as later ones would be duplicates. */
+static bool needs_bytes(const struct insert *insert, const struct inbox_session *s,
+                        const struct inbox_receiver *r)
+{
+    bool may_have_qos0 = r->qos == 0 || (insert->fields.flags & INBOX_FLAG_COPIES);
+    return !insert->has_payload || (s->owner_entry != NULL && may_have_qos0);
+}
+
 /* Gives the current message to one session. Returns an enum inbox_outcome. */
 static uint8_t store_for_receiver(struct insert *insert, const struct inbox_receiver *r)
 {
@@ -550,6 +633,13 @@ static uint8_t store_for_receiver(struct insert *insert, const struct inbox_rece
         return INBOX_E_DUPLICATE;
     if (s->owner_entry == NULL && insert->fields.flags & INBOX_FLAG_FOR_CONNECTED)
         return INBOX_E_AWAY;
+
+    insert->has_payload = insert->payload.origin != 0 && !is_group &&
+                          inbox_payload_find(m, s->tenant, s->bucket, insert->payload) != NULL;
+    if (insert->message.n == 0 && needs_bytes(insert, s, r))
+        return INBOX_E_NEEDS_BYTES;
+
+    (void)inbox_live_wake(s);
     uint8_t outcome = is_group      ? store_for_group(insert, s, r)
                       : r->qos == 0 ? store_qos0(insert, s, r)
                                     : store_acknowledged(insert, s, r);
@@ -586,12 +676,7 @@ void inbox_apply_insert(struct inbox_apply_ctx *st)
     while (codec_record_next(&c, &field)) {
         if (field.tag == INBOX_TAG(insert_command, message)) {
             end_message(&insert);
-            insert.fields = inbox_insert_message_of(field.bytes);
-            insert.tenant = insert.fields.tenant;
-            insert.message = insert.fields.message;
-            insert.is_shared = should_share(&insert, c);
-            insert.shared = NULL;
-            insert.expires_ms = expires_ms_of(&insert);
+            begin_message(&insert, field.bytes, c);
         } else if (field.tag == INBOX_TAG(insert_command, receiver)) {
             must(inbox_receiver_decode(field.bytes, &r, sub_id));
             uint8_t result = store_for_receiver(&insert, &r);

@@ -9,6 +9,7 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/groups/group_priv.h"
 #include "inbox/machine_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 static uint64_t seq_decode(struct str rest)
 {
@@ -37,40 +38,25 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
         inbox_session_set_owner(m, s, &owner);
 }
 
-/* Loads one entry of a queue: a QoS 1 or 2 message (OLD_MESSAGE), the phase that has replaced one (OLD_PHASE), or
- * a QoS 0 message (QOS0). Rows OLD_PHASE come before rows OLD_MESSAGE, so the queue may get gaps that are filled
- * later. */
+/* Loads one entry of a queue of format 1: a message (OLD_MESSAGE), or the phase that has replaced one
+ * (OLD_PHASE). The phases come first, so the queue may get gaps that are filled later. */
 static void load_item(struct inbox_machine *m, struct inbox_session *s, const struct row_key *r,
                       struct str fields)
 {
     const struct inbox_message_row f = inbox_message_row_of(fields);
     uint64_t seq = seq_decode(r->rest);
-    bool is_qos0 = r->letter == INBOX_ROW_QOS0;
-    uint64_t *acked = is_qos0 ? &s->qos0_acked : &s->acked,
-             *next = is_qos0 ? &s->qos0_next : &s->next;
     struct inbox_ring *ring = &inbox_live_ensure(s)->queue;
-    if (is_qos0) {
-        ring = &s->live->qos0;
-        if (ring->count == 0 &&
-            seq > *acked) /* older messages may have been dropped since COUNTERS was written */
-            *acked = seq - 1;
-    }
-    uint64_t position = is_qos0 ? ring->count + 1 : seq - *acked;
-    if (seq <= *acked || position > INBOX_LIMIT_MAX + UINT16_MAX)
+    uint64_t position = seq - s->acked;
+    if (seq <= s->acked || position > INBOX_LIMIT_MAX + UINT16_MAX)
         return;
     while (ring->count < position)
         (void)inbox_ring_push(ring);
-    if (*next <= seq)
-        *next = seq + 1;
+    if (s->next <= seq)
+        s->next = seq + 1;
     struct inbox_item *item = inbox_ring_at(ring, position - 1);
-    if (is_qos0) {
-        item->seq = seq;
-        item->expires_ms = f.expires_ms;
-    } else {
-        item->publisher = f.publisher;
-        item->exchange = f.exchange;
-        item->floor = f.floor;
-    }
+    item->publisher = f.publisher;
+    item->exchange = f.exchange;
+    item->floor = f.floor;
     if (r->letter == INBOX_ROW_OLD_PHASE) {
         item->phase = (uint8_t)f.phase;
         return;
@@ -81,12 +67,13 @@ static void load_item(struct inbox_machine *m, struct inbox_session *s, const st
     s->live->item_bytes += item->size;
 }
 
-/* The rows BACKLOG of one incarnation are a run. */
+/* The rows BACKLOG of one incarnation are a run, as are the rows QOS0 of one item. */
 size_t inbox_run_prefix(struct str key)
 {
     struct row_key r;
-    return inbox_key_decode(key, &r) && r.letter == INBOX_ROW_BACKLOG && r.rest.n == 16 ? key.n - 7
-                                                                                        : 0;
+    if (!inbox_key_decode(key, &r) || r.rest.n != 16)
+        return 0;
+    return r.letter == INBOX_ROW_BACKLOG || r.letter == INBOX_ROW_QOS0 ? key.n - 7 : 0;
 }
 
 /* Loads a row BACKLOG, which may be newer than the counters. Rows that wait for their deletion have
@@ -159,8 +146,13 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         break;
     case INBOX_ROW_OLD_MESSAGE:
     case INBOX_ROW_OLD_PHASE:
-    case INBOX_ROW_QOS0:
         load_item(m, s, r, fields);
+        break;
+    case INBOX_ROW_QOS0:
+        inbox_qos0_load(m, s, r->rest, fields);
+        break;
+    case INBOX_ROW_HOLD:
+        inbox_hold_load(m, s, r->rest, fields);
         break;
     case INBOX_ROW_OLD_SEEN:
         inbox_seen_load(inbox_live_ensure(s), inbox_seen_row_of(fields).exchanges);
@@ -207,8 +199,11 @@ void inbox_load(void *arg, struct str key, struct str value)
     if (!inbox_key_decode(key, &r))
         return;
     if (r.letter == INBOX_ROW_SHARED) {
+        uint8_t bucket = (uint8_t)key.p[r.tenant.n + 1];
         if (r.rest.n == INBOX_SHARED_ID_LEN)
-            (void)inbox_shared_new(m, r.tenant, (uint8_t)key.p[r.tenant.n + 1], r.rest, value);
+            (void)inbox_shared_new(m, r.tenant, bucket, r.rest, value);
+        else if (r.rest.n == INBOX_PAYLOAD_ID_LEN)
+            inbox_payload_load(m, r.tenant, bucket, inbox_payload_id_of(r.rest), (uint32_t)value.n);
         return;
     }
     struct inbox_session *s = inbox_session_find(m, r.tenant, r.client);
@@ -243,6 +238,7 @@ void inbox_loaded(void *arg)
     struct inbox_machine *m = arg;
     size_t at = 0;
     inbox_shared_loaded(m);
+    inbox_payloads_sweep(m);
     for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;) {
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);

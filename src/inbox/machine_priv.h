@@ -13,6 +13,14 @@ void inbox_machine_set_bounds(struct inbox_machine *m, const struct range_bounds
 /* insert.c */
 void inbox_apply_insert(struct inbox_apply_ctx *st);
 
+/* fetch.c */
+/* These answer inbox_query_fetch and inbox_query_payloads. */
+int inbox_fetch_answer(struct inbox_machine *m, struct str fields, struct buf *reply,
+                       struct range_scan *scan);
+int inbox_payloads_answer(struct inbox_machine *m, struct str fields, struct buf *reply,
+                          struct range_scan *scan);
+uint64_t inbox_seq_after_gap(const struct inbox_session *s, uint64_t seq);
+
 /* query.c */
 int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                 struct range_scan *scan);

@@ -9,6 +9,7 @@
 #include "inbox/machine_priv.h"
 #include "inbox/mend_priv.h"
 #include "inbox/groups/named_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 struct mender {
     struct range_salvage *host;
@@ -19,6 +20,7 @@ struct mender {
     struct row_key name;
     struct buf held;    /* rows that need their session: keys and values with their lengths */
     struct buf garbage; /* the incarnations of its rows GARBAGE */
+    uint64_t qos0_seq;  /* of its last row QOS0 */
     bool is_declared;   /* its row META is readable */
     struct inbox_mended_queue queue;
 };
@@ -77,6 +79,7 @@ static void session_begin(struct mender *x, struct str tenant, struct str client
     must(inbox_key_decode(buf_str(&x->prefix), &x->name));
     x->prefix.n--;
     x->is_declared = false;
+    x->qos0_seq = 0;
     pass_to(x, buf_str(&x->prefix));
     (void)key_of(x, &x->passed, INBOX_ROW_END);
     x->queue = (struct inbox_mended_queue){.host = x->host,
@@ -142,6 +145,7 @@ static void session_write(struct mender *x, struct inbox_session *s,
     inbox_segments_free(s->live->segments);
     s->live->segments = NULL;
     inbox_counters_write(st, s);
+    inbox_holds_write(st, s);
     if (inbox_session_group(s) == NULL) { /* receivers would take old numbers for duplicates */
         struct buf *v = inbox_row_begin(st);
         inbox_put_u64(
@@ -227,6 +231,30 @@ static void message_take(struct mender *x, const struct row_key *r, struct str v
     inbox_mend_queue_row(&x->queue, range_key_number(r->rest), value);
 }
 
+/* A run of a rebuilt session may lack rows, so each message gets the older format. */
+static void qos0_take(struct mender *x, const struct row_key *r, struct str value)
+{
+    struct buf key = {0};
+    struct str fields;
+    uint8_t kind;
+    uint64_t seq = range_key_number(r->rest);
+    if (seq <= x->qos0_seq || !inbox_record_check(value, &kind, &fields) || kind != INBOX_K_ROW)
+        return;
+    x->qos0_seq = seq;
+
+    (void)key_of(x, &key, INBOX_ROW_QOS0);
+    buf_put_u64(&key, seq);
+    inbox_load(x->st.m, buf_str(&key), value);
+    struct inbox_session *s = session_in(x, x->st.m);
+    if (seq > s->qos0_acked) {
+        const struct inbox_message_row f = inbox_message_row_of(fields);
+        inbox_mend_hold(&x->st, s, seq, &f, /*is_qos0=*/true);
+        buf_put_sized(&x->held, buf_str(&key));
+        buf_put_sized(&x->held, value);
+    }
+    buf_deinit(&key);
+}
+
 static void mender_row(void *mender, struct str key, struct str value)
 {
     struct mender *x = mender;
@@ -238,6 +266,12 @@ static void mender_row(void *mender, struct str key, struct str value)
     if (x->prefix.n == 0 && r.letter != INBOX_ROW_SHARED)
         session_begin(x, r.tenant, r.client);
     bool is_rebuilt = r.letter != INBOX_ROW_SHARED && x->queue.is_rebuilt;
+    if (is_rebuilt && r.letter == INBOX_ROW_HOLD)
+        return;
+    if (is_rebuilt && r.letter == INBOX_ROW_QOS0) {
+        qos0_take(x, &r, value);
+        return;
+    }
     if (r.letter != INBOX_ROW_BACKLOG)
         inbox_load(x->st.m, key, value);
     x->is_declared |= r.letter == INBOX_ROW_META;
@@ -248,7 +282,7 @@ static void mender_row(void *mender, struct str key, struct str value)
     } else if (r.letter == INBOX_ROW_GARBAGE) {
         buf_put(&x->garbage, r.rest.p, usec_min(r.rest.n, sizeof(uint64_t)));
     } else if (r.letter == INBOX_ROW_PRESENCE || r.letter == INBOX_ROW_WILL ||
-               r.letter == INBOX_ROW_REPLAY || r.letter == INBOX_ROW_QOS0) {
+               r.letter == INBOX_ROW_REPLAY) {
         buf_put_sized(&x->held, key);
         buf_put_sized(&x->held, value);
     }

@@ -32,3 +32,6 @@ void inbox_mend_queue_begin(struct inbox_mended_queue *q);
 void inbox_mend_queue_row(struct inbox_mended_queue *q, uint64_t seq, struct str value);
 /* Sets the counters of a rebuilt queue in q->s. */
 void inbox_mend_queue_end(struct inbox_mended_queue *q);
+/* Gives a rebuilt session the hold for a message, if that refers to a payload. */
+void inbox_mend_hold(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                     const struct inbox_message_row *f, bool is_qos0);

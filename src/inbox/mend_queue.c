@@ -5,6 +5,7 @@
  * has neither leases nor gaps: it begins with its first row, and all rows from there on exist. */
 #include "codec/msg.h"
 #include "inbox/mend_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 #define LANE_LAST ((UINT64_C(1) << INBOX_LANE_SHIFT) - 1)
 
@@ -36,6 +37,19 @@ static void note_put(struct inbox_mended_queue *q, uint64_t seq, struct str shar
         q->host->put(q->host, inbox_row_key_seq(q->st->m, q->s, INBOX_ROW_NOTE, seq), buf_str(v));
 }
 
+void inbox_mend_hold(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
+                     const struct inbox_message_row *f, bool is_qos0)
+{
+    struct inbox_reference ref = {.payload = inbox_payload_id_of(f->payload),
+                                  .seq = seq,
+                                  .size = f->payload_size,
+                                  .is_qos0 = is_qos0};
+    if (ref.payload.origin == 0)
+        return;
+    inbox_hold_add(st, s, &ref);
+    range_out_reset(st->out); /* the holds are written with their session */
+}
+
 /* Rows of format 1 have no offset, and a stand-in has not the size of its message. */
 static void row_put(struct inbox_mended_queue *q, uint64_t seq, const struct inbox_message_row *f,
                     uint64_t size)
@@ -47,6 +61,8 @@ static void row_put(struct inbox_mended_queue *q, uint64_t seq, const struct inb
     inbox_put_u64(v, INBOX_TAG(message_row, offset), q->offset);
     inbox_put_u64(v, INBOX_TAG(message_row, hlc), q->hlc);
     inbox_put_str(v, INBOX_TAG(message_row, shared), f->shared);
+    inbox_put_str(v, INBOX_TAG(message_row, payload), f->payload);
+    inbox_put_u64(v, INBOX_TAG(message_row, payload_size), f->payload_size);
     inbox_put_str(v, INBOX_TAG(message_row, message), f->message);
     q->host->put(q->host, inbox_backlog_key(q->st->m, q->s, seq), buf_str(v));
     q->kept_offset = usec_min(q->kept_offset, usec_until(size, q->offset));
@@ -55,6 +71,7 @@ static void row_put(struct inbox_mended_queue *q, uint64_t seq, const struct inb
         return;
     q->acked_offset = usec_min(q->acked_offset, usec_until(size, q->offset));
     note_put(q, seq, f->shared);
+    inbox_mend_hold(q->st, q->s, seq, f, /*is_qos0=*/false);
 }
 
 static void stand_ins_put(struct inbox_mended_queue *q, uint64_t from, uint64_t to)
@@ -198,11 +215,26 @@ static void lane_advance(struct inbox_mended_queue *q, size_t index)
 
 void inbox_mend_queue_begin(struct inbox_mended_queue *q)
 {
-    const struct inbox_live *live = q->known->live;
+    struct inbox_live room;
+    const struct inbox_live *live = inbox_live_view(q->known, &room);
     q->kept_offset = q->acked_offset = UINT64_MAX;
     q->offset = live != NULL ? live->acked_offset : 0;
     q->end_offset = live != NULL ? live->end_offset : 0;
     lane_begin(q, 0);
+}
+
+/* Copies a row that refers to a payload, unless that is lost. */
+static void reference_put(struct inbox_mended_queue *q, uint64_t seq,
+                          const struct inbox_message_row *f)
+{
+    if (inbox_payload_find(q->st->m, q->s->tenant, q->s->bucket, inbox_payload_id_of(f->payload)) !=
+        NULL) {
+        row_put(q, seq, f, f->payload_size);
+        return;
+    }
+    bool has_expired = inbox_gap_find(q->known, seq, seq + 1, &(struct inbox_parts){0}) != NULL;
+    q->lost_count += !has_expired;
+    stand_ins_put(q, seq, seq + 1);
 }
 
 void inbox_mend_queue_row(struct inbox_mended_queue *q, uint64_t seq, struct str value)
@@ -221,6 +253,10 @@ void inbox_mend_queue_row(struct inbox_mended_queue *q, uint64_t seq, struct str
     skip_to(q, seq);
     l->first = l->first != 0 ? l->first : seq;
     l->next = seq + 1;
+    if (f.payload.n > 0) {
+        reference_put(q, seq, &f);
+        return;
+    }
     if (f.shared.n == 0 || shared != NULL) {
         row_put(q, seq, &f, shared != NULL ? shared->size : f.message.n);
         return;

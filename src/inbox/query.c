@@ -6,11 +6,11 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
-#define SPANS_BYTES_MAX 8192u /* of the keys in the reply to a fetch */
 
 static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
@@ -35,6 +35,12 @@ void inbox_query_shared(struct buf *out, struct str tenant, struct str client, s
 {
     query_begin(out, INBOX_K_Q_SHARED, tenant, client);
     inbox_put_str(out, INBOX_TAG(shared_query, shared), shared);
+}
+
+void inbox_query_payloads(struct buf *out, struct str tenant, struct str client, struct str ids)
+{
+    query_begin(out, INBOX_K_Q_PAYLOADS, tenant, client);
+    inbox_put_str(out, INBOX_TAG(shared_query, shared), ids);
 }
 
 /* Encodes a query for the stored state of one session into out. */
@@ -105,143 +111,6 @@ static int reply_without_scan(struct buf *reply)
     return 0;
 }
 
-/* The number of seqs from this one on whose shared messages have at most byte_max bytes, at least one.
- * The scan limits the bytes of the rows. */
-static uint64_t backlog_within(const struct inbox_session *s, uint64_t seq, uint64_t byte_max)
-{
-    const struct inbox_live *l = s->live;
-    uint64_t bytes = 0;
-    for (size_t i = inbox_note_position(l, seq); i < l->note_count; i++) {
-        bytes += l->note[i].shared != NULL ? l->note[i].shared->size : 0;
-        if (bytes > byte_max)
-            return l->note[i].seq > seq ? l->note[i].seq - seq : 1;
-    }
-    return s->next - seq;
-}
-
-/* The rows that a fetch reads. Their spans are collected in m->text. */
-struct selection {
-    struct inbox_machine *m;
-    const struct inbox_session *s;
-    enum inbox_row letter;
-    uint64_t left; /* further rows that the fetch may have */
-    uint64_t end;  /* of the last span */
-};
-
-static void put_key(struct selection *rows, uint64_t seq)
-{
-    buf_put_sized(&rows->m->text, rows->letter == INBOX_ROW_BACKLOG
-                                      ? inbox_backlog_key(rows->m, rows->s, seq)
-                                      : inbox_row_key_seq(rows->m, rows->s, rows->letter, seq));
-}
-
-/* Adds the messages [from, to), which all have a row. */
-static void select_span(struct selection *rows, uint64_t from, uint64_t to)
-{
-    struct buf *spans = &rows->m->text;
-    uint64_t count = usec_min(usec_until(from, to), rows->left);
-    if (count == 0)
-        return;
-    if (from == rows->end) {
-        spans->n -= sizeof rows->end;
-        buf_put_u64(spans, from + count);
-    } else {
-        put_key(rows, from);
-        put_key(rows, from + count);
-    }
-    rows->end = from + count;
-    rows->left = spans->n < SPANS_BYTES_MAX ? rows->left - count : 0;
-}
-
-static void select_backlog(struct selection *rows, uint64_t from, uint64_t to)
-{
-    struct inbox_parts search = {0};
-    const struct inbox_segment *gap;
-    while (rows->left > 0 &&
-           (gap = inbox_gap_find(rows->s, from, usec_min(to, usec_add(from, rows->left)),
-                                 &search)) != NULL) {
-        select_span(rows, from, gap->from);
-        from = gap->to;
-    }
-    select_span(rows, from, to);
-}
-
-static uint64_t seq_after_gap(const struct inbox_session *s, uint64_t seq)
-{
-    const struct inbox_segment *gap = inbox_gap_find(s, seq, seq + 1, &(struct inbox_parts){0});
-    return gap != NULL ? gap->to : seq;
-}
-
-/* For an operator who reads the queue of a group: the first lane that has a message from seq on. */
-static void select_lane(struct selection *rows, uint64_t seq)
-{
-    const struct inbox_group *g = rows->s->live->group;
-    for (size_t i = seq >> INBOX_LANE_SHIFT; i < g->lane_count && rows->end == 0; i++) {
-        list_each_item (l, &g->lane[i].leases, const struct inbox_lease, lane_link)
-            select_span(rows, usec_max(seq, l->seq), l->seq + 1);
-        select_backlog(rows, usec_max(seq, g->lane[i].taken), g->lane[i].next);
-    }
-}
-
-/* Selects the items from seq on whose messages have at most byte_max bytes, at least one. */
-static void select_items(struct selection *rows, bool is_qos0, uint64_t seq, uint64_t byte_max)
-{
-    const struct inbox_session *s = rows->s;
-    const struct inbox_ring *ring = is_qos0 ? &s->live->qos0 : &s->live->queue;
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < ring->count && rows->left > 0; i++) {
-        const struct inbox_item *item = inbox_ring_at(ring, i);
-        uint64_t item_seq = is_qos0 ? item->seq : s->acked + 1 + i;
-        if (item_seq < seq || item->phase != INBOX_PHASE_QUEUED)
-            continue;
-        bytes += item->size;
-        if (bytes > byte_max && rows->end != 0)
-            return;
-        rows->letter = is_qos0 ? INBOX_ROW_QOS0 : INBOX_ROW_OLD_MESSAGE;
-        select_span(rows, item_seq, item_seq + 1);
-    }
-}
-
-static void select_rows(struct selection *rows, bool is_qos0, uint64_t seq, uint64_t byte_max)
-{
-    const struct inbox_session *s = rows->s;
-    select_items(rows, is_qos0, seq, byte_max);
-    if (is_qos0 || rows->end != 0)
-        return;
-    if (s->live->group != NULL) {
-        select_lane(rows, seq);
-        return;
-    }
-    seq = seq_after_gap(s, usec_max(seq, s->acked + 1 + s->live->queue.count));
-    if (seq < s->next)
-        select_backlog(rows, seq, seq + backlog_within(s, seq, byte_max));
-}
-
-/* Answers with the queued messages of a session from a seq on. */
-static int query_fetch(struct inbox_machine *m, struct str fields, struct buf *reply,
-                       struct range_scan *scan)
-{
-    const struct inbox_fetch_query f = inbox_fetch_query_of(fields);
-    struct str tenant = f.ref.tenant, client = f.ref.client;
-    uint8_t outcome = inbox_validate_name(m, tenant, client);
-    const struct inbox_session *s = outcome == 0 ? inbox_session_find(m, tenant, client) : NULL;
-    if (outcome == 0 && (s == NULL || s->incarnation != f.ref.incarnation))
-        outcome = INBOX_E_NONE;
-    uint64_t byte_max = f.byte_max > 0 ? f.byte_max : UINT64_MAX;
-    scan->row_max = f.row_max < UINT32_MAX ? (uint32_t)f.row_max : UINT32_MAX;
-    scan->byte_max = byte_max < UINT32_MAX ? (uint32_t)byte_max : UINT32_MAX;
-    if (outcome == 0 && inbox_session_group(s) != NULL && f.ref.attach_seq != 0)
-        return inbox_lease_query(m, s, &f, reply, scan);
-    buf_put_u8(reply, outcome);
-    struct selection rows = {m, s, INBOX_ROW_BACKLOG,
-                             scan->row_max > 0 ? scan->row_max : UINT32_MAX, 0};
-    m->text.n = 0;
-    if (outcome == 0 && s->live != NULL)
-        select_rows(&rows, f.qos == 0, f.seq, byte_max);
-    buf_put_sized(reply, buf_str(&m->text));
-    return inbox_scan_spans(str_view(reply->p + reply->n - m->text.n, m->text.n), scan);
-}
-
 static int query_kept(struct inbox_machine *m, struct str fields, struct buf *reply,
                       struct range_scan *scan)
 {
@@ -256,7 +125,7 @@ static int query_kept(struct inbox_machine *m, struct str fields, struct buf *re
         return reply_without_scan(reply);
     m->text.n = 0;
     buf_put_str(&m->text, inbox_backlog_key(m, s, s->next));
-    (void)inbox_backlog_key(m, s, seq_after_gap(s, f.seq));
+    (void)inbox_backlog_key(m, s, inbox_seq_after_gap(s, f.seq));
     scan->row_max = 1;
     scan->byte_max = UINT32_MAX;
     return request_scan(m, reply, scan);
@@ -495,7 +364,7 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
 /* The time at which the machine needs a command. */
 static uint64_t next_deadline(const struct inbox_machine *m)
 {
-    if (inbox_shared_is_join_due(m))
+    if (inbox_shared_is_join_due(m) || inbox_payloads_have_spare(m))
         return 0;
 
     uint64_t at = usec_min(heap_deadline(&m->due), heap_deadline(inbox_pending_wills(m)));
@@ -538,6 +407,7 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
     inbox_put_str(out_command, INBOX_TAG(list_command, elements), buf_str(&m->value));
     inbox_garbage_propose(m, now, out_command);
+    inbox_payloads_propose(m, out_command);
     inbox_put_u64(out_command, INBOX_TAG(list_command, joins_copies), inbox_shared_is_join_due(m));
     m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
     return m->proposal_timeout_ms;
@@ -570,7 +440,9 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         return RANGE_QUERY_E_INVALID;
     switch (kind) {
     case INBOX_K_Q_FETCH:
-        return query_fetch(m, fields, reply, scan);
+        return inbox_fetch_answer(m, fields, reply, scan);
+    case INBOX_K_Q_PAYLOADS:
+        return inbox_payloads_answer(m, fields, reply, scan);
     case INBOX_K_Q_SHARED:
         return query_shared(m, fields, reply, scan);
     case INBOX_K_Q_STATE:
@@ -662,11 +534,26 @@ bool inbox_fetch_next(struct inbox_fetch *f, struct inbox_fetched *out)
         out->hlc = v.hlc;
         out->message = v.message;
         out->shared = v.shared;
+        out->payload = inbox_payload_id_of(v.payload);
+        out->payload_size = (uint32_t)v.payload_size;
     }
     while (is_valid && f->leases.n > 0 && out->lease.seq != out->head.seq)
         is_valid = inbox_lease_info_next(&f->leases, &out->lease);
     f->is_bad = !is_valid;
     return is_valid;
+}
+
+bool inbox_fetch_next_payload(struct inbox_fetch *f, struct inbox_payload_id *out_id,
+                              struct str *out_message)
+{
+    struct str key;
+    struct row_key parts;
+    if (!row_next(f, &key, out_message))
+        return false;
+    f->is_bad = !inbox_key_decode(key, &parts);
+    if (!f->is_bad)
+        *out_id = inbox_payload_id_of(parts.rest);
+    return !f->is_bad;
 }
 
 bool inbox_reply_shared(struct str reply, struct str *out_message)

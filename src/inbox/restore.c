@@ -10,7 +10,7 @@
  *    with such a packet identifier would count as a repetition.
  * 4. A shared subscription has no members (rows MEMBER), so its leases return. It has a new
  *    incarnation, as the inboxes of its members recognise repetitions by that and the seq.
- * 5. The cluster may have other ranges than the backup. So a shared message is written into the
+ * 5. The cluster may have other ranges than the backup. So a shared message or payload is written into the
  *    bucket of the first session in each range that refers to it. */
 #include "base/hash.h"
 #include "inbox/sessions/session_priv.h"
@@ -113,6 +113,25 @@ static void shared_put(struct inbox_restore *restore, const struct row_key *r, s
     buf_deinit(&key);
 }
 
+static void payloads_put(struct inbox_restore *restore, const struct row_key *r, struct str fields)
+{
+    const struct inbox_hold_row f = inbox_hold_row_of(fields);
+    struct inbox_payload_id id = inbox_payload_id_of(f.first);
+    struct buf name = {0}, key = {0};
+    inbox_key_shared(&name, r->tenant, 0, STR(""));
+    inbox_key_shared(&key, r->tenant, inbox_bucket(r->client), STR(""));
+
+    size_t prefix_len = key.n;
+    for (uint64_t i = 0; i < usec_min(f.count, INBOX_SERIES_LENGTH); i++, id.number++) {
+        name.n = key.n = prefix_len;
+        inbox_payload_id_put(&name, id);
+        inbox_payload_id_put(&key, id);
+        restore->put_shared(restore->arg, buf_str(&name), buf_str(&key));
+    }
+    buf_deinit(&name);
+    buf_deinit(&key);
+}
+
 void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str value)
 {
     struct row_key r;
@@ -125,6 +144,8 @@ void inbox_row_restore(struct inbox_restore *restore, struct str key, struct str
     if ((letter == INBOX_ROW_NOTE || letter == INBOX_ROW_OLD_MESSAGE || letter == INBOX_ROW_QOS0) &&
         inbox_record_check(value, &kind, &fields) && inbox_message_row_of(fields).shared.n > 0)
         shared_put(restore, &r, inbox_message_row_of(fields).shared);
+    if (letter == INBOX_ROW_HOLD && inbox_record_check(value, &kind, &fields))
+        payloads_put(restore, &r, fields);
     if (is_known && letter == '\0') {
         shared_keep(restore, &r, value);
     } else if ((letter == INBOX_ROW_BACKLOG || letter == INBOX_ROW_GARBAGE) &&

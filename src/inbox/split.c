@@ -10,6 +10,7 @@
 #include "base/mem.h"
 #include "inbox/queues/lanes_priv.h"
 #include "inbox/machine_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 struct split {
     struct inbox_machine *left, *right;
@@ -97,6 +98,7 @@ static bool move_session(void *arg, void *item)
         return false;
     if (split->cached_order == 0 && s->live != NULL)
         inbox_shared_each_ref(s->live, copy_shared, split);
+    inbox_holds_move(split->left, split->right, s);
     struct inbox_owner owner;
     bool is_owned = s->owner_entry != NULL;
     if (is_owned) {
@@ -155,5 +157,6 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     inbox_recent_clear(split.left);
     inbox_garbage_split(split.left, split.right);
     write_copies(&split, out);
+    inbox_payloads_split(split.left, split.right, out);
     return split.right;
 }

@@ -110,6 +110,7 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     case INBOX_E_INVALID:
         r->gone++;
         return true;
+    case INBOX_E_NEEDS_BYTES:
     case INBOX_E_MOVED:
     case INBOX_E_EXISTS:
     case INBOX_E_NO_SUB:

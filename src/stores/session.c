@@ -86,6 +86,7 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
     case INBOX_E_REFUSED:
     case INBOX_E_CROWDED:
     case INBOX_E_DEFERRED:
+    case INBOX_E_NEEDS_BYTES:
     case INBOX_E_PUSHED:
         break;
     }

@@ -33,9 +33,8 @@ static bool is_within_share(const struct inbox_machine *m, const struct inbox_se
     if (need->disk_max == 0 || (inbox_session_is_connected(s) && bytes < CAUGHT_UP_BYTES))
         return true;
     uint64_t left = budget_left(m, need);
-    const struct inbox_usage *own = s->live != NULL ? &s->live->counted : NULL;
-    if (own != NULL)
-        bytes = usec_max(bytes, own->disk_bytes - (counts_kept ? 0 : own->kept_bytes));
+    struct inbox_usage own = inbox_queue_usage(s);
+    bytes = usec_max(bytes, own.disk_bytes - (counts_kept ? 0 : own.kept_bytes));
     return need->size <= left && (bytes + need->size) / factor < left;
 }
 

@@ -97,23 +97,17 @@ bool inbox_backlog_may_share(const struct inbox_session *s, size_t size)
 }
 
 uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
-                              const struct inbox_receiver *r, struct str message,
-                              struct inbox_shared_message *shared)
+                              const struct inbox_content *content)
 {
     struct inbox_live *l = inbox_live_ensure(s);
+    struct inbox_shared_message *shared = content->shared;
     s->next++;
-    l->end_offset += message.n;
-    struct buf *v = inbox_row_begin(st);
-    size_t opened = codec_record_open(v, INBOX_TAG(message_row, delivery_options));
-    inbox_delivery_options_put(v, r->qos, r->options, r->sub_id, r->sub_id_count);
-    codec_record_close(v, opened);
+    l->end_offset += content->size;
+    struct buf *v = inbox_message_row_begin(st, content);
     inbox_put_u64(v, INBOX_TAG(message_row, offset), l->end_offset);
     if (inbox_session_named(s) != NULL)
         inbox_put_u64(v, INBOX_TAG(message_row, hlc), st->in->hlc);
-    if (shared != NULL)
-        inbox_put_str(v, INBOX_TAG(message_row, shared), str_view(shared->id, INBOX_SHARED_ID_LEN));
-    else
-        inbox_put_str(v, INBOX_TAG(message_row, message), message);
+    inbox_message_row_end(v, content);
     range_out_put_new(st->out, inbox_backlog_key(st->m, s, seq), buf_str(v));
     if (l->group != NULL)
         inbox_recent_add(st, s, seq, buf_str(v));

@@ -4,6 +4,7 @@
  * live.expiry_ms only tells the leader when to propose a command. It may be too early, and may differ
  * between replicas, so the result of a command never depends on it. */
 #include "inbox/queues/expiry_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 #define PERIOD_MS 1000u       /* between two runs for one queue */
 #define RUN_DELETES_MAX 4096u /* after so many rows, another command continues */
@@ -107,27 +108,32 @@ static void expire_lane(struct run *run, size_t lane)
     inbox_gap_skip(run->st, run->s, lane);
 }
 
-static void expire_qos0(struct run *run)
+/* Plans the next run for the QoS 0 queue and the holds. */
+static void plan_others(struct run *run, const struct inbox_live *l)
 {
-    struct inbox_ring *ring = &run->s->live->qos0;
-    size_t left = 0;
-    for (size_t i = 0; i < ring->count; i++) {
-        struct inbox_item *item = inbox_ring_at(ring, i);
-        if (check_due(run, item->expires_ms))
-            inbox_item_drop_message(run->st, run->s, item, INBOX_ROW_QOS0, item->seq);
-        else
-            *inbox_ring_at(ring, left++) = *item;
-    }
-    run->count += ring->count - left;
-    run->qos0_count += ring->count - left;
-    ring->count = left;
-    inbox_qos0_update_acked(run->s);
+    for (size_t i = 0; i < l->qos0.count; i++)
+        (void)check_due(run, inbox_ring_at(&l->qos0, i)->expires_ms);
+    (void)check_due(run, inbox_holds_next_expiry(l, run->now_ms));
+}
+
+static void expire_others(struct run *run)
+{
+    uint64_t count = inbox_qos0_expire(run->st, run->s, run->now_ms);
+    run->count += count;
+    run->qos0_count += count;
+
+    /* Holds remain if a message that never expires waits before their messages. */
+    inbox_holds_pass(run->st, run->s);
+    if (run->next_ms > run->now_ms && inbox_live_has_holds(run->s->live))
+        inbox_holds_expire(run->st, run->s, run->now_ms, first_unsent(run->s));
+    plan_others(run, run->s->live);
 }
 
 bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
-    if (l == NULL || (l->segments == NULL && l->expiry_ms == USEC_NEVER))
+    bool has_holds = l != NULL && inbox_live_has_holds(l);
+    if (l == NULL || (l->segments == NULL && l->expiry_ms == USEC_NEVER && !has_holds))
         return false; /* no message has an expiry */
     struct run run = {.st = st,
                       .s = s,
@@ -136,11 +142,14 @@ bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
                       .row_count_max = st->out->row_count + RUN_DELETES_MAX};
     for (size_t i = 0; l->segments != NULL && i < l->segments->lane_count; i++)
         expire_lane(&run, i);
-    expire_qos0(&run);
+    expire_others(&run);
     l->expiry_ms = run.next_ms;
     inbox_session_schedule(st->m, s);
-    if (run.count == 0)
+    if (run.count == 0) {
+        if (has_holds)
+            inbox_queue_changed(st->m, s);
         return false;
+    }
     inbox_notify_dropped(st, s, INBOX_DROP_MESSAGE_EXPIRED, /*is_qos0=*/false,
                          run.count - run.qos0_count);
     inbox_notify_dropped(st, s, INBOX_DROP_MESSAGE_EXPIRED, /*is_qos0=*/true, run.qos0_count);
@@ -161,7 +170,6 @@ void inbox_expiry_loaded(struct inbox_session *s)
     for (size_t i = 0; l->segments != NULL && i < l->segments->lane_count; i++)
         list_each_item (x, &l->segments->lane[i], const struct inbox_segment, link)
             (void)check_due(&run, x->expires_ms);
-    for (size_t i = 0; i < l->qos0.count; i++)
-        (void)check_due(&run, inbox_ring_at(&l->qos0, i)->expires_ms);
+    plan_others(&run, l);
     l->expiry_ms = run.next_ms;
 }

@@ -4,6 +4,8 @@
 
 #include "inbox/queues/lanes_priv.h"
 
+#define INBOX_SLOT_MS 10000u /* messages share a segment if they expire in the same slot of time */
+
 /* Consecutive messages of a backlog that expire at about the same time. It becomes a gap when they are
  * removed. A pack stands for several segments: it has their first offset and their earliest expiry. */
 struct inbox_segment {

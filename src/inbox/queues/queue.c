@@ -2,16 +2,19 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. The first messages after acked have an item if they were stored in format 1. The others are the
- * backlog (backlog.c). The QoS 0 queue has an item for each message.
- * 2. An item in the phase QUEUED has a row OLD_MESSAGE (for QoS 0 QOS0) and possibly a shared message. An item in
+ * backlog (backlog.c).
+ * 2. An item in the phase QUEUED has a row OLD_MESSAGE and possibly a shared message. An item in
  * another phase has a row OLD_PHASE, no size and no shared message.
  * 3. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
  * the exchanges that have left the queue.
+ * 4. An absent session that has only a backlog rests: it keeps two offsets in place of s->live. So a
+ * command for a whole fleet needs no memory.
  *
  * Messages are opaque bytes here. */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 #define ROW_OVERHEAD 64u /* bytes on disk for a message besides its own */
 
@@ -20,7 +23,7 @@
 struct inbox_item *inbox_ring_push(struct inbox_ring *r)
 {
     if (r->count == r->cap) {
-        size_t cap = r->cap > 0 ? r->cap * 2 : 4;
+        size_t cap = r->cap > 0 ? r->cap * 2 : 1;
         struct inbox_item *item = mem_alloc(cap * sizeof *item);
         for (size_t i = 0; i < r->count; i++)
             item[i] = *inbox_ring_at(r, i);
@@ -32,24 +35,81 @@ struct inbox_item *inbox_ring_push(struct inbox_ring *r)
     return x;
 }
 
-static void ring_pop(struct inbox_ring *r)
+void inbox_ring_pop(struct inbox_ring *r)
 {
     must(r->count > 0);
     r->head = (r->head + 1) & (r->cap - 1);
     r->count--;
 }
 
+/* --- rows of messages */
+
+struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st, const struct inbox_content *content)
+{
+    const struct inbox_receiver *r = content->receiver;
+    struct buf *row = inbox_row_begin(st);
+    size_t opened = codec_record_open(row, INBOX_TAG(message_row, delivery_options));
+    inbox_delivery_options_put(row, r->qos, r->options, r->sub_id, r->sub_id_count);
+    codec_record_close(row, opened);
+    return row;
+}
+
+void inbox_message_row_end(struct buf *row, const struct inbox_content *content)
+{
+    if (content->payload.n > 0) {
+        inbox_put_str(row, INBOX_TAG(message_row, payload), content->payload);
+        inbox_put_u64(row, INBOX_TAG(message_row, payload_size), content->size);
+    } else if (content->shared != NULL) {
+        inbox_put_str(row, INBOX_TAG(message_row, shared),
+                      str_view(content->shared->id, INBOX_SHARED_ID_LEN));
+    } else {
+        inbox_put_str(row, INBOX_TAG(message_row, message), content->message);
+    }
+}
+
+/* --- the live part */
+
+struct inbox_usage inbox_queue_usage(const struct inbox_session *s)
+{
+    if (s->live != NULL)
+        return s->live->counted;
+    uint64_t count = inbox_session_rests(s) ? inbox_queue_count(s) : 0,
+             bytes = inbox_queue_bytes(s);
+    return (struct inbox_usage){count, bytes, bytes + count * ROW_OVERHEAD, 0};
+}
+
+static struct inbox_live *live_init(struct inbox_live *l, const struct inbox_session *s)
+{
+    *l = (struct inbox_live){.acked_at_reminder = UINT64_MAX,
+                             .acked_offset = s->queues.resting_acked_offset,
+                             .end_offset = s->queues.resting_end_offset,
+                             .expiry_ms = USEC_NEVER,
+                             .counted = inbox_queue_usage(s)};
+    list_init(&l->waiting);
+    list_init(&l->holds[0]);
+    list_init(&l->holds[1]);
+    return l;
+}
+
 /* Returns the queues and exchanges of a session, which are allocated only while it has any. */
 struct inbox_live *inbox_live_ensure(struct inbox_session *s)
 {
     if (s->live == NULL) {
-        s->live = mem_new(sizeof *s->live);
+        s->live = live_init(mem_alloc(sizeof *s->live), s);
         s->live->session = s;
-        s->live->expiry_ms = USEC_NEVER;
-        s->live->acked_at_reminder = UINT64_MAX;
-        list_init(&s->live->waiting);
+        s->queues.resting_acked_offset = s->queues.resting_end_offset = 0;
     }
     return s->live;
+}
+
+struct inbox_live *inbox_live_wake(struct inbox_session *s)
+{
+    return inbox_session_rests(s) ? inbox_live_ensure(s) : s->live;
+}
+
+const struct inbox_live *inbox_live_view(const struct inbox_session *s, struct inbox_live *room)
+{
+    return inbox_session_rests(s) ? live_init(room, s) : s->live;
 }
 
 /* Keeps the session in m->waiting exactly while it is attached and has queued QoS 1 or 2
@@ -113,12 +173,26 @@ void inbox_live_free(struct inbox_live *l)
     mem_free(l);
 }
 
+static bool can_rest(const struct inbox_session *s)
+{
+    const struct inbox_live *l = s->live;
+    return s->owner_entry == NULL && l->queue.count + l->note_count == 0 && l->segments == NULL &&
+           l->expiry_ms == USEC_NEVER && l->end_offset != 0;
+}
+
 void inbox_live_free_if_empty(struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
-    if (l == NULL || l->dedup != NULL || l->group != NULL ||
-        inbox_queue_count(s) + l->qos0.count + l->seen_count + l->inbound_count > 0)
+    if (l == NULL || l->dedup != NULL || l->group != NULL || inbox_live_has_holds(l) ||
+        l->qos0.count + l->seen_count + l->inbound_count > 0)
         return;
+
+    if (inbox_queue_count(s) > 0) {
+        if (!can_rest(s))
+            return;
+        s->queues.resting_acked_offset = l->acked_offset;
+        s->queues.resting_end_offset = l->end_offset;
+    }
     inbox_live_free(l);
     s->live = NULL;
 }
@@ -126,12 +200,11 @@ void inbox_live_free_if_empty(struct inbox_session *s)
 void inbox_queue_count_usage(struct inbox_machine *m, const struct inbox_session *s,
                              uint64_t factor)
 {
-    if (s->live == NULL)
-        return;
-    s->tenant->stat.messages += factor * s->live->counted.messages;
-    s->tenant->stat.bytes += factor * s->live->counted.bytes;
-    m->queues.disk_bytes += factor * s->live->counted.disk_bytes;
-    m->queues.kept_bytes += factor * s->live->counted.kept_bytes;
+    struct inbox_usage usage = inbox_queue_usage(s);
+    s->tenant->stat.messages += factor * usage.messages;
+    s->tenant->stat.bytes += factor * usage.bytes;
+    m->queues.disk_bytes += factor * usage.disk_bytes;
+    m->queues.kept_bytes += factor * usage.kept_bytes;
 }
 
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
@@ -139,7 +212,7 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
     struct inbox_live *l = s->live;
     if (l == NULL)
         return;
-    uint64_t count = inbox_queue_count(s) + l->qos0.count, bytes = inbox_queue_bytes(s);
+    uint64_t count = inbox_queue_count(s) + l->qos0_count, bytes = inbox_queue_bytes(s);
     uint64_t own_bytes = bytes > l->shared_bytes ? bytes - l->shared_bytes : 0;
     inbox_queue_count_usage(m, s, UINT64_MAX);
     uint64_t kept_bytes = inbox_kept_bytes(s) + inbox_kept_count(s) * ROW_OVERHEAD;
@@ -262,7 +335,7 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s)
     inbox_item_drop_message(
         st, s, item,
         item->phase == INBOX_PHASE_QUEUED ? INBOX_ROW_OLD_MESSAGE : INBOX_ROW_OLD_PHASE, s->acked);
-    ring_pop(&s->live->queue);
+    inbox_ring_pop(&s->live->queue);
 }
 
 /* --- commit */
@@ -328,22 +401,9 @@ static bool commit_acked(struct inbox_apply_ctx *st, struct inbox_session *s, ui
     return has_seen;
 }
 
-void inbox_qos0_update_acked(struct inbox_session *s)
-{
-    const struct inbox_ring *ring = &s->live->qos0;
-    s->qos0_acked = (ring->count > 0 ? inbox_ring_at(ring, 0)->seq : s->qos0_next) - 1;
-}
-
-void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s)
-{
-    s->qos0_acked++;
-    inbox_item_drop_message(st, s, inbox_ring_at(&s->live->qos0, 0), INBOX_ROW_QOS0, s->qos0_acked);
-    ring_pop(&s->live->qos0);
-    inbox_qos0_update_acked(s);
-}
-
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s)
 {
+    must(!inbox_session_rests(s));
     struct buf *v = inbox_row_begin(st);
     inbox_put_u64(v, INBOX_TAG(counters_row, acked), s->acked);
     inbox_put_u64(v, INBOX_TAG(counters_row, next), s->next);
@@ -370,7 +430,8 @@ void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields)
     uint64_t acked = s->acked, qos0_acked = s->qos0_acked, queued = inbox_queue_count(s);
     bool has_seen = commit_acked(st, s, f.acked, f.offset);
     while (s->qos0_acked < f.qos0_acked && s->qos0_acked + 1 < s->qos0_next)
-        inbox_qos0_drop(st, s);
+        (void)inbox_qos0_drop(st, s);
+    inbox_holds_pass(st, s);
     commit_phases(st, s, f.phases);
     if (has_seen) {
         seen_prune(s->live);
@@ -396,6 +457,8 @@ void inbox_queues_reset(struct inbox_machine *m)
     for (struct inbox_shared_message *x; at = 0, (x = map_next(&m->queues.shared, &at)) != NULL;)
         inbox_shared_free(m, x);
     map_deinit(&m->queues.shared);
+    inbox_holds_free_all(m);
+    inbox_payloads_free_all(m);
     inbox_garbage_free_all(m);
     inbox_recent_clear(m);
 }

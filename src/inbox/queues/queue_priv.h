@@ -20,7 +20,17 @@ struct inbox_shared_message {
     uint8_t id[INBOX_SHARED_ID_LEN];
 };
 
-/* One message of a QoS 0 queue, or of a queue of format 1. */
+/* What the row of a new message has besides its place in the queue. */
+struct inbox_content {
+    const struct inbox_receiver *receiver;
+    uint32_t size;
+    /* One of these three is set. */
+    struct str message;
+    struct str payload; /* its id */
+    struct inbox_shared_message *shared;
+};
+
+/* A run of a QoS 0 queue (qos0.c), or one message of a queue of format 1. */
 struct inbox_item {
     struct inbox_shared_message *shared; /* NULL: the message is in its own row, or finished */
     union {
@@ -29,10 +39,12 @@ struct inbox_item {
         };
         struct {                      /* QoS 0 */
             uint64_t seq, expires_ms; /* 0: it never expires */
+            uint64_t run; /* the seq with which it began; 0: one message of an older format */
         };
     };
-    uint32_t size; /* counts for byte_max */
-    uint8_t phase; /* enum inbox_phase */
+    uint32_t size;  /* counts for byte_max; of a run: all that it ever had */
+    uint16_t count; /* QoS 0: the messages from seq on */
+    uint8_t phase;  /* enum inbox_phase */
 };
 
 /* Items by seq, which is consecutive unless QoS 0 messages have expired; cap is a power of two. */
@@ -73,15 +85,18 @@ struct inbox_seen {
     uint64_t publisher, exchange, floor;
 };
 
-/* The part of a session that exists only while messages are queued or exchanges are open. */
+/* The part of a session that exists only while messages are queued or exchanges are open, and
+ * not while it rests. */
 struct inbox_live {
     struct list waiting; /* in machine.waiting: the session is attached and has queued messages */
     struct inbox_session *session;
     /* not replicated: session->acked at the last reminder; UINT64_MAX: none yet */
     uint64_t acked_at_reminder;
-    struct inbox_ring queue, qos0;     /* queue: the first messages, if they have format 1 */
+    struct inbox_ring queue, qos0; /* queue: the first messages, if they have format 1 */
+    uint64_t qos0_count;
+    struct list holds[2];              /* by first seq: of the backlog, and of the QoS 0 queue */
     uint64_t item_bytes;               /* of both rings */
-    uint64_t shared_bytes;             /* of all messages that are shared */
+    uint64_t shared_bytes;             /* of all shared messages and payloads */
     uint64_t acked_offset, end_offset; /* of the backlog (backlog.c) */
     struct inbox_note *note;
     size_t note_count, note_cap;
@@ -121,7 +136,17 @@ static inline uint64_t inbox_queue_count(const struct inbox_session *s)
 
 static inline uint64_t inbox_qos0_count(const struct inbox_session *s)
 {
-    return s->live != NULL ? s->live->qos0.count : 0;
+    return s->live != NULL ? s->live->qos0_count : 0;
+}
+
+static inline bool inbox_session_rests(const struct inbox_session *s)
+{
+    return s->queues.resting_end_offset != 0;
+}
+
+static inline bool inbox_live_has_holds(const struct inbox_live *l)
+{
+    return !list_empty(&l->holds[0]) || !list_empty(&l->holds[1]);
 }
 
 /* The bytes of all messages. */
@@ -129,7 +154,7 @@ static inline uint64_t inbox_queue_bytes(const struct inbox_session *s)
 {
     const struct inbox_live *l = s->live;
     if (l == NULL)
-        return 0;
+        return s->queues.resting_end_offset - s->queues.resting_acked_offset;
     return l->item_bytes + usec_until(inbox_queue_gaps(s).bytes, l->end_offset - l->acked_offset);
 }
 
@@ -142,6 +167,16 @@ static inline struct inbox_item *inbox_ring_at(const struct inbox_ring *r, size_
 /* queue.c */
 void inbox_queues_reset(struct inbox_machine *m); /* frees what outlives the sessions */
 struct inbox_live *inbox_live_ensure(struct inbox_session *s);
+/* Gives a resting session its s->live back. Returns that, or NULL if it has no messages. */
+struct inbox_live *inbox_live_wake(struct inbox_session *s);
+/* The same for readers: the result may be in *room. */
+const struct inbox_live *inbox_live_view(const struct inbox_session *s, struct inbox_live *room);
+/* As of the last inbox_queue_changed. */
+struct inbox_usage inbox_queue_usage(const struct inbox_session *s);
+/* A row of a message has the fields of its queue between these two. */
+struct buf *inbox_message_row_begin(struct inbox_apply_ctx *st,
+                                    const struct inbox_content *content);
+void inbox_message_row_end(struct buf *row, const struct inbox_content *content);
 /* Updates the statistics and machine.waiting after a change of the queues. May free s->live. */
 void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s);
 /* Adds the usage of a session to its tenant and machine. factor UINT64_MAX subtracts it. */
@@ -154,23 +189,37 @@ void inbox_notify_dropped(struct inbox_apply_ctx *st, const struct inbox_session
 void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s);
 /* Sends the effect MORE for an attached session. */
 void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session *s);
-/* Frees s->live when it is empty. */
+/* Frees s->live when it is empty, or when the session can rest. */
 void inbox_live_free_if_empty(struct inbox_session *s);
 void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
+void inbox_ring_pop(struct inbox_ring *r);
 void inbox_seen_load(struct inbox_live *l, struct str list); /* the row OLD_SEEN */
 void inbox_item_drop_message(struct inbox_apply_ctx *st, struct inbox_session *s,
                              struct inbox_item *item, enum inbox_row letter, uint64_t seq);
-/* Moves s->qos0_acked up to the first queued message. */
-void inbox_qos0_update_acked(struct inbox_session *s);
-/* Drops the oldest QoS 0 message. */
-void inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
 void inbox_counters_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Remembers an exchange whose message was not queued. */
 void inbox_seen_remember(struct inbox_apply_ctx *st, struct inbox_session *s,
                          const struct inbox_insert_message *f);
 void inbox_apply_commit(struct inbox_apply_ctx *st, struct str fields);
 void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s);
+
+/* qos0.c */
+/* The key of a message of this item, in the buffer of the machine. */
+struct str inbox_qos0_key(struct inbox_machine *m, const struct inbox_session *s,
+                          const struct inbox_item *item, uint64_t seq);
+uint64_t inbox_qos0_item_bytes(const struct inbox_item *item);
+/* Appends a message and returns its seq. Runs with messages of different sizes have at most
+ * mixed_bytes_max; 0: the message gets the older format, which has no runs. */
+uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
+                           const struct inbox_content *content, uint64_t expires_ms,
+                           uint64_t mixed_bytes_max);
+/* Drops the oldest message. True: only the counters can tell that, so they must be written. */
+bool inbox_qos0_drop(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* Removes the messages that have expired at this time, and returns their number. */
+uint64_t inbox_qos0_expire(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t now_ms);
+void inbox_qos0_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
+                     struct str fields);
 
 /* shared.c */
 struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct str tenant,
@@ -207,10 +256,9 @@ void inbox_shared_unref(struct inbox_apply_ctx *st, struct inbox_live *l,
 struct str inbox_backlog_key(struct inbox_machine *m, const struct inbox_session *s, uint64_t seq);
 /* Tells whether a message of this size is worth another note. */
 bool inbox_backlog_may_share(const struct inbox_session *s, size_t size);
-/* Appends a message and returns its offset. shared: where it is stored, or NULL. */
+/* Appends a message and returns its offset. */
 uint64_t inbox_backlog_append(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t seq,
-                              const struct inbox_receiver *r, struct str message,
-                              struct inbox_shared_message *shared);
+                              const struct inbox_content *content);
 /* Removes the messages [from, to), which have so many bytes, and adds them to s->acked. */
 void inbox_backlog_remove(struct inbox_apply_ctx *st, struct inbox_session *s, uint64_t from,
                           uint64_t to, uint64_t bytes);

@@ -11,8 +11,7 @@
 #include "base/mem.h"
 #include "inbox/queues/expiry_priv.h"
 
-#define SLOT_MS 10000u /* messages share a segment if they expire in the same slot of time */
-#define PACK_MAX 32u   /* segments */
+#define PACK_MAX 32u /* segments */
 #define PACK_MIN 4u
 #define SMALL_SEGMENTS_MAX 32768u /* a pack counts as one */
 #define DISTANCE_DIVISOR 128u
@@ -232,7 +231,7 @@ void inbox_segment_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                      message->offset >= last->offset + all->count / DISTANCE_DIVISOR;
     bool is_next = last != NULL && last->to == message->from;
     if (is_next && !inbox_segment_is_gap(last) &&
-        (!may_begin || last->expires_ms / SLOT_MS == message->expires_ms / SLOT_MS)) {
+        (!may_begin || last->expires_ms / INBOX_SLOT_MS == message->expires_ms / INBOX_SLOT_MS)) {
         segment_extend(last, message);
         segment_write(st, s, last, /*is_new=*/false);
     } else if (may_begin || is_next) {

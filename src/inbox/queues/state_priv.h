@@ -13,8 +13,10 @@ struct inbox_recent {
 
 struct inbox_queues_machine {
     struct map shared, garbage;
-    bool may_have_copies;            /* not replicated: of shared messages, since a merge */
-    uint64_t disk_bytes, kept_bytes; /* of all queues and shared messages */
+    struct map series, spare_payloads; /* payload.c */
+    struct map holds;                  /* hold.c */
+    bool may_have_copies;              /* not replicated: of shared messages, since a merge */
+    uint64_t disk_bytes, kept_bytes;   /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
      * added, and when a queue that drains fast last added rows. */
     uint64_t next_garbage_ms, garbage_since_ms, drained_ms;
@@ -26,6 +28,8 @@ struct inbox_queues_session {
     char *subs;
     struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
     struct map *replays;                 /* by filter (replay.c); NULL: none */
+    /* The offsets of the backlog while the session rests (queue.c); otherwise 0. */
+    uint64_t resting_acked_offset, resting_end_offset;
     uint32_t subs_len;
     uint32_t last_sub; /* not replicated: sub_count of its owner after its last one; 0: none */
 };

@@ -100,15 +100,17 @@ struct inbox_element {
     bool is_will;
 };
 
+#define INBOX_PAYLOAD_ID_LEN 16u
 #define INBOX_FETCH_HAS_LEASES 0x80u /* in place of INBOX_OK: leases follow the keys of the scan */
 #define INBOX_PUSH_HAS_OFFSET 0xFFu  /* in a push, in place of the QoS: an offset comes first */
 
 /* The kinds of rows, in the order of their keys, with what follows the letter. */
 enum inbox_row {
-    INBOX_ROW_SHARED,             /* a shared message has no session and no letter */
+    INBOX_ROW_SHARED,             /* a shared message or payload has no session and no letter */
     INBOX_ROW_GARBAGE = 'G',      /* incarnation, seq: rows of a backlog that are to be deleted */
     INBOX_ROW_PENDING_WILL = 'W', /* id */
     INBOX_ROW_SEGMENT = 'a',      /* seq; also a gap */
+    INBOX_ROW_HOLD = 'b',         /* QoS 0 or not, seq */
     INBOX_ROW_LANE = 'c',         /* lane */
     INBOX_ROW_OLD_SEEN = 'd',     /* format 1: the exchanges that were stored */
     INBOX_ROW_SEEN = 'e',         /* publisher, exchange */
@@ -130,7 +132,7 @@ enum inbox_row {
     INBOX_ROW_WILL = 'w',
     INBOX_ROW_EXCHANGE = 'x', /* the next number */
     INBOX_ROW_REPLAY = 'y',   /* filter */
-    INBOX_ROW_QOS0 = 'z',     /* seq: a message */
+    INBOX_ROW_QOS0 = 'z',     /* first seq of its run (format 6), seq: a message */
     INBOX_ROW_END,
 };
 

@@ -25,6 +25,8 @@ enum inbox_flag {
     INBOX_FLAG_UNREPEATABLE = 2048,
     INBOX_FLAG_NEVER_DROPPED = 4096,
     INBOX_FLAG_COPIES = 8192,
+    INBOX_FLAG_COMPACT = 1 << 14,
+    INBOX_FLAG_BROADCAST = 1 << 16,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -70,6 +72,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_REMOVE,
                   INBOX_K_TRIM,
                   INBOX_K_Q_ROOM,
+                  INBOX_K_Q_PAYLOADS,
 };
 #define INBOX_VERSION 1
 

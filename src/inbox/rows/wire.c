@@ -154,6 +154,23 @@ void inbox_command_insert(struct buf *out)
     command_begin(out, INBOX_K_INSERT);
 }
 
+void inbox_payload_id_put(struct buf *out, struct inbox_payload_id id)
+{
+    buf_put_u64(out, id.origin);
+    buf_put_u64(out, id.number);
+}
+
+struct inbox_payload_id inbox_payload_id_of(struct str bytes)
+{
+    struct inbox_payload_id id = {0, 0};
+    if (bytes.n == INBOX_PAYLOAD_ID_LEN) {
+        struct codec_cursor c = codec_cursor_of(bytes);
+        id.origin = codec_cursor_u64(&c);
+        id.number = codec_cursor_u64(&c);
+    }
+    return id;
+}
+
 struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                                                           const struct inbox_message *m)
 {
@@ -170,6 +187,8 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
                       (m->is_unrepeatable ? INBOX_FLAG_UNREPEATABLE : 0u) |
                       (m->is_never_dropped ? INBOX_FLAG_NEVER_DROPPED : 0u) |
                       (m->has_copies ? INBOX_FLAG_COPIES : 0u) |
+                      (m->is_compact ? INBOX_FLAG_COMPACT : 0u) |
+                      (m->is_broadcast ? INBOX_FLAG_BROADCAST : 0u) |
                       (m->is_long && m->limits.is_rejecting ? INBOX_FLAG_REJECTING : 0u));
     if (m->is_long) {
         inbox_put_u64(out, INBOX_TAG(insert_message, count_max), m->limits.count_max);
@@ -177,6 +196,11 @@ struct inbox_message_offsets inbox_command_insert_message(struct buf *out,
         inbox_put_u64(out, INBOX_TAG(insert_message, disk_max), m->limits.disk_max);
         inbox_put_u64(out, INBOX_TAG(insert_message, disk_free), m->limits.disk_free);
         inbox_put_u64(out, INBOX_TAG(insert_message, lifetime_ms), m->lifetime_ms);
+    }
+    if (m->payload.origin != 0) {
+        codec_record_bytes_begin(out, INBOX_TAG(insert_message, payload), INBOX_PAYLOAD_ID_LEN);
+        inbox_payload_id_put(out, m->payload);
+        inbox_put_u64(out, INBOX_TAG(insert_message, omitted_size), m->omitted_size);
     }
     return (struct inbox_message_offsets){
         fields, codec_record_open(out, INBOX_TAG(insert_message, message))};
@@ -240,6 +264,21 @@ bool inbox_receiver_decode(struct str bytes, struct inbox_receiver *out,
     out->sub_id_count = p.sub_id_count;
     out->client = codec_cursor_bytes(&c, codec_cursor_left(&c));
     return out->client.n > 0 && out->client.n <= UINT16_MAX;
+}
+
+struct str inbox_insert_receiver_next(struct str *rest, struct inbox_receiver *out)
+{
+    struct codec_cursor c = codec_cursor_of(*rest);
+    struct codec_field field;
+    uint32_t sub_id[INBOX_SUB_IDS_MAX];
+    *out = (struct inbox_receiver){.client = STR("")};
+    if (codec_record_next(&c, &field))
+        (void)!inbox_receiver_decode(field.bytes, out, sub_id);
+    out->sub_id = NULL;
+
+    struct str bytes = str_view(rest->p, rest->n - codec_cursor_left(&c));
+    *rest = str_view(c.p, codec_cursor_left(&c));
+    return bytes;
 }
 
 void inbox_command_commit(struct buf *out, const struct inbox_commit *c)

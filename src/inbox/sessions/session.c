@@ -7,6 +7,7 @@
 #include "inbox/queues/expiry_priv.h"
 #include "inbox/groups/group_priv.h"
 #include "inbox/sessions/session_priv.h"
+#include "inbox/queues/payload_priv.h"
 
 /* --- owners */
 
@@ -27,6 +28,7 @@ void inbox_session_set_owner(struct inbox_machine *m, struct inbox_session *s,
                              const struct inbox_owner *o)
 {
     must(s->owner_entry == NULL);
+    (void)inbox_live_wake(s);
     struct inbox_owner_entry *entry = map_find(&m->sessions.owners, owner_hash(o), owner_eq, o);
     if (entry == NULL) {
         entry = mem_new(sizeof *entry);
@@ -134,7 +136,7 @@ void inbox_session_free_all(struct inbox_machine *m)
 uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
                            enum inbox_drop_cause cause)
 {
-    struct inbox_live *l = s->live;
+    struct inbox_live *l = inbox_live_wake(s);
     if (l == NULL)
         return 0;
     uint64_t missed = inbox_queue_count(s);
@@ -149,9 +151,10 @@ uint64_t inbox_queue_clear(struct inbox_apply_ctx *st, struct inbox_session *s,
     else
         inbox_backlog_remove(st, s, s->acked + 1, s->next, UINT64_MAX);
     inbox_notify_dropped(st, s, cause, /*is_qos0=*/false, missed);
-    inbox_notify_dropped(st, s, cause, /*is_qos0=*/true, l->qos0.count);
+    inbox_notify_dropped(st, s, cause, /*is_qos0=*/true, l->qos0_count);
     while (l->qos0.count > 0)
-        inbox_qos0_drop(st, s);
+        (void)inbox_qos0_drop(st, s);
+    inbox_holds_pass(st, s);
     return missed;
 }
 
@@ -212,6 +215,7 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
     }
     inbox_session_write(st, s);
     inbox_session_schedule(st->m, s);
+    inbox_live_free_if_empty(s);
 }
 
 /* Detaches a session whose owner was taken for dead. If that ends the session and publishes a will,

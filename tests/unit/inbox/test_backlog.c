@@ -62,8 +62,7 @@ START_TEST(queue_is_longer_than_the_packet_identifiers)
     fixture_open(&w);
     struct inbox_ref ref = away_client(&w, "c");
     insert_many(&w, &ref, 70000);
-    const struct inbox_live *l = session_of(&w, &ref)->live;
-    ck_assert_uint_eq(l->queue.cap + l->note_cap, 0);
+    ck_assert_ptr_null(session_of(&w, &ref)->live);
     replica_reload(&w.r);
     ck_assert_uint_eq(inbox_queue_count(session_of(&w, &ref)), 70000);
     ck_assert_uint_eq(inbox_queue_bytes(session_of(&w, &ref)), 700000);
