@@ -2,7 +2,8 @@
  *
  * The receivers in one range share a command, so that the payload is sent once. If the range is
  * split while the command is waiting, the command comes back and is divided. It keeps its place
- * among the other commands (kv_proposal.last).
+ * among the other commands (kv_proposal.last). A message for very many receivers takes several
+ * commands for each range (broadcast.c).
  *
  * 1. The insert ends when every receiver has answered, or a command has failed.
  * 2. Messages for one receiver stay in order, even if their other receivers differ and ranges change.
@@ -20,24 +21,10 @@
 
 #define COMMAND_BYTES_USUAL 128 /* without topic and payload; growing in steps would copy them */
 
-struct insert { /* one message */
-    stores_inserted_cb *cb;
-    void *arg;
-    struct stores_inserted result; /* sums over the receivers that have answered */
-    struct buf full_user;          /* result.full_user points to it */
-    unsigned batch_count;          /* batches in progress */
-    struct str tenant;
-    size_t message_n; /* length of the part of a command that does not depend on the receivers */
-    struct list link; /* in stores_client.numbered_inserts, if it has a number */
-    uint64_t number;
-    struct inbox_receiver receiver[];
-};
-
-struct batch {           /* the receivers in one range */
-    struct stores_op op; /* op.bytes begins with message_n bytes that all batches share */
-    struct insert *insert;
-    struct inbox_receiver *receiver; /* a part of insert.receiver */
-    size_t count;
+struct batch { /* receivers in one range */
+    struct stores_op op;
+    struct stores_insert *insert;
+    struct stores_step step;
 };
 
 /* Some sessions may have the message although the range of others has failed. */
@@ -47,32 +34,55 @@ static enum outcome overall_outcome(const struct stores_inserted *r)
     return is_stored && r->outcome != OUTCOME_OK ? OUTCOME_E_UNKNOWN : r->outcome;
 }
 
-/* Frees a batch and merges its outcome into that of the insert. The last batch calls the
- * callback. */
-static void batch_end(struct batch *batch, enum outcome outcome)
+void stores_insert_release(struct stores_insert *insert, enum outcome outcome)
 {
-    struct insert *insert = batch->insert;
     if (insert->result.outcome == OUTCOME_OK || outcome == OUTCOME_E_UNKNOWN)
         insert->result.outcome = outcome;
-    stores_op_free(&batch->op);
-    if (--insert->batch_count > 0)
+    if (--insert->pending_count > 0)
         return;
+
     list_del(&insert->link);
     insert->result.outcome = overall_outcome(&insert->result);
     if (insert->cb)
         insert->cb(insert->arg, &insert->result);
-    buf_deinit(&insert->full_user);
+    buf_deinit(&insert->full_queue);
     mem_free(insert);
 }
 
-/* Keeps client and user of a receiver whose queue is full, for the result of the insert. */
-static void record_full_queue(struct insert *insert, struct str client, struct str user)
+static void batch_end(struct batch *batch, enum outcome outcome)
 {
-    insert->full_user.n = 0;
-    buf_put_str(&insert->full_user, user);
+    struct stores_insert *insert = batch->insert;
+
+    /* A change of leader may cost a step of QoS 0. The other receivers still get the message. */
+    bool is_single_loss =
+        insert->is_expendable && net_loop_now(insert->client->net) < batch->op.deadline;
+    if (outcome != OUTCOME_OK && !is_single_loss) {
+        stores_broadcast_abandon(insert);
+        stores_broadcasts_cancel(insert->client, insert->cancel_group);
+    }
+
+    stores_broadcast_count_step(insert, batch->step, -1);
+    stores_op_free(&batch->op);
+    stores_insert_release(insert, outcome);
+}
+
+static struct str receivers_of(const struct batch *batch)
+{
+    return str_view(batch->op.bytes.p + batch->step.head_len,
+                    batch->op.bytes.n - batch->step.head_len);
+}
+
+/* Keeps client and user of a receiver whose queue is full, for the result of the insert. */
+static void record_full_queue(struct stores_insert *insert, struct str client, struct str user)
+{
+    struct buf *text = &insert->full_queue;
+    text->n = 0;
+    buf_put_str(text, client);
+    buf_put_str(text, user);
+
     size_t skip = inbox_is_group(client) ? strlen(INBOX_GROUP_PREFIX) : 0;
-    insert->result.full_client = str_view(client.p + skip, client.n - skip);
-    insert->result.full_user = buf_str(&insert->full_user);
+    insert->result.full_client = str_view(text->p + skip, client.n - skip);
+    insert->result.full_user = str_view(text->p + client.n, user.n);
 }
 
 /* Counts the result of one receiver. Returns false if it is not a final one. */
@@ -120,6 +130,33 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
     return false;
 }
 
+static enum outcome add_results(const struct batch *batch, const struct inbox_reply *reply)
+{
+    struct stores_insert *insert = batch->insert;
+    struct str rest = receivers_of(batch), bytes = STR("");
+    struct inbox_receiver r = {.client = STR("")};
+    size_t read_count = 0;
+    for (size_t i = 0; i < reply->results.n; i++) {
+        uint8_t result = (uint8_t)reply->results.p[i];
+        bool needs_bytes = result == INBOX_E_NEEDS_BYTES && batch->step.is_bare;
+        if (!needs_bytes && !add_result(&insert->result, result))
+            return OUTCOME_E_UNAVAILABLE;
+        if (result == INBOX_OK || result == INBOX_E_PUSHED)
+            continue;
+
+        for (; read_count <= i; read_count++)
+            bytes = inbox_insert_receiver_next(&rest, &r);
+        bool is_refused = result == INBOX_E_REFUSED || result == INBOX_E_DEFERRED;
+        if (needs_bytes)
+            stores_broadcast_repeat(insert, bytes);
+        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || is_refused)
+            record_full_queue(insert, r.client, reply->user);
+        if (is_refused || result == INBOX_E_CROWDED)
+            stores_room_note_short(insert->client, stores_room_id(r.client, r.incarnation));
+    }
+    return OUTCOME_OK;
+}
+
 static void batch_send(struct batch *batch);
 
 /* Callback of one command. OUTCOME_E_CROSS_RANGE: the range was split, so the command must be divided. */
@@ -128,34 +165,30 @@ static void on_insert_reply(struct stores_op *op, enum outcome outcome, const st
     struct batch *batch = container_of(op, struct batch, op);
     struct inbox_reply reply;
     if (kv->outcome == OUTCOME_E_CROSS_RANGE) {
+        stores_broadcast_count_step(batch->insert, batch->step, -1);
         batch_send(batch);
         return;
     }
-    if (outcome == OUTCOME_OK && (!inbox_reply_decode(kv->bytes, &reply) ||
-                                  reply.outcome != INBOX_OK || reply.results.n != batch->count))
+
+    if (outcome == OUTCOME_OK &&
+        (!inbox_reply_decode(kv->bytes, &reply) || reply.outcome != INBOX_OK ||
+         reply.results.n != batch->step.receiver_count))
         outcome = OUTCOME_E_INVALID;
-    for (size_t i = 0; outcome == OUTCOME_OK && i < batch->count; i++) {
-        uint8_t result = (uint8_t)reply.results.p[i];
-        if (!add_result(&batch->insert->result, result))
-            outcome = OUTCOME_E_UNAVAILABLE;
-        bool is_refused = result == INBOX_E_REFUSED || result == INBOX_E_DEFERRED;
-        if (result == INBOX_E_DROPPED || result == INBOX_E_DISPLACED || is_refused)
-            record_full_queue(batch->insert, batch->receiver[i].client, reply.user);
-        if (is_refused || result == INBOX_E_CROWDED)
-            stores_room_note_short(op->client, stores_room_id(batch->receiver[i].client,
-                                                              batch->receiver[i].incarnation));
-    }
+    if (outcome == OUTCOME_OK)
+        outcome = add_results(batch, &reply);
     batch_end(batch, outcome);
 }
 
-static struct batch *batch_new(struct stores_client *c, struct insert *insert,
-                               struct inbox_receiver *r, size_t count)
+static struct batch *batch_new(struct stores_insert *insert, struct stores_step step)
 {
-    struct batch *batch = stores_op_new(c, STORES_TABLE_INBOX, sizeof *batch, on_insert_reply);
+    struct batch *batch =
+        stores_op_new(insert->client, STORES_TABLE_INBOX, sizeof *batch, on_insert_reply);
     batch->insert = insert;
-    batch->receiver = r;
-    batch->count = count;
-    insert->batch_count++;
+    batch->step = step;
+    batch->op.cancel_group = insert->cancel_group;
+    batch->op.is_will = insert->is_will;
+    batch->op.is_expendable = insert->is_expendable;
+    insert->pending_count++;
     return batch;
 }
 
@@ -166,23 +199,27 @@ static struct batch *batch_split(struct batch *batch, struct str border)
     /* The border lies between two buckets of this tenant. */
     must(border.n > batch->insert->tenant.n + 1);
     uint8_t border_bucket = (uint8_t)border.p[batch->insert->tenant.n + 1];
-    size_t n = 0;
-    for (size_t i = 0; i < batch->count; i++)
-        if (inbox_bucket(batch->receiver[i].client) < border_bucket) {
-            struct inbox_receiver r = batch->receiver[i];
-            batch->receiver[i] = batch->receiver[n];
-            batch->receiver[n++] = r;
+    struct batch *right = batch_new(batch->insert, batch->step);
+    right->op.deadline = batch->op.deadline;
+    right->op.grace = batch->op.grace;
+    buf_put(&right->op.bytes, batch->op.bytes.p, batch->step.head_len);
+
+    struct str rest = receivers_of(batch);
+    struct buf *left = &batch->op.bytes;
+    for (left->n = batch->step.head_len; rest.n > 0;) {
+        struct inbox_receiver r;
+        struct str bytes = inbox_insert_receiver_next(&rest, &r);
+        if (inbox_bucket(r.client) >= border_bucket) {
+            buf_put_str(&right->op.bytes, bytes);
+            batch->step.receiver_count--;
+        } else {
+            memmove(left->p + left->n, bytes.p, bytes.n);
+            left->n += bytes.n;
+            right->step.receiver_count--;
         }
-    must(n > 0 && n < batch->count);
-    struct batch *rest =
-        batch_new(batch->op.client, batch->insert, batch->receiver + n, batch->count - n);
-    rest->op.cancel_group = batch->op.cancel_group;
-    rest->op.deadline = batch->op.deadline;
-    rest->op.is_expendable = batch->op.is_expendable;
-    rest->op.grace = batch->op.grace;
-    buf_put(&rest->op.bytes, batch->op.bytes.p, batch->insert->message_n);
-    batch->count = n;
-    return rest;
+    }
+    must(batch->step.receiver_count > 0 && right->step.receiver_count > 0);
+    return right;
 }
 
 /* Sets the first and the last key of the receivers, which select the range. */
@@ -190,8 +227,10 @@ static void batch_set_keys(struct batch *batch)
 {
     struct str tenant = batch->insert->tenant;
     uint8_t first = INBOX_BUCKETS - 1, last = 0;
-    for (size_t i = 0; i < batch->count; i++) {
-        uint8_t bucket = inbox_bucket(batch->receiver[i].client);
+    for (struct str rest = receivers_of(batch); rest.n > 0;) {
+        struct inbox_receiver r;
+        (void)inbox_insert_receiver_next(&rest, &r);
+        uint8_t bucket = inbox_bucket(r.client);
         first = bucket < first ? bucket : first;
         last = bucket > last ? bucket : last;
     }
@@ -216,43 +255,38 @@ static void batch_send(struct batch *batch)
         batch_send(rest);
         return;
     }
-    batch->op.bytes.n = batch->insert->message_n;
-    for (size_t i = 0; i < batch->count; i++)
-        inbox_command_insert_receiver(&batch->op.bytes, &batch->receiver[i]);
+    stores_broadcast_count_step(batch->insert, batch->step, 1);
     stores_op_send(&batch->op);
 }
 
-/* The tenant and the receivers, with their texts and identifiers, follow in the same block. */
-static struct insert *insert_new(struct str tenant, const struct stores_receiver *r, size_t count)
+void stores_insert_send(struct stores_insert *insert, struct buf command, struct stores_step step)
 {
-    size_t ids = 0, bytes = tenant.n;
-    for (size_t i = 0; i < count; i++) {
-        ids += r[i].sub_id_count;
-        bytes += r[i].client.n;
-    }
-    struct insert *insert =
-        mem_new(sizeof *insert + count * sizeof *insert->receiver + ids * sizeof(uint32_t) + bytes);
-    struct inbox_receiver *copy = insert->receiver;
-    uint32_t *id = (uint32_t *)(void *)(copy + count);
-    char *text = (char *)(id + ids);
-    for (size_t i = 0; i < count; i++) {
-        copy[i] = (struct inbox_receiver){.client = str_view(text, r[i].client.n),
-                                          .incarnation = r[i].incarnation,
-                                          .qos = r[i].qos,
-                                          .options = r[i].options,
-                                          .sub_id_count = r[i].sub_id_count,
-                                          .sub_id = id};
-        if (r[i].client.n > 0)
-            memcpy(text, r[i].client.p, r[i].client.n);
-        if (r[i].sub_id_count > 0)
-            memcpy(id, r[i].sub_id, r[i].sub_id_count * sizeof *id);
-        text += r[i].client.n;
-        id += r[i].sub_id_count;
-    }
-    if (tenant.n > 0)
-        memcpy(text, tenant.p, tenant.n);
-    insert->tenant = str_view(text, tenant.n);
-    return insert;
+    struct batch *batch = batch_new(insert, step);
+    batch->op.bytes = command;
+    batch_send(batch);
+}
+
+size_t stores_insert_put_head(struct buf *out, const struct inbox_message *m,
+                              const struct codec_msg *msg)
+{
+    if (msg != NULL)
+        (void)buf_reserve(out, COMMAND_BYTES_USUAL + msg->topic.n + msg->payload.n);
+    inbox_command_insert(out);
+    struct inbox_message_offsets offsets = inbox_command_insert_message(out, m);
+
+    size_t start = out->n;
+    if (msg != NULL)
+        codec_msg_encode(out, msg);
+    size_t size = out->n - start;
+    inbox_command_insert_message_end(out, offsets);
+    return size;
+}
+
+void stores_insert_put_receiver(struct buf *out, const struct stores_receiver *r)
+{
+    inbox_command_insert_receiver(out,
+                                  &(struct inbox_receiver){r->client, r->incarnation, r->qos,
+                                                           r->options, r->sub_id_count, r->sub_id});
 }
 
 /* Readers of a named queue recognise a repeat by its seq, so it must not get a second one. */
@@ -266,14 +300,15 @@ static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
 
 /* Makes this loop of this process the publisher of the message, so that inboxes recognise a
  * repetition. Inserts before the oldest one in progress never come again. */
-static void number_insert(struct stores_client *c, struct insert *insert, struct inbox_message *m)
+static void number_insert(struct stores_client *c, struct stores_insert *insert,
+                          struct inbox_message *m)
 {
     const struct stores_conf *conf = &c->stores->conf;
     insert->number = ++c->last_insert_number;
     list_push_back(&c->numbered_inserts, &insert->link);
     m->publisher = hash_bytes(&conf->node, sizeof conf->node, conf->epoch ^ hash_u64(c->loop)) | 1;
     m->exchange = insert->number;
-    m->floor = container_of(c->numbered_inserts.next, struct insert, link)->number;
+    m->floor = container_of(c->numbered_inserts.next, struct stores_insert, link)->number;
     m->has_fixed_floor = true;
 }
 
@@ -284,14 +319,15 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    stores_inserted_cb *cb, void *arg)
 {
     must(count > 0);
-    struct insert *insert = insert_new(tenant, r, count);
-    insert->cb = cb;
-    insert->arg = arg;
+    struct stores_insert init = {.client = c,
+                                 .cb = cb,
+                                 .arg = arg,
+                                 .is_will = from->is_will,
+                                 .cancel_group = from->cancel_group,
+                                 .tenant = tenant};
+    struct stores_insert *insert = STR_PACK(&init, &init.tenant);
     list_init(&insert->link);
-    struct batch *batch = batch_new(c, insert, insert->receiver, count);
-    batch->op.cancel_group = from->cancel_group;
-    batch->op.is_will = from->is_will;
-    struct buf *command = &batch->op.bytes;
+
     bool has_rules = stores_can(c, FORMAT_CAN_QUEUE_ROOM);
     struct inbox_message m = {
         .tenant = tenant,
@@ -311,17 +347,27 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         .is_unrepeatable = has_rules && (from->is_will || from->is_acknowledged),
         .is_never_dropped = msg->is_retried,
         .has_copies = from->has_copies,
+        .is_compact = stores_can(c, FORMAT_CAN_BROADCASTS),
     };
     if (msg->has_expiry && !from->is_awaited && stores_can(c, FORMAT_CAN_QUEUE_EXPIRY))
         m.lifetime_ms = (uint64_t)codec_msg_left_sec(msg, hlc_ms(stores_time(c))) * 1000 + 1;
     if (m.publisher == 0 && must_be_stored_once(r, count))
         number_insert(c, insert, &m);
-    batch->op.is_expendable = msg->qos == 0 && m.publisher == 0;
-    (void)buf_reserve(command, COMMAND_BYTES_USUAL + msg->topic.n + msg->payload.n);
-    inbox_command_insert(command);
-    struct inbox_message_offsets offsets = inbox_command_insert_message(command, &m);
-    codec_msg_encode(command, msg);
-    inbox_command_insert_message_end(command, offsets);
-    insert->message_n = command->n;
-    batch_send(batch);
+    insert->is_expendable = msg->qos == 0 && m.publisher == 0;
+
+    /* Groups come first, and cannot refer to a payload. */
+    m.is_broadcast = m.is_compact && count > STORES_STEP_RECEIVERS;
+    if (m.is_compact && !inbox_is_group(r[count - 1].client))
+        m.payload = stores_series_next(c, from->audience, msg, count);
+    if (unlikely(stores_broadcast_is_needed(insert, msg, count))) {
+        stores_broadcast_begin(insert, m, msg, r, count);
+        return;
+    }
+
+    struct buf command = {0};
+    (void)stores_insert_put_head(&command, &m, msg);
+    struct stores_step step = {.receiver_count = count, .head_len = command.n};
+    for (size_t i = 0; i < count; i++)
+        stores_insert_put_receiver(&command, &r[i]);
+    stores_insert_send(insert, command, step);
 }

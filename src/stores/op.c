@@ -138,6 +138,7 @@ void stores_op_send(struct stores_op *op)
 void stores_cancel(struct stores_client *c, uint64_t cancel_group)
 {
     kv_client_cancel(c->kv[STORES_TABLE_INBOX], cancel_group);
+    stores_broadcasts_cancel(c, cancel_group);
 }
 
 void stores_hold_after(struct stores_client *c, usec_t time)

@@ -273,6 +273,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
         stores_admission_init(c);
+        stores_broadcasts_init(c);
         stores_orphans_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
@@ -301,6 +302,7 @@ void stores_stop(struct stores *s)
     stores_accounts_stop(s); /* its timer would use the store, which kv has freed */
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         stores_ops_stop(&s->client[i]);
+        stores_broadcasts_stop(&s->client[i]);
         stores_admission_stop(&s->client[i]);
     }
 }
@@ -316,6 +318,8 @@ struct stores *stores_free(struct stores *s)
         if (s->conf.cluster_view != NULL)
             cluster_unsubscribe(c);
         stores_ops_stop(c);
+        stores_broadcasts_stop(c);
+        stores_series_clear(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
         stores_survey_deinit(c);

@@ -373,7 +373,8 @@ struct stores_queue_limits {
 /* The origin of a message. */
 struct stores_origin {
     struct stores_queue_limits limits;
-    uint64_t floor; /* as in struct inbox_message */
+    uint64_t floor;    /* as in struct inbox_message */
+    uint64_t audience; /* a hash of the filters that have matched; equal ones save memory */
     /* operations of one connection, which end together (kv_proposal.cancel_group);
      * 0: none */
     uint64_t cancel_group;
@@ -390,6 +391,10 @@ struct stores_origin {
 void stores_insert(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                    const struct stores_origin *from, const struct stores_receiver *r, size_t count,
                    stores_inserted_cb *cb, void *arg);
+/* A message for more receivers is a broadcast: it proceeds in steps, at the pace of the stores. */
+#define STORES_STEP_RECEIVERS 2048u
+/* Tells whether so many broadcasts wait on this loop that no further ones should come. */
+bool stores_has_broadcast_backlog(const struct stores_client *c);
 
 /* Ends the operations of this cancel group with OUTCOME_E_UNKNOWN, at the end of the turn. */
 void stores_cancel(struct stores_client *c, uint64_t cancel_group);

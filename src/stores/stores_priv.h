@@ -12,6 +12,7 @@
 #include "inbox/inbox.h"
 #include "kv/kv.h"
 #include "net/loop.h"
+#include "stores/insert_priv.h"
 #include "stores/accounts_priv.h"
 #include "stores/admission_priv.h"
 #include "stores/disk_budget_priv.h"
@@ -62,6 +63,8 @@ struct stores_client {
     struct list retrying;               /* struct stores_op that are repeated without a deadline */
     struct list numbered_inserts;       /* those in progress, oldest first (insert.c) */
     uint64_t last_insert_number;
+    struct stores_broadcasts broadcasts;
+    struct stores_series series;
     struct cluster_watch *watch; /* NULL: no cluster */
     struct buf scratch;          /* valid during one call */
 };

@@ -14,6 +14,7 @@
 /* The work for a message and for each of its queues, as bytes of payload that take as long. */
 #define MESSAGE_COST 384u
 #define RECEIVER_COST 128u
+#define BROADCAST_COST_MAX (1u << 20) /* of a publisher whose next message is still read */
 #define STORES_WINDOW_MIN (64u << 10)
 #define LINKS_WINDOW_MIN (1u << 20)
 #define LINKS_HORIZON_USEC (150 * USEC_MSEC) /* more than a round trip between distant sites */
@@ -45,7 +46,8 @@ static struct gate_flow *flow_ensure(struct broker_conn *c, enum broker_gate gat
 bool broker_admission_is_waiting(const struct broker_conn *c)
 {
     const struct broker_flows *f = c->publish.flows;
-    return f && (gate_flow_is_waiting(&f->at[BROKER_GATE_STORES]) ||
+    return f && (f->broadcast_cost > BROADCAST_COST_MAX ||
+                 gate_flow_is_waiting(&f->at[BROKER_GATE_STORES]) ||
                  gate_flow_is_waiting(&f->at[BROKER_GATE_LINKS]));
 }
 
@@ -154,6 +156,41 @@ void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant
     gate_finish(g, group_of(l, tenant, gate), t, broker_loop_now(l));
     if (gate_has_waiting(g))
         net_loop_defer(l->net, &l->publish.admission.turns);
+}
+
+void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t receiver_count)
+{
+    struct broker_waiting *w = p->waiting;
+    struct broker_conn *c = w->publisher;
+    struct gate_ticket *ticket = &w->ticket[BROKER_GATE_STORES];
+    if (c)
+        (void)flow_ensure(c, BROKER_GATE_STORES);
+
+    /* If thousands of clients each send a broadcast, only the gate can stop them. */
+    bool is_further_publisher = !c || c->publish.flows->broadcast_cost == 0;
+    if (is_further_publisher && stores_has_broadcast_backlog(p->loop->stores))
+        broker_admission_charge(p, BROKER_GATE_STORES, ticket, receiver_count);
+    else
+        broker_admission_finish(p->loop, p->tenant, BROKER_GATE_STORES, ticket);
+    if (!c)
+        return;
+
+    /* Even with QoS 0, the will and the next connection of the client must come after it. */
+    if (w->broadcast_cost == 0)
+        broker_conn_packet_begin(c);
+    uint64_t cost = receiver_count * RECEIVER_COST + w->len;
+    w->broadcast_cost += cost;
+    c->publish.flows->broadcast_cost += cost;
+    c->publish.flows->is_used[BROKER_GATE_STORES] = true;
+}
+
+void broker_admission_end_broadcast(const struct broker_waiting *w)
+{
+    struct broker_conn *c = w->publisher;
+    c->publish.flows->broadcast_cost -= w->broadcast_cost;
+    if (c->is_open)
+        broker_conn_resume_reading(c);
+    broker_conn_packet_end(c);
 }
 
 static void loops_caught_up(struct broker_loop *l, void *arg)

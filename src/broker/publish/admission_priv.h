@@ -6,6 +6,7 @@
 #include "broker/core/conn_priv.h"
 
 struct broker_publishing;
+struct broker_waiting;
 
 void broker_admission_init(struct broker_loop *l);
 void broker_admission_deinit(struct broker_loop *l);
@@ -15,6 +16,8 @@ bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_fi
 static inline bool broker_admission_must_wait(struct broker_conn *c, size_t bytes, bool is_first)
 {
     const struct gate *gate = c->loop->publish.admission.gate;
+    if (c->publish.flows && unlikely(c->publish.flows->broadcast_cost > 0))
+        return broker_admission_is_blocked(c, bytes, is_first);
     return !(gate_is_idle(&gate[BROKER_GATE_STORES]) && gate_is_idle(&gate[BROKER_GATE_LINKS])) &&
            broker_admission_is_blocked(c, bytes, is_first);
 }
@@ -31,6 +34,10 @@ void broker_admission_charge(const struct broker_publishing *p, enum broker_gate
                              struct gate_ticket *t, size_t receiver_count);
 void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant,
                              enum broker_gate gate, struct gate_ticket *t);
+
+/* In place of a charge at the gate of the stores: a broadcast delays only its own publisher. */
+void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t receiver_count);
+void broker_admission_end_broadcast(const struct broker_waiting *w);
 
 /* The message is on its way to another loop. It is charged only if that loop is behind. */
 void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned to);

@@ -105,7 +105,10 @@ static struct broker_waiting *delivery_begin_at(struct broker_publishing *p, enu
 {
     struct broker_waiting *w = broker_waiting_ensure(p);
     w->deliveries_left++;
-    broker_admission_charge(p, gate, &w->ticket[gate], receiver_count);
+    if (unlikely(receiver_count > STORES_STEP_RECEIVERS))
+        broker_admission_begin_broadcast(p, receiver_count);
+    else
+        broker_admission_charge(p, gate, &w->ticket[gate], receiver_count);
     return w;
 }
 
@@ -185,6 +188,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         return;
     for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
         broker_admission_finish(w->loop, w->tenant, gate, &w->ticket[gate]);
+    if (unlikely(w->broadcast_cost > 0))
+        broker_admission_end_broadcast(w);
     if (broker_result_is_failure(w->result)) {
         broker_waiting_report(w, EVENT_QOS0_DIST_ERROR + w->qos);
         broker_waiting_report(w, EVENT_DIST_ERROR);
@@ -297,6 +302,7 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
     size_t count = 0, queue_count = 0, max = t->inbox_count + t->group_count;
     const struct dist_receiver **in = arena_alloc(a, max * sizeof(struct dist_receiver *));
     struct stores_receiver *queues = NULL;
+    p->audience = t->audience;
     for (size_t i = 0; i < t->inbox_count; i++)
         in[count++] = t->inbox[i];
     for (size_t i = 0, group_count = admit_groups(p, t); i < group_count; i++) {

@@ -23,6 +23,7 @@ struct broker_waiting {
     uint64_t token;                  /* names the publish in the session of the publisher */
     struct broker_publish_done done; /* for a message without a connection */
     struct gate_ticket ticket[BROKER_GATE_COUNT];
+    uint64_t broadcast_cost; /* its part of broker_flows.broadcast_cost */
     usec_t began;
     uint32_t deliveries_left;
     uint32_t dropped; /* persistent sessions whose queue was full */
@@ -65,6 +66,7 @@ struct broker_publishing {
     const struct broker_publish_done *done;
     struct broker_waiting *waiting; /* NULL until the first delivery begins */
     size_t receiver_count;
+    uint64_t audience;            /* as in struct broker_targets */
     size_t stored_count;          /* the number of persistent sessions among the receivers */
     struct broker_lookup *lookup; /* another node matched it; NULL: the index of this node did */
     bool may_be_delivered;        /* for the waiting publish */

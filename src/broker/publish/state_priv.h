@@ -49,6 +49,7 @@ struct broker_flows {
     struct gate_flow at[BROKER_GATE_COUNT];
     struct broker_conn *conn;
     struct broker_slowed *slowed;    /* NULL: it has never waited */
+    uint64_t broadcast_cost;         /* of its unfinished broadcasts */
     bool is_used[BROKER_GATE_COUNT]; /* by its last publish */
 };
 

@@ -107,6 +107,7 @@ struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 {
     return (struct stores_origin){.limits = broker_quota_queue_limits(p->loop, p->tenant),
                                   .floor = p->waiting ? p->waiting->exchange.floor : 0,
+                                  .audience = p->audience,
                                   .cancel_group = p->token ? p->conn->conn_id : 0,
                                   .has_copies = stores_copies(p),
                                   .is_will = p->done && p->done->is_needed};
@@ -191,7 +192,7 @@ static size_t put_named_first(struct stores_receiver *r, size_t count)
         if (likely(!str_has_prefix(r[i].client, STR(STORES_GROUP_PREFIX))))
             continue;
         struct stores_receiver queue = r[i];
-        r[i] = r[named];
+        memmove(r + named + 1, r + named, (i - named) * sizeof *r); /* copies stay adjacent */
         r[named++] = queue;
     }
     return named;
@@ -236,7 +237,7 @@ void broker_publishing_insert(struct broker_publishing *p, const struct stores_r
     struct stores_origin from = broker_publishing_origin(p);
     if (count == 0)
         return;
-    if (may_ack_early(p))
+    if (may_ack_early(p) && count <= STORES_STEP_RECEIVERS)
         insert_early(p, r, count);
     else
         stores_insert(p->loop->stores, p->tenant->name.view, p->msg, &from, r, count, insert_done,

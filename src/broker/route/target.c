@@ -18,7 +18,9 @@
 #include "dist/index.h"
 
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
-#define SEEN_BITS (1u << 20)      /* topics that share a bit only get their entry earlier */
+#define SORTED_RECEIVERS_MAX 4096u
+#define SLOTS_PER_RECEIVER 16u
+#define SEEN_BITS (1u << 20) /* topics that share a bit only get their entry earlier */
 
 struct topic_key {
     struct broker_tenant *tenant;
@@ -176,6 +178,8 @@ static void add_filter(struct broker_loop *l, struct broker_targets *t, const st
     add_local_subs(l, t, f);
     if (n)
         add_node(t, n);
+
+    size_t count_before = t->inbox_count;
     for (const struct dist_receiver *r = dist_filter_receivers(f); r; r = dist_receiver_next(r)) {
         if (r->kind == DIST_KIND_NODE) {
             add_node(t, r->node);
@@ -185,6 +189,12 @@ static void add_filter(struct broker_loop *l, struct broker_targets *t, const st
             mem_grow(t->inbox, &t->inbox_cap, t->inbox_count + 1, sizeof(struct dist_receiver *));
         t->inbox[t->inbox_count++] = r;
     }
+    if (t->inbox_count > count_before) {
+        char text[DIST_TEXT_MAX];
+        t->audience += hash_bytes(text, dist_filter_text(f, text), t->tenant->index);
+        t->inbox_filter_count++;
+    }
+
     for (const struct dist_group *g = dist_filter_groups(f); g; g = dist_group_next(g)) {
         t->group = mem_grow(t->group, &t->group_cap, t->group_count + 1, sizeof(*t->group));
         t->group[t->group_count++] = broker_target_group_of(g, f);
@@ -274,12 +284,46 @@ static int receiver_cmp(const void *a, const void *b)
     return str_cmp(str_view(x->client, x->client_len), str_view(y->client, y->client_len));
 }
 
+/* Moves the receivers whose session may have several of them to the front, and returns their number.
+ * Sorting all of a million receivers would stop the loop for a second. */
+static size_t put_repeated_first(const struct dist_receiver **inbox, size_t count)
+{
+    size_t slot_count = count * SLOTS_PER_RECEIVER, repeated = 0;
+    uint8_t *hits = mem_new(slot_count);
+    size_t *slot = mem_alloc(count * sizeof *slot);
+    for (size_t i = 0; i < count; i++)
+        slot[i] = hash_u64(inbox[i]->session) % slot_count;
+    for (size_t i = 0; i < count; i++)
+        hits[slot[i]] = hits[slot[i]] == 0 ? 1 : 2;
+
+    for (size_t i = 0; i < count; i++) {
+        if (hits[slot[i]] < 2)
+            continue;
+        const struct dist_receiver *r = inbox[i];
+        inbox[i] = inbox[repeated];
+        inbox[repeated++] = r;
+    }
+    mem_free(hits);
+    mem_free(slot);
+    return repeated;
+}
+
+/* Makes the subscriptions of each session adjacent. A filter has a session only once. */
+static void gather_inboxes(struct broker_targets *t)
+{
+    size_t count = t->inbox_count;
+    if (count > SORTED_RECEIVERS_MAX)
+        count = t->inbox_filter_count > 1 ? put_repeated_first(t->inbox, count) : 0;
+    if (count > 1)
+        qsort(t->inbox, count, sizeof(struct dist_receiver *), receiver_cmp);
+}
+
 static void resolve_begin(struct broker_loop *l, struct broker_targets *t)
 {
     t->local_subs_version =
         atomic_load_explicit(&l->broker->local_subs_version, memory_order_acquire);
     t->member_version = l->route.member_version;
-    t->loops = 0;
+    t->loops = t->audience = t->inbox_filter_count = 0;
     t->local_count = t->own_count = t->sub_id_count = 0;
     t->node_count = t->dead_count = t->inbox_count = t->group_count = 0;
 }
@@ -288,8 +332,7 @@ static void resolve_end(const struct broker_loop *l, struct broker_targets *t, s
 {
     if (filters > 1 && !t->tenant->loop[l->index].settings->value.copy_per_subscription)
         merge_local(t);
-    if (t->inbox_count > 1)
-        qsort(t->inbox, t->inbox_count, sizeof(struct dist_receiver *), receiver_cmp);
+    gather_inboxes(t);
 }
 
 /* Matches the topic in the index and rebuilds the entry. */

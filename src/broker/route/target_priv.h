@@ -63,6 +63,8 @@ struct broker_targets {
     size_t dead_count, dead_cap;
     const struct dist_receiver **inbox; /* persistent receivers; those of one client are adjacent */
     size_t inbox_count, inbox_cap;
+    uint64_t audience; /* a hash of their filters */
+    size_t inbox_filter_count;
     struct broker_target_group *group;
     size_t group_count, group_cap;
     bool is_used; /* since the last sweep */

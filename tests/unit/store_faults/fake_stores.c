@@ -702,3 +702,9 @@ void stores_note_saturated(struct stores_client *c)
 {
     (void)c;
 }
+
+bool stores_has_broadcast_backlog(const struct stores_client *c)
+{
+    (void)c;
+    return false;
+}

@@ -1,0 +1,384 @@
+/* Stores a message for very many receivers in steps, which the commands of other clients pass.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * A step has receivers of one range. A large payload travels only with the first step for each range;
+ * the others are bare, and name the receivers that need the bytes after all.
+ *
+ * 1. Each publisher with a broadcast has a line, in which its later messages wait. The next one begins
+ *    when no step can come before it any more. From there on, kv_client keeps the order.
+ * 2. The lines take turns. Their steps share one window, and wait while the stores lag.
+ * 3. All copies for one session are in one step. */
+#include "base/budget.h"
+#include "base/hash.h"
+#include "base/mem.h"
+#include "codec/msg.h"
+#include "stores/stores_priv.h"
+
+#define STEP_BYTES (512u << 10)    /* of the receivers, whose names may be long */
+#define BARE_BYTES_MIN (64u << 10) /* a smaller message is in each step, and is pushed from there */
+#define AT_ONCE_BYTES_MAX (4u << 20) /* of a message with its copies for all ranges */
+#define WINDOW_BYTES (16u << 20)
+#define WINDOW_USEC_PER_RECEIVER 10u /* of the horizon, so that distant nodes get a larger window */
+#define WINDOW_RECEIVERS_MAX 32768u
+#define LAG_DIVISOR 2u
+#define PREFETCH_DISTANCE 16u
+#define BACKLOG_BYTES (128u << 20)
+
+/* Encoded receivers. */
+struct receivers {
+    struct buf all;
+    size_t sent_len;
+};
+
+struct stores_broadcast {
+    struct list link; /* in its line */
+    struct stores_insert *insert;
+    struct buf head, bare_head; /* the second one is empty if each step has the bytes */
+    size_t step_receivers, charged_bytes;
+    size_t bare_count; /* steps without an answer */
+    bool is_abandoned;
+    int supplied_bucket;       /* its range has got the bytes; -1: none */
+    struct receivers repeated; /* they need the bytes, and may be in any range */
+    size_t next_bucket, bucket_count;
+    struct receivers bucket[];
+};
+
+struct line {
+    struct list link; /* in `turns` */
+    uint64_t publisher;
+    struct list broadcasts;
+};
+
+static void run_at(struct stores_client *c, usec_t at)
+{
+    if (!c->stores->is_stopping)
+        net_timer_set_by(c->net, &c->broadcasts.timer, at);
+}
+
+static void run_soon(struct stores_client *c)
+{
+    run_at(c, net_loop_now(c->net));
+}
+
+/* ---- lines ---- */
+
+/* Messages without a client keep their order for each topic. */
+static uint64_t publisher_of(const struct stores_insert *insert, const struct codec_msg *msg)
+{
+    return hash_str(msg->publisher.n > 0 ? msg->publisher : msg->topic,
+                    hash_str(insert->tenant, 0));
+}
+
+static bool is_line_of(const void *item, const void *key)
+{
+    return ((const struct line *)item)->publisher == *(const uint64_t *)key;
+}
+
+static struct line *line_find(const struct stores_broadcasts *all, uint64_t publisher)
+{
+    return map_find(&all->lines, publisher, is_line_of, &publisher);
+}
+
+static struct line *line_ensure(struct stores_broadcasts *all, uint64_t publisher)
+{
+    struct line *line = line_find(all, publisher);
+    if (line != NULL)
+        return line;
+
+    line = mem_new(sizeof *line);
+    line->publisher = publisher;
+    list_init(&line->broadcasts);
+    list_push_back(&all->turns, &line->link);
+    map_put(&all->lines, publisher, line);
+    return line;
+}
+
+static void line_free(struct stores_broadcasts *all, struct line *line)
+{
+    must(map_del(&all->lines, line->publisher, line));
+    list_del(&line->link);
+    mem_free(line);
+}
+
+/* ---- the beginning and the end ---- */
+
+static bool needs_steps(const struct codec_msg *msg, size_t count)
+{
+    return count > STORES_STEP_RECEIVERS ||
+           msg->payload.n * usec_min(count - 1, INBOX_BUCKETS) > AT_ONCE_BYTES_MAX;
+}
+
+bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
+                                size_t count)
+{
+    const struct stores_broadcasts *all = &insert->client->broadcasts;
+    if (insert->client->stores->is_stopping)
+        return false;
+    return needs_steps(msg, count) ||
+           (all->lines.count > 0 && line_find(all, publisher_of(insert, msg)) != NULL);
+}
+
+bool stores_has_broadcast_backlog(const struct stores_client *c)
+{
+    uint64_t share = budget_limit(c->stores->conf.host.memory) / 4 / c->stores->conf.loop_count;
+    return c->broadcasts.waiting_bytes > usec_min(share, BACKLOG_BYTES);
+}
+
+static void heads_put(struct stores_broadcast *b, struct inbox_message m,
+                      const struct codec_msg *msg)
+{
+    size_t size = stores_insert_put_head(&b->head, &m, msg);
+    b->step_receivers = STORES_STEP_RECEIVERS;
+    if (size < BARE_BYTES_MIN)
+        return;
+
+    if (m.payload.origin != 0) {
+        m.omitted_size = (uint32_t)size;
+        (void)stores_insert_put_head(&b->bare_head, &m, NULL);
+    } else { /* during an upgrade, each step stores a copy */
+        b->step_receivers = SIZE_MAX;
+    }
+}
+
+void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m,
+                            const struct codec_msg *msg, const struct stores_receiver *r,
+                            size_t count)
+{
+    struct stores_client *c = insert->client;
+    size_t bucket_count = needs_steps(msg, count) ? INBOX_BUCKETS : 0;
+    struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
+    b->insert = insert;
+    b->bucket_count = bucket_count;
+    b->supplied_bucket = -1;
+    heads_put(b, m, msg);
+
+    for (size_t i = 0; i < count; i++) {
+        if (i + PREFETCH_DISTANCE < count)
+            __builtin_prefetch(r[i + PREFETCH_DISTANCE].client.p);
+        struct receivers *to =
+            bucket_count > 0 ? &b->bucket[inbox_bucket(r[i].client)] : &b->repeated;
+        stores_insert_put_receiver(&to->all, &r[i]);
+    }
+
+    b->charged_bytes = b->head.n + b->repeated.all.n;
+    for (size_t i = 0; i < bucket_count; i++)
+        b->charged_bytes += b->bucket[i].all.n;
+    c->broadcasts.waiting_bytes += b->charged_bytes;
+
+    insert->broadcast = b;
+    insert->is_paced = true;
+    insert->pending_count++;
+    list_push_back(&line_ensure(&c->broadcasts, publisher_of(insert, msg))->broadcasts, &b->link);
+    run_soon(c);
+}
+
+static void broadcast_end(struct stores_broadcast *b, enum outcome outcome)
+{
+    struct stores_insert *insert = b->insert;
+    insert->client->broadcasts.waiting_bytes -= b->charged_bytes;
+    insert->broadcast = NULL;
+
+    list_del(&b->link);
+    buf_deinit(&b->head);
+    buf_deinit(&b->bare_head);
+    buf_deinit(&b->repeated.all);
+    for (size_t i = 0; i < b->bucket_count; i++)
+        buf_deinit(&b->bucket[i].all);
+    mem_free(b);
+    stores_insert_release(insert, outcome);
+}
+
+void stores_broadcast_abandon(struct stores_insert *insert)
+{
+    if (insert->broadcast == NULL)
+        return;
+    insert->broadcast->is_abandoned = true;
+    run_soon(insert->client);
+}
+
+void stores_broadcasts_cancel(struct stores_client *c, uint64_t cancel_group)
+{
+    if (cancel_group == 0)
+        return;
+    list_each_item (line, &c->broadcasts.turns, const struct line, link)
+        list_each_item (b, &line->broadcasts, const struct stores_broadcast, link)
+            if (b->insert->cancel_group == cancel_group)
+                stores_broadcast_abandon(b->insert);
+}
+
+/* ---- steps ---- */
+
+void stores_broadcast_count_step(struct stores_insert *insert, struct stores_step step, int change)
+{
+    struct stores_broadcasts *all = &insert->client->broadcasts;
+    if (!insert->is_paced)
+        return;
+
+    all->sent_receivers += (size_t)change * step.receiver_count;
+    all->sent_bytes += (size_t)change * step.head_len;
+    if (step.is_bare && insert->broadcast != NULL)
+        insert->broadcast->bare_count += (size_t)change;
+    if (change < 0)
+        run_soon(insert->client);
+}
+
+void stores_broadcast_repeat(struct stores_insert *insert, struct str receiver)
+{
+    struct stores_broadcast *b = insert->broadcast;
+    if (b != NULL) /* otherwise the insert has failed */
+        buf_put_str(&b->repeated.all, receiver);
+}
+
+/* Moves receivers into a step. Returns false if it had no room for all. */
+static bool step_fill(struct stores_step *step, struct buf *command, struct receivers *from,
+                      size_t count_max)
+{
+    if (from->all.n == 0)
+        return true;
+
+    struct str rest = str_view(from->all.p + from->sent_len, from->all.n - from->sent_len),
+               client = STR("");
+    while (rest.n > 0) {
+        struct inbox_receiver r;
+        struct str bytes = inbox_insert_receiver_next(&rest, &r);
+        bool is_full =
+            step->receiver_count >= count_max || command->n - step->head_len >= STEP_BYTES;
+        if (is_full && !str_eq(r.client, client))
+            return false;
+
+        buf_put_str(command, bytes);
+        from->sent_len += bytes.n;
+        step->receiver_count++;
+        client = r.client;
+    }
+    buf_deinit(&from->all);
+    *from = (struct receivers){.sent_len = 0};
+    return true;
+}
+
+static bool are_in_one_range(const struct stores_insert *insert, size_t first_bucket,
+                             size_t last_bucket)
+{
+    struct buf *keys = &insert->client->scratch;
+    keys->n = 0;
+    inbox_key_bucket(keys, insert->tenant, (uint8_t)first_bucket);
+    inbox_key_bucket(keys, insert->tenant, (uint8_t)last_bucket);
+
+    size_t len = keys->n / 2;
+    return kv_client_find_boundary(insert->client->kv[STORES_TABLE_INBOX], str_view(keys->p, len),
+                                   str_view(keys->p + len, len))
+               .n == 0;
+}
+
+/* Also moves next_bucket to the first one with receivers. */
+static bool has_receivers(struct stores_broadcast *b)
+{
+    while (b->next_bucket < b->bucket_count && b->bucket[b->next_bucket].all.n == 0)
+        b->next_bucket++;
+    return b->next_bucket < b->bucket_count || b->repeated.all.n > 0;
+}
+
+static void step_send(struct stores_broadcast *b)
+{
+    size_t first = b->next_bucket;
+    bool is_repetition = b->repeated.all.n > 0;
+    bool is_bare = !is_repetition && b->bare_head.n > 0 && b->supplied_bucket >= 0 &&
+                   are_in_one_range(b->insert, (size_t)b->supplied_bucket, first);
+
+    struct str head = buf_str(is_bare ? &b->bare_head : &b->head);
+    struct stores_step step = {.head_len = head.n, .is_bare = is_bare};
+    struct buf command = {0};
+    buf_put_str(&command, head);
+
+    if (is_repetition) {
+        (void)step_fill(&step, &command, &b->repeated, b->step_receivers);
+    } else {
+        b->supplied_bucket = (int)first;
+        while (has_receivers(b) && are_in_one_range(b->insert, first, b->next_bucket) &&
+               step_fill(&step, &command, &b->bucket[b->next_bucket], b->step_receivers))
+            continue;
+    }
+    stores_insert_send(b->insert, command, step);
+}
+
+/* ---- turns ---- */
+
+/* If only the lag forbids a step, sets the timer for it. */
+static bool check_window(struct stores_client *c, usec_t now)
+{
+    const struct stores_broadcasts *all = &c->broadcasts;
+    struct stores_delays delays = stores_delays_get(c);
+    size_t window = usec_min(delays.horizon / WINDOW_USEC_PER_RECEIVER, WINDOW_RECEIVERS_MAX);
+    if (all->sent_receivers >= window || all->sent_bytes >= WINDOW_BYTES)
+        return false;
+
+    usec_t at = all->sent_at + delays.lag / LAG_DIVISOR;
+    if (at > now)
+        run_at(c, at);
+    return at <= now;
+}
+
+/* Ends the first broadcasts of a line if they have nothing more to send. Returns the next one, or NULL. */
+static struct stores_broadcast *line_advance(struct line *line)
+{
+    struct stores_broadcast *b;
+    while ((b = list_first(&line->broadcasts, struct stores_broadcast, link)) != NULL) {
+        if (!b->is_abandoned && (has_receivers(b) || b->bare_count > 0))
+            break;
+        broadcast_end(b, b->is_abandoned ? OUTCOME_E_UNAVAILABLE : OUTCOME_OK);
+    }
+    return b;
+}
+
+/* Returns whether the line has sent a step. */
+static bool line_take_turn(struct stores_client *c, struct line *line, usec_t now)
+{
+    struct stores_broadcast *b = line_advance(line);
+    if (b == NULL) {
+        line_free(&c->broadcasts, line);
+        return false;
+    }
+
+    /* A small message has passed its gate, and has waited here only for its order. */
+    bool is_small = b->bucket_count == 0;
+    if (!has_receivers(b) || !(is_small || check_window(c, now)))
+        return false;
+
+    step_send(b);
+    if (!is_small)
+        c->broadcasts.sent_at = now;
+    return true;
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct stores_client *c = arg;
+    struct list *turns = &c->broadcasts.turns;
+    for (bool has_sent = true; has_sent;) {
+        has_sent = false;
+        list_each_item (line, turns, struct line, link) {
+            if (!line_take_turn(c, line, now))
+                continue;
+            has_sent = true;
+            list_del(&line->link);
+            list_push_back(turns, &line->link);
+        }
+    }
+}
+
+void stores_broadcasts_init(struct stores_client *c)
+{
+    list_init(&c->broadcasts.turns);
+    net_timer_init(&c->broadcasts.timer, on_timer, c);
+}
+
+void stores_broadcasts_stop(struct stores_client *c)
+{
+    net_timer_del(c->net, &c->broadcasts.timer);
+    list_pop_each (line, &c->broadcasts.turns, struct line, link) {
+        list_pop_each (b, &line->broadcasts, struct stores_broadcast, link)
+            broadcast_end(b, OUTCOME_E_STOPPED);
+        line_free(&c->broadcasts, line);
+    }
+    map_deinit(&c->broadcasts.lines);
+}

@@ -1,0 +1,81 @@
+/* A message on its way into inboxes.
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "base/list.h"
+#include "base/map.h"
+#include "inbox/inbox.h"
+#include "net/loop.h"
+#include "stores/stores.h"
+
+struct stores_insert {
+    struct stores_client *client;
+    stores_inserted_cb *cb;
+    void *arg;
+    struct stores_inserted result; /* sums over the receivers that have answered */
+    struct buf full_queue;         /* result.full_client and full_user point into it */
+    unsigned pending_count;        /* its commands in progress, and one while it may send more */
+    struct stores_broadcast *broadcast; /* NULL: it sends no more commands */
+    bool is_paced;                      /* its commands count for the window of the broadcasts */
+    bool is_will, is_expendable;
+    uint64_t cancel_group;
+    struct str tenant;
+    struct list link; /* in stores_client.numbered_inserts, if it has a number */
+    uint64_t number;
+};
+
+/* A command for some receivers of an insert. */
+struct stores_step {
+    size_t receiver_count;
+    size_t head_len; /* the bytes before the receivers */
+    bool is_bare;    /* it omits the bytes of the message */
+};
+
+/* The broadcasts of a loop. */
+struct stores_broadcasts {
+    struct map lines;  /* by publisher */
+    struct list turns; /* the same lines; the first one is next */
+    struct net_timer timer;
+    size_t waiting_bytes;
+    size_t sent_receivers, sent_bytes; /* of the steps without an answer */
+    usec_t sent_at;                    /* of the last step */
+};
+
+/* The series that a loop is filling. */
+struct stores_series {
+    struct map by_audience;
+    uint64_t origin, count;
+};
+
+/* insert.c */
+/* Appends the head of a command; without `msg`, a bare one. Returns the size of the encoded message. */
+size_t stores_insert_put_head(struct buf *out, const struct inbox_message *m,
+                              const struct codec_msg *msg);
+void stores_insert_put_receiver(struct buf *out, const struct stores_receiver *r);
+/* Takes the command. */
+void stores_insert_send(struct stores_insert *insert, struct buf command, struct stores_step step);
+/* Ends one of pending_count. The last one calls the callback and frees the insert. */
+void stores_insert_release(struct stores_insert *insert, enum outcome outcome);
+
+/* broadcast.c */
+/* Tells whether the message needs steps, or must wait for one that does. */
+bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
+                                size_t count);
+void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m,
+                            const struct codec_msg *msg, const struct stores_receiver *r,
+                            size_t count);
+/* A step was sent (change 1), or has ended (-1). */
+void stores_broadcast_count_step(struct stores_insert *insert, struct stores_step step, int change);
+/* A receiver of a bare step needs the bytes. */
+void stores_broadcast_repeat(struct stores_insert *insert, struct str receiver);
+/* Sends no further steps of this insert, or of any insert of a cancel group. */
+void stores_broadcast_abandon(struct stores_insert *insert);
+void stores_broadcasts_cancel(struct stores_client *c, uint64_t cancel_group);
+void stores_broadcasts_init(struct stores_client *c);
+void stores_broadcasts_stop(struct stores_client *c);
+
+/* series.c */
+/* Returns the id under which ranges store the message once, or none if copies are cheaper. */
+struct inbox_payload_id stores_series_next(struct stores_client *c, uint64_t audience,
+                                           const struct codec_msg *msg, size_t receiver_count);
+void stores_series_clear(struct stores_client *c);
