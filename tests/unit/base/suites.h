@@ -7,3 +7,4 @@ Suite *suite_containers(void);
 Suite *suite_bytes(void);
 Suite *suite_numbers(void);
 Suite *suite_text(void);
+Suite *suite_blob(void);
