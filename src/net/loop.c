@@ -116,6 +116,7 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     l->is_own_grace = !conf->grace;
     list_init(&l->deferred);
     list_init(&l->flush);
+    list_init(&l->bulk_queue);
     list_init(&l->later);
     list_init(&l->unowned);
     list_init(&l->closing);
@@ -154,7 +155,7 @@ struct net_loop *net_loop_free(struct net_loop *l)
     net_loop_block_pool_free(l);
     heap_deinit(&l->timers);
     arena_deinit(&l->arena);
-    buf_deinit(&l->discarded);
+    rope_deinit(&l->discarded);
     buf_deinit(&l->frames);
     mem_free(l->read_buffer);
     mem_free(l->outbox);
@@ -434,7 +435,8 @@ static usec_t timers_wake_at(const struct net_loop *l)
 static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
 {
     if (sleep_usec_max == 0 || l->has_message || !list_empty(&l->deferred) ||
-        !list_empty(&l->later) || !list_empty(&l->flush) || net_loop_has_handshakes(l))
+        !list_empty(&l->later) || !list_empty(&l->flush) || !list_empty(&l->bulk_queue) ||
+        net_loop_has_handshakes(l))
         return false;
     usec_t at = timers_wake_at(l);
     if (sleep_usec_max != USEC_NEVER || l->batch_first) {
@@ -459,9 +461,9 @@ static void turn_end(struct net_loop *l)
     net_loop_flush(l);
     l->pace.is_tick = false;
     arena_reset(&l->arena);
-    l->discarded.n = 0;
-    if (unlikely(l->discarded.cap > DISCARDED_BYTES_MAX))
-        buf_deinit(&l->discarded);
+    l->discarded.buf.n = 0;
+    if (unlikely(l->discarded.buf.cap > DISCARDED_BYTES_MAX || l->discarded.blob_bytes > 0))
+        rope_deinit(&l->discarded);
     (void)atomic_fetch_add_explicit(&l->turn_count, 1, memory_order_relaxed);
     l->is_in_turn = false;
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);

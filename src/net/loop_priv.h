@@ -6,7 +6,7 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
-#include "base/buf.h"
+#include "base/rope.h"
 #include "net/loop.h"
 
 struct evdns_base;
@@ -57,15 +57,17 @@ struct net_loop {
     struct list deferred;
     struct net_pace pace;
 
-    struct list flush;   /* streams with output (net_stream.flush) */
-    struct list later;   /* streams with pending callbacks (net_stream.later) */
-    struct list unowned; /* streams without an owner (net_stream.flush) */
-    struct list closing; /* streams that write their last bytes (net_stream_extra.closing) */
+    struct list flush;      /* streams with output (net_stream.flush) */
+    struct list later;      /* streams with pending callbacks (net_stream.later) */
+    struct list unowned;    /* streams without an owner (net_stream.flush) */
+    struct list closing;    /* streams that write their last bytes (net_stream_extra.closing) */
+    struct list bulk_queue; /* streams that wait for a slice (net_stream_block.bulk) */
+    size_t bulk_bytes;      /* written in the current slice (stream_bulk.c) */
     struct list begun_handshakes, new_handshakes; /* net_stream_extra.handshake */
     struct net_stream_block *block_pool;          /* unused blocks */
     size_t block_pool_count;
-    struct buf discarded; /* takes the output of streams that have ended */
-    struct buf frames;    /* scratch buffer of stream_out.c */
+    struct rope discarded; /* takes the output of streams that have ended */
+    struct buf frames;     /* scratch buffer of stream_out.c */
     uint8_t *read_buffer;
     size_t read_buffer_bytes;
     size_t stream_count;

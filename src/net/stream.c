@@ -356,14 +356,14 @@ static void deliver_input(struct net_stream *s, uint8_t *base, size_t total, boo
         return;
     }
     if (is_in_own_buffer) {
-        s->in->buf.n = total;
+        s->in->rope.buf.n = total;
         if (used)
-            buf_drop(&s->in->buf, used);
+            buf_drop(&s->in->rope.buf, used);
     } else {
         if (!s->in)
             s->in = net_stream_block_new(s->loop);
-        s->in->buf.n = 0;
-        buf_put(&s->in->buf, base + used, left);
+        s->in->rope.buf.n = 0;
+        buf_put(&s->in->rope.buf, base + used, left);
     }
     net_stream_update_charge(s);
 }
@@ -406,7 +406,7 @@ static void ws_end(struct net_stream *s, int err)
  * calls read() and applies the rate limit.  r: the result of net_stream_ws_decode. */
 static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_t n, int r)
 {
-    bool is_in_own_buffer = s->in && base == s->in->buf.p;
+    bool is_in_own_buffer = s->in && base == s->in->rope.buf.p;
     s->read_total += n;
     if (s->ops && s->ops->on_transfer)
         s->ops->on_transfer(s->arg, n, 0);
@@ -477,7 +477,7 @@ static bool read_payload(struct net_stream *s, uint8_t *p, size_t *len, int *out
 static void read_input(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
-    size_t kept = s->in ? s->in->buf.n : 0, cap = l->read_buffer_bytes;
+    size_t kept = s->in ? s->in->rope.buf.n : 0, cap = l->read_buffer_bytes;
     uint8_t *base = l->read_buffer;
     bool is_large = kept > cap / 4;
     /* collect a large packet in its own buffer instead of copying it at each read */
@@ -485,11 +485,11 @@ static void read_input(struct net_stream *s)
         size_t more = s->want_bytes > kept + DIRECT_BYTES ? s->want_bytes - kept : DIRECT_BYTES;
         if (more > 16 * DIRECT_BYTES)
             more = 16 * DIRECT_BYTES;
-        (void)buf_reserve(&s->in->buf, more);
-        base = s->in->buf.p;
+        (void)buf_reserve(&s->in->rope.buf, more);
+        base = s->in->rope.buf.p;
         cap = kept + more;
     } else if (kept) {
-        memcpy(base, s->in->buf.p, kept);
+        memcpy(base, s->in->rope.buf.p, kept);
     }
 
     size_t n = cap - kept;
@@ -641,7 +641,7 @@ void net_stream_read_now(struct net_stream *s)
         (s->extra && s->extra->is_read_throttled))
         return;
     if (s->in)
-        deliver_input(s, s->in->buf.p, s->in->buf.n, true);
+        deliver_input(s, s->in->rope.buf.p, s->in->rope.buf.n, true);
     if (s->stage == NET_STREAM_OPEN && s->pause_count == 0 && net_stream_has_pending(s))
         read_input(s);
 }

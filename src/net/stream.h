@@ -16,7 +16,7 @@
 #pragma once
 
 #include "base/budget.h"
-#include "base/buf.h"
+#include "base/rope.h"
 #include "net/address.h"
 #include "net/loop.h"
 #include "net/tls.h"
@@ -109,14 +109,18 @@ must_use int net_stream_adopt(struct net_loop *l, int fd, const struct net_strea
  * After net_stream_close or net_stream_abort the output is discarded. */
 struct buf *net_stream_out(struct net_stream *s);
 
+/* The rope of that buffer, to append blobs; not for a WebSocket client.  A blob must be the end of
+ * a message that begins in the buffer.  Writing blobs may take several turns. */
+struct rope *net_stream_rope(struct net_stream *s);
+
 /* Bytes that are appended and not yet accepted by the kernel. */
 size_t net_stream_out_len(const struct net_stream *s);
 
 /* Returns true above the high water mark: produce no more output until drained(), which then
  * follows. */
 bool net_stream_await_drained(struct net_stream *s);
-/* Requests a call of drained() if the buffer of net_stream_out holds at least n bytes.  The call
- * comes when the unsent output is at or below the low water mark. */
+/* Requests a call of drained() if the buffer of net_stream_out and the unsent blobs have at
+ * least n bytes.  The call comes when the unsent output is at or below the low water mark. */
 void net_stream_request_drained(struct net_stream *s, size_t n);
 
 /* Stops reading until each call has its net_stream_resume.  Input stays in the kernel and slows

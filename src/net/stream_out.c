@@ -3,10 +3,10 @@
  *
  * Invariants:
  * 1. A stream in loop->flush has an owner, and output that has not been tried in this turn.
- * 2. block->written <= block->buf.n.
+ * 2. Only output within block->framed is written.
  * 3. A block in the pool is empty and small.
  *
- * While the kernel accepts everything, a stream writes only once per turn. */
+ * While the kernel accepts everything, a stream without blobs writes only once per turn. */
 #include "net/stream_priv.h"
 
 #include <errno.h>
@@ -23,8 +23,12 @@
 struct net_stream_block *net_stream_block_new(struct net_loop *l)
 {
     struct net_stream_block *b = l->block_pool;
-    if (!b)
-        return mem_new(sizeof *b);
+    if (!b) {
+        b = mem_new(sizeof *b);
+        list_init(&b->bulk);
+        return b;
+    }
+
     l->block_pool = b->next;
     l->block_pool_count--;
     b->next = NULL;
@@ -33,20 +37,23 @@ struct net_stream_block *net_stream_block_new(struct net_loop *l)
 
 static void block_destroy(struct net_stream_block *b)
 {
-    buf_deinit(&b->buf);
+    list_del(&b->bulk);
+    rope_deinit(&b->rope);
     mem_free(b);
 }
 
-/* Returns the block to the loop's pool, unless the block is large or the pool is full. */
+/* Returns the block to the loop's pool, unless the block is large, has held blobs, or the pool is full. */
 void net_stream_block_free(struct net_loop *l, struct net_stream_block *b)
 {
     if (!b)
         return;
-    if (b->buf.cap > POOL_BYTES_MAX || l->block_pool_count >= POOL_COUNT_MAX) {
+
+    bool is_reusable = b->rope.buf.cap <= POOL_BYTES_MAX && b->rope.splice == NULL;
+    if (!is_reusable || l->block_pool_count >= POOL_COUNT_MAX) {
         block_destroy(b);
         return;
     }
-    b->buf.n = b->written = b->framed = 0;
+    b->rope.buf.n = b->rope.buf_consumed = b->framed = 0;
     b->next = l->block_pool;
     l->block_pool = b;
     l->block_pool_count++;
@@ -63,7 +70,7 @@ void net_loop_block_pool_free(struct net_loop *l)
 
 /* Returns the output buffer and schedules a write for the end of the turn. A closing stream gets a
  * buffer whose content is discarded. */
-struct buf *net_stream_out(struct net_stream *s)
+struct rope *net_stream_rope(struct net_stream *s)
 {
     if (unlikely(s->stage > NET_STREAM_OPEN))
         return &s->loop->discarded;
@@ -71,17 +78,22 @@ struct buf *net_stream_out(struct net_stream *s)
         s->out = net_stream_block_new(s->loop);
     if (list_empty(&s->flush))
         list_push_back(&s->loop->flush, &s->flush);
-    return &s->out->buf;
+    return &s->out->rope;
+}
+
+struct buf *net_stream_out(struct net_stream *s)
+{
+    return &net_stream_rope(s)->buf;
 }
 
 size_t net_stream_out_len(const struct net_stream *s)
 {
-    return s->out ? s->out->buf.n - s->out->written : 0;
+    return s->out ? rope_len(&s->out->rope) : 0;
 }
 
 void net_stream_request_drained(struct net_stream *s, size_t n)
 {
-    if (unlikely(s->out && s->out->buf.n >= n))
+    if (unlikely(s->out && s->out->rope.buf.n + s->out->rope.blob_bytes >= n))
         s->wants_drained = true;
 }
 
@@ -89,7 +101,7 @@ void net_stream_request_drained(struct net_stream *s, size_t n)
 void net_stream_update_charge(struct net_stream *s)
 {
     struct budget *b = s->budget;
-    uint64_t held = (s->out ? s->out->buf.cap : 0) + (s->in ? s->in->buf.cap : 0);
+    uint64_t held = (s->out ? rope_memory(&s->out->rope) : 0) + (s->in ? s->in->rope.buf.cap : 0);
     if (net_prefetch_exists(s))
         held += net_prefetch_memory(s);
     if (s->stage > NET_STREAM_CLOSING)
@@ -119,9 +131,23 @@ void net_loop_tap(struct net_loop *l, bool is_on)
 /* Passes the bytes that were appended since the last write to ops->on_output, for tracing. */
 static void tap_output(const struct net_stream *s)
 {
-    const struct net_stream_block *b = s->out;
-    if (s->ops && s->ops->on_output && b->buf.n > b->framed)
-        s->ops->on_output(s->arg, b->buf.p + b->framed, b->buf.n - b->framed);
+    const struct rope *rope = &s->out->rope;
+    size_t at = s->out->framed;
+    if (!s->ops || !s->ops->on_output)
+        return;
+
+    /* The owner expects each message in one piece. */
+    for (size_t i = rope_splice_after(rope, at); i < rope->count; i++) {
+        struct buf joined = {0};
+        buf_put(&joined, rope->buf.p + at, rope->splice[i].at - at);
+        buf_put_str(&joined, blob_str(rope->splice[i].blob));
+        s->ops->on_output(s->arg, joined.p, joined.n);
+        buf_deinit(&joined);
+        at = rope->splice[i].at;
+    }
+
+    if (at < rope->buf.n)
+        s->ops->on_output(s->arg, rope->buf.p + at, rope->buf.n - at);
 }
 
 /* Length of the message that begins at p, of n bytes. */
@@ -129,6 +155,23 @@ static size_t message_len(const struct net_stream *s, const uint8_t *p, size_t n
 {
     size_t len = s->ops && s->ops->message_len ? s->ops->message_len(p, n) : 0;
     return len > 0 && len < n ? len : n;
+}
+
+/* Appends the messages between `at` and `end` of the output buffer to loop->frames.  The last one
+ * continues in a blob of blob_len bytes. */
+static void ws_frame_messages(struct net_stream *s, size_t at, size_t end, size_t blob_len)
+{
+    struct buf *frames = &s->loop->frames;
+    while (at < end) {
+        uint8_t *p = s->out->rope.buf.p + at;
+        size_t n = message_len(s, p, end - at);
+        at += n;
+
+        size_t frame_len = at == end ? n + blob_len : n;
+        uint8_t *head = buf_reserve(frames, NET_WS_FRAME_HEAD_MAX);
+        frames->n += net_ws_frame_head(s->ws, frame_len, p, head);
+        buf_put(frames, p, n);
+    }
 }
 
 /* Puts each message that was appended since the last call into a WebSocket frame.  Frame headers
@@ -139,36 +182,39 @@ static void ws_frame_output(struct net_stream *s)
     struct net_stream_block *b = s->out;
     struct buf *frames = &s->loop->frames;
     size_t at = b->framed;
-    if (at == b->buf.n)
+    if (at == b->rope.buf.n)
         return;
     if (unlikely(s->loop->is_tapped))
         tap_output(s);
+
     frames->n = 0;
-    while (at < b->buf.n) {
-        uint8_t *p = b->buf.p + at;
-        size_t n = message_len(s, p, b->buf.n - at);
-        frames->n += net_ws_frame_head(s->ws, n, p, buf_reserve(frames, NET_WS_FRAME_HEAD_MAX));
-        buf_put(frames, p, n);
-        at += n;
+    for (size_t i = rope_splice_after(&b->rope, at); i < b->rope.count; i++) {
+        struct rope_splice *splice = &b->rope.splice[i];
+        must(s->is_accepted); /* a client would have to mask the blob */
+        ws_frame_messages(s, at, splice->at, blob_str(splice->blob).n);
+        at = splice->at;
+        splice->at = b->framed + frames->n;
     }
+    ws_frame_messages(s, at, b->rope.buf.n, /*blob_len=*/0);
+
     if (b->framed == 0) {
-        struct buf unframed = b->buf;
-        b->buf = *frames;
+        struct buf unframed = b->rope.buf;
+        b->rope.buf = *frames;
         *frames = unframed;
     } else {
-        b->buf.n = b->framed;
-        buf_put_str(&b->buf, buf_str(frames));
+        b->rope.buf.n = b->framed;
+        buf_put_str(&b->rope.buf, buf_str(frames));
     }
     if (frames->cap > POOL_BYTES_MAX)
         buf_deinit(frames);
-    b->framed = b->buf.n;
+    b->framed = b->rope.buf.n;
 }
 
 /* Appends bytes that must not be wrapped in a WebSocket frame, after framing the earlier output. */
 void net_stream_out_raw(struct net_stream *s, const void *p, size_t n)
 {
     struct buf *out = net_stream_out(s);
-    if (out == &s->loop->discarded)
+    if (out == &s->loop->discarded.buf)
         return;
     if (s->ws)
         ws_frame_output(s);
@@ -180,19 +226,18 @@ void net_stream_out_raw(struct net_stream *s, const void *p, size_t n)
  * worthwhile, and shrinks a buffer that is mostly unused. */
 static void compact(struct net_stream_block *b)
 {
-    size_t off = b->written, left = b->buf.n - off;
-    bool is_oversized = b->buf.cap > POOL_BYTES_MAX && left < b->buf.cap / 4;
-    if (!is_oversized && (off < (size_t)64 * 1024 || off < b->buf.n / 2))
+    size_t off = b->rope.buf_consumed, left = b->rope.buf.n - off;
+    bool is_oversized = b->rope.buf.cap > POOL_BYTES_MAX && left < b->rope.buf.cap / 4;
+    if (!is_oversized && (off < (size_t)64 * 1024 || off < b->rope.buf.n / 2))
         return;
+
+    rope_compact(&b->rope);
     if (is_oversized) {
         struct buf smaller = {0};
-        buf_put(&smaller, b->buf.p + off, left);
-        buf_deinit(&b->buf);
-        b->buf = smaller;
-    } else {
-        buf_drop(&b->buf, off);
+        buf_put(&smaller, b->rope.buf.p, left);
+        buf_deinit(&b->rope.buf);
+        b->rope.buf = smaller;
     }
-    b->written = 0;
     b->framed -= off < b->framed ? off : b->framed;
 }
 
@@ -211,7 +256,7 @@ static size_t write_len(const struct net_stream *s)
 /* Writes once.  Returns the number of bytes written, or -errno. */
 static ssize_t write_once(struct net_stream *s, size_t n)
 {
-    const uint8_t *p = s->out->buf.p + s->out->written;
+    const uint8_t *p = s->out->rope.buf.p + s->out->rope.buf_consumed;
     if (s->tls)
         return net_tls_link_write(s->tls, p, n);
     ssize_t r;
@@ -239,22 +284,40 @@ static bool is_write_throttled(const struct net_stream *s)
     return unlikely(s->extra && s->extra->is_write_throttled) && s->stage == NET_STREAM_OPEN;
 }
 
-/* Writes output until none is left, the socket buffer is full or the rate limit is reached. */
-void net_stream_write(struct net_stream *s)
+static bool has_blobs(const struct net_stream *s)
 {
-    if (s->stage < NET_STREAM_OPEN || s->stage > NET_STREAM_CLOSING || !s->out)
-        return;
+    return unlikely(s->out->rope.blob_bytes > 0);
+}
+
+bool net_stream_can_write(const struct net_stream *s)
+{
+    if (s->stage > NET_STREAM_CLOSING || net_stream_out_len(s) == 0)
+        return false;
+    return !s->is_blocked && !is_write_throttled(s);
+}
+
+void net_stream_output_changed(struct net_stream *s)
+{
+    watermarks_check(s);
+    net_stream_update_charge(s);
+    net_stream_update_events(s);
+}
+
+void net_stream_write_now(struct net_stream *s, size_t bytes_max)
+{
     if (s->ws) {
         ws_frame_output(s);
     } else {
         if (unlikely(s->loop->is_tapped))
             tap_output(s);
-        s->out->framed = s->out->buf.n;
+        s->out->framed = s->out->rope.buf.n;
     }
+
     s->is_blocked = false;
-    while (net_stream_out_len(s) > 0 && !is_write_throttled(s)) {
+    uint64_t before = s->written_total;
+    while (net_stream_can_write(s) && s->written_total - before < bytes_max) {
         size_t n = write_len(s);
-        ssize_t r = write_once(s, n);
+        ssize_t r = has_blobs(s) ? net_bulk_send(s, &n) : write_once(s, n);
         if (r == -EAGAIN || r == -EWOULDBLOCK) {
             s->is_blocked = true;
             break;
@@ -266,13 +329,14 @@ void net_stream_write(struct net_stream *s)
         }
         net_stream_written_add(s, (size_t)r);
         atomic_fetch_add_explicit(&s->loop->sent_bytes, (size_t)r, memory_order_relaxed);
-        s->out->written += (size_t)r;
+        rope_consume(&s->out->rope, (size_t)r);
         if ((size_t)r < n && !s->tls) {
             /* the socket buffer is full; another call would only return EAGAIN */
             s->is_blocked = true;
             break;
         }
     }
+
     if (net_stream_out_len(s) == 0) {
         net_stream_block_free(s->loop, s->out);
         s->out = NULL;
@@ -281,15 +345,25 @@ void net_stream_write(struct net_stream *s)
     } else {
         compact(s->out);
     }
-    watermarks_check(s);
-    net_stream_update_charge(s);
-    net_stream_update_events(s);
+    net_stream_output_changed(s);
+}
+
+void net_stream_write(struct net_stream *s)
+{
+    if (s->stage < NET_STREAM_OPEN || s->stage > NET_STREAM_CLOSING || !s->out)
+        return;
+
+    if (has_blobs(s))
+        net_bulk_write(s);
+    else
+        net_stream_write_now(s, SIZE_MAX);
 }
 
 /* At the end of a turn: writes the streams that have new output. A blocked stream is written when
  * its socket becomes writable. */
 void net_loop_flush(struct net_loop *l)
 {
+    net_bulk_begin_slice(l);
     list_pop_each (s, &l->flush, struct net_stream, flush) {
         if (s->is_blocked) {
             watermarks_check(s);
@@ -298,4 +372,5 @@ void net_loop_flush(struct net_loop *l)
             net_stream_write(s);
         }
     }
+    net_bulk_run_queue(l);
 }

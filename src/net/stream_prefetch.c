@@ -96,7 +96,7 @@ size_t net_stream_prefetch(struct net_stream *s)
 
 size_t net_stream_peek(const struct net_stream *s, size_t offset, uint8_t *out, size_t cap)
 {
-    const struct str part[] = {s->in ? buf_str(&s->in->buf) : STR(""), waiting_bytes(s)};
+    const struct str part[] = {s->in ? buf_str(&s->in->rope.buf) : STR(""), waiting_bytes(s)};
     size_t copied = 0;
     for (size_t i = 0; i < countof(part); i++) {
         if (offset >= part[i].n) {

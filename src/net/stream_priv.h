@@ -36,10 +36,11 @@ enum net_stream_todo {
 /* The output, or the unused input, of one stream while there is any.  Taken from the pool of the
  * loop. */
 struct net_stream_block {
-    struct buf buf;
-    size_t written; /* bytes of buf that are written */
-    size_t framed;  /* bytes of buf that are in WebSocket frames and passed to ops->on_output */
+    struct rope rope; /* input uses only its buf */
+    size_t framed;    /* bytes of buf that are in WebSocket frames and passed to ops->on_output */
     struct net_stream_block *next;
+    struct list bulk;          /* link in loop->bulk_queue */
+    struct net_stream *stream; /* valid while the block is in that queue */
 };
 
 /* State that only some streams need, or only for a short time. */
@@ -141,9 +142,24 @@ void net_stream_update_charge(struct net_stream *s);
 struct net_stream_block *net_stream_block_new(struct net_loop *l) must_use;
 void net_stream_block_free(struct net_loop *l, struct net_stream_block *b);
 void net_stream_write(struct net_stream *s);
+/* Writes while net_stream_can_write, but begins no further write after bytes_max bytes. */
+void net_stream_write_now(struct net_stream *s, size_t bytes_max);
+/* Tells whether there is output that neither a full socket nor the write rate holds back. */
+bool net_stream_can_write(const struct net_stream *s);
+/* Updates the water marks, the charge and the watched events. */
+void net_stream_output_changed(struct net_stream *s);
 
 /* Appends bytes that are not payload (WebSocket control frames) after all output so far. */
 void net_stream_out_raw(struct net_stream *s, const void *p, size_t n);
+
+/* stream_bulk.c */
+/* Writes a part of the output if the current slice allows it, and queues the stream for the rest. */
+void net_bulk_write(struct net_stream *s);
+/* Writes once, at most *len bytes. Without TLS, *len becomes the number that the socket was offered.
+ * Returns the number of bytes written, or -errno. */
+ssize_t net_bulk_send(struct net_stream *s, size_t *len);
+void net_bulk_begin_slice(struct net_loop *l);
+void net_bulk_run_queue(struct net_loop *l);
 
 /* pace.c */
 must_use bool net_pace_add(struct net_stream *s); /* false if the kernel refuses */

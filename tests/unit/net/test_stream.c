@@ -325,6 +325,55 @@ START_TEST(unix_socket)
 }
 END_TEST
 
+static size_t count_unwritten(const struct pair_end *end, size_t count)
+{
+    size_t unwritten = 0;
+    for (size_t i = 0; i < count; i++)
+        unwritten += net_stream_written_total(end[i].s) == 0;
+    return unwritten;
+}
+
+START_TEST(a_broadcast_lets_other_output_pass)
+{
+    enum { COUNT = 300 };
+    static struct pair_end end[COUNT];
+    static const char firmware[100000];
+    int peer[COUNT];
+    struct net_loop *l = loop_new(0, NULL);
+    struct blob_pool *pool = blob_pool_new(NULL);
+    struct blob *blob = blob_intern(pool, str_view(firmware, sizeof firmware));
+    for (size_t i = 0; i < COUNT; i++) {
+        int fd[2];
+        ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, fd), 0);
+        struct net_stream_conf conf = {.ops = &pair_ops, .arg = &end[i]};
+        ck_assert_int_eq(net_stream_adopt(l, fd[0], &conf, &end[i].s), 0);
+        peer[i] = fd[1];
+    }
+
+    for (size_t i = 1; i < COUNT; i++) {
+        buf_put_u8(net_stream_out(end[i].s), 0);
+        rope_put_blob(net_stream_rope(end[i].s), blob_ref(blob));
+    }
+    net_loop_turn(l, 0);
+
+    buf_put_u8(net_stream_out(end[0].s), 0);
+    rope_put_blob(net_stream_rope(end[0].s), blob);
+    net_loop_turn(l, 0);
+    ck_assert_uint_gt(net_stream_written_total(end[0].s), 0);
+    ck_assert_uint_gt(count_unwritten(end, COUNT), 0);
+
+    net_stream_abort(end[COUNT - 1].s); /* while it waits for a slice */
+    turn_until(l, count_unwritten(end, COUNT - 1) == 0);
+
+    for (size_t i = 0; i < COUNT; i++) {
+        close(peer[i]);
+        turn_until(l, end[i].is_closed);
+    }
+    net_loop_free(l);
+    blob_pool_free(pool);
+}
+END_TEST
+
 Suite *stream_suite(void)
 {
     Suite *s = suite_create("stream");
@@ -344,6 +393,7 @@ Suite *stream_suite(void)
     tcase_add_test(t, busy_port_is_reported);
     tcase_add_test(t, full_listener_refuses);
     tcase_add_test(t, unix_socket);
+    tcase_add_test(t, a_broadcast_lets_other_output_pass);
     suite_add_tcase(s, t);
     return s;
 }

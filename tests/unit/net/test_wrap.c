@@ -744,6 +744,53 @@ START_TEST(handshakes_time_out)
 }
 END_TEST
 
+/* More blobs than the kernel takes, for a reader that begins late.  The bits of _i select TLS and
+ * WebSocket. */
+START_TEST(blobs_are_sent_without_a_copy)
+{
+    certs_make();
+    struct net_tls *st = _i & 1 ? server_tls(NET_TLS_VERIFY_REQUIRED) : NULL;
+    struct net_tls *ct = _i & 1 ? client_tls("client") : NULL;
+    const char *ws_path = _i & 2 ? "/mqtt" : NULL;
+    struct budget budget;
+    budget_init(&budget, NULL, UINT64_MAX);
+    struct blob_pool *pool = blob_pool_new(&budget);
+    pair_listen(
+        (struct net_listener_conf){.tls = st, .ws_path = ws_path, .limits.budget = &budget});
+    pair_dial((struct net_stream_conf){.tls = ct, .tls_name = "broker.test", .ws_path = ws_path});
+    turn_until(pair_loop, pair_server.s != NULL && pair_client.is_open);
+    net_stream_pause(pair_client.s);
+
+    struct buf payload = {0}, sent = {0};
+    for (uint32_t i = 0; i < 75000; i++)
+        buf_put_u32(&payload, i);
+    for (uint32_t i = 0; i < 100; i++) {
+        struct str part = str_view(payload.p, i % 3 == 0 ? payload.n : BLOB_BYTES_MIN);
+        buf_put_u32(net_stream_out(pair_server.s), i);
+        rope_put_blob(net_stream_rope(pair_server.s), blob_intern(pool, part));
+        buf_put_u32(&sent, i);
+        buf_put_str(&sent, part);
+        if (i % 7 == 0)
+            net_loop_turn(pair_loop, 0);
+    }
+    ck_assert_uint_lt(budget_used(&budget), payload.n + 16384);
+
+    net_stream_close(pair_server.s);
+    net_stream_resume(pair_client.s);
+    turn_until(pair_loop, pair_client.is_closed);
+    ck_assert(str_eq(buf_str(&pair_client.got), buf_str(&sent)));
+    ck_assert_uint_eq(budget_used(&budget), 0);
+
+    pair_finish();
+    blob_pool_free(pool);
+    buf_deinit(&payload);
+    buf_deinit(&sent);
+    net_tls_unref(st);
+    net_tls_unref(ct);
+    certs_remove();
+}
+END_TEST
+
 Suite *wrap_suite(void)
 {
     Suite *s = suite_create("TLS, WebSocket, PROXY");
@@ -771,6 +818,7 @@ Suite *wrap_suite(void)
     tcase_add_test(t, missing_proxy_header_is_refused);
     tcase_add_test(t, closed_listener_accepts_no_connection);
     tcase_add_test(t, handshakes_time_out);
+    tcase_add_loop_test(t, blobs_are_sent_without_a_copy, 0, 4);
     suite_add_tcase(s, t);
     return s;
 }
