@@ -1,11 +1,10 @@
 /* Derives the disk budget for queues from queue_disk_max.  SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
 
-#include <unistd.h>
-
 #include "base/disk_reserve.h"
 #include "kv/disk.h"
 #include "node/conf_priv.h"
+#include "node/memory_priv.h"
 #include "node/node_priv.h"
 
 /* Rows in memory need more than their bytes, and the clients need memory too. */
@@ -16,11 +15,7 @@ static uint64_t storage_bytes(const struct node *n)
 {
     if (n->conf->data_dir[0] && strcmp(n->conf->durability, "memory") != 0)
         return node_storage_space(n).total_bytes;
-    long pages = sysconf(_SC_PHYS_PAGES);
-    uint64_t memory = pages > 0 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
-    if (n->memory_limit != 0 && (memory == 0 || n->memory_limit < memory))
-        memory = n->memory_limit;
-    return memory / MEMORY_DIVISOR;
+    return node_memory_usable(n->memory_limit) / MEMORY_DIVISOR;
 }
 
 void node_disk_budget_apply(struct node *n)

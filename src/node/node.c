@@ -13,6 +13,7 @@
 #include "net/random.h"
 #include "net/tls_ticket.h"
 #include "net/worker.h"
+#include "node/memory_priv.h"
 #include "node/node_priv.h"
 #include "stores/stores.h"
 
@@ -56,18 +57,19 @@ static int threads_new(struct node *n, unsigned count, char error[NODE_ERROR_MAX
     return 0;
 }
 
-/* Passes the limits of memory and connections to the broker.  By default it gets three quarters of
- * the memory limit of the service; the rest is for connections, tables and libraries. */
+/* Passes the limits of memory and connections to the broker. */
 static void apply_limits(struct node *n)
 {
-    uint64_t old_max = broker_memory_max(n->broker), default_max = n->memory_limit / 4 * 3;
-    uint64_t max = n->conf->memory_max ? (uint64_t)n->conf->memory_max : default_max;
+    uint64_t old_max = broker_memory_max(n->broker);
+    uint64_t max = node_memory_max(n->conf->memory_max, n->memory_limit);
     broker_limits_set(n->broker, max, (uint64_t)n->conf->connection_max);
-    if (max != old_max && max == default_max)
+
+    bool is_from_service = max != 0 && max == node_memory_max(0, n->memory_limit);
+    if (max != old_max && is_from_service)
         log_line(n->log, LOG_LEVEL_NOTICE, "node.memory",
                  "memory_max is %llu bytes: three quarters of the memory limit of this "
                  "service",
-                 (unsigned long long)default_max);
+                 (unsigned long long)max);
 }
 
 /* Without fsync on the nodes, acknowledged data is in the memory of a quorum, whether or not there

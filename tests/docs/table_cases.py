@@ -111,6 +111,8 @@ def limits():
 def said(value, meaning):
     if value == "more" or value in ("2147483647", "4294967295", "9223372036854775807"):
         return "no limit"
+    if value == "-1" and "memory of the host" in meaning:
+        return "see below"
     if value == "0":
         return "one per processor" if "one per processor" in meaning else "no limit"
     return "{:,}".format(int(value))

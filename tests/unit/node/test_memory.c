@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "node/cgroup_priv.h"
+#include "node/memory_priv.h"
 #include "unit/node/suites.h"
 
 static char cgroup_root[64], proc_file[128];
@@ -124,6 +125,20 @@ START_TEST(processor_limit_of_version_1)
 }
 END_TEST
 
+START_TEST(memory_max_has_a_default)
+{
+    uint64_t host = node_memory_usable(0);
+    ck_assert_uint_gt(host, 0);
+    ck_assert_uint_eq(node_memory_max(-1, 0), host / 4 * 3);
+    ck_assert_uint_eq(node_memory_max(-1, 2 * host), host / 4 * 3);
+    ck_assert_uint_eq(node_memory_max(-1, 4000), 3000);
+
+    ck_assert_uint_eq(node_memory_max(0, 0), 0);
+    ck_assert_uint_eq(node_memory_max(0, 4000), 3000);
+    ck_assert_uint_eq(node_memory_max(5000, 4000), 5000);
+}
+END_TEST
+
 Suite *memory_suite(void)
 {
     Suite *s = suite_create("memory");
@@ -135,6 +150,7 @@ Suite *memory_suite(void)
     tcase_add_test(t, missing_cgroup_limit);
     tcase_add_test(t, processor_limit_is_rounded_up);
     tcase_add_test(t, processor_limit_of_version_1);
+    tcase_add_test(t, memory_max_has_a_default);
     suite_add_tcase(s, t);
     return s;
 }
