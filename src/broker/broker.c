@@ -284,6 +284,7 @@ struct broker *broker_new(const struct broker_conf *conf)
                                     broker_member_on_leased,
                                     broker_member_on_verify,
                                     .memory = &b->memory,
+                                    .payloads = broker_output_payloads,
                                     .release_output = broker_output_release};
     b->loop = mem_new(b->loop_count * sizeof(*b->loop));
     for (unsigned i = 0; i < b->loop_count; i++)

@@ -9,6 +9,7 @@
 
 #include <stdatomic.h>
 
+#include "base/blob.h"
 #include "base/budget.h"
 #include "base/str.h"
 #include "gate/gate.h"
@@ -72,7 +73,8 @@ struct broker_tenant_loop {
 
 struct broker_tenant {
     struct str_owned name;
-    uint32_t index; /* dense, in this node only */
+    struct blob_pool *payloads; /* the large ones that wait for clients; charged to `memory` */
+    uint32_t index;             /* dense, in this node only */
     struct broker_tenant_limits limits;
     _Atomic bool is_removed;
     _Atomic int durability; /* last logged enum broker_durability */

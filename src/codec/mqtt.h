@@ -301,7 +301,8 @@ static inline void codec_mqtt_ack_put(struct buf *b, unsigned type, uint16_t pac
 struct codec_mqtt_delivery {
     uint8_t qos;
     bool is_dup, is_retain;
-    bool is_topic_omitted; /* the alias replaces the topic */
+    bool is_topic_omitted;   /* the alias replaces the topic */
+    bool is_payload_omitted; /* it counts for the length, but the caller appends it */
     bool has_expiry;
     uint16_t packet_id;     /* if qos > 0 */
     uint16_t topic_alias;   /* 0: none */

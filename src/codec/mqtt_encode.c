@@ -322,7 +322,9 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
         body_len += codec_mqtt_varint_len((uint32_t)props_len) + props_len;
     if (is_too_large(peer, body_len))
         return CODEC_MQTT_ENCODE_E_TOO_LARGE;
-    uint8_t *at = buf_reserve(b, HEAD_MAX + body_len);
+
+    struct str payload = d->is_payload_omitted ? str_view("", 0) : m->payload;
+    uint8_t *at = buf_reserve(b, HEAD_MAX + body_len - m->payload.n + payload.n);
     *at++ = (uint8_t)(CODEC_MQTT_PUBLISH << 4 | (d->is_dup ? 8 : 0) | d->qos << 1 | d->is_retain);
     at = codec_mqtt_varint_put(at, (uint32_t)body_len);
     at = put_str(put_u16(at, (unsigned)topic.n), topic);
@@ -332,7 +334,7 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
         at = codec_mqtt_varint_put(at, (uint32_t)props_len);
         at = put_str(delivery_props_put(at, d), m->props);
     }
-    at = put_str(at, m->payload);
+    at = put_str(at, payload);
     b->n = (size_t)(at - b->p);
     return 0;
 }

@@ -56,6 +56,7 @@ struct codec_msg *codec_msg_dup(const struct codec_msg *m)
     copy->props = copy_str(&at, m->props);
     copy->payload = copy_str(&at, m->payload);
     copy->publisher = copy_str(&at, m->publisher);
+    copy->has_blob = false;
     atomic_init(&copy->refs, 1);
     return copy;
 }
@@ -68,13 +69,40 @@ struct codec_msg *codec_msg_keep(const struct codec_msg *m)
     return codec_msg_ref((struct codec_msg *)(uintptr_t)m);
 }
 
+struct blob *codec_msg_payload_blob(const struct codec_msg *m, struct blob_pool *pool)
+{
+    if (codec_msg_is_interned(m))
+        return blob_ref(blob_of(m->payload));
+    return blob_intern(pool, m->payload);
+}
+
+struct codec_msg *codec_msg_intern(const struct codec_msg *m, struct blob_pool *pool)
+{
+    if (codec_msg_is_interned(m))
+        return codec_msg_keep(m);
+
+    struct codec_msg without_payload = {0};
+    memcpy(&without_payload, m, offsetof(struct codec_msg, refs));
+    without_payload.payload.n = 0;
+
+    struct codec_msg *copy = codec_msg_dup(&without_payload);
+    copy->payload = blob_str(blob_intern(pool, m->payload));
+    copy->has_blob = true;
+    return copy;
+}
+
 struct codec_msg *codec_msg_unref(struct codec_msg *m)
 {
     if (m == NULL)
         return NULL;
     uint32_t before = atomic_fetch_sub_explicit(&m->refs, 1, memory_order_acq_rel);
     must(before > 0);
-    return before == 1 ? mem_free(m) : NULL;
+    if (before > 1)
+        return NULL;
+
+    if (m->has_blob)
+        blob_unref(blob_of(m->payload));
+    return mem_free(m);
 }
 
 uint32_t codec_msg_left_sec(const struct codec_msg *m, uint64_t wall_ms)

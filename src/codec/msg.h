@@ -3,11 +3,13 @@
  * A message never changes after its creation.  There are two kinds:
  *   refs 0: borrowed; its strings belong to the caller and are valid until the turn ends.
  *   refs > 0: kept; one heap block with all data, shared by threads, with an atomic reference count.
- * codec_msg_keep returns a new reference for both kinds. */
+ * codec_msg_keep returns a new reference for both kinds.  An interned message is a kept one whose
+ * payload is a blob (base/blob.h). */
 #pragma once
 
 #include <stdatomic.h>
 
+#include "base/blob.h"
 #include "base/buf.h"
 #include "base/hlc.h"
 
@@ -35,6 +37,7 @@ struct codec_msg {
     bool is_utf8;          /* Payload Format Indicator is 1 */
     bool is_retried;       /* it has returned from a dead letter to its named queue */
     bool is_dead_letter;   /* its properties dead-* are genuine; not encoded */
+    bool has_blob;         /* see codec_msg_is_interned */
     _Atomic uint32_t refs; /* 0: borrowed */
 };
 
@@ -44,6 +47,24 @@ struct codec_msg *codec_msg_dup(const struct codec_msg *m) must_use;
 /* Returns a new reference to a kept message, or a copy of a borrowed one.  Release it with
  * codec_msg_unref. */
 struct codec_msg *codec_msg_keep(const struct codec_msg *m) must_use;
+
+/* As codec_msg_keep, but the result is interned.  Unless m is interned too, this reads the whole
+ * payload: call it once before a delivery to many receivers. */
+struct codec_msg *codec_msg_intern(const struct codec_msg *m, struct blob_pool *pool) must_use;
+
+static inline bool codec_msg_is_worth_interning(const struct codec_msg *m)
+{
+    return unlikely(m->payload.n >= BLOB_BYTES_MIN);
+}
+
+/* A borrowed copy of the struct is not interned, because it may have got another payload. */
+static inline bool codec_msg_is_interned(const struct codec_msg *m)
+{
+    return m->has_blob && atomic_load_explicit(&m->refs, memory_order_relaxed) > 0;
+}
+
+/* Returns a new reference to the payload as a blob. */
+struct blob *codec_msg_payload_blob(const struct codec_msg *m, struct blob_pool *pool) must_use;
 
 static inline struct codec_msg *codec_msg_ref(struct codec_msg *m)
 {

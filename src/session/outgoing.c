@@ -17,7 +17,6 @@
 
 #define RC(name) CODEC_MQTT_RC_##name
 #define QOS2_MAX_BRIDGE 20
-#define PUBLISH_OVERHEAD_MAX 32u /* bytes, with one Subscription Identifier */
 
 static const char no_memory_why[] = "the client is too slow: no memory is left for its queue";
 
@@ -121,7 +120,10 @@ static enum phase phase_find(const struct session_flow *f, uint16_t id, uint64_t
 
 static inline bool may_write(const struct session *s, const struct session_out *out)
 {
-    return out->bytes->n < out->bytes_max && (likely(!s->is_opening) || !session_awaits_suback(s));
+    size_t len = out->bytes->n;
+    if (out->rope != NULL)
+        len += out->rope->blob_bytes;
+    return len < out->bytes_max && (likely(!s->is_opening) || !session_awaits_suback(s));
 }
 
 static inline void count_sent(struct session *s, uint8_t qos, struct session_out *out)
@@ -133,18 +135,19 @@ static inline void count_sent(struct session *s, uint8_t qos, struct session_out
 
 /* Appends a PUBLISH, from the shared cache of encoded packets (images) if this client needs no
  * packet of its own. Fails if it is too large for the client [MQTT-3.1.2-24]. */
-static int publish_put(struct session *s, const struct outgoing *o, uint64_t wall_ms,
-                       uint16_t packet_id, struct buf *b)
+static int publish_put(struct session *s, const struct outgoing *o, uint16_t packet_id,
+                       struct session_out *out)
 {
-    if (likely(o->images != NULL && s->alias_max == 0 && o->sub_id_count == 0 && !o->is_dup)) {
+    bool is_common_packet = s->alias_max == 0 && o->sub_id_count == 0 && !o->is_dup;
+    if (likely(o->images != NULL && is_common_packet && !session_uses_blob(o->msg, out))) {
         struct codec_mqtt_image i =
             codec_mqtt_images_ensure(o->images, s->version, o->qos, o->is_retain);
         if (unlikely(i.n == 0 || (s->packet_len_max != 0 && i.n > s->packet_len_max)))
             return CODEC_MQTT_ENCODE_E_TOO_LARGE;
-        codec_mqtt_images_put(b, o->images, i, packet_id);
+        codec_mqtt_images_put(out->bytes, o->images, i, packet_id);
         return 0;
     }
-    struct codec_mqtt_peer peer = session_peer(s);
+
     struct codec_mqtt_delivery d = {.qos = o->qos,
                                     .is_dup = o->is_dup,
                                     .is_retain = o->is_retain,
@@ -152,11 +155,7 @@ static int publish_put(struct session *s, const struct outgoing *o, uint64_t wal
                                     .packet_id = packet_id,
                                     .sub_id = o->sub_id,
                                     .sub_id_count = o->sub_id_count};
-    if (d.has_expiry) /* [MQTT-3.3.2-6] */
-        d.expiry_sec = codec_msg_left_sec(o->msg, wall_ms);
-    if (s->alias_max > 0)
-        return session_alias_encode_publish(s, b, o->msg, &d);
-    return codec_mqtt_publish_encode(b, &peer, o->msg, &d);
+    return session_encode_publish(s, o->msg, &d, out);
 }
 
 /* Writes a message unless it has expired or is too large. Returns 0 or SESSION_DELIVER_E_DROPPED. */
@@ -167,7 +166,7 @@ static inline int write_publish(struct session *s, const struct outgoing *o, uin
         COUNT(&out->counts, dropped_expired[o->qos], 1);
         return SESSION_DELIVER_E_DROPPED;
     }
-    if (unlikely(publish_put(s, o, out->wall_ms, packet_id, out->bytes) != 0)) {
+    if (unlikely(publish_put(s, o, packet_id, out) != 0)) {
         COUNT(&out->counts, dropped_oversize[o->qos], 1); /* as if delivered [MQTT-3.1.2-25] */
         return SESSION_DELIVER_E_DROPPED;
     }
@@ -194,6 +193,14 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
 
 /* ---- Queues ---- */
 
+/* The bytes that a queued message is charged with. The pool has charged an interned payload. */
+static size_t charge_of(const struct codec_msg *msg)
+{
+    if (codec_msg_is_interned(msg))
+        return codec_msg_cost(msg) - msg->payload.n;
+    return codec_msg_cost(msg);
+}
+
 static void queue_push(struct session_queue *q, struct session_queued queued)
 {
     if (q->count == q->cap) {
@@ -218,7 +225,7 @@ static void queue_pop(struct session *s, struct session_queue *q)
     size_t cost = codec_msg_cost(queued->msg);
     s->flow->queue_bytes -= cost;
     s->flow->qos0_bytes -= queued->qos == 0 ? cost : 0;
-    session_uncharge(s, cost);
+    session_uncharge(s, charge_of(queued->msg));
     if (queued->sub_id_count > 1)
         mem_free(queued->sub_id.many);
     codec_msg_unref(queued->msg);
@@ -231,7 +238,8 @@ static void queue_pop(struct session *s, struct session_queue *q)
 
 /* Makes room for a QoS 0 message and charges it. QoS0DropOldest allows it to drop older ones.
  * Returns false if it is dropped. */
-static bool admit_qos0(struct session *s, size_t cost, struct session_out *out)
+static bool admit_qos0(struct session *s, const struct outgoing *o, size_t cost,
+                       struct session_out *out)
 {
     struct session_flow *f = s->flow;
     struct session_queue *q = &f->queue[0];
@@ -243,7 +251,7 @@ static bool admit_qos0(struct session *s, size_t cost, struct session_out *out)
         queue_pop(s, q);
     }
     if ((out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max) ||
-        session_charge(s, cost) != 0) {
+        session_charge(s, charge_of(o->msg)) != 0) {
         COUNT(&out->counts, dropped_budget[0], 1);
         return false;
     }
@@ -269,8 +277,8 @@ static bool admit_acknowledged(struct session *s, const struct outgoing *o, size
         COUNT(&out->counts, dropped_overflow[o->qos], 1);
         return false;
     }
-    if (session_charge(s, cost) == 0 ||
-        (session_queue_shed(s, out) > 0 && session_charge(s, cost) == 0))
+    if (session_charge(s, charge_of(o->msg)) == 0 ||
+        (session_queue_shed(s, out) > 0 && session_charge(s, charge_of(o->msg)) == 0))
         return true;
     f->overflow_why = no_memory_why;
     COUNT(&out->counts, dropped_budget[o->qos], 1);
@@ -287,7 +295,7 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
         COUNT(&out->counts, dropped_expired[queue_head(q)->qos], 1);
         queue_pop(s, q); /* it must not displace the new message */
     }
-    if (!(o->qos == 0 ? admit_qos0(s, cost, out) : admit_acknowledged(s, o, cost, out)))
+    if (!(o->qos == 0 ? admit_qos0(s, o, cost, out) : admit_acknowledged(s, o, cost, out)))
         return SESSION_DELIVER_E_DROPPED;
     struct session_queued queued = {.msg = codec_msg_keep(o->msg),
                                     .sub_id_count = (uint16_t)o->sub_id_count,
@@ -301,6 +309,15 @@ static int enqueue(struct session *s, const struct outgoing *o, struct session_o
     f->qos0_bytes += o->qos == 0 ? cost : 0;
     queue_push(q, queued);
     return SESSION_DELIVER_E_QUEUED;
+}
+
+static int enqueue_interned(struct session *s, struct outgoing o, struct session_out *out)
+{
+    struct codec_msg *interned = codec_msg_intern(o.msg, out->payloads);
+    o.msg = interned;
+    int r = enqueue(s, &o, out);
+    codec_msg_unref(interned);
+    return r;
 }
 
 /* Sends queued messages while the window and the output buffer have room. */
@@ -354,8 +371,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
     int r = SESSION_DELIVER_E_DROPPED;
     if (codec_msg_is_expired(o->msg, out->wall_ms) && (!o->is_dup || codec_msg_is_lost(o->msg)))
         COUNT(&out->counts, dropped_expired[o->qos], 1);
-    else if (!o->is_withheld &&
-             publish_put(s, o, out->wall_ms, session_packet_id_of(seq), out->bytes) != 0)
+    else if (!o->is_withheld && publish_put(s, o, session_packet_id_of(seq), out) != 0)
         COUNT(&out->counts, dropped_oversize[o->qos], 1);
     else if (!o->is_withheld)
         r = 0;
@@ -430,24 +446,9 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
         return send_now(s, &o, out);
     if (unlikely(s->is_opening))
         session_opening_shorten(s, out->now);
+    if (session_uses_blob(o.msg, out))
+        return enqueue_interned(s, o, out);
     return enqueue(s, &o, out);
-}
-
-bool session_fits(const struct session *s, const struct session_delivery *d)
-{
-    size_t len = d->msg->topic.n + d->msg->props.n + d->msg->payload.n;
-    if (likely(s->packet_len_max == 0 || len + PUBLISH_OVERHEAD_MAX <= s->packet_len_max))
-        return true;
-    struct buf packet = {0};
-    struct codec_mqtt_peer peer = session_peer(s);
-    struct codec_mqtt_delivery how = {.qos = d->qos,
-                                      .has_expiry = d->msg->has_expiry,
-                                      .packet_id = 1,
-                                      .sub_id = d->sub_id,
-                                      .sub_id_count = d->sub_id_count};
-    bool fits = codec_mqtt_publish_encode(&packet, &peer, d->msg, &how) == 0;
-    buf_deinit(&packet);
-    return fits;
 }
 
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
@@ -756,7 +757,7 @@ void session_outgoing_check(const struct session *s)
 {
     const struct session_flow *f = s->flow;
     uint32_t inflight = 0;
-    uint64_t bytes = 0;
+    uint64_t bytes = 0, charged = 0;
     if (f == NULL)
         return;
     must(f->head <= f->next && f->next - f->head < PACKET_ID_COUNT); /* invariant 1 */
@@ -767,10 +768,13 @@ void session_outgoing_check(const struct session *s)
     must(f->head == f->next || *phase_at(f, f->head) != PHASE_DONE); /* invariant 2 */
     for (unsigned i = 0; i < 2; i++) {
         const struct session_queue *q = &f->queue[i];
-        for (uint32_t k = 0; k < q->count; k++)
-            bytes += codec_msg_cost(q->ring[(q->head + k) & (q->cap - 1)].msg);
+        for (uint32_t k = 0; k < q->count; k++) {
+            const struct codec_msg *msg = q->ring[(q->head + k) & (q->cap - 1)].msg;
+            bytes += codec_msg_cost(msg);
+            charged += charge_of(msg);
+        }
     }
-    must(bytes == f->queue_bytes && bytes <= s->charged); /* invariant 3 */
+    must(bytes == f->queue_bytes && charged <= s->charged); /* invariant 3 */
     must(f->queue[1].count == 0 || s->incarnation == 0);
     must(f->pubrec_committing <= f->pubrec_count);
     must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */

@@ -23,6 +23,7 @@
 
 #include "base/budget.h"
 #include "base/usec.h"
+#include "base/rope.h"
 #include "codec/mqtt.h"
 #include "codec/topic.h"
 #include "session/settings.h"
@@ -215,7 +216,10 @@ struct session_counts {
  * connection, and the times once per turn. */
 struct session_out {
     struct buf *bytes; /* the output buffer of the connection */
-    size_t bytes_max;  /* deliveries are written only while bytes->n is below this limit */
+    /* The rope of `bytes`, which gets large payloads as blobs of `payloads`; NULL: they are copied. */
+    struct rope *rope;
+    struct blob_pool *payloads;
+    size_t bytes_max; /* deliveries are written only while bytes and blobs are below this limit */
     /* QoS 0 messages are queued only while fewer bytes are queued; 0: no limit */
     size_t qos0_bytes_max;
     usec_t now;       /* monotonic */

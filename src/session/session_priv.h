@@ -327,3 +327,15 @@ must_use int session_alias_set(struct session *s, uint16_t alias, struct str top
 must_use int session_alias_encode_publish(struct session *s, struct buf *b,
                                           const struct codec_msg *m, struct codec_mqtt_delivery *d);
 void session_alias_free(struct session *s);
+
+/* encode.c */
+
+/* Tells whether the output and the queues refer to the payload of m instead of copying it. */
+static inline bool session_uses_blob(const struct codec_msg *m, const struct session_out *out)
+{
+    return codec_msg_is_worth_interning(m) && out->rope != NULL;
+}
+
+/* Completes d and appends the packet. Returns 0 or CODEC_MQTT_ENCODE_E_TOO_LARGE. */
+int session_encode_publish(struct session *s, const struct codec_msg *m,
+                           struct codec_mqtt_delivery *d, struct session_out *out);

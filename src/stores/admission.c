@@ -164,8 +164,14 @@ bool stores_admission_admit_push(struct stores_client *c, size_t bytes)
 {
     if (likely(bytes <= KV_SMALL_REPLY_BYTES) || budget_limit(memory_of(c)) == UINT64_MAX)
         return true;
-    if (!has_spare(c, bytes))
+
+    /* A refused broadcast becomes a fetch for each receiver. So a push passes the waiting fetches,
+     * unless it would take the memory of the next one. */
+    const struct stores_ticket *next = first_of(&c->admission.large);
+    size_t awaited_bytes = next != NULL ? next->bytes : 0;
+    if (!budget_has_spare(memory_of(c), bytes + awaited_bytes))
         return false;
+
     charge_for_turn(c, bytes);
     return true;
 }

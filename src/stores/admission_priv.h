@@ -50,6 +50,6 @@ void stores_admission_end(struct stores_client *c, struct stores_ticket *t, size
 /* Tells whether there is memory that no fetch waits for. */
 bool stores_admission_has_spare(const struct stores_client *c);
 
-/* Charges a pushed message that is about to be written to a client or a link. Returns false if it
- * must be fetched instead. */
+/* Charges a pushed message that is about to be written to a link, or to any number of clients.
+ * Returns false if it must be fetched instead. */
 must_use bool stores_admission_admit_push(struct stores_client *c, size_t bytes);

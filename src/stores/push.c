@@ -197,6 +197,17 @@ static bool is_overtaken(struct stores_live_session *live, uint64_t hlc)
     return hlc != 0 && hlc < live->pushed_hlc;
 }
 
+/* Returns the message with a payload that its receivers share, or NULL if they copy it. */
+static struct codec_msg *intern(const struct stores_host *host, struct str tenant,
+                                const struct codec_msg *msg)
+{
+    if (!codec_msg_is_worth_interning(msg) || host->payloads == NULL)
+        return NULL;
+
+    struct blob_pool *pool = host->payloads(host->arg, tenant);
+    return pool != NULL ? codec_msg_intern(msg, pool) : NULL;
+}
+
 /* Passes a pushed message to its sessions on this loop, which `pushes` lists. A session that has
  * another owner by now is skipped. A message of QoS 0 is dropped if it would arrive out of order
  * [MQTT-4.6.0-6]; stored messages are ordered by their numbers. */
@@ -208,6 +219,10 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
     const struct stores_host *host = &c->stores->conf.host;
     if (codec_msg_decode(message, &msg) != 0)
         return;
+
+    bool is_admitted = stores_admission_admit_push(c, message.n);
+    struct codec_msg *interned = intern(host, tenant, &msg);
+
     for (struct str rest = pushes; inbox_effect_push(&rest, &push); pushes = rest) {
         struct stores_live_session *live = stores_live_session_find(c, tenant, push.client);
         if (live == NULL)
@@ -227,19 +242,20 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         }
         if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
             continue;
-        if (push.qos > 0 && !stores_admission_admit_push(c, message.n)) {
+        if (push.qos > 0 && !is_admitted) {
             host->backlog(host->arg, c->loop, live->conn_id, push.seq + 1);
             continue;
         }
         struct stores_delivery d = {.seq = push.seq,
                                     .offset = push.offset,
-                                    .msg = &msg,
+                                    .msg = interned != NULL ? interned : &msg,
                                     .qos = push.qos,
                                     .options = push.options,
                                     .sub_id = push.sub_id,
                                     .sub_id_count = push.sub_id_count};
         host->deliver(host->arg, c->loop, live->conn_id, &d, 1);
     }
+    codec_msg_unref(interned);
 }
 
 void stores_push_deliver_deferred(struct stores_client *c, struct str tenant, struct str client)

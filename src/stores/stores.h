@@ -131,6 +131,8 @@ struct stores_host {
     /* Fetches wait for memory: ends the connections that do not read their large messages. Returns
      * the unsent bytes of the remaining ones. Needed with `memory`. */
     size_t (*release_output)(void *arg, unsigned loop);
+    /* The pool for the large payloads of a tenant, or NULL. The function may be NULL too. */
+    struct blob_pool *(*payloads)(void *arg, struct str tenant);
 };
 
 struct stores_conf {

@@ -276,7 +276,7 @@ static struct session_out *out_begin(struct broker_conn *c)
     must(l->client.depth < BROKER_STEP_DEPTH);
     struct session_out *out = &l->client.out[l->client.depth++];
     broker_output_set_limits(c, out);
-    out->bytes = c->stream ? net_stream_out(c->stream) : &l->scratch;
+    broker_output_set_stream(c, out);
     return out;
 }
 
@@ -286,7 +286,7 @@ static void conn_acknowledge_routed(struct broker_conn *c, const struct routed *
                                     size_t count, struct session_out *out)
 {
     for (size_t i = 0; i < count; i++) {
-        out->bytes = c->stream ? net_stream_out(c->stream) : &c->loop->scratch;
+        broker_output_set_stream(c, out);
         session_published(c->session, routed[i].token, routed[i].reason, out);
         if (out->effect_count)
             conn_run_effects(c, out);
@@ -376,7 +376,7 @@ static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_pack
 static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *packet,
                                struct session_out *out)
 {
-    out->bytes = net_stream_out(c->stream);
+    broker_output_set_stream(c, out);
     if (broker_trace_is_on(c->loop))
         broker_trace_received(c, packet);
     session_packet(c->session, packet, out);
@@ -503,7 +503,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         if (must_wait)
             break;
         if (r) {
-            out->bytes = net_stream_out(s);
+            broker_output_set_stream(c, out);
             session_step(c->session,
                          &(struct session_event){.type = SESSION_EV_BAD_FRAME, .bad_frame = r},
                          out);

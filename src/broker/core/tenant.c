@@ -42,6 +42,7 @@ struct broker_tenant *broker_tenant_new(struct str name, uint32_t index,
     t->name = str_dup(name);
     t->index = index;
     budget_init(&t->memory, memory, UINT64_MAX);
+    t->payloads = blob_pool_new(&t->memory);
     t->loop_count = loop_count;
     t->loop = mem_new(loop_count * sizeof(*t->loop));
     for (size_t i = 0; i < loop_count; i++)
@@ -55,6 +56,7 @@ struct broker_tenant *broker_tenant_free(struct broker_tenant *t)
         return NULL;
     for (size_t i = 0; i < t->loop_count; i++)
         broker_settings_unref(t->loop[i].settings);
+    blob_pool_free(t->payloads);
     mem_free(t->loop);
     str_free(&t->name);
     return mem_free(t);

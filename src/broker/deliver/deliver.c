@@ -212,8 +212,13 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
 {
     if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
         return;
+
     struct session_delivery d = {.msg = msg};
-    if (t->local_count > 1) { /* for one receiver, an image would only be another copy */
+    struct codec_msg *interned = NULL;
+    if (codec_msg_is_worth_interning(msg)) {
+        interned = codec_msg_intern(msg, t->tenant->payloads);
+        d.msg = interned;
+    } else if (t->local_count > 1) { /* for one receiver, an image would only be another copy */
         d.images = &l->deliver.images;
         codec_mqtt_images_begin(d.images, msg, broker_loop_time_ms(l));
     }
@@ -246,6 +251,9 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
                 m, (enum telemetry_metric_id)(METRIC_EGRESS_QOS0 + (q < msg->qos ? q : msg->qos)),
                 len * count[q], count[q]);
     telemetry_metric_observe(m, METRIC_TFANOUT, len * t->local_count, t->local_count);
+
+    if (interned != NULL)
+        codec_msg_unref(interned);
 }
 
 int broker_deliver_to(struct broker_conn *to, const struct session_delivery *d)

@@ -185,6 +185,12 @@ static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_deliv
     return true;
 }
 
+/* An interned payload is charged to the tenant. If its memory is short, a later fetch is better. */
+static bool may_keep_pushed(const struct broker_conn *c, const struct codec_msg *msg)
+{
+    return !codec_msg_is_interned(msg) || budget_has_spare(&c->tenant->memory, 0);
+}
+
 /* Delivers pushed messages that are next in sequence. It keeps the others, or fetches them later. */
 void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_delivery *d,
                                  size_t count)
@@ -214,7 +220,7 @@ void broker_inbox_reader_deliver(struct broker_conn *c, const struct stores_deli
         if (d[i].seq == reader->next_seq && !reader->is_fetching &&
             deliver_stored(c, &d[i]) != SESSION_DELIVER_E_FULL)
             reader->next_seq++;
-        else if (d[i].seq >= reader->next_seq)
+        else if (d[i].seq >= reader->next_seq && may_keep_pushed(c, d[i].msg))
             broker_pushed_keep(&reader->pushed, c->loop, &d[i]);
     }
     broker_inbox_reader_fetch(c);

@@ -20,8 +20,14 @@ struct session_out *broker_output_prepare(struct broker_conn *c)
 {
     struct session_out *out = &c->loop->deliver.out;
     broker_output_set_limits(c, out);
-    out->bytes = net_stream_out(c->stream);
+    broker_output_set_stream(c, out);
     return out;
+}
+
+struct blob_pool *broker_output_payloads(void *arg, struct str tenant)
+{
+    struct broker_tenant *t = broker_tenant_find(arg, tenant);
+    return t != NULL ? t->payloads : NULL;
 }
 
 /* Tells whether the client has read nothing since a call at least UNREAD_SEC ago. */

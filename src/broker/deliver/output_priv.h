@@ -17,6 +17,20 @@ static inline void broker_output_set_limits(struct broker_conn *c, struct sessio
     out->qos0_bytes_max = l->deliver.qos0_bytes_max;
 }
 
+/* Lets `out` write to the stream of c. Without a stream, the output is discarded. */
+static inline void broker_output_set_stream(struct broker_conn *c, struct session_out *out)
+{
+    if (unlikely(c->stream == NULL)) {
+        out->rope = NULL;
+        out->bytes = &c->loop->scratch;
+        return;
+    }
+
+    out->rope = net_stream_rope(c->stream);
+    out->bytes = &out->rope->buf;
+    out->payloads = c->tenant->payloads;
+}
+
 /* The session_out of the loop, set to write to the output buffer of c. */
 struct session_out *broker_output_prepare(struct broker_conn *c);
 
@@ -26,6 +40,9 @@ static inline void broker_output_note_stored(struct broker_conn *c, const struct
     if (unlikely(codec_msg_cost(msg) > STORES_LARGE_MESSAGE_BYTES))
         c->deliver.large_output.is_present = true;
 }
+
+/* stores_host.payloads; arg is the broker. */
+struct blob_pool *broker_output_payloads(void *arg, struct str tenant);
 
 /* stores_host.release_output; arg is the broker. */
 size_t broker_output_release(void *arg, unsigned loop);

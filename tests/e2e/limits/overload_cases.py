@@ -79,15 +79,15 @@ def test_memory_stays_within_its_budget(w):
     t, body = topic("mem"), b"x" * 20000
     before = rss(n)
     stalled = [small_buffer_client(n.port) for _ in range(12)]
-    for c in stalled:
+    for k, c in enumerate(stalled):
         c.connect()
-        c.subscribe((t + "/stalled", 0))
+        c.subscribe((t + "/stalled/%d" % k, 0))
     alive, p = connected_to(n.port), connected_to(n.port)
     alive.subscribe((t + "/alive", 1))
     worst = 0.0
     for i in range(300):
-        for _ in range(16):
-            p.publish(t + "/stalled", body, 0)
+        for k in range(16):  # different payloads, because equal ones would share their memory
+            p.publish(t + "/stalled/%d" % (k % len(stalled)), b"%d %d" % (i, k) + body, 0)
         if i % 20 == 0:
             began = time.monotonic()
             try:

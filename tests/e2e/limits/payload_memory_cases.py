@@ -1,0 +1,95 @@
+"""The memory of a node that sends the same large payloads to many clients.
+SPDX-License-Identifier: Apache-2.0"""
+import os
+import socket
+import ssl
+
+from api import READ, api_request, metrics_node
+from clients import client_on_socket, connected_to
+from deadlines import DEADLINE
+from mqtt import PUBLISH
+from names import topic, unique_id
+from waiting import assert_equal, retry
+from websocket_client import WebSocket
+
+
+def slow_socket(port):
+    """With the usual segments and buffers of loopback, the kernel would take a whole firmware."""
+    s = socket.socket()
+    s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
+    s.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
+    s.settimeout(DEADLINE)
+    s.connect(("127.0.0.1", port))
+    return s
+
+
+def node_with_fleet(w):
+    """Devices with each transport, protocol version and kind of session."""
+    def prepare(n):
+        n.crt, key = n.certificate()
+        n.tls_port = n.add_listener("tls", 'certFile = "%s"; keyFile = "%s";' % (n.crt, key))
+        n.ws_port = n.add_listener("ws", "")
+    n, metric = metrics_node(w, 'memory_max = "16M";\n', prepare, data=True)
+
+    context = ssl.create_default_context(cafile=n.crt)
+    devices = []
+    for version in (4, 5):
+        for is_clean in (True, False):
+            encrypted = context.wrap_socket(slow_socket(n.tls_port), server_hostname="localhost")
+            for s in (slow_socket(n.port), encrypted, WebSocket(n.ws_port)):
+                c = client_on_socket(s, version)
+                expiry_and_aliases = [(0x11, 0 if is_clean else 300), (0x22, 4)]
+                c.connect(unique_id(), clean=is_clean, p=expiry_and_aliases if version == 5 else ())
+                devices.append(c)
+    return n, metric, devices
+
+
+def assert_shared_and_delivered(metric, devices, parts):
+    """The devices read one after the other. Meanwhile the node has a single copy."""
+    size = sum(map(len, parts))
+    retry(lambda: assert_equal(metric("mqtt_session_mem_gauge") > size / 2, True))
+
+    for c in devices:
+        assert metric("mqtt_session_mem_gauge") < 1.5 * size
+        for part in parts:
+            assert c.expect(PUBLISH).payload == part
+
+    retry(lambda: assert_equal(metric("mqtt_session_mem_gauge") < 4096, True))
+
+
+def broadcast(w, qos, parts):
+    n, metric, devices = node_with_fleet(w)
+    t, p = topic("firmware"), connected_to(n.port)
+    for c in devices:
+        c.subscribe((t, qos))
+
+    for part in parts:
+        p.publish(t, part, qos)
+    assert_shared_and_delivered(metric, devices, parts)
+
+
+def test_slow_readers_share_a_firmware(w):
+    for qos in (0, 1):
+        broadcast(w, qos, [os.urandom(1000000)])
+
+
+def test_slow_readers_share_the_parts_of_a_firmware(w):
+    """The parts exceed the output buffer, so clean sessions queue them."""
+    broadcast(w, 1, [os.urandom(16384) for _ in range(100)])
+
+
+def test_slow_readers_share_a_retained_firmware(w):
+    n, metric, devices = node_with_fleet(w)
+    t, firmware = topic("firmware"), os.urandom(1000000)
+    connected_to(n.port).publish(t, firmware, 1, retain=True)
+
+    for c in devices:
+        c.subscribe((t, 1))
+    assert_shared_and_delivered(metric, devices, [firmware])
+
+
+def test_memory_max_has_a_default(w):
+    n, _ = metrics_node(w, "")
+    status = api_request(n.api, "GET", "/status", READ)[1]
+    memory_max = int(status.split('"memoryMaxBytes":')[1].split(",")[0])
+    assert 0 < memory_max <= os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") * 3 // 4
