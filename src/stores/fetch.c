@@ -1,7 +1,7 @@
 /* Reads queued messages of a session from its rows.
  *
  * The first step reads the rows of the session. Some rows refer to a message that is stored once for
- * many sessions. The second step reads all these shared messages at the same time.
+ * many sessions. The second step reads all these shared messages and payloads at the same time.
  *
  * 1. A message is left out only if its session no longer needs it.
  * 2. The replies fit into the memory that admission.c has granted. If the first message is larger, the
@@ -29,6 +29,11 @@ struct shared_message {
     struct buf message;
 };
 
+struct payload {
+    struct inbox_payload_id id;
+    struct codec_msg *msg; /* NULL: not read yet, or gone */
+};
+
 struct stores_fetch {
     struct stores_op op;
     struct stores_ticket ticket;
@@ -42,6 +47,9 @@ struct stores_fetch {
     struct buf rows;                /* the reply of the first step */
     struct shared_message **shared; /* in the order of their rows */
     size_t shared_count, shared_cap;
+    struct payload *payload; /* in the order of their rows */
+    size_t payload_count, payload_cap;
+    size_t payload_bytes; /* of those that were not in the cache */
     size_t pending_count; /* queries for shared messages in progress */
     size_t refused_bytes; /* of a shared message that did not fit */
     struct stores_fetched result;
@@ -51,13 +59,21 @@ struct stores_fetch {
     const struct stores_fetched **slot; /* NULL: not kept */
 };
 
+/* The result then ends before the row of the next payload. */
+static void payloads_truncate(struct stores_fetch *fetch, size_t count)
+{
+    while (fetch->payload_count > count)
+        codec_msg_unref(fetch->payload[--fetch->payload_count].msg);
+}
+
 static void replies_free(struct stores_fetch *fetch)
 {
     for (size_t i = 0; i < fetch->shared_count; i++) {
         buf_deinit(&fetch->shared[i]->message);
         stores_op_free(&fetch->shared[i]->op);
     }
-    fetch->shared_count = 0;
+    fetch->shared_count = fetch->payload_bytes = 0;
+    payloads_truncate(fetch, 0);
     buf_deinit(&fetch->rows);
 }
 
@@ -66,6 +82,7 @@ static void fetch_free(struct stores_fetch *fetch)
     net_timer_del(fetch->op.client->net, &fetch->timer);
     replies_free(fetch);
     mem_free(fetch->shared);
+    mem_free(fetch->payload);
     mem_free(fetch->deliveries);
     mem_free(fetch->msg);
     mem_free(fetch->sub_ids);
@@ -74,8 +91,8 @@ static void fetch_free(struct stores_fetch *fetch)
 
 static size_t fetch_bytes(const struct stores_fetch *fetch)
 {
-    size_t n =
-        fetch->rows.n + fetch->result.count * (sizeof *fetch->deliveries + sizeof *fetch->msg);
+    size_t n = fetch->payload_bytes + fetch->rows.n +
+               fetch->result.count * (sizeof *fetch->deliveries + sizeof *fetch->msg);
     for (size_t i = 0; i < fetch->shared_count; i++)
         n += fetch->shared[i]->message.n;
     return n;
@@ -108,21 +125,26 @@ static void fetch_deliver(struct stores_fetch *fetch)
     struct codec_msg *msg = NULL;
     uint32_t *sub_ids = NULL;
     size_t count = 0, cap = 0, msg_cap = 0, sub_id_count = 0, sub_id_cap = 0;
-    size_t shared_index = 0;
+    size_t shared_index = 0, payload_index = 0;
     bool ok = inbox_fetch_begin(buf_str(&fetch->rows), &cursor);
     while (ok && inbox_fetch_next(&cursor, &row)) {
         struct str bytes = row.message;
         if (row.shared.n > 0 && shared_index == fetch->shared_count)
             break;
+        if (row.payload.origin != 0 && payload_index == fetch->payload_count)
+            break;
+        const struct codec_msg *payload =
+            row.payload.origin != 0 ? fetch->payload[payload_index++].msg : NULL;
         if (row.shared.n > 0)
             bytes = buf_str(&fetch->shared[shared_index++]->message);
         fetch->seq = (row.lease.number ? row.lease.number : row.head.seq) + 1;
         deliveries = mem_grow(deliveries, &cap, count + 1, sizeof *deliveries);
         msg = mem_grow(msg, &msg_cap, count + 1, sizeof *msg);
-        if (codec_msg_decode(bytes, &msg[count]) != 0)
+        if (payload == NULL && codec_msg_decode(bytes, &msg[count]) != 0)
             continue; /* acknowledged or expired between the two steps */
         deliveries[count++] =
             (struct stores_delivery){.seq = fetch->seq - 1,
+                                     .msg = payload,
                                      .lease = stores_group_lease(&row.lease, bytes, row.hlc),
                                      .offset = row.head.offset,
                                      .qos = row.head.qos,
@@ -133,7 +155,8 @@ static void fetch_deliver(struct stores_fetch *fetch)
         memcpy(sub_ids + sub_id_count, row.head.sub_id, row.head.sub_id_count * sizeof *sub_ids);
         sub_id_count += row.head.sub_id_count;
     }
-    if (count == 0 && shared_index > 0) { /* an empty result would mean the end of the queue */
+    if (count == 0 &&
+        shared_index + payload_index > 0) { /* an empty result would mean the end of the queue */
         mem_free(deliveries);
         mem_free(msg);
         fetch_restart(fetch, STORES_LARGE_MESSAGE_BYTES);
@@ -141,7 +164,8 @@ static void fetch_deliver(struct stores_fetch *fetch)
     }
     const uint32_t *next_sub_id = sub_ids;
     for (size_t i = 0; i < count; i++) {
-        deliveries[i].msg = &msg[i];
+        if (deliveries[i].msg == NULL)
+            deliveries[i].msg = &msg[i];
         deliveries[i].sub_id = next_sub_id;
         next_sub_id += deliveries[i].sub_id_count;
     }
@@ -165,7 +189,28 @@ static void pending_done(struct stores_fetch *fetch)
         fetch_deliver(fetch);
 }
 
-/* Callback of a query for a shared message. */
+/* The reply has the payloads in their order. Those before its last one that it lacks are gone. */
+static enum outcome payloads_take(struct stores_fetch *fetch, struct inbox_fetch *reply)
+{
+    struct inbox_payload_id id;
+    struct str message;
+    size_t at = 0;
+    while (inbox_fetch_next_payload(reply, &id, &message)) {
+        while (at < fetch->payload_count && (fetch->payload[at].msg != NULL ||
+                                             memcmp(&fetch->payload[at].id, &id, sizeof id) != 0))
+            at++;
+        if (at == fetch->payload_count)
+            return OUTCOME_E_INVALID;
+        fetch->payload[at++].msg =
+            stores_payload_cache_add(fetch->op.client, fetch->ref.tenant, id, message);
+    }
+
+    if (at > 0)
+        payloads_truncate(fetch, at);
+    return reply->is_bad ? OUTCOME_E_INVALID : OUTCOME_OK;
+}
+
+/* Callback of a query of the second step. */
 static void on_shared_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct shared_message *shared = container_of(op, struct shared_message, op);
@@ -178,27 +223,93 @@ static void on_shared_reply(struct stores_op *op, enum outcome outcome, const st
         stores_op_send_again(op);
         return;
     }
+
+    bool is_for_payloads = fetch->payload_count > 0;
     if (outcome != OUTCOME_OK)
         fetch->result.outcome = outcome;
+    else if (is_for_payloads)
+        fetch->result.outcome = payloads_take(fetch, &cursor);
     else if (kv->refused_bytes > 0)
         fetch->refused_bytes = kv->refused_bytes;
     else if (inbox_reply_shared(kv->bytes, &message))
         buf_put_str(&shared->message, message);
+
+    if (is_for_payloads)
+        stores_op_free(op);
     pending_done(fetch);
 }
 
-/* Prepares the query for a shared message: one that is stored once for many sessions. */
-static void shared_add(struct stores_fetch *fetch, struct str id)
+static struct shared_message *query_new(struct stores_fetch *fetch)
 {
     struct shared_message *shared =
         stores_op_new(fetch->op.client, STORES_TABLE_INBOX, sizeof *shared, on_shared_reply);
     shared->fetch = fetch;
     shared->op.is_query = true;
     inbox_key(&shared->op.key, fetch->ref.tenant, fetch->ref.client);
+    return shared;
+}
+
+/* Prepares the query for a shared message. False: the fetch ends before its row. */
+static bool shared_add(struct stores_fetch *fetch, struct str id)
+{
+    if (fetch->shared_count == SHARED_COUNT_MAX || fetch->payload_count > 0)
+        return false;
+
+    struct shared_message *shared = query_new(fetch);
     inbox_query_shared(&shared->op.bytes, fetch->ref.tenant, fetch->ref.client, id);
     fetch->shared = mem_grow(fetch->shared, &fetch->shared_cap, fetch->shared_count + 1,
                              sizeof(struct shared_message *));
     fetch->shared[fetch->shared_count++] = shared;
+    return true;
+}
+
+/* The same for a payload, which may be in the cache. */
+static bool payload_add(struct stores_fetch *fetch, const struct inbox_fetched *row)
+{
+    if (fetch->shared_count > 0)
+        return false;
+
+    struct codec_msg *msg = stores_payload_cache_find(fetch->op.client, row->payload);
+    if (msg == NULL) {
+        if (fetch->payload_bytes + row->payload_size > fetch->ticket.bytes)
+            return false;
+        fetch->payload_bytes += row->payload_size;
+    }
+    fetch->payload = mem_grow(fetch->payload, &fetch->payload_cap, fetch->payload_count + 1,
+                              sizeof *fetch->payload);
+    fetch->payload[fetch->payload_count++] = (struct payload){row->payload, msg};
+    return true;
+}
+
+/* Chooses the rows whose shared messages or payloads fit into this fetch. */
+static void references_add(struct stores_fetch *fetch, struct inbox_fetch *rows)
+{
+    struct inbox_fetched row;
+    for (bool is_first = true; inbox_fetch_next(rows, &row); is_first = false) {
+        if (row.shared.n > 0 && !shared_add(fetch, row.shared))
+            return;
+        if (row.payload.origin != 0 && !payload_add(fetch, &row)) {
+            fetch->refused_bytes = is_first ? row.payload_size : 0;
+            return;
+        }
+    }
+}
+
+static void payloads_request(struct stores_fetch *fetch)
+{
+    struct buf ids = {0};
+    for (size_t i = 0; i < fetch->payload_count; i++)
+        if (fetch->payload[i].msg == NULL)
+            inbox_payload_id_put(&ids, fetch->payload[i].id);
+    if (ids.n == 0)
+        return;
+
+    struct stores_op *op = &query_new(fetch)->op;
+    inbox_query_payloads(&op->bytes, fetch->ref.tenant, fetch->ref.client, buf_str(&ids));
+    buf_deinit(&ids);
+    op->size.bytes = (uint32_t)fetch->payload_bytes;
+    fetch->pending_count++;
+    stores_op_send(op);
 }
 
 /* Callback with the queued rows of the session. Requests the shared messages that they refer to. */
@@ -206,7 +317,6 @@ static void on_rows_reply(struct stores_op *op, enum outcome outcome, const stru
 {
     struct stores_fetch *fetch = container_of(op, struct stores_fetch, op);
     struct inbox_fetch cursor;
-    struct inbox_fetched row;
     if (outcome == OUTCOME_OK && !inbox_fetch_begin(kv->bytes, &cursor))
         outcome = OUTCOME_E_INVALID;
     if (outcome != OUTCOME_OK) {
@@ -230,10 +340,9 @@ static void on_rows_reply(struct stores_op *op, enum outcome outcome, const stru
         fetch_end(fetch, OUTCOME_E_INVALID);
         return;
     }
-    while (fetch->shared_count < SHARED_COUNT_MAX && inbox_fetch_next(&cursor, &row))
-        if (row.shared.n > 0)
-            shared_add(fetch, row.shared);
+    references_add(fetch, &cursor);
     fetch->pending_count = fetch->shared_count + 1; /* one more for this function */
+    payloads_request(fetch);
     for (size_t i = 0; i < fetch->shared_count; i++) {
         /* The inbox names several shared messages only if they fit together. */
         fetch->shared[i]->op.size = (struct kv_query_size){

@@ -197,17 +197,6 @@ static bool is_overtaken(struct stores_live_session *live, uint64_t hlc)
     return hlc != 0 && hlc < live->pushed_hlc;
 }
 
-/* Returns the message with a payload that its receivers share, or NULL if they copy it. */
-static struct codec_msg *intern(const struct stores_host *host, struct str tenant,
-                                const struct codec_msg *msg)
-{
-    if (!codec_msg_is_worth_interning(msg) || host->payloads == NULL)
-        return NULL;
-
-    struct blob_pool *pool = host->payloads(host->arg, tenant);
-    return pool != NULL ? codec_msg_intern(msg, pool) : NULL;
-}
-
 /* Passes a pushed message to its sessions on this loop, which `pushes` lists. A session that has
  * another owner by now is skipped. A message of QoS 0 is dropped if it would arrive out of order
  * [MQTT-4.6.0-6]; stored messages are ordered by their numbers. */
@@ -221,7 +210,7 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         return;
 
     bool is_admitted = stores_admission_admit_push(c, message.n);
-    struct codec_msg *interned = intern(host, tenant, &msg);
+    struct codec_msg *interned = stores_payload_intern(host, tenant, &msg);
 
     for (struct str rest = pushes; inbox_effect_push(&rest, &push); pushes = rest) {
         struct stores_live_session *live = stores_live_session_find(c, tenant, push.client);

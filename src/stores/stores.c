@@ -274,6 +274,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->directory = directory_loop_get(s->directory, i);
         stores_admission_init(c);
         stores_broadcasts_init(c);
+        stores_payload_cache_init(c);
         stores_orphans_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
@@ -320,6 +321,7 @@ struct stores *stores_free(struct stores *s)
         stores_ops_stop(c);
         stores_broadcasts_stop(c);
         stores_series_clear(c);
+        stores_payload_cache_clear(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
         stores_survey_deinit(c);

@@ -13,6 +13,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "stores/insert_priv.h"
+#include "stores/payload_cache_priv.h"
 #include "stores/accounts_priv.h"
 #include "stores/admission_priv.h"
 #include "stores/disk_budget_priv.h"
@@ -65,6 +66,7 @@ struct stores_client {
     uint64_t last_insert_number;
     struct stores_broadcasts broadcasts;
     struct stores_series series;
+    struct stores_payload_cache payload_cache;
     struct cluster_watch *watch; /* NULL: no cluster */
     struct buf scratch;          /* valid during one call */
 };
