@@ -20,6 +20,7 @@
 #define WINDOW_BYTES (16u << 20)
 #define WINDOW_USEC_PER_RECEIVER 10u /* of the horizon, so that distant nodes get a larger window */
 #define WINDOW_RECEIVERS_MAX 32768u
+#define TINY_STEP_RECEIVERS 2u
 #define LAG_DIVISOR 2u
 #define PREFETCH_DISTANCE 16u
 #define BACKLOG_BYTES (128u << 20)
@@ -102,9 +103,16 @@ static void line_free(struct stores_broadcasts *all, struct line *line)
 
 /* ---- the beginning and the end ---- */
 
-static bool needs_steps(const struct codec_msg *msg, size_t count)
+static size_t step_receivers(const struct stores_insert *insert)
 {
-    return count > STORES_STEP_RECEIVERS ||
+    return insert->client->stores->conf.has_tiny_steps ? TINY_STEP_RECEIVERS
+                                                       : STORES_STEP_RECEIVERS;
+}
+
+static bool needs_steps(const struct stores_insert *insert, const struct codec_msg *msg,
+                        size_t count)
+{
+    return count > step_receivers(insert) ||
            msg->payload.n * usec_min(count - 1, INBOX_BUCKETS) > AT_ONCE_BYTES_MAX;
 }
 
@@ -114,7 +122,7 @@ bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct
     const struct stores_broadcasts *all = &insert->client->broadcasts;
     if (insert->client->stores->is_stopping)
         return false;
-    return needs_steps(msg, count) ||
+    return needs_steps(insert, msg, count) ||
            (all->lines.count > 0 && line_find(all, publisher_of(insert, msg)) != NULL);
 }
 
@@ -128,8 +136,8 @@ static void heads_put(struct stores_broadcast *b, struct inbox_message m,
                       const struct codec_msg *msg)
 {
     size_t size = stores_insert_put_head(&b->head, &m, msg);
-    b->step_receivers = STORES_STEP_RECEIVERS;
-    if (size < BARE_BYTES_MIN)
+    b->step_receivers = step_receivers(b->insert);
+    if (size < BARE_BYTES_MIN && !b->insert->client->stores->conf.has_tiny_steps)
         return;
 
     if (m.payload.origin != 0) {
@@ -145,7 +153,7 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
                             size_t count)
 {
     struct stores_client *c = insert->client;
-    size_t bucket_count = needs_steps(msg, count) ? INBOX_BUCKETS : 0;
+    size_t bucket_count = needs_steps(insert, msg, count) ? INBOX_BUCKETS : 0;
     struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
     b->insert = insert;
     b->bucket_count = bucket_count;
@@ -309,6 +317,8 @@ static bool check_window(struct stores_client *c, usec_t now)
     const struct stores_broadcasts *all = &c->broadcasts;
     struct stores_delays delays = stores_delays_get(c);
     size_t window = usec_min(delays.horizon / WINDOW_USEC_PER_RECEIVER, WINDOW_RECEIVERS_MAX);
+    if (c->stores->conf.has_tiny_steps)
+        window = TINY_STEP_RECEIVERS + 1;
     if (all->sent_receivers >= window || all->sent_bytes >= WINDOW_BYTES)
         return false;
 

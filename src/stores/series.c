@@ -62,7 +62,9 @@ struct inbox_payload_id stores_series_next(struct stores_client *c, uint64_t aud
                                            const struct codec_msg *msg, size_t receiver_count)
 {
     uint64_t size = msg->topic.n + msg->props.n + msg->payload.n;
-    if (usec_until(REFERENCE_BYTES, size) * (receiver_count - 1) < SAVED_BYTES_MIN)
+    uint64_t saved =
+        c->stores->conf.has_tiny_steps ? SAVED_BYTES_MIN : usec_until(REFERENCE_BYTES, size);
+    if (saved * (receiver_count - 1) < SAVED_BYTES_MIN)
         return (struct inbox_payload_id){0, 0};
     if (c->series.origin == 0)
         c->series.origin = origin_new(c);

@@ -151,6 +151,7 @@ struct stores_conf {
     usec_t connect_usec; /* timeout of a claim and of what a client waits for after it; 0: 9 s */
     unsigned durability; /* enum kv_durability for all three stores */
     bool has_old_format; /* FORMAT_FIRST until stores_format_raise */
+    bool has_tiny_steps; /* for simulators: a few receivers of a few bytes make a broadcast */
 };
 
 /* Returns 0 or -errno. With kv: call it before kv_start. */

@@ -22,6 +22,8 @@ Suite *unit_suites(int i)
         return inbox_named_suite();
     case 8:
         return inbox_expiry_suite();
+    case 9:
+        return inbox_broadcast_suite();
     default:
         return NULL;
     }
