@@ -35,6 +35,8 @@ bench-backlog: all ## written bytes, fill and drain of large backlogs, beside re
 	@scripts/bench/backlog
 bench-overload: all ## twice and ten times the capacity of three nodes: throughput, latency of light clients, memory
 	@scripts/bench/overload
+bench-broadcast: all ## commands for 100000 and 1000000 stored sessions on three nodes, and a firmware for 15000 readers with TLS
+	@scripts/bench/broadcast
 bench-recovery: all ## a queue of MB=500 megabytes under load: time, memory and disk space to replace a node, back up, restore and drain
 	@MB=$(MB) TMPDIR=$${TMPDIR:-/var/tmp} TEST_TIME_SCALE=$${TEST_TIME_SCALE:-10} tests/e2e/run -v --workers 0 test_recovery_speed
 bench-scrub: all ## the latency of clients while three nodes scrub a queue of MB=5000 megabytes
@@ -55,4 +57,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-mapping bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
+  bench-broadcast bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites

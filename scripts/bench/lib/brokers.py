@@ -33,8 +33,11 @@ def field(text: str) -> bytes:
 
 
 def packet(kind: int, body: bytes) -> bytes:
-    length = [len(body)] if len(body) < 128 else [len(body) % 128 + 128, len(body) // 128]
-    return bytes([kind, *length]) + body
+    head, rest = [kind], len(body)
+    while rest >= 128:
+        head.append(rest % 128 + 128)
+        rest //= 128
+    return bytes([*head, rest]) + body
 
 
 def expect(s: socket.socket, expected: bytes) -> None:
@@ -96,9 +99,13 @@ def accepts_clients(broker: Broker) -> bool:
     return False
 
 
-def bilrostd_command(program: str, where: str, port: int, tls_port: int) -> list[str]:
+def write_certificate(certificate: str, key: str) -> None:
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj",
-                    "/CN=bench", "-keyout", where + "/key", "-out", where + "/cert"], check=True, capture_output=True)
+                    "/CN=bench", "-keyout", key, "-out", certificate], check=True, capture_output=True)
+
+
+def bilrostd_command(program: str, where: str, port: int, tls_port: int) -> list[str]:
+    write_certificate(where + "/cert", where + "/key")
     os.mkdir(where + "/data")
     with open(where + "/conf", "w") as f:
         f.write(CONF.format(dir=where, port=port, tls_port=tls_port))
@@ -133,5 +140,6 @@ def new_cluster(program: str, environment: dict[str, str] | None = None) -> Iter
         told = run("up", "-n", "3")
         run("whole")
         (port, pid), *others = zip(re.findall(r"mqtt=\S+:(\d+)", told), re.findall(r"pid=(\d+)", told))
-        yield Broker(int(port), 0, int(pid), cleanup, " ".join("--host 127.0.0.1:%s --pid %s" % other for other in others),
+        yield Broker(int(port), int(port) + 4, int(pid), cleanup,
+                     " ".join("--host 127.0.0.1:%s --pid %s" % other for other in others),
                      where + "/cluster/n1/api.sock")

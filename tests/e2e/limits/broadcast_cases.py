@@ -1,0 +1,81 @@
+"""One message for thousands of stored sessions.  SPDX-License-Identifier: Apache-2.0"""
+import os
+
+from api import metrics_node, wait_detached
+from case_runner import slow
+from clients import PERSISTENT, connected, subscribed
+from fleets import FAST_CONNECTS, store_fleet
+from mqtt import PUBLISH, PUBREC
+from queues import publish_all, resume
+from ranges import roles
+from releases import PREVIOUS, old_cluster, restart_with, wait_switched
+from waiting import CLUSTER_TIMEOUT, assert_equal, retry
+
+
+def assert_queues(node, names, bodies):
+    for name in names:
+        c = resume(node, name)
+        for place, body in enumerate(bodies):
+            assert c.expect(PUBLISH, CLUSTER_TIMEOUT).payload == body, (name, place)
+        c.nothing()
+        c.disconnect()
+
+
+def test_broadcast_is_stored_once_and_keeps_its_place(w):
+    """The watchers need the bytes in their step, and have a second subscription that matches."""
+    n, metric = metrics_node(w, FAST_CONNECTS, data=True)
+    names, firmware = store_fleet(n.port, "fleet"), os.urandom(1000000)
+    watchers = [subscribed(n, "#", i % 2, "watcher-%d" % i, **PERSISTENT) for i in range(8)]
+    for c in watchers:
+        c.subscribe(("fleet", 0))
+
+    server = connected(n)
+    server.publish("fleet", firmware, 1, wait=False)
+    server.publish("direct", "after", 1, wait=False)
+    server.publish("fleet", "reboot", 1, wait=False)
+    for c in watchers:
+        assert [c.expect(PUBLISH).payload for _ in range(3)] == [firmware, b"after", b"reboot"]
+
+    retry(lambda: assert_equal(metric("bilrost_queue_disk_bytes") // len(firmware), 1))
+    assert_queues(n, names[::500], [firmware, b"reboot"])
+
+
+@slow("stores 20,000 sessions on three nodes")
+def test_broadcasts_of_qos2_survive_their_leader(w):
+    nodes = w.cluster(3)
+    names = store_fleet(nodes[0].port, "fleet", 20000)
+    leader, (survivor, _), _ = roles(nodes, "inbox.store")
+    first, server = resume(survivor, names[0]), connected(survivor, "server", **PERSISTENT)
+
+    bodies = [os.urandom(size) for size in (100000, 20, 1000) * 5]
+    for body in bodies:
+        server.publish("fleet", body, 2, wait=False)
+    first.expect(PUBLISH)
+    leader.kill()
+
+    assert_equal({server.expect(PUBREC, CLUSTER_TIMEOUT).reason for _ in bodies}, {0})
+    assert_queues(survivor, names[1::100], bodies)
+
+
+@slow("needs release 0.2.0")
+def test_broadcasts_continue_through_an_upgrade(w):
+    """Queues of QoS 0 and 1 get messages from old, mixed and upgraded nodes."""
+    nodes, ports = old_cluster(w, commit=PREVIOUS)
+    names, bodies = store_fleet(nodes[0].port, "fleet"), []
+    subscribed(nodes[0], "fleet", 0, "qos0", **PERSISTENT).disconnect(wait=True)
+    wait_detached(ports[0], "qos0")
+
+    def broadcast(node):
+        bodies.extend(os.urandom(size) for size in (100000, 20, 1000))
+        assert_equal(set(publish_all(connected(node), "fleet", bodies[-3:])), {0})
+
+    broadcast(nodes[0])
+    for n in nodes:
+        restart_with(n, w.args.broker)
+        broadcast(n)
+    wait_switched(nodes, ports)
+    broadcast(nodes[0])
+
+    for n in nodes:
+        restart_with(n, w.args.broker)
+    assert_queues(nodes[1], ["qos0", *names[::100]], bodies)
