@@ -102,7 +102,7 @@ static void mqtt_create(struct sim_node *n)
         .dist_voter_count = 3,
         .inbox_voter_count = 3,
         .retain_voter_count = 3,
-        .has_tiny_steps = has_range_changes(w) && hash_u64(w->seed) % 3 != 0,
+        .has_tiny_steps = hash_u64(w->seed) % 2 == 0,
         .has_old_format = !world_is_upgraded(w, n->cluster_view.node),
         .durability = w->canary == 1 ? KV_DURABILITY_QUORUM : KV_DURABILITY_QUORUM_FSYNC,
     };

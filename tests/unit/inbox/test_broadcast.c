@@ -95,7 +95,7 @@ static uint64_t read_queue(struct replica *r, const struct inbox_ref *ref, bool 
 {
     struct buf query = {0}, reply = {0}, ids = {0}, found = {0};
     uint64_t count = 0;
-    inbox_query_fetch(&query, ref, is_qos0, 0, 0, 0);
+    inbox_query_fetch(&query, ref, is_qos0, 0, 1000, 0);
     struct inbox_fetch rows = ask(r, &query, &reply);
     for (struct inbox_fetched row; inbox_fetch_next(&rows, &row); count++)
         if (row.payload.origin != 0)
