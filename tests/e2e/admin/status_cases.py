@@ -108,8 +108,8 @@ def test_status_reports_low_memory_and_disk(w):
             c.subscribe(("slow", 0))
 
         def fill():
-            for _ in range(10):
-                p.publish("slow", b"x" * 20000, 0)
+            for _ in range(40):
+                p.publish("slow", os.urandom(20000), 0)
             return assert_status(w, n, r"^  warning: node \S+: [0-9] of the 7 MiB of memory_max wait for slow clients\n    -> .*slow subscribers")
         retry(fill, within=2 * DEADLINE)
         for c in stalled:

@@ -1,4 +1,5 @@
 """Clean sessions that are slower than their publishers.  SPDX-License-Identifier: Apache-2.0"""
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -47,7 +48,7 @@ def test_stuck_subscriber_is_disconnected_with_a_reason(w):
         stuck.acks = False
         other, p = subscribed(n, t, 1) if has_other else None, connected(n)
         for _ in range(count):
-            assert p.publish(t, b"x" * 10000, 1) < 0x80
+            assert p.publish(t, os.urandom(5000).hex(), 1) < 0x80
             assert not other or other.message()[0] == t
         end = stuck.expect(DISCONNECT)
         assert end.reason == 0x97 and why in str(end.prop(REASON_STRING)) and len(stuck.inbox) == 2

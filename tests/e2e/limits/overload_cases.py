@@ -1,5 +1,6 @@
 """Clients that do not read, send incomplete packets or use too many resources, and their effect on other clients.
 SPDX-License-Identifier: Apache-2.0"""
+import os
 import re
 import signal
 import socket
@@ -304,7 +305,7 @@ def test_full_tenant_does_not_affect_others(w):
     s.subscribe((t, 1))
     end = time.monotonic() + DEADLINE
     while is_admitted(n.small):
-        p.publish(t, b"x" * 80000, 1, wait=False)
+        p.publish(t, os.urandom(80000), 1, wait=False)
         assert time.monotonic() < end
     assert is_admitted(n.port) and metric("mqtt_memory_refused_count_total") > 0
     other = connected_to(n.port, 5)
@@ -343,7 +344,7 @@ def test_reload_changes_global_limits(w):
         held, dropped = 0, metric("mqtt_drop_overflow_count_total") + 50
         while metric("mqtt_drop_overflow_count_total") < dropped:
             for _ in range(10):
-                here.publish(t, b"x" * 20000, 0)
+                here.publish(t, os.urandom(20000), 0)
             here.nothing()
             held = max(held, metric("mqtt_session_mem_gauge"))
         held = max(held, metric("mqtt_session_mem_gauge"))
