@@ -8,6 +8,7 @@
  * 2. for the new output of the turn, so that a single large message passes a broadcast,
  * 3. for loop->bulk_queue, where the streams take turns that have not finished in their slice. */
 #include <errno.h>
+#include <netinet/tcp.h>
 #include <sys/socket.h>
 
 #include "net/stream_priv.h"
@@ -16,6 +17,7 @@
 #define SLICE_BYTES ((size_t)4 << 20)
 #define QUANTUM_BYTES ((size_t)256 << 10) /* of one stream, before the next one follows */
 #define CALL_BYTES ((size_t)8 << 10)      /* a system call takes as long as so many bytes */
+#define UNSENT_BYTES_MAX 32768u           /* in the kernel, for one receiver of a broadcast */
 #define PIECES_MAX 128
 
 /* Encrypts one record, which is all that a blocked stream keeps.  A header shares its record with
@@ -61,11 +63,34 @@ ssize_t net_bulk_send(struct net_stream *s, size_t *len)
     return r < 0 ? -errno : r;
 }
 
+/* 0: the default of the system.  A unix socket refuses the option, which does no harm. */
+static void set_unsent_limit(struct net_stream *s, unsigned bytes)
+{
+    (void)setsockopt(s->fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
+    s->out->has_unsent_limit = bytes > 0;
+}
+
+/* The kernel copies what it accepts.  Thousands of full socket buffers exhaust its memory for TCP,
+ * and it then drops the packets of all connections. */
+static void limit_unsent_in_broadcast(struct net_stream *s)
+{
+    bool is_broadcast = !list_empty(&s->loop->bulk_queue);
+    if (is_broadcast && !s->out->has_unsent_limit && net_stream_out_len(s) > QUANTUM_BYTES)
+        set_unsent_limit(s, UNSENT_BYTES_MAX);
+}
+
+void net_bulk_end(struct net_stream *s)
+{
+    if (unlikely(s->out->has_unsent_limit))
+        set_unsent_limit(s, 0);
+}
+
 void net_bulk_write(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
     if (list_empty(&s->out->bulk) && l->bulk_bytes < SLICE_BYTES) {
         uint64_t before = s->written_total;
+        limit_unsent_in_broadcast(s);
         net_stream_write_now(s, QUANTUM_BYTES);
         l->bulk_bytes += CALL_BYTES + (s->written_total - before);
     } else {

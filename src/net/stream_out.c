@@ -338,6 +338,7 @@ void net_stream_write_now(struct net_stream *s, size_t bytes_max)
     }
 
     if (net_stream_out_len(s) == 0) {
+        net_bulk_end(s);
         net_stream_block_free(s->loop, s->out);
         s->out = NULL;
         if (s->stage == NET_STREAM_CLOSING)

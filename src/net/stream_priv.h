@@ -41,6 +41,7 @@ struct net_stream_block {
     struct net_stream_block *next;
     struct list bulk;          /* link in loop->bulk_queue */
     struct net_stream *stream; /* valid while the block is in that queue */
+    bool has_unsent_limit;     /* the socket has TCP_NOTSENT_LOWAT */
 };
 
 /* State that only some streams need, or only for a short time. */
@@ -158,6 +159,8 @@ void net_bulk_write(struct net_stream *s);
 /* Writes once, at most *len bytes. Without TLS, *len becomes the number that the socket was offered.
  * Returns the number of bytes written, or -errno. */
 ssize_t net_bulk_send(struct net_stream *s, size_t *len);
+/* Call it when all output is written. */
+void net_bulk_end(struct net_stream *s);
 void net_bulk_begin_slice(struct net_loop *l);
 void net_bulk_run_queue(struct net_loop *l);
 
