@@ -237,6 +237,7 @@ struct match {
     size_t count, cap, large_index; /* large_index: the entry of `found` that is being read */
     struct buf *large_replies;      /* replies for large messages, by index of `found` */
     size_t large_bytes;
+    struct stores_ticket ticket; /* for a message above KV_SMALL_REPLY_BYTES */
 };
 
 /* Passes the messages of the page to the callback, and frees the request. */
@@ -282,12 +283,54 @@ static void add_found(struct match *match, const struct retain_message *m)
     match->found[match->count++] = *m;
 }
 
+/* Requests one message, unless it needs a reservation of memory. */
+static void query_message(struct match *match, struct str topic)
+{
+    match->op.size = (struct kv_query_size){KV_SMALL_REPLY_BYTES, .is_strict = true};
+    retain_query_get(&match->op.bytes, match->tenant, topic);
+    stores_op_send(&match->op);
+}
+
+static void on_granted(struct stores_ticket *t)
+{
+    struct match *match = container_of(t, struct match, ticket);
+    if (t->bytes == 0) {
+        match_end(match, OUTCOME_E_STOPPED);
+        return;
+    }
+
+    match->op.size = (struct kv_query_size){.bytes = (uint32_t)t->bytes};
+    match->op.deadline = 0;
+    stores_op_send(&match->op);
+}
+
+/* When a fleet subscribes to a retained firmware, each reply is a copy of it. So these queries take
+ * turns, as fetches do. Ends the reservation for this reply. Returns true if the reply lacks its
+ * message: the query is then repeated when there is memory. */
+static bool retry_if_refused(struct match *match, enum outcome outcome, const struct kv_reply *kv)
+{
+    struct stores_client *c = match->op.client;
+    if (match->ticket.bytes > 0)
+        stores_admission_end(c, &match->ticket, /*output_bytes=*/0);
+    if (outcome != OUTCOME_OK || kv->refused_bytes == 0)
+        return false;
+
+    match->ticket = (struct stores_ticket){.is_modest = true, .granted = on_granted};
+    if (c->stores->is_stopping)
+        match_end(match, OUTCOME_E_STOPPED);
+    else
+        stores_admission_request(c, &match->ticket, kv->refused_bytes);
+    return true;
+}
+
 static void query_next_large(struct match *match);
 
 /* Callback with one large message, which is read separately. */
 static void on_large_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct match *match = container_of(op, struct match, op);
+    if (retry_if_refused(match, outcome, kv))
+        return;
     if (outcome != OUTCOME_OK) {
         match_end(match, outcome);
         return;
@@ -326,9 +369,8 @@ static void query_next_large(struct match *match)
     }
     match->op.key.n = match->op.bytes.n = 0;
     retain_key(&match->op.key, match->tenant, match->found[match->large_index].topic);
-    retain_query_get(&match->op.bytes, match->tenant, match->found[match->large_index].topic);
     match->op.end = on_large_reply;
-    stores_op_send(&match->op);
+    query_message(match, match->found[match->large_index].topic);
 }
 
 /* Keeps a copy of the reply until the match ends, as the found messages point into it. */
@@ -388,6 +430,9 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
 static void on_exact_reply(struct stores_op *op, enum outcome outcome, const struct kv_reply *kv)
 {
     struct match *match = container_of(op, struct match, op);
+    if (retry_if_refused(match, outcome, kv))
+        return;
+
     struct retain_message m;
     if (outcome == OUTCOME_OK) {
         enum retain_get got =
@@ -435,6 +480,5 @@ void stores_retain_match(struct stores_client *c, struct str tenant, struct str 
         query_page(match);
         return;
     }
-    retain_query_get(&match->op.bytes, match->tenant, match->filter);
-    stores_op_send(&match->op);
+    query_message(match, match->filter);
 }

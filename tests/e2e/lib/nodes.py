@@ -264,3 +264,8 @@ class World:
             if n.process and n.process.poll() is None:  # the last nodes of a cluster would wait for a quorum
                 os.killpg(n.process.pid, signal.SIGKILL)
             n.stop()
+
+
+def rss(n, field="VmRSS"):
+    with open("/proc/%d/status" % n.process.pid) as f:
+        return next(int(line.split()[1]) for line in f if line.startswith(field)) * 1024

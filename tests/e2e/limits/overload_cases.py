@@ -16,13 +16,9 @@ from clusters import pause, wait_three_voters
 from deadlines import DEADLINE, scaled
 from mqtt import CONNACK, PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Client, Closed, text
 from names import topic, unique_id
+from nodes import rss
 from timing import report_speed
 from waiting import CLUSTER_TIMEOUT, assert_equal, retry
-
-
-def rss(n, field="VmRSS"):
-    with open("/proc/%d/status" % n.process.pid) as f:
-        return next(int(line.split()[1]) for line in f if line.startswith(field)) * 1024
 
 
 @slow("takes about 10 s")

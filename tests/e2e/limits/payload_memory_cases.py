@@ -7,8 +7,9 @@ import ssl
 from api import READ, api_request, metrics_node
 from clients import client_on_socket, connected_to
 from deadlines import DEADLINE
-from mqtt import PUBLISH
+from mqtt import PUBLISH, SUBACK, SUBSCRIBE, text
 from names import topic, unique_id
+from nodes import rss
 from waiting import assert_equal, retry
 from websocket_client import WebSocket
 
@@ -86,6 +87,23 @@ def test_slow_readers_share_a_retained_firmware(w):
     for c in devices:
         c.subscribe((t, 1))
     assert_shared_and_delivered(metric, devices, [firmware])
+
+
+def test_simultaneous_subscribers_read_a_retained_firmware_in_turns(w):
+    n, _ = metrics_node(w, 'memory_max = "16M";\n', data=True)
+    t, firmware = topic("firmware"), os.urandom(1000000)
+    connected_to(n.port).publish(t, firmware, 1, retain=True)
+    devices = [connected_to(n.port, 4) for _ in range(150)]
+    before = rss(n, "VmHWM")
+
+    for i, c in enumerate(devices):
+        c.send(SUBSCRIBE, 2, b"\0\1" + text(t if i % 2 else t + "/#") + b"\0")
+    for c in devices:
+        c.expect(SUBACK)
+        assert c.expect(PUBLISH).payload == firmware
+
+    growth = rss(n, "VmHWM") - before
+    assert "/san-" in w.args.broker or growth < 48 << 20, growth  # a sanitizer keeps freed memory
 
 
 def test_memory_max_has_a_default(w):
