@@ -27,7 +27,8 @@ struct net_stream {
     struct net_stream *peer; /* NULL: not yet, or ended */
     const struct net_stream_ops *ops;
     void *arg;
-    struct buf out, in;
+    struct rope out;
+    struct buf in;
     usec_t last_arrival; /* when the last packet that it sent arrives */
     unsigned paused, refs;
     bool is_client, has_lost_input; /* has_lost_input: packets on their way to it were lost */
@@ -56,7 +57,7 @@ static void stream_unref(struct net_stream *s)
 {
     if (--s->refs > 0)
         return;
-    buf_deinit(&s->out);
+    rope_deinit(&s->out);
     buf_deinit(&s->in);
     mem_free(s);
 }
@@ -156,9 +157,10 @@ static void stream_transmit(struct net_stream *s, bool is_end)
     f->sent = w->now;
     f->seq = s->peer->sent_count++;
     f->is_end = is_end;
-    buf_put_str(&f->bytes, buf_str(&s->out));
-    s->written_total += s->out.n;
-    s->out.n = 0;
+    must(s->out.blob_bytes == 0); /* the simulated clients have small messages */
+    buf_put_str(&f->bytes, buf_str(&s->out.buf));
+    s->written_total += s->out.buf.n;
+    s->out.buf.n = 0;
     s->last_arrival = at > s->last_arrival ? at : s->last_arrival + 1;
     world_at(w, s->last_arrival, tcp_packet_arrives, f, NULL);
 }
@@ -236,7 +238,7 @@ static void streams_flush(struct net_loop *l)
         if (!s->is_open)
             continue; /* sent once it is connected */
         list_del(x);
-        if (s->out.n > 0)
+        if (s->out.buf.n > 0)
             stream_transmit(s, false);
     }
 }
@@ -249,7 +251,7 @@ void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops
     s->arg = arg;
 }
 
-struct buf *net_stream_out(struct net_stream *s)
+struct rope *net_stream_rope(struct net_stream *s)
 {
     loop_schedule(s->loop, sim_world->now + 1); /* it leaves at the end of a turn */
     if (list_empty(&s->written) && !s->is_ended)
@@ -257,14 +259,19 @@ struct buf *net_stream_out(struct net_stream *s)
     return &s->out;
 }
 
+struct buf *net_stream_out(struct net_stream *s)
+{
+    return &net_stream_rope(s)->buf;
+}
+
 size_t net_stream_out_len(const struct net_stream *s)
 {
-    return s->out.n;
+    return s->out.buf.n;
 }
 
 bool net_stream_await_drained(struct net_stream *s)
 {
-    return s->out.n > 1 << 20;
+    return s->out.buf.n > 1 << 20;
 }
 
 void net_stream_request_drained(struct net_stream *s, size_t n)
@@ -350,7 +357,7 @@ void net_stream_close_later(struct net_stream *s, usec_t delay_usec)
 
 void net_stream_abort(struct net_stream *s)
 {
-    s->out.n = 0;
+    s->out.buf.n = 0;
     stream_close(s, NET_STREAM_END_ABORTED);
 }
 
