@@ -346,18 +346,32 @@ int engine_state_write_now(struct engine_state *s, struct engine_batch *b)
     return r;
 }
 
+/* Links the row, or else adds its copy to the batch. Returns 0, ENGINE_STATE_E_NONE or -errno. */
+static int copy_row(struct engine_table *table, struct str from, struct str to,
+                    struct engine_batch *b)
+{
+    int r = ENGINE_STATE_E_NONE;
+    if (table->ops->link != NULL)
+        r = table->ops->link(table, from, to);
+    if (r != ENGINE_STATE_E_NONE)
+        return r;
+
+    struct buf value = {0};
+    r = table->ops->get(table, NULL, from, &value);
+    if (r == 0)
+        engine_batch_put_raw(b, to, buf_str(&value));
+    buf_deinit(&value);
+    return r;
+}
+
 /* Makes the copies of engine_state_copy. Missing rows are skipped. */
 static int copy_rows(struct engine_state *s, const struct engine_batch *list)
 {
     struct engine_batch *b = engine_batch_new();
     struct engine_change c;
-    struct buf value = {0};
     int r = 0;
     for (size_t at = 0; r == 0 && engine_batch_next(list, &at, &c);) {
-        value.n = 0;
-        r = s->table->ops->get(s->table, NULL, c.value, &value);
-        if (r == 0)
-            engine_batch_put_raw(b, c.key, buf_str(&value));
+        r = copy_row(s->table, c.value, c.key, b);
         r = r == ENGINE_STATE_E_NONE ? 0 : r;
         if (r == 0 && engine_holes_have_key(s, c.value, NULL) &&
             !engine_holes_save_keys(s, c.key, c.key, "a split has copied a damaged row"))
@@ -367,7 +381,6 @@ static int copy_rows(struct engine_state *s, const struct engine_batch *list)
     }
     if (r == 0)
         r = engine_state_write_now(s, b);
-    buf_deinit(&value);
     engine_batch_free(b);
     return err_trace(r);
 }

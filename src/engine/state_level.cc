@@ -201,8 +201,8 @@ void level_close(struct engine_table *t)
 }
 
 const struct engine_table_ops level_ops = {
-    level_write, level_get,         level_snap, level_release, level_cursor, level_seek,
-    level_step,  level_cursor_free, level_cut,  level_close,   level_size,   nullptr,
+    level_write, level_get,         nullptr,   level_snap,  level_release, level_cursor, level_seek,
+    level_step,  level_cursor_free, level_cut, level_close, level_size,    nullptr,
 };
 
 } // namespace

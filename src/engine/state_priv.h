@@ -42,6 +42,9 @@ struct engine_table_ops {
                  bool is_synced);
     /* Returns 0, ENGINE_STATE_E_NONE or -errno. */
     int (*get)(struct engine_table *t, const void *snap, struct str key, struct buf *out);
+    /* Gives the row `to` the value of `from` without writing that value again. Returns 0, -errno, or
+     * ENGINE_STATE_E_NONE if the value is in no value file. May be NULL. */
+    int (*link)(struct engine_table *t, struct str from, struct str to);
     const void *(*snap)(struct engine_table *t);
     void (*release)(struct engine_table *t, const void *snap);
     struct engine_cursor *(*cursor)(struct engine_table *t, const void *snap);

@@ -57,6 +57,7 @@ struct value_table {
     _Atomic uint64_t bytes; /* of all files */
 
     pthread_mutex_t write_mutex; /* for writes to the index, and for its snapshots */
+    uint64_t link_count;         /* pointers that were copied; under write_mutex */
 
     struct {
         pthread_mutex_t mutex;

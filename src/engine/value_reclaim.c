@@ -17,7 +17,8 @@ struct tally {
 
 struct round {
     struct value_table *t;
-    uint64_t end; /* later values are not counted */
+    uint64_t end;        /* later values are not counted */
+    uint64_t link_count; /* of the table, before the census */
     struct value_file *file;
     struct tally *tally; /* of each file */
     size_t count;
@@ -45,6 +46,14 @@ static struct tally *tally_of(const struct round *r, const struct value_pointer 
     size_t i = engine_value_files_search(r->file, r->count, number);
     return p->position < r->end && i < r->count && r->file[i].number == number ? &r->tally[i]
                                                                                : NULL;
+}
+
+static uint64_t link_count_of(struct value_table *t)
+{
+    pthread_mutex_lock(&t->write_mutex);
+    uint64_t count = t->link_count;
+    pthread_mutex_unlock(&t->write_mutex);
+    return count;
 }
 
 /* -- The census */
@@ -191,6 +200,10 @@ static int move_value(void *arg, struct str key, const struct value_pointer *p)
 
 static int retire_doomed(const struct round *r)
 {
+    /* V4: a split may have copied a pointer to a key that this round had already passed. */
+    if (link_count_of(r->t) != r->link_count)
+        return -EAGAIN;
+
     struct value_table *t = r->t;
     size_t first = 0;
     while (first < r->count && !r->tally[first].is_doomed)
@@ -206,7 +219,7 @@ static int retire_doomed(const struct round *r)
             tally_of(r, &(struct value_pointer){.position = (uint64_t)f->number << 32});
         if (tally == NULL || f->retired_at != 0)
             continue;
-        f->live_bytes = (uint32_t)tally->live_bytes;
+        f->live_bytes = (uint32_t)usec_min(tally->live_bytes, f->bytes);
         f->retired_at = tally->is_doomed ? t->serial : 0;
     }
     pthread_mutex_unlock(&t->mutex);
@@ -224,7 +237,7 @@ static int empty_doomed(struct round *r)
 
 int engine_value_reclaim(struct value_table *t, struct value_round *out)
 {
-    struct round r = {.t = t, .reader.table = t};
+    struct round r = {.t = t, .reader.table = t, .link_count = link_count_of(t)};
     *out = (struct value_round){0};
     int e = take_census(&r, out);
     if (e == 0)

@@ -73,6 +73,33 @@ static int table_get(struct engine_table *table, const void *snap, struct str ke
     return r;
 }
 
+/* A committed split cannot be refused, and each start replays it. If its copies needed space, a
+ * full disk would block all later writes for good, including the deletions that free space. */
+static int table_link(struct engine_table *table, struct str from, struct str to)
+{
+    struct value_table *t = value_table_of(table);
+    struct value_pointer p;
+    struct buf stored = {0};
+
+    pthread_mutex_lock(&t->write_mutex);
+    int r = t->error;
+    if (r == 0)
+        r = t->index->ops->get(t->index, NULL, from, &stored);
+    if (r == 0 && !engine_value_pointer_of(from, buf_str(&stored), &p))
+        r = ENGINE_STATE_E_NONE;
+
+    if (r == 0) {
+        struct engine_change change = {.key = to, .value = buf_str(&stored)};
+        r = t->index->ops->write(t->index, &change, 1, /*is_synced=*/false);
+        t->link_count++;
+        t->reclaimer.replaced_rows++;
+    }
+    pthread_mutex_unlock(&t->write_mutex);
+
+    buf_deinit(&stored);
+    return r;
+}
+
 /* A long backup must not keep the files that come and go meanwhile. */
 static const void *table_snap(struct engine_table *table)
 {
@@ -181,6 +208,7 @@ static void table_close(struct engine_table *table)
 static const struct engine_table_ops value_ops = {
     .write = table_write,
     .get = table_get,
+    .link = table_link,
     .snap = table_snap,
     .release = table_release,
     .cursor = table_cursor,

@@ -14,6 +14,7 @@
 #define KEYS 96u
 #define WRITES_MAX 2000u
 #define STEPS 250u
+#define LINK_KEY STR("d") /* before the keys of the model */
 #define VIEWS 3u
 #define FILE_BYTES (32u << 10)
 #define VALUE_BYTES_MAX 4000u
@@ -32,7 +33,7 @@ static struct world {
         const void *snap;
         unsigned at;
     } view[VIEWS];
-    bool has_files, is_failing, is_damaged, may_interrupt, is_lost[KEYS];
+    bool has_files, is_failing, is_damaged, may_interrupt, may_link, is_linked, is_lost[KEYS];
 } w;
 
 static void fail(int line, const char *what)
@@ -151,6 +152,8 @@ static void end_views(void)
 /* The reclaimer asks this after its census, and between reading and writing the values that it moves. */
 static int64_t space_after_other_work(void *fs, const char *path)
 {
+    if (w.may_link && !w.is_linked && below(3) == 0)
+        w.is_linked = w.table->ops->link(w.table, key_of(below(KEYS)), LINK_KEY) == 0;
     if (w.may_interrupt && below(2) == 0 && write_some())
         toggle_view(&w.view[below(VIEWS)]);
     return engine_fs_mem_fs(w.disk).ops->space(fs, path);
@@ -161,8 +164,26 @@ static bool reclaim(bool may_interrupt)
     struct value_round round;
     w.may_interrupt = may_interrupt;
     bool is_ok = engine_value_reclaim(value_table_of(w.table), &round) == 0;
-    check(is_ok || w.is_failing);
+    check(is_ok || w.is_failing || w.is_linked);
     return is_ok;
+}
+
+/* A split copies a pointer while the reclaimer moves its value. */
+static void reclaim_during_link(void)
+{
+    w.may_link = true;
+    (void)reclaim(true);
+    w.may_link = false;
+    if (!w.is_linked)
+        return;
+
+    struct buf value = {0};
+    struct engine_change deletion = {.key = LINK_KEY, .is_del = true};
+    w.is_linked = false;
+    (void)reclaim(true);
+    check(w.table->ops->get(w.table, NULL, LINK_KEY, &value) == 0);
+    check(w.table->ops->write(w.table, &deletion, 1, /*is_synced=*/true) == 0);
+    buf_deinit(&value);
 }
 
 /* -- The owner of the table */
@@ -306,6 +327,8 @@ static void step(void)
         check(scrub_all() == 0);
     else if (what < 20)
         toggle_view(&w.view[below(VIEWS)]);
+    else if (what < 24)
+        reclaim_during_link();
     else if (what < 45)
         (void)reclaim(below(2) == 0);
     else
