@@ -186,3 +186,8 @@ struct range_machine_ops {
     /* NULL: any selection of rows is a valid state. */
     const struct range_mender_ops *mender;
 };
+
+static inline bool range_row_is_common(const struct range_machine_ops *ops, struct str key)
+{
+    return ops->is_common != NULL && ops->is_common(key);
+}

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. Between reset and loaded, the machine gets the rows of one view, in key order. It skips
- * the middle of a long run (range/machine.h). In the
+ * the middle of a long run and the large values of common rows (range/machine.h). In the
  * meantime the replica is not ready, and entries wait to be applied.
  * 2. If a row cannot be read, only this replica stops.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
@@ -11,13 +11,14 @@
 
 #define PART_BYTES (512u << 10)
 #define PART_ROWS 4096
-#define RUN_ROWS 32 /* of a run; reading so many takes as long as a seek to its end */
+#define LARGE_VALUE_BYTES 512 /* from this size on, the engine may use a value file */
+#define RUN_ROWS 32           /* of a run; reading so many takes as long as a seek to its end */
 
 struct load_job {
     struct kv_state_job view;
     struct net_worker_job job;
     struct kv_replica *replica;
-    struct buf part; /* repeated: varint length, key, varint length, value */
+    struct buf part; /* repeated: varint length, key, varint unread bytes, varint length, value */
     struct kv_spans spans;
     size_t span_index;
     struct buf run; /* prefix of the run of the last row */
@@ -43,7 +44,18 @@ static bool append_row(void *arg, struct str key, struct str value)
 {
     struct load_job *j = arg;
     buf_put_sized(&j->part, key);
-    buf_put_sized(&j->part, value);
+
+    /* Only some replicas may have the value in a value file, but all machines must see the same. */
+    bool is_large_common =
+        value.n >= LARGE_VALUE_BYTES && range_row_is_common(j->replica->home->store->conf.ops, key);
+    if (is_large_common || engine_value_is_unread(value)) {
+        buf_put_varint(&j->part, value.n);
+        buf_put_sized(&j->part, STR(""));
+    } else {
+        buf_put_varint(&j->part, 0);
+        buf_put_sized(&j->part, value);
+    }
+
     struct buf *from = &j->spans.at[j->span_index].from;
     from->n = 0;
     buf_put_str(from, key);
@@ -56,10 +68,11 @@ static bool is_in_long_run(const struct load_job *j)
     return j->run_rows >= RUN_ROWS || j->run_bytes >= PART_BYTES / 4;
 }
 
-static bool is_in_run(void *arg, struct str key)
+static bool skips_value(void *arg, struct str key)
 {
     const struct range_machine_ops *ops = ((struct load_job *)arg)->replica->home->store->conf.ops;
-    return ops->run_prefix && ops->run_prefix(key) > 0;
+    bool is_in_run = ops->run_prefix && ops->run_prefix(key) > 0;
+    return is_in_run || range_row_is_common(ops, key);
 }
 
 /* Like append_row, and ends the scan in a long run. */
@@ -75,7 +88,7 @@ static bool append_row_until_run(void *arg, struct str key, struct str value)
         j->run_rows++;
         j->run_bytes += value.n;
     }
-    if (engine_value_is_unread(value)) { /* each would be a random read */
+    if (run.n > 0 && engine_value_is_unread(value)) { /* each would be a random read */
         j->run_rows = RUN_ROWS;
         return false;
     }
@@ -101,7 +114,7 @@ static void read_part_work(struct net_worker_job *job)
     struct engine_scan scan = {.row_max = PART_ROWS,
                                .byte_max = PART_BYTES,
                                .row = append_row_until_run,
-                               .skips_value = is_in_run,
+                               .skips_value = skips_value,
                                .arg = j};
     j->part.n = 0;
     for (bool has_skipped = true; has_skipped;) {
@@ -132,7 +145,10 @@ static void load_part(const struct load_job *j)
     const struct kv_replica *r = j->replica;
     for (struct codec_cursor c = codec_cursor_of(buf_str(&j->part)); codec_cursor_left(&c) > 0;) {
         struct str key = codec_cursor_sized(&c);
+        size_t unread_bytes = codec_cursor_varint(&c);
         struct str value = codec_cursor_sized(&c);
+        if (unread_bytes > 0)
+            value = (struct str){NULL, unread_bytes};
         must(!c.bad);
         r->home->store->conf.ops->load(r->machine, key, value);
     }
