@@ -12,9 +12,11 @@
 #include "engine/dir.h"
 #include "engine/rebuild.h"
 #include "engine/verify.h"
+#include "kv/disk.h"
 #include "net/clock.h"
 #include "net/random.h"
 #include "node/node_priv.h"
+#include "stores/disk_budget.h"
 #include "stores/stores.h"
 
 /* Writes the message for result r of opening the data, and returns its enum node_outcome. */
@@ -242,11 +244,23 @@ static void reserve_done(struct net_worker_job *job)
     n->reserve.due_at = usec_add(net_loop_now(n->loop[0]), RESERVE_CHECK_USEC);
 }
 
+/* The queues have filled the disk, as the splits of 0.2.0 could make them. A merge or purge frees that
+ * space, but must write first. */
+static bool queues_need_reserve(const struct node *n)
+{
+    if (!n->kv || !n->stores || kv_disk_room(n->kv).for_copies > 0)
+        return false;
+
+    struct stores_disk_usage usage = stores_disk_usage_get(n->stores);
+    bool have_most_of_disk = usage.used_bytes > node_storage_space(n).total_bytes / 2;
+    return have_most_of_disk || usage.used_bytes > usage.max_bytes;
+}
+
 void node_data_keep_reserve(struct node *n, usec_t now)
 {
     if (n->reserve.due_at == 0)
         n->reserve.due_at = usec_add(now, RESERVE_DELAY_USEC);
-    if (n->dir && now >= n->reserve.due_at &&
+    if (n->dir && now >= n->reserve.due_at && !queues_need_reserve(n) &&
         net_worker_push(n->worker, n->loop[0], &n->reserve.job, reserve_work, reserve_done) == 0)
         n->reserve.due_at = USEC_NEVER;
 }

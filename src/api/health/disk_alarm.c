@@ -12,9 +12,10 @@
 
 #define GET(j, key) codec_json_get(j, key)
 #define WARNING_PERCENT 50u
-#define WARNING_SEC 3600u     /* a shorter time left raises the alarm earlier, */
-#define GROWTH_PERCENT_MIN 5u /* but not for a burst that uses little */
-#define LIMIT_DIVISOR 16u     /* a single queue stops just after this part of the budget is left */
+#define WARNING_SEC 3600u      /* a shorter time left raises the alarm earlier, */
+#define GROWTH_PERCENT_MIN 5u  /* but not for a burst that uses little */
+#define LIMIT_DIVISOR 16u      /* a single queue stops just after this part of the budget is left */
+#define FULL_BYTES (32u << 20) /* with less free space, the engine writes no rows */
 #define NAMED_MAX 5u
 
 /* ---- how urgent it is ---- */
@@ -56,6 +57,8 @@ void api_disk_node_compare(struct api_disk_node *worst, const struct codec_json 
         return;
     snprintf(worst->id, sizeof worst->id, "%s", id);
     worst->usage = u;
+    worst->is_full = codec_json_u64(GET(facts, "diskBytes")) > 0 &&
+                     codec_json_u64(GET(facts, "diskFreeBytes")) < FULL_BYTES;
 }
 
 /* ---- rankings ---- */
@@ -128,6 +131,17 @@ static void put_state(struct buf *b, const struct api_disk_node *node)
     }
 }
 
+static const char *remedy_of(const struct api_disk_node *node)
+{
+    if (node->is_full && node->usage.used_bytes > node->usage.max_bytes)
+        return "restart this node: it then uses its file RESERVE to shrink the queues. If the disk "
+               "stays full, enlarge it";
+    if (node->is_full)
+        return "free space under data_dir first: on a full disk, no message can be deleted";
+    return "let these clients read their messages, drop them (bilrostctl queue purge "
+           "NAME, bilrostctl session expire TIME), or raise queue_disk_max and reload";
+}
+
 static void search_end(struct search *s)
 {
     struct buf what = {0};
@@ -145,9 +159,7 @@ static void search_end(struct search *s)
     }
     buf_put_u8(&what, 0);
     api_alarm_add(s->alarms, bytes_until_limit(&s->node.usage) == 0 ? "critical" : "warning",
-                  (const char *)what.p,
-                  "let these clients read their messages, drop them (bilrostctl queue purge "
-                  "NAME, bilrostctl session expire TIME), or raise queue_disk_max and reload");
+                  (const char *)what.p, remedy_of(&s->node));
     s->done(s->arg);
     buf_deinit(&what);
     ranking_deinit(&s->tenants);

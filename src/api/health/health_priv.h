@@ -91,6 +91,7 @@ void api_saturation_alarm(const struct api_saturation *s, struct api_alarms *ala
 struct api_disk_node {
     char id[UUID_TEXT];
     struct stores_disk_usage usage;
+    bool is_full; /* its disk takes no writes, so a purge would fail */
 };
 
 /* Replaces *worst with the node of these facts if its budget deserves an alarm more. */
