@@ -164,6 +164,7 @@ static void analysis_init(struct balance_analysis *s, const struct balance_view 
             s->tally[at].leads++;
     }
     balance_count_load(s);
+    balance_count_incoming(s);
     balance_find_range_load(s);
     balance_find_begun_moves(s);
     if (balance_find_reunion(s))

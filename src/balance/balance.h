@@ -38,6 +38,8 @@ struct balance_node {
     usec_t live_usec; /* time since the node was last suspected; 0: it never was */
     uint64_t zone;    /* the same for nodes that can fail together */
     unsigned loop_count;
+    bool has_room_limit;
+    uint64_t room; /* with that limit: the bytes that splits and moves may add to the node */
     /* votes and leaderships of the node in the stores whose names sort before this one */
     unsigned votes_before, leads_before;
 };
@@ -83,7 +85,8 @@ struct balance_view {
     size_t led_count; /* the first led_count ranges are led by this node, which acts on them */
     /* time since this node joined; a node that was not heard of in this time is dead */
     usec_t known_usec;
-    bool is_one_loop; /* all ranges of the store are on one event loop of a node */
+    bool is_one_loop;   /* all ranges of the store are on one event loop of a node */
+    bool merges_copies; /* a merge deletes the second copies of common rows */
     struct balance_rule rule;
 };
 
@@ -119,6 +122,16 @@ unsigned balance_next(const struct balance_view *v, struct balance_step out[BALA
 /* For a dry run: the next command of balancer k for each range, as its leader would decide, also if
  * k is disabled. `out` has room for all ranges. Returns the number of commands. */
 size_t balance_preview(const struct balance_view *v, enum balance_kind k, struct balance_step *out);
+
+/* Tells whether the members of d have room for the rows that its split copies. */
+bool balance_split_fits(const struct balance_view *v, const struct range_descriptor *d);
+
+/* Tells whether these nodes have room to be members of d. Always true if d lacks a usable voter. */
+bool balance_members_fit(const struct balance_view *v, const struct range_descriptor *d,
+                         const struct uuid *node, unsigned count);
+
+/* Tells whether automatic splits have left copies of common rows that a merge would delete. */
+bool balance_has_surplus_copies(const struct balance_view *v);
 
 /* The defaults of all rules except the numbers of voters and learners and split_bytes. */
 struct balance_rule balance_rule_default(void);

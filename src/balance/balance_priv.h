@@ -10,6 +10,7 @@ struct balance_tally { /* the totals of one node in this store */
     unsigned votes, leads, replicas;
     unsigned votes_before, leads_before; /* in the stores whose names sort before this one */
     uint64_t load;                       /* see load.c */
+    uint64_t incoming_bytes; /* of the replicas that are on their way to the node, or planned */
 };
 
 /* The benefit of moving one vote or leadership from `here` to `there`; 0: none. The spread within
@@ -79,6 +80,15 @@ uint64_t balance_vote_load(const struct balance_analysis *s, const struct range_
 /* Moving this load between two nodes of the view does not make their loads less even. */
 bool balance_load_allows(const struct balance_analysis *s, uint64_t load, size_t from, size_t to);
 
+/* room.c */
+void balance_count_incoming(struct balance_analysis *s);
+/* The bytes that a replica of d adds to a node of the view; 0 if it has one. */
+uint64_t balance_replica_bytes(const struct balance_analysis *s, const struct range_descriptor *d,
+                               size_t to);
+bool balance_has_room(const struct balance_analysis *s, size_t node, uint64_t bytes);
+bool balance_replica_fits(const struct balance_analysis *s, const struct range_descriptor *d,
+                          size_t to);
+
 /* size.c */
 void balance_find_range_load(struct balance_analysis *s);
 /* The number of ranges that the load of d asks for. With two or more, d is split before it moves. */
@@ -95,7 +105,9 @@ static inline bool balance_is_left_of(const struct range_descriptor *a,
            str_eq(a->bounds.end, b->bounds.start);
 }
 
-/* reunite.c. True: a merge is on its way, which other moves would hinder. */
+/* reunite.c */
+bool balance_is_mostly_common(const struct range_descriptor *d);
+/* True: a merge is on its way, which other moves would hinder. */
 bool balance_find_reunion(struct balance_analysis *s);
 
 /* zone.c. How a move of one vote of d changes its spread over the zones: positive if it gets more

@@ -91,6 +91,8 @@ static bool is_possible(const struct search *search, const struct move *move)
         balance_member_of(move->range, &s->view->node[move->to].node);
     if (there && there->is_voter)
         return !move->is_vote && balance_is_ready(s, there);
+    if (!balance_replica_fits(s, move->range, move->to))
+        return false;
     return move->is_vote && balance_zone_gain(s, move->range, move->from, move->to) >= 0;
 }
 

@@ -5,7 +5,8 @@
  * on a removed node waits for its successor, and while a silent voter is replaced.
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
- * 3. A new voter is in the zone that has the fewest voters of the range. */
+ * 3. A new voter is in the zone that has the fewest voters of the range.
+ * 4. Nodes with room come first. Only a replica that restores redundancy goes to another node. */
 #include "balance/balance_priv.h"
 
 #define VOTERS_SAFE 3 /* below this number no voter is dropped only because its node is dead */
@@ -26,6 +27,10 @@ static bool is_better_node(const struct balance_plan *p, size_t a, size_t b)
 {
     const struct balance_analysis *s = p->analysis;
     const struct uuid *id_a = &s->view->node[a].node, *id_b = &s->view->node[b].node;
+    bool fits_a = balance_replica_fits(s, p->range, a);
+    if (fits_a != balance_replica_fits(s, p->range, b))
+        return fits_a;
+
     unsigned zone_a = members_in_zone(p, id_a), zone_b = members_in_zone(p, id_b);
     if (zone_a != zone_b)
         return zone_a < zone_b;
@@ -226,13 +231,17 @@ static bool find_move_from_sick_node(const struct balance_plan *p, struct balanc
 /* ---- one range ------------------------------------------------------------------------------- */
 
 /* Adds learners up to `want`, but only while few members of the store are catching up. */
-static void add_learners(struct balance_plan *p, unsigned want)
+static void add_learners(struct balance_plan *p, unsigned want, bool is_repair)
 {
     unsigned move_max = p->analysis->view->rule.move_max, catching_up = p->analysis->catching_up;
     while (p->learners < want && p->voters + p->learners < RANGE_MEMBER_MAX &&
            catching_up++ < move_max) {
         const struct balance_node *n = pick_new_node(p);
         if (!n)
+            return;
+
+        const struct balance_analysis *s = p->analysis;
+        if (!is_repair && !balance_replica_fits(s, p->range, balance_node_index(s, &n->node)))
             return;
         p->learner[p->learners++] = n->node;
     }
@@ -312,7 +321,7 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
             if (balance_is_lost(s, &p.learner[i]) || balance_is_removed(s, &p.learner[i]))
                 balance_plan_drop(&p, &p.learner[i]);
         need += unusable_learner_count(&p);
-        add_learners(&p, need > want_learners ? need : want_learners);
+        add_learners(&p, need > want_learners ? need : want_learners, /*is_repair=*/true);
         return balance_plan_step(&p, BALANCE_REPLICAS,
                                  "more voters are needed; new members start as learners", out);
     }
@@ -323,7 +332,7 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     drop_surplus_voters(&p, want_voters);
     if (learner_rule < 0)
         keep_dropped_as_learners(&p);
-    add_learners(&p, want_learners);
+    add_learners(&p, want_learners, /*is_repair=*/false);
     struct balance_vote_move from_sick;
     const struct balance_vote_move *move =
         find_move_from_sick_node(&current, &from_sick) ? &from_sick : balance_find_vote_move(s, d);

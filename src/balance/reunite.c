@@ -1,4 +1,5 @@
-/* Undoes the splits of the predefined policy when their ranges have long been small and idle.
+/* Undoes the splits of the predefined policy when their ranges have long been small and idle, or
+ * consist mostly of copies: each range has its own copy of a backlog for a whole fleet.
  * SPDX-License-Identifier: Apache-2.0
  *
  * A merge needs both ranges on the same nodes, but the balancers have spread them. So the right one
@@ -6,13 +7,59 @@
 #include "balance/balance_priv.h"
 
 #define WHY "an idle range moves to the nodes of its neighbour, to merge with it"
+#define MOSTLY_FACTOR 4 /* of common bytes to other bytes; a split for size leaves at most 1 */
 
-static bool is_spare(const struct balance_analysis *s, const struct range_descriptor *d)
+static bool are_members_ready(const struct balance_analysis *s, const struct range_descriptor *d)
 {
     for (const struct range_member *m = d->member; m < d->member + d->member_count; m++)
         if (m->is_voter ? !balance_is_ready(s, m) : !balance_is_usable(s, &m->node))
             return false;
+    return true;
+}
+
+static bool is_spare(const struct range_descriptor *d)
+{
     return d->is_idle && d->load == 0 && d->bytes <= BALANCE_IDLE_BYTES_MAX;
+}
+
+/* The left neighbour, if the predefined policy has made the boundary. Otherwise NULL. */
+static const struct range_descriptor *split_from(const struct balance_view *v,
+                                                 const struct range_descriptor *right)
+{
+    if (!range_id_is_automatic(right->id))
+        return NULL;
+
+    for (size_t i = 0; i < v->range_count; i++)
+        if (balance_is_left_of(&v->range[i], right))
+            return &v->range[i];
+    return NULL;
+}
+
+bool balance_is_mostly_common(const struct range_descriptor *d)
+{
+    return d->common_bytes > BALANCE_IDLE_BYTES_MAX &&
+           d->common_bytes / MOSTLY_FACTOR > range_divisible_bytes(d);
+}
+
+/* Tells whether d probably repeats the common rows of a range before it. Small ranges may lie between
+ * the two: 0.2.0 split off one bucket after the other, including those without a receiver. */
+static bool has_surplus_copies(const struct balance_view *v, const struct range_descriptor *d)
+{
+    if (!balance_is_mostly_common(d))
+        return false;
+
+    const struct range_descriptor *left = split_from(v, d);
+    while (left && left->bytes <= BALANCE_IDLE_BYTES_MAX)
+        left = split_from(v, left);
+    return left && balance_is_mostly_common(left);
+}
+
+bool balance_has_surplus_copies(const struct balance_view *v)
+{
+    for (size_t i = 0; i < v->range_count; i++)
+        if (has_surplus_copies(v, &v->range[i]))
+            return true;
+    return false;
 }
 
 static bool has_same_nodes(const struct range_descriptor *a, const struct range_descriptor *b)
@@ -31,19 +78,31 @@ static bool may_gather(const struct balance_analysis *s)
            !r->is_off[BALANCE_REPLICAS] && !r->is_off[BALANCE_LEADER];
 }
 
+static bool can_meet(const struct balance_analysis *s, const struct range_descriptor *left,
+                     const struct range_descriptor *right)
+{
+    if (!are_members_ready(s, left) || !are_members_ready(s, right))
+        return false;
+
+    for (const struct range_member *m = left->member; m < left->member + left->member_count; m++)
+        if (!balance_replica_fits(s, right, balance_node_index(s, &m->node)))
+            return false;
+    return may_gather(s) || has_same_nodes(left, right);
+}
+
 static const struct range_descriptor *merger_of(const struct balance_analysis *s,
                                                 const struct range_descriptor *right)
 {
-    if (!range_id_is_automatic(right->id) || !is_spare(s, right))
+    bool saves_copies = s->view->merges_copies && has_surplus_copies(s->view, right);
+    if (!saves_copies && !is_spare(right))
         return NULL;
-    for (size_t i = 0; i < s->view->range_count; i++) {
-        const struct range_descriptor *left = &s->view->range[i];
-        if (balance_is_left_of(left, right) && is_spare(s, left) &&
-            balance_may_merge(&s->view->rule, left, right) &&
-            (may_gather(s) || has_same_nodes(left, right)))
-            return left;
-    }
-    return NULL;
+
+    const struct range_descriptor *left = split_from(s->view, right);
+    if (!left || !(saves_copies || is_spare(left)))
+        return NULL;
+    if (!balance_may_merge(&s->view->rule, left, right) || !can_meet(s, left, right))
+        return NULL;
+    return left;
 }
 
 /* A voter of d that votes, or does not vote, in the other range. The leader only if there is no choice. */

@@ -6,11 +6,13 @@
  * 3. A filter with many receivers is split off as far as possible. Then has_hotspot is false, and
  * no further split is requested.
  * 4. The predefined policy splits a busy store into ranges of equal load, as many as its nodes and
- * event loops can use. It leaves a small idle store as it is. */
+ * event loops can use. It leaves a small idle store as it is.
+ * 5. A split must divide what has caused it. Common rows do not count for the size. */
 #include "balance/balance_priv.h"
 
 /* Load that wanders over the keys causes new splits, up to so many times the useful ranges. */
 #define SPARE_FACTOR 16
+#define HALF_DIVISOR 8 /* a split for size gives each half at least this part of the limit */
 
 static bool are_members_healthy(const struct balance_analysis *s, const struct range_descriptor *d)
 {
@@ -61,13 +63,34 @@ unsigned balance_part_count(const struct balance_analysis *s, const struct range
         return 1;
     /* With enough busy ranges, moves even out the smaller differences. */
     uint64_t rounding = s->has_enough_ranges ? 0 : s->range_load / 2;
-    return (unsigned)((d->load + rounding) / s->range_load);
+    unsigned count = (unsigned)((d->load + rounding) / s->range_load);
+    if (count >= 2 && !balance_split_fits(s->view, d))
+        return 1;
+    return count;
 }
 
 /* The size above which a range is split; 0: none. */
 static uint64_t bytes_max(const struct balance_rule *r)
 {
     return r->split_bytes == 0 && r->is_automatic ? BALANCE_RANGE_BYTES_MAX : r->split_bytes;
+}
+
+/* A range with one giant queue stays too large, however many small neighbours are split off. A
+ * split must also take more bytes from the range than it copies. */
+static bool should_split_for_size(const struct balance_rule *r, const struct range_descriptor *d)
+{
+    uint64_t bytes = range_divisible_bytes(d), max = bytes_max(r);
+    if (max == 0 || bytes <= max || !d->has_middle)
+        return false;
+
+    uint64_t smaller_half = usec_until(d->middle_skew, bytes) / 2;
+    return smaller_half >= max / HALF_DIVISOR && smaller_half >= range_copied_bytes(d);
+}
+
+static bool should_split_for_rate(const struct balance_rule *r, const struct range_descriptor *d)
+{
+    bool is_too_busy = r->split_rate > 0 && d->rate > r->split_rate;
+    return is_too_busy && d->has_middle && !d->is_load_indivisible;
 }
 
 /* ---- the balancers ---- */
@@ -84,15 +107,17 @@ bool balance_split(const struct balance_analysis *s, const struct range_descript
     if (part_count >= 2) {
         step.why = "the range has more than its share of the load";
         step.part_count = part_count;
-    } else if (bytes_max(r) > 0 && d->bytes > bytes_max(r) && d->has_middle) {
+    } else if (should_split_for_size(r, d)) {
         step.why = "the range is too large";
-    } else if (r->split_rate > 0 && d->rate > r->split_rate && d->has_middle) {
+    } else if (should_split_for_rate(r, d)) {
         step.why = "the range has too many commands";
+        if (d->can_share_load)
+            step.part_count = 2;
     } else if (r->split_fanout > 0 && d->fanout > r->split_fanout && d->has_hotspot) {
         step.why = "a filter of the range has too many receivers";
         step.is_beside_hotspot = true;
     }
-    if (!step.why || !are_members_healthy(s, d))
+    if (!step.why || !are_members_healthy(s, d) || !balance_split_fits(s->view, d))
         return false;
     *out = step;
     return true;
@@ -113,7 +138,8 @@ bool balance_may_merge(const struct balance_rule *r, const struct range_descript
 {
     if (r->is_automatic && a->load + b->load > BALANCE_RANGE_LOAD_MIN / 2)
         return false;
-    uint64_t bytes = a->bytes + b->bytes, rate = (uint64_t)a->rate + b->rate;
+    uint64_t bytes = range_divisible_bytes(a) + range_divisible_bytes(b);
+    uint64_t rate = (uint64_t)a->rate + b->rate;
     if (bytes_max(r) > 0 && bytes > bytes_max(r) / 2)
         return false;
     if (r->split_rate > 0 && rate > r->split_rate / 2)
@@ -149,13 +175,16 @@ bool balance_merge(const struct balance_analysis *s, const struct range_descript
                    struct balance_step *out)
 {
     const struct range_descriptor *right = d == s->merger ? s->mergee : mergee_by_rule(s, d);
+    const char *why = "the range and its neighbour are small and have few commands";
+    if (right && balance_is_mostly_common(right))
+        why = "the neighbour consists mostly of copies of shared messages";
+
     if (right)
-        *out = (struct balance_step){
-            .action = BALANCE_DO_MERGE,
-            .kind = BALANCE_MERGE,
-            .id = d->id,
-            .version = d->version,
-            .neighbour = right->id,
-            .why = "the range and its neighbour are small and have few commands"};
+        *out = (struct balance_step){.action = BALANCE_DO_MERGE,
+                                     .kind = BALANCE_MERGE,
+                                     .id = d->id,
+                                     .version = d->version,
+                                     .neighbour = right->id,
+                                     .why = why};
     return right != NULL;
 }

@@ -37,6 +37,8 @@ static void find_best_move_in_range(const struct balance_analysis *s,
                 !balance_is_usable(s, to) || balance_zone_gain(s, d, from, k) < 0 ||
                 !balance_load_allows(s, balance_vote_load(s, d), from, k))
                 continue;
+            if (!balance_replica_fits(s, d, k))
+                continue;
             int order = best->range ? range_id_cmp(d->id, best->range->id) : -1;
             int node_order = uuid_cmp(to, &best->to);
             if (gain > best->gain ||
@@ -89,6 +91,7 @@ void balance_plan_vote_move(struct balance_analysis *s, const struct balance_vot
     s->planned_votes[to]++;
     s->tally[from].load -= load;
     s->tally[to].load += load;
+    s->tally[to].incoming_bytes += balance_replica_bytes(s, move->range, to);
     s->vote_move[s->vote_move_count++] = *move;
 }
 

@@ -41,6 +41,31 @@ static int64_t rank_of(const struct balance_analysis *s, const struct range_desc
            s->planned_votes[to];
 }
 
+static bool may_move_to(const struct balance_analysis *s, const struct range_descriptor *d,
+                        size_t to)
+{
+    for (const struct range_member *m = d->member; m < d->member + d->member_count; m++)
+        if (m->is_voter && balance_zone_gain(s, d, balance_node_index(s, &m->node), to) > 0)
+            return balance_replica_fits(s, d, to);
+    return false;
+}
+
+/* When a zone is added, all leaders choose its node at once. Ranges with lower ids get the room first. */
+static bool has_room_in_turn(const struct balance_analysis *s, const struct range_descriptor *d,
+                             size_t to)
+{
+    uint64_t bytes = balance_replica_bytes(s, d, to);
+    if (bytes == 0)
+        return true;
+
+    for (size_t i = 0; i < s->view->range_count; i++) {
+        const struct range_descriptor *other = &s->view->range[i];
+        if (range_id_cmp(other->id, d->id) < 0 && may_move_to(s, other, to))
+            bytes += balance_replica_bytes(s, other, to);
+    }
+    return balance_has_room(s, to, bytes);
+}
+
 static struct balance_vote_move find_move(const struct balance_analysis *s,
                                           const struct range_descriptor *d)
 {
@@ -56,6 +81,8 @@ static struct balance_vote_move find_move(const struct balance_analysis *s,
             const struct range_member *there = balance_member_of(d, node_id);
             if ((there && there->is_voter) || balance_zone_gain(s, d, from, to) <= 0 ||
                 !balance_is_usable(s, node_id))
+                continue;
+            if (!has_room_in_turn(s, d, to))
                 continue;
             int64_t rank = rank_of(s, d, from, to);
             if (rank > best_rank || (rank == best_rank && uuid_cmp(node_id, &best.to) < 0)) {

@@ -25,6 +25,9 @@ struct kv_room {
 struct kv_room kv_disk_room(const struct kv *kv);
 void kv_disk_reserve_set(struct kv *kv, uint64_t bytes);
 
+/* Tells whether automatic splits have left copies of common rows that a merge would delete. */
+bool kv_disk_has_surplus_copies(struct kv_store *s, unsigned loop);
+
 /* Limits the log that this node keeps for absent members. */
 void kv_disk_log_budget_set(struct kv *kv, uint64_t bytes);
 

@@ -5,6 +5,7 @@
  * only for other replies, which are sent or fail in bounded time. The queries of this node are
  * charged by their callers. */
 #include "base/budget.h"
+#include "kv/balance/balance_priv.h"
 #include "kv/host_priv.h"
 #include "kv/requests/requests_priv.h"
 #include "kv/step/step_priv.h"
@@ -27,6 +28,8 @@ static void dispatch_request(struct kv_loop *l, struct kv_request *req)
     struct kv_replica *r = kv_replica_find(l, req->tag);
     if (!r)
         kv_request_done(l->net, req, OUTCOME_E_NO_RANGE);
+    else if (req->is_command && !kv_room_admits(r, &req->command))
+        kv_replica_answer(r, req, OUTCOME_E_FULL);
     else if (req->is_command)
         kv_command_run(r, req);
     else

@@ -27,7 +27,7 @@ static void update_route(struct kv_loop *l, const struct cluster_row *row)
     struct kv_replica *r = kv_replica_find(l, kv_tag(h->store, id));
     if (r && d.role == RANGE_ROLE_LEADER) {
         kv_meter_follow(r, &d);
-        kv_measure_follow(r, d.bytes);
+        kv_measure_follow(r, &d);
     }
     kv_client_update_route(h->client, &(struct kv_route_update){.id = d.id,
                                                                 .version = d.version,

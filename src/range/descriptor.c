@@ -25,6 +25,8 @@ enum {
     TAG_MEMBER = 16,
     TAG_LOAD = 20,
     TAG_ROWS = 21,
+    TAG_COMMON_BYTES = 22,
+    TAG_NEW_COMMON_BYTES = 23,
 };
 enum {
     RANGE_DESCRIPTOR = 17,
@@ -77,6 +79,10 @@ void range_descriptor_encode(const struct range_descriptor *d, struct buf *out)
         codec_record_u64(out, TAG_LOAD, d->load);
     if (d->can_refill)
         codec_record_u64(out, TAG_ROWS, d->rows);
+    if (range_copied_bytes(d) > 0) {
+        codec_record_u64(out, TAG_COMMON_BYTES, d->common_bytes);
+        codec_record_u64(out, TAG_NEW_COMMON_BYTES, d->new_common_bytes);
+    }
 }
 
 static bool decode_member(struct str s, struct range_member *out)
@@ -151,6 +157,12 @@ static bool decode_field(struct range_descriptor *d, const struct codec_field *f
         break;
     case TAG_BYTES:
         d->bytes = f->u64;
+        break;
+    case TAG_COMMON_BYTES:
+        d->common_bytes = f->u64;
+        break;
+    case TAG_NEW_COMMON_BYTES:
+        d->new_common_bytes = f->u64;
         break;
     case TAG_LOG_BYTES:
         d->log_bytes = f->u64;

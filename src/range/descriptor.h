@@ -52,22 +52,37 @@ struct range_descriptor {
     uint64_t term;
     uint64_t commit, applied;
     uint64_t bytes, log_bytes;
-    uint32_t rate;            /* commands per second, averaged over a short time */
-    uint64_t load;            /* lasting operations per second; 0: below RANGE_LOAD_MIN */
-    bool is_load_indivisible; /* no split would give both halves a part of it */
-    bool is_idle;             /* it has long been small and without load */
+    uint64_t common_bytes;     /* the part of `bytes` in common rows (machine.h); 0 before 0.2.1 */
+    uint64_t new_common_bytes; /* written since `bytes` was measured; some may be deleted again */
+    uint32_t rate;             /* commands per second, averaged over a short time */
+    uint64_t load;             /* lasting operations per second; 0: below RANGE_LOAD_MIN */
+    bool is_load_indivisible;  /* no split would give both halves a part of it */
+    bool is_idle;              /* it has long been small and without load */
     /* Known only to the node itself, not distributed: the largest number of receivers of one filter
      * at the last check; whether the range can be split next to this filter, and near the middle of
      * its bytes; whether the leader knows where to divide the load. */
     uint64_t fanout;
     bool has_hotspot, has_middle, can_share_load;
-    bool is_ready; /* the state machine is loaded */
+    uint64_t middle_skew; /* also local: the bytes by which the halves at the middle differ */
+    bool is_ready;        /* the state machine is loaded */
     bool is_joint;
     bool can_refill; /* its version sends rows to damaged replicas, and reports `rows` */
     enum range_rows rows;
     struct range_member member[RANGE_MEMBER_MAX];
     unsigned member_count;
 };
+
+/* The bytes that a split divides. */
+static inline uint64_t range_divisible_bytes(const struct range_descriptor *d)
+{
+    return usec_until(d->common_bytes, d->bytes);
+}
+
+/* The bytes that a split copies, at most. */
+static inline uint64_t range_copied_bytes(const struct range_descriptor *d)
+{
+    return d->common_bytes + d->new_common_bytes;
+}
 
 void range_descriptor_encode(const struct range_descriptor *d, struct buf *out);
 

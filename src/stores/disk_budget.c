@@ -9,6 +9,7 @@
  *    at any moment, so it refuses messages and never drops them.
  * 4. Other files may fill the disk of one node. The quorum continues without it.
  * 5. Kept messages do not count as used. The leaders delete them while they do not fit into the rest.
+ * 6. Splits and moves leave a part of the budget free. If copies fill it later, it refuses messages too.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/disk_budget.h"
@@ -25,8 +26,10 @@
 #define NOTICEABLE_DIVISOR 32u      /* of the free part */
 #define NOTICEABLE_BYTES_MIN 4096u
 #define NOTICEABLE_ROOM_MIN (1u << 20)
-#define SHORT_ROOM (512u << 20) /* a burst takes less between two reports */
-#define KEPT_ROOM_DIVISOR 8u    /* kept messages go before free space stops a queue */
+#define SHORT_ROOM (512u << 20)     /* a burst takes less between two reports */
+#define KEPT_ROOM_DIVISOR 8u        /* kept messages go before free space stops a queue */
+#define MESSAGE_ROOM_DIVISOR 4u     /* of the budget, which copies leave free */
+#define COPIES_USEC (10 * USEC_SEC) /* a merged range has deleted its second copies by then */
 #define QUORUM_NODES 3u
 #define SAMPLE_USEC (5 * USEC_SEC)
 
@@ -56,6 +59,14 @@ static uint64_t distance(uint64_t a, uint64_t b)
 static uint64_t budget_left(const struct stores_disk_report *r)
 {
     return r->max_bytes != 0 ? bytes_left(r->max_bytes, r->used_bytes) : UINT64_MAX;
+}
+
+static uint64_t copy_room_of(const struct stores_disk_report *r)
+{
+    uint64_t left = smaller(budget_left(r), r->room);
+    if (left == UINT64_MAX)
+        return left;
+    return bytes_left(left, (r->used_bytes + left) / MESSAGE_ROOM_DIVISOR);
 }
 
 static bool has_changed_noticeably(const struct stores_disk_report *now,
@@ -112,6 +123,19 @@ static void tightest_add(struct tightest *t, const struct stores_disk_report *r)
     t->exhausted_count += r->is_exhausted;
 }
 
+/* A message for a fleet is stored in each range, so earlier splits multiply a backlog until the ranges
+ * have merged. Meanwhile a full budget must not drop the messages of absent clients. */
+static bool is_short_by_copies(struct stores *s, const struct tightest *t)
+{
+    if (t->left >= t->used)
+        return false;
+
+    usec_t now = net_loop_now(s->conf.loop[0]);
+    if (kv_disk_has_surplus_copies(s->store[STORES_TABLE_INBOX], /*loop=*/0))
+        s->disk.copies_until = now + COPIES_USEC;
+    return now < s->disk.copies_until;
+}
+
 static void limits_update(struct stores *s, const struct cluster_view *view)
 {
     const struct cluster_row *row;
@@ -127,7 +151,8 @@ static void limits_update(struct stores *s, const struct cluster_view *view)
         t.room = 0;
     /* The limit for one range holds between two reports too. It is never 0, which means none. */
     uint64_t max = t.room < t.left ? smaller(t.max, t.used + t.room + 1) : t.max;
-    s->disk.is_short = t.room < t.left && t.room < t.used / INBOX_DISK_FACTOR + SHORT_ROOM;
+    bool is_space_short = t.room <= t.left && t.room < t.used / INBOX_DISK_FACTOR + SHORT_ROOM;
+    s->disk.is_short = is_short_by_copies(s, &t) || is_space_short;
     s->disk.is_at_reserve = t.room == 0;
     s->disk.must_trim = t.must_trim;
     s->disk_free = smaller(t.left, t.room);
@@ -139,6 +164,7 @@ static void measure_room(struct stores *s)
     struct kv_room room = kv_disk_room(s->conf.kv);
     s->disk.own.room = room.for_data;
     s->disk.own.is_exhausted = room.for_copies == 0;
+    s->disk.copy_room = copy_room_of(&s->disk.own);
     uint64_t kept = s->disk.kept_bytes, left = budget_left(&s->disk.own);
     bool is_near_reserve = room.for_data < (s->disk.own.used_bytes + kept) / KEPT_ROOM_DIVISOR;
     s->disk.own.keeps_too_much = kept > left || (kept > 0 && is_near_reserve);
@@ -257,6 +283,26 @@ void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool 
     replica->machine = r->machine;
     list_push_back(&c->disk.replicas, &replica->link);
     c->disk.loaded_bytes += (int64_t)used_by(c, r->machine);
+}
+
+uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uuid *node)
+{
+    const struct stores *s = arg;
+    if (s->conf.cluster_view == NULL || uuid_eq(node, &s->conf.node))
+        return s->disk.copy_room;
+
+    struct stores_disk_report report;
+    const struct cluster_row *row =
+        cluster_row_find(s->conf.cluster_view[loop], CLUSTER_SPACE_NODE, STR(ROW_KEY), node);
+    if (row == NULL || !report_decode(row->value, &report))
+        return UINT64_MAX;
+    return copy_room_of(&report);
+}
+
+bool stores_disk_budget_merges_copies(void *arg)
+{
+    const struct stores *s = arg;
+    return s->format >= format_needs[FORMAT_CAN_BROADCASTS].format;
 }
 
 void stores_disk_budget_init(struct stores_client *c)

@@ -9,6 +9,7 @@
 struct kv_range_view;
 struct stores;
 struct stores_client;
+struct uuid;
 
 /* The part of one loop. */
 struct stores_disk_loop {
@@ -33,9 +34,11 @@ struct stores_disk_report {
 /* The part of loop 0. */
 struct stores_disk_budget {
     struct stores_disk_report own, announced;
-    /* For all loops: free space is about to stop a queue; no room is left. */
+    /* For all loops: free space or copies are about to stop a queue; no room is left. */
     _Atomic bool is_short, is_at_reserve;
-    _Atomic bool must_trim; /* a node keeps too much */
+    _Atomic bool must_trim;     /* a node keeps too much */
+    _Atomic uint64_t copy_room; /* of this node */
+    usec_t copies_until;        /* until then, surplus copies may be what fills the budget */
     uint64_t kept_bytes;
     int64_t grown_bytes;
     struct stores_disk_sample {
@@ -48,5 +51,7 @@ struct stores_disk_budget {
 void stores_disk_budget_init(struct stores_client *c);
 void stores_disk_budget_deinit(struct stores_client *c);
 
-/* The callback `ready` of the inbox store; arg is the struct stores. */
+/* The callbacks of the inbox store; arg is the struct stores. */
 void stores_disk_budget_on_ready(void *arg, const struct kv_range_view *r, bool is_ready);
+uint64_t stores_disk_budget_copy_room(void *arg, unsigned loop, const struct uuid *node);
+bool stores_disk_budget_merges_copies(void *arg);

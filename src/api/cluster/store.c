@@ -344,6 +344,17 @@ static void command_done(void *arg, const struct kv_reply *reply)
     api_reply_text(req, 503, "this node is stopping");
 }
 
+/* The same for a change that copies rows. */
+static void copying_command_done(void *arg, const struct kv_reply *reply)
+{
+    if (reply->outcome == OUTCOME_E_FULL)
+        api_reply_text(arg, 409,
+                       "a node has no room for the messages that this would copy: let clients read "
+                       "their queues, free disk space, or raise queue_disk_max");
+    else
+        command_done(arg, reply);
+}
+
 /* Prepares a command for the range that the request names, and finds the client of its store.  On
  * an error, sends the response and returns false. */
 static bool command_init(struct api_request *req, struct kv_command *cmd, struct kv_client **c)
@@ -411,7 +422,7 @@ void api_range_config(struct api_request *req)
             "a larger quorum");
     } else {
         cmd.kind = KV_CMD_CONFIG;
-        kv_client_run(c, &cmd, command_done, req);
+        kv_client_run(c, &cmd, copying_command_done, req);
     }
 }
 
@@ -428,7 +439,7 @@ void api_range_split(struct api_request *req)
     } else {
         cmd.kind = KV_CMD_SPLIT;
         cmd.key = buf_str(&key);
-        kv_client_run(c, &cmd, command_done, req);
+        kv_client_run(c, &cmd, copying_command_done, req);
     }
     buf_deinit(&key);
 }

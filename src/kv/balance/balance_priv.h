@@ -38,7 +38,11 @@ uint64_t kv_balancer_log_put(struct kv_balancer_log *log, const struct kv_balanc
 struct kv_balancer_entry kv_balancer_entry_of(const struct kv_store *s, const char *balancer,
                                               const struct balance_step *step, const char *why);
 
+/* room.c */
+/* False if the command would make copies for which a node has no room. */
+bool kv_room_admits(struct kv_replica *r, const struct kv_wire_command *cmd);
+
 /* measure.c */
 bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now);
-void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes);
+void kv_measure_follow(struct kv_replica *r, const struct range_descriptor *of_leader);
 void kv_measure_if_due(struct kv_replica *r, usec_t now); /* if a measurement is due */

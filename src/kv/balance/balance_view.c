@@ -44,6 +44,16 @@ static void add_replaced_nodes(struct kv_loop *l, struct kv_balance_view *v)
     }
 }
 
+static void add_room(const struct kv_home *h, struct kv_balance_view *v)
+{
+    const struct kv_host *host = &h->store->conf.host;
+    v->view.merges_copies = host->merges_copies && host->merges_copies(host->arg);
+    for (size_t i = 0; i < v->node_count && host->copy_room; i++) {
+        v->node[i].has_room_limit = true;
+        v->node[i].room = host->copy_room(host->arg, h->loop->index, &v->node[i].node);
+    }
+}
+
 struct range_key {
     const struct kv_balance_view *v;
     struct range_id id;
@@ -161,6 +171,7 @@ static void view_complete(struct kv_balance_view *v, struct kv_home *h)
         .known_usec = kv_loop_now(l) - l->balance.joined_at,
         .is_one_loop = h->store->conf.is_one_loop,
     };
+    add_room(h, v);
     kv_rule_of(l, h->store, &v->view.rule);
     if (h->store->conf.is_upgrading && atomic_load(h->store->conf.is_upgrading))
         v->view.rule.is_automatic = false;

@@ -5,7 +5,8 @@
  * at a time. A range is measured when its replica first leads, and again after enough writes.
  * Between two measurements the size stays constant.
  * 2. A result is dropped if the range has changed its bounds or its space in the meantime.
- * 3. The middle is the key of a row, with about half of the bytes before it.
+ * 3. The middle is the key of the row at which a split divides the bytes most evenly. Common rows
+ * (range/machine.h) do not count for it, because both halves get them.
  * 4. The hotspot is the key with the most receivers. The range can be split beside it.
  * 5. The rest of a long run (range/machine.h) is not read. It counts with its size in the files.
  *
@@ -30,13 +31,15 @@ struct sample {
 
 struct measure {
     struct net_worker_job job;
+    struct kv_state_job synced;
+    struct kv_common_size common; /* as read so far, and the changes before the start */
     struct kv_replica *replica;
     uint32_t boundary;
     struct kv_spans spans;
     size_t span_index;
     bool is_end;
     int result;
-    uint64_t bytes;                  /* of the rows read so far */
+    uint64_t bytes;                  /* of the rows read so far, except common ones */
     uint64_t stride, next_sample_at; /* in bytes */
     struct sample sample[SAMPLE_MAX];
     unsigned sample_count;
@@ -115,6 +118,17 @@ static void skip_run(struct measure *m)
 static bool measure_row(void *arg, struct str key, struct str value)
 {
     struct measure *m = arg;
+    struct buf *from = &m->spans.at[m->span_index].from;
+    from->n = 0;
+    buf_put_str(from, key);
+    buf_put_u8(from, 0); /* the next part starts right after this key */
+
+    if (range_row_is_common(m->replica->home->store->conf.ops, key)) {
+        m->common.bytes += key.n + value.n;
+        m->common.rows++;
+        return true;
+    }
+
     count_receiver(m, key);
     if (m->bytes >= m->next_sample_at) {
         if (m->sample_count == SAMPLE_MAX)
@@ -126,10 +140,6 @@ static bool measure_row(void *arg, struct str key, struct str value)
         m->next_sample_at = m->bytes + m->stride;
     }
     m->bytes += key.n + value.n;
-    struct buf *from = &m->spans.at[m->span_index].from;
-    from->n = 0;
-    buf_put_str(from, key);
-    buf_put_u8(from, 0); /* the next part starts right after this key */
     return count_run(m, key, key.n + value.n);
 }
 
@@ -169,12 +179,6 @@ static void measure_free(struct measure *m)
     kv_replica_release(r);
 }
 
-static uint64_t distance_from_half(const struct measure *m, const struct sample *s)
-{
-    uint64_t half = m->bytes / 2;
-    return s->offset > half ? s->offset - half : half - s->offset;
-}
-
 /* Finds the split key closest to `hint` that is inside the range. Empty: there is none. */
 static void find_split_key(struct kv_replica *r, const struct buf *hint, struct buf *out)
 {
@@ -191,30 +195,71 @@ static bool is_much_less(uint64_t bytes, uint64_t than)
     return bytes + bytes / 4 + LARGE_CHANGE_BYTES < than;
 }
 
-/* Stores the size and the possible split keys in the replica. The middle is the sample closest to
- * half of the bytes. */
+/* The bytes that the smaller half of a split at this key has at least. */
+static uint64_t smaller_half_at(const struct measure *m, struct str key)
+{
+    uint64_t left = 0, right = 0;
+    for (const struct sample *s = m->sample; s < m->sample + m->sample_count; s++) {
+        int order = str_cmp(buf_str(&s->key), key);
+        if (order <= 0)
+            left = s->offset;
+        if (order >= 0 && right == 0)
+            right = m->bytes - s->offset;
+    }
+    return usec_min(left, right);
+}
+
+/* The sample at half of the bytes may lie in a giant queue. The machine moves the split key to the
+ * edge of that queue, where it may divide nothing. So this compares the keys of all samples. */
+static void store_middle(const struct measure *m)
+{
+    struct kv_size *size = &m->replica->size;
+    struct buf key = {0};
+    size->has_middle = false;
+    size->middle.n = 0;
+
+    for (const struct sample *s = m->sample; s < m->sample + m->sample_count; s++) {
+        find_split_key(m->replica, &s->key, &key);
+        uint64_t skew = m->bytes - 2 * smaller_half_at(m, buf_str(&key));
+        bool is_better = !size->has_middle || skew < size->middle_skew;
+        if (key.n == 0 || !is_better)
+            continue;
+
+        size->has_middle = true;
+        size->middle_skew = skew;
+        size->middle.n = 0;
+        buf_put_str(&size->middle, buf_str(&s->key));
+    }
+    buf_deinit(&key);
+}
+
+static bool differs_much(uint64_t a, uint64_t b)
+{
+    return is_much_less(a, b) || is_much_less(b, a);
+}
+
+/* Stores the size and the possible split keys in the replica. */
 static void store_result(struct measure *m)
 {
     struct kv_replica *r = m->replica;
-    const struct sample *best = NULL;
-    struct buf key = {0};
-    for (unsigned i = 0; i < m->sample_count; i++)
-        if (!best || distance_from_half(m, &m->sample[i]) < distance_from_half(m, best))
-            best = &m->sample[i];
-    r->size.middle.n = 0;
-    if (best)
-        buf_put_str(&r->size.middle, buf_str(&best->key));
-    find_split_key(r, &r->size.middle, &key);
-    r->size.has_middle = key.n > 0;
+    struct kv_common_size *common = &r->size.common;
+    uint64_t bytes = m->bytes + m->common.bytes;
+    bool has_changed =
+        differs_much(bytes, r->size.bytes) || differs_much(m->common.bytes, common->bytes);
+
+    store_middle(m);
     find_split_key(r, &m->hotspot, &r->size.hotspot);
     r->size.fanout = m->fanout;
-    bool has_changed =
-        is_much_less(m->bytes, r->size.bytes) || is_much_less(r->size.bytes, m->bytes);
-    r->size.bytes = m->bytes;
+    r->size.bytes = bytes;
     r->size.is_known = true;
+
+    common->bytes = m->common.bytes;
+    common->rows = m->common.rows;
+    common->new_bytes = kv_excess(common->new_bytes, m->common.new_bytes);
+    common->deleted_rows = kv_excess(common->deleted_rows, m->common.deleted_rows);
+
     if (has_changed) /* followers keep their logs by this size, also while the range sleeps */
         kv_range_directory_put(r, /*is_forced=*/true);
-    buf_deinit(&key);
 }
 
 /* After each part: continues or stores the result. Gives up if the range has changed meanwhile. */
@@ -245,6 +290,14 @@ static uint64_t changed_bytes(const struct kv_size *size)
     return size->written_bytes * (parts > 0 ? parts : 1) / CHANGE_PARTS;
 }
 
+/* A deletion writes few bytes, but may remove a large common row. */
+static bool have_common_rows_changed(const struct kv_size *size)
+{
+    const struct kv_common_size *c = &size->common;
+    uint64_t deleted_bytes = c->bytes / usec_max(c->rows, 1) * usec_min(c->deleted_rows, c->rows);
+    return c->new_bytes + deleted_bytes > LARGE_CHANGE_BYTES + size->bytes / 4;
+}
+
 /* True if the size is unknown, or if the writes since the last measurement may have changed it
  * noticeably or made the range large enough for a split. */
 bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t now)
@@ -253,16 +306,45 @@ bool kv_measure_is_due(const struct kv_size *size, uint64_t split_bytes, usec_t 
         return true;
     if (now < size->at + PAUSE_USEC || size->written_bytes == 0)
         return false;
+    if (have_common_rows_changed(size))
+        return true;
     uint64_t changed = changed_bytes(size);
     if (now >= size->at + REPEAT_USEC || changed > SLACK_BYTES + size->bytes / 4)
         return true;
     return split_bytes > 0 && size->bytes + changed > split_bytes && changed > split_bytes / 8;
 }
 
-void kv_measure_follow(struct kv_replica *r, uint64_t leader_bytes)
+void kv_measure_follow(struct kv_replica *r, const struct range_descriptor *of_leader)
 {
-    if (!kv_replica_is_leader(r))
-        r->size.bytes = leader_bytes;
+    if (kv_replica_is_leader(r))
+        return;
+
+    bool is_new_size = differs_much(range_divisible_bytes(of_leader),
+                                    kv_excess(r->size.bytes, r->size.common.bytes));
+    r->size.bytes = of_leader->bytes;
+    r->size.common.bytes = of_leader->common_bytes;
+    r->size.common.new_bytes = of_leader->new_common_bytes;
+
+    /* A leader of 0.2.0 reports no common rows, so its successor must measure before it splits. */
+    if (is_new_size)
+        r->size.is_known = false;
+}
+
+static void begin_scan(struct measure *m)
+{
+    struct kv_loop *l = m->replica->loop;
+    if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)
+        measure_free(m);
+}
+
+static void on_synced(struct kv_state_job *job)
+{
+    begin_scan(container_of(job, struct measure, synced));
+}
+
+static void on_sync_dropped(struct kv_state_job *job)
+{
+    measure_free(container_of(job, struct measure, synced));
 }
 
 /* Starts measuring a leader's rows in the background. A loop measures one range at a time. */
@@ -290,6 +372,18 @@ void kv_measure_if_due(struct kv_replica *r, usec_t now)
     r->size.store_bytes = store_bytes;
     r->size.written_bytes = r->size.added_rows = r->size.deleted_rows = 0;
     l->balance.is_measuring = true;
-    if (net_worker_push(l->kv->conf.worker, l->net, &m->job, measure_work, measure_done) != 0)
-        measure_free(m);
+
+    m->common.new_bytes = r->size.common.new_bytes;
+    m->common.deleted_rows = r->size.common.deleted_rows;
+    if (!have_common_rows_changed(&r->size)) {
+        begin_scan(m);
+        return;
+    }
+
+    /* The engine holds the latest changes back, and a scan would miss them. */
+    m->synced.loop = l;
+    m->synced.done = on_synced;
+    m->synced.drop = on_sync_dropped;
+    m->synced.is_sync = true;
+    kv_state_submit_after_flush(r, &m->synced);
 }

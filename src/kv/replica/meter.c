@@ -72,6 +72,12 @@ void kv_meter_count(struct kv_replica *r, const struct range_out *out)
     m->work += WORK_UNIT;
     for (size_t i = 0; i < out->row_count; i++) {
         int64_t work = WORK_UNIT + (out->row[i].is_del ? 0 : (int64_t)out->row[i].value_n);
+
+        /* After a split, both halves would write a message for a whole fleet. */
+        if (out->row[i].value_n > WORK_UNIT &&
+            range_row_is_common(r->home->store->conf.ops, range_out_row(out, i).key))
+            continue;
+
         m->work += (uint64_t)work;
         if (m->sample && (m->work_to_sample -= work) < 0)
             add_sample(r, range_out_row(out, i).key);

@@ -51,7 +51,13 @@ struct kv_running_command {
     struct kv_pending_split *pending_split; /* SPLIT: set until the entry is proposed */
     usec_t balance_at; /* after a failure, the balancers give no command before this time */
     bool is_applied;   /* SEAL: its entry */
-    bool is_automatic; /* SPLIT: by the built-in balancer */
+    bool is_automatic; /* by a built-in balancer */
+};
+
+/* The common rows of a range (range/machine.h). */
+struct kv_common_size {
+    uint64_t bytes, rows;             /* at the last measurement */
+    uint64_t new_bytes, deleted_rows; /* since its start */
 };
 
 /* Size of the rows (measure.c). */
@@ -64,8 +70,10 @@ struct kv_size {
     uint64_t added_rows, deleted_rows; /* the same */
     struct buf middle;                 /* key in the middle of the rows' bytes */
     bool has_middle;                   /* the machine can be split there */
+    uint64_t middle_skew;              /* difference between the bytes of these halves */
     struct buf hotspot;                /* split key beside the busiest key; empty: none */
     uint64_t fanout;                   /* receivers of the busiest key */
+    struct kv_common_size common;
 };
 
 /* A replica's ReadIndex request to its leader, and what is known from the last answer. */

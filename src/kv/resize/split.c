@@ -149,6 +149,7 @@ struct right_half { /* The future right half. It waits for the sync and is then 
     struct raft_config *config;
     bool is_leader, is_returning;
     uint64_t load, bytes;
+    struct kv_common_size common;
 };
 
 static void right_half_free(struct right_half *half)
@@ -193,6 +194,7 @@ void kv_split_start_half(struct kv_replica *r, struct kv_replica_init *init)
     r->life.split_at = kv_loop_now(r->loop);
     kv_meter_set(&r->meter, half->load);
     r->size.bytes = half->bytes; /* it keeps log by this size until it is measured */
+    r->size.common = half->common;
     if (init->machine)
         kv_replica_report(r, KV_EVENT_LOADED);
     else
@@ -275,6 +277,7 @@ void kv_split_apply(struct kv_replica *r, const struct range *right)
     half->load = kv_meter_split(&r->meter, right->bounds.start);
     half->is_returning = r->life.is_returning;
     half->bytes = r->size.bytes;
+    half->common = r->size.common;
     r->log.split_bytes = kv_replica_snapshot_bytes(r);
     r->log.split_index = r->applied.index;
     half->init = (struct kv_replica_init){.group = group,

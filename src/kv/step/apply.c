@@ -40,6 +40,13 @@ static void put_rows(struct kv_replica *r, const struct range_out *out)
         r->size.written_bytes += w.key.n + (w.is_del ? 0 : w.value.n);
         r->size.added_rows += w.is_new;
         r->size.deleted_rows += w.is_del;
+        if (range_row_is_common(r->home->store->conf.ops, w.key)) {
+            if (w.is_del)
+                r->size.common.deleted_rows++;
+            else
+                r->size.common.new_bytes += w.key.n + w.value.n;
+        }
+
         uint64_t space = kv_space_map_lookup(&r->spaces, w.key);
         if (w.is_del)
             engine_batch_del(rows, space, w.key);

@@ -38,12 +38,28 @@ void model_init(struct model *m, size_t nodes, size_t ranges)
     }
 }
 
-static void split_by_load(struct model *m, struct range_descriptor *d, unsigned part_count)
+/* Keys have one byte. */
+static struct str middle_key(const struct range_bounds *b)
+{
+    static uint8_t keys[256];
+    unsigned start = b->start.n > 0 ? (uint8_t)b->start.p[0] : 0;
+    unsigned end = b->is_open ? 256 : (uint8_t)b->end.p[0];
+    unsigned middle = (start + end) / 2;
+    keys[middle] = (uint8_t)middle;
+    return str_view(&keys[middle], 1);
+}
+
+/* Both halves get all common rows. */
+static void split(struct model *m, struct range_descriptor *d, unsigned part_count)
 {
     ck_assert(m->ranges < RANGES && part_count >= 2);
+    d->bytes -= range_divisible_bytes(d) / 2;
     struct range_descriptor *right = &m->range[m->ranges];
     *right = *d;
-    right->id.id = m->ranges++;
+    m->ranges++;
+    right->id.id = range_id_mark_automatic(RANGES + m->split_count++);
+    right->bounds.start = d->bounds.end = middle_key(&right->bounds);
+    d->bounds.is_open = false;
     d->load = d->load * (part_count / 2) / part_count;
     right->load -= d->load;
 }
@@ -69,6 +85,9 @@ static void merge(struct model *m, struct range_descriptor *left, struct range_d
     ck_assert(nodes_of(left) == nodes_of(right) && str_eq(left->bounds.end, right->bounds.start));
     left->bounds.end = right->bounds.end;
     left->bounds.is_open = right->bounds.is_open;
+    left->load += right->load;
+    left->bytes += right->bytes - usec_min(left->common_bytes, right->common_bytes);
+    left->common_bytes = usec_max(left->common_bytes, right->common_bytes);
     *right = m->range[--m->ranges];
 }
 
@@ -84,7 +103,7 @@ void model_apply_step(struct model *m, const struct balance_step *s)
         return;
     }
     if (s->action == BALANCE_DO_SPLIT) {
-        split_by_load(m, d, s->part_count);
+        split(m, d, s->part_count > 0 ? s->part_count : 2);
         return;
     }
     if (s->action == BALANCE_DO_MERGE) {
@@ -117,13 +136,31 @@ void model_apply_step(struct model *m, const struct balance_step *s)
     ck_assert_uint_gt(old_live * 2, old_voters); /* or it could not have become leader */
 }
 
+uint64_t model_used_bytes(const struct model *m, size_t node)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < m->ranges; i++)
+        if (nodes_of(&m->range[i]) & 1u << (node + 1))
+            bytes += m->range[i].bytes;
+    return bytes;
+}
+
 /* The next command of this node. */
 unsigned model_next_steps(const struct model *m, size_t node,
                           struct balance_step out[BALANCE_STEP_MAX])
 {
+    struct balance_node nodes[NODES];
+    for (size_t i = 0; i < m->nodes; i++) {
+        nodes[i] = m->node[i];
+        nodes[i].has_room_limit = m->budget[i] > 0;
+        if (nodes[i].has_room_limit)
+            nodes[i].room = usec_until(model_used_bytes(m, i), m->budget[i]);
+    }
+
     struct range_descriptor range[RANGES];
     struct balance_view v = {.self = model_node_id(node),
-                             .node = m->node,
+                             .node = nodes,
+                             .merges_copies = m->merges_copies,
                              .node_count = m->nodes,
                              .range = range,
                              .rule = m->rule};
@@ -152,6 +189,21 @@ void model_settle(struct model *m, unsigned steps_max)
         }
         if (is_quiet)
             return;
+        ck_assert_uint_le(m->steps, steps_max);
+    }
+}
+
+void model_settle_at_once(struct model *m, unsigned steps_max)
+{
+    m->steps = 0;
+    for (unsigned count = 1; count > 0;) {
+        struct balance_step s[NODES * BALANCE_STEP_MAX];
+        count = 0;
+        for (size_t i = 0; i < m->nodes; i++)
+            count += model_next_steps(m, i, s + count);
+
+        for (unsigned k = 0; k < count; k++)
+            model_apply_step(m, &s[k]);
         ck_assert_uint_le(m->steps, steps_max);
     }
 }

@@ -15,7 +15,9 @@ struct model {
     struct range_descriptor range[RANGES];
     size_t ranges;
     struct balance_rule rule;
-    unsigned steps;
+    unsigned steps, split_count;
+    uint64_t budget[NODES]; /* bytes of all replicas of the node; 0: no limit */
+    bool merges_copies;
 };
 
 /* Live nodes. The first one leads all ranges and is their only voter. */
@@ -35,6 +37,9 @@ void model_settle(struct model *m, unsigned steps_max);
 /* Call after nodes died or returned: dead leaders get a successor, and live replicas are up to
  * date. */
 void model_elect(struct model *m);
+/* Like model_settle, but all nodes act on the same view. */
+void model_settle_at_once(struct model *m, unsigned steps_max);
+uint64_t model_used_bytes(const struct model *m, size_t node);
 unsigned model_voters(const struct range_descriptor *d);
 void model_counts(const struct model *m, unsigned votes[NODES], unsigned leads[NODES]);
 /* The largest number minus the smallest one, over the usable nodes. */

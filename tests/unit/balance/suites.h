@@ -9,3 +9,4 @@ Suite *suite_zone(void);
 Suite *suite_load(void);
 Suite *suite_custom(void);
 Suite *suite_reunite(void);
+Suite *suite_room(void);

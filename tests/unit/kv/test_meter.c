@@ -167,6 +167,30 @@ START_TEST(flowing_queues_are_seldom_measured)
 }
 END_TEST
 
+static bool is_any_key(struct str key)
+{
+    return key.n > 0;
+}
+
+START_TEST(large_common_rows_are_no_load)
+{
+    f.ops.is_common = is_any_key;
+    run(SETTLE_SECONDS, 500, 100, 4096);
+    ck_assert_uint_eq(meter->load, 0);
+}
+END_TEST
+
+START_TEST(deleted_common_rows_cause_a_measurement)
+{
+    struct kv_size size = {.is_known = true, .bytes = 1u << 30, .written_bytes = 5000};
+    size.common = (struct kv_common_size){.bytes = size.bytes, .rows = 200, .deleted_rows = 10};
+    ck_assert(!kv_measure_is_due(&size, 0, 10 * USEC_SEC));
+
+    size.common.deleted_rows = 100;
+    ck_assert(kv_measure_is_due(&size, 0, 10 * USEC_SEC));
+}
+END_TEST
+
 Suite *suite_meter(void)
 {
     Suite *s = suite_create("meter");
@@ -179,6 +203,8 @@ Suite *suite_meter(void)
     tcase_add_test(t, load_of_one_session_is_indivisible);
     tcase_add_test(t, new_leader_continues_with_the_load_of_the_old_one);
     tcase_add_test(t, flowing_queues_are_seldom_measured);
+    tcase_add_test(t, large_common_rows_are_no_load);
+    tcase_add_test(t, deleted_common_rows_cause_a_measurement);
     suite_add_tcase(s, t);
     return s;
 }
