@@ -8,6 +8,7 @@
 #define EAGER_PAUSES 9u
 #define LAZY_PAUSES 40u
 #define MANY_ROWS_PART 16u
+#define FULL_MARGINS 3u /* of space_min_bytes; more than a start gains from the file RESERVE */
 #define LOOKS_PER_CALM 5u
 
 /* False: the table closes. */
@@ -55,8 +56,21 @@ static void *reclaim_main(void *arg)
     return NULL;
 }
 
+/* A process that has filled the disk may have left values whose pointers it never wrote. Their files
+ * must go before the log is replayed, because a write that waits for space blocks the reclaimer. */
+static void reclaim_if_full(struct value_table *t)
+{
+    struct value_round round;
+    if (t->bytes == 0 || engine_value_free_bytes(t) >= FULL_MARGINS * t->conf.space_min_bytes)
+        return;
+
+    if (engine_value_reclaim(t, &round) < 0)
+        return; /* the thread tries again */
+}
+
 int engine_value_thread_start(struct value_table *t)
 {
+    reclaim_if_full(t);
     engine_cond_init(&t->reclaimer.cond);
     int r = -pthread_create(&t->reclaimer.thread, NULL, reclaim_main, t);
     t->reclaimer.has_thread = r == 0;
