@@ -126,7 +126,6 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
         st->m->proposal_timeout_ms = 0;
         notify_stalled(st);
         inbox_garbage_apply(st, f.garbage);
-        inbox_payloads_delete_spare(st, f.spare_payloads);
         if (f.joins_copies)
             inbox_shared_join(st);
     }
@@ -174,6 +173,8 @@ static void apply(void *arg, const struct range_apply *in, struct range_out *out
     }
     if (in->sub == 0) /* all commands of an entry have the same time */
         inbox_recent_expire(st.m, hlc_ms(in->hlc));
+    if (unlikely(inbox_payloads_have_spare(st.m)))
+        inbox_payloads_delete_spare(&st);
     apply_command(&st, kind, fields);
 }
 
@@ -257,6 +258,14 @@ static bool is_common(struct str key)
     return inbox_key_decode(key, &r) && r.letter == INBOX_ROW_SHARED;
 }
 
+/* A shared message needs its checksum. */
+static bool is_payload(struct str key)
+{
+    struct row_key r;
+    return inbox_key_decode(key, &r) && r.letter == INBOX_ROW_SHARED &&
+           r.rest.n == INBOX_PAYLOAD_ID_LEN;
+}
+
 /* A will can outlive its session. */
 static uint64_t item_count(void *arg)
 {
@@ -273,6 +282,7 @@ const struct range_machine_ops *inbox_machine(void)
                                                  .load = inbox_load,
                                                  .run_prefix = inbox_run_prefix,
                                                  .is_common = is_common,
+                                                 .loads_only_length = is_payload,
                                                  .loaded = inbox_loaded,
                                                  .split = inbox_split,
                                                  .apply = apply,

@@ -407,7 +407,6 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
     codec_record_begin(out_command, INBOX_K_DUE, INBOX_VERSION);
     inbox_put_str(out_command, INBOX_TAG(list_command, elements), buf_str(&m->value));
     inbox_garbage_propose(m, now, out_command);
-    inbox_payloads_propose(m, out_command);
     inbox_put_u64(out_command, INBOX_TAG(list_command, joins_copies), inbox_shared_is_join_due(m));
     m->proposal_timeout_ms = now + PROPOSAL_TIMEOUT_MS;
     return m->proposal_timeout_ms;

@@ -139,9 +139,12 @@ struct range_machine_ops {
     size_t (*run_prefix)(struct str key);
 
     /* Tells whether a row is common: many parts of the range may need it, so a split copies it instead
-     * of dividing it, and the machine deletes its second copy after a merge. load() needs only the
-     * length of its value. Needs no machine and may run on any thread. May be NULL. */
+     * of dividing it, and the machine deletes its second copy after a merge.
+     * Needs no machine and may run on any thread. May be NULL. */
     bool (*is_common)(struct str key);
+
+    /* Tells whether load() needs only value.n of a row; value.p may then be NULL. Otherwise as is_common. */
+    bool (*loads_only_length)(struct str key);
 
     /* Splits the machine without reading rows. Keys from right->start on move to the returned
      * machine, whose bounds are `right`; the bounds of m become `left`. Both are then in the state

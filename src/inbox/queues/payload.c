@@ -5,13 +5,12 @@
  *    copies from left to right.
  * 2. The command that ends the last hold of a payload deletes its row.
  * 3. Any other row of a payload is spare: the second copy after a merge, or one that a split or
- *    salvage has left without holds. The leader deletes these rows in steps. */
+ *    salvage has left without holds. The next command deletes these rows before it changes any hold,
+ *    so a replica that loads them in between finds the same ones spare. */
 #include "inbox/queues/payload_priv.h"
 
 #include "base/hash.h"
 #include "base/mem.h"
-
-#define SPARE_STEP_ROWS 1024u
 
 /* --- series */
 
@@ -127,15 +126,13 @@ static void spare_add(struct inbox_machine *m, struct str key)
     map_put(&m->queues.spare_payloads, hash_str(key, 0), STR_PACK(&key, &key));
 }
 
-/* False: this row is not spare. */
-static bool spare_remove(struct inbox_machine *m, struct str key)
+static void spare_remove(struct inbox_machine *m, struct str key)
 {
     struct str *spare = map_find(&m->queues.spare_payloads, hash_str(key, 0), is_same_key, &key);
     if (spare == NULL)
-        return false;
+        return;
     must(map_del(&m->queues.spare_payloads, hash_str(key, 0), spare));
     mem_free(spare);
-    return true;
 }
 
 bool inbox_payloads_have_spare(const struct inbox_machine *m)
@@ -143,27 +140,21 @@ bool inbox_payloads_have_spare(const struct inbox_machine *m)
     return m->queues.spare_payloads.count > 0;
 }
 
-void inbox_payloads_propose(const struct inbox_machine *m, struct buf *out_command)
+/* With `out`, also deletes the rows. */
+static void spare_free_all(struct inbox_machine *m, struct range_out *out)
 {
-    size_t at = 0, count = usec_min(m->queues.spare_payloads.count, SPARE_STEP_ROWS);
-    if (count == 0)
-        return;
-
-    size_t opened = codec_record_open(out_command, INBOX_TAG(list_command, spare_payloads));
-    for (; count > 0; count--) {
-        const struct str *key = map_next(&m->queues.spare_payloads, &at);
-        buf_put_sized(out_command, *key);
+    struct str *key;
+    for (size_t at = 0; (key = map_next(&m->queues.spare_payloads, &at)) != NULL;) {
+        if (out != NULL)
+            range_out_del(out, *key);
+        mem_free(key);
     }
-    codec_record_close(out_command, opened);
+    map_deinit(&m->queues.spare_payloads);
 }
 
-void inbox_payloads_delete_spare(struct inbox_apply_ctx *st, struct str list)
+void inbox_payloads_delete_spare(struct inbox_apply_ctx *st)
 {
-    for (struct codec_cursor c = codec_cursor_of(list); !c.bad && codec_cursor_left(&c) > 0;) {
-        struct str key = codec_cursor_sized(&c);
-        if (spare_remove(st->m, key))
-            range_out_del(st->out, key);
-    }
+    spare_free_all(st->m, st->out);
 }
 
 /* --- single payloads */
@@ -233,12 +224,8 @@ void inbox_payload_store(struct inbox_apply_ctx *st, const struct inbox_tenant *
                          struct inbox_payload_id id, struct str message)
 {
     inbox_payload_load(st->m, name_of(t), t->shared_bucket, id, (uint32_t)message.n);
-
-    struct str key = inbox_payload_key(st->m, t, t->shared_bucket, id);
-    if (spare_remove(st->m, key))
-        range_out_put(st->out, key, message);
-    else
-        range_out_put_new(st->out, key, message);
+    inbox_payloads_delete_spare(st); /* a merge or restore may have left it in a later bucket */
+    range_out_put_new(st->out, inbox_payload_key(st->m, t, t->shared_bucket, id), message);
 }
 
 uint64_t inbox_series_release(struct inbox_apply_ctx *st, struct inbox_series *series, size_t from,
@@ -317,7 +304,7 @@ static void payload_split(struct inbox_machine *left, struct inbox_machine *righ
 
     /* A split that is repeated after a crash finds some of its copies. */
     struct str copy = inbox_payload_key(right, t, t->shared_bucket, id);
-    (void)spare_remove(right, copy);
+    spare_remove(right, copy);
     range_out_copy(out, key, copy);
 }
 
@@ -357,9 +344,6 @@ struct inbox_payload_sums inbox_payloads_sum(const struct inbox_machine *m)
 
 void inbox_payloads_free_all(struct inbox_machine *m)
 {
-    struct str *key;
     series_free_all(m, &m->queues.series);
-    for (size_t at = 0; (key = map_next(&m->queues.spare_payloads, &at)) != NULL;)
-        mem_free(key);
-    map_deinit(&m->queues.spare_payloads);
+    spare_free_all(m, NULL);
 }

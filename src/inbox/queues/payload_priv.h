@@ -54,9 +54,7 @@ void inbox_payloads_sweep(struct inbox_machine *m);
 void inbox_payloads_split(struct inbox_machine *left, struct inbox_machine *right,
                           struct range_out *out);
 bool inbox_payloads_have_spare(const struct inbox_machine *m);
-/* Appends the field `spare_payloads` to a command, which inbox_payloads_delete_spare takes. */
-void inbox_payloads_propose(const struct inbox_machine *m, struct buf *out_command);
-void inbox_payloads_delete_spare(struct inbox_apply_ctx *st, struct str list);
+void inbox_payloads_delete_spare(struct inbox_apply_ctx *st);
 struct inbox_payload_sums {
     uint64_t count, bytes, hold_count, hash;
 };

@@ -85,8 +85,7 @@ struct inbox_shared_message *inbox_shared_new(struct inbox_machine *m, struct st
 {
     struct inbox_shared_message init = {.size = (uint32_t)message.n,
                                         .shared_bucket = shared_bucket};
-    if (message.p != NULL)
-        init.crc = crc_update(0, message.p, message.n);
+    init.crc = crc_update(0, message.p, message.n);
     return shared_add(m, tenant, id.p, init);
 }
 

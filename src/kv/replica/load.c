@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. Between reset and loaded, the machine gets the rows of one view, in key order. It skips
- * the middle of a long run and the large values of common rows (range/machine.h). In the
+ * the middle of a long run and the values that it does not need (range/machine.h). In the
  * meantime the replica is not ready, and entries wait to be applied.
  * 2. If a row cannot be read, only this replica stops.
  * 3. The view is requested after the rows of all applied entries were submitted, so it contains
@@ -11,8 +11,7 @@
 
 #define PART_BYTES (512u << 10)
 #define PART_ROWS 4096
-#define LARGE_VALUE_BYTES 512 /* from this size on, the engine may use a value file */
-#define RUN_ROWS 32           /* of a run; reading so many takes as long as a seek to its end */
+#define RUN_ROWS 32 /* of a run; reading so many takes as long as a seek to its end */
 
 struct load_job {
     struct kv_state_job view;
@@ -45,10 +44,7 @@ static bool append_row(void *arg, struct str key, struct str value)
     struct load_job *j = arg;
     buf_put_sized(&j->part, key);
 
-    /* Only some replicas may have the value in a value file, but all machines must see the same. */
-    bool is_large_common =
-        value.n >= LARGE_VALUE_BYTES && range_row_is_common(j->replica->home->store->conf.ops, key);
-    if (is_large_common || engine_value_is_unread(value)) {
+    if (engine_value_is_unread(value)) {
         buf_put_varint(&j->part, value.n);
         buf_put_sized(&j->part, STR(""));
     } else {
@@ -72,7 +68,7 @@ static bool skips_value(void *arg, struct str key)
 {
     const struct range_machine_ops *ops = ((struct load_job *)arg)->replica->home->store->conf.ops;
     bool is_in_run = ops->run_prefix && ops->run_prefix(key) > 0;
-    return is_in_run || range_row_is_common(ops, key);
+    return is_in_run || (ops->loads_only_length && ops->loads_only_length(key));
 }
 
 /* Like append_row, and ends the scan in a long run. */

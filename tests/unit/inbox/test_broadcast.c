@@ -28,6 +28,12 @@ static void device_attach(struct fleet *f, size_t i, bool is_clean)
     a.qos0_drop_oldest = i % 2;
     a.clean_start = is_clean;
     f->ref[i] = attach(&f->w, &a);
+
+    /* Without the former machine, a salvage cannot tell which of two lives of a session is the later one. */
+    if (is_clean) {
+        replica_close(&f->w.older);
+        replica_copy(&f->w.older, &f->w.r, NULL);
+    }
 }
 
 static void device_leave(struct fleet *f, size_t i)
@@ -304,7 +310,7 @@ Suite *inbox_broadcast_suite(void)
     tcase_add_test(t, budget_counts_a_payload_once);
     tcase_add_loop_test(t, merged_range_keeps_one_copy, 0, 2);
     tcase_add_loop_test(t, payload_expires_behind_a_lasting_message, 0, 2);
-    tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 40);
+    tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 200);
     suite_add_tcase(s, t);
     return s;
 }
