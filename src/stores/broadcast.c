@@ -7,7 +7,9 @@
  * 1. Each publisher with a broadcast has a line, in which its later messages wait. The next one begins
  *    when no step can come before it any more. From there on, kv_client keeps the order.
  * 2. The lines take turns. Their steps share one window, and wait while the stores lag.
- * 3. All copies for one session are in one step. */
+ * 3. All copies for one session are in one step.
+ * 4. A large retained message for a new subscription begins with a bare step, as the range may have it
+ *    for other devices. Its line is that of its receiver. */
 #include "base/budget.h"
 #include "base/hash.h"
 #include "base/mem.h"
@@ -38,9 +40,9 @@ struct stores_broadcast {
     size_t step_receivers, charged_bytes;
     size_t bare_count; /* steps without an answer */
     bool is_abandoned;
-    int supplied_bucket;       /* its range has got the bytes; -1: none */
-    struct receivers repeated; /* they need the bytes, and may be in any range */
-    size_t next_bucket, bucket_count;
+    int supplied_bucket;              /* its range has got the bytes; -1: none */
+    struct receivers repeated;        /* they need the bytes, and may be in any range */
+    size_t next_bucket, bucket_count; /* a small message has all its receivers in one */
     struct receivers bucket[];
 };
 
@@ -63,9 +65,13 @@ static void run_soon(struct stores_client *c)
 
 /* ---- lines ---- */
 
-/* Messages without a client keep their order for each topic. */
-static uint64_t publisher_of(const struct stores_insert *insert, const struct codec_msg *msg)
+static uint64_t publisher_of(const struct stores_insert *insert, const struct codec_msg *msg,
+                             const struct stores_receiver *r)
 {
+    if (insert->is_replay)
+        return hash_str(r->client, r->incarnation);
+
+    /* Messages without a client keep their order for each topic. */
     return hash_str(msg->publisher.n > 0 ? msg->publisher : msg->topic,
                     hash_str(insert->tenant, 0));
 }
@@ -117,13 +123,15 @@ static bool needs_steps(const struct stores_insert *insert, const struct codec_m
 }
 
 bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
-                                size_t count)
+                                const struct stores_receiver *r, size_t count)
 {
     const struct stores_broadcasts *all = &insert->client->broadcasts;
     if (insert->client->stores->is_stopping)
         return false;
+    if (insert->is_replay && msg->payload.n >= BARE_BYTES_MIN)
+        return true;
     return needs_steps(insert, msg, count) ||
-           (all->lines.count > 0 && line_find(all, publisher_of(insert, msg)) != NULL);
+           (all->lines.count > 0 && line_find(all, publisher_of(insert, msg, r)) != NULL);
 }
 
 bool stores_has_broadcast_backlog(const struct stores_client *c)
@@ -153,22 +161,21 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
                             size_t count)
 {
     struct stores_client *c = insert->client;
-    size_t bucket_count = needs_steps(insert, msg, count) ? INBOX_BUCKETS : 0;
+    size_t bucket_count = needs_steps(insert, msg, count) ? INBOX_BUCKETS : 1;
     struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
     b->insert = insert;
     b->bucket_count = bucket_count;
-    b->supplied_bucket = -1;
+    b->supplied_bucket = insert->is_replay ? 0 : -1;
     heads_put(b, m, msg);
 
     for (size_t i = 0; i < count; i++) {
         if (i + PREFETCH_DISTANCE < count)
             __builtin_prefetch(r[i + PREFETCH_DISTANCE].client.p);
-        struct receivers *to =
-            bucket_count > 0 ? &b->bucket[inbox_bucket(r[i].client)] : &b->repeated;
-        stores_insert_put_receiver(&to->all, &r[i]);
+        size_t bucket = bucket_count > 1 ? inbox_bucket(r[i].client) : 0;
+        stores_insert_put_receiver(&b->bucket[bucket].all, &r[i]);
     }
 
-    b->charged_bytes = b->head.n + b->repeated.all.n;
+    b->charged_bytes = b->head.n;
     for (size_t i = 0; i < bucket_count; i++)
         b->charged_bytes += b->bucket[i].all.n;
     c->broadcasts.waiting_bytes += b->charged_bytes;
@@ -176,7 +183,8 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
     insert->broadcast = b;
     insert->is_paced = true;
     insert->pending_count++;
-    list_push_back(&line_ensure(&c->broadcasts, publisher_of(insert, msg))->broadcasts, &b->link);
+    list_push_back(&line_ensure(&c->broadcasts, publisher_of(insert, msg, r))->broadcasts,
+                   &b->link);
     run_soon(c);
 }
 
@@ -350,7 +358,7 @@ static bool line_take_turn(struct stores_client *c, struct line *line, usec_t no
     }
 
     /* A small message has passed its gate, and has waited here only for its order. */
-    bool is_small = b->bucket_count == 0;
+    bool is_small = b->bucket_count == 1;
     if (!has_receivers(b) || !(is_small || check_window(c, now)))
         return false;
 

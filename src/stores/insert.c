@@ -323,6 +323,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                                  .cb = cb,
                                  .arg = arg,
                                  .is_will = from->is_will,
+                                 .is_replay = from->is_replay,
                                  .cancel_group = from->cancel_group,
                                  .tenant = tenant};
     struct stores_insert *insert = STR_PACK(&init, &init.tenant);
@@ -355,11 +356,14 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         number_insert(c, insert, &m);
     insert->is_expendable = msg->qos == 0 && m.publisher == 0;
 
-    /* Groups come first, and cannot refer to a payload. */
     m.is_broadcast = m.is_compact && count > STORES_STEP_RECEIVERS;
-    if (m.is_compact && !inbox_is_group(r[count - 1].client))
+    if (m.is_compact && from->is_replay)
+        m.payload = stores_series_of_retained(tenant, msg);
+    else if (m.is_compact && !inbox_is_group(r[count - 1].client)) /* sessions come last */
         m.payload = stores_series_next(c, from->audience, msg, count);
-    if (unlikely(stores_broadcast_is_needed(insert, msg, count))) {
+
+    /* A moved message keeps the order of its queue, not that of its publisher. */
+    if (!from->is_moved && unlikely(stores_broadcast_is_needed(insert, msg, r, count))) {
         stores_broadcast_begin(insert, m, msg, r, count);
         return;
     }

@@ -17,7 +17,7 @@ struct stores_insert {
     unsigned pending_count;        /* its commands in progress, and one while it may send more */
     struct stores_broadcast *broadcast; /* NULL: it sends no more commands */
     bool is_paced;                      /* its commands count for the window of the broadcasts */
-    bool is_will, is_expendable;
+    bool is_will, is_replay, is_expendable;
     uint64_t cancel_group;
     struct str tenant;
     struct list link; /* in stores_client.numbered_inserts, if it has a number */
@@ -60,7 +60,7 @@ void stores_insert_release(struct stores_insert *insert, enum outcome outcome);
 /* broadcast.c */
 /* Tells whether the message needs steps, or must wait for one that does. */
 bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
-                                size_t count);
+                                const struct stores_receiver *r, size_t count);
 void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m,
                             const struct codec_msg *msg, const struct stores_receiver *r,
                             size_t count);
@@ -78,4 +78,6 @@ void stores_broadcasts_stop(struct stores_client *c);
 /* Returns the id under which ranges store the message once, or none if copies are cheaper. */
 struct inbox_payload_id stores_series_next(struct stores_client *c, uint64_t audience,
                                            const struct codec_msg *msg, size_t receiver_count);
+/* The same for a retained message, which has one id on all nodes. */
+struct inbox_payload_id stores_series_of_retained(struct str tenant, const struct codec_msg *msg);
 void stores_series_clear(struct stores_client *c);

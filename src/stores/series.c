@@ -84,3 +84,21 @@ struct inbox_payload_id stores_series_next(struct stores_client *c, uint64_t aud
     series->bytes += size;
     return (struct inbox_payload_id){c->series.origin, series->next++};
 }
+
+struct inbox_payload_id stores_series_of_retained(struct str tenant, const struct codec_msg *msg)
+{
+    if (msg->payload.n < SAVED_BYTES_MIN)
+        return (struct inbox_payload_id){0, 0};
+
+    const uint64_t v[] = {hash_str(tenant, 0),
+                          hash_str(msg->topic, 0),
+                          hash_str(msg->props, 0),
+                          hash_str(msg->publisher, 0),
+                          msg->hlc,
+                          msg->qos,
+                          msg->has_expiry,
+                          msg->expiry_sec};
+    uint64_t head = hash_bytes(v, sizeof v, 0);
+    return (struct inbox_payload_id){hash_str(msg->payload, head) | 1,
+                                     head - head % INBOX_SERIES_LENGTH};
+}

@@ -386,6 +386,7 @@ struct stores_origin {
     bool is_will;
     bool has_copies;      /* a session may be listed several times, and stores each copy */
     bool is_acknowledged; /* so nobody can repeat it, as with a will */
+    bool is_replay;       /* a retained message for one new subscription; others may get it too */
     bool is_moved;        /* it comes from another queue, so the disk budget has counted it */
     bool is_awaited;      /* the owner waits until it has read the message, even an expired one */
 };

@@ -414,6 +414,7 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     c->deliver.overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
     struct stores_origin from = {.limits = broker_quota_queue_limits(c->loop, c->tenant),
+                                 .is_replay = true,
                                  .is_awaited = true};
     struct insertion *in = mem_new(sizeof(*in));
     *in = (struct insertion){r, broker_topics_item(msg->topic),

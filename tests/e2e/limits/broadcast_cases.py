@@ -40,6 +40,22 @@ def test_broadcast_is_stored_once_and_keeps_its_place(w):
     assert_queues(n, names[::500], [firmware, b"reboot"])
 
 
+def test_retained_firmware_is_stored_once(w):
+    n, metric = metrics_node(w, "", data=True)
+    names, firmware = ["device-%d" % i for i in range(10)], os.urandom(1000000)
+    connected(n).publish("firmware", firmware, 1, retain=True)
+    for name in names:
+        c = connected(n, name, **PERSISTENT)
+        c.acks = False
+        c.subscribe(("firmware", 1))
+        c.expect(PUBLISH)
+        c.drop()
+
+    retry(lambda: assert_equal(metric("mqtt_psession_queued_gauge"), len(names)))
+    retry(lambda: assert_equal(metric("bilrost_queue_disk_bytes") // len(firmware), 1))
+    assert_queues(n, names, [firmware])
+
+
 @slow("stores 20,000 sessions on three nodes")
 def test_broadcasts_of_qos2_survive_their_leader(w):
     nodes = w.cluster(3)
