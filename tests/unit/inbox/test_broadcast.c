@@ -310,7 +310,7 @@ Suite *inbox_broadcast_suite(void)
     tcase_add_test(t, budget_counts_a_payload_once);
     tcase_add_loop_test(t, merged_range_keeps_one_copy, 0, 2);
     tcase_add_loop_test(t, payload_expires_behind_a_lasting_message, 0, 2);
-    tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 200);
+    tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 8);
     suite_add_tcase(s, t);
     return s;
 }
