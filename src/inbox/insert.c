@@ -17,7 +17,9 @@
 /* In format 3 a reference takes two rows, so only longer messages are shared. */
 #define LONG_INLINE_MAX 512u
 #define SHARE_ALWAYS_BYTES 16384u /* two receivers share a message of this size */
-#define LATE_EXPIRY_DIVISOR 4u    /* of the lifetime */
+#define PREFETCH_COUNT 32u
+#define CACHE_LINE_BYTES 64u
+#define LATE_EXPIRY_DIVISOR 4u /* of the lifetime */
 /* A run of QoS 0 messages with different sizes, and its part of a limit for bytes. */
 #define MIXED_RUN_BYTES (256u << 10)
 #define MIXED_RUN_DIVISOR 16u
@@ -101,6 +103,34 @@ static uint64_t late_expiry(const struct insert *insert)
     return insert->expires_ms | (step_ms - 1);
 }
 
+static bool prefetch_session(const void *item, const void *key)
+{
+    (void)key;
+    for (size_t at = 0; at < sizeof(struct inbox_session) + CACHE_LINE_BYTES;
+         at += CACHE_LINE_BYTES)
+        __builtin_prefetch((const char *)item + at);
+    return true;
+}
+
+/* The sessions of a fleet are not in the processor cache. Loading those of a step together is faster
+ * than waiting for each. c is at the receivers. */
+static void sessions_prefetch(const struct insert *insert, struct codec_cursor c)
+{
+    const struct map *sessions = &insert->st->m->by_name;
+    struct str rest = str_view(c.p, codec_cursor_left(&c));
+    while (rest.n > 0 && sessions->cap > 0) {
+        uint64_t hash[PREFETCH_COUNT];
+        size_t count = 0;
+        for (struct inbox_receiver r; count < PREFETCH_COUNT && rest.n > 0; count++) {
+            (void)inbox_insert_receiver_next(&rest, &r);
+            hash[count] = inbox_name_hash(insert->tenant, r.client);
+            map_prefetch(sessions, hash[count]);
+        }
+        for (size_t i = 0; i < count; i++)
+            (void)map_find(sessions, hash[i], prefetch_session, NULL);
+    }
+}
+
 /* c is at the fields after the message. */
 static void begin_message(struct insert *insert, struct str bytes, struct codec_cursor c)
 {
@@ -115,8 +145,10 @@ static void begin_message(struct insert *insert, struct str bytes, struct codec_
 
     bool has_expiry = (f->flags & INBOX_FLAG_LONG) && f->lifetime_ms != 0;
     insert->expires_ms = has_expiry ? usec_add(hlc_ms(insert->st->in->hlc), f->lifetime_ms) : 0;
-    if (f->flags & INBOX_FLAG_BROADCAST)
+    if (f->flags & INBOX_FLAG_BROADCAST) {
         insert->expires_ms = late_expiry(insert);
+        sessions_prefetch(insert, c);
+    }
 }
 
 /* --- storing */

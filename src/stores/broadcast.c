@@ -23,6 +23,10 @@
 #define WINDOW_USEC_PER_RECEIVER 10u /* of the horizon, so that distant nodes get a larger window */
 #define WINDOW_RECEIVERS_MAX 32768u
 #define TINY_STEP_RECEIVERS 2u
+/* Steps go round these parts of the buckets. If they went from the first bucket to the last, only one
+ * range would work at a time, and the balancers would chase that load. */
+#define PART_BUCKETS 16u
+#define PART_STRIDE 7u
 #define LAG_DIVISOR 2u
 #define PREFETCH_DISTANCE 16u
 #define BACKLOG_BYTES (128u << 20)
@@ -31,6 +35,7 @@
 struct receivers {
     struct buf all;
     size_t sent_len;
+    bool is_supplied; /* a step with the bytes has begun in this bucket */
 };
 
 struct stores_broadcast {
@@ -38,9 +43,9 @@ struct stores_broadcast {
     struct stores_insert *insert;
     struct buf head, bare_head; /* the second one is empty if each step has the bytes */
     size_t step_receivers, charged_bytes;
+    size_t step_count;
     size_t bare_count; /* steps without an answer */
     bool is_abandoned;
-    int supplied_bucket;              /* its range has got the bytes; -1: none */
     struct receivers repeated;        /* they need the bytes, and may be in any range */
     size_t next_bucket, bucket_count; /* a small message has all its receivers in one */
     struct receivers bucket[];
@@ -165,7 +170,7 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
     struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
     b->insert = insert;
     b->bucket_count = bucket_count;
-    b->supplied_bucket = insert->is_replay ? 0 : -1;
+    b->bucket[0].is_supplied = insert->is_replay;
     heads_put(b, m, msg);
 
     for (size_t i = 0; i < count; i++) {
@@ -268,7 +273,7 @@ static bool step_fill(struct stores_step *step, struct buf *command, struct rece
         client = r.client;
     }
     buf_deinit(&from->all);
-    *from = (struct receivers){.sent_len = 0};
+    *from = (struct receivers){.is_supplied = from->is_supplied};
     return true;
 }
 
@@ -286,20 +291,31 @@ static bool are_in_one_range(const struct stores_insert *insert, size_t first_bu
                .n == 0;
 }
 
-/* Also moves next_bucket to the first one with receivers. */
+/* Also moves next_bucket on to one with receivers. */
 static bool has_receivers(struct stores_broadcast *b)
 {
-    while (b->next_bucket < b->bucket_count && b->bucket[b->next_bucket].all.n == 0)
-        b->next_bucket++;
-    return b->next_bucket < b->bucket_count || b->repeated.all.n > 0;
+    for (size_t i = 0; i < b->bucket_count; i++) {
+        if (b->bucket[b->next_bucket].all.n > 0)
+            return true;
+        b->next_bucket = (b->next_bucket + 1) % b->bucket_count;
+    }
+    return b->repeated.all.n > 0;
+}
+
+static bool is_range_supplied(const struct stores_broadcast *b, size_t bucket)
+{
+    for (size_t i = 0; i < b->bucket_count; i++)
+        if (b->bucket[i].is_supplied &&
+            are_in_one_range(b->insert, usec_min(i, bucket), usec_max(i, bucket)))
+            return true;
+    return false;
 }
 
 static void step_send(struct stores_broadcast *b)
 {
     size_t first = b->next_bucket;
     bool is_repetition = b->repeated.all.n > 0;
-    bool is_bare = !is_repetition && b->bare_head.n > 0 && b->supplied_bucket >= 0 &&
-                   are_in_one_range(b->insert, (size_t)b->supplied_bucket, first);
+    bool is_bare = !is_repetition && b->bare_head.n > 0 && is_range_supplied(b, first);
 
     struct str head = buf_str(is_bare ? &b->bare_head : &b->head);
     struct stores_step step = {.head_len = head.n, .is_bare = is_bare};
@@ -309,10 +325,15 @@ static void step_send(struct stores_broadcast *b)
     if (is_repetition) {
         (void)step_fill(&step, &command, &b->repeated, b->step_receivers);
     } else {
-        b->supplied_bucket = (int)first;
-        while (has_receivers(b) && are_in_one_range(b->insert, first, b->next_bucket) &&
-               step_fill(&step, &command, &b->bucket[b->next_bucket], b->step_receivers))
-            continue;
+        b->bucket[first].is_supplied |= !is_bare;
+        for (size_t i = first; i < b->bucket_count; i++) {
+            if (b->bucket[i].all.n == 0)
+                continue;
+            if (!are_in_one_range(b->insert, first, i) ||
+                !step_fill(&step, &command, &b->bucket[i], b->step_receivers))
+                break;
+        }
+        b->next_bucket = ++b->step_count * PART_STRIDE * PART_BUCKETS % b->bucket_count;
     }
     stores_insert_send(b->insert, command, step);
 }
