@@ -157,6 +157,8 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     inbox_recent_clear(split.left);
     inbox_garbage_split(split.left, split.right);
     write_copies(&split, out);
+    inbox_shared_loaded(split.left);
+    inbox_shared_loaded(split.right);
     inbox_payloads_split(split.left, split.right, out);
     return split.right;
 }

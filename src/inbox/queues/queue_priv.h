@@ -232,7 +232,7 @@ struct inbox_shared_message *inbox_shared_copy(struct inbox_machine *right,
 /* Visits the references of a session, which fn may replace. */
 void inbox_shared_each_ref(struct inbox_live *l,
                            void (*fn)(void *arg, struct inbox_shared_message **ref), void *arg);
-/* Call it after a load. It notices the second copies of a merged range. */
+/* Call it after a load or a split. It notices the second copies of a merged range. */
 void inbox_shared_loaded(struct inbox_machine *m);
 /* Tells whether the leader should propose inbox_shared_join, which deletes those copies. */
 bool inbox_shared_is_join_due(const struct inbox_machine *m);

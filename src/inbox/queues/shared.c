@@ -120,7 +120,6 @@ static bool move_right(void *arg, void *item)
 
 void inbox_shared_split(struct inbox_machine *left, struct inbox_machine *right)
 {
-    right->queues.may_have_copies = left->queues.may_have_copies;
     map_split(&left->queues.shared, &right->queues.shared, move_right,
               (struct inbox_machine *[]){left, right});
 }
