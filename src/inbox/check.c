@@ -149,7 +149,7 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
             must(item->phase == INBOX_PHASE_QUEUED || (item->size == 0 && item->shared == NULL));
             bytes += rings[k] == &l->qos0 ? inbox_qos0_item_bytes(item) : item->size;
             qos0_count += item->count;
-            shared_bytes += item->shared != NULL ? item->size : 0;
+            shared_bytes += item->shared != NULL ? item->size : inbox_qos0_payload_bytes(item);
             sum->shared_refs += item->shared != NULL;
         }
     for (size_t i = 0; i < l->note_count; i++) {

@@ -18,7 +18,7 @@ struct hold {
     struct inbox_live *live;
     struct inbox_series *series;
     uint64_t first_seq, last_seq;
-    uint64_t bytes;      /* its part of live.shared_bytes */
+    uint64_t bytes;      /* its part of live.shared_bytes; a run of QoS 0 counts its own */
     uint64_t expires_ms; /* 0: never */
     uint16_t from, to;   /* the indexes [from, to) of the series */
     bool is_qos0, is_irregular;
@@ -144,12 +144,12 @@ void inbox_hold_add(struct inbox_apply_ctx *st, struct inbox_session *s,
                              inbox_series_ensure(st->m, inbox_session_tenant(s), ref->payload),
                          .first_seq = ref->seq,
                          .last_seq = ref->seq,
-                         .bytes = ref->size,
+                         .bytes = ref->is_qos0 ? 0 : ref->size,
                          .expires_ms = ref->expires_ms,
                          .from = index,
                          .to = (uint16_t)(index + 1),
                          .is_qos0 = ref->is_qos0};
-    s->live->shared_bytes += ref->size;
+    s->live->shared_bytes += added.bytes;
 
     struct hold *h = map_find(&st->m->queues.holds, hash_of(&added), is_same_hold, &added);
     if (h != NULL) {

@@ -23,12 +23,25 @@ struct str inbox_qos0_key(struct inbox_machine *m, const struct inbox_session *s
     return buf_str(&m->key);
 }
 
-uint64_t inbox_qos0_item_bytes(const struct inbox_item *item)
+/* The part of these bytes of a run that is still queued. */
+static uint64_t part_left(const struct inbox_item *item, uint64_t bytes)
 {
     if (item->count == 0)
         return 0;
     uint64_t removed = item->run != 0 ? item->seq - item->run : 0;
-    return (uint64_t)item->size * item->count / (removed + item->count);
+    return bytes * item->count / (removed + item->count);
+}
+
+uint64_t inbox_qos0_item_bytes(const struct inbox_item *item)
+{
+    return part_left(item, item->size);
+}
+
+/* The disk budget counts the difference of the two for each device of a fleet, so they must have the
+ * same error. The holds know the true size of the payloads, and therefore do not count here. */
+uint64_t inbox_qos0_payload_bytes(const struct inbox_item *item)
+{
+    return part_left(item, item->payload_size);
 }
 
 /* Adds an item to the sums of its queue. factor UINT64_MAX subtracts it. */
@@ -36,6 +49,7 @@ static void item_count(struct inbox_live *l, const struct inbox_item *item, uint
 {
     l->qos0_count += factor * item->count;
     l->item_bytes += factor * inbox_qos0_item_bytes(item);
+    l->shared_bytes += factor * inbox_qos0_payload_bytes(item);
 }
 
 static struct inbox_item *last_item(const struct inbox_live *l)
@@ -75,6 +89,7 @@ uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
                                  .expires_ms = expires_ms,
                                  .run = mixed_bytes_max > 0 ? seq : 0,
                                  .size = content->size,
+                                 .payload_size = content->payload.n > 0 ? content->size : 0,
                                  .count = 1};
     item_count(l, &message, 1);
     inbox_shared_ref(l, content->shared);
@@ -82,6 +97,7 @@ uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
     struct inbox_item *item = last_item(l);
     if (may_join(item, &message, mixed_bytes_max)) {
         item->size += message.size;
+        item->payload_size += message.payload_size;
         item->count++;
     } else {
         item = inbox_ring_push(&l->qos0);
@@ -90,8 +106,10 @@ uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,
 
     struct buf *v = inbox_message_row_begin(st, content);
     inbox_put_u64(v, INBOX_TAG(message_row, expires_ms), expires_ms);
-    if (item->run != 0)
+    if (item->run != 0) {
         inbox_put_u64(v, INBOX_TAG(message_row, run_bytes), item->size);
+        inbox_put_u64(v, INBOX_TAG(message_row, run_payload_bytes), item->payload_size);
+    }
     inbox_message_row_end(v, content);
     range_out_put_new(st->out, inbox_qos0_key(st->m, s, item, seq), buf_str(v));
     return seq;
@@ -108,7 +126,9 @@ void inbox_qos0_load(struct inbox_machine *m, struct inbox_session *s, struct st
         loaded.run = range_key_number(str_view(key_rest.p, sizeof seq));
         loaded.seq = usec_max(loaded.run, s->qos0_acked + 1);
         loaded.size = (uint32_t)f.run_bytes;
+        loaded.payload_size = (uint32_t)f.run_payload_bytes;
     } else {
+        loaded.payload_size = (uint32_t)f.payload_size;
         loaded.shared = inbox_shared_find(m, inbox_session_tenant(s), s->bucket, f.shared);
         loaded.size =
             loaded.shared != NULL ? loaded.shared->size : (uint32_t)(f.message.n + f.payload_size);

@@ -42,9 +42,10 @@ struct inbox_item {
             uint64_t run; /* the seq with which it began; 0: one message of an older format */
         };
     };
-    uint32_t size;  /* counts for byte_max; of a run: all that it ever had */
-    uint16_t count; /* QoS 0: the messages from seq on */
-    uint8_t phase;  /* enum inbox_phase */
+    uint32_t size;         /* counts for byte_max; of a run: all that it ever had */
+    uint32_t payload_size; /* of a run: the part of `size` that is in payloads */
+    uint16_t count;        /* QoS 0: the messages from seq on */
+    uint8_t phase;         /* enum inbox_phase */
 };
 
 /* Items by seq, which is consecutive unless QoS 0 messages have expired; cap is a power of two. */
@@ -209,6 +210,7 @@ void inbox_item_pop(struct inbox_apply_ctx *st, struct inbox_session *s);
 struct str inbox_qos0_key(struct inbox_machine *m, const struct inbox_session *s,
                           const struct inbox_item *item, uint64_t seq);
 uint64_t inbox_qos0_item_bytes(const struct inbox_item *item);
+uint64_t inbox_qos0_payload_bytes(const struct inbox_item *item);
 /* Appends a message and returns its seq. Runs with messages of different sizes have at most
  * mixed_bytes_max; 0: the message gets the older format, which has no runs. */
 uint64_t inbox_qos0_append(struct inbox_apply_ctx *st, struct inbox_session *s,

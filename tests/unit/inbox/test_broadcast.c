@@ -207,6 +207,21 @@ START_TEST(budget_counts_a_payload_once)
 }
 END_TEST
 
+START_TEST(qos0_payloads_of_changing_size_count_once)
+{
+    struct fleet f;
+    fleet_open(&f);
+    for (uint64_t n = 0; n < 15; n++) {
+        struct inbox_message m = payload_message(1, n);
+        m.limits.count_max = 10;
+        f.size = n < 5 ? SIZE : SIZE * 4 / 5;
+        send_to(&f, 0xAA, 0, m); /* these drop their oldest message */
+    }
+    ck_assert_uint_eq(inbox_machine_disk_bytes(f.w.r.m), 10 * (f.size + (size_t)DEVICES / 2 * 64));
+    fixture_close(&f.w);
+}
+END_TEST
+
 START_TEST(merged_range_keeps_one_copy)
 {
     struct fleet f;
@@ -308,6 +323,7 @@ Suite *inbox_broadcast_suite(void)
     tcase_add_loop_test(t, long_queues_have_one_hold_and_no_copies, 0, 2);
     tcase_add_test(t, bare_step_needs_a_stored_payload);
     tcase_add_test(t, budget_counts_a_payload_once);
+    tcase_add_test(t, qos0_payloads_of_changing_size_count_once);
     tcase_add_loop_test(t, merged_range_keeps_one_copy, 0, 2);
     tcase_add_loop_test(t, payload_expires_behind_a_lasting_message, 0, 2);
     tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 8);
