@@ -170,7 +170,10 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
     struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
     b->insert = insert;
     b->bucket_count = bucket_count;
-    b->bucket[0].is_supplied = insert->is_replay;
+
+    /* A simulator would rarely see a range lose the payload between two steps. */
+    bool is_loss_simulated = c->stores->conf.has_tiny_steps && m.payload.number % 4 == 0;
+    b->bucket[0].is_supplied = insert->is_replay || is_loss_simulated;
     heads_put(b, m, msg);
 
     for (size_t i = 0; i < count; i++) {
