@@ -171,12 +171,17 @@ static bool deliver_stored_qos0(struct broker_conn *c, const struct stores_deliv
     if (d->seq && d->seq < reader->qos0_next_seq)
         return true;
     /* In the queue of the session, it would be lost with a device that leaves at once. */
-    bool stays_stored = d->seq && session_awaits_suback(c->session);
+    bool stays_stored =
+        d->seq && (session_awaits_suback(c->session) || session_queue_count(c->session) > 0);
     if (stays_stored || deliver_stored(c, d) == SESSION_DELIVER_E_FULL) {
         if (d->seq >= reader->qos0_known_seq)
             reader->qos0_known_seq = d->seq + 1;
         return false;
     }
+
+    /* The output is full. With QoS 0, no acknowledgement would make the session continue. */
+    if (unlikely(session_queue_count(c->session) > 0))
+        broker_conn_request_drained(c, broker_output_prepare(c));
     if (d->seq) {
         reader->qos0_next_seq = d->seq + 1;
         reader->qos0_acked_seq = d->seq;

@@ -3,7 +3,7 @@ import os
 
 from api import metrics_node, wait_detached
 from case_runner import slow
-from clients import PERSISTENT, connected, subscribed
+from clients import PERSISTENT, connected, offline_session, subscribed
 from fleets import FAST_CONNECTS, store_fleet
 from mqtt import PUBLISH, PUBREC
 from queues import publish_all, resume
@@ -38,6 +38,16 @@ def test_broadcast_is_stored_once_and_keeps_its_place(w):
 
     retry(lambda: assert_equal(metric("bilrost_queue_disk_bytes") // len(firmware), 1))
     assert_queues(n, names[::500], [firmware, b"reboot"])
+
+
+def test_qos0_backlog_exceeds_the_output_buffer(w):
+    n = w.node(data=True).start().wait_ready()
+    names, bodies = ["a", "b", "c"], [os.urandom(20000) for _ in range(300)]
+    for name in names:
+        offline_session(n.port, name, "fleet", 0)
+
+    assert_equal(set(publish_all(connected(n), "fleet", bodies)), {0})
+    assert_queues(n, names, bodies)
 
 
 def test_retained_firmware_is_stored_once(w):
