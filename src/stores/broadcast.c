@@ -105,6 +105,18 @@ static struct line *line_ensure(struct stores_broadcasts *all, uint64_t publishe
     return line;
 }
 
+bool stores_broadcast_has_will(const struct stores_client *c, struct str tenant, struct str client)
+{
+    const struct line *line = line_find(&c->broadcasts, hash_str(client, hash_str(tenant, 0)));
+    if (line == NULL)
+        return false;
+
+    list_each_item (b, &line->broadcasts, const struct stores_broadcast, link)
+        if (b->insert->is_will && !b->is_abandoned)
+            return true;
+    return false;
+}
+
 static void line_free(struct stores_broadcasts *all, struct line *line)
 {
     must(map_del(&all->lines, line->publisher, line));

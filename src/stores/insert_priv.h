@@ -64,6 +64,8 @@ bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct
 void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m,
                             const struct codec_msg *msg, const struct stores_receiver *r,
                             size_t count);
+/* Tells whether a will of this client still has steps to send. */
+bool stores_broadcast_has_will(const struct stores_client *c, struct str tenant, struct str client);
 /* A step was sent (change 1), or has ended (-1). */
 void stores_broadcast_count_step(struct stores_insert *insert, struct stores_step step, int change);
 /* A receiver of a bare step needs the bytes. */

@@ -88,6 +88,10 @@ static void forward_push(struct stores *s, unsigned loop, const struct inbox_eff
 /* Passes a will that has become due to the broker, which publishes it. */
 static void publish_will(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
+    /* The inbox repeats a will after some seconds, but one for a fleet can take longer. */
+    if (stores_broadcast_has_will(&s->client[loop], e->tenant, e->client))
+        return;
+
     struct codec_msg msg = {.qos = 1};
     struct stores_will will = {
         .tenant = e->tenant, .client = e->client, .msg = &msg, .id = e->will_id, .event = e->event};
