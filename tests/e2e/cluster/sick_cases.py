@@ -13,7 +13,7 @@ from logs import log_count, wait_logged
 from mqtt import CLOSED, SUBSCRIBE, Client, props, text
 from names import topic, unique_name
 from programs import copy_plugin
-from ranges import node_id, ranges_of, session_leader, socket_get
+from ranges import led_ranges, node_id, session_leader, socket_get
 from releases import WITHOUT_HEALTH, old_cluster, restart_with
 from virtual_cluster import Nodes, node_request
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
@@ -40,7 +40,7 @@ def readiness(n):
 
 
 def leaders(n):
-    return [r["leader"] for r in ranges_of(n, *STORES)]
+    return [r["leader"] for r in led_ranges(n, *STORES)]
 
 
 def test_node_with_a_hanging_disk_gives_up_its_ranges(w):

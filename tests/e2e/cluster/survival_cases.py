@@ -7,6 +7,7 @@ from case_runner import slow
 from clusters import STORES, assert_voter_count, ready_cluster, wait_ready
 from ctl import checked_output, ctl, wait_for_status
 from load import lossless_load
+from ranges import led_ranges
 from waiting import assert_equal, retry
 
 BALANCER = "ReplicaCntBalancer"
@@ -42,7 +43,7 @@ def assert_clients_survive(nodes, victims):
 
 def leaders_first(nodes):
     """Nodes that lead sessions come first, then their other voters."""
-    ranges = api_get(nodes[0].api, "/store/ranges", store_name="inbox.store")
+    ranges = led_ranges(nodes[0], "inbox.store")
 
     def weight(n):
         node = api_get(n.api, "/cluster")["local"]

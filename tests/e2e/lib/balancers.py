@@ -5,7 +5,7 @@ import os
 from api import admin_request, api_get, with_api
 from ctl import checked_output, ctl
 from programs import copy_plugin
-from ranges import ranges_of
+from ranges import led_ranges
 
 STORE = "inbox.store"
 SPLIT_KEY = b"default\0\x80".hex()
@@ -53,6 +53,6 @@ def rules_of(n, name):
 
 def leader_of(n):
     """The node that leads all ranges of the store."""
-    leaders = {r["leader"] for r in ranges_of(n, STORE)}
+    leaders = {r["leader"] for r in led_ranges(n, STORE)}
     assert len(leaders) == 1, leaders
     return leaders.pop()

@@ -36,6 +36,15 @@ def ranges_of(n, *stores):
     return [r for store in stores for r in complete(socket_get(n, "/store/ranges", store_name=store))]
 
 
+def led_ranges(n, *stores):
+    """The ranges at a moment when each has a leader. A node knows none while a balancer moves it."""
+    def attempt():
+        ranges = ranges_of(n, *stores)
+        assert all("leader" in r for r in ranges), ranges
+        return ranges
+    return retry(attempt)
+
+
 def range_at(n, store, key):
     return [r for r in ranges_of(n, store) if start_key(r) <= key][-1]
 
