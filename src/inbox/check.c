@@ -94,7 +94,7 @@ static uint64_t hash_session(const struct inbox_session *s)
     uint64_t sum = 0;
     while (inbox_sub_next(&rest, &sub))
         sum += hash_str(sub.filter, (uint64_t)sub.sub_id << 8 | sub.options);
-    hash_mix(&h, sum + inbox_replay_hash(s));
+    hash_mix(&h, sum + inbox_replay_hash(s) + inbox_seen_set_hash(s));
     hash_mix(&h, hash_str(inbox_session_user(s), STATE_SEED));
     hash_mix(&h, hash_live(s));
     return h;

@@ -281,7 +281,11 @@ static bool precedes_all_copies(const struct insert *insert, const struct inbox_
 static bool is_duplicate(const struct insert *insert, const struct inbox_session *s)
 {
     const struct inbox_live *live = s->live;
-    if (insert->fields.publisher == 0 || live == NULL)
+    if (insert->fields.publisher == 0)
+        return false;
+    if (inbox_seen_set_has(s, insert->fields.publisher, insert->fields.exchange))
+        return true;
+    if (live == NULL)
         return false;
     if (inbox_dedup_has(live, insert->fields.publisher, insert->fields.exchange))
         return true;
@@ -585,8 +589,11 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
 static void remember_exchange(struct insert *insert, struct inbox_session *s, bool has_item)
 {
     const struct inbox_insert_message *f = &insert->fields;
-    if (is_long(insert, s))
-        inbox_dedup_add(insert->st, s, &(struct inbox_seen){f->publisher, f->exchange, f->floor});
+    const struct inbox_seen seen = {f->publisher, f->exchange, f->floor};
+    if (f->flags & INBOX_FLAG_BROADCAST)
+        inbox_seen_set_add(insert->st, s, &seen);
+    else if (is_long(insert, s))
+        inbox_dedup_add(insert->st, s, &seen);
     else if (!has_item)
         inbox_seen_remember(insert->st, s, &insert->fields);
 }

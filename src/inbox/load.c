@@ -142,7 +142,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         inbox_note_load(m, s, seq_decode(r->rest), fields);
         break;
     case INBOX_ROW_SEEN:
-        inbox_dedup_load(s, r->rest, fields);
+        inbox_dedup_load(m, s, r->rest, fields);
         break;
     case INBOX_ROW_OLD_MESSAGE:
     case INBOX_ROW_OLD_PHASE:
@@ -230,6 +230,10 @@ void inbox_load(void *arg, struct str key, struct str value)
     if (s == NULL)
         s = inbox_session_new(m, r.tenant, r.client, STR(""));
     load_row(m, s, &r, fields);
+
+    /* Otherwise each device of a fleet would have its own set until the last row of the range. */
+    if (r.letter == INBOX_ROW_META)
+        inbox_seen_set_loaded(m, s);
 }
 
 /* Called after the last row: builds the timers and lists, which no row contains. */
@@ -242,6 +246,7 @@ void inbox_loaded(void *arg)
     for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;) {
         if (s->live != NULL)
             inbox_dedup_loaded(s->live->dedup);
+        inbox_seen_set_loaded(m, s);
         if (inbox_session_group(s) != NULL)
             inbox_group_loaded(s->live->group);
         inbox_expiry_loaded(s);

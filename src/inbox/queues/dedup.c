@@ -7,17 +7,13 @@
  * 1. The exchanges of a publisher are in ascending order, and none is below its floor.
  * 2. The row of an exchange has the floor of its publisher at that time. The newest row is deleted
  *    last, so the rows always give the present floor.
- * 3. Beyond KEPT_MIN exchanges, those older than KEPT_MS are forgotten, oldest first. */
+ * 3. Beyond INBOX_SEEN_KEPT_MIN exchanges, those older than INBOX_SEEN_KEPT_MS are forgotten,
+ *    oldest first. */
 #include <stdlib.h>
 
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/queue_priv.h"
-
-#define KEPT_MIN 1024u
-#define KEPT_MAX 262144u
-#define KEPT_MS 600000u /* longer than publishers take to reconnect after a failure */
-#define FORGET_MAX 4u   /* exchanges for each new one */
 
 struct publisher {
     uint64_t id, floor;
@@ -138,19 +134,26 @@ void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
     range_out_put_new(st->out, exchange_key(st->m, s, x), buf_str(v));
     while (of_number_link(p->exchanges.next)->number < p->floor)
         forget(st, s, of_number_link(p->exchanges.next));
-    for (unsigned i = 0; i < FORGET_MAX && l->dedup->count > KEPT_MIN; i++)
-        if (l->dedup->count > KEPT_MAX || oldest_of(l->dedup)->ms + KEPT_MS < now)
+    for (unsigned i = 0; i < INBOX_SEEN_FORGET_MAX && l->dedup->count > INBOX_SEEN_KEPT_MIN; i++)
+        if (l->dedup->count > INBOX_SEEN_KEPT_MAX ||
+            oldest_of(l->dedup)->ms + INBOX_SEEN_KEPT_MS < now)
             forget(st, s, oldest_of(l->dedup));
 }
 
-void inbox_dedup_load(struct inbox_session *s, struct str key_rest, struct str fields)
+void inbox_dedup_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
+                      struct str fields)
 {
     const struct inbox_dedup_row f = inbox_dedup_row_of(fields);
     struct codec_cursor c = codec_cursor_of(key_rest);
     struct inbox_seen seen = {.floor = f.floor};
     seen.publisher = codec_cursor_u64(&c);
     seen.exchange = codec_cursor_u64(&c);
-    if (!c.bad)
+    if (c.bad)
+        return;
+
+    if (f.is_broadcast)
+        inbox_seen_set_load(m, s, &seen, f.ms);
+    else
         (void)exchange_new(inbox_live_ensure(s), &seen, f.ms, f.stamp);
 }
 

@@ -1,14 +1,16 @@
 /* Keeps payloads for the queues that refer to them.
  * SPDX-License-Identifier: Apache-2.0
  *
- * The references are in the rows of the messages, which the machine cannot read. So a queue has one
+ * The references are in the rows of the messages, which the machine cannot read. So a queue has a
  * hold for each series, in memory and in a row HOLD. It may cover more payloads than the queue needs,
  * but never fewer.
  *
  * 1. A hold ends when its last message has left the queue, or when all its messages have expired.
  * 2. Before that, it gives up its first payloads: at most as many can be needed as there are seqs up
  *    to its last message. That is not true of an irregular hold, whose queue has missed a payload or
- *    has got an earlier one again. */
+ *    has got an earlier one again.
+ * 3. A hold takes no more messages once it has lost one. Otherwise a queue that never empties would
+ *    keep its whole length of each series that it interleaves. */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/payload_priv.h"
@@ -29,10 +31,24 @@ static uint64_t hash_of(const struct hold *h)
     return hash_u64(hash_u64((uintptr_t)h->live) + (uintptr_t)h->series + h->is_qos0);
 }
 
-static bool is_same_hold(const void *item, const void *key)
+static bool is_later_hold(const void *item, const void *key)
 {
     const struct hold *a = item, *b = key;
-    return a->live == b->live && a->series == b->series && a->is_qos0 == b->is_qos0;
+    return a->live == b->live && a->series == b->series && a->is_qos0 == b->is_qos0 &&
+           a->first_seq > b->first_seq;
+}
+
+/* The last hold of the same queue and series, unless it has lost a message. */
+static struct hold *open_hold_find(const struct inbox_machine *m, struct hold like)
+{
+    const struct inbox_session *s = like.live->session;
+    struct hold *last = NULL, *later;
+    like.first_seq = like.is_qos0 ? s->qos0_acked : s->acked;
+    while ((later = map_find(&m->queues.holds, hash_of(&like), is_later_hold, &like)) != NULL) {
+        last = later;
+        like.first_seq = last->first_seq;
+    }
+    return last;
 }
 
 static void series_enter(struct inbox_machine *m, struct hold *h)
@@ -151,7 +167,7 @@ void inbox_hold_add(struct inbox_apply_ctx *st, struct inbox_session *s,
                          .is_qos0 = ref->is_qos0};
     s->live->shared_bytes += added.bytes;
 
-    struct hold *h = map_find(&st->m->queues.holds, hash_of(&added), is_same_hold, &added);
+    struct hold *h = open_hold_find(st->m, added);
     if (h != NULL) {
         hold_extend(h, &added);
         hold_write(st, h);

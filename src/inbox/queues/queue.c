@@ -457,6 +457,7 @@ void inbox_queues_reset(struct inbox_machine *m)
     for (struct inbox_shared_message *x; at = 0, (x = map_next(&m->queues.shared, &at)) != NULL;)
         inbox_shared_free(m, x);
     map_deinit(&m->queues.shared);
+    map_deinit(&m->queues.seen_sets);
     inbox_holds_free_all(m);
     inbox_payloads_free_all(m);
     inbox_garbage_free_all(m);

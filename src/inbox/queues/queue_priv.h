@@ -288,17 +288,37 @@ uint64_t inbox_garbage_hash(const struct inbox_machine *m);
 void inbox_garbage_free_all(struct inbox_machine *m);
 
 /* dedup.c */
+#define INBOX_SEEN_KEPT_MIN 1024u
+#define INBOX_SEEN_KEPT_MAX 262144u
+#define INBOX_SEEN_KEPT_MS 600000u /* longer than publishers take to reconnect after a failure */
+#define INBOX_SEEN_FORGET_MAX 4u   /* exchanges for each new one */
+
 /* Tells whether this exchange was stored before, or has been released. */
 bool inbox_dedup_has(const struct inbox_live *l, uint64_t publisher, uint64_t exchange);
 /* Remembers an exchange for which inbox_dedup_has is false. */
 void inbox_dedup_add(struct inbox_apply_ctx *st, struct inbox_session *s,
                      const struct inbox_seen *seen);
 void inbox_dedup_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
-void inbox_dedup_load(struct inbox_session *s, struct str key_rest, struct str fields);
+void inbox_dedup_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
+                      struct str fields);
 /* These three accept NULL. */
 void inbox_dedup_loaded(struct inbox_dedup *d);
 uint64_t inbox_dedup_hash(const struct inbox_dedup *d);
 void inbox_dedup_free(struct inbox_dedup *d);
+
+/* seen_set.c: the same for the exchanges of broadcasts */
+bool inbox_seen_set_has(const struct inbox_session *s, uint64_t publisher, uint64_t exchange);
+void inbox_seen_set_add(struct inbox_apply_ctx *st, struct inbox_session *s,
+                        const struct inbox_seen *seen);
+void inbox_seen_set_delete_rows(struct inbox_apply_ctx *st, const struct inbox_session *s);
+void inbox_seen_set_load(struct inbox_machine *m, struct inbox_session *s,
+                         const struct inbox_seen *seen, uint64_t ms);
+/* Shares what was loaded so far. */
+void inbox_seen_set_loaded(struct inbox_machine *m, struct inbox_session *s);
+void inbox_seen_set_move(struct inbox_machine *from, struct inbox_machine *to,
+                         struct inbox_session *s);
+uint64_t inbox_seen_set_hash(const struct inbox_session *s);
+void inbox_seen_set_release(struct inbox_machine *m, struct inbox_session *s);
 
 /* subs.c */
 /* Asks the host to remove the routes of these subscriptions. */

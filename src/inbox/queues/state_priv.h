@@ -15,6 +15,8 @@ struct inbox_queues_machine {
     struct map shared, garbage;
     struct map series, spare_payloads; /* payload.c */
     struct map holds;                  /* hold.c */
+    struct map seen_sets;              /* seen_set.c */
+    uint64_t last_set_serial;          /* not replicated */
     bool may_have_copies;              /* not replicated: of shared messages, since a merge */
     uint64_t disk_bytes, kept_bytes;   /* of all queues and shared messages */
     /* Not replicated (garbage.c): the time of the next step, when the first of the present rows GARBAGE was
@@ -28,6 +30,7 @@ struct inbox_queues_session {
     char *subs;
     struct inbox_subs_index *subs_index; /* not replicated; NULL: few filters */
     struct map *replays;                 /* by filter (replay.c); NULL: none */
+    struct inbox_seen_set *seen_set;     /* NULL: empty */
     /* The offsets of the backlog while the session rests (queue.c); otherwise 0. */
     uint64_t resting_acked_offset, resting_end_offset;
     uint32_t subs_len;

@@ -109,6 +109,7 @@ static void session_release(struct inbox_machine *m, struct inbox_session *s)
     for (size_t i = 0; s->live != NULL && i < s->live->inbound_count; i++)
         mem_free(s->live->inbound[i].assigned.p);
     inbox_live_free(s->live);
+    inbox_seen_set_release(m, s);
     mem_free(s->will);
     mem_free(s->sessions.presence);
     inbox_subs_free(s);
@@ -175,6 +176,7 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
         range_out_del(st->out, buf_str(&m->key));
     }
     inbox_replay_delete_rows(st, s);
+    inbox_seen_set_delete_rows(st, s);
     (void)inbox_queue_clear(st, s, cause);
     if (inbox_session_group(s) != NULL)
         inbox_group_delete_rows(st, s);

@@ -222,6 +222,80 @@ START_TEST(qos0_payloads_of_changing_size_count_once)
 }
 END_TEST
 
+START_TEST(rolling_queue_keeps_few_payloads_of_interleaved_series)
+{
+    struct fleet f;
+    fleet_open(&f);
+    f.size = 200;
+    for (uint64_t n = 0; n < 300; n++) {
+        struct inbox_message m = payload_message(1 + n % 10, n / 10);
+        m.limits.count_max = 25;
+        send_to(&f, 0xAA, 0, m);
+        ck_assert_uint_le(common_rows(&f.w.r), 2 * m.limits.count_max);
+    }
+    check_replica(&f, &f.w.r);
+    fixture_close(&f.w);
+}
+END_TEST
+
+static struct inbox_message exchange_message(uint64_t publisher, uint64_t exchange, uint64_t floor)
+{
+    struct inbox_message m = payload_message(0, 0);
+    m.is_broadcast = true;
+    m.publisher = publisher;
+    m.exchange = exchange;
+    m.floor = floor;
+    return m;
+}
+
+START_TEST(exchanges_of_broadcasts_let_a_session_rest)
+{
+    struct fleet f;
+    fleet_open(&f);
+    f.size = 20;
+    for (uint64_t n = 1; n <= 20; n++)
+        ck_assert_uint_eq(send_to(&f, ALL, 2, exchange_message(1 + n % 2, n, 0)), INBOX_OK);
+    ck_assert_ptr_null(session_of(&f, 0)->live);
+
+    /* The leader fails after the first step. */
+    size_t row_count = f.w.r.row_count;
+    ck_assert_uint_eq(send_to(&f, 1, 2, exchange_message(1, 30, 22)), INBOX_OK);
+    ck_assert_uint_eq(f.w.r.row_count, row_count + 2 - 10);
+    split_and_merge(&f, 128);
+    ck_assert_uint_eq(send_to(&f, ALL, 2, exchange_message(1, 30, 22)), INBOX_OK);
+    ck_assert_int_eq(f.w.reply.results.p[0], INBOX_E_DUPLICATE);
+
+    ck_assert_uint_eq(send_to(&f, ALL, 2, exchange_message(1, 20, 0)), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(send_to(&f, ALL, 2, exchange_message(1, 22, 0)), INBOX_OK);
+    ck_assert_uint_eq(send_to(&f, ALL, 2, exchange_message(1, 21, 0)), INBOX_E_DUPLICATE);
+
+    /* The fleet has shrunk before the repetition. */
+    struct inbox_message m = exchange_message(2, 7, 0);
+    m.is_broadcast = false;
+    ck_assert_uint_eq(send_to(&f, ALL, 2, m), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(((struct inbox_machine *)f.w.r.m)->queues.seen_sets.count, 1);
+    fixture_close(&f.w);
+}
+END_TEST
+
+START_TEST(many_exchanges_of_broadcasts_are_forgotten_when_old)
+{
+    struct fleet f;
+    fleet_open(&f);
+    f.size = 20;
+    for (uint64_t n = 1; n <= 1030; n++)
+        send_to(&f, 1, 2, exchange_message(n, 1, 0));
+    ck_assert_uint_eq(send_to(&f, 1, 2, exchange_message(1, 1, 0)), INBOX_E_DUPLICATE);
+
+    advance_time(&f.w, 3600000);
+    send_to(&f, 1, 2, exchange_message(2000, 1, 0));
+    ck_assert_uint_eq(send_to(&f, 1, 2, exchange_message(1, 1, 0)), INBOX_OK);
+    ck_assert_uint_eq(send_to(&f, 1, 2, exchange_message(1, 1, 0)), INBOX_E_DUPLICATE);
+    ck_assert_uint_eq(send_to(&f, 1, 2, exchange_message(9, 1, 0)), INBOX_E_DUPLICATE);
+    fixture_close(&f.w);
+}
+END_TEST
+
 START_TEST(merged_range_keeps_one_copy)
 {
     struct fleet f;
@@ -272,6 +346,11 @@ static void send_random(struct fleet *f, struct rng *r, uint64_t next[4])
     m.lifetime_ms = origin == 3 || rng_below(r, 10) == 0 ? 1 + rng_below(r, 30000) : 0;
     m.limits.count_max = 12;
     m.omitted_size = origin != 0 && is_repeated && rng_below(r, 2) ? (uint32_t)f->size : 0;
+    if (rng_below(r, 3) == 0) {
+        m.publisher = 1 + origin;
+        m.exchange = m.payload.number;
+        m.floor = m.exchange - rng_below(r, 6);
+    }
 
     unsigned devices = rng_below(r, 12) == 0 ? 1 + (unsigned)rng_below(r, ALL) : audience[origin];
     send_to(f, devices, origin == 2 || rng_below(r, 4) == 0 ? 0 : 1, m);
@@ -324,6 +403,9 @@ Suite *inbox_broadcast_suite(void)
     tcase_add_test(t, bare_step_needs_a_stored_payload);
     tcase_add_test(t, budget_counts_a_payload_once);
     tcase_add_test(t, qos0_payloads_of_changing_size_count_once);
+    tcase_add_test(t, rolling_queue_keeps_few_payloads_of_interleaved_series);
+    tcase_add_test(t, exchanges_of_broadcasts_let_a_session_rest);
+    tcase_add_test(t, many_exchanges_of_broadcasts_are_forgotten_when_old);
     tcase_add_loop_test(t, merged_range_keeps_one_copy, 0, 2);
     tcase_add_loop_test(t, payload_expires_behind_a_lasting_message, 0, 2);
     tcase_add_loop_test(t, no_payload_goes_early_or_stays, 0, 8);
