@@ -89,6 +89,8 @@ bool kv_client_is_overdue(const struct kv_client *c, usec_t deadline, usec_t gra
  * several, returns one in the middle; if there is none, an empty string. Valid until the end of the
  * loop turn. */
 struct str kv_client_find_boundary(const struct kv_client *c, struct str from, struct str to);
+/* The number of such keys. */
+size_t kv_client_count_boundaries(const struct kv_client *c, struct str from, struct str to);
 
 /* The epoch of the ranges that get the calls. 0: the oldest one that exists. */
 uint64_t kv_client_epoch_get(const struct kv_client *c);

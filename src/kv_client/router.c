@@ -68,6 +68,11 @@ struct str kv_client_find_boundary(const struct kv_client *c, struct str from, s
     return lo < hi ? c->routes.chain[(lo + hi) / 2]->info.bounds.start : STR("");
 }
 
+size_t kv_client_count_boundaries(const struct kv_client *c, struct str from, struct str to)
+{
+    return upper_bound(c, to) - upper_bound(c, from);
+}
+
 bool kv_client_covers_all_keys(const struct kv_client *c,
                                bool (*predicate)(const void *arg, const struct kv_route *r),
                                const void *arg)

@@ -126,17 +126,39 @@ static void line_free(struct stores_broadcasts *all, struct line *line)
 
 /* ---- the beginning and the end ---- */
 
-static size_t step_receivers(const struct stores_insert *insert)
+size_t stores_broadcast_step_receivers(const struct stores_client *c)
 {
-    return insert->client->stores->conf.has_tiny_steps ? TINY_STEP_RECEIVERS
-                                                       : STORES_STEP_RECEIVERS;
+    return c->stores->conf.has_tiny_steps ? TINY_STEP_RECEIVERS : STORES_STEP_RECEIVERS;
+}
+
+static size_t range_count(const struct stores_insert *insert, size_t first_bucket,
+                          size_t last_bucket)
+{
+    struct buf *keys = &insert->client->scratch;
+    keys->n = 0;
+    inbox_key_bucket(keys, insert->tenant, (uint8_t)first_bucket);
+    inbox_key_bucket(keys, insert->tenant, (uint8_t)last_bucket);
+
+    size_t len = keys->n / 2;
+    return 1 + kv_client_count_boundaries(insert->client->kv[STORES_TABLE_INBOX],
+                                          str_view(keys->p, len), str_view(keys->p + len, len));
+}
+
+/* What the message takes at most in further ranges, if it has `count` receivers. */
+static size_t copy_bytes(const struct stores_insert *insert, const struct codec_msg *msg,
+                         size_t count)
+{
+    return msg->payload.n * (usec_min(count, range_count(insert, 0, INBOX_BUCKETS - 1)) - 1);
 }
 
 static bool needs_steps(const struct stores_insert *insert, const struct codec_msg *msg,
                         size_t count)
 {
-    return count > step_receivers(insert) ||
-           msg->payload.n * usec_min(count - 1, INBOX_BUCKETS) > AT_ONCE_BYTES_MAX;
+    if (count > stores_broadcast_step_receivers(insert->client))
+        return true;
+    if (msg->payload.n * (count - 1) <= AT_ONCE_BYTES_MAX)
+        return false;
+    return copy_bytes(insert, msg, count) > AT_ONCE_BYTES_MAX;
 }
 
 bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
@@ -161,7 +183,7 @@ static void heads_put(struct stores_broadcast *b, struct inbox_message m,
                       const struct codec_msg *msg)
 {
     size_t size = stores_insert_put_head(&b->head, &m, msg);
-    b->step_receivers = step_receivers(b->insert);
+    b->step_receivers = stores_broadcast_step_receivers(b->insert->client);
     if (size < BARE_BYTES_MIN && !b->insert->client->stores->conf.has_tiny_steps)
         return;
 
@@ -186,6 +208,10 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
     /* A simulator would rarely see a range lose the payload between two steps. */
     bool is_loss_simulated = c->stores->conf.has_tiny_steps && m.payload.number % 4 == 0;
     b->bucket[0].is_supplied = insert->is_replay || is_loss_simulated;
+
+    /* Each range sees only its own copy. Together they would exceed the budget, and the small
+     * messages of other absent clients would be dropped. */
+    m.limits.disk_free = usec_until(copy_bytes(insert, msg, count), m.limits.disk_free);
     heads_put(b, m, msg);
 
     for (size_t i = 0; i < count; i++) {
@@ -292,20 +318,6 @@ static bool step_fill(struct stores_step *step, struct buf *command, struct rece
     return true;
 }
 
-static bool are_in_one_range(const struct stores_insert *insert, size_t first_bucket,
-                             size_t last_bucket)
-{
-    struct buf *keys = &insert->client->scratch;
-    keys->n = 0;
-    inbox_key_bucket(keys, insert->tenant, (uint8_t)first_bucket);
-    inbox_key_bucket(keys, insert->tenant, (uint8_t)last_bucket);
-
-    size_t len = keys->n / 2;
-    return kv_client_find_boundary(insert->client->kv[STORES_TABLE_INBOX], str_view(keys->p, len),
-                                   str_view(keys->p + len, len))
-               .n == 0;
-}
-
 /* Also moves next_bucket on to one with receivers. */
 static bool has_receivers(struct stores_broadcast *b)
 {
@@ -321,7 +333,7 @@ static bool is_range_supplied(const struct stores_broadcast *b, size_t bucket)
 {
     for (size_t i = 0; i < b->bucket_count; i++)
         if (b->bucket[i].is_supplied &&
-            are_in_one_range(b->insert, usec_min(i, bucket), usec_max(i, bucket)))
+            range_count(b->insert, usec_min(i, bucket), usec_max(i, bucket)) == 1)
             return true;
     return false;
 }
@@ -344,7 +356,7 @@ static void step_send(struct stores_broadcast *b)
         for (size_t i = first; i < b->bucket_count; i++) {
             if (b->bucket[i].all.n == 0)
                 continue;
-            if (!are_in_one_range(b->insert, first, i) ||
+            if (range_count(b->insert, first, i) > 1 ||
                 !step_fill(&step, &command, &b->bucket[i], b->step_receivers))
                 break;
         }

@@ -356,7 +356,7 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
         number_insert(c, insert, &m);
     insert->is_expendable = msg->qos == 0 && m.publisher == 0;
 
-    m.is_broadcast = m.is_compact && count > STORES_STEP_RECEIVERS;
+    m.is_broadcast = m.is_compact && count > stores_broadcast_step_receivers(c);
     if (m.is_compact && from->is_replay)
         m.payload = stores_series_of_retained(tenant, msg);
     else if (m.is_compact && !inbox_is_group(r[count - 1].client)) /* sessions come last */

@@ -58,6 +58,7 @@ void stores_insert_send(struct stores_insert *insert, struct buf command, struct
 void stores_insert_release(struct stores_insert *insert, enum outcome outcome);
 
 /* broadcast.c */
+size_t stores_broadcast_step_receivers(const struct stores_client *c);
 /* Tells whether the message needs steps, or must wait for one that does. */
 bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct codec_msg *msg,
                                 const struct stores_receiver *r, size_t count);

@@ -83,6 +83,21 @@ def test_broadcasts_of_qos2_survive_their_leader(w):
     assert_queues(survivor, names[1::100], bodies)
 
 
+@slow("stores three million messages")
+def test_wills_for_a_fleet_are_not_repeated_while_they_wait(w):
+    """The wills take turns, so each lasts longer than the five seconds after which an inbox asks for it again."""
+    n, metric = metrics_node(w, FAST_CONNECTS, data=True)
+    names = store_fleet(n.port, "fleet", 10000)
+    for c in [connected(n, "backend-%d" % i, will=("fleet", "gone", 1, False), **PERSISTENT) for i in range(300)]:
+        c.drop()
+
+    retry(lambda: assert_equal(metric("mqtt_psession_queued_gauge"), 300 * len(names)), within=3 * CLUSTER_TIMEOUT)
+    assert_queues(n, names[::2000], [b"gone"] * 300)
+
+    # A will whose last step is under way may come again.
+    assert metric("mqtt_ex_dedup_bytes_count") < 100 * len(names)
+
+
 @slow("needs release 0.2.0")
 def test_broadcasts_continue_through_an_upgrade(w):
     """Queues of QoS 0 and 1 get messages from old, mixed and upgraded nodes."""
