@@ -293,7 +293,12 @@ void stores_insert_put_receiver(struct buf *out, const struct stores_receiver *r
 static bool must_be_stored_once(const struct stores_receiver *r, size_t count)
 {
     for (size_t i = 0; i < count; i++)
-        if (r[i].qos == 2 || inbox_is_named(r[i].client))
+        if (r[i].qos == 2)
+            return true;
+
+    /* Sessions come last, and reading a million of their names takes long. */
+    for (size_t i = 0; i < count && inbox_is_group(r[i].client); i++)
+        if (inbox_is_named(r[i].client))
             return true;
     return false;
 }

@@ -12,6 +12,8 @@
 #include "dist/index.h"
 #include "stores/group.h"
 
+#define PREFETCH_DISTANCE 16u /* the routes of a fleet are not in the processor cache */
+
 /* The most that a failure of this loop can lose, for tenants with Durability 2. */
 #define EARLY_ACKED_BYTES_MAX (8u << 20)
 
@@ -156,6 +158,11 @@ static size_t receivers_make(const struct broker_publishing *p,
     uint32_t *ids = arena_alloc(net_loop_arena(p->loop->net), count * sizeof(*ids));
     size_t n = 0;
     for (size_t i = 0; i < count; i++) {
+        if (i + PREFETCH_DISTANCE < count) {
+            __builtin_prefetch(&in[i + PREFETCH_DISTANCE]->session);
+            __builtin_prefetch(in[i + PREFETCH_DISTANCE]->client);
+        }
+
         const struct dist_receiver *r = in[i];
         struct str client = str_view(r->client, r->client_len);
         if (broker_publishing_is_no_local(msg, r))
@@ -164,7 +171,7 @@ static size_t receivers_make(const struct broker_publishing *p,
         bool is_copy = has_copies && !str_has_prefix(client, STR(STORES_GROUP_PREFIX));
         bool may_merge = n > 0 && i < ordinary_count && !is_copy;
         struct stores_receiver *receiver = may_merge ? &out[n - 1] : NULL;
-        if (!receiver || !str_eq(receiver->client, client) || receiver->incarnation != r->session) {
+        if (!receiver || receiver->incarnation != r->session || !str_eq(receiver->client, client)) {
             receiver = &out[n++];
             *receiver = (struct stores_receiver){
                 .client = client, .incarnation = r->session, .options = r->options, .sub_id = ids};
@@ -189,6 +196,8 @@ static size_t put_named_first(struct stores_receiver *r, size_t count)
 {
     size_t named = 0;
     for (size_t i = 0; i < count; i++) {
+        if (i + PREFETCH_DISTANCE < count)
+            __builtin_prefetch(r[i + PREFETCH_DISTANCE].client.p);
         if (likely(!str_has_prefix(r[i].client, STR(STORES_GROUP_PREFIX))))
             continue;
         struct stores_receiver queue = r[i];
