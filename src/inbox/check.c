@@ -61,7 +61,7 @@ static uint64_t hash_live(const struct inbox_session *s)
         sum += hash_bytes(inbound->assigned.p, inbound->assigned.n,
                           inbound->exchange << 16 ^ inbound->packet_id);
     }
-    hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(l).hash);
+    hash_mix(&h, sum + inbox_segments_hash(l->segments) + inbox_holds_sum(s).hash);
     return h;
 }
 
@@ -133,8 +133,8 @@ static void check_queues(const struct inbox_session *s, struct totals *sum)
     struct inbox_live room;
     const struct inbox_live *l = inbox_live_view(s, &room);
     const struct inbox_ring *rings[] = {&l->queue, &l->qos0};
-    uint64_t bytes = 0, qos0_count = 0, shared_bytes = inbox_holds_sum(l).bytes;
-    sum->hold_count += inbox_holds_sum(l).hold_count;
+    uint64_t bytes = 0, qos0_count = 0, shared_bytes = inbox_holds_sum(s).bytes;
+    sum->hold_count += inbox_holds_sum(s).hold_count;
     must(l->queue.count <= inbox_queue_count(s)); /* 1 */
     must(s->qos0_acked + 1 == (l->qos0.count > 0 ? inbox_ring_at(&l->qos0, 0)->seq : s->qos0_next));
     must(l->acked_offset <= l->end_offset);

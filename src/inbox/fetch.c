@@ -178,7 +178,7 @@ int inbox_fetch_answer(struct inbox_machine *m, struct str fields, struct buf *r
             select_qos0(&rows, f.seq, byte_max);
         else
             select_rows(&rows, f.seq, byte_max);
-        inbox_live_free_if_empty(s);
+        inbox_live_free_if_empty(m, s);
     }
     return scan_spans(m, reply, scan);
 }

@@ -131,7 +131,8 @@ static void expire_others(struct run *run)
 
 bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
 {
-    struct inbox_live *l = s->live;
+    /* On another replica the session may be awake, and both must do the same with its holds. */
+    struct inbox_live *l = s->queues.resting_holds != NULL ? inbox_live_wake(s) : s->live;
     bool has_holds = l != NULL && inbox_live_has_holds(l);
     if (l == NULL || (l->segments == NULL && l->expiry_ms == USEC_NEVER && !has_holds))
         return false; /* no message has an expiry */

@@ -10,10 +10,16 @@
  *    to its last message. That is not true of an irregular hold, whose queue has missed a payload or
  *    has got an earlier one again.
  * 3. A hold takes no more messages once it has lost one. Otherwise a queue that never empties would
- *    keep its whole length of each series that it interleaves. */
+ *    keep its whole length of each series that it interleaves.
+ * 4. Resting sessions (queue.c) with equal holds share them in memory. The payloads still count each
+ *    session. */
+#include <string.h>
+
 #include "base/hash.h"
 #include "base/mem.h"
 #include "inbox/queues/payload_priv.h"
+
+#define RESTING_HOLDS_MAX 32u /* each message for a resting session copies them twice */
 
 struct hold {
     struct list link;
@@ -244,37 +250,164 @@ uint64_t inbox_holds_next_expiry(const struct inbox_live *l, uint64_t now_ms)
     return next_ms;
 }
 
+/* --- resting sessions */
+
+/* It has no padding. The seqs count back from the end of the queue, as devices differ in their past. */
+struct resting_hold {
+    struct inbox_series *series;
+    uint64_t first_back, last_back, bytes;
+    uint16_t from, to;
+    uint32_t is_irregular;
+};
+
+struct inbox_resting_holds {
+    struct inbox_machine *machine;
+    uint64_t hash, session_count, bytes;
+    size_t count;
+    struct resting_hold hold[];
+};
+
+static bool has_same_holds(const void *item, const void *key)
+{
+    const struct inbox_resting_holds *all = item;
+    return str_eq(str_view(all->hold, all->count * sizeof *all->hold), *(const struct str *)key);
+}
+
+static struct inbox_resting_holds *resting_ensure(struct inbox_machine *m,
+                                                  const struct resting_hold *hold, size_t count)
+{
+    struct str key = str_view(hold, count * sizeof *hold);
+    uint64_t hash = hash_str(key, 0);
+    struct inbox_resting_holds *all =
+        map_find(&m->queues.resting_holds, hash, has_same_holds, &key);
+    if (all != NULL)
+        return all;
+
+    all = mem_new(sizeof *all + key.n);
+    all->machine = m;
+    all->hash = hash;
+    all->count = count;
+    memcpy(all->hold, hold, key.n);
+    for (size_t i = 0; i < count; i++)
+        all->bytes += hold[i].bytes;
+    map_put(&m->queues.resting_holds, hash, all);
+    return all;
+}
+
+bool inbox_holds_rest(struct inbox_machine *m, struct inbox_session *s)
+{
+    if (!list_empty(&s->live->holds[1]))
+        return false;
+
+    struct resting_hold hold[RESTING_HOLDS_MAX];
+    size_t count = 0;
+    list_each_item (h, &s->live->holds[0], const struct hold, link) {
+        if (count == RESTING_HOLDS_MAX || h->expires_ms != 0)
+            return false;
+        hold[count++] = (struct resting_hold){.series = h->series,
+                                              .first_back = s->next - h->first_seq,
+                                              .last_back = s->next - h->last_seq,
+                                              .bytes = h->bytes,
+                                              .from = h->from,
+                                              .to = h->to,
+                                              .is_irregular = h->is_irregular};
+    }
+    if (count == 0)
+        return true;
+
+    s->queues.resting_holds = resting_ensure(m, hold, count);
+    s->queues.resting_holds->session_count++;
+    list_pop_each (h, &s->live->holds[0], struct hold, link) {
+        must(map_del(&m->queues.holds, hash_of(h), h));
+        mem_free(h);
+    }
+    return true;
+}
+
+static struct hold hold_of_resting(const struct inbox_session *s, size_t index)
+{
+    const struct resting_hold *h = &s->queues.resting_holds->hold[index];
+    return (struct hold){.live = s->live,
+                         .series = h->series,
+                         .first_seq = s->next - h->first_back,
+                         .last_seq = s->next - h->last_back,
+                         .bytes = h->bytes,
+                         .from = h->from,
+                         .to = h->to,
+                         .is_irregular = h->is_irregular != 0};
+}
+
+void inbox_holds_wake(struct inbox_session *s)
+{
+    struct inbox_resting_holds *all = s->queues.resting_holds;
+    if (all == NULL)
+        return;
+
+    for (size_t i = 0; i < all->count; i++) {
+        struct hold *h = mem_alloc(sizeof *h);
+        *h = hold_of_resting(s, i);
+        list_push_back(&s->live->holds[0], &h->link);
+        map_put(&all->machine->queues.holds, hash_of(h), h);
+    }
+
+    s->queues.resting_holds = NULL;
+    if (--all->session_count > 0)
+        return;
+    must(map_del(&all->machine->queues.resting_holds, all->hash, all));
+    mem_free(all);
+}
+
+uint64_t inbox_holds_resting_bytes(const struct inbox_session *s)
+{
+    return s->queues.resting_holds != NULL ? s->queues.resting_holds->bytes : 0;
+}
+
 /* --- all holds */
 
 void inbox_holds_move(struct inbox_machine *from, struct inbox_machine *to, struct inbox_session *s)
 {
+    bool has_rested = s->queues.resting_holds != NULL;
+    if (has_rested)
+        (void)inbox_live_wake(s);
+
     for (size_t i = 0; s->live != NULL && i < countof(s->live->holds); i++)
         list_each_item (h, &s->live->holds[i], struct hold, link) {
             series_leave(from, h);
             h->series = inbox_series_ensure(to, inbox_session_tenant(s), h->series->id);
             series_enter(to, h);
         }
+
+    if (has_rested)
+        inbox_live_free_if_empty(to, s);
 }
 
-struct inbox_payload_sums inbox_holds_sum(const struct inbox_live *l)
+static void sums_add(struct inbox_payload_sums *sums, struct hold h)
+{
+    const uint64_t v[] = {h.series->id.origin,
+                          h.series->id.number + h.from,
+                          h.to,
+                          h.first_seq,
+                          h.last_seq,
+                          h.bytes,
+                          h.expires_ms,
+                          h.is_qos0,
+                          h.is_irregular};
+    sums->count++;
+    sums->bytes += h.bytes;
+    sums->hold_count += (uint64_t)h.to - h.from;
+    sums->hash = hash_bytes(v, sizeof v, sums->hash);
+}
+
+struct inbox_payload_sums inbox_holds_sum(const struct inbox_session *s)
 {
     struct inbox_payload_sums sums = {0};
-    for (size_t i = 0; i < countof(l->holds); i++)
-        list_each_item (h, &l->holds[i], const struct hold, link) {
-            const uint64_t v[] = {h->series->id.origin,
-                                  h->series->id.number + h->from,
-                                  h->to,
-                                  h->first_seq,
-                                  h->last_seq,
-                                  h->bytes,
-                                  h->expires_ms,
-                                  h->is_qos0,
-                                  h->is_irregular};
-            sums.count++;
-            sums.bytes += h->bytes;
-            sums.hold_count += (uint64_t)h->to - h->from;
-            sums.hash = hash_bytes(v, sizeof v, sums.hash);
-        }
+    const struct inbox_resting_holds *resting = s->queues.resting_holds;
+    for (size_t i = 0; resting != NULL && i < resting->count; i++)
+        sums_add(&sums, hold_of_resting(s, i));
+
+    for (size_t i = 0; s->live != NULL && i < countof(s->live->holds); i++)
+        list_each_item (h, &s->live->holds[i], const struct hold, link)
+            sums_add(&sums, *h);
     return sums;
 }
 
@@ -284,4 +417,9 @@ void inbox_holds_free_all(struct inbox_machine *m)
     for (size_t at = 0; (h = map_next(&m->queues.holds, &at)) != NULL;)
         mem_free(h);
     map_deinit(&m->queues.holds);
+
+    struct inbox_resting_holds *resting;
+    for (size_t at = 0; (resting = map_next(&m->queues.resting_holds, &at)) != NULL;)
+        mem_free(resting);
+    map_deinit(&m->queues.resting_holds);
 }

@@ -74,8 +74,12 @@ uint64_t inbox_holds_next_expiry(const struct inbox_live *l, uint64_t now_ms);
 void inbox_holds_write(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_hold_load(struct inbox_machine *m, struct inbox_session *s, struct str key_rest,
                      struct str fields);
+/* Takes the holds out of s->live. Returns false if they do not allow the session to rest. */
+bool inbox_holds_rest(struct inbox_machine *m, struct inbox_session *s);
+void inbox_holds_wake(struct inbox_session *s);
+uint64_t inbox_holds_resting_bytes(const struct inbox_session *s);
 void inbox_holds_move(struct inbox_machine *from, struct inbox_machine *to,
                       struct inbox_session *s);
 /* hold_count has one for each payload of each hold. */
-struct inbox_payload_sums inbox_holds_sum(const struct inbox_live *l);
+struct inbox_payload_sums inbox_holds_sum(const struct inbox_session *s);
 void inbox_holds_free_all(struct inbox_machine *m);

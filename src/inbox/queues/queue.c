@@ -7,8 +7,8 @@
  * another phase has a row OLD_PHASE, no size and no shared message.
  * 3. An exchange of a publisher is stored once. Format 1 searches duplicates among the items and among
  * the exchanges that have left the queue.
- * 4. An absent session that has only a backlog rests: it keeps two offsets in place of s->live. So a
- * command for a whole fleet needs no memory.
+ * 4. An absent session that has only a backlog rests: it keeps two offsets and its holds in place of
+ * s->live. So a command for a whole fleet needs no memory.
  *
  * Messages are opaque bytes here. */
 #include "base/hash.h"
@@ -75,12 +75,14 @@ struct inbox_usage inbox_queue_usage(const struct inbox_session *s)
         return s->live->counted;
     uint64_t count = inbox_session_rests(s) ? inbox_queue_count(s) : 0,
              bytes = inbox_queue_bytes(s);
-    return (struct inbox_usage){count, bytes, bytes + count * ROW_OVERHEAD, 0};
+    uint64_t own_bytes = usec_until(inbox_holds_resting_bytes(s), bytes);
+    return (struct inbox_usage){count, bytes, own_bytes + count * ROW_OVERHEAD, 0};
 }
 
 static struct inbox_live *live_init(struct inbox_live *l, const struct inbox_session *s)
 {
     *l = (struct inbox_live){.acked_at_reminder = UINT64_MAX,
+                             .shared_bytes = inbox_holds_resting_bytes(s),
                              .acked_offset = s->queues.resting_acked_offset,
                              .end_offset = s->queues.resting_end_offset,
                              .expiry_ms = USEC_NEVER,
@@ -98,6 +100,7 @@ struct inbox_live *inbox_live_ensure(struct inbox_session *s)
         s->live = live_init(mem_alloc(sizeof *s->live), s);
         s->live->session = s;
         s->queues.resting_acked_offset = s->queues.resting_end_offset = 0;
+        inbox_holds_wake(s);
     }
     return s->live;
 }
@@ -180,18 +183,20 @@ static bool can_rest(const struct inbox_session *s)
            l->expiry_ms == USEC_NEVER && l->end_offset != 0;
 }
 
-void inbox_live_free_if_empty(struct inbox_session *s)
+void inbox_live_free_if_empty(struct inbox_machine *m, struct inbox_session *s)
 {
     struct inbox_live *l = s->live;
-    if (l == NULL || l->dedup != NULL || l->group != NULL || inbox_live_has_holds(l) ||
+    if (l == NULL || l->dedup != NULL || l->group != NULL ||
         l->qos0.count + l->seen_count + l->inbound_count > 0)
         return;
 
     if (inbox_queue_count(s) > 0) {
-        if (!can_rest(s))
+        if (!can_rest(s) || !inbox_holds_rest(m, s))
             return;
         s->queues.resting_acked_offset = l->acked_offset;
         s->queues.resting_end_offset = l->end_offset;
+    } else if (inbox_live_has_holds(l)) {
+        return;
     }
     inbox_live_free(l);
     s->live = NULL;
@@ -224,7 +229,7 @@ void inbox_queue_changed(struct inbox_machine *m, struct inbox_session *s)
         inbox_session_schedule(m, s);
     }
     inbox_update_waiting_list(m, s);
-    inbox_live_free_if_empty(s);
+    inbox_live_free_if_empty(m, s);
 }
 
 uint64_t inbox_machine_disk_bytes(const void *m)

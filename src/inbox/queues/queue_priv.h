@@ -191,7 +191,7 @@ void inbox_update_waiting_list(struct inbox_machine *m, struct inbox_session *s)
 /* Sends the effect MORE for an attached session. */
 void inbox_notify_backlog(struct inbox_apply_ctx *st, const struct inbox_session *s);
 /* Frees s->live when it is empty, or when the session can rest. */
-void inbox_live_free_if_empty(struct inbox_session *s);
+void inbox_live_free_if_empty(struct inbox_machine *m, struct inbox_session *s);
 void inbox_live_free(struct inbox_live *l);
 struct inbox_item *inbox_ring_push(struct inbox_ring *r);
 void inbox_ring_pop(struct inbox_ring *r);

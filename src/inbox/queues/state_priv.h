@@ -14,7 +14,7 @@ struct inbox_recent {
 struct inbox_queues_machine {
     struct map shared, garbage;
     struct map series, spare_payloads; /* payload.c */
-    struct map holds;                  /* hold.c */
+    struct map holds, resting_holds;   /* hold.c */
     struct map seen_sets;              /* seen_set.c */
     uint64_t last_set_serial;          /* not replicated */
     bool may_have_copies;              /* not replicated: of shared messages, since a merge */
@@ -33,6 +33,7 @@ struct inbox_queues_session {
     struct inbox_seen_set *seen_set;     /* NULL: empty */
     /* The offsets of the backlog while the session rests (queue.c); otherwise 0. */
     uint64_t resting_acked_offset, resting_end_offset;
+    struct inbox_resting_holds *resting_holds; /* NULL: none */
     uint32_t subs_len;
     uint32_t last_sub; /* not replicated: sub_count of its owner after its last one; 0: none */
 };

@@ -172,7 +172,7 @@ void inbox_apply_release(struct inbox_apply_ctx *st, struct str fields)
         size_t following_count = (size_t)(l->inbound + l->inbound_count - (inbound + 1));
         memmove(inbound, inbound + 1, following_count * sizeof *inbound);
         l->inbound_count--;
-        inbox_live_free_if_empty(s);
+        inbox_live_free_if_empty(st->m, s);
     }
     inbox_reply_outcome(st, INBOX_OK);
     inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, flags),

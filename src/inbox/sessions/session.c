@@ -217,7 +217,7 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
     }
     inbox_session_write(st, s);
     inbox_session_schedule(st->m, s);
-    inbox_live_free_if_empty(s);
+    inbox_live_free_if_empty(st->m, s);
 }
 
 /* Detaches a session whose owner was taken for dead. If that ends the session and publishes a will,

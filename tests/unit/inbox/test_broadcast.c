@@ -157,8 +157,12 @@ START_TEST(long_queues_have_one_hold_and_no_copies)
 
     replica_reload(&f.w.r);
     const struct inbox_live *l = session_of(&f, 3)->live;
-    ck_assert_uint_eq(inbox_holds_sum(l).count, 1);
-    ck_assert_uint_le(l->note_cap + l->qos0.cap, 1);
+    ck_assert_uint_eq(inbox_holds_sum(session_of(&f, 3)).count, 1);
+    if (_i == 0)
+        ck_assert_uint_eq(l->qos0.cap, 1);
+    else
+        ck_assert_ptr_null(l);
+    ck_assert_int_eq((int)((struct inbox_machine *)f.w.r.m)->queues.resting_holds.count, _i);
     ck_assert_uint_eq(common_rows(&f.w.r), 400);
     check_replica(&f, &f.w.r);
 
@@ -332,8 +336,9 @@ START_TEST(payload_expires_behind_a_lasting_message)
 }
 END_TEST
 
-/* Origin 0 has no payload. The messages of an origin have the same receivers, mostly. */
-static void send_random(struct fleet *f, struct rng *r, uint64_t next[4])
+/* Origin 0 has no payload. The messages of an origin have the same receivers, mostly.
+ * With may_rest there is no expiry and no QoS 0, which keep a session awake. */
+static void send_random(struct fleet *f, struct rng *r, uint64_t next[4], bool may_rest)
 {
     static const unsigned audience[] = {0x55, ALL, 0x0F, 0x3C};
     uint64_t origin = rng_below(r, 4);
@@ -343,7 +348,8 @@ static void send_random(struct fleet *f, struct rng *r, uint64_t next[4])
     f->size = 16 + m.payload.number * 37 % 200;
     m.is_compact = origin != 0 || rng_below(r, 4) != 0;
     m.is_broadcast = rng_below(r, 2);
-    m.lifetime_ms = origin == 3 || rng_below(r, 10) == 0 ? 1 + rng_below(r, 30000) : 0;
+    if (!may_rest && (origin == 3 || rng_below(r, 10) == 0))
+        m.lifetime_ms = 1 + rng_below(r, 30000);
     m.limits.count_max = 12;
     m.omitted_size = origin != 0 && is_repeated && rng_below(r, 2) ? (uint32_t)f->size : 0;
     if (rng_below(r, 3) == 0) {
@@ -353,7 +359,8 @@ static void send_random(struct fleet *f, struct rng *r, uint64_t next[4])
     }
 
     unsigned devices = rng_below(r, 12) == 0 ? 1 + (unsigned)rng_below(r, ALL) : audience[origin];
-    send_to(f, devices, origin == 2 || rng_below(r, 4) == 0 ? 0 : 1, m);
+    bool is_qos0 = !may_rest && (origin == 2 || rng_below(r, 4) == 0);
+    send_to(f, devices, is_qos0 ? 0 : 1, m);
 }
 
 START_TEST(no_payload_goes_early_or_stays)
@@ -366,7 +373,7 @@ START_TEST(no_payload_goes_early_or_stays)
     for (int step = 0; step < 600; step++) {
         uint64_t kind = rng_below(&r, 20), i = rng_below(&r, DEVICES);
         if (kind < 11) {
-            send_random(&f, &r, next);
+            send_random(&f, &r, next, /*may_rest=*/_i % 3 == 0);
         } else if (kind < 16) {
             device_attach(&f, i, rng_below(&r, 10) == 0);
             struct inbox_commit c = {.ref = f.ref[i], .acked = f.w.reply.acked + rng_below(&r, 14)};
