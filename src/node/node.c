@@ -185,6 +185,7 @@ struct node *node_free(struct node *n)
     node_balancers_stop(n);
     auth_http_stop(n->http);
     node_scrub_stop(n);
+    stores_end_broadcasts(n->stores);
     n->kv = kv_free(n->kv); /* ends open requests and reports this to the broker */
     stores_stop(n->stores);
     if (n->running_count)

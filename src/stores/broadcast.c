@@ -59,7 +59,7 @@ struct line {
 
 static void run_at(struct stores_client *c, usec_t at)
 {
-    if (!c->stores->is_stopping)
+    if (!c->broadcasts.is_stopped)
         net_timer_set_by(c->net, &c->broadcasts.timer, at);
 }
 
@@ -165,7 +165,7 @@ bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct
                                 const struct stores_receiver *r, size_t count)
 {
     const struct stores_broadcasts *all = &insert->client->broadcasts;
-    if (insert->client->stores->is_stopping)
+    if (all->is_stopped)
         return false;
     if (insert->is_replay && msg->payload.n >= BARE_BYTES_MIN)
         return true;
@@ -440,6 +440,7 @@ void stores_broadcasts_init(struct stores_client *c)
 
 void stores_broadcasts_stop(struct stores_client *c)
 {
+    c->broadcasts.is_stopped = true;
     net_timer_del(c->net, &c->broadcasts.timer);
     list_pop_each (line, &c->broadcasts.turns, struct line, link) {
         list_pop_each (b, &line->broadcasts, struct stores_broadcast, link)

@@ -39,6 +39,7 @@ struct stores_broadcasts {
     size_t waiting_bytes;
     size_t sent_receivers, sent_bytes; /* of the steps without an answer */
     usec_t sent_at;                    /* of the last step */
+    bool is_stopped;
 };
 
 /* The series that a loop is filling. */

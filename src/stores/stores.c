@@ -296,6 +296,12 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
     return err_trace(r);
 }
 
+void stores_end_broadcasts(struct stores *s)
+{
+    for (unsigned i = 0; s != NULL && i < s->conf.loop_count; i++)
+        stores_broadcasts_stop(&s->client[i]);
+}
+
 void stores_stop(struct stores *s)
 {
     if (s == NULL)
@@ -305,7 +311,6 @@ void stores_stop(struct stores *s)
     stores_accounts_stop(s); /* its timer would use the store, which kv has freed */
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         stores_ops_stop(&s->client[i]);
-        stores_broadcasts_stop(&s->client[i]);
         stores_admission_stop(&s->client[i]);
     }
 }

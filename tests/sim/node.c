@@ -196,6 +196,12 @@ static void queues_check(const struct sim_node *n)
         fail(n->cluster_view.world, "a full queue dropped a message");
 }
 
+static void mqtt_ending(struct sim_node *n)
+{
+    const struct mqtt *m = n->app;
+    stores_end_broadcasts(m->stores);
+}
+
 static void mqtt_ended(struct sim_node *n)
 {
     struct mqtt *m = n->app;
@@ -210,7 +216,7 @@ static void mqtt_ended(struct sim_node *n)
 }
 
 static const struct world_app mqtt_app = {
-    .stores = mqtt_create, .started = mqtt_started, .ended = mqtt_ended};
+    .stores = mqtt_create, .started = mqtt_started, .ending = mqtt_ending, .ended = mqtt_ended};
 
 /* ---- network faults -------------------------------------------------------------------------- */
 

@@ -67,6 +67,7 @@ struct world_app {
     void (*stores)(struct sim_node *n);                      /* between kv_new and kv_start */
     void (*started)(struct sim_node *n);                     /* after kv_start */
     void (*ended)(struct sim_node *n);                       /* kv is gone, the loop still there */
+    void (*ending)(struct sim_node *n);                      /* before kv is freed */
     void (*check)(struct sim_node *n, struct kv_replica *r); /* each ready replica, after a turn */
 };
 
@@ -641,6 +642,8 @@ static void node_down(struct world *w, unsigned i, bool is_clean)
     n->loop->after_turn = NULL;
     atomic_store(&n->kv->is_stopping, true);
     sim_worker_cancel(&n->worker);
+    if (w->app->ending)
+        w->app->ending(n);
     n->kv = kv_free(n->kv);
     if (w->app->ended)
         w->app->ended(n);

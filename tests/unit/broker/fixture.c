@@ -59,6 +59,7 @@ static void run_pending_work(void)
 void fixture_teardown(void)
 {
     run_pending_work();
+    stores_end_broadcasts(fixture_stores);
     kv_memory_stop(&tables);
     stores_stop(fixture_stores);
     fixture_broker = broker_free(fixture_broker);

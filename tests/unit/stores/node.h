@@ -113,6 +113,7 @@ static inline void teardown(void)
 {
     for (unsigned i = 0; i < 4; i++)
         turn(); /* delivers messages between the loops */
+    stores_end_broadcasts(stores);
     kv_memory_stop(&tables);
     stores_stop(stores);
     stores = stores_free(stores);
