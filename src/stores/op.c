@@ -63,7 +63,9 @@ void stores_op_send_again(struct stores_op *op)
     usec_t now = net_loop_now(op->client->net);
     struct kv_reply empty_reply = {
         .outcome = OUTCOME_E_UNAVAILABLE, .bytes = STR(""), .range_end = STR("")};
-    if (stores_op_is_overdue(op))
+    if (op->client->stores->is_stopping) /* kv is gone */
+        op->end(op, OUTCOME_E_STOPPED, &empty_reply);
+    else if (stores_op_is_overdue(op))
         op->end(op, OUTCOME_E_UNAVAILABLE, &empty_reply);
     else
         net_timer_set(op->client->net, &op->resend_timer, now + RESEND_USEC);

@@ -415,6 +415,16 @@ static bool conn_may_have_missed(const struct device_conn *l)
            l->opened < d->world->node[l->node].in_touch_since;
 }
 
+/* Two failures of its network in half a minute can make a node sick. It then sends clean subscribers
+ * away until it has been well for some time. */
+static bool conn_may_be_sent_away(const struct device_conn *l)
+{
+    const struct device *d = l->device;
+    struct sim_node *n = &d->world->node[l->node];
+    return d->sub.filter && d->expiry_sec == 0 && is_sick(n) &&
+           l->opened < usec_add(usec_max(n->in_touch_since, n->healthy_since), HEALTH_HOLD_USEC);
+}
+
 static bool is_missed_report(struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_reasoned m;
@@ -445,9 +455,7 @@ static bool conn_on_packet(struct device_conn *l, struct codec_mqtt_packet *p)
         l->pinged = 0;
         return true;
     default: /* DISCONNECT too: the broker closes */
-        /* Two failures of its network in half a minute can make a node sick. */
-        if (!conn_may_have_missed(l) ||
-            !(is_missed_report(p) || is_sick(&l->device->world->node[l->node])))
+        if (!conn_may_be_sent_away(l) && !(conn_may_have_missed(l) && is_missed_report(p)))
             conn_fail_if_healthy(l, "a node closed the newest connection of a client");
         return false;
     }
