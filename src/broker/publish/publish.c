@@ -44,6 +44,8 @@
 #include "broker/route/lookup_priv.h"
 #include "definition/queue.h"
 
+#define GUEST_COPY_BYTES_MAX (64u << 10) /* a larger message is not worth a second copy */
+
 /* Raises an event about a publish without a connection. will_client: NULL unless it is a will. */
 static void report_without_conn(struct broker_loop *l, const struct broker_tenant *tenant,
                                 const struct telemetry_event_client *will_client,
@@ -315,8 +317,18 @@ static void fan_out_to_inboxes(struct broker_publishing *p, const struct broker_
         if (r)
             in[count++] = r;
     }
-    if (count)
-        broker_publishing_store(p, in, count, t->inbox_count);
+
+    /* A guest may also be the chosen member of a group, and its copies must be in one insert. */
+    bool may_separate = count == t->inbox_count && p->msg->payload.n <= GUEST_COPY_BYTES_MAX;
+    size_t guest_count = may_separate ? t->guest_count : 0;
+    if (guest_count > 0) {
+        broker_publishing_store(p, in, guest_count, guest_count);
+        p->audience = t->fleet_audience;
+    }
+    if (count > guest_count)
+        broker_publishing_store(p, in + guest_count, count - guest_count,
+                                t->inbox_count - guest_count);
+
     p->receiver_count += queue_count;
     if (queue_count)
         broker_publishing_insert(p, queues, queue_count);

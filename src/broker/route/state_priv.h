@@ -14,6 +14,8 @@ struct broker_route_loop {
         route_changes;       /* filters with this home loop whose route is being added or removed */
     uint64_t member_version; /* counts changes of the subscribers of this loop */
     struct broker_target_cache {
+        struct broker_audience_filter *filter; /* of the entry that is being built */
+        size_t filter_cap;
         struct map by_topic;
         struct net_timer sweep;
         uint64_t *seen;           /* one bit for the hash of each topic since the last sweep */

@@ -95,6 +95,7 @@ void broker_targets_deinit(struct broker_loop *l)
     net_timer_del(l->net, &l->route.targets.sweep);
     entries_free(l, &l->route.targets.by_topic);
     l->route.targets.seen = mem_free(l->route.targets.seen);
+    l->route.targets.filter = mem_free(l->route.targets.filter);
     l->route.targets.from_lookup = targets_free(l->route.targets.from_lookup);
     if (l->route.targets.match)
         dist_match_deinit(l->route.targets.match);
@@ -189,11 +190,8 @@ static void add_filter(struct broker_loop *l, struct broker_targets *t, const st
             mem_grow(t->inbox, &t->inbox_cap, t->inbox_count + 1, sizeof(struct dist_receiver *));
         t->inbox[t->inbox_count++] = r;
     }
-    if (t->inbox_count > count_before) {
-        char text[DIST_TEXT_MAX];
-        t->audience += hash_bytes(text, dist_filter_text(f, text), t->tenant->index);
-        t->inbox_filter_count++;
-    }
+    if (t->inbox_count > count_before)
+        broker_audience_add(&l->route.targets, t, f, count_before);
 
     for (const struct dist_group *g = dist_filter_groups(f); g; g = dist_group_next(g)) {
         t->group = mem_grow(t->group, &t->group_cap, t->group_count + 1, sizeof(*t->group));
@@ -309,13 +307,12 @@ static size_t put_repeated_first(const struct dist_receiver **inbox, size_t coun
 }
 
 /* Makes the subscriptions of each session adjacent. A filter has a session only once. */
-static void gather_inboxes(struct broker_targets *t)
+static void gather_inboxes(struct broker_targets *t, size_t first, size_t count)
 {
-    size_t count = t->inbox_count;
     if (count > SORTED_RECEIVERS_MAX)
-        count = t->inbox_filter_count > 1 ? put_repeated_first(t->inbox, count) : 0;
+        count = t->inbox_filter_count > 1 ? put_repeated_first(t->inbox + first, count) : 0;
     if (count > 1)
-        qsort(t->inbox, count, sizeof(struct dist_receiver *), receiver_cmp);
+        qsort(t->inbox + first, count, sizeof(struct dist_receiver *), receiver_cmp);
 }
 
 static void resolve_begin(struct broker_loop *l, struct broker_targets *t)
@@ -332,7 +329,9 @@ static void resolve_end(const struct broker_loop *l, struct broker_targets *t, s
 {
     if (filters > 1 && !t->tenant->loop[l->index].settings->value.copy_per_subscription)
         merge_local(t);
-    gather_inboxes(t);
+    broker_audience_separate(l, t);
+    gather_inboxes(t, /*first=*/0, t->guest_count);
+    gather_inboxes(t, t->guest_count, t->inbox_count - t->guest_count);
 }
 
 /* Matches the topic in the index and rebuilds the entry. */

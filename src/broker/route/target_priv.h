@@ -65,6 +65,8 @@ struct broker_targets {
     size_t inbox_count, inbox_cap;
     uint64_t audience; /* a hash of their filters */
     size_t inbox_filter_count;
+    size_t guest_count;      /* the first ones of `inbox` (audience.c) */
+    uint64_t fleet_audience; /* of the others */
     struct broker_target_group *group;
     size_t group_count, group_cap;
     bool is_used; /* since the last sweep */
@@ -95,3 +97,10 @@ const struct broker_targets *broker_targets_from_lookup(struct broker_loop *l,
                                                         struct broker_tenant *tenant,
                                                         struct str topic,
                                                         const struct dist_index *index);
+
+/* audience.c */
+/* The receivers of this filter are those of t->inbox from `first` on. */
+void broker_audience_add(struct broker_target_cache *c, struct broker_targets *t,
+                         const struct dist_filter *f, size_t first);
+/* After the last filter: moves the guests to the front. */
+void broker_audience_separate(const struct broker_loop *l, struct broker_targets *t);

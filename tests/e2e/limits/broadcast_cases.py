@@ -6,10 +6,11 @@ from case_runner import slow
 from clients import PERSISTENT, connected, offline_session, subscribed
 from fleets import FAST_CONNECTS, store_fleet
 from mqtt import PUBLISH, PUBREC
+from nodes import rss
 from queues import publish_all, resume
 from ranges import roles
 from releases import PREVIOUS, old_cluster, restart_with, wait_switched
-from waiting import CLUSTER_TIMEOUT, assert_equal, retry
+from waiting import CLUSTER_TIMEOUT, assert_equal, expect, retry
 
 
 def assert_queues(node, names, bodies):
@@ -64,6 +65,25 @@ def test_retained_firmware_is_stored_once(w):
     retry(lambda: assert_equal(metric("mqtt_psession_queued_gauge"), len(names)))
     retry(lambda: assert_equal(metric("bilrost_queue_disk_bytes") // len(firmware), 1))
     assert_queues(n, names, [firmware])
+
+
+@slow("stores 900,000 messages")
+def test_narrow_subscriptions_of_others_cost_a_fleet_no_memory(w):
+    n = w.node(data=True, config=FAST_CONNECTS).start().wait_ready()
+    names, bodies = store_fleet(n.port, "price/#", 3000), [os.urandom(300) for _ in range(300)]
+    guests = ["till-0", "till-1", names[0]]
+    for place, name in enumerate(guests):
+        c = connected(n, name, **PERSISTENT)
+        for number in range(place, len(bodies), len(guests)):
+            c.subscribe(("price/%d" % number, 1))
+        c.disconnect(wait=True)
+
+    before, server = rss(n, "RssAnon"), connected(n)
+    for number, body in enumerate(bodies):
+        server.publish("price/%d" % number, body, 2)
+    retry(lambda: expect(rss(n, "RssAnon") - before < 50 << 20))
+    assert_queues(n, names[::1000], bodies)
+    assert_queues(n, ["till-1"], bodies[1::3])
 
 
 @slow("stores 20,000 sessions on three nodes")
