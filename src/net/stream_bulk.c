@@ -67,7 +67,7 @@ ssize_t net_bulk_send(struct net_stream *s, size_t *len)
 static void set_unsent_limit(struct net_stream *s, unsigned bytes)
 {
     (void)setsockopt(s->fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
-    s->out->has_unsent_limit = bytes > 0;
+    s->has_unsent_limit = bytes > 0;
 }
 
 /* The kernel copies what it accepts.  Thousands of full socket buffers exhaust its memory for TCP,
@@ -75,13 +75,14 @@ static void set_unsent_limit(struct net_stream *s, unsigned bytes)
 static void limit_unsent_in_broadcast(struct net_stream *s)
 {
     bool is_broadcast = !list_empty(&s->loop->bulk_queue);
-    if (is_broadcast && !s->out->has_unsent_limit && net_stream_out_len(s) > QUANTUM_BYTES)
+    if (is_broadcast && !s->has_unsent_limit)
         set_unsent_limit(s, UNSENT_BYTES_MAX);
 }
 
 void net_bulk_end(struct net_stream *s)
 {
-    if (unlikely(s->out->has_unsent_limit))
+    /* A firmware may come in small parts, and would cost two calls for each. */
+    if (unlikely(s->has_unsent_limit) && list_empty(&s->loop->bulk_queue))
         set_unsent_limit(s, 0);
 }
 

@@ -41,7 +41,6 @@ struct net_stream_block {
     struct net_stream_block *next;
     struct list bulk;          /* link in loop->bulk_queue */
     struct net_stream *stream; /* valid while the block is in that queue */
-    bool has_unsent_limit;     /* the socket has TCP_NOTSENT_LOWAT */
 };
 
 /* State that only some streams need, or only for a short time. */
@@ -100,6 +99,7 @@ struct net_stream {
     bool is_end_deferred : 1;  /* net_stream_defer_end */
     bool is_uncounted : 1;     /* the listener no longer counts this stream */
     bool is_quiet : 1;         /* its input may wait for a tick (net/pace.h) */
+    bool has_unsent_limit : 1; /* the socket has TCP_NOTSENT_LOWAT */
 };
 
 /* stream.c */
