@@ -116,11 +116,14 @@ def test_budget_that_copies_have_filled_refuses_messages(w):
     n, = w.cluster(1, prepare=with_large_budget)
     store_devices(n)
     balancer(w, n, "rules", STORE, "RangeSplitBalancer", '{"automatic": true, "maxBytesPerRange": %d}' % MIB)
-    publish_all(connected(n), "firmware", [bytes(50)] * 80)
-    retry(lambda: expect(len(ranges_of(n, STORE)) > 1), within=2 * DEADLINE)
+    server = connected(n)
+
+    def grow():  # a measurement misses the rows that the engine still holds, and only new writes cause the next one
+        server.publish("firmware", bytes(50), 1)
+        assert len(ranges_of(n, STORE)) > 1
+    retry(grow, within=2 * DEADLINE)
     balancer(w, n, "disable", STORE, "RangeSplitBalancer")  # it would merge the copies
 
-    server = connected(n)
     assert not any(is_dropped(server, bytes(MIB)) for _ in range(40))
     retry(lambda: expect(all(r["bytes"] > 20 * MIB for r in ranges_of(n, STORE))), within=2 * DEADLINE)
     n.edit('"1G"', '"64M"')
