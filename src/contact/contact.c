@@ -71,10 +71,10 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
         c->cut_off.began_at = c->contact_at; /* otherwise the recent period continues */
     if (!has_contact || c->cut_off.ended_at == 0)
         c->cut_off.ended_at = has_contact ? now : 0;
-    if (usec_until(c->contact_at, now) > CONTACT_GIVE_UP_USEC &&
+    if (usec_until(usec_max(c->contact_at, c->gave_up_at), now) > CONTACT_GIVE_UP_USEC &&
         (ev->dead > 0 || usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC))
-        missed_before = c->contact_at = now; /* no client can subscribe before contact is back */
-    else if (has_contact && has_rejoined(c, ev))
+        missed_before = c->gave_up_at = now; /* no client can subscribe before contact is back */
+    if (has_contact && has_rejoined(c, ev))
         c->rejoined_at = now;
     c->checked_at = now;
     if (!has_contact)

@@ -41,7 +41,8 @@ struct contact_peer {
 
 struct contact {
     bool has_cluster, is_index_partial;
-    usec_t checked_at, contact_at;       /* the last check, and the last one that found contact */
+    usec_t checked_at, contact_at; /* the last check, and the last one that found contact */
+    usec_t gave_up_at;             /* the last time that a long failure ended clean sessions */
     struct contact_period hang, cut_off; /* the last ones; cut_off.ended_at is 0 while it lasts */
     usec_t timeouts_until;               /* a hang explains the timeouts before this time */
     usec_t rejoined_at; /* contact came back, and others may have taken this node for dead; or 0 */

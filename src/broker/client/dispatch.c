@@ -729,7 +729,7 @@ void broker_dispatch_turn_end(struct broker_loop *l)
 void broker_dispatch_init(struct broker_loop *l)
 {
     static const struct broker_conn_ops ops = {
-        conn_step, conn_published,  broker_subscribe_has_qos, broker_connect_detach,
+        conn_step, conn_published,  broker_subscribe_may_miss, broker_connect_detach,
         conn_free, publish_for_conn};
     l->conn_ops = &ops;
     list_init(&l->conns);

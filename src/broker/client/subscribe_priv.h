@@ -50,8 +50,11 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
 /* Removes the subscriptions of a clean session when its connection ends. */
 void broker_subscribe_drop(struct broker_conn *c);
 
-/* broker_conn_ops.has_qos_subscription */
+/* Tells whether a clean session subscribes with QoS 1 or 2. */
 bool broker_subscribe_has_qos(const struct broker_conn *c);
+
+/* broker_conn_ops.may_miss */
+bool broker_subscribe_may_miss(const struct broker_conn *c, enum broker_missed who);
 
 /* Checks the subscriptions of a clean session after its access rules have changed. Those of a
  * persistent session are checked for each message. This may end the connection. */

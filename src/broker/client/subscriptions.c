@@ -67,6 +67,15 @@ bool broker_subscribe_has_qos(const struct broker_conn *c)
     return false;
 }
 
+/* A member of a shared subscription gets only some of its messages anyway, so it cannot miss QoS 0. */
+bool broker_subscribe_may_miss(const struct broker_conn *c, enum broker_missed who)
+{
+    for (const struct broker_sub *s = c->client.subs; s; s = s->next)
+        if (s->filter && who == BROKER_MISSED_BY_ALL)
+            return true;
+    return broker_subscribe_has_qos(c);
+}
+
 void broker_subscribe_reauthorize(struct broker_conn *c)
 {
     bool has_rules = broker_access_is_used(c) || broker_rights_acl(c);

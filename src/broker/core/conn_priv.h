@@ -64,13 +64,19 @@ struct broker_conn {
 
 _Static_assert(sizeof(struct broker_conn) <= 448, "the next size class of jemalloc is 512 bytes");
 
+/* The clean sessions that may have missed a message. Other nodes send these values. */
+enum broker_missed {
+    BROKER_MISSED_BY_ALL,           /* it has not arrived at this node */
+    BROKER_MISSED_BY_ACKNOWLEDGING, /* it was acknowledged without those with QoS 1 or 2 */
+    BROKER_MISSED_COUNT,
+};
+
 /* The only way up: client/dispatch.c provides these functions for all parts below it. */
 struct broker_conn_ops {
     void (*step)(struct broker_conn *c, const struct session_event *ev);
     /* Passes the result of a publish to the session. dropped: persistent sessions whose queue was full. */
     void (*published)(struct broker_conn *c, uint64_t token, uint8_t reason, uint32_t dropped);
-    /* Does a clean session subscribe with QoS 1 or 2, so that a missed message matters? */
-    bool (*has_qos_subscription)(const struct broker_conn *c);
+    bool (*may_miss)(const struct broker_conn *c, enum broker_missed who);
     void (*detach)(struct broker_conn *c); /* its last packet has taken effect after its end */
     void (*free)(struct broker_conn *c);
     /* Publishes a message of the broker in the tenant of c. done may be called at once. */

@@ -5,11 +5,11 @@
  * request is the length of the period to report, in microseconds. The answer is the number of
  * members that are live for the other node, and its report.
  *
- * Other nodes also acknowledge messages without the clean sessions of a node that they take for
- * dead. These connections end too, so that their clients subscribe again.
+ * Other nodes also publish messages without the clean sessions of a node that they take for dead.
+ * These connections end too: only that makes applications subscribe and read retained messages again.
  *
  * 1. A connection has moved only if another one of its client began after its CONNACK.
- * 2. Only a clean session with a subscription of QoS 1 or 2 can miss a message.
+ * 2. Only a clean session with a subscription can miss a message.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/contact_priv.h"
@@ -27,6 +27,7 @@
 struct disconnect_request {
     struct net_message message;
     struct broker_loop *loop;
+    enum broker_missed who;
     usec_t before;
 };
 
@@ -39,7 +40,7 @@ struct source {
 };
 
 /* Disconnects the clients that connected before this moment and may have missed a message. */
-static void disconnect_clients_before(struct broker_loop *l, usec_t before)
+static void disconnect_clients_before(struct broker_loop *l, enum broker_missed who, usec_t before)
 {
     uint64_t count = 0;
     struct session_event ev = {.type = SESSION_EV_KICK,
@@ -48,7 +49,7 @@ static void disconnect_clients_before(struct broker_loop *l, usec_t before)
                                         .reason_string = STR(MISSED),
                                         .why = MISSED}};
     list_each_item (c, &l->conns, struct broker_conn, link) {
-        if (!c->is_open || c->opened_at >= before || !l->conn_ops->has_qos_subscription(c))
+        if (!c->is_open || c->opened_at >= before || !l->conn_ops->may_miss(c, who))
             continue;
         broker_conn_step(c, &ev);
         count++;
@@ -62,15 +63,16 @@ static void on_disconnect_request(struct net_loop *here, struct net_message *mes
 {
     struct disconnect_request *req = container_of(message, struct disconnect_request, message);
     (void)here;
-    disconnect_clients_before(req->loop, req->before);
+    disconnect_clients_before(req->loop, req->who, req->before);
     mem_free(req);
 }
 
-void broker_contact_on_missed_report(struct broker_loop *l, usec_t ago)
+void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed who, usec_t ago)
 {
     for (unsigned i = 0; i < l->broker->loop_count; i++) {
         struct disconnect_request *req = mem_new(sizeof *req);
         req->loop = &l->broker->loop[i];
+        req->who = who;
         req->before = usec_until(ago, net_clock_now());
         net_loop_post(l->net, req->loop->net, &req->message, on_disconnect_request);
     }
@@ -133,7 +135,7 @@ static struct contact_out step(struct broker_loop *l, struct contact_event ev)
     if (l->peer.contact.round != round) /* a round begins with requests */
         net_timer_set(l->net, &l->peer.poll_timer, ev.now);
     if (out.missed_before)
-        disconnect_clients_before(l, out.missed_before);
+        disconnect_clients_before(l, BROKER_MISSED_BY_ALL, out.missed_before);
     return out;
 }
 

@@ -26,9 +26,8 @@ static inline bool broker_contact_has_moved(const struct broker_conn *c)
     return c->peer.has_moved;
 }
 
-/* Another node reports that it took this process for dead and acknowledged messages without it,
- * most recently `ago` microseconds ago. */
-void broker_contact_on_missed_report(struct broker_loop *l, usec_t ago);
+/* Another node reports that this process has missed messages, most recently `ago` microseconds ago. */
+void broker_contact_on_missed_report(struct broker_loop *l, enum broker_missed who, usec_t ago);
 
 /* True if a publish of QoS 1 or 2 that has waited for other nodes since then must be refused. */
 bool broker_contact_is_overdue(const struct broker_loop *l, usec_t since);

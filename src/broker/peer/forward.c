@@ -1,18 +1,22 @@
 /* Sends batches of messages to other nodes.
  *
- * The batches from one loop to one process of another node are numbered. If a batch fails, the
- * later ones wait and are sent again with it, in order. The receiver skips batches that it has
+ * A connected subscriber relies on getting every message, whatever its QoS. So each batch is kept
+ * until the other node has confirmed it. The batches from one loop to one process are numbered. If
+ * one fails, all unconfirmed ones are sent again in order, and the receiver skips those that it has
  * already processed (peer.c). While the link between the two nodes is down, a third node relays them.
  *
+ * A batch for which no publish waits needs no reply of its own: the receiver takes no batch behind a
+ * gap, so the reply to a later one confirms it too.
+ *
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
- * been cut off. When it is back, it is told that messages were acknowledged without it, and
- * disconnects the clients that missed them (contact.c). The messages are not kept, as they would
- * arrive after newer ones of the same publishers. The same holds for an unresponsive process, but
- * messages are still sent to it once, for its subscribers with QoS 0.
+ * been cut off. When it is back, it is told that it has missed messages, and disconnects the clients
+ * concerned (contact.c). The messages are not kept, as they would arrive after newer ones of the
+ * same publishers. A loop that was cut off itself reports nothing: it would disconnect the clients of
+ * the healthy majority.
  *
  * 1. done is called once for each message that was accepted with it.
  * 2. A batch has at most BATCH_BYTES_MAX bytes, apart from a batch with a single large message.
- * 3. `sent` is in the order of the numbers. No new batch is sent while is_broken is set.
+ * 3. `sent` and then `unsent` are in the order of the numbers.
  * 4. A message that was refused or has become obsolete is not sent again.
  * 5. The numbers continue while the process may come back.
  * 6. No batch is repeated while the loop is absent (contact.c).
@@ -21,8 +25,8 @@
 #include "broker/peer/forward_priv.h"
 
 #include "base/mem.h"
+#include "broker/peer/batch_priv.h"
 #include "broker/peer/contact_priv.h"
-#include "broker/peer/peer_priv.h"
 #include "broker/report/loss_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
@@ -30,30 +34,22 @@
 #include "net/clock.h"
 
 #define BATCH_BYTES_MAX ((size_t)8 << 20) /* a larger message gets a batch of its own */
-#define SENT_BYTES_MAX ((size_t)64 << 20) /* may wait for one node that does not answer */
+/* May wait for one node that does not answer: messages with a waiting publish, and others. */
+#define AWAITED_BYTES_MAX ((size_t)64 << 20)
+#define UNAWAITED_BYTES_MAX ((size_t)32 << 20)
 #define CALL_USEC_MAX (5 * USEC_SEC)      /* most failures are reported earlier by the connection */
 #define BACKLOG_BYTES ((size_t)512 << 10) /* without an answer: the node counts as behind */
 #define ASK_USEC_MAX USEC_SEC
 #define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
 #define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
+/* A reply is requested after so many bytes, or so long after the first batch without one. */
+#define CONFIRM_BYTES ((size_t)256 << 10)
+#define CONFIRM_USEC (500 * USEC_MSEC)
 
-struct delivery {
-    const struct broker_forward_ops *ops;
-    void *arg;
-    uint32_t at, len; /* its record in batch.bytes */
-};
-
-/* The messages from one loop to one node in one turn. */
-struct batch {
-    struct list link;          /* in forward.sent */
-    struct broker_forward *to; /* NULL: the loop has ended */
-    uint64_t number;
-    usec_t first_sent_at;
-    bool is_in_flight;
-    struct buf bytes; /* a header and one record per message */
-    size_t header_len;
-    struct delivery *delivery;
-    size_t delivery_count, delivery_cap;
+enum forward_state {
+    FORWARD_FLOWING,
+    FORWARD_BROKEN,  /* a batch has failed: nothing is sent until the retry */
+    FORWARD_PROBING, /* the first batch was repeated, and the others wait for its reply */
 };
 
 /* The state of sending to one process of another node. */
@@ -62,89 +58,121 @@ struct broker_forward {
     struct broker_loop *loop;
     struct uuid node;
     uint64_t epoch;
-    struct batch *open; /* the batch of the current turn */
-    struct list sent;
-    size_t sent_bytes;
-    uint64_t last_number; /* number of the last batch */
-    bool is_broken;       /* a batch has failed: send nothing until the retry */
-    bool has_backlog;     /* as of the last reply */
-    /* when a message was last acknowledged without the process; 0: the process knows of all such
-     * messages */
-    usec_t missed_at;
-    struct net_timer retry_timer;
+    enum forward_state state;
+    struct broker_peer_batch *open;        /* the batch of the current turn */
+    struct list sent, unsent;              /* the unconfirmed batches */
+    size_t awaited_bytes, unawaited_bytes; /* of these two lists */
+    size_t cast_bytes;                     /* sent since a reply was last requested */
+    uint64_t last_number;                  /* number of the last batch */
+    usec_t progress_at;                    /* the last reply, or when the wait for one began */
+    usec_t absent_at;                      /* when a retry last found this loop absent */
+    bool has_backlog;                      /* as of the last reply */
+    /* when the process last missed a message; 0: it knows of all such messages */
+    usec_t missed_at[BROKER_MISSED_COUNT];
+    struct net_timer retry_timer, confirm_timer;
 };
 
-static void batch_free(struct batch *b)
+/* ---- what the cluster says about the process ---- */
+
+static bool is_unresponsive(const struct broker_loop *l, const struct uuid *node)
 {
-    list_del(&b->link);
-    buf_deinit(&b->bytes);
-    mem_free(b->delivery);
-    mem_free(b);
+    return cluster_member_has_flag(broker_peer_view(l), node, CLUSTER_FLAG_UNRESPONSIVE);
 }
 
-static void batch_end(struct batch *b, enum broker_result result)
+bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
 {
-    if (b->to)
-        b->to->sent_bytes -= b->bytes.n;
-    list_del(&b->link);
-    for (size_t i = 0; i < b->delivery_count; i++)
-        b->delivery[i].ops->done(b->delivery[i].arg, result);
-    batch_free(b);
+    return !is_unresponsive(l, &to->uuid) ||
+           !contact_is_view_reliable(broker_contact_get(l), net_clock_now());
 }
 
-/* Stops sending after a failed batch, and schedules the retry. */
+static bool seems_dead(const struct broker_forward *f)
+{
+    struct cluster_view *view = broker_peer_view(f->loop);
+    const struct cluster_member *m = cluster_member_find(view, &f->node);
+    if (m == NULL)
+        return cluster_is_joined(view);
+
+    /* gossip takes some seconds longer to declare it dead */
+    if (m->state == CLUSTER_ST_SUSPECT &&
+        cluster_link_is_refused(cluster_view_link(view), &f->node))
+        return true;
+    return m->epoch > f->epoch || (m->epoch == f->epoch && m->state >= CLUSTER_ST_DEAD);
+}
+
+/* Tells whether the process has ended or is unresponsive, as far as a node with a current view of
+ * the cluster can know. A node that was cut off takes the others for dead, but then its index is behind. */
+static bool has_failed(const struct broker_forward *f)
+{
+    return (seems_dead(f) || is_unresponsive(f->loop, &f->node)) &&
+           stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
+           contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
+}
+
+/* Tells whether the process can never come back: its node has left, was forgotten or runs another
+ * process. */
+static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
+{
+    const struct cluster_member *m = cluster_member_find(broker_peer_view(l), node);
+    return m ? m->epoch > epoch || (m->epoch == epoch && m->state == CLUSTER_ST_LEFT)
+             : cluster_is_joined(broker_peer_view(l));
+}
+
+/* ---- unconfirmed batches ---- */
+
+static struct broker_peer_batch *first_of(const struct list *batches)
+{
+    return list_first(batches, struct broker_peer_batch, link);
+}
+
+static void bytes_add(struct broker_forward *f, const struct broker_peer_batch *b)
+{
+    f->awaited_bytes += b->awaited_bytes;
+    f->unawaited_bytes += b->bytes.n - b->awaited_bytes;
+    budget_force_charge(&f->loop->broker->memory, b->bytes.n - b->awaited_bytes);
+}
+
+static void bytes_remove(struct broker_forward *f, const struct broker_peer_batch *b)
+{
+    f->awaited_bytes -= b->awaited_bytes;
+    f->unawaited_bytes -= b->bytes.n - b->awaited_bytes;
+    budget_return(&f->loop->broker->memory, b->bytes.n - b->awaited_bytes);
+}
+
+static void batch_end(struct broker_forward *f, struct broker_peer_batch *b)
+{
+    bytes_remove(f, b);
+    broker_peer_batch_end(b, BROKER_OK);
+}
+
+static void schedule_retry(struct broker_forward *f, usec_t delay)
+{
+    net_timer_set_by(f->loop->net, &f->retry_timer, usec_add(broker_loop_now(f->loop), delay));
+}
+
 static void mark_broken(struct broker_forward *f)
 {
-    if (!f->is_broken)
-        net_timer_set(f->loop->net, &f->retry_timer,
-                      usec_add(broker_loop_now(f->loop), RETRY_USEC));
-    f->is_broken = true;
+    f->state = FORWARD_BROKEN;
+    schedule_retry(f, RETRY_USEC);
 }
 
-/* Schedules a check whether the process is back. */
-static void schedule_dead_check(struct broker_forward *f)
+static void note_missed(struct broker_forward *f, enum broker_missed who)
 {
-    if (!net_timer_is_set(&f->retry_timer))
-        net_timer_set(f->loop->net, &f->retry_timer,
-                      usec_add(broker_loop_now(f->loop), DEAD_CHECK_USEC));
+    f->missed_at[who] = net_clock_now();
+    schedule_retry(f, DEAD_CHECK_USEC);
 }
 
-/* Callback of the connection. A reply without an error means that the other node has delivered
- * the batch. */
-static void on_reply(void *arg, int outcome, struct str reply)
-{
-    struct batch *b = arg;
-    b->is_in_flight = false;
-    if (b->to && !outcome)
-        b->to->has_backlog = str_has_prefix(reply, BROKER_PEER_REPLY_BACKLOG);
-    if (!b->to)
-        batch_free(b);
-    else if (outcome)
-        mark_broken(b->to);
-    else
-        batch_end(b, BROKER_OK);
-}
+/* ---- sending ---- */
 
-/* Writes the header of a batch, again before each repetition, as `first` changes. */
-static void header_put(struct batch *b)
+/* The header is written again before each repetition, as `first` changes. */
+static void header_put(const struct broker_forward *f, struct broker_peer_batch *b)
 {
-    struct broker_forward *f = b->to;
-    const struct batch *first =
-        list_empty(&f->sent) ? b : container_of(f->sent.next, struct batch, link);
+    const struct broker_peer_batch *first = list_empty(&f->sent) ? b : first_of(&f->sent);
     struct broker_peer_header header = {.epoch = cluster_epoch(broker_peer_view(f->loop)),
                                         .to_epoch = f->epoch,
                                         .loop = f->loop->index,
                                         .number = b->number,
                                         .first = first->number};
-    struct buf out = {0};
-    broker_peer_header_put(&out, &header);
-    if (b->bytes.n == 0)
-        buf_put_str(&b->bytes, buf_str(&out));
-    else
-        memcpy(b->bytes.p, out.p, out.n);
-    must(b->header_len == 0 || b->header_len == out.n);
-    b->header_len = out.n;
-    buf_deinit(&out);
+    broker_peer_batch_set_header(b, &header);
 }
 
 static struct cluster_call call_of(const struct broker_loop *l, const struct uuid *node,
@@ -159,206 +187,336 @@ static struct cluster_call call_of(const struct broker_loop *l, const struct uui
                                  .may_relay = true};
 }
 
-static void batch_send(struct batch *b)
+/* An empty batch is sent only for its reply. Older versions do not check the number of a cast. */
+static bool needs_reply(const struct broker_forward *f, const struct broker_peer_batch *b)
 {
-    struct broker_forward *f = b->to;
-    header_put(b);
+    if (b->awaited_count > 0 || b->message_count == 0 || f->state == FORWARD_PROBING)
+        return true;
+    return f->cast_bytes + b->bytes.n >= CONFIRM_BYTES ||
+           !stores_can(f->loop->stores, FORMAT_CAN_NUMBERED_CASTS);
+}
+
+static void on_reply(void *arg, int outcome, struct str reply);
+
+/* Returns 0 or an enum cluster_link_outcome. */
+static int batch_send(struct broker_forward *f, struct broker_peer_batch *b)
+{
+    struct cluster_link *link = cluster_view_link(broker_peer_view(f->loop));
+    header_put(f, b);
     struct cluster_call call = call_of(f->loop, &f->node, buf_str(&b->bytes), CALL_USEC_MAX);
-    if (cluster_link_call(cluster_view_link(broker_peer_view(f->loop)), &call, on_reply, b, NULL))
+
+    if (needs_reply(f, b)) {
+        int outcome = cluster_link_call(link, &call, on_reply, b, NULL);
+        b->awaits_reply = outcome == 0;
+        if (outcome == 0)
+            f->cast_bytes = 0;
+        return outcome;
+    }
+
+    if (f->cast_bytes == 0 && !net_timer_is_set(&f->confirm_timer))
+        net_timer_set(f->loop->net, &f->confirm_timer,
+                      usec_add(broker_loop_now(f->loop), CONFIRM_USEC));
+    f->cast_bytes += b->bytes.n;
+    return cluster_link_cast(link, &call);
+}
+
+static bool may_send(const struct broker_forward *f)
+{
+    return f->state == FORWARD_FLOWING || (f->state == FORWARD_PROBING && list_empty(&f->sent));
+}
+
+static void send_unsent(struct broker_forward *f)
+{
+    for (struct broker_peer_batch *b; may_send(f) && (b = first_of(&f->unsent)) != NULL;) {
+        int outcome = batch_send(f, b);
+
+        /* The batches in the queue of the link are not lost, so only this one must be repeated. */
+        if (outcome == CLUSTER_LINK_E_OVERLOADED && !list_empty(&f->sent)) {
+            schedule_retry(f, RETRY_USEC);
+            return;
+        }
+        if (outcome != 0) {
+            mark_broken(f);
+            return;
+        }
+
+        list_del(&b->link);
+        list_push_back(&f->sent, &b->link);
+    }
+}
+
+/* A reply without an error means that the other node has delivered this batch and all before it. */
+static void on_reply(void *arg, int outcome, struct str reply)
+{
+    struct broker_peer_batch *b = arg;
+    struct broker_forward *f = b->to;
+    b->awaits_reply = false;
+    if (f == NULL) {
+        broker_peer_batch_free(b);
+        return;
+    }
+    if (outcome != 0) {
         mark_broken(f);
+        return;
+    }
+
+    f->has_backlog = str_has_prefix(reply, BROKER_PEER_REPLY_BACKLOG);
+    f->progress_at = broker_loop_now(f->loop);
+    list_each_item (earlier, &f->sent, struct broker_peer_batch, link) {
+        if (earlier == b)
+            break;
+        if (!earlier->awaits_reply && earlier->awaited_count == 0)
+            batch_end(f, earlier);
+    }
+    batch_end(f, b);
+
+    if (f->state == FORWARD_PROBING)
+        f->state = FORWARD_FLOWING;
+    send_unsent(f);
+}
+
+static struct broker_peer_batch *open_ensure(struct broker_forward *f)
+{
+    if (f->open == NULL) {
+        f->open = broker_peer_batch_new(f);
+        header_put(f, f->open);
+        net_loop_defer(f->loop->net, &f->loop->turn_end);
+    }
+    return f->open;
+}
+
+static void open_send(struct broker_forward *f)
+{
+    struct broker_peer_batch *b = f->open;
+    f->open = NULL;
+    b->number = ++f->last_number;
+    b->first_sent_at = broker_loop_now(f->loop);
+    if (list_empty(&f->sent) && list_empty(&f->unsent))
+        f->progress_at = b->first_sent_at;
+
+    bytes_add(f, b);
+    list_push_back(&f->unsent, &b->link);
+    send_unsent(f);
+}
+
+static void on_confirm_timer(void *arg, usec_t now)
+{
+    struct broker_forward *f = arg;
+    (void)now;
+    if (f->cast_bytes == 0 || f->state != FORWARD_FLOWING)
+        return;
+
+    f->cast_bytes = CONFIRM_BYTES;
+    (void)open_ensure(f);
+}
+
+/* ---- reports of missed messages ---- */
+
+static void on_subscribers_report_done(void *arg, enum broker_result result)
+{
+    if (result != BROKER_OK)
+        note_missed(arg, BROKER_MISSED_BY_ALL);
+}
+
+static void on_acknowledging_report_done(void *arg, enum broker_result result)
+{
+    if (result != BROKER_OK)
+        note_missed(arg, BROKER_MISSED_BY_ACKNOWLEDGING);
+}
+
+static void send_missed_report(struct broker_forward *f, enum broker_missed who)
+{
+    static const struct broker_forward_ops ops[] = {
+        [BROKER_MISSED_BY_ALL] = {.done = on_subscribers_report_done},
+        [BROKER_MISSED_BY_ACKNOWLEDGING] = {.done = on_acknowledging_report_done},
+    };
+    struct buf ago = {0};
+    buf_put_u64(&ago, usec_until(f->missed_at[who], net_clock_now()));
+    f->missed_at[who] = 0;
+
+    struct codec_msg msg = {
+        .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
+    struct broker_peer_record r = {.tenant = BROKER_PEER_MISSED, .qos = (uint8_t)who, .msg = &msg};
+    broker_peer_batch_add(open_ensure(f), &r,
+                          (struct broker_peer_message){.ops = &ops[who], .arg = f});
+    buf_deinit(&ago);
+}
+
+/* An unresponsive process keeps its subscribers of QoS 0, so it must learn of their losses at once.
+ * It has sent the others away already. */
+static void report_missed(struct broker_forward *f, enum broker_missed who)
+{
+    if (f->missed_at[who] == 0)
+        return;
+
+    bool is_back = !seems_dead(f);
+    if (who == BROKER_MISSED_BY_ACKNOWLEDGING)
+        is_back = is_back && !is_unresponsive(f->loop, &f->node);
+    if (is_back)
+        send_missed_report(f, who);
     else
-        b->is_in_flight = true;
+        schedule_retry(f, DEAD_CHECK_USEC);
 }
 
-static bool is_unresponsive(const struct broker_loop *l, const struct uuid *node)
+/* ---- after a failure ---- */
+
+static void record_loss(struct broker_forward *f, size_t count, bool is_qos0)
 {
-    return cluster_member_has_flag(broker_peer_view(l), node, CLUSTER_FLAG_UNRESPONSIVE);
+    /* only that node knew the receivers */
+    broker_loss_record(f->loop, &(struct broker_loss){.count = count,
+                                                      .cause = BROKER_LOSS_NODE_FAILED,
+                                                      .is_qos0 = is_qos0});
 }
 
-bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
+/* All batches for a failed process succeed, and the process learns of them if it comes back. */
+static void abandon_all(struct broker_forward *f)
 {
-    return !is_unresponsive(l, &to->uuid) ||
-           !contact_is_view_reliable(broker_contact_get(l), net_clock_now());
+    struct list abandoned;
+    list_init(&abandoned);
+    list_pop_each (b, &f->unsent, struct broker_peer_batch, link)
+        list_push_back(&abandoned, &b->link);
+
+    list_pop_each (b, &abandoned, struct broker_peer_batch, link) {
+        if (b->message_count > 0)
+            note_missed(f, BROKER_MISSED_BY_ALL);
+        record_loss(f, b->awaited_count, /*is_qos0=*/false);
+        record_loss(f, b->message_count - b->awaited_count, /*is_qos0=*/true);
+        batch_end(f, b);
+    }
 }
 
-/* Tells whether the process has ended or is unresponsive, as far as a node with a current view of
- * the cluster can know. A node that was cut off takes the others for dead, but then its index is behind. */
-static bool is_process_dead(const struct broker_forward *f)
+static bool is_awaited(const struct broker_peer_message *m, void *arg)
 {
-    struct cluster_view *cluster_view = broker_peer_view(f->loop);
-    const struct cluster_member *m = cluster_member_find(cluster_view, &f->node);
-    bool is_dead = m ? m->epoch > f->epoch || (m->epoch == f->epoch && m->state >= CLUSTER_ST_DEAD)
-                     : cluster_is_joined(cluster_view);
-    /* gossip takes some seconds longer to declare it dead */
-    if (m && m->state == CLUSTER_ST_SUSPECT)
-        is_dead = is_dead || cluster_link_is_refused(cluster_view_link(cluster_view), &f->node);
-    return (is_dead || is_unresponsive(f->loop, &f->node)) &&
-           stores_index_state_get(f->loop->stores) != STORES_INDEX_BEHIND &&
-           contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
+    (void)arg;
+    return m->ops != NULL;
 }
 
-/* Tells whether the process can never come back: its node has left, was forgotten or runs another
- * process. */
-static bool is_gone_for_good(struct broker_loop *l, const struct uuid *node, uint64_t epoch)
+static bool is_unawaited(const struct broker_peer_message *m, void *arg)
 {
-    const struct cluster_member *m = cluster_member_find(broker_peer_view(l), node);
-    return m ? m->epoch > epoch || (m->epoch == epoch && m->state == CLUSTER_ST_LEFT)
-             : cluster_is_joined(broker_peer_view(l));
+    return !is_awaited(m, arg);
 }
 
-static bool has_batch_in_flight(const struct broker_forward *f)
+static bool is_obsolete(const struct broker_peer_message *m, void *arg)
 {
-    list_each (&f->sent, it)
-        if (container_of(it, struct batch, link)->is_in_flight)
+    (void)arg;
+    return m->ops != NULL && m->ops->is_obsolete != NULL && m->ops->is_obsolete(m->arg);
+}
+
+/* While this loop was absent, the client may have published later messages at another node. */
+static bool is_of_ended_connection(const struct broker_peer_message *m, void *loop)
+{
+    return m->ops == NULL && m->from_conn_id != 0 && !broker_conn_find(loop, m->from_conn_id);
+}
+
+struct removed {
+    struct broker_peer_batch *overdue, *obsolete, *lost;
+};
+
+static void remove_messages(struct broker_forward *f, struct broker_peer_batch *b,
+                            const struct removed *removed)
+{
+    bool was_absent = f->absent_at >= b->first_sent_at;
+    bool is_given_up =
+        usec_until(b->first_sent_at, broker_loop_now(f->loop)) > CONTACT_GIVE_UP_USEC;
+    bytes_remove(f, b);
+
+    if (b->awaited_count > 0 && broker_contact_is_overdue(f->loop, b->first_sent_at))
+        broker_peer_batch_remove(b, is_awaited, NULL, removed->overdue);
+    else if (b->awaited_count > 0)
+        broker_peer_batch_remove(b, is_obsolete, NULL, removed->obsolete);
+
+    if (is_given_up && b->message_count > b->awaited_count && !was_absent)
+        note_missed(f, BROKER_MISSED_BY_ALL);
+    if (is_given_up)
+        broker_peer_batch_remove(b, is_unawaited, NULL, removed->lost);
+    else if (was_absent && !broker_contact_is_absent(f->loop))
+        broker_peer_batch_remove(b, is_of_ended_connection, f->loop, removed->lost);
+
+    bytes_add(f, b);
+}
+
+/* Removes the messages that must not be repeated. The receiver accepts a gap only before the first
+ * batch, so later ones stay even if they are empty. */
+static void remove_stale_messages(struct broker_forward *f)
+{
+    struct removed removed = {broker_peer_batch_new(f), broker_peer_batch_new(f),
+                              broker_peer_batch_new(f)};
+    list_each_item (b, &f->unsent, struct broker_peer_batch, link) {
+        remove_messages(f, b, &removed);
+        if (b->message_count == 0 && b == first_of(&f->unsent))
+            batch_end(f, b);
+    }
+
+    record_loss(f, removed.lost->message_count, /*is_qos0=*/true);
+    broker_peer_batch_free(removed.lost);
+    broker_peer_batch_end(removed.overdue, BROKER_E_UNAVAILABLE);
+    broker_peer_batch_end(removed.obsolete, BROKER_E_DISCARDED);
+}
+
+static bool awaits_reply(const struct broker_forward *f)
+{
+    list_each_item (b, &f->sent, const struct broker_peer_batch, link)
+        if (b->awaits_reply)
             return true;
     return false;
 }
 
-/* Fails the batches that have waited too long. If the process is dead, all batches succeed instead,
- * and the process learns of them if it comes back. */
-static void end_expired_batches(struct broker_forward *f)
+/* Begins again with the first unconfirmed batch, when no reply can come any more. */
+static void recover(struct broker_forward *f)
 {
-    bool is_dead = is_process_dead(f);
-    struct list ended;
-    list_init(&ended);
-    list_each (&f->sent, it) {
-        usec_t since = container_of(it, struct batch, link)->first_sent_at;
-        if (!is_dead && !broker_contact_is_overdue(f->loop, since))
-            break;
-        list_del(it);
-        list_push_back(&ended, it);
-        if (is_dead) /* only that node knew the receivers */
-            broker_loss_record(
-                f->loop,
-                &(struct broker_loss){.count = container_of(it, struct batch, link)->delivery_count,
-                                      .cause = BROKER_LOSS_NODE_FAILED});
+    bool is_absent = broker_contact_is_absent(f->loop);
+    if (is_absent)
+        f->absent_at = broker_loop_now(f->loop);
+    if (awaits_reply(f)) {
+        schedule_retry(f, RETRY_USEC);
+        return;
     }
-    if (is_dead && !list_empty(&ended))
-        f->missed_at = net_clock_now();
-    while (!list_empty(&ended))
-        batch_end(container_of(ended.next, struct batch, link),
-                  is_dead ? BROKER_OK : BROKER_E_UNAVAILABLE);
+
+    while (!list_empty(&f->sent)) {
+        struct list *last = f->sent.prev;
+        list_del(last);
+        list_push_front(&f->unsent, last);
+    }
+    f->cast_bytes = 0;
+    if (has_failed(f))
+        abandon_all(f);
+    else
+        remove_stale_messages(f);
+
+    if (is_absent && !list_empty(&f->unsent))
+        schedule_retry(f, CONTACT_POLL_USEC);
+    else
+        f->state = FORWARD_PROBING;
 }
 
 static void forward_free(struct broker_forward *f)
 {
     net_timer_del(f->loop->net, &f->retry_timer);
+    net_timer_del(f->loop->net, &f->confirm_timer);
     list_del(&f->link);
     mem_free(f);
 }
 
-static void delivery_add(struct batch *b, struct delivery d)
-{
-    b->delivery = mem_grow(b->delivery, &b->delivery_cap, b->delivery_count + 1, sizeof(d));
-    b->delivery[b->delivery_count++] = d;
-}
-
-/* Appends a record to the batch of this turn. ops->done, if set, is called when the batch ends. */
-static void add_to_batch(struct broker_forward *f, const struct broker_peer_record *r,
-                         const struct broker_forward_ops *ops, void *arg)
-{
-    if (!f->open) {
-        f->open = mem_new(sizeof(*f->open));
-        f->open->to = f;
-        list_init(&f->open->link);
-        header_put(f->open);
-        net_loop_defer(f->loop->net, &f->loop->turn_end);
-    }
-    struct batch *b = f->open;
-    size_t at = b->bytes.n;
-    broker_peer_record_put(&b->bytes, r);
-    if (ops)
-        delivery_add(b, (struct delivery){ops, arg, (uint32_t)at, (uint32_t)(b->bytes.n - at)});
-}
-
-static void missed_report_done(void *arg, enum broker_result result)
-{
-    struct broker_forward *f = arg;
-    if (result != BROKER_OK) { /* no answer: try again later */
-        f->missed_at = net_clock_now();
-        schedule_dead_check(f);
-    }
-}
-
-/* Tells the process, which is back, that messages were acknowledged without it. */
-static void send_missed_report(struct broker_forward *f)
-{
-    static const struct broker_forward_ops ops = {.done = missed_report_done};
-    struct buf ago = {0};
-    buf_put_u64(&ago, usec_until(f->missed_at, net_clock_now()));
-    struct codec_msg msg = {
-        .topic = STR("missed"), .payload = buf_str(&ago), .props = STR(""), .publisher = STR("")};
-    f->missed_at = 0;
-    add_to_batch(f, &(struct broker_peer_record){.tenant = BROKER_PEER_MISSED, .msg = &msg}, &ops,
-                 f);
-    buf_deinit(&ago);
-}
-
-/* Removes the records of obsolete messages from a batch, and moves their deliveries to `ended`. */
-static void batch_drop_obsolete(struct batch *b, struct batch *ended)
-{
-    size_t kept = 0, dropped_len = 0, read_at = 0;
-    for (size_t i = 0; i < b->delivery_count; i++) {
-        struct delivery d = b->delivery[i];
-        if (!d.ops->is_obsolete || !d.ops->is_obsolete(d.arg)) {
-            d.at -= (uint32_t)dropped_len;
-            b->delivery[kept++] = d;
-            continue;
-        }
-        memmove(b->bytes.p + read_at - dropped_len, b->bytes.p + read_at, d.at - read_at);
-        read_at = d.at + d.len;
-        dropped_len += d.len;
-        delivery_add(ended, d);
-    }
-    if (dropped_len > 0)
-        memmove(b->bytes.p + read_at - dropped_len, b->bytes.p + read_at, b->bytes.n - read_at);
-    b->bytes.n -= dropped_len;
-    b->to->sent_bytes -= dropped_len;
-    b->delivery_count = kept;
-}
-
-static void end_obsolete_messages(struct broker_forward *f)
-{
-    struct batch *ended = mem_new(sizeof(*ended));
-    list_init(&ended->link);
-    list_each (&f->sent, it)
-        batch_drop_obsolete(container_of(it, struct batch, link), ended);
-    batch_end(ended, BROKER_E_DISCARDED);
-}
-
-static void resend_batches(struct broker_forward *f)
-{
-    end_expired_batches(f);
-    end_obsolete_messages(f);
-    f->is_broken = false;
-    if (!list_empty(&f->sent) && broker_contact_is_absent(f->loop))
-        mark_broken(f);
-    list_each (&f->sent, it) {
-        if (f->is_broken)
-            break;
-        batch_send(container_of(it, struct batch, link));
-    }
-}
-
-/* Resends failed batches once none is in flight. Also reports missed messages to a process that is
- * back, and frees the state of one that is gone for good. */
+/* Repeats failed batches. Also reports missed messages to a process that is back, and frees the state
+ * of one that is gone for good. */
 static void on_retry_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
-    if (f->is_broken && has_batch_in_flight(f)) {
-        net_timer_set(f->loop->net, &f->retry_timer, usec_add(now, RETRY_USEC));
+    (void)now;
+    if (f->state == FORWARD_BROKEN)
+        recover(f);
+    send_unsent(f);
+
+    bool is_idle = list_empty(&f->sent) && list_empty(&f->unsent) && !f->open;
+    if (is_idle && is_gone_for_good(f->loop, &f->node, f->epoch)) {
+        forward_free(f);
         return;
     }
-    if (f->is_broken)
-        resend_batches(f);
-    bool is_idle = list_empty(&f->sent) && !f->open;
-    if (is_idle && is_gone_for_good(f->loop, &f->node, f->epoch))
-        forward_free(f);
-    else if (f->missed_at && !is_process_dead(f))
-        send_missed_report(f);
-    else if (f->missed_at)
-        schedule_dead_check(f);
+    for (enum broker_missed who = 0; who < BROKER_MISSED_COUNT; who++)
+        report_missed(f, who);
 }
+
+/* ---- functions for other files ---- */
 
 static struct broker_forward *forward_find(struct broker_loop *l, const struct dist_node *to)
 {
@@ -373,36 +531,27 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     struct broker_forward *f = forward_find(l, to);
     if (f)
         return f;
+
     f = mem_new(sizeof(*f));
     f->loop = l;
     f->node = to->uuid;
     f->epoch = to->epoch;
     list_init(&f->sent);
+    list_init(&f->unsent);
     net_timer_init(&f->retry_timer, on_retry_timer, f);
+    net_timer_init(&f->confirm_timer, on_confirm_timer, f);
     list_push_back(&l->peer.forwards, &f->link);
     return f;
 }
 
-/* Sends the batch of this turn. A batch without deliveries has QoS 0 only and is sent once,
- * without its header. It is dropped while failed batches wait, as it would overtake them. */
-static void send_open_batch(struct broker_forward *f)
+/* Too much QoS 0 waits for the process. If it still confirms batches, that is overload, which drops
+ * QoS 0 on any broker. Otherwise it hangs or is cut off. */
+static void drop_unawaited(struct broker_forward *f)
 {
-    struct batch *b = f->open;
-    f->open = NULL;
-    if (b->delivery_count == 0) {
-        struct str records = str_view(b->bytes.p + b->header_len, b->bytes.n - b->header_len);
-        struct cluster_call call = call_of(f->loop, &f->node, records, CALL_USEC_MAX);
-        if (!f->is_broken)
-            (void)!cluster_link_cast(cluster_view_link(broker_peer_view(f->loop)), &call);
-        batch_free(b);
-        return;
-    }
-    b->number = ++f->last_number;
-    b->first_sent_at = broker_loop_now(f->loop);
-    f->sent_bytes += b->bytes.n;
-    list_push_back(&f->sent, &b->link);
-    if (!f->is_broken)
-        batch_send(b);
+    bool is_silent = usec_until(f->progress_at, broker_loop_now(f->loop)) > CONTACT_REPORT_USEC;
+    bool was_absent = broker_contact_is_absent(f->loop) || f->absent_at >= f->progress_at;
+    if (is_silent && !was_absent)
+        note_missed(f, BROKER_MISSED_BY_ALL);
 }
 
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
@@ -411,30 +560,40 @@ bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
 {
     if (!broker_peer_view(l))
         return false;
+
     struct broker_forward *f = forward_ensure(l, to);
-    bool is_sent_once = !ops && !(f->open && f->open->delivery_count > 0);
-    if (f->sent_bytes > SENT_BYTES_MAX || (f->is_broken && is_sent_once))
+    if (ops && f->awaited_bytes > AWAITED_BYTES_MAX)
         return false;
+    if (!ops && f->unawaited_bytes > UNAWAITED_BYTES_MAX >> (2 * l->pressure)) {
+        drop_unawaited(f);
+        return false;
+    }
+
     if (f->open && f->open->bytes.n + codec_msg_cost(send->msg) > BATCH_BYTES_MAX)
-        send_open_batch(f);
+        open_send(f);
     struct broker_peer_record r = {
         send->tenant->name.view, send->conn_id, send->sub_id, send->qos, send->flags, send->msg};
-    add_to_batch(f, &r, ops, arg);
+    struct broker_peer_message message = {.ops = ops, .arg = arg};
+    if (!ops)
+        message.from_conn_id = send->from_conn_id;
+    broker_peer_batch_add(open_ensure(f), &r, message);
     return true;
 }
 
 bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *to)
 {
     const struct broker_forward *f = forward_find(l, to);
-    return f &&
-           (f->has_backlog || f->sent_bytes + (f->open ? f->open->bytes.n : 0) > BACKLOG_BYTES) &&
-           broker_forward_must_wait(l, to);
+    if (!f)
+        return false;
+
+    size_t bytes = f->awaited_bytes + (f->open ? f->open->awaited_bytes : 0);
+    return (f->has_backlog || bytes > BACKLOG_BYTES) && broker_forward_must_wait(l, to);
 }
 
 bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to)
 {
     const struct broker_forward *f = forward_find(l, to);
-    return f && f->is_broken;
+    return f && f->state != FORWARD_FLOWING && !list_empty(&f->unsent);
 }
 
 /* The question takes the way of the batches, so that the answer considers those already sent. */
@@ -450,20 +609,18 @@ bool broker_forward_ask(struct broker_loop *l, const struct dist_node *to,
     return outcome == 0;
 }
 
-void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to)
+void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to,
+                                enum broker_missed who)
 {
-    if (!broker_peer_view(l) || is_gone_for_good(l, &to->uuid, to->epoch))
-        return;
-    struct broker_forward *f = forward_ensure(l, to);
-    f->missed_at = net_clock_now();
-    schedule_dead_check(f);
+    if (broker_peer_view(l) && !is_gone_for_good(l, &to->uuid, to->epoch))
+        note_missed(forward_ensure(l, to), who);
 }
 
 void broker_forward_flush(struct broker_loop *l)
 {
     list_each_item (f, &l->peer.forwards, struct broker_forward, link)
         if (f->open)
-            send_open_batch(f);
+            open_send(f);
 }
 
 void broker_forward_init(struct broker_loop *l)
@@ -471,18 +628,24 @@ void broker_forward_init(struct broker_loop *l)
     list_init(&l->peer.forwards);
 }
 
+static void batches_drop(struct broker_forward *f, struct list *batches)
+{
+    list_pop_each (b, batches, struct broker_peer_batch, link) {
+        bytes_remove(f, b);
+        b->to = NULL;
+        if (!b->awaits_reply) /* otherwise its reply frees it */
+            broker_peer_batch_free(b);
+    }
+}
+
 /* The publishers that wait for done have already been freed. */
 void broker_forward_deinit(struct broker_loop *l)
 {
-    while (!list_empty(&l->peer.forwards)) {
-        struct broker_forward *f = container_of(l->peer.forwards.next, struct broker_forward, link);
+    list_each_item (f, &l->peer.forwards, struct broker_forward, link) {
         if (f->open)
-            batch_free(f->open);
-        list_pop_each (b, &f->sent, struct batch, link) {
-            b->to = NULL;
-            if (!b->is_in_flight) /* otherwise its reply frees it */
-                batch_free(b);
-        }
+            broker_peer_batch_free(f->open);
+        batches_drop(f, &f->sent);
+        batches_drop(f, &f->unsent);
         forward_free(f);
     }
 }

@@ -1,20 +1,19 @@
 /* Sends messages to live sessions on other nodes, in one batch per node and turn.
  *
- * A batch with a message of QoS 1 or 2 is repeated until the other node has delivered it to its
- * sessions, or until the process of the other node has ended together with its clean sessions. A
- * batch with QoS 0 only is sent once.
+ * A batch is repeated until the other node has delivered it to its sessions, or until the process of
+ * the other node has failed together with its clean sessions.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "broker/core/conn_priv.h"
 #include "broker/deliver/loop_link_priv.h"
+#include "broker/peer/peer_priv.h"
 #include "cluster/link.h"
 
-struct broker_peer_record;
 struct dist_node;
 
-/* The callbacks for a message of QoS 1 or 2. */
+/* The callbacks for a message whose publish waits until the other node has it. */
 struct broker_forward_ops {
     void (*done)(void *arg, enum broker_result result);
     /* Asked before a repetition. True ends the message with an error. May be NULL. */
@@ -22,9 +21,8 @@ struct broker_forward_ops {
 };
 
 /* Sends a message to the live subscribers of its topic on another node (conn_id 0), or to one
- * session there. ops->done is called in a later turn; ops is NULL for QoS 0. Returns false without
- * a call of done when there is no connection or too much is waiting, and for QoS 0 when it would
- * overtake failed batches. */
+ * session there. ops may be NULL; ops->done is called in a later turn. Returns false without a call
+ * of done when there is no cluster or too much is waiting. */
 bool broker_forward_send(struct broker_loop *l, const struct dist_node *to,
                          const struct broker_loop_link_send *send,
                          const struct broker_forward_ops *ops, void *arg);
@@ -41,9 +39,10 @@ must_use bool broker_forward_ask(struct broker_loop *l, const struct dist_node *
                                  const struct broker_peer_record *question,
                                  cluster_link_reply_cb *cb, void *arg);
 
-/* A message of QoS 1 or 2 is acknowledged without the live subscribers of `to`, as that process is
- * taken for dead. If the process comes back, it is told so. */
-void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to);
+/* A publish ends without the live subscribers of `to`, as that process has failed. If the process
+ * comes back, it is told so. */
+void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *to,
+                                enum broker_missed who);
 
 /* Passes the batches to the connection, at the end of the turn. */
 void broker_forward_flush(struct broker_loop *l);

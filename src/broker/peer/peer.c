@@ -7,8 +7,7 @@
  *
  * 1. Each numbered batch of a sender is delivered at most once, and in order.
  * 2. A numbered batch is delivered only by the process that it is for.
- * 3. No message of an accepted batch is dropped between the loops, as the publisher gets an
- *    acknowledgement for it.
+ * 3. No message of an accepted batch is dropped between the loops, as its sender forgets it.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/peer_priv.h"
@@ -107,7 +106,8 @@ static bool deliver_record(struct broker_loop *l, struct codec_cursor *c, bool *
         .conn_id = r.conn_id, .sub_id = r.sub_id, .qos = r.qos, .flags = r.flags, .msg = &msg};
     if (unlikely(str_eq(r.tenant, BROKER_PEER_MISSED)) && msg.payload.n == MISSED_PAYLOAD) {
         struct codec_cursor ago = codec_cursor_of(msg.payload);
-        broker_contact_on_missed_report(l, codec_cursor_u64(&ago));
+        enum broker_missed who = r.qos > 0 ? BROKER_MISSED_BY_ACKNOWLEDGING : BROKER_MISSED_BY_ALL;
+        broker_contact_on_missed_report(l, who, codec_cursor_u64(&ago));
         return true;
     }
     s.tenant = broker_tenant_find(l->broker, r.tenant);
@@ -195,25 +195,32 @@ static void batch_confirm(struct broker_loop *l, void *request)
                           broker_backlog_is_announced(l) ? BROKER_PEER_REPLY_BACKLOG : STR(""));
 }
 
-/* Callback of the connection for a batch of another node. rq is NULL for a batch of QoS 0, which
- * gets no reply. The other node sends a refused batch again. */
+/* Callback of the connection for a batch of another node. rq is NULL for a batch that gets no
+ * reply. The other node sends a refused batch again, and all unconfirmed ones before it. */
 static void on_batch(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                      struct str payload)
 {
     struct broker_loop *l = arg;
     struct codec_cursor c = codec_cursor_of(payload);
     bool has_will = false;
-    if (!rq) {
+    if (rq && serve_question(l, rq, payload))
+        return;
+
+    /* Older versions send QoS 0 once, without a number. */
+    struct broker_peer_header header;
+    if (!rq && !header_parse(payload, &header)) {
         (void)deliver_records(l, &c, &has_will);
         return;
     }
-    if (serve_question(l, rq, payload))
-        return;
+
     enum verdict v =
         broker_loop_link_is_full(l) ? RETRY_LATER : batch_accept(l, &from->peer, payload);
     broker_loop_link_set_unlimited(l, true);
     bool is_accepted = v == SKIP || (v == DELIVER && deliver_records(l, &c, &has_will));
     broker_loop_link_set_unlimited(l, false);
+
+    if (!rq)
+        return;
     if (is_accepted && has_will)
         broker_loop_link_await(l, batch_confirm, rq);
     else if (is_accepted)

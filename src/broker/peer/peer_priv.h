@@ -3,7 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/core/loop_priv.h"
+#include "broker/core/conn_priv.h"
 #include "codec/cursor.h"
 
 void broker_peer_init(struct broker_loop *l);
@@ -11,9 +11,9 @@ void broker_peer_init(struct broker_loop *l);
 void broker_peer_start(struct broker_loop *l);
 void broker_peer_deinit(struct broker_loop *l);
 
-/* The tenant name of a record that reports: messages of QoS 1 or 2 were acknowledged without this
- * process. The payload is the age of the last such message (64 bit, microseconds). Older versions
- * find no tenant of this name and ignore the record. */
+/* The tenant name of a record that reports: this process has missed messages. The payload is the age
+ * of the last such message (64 bit, microseconds), and qos is an enum broker_missed. Older versions
+ * find no tenant of this name and ignore the record, or ignore its qos. */
 #define BROKER_PEER_MISSED STR("\1missed")
 
 /* The tenant name of a record that comes alone and asks whether the subscribers of its topic have
@@ -27,7 +27,7 @@ void broker_peer_deinit(struct broker_loop *l);
 /* A flag of a record without conn_id: the reply waits until all loops have delivered the batch. */
 #define BROKER_PEER_IS_WILL 0x80
 
-/* The header of a batch that must arrive. Its length does not depend on its values. */
+/* The header of a batch. Its length does not depend on its values. */
 struct broker_peer_header {
     uint64_t epoch;    /* of the sending process */
     uint64_t to_epoch; /* of the process that the batch is for; 0: an older version sent it */

@@ -89,6 +89,7 @@ struct broker_waiting *broker_waiting_ensure(struct broker_publishing *p)
     w->tenant = p->tenant;
     w->token = p->token;
     w->qos = p->msg->qos;
+    w->is_retain = p->msg->is_retain;
     w->may_be_delivered = p->may_be_delivered;
     w->len = p->msg->topic.n + p->msg->payload.n;
     w->began = broker_loop_now(p->loop);
@@ -168,8 +169,12 @@ static void release_packet_id(struct broker_waiting *w)
  * the next one. No library repeats a refused message, and several report it as sent. */
 static bool must_disconnect(const struct broker_waiting *w)
 {
-    if (!broker_result_is_failure(w->result) || w->qos == 0 || !w->conn || !w->conn->is_open)
+    if (!broker_result_is_failure(w->result) || !w->publisher || !w->publisher->is_open)
         return false;
+
+    /* Nothing answers QoS 0, but devices publish their retained state again after each CONNACK. */
+    if (!w->conn)
+        return w->is_retain;
     if (session_is_resumable(w->conn->session))
         return true;
     if (w->result != BROKER_E_UNAVAILABLE)
@@ -201,7 +206,7 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     if (unlikely(must_disconnect(w)))
-        broker_conn_kick(w->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+        broker_conn_kick(w->publisher, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (w->conn && is_failed)
         broker_held_publish_refuse(w->conn);
     if (must_release(w)) {
@@ -262,15 +267,23 @@ static bool is_obsolete(void *arg)
                         : w->done.is_needed && !w->done.is_needed(w->done.arg);
 }
 
-/* Counts as a delivery for QoS 1 and 2, which must not be lost on the way. */
+/* Tells whether the publish waits until the message has reached the nodes and loops of its subscribers.
+ * A retained message must arrive, or its publisher must learn of the failure. A will must arrive
+ * before its client may publish again. */
+static bool must_arrive(const struct broker_publishing *p)
+{
+    return p->msg->qos > 0 || unlikely(p->msg->is_retain || (p->done && p->done->is_needed));
+}
+
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send)
 {
     static const struct broker_forward_ops ops = {forward_done, is_obsolete};
-    if (p->msg->qos == 0)
+    if (!must_arrive(p))
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     if (!broker_forward_must_wait(p->loop, to)) {
-        broker_forward_note_missed(p->loop, to);
+        if (p->msg->qos > 0)
+            broker_forward_note_missed(p->loop, to, BROKER_MISSED_BY_ACKNOWLEDGING);
         return broker_forward_send(p->loop, to, send, NULL, NULL);
     }
     if (broker_forward_send(p->loop, to, send, &ops, broker_waiting_ensure(p))) {
@@ -344,8 +357,7 @@ static void fan_out_to_loops(struct broker_publishing *p, uint64_t loops)
         loops &= loops - 1;
         if (broker_loop_link_put(p->loop, to, &send)) {
             broker_count(p->loop, p->tenant, METRIC_DROP_OVERFLOW, 1);
-            /* Without an acknowledgement the client sends the message again. */
-            if (p->msg->qos > 0)
+            if (must_arrive(p)) /* the client then sends the message again */
                 p->result = BROKER_E_UNAVAILABLE;
         } else {
             broker_publishing_note_sent(p);
@@ -362,9 +374,9 @@ static void fan_out_to_nodes(struct broker_publishing *p, const struct broker_ta
         .tenant = p->tenant, .msg = p->msg, .from_conn_id = broker_publishing_conn_id(p)};
     send.flags = p->done && p->done->is_needed ? BROKER_PEER_IS_WILL : 0;
     /* A node that was cut off may take living nodes for dead, so it sends to them anyway. */
-    for (size_t i = 0; p->msg->qos > 0 && i < t->dead_count; i++)
+    for (size_t i = 0; i < t->dead_count; i++)
         if (contact_is_view_reliable(broker_contact_get(p->loop), net_clock_now()))
-            broker_forward_note_missed(p->loop, t->dead[i]);
+            broker_forward_note_missed(p->loop, t->dead[i], BROKER_MISSED_BY_ALL);
         else
             (void)!broker_publishing_send_to_node(p, t->dead[i], &send);
     for (size_t i = 0; i < t->node_count; i++) {

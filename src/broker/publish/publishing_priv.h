@@ -31,6 +31,7 @@ struct broker_waiting {
     enum broker_result result;
     enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;
+    bool is_retain;
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
     bool is_ready;         /* the store that it waits for in its queue has answered */
@@ -169,7 +170,7 @@ struct stores_origin broker_publishing_origin(const struct broker_publishing *p)
 /* Ends a delivery to inboxes. */
 void broker_publishing_inserted(struct broker_waiting *w, const struct stores_inserted *r);
 
-/* Sends the message to another node, as a delivery for QoS 1 and 2. Returns false if it was not sent. */
+/* Sends the message to another node, as a delivery if it must arrive. Returns false if it was not sent. */
 bool broker_publishing_send_to_node(struct broker_publishing *p, const struct dist_node *to,
                                     const struct broker_loop_link_send *send);
 

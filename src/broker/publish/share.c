@@ -97,7 +97,7 @@ static void note_missed(struct broker_loop *l, const struct dist_members *m)
 {
     for (uint32_t i = 0; i < m->count; i++)
         if (!dist_receiver_is_live(m->member[i]))
-            broker_forward_note_missed(l, m->member[i]->node);
+            broker_forward_note_missed(l, m->member[i]->node, BROKER_MISSED_BY_ACKNOWLEDGING);
 }
 
 /* The member with the highest hash for this publisher wins, so that other publishers keep theirs

@@ -254,6 +254,10 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
         n.kill()
     p4.publish(t + "/kept", "v4", 1, wait=False)
     p5.publish(t + "/kept", "v5", 1, wait=False)
+    # Other nodes may have subscribers that this one does not know. QoS 0 reaches the known ones, until they are disconnected.
+    late = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
+    late.publish(t + "/live", "not promised")
+    assert live.message() == (t + "/live", "not promised")
     answer = p5.recv(CLUSTER_TIMEOUT)
     is_refused = (answer.kind, answer.reason) == (PUBACK, 0x83)
     if not is_refused:  # the message is in the log of the former leader, which may commit it later
@@ -264,18 +268,12 @@ def test_no_publish_is_acknowledged_without_a_quorum(w):
         assert False, "a PUBACK without a quorum"
     except Closed:
         pass  # MQTT 3.1.1 has no other way to refuse
-    # Other nodes may have subscribers that this one does not know. QoS 1 is refused, and QoS 0 reaches the known
-    # subscribers.
     assert p5.publish(t + "/live", "refused", 1) >= 0x80
-    p5.publish(t + "/live", "not promised")
-    assert live.message() == (t + "/live", "not promised")
-    late = retry(lambda: connected(nodes[0]), within=RECOVERY_TIMEOUT)
-    late.publish(t + "/live", "also from a new client")
-    assert live.message() == (t + "/live", "also from a new client")
     refused = Client(nodes[0].port, 5)
     refused.connect(cid, clean=False, ok=False)
     assert refused.closed(CLUSTER_TIMEOUT) is None
     assert_quorum_loss_reported(w, nodes)
+    live.expect(DISCONNECT, CLUSTER_TIMEOUT)  # without the refused message
     nodes[1].launch()
     for store in STORES:
         wait_for_log(nodes[0], ["range " + store, "has a leader again"])

@@ -241,6 +241,21 @@ START_TEST(long_partition_ends_clean_sessions_if_members_are_dead)
 }
 END_TEST
 
+/* Otherwise the node would report missed messages to the healthy majority, whose clients must stay. */
+START_TEST(view_stays_unreliable_when_clean_sessions_end)
+{
+    seen.is_index_current = false;
+    seen.dead = 2;
+    seen.changed_at = USEC_NEVER;
+    run(30 * SEC + 500 * MS);
+    ck_assert_uint_eq(missed_before, seen.now);
+    ck_assert(!contact_is_view_reliable(&c, seen.now));
+
+    cut_off(SEC);
+    ck_assert(!contact_is_view_reliable(&c, seen.now));
+}
+END_TEST
+
 START_TEST(long_hang_ends_clean_sessions)
 {
     check_after(30 * SEC);
@@ -378,6 +393,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, failed_link_to_a_leader_leaves_the_view_reliable);
     tcase_add_test(t, partial_index_has_contact_with_a_majority);
     tcase_add_loop_test(t, long_partition_ends_clean_sessions_if_members_are_dead, 0, 2);
+    tcase_add_test(t, view_stays_unreliable_when_clean_sessions_end);
     tcase_add_test(t, long_hang_ends_clean_sessions);
     tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report, 0, 3);
     tcase_add_test(t, loop_is_not_absent_while_a_majority_answers);
