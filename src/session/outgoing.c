@@ -1,12 +1,10 @@
-/* Messages to the client: the messages in flight, the queues, and acknowledgements.
+/* Messages to the client: the messages in flight, and acknowledgements.
  *
  * Invariants of README.md:
  *
  * 1. head <= next < head + 65535, so that a packet identifier (seq % 65535 + 1) names one message.
  *    inflight counts the phases that wait for the client.
  * 2. The phase at head is not DONE.
- * 3. The bytes of queued messages are charged and within the limits.
- * 11. No message of QoS 1 or 2 is accepted after one that did not fit into the queue.
  *
  * A message is never sent twice on one connection [MQTT-4.4.0-1], so its content is released once
  * it is written. A message in flight takes one byte. After a reconnect the inbox provides the
@@ -17,18 +15,6 @@
 
 #define RC(name) CODEC_MQTT_RC_##name
 #define QOS2_MAX_BRIDGE 20
-
-static const char no_memory_why[] = "the client is too slow: no memory is left for its queue";
-
-/* A message that is being sent or queued. */
-struct outgoing {
-    const struct codec_msg *msg;
-    struct codec_mqtt_images *images;
-    const uint32_t *sub_id;
-    size_t sub_id_count;
-    uint8_t qos;
-    bool is_retain, is_dup, is_withheld, is_without_backpressure;
-};
 
 static struct session_flow *flow_ensure(struct session *s)
 {
@@ -135,7 +121,7 @@ static inline void count_sent(struct session *s, uint8_t qos, struct session_out
 
 /* Appends a PUBLISH, from the shared cache of encoded packets (images) if this client needs no
  * packet of its own. Fails if it is too large for the client [MQTT-3.1.2-24]. */
-static int publish_put(struct session *s, const struct outgoing *o, uint16_t packet_id,
+static int publish_put(struct session *s, const struct session_outgoing *o, uint16_t packet_id,
                        struct session_out *out)
 {
     bool is_common_packet = s->alias_max == 0 && o->sub_id_count == 0 && !o->is_dup;
@@ -159,8 +145,8 @@ static int publish_put(struct session *s, const struct outgoing *o, uint16_t pac
 }
 
 /* Writes a message unless it has expired or is too large. Returns 0 or SESSION_DELIVER_E_DROPPED. */
-static inline int write_publish(struct session *s, const struct outgoing *o, uint16_t packet_id,
-                                struct session_out *out)
+static inline int write_publish(struct session *s, const struct session_outgoing *o,
+                                uint16_t packet_id, struct session_out *out)
 {
     if (unlikely(codec_msg_is_expired(o->msg, out->wall_ms))) { /* [MQTT-3.3.2-5] */
         COUNT(&out->counts, dropped_expired[o->qos], 1);
@@ -176,7 +162,7 @@ static inline int write_publish(struct session *s, const struct outgoing *o, uin
 
 /* Sends a message that fits into the window and the output buffer. Returns 0 or
  * SESSION_DELIVER_E_DROPPED. */
-static int send_now(struct session *s, const struct outgoing *o, struct session_out *out)
+static int send_now(struct session *s, const struct session_outgoing *o, struct session_out *out)
 {
     struct session_flow *f = o->qos > 0 ? flow_ensure(s) : NULL;
     if (unlikely(write_publish(s, o, f != NULL ? session_packet_id_of(f->next) : 0, out) != 0))
@@ -191,165 +177,32 @@ static int send_now(struct session *s, const struct outgoing *o, struct session_
     return 0;
 }
 
-/* ---- Queues ---- */
-
-/* The bytes that a queued message is charged with. The pool has charged an interned payload. */
-static size_t charge_of(const struct codec_msg *msg)
-{
-    if (codec_msg_is_interned(msg))
-        return codec_msg_cost(msg) - msg->payload.n;
-    return codec_msg_cost(msg);
-}
-
-static void queue_push(struct session_queue *q, struct session_queued queued)
-{
-    if (q->count == q->cap) {
-        uint32_t cap = q->cap ? q->cap * 2 : 8;
-        struct session_queued *ring = mem_alloc(cap * sizeof *ring);
-        for (uint32_t i = 0; i < q->count; i++)
-            ring[i] = q->ring[(q->head + i) & (q->cap - 1)];
-        mem_free(q->ring);
-        *q = (struct session_queue){ring, cap, 0, q->count};
-    }
-    q->ring[(q->head + q->count++) & (q->cap - 1)] = queued;
-}
-
-static struct session_queued *queue_head(struct session_queue *q)
-{
-    return q->count > 0 ? &q->ring[q->head & (q->cap - 1)] : NULL;
-}
-
-static void queue_pop(struct session *s, struct session_queue *q)
-{
-    struct session_queued *queued = queue_head(q);
-    size_t cost = codec_msg_cost(queued->msg);
-    s->flow->queue_bytes -= cost;
-    s->flow->qos0_bytes -= queued->qos == 0 ? cost : 0;
-    session_uncharge(s, charge_of(queued->msg));
-    if (queued->sub_id_count > 1)
-        mem_free(queued->sub_id.many);
-    codec_msg_unref(queued->msg);
-    q->head = (q->head + 1) & (q->cap - 1);
-    if (--q->count == 0) {
-        q->ring = mem_free(q->ring);
-        *q = (struct session_queue){0};
-    }
-}
-
-/* Makes room for a QoS 0 message and charges it. QoS0DropOldest allows it to drop older ones.
- * Returns false if it is dropped. */
-static bool admit_qos0(struct session *s, const struct outgoing *o, size_t cost,
-                       struct session_out *out)
-{
-    struct session_flow *f = s->flow;
-    struct session_queue *q = &f->queue[0];
-    while (q->count >= session_settings_qos0_count_max(s->settings) ||
-           f->queue_bytes + cost > s->queue_bytes_max) {
-        COUNT(&out->counts, dropped_overflow[0], 1);
-        if (!s->settings->qos0_drop_oldest || q->count == 0 || cost > s->queue_bytes_max)
-            return false;
-        queue_pop(s, q);
-    }
-    if ((out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max) ||
-        session_charge(s, charge_of(o->msg)) != 0) {
-        COUNT(&out->counts, dropped_budget[0], 1);
-        return false;
-    }
-    return true;
-}
-
-/* Does the same for QoS 1 and 2, at the expense of QoS 0 messages. The session must end if the
- * message does not fit. While publishers wait, the messages on their way may exceed the count. */
-static bool admit_acknowledged(struct session *s, const struct outgoing *o, size_t cost,
-                               struct session_out *out)
-{
-    struct session_flow *f = s->flow;
-    int64_t count_max = o->is_without_backpressure ? s->settings->session_inbox_size : 0;
-    while (f->queue_bytes + cost > s->queue_bytes_max && f->queue[0].count > 0) {
-        queue_pop(s, &f->queue[0]);
-        COUNT(&out->counts, dropped_overflow[0], 1);
-    }
-    if (count_max > 0 && f->queue[1].count >= count_max)
-        f->overflow_why = "the client is too slow: its queue exceeds SessionInboxSize";
-    else if (f->queue_bytes + cost > s->queue_bytes_max && f->queue[1].count > 0)
-        f->overflow_why = "the client is too slow: its queue exceeds maxQueueBytes";
-    if (f->overflow_why != NULL) {
-        COUNT(&out->counts, dropped_overflow[o->qos], 1);
-        return false;
-    }
-    if (session_charge(s, charge_of(o->msg)) == 0 ||
-        (session_queue_shed(s, out) > 0 && session_charge(s, charge_of(o->msg)) == 0))
-        return true;
-    f->overflow_why = no_memory_why;
-    COUNT(&out->counts, dropped_budget[o->qos], 1);
-    return false;
-}
-
-/* Queues a message that cannot be sent now, or drops it because of a limit. */
-static int enqueue(struct session *s, const struct outgoing *o, struct session_out *out)
-{
-    struct session_flow *f = flow_ensure(s);
-    struct session_queue *q = &f->queue[o->qos > 0];
-    size_t cost = codec_msg_cost(o->msg);
-    while (q->count > 0 && unlikely(codec_msg_is_expired(queue_head(q)->msg, out->wall_ms))) {
-        COUNT(&out->counts, dropped_expired[queue_head(q)->qos], 1);
-        queue_pop(s, q); /* it must not displace the new message */
-    }
-    if (!(o->qos == 0 ? admit_qos0(s, o, cost, out) : admit_acknowledged(s, o, cost, out)))
-        return SESSION_DELIVER_E_DROPPED;
-    struct session_queued queued = {.msg = codec_msg_keep(o->msg),
-                                    .sub_id_count = (uint16_t)o->sub_id_count,
-                                    .qos = o->qos,
-                                    .is_retain = o->is_retain};
-    if (o->sub_id_count == 1)
-        queued.sub_id.one = o->sub_id[0];
-    else if (o->sub_id_count > 1)
-        queued.sub_id.many = mem_dup(o->sub_id, o->sub_id_count * sizeof *o->sub_id);
-    f->queue_bytes += cost;
-    f->qos0_bytes += o->qos == 0 ? cost : 0;
-    queue_push(q, queued);
-    return SESSION_DELIVER_E_QUEUED;
-}
-
-static int enqueue_interned(struct session *s, struct outgoing o, struct session_out *out)
-{
-    struct codec_msg *interned = codec_msg_intern(o.msg, out->payloads);
-    o.msg = interned;
-    int r = enqueue(s, &o, out);
-    codec_msg_unref(interned);
-    return r;
-}
-
 /* Sends queued messages while the window and the output buffer have room. */
-static void send_from_queue(struct session *s, struct session_queue *q, struct session_out *out)
-{
-    struct session_queued *queued;
-    while ((queued = queue_head(q)) != NULL && may_write(s, out) &&
-           (queued->qos == 0 || has_window(s, queued->qos))) {
-        struct outgoing o = {.msg = queued->msg,
-                             .qos = queued->qos,
-                             .is_retain = queued->is_retain,
-                             .sub_id_count = queued->sub_id_count,
-                             .sub_id = queued->sub_id_count > 1 ? queued->sub_id.many
-                                                                : &queued->sub_id.one};
-        (void)send_now(s, &o, out);
-        queue_pop(s, q);
-    }
-}
-
 void session_outgoing_send_queued(struct session *s, struct session_out *out)
 {
-    if (s->flow == NULL)
-        return;
-    send_from_queue(s, &s->flow->queue[1], out);
-    send_from_queue(s, &s->flow->queue[0], out);
+    const struct session_flow *f = s->flow;
+    while (f != NULL && f->queue_bytes > 0 && may_write(s, out)) {
+        const struct session_queued *acknowledged = session_queue_head(f, /*is_qos0=*/false);
+        const struct session_queued *next =
+            session_queue_next(f, acknowledged != NULL && has_window(s, acknowledged->qos));
+        if (next == NULL)
+            return;
+
+        struct session_outgoing o = {.msg = next->msg,
+                                     .qos = next->qos,
+                                     .is_retain = next->is_retain,
+                                     .sub_id_count = next->sub_id_count,
+                                     .sub_id = session_queued_sub_ids(next)};
+        (void)send_now(s, &o, out);
+        session_queue_pop(s, o.qos == 0);
+    }
 }
 
 /* ---- Delivery ---- */
 
 /* Sends message `seq` of the inbox; messages come in order. Returns 0 if it is sent now or was sent
  * before, SESSION_DELIVER_E_FULL without room, or SESSION_DELIVER_E_DROPPED. */
-static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t seq,
+static int deliver_stored(struct session *s, const struct session_outgoing *o, uint64_t seq,
                           struct session_out *out)
 {
     struct session_flow *f = flow_ensure(s);
@@ -362,6 +215,9 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
         seq - f->head >= PACKET_ID_COUNT - 1 || session_leased_has(f, session_packet_id_of(seq));
     if (f->is_out_of_ids || window_left(s, o->qos) == 0 || !may_write(s, out))
         return SESSION_DELIVER_E_FULL;
+    if (unlikely(o->msg->is_retain) && session_queue_holds_state_back(f, o))
+        return SESSION_DELIVER_E_FULL;
+
     /* messages that the inbox skipped no longer exist */
     for (uint64_t q = f->head; q < seq && q < f->restored_next; q++)
         if (*phase_at(f, q) == PHASE_UNSENT)
@@ -393,7 +249,7 @@ static int deliver_stored(struct session *s, const struct outgoing *o, uint64_t 
 
 /* Sends a QoS 1 message of a shared subscription. Returns 0, SESSION_DELIVER_E_FULL or
  * SESSION_DELIVER_E_DROPPED. */
-static int deliver_leased(struct session *s, const struct outgoing *o, void *lease,
+static int deliver_leased(struct session *s, const struct session_outgoing *o, void *lease,
                           struct session_out *out)
 {
     struct session_flow *f = flow_ensure(s);
@@ -419,16 +275,16 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
         COUNT(&out->counts, dropped_closed[qos], 1);
         return SESSION_DELIVER_E_DROPPED;
     }
-    struct outgoing o = {.msg = d->msg,
-                         .images = d->images,
-                         .sub_id = d->sub_id,
-                         .qos = qos,
-                         .is_dup = d->is_dup,
-                         .is_withheld = d->is_withheld,
-                         .is_without_backpressure = d->is_without_backpressure,
-                         .sub_id_count = s->version == CODEC_MQTT_V5 ? d->sub_id_count : 0,
-                         .is_retain =
-                             d->is_retained || (d->is_retain_as_published && d->msg->is_retain)};
+    struct session_outgoing o = {.msg = d->msg,
+                                 .images = d->images,
+                                 .sub_id = d->sub_id,
+                                 .qos = qos,
+                                 .is_dup = d->is_dup,
+                                 .is_withheld = d->is_withheld,
+                                 .is_without_backpressure = d->is_without_backpressure,
+                                 .sub_id_count = s->version == CODEC_MQTT_V5 ? d->sub_id_count : 0,
+                                 .is_retain = d->is_retained ||
+                                              (d->is_retain_as_published && d->msg->is_retain)};
     struct session_flow *f = s->flow;
     if (d->is_stored) {
         must(s->incarnation != 0 && qos > 0);
@@ -441,21 +297,22 @@ int session_deliver(struct session *s, const struct session_delivery *d, struct 
     o.is_dup = false;
     if (unlikely(s->is_opening) && !session_has_spare_room(s, qos, codec_msg_cost(o.msg), out))
         session_opening_end(s, out);
-    bool has_queued = f != NULL && (f->queue[qos > 0].count > 0 || f->overflow_why != NULL);
+    bool has_queued = f != NULL && session_queue_holds_back(f, &o);
     if (likely(!has_queued && may_write(s, out) && (qos == 0 || has_window(s, qos))))
         return send_now(s, &o, out);
     if (unlikely(s->is_opening))
         session_opening_shorten(s, out->now);
-    if (session_uses_blob(o.msg, out))
-        return enqueue_interned(s, o, out);
-    return enqueue(s, &o, out);
+    (void)flow_ensure(s);
+    return session_queue_add(s, &o, out);
 }
 
 bool session_has_spare_room(const struct session *s, uint8_t qos, size_t cost,
                             const struct session_out *out)
 {
     const struct session_flow *f = s->flow;
-    uint64_t count = f != NULL ? f->queue[qos > 0].count : 0;
+    uint64_t count = 0;
+    if (f != NULL)
+        count = qos == 0 ? session_queue_qos0_count(f) : f->queue[1].count;
     if (count == 0 && may_write(s, out) && (qos == 0 || has_window(s, qos)))
         return true;
     uint64_t count_max = qos == 0 ? session_settings_qos0_count_max(s->settings)
@@ -478,9 +335,7 @@ uint32_t session_send_capacity(const struct session *s, const struct session_out
 
 bool session_is_stalled(const struct session *s, const struct session_out *out)
 {
-    const struct session_flow *f = s->flow;
-    return s->state != SESSION_ST_OPEN || !may_write(s, out) ||
-           (f != NULL && f->queue[0].count + f->queue[1].count > 0);
+    return s->state != SESSION_ST_OPEN || !may_write(s, out) || session_queue_count(s) > 0;
 }
 
 /* ---- Acknowledgements ---- */
@@ -729,17 +584,7 @@ void session_outgoing_drop_queued(struct session *s, struct session_counts *coun
         if (phase == PHASE_WAIT_PUBACK || phase == PHASE_WAIT_PUBREC)
             COUNT(counts, unacknowledged, 1);
     }
-    uint64_t *dropped = s->flow->overflow_why == NULL            ? counts->dropped_closed
-                        : s->flow->overflow_why == no_memory_why ? counts->dropped_budget
-                                                                 : counts->dropped_overflow;
-    for (unsigned i = 0; i < 2; i++) {
-        struct session_queued *queued;
-        while ((queued = queue_head(&s->flow->queue[i])) != NULL) {
-            dropped[queued->qos]++;
-            counts->has_changed = true;
-            queue_pop(s, &s->flow->queue[i]);
-        }
-    }
+    session_queue_drop_all(s, counts);
 }
 
 void session_outgoing_free(struct session *s)
@@ -757,7 +602,6 @@ void session_outgoing_check(const struct session *s)
 {
     const struct session_flow *f = s->flow;
     uint32_t inflight = 0;
-    uint64_t bytes = 0, charged = 0;
     if (f == NULL)
         return;
     must(f->head <= f->next && f->next - f->head < PACKET_ID_COUNT); /* invariant 1 */
@@ -766,27 +610,7 @@ void session_outgoing_check(const struct session *s)
     must(inflight == f->inflight && inflight <= SESSION_WINDOW_MAX + PACKET_ID_COUNT);
     must(f->inflight > 0 || f->inflight_bytes == 0);
     must(f->head == f->next || *phase_at(f, f->head) != PHASE_DONE); /* invariant 2 */
-    for (unsigned i = 0; i < 2; i++) {
-        const struct session_queue *q = &f->queue[i];
-        for (uint32_t k = 0; k < q->count; k++) {
-            const struct codec_msg *msg = q->ring[(q->head + k) & (q->cap - 1)].msg;
-            bytes += codec_msg_cost(msg);
-            charged += charge_of(msg);
-        }
-    }
-    must(bytes == f->queue_bytes && charged <= s->charged); /* invariant 3 */
-    must(f->queue[1].count == 0 || s->incarnation == 0);
+    session_queue_check(s);
     must(f->pubrec_committing <= f->pubrec_count);
     must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
-}
-
-/* Drops all queued QoS 0 messages to free memory, and returns their number. */
-size_t session_queue_shed(struct session *s, struct session_out *out)
-{
-    struct session_queue *q = s->flow != NULL ? &s->flow->queue[0] : NULL;
-    size_t count = q != NULL ? q->count : 0;
-    for (size_t i = 0; i < count; i++)
-        queue_pop(s, q);
-    COUNT(&out->counts, dropped_budget[0], count);
-    return count;
 }

@@ -4,6 +4,8 @@
 #pragma once
 
 #include "base/hash.h"
+#include "base/list.h"
+#include "base/map.h"
 #include "base/mem.h"
 #include "session/session.h"
 
@@ -73,12 +75,23 @@ enum phase {
     PHASE_WAIT_PUBCOMP,  /* PUBREL was sent */
 };
 
+/* A message that is being sent or queued. */
+struct session_outgoing {
+    const struct codec_msg *msg;
+    struct codec_mqtt_images *images;
+    const uint32_t *sub_id;
+    size_t sub_id_count;
+    uint8_t qos;
+    bool is_retain, is_dup, is_withheld, is_without_backpressure;
+};
+
 struct session_queued {
     struct codec_msg *msg;
     union {
         uint32_t one;
         uint32_t *many; /* on the heap */
     } sub_id;
+    uint32_t number; /* orders the messages of both queues */
     uint16_t sub_id_count;
     uint8_t qos;
     bool is_retain;
@@ -87,6 +100,12 @@ struct session_queued {
 struct session_queue {
     struct session_queued *ring;
     uint32_t cap, head, count; /* cap: 0 or a power of two */
+};
+
+/* Messages with RETAIN that the full queue of QoS 0 has displaced: the last one of each topic. */
+struct session_displaced {
+    struct list states;
+    struct map by_topic;
 };
 
 /* Messages in flight with a lease (leased.c). */
@@ -124,9 +143,12 @@ struct session_flow {
     uint16_t sample_id;       /* the packet that the metrics measure; 0: none */
     uint32_t awaited_filters; /* stored ones that the client has not subscribed again yet */
     uint64_t restored_sent;   /* earlier connections may have sent the messages below this number */
-    struct session_queue queue[2];    /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
-    uint64_t queue_bytes, qos0_bytes; /* of both queues, and of the first one */
-    /* a message of QoS 1 or 2 did not fit, and the next tick ends the session; NULL: all did */
+    struct session_queue queue[2];       /* [0]: QoS 0; [1]: QoS 1 and 2 of a clean session */
+    uint64_t queue_bytes, qos0_bytes;    /* of both queues, and of the first one */
+    struct session_displaced *displaced; /* they come before queue[0]; NULL: none */
+    uint64_t state_topics; /* a bit for the hash of each topic with RETAIN in queue[1] */
+    uint32_t queued_total; /* gives session_queued.number */
+    /* a message that must not be lost did not fit, and the next tick ends the session; NULL: all did */
     const char *overflow_why;
     uint64_t *pubrec_seq; /* persistent session: messages with a PUBREC that is not committed yet */
     size_t pubrec_count, pubrec_cap;
@@ -277,6 +299,42 @@ static inline uint16_t session_packet_id_of(uint64_t seq)
 {
     return (uint16_t)(seq % PACKET_ID_COUNT + 1);
 }
+
+/* ---- queue.c */
+static inline const uint32_t *session_queued_sub_ids(const struct session_queued *queued)
+{
+    return queued->sub_id_count > 1 ? queued->sub_id.many : &queued->sub_id.one;
+}
+
+static inline size_t session_queue_qos0_count(const struct session_flow *f)
+{
+    return f->queue[0].count + (f->displaced != NULL ? f->displaced->by_topic.count : 0);
+}
+
+/* Tells whether a new message with RETAIN must wait behind the queue of the other QoS. */
+bool session_queue_holds_state_back(const struct session_flow *f, const struct session_outgoing *o);
+
+/* Tells whether a new message must wait behind queued ones. */
+static inline bool session_queue_holds_back(const struct session_flow *f,
+                                            const struct session_outgoing *o)
+{
+    if (likely(f->queue_bytes == 0))
+        return f->overflow_why != NULL;
+
+    size_t count = o->qos == 0 ? session_queue_qos0_count(f) : f->queue[1].count;
+    return count > 0 || f->overflow_why != NULL ||
+           (o->msg->is_retain && session_queue_holds_state_back(f, o));
+}
+
+/* Returns SESSION_DELIVER_E_QUEUED, or SESSION_DELIVER_E_DROPPED because of a limit. */
+int session_queue_add(struct session *s, const struct session_outgoing *o, struct session_out *out);
+/* The oldest message with QoS 0, or with QoS 1 or 2; NULL: none. */
+const struct session_queued *session_queue_head(const struct session_flow *f, bool is_qos0);
+/* The one of these that may be sent now; NULL: none. has_window: for that with QoS 1 or 2. */
+const struct session_queued *session_queue_next(const struct session_flow *f, bool has_window);
+void session_queue_pop(struct session *s, bool is_qos0);
+void session_queue_drop_all(struct session *s, struct session_counts *counts);
+void session_queue_check(const struct session *s);
 
 /* ---- leased.c */
 static inline bool session_leased_has(const struct session_flow *f, uint16_t packet_id)

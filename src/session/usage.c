@@ -28,7 +28,7 @@ usec_t session_progress_at(const struct session *s)
 
 size_t session_queue_count(const struct session *s)
 {
-    return s->flow != NULL ? s->flow->queue[0].count + s->flow->queue[1].count : 0;
+    return s->flow != NULL ? session_queue_qos0_count(s->flow) + s->flow->queue[1].count : 0;
 }
 
 /* The publish time (hybrid logical clock) of the oldest queued message; 0: none is queued. */
@@ -36,8 +36,8 @@ uint64_t session_queue_hlc(const struct session *s)
 {
     uint64_t oldest = 0;
     for (int i = 0; s->flow != NULL && i < 2; i++) {
-        const struct session_queue *q = &s->flow->queue[i];
-        uint64_t hlc = q->count > 0 ? q->ring[q->head & (q->cap - 1)].msg->hlc : 0;
+        const struct session_queued *head = session_queue_head(s->flow, /*is_qos0=*/i == 0);
+        uint64_t hlc = head != NULL ? head->msg->hlc : 0;
         if (hlc != 0 && (oldest == 0 || hlc < oldest))
             oldest = hlc;
     }

@@ -240,6 +240,110 @@ START_TEST(memory_pressure_drops_qos0)
 }
 END_TEST
 
+#define STATE_TOPICS 100
+
+/* What was published on each topic with RETAIN, and what the client has read. Payloads are numbers. */
+struct picture {
+    uint32_t published[STATE_TOPICS], shown[STATE_TOPICS];
+    uint16_t unacknowledged[SESSION_WINDOW_MAX];
+    size_t unacknowledged_count;
+};
+
+static void picture_publish(struct fixture *f, struct picture *p, struct rng *rng, uint32_t number)
+{
+    char topic = (char)rng_below(rng, STATE_TOPICS);
+    struct codec_msg m = {.topic = str_view(&topic, 1),
+                          .payload = str_view(&number, sizeof number),
+                          .qos = rng_chance(rng, 200000),
+                          .is_retain = rng_chance(rng, 600000)};
+    struct session_delivery d = {.msg = &m, .qos = 1, .is_retain_as_published = true};
+    (void)session_deliver(f->s, &d, &f->out);
+    session_check(f->s);
+    if (m.is_retain)
+        p->published[(size_t)topic] = number;
+}
+
+/* Each PUBLISH has a topic of one byte, and a header of two. */
+static void picture_read(struct fixture *f, struct picture *p)
+{
+    for (size_t at = 0; at < f->bytes.n; at += 2u + f->bytes.p[at + 1]) {
+        const uint8_t *packet = f->bytes.p + at;
+        bool has_id = (packet[0] & 6) != 0, is_retain = (packet[0] & 1) != 0;
+        uint32_t number;
+        memcpy(&number, packet + (has_id ? 7 : 5), sizeof number);
+        if (has_id)
+            p->unacknowledged[p->unacknowledged_count++] = (uint16_t)(packet[5] << 8 | packet[6]);
+        if (is_retain) {
+            ck_assert_uint_gt(number, p->shown[packet[4]]);
+            p->shown[packet[4]] = number;
+        }
+    }
+    f->bytes.n = 0;
+    step(f, &(struct session_event){.type = SESSION_EV_WRITABLE});
+}
+
+static void picture_acknowledge(struct fixture *f, struct picture *p)
+{
+    for (size_t i = 0; i < p->unacknowledged_count; i++) {
+        uint16_t id = p->unacknowledged[i];
+        receive_packet(f, (uint8_t[]){0x40, 2, (uint8_t)(id >> 8), (uint8_t)id}, 4);
+    }
+    p->unacknowledged_count = 0;
+}
+
+/* The client reads and acknowledges slowly, its queue of QoS 0 overflows, and memory gets short. */
+START_TEST(last_retained_message_of_a_topic_arrives_last)
+{
+    struct fixture f;
+    struct picture p = {0};
+    struct rng rng;
+    rng_init(&rng, (uint64_t)_i);
+    fixture_init(&f, false);
+    f.settings.session_inbox_size = 20;
+    f.settings.qos0_drop_oldest = _i % 2;
+    f.out.bytes_max = 100;
+
+    for (uint32_t number = 1; number < 2000; number++) {
+        picture_publish(&f, &p, &rng, number);
+        if (rng_chance(&rng, 50000))
+            picture_read(&f, &p);
+        if (rng_chance(&rng, 20000))
+            picture_acknowledge(&f, &p);
+        if (rng_chance(&rng, 2000))
+            (void)session_queue_shed(f.s, &f.out);
+    }
+    while (session_waiting_count(f.s) + f.bytes.n > 0) {
+        picture_read(&f, &p);
+        picture_acknowledge(&f, &p);
+    }
+
+    ck_assert_uint_gt(f.out.counts.dropped_overflow[0], 0);
+    ck_assert_mem_eq(p.shown, p.published, sizeof p.shown);
+    fixture_deinit(&f);
+}
+END_TEST
+
+START_TEST(session_ends_if_the_last_retained_messages_do_not_fit)
+{
+    struct fixture f;
+    fixture_init(&f, false);
+    f.out.bytes_max = 0;
+    struct codec_msg m = {.topic = STR("a"), .payload = STR("x"), .is_retain = true};
+    struct session_delivery d = {.msg = &m};
+    session_budget_set(f.s, &f.budget, (uint32_t)(2 * codec_msg_cost(&m)));
+
+    for (const char *topic = "abababb"; *topic; topic++) {
+        m.topic.p = topic;
+        ck_assert_int_eq(session_deliver(f.s, &d, &f.out), SESSION_DELIVER_E_QUEUED);
+    }
+    m.topic = STR("c");
+    ck_assert_int_eq(session_deliver(f.s, &d, &f.out), SESSION_DELIVER_E_DROPPED);
+    step(&f, &(struct session_event){.type = SESSION_EV_TICK});
+    ck_assert_int_eq(session_state_get(f.s), SESSION_ST_ENDED);
+    fixture_deinit(&f);
+}
+END_TEST
+
 /* A stored message that the client must not get is not sent, and its inbox can delete it. */
 START_TEST(withheld_messages_are_acknowledged)
 {
@@ -367,6 +471,8 @@ Suite *suite_session(void)
     tcase_add_test(t, packet_ids_do_not_wrap_around_an_unacknowledged_one);
     tcase_add_test(t, queued_messages_share_memory);
     tcase_add_test(t, memory_pressure_drops_qos0);
+    tcase_add_loop_test(t, last_retained_message_of_a_topic_arrives_last, 0, 10);
+    tcase_add_test(t, session_ends_if_the_last_retained_messages_do_not_fit);
     tcase_add_test(t, withheld_messages_are_acknowledged);
     tcase_add_test(t, deliveries_keep_earlier_effects);
     tcase_add_test(t, received_qos2_packet_ids);
