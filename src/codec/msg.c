@@ -29,6 +29,7 @@ enum flag {
     FLAG_RETAIN = 0x04,
     FLAG_UTF8 = 0x08,
     FLAG_RETRIED = 0x10,
+    FLAG_OUTDATED = 0x20,
 };
 
 /* Copies s to *at, advances *at and returns the copy. */
@@ -131,7 +132,8 @@ void codec_msg_encode(struct buf *b, const struct codec_msg *m)
     codec_record_opt_u64(b, TAG_EXPIRY, m->has_expiry ? (uint64_t)m->expiry_sec + 1 : 0);
     codec_record_opt_u64(b, TAG_FLAGS,
                          m->qos | (m->is_retain ? FLAG_RETAIN : 0u) |
-                             (m->is_utf8 ? FLAG_UTF8 : 0u) | (m->is_retried ? FLAG_RETRIED : 0u));
+                             (m->is_utf8 ? FLAG_UTF8 : 0u) | (m->is_retried ? FLAG_RETRIED : 0u) |
+                             (m->is_outdated ? FLAG_OUTDATED : 0u));
 }
 
 void codec_msg_encode_origin(struct buf *b, struct str user, struct str address)
@@ -174,6 +176,7 @@ static bool read_field(const struct codec_field *f, struct codec_msg *m)
         m->is_retain = (f->u64 & FLAG_RETAIN) != 0;
         m->is_utf8 = (f->u64 & FLAG_UTF8) != 0;
         m->is_retried = (f->u64 & FLAG_RETRIED) != 0;
+        m->is_outdated = (f->u64 & FLAG_OUTDATED) != 0;
         return !f->is_bytes && m->qos <= 2;
     case TAG_USER:
     case TAG_ADDRESS:

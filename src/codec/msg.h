@@ -36,6 +36,7 @@ struct codec_msg {
     bool is_retain;        /* RETAIN as published */
     bool is_utf8;          /* Payload Format Indicator is 1 */
     bool is_retried;       /* it has returned from a dead letter to its named queue */
+    bool is_outdated;      /* a late will: the retained message of its topic is a later one */
     bool is_dead_letter;   /* its properties dead-* are genuine; not encoded */
     bool has_blob;         /* see codec_msg_is_interned */
     _Atomic uint32_t refs; /* 0: borrowed */

@@ -58,6 +58,7 @@ struct subscribe_request {
     bool has_failed;   /* a store or service has failed for one of the filters */
     bool wants_notice; /* these two: of struct broker_member_options */
     uint64_t revision;
+    uint64_t since_mark; /* of broker_retained_watch */
     uint32_t sub_id;
     uint32_t count, filters_left;
     usec_t began;
@@ -83,7 +84,7 @@ static void request_end(struct subscribe_request *s, bool may_have_retained)
     struct broker_conn *c = s->conn;
     for (uint32_t i = 0; i < s->count && broker_conn_has_session(c); i++) {
         const struct filter_item *item = &s->item[i];
-        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id};
+        struct broker_retained_sub sub = {item->qos, item->no_local, s->sub_id, s->since_mark};
         if (wants_retained(item) && may_have_retained)
             broker_retained_begin(c, str_dup(item->text), &sub);
         else if (wants_retained(item))
@@ -290,7 +291,7 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     }
     broker_conn_packet_begin(c);
     if (!is_unsubscribe)
-        broker_retained_watch(c);
+        s->since_mark = broker_retained_watch(c);
     return s;
 }
 
@@ -603,7 +604,7 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     if (session_is_persistent(c->session)) {
         struct stores_session s = broker_inbox_of(c);
         struct stores_sub sub = stored_sub(c, in, item->request->sub_id);
-        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id};
+        struct broker_retained_sub retained = {item->qos, item->no_local, item->request->sub_id, 0};
         struct buf position = {0};
         if (item->may_get_retained)
             broker_retained_prepare_sub(c, &retained, &position, &sub);

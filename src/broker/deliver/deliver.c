@@ -15,6 +15,7 @@
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/overtaken_priv.h"
+#include "broker/deliver/recheck_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
 
@@ -212,6 +213,8 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
 {
     if (t->local_count == 0 || mark_delivered(l, t->tenant, msg, 0))
         return;
+    if (unlikely(msg->is_retain))
+        broker_recheck_note_live(l, t->tenant, msg);
 
     struct session_delivery d = {.msg = msg};
     struct codec_msg *interned = NULL;
@@ -237,7 +240,7 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         d.is_without_backpressure = to->deliver.is_without_backpressure;
         int r = session_deliver(to->session, &d, broker_output_prepare(to));
         if (unlikely(msg->is_retain && to->deliver.overtaken) && r != SESSION_DELIVER_E_DROPPED)
-            broker_overtaken_mark(to, msg);
+            broker_overtaken_mark(to, msg, d.sub_id, d.sub_id_count);
         if (likely(r == 0))
             note_sent(to, &d);
         else
@@ -325,10 +328,12 @@ void broker_deliver_live(struct broker_loop *l, struct broker_tenant *tenant,
 void broker_deliver_init(struct broker_loop *l)
 {
     list_init(&l->deliver.behind);
+    broker_recheck_init(l);
 }
 
 void broker_deliver_deinit(struct broker_loop *l)
 {
+    broker_recheck_deinit(l);
     session_out_deinit(&l->deliver.out);
     codec_mqtt_images_deinit(&l->deliver.images);
     seen_deinit(&l->deliver.delivered_exchanges);

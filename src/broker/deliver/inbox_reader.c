@@ -15,6 +15,7 @@
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/overtaken_priv.h"
 #include "broker/deliver/pushed_priv.h"
+#include "broker/deliver/recheck_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "broker/report/report_priv.h"
 #include "dist/index.h"
@@ -100,6 +101,18 @@ static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
     return broker_access_is_used(c) && broker_inbox_access_is_waiting(c, is_qos0);
 }
 
+/* The session has taken a message with RETAIN. */
+static void note_state(struct broker_conn *c, const struct stores_delivery *d)
+{
+    bool is_replay = (d->options & BROKER_OPTION_REPLAY) != 0;
+    if (c->deliver.overtaken && !is_replay && !broker_retained_is_backlog(c, d))
+        broker_overtaken_mark(c, d->msg, d->sub_id, d->sub_id_count);
+
+    /* Stored messages that are passed on at their arrival have waited for nothing. */
+    bool is_late = d->qos > 0 ? c->deliver.reader->is_fetching : d->seq != 0;
+    broker_recheck_note_stored(c, d, is_late && !is_replay);
+}
+
 /* Passes one stored message to the session, and returns the result of session_deliver. A withheld
  * message (not readable, or an outdated retained one) is not sent, but leaves the queue too. A
  * message that waits for the access service stays there as with E_FULL. */
@@ -112,12 +125,9 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
     bool is_denied = verdict == BROKER_ACCESS_DENIED;
     if (is_denied && in->qos == 0)
         broker_deliver_record_denied(c, /*is_qos0=*/true);
-    bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in->msg->topic));
+    bool is_withheld = is_denied || (is_replay && broker_retained_is_overtaken(c, in));
     if (is_withheld && in->qos == 0)
         return SESSION_DELIVER_E_DROPPED;
-    if (unlikely(in->msg->is_retain && c->deliver.overtaken) && !is_replay &&
-        !broker_retained_is_backlog(c, in))
-        broker_overtaken_mark(c, in->msg);
     struct session_delivery d = {
         .msg = in->msg,
         .qos = in->qos,
@@ -145,6 +155,8 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         broker_deliver_record_denied(c, /*is_qos0=*/false);
     if (is_withheld)
         return r;
+    if (unlikely(in->msg->is_retain) && (r == 0 || r == SESSION_DELIVER_E_QUEUED))
+        note_state(c, in);
     c->deliver.total += r == 0;
     if (r == 0)
         broker_output_note_stored(c, in->msg);

@@ -40,6 +40,7 @@ struct broker_inbox_reader {
     uint32_t inserting;         /* retained messages that are being inserted into the inbox */
     /* for QoS 1 and 2, and for QoS 0; NULL: the service was never asked (access_stored.c) */
     struct broker_topic_question *topic_question[2];
+    bool has_got_state[2]; /* a message with RETAIN: [0] with QoS 0, [1] with QoS 1 or 2 */
     bool has_denied_group; /* the access rules keep it out of a stored shared subscription */
 };
 
@@ -48,7 +49,7 @@ void broker_inbox_reader_begin(struct broker_conn *c, const struct stores_attach
 void broker_inbox_reader_stop(struct broker_conn *c);
 void broker_inbox_reader_free(struct broker_conn *c);
 
-/* True for a persistent session, and for a clean one whose will is stored. */
+/* True for a persistent session, and for a clean one whose will or presence is stored. */
 static inline bool broker_inbox_reader_exists(const struct broker_conn *c)
 {
     return c->deliver.reader != NULL;

@@ -1,15 +1,21 @@
 /* Remembers the topics whose live messages have overtaken a replay of retained messages.
  *
+ * A live message replaces a retained one only for the subscriptions that have got it. Home Assistant
+ * passes a message to those that its Subscription Identifiers name, and a subscription gets nothing
+ * from before its SUBSCRIBE. So each live message leaves a numbered mark for each of its identifiers.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/overtaken_priv.h"
 
 #include "base/hash.h"
 
-#define OVERTAKEN_MAX 65536 /* topics; beyond it an older message may follow a newer one */
+#define MARKS_MAX 131072 /* beyond it an older message may follow a newer one */
 
-static bool overtaken_eq(const void *item, const void *key)
+/* The maps here have no keys but their hashes. */
+static bool is_any(const void *item, const void *key)
 {
-    return item == key;
+    (void)item, (void)key;
+    return true;
 }
 
 /* The set stores the hash of a topic in place of a pointer; it is never NULL. */
@@ -20,7 +26,7 @@ void *broker_topics_item(struct str topic)
 
 bool broker_topics_has(const struct map *m, const void *item)
 {
-    return map_find(m, (uintptr_t)item, overtaken_eq, item) != NULL;
+    return map_find(m, (uintptr_t)item, is_any, NULL) != NULL;
 }
 
 void broker_topics_add(struct map *m, void *item)
@@ -29,10 +35,36 @@ void broker_topics_add(struct map *m, void *item)
         map_put(m, (uintptr_t)item, item);
 }
 
-void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg)
+void broker_overtaken_unmark(struct broker_overtaken *o, struct str topic, uint32_t sub_id)
 {
-    if (msg->hlc <= c->deliver.overtaken->since_hlc && broker_conn_is_publisher(c, msg))
+    uint64_t hash = hash_str(topic, sub_id);
+    const void *mark = map_find(&o->marks, hash, is_any, NULL);
+    if (mark != NULL)
+        must(map_del(&o->marks, hash, mark));
+}
+
+static void mark_put(struct broker_overtaken *o, struct str topic, uint32_t sub_id)
+{
+    broker_overtaken_unmark(o, topic, sub_id);
+    if (o->marks.count < MARKS_MAX)
+        map_put(&o->marks, hash_str(topic, sub_id), (void *)(uintptr_t)o->last_mark);
+}
+
+void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg,
+                           const uint32_t *sub_id, size_t sub_id_count)
+{
+    struct broker_overtaken *o = c->deliver.overtaken;
+    if (msg->hlc <= o->since_hlc && broker_conn_is_publisher(c, msg))
         return;
-    if (c->deliver.overtaken->topics.count < OVERTAKEN_MAX)
-        broker_topics_add(&c->deliver.overtaken->topics, broker_topics_item(msg->topic));
+
+    o->last_mark++;
+    mark_put(o, msg->topic, 0);
+    for (size_t i = 0; i < sub_id_count; i++)
+        mark_put(o, msg->topic, sub_id[i]);
+}
+
+bool broker_overtaken_has(const struct broker_overtaken *o, struct str topic, uint32_t sub_id,
+                          uint64_t after_mark)
+{
+    return (uintptr_t)map_find(&o->marks, hash_str(topic, sub_id), is_any, NULL) > after_mark;
 }

@@ -15,8 +15,9 @@ struct broker_overtaken {
     bool has_later_page; /* a page other than a first one is in progress */
     /* Stored messages below these numbers were queued before the SUBSCRIBE. */
     uint64_t backlog_seq, qos0_backlog_seq;
-    uint64_t since_hlc;   /* the client's own messages up to this time came before the SUBSCRIBE */
-    struct map topics;    /* the items are hashes of topics */
+    uint64_t since_hlc; /* the client's own messages up to this time came before the SUBSCRIBE */
+    struct map marks;   /* by topic and Subscription Identifier; the items are numbers */
+    uint64_t last_mark;
     struct map by_filter; /* the replays that are not cancelled */
     /* Retained messages in the queue of the connection: their cost, and deliver.total after
      * the last one. */
@@ -25,7 +26,15 @@ struct broker_overtaken {
 };
 
 /* A live message with RETAIN was delivered. Older retained messages of its topic must not follow. */
-void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg);
+void broker_overtaken_mark(struct broker_conn *c, const struct codec_msg *msg,
+                           const uint32_t *sub_id, size_t sub_id_count);
+
+/* Tells whether a subscription has got such a message since last_mark was after_mark. sub_id 0: it
+ * has no identifier. */
+bool broker_overtaken_has(const struct broker_overtaken *o, struct str topic, uint32_t sub_id,
+                          uint64_t after_mark);
+
+void broker_overtaken_unmark(struct broker_overtaken *o, struct str topic, uint32_t sub_id);
 
 /* A set of topics. */
 void *broker_topics_item(struct str topic);

@@ -10,7 +10,7 @@
  *
  * 1. A replay either has a page in progress and holds its connection, or waits in `retained`.
  * 2. Retained messages fill at most half of any limit of a queue. The rest is for live messages.
- * 3. A connected client gets no retained message after a newer live message of the same topic.
+ * 3. A subscription gets no retained message after a newer live message of the same topic.
  * 4. Messages that were queued before the SUBSCRIBE do not replace a retained message, and those of
  * its QoS come before it: a full queue may have dropped the current value.
  * 5. Nor does a message that the client itself has published before: the store already had it.
@@ -27,6 +27,7 @@
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/overtaken_priv.h"
+#include "broker/deliver/recheck_priv.h"
 #include "broker/report/report_priv.h"
 #include "codec/cursor.h"
 #include "dist/index.h"
@@ -65,7 +66,7 @@ static void overtaken_free_if_unused(struct broker_conn *c)
     struct broker_overtaken *o = c->deliver.overtaken;
     if (!o || o->refs > 0 || (o->replays > 0 && c->is_open))
         return;
-    map_deinit(&o->topics);
+    map_deinit(&o->marks);
     map_deinit(&o->by_filter);
     net_timer_del(c->loop->net, &o->retry_timer);
     c->deliver.overtaken = mem_free(o);
@@ -81,8 +82,7 @@ static void on_retry_timer(void *arg, usec_t now)
 static void overtaken_restart(struct broker_conn *c)
 {
     struct broker_overtaken *o = c->deliver.overtaken;
-    map_deinit(&o->topics);
-    o->topics = (struct map){0};
+    map_deinit(&o->marks);
     o->since_hlc = c->loop->hlc.last;
     if (c->deliver.reader) {
         o->backlog_seq = c->deliver.reader->known_seq;
@@ -100,12 +100,13 @@ static void overtaken_ref(struct broker_conn *c)
     c->deliver.overtaken->refs++;
 }
 
-void broker_retained_watch(struct broker_conn *c)
+uint64_t broker_retained_watch(struct broker_conn *c)
 {
     const struct broker_overtaken *o = c->deliver.overtaken;
     if (o && o->read_count == 0 && o->replays == 0 && c->subscribing <= 1)
         overtaken_restart(c);
     overtaken_ref(c);
+    return c->deliver.overtaken->last_mark;
 }
 
 void broker_retained_unwatch(struct broker_conn *c)
@@ -126,11 +127,6 @@ static bool has_qos0_backlog(const struct broker_conn *c)
            c->deliver.reader->qos0_next_seq < c->deliver.overtaken->qos0_backlog_seq;
 }
 
-static bool is_overtaken(const struct broker_conn *c, struct str topic)
-{
-    return broker_topics_has(&c->deliver.overtaken->topics, broker_topics_item(topic));
-}
-
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d)
 {
     if (c->deliver.overtaken && c->deliver.overtaken->replays > 0 &&
@@ -139,9 +135,11 @@ void broker_retained_replay_done(struct broker_conn *c, const struct stores_deli
     overtaken_free_if_unused(c);
 }
 
-bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic)
+bool broker_retained_is_overtaken(const struct broker_conn *c, const struct stores_delivery *d)
 {
-    return c->deliver.overtaken && is_overtaken(c, topic);
+    uint32_t sub_id = d->sub_id_count > 0 ? d->sub_id[0] : 0;
+    return c->deliver.overtaken &&
+           broker_overtaken_has(c->deliver.overtaken, d->msg->topic, sub_id, /*after_mark=*/0);
 }
 
 /* ---- replays ---- */
@@ -410,6 +408,8 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     if (c->deliver.reader->inserting++ == 0 &&
         c->deliver.reader->inserted_seq < c->deliver.reader->known_seq)
         c->deliver.reader->inserted_seq = c->deliver.reader->known_seq;
+    /* The stored copy does not know when its subscription began, so any mark would withhold it. */
+    broker_overtaken_unmark(c->deliver.overtaken, msg->topic, r->sub.sub_id);
     c->deliver.overtaken->replays++;
     c->deliver.overtaken->bytes += codec_msg_cost(msg) + MSG_OVERHEAD;
     r->page.steps_left++;
@@ -425,6 +425,14 @@ static void insert(struct broker_retained *r, const struct codec_msg *msg, uint8
     stores_insert(c->loop->stores, c->tenant->name.view, &copy, &from, &to, 1, insert_done, in);
 }
 
+/* A retained message of QoS 0 passes the backlog of QoS 1 and 2, which may have older ones. */
+static void note_direct_delivery(const struct broker_retained *r, const struct codec_msg *msg)
+{
+    struct stores_delivery d = {
+        .msg = msg, .sub_id = &r->sub.sub_id, .sub_id_count = r->sub.sub_id != 0};
+    broker_recheck_note_stored(r->conn, &d, /*is_late=*/false);
+}
+
 /* Sends one retained message, stores it in the inbox, or skips it. Returns false if it must wait
  * for room (rule 2) or for earlier messages (rule 4). */
 static bool deliver_retained(struct broker_retained *r, const struct codec_msg *msg)
@@ -435,7 +443,7 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
         return true;
     if (r->sub.is_no_local && broker_conn_is_publisher(c, msg))
         return true;
-    if (is_overtaken(c, msg->topic))
+    if (broker_overtaken_has(c->deliver.overtaken, msg->topic, r->sub.sub_id, r->sub.since_mark))
         return true;
     r->next_qos = qos;
     r->next_cost = codec_msg_cost(msg);
@@ -457,6 +465,8 @@ static bool deliver_retained(struct broker_retained *r, const struct codec_msg *
                                          .qos = r->sub.qos,
                                          .is_retained = true};
     (void)broker_deliver_one(c->loop, &send);
+    if (session_is_persistent(c->session))
+        note_direct_delivery(r, msg);
     if (session_queue_count(c->session) > queued) {
         c->deliver.overtaken->queued_bytes += r->next_cost;
         c->deliver.overtaken->queued_total = c->deliver.total;
@@ -555,7 +565,7 @@ void broker_retained_resume(struct broker_conn *c, const struct stores_attached 
 {
     for (size_t i = 0; i < a->replay_count; i++) {
         struct codec_cursor at = codec_cursor_of(a->replays[i].position);
-        struct broker_retained_sub sub;
+        struct broker_retained_sub sub = {0};
         sub.qos = codec_cursor_u8(&at);
         sub.is_no_local = codec_cursor_u8(&at) != 0;
         sub.sub_id = codec_cursor_u32(&at);

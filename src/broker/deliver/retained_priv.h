@@ -9,7 +9,8 @@
 struct broker_retained_sub {
     uint8_t qos;
     bool is_no_local;
-    uint32_t sub_id; /* 0: none */
+    uint32_t sub_id;     /* 0: none */
+    uint64_t since_mark; /* of broker_retained_watch */
 };
 
 /* Sends all retained messages that match filter, page by page as the client takes them. The
@@ -31,8 +32,9 @@ void broker_retained_resume(struct broker_conn *c, const struct stores_attached 
 /* The client has unsubscribed: no further pages of this filter follow. */
 void broker_retained_cancel(struct broker_conn *c, struct str filter);
 
-/* Called in pairs: from SUBSCRIBE until the retained messages are requested. */
-void broker_retained_watch(struct broker_conn *c);
+/* Called in pairs: from SUBSCRIBE until the retained messages are requested. The result
+ * separates the live messages before the SUBSCRIBE from later ones. */
+uint64_t broker_retained_watch(struct broker_conn *c);
 void broker_retained_unwatch(struct broker_conn *c);
 
 /* Tells whether a stored message was queued before the SUBSCRIBE, and so overtakes nothing. */
@@ -42,7 +44,7 @@ bool broker_retained_is_backlog(const struct broker_conn *c, const struct stores
 #define BROKER_OPTION_REPLAY 0x80u
 
 /* Was a newer live message of this topic delivered before such a stored delivery? */
-bool broker_retained_is_overtaken(const struct broker_conn *c, struct str topic);
+bool broker_retained_is_overtaken(const struct broker_conn *c, const struct stores_delivery *d);
 /* Such a delivery was sent or dropped. */
 void broker_retained_replay_done(struct broker_conn *c, const struct stores_delivery *d);
 

@@ -58,6 +58,13 @@ struct broker_deliver_loop {
     struct net_timer shed_timer;         /* runs while the pressure is SHED or FULL */
     struct seen_set delivered_exchanges; /* QoS 2 exchanges that live sessions of this loop got */
     struct broker_loop_link loop_link;
+    struct broker_rechecks { /* recheck.c */
+        struct map by_key;
+        struct list waiting;
+        struct net_timer timer;
+        unsigned read_count;
+        struct broker_recheck_writer *writers; /* NULL: no message had RETAIN yet */
+    } rechecks;
     struct list behind;        /* connected subscribers with waiting messages */
     uint64_t backlogged_count; /* those with is_backlogged */
     struct {                   /* connections that take messages from queues of groups (member.c) */
