@@ -34,7 +34,8 @@ export function stateOf(s)
 }
 
 // Messages that wait for a client: in its stored session and on its connection.
-export const queueOf = (s) => (s.inbox ? s.inbox.queued + s.inbox.queuedQos0 : s.queued) ?? 0;
+export const queueOf = (s) =>
+    (s.persistent && s.inbox ? s.inbox.queued + s.inbox.queuedQos0 : s.queued) ?? 0;
 
 // Rates between two looks at the counters of a connection.
 function rates()
@@ -457,7 +458,7 @@ export function showClient(root, id, context, back)
                 button('Delete the session…', remove, {class : 'warns'}),
         );
         await subs.show(session);
-        await queued.show(session?.inbox ? queueOf(session) : 0, 'persistent');
+        await queued.show(session?.persistent ? queueOf(session) : 0, 'persistent');
         if (!session)
             return;
         connection.parentElement.hidden = messages.parentElement.hidden = !session.online;

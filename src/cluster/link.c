@@ -125,6 +125,7 @@ struct cluster_link *cluster_link_free(struct cluster_link *l)
     cluster_link_stop(l);
     cluster_local_deinit(l);
     net_timer_del(l->conf.loop, &l->deadline_timer);
+    cluster_heard_deinit(l);
     map_deinit(&l->conns);
     map_deinit(&l->calls);
     heap_deinit(&l->deadlines);

@@ -98,6 +98,10 @@ must_use int cluster_link_call(struct cluster_link *l, const struct cluster_call
  * peer has then ended, unless a firewall refuses connections. */
 bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *peer);
 
+/* When this link last received something from this process, also over a connection that has ended.
+ * 0: never, or a later process of the peer has been heard since. */
+usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch);
+
 /* Sends one way, without a timeout.  0 means that the message is queued, not that it arrives. */
 must_use int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c);
 

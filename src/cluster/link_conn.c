@@ -247,6 +247,7 @@ static void dial_stop(struct link_conn *c)
 static void conn_reset(struct link_conn *c)
 {
     struct cluster_link *l = c->l;
+    cluster_heard_note(c);
     net_timer_del(l->conf.loop, &c->timer);
     c->s = NULL;
     c->state = LINK_ST_DOWN;

@@ -183,6 +183,7 @@ struct cluster_link {
     struct link_service service[CLUSTER_SERVICE_MAX];
     struct map conns; /* outgoing connections, by (peer, priority, loop) */
     struct list accepted;
+    struct map heard; /* by peer: the last input of its ended connections (link_heard.c) */
     struct map calls; /* by id */
     struct heap deadlines;
     struct net_timer deadline_timer;
@@ -237,6 +238,10 @@ void cluster_call_end(struct cluster_link *l, struct link_call *k, int outcome, 
 void cluster_requests_detach(struct link_conn *c);
 /* Ends the call with UNREACHABLE after the callbacks of this turn. */
 void cluster_call_fail_later(struct cluster_link *l, struct link_call *k);
+
+/* link_heard.c */
+void cluster_heard_note(const struct link_conn *ending);
+void cluster_heard_deinit(struct cluster_link *l);
 
 /* link_local.c */
 int cluster_local_send(struct cluster_link *l, const struct cluster_call *c, struct link_call *k);

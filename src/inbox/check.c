@@ -84,7 +84,7 @@ static uint64_t hash_session(const struct inbox_session *s)
         hash_mix(&h, s->owner_entry->owner.shard);
     }
     if (s->will != NULL) {
-        hash_mix(&h, s->will->delay_sec);
+        hash_mix(&h, s->will->delay_sec + s->will->alive_hlc);
         hash_mix(&h, hash_bytes(s->will->message, s->will->len, STATE_SEED));
     }
     if (inbox_presence_of(s).n > 0)
@@ -111,7 +111,7 @@ uint64_t inbox_state_hash(void *arg)
         const struct inbox_pending_will *w =
             container_of(inbox_pending_wills(m)->slot[i].node, struct inbox_pending_will, retry);
         sum += hash_str(w->message.view, hash_str(w->client.view, w->id ^ w->incarnation)) ^
-               hash_bytes(w->assigned.p, w->assigned.n, w->id) ^ w->event.n;
+               hash_bytes(w->assigned.p, w->assigned.n, w->id) ^ w->event.n ^ w->alive_hlc;
     }
     at = 0;
     for (const struct inbox_shared_message *shared;

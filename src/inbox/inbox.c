@@ -57,13 +57,14 @@ static void apply_to_group(struct inbox_apply_ctx *st, struct inbox_session *s, 
         inbox_group_changed(st, s); /* a wait is over, or kept messages may be too old */
 }
 
-static void apply_to_session(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t kind)
+static void apply_to_session(struct inbox_apply_ctx *st, struct inbox_session *s, uint8_t kind,
+                             uint64_t alive_hlc)
 {
     uint64_t now = hlc_ms(st->in->hlc);
     bool is_attached = s->owner_entry != NULL;
     if (kind == INBOX_K_ORPHAN) { /* the process of its owner is dead */
         if (is_attached)
-            inbox_session_detach_orphan(st, s);
+            inbox_session_detach_orphan(st, s, alive_hlc);
     } else if (!is_attached && kind == INBOX_K_EXPIRE) { /* an operator ends absent sessions */
         inbox_session_end(st, s, INBOX_DROP_DELETED);
     } else if (inbox_session_end_ms(s) <= now) {
@@ -74,7 +75,8 @@ static void apply_to_session(struct inbox_apply_ctx *st, struct inbox_session *s
     }
 }
 
-static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_element *e)
+static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct inbox_element *e,
+                          uint64_t alive_hlc)
 {
     struct inbox_machine *m = st->m;
     if (inbox_validate_name(m, e->tenant, e->client) != 0)
@@ -94,7 +96,7 @@ static void apply_element(struct inbox_apply_ctx *st, uint8_t kind, const struct
     if (inbox_session_group(s) != NULL)
         apply_to_group(st, s, kind, e->attach_seq);
     else if (s->attach_seq == e->attach_seq) /* otherwise its client has returned since */
-        apply_to_session(st, s, kind);
+        apply_to_session(st, s, kind, alive_hlc);
 }
 
 /* A push can be lost, so the leader reminds the owners of queues without an acknowledgement since
@@ -130,7 +132,7 @@ static void apply_list(struct inbox_apply_ctx *st, uint8_t kind, struct str fiel
             inbox_shared_join(st);
     }
     while (inbox_element_next(&c, &e))
-        apply_element(st, kind, &e);
+        apply_element(st, kind, &e, f.alive_hlc);
     inbox_reply_outcome(st, c.bad ? INBOX_E_INVALID : INBOX_OK);
 }
 

@@ -173,6 +173,9 @@ struct inbox_detach {
     bool keep_will; /* false: a normal DISCONNECT, so the will is discarded */
     uint64_t sent; /* all QoS 1 and 2 messages below this seq were sent to the client; 0: unknown */
     struct str reason; /* for inbox_attach.presence */
+    /* These need format 6. */
+    uint32_t will_delay_sec_min;
+    uint64_t alive_hlc; /* as in struct inbox_effect */
 };
 void inbox_command_detach(struct buf *out, const struct inbox_detach *d);
 
@@ -422,6 +425,8 @@ struct inbox_effect {
     uint64_t hlc;
     /* WILL: with the incarnation, the exchange number for the detection of duplicates */
     uint64_t will_id;
+    /* WILL: the connection ended through its node, after this time. 0: it ended through its client. */
+    uint64_t alive_hlc;
     struct str message;     /* PUSH, WILL */
     struct str rest;        /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */
     struct inbox_drop drop; /* DROPPED */
@@ -555,6 +560,8 @@ must_use bool inbox_list_next(struct inbox_list *l, struct str *out_client,
  * alive. */
 void inbox_query_dead(struct buf *out, const struct inbox_owner *owner, uint64_t dead_hlc,
                       uint32_t max);
+/* Appends to that command when the process was last known to be alive; 0: unknown. Needs format 6. */
+void inbox_command_orphan_alive(struct buf *out, uint64_t alive_hlc);
 /* Lists the processes that own sessions here, so that a new leader can compare them with the live
  * ones. Call inbox_reply_owner until it returns false. */
 void inbox_query_owners(struct buf *out);

@@ -180,6 +180,7 @@ static void load_row(struct inbox_machine *m, struct inbox_session *s, const str
         const struct inbox_will_row f = inbox_will_row_of(fields);
         mem_free(s->will);
         s->will = inbox_will_new((uint32_t)f.delay_sec, f.message);
+        s->will->alive_hlc = f.alive_hlc;
         break;
     }
     default:

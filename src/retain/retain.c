@@ -119,6 +119,7 @@ static bool is_in_range(const struct retain_machine *m, struct str key)
 struct set_op {
     struct str tenant, topic, value;
     uint64_t topic_max, byte_max;
+    uint64_t replaces_until;
     bool leaves_tombstone;
 };
 
@@ -140,6 +141,8 @@ static bool set_decode(struct str bytes, struct set_op *out)
             out->byte_max = f.u64;
         else if (f.tag == RETAIN_TAG_TOMBSTONE)
             out->leaves_tombstone = f.u64 != 0;
+        else if (f.tag == RETAIN_TAG_REPLACES_UNTIL)
+            out->replaces_until = f.u64;
     }
     return !c.bad;
 }
@@ -199,9 +202,10 @@ static uint8_t apply_set(struct retain_machine *m, const struct set_op *set, uin
     m->scratch.n = 0;
     retain_value_encode(&m->scratch, &msg);
     struct str value = buf_str(&m->scratch);
+    uint64_t replaces_until = set->replaces_until != 0 ? set->replaces_until : msg.hlc;
     if (!is_in_range(m, buf_str(&key))) {
         result = RETAIN_E_MOVED;
-    } else if (old != NULL && old->hlc > msg.hlc) {
+    } else if (old != NULL && old->hlc > replaces_until) {
         result = RETAIN_E_OLD;
     } else if (msg.payload.n == 0 && set->leaves_tombstone &&
                m->tombstone_count < RETAIN_TOMBSTONES_MAX) {

@@ -47,7 +47,9 @@ struct retain_message {
     struct str props;
     struct str publisher; /* identifies the publisher, for No Local and logs */
     uint64_t hlc;         /* time of the publish; 0 in a command: the clock of the leader */
-    uint32_t expiry_sec;  /* seconds after hlc; UINT32_MAX: never */
+    /* In a command: a stored message with a later time stays. 0: `hlc`. Needs format 6. */
+    uint64_t replaces_until;
+    uint32_t expiry_sec; /* seconds after hlc; UINT32_MAX: never */
     uint8_t qos;
     bool is_large; /* in a match: payload and props are on disk; read them with retain_query_get */
 };

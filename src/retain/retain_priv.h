@@ -82,6 +82,7 @@ enum { /* tags of fields */
        RETAIN_TAG_AFTER,
        RETAIN_TAG_FROM,
        RETAIN_TAG_TOMBSTONE,
+       RETAIN_TAG_REPLACES_UNTIL,
 };
 
 /* The request for one page of matches. */

@@ -109,6 +109,7 @@ static size_t set_open(struct buf *out, struct str tenant, const struct retain_m
     size_t value = codec_record_open(out, RETAIN_TAG_VALUE);
     retain_value_encode(out, m);
     codec_record_close(out, value);
+    codec_record_opt_u64(out, RETAIN_TAG_REPLACES_UNTIL, m->replaces_until);
     return set;
 }
 

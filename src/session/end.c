@@ -21,6 +21,8 @@ static enum session_will_verdict will_verdict(const struct session *s,
                                                 end->reason == CODEC_MQTT_RC_USE_ANOTHER_SERVER);
     if (is_sent_away && s->settings->no_lwt_when_server_shutting_down)
         return SESSION_WILL_SUPPRESS;
+    if (is_sent_away && s->expiry_sec > 0)
+        return SESSION_WILL_WAIT;
     return SESSION_WILL_DUE; /* [MQTT-3.1.2-8] */
 }
 

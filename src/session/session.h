@@ -126,7 +126,11 @@ enum session_will_verdict {
     SESSION_WILL_NONE, /* there is no will, or DISCONNECT with reason 0 removed it */
     SESSION_WILL_DUE,  /* publish it after will_delay_sec, unless the session is continued before */
     SESSION_WILL_SUPPRESS, /* drop it: the server stops and NoLWTWhenServerShuttingDown is set */
+    SESSION_WILL_WAIT,     /* as DUE, but the server stops: wait at least SESSION_WILL_WAIT_SEC */
 };
+
+/* The time that a client which was sent away has to continue its session at another node. */
+#define SESSION_WILL_WAIT_SEC 30u
 
 struct session_end {
     enum session_end_cause cause;
@@ -499,7 +503,8 @@ size_t session_queue_bytes(const struct session *s); /* of the queued messages *
 unsigned session_queue_fill(const struct session *s);
 /* When the client last acknowledged a message, or the wait for that began. */
 usec_t session_progress_at(const struct session *s);
-/* Drops the queued QoS 0 messages, counted in dropped_budget. Returns their number. */
+/* Drops the queued QoS 0 messages, except the last one with RETAIN of each topic. They are counted in
+ * dropped_budget. Returns their number. */
 size_t session_queue_shed(struct session *s, struct session_out *out);
 size_t session_queue_count(const struct session *s); /* queued messages, without those in flight */
 /* When the oldest queued message was published (codec_msg.hlc); 0: none is queued. */

@@ -37,6 +37,7 @@ struct named_value {
 };
 
 static const struct named_value former_default[] = {
+    {"NoLWTWhenServerShuttingDown", 1},
     {"RefuseConnectWhenUnavailable", 1},
     {"PersistentTopicAlias", 1},
 };

@@ -154,6 +154,22 @@ static uint64_t dead_since_hlc(struct stores_client *c, const struct cluster_mem
     return stores_time(c) - hlc_of_ms(usec_min(dead_usec, CONTACT_GOSSIP_USEC) / USEC_MSEC);
 }
 
+/* The wills of a dead process come seconds after its end. They must not replace what was published
+ * meanwhile, so they get the last time when this loop has heard from the process. */
+static void put_last_sign_of_life(struct stores_client *c, const struct inbox_owner *process,
+                                  struct buf *command)
+{
+    struct cluster_view **views = c->stores->conf.cluster_view;
+    if (!stores_can(c, FORMAT_CAN_LATE_WILLS))
+        return;
+
+    usec_t heard_at = 0;
+    if (views != NULL)
+        heard_at = cluster_link_heard_at(cluster_view_link(views[c->loop]), &process->node,
+                                         process->epoch);
+    inbox_command_orphan_alive(command, heard_at != 0 ? stores_time_before(c, heard_at) : 0);
+}
+
 /* Proposes a command that detaches the sessions of a dead process in this range. Also ends
  * the queues of shared subscriptions that no session has any more, and heals named queues. */
 static void search_inbox(struct led_range *range, struct buf *request, struct buf *reply)
@@ -179,8 +195,10 @@ static void search_inbox(struct led_range *range, struct buf *request, struct bu
             continue;
         request->n = 0;
         inbox_query_dead(request, &owner, dead_since_hlc(range->client, m), SESSIONS_MAX);
-        if (query_local_machine(range, inbox_machine(), request, &detach_command))
-            propose_cleanup(range, buf_str(&detach_command));
+        if (!query_local_machine(range, inbox_machine(), request, &detach_command))
+            continue;
+        put_last_sign_of_life(range->client, &owner, &detach_command);
+        propose_cleanup(range, buf_str(&detach_command));
     }
     buf_deinit(&detach_command);
 }

@@ -93,8 +93,12 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
         return;
 
     struct codec_msg msg = {.qos = 1};
-    struct stores_will will = {
-        .tenant = e->tenant, .client = e->client, .msg = &msg, .id = e->will_id, .event = e->event};
+    struct stores_will will = {.tenant = e->tenant,
+                               .client = e->client,
+                               .msg = &msg,
+                               .id = e->will_id,
+                               .alive_hlc = e->alive_hlc,
+                               .event = e->event};
     if (e->event.n > 0)
         will.presence = e->message;
     else if (codec_msg_decode(e->message, &msg) == 0)

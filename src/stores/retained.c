@@ -42,8 +42,10 @@ struct put {
     uint32_t expiry_sec;
     /* its client may have cleared the topic since, so only replace an existing message */
     bool is_late;
-    bool is_forced;   /* replaces a message with a later time */
-    uint64_t will_id; /* 0: not a will */
+    bool is_forced;          /* replaces a message with a later time */
+    uint64_t will_id;        /* 0: not a will */
+    uint64_t alive_hlc;      /* as in struct stores_retain_rules */
+    uint64_t replaces_until; /* as in struct retain_message */
 };
 
 static void put_end(struct put *put, enum outcome outcome)
@@ -70,6 +72,7 @@ static void put_send(struct put *put)
                                .props = put->msg->props,
                                .publisher = put->msg->publisher,
                                .hlc = put->sent_at,
+                               .replaces_until = put->replaces_until,
                                .expiry_sec = put->expiry_sec,
                                .qos = put->msg->qos};
     struct retain_message empty_message = {.topic = put->msg->topic,
@@ -105,10 +108,17 @@ static bool is_superseded_by(const struct put *put, const struct retain_message 
            m->hlc < now + LATER_HLC;
 }
 
+/* Tells whether another client has published m while the connection of our will may have been dead. */
+static bool outdates_will(const struct put *put, const struct retain_message *m, uint64_t now)
+{
+    return put->alive_hlc != 0 && !str_eq(m->publisher, put->msg->publisher) &&
+           m->hlc > put->alive_hlc && m->hlc < now + LATER_HLC;
+}
+
 /* Callback with the stored message or tombstone, whose time is later than ours. It stays if our
- * client has moved to another node. Otherwise ours replaces it: another client published at the same
- * moment, or an older version used a clock that was ahead. A will that is no longer due here replaces
- * nothing, as another leader may have let its client in again. */
+ * client has moved to another node, or if it outdates our will. Otherwise ours replaces it: another
+ * client published at the same moment, or an older version used a clock that was ahead. A will that
+ * is no longer due here replaces nothing, as another leader may have let its client in again. */
 static void on_existing_message(struct stores_op *op, enum outcome outcome,
                                 const struct kv_reply *kv)
 {
@@ -117,8 +127,11 @@ static void on_existing_message(struct stores_op *op, enum outcome outcome,
     uint64_t now = stores_time(op->client);
     enum retain_get got =
         outcome == OUTCOME_OK ? retain_reply_get(kv->bytes, now, &m) : RETAIN_GET_BAD;
-    if ((got == RETAIN_GET_FOUND || got == RETAIN_GET_CLEARED) && is_superseded_by(put, &m, now))
+    bool exists = got == RETAIN_GET_FOUND || got == RETAIN_GET_CLEARED;
+    if (exists && is_superseded_by(put, &m, now))
         outcome = OUTCOME_E_CONFLICT;
+    else if (exists && outdates_will(put, &m, now))
+        outcome = OUTCOME_E_EXISTS;
     if (outcome == OUTCOME_OK && put->will_id != 0 &&
         !stores_will_is_due(op->client, buf_str(&put->tenant), put->msg->publisher, put->will_id))
         outcome = OUTCOME_E_NO_LEADER;
@@ -126,7 +139,12 @@ static void on_existing_message(struct stores_op *op, enum outcome outcome,
         put_end(put, outcome);
         return;
     }
-    put->is_forced = true;
+
+    /* The will may replace this message of its own client, but not one that comes just now. */
+    if (exists && put->alive_hlc != 0 && m.hlc <= put->sent_at)
+        put->replaces_until = usec_max(m.hlc, put->alive_hlc);
+    else
+        put->is_forced = true;
     put_send(put);
 }
 
@@ -205,6 +223,7 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     put->later_hlc_min = put->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
     put->will_id = rules->is_will ? msg->exchange : 0;
     put->op.is_will = put->will_id != 0;
+    put->alive_hlc = put->replaces_until = rules->alive_hlc;
     put->expiry_sec = expiry_from(msg, put->sent_at, now);
     put->is_late = may_be_cleared && (rules->is_late || put->sent_at + TOO_OLD_HLC < now);
     put->op.must_be_prompt = may_be_cleared && !put->is_late && msg->publisher.n > 0;

@@ -202,8 +202,16 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
     struct stores_live_session *live = stores_live_session_find(c, s->tenant, s->client);
     if (live != NULL && live->incarnation == s->incarnation && live->attach_seq == s->attach_seq)
         stores_live_session_free(c, live);
-    struct inbox_detach detach = {ref_of(s), d->expiry_sec, !d->is_will_discarded, d->sent_seq,
-                                  d->reason};
+
+    struct inbox_detach detach = {.ref = ref_of(s),
+                                  .expiry_sec = d->expiry_sec,
+                                  .keep_will = !d->is_will_discarded,
+                                  .sent = d->sent_seq,
+                                  .reason = d->reason};
+    if (d->alive_at != 0 && detach.keep_will && stores_can(c, FORMAT_CAN_LATE_WILLS)) {
+        detach.will_delay_sec_min = d->will_delay_sec_min;
+        detach.alive_hlc = stores_time_before(c, d->alive_at);
+    }
     inbox_command_detach(&request->op.bytes, &detach);
     stores_op_send(&request->op);
 }

@@ -27,6 +27,12 @@ uint64_t stores_hlc_next(struct stores_client *c)
     return next;
 }
 
+uint64_t stores_time_before(struct stores_client *c, usec_t moment)
+{
+    usec_t age = usec_until(moment, net_loop_now(c->net)) + CONTACT_CLOCK_ERROR_USEC;
+    return usec_until(hlc_of_ms(age / USEC_MSEC), stores_time(c));
+}
+
 /* ---- the index: delays the free of removed parts until no loop reads them ---- */
 
 /* The current loop: the loop that writes the index, or NULL while the node is being created or

@@ -66,6 +66,7 @@ struct stores_will {
     struct str user, address;
     const struct codec_msg *msg; /* its incarnation and exchange identify repetitions */
     uint64_t id;
+    uint64_t alive_hlc; /* as in struct stores_retain_rules */
     /* Not empty: this is no will, and msg has only the numbers. STORES_EVENT_CONNECTED, or why the
      * connection with this stores_attach.presence has ended. */
     struct str event, presence;
@@ -317,6 +318,9 @@ struct stores_detach {
     /* all messages that were sent to the client are below this number; 0: unknown */
     uint64_t sent_seq;
     struct str reason; /* stores_will.event */
+    /* These have no effect before FORMAT_CAN_LATE_WILLS. */
+    usec_t alive_at; /* not 0: the connection has ended through its node, and worked until then */
+    uint32_t will_delay_sec_min; /* with alive_at */
 };
 /* Ends the ownership. No deliveries come after the call. E_CONFLICT, E_NO_SESSION. */
 void stores_detach(struct stores_client *c, const struct stores_session *s,
@@ -518,11 +522,15 @@ struct stores_retain_rules {
     uint64_t sent_at;             /* when the node got the message (hlc); 0: now */
     bool is_late;                 /* The publisher may have cleared the topic since sent_at. */
     bool is_will;                 /* sent_at is the time when the will became due. */
+    /* Not 0: a will whose connection ended through its node, at some time after this one. The client
+     * may have returned since under another identifier. */
+    uint64_t alive_hlc;
 };
 
 /* An empty payload deletes the message. E_CONFLICT: the publisher has sent a later message over
  * another node, which stays. E_NO_LEADER also for a will, identified by msg->exchange, that meets a
- * later message and is no longer due here. */
+ * later message and is no longer due here. E_EXISTS: another client has published the topic after
+ * alive_hlc, and its message stays. */
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_done *done, void *arg);
 

@@ -100,6 +100,9 @@ struct stores {
  * in the future if the clock was wrong before this node joined the cluster. */
 uint64_t stores_hlc_next(struct stores_client *c);
 
+/* A time (hlc) that every node had passed at this moment of the monotonic clock. */
+uint64_t stores_time_before(struct stores_client *c, usec_t moment);
+
 /* The time of the cluster, as an HLC value. */
 static inline uint64_t stores_time(const struct stores_client *c)
 {

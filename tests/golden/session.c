@@ -91,7 +91,7 @@ static void put_subs(struct buf *t, const struct session_subscribe *s)
 
 static void put_end(struct buf *t, const struct session_end *e)
 {
-    static const char *const will[] = {"none", "due", "suppress"};
+    static const char *const will[] = {"none", "due", "suppress", "wait"};
     buf_printf(t, " %s reason=%02X%s%s will=%s", session_end_name(e->cause), e->reason,
                e->is_by_client ? " by_client" : "", e->was_open ? "" : " not_open", will[e->will]);
     if (e->will == SESSION_WILL_DUE)

@@ -1,7 +1,7 @@
 /* /session/inbox: shows and deletes stored sessions.  SPDX-License-Identifier: Apache-2.0
  *
- * A client with a clean session has no data in the stores.  While the client is connected, its node
- * returns the same fields. */
+ * A client with a clean session has at most its will in the stores.  While the client is connected,
+ * its node returns the other fields. */
 #include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
@@ -34,14 +34,17 @@ void api_put_stored(struct buf *b, const struct stores_session_info *s)
         api_put_uuid(b, "owner", &s->node);
 }
 
-/* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. */
-static void put_inbox_state(struct buf *b, const struct stores_session_info *s, uint64_t now_ms)
+static void put_messages_of_connection(struct buf *b, const struct codec_json *connection)
+{
+    api_put_number(b, "undeliveredMsgCount", codec_json_u64(codec_json_get(connection, "queued")));
+    api_put_key(b, "topicFilters");
+    codec_json_print(codec_json_get(connection, "topicFilters"), b);
+}
+
+static void put_messages_of_inbox(struct buf *b, const struct stores_session_info *s)
 {
     struct stores_session_filter f;
-    api_put_number(b, "lastActiveAt", s->detached_ms ? s->detached_ms : now_ms);
     api_put_number(b, "undeliveredMsgCount", s->queue_count);
-    api_put_number(b, "unfetchedQoS0MsgCount", s->qos0_count);
-    api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
     api_put_object(b, "topicFilters");
     for (struct str rest = s->filters; stores_session_filter(&rest, &f);)
         api_put_filter(b, &(struct api_sub_view){.filter = stores_session_filter_spelled(&f),
@@ -50,6 +53,20 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
                                                  .is_as_published = f.is_as_published,
                                                  .sub_id = f.sub_id});
     buf_put_u8(b, '}');
+}
+
+/* Adds the remaining fields of BifroMQ's InboxState, under BifroMQ's names. clean may be NULL. */
+static void put_inbox_state(struct buf *b, const struct stores_session_info *s,
+                            const struct codec_json *clean, uint64_t now_ms)
+{
+    api_put_number(b, "lastActiveAt", s->detached_ms ? s->detached_ms : now_ms);
+    api_put_number(b, "unfetchedQoS0MsgCount", s->qos0_count);
+    api_put_bool(b, "dropOldest", s->is_qos0_oldest_dropped);
+    if (clean)
+        put_messages_of_connection(b, clean);
+    else
+        put_messages_of_inbox(b, s);
+
     if (!s->will)
         return;
     api_put_object(b, "will");
@@ -63,12 +80,14 @@ static void put_inbox_state(struct buf *b, const struct stores_session_info *s, 
 struct inbox_answer {
     struct api_request *request;
     struct str_owned tenant;
+    struct codec_json *clean; /* the connection, if its session is clean */
     struct buf json;
 };
 
 static void inbox_answer_free(struct inbox_answer *answer)
 {
     str_free(&answer->tenant);
+    codec_json_free(answer->clean);
     mem_free(answer);
 }
 
@@ -92,12 +111,25 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
     api_put_text(&answer->json, "clientId", s->client);
     api_put_text(&answer->json, "userId", s->user);
     api_put_stored(&answer->json, s);
-    put_inbox_state(&answer->json, s, net_clock_wall() / USEC_MSEC);
+    put_inbox_state(&answer->json, s, answer->clean, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
         stores_queue_oldest(api_stores_client(req->api), answer->tenant.view, s, oldest_found,
                             answer);
     else
         oldest_found(answer, 0);
+}
+
+static void reply_clean_session(struct api_request *req, const struct codec_json *connection)
+{
+    struct buf b = {0};
+    buf_put_u8(&b, '{');
+    api_put_text(&b, "clientId", codec_json_text(codec_json_get(connection, "clientId")));
+    api_put_number(&b, "createdAt", codec_json_u64(codec_json_get(connection, "connectedAt")));
+    api_put_number(&b, "lastActiveAt", net_clock_wall() / USEC_MSEC);
+    api_put_number(&b, "expirySeconds", 0);
+    put_messages_of_connection(&b, connection);
+    buf_put_u8(&b, '}');
+    api_reply_json(req, &b);
 }
 
 static void inbox_found(void *arg, enum outcome o, const struct stores_session_info *s)
@@ -107,7 +139,9 @@ static void inbox_found(void *arg, enum outcome o, const struct stores_session_i
         reply_stored_session(answer, s);
         return;
     }
-    if (o == OUTCOME_E_NO_SESSION)
+    if (answer->clean)
+        reply_clean_session(answer->request, answer->clean);
+    else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(answer->request, 404, "NO_INBOX");
     else if (outcome_is_unavailable(o) || o == OUTCOME_E_UNKNOWN)
         api_reply_text(answer->request, 409, "TRY_LATER");
@@ -116,45 +150,40 @@ static void inbox_found(void *arg, enum outcome o, const struct stores_session_i
     inbox_answer_free(answer);
 }
 
-/* session is the JSON of a connected client.  If its session is clean, sends the response and
- * returns true. */
-static bool reply_if_clean_session(struct api_request *req, struct str session)
+/* connection is the JSON of the connected client; empty: none. */
+static void inbox_find(struct api_request *req, struct str tenant, struct str client,
+                       struct str connection)
 {
-    struct codec_json *j = api_json_parse(session);
-    bool is_clean = j && !codec_json_bool(codec_json_get(j, "persistent"));
-    struct buf b = {0};
-    if (is_clean) {
-        buf_put_u8(&b, '{');
-        api_put_text(&b, "clientId", codec_json_text(codec_json_get(j, "clientId")));
-        api_put_number(&b, "createdAt", codec_json_u64(codec_json_get(j, "connectedAt")));
-        api_put_number(&b, "lastActiveAt", net_clock_wall() / USEC_MSEC);
-        api_put_number(&b, "expirySeconds", 0);
-        api_put_number(&b, "undeliveredMsgCount", codec_json_u64(codec_json_get(j, "queued")));
-        api_put_key(&b, "topicFilters");
-        codec_json_print(codec_json_get(j, "topicFilters"), &b);
-        buf_put_u8(&b, '}');
-        api_reply_json(req, &b);
-    }
-    codec_json_free(j);
-    return is_clean;
+    struct inbox_answer *answer = mem_new(sizeof *answer);
+    answer->request = req;
+    answer->tenant = str_dup(tenant);
+
+    struct codec_json *j = connection.n > 0 ? api_json_parse(connection) : NULL;
+    if (j && !codec_json_bool(codec_json_get(j, "persistent")))
+        answer->clean = j;
+    else
+        codec_json_free(j);
+    stores_session_info_read(api_stores_client(req->api), tenant, client, inbox_found, answer);
 }
+
+typedef void user_check_next(struct api_request *req, struct str tenant, struct str client,
+                             struct str connection);
 
 /* Checks that a connected client belongs to the user in the header user_id, then calls `next`. */
 struct user_check {
     struct api_request *request;
     struct str tenant, client, user;
-    bool accepts_clean; /* a clean session is a valid result too */
-    void (*next)(struct api_request *req, struct str tenant, struct str client);
+    user_check_next *next;
 };
 
 /* Continues the request if the check has passed, or else sends an error.  Frees c. */
-static void user_check_end(struct user_check *c, enum outcome o)
+static void user_check_end(struct user_check *c, enum outcome o, struct str connection)
 {
     if (!c->request->api)
         api_reply_text(c->request, 503, ""); /* the API was freed: the response is dropped */
     /* without user_id the client identifier is sufficient */
     else if (o == OUTCOME_OK || c->user.n == 0)
-        c->next(c->request, c->tenant, c->client);
+        c->next(c->request, c->tenant, c->client, connection);
     else if (o == OUTCOME_E_NO_SESSION)
         api_reply_text(c->request, 404, "NO_INBOX");
     else
@@ -171,12 +200,10 @@ static void user_check_on_answer(void *arg, const struct uuid *node,
     struct str rest = answer ? answer->items : STR("");
     bool is_match = api_peer_item_next(&rest, &item);
     (void)node;
-    if (is_match && c->accepts_clean && reply_if_clean_session(c->request, item.json))
-        mem_free(c);
+    if (is_match)
+        user_check_end(c, OUTCOME_OK, item.json);
     else
-        user_check_end(c, !answer    ? OUTCOME_E_UNAVAILABLE
-                          : is_match ? OUTCOME_OK
-                                     : OUTCOME_E_NO_SESSION);
+        user_check_end(c, answer ? OUTCOME_E_NO_SESSION : OUTCOME_E_UNAVAILABLE, STR(""));
 }
 
 /* The session directory has answered where the client is connected. */
@@ -193,35 +220,21 @@ static void user_check_on_owner(void *arg, enum outcome o, const struct director
     if (o == OUTCOME_OK && owner && c->request->api)
         api_peer_call(c->request->api, &owner->node, &peer_request, user_check_on_answer, c);
     else /* the client is not connected */
-        user_check_end(c, o == OUTCOME_E_NO_SESSION ? OUTCOME_OK : o);
+        user_check_end(c, o == OUTCOME_E_NO_SESSION ? OUTCOME_OK : o, STR(""));
 }
 
-static void user_check_begin(struct api_request *req, bool accepts_clean,
-                             void (*next)(struct api_request *req, struct str tenant,
-                                          struct str client))
+static void user_check_begin(struct api_request *req, user_check_next *next)
 {
-    struct user_check init = {req,
-                              api_param(req, "tenant_id"),
-                              api_param(req, "client_id"),
-                              api_param(req, "user_id"),
-                              accepts_clean,
-                              next};
+    struct user_check init = {req, api_param(req, "tenant_id"), api_param(req, "client_id"),
+                              api_param(req, "user_id"), next};
     struct user_check *c = STR_PACK(&init, &init.tenant, &init.client, &init.user);
     directory_find(stores_directory(api_stores_client(req->api)), c->tenant, c->client,
                    user_check_on_owner, c);
 }
 
-static void inbox_find(struct api_request *req, struct str tenant, struct str client)
-{
-    struct inbox_answer *answer = mem_new(sizeof *answer);
-    answer->request = req;
-    answer->tenant = str_dup(tenant);
-    stores_session_info_read(api_stores_client(req->api), tenant, client, inbox_found, answer);
-}
-
 void api_inbox_find(struct api_request *req)
 {
-    user_check_begin(req, true, inbox_find);
+    user_check_begin(req, inbox_find);
 }
 
 /* The deletion of a stored session. */
@@ -255,8 +268,10 @@ static void delete_done(void *arg, enum outcome o)
         removal_end(r, o);
 }
 
-static void inbox_delete(struct api_request *req, struct str tenant, struct str client)
+static void inbox_delete(struct api_request *req, struct str tenant, struct str client,
+                         struct str connection)
 {
+    (void)connection;
     struct removal init = {.tenant = tenant, .client = client};
     struct removal *r = STR_PACK(&init, &init.tenant, &init.client);
     r->request = req;
@@ -267,5 +282,5 @@ static void inbox_delete(struct api_request *req, struct str tenant, struct str 
 
 void api_inbox_delete(struct api_request *req)
 {
-    user_check_begin(req, false, inbox_delete);
+    user_check_begin(req, inbox_delete);
 }

@@ -410,6 +410,22 @@ static void detach_done(void *arg, enum outcome outcome)
     broker_conn_unref(c);
 }
 
+/* If the connection has ended because this node stops, has failed or has hung, its client may be at
+ * another node already. Returns until when it was served here; 0 if the client has caused the end. */
+static usec_t served_until(struct broker_conn *c)
+{
+    bool has_hung = false;
+    usec_t hung_at =
+        contact_sent_at(broker_contact_get(c->loop), c->opened_at, net_clock_now(), &has_hung);
+    if (has_hung)
+        return hung_at;
+
+    enum session_end_cause cause = c->client.end_cause;
+    bool is_by_server = cause == SESSION_END_BY_SERVER || cause == SESSION_END_SERVER_BUSY ||
+                        cause == SESSION_END_INBOX_TRANSIENT_ERROR;
+    return is_by_server ? broker_loop_now(c->loop) : 0;
+}
+
 void broker_connect_detach(struct broker_conn *c)
 {
     if (!broker_inbox_reader_exists(c)) {
@@ -418,9 +434,15 @@ void broker_connect_detach(struct broker_conn *c)
     }
     state_set(c, BROKER_CONN_DETACHING);
     struct stores_session s = broker_inbox_of(c);
-    struct stores_detach d = {c->client.detach_expiry_sec, !c->client.is_will_due,
-                              broker_inbox_reader_commit_last(c),
-                              broker_presence_reason(c->client.end_cause)};
+    struct stores_detach d = {
+        .expiry_sec = c->client.detach_expiry_sec,
+        .is_will_discarded =
+            c->client.will == SESSION_WILL_NONE || c->client.will == SESSION_WILL_SUPPRESS,
+        .sent_seq = broker_inbox_reader_commit_last(c),
+        .reason = broker_presence_reason(c->client.end_cause),
+        .will_delay_sec_min = c->client.will == SESSION_WILL_WAIT ? SESSION_WILL_WAIT_SEC : 0,
+        .alive_at = served_until(c),
+    };
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
 }
@@ -432,7 +454,7 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
         auth_abandon(&c->client.connecting->auth);
     c->client.detach_expiry_sec = end->expiry_sec;
     c->client.end_cause = (uint8_t)end->cause;
-    c->client.is_will_due = end->will == SESSION_WILL_DUE;
+    c->client.will = (uint8_t)end->will;
     if (c->state == BROKER_CONN_ATTACHING)
         stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                               c->conn_id);
@@ -476,6 +498,13 @@ static void session_notify_attached(struct broker_conn *c, const struct stores_a
     broker_conn_step(c, &ev);
 }
 
+/* A new session that ends with its connection has an inbox only for its will and its presence. Its
+ * subscriptions and messages stay in memory, as those of any clean session. */
+static bool keeps_messages_in_inbox(const struct broker_conn *c, const struct stores_attached *a)
+{
+    return a->is_present || c->client.connecting->attach.is_persistent;
+}
+
 /* Callback of stores_attach. The connection may have ended in the meantime. */
 static void connect_attached(void *arg, const struct stores_attached *a)
 {
@@ -489,16 +518,19 @@ static void connect_attached(void *arg, const struct stores_attached *a)
     if (broker_conn_has_ended(c)) {
         struct stores_session s = {c->tenant->name.view, session_client_id(c->session),
                                    a->incarnation, a->attach_seq};
-        struct stores_detach d = {session_expiry_sec(c->session), false,
-                                  broker_inbox_reader_sent_before(a),
-                                  broker_presence_reason(c->client.end_cause)};
+        struct stores_detach d = {.expiry_sec = session_expiry_sec(c->session),
+                                  .sent_seq = broker_inbox_reader_sent_before(a),
+                                  .reason = broker_presence_reason(c->client.end_cause)};
         state_set(c, BROKER_CONN_DETACHING);
         stores_detach(c->loop->stores, &s, &d, detach_done, c);
         return;
     }
     state_set(c, BROKER_CONN_ATTACHED);
     broker_inbox_reader_begin(c, a);
-    session_notify_attached(c, a);
+    if (keeps_messages_in_inbox(c, a))
+        session_notify_attached(c, a);
+    else
+        broker_conn_step(c, &(struct session_event){.type = SESSION_EV_ATTACHED});
     if (c->is_open && a->is_present && a->has_groups)
         broker_member_resume(c, a->groups);
     else if (c->is_open && a->is_present)

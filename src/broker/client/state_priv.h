@@ -22,7 +22,7 @@ struct broker_client_conn {
     uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
     uint32_t detach_expiry_sec;   /* after its end: expiry interval of the session */
     uint8_t end_cause;            /* after its end: enum session_end_cause */
-    bool is_will_due;             /* after its end: the inbox must publish the will */
+    uint8_t will;                 /* after its end: enum session_will_verdict */
     bool was_connecting_at_drain; /* the connection was being established when the drain began */
     bool is_probe;                /* the client disconnected before it sent a byte */
 };

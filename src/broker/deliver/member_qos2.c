@@ -64,7 +64,7 @@ void broker_member_finish_stored(struct broker_member *m)
     const struct broker_conn *c = m->conn;
     for (struct broker_job *job; (job = broker_job_first(m, MEMBER_PASSED_ON)) != NULL && !job->msg;
          broker_job_finish(job, MEMBER_DONE)) {
-        bool is_unread = job->end_seq == 0 && c->deliver.reader != NULL;
+        bool is_unread = job->end_seq == 0 && session_is_persistent(c->session);
         bool is_over = is_unread
                            ? m->machine.fetch == MEMBER_FETCH_DUE && is_session_idle(c) /* purged */
                            : job->end_seq <= session_head_seq(c->session) || is_session_idle(c);
@@ -92,7 +92,7 @@ struct stores_receiver broker_member_own_session(const struct broker_member *m)
     const struct broker_conn *c = m->conn;
     return (struct stores_receiver){
         .client = session_client_id(c->session),
-        .incarnation = c->deliver.reader ? c->deliver.reader->incarnation : 0,
+        .incarnation = session_is_persistent(c->session) ? c->deliver.reader->incarnation : 0,
         .qos = 2,
         .options = m->options.is_as_published ? 2 | DIST_OPTION_AS_PUBLISHED : 2,
         .sub_id_count = m->options.sub_id != 0,
@@ -138,7 +138,7 @@ void broker_member_pass_claimed_on(struct broker_member *m)
 void broker_member_passed_on_init(struct broker_member *m)
 {
     const struct broker_inbox_reader *reader = m->conn->deliver.reader;
-    if (!reader || m->options.qos < 2)
+    if (!session_is_persistent(m->conn->session) || m->options.qos < 2)
         return;
     uint64_t unread = reader->known_seq - reader->next_seq;
     uint64_t max = session_window_limits(m->conn->session).max;

@@ -172,6 +172,14 @@ static void retain_put_done(void *arg, enum outcome outcome)
     struct broker_loop *l = w->loop;
     struct broker_tenant *tenant = w->tenant;
     bool is_clear = w->msg->payload.n == 0;
+
+    /* Subscribers must still learn of the will. They get the stored message behind it (recheck.c). */
+    if (outcome == OUTCOME_E_EXISTS) {
+        w->msg->is_outdated = w->is_ready = true;
+        try_deliver(w);
+        return;
+    }
+
     broker_waiting_report(w, outcome != OUTCOME_OK ? EVENT_MSG_RETAINED_ERROR
                              : is_clear            ? EVENT_RETAIN_MSG_CLEARED
                                                    : EVENT_MSG_RETAINED);
@@ -254,6 +262,7 @@ void broker_order_put(struct broker_publishing *p)
                                         .byte_max = p->tenant->limits.retained_bytes_max,
                                         .sent_at = w->ordered.sent_at,
                                         .is_late = has_hung,
-                                        .is_will = p->conn == NULL};
+                                        .is_will = p->conn == NULL,
+                                        .alive_hlc = w->done.alive_hlc};
     stores_retain_put(p->loop->stores, p->tenant->name.view, w->msg, &rules, retain_put_done, w);
 }

@@ -24,6 +24,7 @@ struct broker_publish_done {
     const struct telemetry_event_client *from;
     /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
     bool (*is_needed)(void *arg);
+    uint64_t alive_hlc; /* of a will, as in struct stores_retain_rules */
 };
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);

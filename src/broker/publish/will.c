@@ -75,7 +75,7 @@ void broker_will_publish(void *arg, unsigned loop, const struct stores_will *wil
         .from = {tenant->name.view, will->user, will->client, will->address, msg.topic}};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
                               &init.from.topic);
-    struct broker_publish_done done = {will_done, w, &w->from, will_is_needed};
+    struct broker_publish_done done = {will_done, w, &w->from, will_is_needed, will->alive_hlc};
     broker_publish_message(w->loop, tenant, &msg, &done);
     buf_deinit(&topic);
     buf_deinit(&payload);

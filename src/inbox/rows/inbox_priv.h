@@ -35,6 +35,7 @@ struct inbox_assigned {
 };
 
 struct inbox_will {
+    uint64_t alive_hlc; /* as in struct inbox_effect */
     uint32_t delay_sec;
     uint32_t len;
     char message[];

@@ -113,6 +113,13 @@ void inbox_command_detach(struct buf *out, const struct inbox_detach *d)
     inbox_put_u64(out, INBOX_TAG(detach_command, flags), d->keep_will ? INBOX_FLAG_KEEP_WILL : 0u);
     inbox_put_u64(out, INBOX_TAG(detach_command, sent), d->sent);
     inbox_put_str(out, INBOX_TAG(detach_command, reason), d->reason);
+    inbox_put_u64(out, INBOX_TAG(detach_command, will_delay_sec_min), d->will_delay_sec_min);
+    inbox_put_u64(out, INBOX_TAG(detach_command, alive_hlc), d->alive_hlc);
+}
+
+void inbox_command_orphan_alive(struct buf *out, uint64_t alive_hlc)
+{
+    inbox_put_u64(out, INBOX_TAG(list_command, alive_hlc), usec_max(alive_hlc, 1));
 }
 
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
@@ -452,6 +459,7 @@ bool inbox_effect_decode(struct str bytes, struct inbox_effect *out)
     out->member_id = f.member_id;
     out->event = f.event;
     out->will_id = f.will_id;
+    out->alive_hlc = f.alive_hlc;
     out->hlc = f.hlc;
     out->message = f.message;
     out->rest = f.rest;

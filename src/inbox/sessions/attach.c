@@ -44,10 +44,7 @@ static void write_will(struct inbox_apply_ctx *st, struct inbox_session *s,
     if (will.n == 0)
         return;
     s->will = inbox_will_new((uint32_t)f->will_delay_sec, will);
-    struct buf *v = inbox_row_begin(st);
-    inbox_put_u64(v, INBOX_TAG(will_row, delay_sec), s->will->delay_sec);
-    inbox_put_str(v, INBOX_TAG(will_row, message), will);
-    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_WILL), buf_str(v));
+    inbox_session_write_will(st, s);
 }
 
 /* Writes all that a connection needs to resume the session: the counters of the queues, the phases
@@ -179,7 +176,7 @@ void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields)
     struct inbox_session *s = inbox_session_of_owner(st, &f.ref);
     if (s == NULL)
         return;
-    if (f.expiry_sec > UINT32_MAX) {
+    if (f.expiry_sec > UINT32_MAX || f.will_delay_sec_min > UINT32_MAX) {
         inbox_reply_outcome(st, INBOX_E_INVALID);
         return;
     }
@@ -187,6 +184,7 @@ void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields)
         inbox_session_drop_will(st, s);
     s->expiry_sec = (uint32_t)f.expiry_sec;
     s->sent = f.sent;
+    inbox_session_amend_will(st, s, (uint32_t)f.will_delay_sec_min, f.alive_hlc);
     inbox_presence_end(st, s, f.reason);
     inbox_session_detach(st, s);
     inbox_reply_outcome(st, INBOX_OK);

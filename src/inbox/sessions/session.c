@@ -222,7 +222,8 @@ void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s)
 
 /* Detaches a session whose owner was taken for dead. If that ends the session and publishes a will,
  * remembers the token: the owner may be alive, and must not repeat its attach. */
-void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s)
+void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                 uint64_t alive_hlc)
 {
     struct inbox_machine *m = st->m;
     inbox_presence_end(st, s, STR("NODE_FAILED"));
@@ -234,6 +235,7 @@ void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_sessio
             m->sessions.orphans = mem_new(INBOX_ORPHAN_SLOTS * sizeof *m->sessions.orphans);
         m->sessions.orphans[o.hash % INBOX_ORPHAN_SLOTS] = o;
     }
+    inbox_session_amend_will(st, s, /*delay_sec_min=*/0, alive_hlc);
     inbox_session_detach(st, s);
 }
 

@@ -21,6 +21,7 @@ struct inbox_pending_will {
     struct inbox_tenant *tenant;
     uint64_t id;
     uint64_t incarnation;
+    uint64_t alive_hlc; /* as in struct inbox_effect */
     struct str_owned client, message;
     struct str_owned event; /* as in struct inbox_effect */
     struct inbox_assigned assigned;
@@ -48,7 +49,8 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
 /* Detaches a session whose owner has gone. */
 void inbox_session_detach(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* The same for an owner that was taken for dead. If the session ends, its token is remembered. */
-void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s);
+void inbox_session_detach_orphan(struct inbox_apply_ctx *st, struct inbox_session *s,
+                                 uint64_t alive_hlc);
 /* The token of a session that ended in that way, or 0. */
 uint64_t inbox_orphan_token(const struct inbox_machine *m, struct str tenant, struct str client);
 /* Drops and reports all messages. Returns the number of those with QoS 1 or 2 that the client does
@@ -67,6 +69,10 @@ void inbox_apply_delete(struct inbox_apply_ctx *st, struct str fields);
 
 /* will.c */
 void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s);
+/* The connection has ended through its node, after alive_hlc. The will waits at least so long. */
+void inbox_session_amend_will(struct inbox_apply_ctx *st, struct inbox_session *s,
+                              uint32_t delay_sec_min, uint64_t alive_hlc);
+void inbox_session_write_will(struct inbox_apply_ctx *st, const struct inbox_session *s);
 void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s);
 /* Wills that are being published. */
 void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_session *s,

@@ -64,6 +64,7 @@ struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struc
     w->tenant = inbox_tenant_ref(m, tenant);
     w->id = id;
     w->incarnation = f->incarnation;
+    w->alive_hlc = f->alive_hlc;
     w->client = str_dup(client);
     w->message = str_dup(f->message);
     str_set(&w->event, f->event);
@@ -102,6 +103,7 @@ void inbox_pending_will_write(struct inbox_apply_ctx *st, const struct inbox_pen
     inbox_put_str(v, INBOX_TAG(pending_will_row, message), w->message.view);
     inbox_put_str(v, INBOX_TAG(pending_will_row, event), w->event.view);
     inbox_put_str(v, INBOX_TAG(pending_will_row, assigned), str_view(w->assigned.p, w->assigned.n));
+    inbox_put_u64(v, INBOX_TAG(pending_will_row, alive_hlc), w->alive_hlc);
     range_out_put(st->out, key_of(st->m, w), buf_str(v));
 }
 
@@ -152,6 +154,7 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
     inbox_put_str(v, INBOX_T_CLIENT, w->client.view);
     inbox_put_u64(v, INBOX_T_INCARNATION, w->incarnation);
     inbox_put_u64(v, INBOX_TAG(effect_record, will_id), w->id);
+    inbox_put_u64(v, INBOX_TAG(effect_record, alive_hlc), w->alive_hlc);
     inbox_put_str(v, INBOX_TAG(effect_record, message), w->message.view);
     inbox_put_str(v, INBOX_TAG(effect_record, event), w->event.view);
     range_out_effect(st->out, buf_str(v));
@@ -160,11 +163,37 @@ void inbox_pending_will_publish(struct inbox_apply_ctx *st, struct inbox_pending
 struct inbox_will *inbox_will_new(uint32_t delay_sec, struct str message)
 {
     struct inbox_will *w = mem_alloc(sizeof *w + message.n);
+    w->alive_hlc = 0;
     w->delay_sec = delay_sec;
     w->len = (uint32_t)message.n;
     if (message.n > 0)
         memcpy(w->message, message.p, message.n);
     return w;
+}
+
+void inbox_session_write_will(struct inbox_apply_ctx *st, const struct inbox_session *s)
+{
+    struct buf *v = inbox_row_begin(st);
+    inbox_put_u64(v, INBOX_TAG(will_row, delay_sec), s->will->delay_sec);
+    inbox_put_str(v, INBOX_TAG(will_row, message), str_view(s->will->message, s->will->len));
+    inbox_put_u64(v, INBOX_TAG(will_row, alive_hlc), s->will->alive_hlc);
+    range_out_put(st->out, inbox_row_key(st->m, s, INBOX_ROW_WILL), buf_str(v));
+}
+
+void inbox_session_amend_will(struct inbox_apply_ctx *st, struct inbox_session *s,
+                              uint32_t delay_sec_min, uint64_t alive_hlc)
+{
+    if (s->will == NULL || alive_hlc == 0)
+        return;
+
+    /* The token is the time of the CONNECT, unless it is from an older version. */
+    s->will->alive_hlc = usec_min(usec_max(alive_hlc, s->token), st->in->hlc);
+    if (s->will->delay_sec < delay_sec_min)
+        s->will->delay_sec = delay_sec_min;
+
+    bool is_due = s->will->delay_sec == 0 || s->expiry_sec == 0;
+    if (!is_due)
+        inbox_session_write_will(st, s);
 }
 
 void inbox_session_drop_will(struct inbox_apply_ctx *st, struct inbox_session *s)
@@ -181,6 +210,9 @@ void inbox_pending_will_add(struct inbox_apply_ctx *st, const struct inbox_sessi
     struct inbox_machine *m = st->m;
     struct inbox_pending_will_row f = {
         .incarnation = s->incarnation, .message = message, .event = event};
+    if (event.n == 0)
+        f.alive_hlc = s->will->alive_hlc;
+
     struct str tenant = inbox_session_tenant(s), client = inbox_session_client(s);
     /* a time is far above the exchange numbers of any session, with which it must not collide */
     uint64_t id = st->in->hlc;

@@ -127,8 +127,7 @@ def test_rebalance_stops_when_clients_return_to_their_node(w):
 
 def test_rebalance_keeps_clients_that_would_lose_something(w):
     nodes = idle_cluster(w, 2)
-    checked_output(ctl(w, nodes[0], "tenant", "set", "default", "NoLWTWhenServerShuttingDown=false"))
-    clients = [subscribed(nodes[0], "t", 1), subscribed(nodes[0], "$share/g/t", 1), connected(nodes[0], "c", will=("w", "x"), **PERSISTENT)]
+    clients = [subscribed(nodes[0], "t", 1), subscribed(nodes[0], "$share/g/t", 1), connected(nodes[0], "c", will=("w", "x"))]
     code, _, err = ctl(w, nodes[0], "rebalance")
     assert code == 1 and "3 clients stay" in err, err
     assert "needs --yes" in ctl(w, nodes[0], "rebalance", "all")[2]

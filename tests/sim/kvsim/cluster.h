@@ -44,6 +44,8 @@ struct cluster_link {
     void *accept_arg[CLUSTER_SERVICE_MAX];
     struct list calls;   /* sim_call */
     struct list streams; /* cluster_stream */
+    /* of the last request from each node: its process, and when it was sent */
+    uint64_t heard_boot_id[SIM_NODE_MAX], heard_at[SIM_NODE_MAX];
 };
 
 /* Provided by the world. */
@@ -390,6 +392,9 @@ static void packet_arrives(struct world_event *ev)
         link_call_end(world_link(w, p->origin, p->loop), p->boot_id, p->call,
                       CLUSTER_LINK_E_UNREACHABLE, STR(""));
     else if (l && l->handler[p->service]) {
+        l->heard_boot_id[p->origin] = p->boot_id;
+        l->heard_at[p->origin] = p->sent;
+
         struct cluster_request *rq = NULL;
         struct cluster_from from = {.peer = p->sender, .shard = p->shard, .deadline = USEC_NEVER};
         if (p->call) {
@@ -480,6 +485,12 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
 bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *peer)
 {
     return world_link(l->world, world_node_of(l->world, peer), 0) == NULL;
+}
+
+usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch)
+{
+    unsigned node = world_node_of(l->world, peer);
+    return l->heard_boot_id[node] == epoch ? l->heard_at[node] : 0;
 }
 
 int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)

@@ -1,7 +1,8 @@
 /* Devices that publish "online" right behind CONNECT, retained, and have "offline" as a retained will.
  *
  * Listeners with persistent and clean sessions must receive the will of a connection before any message of the
- * next one, and no will of a connection that is open. At the end every node shows each device as it is.
+ * next one, and no will of a connection that is open. At the end every node and every listener
+ * shows each device as it is.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -29,6 +30,7 @@ struct status {
     usec_t act_at[STATUSES], listener_act_at[LISTENERS];
     uint32_t forced_conn[STATUSES]; /* the last connection that waited STATUS_WAIT_USEC */
     uint32_t newest_conn[STATUSES], last_online[LISTENERS][STATUSES]; /* last_online: by number */
+    uint32_t shown[LISTENERS][STATUSES];                              /* the last payload */
     struct status_conn *conn; /* connection 0 does not exist */
     size_t conn_count, conn_cap;
 };
@@ -139,9 +141,13 @@ static void status_fail(const struct status *s, const struct device *d, uint32_t
 static void listener_message(struct device *d, const struct codec_mqtt_publish *p, uint32_t payload)
 {
     struct status *s = d->arg;
-    if (p->is_dup || payload == 0) /* empty payloads only clean up at the end */
+    if (payload == 0) /* empty payloads only clean up at the end */
         return;
     const struct status_conn *l = status_conn_of(s, payload);
+    s->shown[d->index][l->device] = payload;
+    if (p->is_dup)
+        return;
+
     const struct device_conn *conn = s->device[l->device].conn;
     uint32_t *last_online = &s->last_online[d->index][l->device];
     bool is_will = payload % 2 == 0;
@@ -247,6 +253,18 @@ static void status_reader_ready(struct device *d, bool is_present)
 static const struct device_ops status_reader_ops = {.ready = status_reader_ready,
                                                     .message = status_read};
 
+static void listeners_check(const struct status *s)
+{
+    for (unsigned k = 0; k < LISTENERS; k++)
+        for (unsigned i = 0; i < STATUSES && !s->workload->world->failed; i++) {
+            uint32_t shown = s->shown[k][i];
+            if (shown == 0)
+                fail(s->workload->world, "a listener has never heard of a device");
+            else if (shown != 2 * s->newest_conn[i] + 1)
+                status_fail(s, &s->listener[k], shown, "a listener has ended with an old status");
+        }
+}
+
 /* No device has connected or disconnected for a while: every connected one is shown as online. */
 static void status_check(const struct status *s)
 {
@@ -272,6 +290,7 @@ static void status_check(const struct status *s)
         device_deinit(&r->device);
         mem_free(r);
     }
+    listeners_check(s);
 }
 
 static void status_leave(struct status *s)

@@ -53,7 +53,9 @@ struct inbox_ref attach(struct fixture *w, const struct inbox_attach *a)
 
 uint8_t detach(struct fixture *w, const struct inbox_ref *ref, uint32_t expiry_sec, bool keep_will)
 {
-    inbox_command_detach(&w->command, &(struct inbox_detach){*ref, expiry_sec, keep_will, 0, {0}});
+    inbox_command_detach(
+        &w->command,
+        &(struct inbox_detach){.ref = *ref, .expiry_sec = expiry_sec, .keep_will = keep_will});
     return apply(w);
 }
 

@@ -156,6 +156,63 @@ START_TEST(new_leader_publishes_due_wills)
 }
 END_TEST
 
+/* The node stops. The client returns in time (0) or never (1), and the leader changes meanwhile. */
+START_TEST(will_waits_for_a_client_that_was_sent_away)
+{
+    struct fixture w;
+    struct inbox_effect e;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    a.will = STR("bye");
+    struct inbox_detach d = {.ref = attach(&w, &a),
+                             .expiry_sec = 100,
+                             .keep_will = true,
+                             .will_delay_sec_min = 30,
+                             .alive_hlc = hlc_of_ms(w.ms - 500)};
+    inbox_command_detach(&w.command, &d);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 0);
+
+    replica_reload(&w.r);
+    ck_assert_uint_eq(advance_time(&w, 29999), 0);
+    if (_i == 0) {
+        (void)attach(&w, &a);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 0);
+        ck_assert_uint_eq(advance_time(&w, 60000), 0);
+    } else {
+        ck_assert_uint_eq(advance_time(&w, 1), 1);
+        replica_reload(&w.r);
+        ck_assert_uint_eq(advance_time(&w, 0), 1);
+        ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+        ck_assert_uint_eq(e.alive_hlc, d.alive_hlc);
+    }
+    fixture_close(&w);
+}
+END_TEST
+
+/* Without a later sign of life, the CONNECT is the last one. */
+START_TEST(will_of_a_dead_node_has_its_last_sign_of_life)
+{
+    struct fixture w;
+    struct inbox_effect e;
+    fixture_open(&w);
+    struct inbox_attach a = attach_of("c", 1);
+    a.will = STR("bye");
+    inbox_command_attach(&w.command, &a);
+    inbox_command_attach_token(&w.command, 500);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+
+    w.query.n = w.command.n = 0;
+    inbox_query_dead(&w.query, &a.owner, UINT64_MAX, 4);
+    ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&w.query), &w.command), 0);
+    inbox_command_orphan_alive(&w.command, _i == 0 ? 0 : 900);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+    ck_assert_uint_eq(count_effects(&w, INBOX_EFFECT_WILL, &e), 1);
+    ck_assert_uint_eq(e.alive_hlc, _i == 0 ? 500 : 900);
+    fixture_close(&w);
+}
+END_TEST
+
 /* A retained will that follows a later one of its client would be dropped as outdated. */
 START_TEST(wills_of_a_client_are_published_in_order)
 {
@@ -331,6 +388,8 @@ Suite *inbox_life_suite(void)
     tcase_add_test(t, late_attach_is_rejected);
     tcase_add_test(t, attach_result_can_be_queried);
     tcase_add_test(t, new_leader_publishes_due_wills);
+    tcase_add_loop_test(t, will_waits_for_a_client_that_was_sent_away, 0, 2);
+    tcase_add_loop_test(t, will_of_a_dead_node_has_its_last_sign_of_life, 0, 2);
     tcase_add_test(t, wills_of_a_client_are_published_in_order);
     tcase_add_test(t, takeover_of_a_session_without_expiry);
     tcase_add_test(t, session_expiry);

@@ -98,8 +98,12 @@ static void put_random(struct rng *r, struct buf *out, struct model *m, struct f
         break;
     case 2:
         inbox_command_detach(
-            out, &(struct inbox_detach){
-                     ref, (uint32_t)rng_below(r, 100), rng_below(r, 2), rng_below(r, 9), {0}});
+            out, &(struct inbox_detach){.ref = ref,
+                                        .expiry_sec = (uint32_t)rng_below(r, 100),
+                                        .keep_will = rng_below(r, 2),
+                                        .sent = rng_below(r, 9),
+                                        .will_delay_sec_min = (uint32_t)rng_below(r, 60),
+                                        .alive_hlc = rng_below(r, 2) * rng_u64(r)});
         break;
     case 3:
         inbox_command_sub(out, &ref, &sub, 3);

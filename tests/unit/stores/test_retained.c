@@ -260,6 +260,23 @@ START_TEST(will_replaces_the_message_of_its_connection)
 }
 END_TEST
 
+/* The node of client "a" was last heard of 5 s ago. */
+START_TEST(late_will_replaces_no_message_from_after_the_end_of_its_node)
+{
+    struct stores_retain_rules will = {.is_will = true,
+                                       .alive_hlc = stores_time(client[0]) - hlc_of_ms(5000)};
+    ck_assert_int_eq(retain_by(STR("b"), STR("before"), 6000, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 4000, will), OUTCOME_OK);
+    ck_assert_int_eq(retain_by(STR("a"), STR("its own"), 3500, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 3000, will), OUTCOME_OK);
+
+    ck_assert_int_eq(retain_by(STR("b"), STR("after"), 2000, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 0, will), OUTCOME_E_EXISTS);
+    ck_assert_int_eq(retain_by(STR("b"), STR(""), 1000, false), OUTCOME_OK);
+    ck_assert_int_eq(retain_with_rules(STR("a"), STR("offline"), 0, will), OUTCOME_E_EXISTS);
+}
+END_TEST
+
 /* Another leader has published this will 40 ms ago, and its client has connected again. */
 START_TEST(will_of_a_former_leader_replaces_no_later_message)
 {
@@ -316,6 +333,7 @@ TCase *test_case_retained(void)
     tcase_add_test(t, late_message_does_not_undo_a_clear);
     tcase_add_test(t, message_from_before_a_stop_replaces_but_creates_nothing);
     tcase_add_test(t, will_replaces_the_message_of_its_connection);
+    tcase_add_test(t, late_will_replaces_no_message_from_after_the_end_of_its_node);
     tcase_add_test(t, will_of_a_former_leader_replaces_no_later_message);
     tcase_add_test(t, expiry_does_not_depend_on_a_former_clock);
     return t;

@@ -1,6 +1,7 @@
 /* The stores: routes and sessions.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/budget.h"
 #include "cluster/cluster_priv.h"
+#include "cluster/link_priv.h"
 #include "inbox/inbox.h"
 #include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
@@ -122,8 +123,10 @@ START_TEST(session_keeps_its_messages)
     CALL_AND_WAIT(
         a, stores_commit(client[1], &s, &(struct stores_commit){.acked_seq = 1}, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
-                                   answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s,
+                         &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
+                         answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     struct codec_msg m = {.topic = STR("a/b"), .payload = STR("passed by"), .qos = 1};
     struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation, .qos = 1};
@@ -281,8 +284,10 @@ static struct stores_session attach_many(struct stores_receiver r[SESSION_COUNT]
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
         s = (struct stores_session){TENANT, at.client, a.attached.incarnation,
                                     a.attached.attach_seq};
-        CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
-                                       answer_done, &a));
+        CALL_AND_WAIT(
+            a, stores_detach(client[1], &s,
+                             &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
+                             answer_done, &a));
         r[i] = (struct stores_receiver){.client = s.client, .incarnation = s.incarnation, .qos = 1};
     }
     return s;
@@ -392,8 +397,10 @@ START_TEST(clean_start_removes_the_session)
     struct answer a;
     struct stores_session s = attach(1, false, &a);
     subscribe(&s, OUTCOME_OK);
-    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
-                                   answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s,
+                         &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
+                         answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     CALL_AND_WAIT(a, stores_clean_start(client[1], STR("t"), STR("nobody"), 1, answer_done, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
@@ -414,8 +421,10 @@ START_TEST(large_payloads_are_returned_whole)
     char *big = mem_new(100000);
     memset(big, 'x', 100000);
     struct stores_session s = attach(1, false, &a);
-    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
-                                   answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s,
+                         &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
+                         answer_done, &a));
     insert(&s, str_view(big, 100000), &a);
     s = attach(2, false, &a);
     CALL_AND_WAIT(a, stores_fetch(client[1], &s, false, 1, 10, on_fetched, &a));
@@ -558,8 +567,7 @@ START_TEST(will_of_a_lost_session_is_published_once)
                                .will = &will};
     CALL_AND_WAIT(a, stores_attach(client[1], &at, on_attached, &a));
     struct stores_session s = {TENANT, CLIENT_ID, a.attached.incarnation, a.attached.attach_seq};
-    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){0, false, 0, {0}},
-                                   answer_done, &a));
+    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){0}, answer_done, &a));
     usec_t end = net_clock_now() + WAIT_USEC;
     while (observed.wills == 0 && net_clock_now() < end)
         turn();
@@ -676,8 +684,10 @@ START_TEST(sessions_are_listed_and_expired)
     ck_assert(a.is_last);
     CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* it is connected */
-    CALL_AND_WAIT(a, stores_detach(client[1], &s, &(struct stores_detach){100, true, 0, {0}},
-                                   answer_done, &a));
+    CALL_AND_WAIT(
+        a, stores_detach(client[1], &s,
+                         &(struct stores_detach){.expiry_sec = 100, .is_will_discarded = true},
+                         answer_done, &a));
     CALL_AND_WAIT(a, stores_list_sessions(client[1], &q, on_session_page, &a));
     ck_str(buf_str(&page_text), STR("sensor-a/#"));
     CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, on_count, &a));
@@ -705,7 +715,9 @@ END_TEST
 /* ---- sessions of dead processes -------------------------------------------------------------- */
 
 static struct shared_list no_rows; /* the timer of the disk budget reads them */
-static struct cluster_view cluster = {.rows = &no_rows};
+static struct cluster_link no_connections = {
+    .accepted = {&no_connections.accepted, &no_connections.accepted}};
+static struct cluster_view cluster = {.rows = &no_rows, .link = &no_connections};
 static struct cluster_view *cluster_views[2] = {&cluster, &cluster};
 
 /* Gossip reports another node as dead since this time. */
