@@ -1,15 +1,17 @@
-"""An upgraded cluster keeps the codes of CONNACK and the aliases of 0.2.0.  SPDX-License-Identifier: Apache-2.0"""
+"""An upgraded cluster keeps the codes of CONNACK, the aliases and the wills of 0.2.0.  SPDX-License-Identifier: Apache-2.0"""
 import os
 
 from case_runner import slow
-from clients import PERSISTENT, assert_connect_refused
+from clients import PERSISTENT, assert_connect_refused, connected
+from clusters import wait_three_voters
 from connectors import command, queue_node
 from ctl import ctl
 from mqtt import Client
 from names import unique_id
+from pictures import device, last_will, read_late_messages, stored, watch
 from ports import refuses_connections
 from releases import PREVIOUS, install, old_cluster, release, restart_with, wait_switched
-from waiting import retry, until
+from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 
 ADVICE = "tenant", "set", "default", "RefuseConnectWhenUnavailable=false", "PersistentTopicAlias=false"
 
@@ -62,3 +64,45 @@ def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
     assert offers_aliases(new)
     restart_with(new, w.args.broker)
     assert offers_aliases(new)
+
+
+@slow("old releases")
+def test_upgraded_cluster_discards_wills_at_a_stop_until_that_is_turned_off(w):
+    """A node stops twice with a connected device: before and after the operator changes the setting."""
+    nodes, ports = old_cluster(w, 3, PREVIOUS)
+    for n in nodes:
+        restart_with(n, w.args.broker)
+    wait_switched(nodes, ports)
+    wait_three_voters(nodes)
+    picture = retry(lambda: watch(nodes[1], "will/+"), within=RECOVERY_TIMEOUT)
+
+    def restart_with_a_client(name):
+        c = retry(lambda: connected(nodes[0], will=last_will(name)), within=RECOVERY_TIMEOUT)
+        restart_with(nodes[0], w.args.broker)
+        c.closed()
+
+    restart_with_a_client("will/before")
+    command(w, nodes[0], "tenant", "set", "default", "NoLWTWhenServerShuttingDown=false")
+    restart_with_a_client("will/after")
+    picture.wait_heard("will/after", "offline")
+    read_late_messages(picture)
+    assert list(picture.packets) == ["will/after"]
+
+
+@slow("old releases")
+def test_wills_stored_by_the_previous_release_are_published_after_the_upgrade(w):
+    """All nodes are killed and start with the new program. The store then has the wills of a clean and a persistent session,
+    and one that waits for its delay."""
+    nodes, ports = old_cluster(w, 3, PREVIOUS)
+    clients = [device(nodes[0], "will/clean"), connected(nodes[1], "persistent", will=last_will("will/persistent"), **PERSISTENT)]
+    assert clients[0].subscribe(("commands", 1)) == [1]
+    connected(nodes[2], "delayed", will=last_will("will/delayed", 15), **PERSISTENT).disconnect(0x04, wait=True)
+
+    for n in nodes:
+        n.kill()
+    for n in nodes:
+        install(n, w.args.broker)
+        n.start()
+    wait_switched([n.wait_ready() for n in nodes], ports)
+    published = dict.fromkeys(("will/clean", "will/persistent", "will/delayed"), "offline")
+    retry(lambda: assert_equal(stored(nodes[0], "will/+", len(published)), published))
