@@ -49,7 +49,7 @@ bench-targets: all ## the times that cases of tests/e2e and tests/console measur
 	@tests/e2e/run -v -j 1 --only targets && tests/console/run -v --only targets test_
 bench-peers: all ## bilrostd beside the distribution's mosquitto, in one run
 	@scripts/bench/peers
-bench-cost: all ## a fleet of devices, a group, subscriptions, retained topics and connections, beside release d685ea38 and mosquitto
+bench-cost: all ## a fleet of devices, a group, subscriptions, retained topics and connections, beside release d685ea38 and mosquitto; the cost of a will
 	@scripts/bench/cost
 bench-scaling: all ## processor time per message of the busiest node, with 1, 3, 6 and 9 nodes
 	@scripts/bench/scaling

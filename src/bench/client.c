@@ -50,6 +50,15 @@ static void send_connect(struct bench_client *c)
                                    .password = str_of(conf->password)};
     if (conf->version == CODEC_MQTT_V5 && !c->is_clean)
         CODEC_MQTT_SET(&m.props, SESSION_EXPIRY_INTERVAL, session_expiry_sec, 3600);
+
+    /* The topic is outside the prefix, so that no subscriber of the run receives a will. */
+    char will_topic[sizeof "will/" + sizeof id];
+    if (conf->has_will && !c->is_publisher) {
+        snprintf(will_topic, sizeof will_topic, "will/%s", id);
+        m.has_will = true;
+        m.will = (struct codec_mqtt_will){.topic = str_of(will_topic), .payload = str_of("gone")};
+    }
+
     if (codec_mqtt_connect_encode(net_stream_out(c->stream), &m) != 0)
         abort_connection(c, "the CONNECT packet is too large");
 }

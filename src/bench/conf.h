@@ -42,6 +42,7 @@ struct bench_conf {
     bool is_json, is_quiet, is_persistent;
     bool is_pausing; /* offline, backlog: wait for SIGUSR1 before the reading round */
     bool is_even;
+    bool has_will;          /* of subscribers */
     bool is_apart;          /* publisher i connects to another host than subscriber i */
     int pid[BENCH_PID_MAX]; /* processes of the broker; the tool reports their CPU time */
     unsigned pid_count;
