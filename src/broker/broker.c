@@ -37,6 +37,7 @@
 #include "broker/publish/room_priv.h"
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/top_priv.h"
+#include "broker/publish/unsent_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/trace_priv.h"
@@ -195,6 +196,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_peer_init(l);
     broker_forward_init(l);
     broker_order_init(l);
+    broker_unsent_init(l);
     broker_member_init(l);
     broker_pending_init(l);
     net_defer_init(&l->turn_end, loop_turn_end, l);
@@ -242,6 +244,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_loop_link_deinit(l);
     broker_forward_deinit(l);
     broker_order_deinit(l);
+    broker_unsent_deinit(l);
     broker_pending_deinit(l);
     broker_peer_deinit(l);
     broker_loss_deinit(l);

@@ -37,6 +37,7 @@
 #include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/publish/top_priv.h"
+#include "broker/publish/unsent_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -185,6 +186,15 @@ static bool must_disconnect(const struct broker_waiting *w)
            contact_has_hang_timeouts(broker_contact_get(w->loop), net_clock_now());
 }
 
+/* Tells whether a failed publish may have left a retained message that subscribers would never get.
+ * Only a persistent session repeats its message for certain. */
+static bool may_be_stored_in_vain(const struct broker_waiting *w)
+{
+    if (!broker_result_is_failure(w->result) || !w->publisher || w->ordered.sent_at == 0)
+        return false;
+    return w->may_be_delivered && (w->qos == 0 || !session_is_resumable(w->publisher->session));
+}
+
 /* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
 void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
@@ -203,6 +213,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
     }
     broker_observe(w->loop, w->tenant, METRIC_IN_QOS0_LATENCY + w->qos,
                    usec_until(w->began, broker_loop_now(w->loop)), 1);
+    if (unlikely(may_be_stored_in_vain(w)))
+        broker_unsent_add(w->loop, w->tenant, w->msg, w->ordered.sent_at);
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     if (unlikely(must_disconnect(w)))
@@ -615,6 +627,21 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     uint8_t reason;
     if (publish_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
+}
+
+void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,
+                           const struct codec_msg *stored)
+{
+    struct codec_msg msg;
+    memcpy(&msg, stored, sizeof(msg));
+    msg.qos = 0;
+    /* A later message may pass this one, so each subscriber's node compares it with the store. */
+    msg.is_outdated = stores_can(l->stores, FORMAT_CAN_LATE_WILLS);
+
+    struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg};
+    uint8_t reason;
+    broker_publishing_match(&p);
+    (void)publish_end(&p, &reason);
 }
 
 void broker_publish_conn_deinit(struct broker_conn *c)

@@ -29,6 +29,10 @@ struct broker_publish_done {
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);
 
+/* Sends a message of the retain store to its subscribers, with QoS 0. */
+void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,
+                           const struct codec_msg *stored);
+
 /* stores_host.will; arg is the broker. */
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will);
 

@@ -83,6 +83,11 @@ struct broker_publish_loop {
         usec_t quiet_until;  /* no log line about held publishes before this time */
         struct net_timer timer;
     } held;
+    struct broker_unsent { /* failed publishes that the retain store may have (unsent.c) */
+        struct list waiting, reading;
+        uint32_t read_count;
+        struct net_timer timer;
+    } unsent;
     /* by hash: the next member of a shared subscription that gets messages directly (share.c) */
     struct broker_share_turn {
         uint64_t group_id;

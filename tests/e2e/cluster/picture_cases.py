@@ -6,9 +6,11 @@ from case_runner import slow
 from clients import answers_ping, assert_delivered, connected, publish_acked, subscribed
 from clusters import pause
 from deadlines import scaled
+from disks import HANGS, cluster_with_disks, delay_disk
 from logs import wait_logged
 from names import topic
-from pictures import QUIET_SECONDS, Picture, last_will, read_late_messages, replicated_cluster, watch
+from pictures import (QUIET_SECONDS, Picture, assert_end_with, device, last_will, read_late_messages, replicated_cluster,
+                      stored, watch)
 from virtual_cluster import Nodes
 from waiting import CLUSTER_TIMEOUT, RECOVERY_TIMEOUT, retry
 
@@ -43,6 +45,7 @@ def test_paused_node_ends_clean_sessions_that_missed_qos0(w):
         wait_logged(n, "is dead", CLUSTER_TIMEOUT)
     publisher.publish(t, "missed")
     assert [c.message() for c in healthy] == [(t, "missed")] * 2
+    time.sleep(QUIET_SECONDS)  # a node that returns at once still gets the message
     nodes[0].process.send_signal(signal.SIGCONT)
 
     with_will.closed()  # the node may learn first that the others have published the will
@@ -70,6 +73,7 @@ def test_cut_off_node_ends_only_its_own_clean_sessions(w):
         n.until_live(1, (3,), 12)
         healthy_publisher.publish(inward, "missed")
         cut_off_publisher.publish(outward, "after the others have noticed")
+        time.sleep(QUIET_SECONDS)
         for other in "1", "2":
             n.run("join", other, "3")
         n.until_live(3, (1, 2, 3), 25)
@@ -167,6 +171,28 @@ def test_retained_qos0_that_cannot_be_stored_ends_its_connection(w):
     retaining.publish(t + "/state", "on", retain=True)
     retaining.closed(scaled(25))  # earlier than the node sends its subscribers away
     assert_stay_connected(plain)
+
+
+@slow("the disks must work again before the node sends its subscribers away", "timing")
+def test_retained_message_that_is_stored_after_its_timeout_reaches_the_subscribers(w):
+    """The writes wait for hanging disks, and their publisher never repeats them."""
+    nodes, names = cluster_with_disks(w), ["late/%d" % i for i in range(20)]
+    picture, publisher = watch(nodes[0], "late/+", 0), connected(nodes[0])
+    for name in names:
+        assert publisher.publish(name, "old", 1, retain=True) == 0
+    picture.wait_count(len(names))
+
+    for n in nodes:
+        delay_disk(n, "all", HANGS)
+    for name in names:
+        publisher.publish(name, "new", retain=True)
+    publisher.closed(scaled(40))
+    for n in nodes:
+        delay_disk(n, "all", 0)
+
+    retry(lambda: device(nodes[0], topic("recovered")), within=RECOVERY_TIMEOUT)
+    read_late_messages(picture)
+    assert_end_with(stored(nodes[0], "late/+", len(names)), picture)
 
 
 @slow("the messages must arrive before the node sends its subscribers away", "timing")

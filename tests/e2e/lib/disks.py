@@ -4,8 +4,9 @@ import random
 import shutil
 import subprocess
 
-from api import socket_request
+from api import socket_request, with_api
 from clients import PERSISTENT, connected, subscribed
+from clusters import wait_replicated
 from deadlines import DEADLINE
 from mqtt import PUBACK
 from programs import program
@@ -56,6 +57,15 @@ def stall_switch(n):
 def with_adjustable_disk(n):
     """From its next start on, delay_disk works for this node."""
     n.wrapper = ["env", "LD_PRELOAD=" + program("sick_disk.so"), "SICK_DISK=%s/disk" % n.dir]
+
+
+def cluster_with_disks(w, count=3):
+    def prepare(n):
+        n.api = with_api(n)
+        with_adjustable_disk(n)
+    nodes = w.cluster(count, prepare=prepare)
+    wait_replicated(nodes)
+    return nodes
 
 
 def delay_disk(n, operation, ms):
