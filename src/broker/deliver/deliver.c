@@ -215,6 +215,8 @@ void broker_deliver_local(struct broker_loop *l, const struct broker_targets *t,
         return;
     if (unlikely(msg->is_retain))
         broker_recheck_note_live(l, t->tenant, msg);
+    else if (unlikely(broker_recheck_is_any_open(l)))
+        broker_recheck_note_live_plain(l, t->tenant, msg);
 
     struct session_delivery d = {.msg = msg};
     struct codec_msg *interned = NULL;

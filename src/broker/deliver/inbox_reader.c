@@ -101,9 +101,15 @@ static bool waits_for_service(const struct broker_conn *c, bool is_qos0)
     return broker_access_is_used(c) && broker_inbox_access_is_waiting(c, is_qos0);
 }
 
-/* The session has taken a message with RETAIN. */
+/* The session has taken a message, which may change the state of its topic. */
 static void note_state(struct broker_conn *c, const struct stores_delivery *d)
 {
+    if (likely(!d->msg->is_retain)) {
+        if (unlikely(broker_recheck_is_any_open(c->loop)))
+            broker_recheck_note_stored_plain(c, d);
+        return;
+    }
+
     bool is_replay = (d->options & BROKER_OPTION_REPLAY) != 0;
     if (c->deliver.overtaken && !is_replay && !broker_retained_is_backlog(c, d))
         broker_overtaken_mark(c, d->msg, d->sub_id, d->sub_id_count);
@@ -155,7 +161,7 @@ static int deliver_stored(struct broker_conn *c, const struct stores_delivery *i
         broker_deliver_record_denied(c, /*is_qos0=*/false);
     if (is_withheld)
         return r;
-    if (unlikely(in->msg->is_retain) && (r == 0 || r == SESSION_DELIVER_E_QUEUED))
+    if (r == 0 || r == SESSION_DELIVER_E_QUEUED)
         note_state(c, in);
     c->deliver.total += r == 0;
     if (r == 0)

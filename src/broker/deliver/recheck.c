@@ -52,7 +52,8 @@ struct recheck {
     uint64_t hlc;
     uint32_t publisher_tag;
     uint8_t qos;
-    bool is_outdated; /* it is known that a later message exists */
+    bool is_outdated;   /* it is known that a later message exists */
+    uint64_t plain_hlc; /* of a message without RETAIN that came behind it; or 0 */
 
     uint8_t options; /* of the subscription of a persistent session */
     size_t sub_id_count;
@@ -72,6 +73,13 @@ static uint64_t topic_hash_of(const struct broker_loop *l, const struct broker_t
                               struct str topic)
 {
     return hash_str(topic, hash_str(tenant->name.view, l->broker->seed));
+}
+
+static uint64_t session_key_of(const struct broker_conn *c, uint64_t topic_hash,
+                               const struct stores_delivery *d)
+{
+    uint32_t sub_id = d->sub_id_count > 0 ? d->sub_id[0] : 0;
+    return hash_u64(hash_u64(topic_hash + c->conn_id) + sub_id);
 }
 
 /* ---- topics with several publishers ---- */
@@ -177,6 +185,7 @@ static void recheck_set_last(struct recheck *r, const struct codec_msg *msg, boo
     r->publisher_tag = publisher_tag_of(msg);
     r->qos = msg->qos;
     r->is_outdated = is_outdated;
+    r->plain_hlc = 0;
     if (r->is_reading)
         r->has_changed = true;
     else
@@ -197,6 +206,8 @@ static bool has_ended_with_another(const struct recheck *r, const struct codec_m
     /* Two nodes can give their messages the same time. */
     bool has_same_publisher = publisher_tag_of(stored) == r->publisher_tag;
     if (stored->hlc == r->hlc && has_same_publisher)
+        return false;
+    if (r->plain_hlc >= stored->hlc) /* the subscriber shows a newer value */
         return false;
     if (r->is_outdated)
         return true;
@@ -357,13 +368,31 @@ void broker_recheck_note_stored(struct broker_conn *c, const struct stores_deliv
     if (codec_msg_is_worth_interning(msg))
         is_in_doubt = false;
 
-    uint32_t sub_id = d->sub_id_count > 0 ? d->sub_id[0] : 0;
-    uint64_t key = hash_u64(hash_u64(topic_hash + c->conn_id) + sub_id);
+    uint64_t key = session_key_of(c, topic_hash, d);
     struct recheck *r = recheck_for(c->loop, c->tenant, key, d, is_in_doubt);
     if (r != NULL) {
         r->conn_id = c->conn_id;
         recheck_set_last(r, msg, msg->is_outdated);
     }
+}
+
+static void note_plain(struct broker_loop *l, uint64_t key, const struct codec_msg *msg)
+{
+    struct recheck *r = map_find(&l->deliver.rechecks.by_key, key, is_any, NULL);
+    if (r != NULL)
+        r->plain_hlc = msg->hlc;
+}
+
+void broker_recheck_note_live_plain(struct broker_loop *l, const struct broker_tenant *tenant,
+                                    const struct codec_msg *msg)
+{
+    note_plain(l, topic_hash_of(l, tenant, msg->topic), msg);
+}
+
+void broker_recheck_note_stored_plain(struct broker_conn *c, const struct stores_delivery *d)
+{
+    uint64_t topic_hash = topic_hash_of(c->loop, c->tenant, d->msg->topic);
+    note_plain(c->loop, session_key_of(c, topic_hash, d), d->msg);
 }
 
 void broker_recheck_init(struct broker_loop *l)

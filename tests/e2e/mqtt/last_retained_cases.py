@@ -130,6 +130,22 @@ def test_concurrent_publishers_leave_the_stored_message_at_each_subscriber(w):
     assert_end_with(stored(nodes[2], "race/+", len(names)), *pictures)
 
 
+@slow("takes about 10 s")
+def test_stored_message_is_not_repeated_behind_a_newer_one_without_retain(w):
+    nodes, names = w.cluster(3), ["race/%d" % i for i in range(200)]
+    pictures = [watch(nodes[2], "race/+"), watch(nodes[2], "race/+", 1, "stored", **PERSISTENT)]
+    left, right = connected(nodes[0]), connected(nodes[1])
+
+    for name in names:
+        left.publish(name, "left", 1, retain=True, wait=False)
+        right.publish(name, "right", 1, retain=True, wait=False)
+        assert [c.expect(PUBACK).reason for c in (left, right)] == [0, 0]
+        publish_acked(left, name, "newest")
+        for picture in pictures:
+            picture.wait_heard(name, "newest")
+    assert_end_with(dict.fromkeys(names, "newest"), *pictures)
+
+
 def test_overflowing_qos0_queue_ends_with_the_last_value_of_each_topic(w):
     """A clean subscriber does not read while the updates fill the socket buffers and its queue many times."""
     n, names, rounds = w.node().start(), ["sensor/%d" % i for i in range(3000)], 4
