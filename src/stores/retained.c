@@ -81,13 +81,15 @@ static void put_send(struct put *put)
                                            .publisher = STR(""),
                                            .hlc = UINT64_MAX,
                                            .expiry_sec = UINT32_MAX};
+    /* A late message of a client yields to the tombstone. The broker's own topics get none. */
+    bool needs_tombstone = m.publisher.n > 0 || !str_has_prefix(m.topic, STR("$"));
     out->n = 0;
     retain_command_begin(out);
     if (put->is_forced)
         retain_command_set(out, tenant, &empty_message, /*topic_max=*/0, /*byte_max=*/0);
     if (put->is_late && !put->is_forced)
         retain_command_replace(out, tenant, &m, put->byte_max);
-    else if (m.payload.n == 0 && m.publisher.n > 0 &&
+    else if (m.payload.n == 0 && needs_tombstone &&
              stores_can(put->op.client, FORMAT_CAN_TOMBSTONES))
         retain_command_clear(out, tenant, &m);
     else

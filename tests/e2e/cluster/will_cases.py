@@ -8,6 +8,7 @@ from case_runner import slow
 from clients import PERSISTENT, answers_ping, connected, publish_acked, subscribed
 from clusters import wait_three_voters
 from connectors import command, queue_node
+from ctl import checked_output, ctl
 from deadlines import DEADLINE, scaled
 from mqtt import PUBLISH, PUBREL
 from names import topic
@@ -145,6 +146,22 @@ def test_late_will_does_not_replace_a_birth_after_the_kill(w):
     nodes[0].kill()
     devices.append(retry(lambda: device(nodes[1], "state/returns", birth="back"), within=RECOVERY_TIMEOUT))
     check_late_wills(nodes[1], {**AFTER_A_KILL, "state/overwritten": "offline"}, *pictures)
+
+
+@slow("takes about 20 s")
+def test_late_will_does_not_undo_the_clear_of_an_operator(w):
+    nodes, t = replicated_cluster(w), "state/removed"
+    picture, removed = watch(nodes[2], t), device(nodes[0], t)
+
+    nodes[0].kill()
+    removed.closed()
+    retry(lambda: checked_output(ctl(w, nodes[1], "retain", "clear", t)), within=RECOVERY_TIMEOUT)
+    picture.wait_heard(t, "offline", RECOVERY_TIMEOUT)
+    assert_end_with({t: ""}, picture)
+
+    newcomer = watch(nodes[1], t)
+    read_late_messages(newcomer)
+    assert newcomer.count() == 0
 
 
 @slow("takes about 20 s")
