@@ -47,20 +47,20 @@ def publish_all(p, t, count, qos):
 
 @slow("takes about 10 s")
 def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
-    """A node is stopped until the others continue without it. A clean session there that may have missed a message of
-    QoS 1 or 2 is disconnected. Other sessions and newer connections stay."""
+    """A node is stopped until the others continue without it. A clean session there that may have missed a message
+    is disconnected. Other sessions and newer connections stay."""
     nodes = w.cluster(3)
     t, moved = topic("away"), unique_name("moved")
     wait_three_voters(nodes)
-    missing = [subscribed(nodes[0], t + "/" + f, q) for f, q in (("a", 1), ("a", 2), ("#", 1))]
+    missing = [subscribed(nodes[0], t + "/" + f, q) for f, q in (("a", 0), ("a", 1), ("a", 2), ("#", 1))]
     missing.append(subscribed(nodes[0], "$share/g/" + t + "/a", 1))
     old = subscribed(nodes[0], t + "/a", 1, moved, will=(t + "/will", "old", 1, False))
     stored = unique_name("stored")
     subscribed(nodes[0], t + "/a", 1, stored, **PERSISTENT)
-    others = [subscribed(nodes[0], t + "/a", 0), connected(nodes[0])]
+    unsubscribed = connected(nodes[0])
     watch = subscribed(nodes[1], t + "/will", 1)
     p, new = connected(nodes[1]), []
-    assert_delivered(p, t + "/a", *missing[:3], old, others[0])
+    assert_delivered(p, t + "/a", *missing[:4], old)
 
     def meanwhile():
         will = (t + "/will", "new", 1, False)
@@ -76,7 +76,7 @@ def test_clean_sessions_end_after_an_isolation_if_messages_may_be_missed(w):
     while persistent.message(CLUSTER_TIMEOUT)[1] != "0":
         pass
     assert [persistent.message(CLUSTER_TIMEOUT)[1] for _ in range(39)] == [str(i % 20) for i in range(1, 40)]
-    assert answers_ping(new[0]) and all(answers_ping(c) for c in others)
+    assert answers_ping(new[0]) and answers_ping(unsubscribed)
     assert "messages may have been missed" in open(nodes[0].log.name).read()
     later = [retry(lambda: subscribed(nodes[0], t + "/b", q), within=RECOVERY_TIMEOUT) for q in (1, 2)]
     for i in range(40):  # each of them arrives: none is taken for an older one
@@ -99,7 +99,7 @@ def test_clean_sessions_without_missed_messages_stay_connected(w):
     assert_delivered(p, t + "/a", c)
     isolate_while(nodes, nodes[0], lambda: publish_all(p, t + "/b", 20, 1))
 
-    def gets_message():  # QoS 0: lost messages do not end the connection
+    def gets_message():  # the links may still be connecting
         p.publish(t + "/a", "0", 0)
         assert c.message(1)
     retry(gets_message)
@@ -131,11 +131,11 @@ def test_clients_leave_a_node_without_a_quorum(w):
     nodes = w.cluster(3)
     t = topic("alone")
     wait_three_voters(nodes)
-    c, other = subscribed(nodes[0], t, 1), subscribed(nodes[0], t, 0)
+    subscribers, other = [subscribed(nodes[0], t, qos) for qos in (0, 1)], connected(nodes[0])
     for n in nodes[1:]:
         n.process.send_signal(signal.SIGSTOP)
     try:
-        assert c.closed(2 * CLUSTER_TIMEOUT) == MISSED
+        assert [c.closed(2 * CLUSTER_TIMEOUT) for c in subscribers] == [MISSED] * 2
         assert answers_ping(other)
     finally:
         for n in nodes[1:]:
