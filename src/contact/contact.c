@@ -46,6 +46,8 @@ usec_t contact_sent_at(struct contact *c, usec_t opened_at, usec_t now, bool *ou
 
 bool contact_is_view_reliable(const struct contact *c, usec_t now)
 {
+    if (c->unresponsive_at != 0 && now <= usec_add(c->unresponsive_at, CONTACT_REFUTE_USEC))
+        return false;
     return now <= usec_add(c->contact_at, CONTACT_TAKEOVER_USEC) &&
            (c->rejoined_at == 0 || now > usec_add(c->rejoined_at, CONTACT_REFUTE_USEC));
 }
@@ -65,6 +67,8 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
     usec_t now = ev->now, missed_before = 0;
     bool has_contact = ev->is_index_current || (ev->is_index_partial && ev->has_majority);
     (void)contact_detect_hang(c, 0, now);
+    if (ev->is_unresponsive)
+        c->unresponsive_at = now;
     if (usec_until(c->checked_at, now) > CONTACT_HANG_TIMEOUT_USEC)
         c->timeouts_until = usec_add(now, CONTACT_GOSSIP_USEC);
     if (!has_contact && c->cut_off.ended_at != 0 && !is_recent(c->cut_off.ended_at, now))

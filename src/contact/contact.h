@@ -43,6 +43,7 @@ struct contact {
     bool has_cluster, is_index_partial;
     usec_t checked_at, contact_at; /* the last check, and the last one that found contact */
     usec_t gave_up_at;             /* the last time that a long failure ended clean sessions */
+    usec_t unresponsive_at;        /* the last check that found this node unresponsive; or 0 */
     struct contact_period hang, cut_off; /* the last ones; cut_off.ended_at is 0 while it lasts */
     usec_t timeouts_until;               /* a hang explains the timeouts before this time */
     usec_t rejoined_at; /* contact came back, and others may have taken this node for dead; or 0 */
@@ -64,6 +65,7 @@ struct contact_event {
     struct contact_peer *peer;
     uint64_t peer_live_count;
     bool has_clients, is_index_current, is_index_partial; /* the index: for CHECK and POLL */
+    bool is_unresponsive;    /* this node is sick, and not only by its disk */
     bool has_majority;       /* this node has joined, and most members answer the directory */
     size_t live, dead;       /* members, with this node */
     usec_t changed_at;       /* the last change of a member; USEC_NEVER: one is not alive */
@@ -103,7 +105,8 @@ static inline bool contact_is_absent(const struct contact *c, usec_t now)
 /* Notes a request to the peer. Returns the length of the period that it shall report, or 0. */
 usec_t contact_ask(const struct contact *c, struct contact_peer *p, usec_t now);
 
-/* Are the members that this node takes for dead really dead? Not just after it was cut off. */
+/* Are the members that this node takes for dead really dead? Not just after it was cut off, and not
+ * while it is slow or loses packets itself. */
 bool contact_is_view_reliable(const struct contact *c, usec_t now);
 
 /* May requests have timed out only because this loop has hung? */

@@ -177,7 +177,7 @@ static void subscribe_answer(struct subscribe_request *s)
         broker_conn_kick(s->conn, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
-    if (broker_sick_send_away(s->conn))
+    if (broker_sick_refuse_subscriber(s->conn))
         return;
     broker_report(s->conn, s->is_unsubscribe ? EVENT_UNSUB_ACKED : EVENT_SUB_ACKED, "");
     struct session_event ev = {.type = s->is_unsubscribe ? SESSION_EV_UNSUBSCRIBED

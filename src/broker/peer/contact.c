@@ -39,8 +39,7 @@ struct source {
     bool is_asked; /* a request is open */
 };
 
-/* Disconnects the clients that connected before this moment and may have missed a message. */
-static void disconnect_clients_before(struct broker_loop *l, enum broker_missed who, usec_t before)
+void broker_contact_disconnect(struct broker_loop *l, enum broker_missed who, usec_t before)
 {
     uint64_t count = 0;
     struct session_event ev = {.type = SESSION_EV_KICK,
@@ -63,7 +62,7 @@ static void on_disconnect_request(struct net_loop *here, struct net_message *mes
 {
     struct disconnect_request *req = container_of(message, struct disconnect_request, message);
     (void)here;
-    disconnect_clients_before(req->loop, req->who, req->before);
+    broker_contact_disconnect(req->loop, req->who, req->before);
     mem_free(req);
 }
 
@@ -109,6 +108,8 @@ static void observe(struct broker_loop *l, struct contact_event *ev)
         ev->is_index_partial = index == STORES_INDEX_PARTIAL;
     }
     ev->has_clients = l->conn_count > 0;
+    ev->is_unresponsive =
+        cluster_member_has_flag(view, cluster_self(view), CLUSTER_FLAG_UNRESPONSIVE);
     ev->has_majority =
         cluster_is_joined(view) && directory_has_majority(stores_directory(l->stores));
     ev->suspicion_usec = cluster_suspicion_usec_min();
@@ -135,7 +136,7 @@ static struct contact_out step(struct broker_loop *l, struct contact_event ev)
     if (l->peer.contact.round != round) /* a round begins with requests */
         net_timer_set(l->net, &l->peer.poll_timer, ev.now);
     if (out.missed_before)
-        disconnect_clients_before(l, BROKER_MISSED_BY_ALL, out.missed_before);
+        broker_contact_disconnect(l, BROKER_MISSED_BY_ALL, out.missed_before);
     return out;
 }
 

@@ -8,26 +8,19 @@ from case_runner import slow
 from clients import PERSISTENT, assert_delivered, connected, publish_acked, subscribed
 from clusters import STORES, wait_replicated
 from ctl import checked_output, ctl, wait_for_status
-from disks import HANGS, LongQueue, delay_disk, with_adjustable_disk
+from deadlines import scaled
+from disks import HANGS, LongQueue, cluster_with_disks, delay_disk, with_adjustable_disk
 from logs import log_count, wait_logged
 from mqtt import CLOSED, SUBSCRIBE, Client, props, text
 from names import topic, unique_name
+from pictures import last_will
 from programs import copy_plugin
 from ranges import led_ranges, node_id, session_leader, socket_get
 from releases import WITHOUT_HEALTH, old_cluster, restart_with
 from virtual_cluster import Nodes, node_request
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 
-USE_ANOTHER_SERVER = 0x9C
-
-
-def cluster_with_disks(w, count=3):
-    def prepare(n):
-        n.api = with_api(n)
-        with_adjustable_disk(n)
-    nodes = w.cluster(count, prepare=prepare)
-    wait_replicated(nodes)
-    return nodes
+MISSED, USE_ANOTHER_SERVER = 0x83, 0x9C
 
 
 def leader_and_others(nodes, client):
@@ -158,7 +151,7 @@ def test_publishers_do_not_wait_for_a_stuck_loop(w):
     assert all(c.connect_result() in (0, CLOSED) for c in left[4:])
 
 
-@slow("takes about 25 s")
+@slow("takes about 50 s")
 def test_lossy_node_sends_clean_subscribers_away(w):
     with Nodes(w, netns=True) as n:
         n.run("whole")
@@ -176,11 +169,14 @@ def test_lossy_node_sends_clean_subscribers_away(w):
         again = retry(lambda: n.client(3))
         again.send(SUBSCRIBE, 2, b"\0\1" + props(()) + text("news") + b"\1")
         assert again.closed() == USE_ANOTHER_SERVER
+        with_will = retry(lambda: n.client(3, will=last_will(topic("will"))))
+        assert with_will.subscribe(("unused", 1)) == [1]  # each refusal would publish the will
         lose(0)
         publisher = n.client(1)
         retry(lambda: assert_delivered(publisher, "news", casual, within=1))  # QoS 0 is lost while a link reconnects
         assert stored.message()[0] == "news"
         assert [n.count_of(i, "node.sick") for i in (1, 2, 3)] == [0, 0, 1]
+        assert with_will.closed(scaled(90)) == MISSED  # when the node has recovered
 
 
 @slow("needs a release")

@@ -209,6 +209,20 @@ START_TEST(view_is_reliable_some_seconds_after_a_partition)
 }
 END_TEST
 
+/* A node that loses packets takes healthy members for dead, although it reaches a leader. */
+START_TEST(view_of_an_unresponsive_node_is_not_reliable)
+{
+    seen.is_unresponsive = true;
+    run(10 * SEC);
+    ck_assert(!contact_is_view_reliable(&c, seen.now));
+    seen.is_unresponsive = false;
+    run(3 * SEC);
+    ck_assert(!contact_is_view_reliable(&c, seen.now));
+    run(500 * MS);
+    ck_assert(contact_is_view_reliable(&c, seen.now));
+}
+END_TEST
+
 START_TEST(failed_link_to_a_leader_leaves_the_view_reliable)
 {
     cut_off(6 * SEC);
