@@ -404,6 +404,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, publish_waits_longer_with_a_quorum_and_without_a_hang);
     tcase_add_test(t, packets_read_after_a_partition_count_from_its_start);
     tcase_add_test(t, view_is_reliable_some_seconds_after_a_partition);
+    tcase_add_test(t, view_of_an_unresponsive_node_is_not_reliable);
     tcase_add_test(t, failed_link_to_a_leader_leaves_the_view_reliable);
     tcase_add_test(t, partial_index_has_contact_with_a_majority);
     tcase_add_loop_test(t, long_partition_ends_clean_sessions_if_members_are_dead, 0, 2);
