@@ -74,8 +74,8 @@ def delay_disk(n, operation, ms):
 
 
 def flip_bit_of(n, text, files="state/inbox.store/*.ldb"):
-    """Damages the file that has this text, and returns its name."""
-    for path in data_path(n).glob(files):
+    """Damages the oldest file that has this text, and returns its name."""
+    for path in sorted(data_path(n).glob(files)):
         at = path.read_bytes().find(text.encode())
         if at >= 0:
             with open(path, "r+b") as f:

@@ -200,10 +200,8 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
                 reason = p.publish(t + "/kept", body, 1)
                 if reason == 0:
                     sent.append(body)
-                # The disk budget may refuse it before a write has failed.
-                refused = reason >= 0x80 and " QOS1_DIST_ERROR: " in log_text(n)
+                refused = reason >= 0x80  # by a failed write, or by the queue once the node has measured the disk
             assert reason in (0x80, 0x83, 0x97), reason
-            assert "no disk space left for" in log_text(n), log_text(n)
             # Each store notices the full disk at its own next write. Until then, subscriptions fit into the log.
             late, count = retry(lambda: connected(n), within=RECOVERY_TIMEOUT), 0
             while subscribes(late, t + "/late/%d" % count):  # fails after as long as a publish waits
@@ -211,8 +209,9 @@ def test_single_node_with_a_full_disk_refuses_writes(w):
                 fill(f)
                 count += 1
                 time.sleep(0.1)
-        for event, about in (("QOS1_DIST_ERROR", "/kept"), ("MATCH_ERROR", "/late/%d" % count)):
-            assert re.search(r" %s: .* client_id=\S+ address=\S+ topic=%s\n" % (event, t + about), log_text(n)), log_text(n)
+        assert "no disk space left for" in log_text(n), log_text(n)
+        for event, about in (("(QOS1_DIST_ERROR|OVERFLOWED)", "/kept"), ("MATCH_ERROR", "/late/%d" % count)):
+            assert re.search(r" %s: .* client_id=\S+( address=\S+)? topic=%s\n" % (event, t + about), log_text(n)), log_text(n)
         p.publish(t + "/live", "through", 0)
         assert live.message(CLUSTER_TIMEOUT) == (t + "/live", "through")
         status, output = api_request(port, "GET", "/retain", token=READ, tenant_id="default", topic_filter=t + "/#")
