@@ -177,6 +177,7 @@ struct api *api_free(struct api *api)
     api_logins_close(api);
     for (struct list *it; (it = list_pop_front(&api->requests)) != NULL;) { /* invariant 2 */
         struct api_request *request = container_of(it, struct api_request, link);
+        net_timer_del(api->conf.loop, &request->deadline);
         request->api = NULL;
         request->http = NULL;
     }

@@ -8,6 +8,7 @@
 #include "base/uuid.h"
 #include "base/format.h"
 
+struct alarm_list;
 struct api;
 struct api_tenant_host;
 struct broker;
@@ -78,13 +79,12 @@ struct api_conf {
     void (*mark_upgraded)(void *arg);
     /* Appends one line for each reason why the node cannot serve clients. */
     void (*not_ready)(void *arg, struct buf *why);
-    void (*storage)(void *arg,
-                    struct buf *out); /* a line for each problem of the disk; may be NULL */
+    /* Raises the alarms that the node knows about itself: its readiness, disk and configuration. */
+    void (*alarms)(void *arg, struct alarm_list *out);
+    bool (*is_out_of_service)(void *arg);
     struct api_disk_space (*disk_space)(void *arg); /* does not wait for the disk; may be NULL */
     /* Describes the scrub, and may first begin a pass. False: there is no disk. May be NULL. */
     bool (*scrub)(void *arg, bool should_begin, struct api_scrub *out);
-    /* Appends one line for each probable mistake in the configuration. */
-    void (*warnings)(void *arg, struct buf *out);
     /* Appends metrics about the configuration and the health, Prometheus text. */
     void (*metrics)(void *arg, struct buf *out);
     /* Describes the i-th virtual address; false after the last. */

@@ -93,11 +93,10 @@ void auth_http_metrics_put(struct auth_http *h, struct buf *out)
                    (unsigned long long)atomic_load_explicit(&h->count[i], memory_order_relaxed));
 }
 
-void auth_http_warnings_put(struct auth_http *h, struct buf *out)
+const char *auth_http_failure(struct auth_http *h)
 {
     unsigned failure = atomic_load_explicit(&h->failure, memory_order_relaxed);
-    if (failure)
-        buf_printf(out, "auth.http_login: %s; its clients are refused\n", results[failure].why);
+    return failure ? results[failure].why : NULL;
 }
 
 /* Returns true at most once per LOG_USEC. */

@@ -21,9 +21,10 @@ void auth_http_stop(struct auth_http *h);
 /* Accepts NULL; returns NULL. */
 struct auth_http *auth_http_free(struct auth_http *h);
 struct http_client *auth_http_client(struct auth_http *h);
-/* Append metrics, and one line while the service fails. Any thread. */
+/* Appends metrics. Any thread. */
 void auth_http_metrics_put(struct auth_http *h, struct buf *out);
-void auth_http_warnings_put(struct auth_http *h, struct buf *out);
+/* Why the last request has failed; NULL: it has not. Any thread. */
+const char *auth_http_failure(struct auth_http *h);
 
 /* The cached answers of one loop. */
 struct auth_http_cache {

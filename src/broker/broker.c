@@ -18,6 +18,7 @@
 #include "broker/client/drain_priv.h"
 #include "broker/client/lost_route_priv.h"
 #include "broker/client/move_priv.h"
+#include "broker/client/refusal_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/client/sick_priv.h"
 #include "broker/core/slow_priv.h"
@@ -38,6 +39,7 @@
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/top_priv.h"
 #include "broker/publish/unsent_priv.h"
+#include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/trace_priv.h"
@@ -215,6 +217,7 @@ static void loop_init(struct broker *b, unsigned i)
     broker_targets_init(l);
     broker_top_init(l);
     broker_loss_init(l);
+    broker_failing_init(l);
     broker_deliver_init(l);
     broker_loop_link_init(l, broker_deliver_from_loop);
 }
@@ -230,7 +233,6 @@ static void loop_deinit(struct broker_loop *l)
     broker_held_publish_deinit(l);
     broker_lost_route_deinit(l);
     broker_trace_deinit(l);
-    broker_failures_deinit(l);
     broker_top_deinit(l);
     broker_contact_deinit(l);
     broker_sick_deinit(l);
@@ -248,6 +250,8 @@ static void loop_deinit(struct broker_loop *l)
     broker_pending_deinit(l);
     broker_peer_deinit(l);
     broker_loss_deinit(l);
+    broker_failures_deinit(l);
+    broker_failing_deinit(l);
     broker_join_forget(l);
     broker_deliver_deinit(l);
     buf_deinit(&l->scratch);
@@ -377,7 +381,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
     net.accepted = broker_dispatch_accept;
-    net.refused = broker_dispatch_refused;
+    net.refused = broker_refusal_by_listener;
     net.arg = listener;
     net.log = b->conf.log;
     listener->out_bytes_max = conf->out_bytes_max ? conf->out_bytes_max : OUT_BYTES_MAX;

@@ -120,6 +120,12 @@ static void text_put(struct buf *b, const char *key, const struct connect_result
 {
     buf_printf(b, ",\"%s\":", key);
     codec_json_put(b, str_of(r->text));
+
+    static const char *const fault[] = {[CONNECT_OK] = "other",
+                                        [CONNECT_PASSING] = "passing",
+                                        [CONNECT_SETUP] = "setup",
+                                        [CONNECT_REJECTED] = "rejected"};
+    buf_printf(b, ",\"%sKind\":\"%s\"", key, fault[r->fault]);
 }
 
 void connect_health_print(const struct connect_health *h, struct buf *b)

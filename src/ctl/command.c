@@ -16,7 +16,7 @@ static const struct ctl_command table[] = {
 static const struct {
     const char *title, *names;
 } subjects[] = {
-    {"Health", "status alarms top ready metrics drops"},
+    {"Health", "status alarms top ready may-stop metrics drops"},
     {"Clients", "session sub kill explain trace rebalance"},
     {"Messages and queues", "pub retain queue"},
     {"Connectors", "connector"},
@@ -59,7 +59,8 @@ static const struct {
     const char *what;
 } exit_codes[] = {
     {0, "done"},
-    {1, "the node rejected the request, the result lacks a node, or status shows a critical alarm"},
+    {1, "the node rejected the request, the result lacks a node, status shows a critical alarm, or "
+        "a node may not stop"},
     {64, "wrong usage"},
     {65, "a backup, a file to import or the data directory is damaged or invalid"},
     {69, "no answer"},

@@ -18,6 +18,7 @@
 #include "ctl/export.h"
 #include "ctl/founding.h"
 #include "ctl/guard.h"
+#include "ctl/may_stop.h"
 #include "ctl/mosquitto.h"
 #include "ctl/passwd.h"
 #include "ctl/rebalance.h"
@@ -80,6 +81,8 @@ static int run_special_command(const struct options *o, const struct ctl_command
 {
     if (strcmp(c->name, "passwd") == 0)
         return ctl_passwd(argv[0], argv[1], o->request.passwd);
+    if (strcmp(c->name, "may-stop") == 0)
+        return ctl_may_stop(&o->request, argc > 0 ? argv[0] : NULL, /*is_any=*/c->sub[0] != 0);
     if (strcmp(c->name, "backup") == 0)
         return ctl_backup(&o->request, argv[0], argc > 1 ? argv[1] : NULL);
     if (strcmp(c->sub, "preview") == 0)

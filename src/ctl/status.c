@@ -273,6 +273,15 @@ static void show_addresses(const struct codec_json *status, struct buf *out)
     ctl_table_end(&t, out);
 }
 
+static void show_effects(const struct codec_json *effects, struct buf *out)
+{
+    for (size_t i = 0; i < codec_json_count(effects); i++) {
+        buf_put_str(out, STR("    effect: "));
+        ctl_node_names_put(out, text_of(codec_json_at(effects, i), "what"));
+        buf_put_u8(out, '\n');
+    }
+}
+
 /* Returns true if one is critical. */
 static bool show_alarms(const struct codec_json *alarms, struct buf *out)
 {
@@ -288,6 +297,7 @@ static bool show_alarms(const struct codec_json *alarms, struct buf *out)
         else
             ctl_node_names_put(out, text_of(a, "what"));
         buf_printf(out, "\n    -> %.*s\n", STR_ARG(text_of(a, "do")));
+        show_effects(GET(a, "effects"), out);
     }
     buf_put_u8(out, '\n');
     return is_critical;

@@ -7,6 +7,7 @@
  *   RESERVE        space that a node needs to start on a full disk
  *   LAST_BACKUP    empty; its time is that of the last backup of a node without a cluster
  *   TIMED_BACKUP   the schedule and last result of its timed backups
+ *   STARTS         the times of the last starts, for the alarm about a node that keeps restarting
  *   log/           the Raft log (engine/log.h)
  *   state/<store>/ the applied state of a store (engine/state.h) */
 #pragma once

@@ -130,3 +130,5 @@ uint64_t health_late_count(const struct health *h);
 const char *health_symptom_name(enum health_symptom s); /* "disk_hangs" */
 /* Appends the sickness for operators: "sick: its disk hangs: ...". */
 void health_sickness_format(const struct health *h, struct buf *out);
+/* The same without "sick: " or "recovering: ". */
+void health_symptom_format(const struct health *h, struct buf *out);

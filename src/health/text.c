@@ -38,18 +38,24 @@ static void put_delay(const struct health_summary *s, struct buf *out)
         buf_printf(out, " (delays of %.1f s)", (double)delay / USEC_SEC);
 }
 
-void health_sickness_format(const struct health *h, struct buf *out)
+void health_symptom_format(const struct health *h, struct buf *out)
 {
     enum health_symptom s = h->verdict.sickness;
     if (h->verdict.is_recovering) {
         usec_t left = usec_until(h->now, h->symptom_at + h->hold_usec);
-        buf_printf(out, "recovering: %s; it returns in %llu s", symptom[s].past,
+        buf_printf(out, "%s; it returns in %llu s", symptom[s].past,
                    (unsigned long long)(left / USEC_SEC) + 1);
         return;
     }
-    buf_printf(out, "sick: %s", symptom[s].present);
+    buf_put_str(out, str_of(symptom[s].present));
     if (s == HEALTH_LINKS_SLOW)
         put_worst_link(h, out);
     else
         put_delay(s == HEALTH_DISK_HANGS || s == HEALTH_DISK_SLOW ? &h->disk : &h->loops, out);
+}
+
+void health_sickness_format(const struct health *h, struct buf *out)
+{
+    buf_put_str(out, h->verdict.is_recovering ? STR("recovering: ") : STR("sick: "));
+    health_symptom_format(h, out);
 }

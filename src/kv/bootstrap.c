@@ -9,6 +9,7 @@
  * it, by the node that has led the first store for a while. All members that could have created it
  * must be alive, so that two nodes do not create the same store. */
 #include "kv/bootstrap.h"
+#include "alarm/alarm.h"
 #include "kv/host_priv.h"
 #include "kv/step/step_priv.h"
 
@@ -84,8 +85,9 @@ static void announce(struct kv_loop *l, usec_t now, bool is_new_cluster)
         l->bootstrap.no_founder_at != 0 && now >= l->bootstrap.no_founder_at + BLOCKED_USEC;
     /* an owner that decides about the founding knows the reason, and logs it */
     if (is_blocked && !l->bootstrap.is_blocked && !l->kv->conf.may_bootstrap_now)
-        log_line(l->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.no_founder",
-                 KV_BOOTSTRAP_BLOCKED ": " KV_BOOTSTRAP_REMEDY);
+        log_line(l->kv->conf.log, LOG_LEVEL_ERROR, "kv.store.no_founder", "%s: %s",
+                 alarm_info(ALARM_STORES_NOT_FOUNDED)->sentence,
+                 alarm_info(ALARM_STORES_NOT_FOUNDED)->remedy);
     l->bootstrap.is_blocked = is_blocked;
 }
 

@@ -218,6 +218,8 @@ enum kv_role {
 };
 const char *kv_role_name(enum kv_role r);
 
+#define KV_LAG_MAX 10000u /* entries; a range with a member further behind is not healthy */
+
 struct kv_member {
     struct uuid node;
     uint64_t replica;
@@ -251,6 +253,7 @@ struct kv_range_status {
     unsigned voters_configured; /* number of voters that the rules ask for */
     unsigned voters_wanted;     /* the same, limited by the number of usable nodes */
     struct str reason;   /* why the range is not healthy, as text for operators; empty: healthy */
+    bool is_restoring;   /* the reason is a restore that has not ended */
     bool awaits_members; /* the reason is an election, or a minority that is down or behind */
 };
 

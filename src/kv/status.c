@@ -103,7 +103,7 @@ static void set_health_reason(const struct kv_loop *l, struct item *item)
     for (unsigned i = 0; i < item->status.member_count; i++) {
         voters += item->status.member[i].is_voter;
         live += item->status.member[i].is_voter && item->status.member[i].is_live;
-        behind += item->status.member[i].is_live && item->status.member[i].lag > 10000;
+        behind += item->status.member[i].is_live && item->status.member[i].lag > KV_LAG_MAX;
     }
     item->status.voters_wanted = voters_wanted(l, item);
     if (kv_status_no_quorum(l, item->status.member, item->status.member_count, &item->reason))
@@ -207,7 +207,8 @@ static void add_local(struct report *report, struct kv_loop *l)
             set_health_reason(l, item);
         if (item->reason.n == 0 && r->range.seal.state != RANGE_SEAL_OPEN)
             buf_printf(&item->reason, "it is sealed while its founding is being removed");
-        if (item->reason.n == 0 && range_serial_is_restore(r->range.frozen))
+        item->status.is_restoring = item->reason.n == 0 && range_serial_is_restore(r->range.frozen);
+        if (item->status.is_restoring)
             buf_printf(&item->reason, "a restore has not ended");
     }
 }

@@ -14,6 +14,7 @@
 #include <grp.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
+#include <strings.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -103,6 +104,37 @@ static bool is_silent(const struct net_stream *s)
            (s->stage != NET_STREAM_TLS || !net_tls_link_has_received(s->tls));
 }
 
+/* Load balancers check a port for WebSocket with an ordinary request, and expect its refusal. */
+static bool is_plain_http(const struct net_stream *s)
+{
+    if (s->stage == NET_STREAM_TLS)
+        return net_tls_link_failure(s->tls) == NET_TLS_LINK_HTTP;
+    if (s->stage != NET_STREAM_WS)
+        return false;
+
+    struct str head = buf_str(&s->extra->head), word = STR("websocket");
+    for (size_t at = 0; at + word.n <= head.n; at++)
+        if (strncasecmp(head.p + at, word.p, word.n) == 0)
+            return false;
+    return true;
+}
+
+static enum net_listener_refusal refusal_of(const struct net_stream *s)
+{
+    if (is_silent(s))
+        return NET_LISTENER_SILENT;
+    if (s->stage == NET_STREAM_TLS && net_tls_link_failure(s->tls) == NET_TLS_LINK_CERTIFICATE)
+        return NET_LISTENER_CERTIFICATE;
+    if (is_plain_http(s))
+        return NET_LISTENER_UNFINISHED;
+
+    bool is_error =
+        s->end_reason == NET_STREAM_END_ERROR && s->err != -ECONNRESET && s->err != -EPIPE;
+    if (is_error)
+        return NET_LISTENER_BROKEN;
+    return net_stream_tls_was_delayed(s) ? NET_LISTENER_OVERLOADED : NET_LISTENER_UNFINISHED;
+}
+
 static void report_failed_handshake(const struct net_stream *s)
 {
     static const char *const stage[] = {[NET_STREAM_PROXY] = "PROXY header",
@@ -114,8 +146,7 @@ static void report_failed_handshake(const struct net_stream *s)
                       : s->extra && s->extra->refusal           ? s->extra->refusal
                                                                 : net_stream_error_text(s);
     snprintf(text, sizeof text, "%s: %s", stage[s->stage], why);
-    report_refusal(s->listener, s->loop, &s->peer,
-                   is_silent(s) ? NET_LISTENER_SILENT : NET_LISTENER_BROKEN, text);
+    report_refusal(s->listener, s->loop, &s->peer, refusal_of(s), text);
 }
 
 /* Removes a closing stream from the connection counts, once, and reports a failed handshake. */
@@ -211,9 +242,12 @@ static void accept_one(struct net_listener *n, int fd, const struct sockaddr_sto
     bool is_out_of_fds = n->conf.fd_max && fd >= n->conf.fd_max;
     if (is_out_of_fds || (max && atomic_load(&n->connections) >= max)) {
         atomic_fetch_add(&n->refused_full, 1);
-        report_refusal(n, n->accept_loop, &peer, NET_LISTENER_FULL,
-                       is_out_of_fds ? "no more open files for clients"
-                                     : "too many connections here");
+        if (is_out_of_fds)
+            report_refusal(n, n->accept_loop, &peer, NET_LISTENER_NO_FILES,
+                           "no more open files for clients");
+        else
+            report_refusal(n, n->accept_loop, &peer, NET_LISTENER_FULL,
+                           "too many connections here");
         close(fd);
         return;
     }
@@ -286,6 +320,7 @@ static void on_acceptable(void *arg, unsigned events)
             int r = errno;
             log_line(n->conf.log, LOG_LEVEL_WARN, "listener.accept.failed",
                      "cannot accept on %s: %s; trying again", n->address, strerrordesc_np(r));
+            report_refusal(n, n->accept_loop, NULL, NET_LISTENER_NOT_ACCEPTED, strerrordesc_np(r));
             pause_until(n, usec_add(n->accept_loop->now, ACCEPT_PAUSE_USEC));
             return;
         }

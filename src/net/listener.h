@@ -16,9 +16,15 @@ enum net_listener_kind {
 struct net_listener;
 
 enum net_listener_refusal {
-    NET_LISTENER_FULL,   /* connection_count_max or fd_max is reached */
-    NET_LISTENER_BROKEN, /* the connection ended before it was open: PROXY, TLS, WebSocket */
-    NET_LISTENER_SILENT, /* as BROKEN, but the client has not sent a byte, as health checks do */
+    NET_LISTENER_FULL,         /* connection_count_max is reached */
+    NET_LISTENER_NO_FILES,     /* fd_max is reached */
+    NET_LISTENER_NOT_ACCEPTED, /* accept lacks a descriptor; the client, which is unknown, waits */
+    /* The others have ended during the handshake of PROXY, TLS or WebSocket. */
+    NET_LISTENER_OVERLOADED,  /* it had to wait long for other handshakes */
+    NET_LISTENER_CERTIFICATE, /* one side has rejected the certificate of the other */
+    NET_LISTENER_BROKEN,      /* another error */
+    NET_LISTENER_UNFINISHED,  /* the client has left, was too slow, or speaks plain HTTP */
+    NET_LISTENER_SILENT,      /* it has left without sending a byte, as health checks do */
 };
 
 struct net_listener_conf {
@@ -55,7 +61,7 @@ struct net_listener_conf {
      * is closed. */
     void (*accepted)(void *arg, struct net_loop *here, struct net_stream *s);
     /* Called on the loop where the connection ended, for each client that was not accepted.  `why`
-     * is a short reason.  May be NULL. */
+     * is a short reason, and peer is NULL if it is unknown.  The callback may be NULL. */
     void (*refused)(void *arg, struct net_loop *here, const struct net_address *peer,
                     enum net_listener_refusal kind, const char *why);
     void *arg;

@@ -48,6 +48,8 @@ struct net_stream_extra {
     struct net_timer timer; /* its purpose depends on the stage */
     struct list closing;    /* link in loop->closing, from stage CLOSING on */
     struct list handshake;  /* link in a queue of stream_tls.c */
+    usec_t queued_at;       /* when it has joined that queue; 0: it is in none */
+    usec_t queued_usec;     /* the time that it has spent there before */
     struct net_stream *stream;
     struct net_tls *tls; /* for the coming handshake */
     char *tls_name, *ws_path, *ws_protocol;
@@ -136,6 +138,8 @@ void net_prefetch_free(struct net_stream *s);
 
 /* stream_tls.c */
 void net_stream_tls_step(struct net_stream *s);
+/* True if the handshake has waited so long for those of others that its client may have given up. */
+bool net_stream_tls_was_delayed(const struct net_stream *s);
 
 /* stream_out.c */
 /* Adapts the charge to the memory that the buffers use now. */

@@ -13,6 +13,7 @@
 
 #define SLICE_USEC_MIN (2 * USEC_MSEC)
 #define SLICE_USEC_MAX (20 * USEC_MSEC)
+#define DELAYED_USEC USEC_SEC
 
 static void step(struct net_stream *s)
 {
@@ -34,11 +35,23 @@ void net_stream_tls_step(struct net_stream *s)
         step(s);
         return;
     }
+    s->extra->queued_at = s->loop->now;
     if (net_tls_link_has_sent(s->tls))
         list_push_back(&s->loop->begun_handshakes, &s->extra->handshake);
     else
         list_push_front(&s->loop->new_handshakes, &s->extra->handshake);
     net_stream_update_events(s);
+}
+
+bool net_stream_tls_was_delayed(const struct net_stream *s)
+{
+    if (!s->extra)
+        return false;
+
+    usec_t queued_usec = s->extra->queued_usec;
+    if (s->extra->queued_at != 0)
+        queued_usec += usec_until(s->extra->queued_at, s->loop->now);
+    return queued_usec >= DELAYED_USEC;
 }
 
 bool net_loop_has_handshakes(const struct net_loop *l)
@@ -56,6 +69,8 @@ void net_loop_run_handshakes(struct net_loop *l)
         struct list *x = list_pop_front(list_empty(&l->begun_handshakes) ? &l->new_handshakes
                                                                          : &l->begun_handshakes);
         struct net_stream *s = container_of(x, struct net_stream_extra, handshake)->stream;
+        s->extra->queued_usec += usec_until(s->extra->queued_at, l->now);
+        s->extra->queued_at = 0;
         if (s->stage == NET_STREAM_TLS)
             step(s);
     } while (net_loop_has_handshakes(l) && net_clock_now() < end);

@@ -74,7 +74,8 @@ uint64_t net_tls_file_expires(const char *path);
 /* Reports each problem that clients have, or will have, with a file of certificates or revocation
  * lists: one of them expires soon or has expired, or the chain is incomplete or in the wrong order.
  * The text applies from `from` until before `until`, in seconds since 1970. */
-typedef void net_tls_warning_fn(void *arg, int64_t from, int64_t until, const char *text);
+typedef void net_tls_warning_fn(void *arg, int64_t from, int64_t until, bool has_expired,
+                                const char *text);
 void net_tls_file_warnings(const char *path, net_tls_warning_fn *fn, void *arg);
 
 /* A new SSL object of OpenSSL with the current certificates. */

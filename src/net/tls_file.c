@@ -333,7 +333,7 @@ static void warn_date(const struct warner *w, const int64_t span[2], const char 
     if (gmtime_r(&date, &tm))
         (void)strftime(day, sizeof day, "%Y-%m-%d %H:%M UTC", &tm);
     snprintf(text, sizeof text, "%s %s %s%s", subject, event, day, consequence);
-    w->fn(w->arg, span[0], span[1], text);
+    w->fn(w->arg, span[0], span[1], /*has_expired=*/span[1] == INT64_MAX, text);
 }
 
 /* The warning begins when at most a third of the lifetime, and at most SOON_SEC, is left. */
@@ -391,7 +391,7 @@ static void warn_chain(const struct warner *w, STACK_OF(X509) * chain)
                  "refuse the connection; add it at the end",
                  count);
     if (text[0])
-        w->fn(w->arg, 0, INT64_MAX, text);
+        w->fn(w->arg, 0, INT64_MAX, /*has_expired=*/false, text);
 }
 
 static uint64_t earlier(uint64_t earliest, const ASN1_TIME *t)

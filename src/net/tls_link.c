@@ -34,6 +34,7 @@ struct net_tls_link {
     const char *error;
     struct identity *identity; /* NULL until net_tls_link_identity needs it */
     size_t retry_len;          /* length of the record that a blocked write has begun */
+    enum net_tls_link_failure failure;
     bool has_ended; /* the last read found the end of the connection: return end_result next */
     int end_result;
 };
@@ -84,6 +85,17 @@ struct net_tls_link *net_tls_link_free(struct net_tls_link *k)
     return mem_free(k);
 }
 
+static bool is_alert_about_certificate(int reason)
+{
+    static const int alert[] = {SSL_AD_BAD_CERTIFICATE,     SSL_AD_UNSUPPORTED_CERTIFICATE,
+                                SSL_AD_CERTIFICATE_REVOKED, SSL_AD_CERTIFICATE_EXPIRED,
+                                SSL_AD_CERTIFICATE_UNKNOWN, SSL_AD_UNKNOWN_CA};
+    for (size_t i = 0; i < countof(alert); i++)
+        if (reason == SSL_AD_REASON_OFFSET + alert[i])
+            return true;
+    return false;
+}
+
 /* Translates a result <= 0 of OpenSSL into -EAGAIN, 0 (end of the connection), -EPROTO or
  * -errno. */
 static int result_of(struct net_tls_link *k, int r, unsigned *out_events)
@@ -111,6 +123,10 @@ static int result_of(struct net_tls_link *k, int r, unsigned *out_events)
         ERR_peek_last_error(); /* for a bad record, only the first one has the cause */
     const char *reason = ERR_reason_error_string(
         ERR_GET_REASON(last) == RECORD_LAYER_FAILURE ? ERR_peek_error() : last);
+    if (verify != X509_V_OK || is_alert_about_certificate(ERR_GET_REASON(last)))
+        k->failure = NET_TLS_LINK_CERTIFICATE;
+    else if (ERR_GET_REASON(last) == SSL_R_HTTP_REQUEST)
+        k->failure = NET_TLS_LINK_HTTP;
     if (!k->error[0])
         k->error = verify != X509_V_OK ? X509_verify_cert_error_string(verify)
                    : reason            ? reason
@@ -132,6 +148,11 @@ int net_tls_link_handshake(struct net_tls_link *k, unsigned *out_events)
 bool net_tls_link_has_received(const struct net_tls_link *k)
 {
     return BIO_number_read(SSL_get_rbio(k->ssl)) > 0;
+}
+
+enum net_tls_link_failure net_tls_link_failure(const struct net_tls_link *k)
+{
+    return k->failure;
 }
 
 bool net_tls_link_has_sent(const struct net_tls_link *k)

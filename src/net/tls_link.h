@@ -18,6 +18,13 @@ struct net_tls_link *net_tls_link_free(struct net_tls_link *k);
 /* Returns 0 when the handshake is complete, -EAGAIN to wait for *out_events (NET_WATCH_READ or
  * NET_WATCH_WRITE), or another -errno. */
 must_use int net_tls_link_handshake(struct net_tls_link *k, unsigned *out_events);
+/* Why it has failed. */
+enum net_tls_link_failure {
+    NET_TLS_LINK_OTHER,
+    NET_TLS_LINK_CERTIFICATE, /* one side has not accepted the certificate of the other */
+    NET_TLS_LINK_HTTP,        /* the peer has sent a request of plain HTTP */
+};
+enum net_tls_link_failure net_tls_link_failure(const struct net_tls_link *k);
 
 /* Reads until cap bytes are read or nothing is left.  Both return the number of bytes, 0 at the end
  * of the connection, -EAGAIN or another -errno. */

@@ -15,14 +15,19 @@ static void put_not_ready_reasons(void *arg, struct buf *why)
     node_health_all_reasons(arg, why);
 }
 
-static void put_storage_conditions(void *arg, struct buf *out)
+static void raise_alarms(void *arg, struct alarm_list *out)
 {
-    node_storage_conditions(arg, out);
+    const struct node *n = arg;
+    node_warnings_alarms(n, out);
+    node_health_alarms(n, out);
+    node_storage_alarms(n, out);
+    node_restarts_alarm(n, out);
 }
 
-static void put_warnings(void *arg, struct buf *out)
+static bool is_out_of_service(void *arg)
 {
-    node_warnings_put(arg, out);
+    const struct node *n = arg;
+    return n->is_out_of_service && !n->is_draining;
 }
 
 static void put_metrics(void *arg, struct buf *out)
@@ -115,11 +120,11 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .is_metrics_open = c->api_metrics_open != 0,
         .is_health_open = c->api_health_open != 0,
         .log = n->log,
-        .storage = put_storage_conditions,
         .scrub = node_scrub_get,
         .disk_space = get_disk_space,
         .not_ready = put_not_ready_reasons,
-        .warnings = put_warnings,
+        .alarms = raise_alarms,
+        .is_out_of_service = is_out_of_service,
         .metrics = put_metrics,
         .address_at = get_address,
         .tenant_host = &node_tenant_host,

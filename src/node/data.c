@@ -144,6 +144,7 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     }
     n->uuid = engine_dir_node(n->dir);
     n->epoch = engine_dir_epoch(n->dir);
+    node_restarts_open(n);
     r = engine_dir_ensure_subdir(n->dir, "log", &n->log_path);
     if (r == 0)
         r = engine_dir_ensure_subdir(n->dir, "state", &n->state_path);
@@ -270,5 +271,6 @@ void node_data_close(struct node *n)
     n->monitor = engine_monitor_free(n->monitor);
     n->log_path = mem_free(n->log_path);
     n->state_path = mem_free(n->state_path);
+    node_restarts_close(n);
     n->dir = engine_dir_close(n->dir);
 }

@@ -20,68 +20,99 @@
 #define STATUS_USEC (20 * USEC_SEC)
 #define SHORT_INTERVAL_USEC USEC_SEC /* of later checks, and of status lines during a problem */
 
-static void put_not_joined_reason(const struct node *n, struct buf *why)
+static void raise_not_joined(const struct node *n, struct alarm_list *out)
 {
     struct buf seeds = {0};
     cluster_seeds_results_format(n->cluster_view[0], &seeds);
     for (size_t i = 0; i < seeds.n; i++)
         if (seeds.p[i] == '\n') /* each reason is one line; other nodes chose some of this text */
             seeds.p[i] = ' ';
-    buf_printf(why, "not joined: no other node of the cluster was reached yet%s%.*s\n",
-               seeds.n ? ": " : "", STR_ARG(buf_str(&seeds)));
+    (void)alarm_raise(out, ALARM_NODE_NOT_JOINED,
+                      &(struct alarm_values){.detail = buf_str(&seeds)});
     buf_deinit(&seeds);
 }
 
-/* Why the node cannot serve. api/health/status.c finds the remedy by the first words of each line. */
-static void put_reasons(const struct node *n, struct buf *why)
+/* Why the node cannot serve. */
+static void raise_obstacles(const struct node *n, struct alarm_list *out)
 {
     if (n->is_draining)
-        buf_put_str(why, STR("draining\n"));
-    if (n->is_out_of_service && !n->is_draining)
-        buf_put_str(why, STR("out of service: an operator has it drained (bilrostctl undrain)\n"));
+        (void)alarm_raise(out, ALARM_NODE_STOPPING, NULL);
+
     if (n->kv && kv_bootstrap_is_blocked(n->kv))
-        buf_put_str(why, STR(KV_BOOTSTRAP_BLOCKED "\n"));
+        (void)alarm_raise(out, ALARM_STORES_NOT_FOUNDED, NULL);
     else if (n->kv && !kv_is_ready(n->kv))
-        buf_put_str(
-            why,
-            STR("some ranges have no leader: persistent sessions and retained messages wait\n"));
+        (void)alarm_raise(out, ALARM_LEADERS_MISSING, NULL);
     else if (n->founders.unreplicated_until != 0)
-        buf_put_str(why, STR("the new stores wait for their replicas\n"));
+        (void)alarm_raise(out, ALARM_STORES_UNREPLICATED, NULL);
     bool has_accounts = n->tenants.are_loaded && stores_accounts_are_current(n->stores);
     if (n->kv && kv_is_ready(n->kv) && !has_accounts)
-        buf_put_str(why, STR("users and bans are not up to date: logins wait\n"));
+        (void)alarm_raise(out, ALARM_ACCOUNTS_OUTDATED, NULL);
     if (n->storage.disk == KV_DISK_FULL)
-        buf_put_str(why, STR("the disk is full: new data are rejected\n"));
+        (void)alarm_raise(out, ALARM_DISK_FULL, NULL);
+
     if (n->cluster_view && !cluster_is_joined(n->cluster_view[0]))
-        put_not_joined_reason(n, why);
+        raise_not_joined(n, out);
     /* a node that leads its ranges alone after the loss of all others is ready */
     if (n->cluster_view &&
         (cluster_is_isolated(n->cluster_view[0]) ||
          (n->kv && !kv_is_ready(n->kv) && cluster_is_minority(n->cluster_view[0]))))
-        buf_put_str(why, STR("isolated: this node reaches too few of the other nodes\n"));
+        (void)alarm_raise(out, ALARM_NODE_ISOLATED, NULL);
+}
+
+static void raise_sickness(const struct health *health, struct alarm_list *out)
+{
+    static const enum alarm_kind kind[HEALTH_SYMPTOM_COUNT] = {
+        [HEALTH_DISK_HANGS] = ALARM_SICK_DISK,    [HEALTH_DISK_SLOW] = ALARM_SICK_DISK,
+        [HEALTH_LOOP_HANGS] = ALARM_SICK_LOOP,    [HEALTH_LOOPS_SLOW] = ALARM_SICK_PROCESS,
+        [HEALTH_LINKS_SLOW] = ALARM_SICK_NETWORK,
+    };
+    struct buf symptom = {0};
+    health_symptom_format(health, &symptom);
+    (void)alarm_raise(
+        out, health->verdict.is_recovering ? ALARM_NODE_RECOVERING : kind[health->verdict.sickness],
+        &(struct alarm_values){.detail = buf_str(&symptom)});
+    buf_deinit(&symptom);
 }
 
 /* Why it is not ready, although it can serve. */
-static void put_further_reasons(const struct node *n, struct buf *why)
+static void raise_further_reasons(const struct node *n, struct alarm_list *out)
 {
     const struct health *health = cluster_health_get(n->health);
-    if (health_is_sick(health)) {
-        health_sickness_format(health, why);
-        buf_put_u8(why, '\n');
-    }
-    node_storage_reasons(n, why);
+    if (health_is_sick(health))
+        raise_sickness(health, out);
+    node_storage_readiness_alarms(n, out);
+}
+
+void node_health_alarms(const struct node *n, struct alarm_list *out)
+{
+    size_t before = out->count;
+    raise_obstacles(n, out);
+    raise_further_reasons(n, out);
+
+    bool has_reason = out->count > before || n->is_out_of_service;
+    if (n->ports.error)
+        (void)alarm_raise(
+            out, ALARM_PORT_TAKEN,
+            &(struct alarm_values){.detail = str_of(strerrordesc_np(-n->ports.error))});
+    else if (!n->ports.are_open && !has_reason)
+        (void)alarm_raise(out, ALARM_NODE_STARTING, NULL);
+}
+
+/* The alarm about a drain has another sentence, for which `status` needs the whole cluster. */
+static void put_reasons(const struct node *n, const struct alarm_list *alarms, struct buf *why)
+{
+    if (n->is_out_of_service && !n->is_draining)
+        buf_put_str(why, STR("out of service: an operator has it drained (bilrostctl undrain)\n"));
+    for (size_t i = 0; i < alarms->count; i++)
+        buf_printf(why, "%.*s\n", STR_ARG(alarms->alarm[i]->line));
 }
 
 void node_health_all_reasons(const struct node *n, struct buf *why)
 {
-    size_t before = why->n;
-    put_reasons(n, why);
-    put_further_reasons(n, why);
-
-    if (n->ports.error)
-        buf_printf(why, "a port for MQTT cannot be opened: %s\n", strerrordesc_np(-n->ports.error));
-    else if (!n->ports.are_open && why->n == before)
-        buf_put_str(why, STR("starting: the ports for MQTT are not open yet\n"));
+    struct alarm_list alarms = {0};
+    node_health_alarms(n, &alarms);
+    put_reasons(n, &alarms, why);
+    alarm_list_deinit(&alarms);
 }
 
 static void put_reasons_on_one_line(struct buf *out, const struct buf *reasons)
@@ -124,11 +155,16 @@ static void on_health_timer(void *arg, usec_t now)
     node_founding_update(n);
     node_founders_update(n, now);
     node_name_check_domain(n, now);
-    put_reasons(n, &reasons);
-    bool can_serve = reasons.n == 0;
+
+    struct alarm_list alarms = {0};
+    raise_obstacles(n, &alarms);
+    bool can_serve = alarms.count == 0 && !n->is_out_of_service;
     if (can_serve)
         node_cluster_announce_serving(n);
-    put_further_reasons(n, &reasons);
+    raise_further_reasons(n, &alarms);
+    put_reasons(n, &alarms, &reasons);
+    alarm_list_deinit(&alarms);
+
     usec_t status_interval = reasons.n == 0 ? STATUS_USEC : SHORT_INTERVAL_USEC;
     if (!n->is_ready && !n->is_draining &&
         ((can_serve && !node_format_is_pending(n, now)) || n->is_out_of_service ||

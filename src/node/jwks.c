@@ -229,12 +229,14 @@ void node_jwks_free(struct node *n)
     }
 }
 
-void node_jwks_warnings_put(const struct node *n, struct buf *out)
+void node_jwks_alarms(const struct node *n, struct alarm_list *out)
 {
     list_each_item (k, &n->jwks, const struct node_jwks, link) {
+        struct alarm_values v = {.name = buf_str(&k->name),
+                                 .detail = str_of(k->why),
+                                 .other = str_of(failure_consequence(k))};
         if (k->why[0])
-            buf_printf(out, "auth.jwt_keys: %.*s: %s; %s\n", STR_ARG(buf_str(&k->name)), k->why,
-                       failure_consequence(k));
+            (void)alarm_raise(out, ALARM_TOKEN_KEYS_UNREAD, &v);
     }
 }
 

@@ -1,6 +1,7 @@
 /* Internals of a node.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "alarm/alarm.h"
 #include "api/api.h"
 #include "auth/http_request.h"
 #include "broker/broker.h"
@@ -37,6 +38,17 @@ struct node_usage {
     bool is_shared;
 };
 
+#define NODE_STARTS_MAX 10u
+
+/* The last starts of the node, oldest first (restarts.c). */
+struct node_restarts {
+    struct node_start {
+        uint64_t at_sec;  /* since 1970 */
+        bool has_stopped; /* in order */
+    } start[NODE_STARTS_MAX];
+    size_t count;
+};
+
 struct node {
     struct node_conf *conf;
     const struct log *log;
@@ -50,6 +62,7 @@ struct node {
     struct auth_plugins *plugins;
     struct node_balancers *balancers; /* of the plugins */
     struct node_usage usage;
+    struct node_restarts restarts;
     struct auth_http *http; /* asks services about logins */
     struct list jwks;       /* jwks.c: URLs with keys for tokens */
     struct net_timer jwks_timer;
@@ -115,7 +128,7 @@ struct node {
     usec_t status_reported_at;
     uint64_t memory_limit; /* memory limit of the service; 0: none */
     /* warning.c; lines of text */
-    struct buf warnings;             /* about certificates, followed by value_warnings */
+    struct buf warnings;             /* the logged ones: about certificates, then value_warnings */
     struct buf reload_warning;       /* why the last reload was refused; empty: it was not */
     struct buf value_warnings;       /* about configured values */
     struct buf restart_warnings;     /* keys whose new value takes effect only with a restart */
@@ -125,7 +138,7 @@ struct node {
     usec_t warned_at;
     struct {
         usec_t due_at;
-        struct buf failures;   /* of the last look, as lines */
+        struct buf failures;   /* of the last look, as lines "WHERE\tWHY" */
         unsigned failed_looks; /* in a row */
         bool has_new_dates;
     } renewal; /* renewal.c */
@@ -153,6 +166,13 @@ void node_health_start(struct node *n);
 void node_health_check_soon(struct node *n); /* checks again in this turn, after a change */
 /* Appends one line for each reason why clients should not be sent to it. */
 void node_health_all_reasons(const struct node *n, struct buf *why);
+/* Raises an alarm for each of these reasons, except that it is out of service. */
+void node_health_alarms(const struct node *n, struct alarm_list *out);
+
+/* restarts.c.  Open and close it while the data directory is locked. */
+void node_restarts_open(struct node *n);
+void node_restarts_close(struct node *n);
+void node_restarts_alarm(const struct node *n, struct alarm_list *out);
 
 /* vitals.c: the measurements from which cluster/health.h judges this node. */
 void node_vitals_open(struct node *n);
@@ -168,10 +188,10 @@ void node_scrub_apply(struct node *n); /* the configuration */
 void node_scrub_stop(struct node *n);
 bool node_scrub_get(void *node, bool should_begin, struct api_scrub *out);
 bool node_scrub_is_overdue(const struct node *n);
-/* Appends a line for each reason why the node is not ready, although it can serve its clients. */
-void node_storage_reasons(const struct node *n, struct buf *why);
-/* Appends a line for each problem that raises an alarm while the node is ready. */
-void node_storage_conditions(const struct node *n, struct buf *out);
+/* Raises the alarms for which the node is not ready, although it can serve its clients. */
+void node_storage_readiness_alarms(const struct node *n, struct alarm_list *out);
+/* Raises those that leave it ready. */
+void node_storage_alarms(const struct node *n, struct alarm_list *out);
 /* Returns another node that is catching up, or NULL. */
 const struct uuid *node_storage_other_catching_up(const struct node *n);
 
@@ -210,7 +230,7 @@ void node_reload_result_save(struct node *n, bool is_refused, struct str report)
 void node_restart_warnings_save(struct node *n, struct str pending);
 /* Appends when each certificate expires, as metrics. */
 void node_certificates_metrics_put(const struct node *n, struct buf *out);
-void node_warnings_put(const struct node *n, struct buf *out);
+void node_warnings_alarms(const struct node *n, struct alarm_list *out);
 /* Adds and removes warnings as time passes. */
 void node_warnings_check(struct node *n, usec_t now);
 /* Call it when all files of certificates are in use. */
@@ -219,7 +239,7 @@ void node_warnings_deinit(struct node *n);
 
 /* renewal.c: takes certificates that another program has replaced. */
 void node_renewal_update(struct node *n, usec_t now);
-void node_renewal_warnings_put(const struct node *n, struct buf *out);
+void node_renewal_alarms(const struct node *n, struct alarm_list *out);
 
 /* ticket.c: rotates the keys of TLS session tickets, and exchanges them with the other nodes. */
 void node_tickets_update(struct node *n, usec_t now);
@@ -276,7 +296,7 @@ void node_tenants_add_new(struct node *n, const struct node_conf *c);
 void node_tenants_apply(struct node *n);
 /* The same if the tenants of the cluster have changed.  arg is the node. */
 void node_tenants_update(void *arg);
-void node_tenants_warnings_put(const struct node *n, struct buf *out);
+void node_tenants_alarms(const struct node *n, struct alarm_list *out);
 void node_tenants_free(struct node *n);
 extern const struct api_tenant_host node_tenant_host; /* its arg is the node */
 
@@ -285,7 +305,7 @@ void node_jwks_init(struct node *n);
 /* Updates the list of URLs from c.  Call it after n->auth was loaded from c. */
 void node_jwks_configure(struct node *n, const struct node_conf *c);
 void node_jwks_free(struct node *n);
-void node_jwks_warnings_put(const struct node *n, struct buf *out);
+void node_jwks_alarms(const struct node *n, struct alarm_list *out);
 void node_jwks_metrics_put(const struct node *n, struct buf *out);
 
 /* data.c: data directory, replicated tables and stores; starts the broker. */

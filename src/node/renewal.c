@@ -11,7 +11,7 @@ static bool renew(struct node *n, struct net_tls *tls, const char *where)
     char why[NET_TLS_ERROR_MAX];
     enum net_tls_renewal result = tls ? net_tls_renew(tls, why) : NET_TLS_CURRENT;
     if (result == NET_TLS_OUTDATED)
-        buf_printf(&n->renewal.failures, "%s: %s; the old certificate stays in use\n", where, why);
+        buf_printf(&n->renewal.failures, "%s\t%s\n", where, why);
     if (result != NET_TLS_RENEWED)
         return false;
     log_line(n->log, LOG_LEVEL_NOTICE, "node.renewal", "%s: the changed TLS files are in use",
@@ -41,8 +41,13 @@ void node_renewal_update(struct node *n, usec_t now)
         node_warnings_read_dates(n);
 }
 
-void node_renewal_warnings_put(const struct node *n, struct buf *out)
+void node_renewal_alarms(const struct node *n, struct alarm_list *out)
 {
-    if (n->renewal.failed_looks >= LOOKS_TO_ALARM)
-        buf_put_str(out, buf_str(&n->renewal.failures));
+    if (n->renewal.failed_looks < LOOKS_TO_ALARM)
+        return;
+
+    struct str rest = buf_str(&n->renewal.failures), why, where;
+    while (rest.n && str_next(&rest, '\n', &why) && str_next(&why, '\t', &where))
+        (void)alarm_raise(out, ALARM_CERTIFICATE_NOT_RENEWED,
+                          &(struct alarm_values){.name = where, .detail = why});
 }

@@ -1,7 +1,5 @@
 /* Reports the state of the disk and of the replicas: full, slow, damaged, or catching up.
- * SPDX-License-Identifier: Apache-2.0
- *
- * api/health/storage_alarm.c finds the remedy by the first words of each line. */
+ * SPDX-License-Identifier: Apache-2.0 */
 #include "cluster/cluster.h"
 #include "node/node_priv.h"
 
@@ -19,59 +17,73 @@ static bool is_returning(const struct kv_catch_up *c)
     return c->returning_count + c->deleted_count > 0;
 }
 
-static void put_progress(const struct kv_catch_up *c, struct buf *out)
+static enum alarm_kind progress_kind(const struct kv_catch_up *c)
 {
-    buf_put_str(out, STR("catching up: "));
     if (c->missing_room > 0)
-        buf_printf(out, "its disk lacks %llu MiB for a snapshot",
-                   (unsigned long long)(c->missing_room >> 20) + 1);
-    else if (c->range_count == 0)
-        buf_put_str(out,
-                    STR("it has deleted damaged or outdated replicas, and waits for new ones"));
-    else
-        buf_printf(out, "%llu log entries are missing in %llu of its ranges",
-                   (unsigned long long)c->entry_count, (unsigned long long)c->range_count);
-    if (c->snapshot_bytes > 0)
-        buf_printf(out, "; %llu of at least %llu MiB are copied",
-                   (unsigned long long)(c->received_bytes >> 20),
-                   (unsigned long long)(c->snapshot_bytes >> 20));
-    buf_put_u8(out, '\n');
+        return is_returning(c) ? ALARM_NODE_CANNOT_RETURN : ALARM_NODE_STAYS_BEHIND;
+    return is_returning(c) ? ALARM_NODE_RETURNING : ALARM_NODE_BEHIND;
 }
 
-void node_storage_reasons(const struct node *n, struct buf *why)
+static const struct alarm *raise_progress(const struct kv_catch_up *c, struct alarm_list *out)
+{
+    struct buf detail = {0};
+    if (c->missing_room == 0 && c->range_count == 0)
+        buf_put_str(&detail,
+                    STR("it has deleted damaged or outdated replicas, and waits for new ones"));
+    else if (c->missing_room == 0)
+        buf_printf(&detail, "%llu log entries are missing in %llu of its ranges",
+                   (unsigned long long)c->entry_count, (unsigned long long)c->range_count);
+    if (c->snapshot_bytes > 0)
+        buf_printf(&detail, "; %llu of at least %llu MiB are copied",
+                   (unsigned long long)(c->received_bytes >> 20),
+                   (unsigned long long)(c->snapshot_bytes >> 20));
+
+    struct alarm_values v = {.count = (c->missing_room >> 20) + 1, .detail = buf_str(&detail)};
+    const struct alarm *a = alarm_raise(out, progress_kind(c), &v);
+    buf_deinit(&detail);
+    return a;
+}
+
+void node_storage_readiness_alarms(const struct node *n, struct alarm_list *out)
 {
     struct kv_catch_up c = kv_catch_up_get(n->kv);
     if (n->storage.disk == KV_DISK_HALTED)
-        buf_put_str(why, STR("a damaged store cannot be written\n"));
+        (void)alarm_raise(out, ALARM_DAMAGED_STORE, NULL);
     if (is_returning(&c))
-        put_progress(&c, why);
+        (void)raise_progress(&c, out);
 }
 
-void node_storage_conditions(const struct node *n, struct buf *out)
+static void raise_damage(const struct node *n, struct alarm_list *out)
 {
-    struct kv_catch_up c = kv_catch_up_get(n->kv);
+    static const enum alarm_kind kind[] = {[KV_REMEDY_COPY] = ALARM_DAMAGE,
+                                           [KV_REMEDY_SALVAGE] = ALARM_DAMAGE_WITHOUT_REPLICA,
+                                           [KV_REMEDY_REBUILD] = ALARM_DAMAGED_FILES};
     struct buf damage = {0};
-    static const char *const head[] = {
-        [KV_REMEDY_COPY] = "damaged data",
-        [KV_REMEDY_SALVAGE] = "no intact replica is left of damaged data",
-        [KV_REMEDY_REBUILD] = "no intact replica is left of damaged files"};
     enum kv_remedy remedy = kv_damage_get(n->kv, &damage);
     if (remedy != KV_REMEDY_NONE)
-        buf_printf(out, "%s in %.*s\n", head[remedy], STR_ARG(buf_str(&damage)));
-    if (node_scrub_is_overdue(n))
-        buf_put_str(out, STR("the scrub is overdue\n"));
+        (void)alarm_raise(out, kind[remedy], &(struct alarm_values){.detail = buf_str(&damage)});
     buf_deinit(&damage);
+}
+
+void node_storage_alarms(const struct node *n, struct alarm_list *out)
+{
+    raise_damage(n, out);
+    if (node_scrub_is_overdue(n))
+        (void)alarm_raise(out, ALARM_SCRUB_OVERDUE, NULL);
+
     const struct health *health = cluster_health_get(n->health);
     if (health->verdict.is_disk_stuck && !health_is_sick(health))
-        buf_put_str(out, STR("the disk is slow: it hangs, and publishers wait for it\n"));
+        (void)alarm_raise(out, ALARM_DISK_HANGS, NULL);
     else if (health->verdict.is_disk_slow && !health_is_sick(health))
-        buf_put_str(out, STR("the disk is slow: publishers wait for it\n"));
+        (void)alarm_raise(out, ALARM_DISK_SLOW, NULL);
     if (n->storage.disk != KV_DISK_FULL && kv_disk_room(n->kv).for_data == 0)
-        buf_put_str(out, STR("only the reserve of the disk is left\n"));
+        (void)alarm_raise(out, ALARM_DISK_AT_RESERVE, NULL);
+
     /* The advice to wait would mislead while a sick node falls further behind. */
+    struct kv_catch_up c = kv_catch_up_get(n->kv);
     if (is_behind(&c) && !is_returning(&c) &&
         (!health_is_sick(health) || health->verdict.is_recovering))
-        put_progress(&c, out);
+        (void)raise_progress(&c, out);
 }
 
 struct engine_monitor_space node_storage_space(const struct node *n)
@@ -98,7 +110,7 @@ static void disk_update(struct node *n)
 static void catch_up_update(struct node *n, usec_t now)
 {
     struct kv_catch_up c = kv_catch_up_get(n->kv);
-    struct buf text = {0};
+    struct alarm_list progress = {0};
     if (!is_behind(&c) && n->storage.progress_at != 0) {
         n->storage.progress_at = 0;
         cluster_row_del(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY);
@@ -109,10 +121,9 @@ static void catch_up_update(struct node *n, usec_t now)
     if (n->storage.progress_at == 0)
         must(cluster_row_put(n->cluster_view[0], CLUSTER_SPACE_NODE, ROW_KEY, STR("1")));
     n->storage.progress_at = now + PROGRESS_USEC;
-    put_progress(&c, &text);
-    log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "this node is %.*s", (int)text.n - 1,
-             (const char *)text.p);
-    buf_deinit(&text);
+    log_line(n->log, LOG_LEVEL_NOTICE, "node.catch_up", "this node is %.*s",
+             STR_ARG(raise_progress(&c, &progress)->line));
+    alarm_list_deinit(&progress);
 }
 
 void node_storage_update(struct node *n, usec_t now)

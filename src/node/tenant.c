@@ -141,11 +141,11 @@ int node_tenants_check_count(const struct node *n, const struct node_conf *c,
     return NODE_E_CONFIG;
 }
 
-void node_tenants_warnings_put(const struct node *n, struct buf *out)
+void node_tenants_alarms(const struct node *n, struct alarm_list *out)
 {
     struct str rest = buf_str(&n->tenants.set->problems), line;
     for (unsigned i = 0; i < 10 && rest.n && str_next(&rest, '\n', &line); i++)
-        buf_printf(out, "not applied: %.*s\n", STR_ARG(line));
+        (void)alarm_raise(out, ALARM_TENANT_NOT_APPLIED, &(struct alarm_values){.name = line});
 }
 
 void node_tenants_free(struct node *n)

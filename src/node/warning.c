@@ -43,17 +43,20 @@ static void certificate_list_build(const struct node_conf *c, struct buf *list)
         certificate_list_add(list, "rpcConfig.sslConfig", str_of(c->rpc_cert));
 }
 
-/* A file whose warnings are added to a schedule: lines "FROM UNTIL TEXT", in seconds since 1970. */
+/* A file whose warnings are added to a schedule: lines "FROM UNTIL ALARM TEXT", with seconds since 1970
+ * and an enum alarm_kind. */
 struct scheduled_file {
     struct str where;
     char path[1024];
     struct buf *schedule;
 };
 
-static void schedule_add(void *arg, int64_t from, int64_t until, const char *text)
+static void schedule_add(void *arg, int64_t from, int64_t until, bool has_expired, const char *text)
 {
     const struct scheduled_file *f = arg;
-    buf_printf(f->schedule, "%lld %lld %.*s: file \"%s\": %s\n", (long long)from, (long long)until,
+    buf_printf(f->schedule, "%lld %lld %d %.*s: file \"%s\": %s\n", (long long)from,
+               (long long)until,
+               has_expired ? ALARM_CERTIFICATE_EXPIRED : ALARM_CERTIFICATE_DOUBTFUL,
                STR_ARG(f->where), f->path, text);
 }
 
@@ -68,15 +71,38 @@ static void schedule_build(struct str list, struct buf *schedule)
         }
 }
 
-/* Appends the warnings that apply now. */
-static void schedule_put_current(struct str schedule, struct buf *warnings)
+static bool next_number(struct str *line, uint64_t *out)
 {
-    uint64_t now = net_clock_wall() / USEC_SEC, from, until;
-    struct str line, word;
-    while (schedule.n && str_next(&schedule, '\n', &line))
-        if (str_next(&line, ' ', &word) && str_to_u64(word, &from) && str_next(&line, ' ', &word) &&
-            str_to_u64(word, &until) && from <= now && now < until)
-            buf_printf(warnings, "%.*s\n", STR_ARG(line));
+    struct str word;
+    return str_next(line, ' ', &word) && str_to_u64(word, out);
+}
+
+/* Raises the warnings that apply now. */
+static void schedule_raise_current(struct str schedule, struct alarm_list *out)
+{
+    uint64_t now = net_clock_wall() / USEC_SEC, from, until, kind;
+    struct str line;
+    while (schedule.n && str_next(&schedule, '\n', &line)) {
+        if (!next_number(&line, &from) || !next_number(&line, &until) || !next_number(&line, &kind))
+            continue;
+        if (from <= now && now < until && kind < ALARM_KIND_COUNT)
+            (void)alarm_raise(out, (enum alarm_kind)kind, &(struct alarm_values){.name = line});
+    }
+}
+
+/* ---- lines and alarms ---- */
+
+static void raise_for_lines(struct str lines, enum alarm_kind kind, struct alarm_list *out)
+{
+    for (struct str line; lines.n && str_next(&lines, '\n', &line);)
+        if (line.n > 0)
+            (void)alarm_raise(out, kind, &(struct alarm_values){.name = line});
+}
+
+static void put_lines(const struct alarm_list *alarms, struct buf *out)
+{
+    for (size_t i = 0; i < alarms->count; i++)
+        buf_printf(out, "%.*s\n", STR_ARG(alarms->alarm[i]->line));
 }
 
 /* ---- settings ---- */
@@ -137,10 +163,13 @@ static void check_values(const struct node_conf *c, struct buf *warnings)
 void node_conf_warnings(const struct node_conf *c, struct buf *warnings)
 {
     struct buf list = {0}, schedule = {0};
+    struct alarm_list current = {0};
     certificate_list_build(c, &list);
     check_values(c, warnings);
     schedule_build(buf_str(&list), &schedule);
-    schedule_put_current(buf_str(&schedule), warnings);
+    schedule_raise_current(buf_str(&schedule), &current);
+    put_lines(&current, warnings);
+    alarm_list_deinit(&current);
     buf_deinit(&schedule);
     buf_deinit(&list);
 }
@@ -177,24 +206,29 @@ void node_certificates_metrics_put(const struct node *n, struct buf *out)
     buf_put_str(out, buf_str(&n->expiry_metrics));
 }
 
-/* Rebuilds the warnings.  Logs them if they have changed or if is_due. */
+static void raise_logged_warnings(const struct node *n, struct alarm_list *out)
+{
+    schedule_raise_current(buf_str(&n->certificate_schedule), out);
+    node_renewal_alarms(n, out);
+    raise_for_lines(buf_str(&n->value_warnings), ALARM_CONFIG_DOUBTFUL, out);
+}
+
+/* Logs the warnings if they have changed or if is_due. */
 static void warnings_refresh(struct node *n, bool is_due)
 {
+    struct alarm_list alarms = {0};
     struct buf all = {0};
-    struct str rest, line;
-    schedule_put_current(buf_str(&n->certificate_schedule), &all);
-    node_renewal_warnings_put(n, &all);
-    buf_put_str(&all, buf_str(&n->value_warnings));
+    raise_logged_warnings(n, &alarms);
+    put_lines(&alarms, &all);
     is_due = is_due || !str_eq(buf_str(&all), buf_str(&n->warnings));
     buf_deinit(&n->warnings);
     n->warnings = all;
-    if (!is_due)
-        return;
-    rest = buf_str(&all);
-    while (rest.n && str_next(&rest, '\n', &line))
-        if (line.n)
-            log_line(n->log, LOG_LEVEL_WARN, "node.warning", "%.*s", STR_ARG(line));
-    n->warned_at = net_clock_now();
+
+    for (size_t i = 0; is_due && i < alarms.count; i++)
+        log_line(n->log, LOG_LEVEL_WARN, "node.warning", "%.*s", STR_ARG(alarms.alarm[i]->line));
+    if (is_due)
+        n->warned_at = net_clock_now();
+    alarm_list_deinit(&alarms);
 }
 
 void node_warnings_read_dates(struct node *n)
@@ -222,9 +256,9 @@ void node_warnings_check(struct node *n, usec_t now)
 
 void node_warnings_deinit(struct node *n)
 {
-    struct buf *all[] = {&n->warnings,         &n->reload_warning,  &n->certificate_schedule,
-                         &n->restart_warnings, &n->value_warnings,  &n->expiry_metrics,
-                         &n->certificate_list, &n->renewal.failures};
+    struct buf *all[] = {
+        &n->warnings,         &n->renewal.failures, &n->reload_warning, &n->certificate_schedule,
+        &n->restart_warnings, &n->value_warnings,   &n->expiry_metrics, &n->certificate_list};
     for (size_t i = 0; i < countof(all); i++)
         buf_deinit(all[i]);
 }
@@ -236,10 +270,7 @@ void node_reload_result_save(struct node *n, bool is_refused, struct str report)
     if (is_refused && report.n)
         (void)str_next(&report, '\n', &first);
     if (is_refused)
-        buf_printf(
-            &n->reload_warning,
-            "the last reload was refused, the previous configuration is still in effect: %.*s\n",
-            STR_ARG(first));
+        buf_printf(&n->reload_warning, "%.*s\n", STR_ARG(first));
 }
 
 /* A member knows the other nodes, so new seeds are no reason for a restart. bilrost-setup sync
@@ -252,12 +283,19 @@ void node_restart_warnings_save(struct node *n, struct str pending)
             buf_printf(&n->restart_warnings, "%.*s\n", STR_ARG(line));
 }
 
-void node_warnings_put(const struct node *n, struct buf *out)
+void node_warnings_alarms(const struct node *n, struct alarm_list *out)
 {
-    buf_put_str(out, buf_str(&n->reload_warning));
-    buf_put_str(out, buf_str(&n->restart_warnings));
-    buf_put_str(out, buf_str(&n->warnings));
-    auth_http_warnings_put(n->http, out);
-    node_jwks_warnings_put(n, out);
-    node_tenants_warnings_put(n, out);
+    if (n->reload_warning.n > 0) {
+        struct str why = str_view(n->reload_warning.p, n->reload_warning.n - 1);
+        (void)alarm_raise(out, ALARM_RELOAD_REFUSED, &(struct alarm_values){.detail = why});
+    }
+    raise_for_lines(buf_str(&n->restart_warnings), ALARM_RESTART_PENDING, out);
+    raise_logged_warnings(n, out);
+
+    const char *failure = auth_http_failure(n->http);
+    if (failure)
+        (void)alarm_raise(out, ALARM_LOGIN_SERVICE_FAILS,
+                          &(struct alarm_values){.detail = str_of(failure)});
+    node_jwks_alarms(n, out);
+    node_tenants_alarms(n, out);
 }

@@ -387,7 +387,9 @@ static void refuse_topic(struct session *s, const struct codec_mqtt_publish *p,
                          struct session_out *out)
 {
     const char *why = codec_topic_unsupported(p->topic);
-    session_note(out, SESSION_NOTE_INVALID_TOPIC, p->topic, why);
+    bool is_unnoticed = p->qos > 0 && s->version != CODEC_MQTT_V5;
+    session_note(out, is_unnoticed ? SESSION_NOTE_DISCARDED_TOPIC : SESSION_NOTE_INVALID_TOPIC,
+                 p->topic, why);
     if (p->qos > 0)
         ack_without_routing(
             s, p, s->version == CODEC_MQTT_V5 ? RC(TOPIC_NAME_INVALID) : RC(NOT_AUTHORIZED),

@@ -147,7 +147,8 @@ struct session_end {
 };
 
 enum session_note_type {
-    SESSION_NOTE_INVALID_TOPIC, /* a publish was refused with PUBACK or PUBREC */
+    SESSION_NOTE_INVALID_TOPIC,   /* a publish was refused with PUBACK or PUBREC */
+    SESSION_NOTE_DISCARDED_TOPIC, /* the same with MQTT 3, whose answer looks like a success */
     SESSION_NOTE_INVALID_TOPIC_FILTER,
     /* a reply was larger than the Maximum Packet Size of the client; why: its packet type */
     SESSION_NOTE_OVERSIZE_PACKET_DROPPED,

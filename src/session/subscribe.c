@@ -87,6 +87,9 @@ static int64_t parse_filters(struct session *s, unsigned type,
         if (sub->reason == RC(TOPIC_FILTER_INVALID))
             session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter,
                          codec_topic_filter_unsupported(&sub->filter));
+        else if (sub->reason != SESSION_SUB_PERFORM)
+            session_note(out, SESSION_NOTE_INVALID_TOPIC_FILTER, in.filter,
+                         "the tenant allows no wildcards or no shared subscriptions");
         if (type == CODEC_MQTT_SUBSCRIBE && accepted == count_max &&
             sub->reason == SESSION_SUB_PERFORM) {
             if (!is_limit_reported)

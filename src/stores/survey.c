@@ -11,50 +11,47 @@
 #include "stores/stores_priv.h"
 
 #define SURVEY_USEC (2 * USEC_SEC)
-#define LINES_BYTES_MAX 4096u /* of one loop and finding */
+#define ALARMS_MAX 32u /* of one loop and kind */
 #define NAME_LEN_MAX 200u
 #define UNREAD_MS 30000u /* longer than adding a connector takes */
 
 struct stores_survey_report {
     struct net_message message;
     struct stores_client *from;
-    struct buf lines[STORES_FINDING_COUNT];
+    struct alarm_list alarms;
+    uint8_t count_of[ALARM_KIND_COUNT];
     struct buf short_of_room; /* for stores_room_share */
-    bool has_found;
 };
 
 static void report_free(struct stores_survey_report *report)
 {
     if (report == NULL)
         return;
-    for (size_t i = 0; i < STORES_FINDING_COUNT; i++)
-        buf_deinit(&report->lines[i]);
+    alarm_list_deinit(&report->alarms);
     buf_deinit(&report->short_of_room);
     mem_free(report);
 }
 
-/* NULL: there are enough lines. */
-static struct buf *line_begin(struct stores_survey_report *report, enum stores_finding which,
-                              struct str tenant, struct str group)
+/* values: all but the name. */
+static void report_raise(struct stores_survey_report *report, enum alarm_kind kind,
+                         struct str tenant, struct str group, struct alarm_values values)
 {
-    struct buf *b = &report->lines[which];
-    if (b->n >= LINES_BYTES_MAX)
-        return NULL;
-    report->has_found = true;
-    escape_put_value(b, str_view(group.p + 1, group.n - 1), NAME_LEN_MAX);
-    buf_put_str(b, STR(" of tenant "));
-    escape_put_value(b, tenant, NAME_LEN_MAX);
-    return b;
+    if (report->count_of[kind] == ALARMS_MAX)
+        return;
+    report->count_of[kind]++;
+
+    struct buf name = {0};
+    escape_put_value(&name, str_view(group.p + 1, group.n - 1), NAME_LEN_MAX);
+    buf_put_str(&name, STR(" of tenant "));
+    escape_put_value(&name, tenant, NAME_LEN_MAX);
+    values.name = buf_str(&name);
+    (void)alarm_raise(&report->alarms, kind, &values);
+    buf_deinit(&name);
 }
 
-static void on_stuck(void *report, const struct inbox_stuck *stuck)
+static void describe_stuck(const struct inbox_stuck *stuck, bool is_named, struct buf *b)
 {
-    bool is_named = inbox_is_named(stuck->group);
-    struct buf *b = line_begin(report, is_named ? STORES_STUCK_IN_NAMED : STORES_STUCK_IN_SHARE,
-                               stuck->tenant, stuck->group);
-    if (b == NULL)
-        return;
-    buf_put_str(b, stuck->label.n > 0 ? STR(": the message ") : STR(": a message"));
+    buf_put_str(b, stuck->label.n > 0 ? STR("the message ") : STR("a message"));
     escape_put(b, stuck->label);
     if (stuck->repeats > 0)
         buf_printf(b, " has come back %llu times", (unsigned long long)stuck->repeats);
@@ -65,11 +62,21 @@ static void on_stuck(void *report, const struct inbox_stuck *stuck)
             b, STR(" is outside the FILTER or exceeds the Maximum Packet Size of all members"));
     else
         buf_put_str(b, STR(" exceeds the Maximum Packet Size of all members"));
+
     if (is_named)
         buf_printf(b, " (position %llu)", (unsigned long long)stuck->seq);
     if (stuck->count > 1)
         buf_printf(b, "; further such messages: %llu", (unsigned long long)stuck->count - 1);
-    buf_put_u8(b, '\n');
+}
+
+static void on_stuck(void *report, const struct inbox_stuck *stuck)
+{
+    bool is_named = inbox_is_named(stuck->group);
+    struct buf detail = {0};
+    describe_stuck(stuck, is_named, &detail);
+    report_raise(report, is_named ? ALARM_QUEUE_MESSAGE_STUCK : ALARM_GROUP_MESSAGE_STUCK,
+                 stuck->tenant, stuck->group, (struct alarm_values){.detail = buf_str(&detail)});
+    buf_deinit(&detail);
 }
 
 /* A node has died while it added or removed the connector. */
@@ -80,33 +87,31 @@ static bool lacks_connector(const struct stores_client *c, const struct inbox_na
            stores_accounts_are_current(c->stores) && stores_queue_connector(c, q->name) == NULL;
 }
 
+static struct str effect_of_limit(const struct inbox_named_view *q)
+{
+    if (q->is_dropping)
+        return STR("drops new messages");
+    if (q->is_delaying)
+        return STR("lets the publishers of its topics wait");
+    return STR("refuses the publishers of its topics");
+}
+
 static void on_named(void *arg, const struct inbox_named_view *q)
 {
     struct stores_survey_report *report = arg;
     struct str tenant = q->ref.tenant, name = q->ref.client;
-    struct buf *b = lacks_connector(report->from, q)
-                        ? line_begin(report, STORES_WITHOUT_CONNECTOR, tenant, name)
-                        : NULL;
-    if (b != NULL)
-        buf_put_str(b, STR(" collects messages for a connector that does not exist\n"));
+    if (lacks_connector(report->from, q))
+        report_raise(report, ALARM_QUEUE_WITHOUT_CONNECTOR, tenant, name, (struct alarm_values){0});
     if (q->fill == INBOX_FILL_LOW)
         return;
+
     if (!q->is_dropping)
         buf_put_u64(&report->short_of_room, q->ref.incarnation);
-    b = line_begin(report, q->fill == INBOX_FILL_FULL ? STORES_FULL : STORES_FILLING, tenant, name);
-    if (b == NULL)
-        return;
-    if (q->fill == INBOX_FILL_FULL)
-        buf_put_str(b, STR(" is full: it"));
-    else
-        buf_printf(b, " has %u %% of its maxBytes: at the limit it",
-                   (unsigned)(q->bytes * 100 / q->byte_max));
-    if (q->is_dropping)
-        buf_put_str(b, STR(" drops new messages\n"));
-    else if (q->is_delaying)
-        buf_put_str(b, STR(" lets the publishers of its topics wait\n"));
-    else
-        buf_put_str(b, STR(" refuses the publishers of its topics\n"));
+    struct alarm_values v = {.detail = effect_of_limit(q)};
+    if (q->fill != INBOX_FILL_FULL)
+        v.count = q->bytes * 100 / q->byte_max;
+    report_raise(report, q->fill == INBOX_FILL_FULL ? ALARM_QUEUE_FULL : ALARM_QUEUE_FILLING,
+                 tenant, name, v);
 }
 
 static void survey_machine(void *report, const void *machine)
@@ -145,21 +150,21 @@ static void on_timer(void *arg, usec_t now)
     bool had_found = c->survey.has_found;
     report->from = c;
     stores_orphans_each_led_inbox(c, survey_machine, report);
-    c->survey.has_found = report->has_found;
+    c->survey.has_found = report->alarms.count > 0;
     if (c->loop == 0)
         on_report(c->net, &report->message);
-    else if (had_found || report->has_found)
+    else if (had_found || c->survey.has_found)
         net_loop_post(c->net, c->stores->client[0].net, &report->message, on_report);
     else
         report_free(report);
     net_timer_set(c->net, &c->survey.timer, now + SURVEY_USEC);
 }
 
-void stores_survey_describe(const struct stores *s, enum stores_finding which, struct buf *out)
+void stores_survey_alarms(const struct stores *s, struct alarm_list *out)
 {
     for (unsigned i = 0; i < s->conf.loop_count; i++)
         if (s->client[i].survey.report != NULL)
-            buf_put_str(out, buf_str(&s->client[i].survey.report->lines[which]));
+            alarm_list_append(out, &s->client[i].survey.report->alarms);
 }
 
 void stores_survey_init(struct stores_client *c)

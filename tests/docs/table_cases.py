@@ -196,16 +196,43 @@ def test_architecture_names_exist():
         assert os.path.exists(TOP + "/src/" + name) or any(name + "(" in text(p) for p in glob.glob(TOP + "/src/**/*.c", recursive=True)), name
 
 
-def test_runbook_alarms_exist():
-    """The program has each alarm text in the table of OPERATE."""
-    source = "".join(text("src/" + p) for p in ("api/health/status.c", "api/cluster/address.c", "api/cluster/founding.c", "api/health/drop.c",
-                                                "api/health/disk_alarm.c", "api/connectors/alarm.c", "node/health.c", "node/storage.c",
-                                                "kv/bootstrap.h", "kv/status.c", "api/health/slowest.c", "stores/survey.c", "api/cluster/timed_backup.c",
-                                                "api/health/saturation.c"))
-    said_there = re.sub(r'"\s*\n\s*"', "", source)
-    for phrases, _ in table("docs/OPERATE.md", "An alarm is raised"):
-        for phrase in re.findall("`([^`]+)`", phrases):
-            assert phrase in said_there, phrase
+def rows_of(source, macro):
+    """The arguments of each row of a table in C. Adjacent string literals are joined."""
+    for arguments in re.findall(r"^%s\((.*?)\)$" % macro, re.sub(r'"\s*\n\s*"', "", source), re.M | re.S):
+        yield [quoted or word for quoted, word in re.findall(r'"([^"]*)"|(\w+)', arguments)]
+
+
+def with_gaps(sentence):
+    """The placeholders of alarm.def as a reader of the manual needs them."""
+    words = {"node": "NODE", "name": "NAME", "count": "N", "total": "N", "time": "TIME", ":detail": ": …"}
+    return re.sub(r"{(:?\w+)}", lambda m: words.get(m.group(1), "…"), "…" if sentence == "{name}" else sentence).replace("*", "\\*")
+
+
+def alarm_row(row):
+    _, name, level, forbids_stop, _, sentence, remedy, more = row
+    remedy = "" if remedy == "{advice}" else with_gaps(remedy.removesuffix("{advice}").removeprefix("{advice}; "))
+    return "| `%s` | %s%s | %s | %s |" % (name, level.lower(), ", forbids stopping" if int(forbids_stop) else "", with_gaps(sentence),
+                                          ". ".join(filter(None, [remedy, more])) or "see its reason")
+
+
+def test_alarms_page_is_complete():
+    _, *sections = re.split(r"^/\* ---- (.*) ---- \*/$", text("src/alarm/alarm.def"), flags=re.M)
+    tables = {heading: ["| identifier | level | sentence | remedy |", "|---|---|---|---|"] + [alarm_row(row) for row in rows_of(rows, "ALARM")]
+              for heading, rows in zip(sections[::2], sections[1::2])}
+    assert sum(len(lines) - 2 for lines in tables.values()) == text("src/alarm/alarm.def").count("\nALARM(")
+    tables["Why clients fail"] = ["| reason | alarm | rule | meaning | remedy |", "|---|---|---|---|---|"] + [
+        "| `%s` | `%s` | %s | %s | %s |" % (name, alarm.lower(), rule.lower().replace("_", " "), why, remedy)
+        for _, name, alarm, rule, why, remedy in rows_of(text("src/alarm/reason.def"), "REASON")]
+    assert written("docs/ALARMS.md", tables), "docs/ALARMS.md was outdated: its tables are new now"
+
+
+def test_each_alarm_and_reason_is_raised_somewhere():
+    """Not only by the code that relates alarms to each other, or reads older nodes."""
+    code = "".join(text(p) for p in glob.glob(TOP + "/src/**/*.c", recursive=True) if "/src/alarm/" not in p)
+    reasons = list(rows_of(text("src/alarm/reason.def"), "REASON"))
+    used = set(re.findall(r"\bALARM_(\w+)", code)) | {row[2] for row in reasons}
+    assert {row[0] for row in rows_of(text("src/alarm/alarm.def"), "ALARM")} - used == {"NODE_NOT_READY"}
+    assert not {"REASON_" + row[0] for row in reasons} - used
 
 
 def test_runbook_has_all_balancer_rules():

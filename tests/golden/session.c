@@ -118,9 +118,8 @@ static void put_effect(struct buf *t, const struct session_effect *fx)
         "AUTHENTICATE", "AUTH",   "ATTACH",     "CONNECTED", "PUBLISH", "RELEASE", "SUBSCRIBE",
         "UNSUBSCRIBE",  "COMMIT", "LEASE_DONE", "RESUME",    "NOTE",    "END"};
     static const char *const note[] = {
-        "INVALID_TOPIC", "INVALID_TOPIC_FILTER", "OVERSIZE_PACKET_DROPPED",
-        "STALLED",       "TOO_LARGE_PAYLOAD",    "TOO_LARGE_SUBSCRIPTION",
-        "THROTTLED"};
+        "INVALID_TOPIC", "DISCARDED_TOPIC",   "INVALID_TOPIC_FILTER",   "OVERSIZE_PACKET_DROPPED",
+        "STALLED",       "TOO_LARGE_PAYLOAD", "TOO_LARGE_SUBSCRIPTION", "THROTTLED"};
     buf_printf(t, "* %s", name[fx->type]);
     switch (fx->type) {
     case SESSION_FX_AUTHENTICATE:

@@ -4,7 +4,8 @@
  *   api_explain   -> the stored session
  *   owner_find    -> the connection, as its node describes it
  *   range_find    -> the range that has the queue
- *   explain_end   -> its queues, and the answer
+ *   explain_end   -> the full queues that collect the topic
+ *   queues_read   -> the queues of the client, and the answer
  *
  * Nothing is published and nothing changes. */
 #include <stdio.h>
@@ -13,12 +14,15 @@
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "broker/clients.h"
+#include "broker/full_queue.h"
+#include "broker/tenant.h"
 #include "codec/json.h"
 #include "codec/topic.h"
 #include "kv/kv.h"
 #include "stores/contents.h"
 
 #define STORE "inbox.store"
+#define NAME_LEN_MAX 150u /* of a queue in a reason */
 #define GET(j, key) codec_json_get(j, key)
 
 enum reach { REACH_NO, REACH_UNKNOWN, REACH_LATER, REACH_MAYBE, REACH_NOW };
@@ -44,6 +48,9 @@ struct explain {
         const char *why; /* follows the name; NULL: there is none */
         struct str filter;
     } reading;
+    struct buf dropping; /* a line for each named queue that is full and drops new messages */
+    struct buf blocking; /* a full queue that refuses or delays the publisher; empty: none */
+    enum broker_full_queue_effect blocking_effect;
 };
 
 static void explain_free(struct explain *ex)
@@ -53,6 +60,8 @@ static void explain_free(struct explain *ex)
     buf_deinit(&ex->key);
     buf_deinit(&ex->range);
     buf_deinit(&ex->subs);
+    buf_deinit(&ex->dropping);
+    buf_deinit(&ex->blocking);
     codec_json_free(ex->connection);
     codec_json_free(ex->groups);
     mem_free(ex);
@@ -81,6 +90,15 @@ static const struct codec_json *collecting_queue(const struct explain *ex, struc
     return NULL;
 }
 
+static bool is_dropping(const struct explain *ex, struct str queue)
+{
+    struct str rest = buf_str(&ex->dropping), name;
+    while (rest.n && str_next(&rest, '\n', &name))
+        if (str_eq(name, queue))
+            return true;
+    return false;
+}
+
 static struct reading reading_of(const struct explain *ex, const struct api_sub_view *s,
                                  const struct codec_json *queue)
 {
@@ -88,6 +106,8 @@ static struct reading reading_of(const struct explain *ex, const struct api_sub_
     if (has_item(GET(ex->connection, "deniedQueues"), str_eq, name))
         return (struct reading){
             REACH_NO, "collects the message, but the client has no right to read this queue", name};
+    if (is_dropping(ex, name))
+        return (struct reading){REACH_NO, "is full, and drops new messages", name};
     if (!ex->connection)
         return (struct reading){REACH_MAYBE,
                                 "stores the message for any reader, and the client is away", name};
@@ -175,7 +195,15 @@ static bool may_read(const struct explain *ex)
 
 static bool is_queue_full(const struct explain *ex)
 {
-    return ex->is_stored && ex->stored.limit && ex->stored.queue_count >= ex->stored.limit;
+    const struct stores_session_info *s = &ex->stored;
+    if (!ex->is_stored || s->queue_count == 0)
+        return false;
+
+    const struct broker_tenant *t = api_tenant_find(ex->request->api, ex->tenant);
+    uint64_t bytes_max = t ? t->limits.queue_bytes_max : 0;
+    uint64_t usual_bytes = s->bytes / (s->queue_count + s->qos0_count);
+    return (s->limit && s->queue_count >= s->limit) ||
+           (bytes_max && s->bytes + usual_bytes > bytes_max);
 }
 
 /* Decides whether the message would reach the client, and writes the reason to why. */
@@ -218,6 +246,21 @@ static enum reach decide_reach(const struct explain *ex, char why[256])
         return REACH_NOW;
     }
     return REACH_NO;
+}
+
+/* A full queue stops the publisher before any subscriber gets the message. */
+static enum reach apply_full_queue(const struct explain *ex, enum reach reach, char why[256])
+{
+    bool is_own = str_eq(buf_str(&ex->blocking), ex->client);
+    if (ex->blocking.n == 0 || (reach <= REACH_UNKNOWN && !is_own))
+        return reach;
+
+    bool is_refused = ex->blocking_effect == BROKER_FULL_QUEUE_REFUSES;
+    int name_len = (int)usec_min(ex->blocking.n, NAME_LEN_MAX);
+    snprintf(why, 256, "the queue of %.*s is full: publishes of QoS 1 and 2 on this topic %s",
+             name_len, (const char *)ex->blocking.p,
+             is_refused ? "are refused" : "wait until it has room");
+    return is_refused ? REACH_NO : REACH_LATER;
 }
 
 /* Describes the queue of the stored session, or else that of the connection. */
@@ -264,7 +307,7 @@ static void queues_found(void *arg, const struct api_client_queues *queues)
         ex->groups = api_json_parse(buf_str(&b));
         b.n = 0;
         match_subs(ex);
-        enum reach reach = decide_reach(ex, why);
+        enum reach reach = apply_full_queue(ex, decide_reach(ex, why), why);
         buf_put_u8(&b, '{');
         api_put_text(&b, "clientId", ex->client);
         api_put_text(&b, "topic", ex->topic);
@@ -285,9 +328,32 @@ static void queues_found(void *arg, const struct api_client_queues *queues)
     explain_free(ex);
 }
 
+static void queues_read(void *arg)
+{
+    struct explain *ex = arg;
+    api_client_queues_read(ex->request, ex->tenant, ex->client, ex->connection, queues_found, ex);
+}
+
+static void on_full_queue(void *arg, struct str name, enum broker_full_queue_effect effect)
+{
+    struct explain *ex = arg;
+    if (effect == BROKER_FULL_QUEUE_DROPS) {
+        buf_printf(&ex->dropping, "%.*s\n", STR_ARG(name));
+    } else if (effect > ex->blocking_effect) {
+        ex->blocking_effect = effect;
+        ex->blocking.n = 0;
+        buf_put_str(&ex->blocking, name);
+    }
+}
+
 static void explain_end(struct explain *ex)
 {
-    api_client_queues_read(ex->request, ex->tenant, ex->client, ex->connection, queues_found, ex);
+    struct broker_full_queue_search search = {ex->tenant,    ex->topic,   ex->client,
+                                              on_full_queue, queues_read, ex};
+    if (ex->request->api)
+        broker_full_queues_find(ex->request->api->conf.broker, &search);
+    else
+        queues_read(ex);
 }
 
 /* ---- the range of the queue ---- */

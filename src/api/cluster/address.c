@@ -99,7 +99,7 @@ struct address_check {
     const struct cluster_view *view;
     const struct codec_json *nodes;
     struct str address;
-    struct api_alarms *alarms;
+    struct alarm_list *alarms;
 };
 
 /* Returns what a node reports about the address, or NULL. */
@@ -131,7 +131,6 @@ static void holder_alarm(const struct address_check *c)
 {
     struct str holder[2];
     size_t count = 0, silent = 0;
-    char what[256];
     for (size_t i = 0; i < codec_json_count(c->nodes) && count < countof(holder); i++) {
         const struct codec_json *node = codec_json_at(c->nodes, i);
         if (GET(node, "silent"))
@@ -139,16 +138,15 @@ static void holder_alarm(const struct address_check *c)
         else if (is_holder(c, node))
             holder[count++] = codec_json_text(GET(node, "id"));
     }
+
+    struct alarm_values v = {.name = c->address};
     if (count + silent == 0) {
-        snprintf(what, sizeof what, "no node has the virtual address %.*s", STR_ARG(c->address));
-        api_alarm_add(
-            c->alarms, "critical", what,
-            "if it stays for more than some seconds, run bilrost-setup check on the hosts");
+        (void)alarm_raise(c->alarms, ALARM_ADDRESS_UNHELD, &v);
     } else if (count > 1) {
-        snprintf(what, sizeof what, "nodes %.*s and %.*s both have the virtual address %.*s",
-                 STR_ARG(holder[0]), STR_ARG(holder[1]), STR_ARG(c->address));
-        api_alarm_add(c->alarms, "critical", what,
-                      "let VRRP (IP protocol 112) pass between the hosts in both directions");
+        char nodes[128];
+        snprintf(nodes, sizeof nodes, "%.*s and %.*s", STR_ARG(holder[0]), STR_ARG(holder[1]));
+        v.detail = str_of(nodes);
+        (void)alarm_raise(c->alarms, ALARM_ADDRESS_HELD_TWICE, &v);
     }
 }
 
@@ -177,31 +175,26 @@ static uint64_t missing_port(const struct address_check *c, const struct codec_j
 static void standby_alarm(const struct address_check *c, const struct codec_json *node)
 {
     const struct codec_json *report = report_of(node, c->address), *ports = GET(report, "ports");
-    struct str id = codec_json_text(GET(node, "id"));
-    char what[256], port[32] = "";
+    struct alarm_values v = {.node = codec_json_text(GET(node, "id")), .name = c->address};
     if (!report) {
-        snprintf(what, sizeof what, "node %.*s is not configured with the virtual address %.*s",
-                 STR_ARG(id), STR_ARG(c->address));
-        api_alarm_add(
-            c->alarms, "warning", what,
-            "run bilrost-setup address there, with the same addresses as on the other hosts");
+        (void)alarm_raise(c->alarms, ALARM_ADDRESS_UNCONFIGURED, &v);
         return;
     }
     unsigned long long missing = missing_port(c, ports);
     if (codec_json_count(ports) > 0 && !missing)
         return;
+
+    char port[32] = "";
     if (codec_json_count(ports) > 0)
         snprintf(port, sizeof port, " on port %llu", missing);
-    snprintf(what, sizeof what, "node %.*s has no listener for the virtual address %.*s%s",
-             STR_ARG(id), STR_ARG(c->address), port);
-    api_alarm_add(
-        c->alarms, codec_json_bool(GET(report, "here")) ? "critical" : "warning", what,
-        "give it the listeners of the other nodes: bilrost-setup expose, or your own with the "
-        "address *:PORT");
+    v.detail = str_of(port);
+    bool is_here = codec_json_bool(GET(report, "here"));
+    (void)alarm_raise(c->alarms, is_here ? ALARM_ADDRESS_UNSERVED : ALARM_ADDRESS_STANDBY_UNFIT,
+                      &v);
 }
 
 void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
-                        struct api_alarms *alarms)
+                        struct alarm_list *alarms)
 {
     struct api_address a;
     for (size_t at = 0; address_next(v, &at, &a);) {

@@ -44,7 +44,7 @@ void api_backup_put_range(const char *store, const struct kv_range_id *id, struc
 /* ---- founding.c ---- */
 
 /* Adds an alarm and returns true if the cluster has several foundings. */
-bool api_founding_alarm(const struct api *api, struct api_alarms *alarms);
+bool api_founding_alarm(const struct api *api, struct alarm_list *alarms);
 
 /* ---- last_backup.c ---- */
 
@@ -57,7 +57,7 @@ void api_timed_backup_open(struct api *api);
 void api_timed_backup_close(struct api *api);
 bool api_timed_backup_has_failed(const struct api *api);
 bool api_timed_backup_is_overdue(const struct api *api);
-void api_timed_backup_alarm(const struct api *api, struct api_alarms *alarms);
+void api_timed_backup_alarm(const struct api *api, struct alarm_list *alarms);
 
 /* ---- address.c ---- */
 
@@ -70,7 +70,7 @@ void api_put_unserved_addresses(const struct api *api, struct buf *text);
 
 /* Adds the alarms about virtual addresses.  nodes: the JSON array of facts. */
 void api_address_alarms(const struct cluster_view *v, const struct codec_json *nodes,
-                        struct api_alarms *alarms);
+                        struct alarm_list *alarms);
 
 /* placement.c.  Returns the store of the request.  On an error, sends the response and returns
  * NULL. */

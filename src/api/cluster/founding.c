@@ -116,21 +116,18 @@ static void describe(const struct cluster_view *v, const struct kv_founding *f, 
     mem_free(member);
 }
 
-bool api_founding_alarm(const struct api *api, struct api_alarms *alarms)
+bool api_founding_alarm(const struct api *api, struct alarm_list *alarms)
 {
     struct buf what = {0};
     size_t count;
     struct kv_founding *all = list(api, &count);
-    buf_printf(&what, "the stores have %zu foundings, as separate clusters have met", count);
     for (size_t i = 0; count > 1 && i < count && i < ALARM_FOUNDINGS_MAX; i++) {
-        buf_put_str(&what, i ? STR("; ") : STR(": "));
+        buf_put_str(&what, i ? STR("; ") : STR(""));
         describe(api->conf.cluster_view, &all[i], &what);
     }
-    buf_put_u8(&what, 0);
     if (count > 1)
-        api_alarm_add(alarms, "critical", (const char *)what.p,
-                      "an empty founding is removed within seconds; otherwise choose one, which "
-                      "saves the others first: bilrostctl founding keep FOUNDING DIRECTORY");
+        (void)alarm_raise(alarms, ALARM_SEVERAL_FOUNDINGS,
+                          &(struct alarm_values){.count = count, .detail = buf_str(&what)});
     buf_deinit(&what);
     mem_free(all);
     return count > 1;

@@ -11,9 +11,6 @@
 
 #define ROW_KEY STR("backup.timed")
 #define PERIOD_SEC_MAX ((uint64_t)3650 * 86400)
-#define REMEDY                                                                                     \
-    "see journalctl -u bilrost-backup on the host with the timer, then systemctl start "           \
-    "bilrost-backup; if these backups have ended: bilrostctl alarms forget-backups"
 
 struct api_timed_backup {
     uint64_t at_sec;     /* of the last attempt */
@@ -113,17 +110,11 @@ bool api_timed_backup_is_overdue(const struct api *api)
     return t.period_sec > 0 && api_wall_time(api) / USEC_SEC > t.at_sec + t.period_sec * 3 / 2;
 }
 
-void api_timed_backup_alarm(const struct api *api, struct api_alarms *alarms)
+void api_timed_backup_alarm(const struct api *api, struct alarm_list *alarms)
 {
-    struct buf what = {0};
-    if (api_timed_backup_has_failed(api)) {
-        api_alarm_add(alarms, "warning", "the last timed backup has failed", REMEDY);
-    } else if (api_timed_backup_is_overdue(api)) {
-        buf_put_str(&what,
-                    STR("a timed backup is overdue: backup --every has promised one every "));
-        api_put_duration(&what, record_get(api).period_sec);
-        buf_put_u8(&what, 0);
-        api_alarm_add(alarms, "warning", (const char *)what.p, REMEDY);
-    }
-    buf_deinit(&what);
+    if (api_timed_backup_has_failed(api))
+        (void)alarm_raise(alarms, ALARM_BACKUP_FAILED, NULL);
+    else if (api_timed_backup_is_overdue(api))
+        (void)alarm_raise(alarms, ALARM_BACKUP_OVERDUE,
+                          &(struct alarm_values){.seconds = record_get(api).period_sec});
 }

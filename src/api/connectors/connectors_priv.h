@@ -19,11 +19,11 @@ void api_connector_metrics(struct api *api, struct buf *b);
 /* ---- alarm.c ---- */
 
 /* connector: as GET /connector shows it. report: that of its active host, or else of another one, or NULL. */
-void api_connector_alarms(struct api_alarms *alarms, struct str connector,
+void api_connector_alarms(struct alarm_list *alarms, struct str connector,
                           const struct codec_json *report, bool has_service);
 
 /* ---- view.c ---- */
 
 /* Appends the connectors to `list` as JSON elements, and adds their alarms. May call done at once. */
-void api_connector_status(struct api_request *req, struct buf *list, struct api_alarms *alarms,
+void api_connector_status(struct api_request *req, struct buf *list, struct alarm_list *alarms,
                           void (*done)(void *arg), void *arg);

@@ -6,7 +6,6 @@
 #include "api/connectors/connectors_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
-#include "base/redact.h"
 #include "broker/broker.h"
 #include "definition/connector.h"
 #include "net/loop.h"
@@ -182,25 +181,39 @@ void api_serve_connectors(struct api *api, const struct api_peer_request *reques
 static const struct metric {
     const char *name, *type, *help;
     const char *member;
-    bool is_label; /* the member is a text: the value is 1 */
+    /* NULL: the member is a number.  Otherwise the value is 1, and this member is the label.  The text
+     * of an error would make a poor label: it varies without end, and may quote a payload. */
+    const char *label;
 } metrics[] = {
     {"bilrost_connector_state", "gauge", "always 1; the state of a connector on a host", "state",
-     true},
-    {"bilrost_connector_error", "gauge", "always 1; its last error there", "error", true},
+     "state"},
+    {"bilrost_connector_error", "gauge", "always 1; the kind of its last error there", "error",
+     "errorKind"},
     {"bilrost_connector_failing_seconds", "gauge", "time since it last worked; 0: it works",
-     "failingSeconds", false},
-    {"bilrost_connector_standby_error", "gauge", "always 1; why this host could not take over",
-     "standbyError", true},
-    {"bilrost_connector_gap", "gauge", "always 1; rows that its database has lost", "gap", true},
+     "failingSeconds", NULL},
+    {"bilrost_connector_standby_error", "gauge", "always 1; this host could not take over",
+     "standbyError", "standbyErrorKind"},
+    {"bilrost_connector_gap", "gauge", "always 1; its database has lost rows", "gap", "gapKind"},
     {"bilrost_connector_sent_total", "counter", "messages that its target has confirmed", "sent",
-     false},
+     NULL},
     {"bilrost_connector_received_total", "counter", "messages that a bridge has published here",
-     "received", false},
+     "received", NULL},
     {"bilrost_connector_dead_letters_total", "counter", "messages that were rejected",
-     "deadLetters", false},
+     "deadLetters", NULL},
     {"bilrost_connector_skipped_total", "counter",
-     "messages that a condition excludes, have expired or loop", "skipped", false},
+     "messages that a condition excludes, have expired or loop", "skipped", NULL},
 };
+
+/* Older hosts report no kinds. */
+static struct str label_of(struct str word)
+{
+    static const char *const known[] = {"running",  "standby", "retrying", "paused",
+                                        "disabled", "passing", "setup",    "rejected"};
+    for (size_t i = 0; i < countof(known); i++)
+        if (str_eq(word, str_of(known[i])))
+            return word;
+    return STR("other");
+}
 
 static void metric_put(const struct metric *m, const struct codec_json *reports, struct buf *b)
 {
@@ -217,18 +230,16 @@ static void metric_put(const struct metric *m, const struct codec_json *reports,
             buf_printf(b, "%s{", m->name);
             api_put_label(b, "connector", name);
             api_put_label(b, "host", host);
-            if (m->is_label)
-                api_put_label(b, m->member, codec_json_text(value));
-            buf_printf(b, "} %llu\n", m->is_label ? 1 : (unsigned long long)codec_json_u64(value));
+            if (m->label)
+                api_put_label(b, m->member, label_of(codec_json_text(GET(c, m->label))));
+            buf_printf(b, "} %llu\n", m->label ? 1 : (unsigned long long)codec_json_u64(value));
         }
 }
 
 void api_connector_metrics(struct api *api, struct buf *b)
 {
-    struct buf whole = {0}, text = {0};
-    entries_print(api, &api->connector_hosts->reports, &whole);
-    redact_to_origins_put(&text, buf_str(&whole)); /* an older host has whole URLs in errors */
-    buf_deinit(&whole);
+    struct buf text = {0};
+    entries_print(api, &api->connector_hosts->reports, &text);
     struct codec_json *reports = api_json_parse(buf_str(&text));
     for (size_t i = 0; i < countof(metrics); i++)
         metric_put(&metrics[i], reports, b);

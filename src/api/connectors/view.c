@@ -22,7 +22,7 @@ struct view {
     uint64_t test_id;
     /* for /status */
     struct buf *list;
-    struct api_alarms *alarms;
+    struct alarm_list *alarms;
     void (*done)(void *arg);
     void *arg;
 };
@@ -190,7 +190,7 @@ static void collect(struct view *v, struct str definitions)
         part_done(v);
 }
 
-void api_connector_status(struct api_request *req, struct buf *list, struct api_alarms *alarms,
+void api_connector_status(struct api_request *req, struct buf *list, struct alarm_list *alarms,
                           void (*done)(void *arg), void *arg)
 {
     struct view *v = mem_new(sizeof *v);

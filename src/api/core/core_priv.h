@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "alarm/alarm.h"
 #include "api/api.h"
 #include "base/hlc.h"
 #include "base/list.h"
@@ -76,6 +77,7 @@ struct api_request {
     bool is_unchanged;             /* for HTTP_ADMIN_UNCHANGED */
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
     struct buf audit, audit_values;
+    struct net_timer deadline; /* see api_request_set_deadline */
     struct api_param *param;
     size_t param_count, param_cap;
 };
@@ -89,6 +91,10 @@ struct api_request {
 
 /* http NULL: a request of the node itself, whose response is dropped. */
 struct api_request *api_request_new(struct api *api, struct http_request *http);
+
+/* Calls fn after this time, unless the request has ended or the API was freed. */
+void api_request_set_deadline(struct api_request *req, usec_t span,
+                              void (*fn)(void *arg, usec_t now), void *arg);
 
 struct stores_client *api_stores_client(const struct api *api);
 /* NULL: there is no such tenant, or it was removed. */
@@ -243,16 +249,3 @@ void api_range_format(const struct kv_range_id *id, char out[API_RANGE_TEXT]);
 must_use bool api_range_parse(struct str s, struct kv_range_id *out);
 
 must_use bool api_hex_decode(struct str s, struct buf *out);
-
-/* ---- alarm.c ---- */
-
-/* Elements of JSON arrays, by level. */
-struct api_alarms {
-    struct buf critical, warnings;
-};
-/* level: "critical" or "warning". */
-void api_alarm_add(struct api_alarms *alarms, const char *level, const char *what,
-                   const char *remedy);
-/* Parts of the text of an alarm. */
-void api_put_client_name(struct buf *b, struct str tenant, struct str client);
-void api_put_duration(struct buf *b, unsigned long long seconds);

@@ -16,12 +16,23 @@ struct api_request *api_request_new(struct api *api, struct http_request *http)
     struct api_request *req = mem_new(sizeof *req);
     req->api = api;
     req->http = http;
+    net_timer_init(&req->deadline, NULL, NULL);
     list_push_back(&api->requests, &req->link);
     return req;
 }
 
+void api_request_set_deadline(struct api_request *req, usec_t span,
+                              void (*fn)(void *arg, usec_t now), void *arg)
+{
+    struct net_loop *loop = req->api->conf.loop;
+    net_timer_init(&req->deadline, fn, arg);
+    net_timer_set(loop, &req->deadline, net_loop_now(loop) + span);
+}
+
 static void request_free(struct api_request *req)
 {
+    if (req->api)
+        net_timer_del(req->api->conf.loop, &req->deadline);
     list_del(&req->link);
     buf_deinit(&req->audit);
     buf_deinit(&req->audit_values);

@@ -100,7 +100,7 @@ struct search {
     struct ranking tenants, queues; /* the names of queues are ready for the text */
     size_t tenant_at;               /* the one whose queues are being listed */
     struct stores_absent absent;    /* of the listed tenants */
-    struct api_alarms *alarms;
+    struct alarm_list *alarms;
     void (*done)(void *arg);
     void *arg;
 };
@@ -119,7 +119,7 @@ static void put_size(struct buf *b, uint64_t bytes)
 static void put_state(struct buf *b, const struct api_disk_node *node)
 {
     const struct stores_disk_usage *u = &node->usage;
-    buf_printf(b, "queues use %u %% of the disk budget of node %s (", percent_used(u), node->id);
+    buf_put_u8(b, '(');
     put_size(b, u->max_bytes);
     if (bytes_until_limit(u) == 0) {
         buf_put_str(b, STR("): the largest queues take no more messages"));
@@ -127,7 +127,7 @@ static void put_state(struct buf *b, const struct api_disk_node *node)
         buf_put_str(b, STR(") and do not grow at present"));
     } else {
         buf_put_str(b, STR("): at the present rate it is used up in about "));
-        api_put_duration(b, seconds_left(u));
+        alarm_put_duration(b, seconds_left(u));
     }
 }
 
@@ -157,9 +157,15 @@ static void search_end(struct search *s)
                    (unsigned long long)s->absent.sessions);
         put_size(&what, s->absent.bytes);
     }
-    buf_put_u8(&what, 0);
-    api_alarm_add(s->alarms, bytes_until_limit(&s->node.usage) == 0 ? "critical" : "warning",
-                  (const char *)what.p, remedy_of(&s->node));
+
+    struct alarm_values v = {.node = str_of(s->node.id),
+                             .count = percent_used(&s->node.usage),
+                             .detail = buf_str(&what),
+                             .advice = str_of(remedy_of(&s->node))};
+    enum alarm_kind kind =
+        bytes_until_limit(&s->node.usage) == 0 ? ALARM_DISK_BUDGET_USED : ALARM_DISK_BUDGET_FILLING;
+    alarm_raise(s->alarms, kind, &v)->key =
+        kind; /* nodes with equal disks take turns as the fullest */
     s->done(s->arg);
     buf_deinit(&what);
     ranking_deinit(&s->tenants);
@@ -188,7 +194,7 @@ static void on_queues(void *arg, const struct stores_session_page *page)
     struct buf name = {0};
     for (size_t i = 0; i < page->count; i++) {
         name.n = 0;
-        api_put_client_name(&name, tenant, stores_queue_name(&page->session[i]));
+        alarm_put_client_name(&name, tenant, stores_queue_name(&page->session[i]));
         ranking_add(&s->queues, buf_str(&name), page->session[i].bytes);
     }
     buf_deinit(&name);
@@ -228,7 +234,7 @@ static void on_tenants(void *arg, const struct uuid *node, const struct api_peer
 }
 
 void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
-                         struct api_alarms *alarms, void (*done)(void *arg), void *arg)
+                         struct alarm_list *alarms, void (*done)(void *arg), void *arg)
 {
     if (!worst->id[0] || !req->api) {
         done(arg);

@@ -193,7 +193,7 @@ static void name_clients(const struct api_drops *d, const struct broker_loss_row
         if (!is_client_of(alarm, r))
             continue;
         buf_printf(text, "%s%llu for ", named++ ? ", " : ": ", (unsigned long long)r->count);
-        api_put_client_name(text, r->tenant, r->client);
+        alarm_put_client_name(text, r->tenant, r->client);
         put_row(d, list, r);
         messages += r->count;
     }
@@ -201,27 +201,30 @@ static void name_clients(const struct api_drops *d, const struct broker_loss_row
         buf_printf(text, ", %llu for others", (unsigned long long)(alarm->count - messages));
 }
 
-static void put_alarm(const struct api_drops *d, const struct broker_loss_row *alarm, struct buf *b)
+static void raise_alarm(const struct api_drops *d, const struct broker_loss_row *alarm,
+                        struct alarm_list *out)
 {
     const struct broker_loss_info *info = broker_loss_info(alarm->cause);
-    struct buf text = {0}, list = {0};
-    buf_printf(&text, "%llu %s dropped because %s (", (unsigned long long)alarm->count,
+    struct buf text = {0}, list = {0}, members = {0};
+    buf_printf(&text, "%s dropped because %s (",
                alarm->count == 1 ? "message was" : "messages were", info->why);
-    api_put_duration(&text, alarm->age_usec / USEC_SEC);
+    alarm_put_duration(&text, alarm->age_usec / USEC_SEC);
     buf_put_str(&text, STR(" ago)"));
     name_clients(d, alarm, &text, &list);
-    api_put_object(b, NULL);
-    api_put_text(b, "level", STR("warning"));
-    api_put_text(b, "what", buf_str(&text));
-    text.n = 0;
-    buf_printf(&text, "%s; to end this alarm: bilrostctl drops acknowledge", info->remedy);
-    api_put_text(b, "do", buf_str(&text));
-    api_put_text(b, "cause", str_of(info->name));
-    api_put_number(b, "dropped", alarm->count);
-    api_put_list(b, "clients", &list);
-    buf_put_u8(b, '}');
+
+    api_put_text(&members, "cause", str_of(info->name));
+    api_put_number(&members, "dropped", alarm->count);
+    api_put_list(&members, "clients", &list);
+    struct alarm_values v = {.name = str_of(info->name),
+                             .count = alarm->count,
+                             .detail = buf_str(&text),
+                             .advice = str_of(info->remedy),
+                             .members = buf_str(&members)};
+    (void)alarm_raise(out, ALARM_MESSAGES_DROPPED, &v);
+
     buf_deinit(&text);
     buf_deinit(&list);
+    buf_deinit(&members);
 }
 
 void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_drops *drops),
@@ -232,13 +235,13 @@ void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_dr
     drops_read(api, &request, done, arg);
 }
 
-void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms)
+void api_drop_alarms_raise(const struct api_drops *drops, struct alarm_list *alarms)
 {
     for (int is_requested = 0; is_requested < 2; is_requested++)
         for (size_t i = 0; i < drops->count; i++)
             if (drops->row[i].is_alarm &&
                 broker_loss_info(drops->row[i].cause)->is_requested == is_requested)
-                put_alarm(drops, &drops->row[i], alarms);
+                raise_alarm(drops, &drops->row[i], alarms);
 }
 
 /* ---- the endpoints ---- */

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "alarm/json.h"
 #include "api/cluster/cluster_priv.h"
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
@@ -100,26 +101,64 @@ static void put_lines(struct buf *b, const char *name, struct str text)
     buf_put_u8(b, ']');
 }
 
-/* Writes whether this node is ready, the reasons if it is not, and its configuration warnings. */
+void api_own_alarms(const struct api *api, struct alarm_list *out)
+{
+    char id[UUID_TEXT];
+    uuid_format(&api->conf.node, id);
+    out->node = str_of(id);
+    api->conf.alarms(api->conf.arg, out);
+    out->node = STR("");
+    stores_survey_alarms(api->conf.stores, out);
+}
+
+/* Scripts and older nodes read some alarms as lists of lines. */
+static void put_alarm_lines(const struct alarm_list *alarms, struct buf *b)
+{
+    static const struct {
+        const char *name;
+        enum alarm_form form;
+        enum alarm_kind kind; /* with ALARM_FORM_PLAIN */
+    } list[] = {
+        {"warnings", ALARM_FORM_CONFIG, 0},
+        {"storage", ALARM_FORM_STORAGE, 0},
+        {"stuckMessages", ALARM_FORM_PLAIN, ALARM_GROUP_MESSAGE_STUCK},
+        {"stuckInNamedQueues", ALARM_FORM_PLAIN, ALARM_QUEUE_MESSAGE_STUCK},
+        {"fillingQueues", ALARM_FORM_PLAIN, ALARM_QUEUE_FILLING},
+        {"fullQueues", ALARM_FORM_PLAIN, ALARM_QUEUE_FULL},
+        {"queuesWithoutConnector", ALARM_FORM_PLAIN, ALARM_QUEUE_WITHOUT_CONNECTOR},
+    };
+    for (size_t k = 0; k < countof(list); k++) {
+        api_put_array(b, list[k].name);
+        for (size_t i = 0; i < alarms->count; i++) {
+            const struct alarm *a = alarms->alarm[i];
+            enum alarm_form form = alarm_info(a->kind)->form;
+            if (form == list[k].form && (form != ALARM_FORM_PLAIN || a->kind == list[k].kind))
+                api_put_text(b, NULL, a->line);
+        }
+        buf_put_u8(b, ']');
+    }
+}
+
 static void put_readiness(const struct api_conf *c, struct buf *b)
 {
-    struct buf why = {0}, warnings = {0};
+    struct buf why = {0};
     c->not_ready(c->arg, &why);
-    c->warnings(c->arg, &warnings);
     api_put_bool(b, "ready", why.n == 0);
     put_lines(b, "reasons", buf_str(&why));
-    put_lines(b, "warnings", buf_str(&warnings));
-    why.n = 0;
-    if (c->storage)
-        c->storage(c->arg, &why);
-    put_lines(b, "storage", buf_str(&why));
-    for (enum stores_finding which = 0; which < STORES_FINDING_COUNT; which++) {
-        why.n = 0;
-        stores_survey_describe(c->stores, which, &why);
-        put_lines(b, api_queue_fact_name(which), buf_str(&why));
-    }
+    api_put_bool(b, "outOfService", c->is_out_of_service(c->arg));
     buf_deinit(&why);
-    buf_deinit(&warnings);
+}
+
+static void put_alarms(const struct api *api, struct buf *b)
+{
+    struct alarm_list alarms = {0};
+    api_own_alarms(api, &alarms);
+    put_alarm_lines(&alarms, b);
+    api_put_key(b, "ownAlarms");
+    alarm_json_put_list(&alarms, b);
+    alarm_list_deinit(&alarms);
+
+    api_put_failing(api, b);
 }
 
 void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
@@ -151,13 +190,13 @@ void api_put_facts(const struct api *api, struct buf *b)
 {
     const struct api_conf *c = &api->conf;
     usec_t now = net_clock_now();
-    buf_put_u8(b, '{');
     api_put_uuid(b, "id", &c->node);
     api_put_text(b, "version", str_of(c->version));
     api_put_text(b, "commit", str_of(version_commit));
     api_put_text(b, "durability", str_of(c->durability));
     api_put_number(b, "dataFormat", c->data_format->in_use);
     put_readiness(c, b);
+    put_alarms(api, b);
     api_put_local_addresses(api, b);
     put_auth_file_tags(api, b);
     api_put_number(b, "timeMs", net_clock_wall() / USEC_MSEC);
@@ -178,7 +217,6 @@ void api_put_facts(const struct api *api, struct buf *b)
         put_store_stats(c->kv, b);
         put_balancer_steps(c, b);
     }
-    buf_put_u8(b, '}');
 }
 
 void api_serve_facts(struct api *api, const struct api_peer_request *request,
@@ -186,7 +224,9 @@ void api_serve_facts(struct api *api, const struct api_peer_request *request,
 {
     struct buf b = {0};
     (void)request;
+    buf_put_u8(&b, '{');
     api_put_facts(api, &b);
+    buf_put_u8(&b, '}');
     api_peer_job_end_json(job, &b);
 }
 

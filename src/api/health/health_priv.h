@@ -1,6 +1,7 @@
 /* Facts, alarms and their history.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "alarm/failing.h"
 #include "api/core/core_priv.h"
 #include "auth/auth.h"
 #include "broker/top.h"
@@ -9,8 +10,10 @@
 
 /* ---- facts.c ---- */
 
-/* Writes a JSON object about this node. */
+/* Writes the members of a JSON object about this node. */
 void api_put_facts(const struct api *api, struct buf *b);
+/* Appends the alarms that this node raises about itself and the queues that it leads. */
+void api_own_alarms(const struct api *api, struct alarm_list *out);
 
 /* Writes a salted hash of the password file or the ACL files of this node, in hexadecimal. */
 #define API_FILES_TAG 33
@@ -30,8 +33,30 @@ void api_history_close(struct api *api);
 
 void api_alarm_history_open(struct api *api);
 void api_alarm_history_close(struct api *api);
-/* alarms: the JSON array of a status.  is_sample: the history has requested this status. */
-void api_alarm_history_record(struct api *api, struct str alarms, bool is_sample);
+/* alarms: those of a status.  is_sample: the history has requested this status. */
+void api_alarm_history_record(struct api *api, const struct alarm_list *alarms, bool is_sample);
+/* Appends the alarms of the last status, without their effects.  False: the next one is overdue. */
+bool api_alarm_history_current(const struct api *api, struct alarm_list *out);
+
+/* ---- alarm_metrics.c ---- */
+
+void api_put_alarm_metrics(const struct api *api, struct buf *b);
+
+/* ---- failing.c ---- */
+
+/* The failures of clients at all nodes.  Begin with zeros. */
+struct api_failing {
+    struct alarm_failures sum[ALARM_REASON_COUNT];
+    struct str_owned example[ALARM_REASON_COUNT];
+};
+
+/* Writes those of this node, as a member of its facts. */
+void api_put_failing(const struct api *api, struct buf *b);
+void api_failing_add(struct api_failing *f, const struct codec_json *facts);
+void api_failing_raise(const struct api_failing *f, struct alarm_list *alarms);
+void api_failing_deinit(struct api_failing *f);
+/* Raises the alarms for the clients of this node alone. */
+void api_failing_raise_local(const struct api *api, struct alarm_list *alarms);
 
 /* ---- range_alarm.c ---- */
 
@@ -49,7 +74,7 @@ void api_range_alarms_add(struct api_range_alarms *a, const struct kv_range_stat
 /* Another alarm says that this node is missing. */
 void api_range_alarms_blame(struct api_range_alarms *a, const struct uuid *node);
 bool api_range_alarms_is_blamed(const struct api_range_alarms *a, const struct uuid *node);
-void api_range_alarms_put(struct api_range_alarms *a, struct api_alarms *out);
+void api_range_alarms_raise(struct api_range_alarms *a, struct alarm_list *out);
 void api_range_alarms_deinit(struct api_range_alarms *a);
 
 /* ---- slowest.c ---- */
@@ -59,9 +84,9 @@ void api_range_alarms_deinit(struct api_range_alarms *a);
 typedef void api_put_rates_fn(struct buf *b, const struct broker_top *t); /* may be NULL */
 void api_put_slowest(struct api *api, size_t count_max, api_put_rates_fn *put_rates, struct buf *b,
                      void (*done)(void *arg, uint64_t age_sec), void *arg);
-/* Adds an alarm if a message waits too long for a connected subscriber of any node, and one for
- * saturation. */
-void api_late_alarm_read(struct api *api, struct api_alarms *alarms, void (*done)(void *arg),
+/* Adds an alarm if a message waits too long for a connected subscriber of any node, one for each
+ * connector that is as late, and one for saturation. */
+void api_late_alarm_read(struct api *api, struct alarm_list *alarms, void (*done)(void *arg),
                          void *arg);
 
 /* ---- saturation.c ---- */
@@ -83,7 +108,7 @@ void api_saturation_add(struct api_saturation *s, const struct uuid *node,
                         const struct codec_json *top);
 /* These two do nothing if nobody is slowed. */
 void api_saturation_put(const struct api_saturation *s, struct buf *b);
-void api_saturation_alarm(const struct api_saturation *s, struct api_alarms *alarms);
+void api_saturation_alarm(const struct api_saturation *s, struct alarm_list *alarms);
 
 /* ---- disk_alarm.c ---- */
 
@@ -100,7 +125,7 @@ void api_disk_node_compare(struct api_disk_node *worst, const struct codec_json 
 
 /* Finds the largest queues and adds the alarm, if there is one.  Calls done once, possibly at once. */
 void api_disk_alarm_read(struct api_request *req, const struct api_disk_node *worst,
-                         struct api_alarms *alarms, void (*done)(void *arg), void *arg);
+                         struct alarm_list *alarms, void (*done)(void *arg), void *arg);
 
 /* ---- drop.c ---- */
 
@@ -109,18 +134,7 @@ struct api_drops;
 /* Asks all nodes.  `drops` is valid during the callback. */
 void api_drop_alarms_read(struct api *api, void (*done)(void *arg, struct api_drops *drops),
                           void *arg);
-/* Appends one JSON object for each alarm to a list without brackets. */
-void api_drop_alarms_put(const struct api_drops *drops, struct buf *alarms);
-
-/* storage_alarm.c: adds the alarm for a line of node/storage.c.  False: the line has another subject. */
-bool api_storage_alarm(struct api_alarms *alarms, const char *id, struct str line, bool is_ready);
-
-/* queue_alarm.c */
-const char *api_queue_fact_name(enum stores_finding which);
-void api_queue_alarms(struct api_alarms *alarms, const struct codec_json *facts);
-
-/* sick_alarm.c: adds an alarm and returns true if this reason of node `id` is a sickness. */
-bool api_sick_alarm(struct api_alarms *alarms, const char *id, struct str reason);
+void api_drop_alarms_raise(const struct api_drops *drops, struct alarm_list *alarms);
 
 /* damage.c */
 void api_put_scrub(const struct api *api, bool should_begin, struct buf *b);

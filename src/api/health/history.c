@@ -11,19 +11,34 @@
 #include "broker/broker.h"
 #include "broker/loss.h"
 #include "broker/top.h"
+#include "cluster/cluster.h"
+#include "kv/kv.h"
 #include "net/loop.h"
 #include "stores/contents.h"
 
 #define PERIOD_USEC (5 * USEC_SEC)
 #define SAMPLES_MAX 720u
 
-enum { CONNECTIONS, PUBLISHED, SENT, ACKNOWLEDGED, STORED, LATENCY, QUEUED, DROPPED, VALUE_COUNT };
+enum {
+    CONNECTIONS,
+    PUBLISHED,
+    SENT,
+    ACKNOWLEDGED,
+    STORED,
+    LATENCY,
+    QUEUED,
+    DROPPED,
+    MEMBERS,
+    LEADERLESS,
+    VALUE_COUNT
+};
 
 static const char *const value_name[VALUE_COUNT] = {
     [CONNECTIONS] = "connections", [PUBLISHED] = "publishedPerSecond",
     [SENT] = "sentPerSecond",      [ACKNOWLEDGED] = "acknowledgedPerSecond",
     [STORED] = "storedPerSecond",  [LATENCY] = "latencyMicroseconds",
     [QUEUED] = "queued",           [DROPPED] = "dropped",
+    [MEMBERS] = "liveNodes",       [LEADERLESS] = "leaderless",
 };
 
 /* Counters since the start. */
@@ -118,6 +133,12 @@ static void on_sample(void *arg, usec_t now)
     v[LATENCY] = stored ? (uint32_t)((t.stored_usec - h->last.stored_usec) / stored) : 0;
     v[QUEUED] = queued; /* until the queues are counted */
     v[DROPPED] = at_most_32_bits(t.dropped - h->last.dropped);
+
+    /* These tell a plot whether the samples of all nodes add up to the whole. */
+    const struct api_conf *c = &h->api->conf;
+    v[MEMBERS] = c->cluster_view ? (uint32_t)cluster_live_count(c->cluster_view) : 1;
+    v[LEADERLESS] = c->kv && !kv_is_ready(c->kv);
+
     h->last = t;
     h->sampled_at = now;
     net_timer_set(h->api->conf.loop, &h->timer, now + PERIOD_USEC);

@@ -15,6 +15,8 @@
 #include "stores/contents.h"
 #include "stores/disk_budget.h"
 
+#define STORES_USEC_MAX (2 * USEC_SEC) /* below the timeouts of scrapes */
+
 static void put_metric_header(struct buf *b, const char *name, const char *help, const char *type)
 {
     buf_printf(b, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, type);
@@ -49,7 +51,9 @@ static void put_refused_logins(const struct telemetry_events *e, struct buf *b)
     }
 }
 
-static void put_condition_metrics(const struct api *api, usec_t queue_age_usec, struct buf *b)
+/* queue_age_usec NULL: unknown. */
+static void put_condition_metrics(const struct api *api, const usec_t *queue_age_usec,
+                                  struct buf *b)
 {
     struct api_disk_space space = api_disk_space_get(api);
     if (space.total_bytes > 0) {
@@ -57,9 +61,10 @@ static void put_condition_metrics(const struct api *api, usec_t queue_age_usec, 
                   space.free_bytes);
         put_gauge(b, "bilrost_disk_bytes", "size of the disk of data_dir", space.total_bytes);
     }
-    put_gauge(b, "bilrost_queue_age_seconds",
-              "age of the oldest message that waits for a connected client",
-              queue_age_usec / USEC_SEC);
+    if (queue_age_usec)
+        put_gauge(b, "bilrost_queue_age_seconds",
+                  "age of the oldest message that waits for a connected client",
+                  *queue_age_usec / USEC_SEC);
     put_refused_logins(broker_events(api->conf.broker), b);
     api->conf.metrics(api->conf.arg, b);
 }
@@ -239,9 +244,11 @@ static void put_survival_metrics(const struct api_survival *s, struct buf *b)
 }
 
 /* GET /metrics: gets the ranges, the named queues, the age of the oldest queued message, then the
- * stored totals. */
+ * stored totals.  If a store hangs, the scrape goes without these: it must still bring the alarms. */
 struct metrics_request {
-    struct api_request *request;
+    struct api_request *scrape;  /* NULL: it was answered */
+    struct api_request *request; /* of the node itself, for these steps */
+    bool has_ranges, has_queue_age;
     size_t tenant_count;
     usec_t queue_age_usec;
     struct api_survival survival;
@@ -250,6 +257,9 @@ struct metrics_request {
 
 static void metrics_request_free(struct metrics_request *m)
 {
+    if (m->scrape)
+        api_reply_text(m->scrape, 503, "");
+    api_reply_text(m->request, 200, "");
     api_survival_deinit(&m->survival);
     buf_deinit(&m->queues);
     buf_deinit(&m->slowest);
@@ -261,22 +271,18 @@ static bool end_if_abandoned(struct metrics_request *m)
 {
     if (m->request->api)
         return false;
-    api_reply_text(m->request, 503, "");
     metrics_request_free(m);
     return true;
 }
 
-/* The last step of GET /metrics.  `usage` has the stored totals of each tenant. */
-static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
+/* usage: the stored totals of each tenant; NULL: unknown. */
+static void reply_metrics(struct metrics_request *m, const struct stores_tenant_usage *usage)
 {
-    struct metrics_request *m = arg;
-    struct api_request *req = m->request;
-    if (end_if_abandoned(m))
-        return;
+    struct api_request *req = m->scrape;
     const struct api_conf *c = &req->api->conf;
     struct buf b = {0};
-    broker_metrics_format(c->broker, usage, m->tenant_count, &b);
-    put_condition_metrics(req->api, m->queue_age_usec, &b);
+    broker_metrics_format(c->broker, usage, usage ? m->tenant_count : 0, &b);
+    put_condition_metrics(req->api, m->has_queue_age ? &m->queue_age_usec : NULL, &b);
     put_metric_header(&b, "bilrost_build_info", "always 1; the labels are version and commit",
                       "gauge");
     buf_printf(&b, "bilrost_build_info{version=\"%s\",commit=\"%s\"} 1\n", c->version,
@@ -297,20 +303,37 @@ static void reply_metrics(void *arg, const struct stores_tenant_usage *usage)
                api_timed_backup_has_failed(req->api));
     put_metric(&b, "bilrost_backup_overdue", "1 if a timed backup is overdue", "gauge",
                api_timed_backup_is_overdue(req->api));
+    api_put_alarm_metrics(req->api, &b);
     put_http_metrics(req->api, &b);
     buf_put_str(&b, buf_str(&m->queues));
     api_connector_metrics(req->api, &b);
     if (c->cluster_view) {
         put_member_metrics(c->cluster_view, &b);
-        put_survival_metrics(&m->survival, &b);
+        if (m->has_ranges)
+            put_survival_metrics(&m->survival, &b);
         put_gossip_metrics(c->cluster_view, &b);
     }
-    metrics_request_free(m);
     if (c->kv)
         put_kv_metrics(c->kv, &b);
     put_damage_metrics(c, &b);
     api_reply(req, 200, "text/plain; version=0.0.4", buf_str(&b));
+    m->scrape = NULL;
     buf_deinit(&b);
+}
+
+static void on_deadline(void *arg, usec_t now)
+{
+    (void)now;
+    reply_metrics(arg, NULL);
+}
+
+/* The last step. */
+static void on_usage(void *arg, const struct stores_tenant_usage *usage)
+{
+    struct metrics_request *m = arg;
+    if (m->scrape && m->scrape->api)
+        reply_metrics(m, usage);
+    metrics_request_free(m);
 }
 
 /* Notes the age of the oldest queued message, then asks the stores for the totals of all
@@ -323,12 +346,13 @@ static void queue_age_found(void *arg, uint64_t age_sec)
         return;
     const struct api_conf *c = &req->api->conf;
     m->queue_age_usec = age_sec * USEC_SEC;
+    m->has_queue_age = true;
     while (broker_tenant_at(c->broker, m->tenant_count))
         m->tenant_count++;
     struct str *name = mem_new((m->tenant_count + 1) * sizeof *name);
     for (size_t i = 0; i < m->tenant_count; i++)
         name[i] = broker_tenant_at(c->broker, i)->name.view;
-    stores_tenant_usage_read(api_stores_client(req->api), name, m->tenant_count, reply_metrics, m);
+    stores_tenant_usage_read(api_stores_client(req->api), name, m->tenant_count, on_usage, m);
     mem_free(name);
 }
 
@@ -346,6 +370,7 @@ static void on_range(void *arg, const struct kv_range_status *r)
     const struct api *api = m->request->api;
     if (api)
         api_survival_collect(&m->survival, api, r);
+    m->has_ranges = !r;
     if (!r && !end_if_abandoned(m))
         api_named_queue_metrics(m->request, &m->queues, on_named_queues, m);
 }
@@ -354,7 +379,9 @@ void api_metrics(struct api_request *req)
 {
     struct metrics_request *m = mem_new(sizeof *m);
     struct kv *kv = req->api->conf.kv;
-    m->request = req;
+    m->scrape = req;
+    m->request = api_request_new(req->api, NULL);
+    api_request_set_deadline(req, STORES_USEC_MAX, on_deadline, m);
     if (kv && req->api->conf.cluster_view)
         kv_status(kv_client_get(kv_store_of_name(kv, STR("dist.worker")), /*loop=*/0), on_range, m);
     else

@@ -15,14 +15,28 @@ struct api_unhealthy_range {
     struct kv_range_status status; /* without its strings */
     struct buf reason;
     unsigned voters, live_voters;
+    struct uuid culprit; /* the node of the only member that is down or behind; zero: none */
     bool is_told;
 };
+
+static struct uuid culprit_of(const struct kv_range_status *r)
+{
+    struct uuid culprit = {0};
+    unsigned count = 0;
+    for (const struct kv_member *m = r->member; m < r->member + r->member_count; m++) {
+        if (m->is_live && m->lag <= KV_LAG_MAX && r->member_count > 1)
+            continue;
+        culprit = m->node;
+        count++;
+    }
+    return count == 1 && !r->is_restoring ? culprit : (struct uuid){0};
+}
 
 void api_range_alarms_add(struct api_range_alarms *a, const struct kv_range_status *unhealthy)
 {
     a->range = mem_grow(a->range, &a->cap, a->count + 1, sizeof *a->range);
     struct api_unhealthy_range *r = &a->range[a->count++];
-    *r = (struct api_unhealthy_range){.status = *unhealthy};
+    *r = (struct api_unhealthy_range){.status = *unhealthy, .culprit = culprit_of(unhealthy)};
     buf_put_str(&r->reason, unhealthy->reason);
     for (unsigned i = 0; i < unhealthy->member_count; i++) {
         r->voters += unhealthy->member[i].is_voter;
@@ -57,46 +71,51 @@ static bool lacks_quorum(const struct api_unhealthy_range *r)
     return r->voters > 0 && r->live_voters * 2 <= r->voters;
 }
 
-static const char *remedy_of(const struct api_unhealthy_range *r)
+static enum alarm_kind kind_of(const struct api_unhealthy_range *r)
 {
     if (lacks_quorum(r))
-        return "start the nodes that hold it; only if they are permanently lost: bilrostctl store "
-               "recover";
+        return ALARM_RANGE_WITHOUT_QUORUM;
     if (r->live_voters < r->voters)
-        return "start the node again, or add another one: the cluster then repairs the range "
-               "automatically";
-    if (str_has_prefix(buf_str(&r->reason), STR("a restore")))
-        return "if it was interrupted, repeat it: until then, persistent sessions and retained "
-               "messages wait";
-    return "wait a minute; if it stays, look at the journal of its leader";
+        return ALARM_RANGE_VOTER_DOWN;
+    return r->status.is_restoring ? ALARM_RANGE_RESTORING : ALARM_RANGE_UNHEALTHY;
 }
 
-/* Also covers the later ranges with the same reason. */
-static void put_alarm(struct api_range_alarms *a, struct api_unhealthy_range *r,
-                      struct api_alarms *out)
+static bool has_same_problem(const struct api_unhealthy_range *a,
+                             const struct api_unhealthy_range *b)
 {
-    char what[640], id[API_RANGE_TEXT], others[64] = "";
+    return str_eq(buf_str(&a->reason), buf_str(&b->reason)) && uuid_eq(&a->culprit, &b->culprit);
+}
+
+/* Also covers the later ranges with the same problem. */
+static void raise_alarm(struct api_range_alarms *a, struct api_unhealthy_range *r,
+                        struct alarm_list *out)
+{
     size_t count = 1;
     for (struct api_unhealthy_range *o = r + 1; o < a->range + a->count; o++)
-        if (!o->is_told && str_eq(buf_str(&o->reason), buf_str(&r->reason))) {
+        if (!o->is_told && has_same_problem(o, r)) {
             o->is_told = true;
             count++;
         }
     if (count > 1)
-        snprintf(others, sizeof others, "; %zu ranges have this problem", count);
+        buf_printf(&r->reason, "; %zu ranges have this problem", count);
+
+    char id[API_RANGE_TEXT], name[128], node[UUID_TEXT] = "";
     api_range_format(&r->status.id, id);
-    snprintf(what, sizeof what, "range %s %s: %.*s%s", r->status.store, id,
-             STR_ARG(buf_str(&r->reason)), others);
-    api_alarm_add(out, lacks_quorum(r) ? "critical" : "warning", what, remedy_of(r));
+    snprintf(name, sizeof name, "%s %s", r->status.store, id);
+    if (!uuid_is_zero(&r->culprit))
+        uuid_format(&r->culprit, node);
+    struct alarm_values v = {
+        .node = str_of(node), .name = str_of(name), .detail = buf_str(&r->reason)};
+    (void)alarm_raise(out, kind_of(r), &v);
 }
 
-void api_range_alarms_put(struct api_range_alarms *a, struct api_alarms *out)
+void api_range_alarms_raise(struct api_range_alarms *a, struct alarm_list *out)
 {
     for (size_t i = 0; i < a->count; i++)
         a->range[i].is_told = is_explained(a, &a->range[i].status);
     for (size_t i = 0, count = 0; i < a->count && count < ALARMS_MAX; i++)
         if (!a->range[i].is_told) {
-            put_alarm(a, &a->range[i], out);
+            raise_alarm(a, &a->range[i], out);
             count++;
         }
 }

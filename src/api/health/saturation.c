@@ -52,8 +52,8 @@ void api_saturation_add(struct api_saturation *s, const struct uuid *node,
     if (codec_json_u64(GET(top, "busyPercent")) >= BUSY_PERCENT)
         s->busy = (struct api_culprits){*node, s->busy.count + 1};
     if (first && s->client.n == 0)
-        api_put_client_name(&s->client, codec_json_text(GET(first, "tenantId")),
-                            codec_json_text(GET(first, "clientId")));
+        alarm_put_client_name(&s->client, codec_json_text(GET(first, "tenantId")),
+                              codec_json_text(GET(first, "clientId")));
 }
 
 static enum resource resource_of(const struct api_saturation *s)
@@ -74,7 +74,7 @@ static void describe(const struct api_saturation *s, struct buf *out)
     const struct api_culprits *nodes = r == DISK ? &s->behind : &s->busy;
     char id[UUID_TEXT];
     uuid_format(&nodes->last, id);
-    buf_printf(out, "the cluster is saturated: the limit is %s", resources[r].what);
+    buf_printf(out, "the limit is %s", resources[r].what);
     if (nodes->count == 1)
         buf_printf(out, " on node %s", id);
     else if (nodes->count > 1)
@@ -86,28 +86,27 @@ static void describe(const struct api_saturation *s, struct buf *out)
 
 void api_saturation_put(const struct api_saturation *s, struct buf *b)
 {
-    struct buf what = {0};
-    if (s->client_count == 0)
+    struct alarm_list alarms = {0};
+    api_saturation_alarm(s, &alarms);
+    if (alarms.count == 0)
         return;
-    describe(s, &what);
+
     api_put_object(b, "saturation");
     api_put_text(b, "resource", str_of(resources[resource_of(s)].name));
     api_put_number(b, "clients", s->client_count);
-    api_put_text(b, "what", buf_str(&what));
+    api_put_text(b, "what", alarms.alarm[0]->what);
     buf_put_u8(b, '}');
-    buf_deinit(&what);
+    alarm_list_deinit(&alarms);
 }
 
-void api_saturation_alarm(const struct api_saturation *s, struct api_alarms *alarms)
+void api_saturation_alarm(const struct api_saturation *s, struct alarm_list *alarms)
 {
     struct buf text = {0};
     if (s->client_count == 0)
         return;
     describe(s, &text);
-    buf_put_u8(&text, 0);
-    size_t remedy_at = text.n;
-    buf_printf(&text, "bilrostctl top lists the slowed clients; if it lasts: %s%c",
-               resources[resource_of(s)].remedy, 0);
-    api_alarm_add(alarms, "warning", buf_str(&text).p, buf_str(&text).p + remedy_at);
+    struct alarm_values v = {.detail = buf_str(&text),
+                             .advice = str_of(resources[resource_of(s)].remedy)};
+    (void)alarm_raise(alarms, ALARM_SATURATED, &v);
     buf_deinit(&text);
 }

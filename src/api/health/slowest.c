@@ -4,10 +4,12 @@
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
 #include "broker/top.h"
+#include "codec/topic.h"
+#include "definition/queue.h"
 #include "stores/queue.h"
 
 #define GET(j, key) codec_json_get(j, key)
-#define LATE_SEC 300u /* as in prometheus-alerts.yml */
+#define LATE_SEC 300u
 
 /* ---- one node ---- */
 
@@ -96,6 +98,12 @@ static void on_clients(void *arg, const struct broker_top *t)
     for (size_t i = 0; i < t->slow_count; i++)
         put_row(&c->rows, row_of(&t->slow[i]));
     note_age(c, row_of(&t->latest));
+    if (t->latest.age_usec > 0) {
+        struct buf row = {0};
+        put_row(&row, row_of(&t->latest));
+        api_put_json(c->out, "latestClient", buf_str(&row));
+        buf_deinit(&row);
+    }
     part_done(c);
 }
 
@@ -117,49 +125,71 @@ void api_put_slowest(struct api *api, size_t count_max, api_put_rates_fn *put_ra
 /* ---- the alarm ---- */
 
 struct late_alarm {
-    struct api_alarms *alarms;
+    struct alarm_list *alarms;
     struct api_saturation saturation;
-    struct buf what;
-    uint64_t age_sec;
+    struct buf name; /* of the latest subscriber, */
+    uint64_t queued, age_sec;
     void (*done)(void *arg);
     void *arg;
 };
+
+static void consider(struct late_alarm *a, const struct codec_json *row, bool may_be_connector)
+{
+    struct str name = codec_json_text(GET(row, "clientId"));
+    struct str prefix = STR(CODEC_TOPIC_QUEUE DEFINITION_CONNECTOR_QUEUE);
+    uint64_t queued = codec_json_u64(GET(row, "queued")),
+             age_sec = codec_json_u64(GET(row, "ageSeconds"));
+    if (age_sec < LATE_SEC)
+        return;
+
+    /* Nobody can restart a connector's reader or add members to it, and it must not hide others. */
+    if (str_has_prefix(name, prefix)) {
+        struct alarm_values v = {.name = str_view(name.p + prefix.n, name.n - prefix.n),
+                                 .count = queued,
+                                 .seconds = age_sec};
+        if (may_be_connector)
+            (void)alarm_raise(a->alarms, ALARM_CONNECTOR_LATE, &v);
+        return;
+    }
+
+    if (age_sec > a->age_sec) {
+        a->age_sec = age_sec;
+        a->queued = queued;
+        a->name.n = 0;
+        alarm_put_client_name(&a->name, codec_json_text(GET(row, "tenantId")), name);
+    }
+}
 
 static void on_node_answer(void *arg, const struct uuid *node, const struct api_peer_answer *answer)
 {
     struct late_alarm *a = arg;
     struct codec_json *j = answer ? api_json_parse(answer->text) : NULL;
-    const struct codec_json *latest = GET(j, "latest");
     api_saturation_add(&a->saturation, node, j);
-    if (codec_json_u64(GET(latest, "ageSeconds")) > a->age_sec) {
-        a->age_sec = codec_json_u64(GET(latest, "ageSeconds"));
-        a->what.n = 0;
-        buf_printf(&a->what, "a connected subscriber is late: %llu messages wait for ",
-                   (unsigned long long)codec_json_u64(GET(latest, "queued")));
-        api_put_client_name(&a->what, codec_json_text(GET(latest, "tenantId")),
-                            codec_json_text(GET(latest, "clientId")));
-        buf_put_str(&a->what, STR(", the oldest for "));
-        api_put_duration(&a->what, a->age_sec);
-        buf_put_u8(&a->what, 0);
-    }
+
+    /* No rows of clients were asked for, so these are the groups and named queues. */
+    const struct codec_json *groups = GET(j, "slowest");
+    for (size_t i = 0; i < codec_json_count(groups); i++)
+        consider(a, codec_json_at(groups, i), /*may_be_connector=*/true);
+    consider(a, GET(j, "latestClient"), /*may_be_connector=*/false);
+    consider(a, GET(j, "latest"), /*may_be_connector=*/false); /* older nodes have only this one */
     codec_json_free(j);
 }
 
 static void nodes_done(void *arg)
 {
     struct late_alarm *a = arg;
-    if (a->age_sec >= LATE_SEC)
-        api_alarm_add(a->alarms, "warning", buf_str(&a->what).p,
-                      "restart it if it hangs, or add members to its group; bilrostctl top lists "
-                      "further ones");
+    struct alarm_values v = {.name = buf_str(&a->name), .count = a->queued, .seconds = a->age_sec};
+    if (a->age_sec > 0)
+        (void)alarm_raise(a->alarms, ALARM_SUBSCRIBER_LATE, &v);
     api_saturation_alarm(&a->saturation, a->alarms);
-    buf_deinit(&a->saturation.client);
+
     a->done(a->arg);
-    buf_deinit(&a->what);
+    buf_deinit(&a->saturation.client);
+    buf_deinit(&a->name);
     mem_free(a);
 }
 
-void api_late_alarm_read(struct api *api, struct api_alarms *alarms, void (*done)(void *arg),
+void api_late_alarm_read(struct api *api, struct alarm_list *alarms, void (*done)(void *arg),
                          void *arg)
 {
     struct late_alarm *a = mem_new(sizeof *a);

@@ -173,9 +173,19 @@ void broker_limit_refuse(struct broker_conn *c)
 void broker_limit_refuse_login(struct broker_conn *c)
 {
     c->admit.refused_why = "too many failed logins";
+    c->admit.is_login_throttled = true;
     c->admit.refused_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
     c->loop->admit.refused_count++;
     broker_limit_refuse(c);
+}
+
+enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c)
+{
+    if (c->admit.is_login_throttled)
+        return ALARM_REASON_LOGIN_CREDENTIALS;
+    if (c->admit.refused_reason == CODEC_MQTT_RC_SERVER_BUSY)
+        return ALARM_REASON_CONNECT_MEMORY;
+    return ALARM_REASON_CONNECT_LIMIT;
 }
 
 void broker_limit_leave(struct broker_conn *c)

@@ -37,6 +37,9 @@ static inline const char *broker_limit_exceeded(const struct broker_conn *c)
     return c->admit.refused_why;
 }
 
+/* The same for alarms.  The connection must have refused_why. */
+enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c);
+
 /* Removes a connection from the counts when it is freed. */
 void broker_limit_leave(struct broker_conn *c);
 

@@ -22,6 +22,7 @@ struct broker_admit_conn {
     const char *refused_why;             /* the limit that refuses this connection; NULL: none */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
     uint8_t refused_reason;              /* with refused_why: the reason code for CONNACK */
+    bool is_login_throttled;             /* refused_why is about failed logins */
     bool is_counted;                     /* in connection_count of the process and the listener */
 };
 

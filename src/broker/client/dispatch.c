@@ -21,6 +21,7 @@
 #include "broker/admit/limit_priv.h"
 #include "broker/client/connect_priv.h"
 #include "broker/client/overtake_priv.h"
+#include "broker/client/refusal_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
@@ -35,7 +36,6 @@
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
-#include "broker/report/failure_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/report/trace_priv.h"
 
@@ -122,6 +122,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     else
         broker_report_topic(c, is_before_connack ? EVENT_CHANNEL_ERROR : event[end->cause],
                             end->topic, end->why);
+    broker_refusal_note_end(c, end);
     if (c->is_open && end->expiry_sec == 0)
         broker_report(c, EVENT_MQTT_SESSION_STOP, "");
     broker_inbox_reader_stop(c);
@@ -157,22 +158,6 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
 }
 
 /* ---- effects of the session ---- */
-
-static void conn_report_note(struct broker_conn *c, const struct session_effect *fx)
-{
-    static const enum telemetry_event_id event[] = {
-        [SESSION_NOTE_INVALID_TOPIC] = EVENT_INVALID_TOPIC,
-        [SESSION_NOTE_INVALID_TOPIC_FILTER] = EVENT_INVALID_TOPIC_FILTER,
-        [SESSION_NOTE_OVERSIZE_PACKET_DROPPED] = EVENT_OVERSIZE_PACKET_DROPPED,
-        [SESSION_NOTE_STALLED] = EVENT_SUB_STALLED,
-        [SESSION_NOTE_TOO_LARGE_PAYLOAD] = EVENT_OUT_OF_TENANT_RESOURCE,
-        [SESSION_NOTE_TOO_LARGE_SUBSCRIPTION] = EVENT_TOO_LARGE_SUBSCRIPTION,
-        [SESSION_NOTE_THROTTLED] = EVENT_EXCEED_PUB_RATE,
-    };
-    if (fx->note.type == SESSION_NOTE_STALLED)
-        broker_count(c->loop, c->tenant, METRIC_EX_STALLED, 1);
-    broker_report_topic(c, event[fx->note.type], fx->note.topic, fx->note.why);
-}
 
 /* Removes the packet identifier of a QoS 2 publish from the inbox. */
 struct broker_release {
@@ -258,7 +243,7 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         broker_conn_resume_reading(c);
         break;
     case SESSION_FX_NOTE:
-        conn_report_note(c, fx);
+        broker_refusal_by_session(c, fx);
         break;
     case SESSION_FX_END:
         conn_end(c, &fx->end);
@@ -692,25 +677,6 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
     broker_conn_arm_timer(c);
     if (!broker_limit_connect(c))
         net_stream_abort(s);
-}
-
-void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_address *peer,
-                             enum net_listener_refusal kind, const char *why)
-{
-    struct broker_listener *listener = arg;
-    struct broker_loop *l = &listener->broker->loop[net_loop_index(here)];
-    enum telemetry_event_id id =
-        kind == NET_LISTENER_FULL ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR;
-    char address[NET_ADDRESS_TEXT] = "";
-    if (kind != NET_LISTENER_BROKEN)
-        broker_count(l, listener->tenant,
-                     kind == NET_LISTENER_FULL ? METRIC_REFUSED : METRIC_PROBES, 1);
-    if (kind == NET_LISTENER_SILENT)
-        return;
-    (void)net_address_format(peer, address);
-    struct telemetry_event_client client = {.tenant = listener->tenant->name.view,
-                                            .address = str_of(address)};
-    broker_loop_report(l, id, &client, why);
 }
 
 /* ---- the end of the turn ---- */

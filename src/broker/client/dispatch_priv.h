@@ -8,9 +8,6 @@
 
 /* Callback of net_listener for a stream that is ready. */
 void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream *s);
-/* Callback of net_listener for a connection that failed before its stream was ready. */
-void broker_dispatch_refused(void *arg, struct net_loop *here, const struct net_address *peer,
-                             enum net_listener_refusal kind, const char *why);
 
 /* Commits the acknowledgements of all dirty connections of the loop. */
 void broker_dispatch_turn_end(struct broker_loop *l);

@@ -18,6 +18,7 @@
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/client/queue_filter_priv.h"
+#include "broker/client/refusal_priv.h"
 #include "broker/client/sick_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
@@ -164,10 +165,8 @@ static void subscribe_report(const struct subscribe_request *s, const struct fil
     bool is_done = s->is_unsubscribe ? code == 0 : code <= 2 && item->is_new;
     if (is_failed || is_done)
         broker_report_topic(s->conn, event[s->is_unsubscribe][is_failed], item->text, "");
-    if (code == CODEC_MQTT_RC_QUOTA_EXCEEDED)
-        broker_report_topic(s->conn, EVENT_OUT_OF_TENANT_RESOURCE, item->text,
-                            "a filter over MaxTopicFiltersPerInbox, MaxSharedGroupMembers or "
-                            "maxSubscriptions");
+    if (code >= CODEC_MQTT_RC_UNSPECIFIED_ERROR && !s->is_unsubscribe)
+        broker_refusal_of_filter(s->conn, item->text, code, s->began);
 }
 
 static void subscribe_answer(struct subscribe_request *s)

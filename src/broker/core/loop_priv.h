@@ -106,6 +106,12 @@ struct broker {
     struct broker_loss_limit {
         _Atomic uint64_t bytes, second, lines;
     } loss_limit[2];
+    struct {
+        _Atomic bool has_batches; /* on some loop; the other fields belong to loop 0 */
+        bool is_collecting;
+        struct net_timer timer;
+        struct alarm_failing tallies;
+    } failing; /* clients that keep failing (failing.c) */
     struct auth_throttle *throttle;
     struct broker_arrivals *arrivals;
     struct auth_login_cache *login_cache;

@@ -19,6 +19,7 @@
 #include "broker/peer/contact_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/route/pending_priv.h"
+#include "broker/report/failing_priv.h"
 #include "net/clock.h"
 
 #define CHECK_USEC USEC_MSEC /* interval of checks whether the index has a pending subscription */
@@ -165,6 +166,19 @@ static void compare_retained_done(void *arg, const struct stores_retained *r)
     try_deliver(w);
 }
 
+static void report_retained_limit(const struct broker_waiting *w)
+{
+    broker_waiting_report(w, EVENT_OUT_OF_TENANT_RESOURCE);
+    if (!w->publisher)
+        return;
+
+    struct broker_failing_note note = {.reason = ALARM_REASON_PUBLISH_RETAINED_LIMIT,
+                                       .topic = w->msg->topic};
+    if (broker_failing_is_unnoticed(w->publisher, w->qos))
+        note.reason = ALARM_REASON_DISCARD_RETAINED_LIMIT;
+    broker_failing_note(w->publisher, &note);
+}
+
 /* Callback of the store for a retained message. */
 static void retain_put_done(void *arg, enum outcome outcome)
 {
@@ -184,7 +198,7 @@ static void retain_put_done(void *arg, enum outcome outcome)
                              : is_clear            ? EVENT_RETAIN_MSG_CLEARED
                                                    : EVENT_MSG_RETAINED);
     if (outcome == OUTCOME_E_LIMIT)
-        broker_waiting_report(w, EVENT_OUT_OF_TENANT_RESOURCE);
+        report_retained_limit(w);
     if (outcome == OUTCOME_OK && !is_clear)
         broker_observe(l, tenant, METRIC_RETAINED, w->msg->topic.n + w->msg->payload.n, 1);
     w->ordered.result =

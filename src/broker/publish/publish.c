@@ -38,6 +38,7 @@
 #include "broker/publish/share_priv.h"
 #include "broker/publish/top_priv.h"
 #include "broker/publish/unsent_priv.h"
+#include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -195,6 +196,17 @@ static bool may_be_stored_in_vain(const struct broker_waiting *w)
     return w->may_be_delivered && (w->qos == 0 || !session_is_resumable(w->publisher->session));
 }
 
+static void report_failure(const struct broker_waiting *w)
+{
+    broker_waiting_report(w, EVENT_QOS0_DIST_ERROR + w->qos);
+    broker_waiting_report(w, EVENT_DIST_ERROR);
+
+    /* A client that leaves while it waits for room in a queue is no failure of the cluster. */
+    if (w->publisher && w->result == BROKER_E_UNAVAILABLE && w->room_result == BROKER_OK)
+        broker_failing_note_unavailable(w->publisher, ALARM_REASON_PUBLISH_UNAVAILABLE,
+                                        str_view(w->topic, w->topic_len), w->began);
+}
+
 /* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
 void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
@@ -207,10 +219,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         broker_admission_finish(w->loop, w->tenant, gate, &w->ticket[gate]);
     if (unlikely(w->broadcast_cost > 0))
         broker_admission_end_broadcast(w);
-    if (broker_result_is_failure(w->result)) {
-        broker_waiting_report(w, EVENT_QOS0_DIST_ERROR + w->qos);
-        broker_waiting_report(w, EVENT_DIST_ERROR);
-    }
+    if (broker_result_is_failure(w->result))
+        report_failure(w);
     broker_observe(w->loop, w->tenant, METRIC_IN_QOS0_LATENCY + w->qos,
                    usec_until(w->began, broker_loop_now(w->loop)), 1);
     if (unlikely(may_be_stored_in_vain(w)))
@@ -257,6 +267,9 @@ static int publish_end(struct broker_publishing *p, uint8_t *out_reason)
         broker_delivery_end(broker_waiting_ensure(p), result_of(p));
         return BROKER_PUBLISH_E_PENDING;
     }
+    if (is_failed && p->conn)
+        broker_failing_note_unavailable(p->conn, ALARM_REASON_PUBLISH_UNAVAILABLE, p->msg->topic,
+                                        broker_loop_now(p->loop));
     if (is_failed) {
         broker_publishing_report(p, EVENT_QOS0_DIST_ERROR + p->msg->qos);
         broker_publishing_report(p, EVENT_DIST_ERROR);
@@ -572,6 +585,23 @@ static void publish_begin(struct broker_loop *l, struct broker_tenant *tenant,
     telemetry_metric_observe(m, METRIC_INGRESS_QOS0 + msg->qos, msg->topic.n + msg->payload.n, 1);
 }
 
+/* Returns the reason code for a publish that the access rules or their service have not allowed. */
+static uint8_t refuse_access(struct broker_conn *c, const struct codec_msg *msg, uint64_t token)
+{
+    enum broker_result result = broker_access_refusal(c, AUTH_ACL_WRITE, msg->topic, msg->qos);
+    struct broker_failing_note note = {ALARM_REASON_PUBLISH_DENIED, msg->topic,
+                                       .detail = broker_access_error_text(c)};
+    if (broker_result_is_failure(result))
+        note.reason = ALARM_REASON_PUBLISH_UNAVAILABLE;
+    else if (broker_failing_is_unnoticed(c, msg->qos))
+        note.reason = ALARM_REASON_DISCARD_DENIED;
+    broker_failing_note(c, &note);
+
+    if (broker_result_is_failure(result) && token && session_is_resumable(c->session))
+        broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+    return broker_result_code(result);
+}
+
 int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)
 {
     struct codec_msg msg;
@@ -584,10 +614,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     broker_top_publish(c, msg.topic);
     broker_admission_publish_begin(c);
     if (!broker_rights_admit_publish(c, &msg)) {
-        enum broker_result result = broker_access_refusal(c, AUTH_ACL_WRITE, msg.topic, msg.qos);
-        if (broker_result_is_failure(result) && in->token && session_is_resumable(c->session))
-            broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
-        *out_reason = broker_result_code(result);
+        *out_reason = refuse_access(c, &msg, in->token);
         return 0;
     }
     struct broker_publishing p = {.loop = c->loop,

@@ -19,6 +19,7 @@
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
+#include "broker/report/failing_priv.h"
 #include "dist/index.h"
 #include "stores/room.h"
 
@@ -57,6 +58,9 @@ static void question_end(struct question *q, enum broker_result result)
 {
     struct broker_waiting *w = q->waiting;
     broker_room_answered *answered = q->answered;
+    if (result == BROKER_E_OVER_LIMIT && w->room_result != result && w->publisher)
+        broker_failing_note_full_queue(w->publisher, str_view(w->topic, w->topic_len),
+                                       q->queue.client);
     mem_free(q);
 
     if (result > w->room_result)

@@ -6,6 +6,7 @@
 #include "broker/core/durability_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/reserved_priv.h"
+#include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/loss_priv.h"
 #include "broker/report/report_priv.h"
@@ -132,6 +133,9 @@ void broker_publishing_inserted(struct broker_waiting *w, const struct stores_in
     enum broker_result result = broker_result_of(r->outcome);
     if (r->outcome == OUTCOME_OK && r->refused > 0)
         result = r->refused > r->deferred ? BROKER_E_OVER_LIMIT : BROKER_E_UNAVAILABLE;
+    if (result == BROKER_E_OVER_LIMIT && w->publisher)
+        broker_failing_note_full_queue(w->publisher, str_view(w->topic, w->topic_len),
+                                       r->full_client);
     broker_delivery_end(w, result);
 }
 

@@ -46,14 +46,14 @@ struct ledger {
     struct broker_loss_limit *limit;
 };
 
-struct alarm {
+struct loss_alarm {
     uint64_t round; /* counts the times that it was raised */
     uint64_t count; /* messages of this round; 0: acknowledged */
     usec_t dropped_at;
 };
 
 struct broker_losses {
-    struct alarm alarm[BROKER_LOSS_CAUSES];
+    struct loss_alarm alarm[BROKER_LOSS_CAUSES];
     struct ledger ledger[2]; /* by is_qos0 */
     struct net_timer timer;  /* runs while entries wait */
     _Atomic uint64_t count[2][BROKER_LOSS_CAUSES];
@@ -231,7 +231,7 @@ static void on_timer(void *arg, usec_t now)
 
 static bool is_raised(const struct broker_loop *l, enum broker_loss_cause cause)
 {
-    const struct alarm *a = &l->report.losses->alarm[cause];
+    const struct loss_alarm *a = &l->report.losses->alarm[cause];
     return a->count > 0 && usec_until(a->dropped_at, broker_loop_now(l)) <
                                (causes[cause].is_requested ? BROKER_LOSS_REQUESTED_ALARM_USEC
                                                            : BROKER_LOSS_ALARM_USEC);
@@ -239,9 +239,9 @@ static bool is_raised(const struct broker_loop *l, enum broker_loss_cause cause)
 
 static void alarm_add(struct broker_loop *l, struct entry *e, uint64_t count)
 {
-    struct alarm *a = &l->report.losses->alarm[e->loss.cause];
+    struct loss_alarm *a = &l->report.losses->alarm[e->loss.cause];
     if (!is_raised(l, e->loss.cause))
-        *a = (struct alarm){.round = a->round + 1};
+        *a = (struct loss_alarm){.round = a->round + 1};
     a->count += count;
     a->dropped_at = e->dropped_at;
     e->alarm_count = (e->round == a->round ? e->alarm_count : 0) + count;
@@ -370,7 +370,7 @@ static bool report_on_loop(struct broker_visit *v, struct broker_loop *l)
         return true;
     }
     for (enum broker_loss_cause cause = 0; cause < BROKER_LOSS_CAUSES; cause++) {
-        struct alarm *a = &l->report.losses->alarm[cause];
+        struct loss_alarm *a = &l->report.losses->alarm[cause];
         if (is_raised(l, cause))
             report_add(r, &(struct broker_loss_row){
                               .cause = cause,

@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "alarm/failing.h"
 #include "base/buf.h"
 #include "base/list.h"
 
@@ -15,4 +16,6 @@ struct broker_report_loop {
         uint64_t count;                        /* failures recorded so far */
     } failures;
     struct broker_losses *losses; /* dropped messages (loss.c) */
+    struct alarm_batch
+        *failing[ALARM_REASON_COUNT]; /* of the last second (failing.c); NULL: none */
 };

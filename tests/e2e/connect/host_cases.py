@@ -74,22 +74,24 @@ def test_message_that_hangs_does_not_move_the_connector(w):
 
 def test_alerts_and_panels_follow_a_connector(w):
     hook, active, standby = two_hosts(w)
-    n, ours = active.node, "Connector|DeadLetters|NamedQueue"
+    n = active.node
     monitor = Prometheus(w, w.nodes)
-    monitor.wait_alerts(ours, [])
+    monitor.wait_alarms([])
+    monitor.wait_alerts("DeadLetters", [])
     hook.status = lambda body: 422 if body == "bad" else 204
     for body in "bad", "good":
         publish_acked(connected(n), "a", body)
     os.remove(standby.node.dir + "/headers")
     assert_trial(w, n, "out", 1, "cannot read")
-    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorStandbyFails"])
+    monitor.wait_alerts("DeadLetters", ["DeadLettersWait"])
+    monitor.wait_alarms(["connector_rejects", "connector_standby_unfit"])
     hook.status = lambda _: 401
     command(w, n, "queue", "set", "connector.out", "maxBytes=100KB")
     publish_acked(connected(n), "a", "x" * 90_000)
-    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorPaused", "NamedQueueFills"])
+    monitor.wait_alarms(["connector_paused", "queue_full"])
     assert (monitor.panel("Named queues: backlog"), monitor.panel("Waiting dead letters")) == (2, 1)
     for title in "Named queues: oldest message", "Connectors: messages", "Connectors: failing for", "New dead letters":
         until(lambda: monitor.panel(title) > 0)
     active.stop()
     standby.stop()
-    monitor.wait_alerts(ours, ["DeadLettersWait", "ConnectorRunsNowhere", "NamedQueueFills"])
+    monitor.wait_alarms(["connector_without_service", "queue_full"])

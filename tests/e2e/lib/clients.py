@@ -105,3 +105,16 @@ def assert_connect_refused(port, version, want, **kw):
     c = Client(port, version)
     c.connect("x", ok=False, **kw)
     assert c.expect(CONNACK).reason == want
+
+
+def pass_message(address, name):
+    """A persistent session at HOST:PORT subscribes, and gets its own message."""
+    host, port = address.rsplit(":", 1)
+    client = Client(int(port), 5, host)
+    try:
+        client.connect(name, p=[(0x11, 1)])
+        assert client.subscribe((name, 1))[0] == 1
+        publish_acked(client, name, "own")
+        assert client.message() == (name, "own")
+    finally:
+        client.drop()

@@ -42,8 +42,13 @@ class Prometheus:
         query = 'ALERTS{alertstate="firing",alertname=~"Bilrost(%s).*"}' % pattern
         retry(lambda: assert_equal({x["metric"]["alertname"] for x in self.query(query)}, {"Bilrost" + x for x in names}), within=3 * DEADLINE)
 
+    def wait_alarms(self, ids):
+        """The two general rules fire for exactly these alarms."""
+        query = 'ALERTS{alertstate="firing",alertname=~"Bilrost(Critical|Warning)Alarm"}'
+        retry(lambda: assert_equal({x["metric"]["alarm"] for x in self.query(query)}, set(ids)), within=3 * DEADLINE)
+
     def panel(self, title):
         """The sum of the lines of a panel."""
         targets = next(p["targets"] for p in json.loads(example("grafana-dashboard.json"))["panels"] if p["title"] == title)
-        queries = [t["expr"].replace("$job", "bilrost").replace("$__rate_interval", "10m") for t in targets]
+        queries = [t["expr"].replace("$job", "bilrost").replace("$instance", ".*").replace("$__rate_interval", "10m") for t in targets]
         return sum(float(x["value"][1]) for query in queries for x in self.query(query))

@@ -95,7 +95,8 @@ def test_salvage_of_two_damaged_replicas_loses_one_block(w):
     monitor = Prometheus(w, others)
     leader.kill()
     assert scrub(w, others[0]) == DAMAGED
-    monitor.wait_alerts("Damage|NoIntact", ["DamageFound", "NoIntactReplica"])
+    monitor.wait_alerts("Damage", ["DamageFound"])
+    until(lambda: monitor.query('ALERTS{alertname="BilrostCriticalAlarm",alarm="damage_without_replica"}'))
     assert not queue.fill(others[0], 30)
     (result,) = salvage(w, others[0])
     assert result["queues"] == [{"tenantId": "default", "name": "backend", "lostMessages": 1, "exact": True}]
@@ -305,11 +306,11 @@ def test_overdue_scrub_runs_at_its_rate_and_across_a_restart(w):
     (data_path(n) / "SCRUB").write_text("1 1 1 0 0 0 0 0 0 0 0 \n")
     began = time.monotonic()
     n.start()
-    monitor.wait_alerts("Scrub", ["ScrubOverdue"])
+    monitor.wait_alarms(["scrub_overdue"])
     wait_for_status(w, n, "the scrub is overdue")
     until(lambda: scrub_state(n)["percent"] > 45)
     restart(n)
     assert scrub_state(n)["percent"] > 15
-    monitor.wait_alerts("Scrub", [])
+    monitor.wait_alarms([])
     state = scrub_state(n)
     assert 30e6 < state["bytes"] < 2e6 * (time.monotonic() - began) and state["damagedFiles"] == 0

@@ -51,8 +51,10 @@ static void certs_remove(void)
     ck_assert_int_eq(system(command), 0);
 }
 
-static void put_current_warning(void *arg, int64_t from, int64_t until, const char *text)
+static void put_current_warning(void *arg, int64_t from, int64_t until, bool has_expired,
+                                const char *text)
 {
+    ck_assert(has_expired == (strstr(text, " expired on ") != NULL));
     if (from <= time(NULL) && time(NULL) < until)
         buf_printf(arg, "%s\n", text);
 }

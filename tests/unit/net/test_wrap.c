@@ -581,7 +581,7 @@ static void on_refused(void *arg, struct net_loop *here, const struct net_addres
     (void)peer;
     (void)why;
     silent_count += kind == NET_LISTENER_SILENT;
-    broken_count += kind == NET_LISTENER_BROKEN;
+    broken_count += kind != NET_LISTENER_SILENT;
 }
 
 /* A client that closes without sending a byte is a health check, not a failed handshake. */

@@ -1,0 +1,117 @@
+/* Finds the alarms that only follow from another one.  SPDX-License-Identifier: Apache-2.0
+ *
+ * A target that is down also makes its connector late, and a lost quorum makes connections,
+ * subscriptions and publishes fail.  The remedies of such effects would mislead.  So an effect is
+ * shown below its cause, and is no alarm of its own. */
+#include "alarm/cause.h"
+
+#include "alarm/failing.h"
+
+enum scope { ANYWHERE, SAME_NODE, SAME_NAME };
+
+/* The name of an alarm about clients is its commonest reason. */
+#define FOR_REASON(reason) ALARM_KIND_COUNT, ALARM_REASON_##reason, ANYWHERE
+#define FOR_KIND(kind, scope) ALARM_##kind, ALARM_REASON_COUNT, scope
+/* clang-format off */
+#define STOPS_STORES(cause)                                                                        \
+    {ALARM_##cause, FOR_REASON(PUBLISH_UNAVAILABLE)},                                              \
+    {ALARM_##cause, FOR_REASON(SUBSCRIBE_UNAVAILABLE)},                                            \
+    {ALARM_##cause, FOR_REASON(CONNECT_UNAVAILABLE)}
+/* clang-format on */
+
+/* Of several possible causes, the first one in this table counts. */
+static const struct link {
+    enum alarm_kind cause, effect;
+    enum alarm_reason reason;
+    enum scope scope;
+} links[] = {
+    STOPS_STORES(ISOLATED),
+    STOPS_STORES(RANGE_WITHOUT_QUORUM),
+    STOPS_STORES(STORES_NOT_FOUNDED),
+    STOPS_STORES(NODE_NOT_JOINED),
+    STOPS_STORES(NODE_ISOLATED),
+    STOPS_STORES(DISK_HANGS),
+    STOPS_STORES(DISK_FULL),
+    STOPS_STORES(RANGE_RESTORING),
+    STOPS_STORES(SICK_DISK),
+    STOPS_STORES(SICK_NETWORK),
+    STOPS_STORES(SICK_LOOP),
+    STOPS_STORES(SICK_PROCESS),
+    STOPS_STORES(SICK_SILENT),
+    STOPS_STORES(DAMAGE_WITHOUT_REPLICA),
+    STOPS_STORES(DAMAGED_FILES),
+    STOPS_STORES(LOGIN_SERVICE_FAILS), /* it also decides about access */
+    {ALARM_PUBLISHES_FAIL, FOR_REASON(SUBSCRIBE_UNAVAILABLE)},
+    {ALARM_PUBLISHES_FAIL, FOR_REASON(CONNECT_UNAVAILABLE)},
+    {ALARM_SUBSCRIPTIONS_FAIL, FOR_REASON(CONNECT_UNAVAILABLE)},
+
+    {ALARM_LOGIN_SERVICE_FAILS, FOR_REASON(LOGIN_UNDECIDED)},
+    {ALARM_TOKEN_KEYS_UNREAD, FOR_REASON(LOGIN_UNDECIDED)},
+    {ALARM_ISOLATED, FOR_REASON(LOGIN_UNDECIDED)},
+    {ALARM_RANGE_WITHOUT_QUORUM, FOR_REASON(LOGIN_UNDECIDED)},
+    {ALARM_ACCOUNTS_OUTDATED, FOR_REASON(LOGIN_UNDECIDED)},
+    {ALARM_CERTIFICATE_EXPIRED, FOR_REASON(CONNECT_CERTIFICATE)},
+    {ALARM_MEMORY_QUEUED, FOR_REASON(CONNECT_MEMORY)},
+    {ALARM_QUEUE_FULL, FOR_REASON(PUBLISH_WITHOUT_ROOM)},
+    {ALARM_DISK_BUDGET_USED, FOR_REASON(PUBLISH_WITHOUT_ROOM)},
+    {ALARM_DISK_FULL, FOR_REASON(PUBLISH_WITHOUT_ROOM)},
+    {ALARM_DISK_AT_RESERVE, FOR_REASON(PUBLISH_WITHOUT_ROOM)},
+    {ALARM_DISK_AT_RESERVE, FOR_REASON(PUBLISH_RETAINED_LIMIT)},
+    {ALARM_DISK_AT_RESERVE, FOR_REASON(DISCARD_RETAINED_LIMIT)},
+
+    {ALARM_NODE_STOPPED, FOR_KIND(RANGE_VOTER_DOWN, SAME_NODE)},
+    {ALARM_NODE_STAYS_STOPPED, FOR_KIND(RANGE_VOTER_DOWN, SAME_NODE)},
+    {ALARM_DISK_FULL, FOR_KIND(DISK_LOW, SAME_NODE)},
+    {ALARM_DISK_AT_RESERVE, FOR_KIND(DISK_LOW, SAME_NODE)},
+    {ALARM_DISK_HANGS, FOR_KIND(SATURATED, ANYWHERE)},
+    {ALARM_CONNECTOR_WITHOUT_SERVICE, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
+    {ALARM_CONNECTOR_INACTIVE, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
+    {ALARM_CONNECTOR_CANNOT_START, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
+    {ALARM_CONNECTOR_PAUSED, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
+    {ALARM_CONNECTOR_TARGET_DOWN, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
+    {ALARM_CONNECTOR_PAUSED, FOR_KIND(CONNECTOR_YIELDED, SAME_NAME)},
+    {ALARM_CONNECTOR_TARGET_DOWN, FOR_KIND(CONNECTOR_YIELDED, SAME_NAME)},
+};
+
+static bool is_effect(const struct link *link, const struct alarm *a)
+{
+    if (link->reason == ALARM_REASON_COUNT)
+        return a->kind == link->effect;
+
+    const struct alarm_reason_info *reason = alarm_reason_info(link->reason);
+    return a->kind == reason->alarm && str_eq(a->name, str_of(reason->id));
+}
+
+static bool is_cause(const struct link *link, const struct alarm *a, const struct alarm *effect)
+{
+    if (a->kind != link->cause || a->cause)
+        return false;
+    if (link->scope == SAME_NODE)
+        return str_eq(a->node, effect->node);
+    if (link->scope == SAME_NAME)
+        return str_eq(a->name, effect->name);
+    return true;
+}
+
+static void attach_to_cause(struct alarm_list *list, const struct link *link, struct alarm *effect)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        struct alarm *cause = list->alarm[i];
+        if (!is_cause(link, cause, effect))
+            continue;
+
+        effect->cause = cause;
+        cause->is_critical |= effect->is_critical;
+        cause->forbids_stop |= effect->forbids_stop;
+        return;
+    }
+}
+
+/* The table names a kind as an effect before it names it as a cause, so no chains arise. */
+void alarm_causes_find(struct alarm_list *list)
+{
+    for (const struct link *link = links; link < links + countof(links); link++)
+        for (size_t i = 0; i < list->count; i++)
+            if (!list->alarm[i]->cause && is_effect(link, list->alarm[i]))
+                attach_to_cause(list, link, list->alarm[i]);
+}
