@@ -56,9 +56,10 @@
         - name: Run it
           ansible.builtin.command: "{{ token.stdout }}"
 
+    # With --console, this restarts the broker. So each host first waits until the cluster can spare its node.
     - name: Let clients in
-      ansible.builtin.command:
-        cmd: bilrost-setup expose {{ bilrost_expose }}
+      ansible.builtin.shell:
+        cmd: timeout 600 sh -c 'until bilrostctl may-stop; do sleep 2; done' && bilrost-setup expose {{ bilrost_expose }}
         creates: /etc/bilrost/conf.d/60-listeners.conf
       throttle: 1
 

@@ -144,6 +144,15 @@ check_service() { # LIST
         wrong "service: ${why//$'\n'/; }"
     fi
 }
+check_may_stop() { # only a note: the reasons are problems of other hosts
+    local why
+    if why=$(ctl may-stop 2>/dev/null); then
+        good "restart: this node may stop now"
+    elif [ -n "$why" ]; then
+        why=${why//no: /}
+        hint "restart: do not stop this node now: ${why//$'\n'/; }"
+    fi
+}
 check_backups() {
     local path
     while read -r path; do
@@ -192,6 +201,7 @@ run_check() {
         check_links_in "$list"
         check_addresses "$list"
         check_survival "$list"
+        check_may_stop
         check_certificate node "$(conf_get rpcConfig.sslConfig.certFile)"
     else
         hint "cluster: this host is not a node of a cluster: bilrost-setup init, or join LINE"

@@ -109,7 +109,11 @@ members() { # a line each: uuid, address, port, state, "removed", "revoked" or "
          id = value("id"); sub(/^"/, "", id); print id, address, value("port"), state, mark, name}'
 }
 own_id() { api cluster | sed -n 's/.*"local":"\([0-9a-f-]*\)".*/\1/p'; }
-clock_skew_alarms() { api status | grep -o 'node [^"]*: its clock is [^"]*'; }
+alarm_sentences() { # IDENTIFIER PHRASE: a line for each such alarm; an older node has no identifiers, so the phrase finds its alarms
+    api status | grep -o -e "{\"id\":\"$1\",\"level\":\"[a-z]*\",\"what\":\"[^\"]*" -e "{\"level\":\"[a-z]*\",\"what\":\"[^\"]*$2[^\"]*" |
+        sed 's/.*"what":"//'
+}
+clock_skew_alarms() { alarm_sentences clock_differs ': its clock is '; }
 rpc_endpoints() { # of all nodes that are alive
     api cluster | grep -o '"state":"alive"[^}]*"rpc":"[^"]*"' | sed 's/.*"rpc":"\(.*\)"/\1/'
 }

@@ -248,7 +248,7 @@ check_addresses() { # LIST
         0) wrong "virtual address: no node has $a: does bilrost-address.service run on the hosts, and what does bilrostctl ready say there?" ;;
         1) good "virtual address: $a is on $(awk -v u="$holders" '$1 == u {print $2 ($6 ? " (" $6 ")" : "")}' <<<"$1")" ;;
         *) # a node that was just killed still counts as a holder, so status asks the nodes themselves
-            if [[ $(api status) == *"both have the virtual address $a\""* ]]; then
+            if alarm_sentences address_held_twice ' both have the virtual address ' | grep -qwF -- "$a"; then
                 wrong "virtual address: $a is on several nodes: let IP protocol 112 (VRRP) pass between the hosts"
             else
                 hint "virtual address: $a is moving to another node"
