@@ -28,7 +28,7 @@ function path(points)
 // empty: what to say while there is no value.
 // Returns {element, update}.  update(span, names, points): span is in milliseconds; points are [{t, values}] in the
 // order of time, with a value for each name, or null where there is none.
-export function plot({title, format, stack = false, least = 1, empty})
+export function plot({title, format, stack = false, least = 1, empty = 'no data'})
 {
     const svg = el('svg', {height : HEIGHT, role : 'img'}), legend = el('div', {class : 'legend'}),
           tip = el('div', {class : 'tip', hidden : true});
@@ -40,6 +40,7 @@ export function plot({title, format, stack = false, least = 1, empty})
         frame,
     );
     let data = {span : 3600e3, names : [], points : []}, pointer = null;
+    const textOf = (value) => ((value ?? null) === null ? '–' : format(value));
 
     function draw()
     {
@@ -72,7 +73,7 @@ export function plot({title, format, stack = false, least = 1, empty})
                 parts.push(el('text',
                               {class : 'when', x : x(t), y : HEIGHT - 6, 'text-anchor' : 'middle'},
                               clock(t)));
-        if (empty && !tops.flat().some((v) => v !== null))
+        if (!tops.flat().some((v) => v !== null))
             parts.push(el('text',
                           {x : (LEFT + width) / 2, y : y(max * 0.75) + 4, 'text-anchor' : 'middle'},
                           empty));
@@ -114,7 +115,7 @@ export function plot({title, format, stack = false, least = 1, empty})
         svg.setAttribute(
             'aria-label',
             `${title.textContent ?? title}: ` +
-                names.map((n, i) => `${n} ${format(points.at(-1)?.values[i] ?? 0)}`).join(', '),
+                names.map((n, i) => `${n} ${textOf(points.at(-1)?.values[i])}`).join(', '),
         );
         svg.replaceChildren(...parts);
         showValues(near);
@@ -134,8 +135,7 @@ export function plot({title, format, stack = false, least = 1, empty})
                     {class : `s${i % 6}`},
                     name,
                     ' ',
-                    el('strong', null,
-                       shown?.values[i] === null || !shown ? '–' : format(shown.values[i])),
+                    el('strong', null, textOf(shown?.values[i])),
                     ),
                 ),
         );

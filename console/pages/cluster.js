@@ -35,15 +35,17 @@ function rangeState(r)
 }
 
 // What a node that was taken out of service still has.  It keeps its replicas, unless it leaves for good.
-function remainder({mark, left})
+function remainder({node, mark, left}, alarms)
 {
     const rest = [
         [ left.clients, 'clients' ],
         [ left.leaders, 'leaderships' ],
         [ mark === 'remove' ? left.replicas : 0, 'replicas' ],
     ].filter(([ n ]) => n);
-    return rest.length ? `${rest.map(([ n, what ]) => `${number(n)} ${what}`).join(', ')} left`
-                       : 'It can be stopped now.';
+    if (rest.length)
+        return `${rest.map(([ n, what ]) => `${number(n)} ${what}`).join(', ')} left`;
+    const isNeeded = mark !== 'remove' && alarms.some((a) => a.forbidsStop && a.node !== node);
+    return isNeeded ? 'It is empty, but an alarm forbids stopping it.' : 'It can be stopped now.';
 }
 
 // Which node has a virtual address at the moment.
@@ -73,6 +75,10 @@ function survival(s)
 }
 
 const otherLabels = (member) => (member.labels ?? []).filter((l) => !l.startsWith('zone='));
+
+// A range is measured again only after a mebibyte was written, so a smaller size says nothing.
+const MEASURED_BYTES = 1 << 20;
+const rangeSize = (r) => (r.bytes < MEASURED_BYTES ? '< 1 MiB' : bytes(r.bytes));
 
 export function show(root, route, context)
 {
@@ -185,7 +191,7 @@ export function show(root, route, context)
             `Node ${nodeText(member.id)} is back in service.`,
         );
     }
-    function nodeRow(m, drained, facts)
+    function nodeRow(m, drained, facts, alarms)
     {
         const there = consoleOf(m);
         return el(
@@ -207,7 +213,7 @@ export function show(root, route, context)
                 drained ? badge('warn', drained.mark === 'remove' ? 'leaves for good' : 'drained')
                         : null,
                 drained && m.state === 'alive' ? null : nodeState(m, facts),
-                drained?.left && el('div', {class : 'dim'}, remainder(drained)),
+                drained?.left && el('div', {class : 'dim'}, remainder(drained, alarms)),
                 ),
             el('td', {class : 'number wide'}, duration(m.sinceSeconds)),
             el('td', {class : 'number wide'},
@@ -258,7 +264,7 @@ export function show(root, route, context)
             el('td', null, badge(...rangeState(r))),
             el('td', null, replicas(r, members)),
             el('td', {class : 'number wide'}, number(r.lag)),
-            el('td', {class : 'number wide'}, bytes(r.bytes)),
+            el('td', {class : 'number wide'}, rangeSize(r)),
             el('td', {class : 'number wide', title : LOAD_MEANING}, number(r.load)),
             el('td', {class : 'wide'}, el('code', {class : 'dim'}, r.id)),
         );
@@ -277,7 +283,7 @@ export function show(root, route, context)
                            .sort((a, b) => Boolean(b.reason) - Boolean(a.reason));
         fill(
             nodes,
-            members.size ? cluster.nodes.map((m) => nodeRow(m, drained.get(m.id), facts.get(m.id)))
+            members.size ? cluster.nodes.map((m) => nodeRow(m, drained.get(m.id), facts.get(m.id), status.alarms))
                          : el('tr', null,
                               el('td', {colspan : 8, class : 'empty'},
                                  'This node is not part of a cluster.')),

@@ -59,8 +59,10 @@ class History
                     stored : n.storedPerSecond[i],
                     acknowledged : (n.acknowledgedPerSecond ?? n.storedPerSecond)[i],
                     latency : n.latencyMicroseconds[i],
-                    queued : n.queued?.[i] ?? 0, // older versions have neither
-                    dropped : n.dropped?.[i] ?? 0,
+                    queued : n.queued?.[i] ?? null, // older versions lack these
+                    dropped : n.dropped?.[i] ?? null,
+                    liveNodes : n.liveNodes?.[i] ?? 0,
+                    leaderless : Boolean(n.leaderless?.[i]),
                 });
             });
             for (const t of known.keys())
@@ -81,7 +83,7 @@ class History
                             known ]) => [id, known.get(t) ?? (known.has(t - 1) &&
                                                               {...known.get(t - 1), dropped : 0})])
                     .filter(([, s ]) => s);
-            if (samples.length)
+            if (samples.length || points.length)
                 points.push({t : t * this.period, nodes : Object.fromEntries(samples)});
         }
         return points;
@@ -89,6 +91,17 @@ class History
 }
 
 const sum = (nodes, key) => Object.values(nodes).reduce((total, s) => total + s[key], 0);
+
+// As sum, but null instead of a zero that only says that numbers are missing.  A node that has died or restarted has taken
+// its samples with it, and nobody counts the queues of a range without a leader.
+function knownSum(nodes, key)
+{
+    const samples = Object.values(nodes), value = sum(nodes, key);
+    const lacksNumbers = (s) => s[key] === null || s.liveNodes > samples.length || (key === 'queued' && s.leaderless);
+    return value === 0 && (!samples.length || samples.some(lacksNumbers)) ? null : value;
+}
+
+const orDash = (value, format) => (value === null ? '–' : format(value));
 
 // The mean of all publishes with QoS 1 or 2, not of the nodes; null when there was none.  Those that wait for no store and no
 // other node are acknowledged at once.
@@ -170,11 +183,11 @@ function dropActions(alarm, context, changed)
 // Alarms with the same remedy belong together.
 function alarmRows(alarms, context, changed)
 {
-    const groups = Object.values(Object.groupBy(alarms, (a) => `${a.level} ${a.cause} ${a.do}`));
+    const groups = Object.values(Object.groupBy(alarms, (a) => `${a.id} ${a.level} ${a.cause} ${a.do}`));
     return groups.map(
         (group) => el(
             'div',
-            {class : `alarm ${group[0].level}`},
+            {class : `alarm ${group[0].level}`, 'data-alarm' : group[0].id, title : group[0].id},
             badge(group[0].level === 'critical' ? 'bad' : 'warn', group[0].level),
             el(
                 'div',
@@ -188,6 +201,7 @@ function alarmRows(alarms, context, changed)
                         group.slice(1).map((a) => el('div', null, withNames(a.what))),
                         ),
                 el('p', null, group[0].do),
+                group.flatMap((a) => a.effects ?? []).map((a) => el('p', {class : 'dim'}, `Effect: ${withNames(a.what)}`)),
                 group[0].cause && dropActions(group[0], context, changed),
                 ),
             ),
@@ -379,7 +393,7 @@ export function show(root, route, context)
         messages.update(
             span,
             [ 'published', 'delivered' ],
-            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'published'), sum(n, 'sent') ]})),
+            points.map(({t, nodes : n}) => ({t, values : [ knownSum(n, 'published'), knownSum(n, 'sent') ]})),
         );
         clients.update(
             span,
@@ -395,12 +409,12 @@ export function show(root, route, context)
         backlog.update(
             span,
             [ 'waiting' ],
-            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'queued') ]})),
+            points.map(({t, nodes : n}) => ({t, values : [ knownSum(n, 'queued') ]})),
         );
         drops.update(
             span,
             [ `in ${history.period / 1000} s` ],
-            points.map(({t, nodes : n}) => ({t, values : [ sum(n, 'dropped') ]})),
+            points.map(({t, nodes : n}) => ({t, values : [ knownSum(n, 'dropped') ]})),
         );
         fill(
             tiles,
@@ -415,9 +429,9 @@ export function show(root, route, context)
                 : s.warnings ? 'warn'
                              : 'good',
                 ),
-            tile('Clients', number(sum(now, 'connections')), 'connected'),
-            tile('Published', rate(sum(now, 'published')), 'messages/s'),
-            tile('Delivered', rate(sum(now, 'sent')), 'messages/s'),
+            tile('Clients', orDash(knownSum(now, 'connections'), number), 'connected'),
+            tile('Published', orDash(knownSum(now, 'published'), rate), 'messages/s'),
+            tile('Delivered', orDash(knownSum(now, 'sent'), rate), 'messages/s'),
             rangesTile(s.ranges),
         );
     }

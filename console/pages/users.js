@@ -38,6 +38,14 @@ function rulesOf(account)
                         : el('span', {class : 'dim'}, '–');
 }
 
+// Without roles and rules, nothing in the cluster restricts a user.
+function ownRulesOf(user)
+{
+    if (user.roles?.length || user.rules?.length)
+        return rulesOf(user);
+    return [ badge('warn', 'all topics'), el('div', {class : 'dim small'}, 'unless ACL files restrict it') ];
+}
+
 async function remove(question, path, headers, said, then)
 {
     if (!(await confirm({...question, danger : true, action : 'Remove'})))
@@ -263,7 +271,7 @@ function showUsers(root, context)
                                                : el('span', {class : 'dim'}, '–'),
                 wide : true,
             },
-            {title : 'Own rules', value : rulesOf, wide : true},
+            {title : 'Own rules', value : ownRulesOf, wide : true},
             {
                 title : 'Console',
                 value : (u) =>

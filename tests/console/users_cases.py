@@ -17,6 +17,13 @@ def user(w, name):
     return w.cluster.api("GET", "/user", {"user_id": name})[1]
 
 
+def test_user_without_restrictions_is_marked(w):
+    w.cluster.ctl("user", "add", "unrestricted", stdin="a long secret\n")
+    w.sign_in("ann", route="#/users")
+    w.until(lambda: any(r.text.startswith("unrestricted") and "all topics" in r.text for r in w.all("tbody tr")), "no mark")
+    w.cluster.ctl("--yes", "user", "remove", "unrestricted")
+
+
 def test_admin_manages_users(w):
     w.sign_in("ann", route="#/users")
     w.click("button", "Add a user…")
