@@ -99,7 +99,8 @@ def test_status_reports_low_memory_and_disk(w):
         free = os.statvfs(data)  # rows below 128 MiB are kept in memory
         with open(os.path.join(data, "filler"), "wb") as f:
             f.write(b"x" * (free.f_bavail * free.f_frsize - (40 << 20)))
-        wait_for_status(w, n, r"^  warning: node \S+: [0-9]+ MiB of its disk are left\n    -> free space under data_dir, or enlarge the disk$", code=0)
+        wait_for_status(w, n, r"^  warning: node \S+: only the reserve of the disk is left\n    -> .* or free space under data_dir\n"
+                        r"    effect: node \S+: [0-9]+ MiB of its disk are left$", code=0)
         os.unlink(os.path.join(data, "filler"))
         stalled, p = [small_buffer_client(n.port) for _ in range(8)], Client(n.port, 4)
         p.connect("p")
