@@ -8,6 +8,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/route_priv.h"
 
+#include "base/hash.h"
 #include "base/hex.h"
 #include "stores/group_priv.h"
 #include "stores/op_priv.h"
@@ -20,16 +21,46 @@ struct route_op {
     stores_done *done;
     void *arg;
     bool is_add;
+    bool is_overtaken; /* an addition: this loop has since sent the removal of the route */
     struct dist_route route;
     struct net_timer check_timer;
     struct stores_local_route local_route;
     bool has_local_route; /* the route was added to the index without its range */
 };
 
+static uint64_t route_hash(const struct route_op *request)
+{
+    uint64_t seed = hash_str(buf_str(&request->op.key), request->op.client->stores->conf.seed);
+    return hash_str(request->route.client, seed);
+}
+
+static bool is_undone_by(const void *addition, const void *removal)
+{
+    const struct dist_route *a = &((const struct route_op *)addition)->route, *r = removal;
+    return a->incarnation <= r->incarnation && a->kind == r->kind && a->share == r->share &&
+           a->session == r->session && uuid_eq(&a->node, &r->node) && a->epoch == r->epoch &&
+           str_eq(a->client, r->client) && str_eq(a->group, r->group) &&
+           str_eq(a->filter, r->filter) && str_eq(a->tenant, r->tenant);
+}
+
+/* A worker subscribes and disconnects at once. Both commands are applied between two checks of the
+ * index. The addition would wait until its deadline, and with it all matching messages. */
+static void overtake_additions(const struct route_op *removal)
+{
+    struct map *additions = &removal->op.client->route_additions;
+    uint64_t hash = route_hash(removal);
+    for (struct route_op *a; (a = map_find(additions, hash, is_undone_by, &removal->route));) {
+        a->is_overtaken = true;
+        map_del(additions, hash, a);
+    }
+}
+
 static void route_end(struct route_op *request, enum outcome outcome)
 {
     stores_done *done = request->done;
     void *arg = request->arg;
+    if (request->is_add && !request->is_overtaken)
+        map_del(&request->op.client->route_additions, route_hash(request), request);
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         stores_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
@@ -111,7 +142,8 @@ static void wait_for_index(void *arg, usec_t now)
 {
     struct route_op *request = arg;
     bool is_partial = stores_index_state_get(request->op.client) == STORES_INDEX_PARTIAL;
-    if (stores_index_has_route(request->op.client->stores, &request->route) ||
+    if (request->is_overtaken ||
+        stores_index_has_route(request->op.client->stores, &request->route) ||
         (is_partial && request->route.kind == DIST_KIND_INBOX))
         route_end(request, OUTCOME_OK);
     else if (is_partial && !request->has_local_route)
@@ -186,10 +218,13 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
     net_timer_init(&request->check_timer, wait_for_index, request);
     dist_key(&request->op.key, r->tenant, r->filter);
     dist_command_begin(&request->op.bytes);
-    if (is_add)
+    if (is_add) {
+        map_put(&c->route_additions, route_hash(request), request);
         dist_command_add(&request->op.bytes, r, member_max);
-    else
+    } else {
+        overtake_additions(request);
         dist_command_del(&request->op.bytes, r);
+    }
     stores_op_send(&request->op);
 }
 

@@ -347,6 +347,7 @@ struct stores *stores_free(struct stores *s)
             stores_live_session_free(c, live);
         map_deinit(&c->live_sessions);
         map_deinit(&c->latest_subs);
+        map_deinit(&c->route_additions);
         stores_retained_limit_deinit(c);
         buf_deinit(&c->scratch);
     }

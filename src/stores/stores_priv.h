@@ -58,7 +58,8 @@ struct stores_client {
     size_t deferred_bytes;    /* sum of their deferred messages */
     size_t kept_bytes;        /* of the fetches that were read ahead (fetch.c) */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */
-    struct map retained_usage; /* struct stores_retained_usage by tenant (retained_limit.c) */
+    struct map route_additions; /* those in progress that no removal has overtaken (route.c) */
+    struct map retained_usage;  /* struct stores_retained_usage by tenant (retained_limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];
     struct net_timer local_route_timer; /* local_route.c */
     struct list retrying;               /* struct stores_op that are repeated without a deadline */

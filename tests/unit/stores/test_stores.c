@@ -33,6 +33,20 @@ START_TEST(route_matches_after_its_acknowledgement)
 }
 END_TEST
 
+/* A worker subscribes and disconnects at once. The publishers of its node wait for the addition. */
+START_TEST(addition_does_not_wait_for_a_route_that_is_removed)
+{
+    struct answer added = {0}, removed;
+    struct stores_route r = {.tenant = TENANT, .filter = STR("a/+"), .group = STR("g")};
+    stores_route_add(client[_i], &r, answer_done, &added);
+    CALL_AND_WAIT(removed, stores_route_del(client[_i], &r, answer_done, &removed));
+    ck_assert_int_eq(removed.outcome, OUTCOME_OK);
+    ck_assert(added.is_done);
+    ck_assert_int_eq(added.outcome, OUTCOME_OK);
+    ck_assert_uint_eq(match_count(STR("a/b")), 0);
+}
+END_TEST
+
 /* ---- sessions -------------------------------------------------------------------------------- */
 
 static void on_attached(void *arg, const struct stores_attached *r)
@@ -772,6 +786,7 @@ Suite *unit_suites(int i)
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, route_matches_after_its_acknowledgement);
+    tcase_add_loop_test(t, addition_does_not_wait_for_a_route_that_is_removed, 0, 2);
     tcase_add_test(t, session_keeps_its_messages);
     tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, attach_succeeds_with_a_stored_token_of_the_future);
