@@ -46,7 +46,7 @@ struct alarm {
     struct str line; /* see enum alarm_form; empty if the alarm was read from JSON */
     uint64_t key;    /* the same as long as the alarm lasts */
     bool is_critical, forbids_stop;
-    const struct alarm *cause; /* another alarm of its list that explains it (cause.h), or NULL */
+    struct alarm *cause; /* another alarm of its list that explains it (cause.h), or NULL */
 };
 
 /* Begin with zeros. */

@@ -5,9 +5,11 @@
  * shown below its cause, and is no alarm of its own. */
 #include "alarm/cause.h"
 
-#include "alarm/failing.h"
+#define QUIET_SECONDS 5u
+#define AFTERMATH_USEC (30 * USEC_SEC) /* the requests that waited for a cause end within it */
+#define CONNECTOR_QUEUE_PREFIX "$queue/connector."
 
-enum scope { ANYWHERE, SAME_NODE, SAME_NAME };
+enum scope { ANYWHERE, SAME_NODE, SAME_NAME, ITS_QUEUE };
 
 /* The name of an alarm about clients is its commonest reason. */
 #define FOR_REASON(reason) ALARM_KIND_COUNT, ALARM_REASON_##reason, ANYWHERE
@@ -17,6 +19,10 @@ enum scope { ANYWHERE, SAME_NODE, SAME_NAME };
     {ALARM_##cause, FOR_REASON(PUBLISH_UNAVAILABLE)},                                              \
     {ALARM_##cause, FOR_REASON(SUBSCRIBE_UNAVAILABLE)},                                            \
     {ALARM_##cause, FOR_REASON(CONNECT_UNAVAILABLE)}
+#define STOPS_CONNECTOR(cause)                                                                     \
+    {ALARM_##cause, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},                                          \
+    {ALARM_##cause, FOR_KIND(QUEUE_FILLING, ITS_QUEUE)},                                           \
+    {ALARM_##cause, FOR_KIND(QUEUE_FULL, ITS_QUEUE)}
 /* clang-format on */
 
 /* Of several possible causes, the first one in this table counts. */
@@ -25,6 +31,12 @@ static const struct link {
     enum alarm_reason reason;
     enum scope scope;
 } links[] = {
+    STOPS_CONNECTOR(CONNECTOR_WITHOUT_SERVICE),
+    STOPS_CONNECTOR(CONNECTOR_INACTIVE),
+    STOPS_CONNECTOR(CONNECTOR_CANNOT_START),
+    STOPS_CONNECTOR(CONNECTOR_PAUSED),
+    STOPS_CONNECTOR(CONNECTOR_TARGET_DOWN),
+
     STOPS_STORES(ISOLATED),
     STOPS_STORES(RANGE_WITHOUT_QUORUM),
     STOPS_STORES(STORES_NOT_FOUNDED),
@@ -38,6 +50,7 @@ static const struct link {
     STOPS_STORES(SICK_LOOP),
     STOPS_STORES(SICK_PROCESS),
     STOPS_STORES(SICK_SILENT),
+    STOPS_STORES(NODE_SILENT),
     STOPS_STORES(DAMAGE_WITHOUT_REPLICA),
     STOPS_STORES(DAMAGED_FILES),
     STOPS_STORES(LOGIN_SERVICE_FAILS), /* it also decides about access */
@@ -64,11 +77,6 @@ static const struct link {
     {ALARM_DISK_FULL, FOR_KIND(DISK_LOW, SAME_NODE)},
     {ALARM_DISK_AT_RESERVE, FOR_KIND(DISK_LOW, SAME_NODE)},
     {ALARM_DISK_HANGS, FOR_KIND(SATURATED, ANYWHERE)},
-    {ALARM_CONNECTOR_WITHOUT_SERVICE, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
-    {ALARM_CONNECTOR_INACTIVE, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
-    {ALARM_CONNECTOR_CANNOT_START, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
-    {ALARM_CONNECTOR_PAUSED, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
-    {ALARM_CONNECTOR_TARGET_DOWN, FOR_KIND(CONNECTOR_LATE, SAME_NAME)},
     {ALARM_CONNECTOR_PAUSED, FOR_KIND(CONNECTOR_YIELDED, SAME_NAME)},
     {ALARM_CONNECTOR_TARGET_DOWN, FOR_KIND(CONNECTOR_YIELDED, SAME_NAME)},
 };
@@ -82,14 +90,27 @@ static bool is_effect(const struct link *link, const struct alarm *a)
     return a->kind == reason->alarm && str_eq(a->name, str_of(reason->id));
 }
 
+/* The name of the queue is followed by its tenant. */
+static bool is_queue_of_connector(struct str queue, struct str connector)
+{
+    struct str prefix = STR(CONNECTOR_QUEUE_PREFIX), name;
+    if (!str_has_prefix(queue, prefix))
+        return false;
+
+    struct str rest = str_view(queue.p + prefix.n, queue.n - prefix.n);
+    return str_next(&rest, ' ', &name) && str_eq(name, connector);
+}
+
 static bool is_cause(const struct link *link, const struct alarm *a, const struct alarm *effect)
 {
-    if (a->kind != link->cause || a->cause)
+    if (a->kind != link->cause)
         return false;
     if (link->scope == SAME_NODE)
         return str_eq(a->node, effect->node);
     if (link->scope == SAME_NAME)
         return str_eq(a->name, effect->name);
+    if (link->scope == ITS_QUEUE)
+        return is_queue_of_connector(effect->name, a->name);
     return true;
 }
 
@@ -100,6 +121,8 @@ static void attach_to_cause(struct alarm_list *list, const struct link *link, st
         if (!is_cause(link, cause, effect))
             continue;
 
+        if (cause->cause) /* such as the full queue of a connector whose target is down */
+            cause = cause->cause;
         effect->cause = cause;
         cause->is_critical |= effect->is_critical;
         cause->forbids_stop |= effect->forbids_stop;
@@ -114,4 +137,48 @@ void alarm_causes_find(struct alarm_list *list)
         for (size_t i = 0; i < list->count; i++)
             if (!list->alarm[i]->cause && is_effect(link, list->alarm[i]))
                 attach_to_cause(list, link, list->alarm[i]);
+}
+
+/* ---- failing clients ---- */
+
+static bool has_cause(const struct alarm_list *list, enum alarm_reason reason)
+{
+    for (const struct link *link = links; link < links + countof(links); link++)
+        for (size_t i = 0; i < list->count && link->reason == reason; i++)
+            if (list->alarm[i]->kind == link->cause)
+                return true;
+    return false;
+}
+
+/* An alarm about clients outlasts their failures.  When the quorum is back, it must not turn from
+ * an effect into a new alarm that sends the operator to the disks. */
+static bool has_ended_with_cause(const struct alarm_failures *f, usec_t explained_at, usec_t now)
+{
+    usec_t last_at = usec_until(f->quiet_seconds * USEC_SEC, now);
+    return explained_at != 0 && f->quiet_seconds >= QUIET_SECONDS &&
+           last_at <= explained_at + AFTERMATH_USEC;
+}
+
+/* The reasons without a cause get an alarm of their own.  Otherwise a full queue would hide that
+ * the access rules deny another publisher. */
+void alarm_causes_add_failing(struct alarm_list *list,
+                              const struct alarm_failures sum[ALARM_REASON_COUNT],
+                              struct alarm_explained *explained, usec_t now)
+{
+    for (enum alarm_kind kind = 0; kind < ALARM_KIND_COUNT; kind++) {
+        struct alarm_failures effects[ALARM_REASON_COUNT] = {0}, others[ALARM_REASON_COUNT] = {0};
+        for (enum alarm_reason r = 0; r < ALARM_REASON_COUNT; r++) {
+            if (sum[r].count == 0 || alarm_reason_info(r)->alarm != kind)
+                continue;
+
+            if (has_cause(list, r)) {
+                effects[r] = sum[r];
+                explained->at[r] = now;
+            } else if (!has_ended_with_cause(&sum[r], explained->at[r], now)) {
+                others[r] = sum[r];
+            }
+        }
+        alarm_failing_raise(effects, kind, list);
+        alarm_failing_raise(others, kind, list);
+    }
 }

@@ -21,6 +21,7 @@
 #define MINUTE_USEC (60 * USEC_SEC)
 #define SLOT_COUNT 128u
 #define FLEET_CLIENTS 3u
+#define FLEET_HOSTS 8u /* more than the load balancers whose health checks break a handshake */
 #define FLEET_CONNECTIONS_PER_FAILURE 100u
 #define FLOOD_PER_MINUTE 300u
 
@@ -81,11 +82,14 @@ struct sample {
     } slot[SLOT_COUNT];
 };
 
-static bool slot_is_free(const struct slot *slot, usec_t now)
+/* Clients that fail only once must not hold the sample for long.  But thousands of sensors that
+ * try every few minutes would then displace each other.  So every second slot is patient. */
+static bool slot_is_free(const struct sample *sample, size_t index, usec_t now)
 {
+    const struct slot *slot = &sample->slot[index];
     usec_t silence = usec_until(slot->streak.last_at, now);
-    bool has_returned = slot->streak.period_count > 1;
-    return slot->hash == 0 || silence > (has_returned ? LONG_PAUSE_USEC : MINUTE_USEC);
+    bool is_patient = index % 2 == 0 || slot->streak.period_count > 1;
+    return slot->hash == 0 || silence > (is_patient ? LONG_PAUSE_USEC : MINUTE_USEC);
 }
 
 /* A client has two neighbouring slots, so that few clients rarely exclude each other. */
@@ -107,7 +111,7 @@ static void sample_add(struct sample *sample, uint32_t hash, usec_t now)
     bool is_known = sample_find(sample, hash) != NULL;
     for (size_t choice = 0; choice < 2 && hash != 0; choice++) {
         struct slot *slot = &sample->slot[slot_index(hash, choice)];
-        if (!is_known && slot_is_free(slot, now))
+        if (!is_known && slot_is_free(sample, slot_index(hash, choice), now))
             *slot = (struct slot){.hash = hash};
 
         if (slot->hash == hash) {
@@ -155,8 +159,9 @@ static bool deserves_alarm(const struct alarm_tally *t, enum alarm_rule rule,
                            uint64_t connection_count, usec_t now)
 {
     bool is_steady = streak_lasts(&t->all, now, SHORT_PAUSE_USEC);
-    size_t client_count =
-        usec_max(sample_count_lasting(&t->ids, now), sample_count_lasting(&t->hosts, now));
+    size_t id_count = sample_count_lasting(&t->ids, now);
+    size_t host_count = sample_count_lasting(&t->hosts, now);
+    size_t client_count = usec_max(id_count, host_count);
     bool is_notable = failures_per_minute(t) >= connection_count / FLEET_CONNECTIONS_PER_FAILURE;
     bool is_flood = is_steady && failures_per_minute(t) >= FLOOD_PER_MINUTE;
 
@@ -170,7 +175,7 @@ static bool deserves_alarm(const struct alarm_tally *t, enum alarm_rule rule,
     case ALARM_RULE_STEADY_OR_CLIENT:
         return is_steady || client_count > 0;
     case ALARM_RULE_FLEET:
-        return is_notable && client_count >= FLEET_CLIENTS;
+        return is_notable && (id_count >= FLEET_CLIENTS || host_count >= FLEET_HOSTS);
     case ALARM_RULE_FLEET_OR_FLOOD:
         return is_notable && (client_count >= FLEET_CLIENTS || is_flood);
     }
@@ -248,7 +253,8 @@ struct alarm_failures alarm_failing_get(const struct alarm_failing *f, enum alar
         return (struct alarm_failures){0};
 
     uint64_t seconds = usec_until(t->counted_from, now) / USEC_SEC + 1;
-    return (struct alarm_failures){t->count, seconds, buf_str(&t->example)};
+    return (struct alarm_failures){t->count, seconds, buf_str(&t->example),
+                                   usec_until(t->all.last_at, now) / USEC_SEC};
 }
 
 void alarm_failing_deinit(struct alarm_failing *f)
@@ -262,8 +268,8 @@ void alarm_failing_deinit(struct alarm_failing *f)
 
 /* ---- all nodes ---- */
 
-static void raise_kind(const struct alarm_failures sum[ALARM_REASON_COUNT], enum alarm_kind kind,
-                       struct alarm_list *out)
+void alarm_failing_raise(const struct alarm_failures sum[ALARM_REASON_COUNT], enum alarm_kind kind,
+                         struct alarm_list *out)
 {
     struct alarm_values v = {0};
     uint64_t commonest_count = 0;
@@ -285,11 +291,4 @@ static void raise_kind(const struct alarm_failures sum[ALARM_REASON_COUNT], enum
     /* It stays the same alarm while its example and its commonest reason change. */
     if (v.count > 0)
         alarm_raise(out, kind, &v)->key = kind;
-}
-
-void alarm_failing_raise(const struct alarm_failures sum[ALARM_REASON_COUNT],
-                         struct alarm_list *out)
-{
-    for (enum alarm_kind kind = 0; kind < ALARM_KIND_COUNT; kind++)
-        raise_kind(sum, kind, out);
 }

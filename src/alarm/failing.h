@@ -19,10 +19,10 @@ enum alarm_rule {
     ALARM_RULE_STEADY,           /* failures of any clients last, without a pause of 30 s */
     ALARM_RULE_CLIENT,           /* those of one client last, without a pause of 10 minutes */
     ALARM_RULE_STEADY_OR_CLIENT, /* either of these two */
-    /* Those of three clients last, and a minute has one failure per 100 connections.  Anybody can
-     * cause such failures, and a large fleet always has some forgotten devices. */
+    /* Those of three identifiers or eight addresses last, and a minute has one failure per 100
+     * connections.  Anybody can cause such failures, and a large fleet has forgotten devices. */
     ALARM_RULE_FLEET,
-    ALARM_RULE_FLEET_OR_FLOOD, /* also 300 steady failures a minute, as from behind one address */
+    ALARM_RULE_FLEET_OR_FLOOD, /* also three addresses, or 300 steady failures a minute from one */
 };
 
 /* A row of reason.def. */
@@ -63,6 +63,7 @@ void alarm_failing_add(struct alarm_failing *f, enum alarm_reason reason,
 struct alarm_failures {
     uint64_t count, seconds; /* count 0: no alarm */
     struct str example;      /* valid until the next change */
+    uint64_t quiet_seconds;  /* since the last one */
 };
 
 /* Returns the failures with this reason if they deserve an alarm.  connection_count: of the node. */
@@ -71,6 +72,6 @@ struct alarm_failures alarm_failing_get(const struct alarm_failing *f, enum alar
 
 /* ---- the failures at all nodes ---- */
 
-/* Raises each alarm once, with its commonest reason. */
-void alarm_failing_raise(const struct alarm_failures sum[ALARM_REASON_COUNT],
+/* Raises an alarm of this kind with its commonest reason, if it has any failures. */
+void alarm_failing_raise(const struct alarm_failures sum[ALARM_REASON_COUNT], enum alarm_kind kind,
                          struct alarm_list *out);

@@ -9,14 +9,15 @@ struct broker;
 
 /* What a full queue does with a message of QoS 1 or 2, in the order of importance. */
 enum broker_full_queue_effect {
-    BROKER_FULL_QUEUE_DROPS, /* only its own copy */
+    BROKER_FULL_QUEUE_DROPS,         /* only its own copy */
+    BROKER_FULL_QUEUE_REFUSES_LARGE, /* it still has room for small messages */
     BROKER_FULL_QUEUE_DELAYS,
     BROKER_FULL_QUEUE_REFUSES,
 };
 
 struct broker_full_queue_search {
     struct str tenant, topic;
-    struct str client; /* its session is checked in any case; others only after a refusal */
+    struct str client; /* its session is checked even among very many receivers */
     /* name: a client identifier, or a filter as in SUBSCRIBE */
     void (*each)(void *arg, struct str name, enum broker_full_queue_effect effect);
     void (*done)(void *arg); /* may be called at once */

@@ -200,7 +200,7 @@ struct exchange {
     const struct ctl_options *options;
     const struct ctl_call *call;
     struct ctl_call adapted; /* for an older node */
-    bool is_quiet, is_unchanged;
+    bool is_quiet, is_question, is_unchanged;
     ctl_part_fn *part; /* NULL: the answer has the body */
     void *arg;
     char id[24];
@@ -285,7 +285,9 @@ static int judge(const struct exchange *x)
                                                        !memchr(a->body.p, '<', a->body.n));
         if (!is_of_node)
             return report_foreign_status(x->options->target, x->call, a->status);
-        return x->is_quiet ? CTL_EXIT_REFUSED : report_rejection(a->status, buf_str(&a->body));
+        bool is_answer = x->is_question && a->status != 401 && a->status != 403;
+        return x->is_quiet || is_answer ? CTL_EXIT_REFUSED
+                                        : report_rejection(a->status, buf_str(&a->body));
     }
     const char *fault = ctl_answer_fault(x->call->method, x->call->path, a);
     bool has_length = http_answer_header(a, HTTP_ADMIN_LENGTH).n > 0;
@@ -324,6 +326,11 @@ int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
 {
     return run(&(struct exchange){.options = o, .call = c, .is_quiet = true}, out);
+}
+
+int ctl_call_question(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
+{
+    return run(&(struct exchange){.options = o, .call = c, .is_question = true}, out);
 }
 
 int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,

@@ -80,7 +80,7 @@ int ctl_may_stop(const struct ctl_options *o, const char *node, bool is_any)
         buf_printf(&param, "node_id: %s%c", node, 0);
     struct ctl_call call = {"GET", "/may-stop", {is_any ? "any: true" : (char *)param.p}, STR("")};
 
-    int code = ctl_call_quiet(o, &call, &answer);
+    int code = ctl_call_question(o, &call, &answer);
     if (code == CTL_EXIT_REFUSED && str_has_prefix(buf_str(&answer), UNKNOWN_ROUTE))
         code = ask_older(o, node, is_any, &answer);
     if (code == CTL_EXIT_OK)

@@ -43,6 +43,8 @@ struct ctl_call {
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 /* The same, but a rejection is not printed: it gives CTL_EXIT_REFUSED with the reason in `out`. */
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
+/* The same, but a missing right is reported as by ctl_call. */
+int ctl_call_question(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 /* As ctl_call. Also tells whether the node has found everything as wanted. */
 int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,
                     bool *out_is_unchanged);

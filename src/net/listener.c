@@ -125,6 +125,8 @@ static enum net_listener_refusal refusal_of(const struct net_stream *s)
         return NET_LISTENER_SILENT;
     if (s->stage == NET_STREAM_TLS && net_tls_link_failure(s->tls) == NET_TLS_LINK_CERTIFICATE)
         return NET_LISTENER_CERTIFICATE;
+    if (s->stage == NET_STREAM_WS && s->extra->head.n > 0 && s->extra->head.p[0] < ' ')
+        return NET_LISTENER_BROKEN; /* another protocol than HTTP: the client waits in vain */
     if (is_plain_http(s))
         return NET_LISTENER_UNFINISHED;
 

@@ -185,6 +185,7 @@ void session_connect(struct session *s, struct codec_mqtt_packet *p, struct sess
         session_end(s, out, SESSION_END_SERVER_BUSY, RC(SERVER_BUSY), "no memory for a CONNECT");
         return;
     }
+    handshake->connect_at = out->now;
     buf_put_str(&handshake->body, p->body);
     p->body = buf_str(&handshake->body);
     int r = codec_mqtt_connect_decode(p, &handshake->scratch, &handshake->connect);

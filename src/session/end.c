@@ -50,6 +50,8 @@ static void save_refused_names(struct session *s, struct session_out *out, struc
 static void finish_session(struct session *s, struct session_out *out, struct session_end end,
                            bool has_disconnect)
 {
+    if (s->state == SESSION_ST_AUTH || s->state == SESSION_ST_ATTACH)
+        end.unanswered_usec = usec_until(s->handshake->connect_at, out->now);
     end.was_open = s->state == SESSION_ST_OPEN;
     end.will = will_verdict(s, &end, has_disconnect);
     end.expiry_sec = s->expiry_sec;

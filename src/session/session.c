@@ -316,7 +316,9 @@ static void on_tick(struct session *s, struct session_out *out)
     if (s->state != SESSION_ST_OPEN) {
         if (out->now >= s->handshake->deadline)
             session_end(s, out, SESSION_END_CONNECT_TIMEOUT, CODEC_MQTT_RC_UNSPECIFIED_ERROR,
-                        "no CONNECT in time");
+                        s->state == SESSION_ST_WAIT_CONNECT
+                            ? "no CONNECT in time"
+                            : "its CONNECT was not answered in time");
         return;
     }
     if (s->flow != NULL && s->flow->overflow_why != NULL) {

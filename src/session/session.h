@@ -138,6 +138,7 @@ struct session_end {
     bool is_by_client; /* DISCONNECT came, or the peer closed */
     bool was_open;     /* CONNACK with reason 0 was written: detach the inbox */
     enum session_will_verdict will;
+    usec_t unanswered_usec;  /* for how long its CONNECT has waited; 0 after CONNACK */
     uint32_t will_delay_sec; /* min(Will Delay Interval, expiry_sec) */
     uint32_t expiry_sec;     /* final value, as DISCONNECT may change it; 0: the session ends */
     const char *why;         /* a string literal, or NULL */

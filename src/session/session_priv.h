@@ -182,7 +182,7 @@ struct session_handshake {
     /* response information, authentication data and user properties, one after the other */
     struct buf connack_data;
     size_t response_info_len, auth_data_len;
-    usec_t deadline;
+    usec_t deadline, connect_at;
     uint32_t connect_len_max, mqtt3_client_id_len_max, mqtt5_client_id_len_max;
 };
 

@@ -255,8 +255,16 @@ static enum reach apply_full_queue(const struct explain *ex, enum reach reach, c
     if (ex->blocking.n == 0 || (reach <= REACH_UNKNOWN && !is_own))
         return reach;
 
-    bool is_refused = ex->blocking_effect == BROKER_FULL_QUEUE_REFUSES;
     int name_len = (int)usec_min(ex->blocking.n, NAME_LEN_MAX);
+    if (ex->blocking_effect == BROKER_FULL_QUEUE_REFUSES_LARGE) {
+        snprintf(why, 256,
+                 "the queue of %.*s has no room for another message of its usual size: such "
+                 "publishes of QoS 1 and 2 on this topic are refused",
+                 name_len, (const char *)ex->blocking.p);
+        return REACH_MAYBE;
+    }
+
+    bool is_refused = ex->blocking_effect == BROKER_FULL_QUEUE_REFUSES;
     snprintf(why, 256, "the queue of %.*s is full: publishes of QoS 1 and 2 on this topic %s",
              name_len, (const char *)ex->blocking.p,
              is_refused ? "are refused" : "wait until it has room");

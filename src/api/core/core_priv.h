@@ -3,6 +3,7 @@
 #pragma once
 
 #include "alarm/alarm.h"
+#include "alarm/cause.h"
 #include "api/api.h"
 #include "base/hlc.h"
 #include "base/list.h"
@@ -47,7 +48,8 @@ struct api {
     usec_t started_at;
     struct net_timer salvage_timer; /* damage.c */
     bool is_salvaging, has_damaged_routes;
-    uint64_t data_device; /* from the start, as that disk may hang later; 0: none */
+    struct alarm_explained explained; /* health/failing.c */
+    uint64_t data_device;             /* from the start, as that disk may hang later; 0: none */
     /* Each of these types is private to one file. */
     struct api_tokens *tokens;   /* NULL: no token file */
     struct api_console *console; /* NULL: no console */

@@ -53,7 +53,7 @@ struct api_failing {
 /* Writes those of this node, as a member of its facts. */
 void api_put_failing(const struct api *api, struct buf *b);
 void api_failing_add(struct api_failing *f, const struct codec_json *facts);
-void api_failing_raise(const struct api_failing *f, struct alarm_list *alarms);
+void api_failing_raise(struct api *api, const struct api_failing *f, struct alarm_list *alarms);
 void api_failing_deinit(struct api_failing *f);
 /* Raises the alarms for the clients of this node alone. */
 void api_failing_raise_local(const struct api *api, struct alarm_list *alarms);

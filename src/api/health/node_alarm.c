@@ -129,6 +129,7 @@ static void drain_alarm(struct api_status *s, const struct codec_json *facts, st
     snprintf(detail, sizeof detail, "%llu clients, %llu leaderships, %llu replicas are on it",
              clients, leaders, replicas);
 
+    s->out_of_service_count++;
     struct alarm_values v = {
         .node = id, .detail = str_of(detail), .advice = STR("the node is empty: stop it")};
     if (clients + leaders + replicas > 0)
@@ -167,4 +168,9 @@ void api_node_alarms_end(struct api_status *s)
     for (size_t i = 0; i < s->of_nodes.count; i++)
         if (!is_superseded(s, s->of_nodes.alarm[i]))
             (void)alarm_list_add(&s->alarms, s->of_nodes.alarm[i]);
+
+    /* Clients find closed ports then, so no node sees them fail. */
+    if (s->out_of_service_count > 0 && s->out_of_service_count == s->answer_count &&
+        !s->has_silent_node && !api_status_is_isolated(s))
+        (void)alarm_raise(&s->alarms, ALARM_ALL_OUT_OF_SERVICE, NULL);
 }

@@ -93,6 +93,7 @@ static void on_node_facts(void *arg, const struct uuid *node, const struct api_p
     if (facts) {
         api_put_json(&s->nodes, NULL, answer->text);
         s->answer_count++;
+        api_stop_count_node(s, node, facts);
         api_node_alarms_add(s, facts, str_of(id));
     } else {
         api_put_object(&s->nodes, NULL);
@@ -188,7 +189,7 @@ static void alarms_complete(struct api_status *s)
     balancer_alarms(s);
     data_format_alarm(s);
     api_timed_backup_alarm(s->request->api, &s->alarms);
-    api_failing_raise(&s->failing, &s->alarms);
+    api_failing_raise(s->request->api, &s->failing, &s->alarms);
 
     alarm_causes_find(&s->alarms);
     api_alarm_history_record(s->request->api, &s->alarms, /*is_sample=*/!s->request->http);

@@ -34,6 +34,8 @@ struct api_status {
     /* stop.c */
     struct uuid stopping;      /* the node that is to stop; zero: any */
     unsigned endangered_count; /* ranges that would lose their quorum */
+    unsigned ready_count;      /* of nodes */
+    bool is_stopping_ready;    /* the node that is to stop is one of them */
 
     /* member_alarm.c */
     bool has_silent_node;    /* that is not known to be dead yet */
@@ -42,6 +44,7 @@ struct api_status {
 
     /* node_alarm.c */
     struct alarm_list of_nodes; /* those that they have raised about themselves */
+    size_t out_of_service_count;
     struct api_failing failing;
     struct api_disk_node fullest_node;
     struct {
@@ -82,5 +85,7 @@ void api_member_alarms(struct api_status *s);
 
 /* ---- stop.c ---- */
 
+void api_stop_count_node(struct api_status *s, const struct uuid *node,
+                         const struct codec_json *facts);
 /* True if the range has three voters or more, and needs the vote of this node now.  Zero: of any. */
 bool api_range_needs_vote(const struct kv_range_status *r, const struct uuid *node);

@@ -4,6 +4,7 @@
  * moment without an alarm.  A range with one or two voters loses its quorum with every restart.
  * Waiting would not help there, so it is no reason. */
 #include "api/health/status_priv.h"
+#include "cluster/cluster.h"
 
 static bool lacks_quorum_without(const struct kv_range_status *r, bool is_next,
                                  const struct uuid *node)
@@ -30,6 +31,15 @@ bool api_range_needs_vote(const struct kv_range_status *r, const struct uuid *no
            lacks_quorum_without(r, /*is_next=*/true, node);
 }
 
+void api_stop_count_node(struct api_status *s, const struct uuid *node,
+                         const struct codec_json *facts)
+{
+    if (!codec_json_bool(codec_json_get(facts, "ready")))
+        return;
+    s->ready_count++;
+    s->is_stopping_ready |= uuid_is_zero(&s->stopping) || uuid_eq(node, &s->stopping);
+}
+
 static void put_reasons(const struct api_status *s, struct str node, struct buf *text)
 {
     for (size_t i = 0; i < s->alarms.count; i++) {
@@ -41,6 +51,11 @@ static void put_reasons(const struct api_status *s, struct str node, struct buf 
     if (text->n == 0 && s->endangered_count > 0)
         buf_printf(text, "%u ranges would lose their quorum, as another voter is down or behind\n",
                    s->endangered_count);
+
+    /* The others were drained and forgotten.  They still vote, so no range objects. */
+    if (text->n == 0 && s->answer_count > 1 && s->ready_count == 1 && s->is_stopping_ready)
+        buf_put_str(text,
+                    STR("only one node takes clients: the others are drained or not ready\n"));
 }
 
 static void reply(struct api_status *s)
@@ -68,5 +83,12 @@ void api_may_stop(struct api_request *req)
         node = (struct uuid){0};
     else if (api_param(req, "node_id").n > 0 && !api_param_node(req, "node_id", &node))
         return;
-    api_status_collect(req, &node, reply);
+
+    const struct cluster_view *v = req->api->conf.cluster_view;
+    bool is_known = uuid_is_zero(&node) || uuid_eq(&node, &req->api->conf.node) ||
+                    (v && cluster_member_find(v, &node));
+    if (is_known)
+        api_status_collect(req, &node, reply);
+    else
+        api_reply_text(req, 400, "node_id is not the ID of a node (see bilrostctl cluster)");
 }

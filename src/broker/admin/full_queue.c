@@ -20,6 +20,7 @@ struct search {
     struct broker_loop *loop;
     struct broker_tenant *tenant;
     unsigned pending_count, asked_count;
+    bool has_few_receivers;
 };
 
 struct question {
@@ -52,11 +53,13 @@ static void check_named(const struct question *q, const struct stores_session_in
 
     /* A queue that delays takes a message of any size while it is below its limit. */
     uint64_t needed = is_delaying || count == 0 ? 1 : queue->bytes / count;
+    bool has_room_for_small = queue->bytes + MESSAGE_BYTES <= d.byte_max;
     if (d.byte_max > 0 && queue->bytes + needed > d.byte_max) {
         if (is_delaying)
             report(q, BROKER_FULL_QUEUE_DELAYS);
         else if (str_eq(d.when_full, STR("refuse")))
-            report(q, BROKER_FULL_QUEUE_REFUSES);
+            report(q, has_room_for_small ? BROKER_FULL_QUEUE_REFUSES_LARGE
+                                         : BROKER_FULL_QUEUE_REFUSES);
         else
             report(q, BROKER_FULL_QUEUE_DROPS);
     }
@@ -85,8 +88,9 @@ static void ask(struct search *s, struct str queue, uint64_t incarnation)
 {
     struct stores_client *stores = s->loop->stores;
     bool is_named = str_has_prefix(queue, STR(STORES_QUEUE_PREFIX));
-    bool may_be_full =
-        is_named || stores_room_is_short_in(stores, stores_room_id(queue, incarnation));
+    /* Only the node of a refused publisher has the hint, so few receivers are all asked. */
+    bool may_be_full = is_named || s->has_few_receivers ||
+                       stores_room_is_short_in(stores, stores_room_id(queue, incarnation));
     if (!str_eq(queue, s->for_whom.client) && (!may_be_full || s->asked_count++ >= QUESTIONS_MAX))
         return;
 
@@ -106,6 +110,7 @@ static void ask_receivers(struct search *s)
 {
     const struct codec_msg msg = {.topic = s->for_whom.topic, .qos = 1};
     const struct broker_targets *t = broker_targets_match(s->loop, s->tenant, msg.topic);
+    s->has_few_receivers = t->inbox_count + t->group_count <= QUESTIONS_MAX;
     for (size_t i = 0; i < t->inbox_count; i++) {
         const struct dist_receiver *r = t->inbox[i];
         if (r->options & DIST_OPTION_QOS)

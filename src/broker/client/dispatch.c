@@ -473,6 +473,9 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     bool must_wait = false;
     uint64_t published = c->client.published_total;
     size_t used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
+    if (unlikely(c->state == BROKER_CONN_LOGIN))
+        broker_refusal_check_greeting(c, str_view(p, n));
+
     struct session_out *out = out_begin(c);
     while (session_is_ready(c->session)) {
         struct codec_mqtt_packet packet;

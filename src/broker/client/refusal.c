@@ -47,6 +47,23 @@ void broker_refusal_by_listener(void *arg, struct net_loop *here, const struct n
                        why);
 }
 
+/* Other protocols than these two come from scanners and health probes. */
+void broker_refusal_check_greeting(const struct broker_conn *c, struct str bytes)
+{
+    static const struct {
+        const char *beginning, *why;
+        enum alarm_reason reason;
+    } greeting[] = {
+        {"PROXY ", "version 1", ALARM_REASON_CONNECT_PROXY},
+        {"\r\n\r\n", "version 2", ALARM_REASON_CONNECT_PROXY},
+        {"\x16\x03", "TLS at a port without TLS", ALARM_REASON_CONNECT_HANDSHAKE},
+    };
+    for (size_t i = 0; i < countof(greeting); i++)
+        if (str_has_prefix(bytes, str_of(greeting[i].beginning)))
+            broker_failing_note(
+                c, &(struct broker_failing_note){greeting[i].reason, .detail = greeting[i].why});
+}
+
 void broker_refusal_by_session(struct broker_conn *c, const struct session_effect *fx)
 {
     static const struct {
@@ -165,6 +182,13 @@ void broker_refusal_note_end(const struct broker_conn *c, const struct session_e
         note.reason = reason_before_connack(c, end);
     } else if (is_violation(end->cause)) {
         note.reason = ALARM_REASON_PROTOCOL_ERROR;
+    }
+
+    /* The client has given up, its next attempt has taken over, or the node's deadline has passed. */
+    if (note.reason == NO_REASON && end->unanswered_usec >= BROKER_FAILING_GIVEN_UP_USEC) {
+        note.reason =
+            c->has_joined_tenant ? ALARM_REASON_CONNECT_UNAVAILABLE : ALARM_REASON_LOGIN_OVERLOAD;
+        note.detail = "its CONNECT was not answered in time";
     }
 
     if (note.reason != NO_REASON)

@@ -14,7 +14,6 @@
 #include "stores/group.h"
 
 #define COLLECT_USEC USEC_SEC
-#define GIVEN_UP_USEC (5 * USEC_SEC)
 #define TEXT_LEN_MAX 200u
 
 /* ---- on the loop of the client ---- */
@@ -100,7 +99,7 @@ void broker_failing_note_unavailable(const struct broker_conn *c, enum alarm_rea
 {
     /* The requests of a client that leaves at once are cancelled, and nothing has failed. */
     usec_t waited = usec_until(began_at, broker_loop_now(c->loop));
-    if (c->is_open || waited >= GIVEN_UP_USEC)
+    if (c->is_open || waited >= BROKER_FAILING_GIVEN_UP_USEC)
         broker_failing_note(c, &(struct broker_failing_note){reason, topic, .waited = waited});
 }
 

@@ -4,6 +4,9 @@
 #include "broker/core/conn_priv.h"
 #include "broker/failing.h"
 
+/* A client that leaves after such a wait has failed. */
+#define BROKER_FAILING_GIVEN_UP_USEC (5 * USEC_SEC)
+
 struct broker_failing_note {
     enum alarm_reason reason;
     struct str topic;   /* or a filter; empty: none */

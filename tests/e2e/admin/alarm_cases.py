@@ -56,6 +56,21 @@ def test_stopped_node_forbids_stopping_another(w):
     wait_may_stop(w, a, "any")
 
 
+@slow("drains two nodes")
+def test_last_node_that_takes_clients_may_not_stop(w):
+    a, b, c = nodes = ready_cluster(w, 3)
+    wait_replicated(nodes)
+    for n in b, c:
+        command(w, n, "drain", "--yes")
+    for argv in [], ["any"]:
+        wait_may_not_stop(w, a, "only one node takes clients", *argv)
+    wait_may_stop(w, b)
+    assert ctl(w, a, "may-stop", "8408f831-2aeb-45b5-bd72-1e53b62552f4")[0] != 0
+
+    a.kill()
+    until(lambda: scraped_alarms(b.dir).get("all_out_of_service") == "critical")
+
+
 @slow("waits until a node is sick")
 def test_only_the_sick_node_may_stop(w):
     a, _, sick = cluster_with_disks(w)
@@ -172,6 +187,8 @@ def test_explain_knows_full_queues(w):
     def explain(client):
         x = api_get(n.api, "/explain", tenant_id="default", client_id=client, topic="jobs/1")
         return x["reaches"], x["why"]
+    assert explain("live")[0] == "maybe" and "no room for another message of its usual size" in explain("live")[1]
+    until(lambda: p.publish("jobs/1", os.urandom(100), 1) == 0x97)
     for client in "live", "worker":
         assert explain(client) == ("no", "the queue of $queue/jobs is full: publishes of QoS 1 and 2 on this topic are refused")
 

@@ -8,12 +8,13 @@ import time
 
 from accounts import account_cluster, assert_refused
 from alarms import alarms_of, scraped_alarms, wait_alarms
-from api import with_api
+from api import api_get, with_api
 from case_runner import slow
 from clients import connected
 from connectors import command, queue_node
 from ctl import checked_output, ctl
 from deadlines import DEADLINE
+from disks import cluster_with_disks, delay_disk
 from mqtt import PUBLISH, Client, Closed
 from waiting import until
 
@@ -111,6 +112,35 @@ def test_noise_raises_no_alarm_but_a_fleet_does(w):
 
     (alarm,) = repeat_until_alarms(n, ["logins_refused"], lambda: [attempt("device-%d" % i) for i in range(4)])
     assert "the credentials are wrong" in alarm["what"] and "user ann" in alarm["what"], alarm
+
+
+@slow("failures must last")
+def test_connect_that_gets_no_answer_raises_an_alarm(w):
+    """The device gives up long before the node does."""
+    nodes = cluster_with_disks(w)
+    try:
+        for n in nodes:
+            delay_disk(n, "sync", 10 ** 9)
+        for _ in range(5):
+            c = Client(nodes[0].port, 4)
+            c.connect("impatient", clean=False, ok=False)
+            time.sleep(6)
+            c.drop()
+    finally:
+        for n in nodes:
+            delay_disk(n, "sync", 0)
+    until(lambda: "connect_unavailable" in api_get(nodes[0].api, "/status")["failingClients"])
+
+
+@slow("failures must last")
+def test_unexpected_proxy_header_raises_an_alarm(w):
+    n = queue_node(w)
+
+    def connect_through_proxy():
+        with socket.create_connection(("127.0.0.1", n.port)) as s:
+            s.sendall(b"PROXY TCP4 192.0.2.1 192.0.2.2 4711 1883\r\n")
+    (alarm,) = repeat_until_alarms(n, ["connections_refused"], connect_through_proxy)
+    assert alarm["name"] == "connect_proxy" and "proxyFrom" in alarm["do"], alarm
 
 
 @slow("failures must last")

@@ -103,6 +103,53 @@ START_TEST(effect_belongs_to_the_cause_with_its_name)
 }
 END_TEST
 
+START_TEST(target_that_is_down_explains_its_full_queue)
+{
+    const struct alarm *own = raise_about(ALARM_QUEUE_FULL, "", "$queue/connector.out of tenant t");
+    const struct alarm *other =
+        raise_about(ALARM_QUEUE_FULL, "", "$queue/connector.out2 of tenant t");
+    const struct alarm *refused = raise_about(ALARM_PUBLISHES_REFUSED, "", "publish_without_room");
+    const struct alarm *down = raise_about(ALARM_CONNECTOR_TARGET_DOWN, "", "out");
+    alarm_causes_find(&list);
+    ck_assert(own->cause == down && refused->cause == down && !other->cause && down->is_critical);
+}
+END_TEST
+
+START_TEST(cause_hides_no_other_reason)
+{
+    const struct alarm_failures sum[ALARM_REASON_COUNT] = {
+        [ALARM_REASON_PUBLISH_DENIED] = {.count = 2},
+        [ALARM_REASON_PUBLISH_WITHOUT_ROOM] = {.count = 500},
+    };
+    const struct alarm *full = raise_about(ALARM_QUEUE_FULL, "", "q");
+    alarm_causes_add_failing(&list, sum, &(struct alarm_explained){0}, USEC_SEC);
+    alarm_causes_find(&list);
+
+    ck_assert_uint_eq(list.count, 3);
+    ck_assert(list.alarm[1]->cause == full && !list.alarm[2]->cause);
+    assert_text(list.alarm[2]->name, "publish_denied");
+}
+END_TEST
+
+START_TEST(effect_outlasts_its_cause_only_if_clients_still_fail)
+{
+    struct alarm_failures sum[ALARM_REASON_COUNT] = {
+        [ALARM_REASON_PUBLISH_UNAVAILABLE] = {.count = 9}};
+    struct alarm_explained explained = {0};
+    (void)raise_about(ALARM_RANGE_WITHOUT_QUORUM, "", "r");
+    alarm_causes_add_failing(&list, sum, &explained, 100 * USEC_SEC);
+    alarm_list_deinit(&list);
+
+    sum[ALARM_REASON_PUBLISH_UNAVAILABLE].quiet_seconds = 8;
+    alarm_causes_add_failing(&list, sum, &explained, 110 * USEC_SEC);
+    ck_assert_uint_eq(list.count, 0);
+
+    sum[ALARM_REASON_PUBLISH_UNAVAILABLE].quiet_seconds = 1;
+    alarm_causes_add_failing(&list, sum, &explained, 115 * USEC_SEC);
+    ck_assert(list.count == 1 && alarm_forbids_stop_of(list.alarm[0], STR("A")));
+}
+END_TEST
+
 START_TEST(cause_is_as_serious_as_its_effects)
 {
     const struct alarm *restore = raise_about(ALARM_RANGE_RESTORING, "", "r");
@@ -177,6 +224,9 @@ START_TEST(older_sentences_forbid_stopping_as_the_table_does)
 {
     for (enum alarm_kind kind = 0; kind < ALARM_KIND_COUNT; kind++) {
         const char *sentence = alarm_info(kind)->sentence;
+        if (strstr(sentence, " keep failing")) /* 0.2.0 has no alarms about clients */
+            continue;
+
         bool has_node = alarm_info(kind)->form != ALARM_FORM_PLAIN || strstr(sentence, "{node}");
         const struct alarm *a = raise_about(kind, has_node ? "A" : "", "n");
         for (const char *node = "AB"; *node; node++)
@@ -197,6 +247,9 @@ Suite *alarm_suite(void)
     tcase_add_test(t, key_ignores_what_changes_while_an_alarm_lasts);
     tcase_add_test(t, alarm_forbids_stopping_all_nodes_but_its_own);
     tcase_add_test(t, effect_belongs_to_the_cause_with_its_name);
+    tcase_add_test(t, target_that_is_down_explains_its_full_queue);
+    tcase_add_test(t, cause_hides_no_other_reason);
+    tcase_add_test(t, effect_outlasts_its_cause_only_if_clients_still_fail);
     tcase_add_test(t, cause_is_as_serious_as_its_effects);
     tcase_add_test(t, no_pair_of_alarms_hides_a_third);
     tcase_add_test(t, alarm_of_a_newer_node_passes_unchanged);

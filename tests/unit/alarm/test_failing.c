@@ -78,6 +78,8 @@ static const struct {
     {"a fleet behind one address", {ALARM_REASON_LOGIN_CREDENTIALS, 4, 1, 20, 1}, 21},
     {"a fleet with random identifiers", {ALARM_REASON_LOGIN_CREDENTIALS, 4, 1, 0, 20}, 21},
     {"a huge fleet", {ALARM_REASON_LOGIN_CREDENTIALS, 2000, 1, 20011, 1}, 120},
+    {"a fleet that tries every 150 s", {ALARM_REASON_LOGIN_CREDENTIALS, 10, 1, 1500, 1500}, 310},
+    {"the checks of three load balancers", {ALARM_REASON_CONNECT_HANDSHAKE, 3, 1, 1, 3}, 0},
     {"one scanner of TLS", {ALARM_REASON_CONNECT_HANDSHAKE, 50, 1, 1, 1}, 0},
     {"a wrong CA behind one address", {ALARM_REASON_CONNECT_CERTIFICATE, 20, 1, 1, 1}, 16},
     {"a client with a bug", {ALARM_REASON_PROTOCOL_ERROR, 1, 120, 1, 1}, 241},
@@ -140,11 +142,11 @@ END_TEST
 START_TEST(alarm_names_its_commonest_reason)
 {
     struct alarm_failures sum[ALARM_REASON_COUNT] = {
-        [ALARM_REASON_PUBLISH_DENIED] = {2, 200, STR("client a")},
-        [ALARM_REASON_PUBLISH_WITHOUT_ROOM] = {5, 20, STR("client b")},
+        [ALARM_REASON_PUBLISH_DENIED] = {2, 200, STR("client a"), 0},
+        [ALARM_REASON_PUBLISH_WITHOUT_ROOM] = {5, 20, STR("client b"), 0},
     };
     struct alarm_list list = {0};
-    alarm_failing_raise(sum, &list);
+    alarm_failing_raise(sum, ALARM_PUBLISHES_REFUSED, &list);
     ck_assert_uint_eq(list.count, 1);
     ck_assert_str_eq(list.alarm[0]->what.p, "publishes keep being refused, 7 in 3 min: a queue has "
                                             "no room for the message; for example client b");

@@ -187,4 +187,14 @@ static inline void retain(struct str topic, struct str payload)
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
 }
 
+static inline size_t match_count(struct str topic)
+{
+    struct dist_match m = {0};
+    dist_index_match(stores_index(stores), TENANT, topic, &m);
+    size_t n = m.count;
+    dist_match_deinit(&m);
+    return n;
+}
+
 TCase *test_case_retained(void);
+TCase *test_case_routes(void);

@@ -1,4 +1,4 @@
-/* The stores: routes and sessions.  SPDX-License-Identifier: Apache-2.0 */
+/* The stores: sessions.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/budget.h"
 #include "cluster/cluster_priv.h"
 #include "cluster/link_priv.h"
@@ -8,44 +8,6 @@
 #include "lib/steady_clock.h"
 #include "unit/directory/register.h"
 #include "unit/stores/node.h"
-
-/* ---- routes ---------------------------------------------------------------------------------- */
-
-static size_t match_count(struct str topic)
-{
-    struct dist_match m = {0};
-    dist_index_match(stores_index(stores), TENANT, topic, &m);
-    size_t n = m.count;
-    dist_match_deinit(&m);
-    return n;
-}
-
-START_TEST(route_matches_after_its_acknowledgement)
-{
-    struct answer a;
-    struct stores_route r = {.tenant = TENANT, .filter = STR("a/+")};
-    CALL_AND_WAIT(a, stores_route_add(client[1], &r, answer_done, &a));
-    ck_assert_int_eq(a.outcome, OUTCOME_OK);
-    ck_assert_uint_eq(match_count(STR("a/b")), 1);
-    ck_assert_uint_eq(match_count(STR("b/b")), 0);
-    CALL_AND_WAIT(a, stores_route_del(client[0], &r, answer_done, &a));
-    ck_assert_uint_eq(match_count(STR("a/b")), 0);
-}
-END_TEST
-
-/* A worker subscribes and disconnects at once. The publishers of its node wait for the addition. */
-START_TEST(addition_does_not_wait_for_a_route_that_is_removed)
-{
-    struct answer added = {0}, removed;
-    struct stores_route r = {.tenant = TENANT, .filter = STR("a/+"), .group = STR("g")};
-    stores_route_add(client[_i], &r, answer_done, &added);
-    CALL_AND_WAIT(removed, stores_route_del(client[_i], &r, answer_done, &removed));
-    ck_assert_int_eq(removed.outcome, OUTCOME_OK);
-    ck_assert(added.is_done);
-    ck_assert_int_eq(added.outcome, OUTCOME_OK);
-    ck_assert_uint_eq(match_count(STR("a/b")), 0);
-}
-END_TEST
 
 /* ---- sessions -------------------------------------------------------------------------------- */
 
@@ -785,8 +747,6 @@ Suite *unit_suites(int i)
     TCase *t = tcase_create("all");
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
-    tcase_add_test(t, route_matches_after_its_acknowledgement);
-    tcase_add_loop_test(t, addition_does_not_wait_for_a_route_that_is_removed, 0, 2);
     tcase_add_test(t, session_keeps_its_messages);
     tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, attach_succeeds_with_a_stored_token_of_the_future);
@@ -808,6 +768,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, sessions_are_listed_and_expired);
     tcase_add_test(t, session_stays_attached_when_its_node_is_just_back);
     suite_add_tcase(s, t);
+    suite_add_tcase(s, test_case_routes());
     suite_add_tcase(s, test_case_retained());
     return s;
 }
