@@ -2,6 +2,7 @@
 import os
 import time
 
+from alarms import scraped_alarms
 from api import READ, api_request
 from case_runner import slow
 from clients import connected, publish_acked
@@ -88,10 +89,11 @@ def test_alerts_and_panels_follow_a_connector(w):
     hook.status = lambda _: 401
     command(w, n, "queue", "set", "connector.out", "maxBytes=100KB")
     publish_acked(connected(n), "a", "x" * 90_000)
-    monitor.wait_alarms(["connector_paused", "queue_full"])
+    monitor.wait_alarms(["connector_paused"])  # its full queue is an effect, and makes it critical
+    until(lambda: scraped_alarms(n.dir) == {"connector_paused": "critical"})
     assert (monitor.panel("Named queues: backlog"), monitor.panel("Waiting dead letters")) == (2, 1)
     for title in "Named queues: oldest message", "Connectors: messages", "Connectors: failing for", "New dead letters":
         until(lambda: monitor.panel(title) > 0)
     active.stop()
     standby.stop()
-    monitor.wait_alarms(["connector_without_service", "queue_full"])
+    monitor.wait_alarms(["connector_without_service"])
