@@ -99,6 +99,9 @@ static void extra_free(struct net_stream *s)
 static void stream_free(struct net_stream *s)
 {
     struct net_loop *l = s->loop;
+    if (s->listener) /* its report of an unfinished handshake reads what is freed below */
+        net_listener_uncount(s);
+
     unwatch(s);
     list_del(&s->flush);
     list_del(&s->later);
@@ -109,10 +112,8 @@ static void stream_free(struct net_stream *s)
     s->ws = net_ws_free(s->ws);
     if (s->fd >= 0)
         close(s->fd);
-    if (s->listener) {
-        net_listener_uncount(s);
+    if (s->listener)
         net_listener_unref(s->listener);
-    }
     l->stream_count--;
     mem_free(s);
 }

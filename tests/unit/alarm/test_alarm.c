@@ -13,6 +13,7 @@ static struct alarm_list list;
 static void teardown(void)
 {
     alarm_list_deinit(&list);
+    list = (struct alarm_list){0};
 }
 
 static void assert_text(struct str got, const char *want)
