@@ -5,6 +5,7 @@ import re
 from types import SimpleNamespace as Answer
 
 from api import api_get, api_node, with_api
+from case_runner import slow
 from connectors import command
 from ctl import checked_output, ctl, run_ctl
 from paths import TOP
@@ -27,6 +28,7 @@ def test_help_has_each_command_under_one_subject(w):
         assert len(re.findall(r"^  %s(?:  |$)" % re.escape(" ".join([name, *args])), text, re.M)) == 1, name
 
 
+@slow("tries every command with each wrong answer")
 def test_no_command_succeeds_with_a_wrong_answer(w):
     n, _ = api_node(w, data=True)
     command(w, n, "backup", n.dir + "/good")

@@ -106,6 +106,7 @@ def test_login_service_gets_exact_names(w):
             n.terminate()
 
 
+@slow("waits for the timeouts of the service")
 def test_failed_login_service_refuses_clients(w):
     """Each kind of failure is counted and logged, does not affect other clients, and can end."""
     now = [{"result": "allow"}]

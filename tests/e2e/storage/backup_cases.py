@@ -86,6 +86,7 @@ def test_backup_is_summarised_and_its_age_is_shown(w):
     retry(lambda: assert_equal(last_backup(w, n).endswith(" s ago"), True))
 
 
+@slow("runs two clusters under load")
 def test_backup_under_load_is_restored_into_a_cluster_of_another_size(w):
     nodes, ports = cluster_with_api(w, 3)
     retry(lambda: assert_voter_count(ports[0], 3))
