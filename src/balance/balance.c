@@ -4,6 +4,7 @@
  * 1. A requested configuration has its leader as a voter and a majority of its voters on live
  * nodes.
  * 2. No command is given for a range while its members are changing.
+ * 3. No command lowers the number of failures that a range survives, unless the rule asks for fewer.
  *
  * There is no state: the same view gives the same result. */
 #include "balance/balance_priv.h"
@@ -239,8 +240,31 @@ static bool has_live_majority(const struct balance_plan *p)
     return live > p->voters / 2;
 }
 
+/* How many more voters may fail; negative without a quorum. A voter that is only silent counts, as
+ * other nodes may reach it. One that an operator removes does not. */
+static int spare_voter_count(const struct balance_plan *p)
+{
+    int working = 0;
+    for (const struct uuid *node_id = p->voter; node_id < p->voter + p->voters; node_id++) {
+        const struct range_member *m = balance_member_of(p->range, node_id);
+        working += m && !m->is_missing && balance_is_live(p->analysis, node_id) &&
+                   !balance_is_removed(p->analysis, node_id);
+    }
+    return working - (int)(p->voters / 2 + 1);
+}
+
+static bool survives_fewer_failures(const struct balance_plan *p)
+{
+    struct balance_plan present;
+    balance_plan_init(&present, p->analysis, p->range);
+    int spare = spare_voter_count(p);
+    int wanted = (int)(p->analysis->view->rule.voter_count / 2);
+    int present_spare = spare_voter_count(&present);
+    return present_spare > 0 && spare < present_spare && spare < wanted;
+}
+
 /* Turns the planned members into a configuration command. False when nothing changes, or when the
- * plan is unsafe: the leader must stay a voter, and a majority of the voters must be live. */
+ * plan is unsafe: see the invariants 1 and 3. */
 bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, const char *why,
                        struct balance_step *out)
 {
@@ -250,7 +274,8 @@ bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, con
         is_same = d->member[i].is_voter ? set_contains(p->voter, p->voters, &d->member[i].node)
                                         : set_contains(p->learner, p->learners, &d->member[i].node);
     if (is_same || p->voters == 0 || p->voters + p->learners > RANGE_MEMBER_MAX ||
-        !set_contains(p->voter, p->voters, &d->leader) || !has_live_majority(p))
+        !set_contains(p->voter, p->voters, &d->leader) || !has_live_majority(p) ||
+        survives_fewer_failures(p))
         return false;
     *out = (struct balance_step){.action = BALANCE_DO_CONFIG,
                                  .kind = kind,
@@ -266,6 +291,19 @@ bool balance_plan_step(const struct balance_plan *p, enum balance_kind kind, con
 
 /* ---- UnreachableReplicaRemovalBalancer ------------------------------------------------------- */
 
+bool balance_is_unreachable(const struct balance_analysis *s, const struct range_descriptor *d,
+                            const struct range_member *m)
+{
+    const struct balance_rule *rule = &s->view->rule;
+    const struct balance_node *n = balance_node_of(s, &m->node);
+    if (rule->is_off[BALANCE_UNREACHABLE] || m->is_current || uuid_eq(&m->node, &d->leader) || !n ||
+        !n->is_live || m->silent_ms * USEC_MSEC < rule->unreachable_usec)
+        return false;
+
+    /* Otherwise the member did not answer because its node was away. */
+    return n->live_usec == 0 || n->live_usec >= rule->unreachable_usec;
+}
+
 /* True if a usable node could take the vote of m: its own node, or one that has no vote. */
 static bool has_replacement(const struct balance_analysis *s, const struct range_descriptor *d,
                             const struct range_member *m)
@@ -279,24 +317,24 @@ static bool has_replacement(const struct balance_analysis *s, const struct range
     return false;
 }
 
-/* Removes a member that has not answered for unreachable_usec although its node is live. A voter
- * stays if it cannot be replaced. */
+/* Removes an unreachable learner, or a voter whose replica no longer exists, so that a new one can
+ * take its place. Any other silent voter may be healthy, behind a bad link of the leader. Its vote
+ * only moves to a learner that is ready. */
 bool balance_unreachable(const struct balance_analysis *s, const struct range_descriptor *d,
                          struct balance_step *out)
 {
-    usec_t limit = s->view->rule.unreachable_usec;
-    for (unsigned i = 0; i < d->member_count; i++) {
-        const struct range_member *m = &d->member[i];
-        const struct balance_node *n = balance_node_of(s, &m->node);
-        struct balance_plan p;
-        if (m->is_current || uuid_eq(&m->node, &d->leader) || !n || !n->is_live ||
-            m->silent_ms * USEC_MSEC < limit)
+    for (const struct range_member *m = d->member; m < d->member + d->member_count; m++) {
+        if (!balance_is_unreachable(s, d, m))
             continue;
-        /* the member did not answer because its node was away */
-        if (n->live_usec && n->live_usec < limit)
+        if (m->is_voter && !m->is_missing) {
+            if (balance_replace_voter(s, d, m, out))
+                return true;
             continue;
+        }
         if (m->is_voter && !has_replacement(s, d, m))
             continue;
+
+        struct balance_plan p;
         balance_plan_init(&p, s, d);
         balance_plan_drop(&p, &m->node);
         if (balance_plan_step(&p, BALANCE_UNREACHABLE,

@@ -4,7 +4,7 @@
  * Every node runs the same balancers on its own view. It acts only on ranges that it leads, and
  * only once for each view. The version in the command makes a decision from an outdated view
  * harmless. The balancers are called in this order:
- *   UnreachableReplicaRemovalBalancer  removes a member that never answers although its node is
+ *   UnreachableReplicaRemovalBalancer  replaces a member that never answers although its node is
  *                                      live
  *   ReplicaCntBalancer                 sets the wanted numbers of voters (odd) and learners;
  *                                      replaces dead members after a grace period and removed ones
@@ -61,7 +61,7 @@ struct balance_rule {
     int learner_count;    /* wanted number of learners; -1: every other live node */
     unsigned move_max;    /* limit for members of the whole store that are catching up */
     usec_t dead_usec;     /* grace period before a dead member is replaced */
-    /* time without an answer before a member on a live node is removed */
+    /* time without an answer before a member on a live node is replaced */
     usec_t unreachable_usec;
     bool is_automatic;     /* ranges are also split by the predefined policy (size.c) */
     uint64_t split_bytes;  /* 0: no split because of the size */

@@ -123,6 +123,14 @@ typedef bool balance_fn(const struct balance_analysis *s, const struct range_des
                         struct balance_step *out);
 balance_fn balance_unreachable, balance_replicas, balance_leader, balance_split, balance_merge;
 
+/* The member has not answered for unreachable_usec although its node is live. Never while
+ * UnreachableReplicaRemovalBalancer is disabled. */
+bool balance_is_unreachable(const struct balance_analysis *s, const struct range_descriptor *d,
+                            const struct range_member *m);
+/* replicas.c: the next step that gives the vote of an unreachable member to another node. */
+bool balance_replace_voter(const struct balance_analysis *s, const struct range_descriptor *d,
+                           const struct range_member *m, struct balance_step *out);
+
 /* The index of a node in the view; node_count when it is missing. */
 size_t balance_node_index(const struct balance_analysis *s, const struct uuid *node_id);
 /* Zeros for a node that is not in the view. */

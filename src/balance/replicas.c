@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * 1. A new voter was a learner that keeps up. The number of voters stays odd, except while a leader
- * on a removed node waits for its successor, and while a silent voter is replaced.
+ * on a removed node waits for its successor, and while a missing replica is replaced.
  * 2. A dead voter is dropped after its grace period, and only when a live node replaces it or three
  * voters remain. A removed voter is dropped as soon as the others are enough.
  * 3. A new voter is in the zone that has the fewest voters of the range.
@@ -151,11 +151,26 @@ static void promote_learners(struct balance_plan *p, unsigned want)
     }
 }
 
-/* Tells whether a should be dropped before b. A dead node comes first. */
+static bool is_chronic(const struct balance_analysis *s, const struct uuid *node_id)
+{
+    size_t i = balance_node_index(s, node_id);
+    return i < s->node_count && s->view->node[i].is_chronic;
+}
+
+/* 2: the voter works. 1: it is behind, or its node is sick. 0: it is dead or missing. */
+static unsigned fitness_of(const struct balance_plan *p, const struct uuid *node_id)
+{
+    const struct range_member *m = balance_member_of(p->range, node_id);
+    if (!balance_is_live(p->analysis, node_id) || (m && m->is_missing))
+        return 0;
+    return m && m->is_current && !is_chronic(p->analysis, node_id) ? 2 : 1;
+}
+
+/* Tells whether a should be dropped before b. */
 static bool is_worse_voter(const struct balance_plan *p, const struct uuid *a, const struct uuid *b)
 {
-    bool live_a = balance_is_live(p->analysis, a), live_b = balance_is_live(p->analysis, b);
-    return live_a != live_b ? !live_a : compare_voters(p, a, b) > 0;
+    unsigned fitness_a = fitness_of(p, a), fitness_b = fitness_of(p, b);
+    return fitness_a != fitness_b ? fitness_a < fitness_b : compare_voters(p, a, b) > 0;
 }
 
 static void drop_surplus_voters(struct balance_plan *p, unsigned want)
@@ -208,24 +223,44 @@ static const struct uuid *pick_new_voter(const struct balance_plan *p)
     return n ? &n->node : learner;
 }
 
-/* With a sick voter, the next failure would stop the range although most nodes are healthy. */
-static bool find_move_from_sick_node(const struct balance_plan *p, struct balance_vote_move *out)
+/* With a sick or unreachable voter, the next failure would stop the range although most nodes are
+ * healthy. */
+static bool find_move_from_failing_voter(const struct balance_plan *p, struct balance_vote_move *out)
 {
-    const struct balance_analysis *s = p->analysis;
-    for (size_t i = 0; i < s->node_count; i++) {
-        const struct balance_node *n = &s->view->node[i];
-        if (!n->is_chronic || !balance_plan_has_voter(p, &n->node) ||
-            uuid_eq(&n->node, &p->range->leader))
+    const struct range_descriptor *d = p->range;
+    for (const struct range_member *m = d->member; m < d->member + d->member_count; m++) {
+        if (!m->is_voter || uuid_eq(&m->node, &d->leader) ||
+            (!is_chronic(p->analysis, &m->node) && !balance_is_unreachable(p->analysis, d, m)))
             continue;
         const struct uuid *to = pick_new_voter(p);
         if (to)
-            *out = (struct balance_vote_move){.range = p->range,
-                                              .from = n->node,
+            *out = (struct balance_vote_move){.range = d,
+                                              .from = m->node,
                                               .to = *to,
                                               .why = "a healthy node takes the vote of a sick one"};
         return to != NULL;
     }
     return false;
+}
+
+bool balance_replace_voter(const struct balance_analysis *s, const struct range_descriptor *d,
+                           const struct range_member *m, struct balance_step *out)
+{
+    struct balance_plan p;
+    balance_plan_init(&p, s, d);
+    const struct uuid *to = pick_new_voter(&p);
+    if (!to)
+        return false;
+
+    struct balance_vote_move move = {
+        .range = d,
+        .from = m->node,
+        .to = *to,
+        .why = "the replica does not answer although its node is alive, and another takes its vote"};
+    if (!vote_move_step(s, &move, out))
+        return false;
+    out->kind = BALANCE_UNREACHABLE;
+    return true;
 }
 
 /* ---- one range ------------------------------------------------------------------------------- */
@@ -333,9 +368,9 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
     if (learner_rule < 0)
         keep_dropped_as_learners(&p);
     add_learners(&p, want_learners, /*is_repair=*/false);
-    struct balance_vote_move from_sick;
+    struct balance_vote_move from_failing;
     const struct balance_vote_move *move =
-        find_move_from_sick_node(&current, &from_sick) ? &from_sick : balance_find_vote_move(s, d);
+        find_move_from_failing_voter(&current, &from_failing) ? &from_failing : balance_find_vote_move(s, d);
     drop_surplus_learners(&p, want_learners, move ? &move->to : NULL);
     if (balance_plan_step(&p, BALANCE_REPLICAS,
                           dead ? "lost members are replaced" : "members adjusted to the rules",

@@ -92,6 +92,9 @@ static void recv_unknown(struct kv_loop *l, const struct cluster_from *from, uin
     const struct raft_member *m = raft_config_find(raft_config_get(&r->raft), id);
     if (!m || !uuid_eq(&m->store, &from->peer))
         return;
+    r->missing.id = id;
+    r->missing.at = kv_loop_now(l);
+
     struct kv_wire_ensure e = {r->home->store->hash, r->range_id, id, r->range.bounds};
     struct buf out = {0};
     kv_wire_ensure_encode(&e, &out);

@@ -40,6 +40,7 @@ struct range_member {
     bool is_voter, is_learner, is_next_voter,
         is_next_learner; /* the last two are set only in a joint configuration */
     bool is_current;     /* the member gets appends, neither probes nor a snapshot */
+    bool is_missing;     /* its node answers that it does not have this replica */
 };
 
 struct range_descriptor {

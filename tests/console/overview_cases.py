@@ -70,7 +70,7 @@ def test_overview_without_a_quorum(w):
     w.wait_text("The data cannot be reached at the moment", ".banner")
     w.open("#/overview")
     w.wait_text("Nodes that do not answer: ", ".banner[role=status]")
-    w.wait_text("this node is isolated", ".alarm[data-alarm=isolated]")
+    w.wait_text("This node is isolated", ".alarm[data-alarm=isolated]")
     w.wait_text("waiting –", ".backlog .legend")  # nobody can count the queues
     w.open("#/clients")
     w.cluster.run("start", "2")

@@ -70,6 +70,8 @@ void kv_range_directory_members(const struct kv_replica *r, struct range_descrip
             now > p.contact_at && !r->raft.is_quiet ? (now - p.contact_at) / USEC_MSEC : 0;
         /* Only a member that accepts entries directly counts as up to date. */
         o->is_current = p.state == RAFT_PEER_REPLICATE && o->silent_ms < silent_ms_max(r->loop);
+        o->is_missing = m->id == r->missing.id && r->missing.at > p.contact_at &&
+                        now < r->missing.at + CONTACT_NEW_LEADER_USEC;
     }
 }
 

@@ -154,6 +154,10 @@ struct kv_replica {
         struct kv_peer **peer;
         size_t count;
     } watched;
+    struct { /* at a leader: the last member whose node has answered that it has no such replica */
+        uint64_t id;
+        usec_t at;
+    } missing;
     struct {
         usec_t since; /* no living node is known as leader; 0: there is one */
         enum kv_leaderless reported;

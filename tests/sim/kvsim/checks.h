@@ -16,6 +16,37 @@ static bool update_check_hash(struct sim_node *n, const struct kv_replica *r)
     return is_same;
 }
 
+static bool has_running_replica(struct world *w, uint64_t tag, const struct raft_member *m)
+{
+    struct sim_node *n = &w->node[world_node_of(w, &m->store)];
+    const struct kv_replica *r = n->is_up ? kv_replica_find(&n->kv->loop[0], tag) : NULL;
+    return r && r->id == m->id && r->has_range && !r->life.is_closed;
+}
+
+/* A balancer may take the vote of a replica that exists only if another one gets it in the same step,
+ * or if the range has more voters than it needs. */
+static void check_automatic_change(struct world *w, const struct kv_replica *r)
+{
+    const struct kv_request *request = r->command.request;
+    if (!request || !r->command.is_automatic || request->command.kind != KV_CMD_CONFIG ||
+        request->command.voter_count >= r->home->store->conf.voter_count)
+        return;
+
+    const struct kv_wire_command *wanted = &request->command;
+    const struct raft_config *c = r->applied.config;
+    unsigned voter_count = 0;
+    bool drops_replica = false;
+    for (const struct raft_member *m = c->member; m < c->member + c->count; m++) {
+        bool stays = false;
+        for (unsigned i = 0; i < wanted->voter_count; i++)
+            stays = stays || uuid_eq(&wanted->node[i], &m->store);
+        voter_count += (m->role & RAFT_VOTER) != 0;
+        drops_replica |= (m->role & RAFT_VOTER) && !stays && has_running_replica(w, r->tag, m);
+    }
+    if (drops_replica && wanted->voter_count < voter_count)
+        fail(w, "a balancer lowers the number of failures that a range survives");
+}
+
 static void check_raft(struct world *w, const struct sim_node *n, struct kv_replica *r)
 {
     raft_check(&r->raft);
@@ -32,6 +63,7 @@ static void check_raft(struct world *w, const struct sim_node *n, struct kv_repl
             r->applied.index)
         fail(w, "ready before what was committed at start is applied");
     range_check(&r->range);
+    check_automatic_change(w, r);
 }
 
 static void check_replica(struct world *w, struct sim_node *n, struct kv_replica *r)

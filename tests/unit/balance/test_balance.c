@@ -89,7 +89,7 @@ START_TEST(all_other_nodes_get_learners)
 }
 END_TEST
 
-START_TEST(unresponsive_voter_on_a_live_node_is_replaced)
+START_TEST(missing_replica_on_a_live_node_is_replaced)
 {
     struct model m;
     model_init(&m, 3, 1);
@@ -99,10 +99,38 @@ START_TEST(unresponsive_voter_on_a_live_node_is_replaced)
         if (!uuid_eq(&d->member[k].node, &d->leader)) {
             d->member[k].is_current = false;
             d->member[k].silent_ms = 16000;
+            d->member[k].is_missing = true;
             break;
         }
-    model_settle(&m, 10); /* removed, added again as a learner, promoted */
+    m.steps = 0;
+    model_settle(&m, 10);
+    ck_assert_uint_eq(m.steps, 3); /* removed, added again as a learner, promoted */
     ck_assert_uint_eq(model_voters(d), 3);
+}
+END_TEST
+
+/* Only the leader's link to the voter may have failed. With three nodes it stays. With four, its vote
+ * moves, and the range has three voters at each step. */
+START_TEST(silent_voter_stays_until_another_node_votes)
+{
+    struct model m;
+    struct balance_step s[BALANCE_STEP_MAX];
+    model_init(&m, 3 + (size_t)_i, 1);
+    m.rule.learner_count = 0;
+    struct range_descriptor *d = &m.range[0];
+    model_member_put(d, model_node_id(1), true);
+    model_member_put(d, model_node_id(2), true);
+
+    const struct uuid silent = model_node_id(2);
+    for (m.steps = 0; uuid_eq(&d->member[2].node, &silent); model_apply_step(&m, &s[0])) {
+        d->member[2].is_current = false;
+        d->member[2].silent_ms = 16000;
+        if (model_next_steps(&m, 0, s) == 0)
+            break;
+        ck_assert_uint_eq(s[0].voter_count, 3);
+        ck_assert_int_eq(s[0].kind, BALANCE_UNREACHABLE);
+    }
+    ck_assert_uint_eq(m.steps, _i == 0 ? 0 : 2);
 }
 END_TEST
 
@@ -120,6 +148,7 @@ START_TEST(silent_voter_without_a_replacement_costs_no_copy)
         model_member_put(d, model_node_id(2), true);
         d->member[2].is_current = false;
         d->member[2].silent_ms = 16000;
+        d->member[2].is_missing = true;
     }
     m.node[2].is_draining = true;
     ck_assert_uint_eq(model_next_steps(&m, 0, s), 0);
@@ -404,7 +433,8 @@ Suite *suite_balance(void)
     tcase_add_test(t, dead_voter_is_replaced_after_the_grace_period);
     tcase_add_test(t, dead_voter_stays_during_the_grace_period);
     tcase_add_test(t, all_other_nodes_get_learners);
-    tcase_add_test(t, unresponsive_voter_on_a_live_node_is_replaced);
+    tcase_add_test(t, missing_replica_on_a_live_node_is_replaced);
+    tcase_add_loop_test(t, silent_voter_stays_until_another_node_votes, 0, 2);
     tcase_add_loop_test(t, silent_voter_without_a_replacement_costs_no_copy, 0, 2);
     tcase_add_test(t, draining_node_transfers_its_leaders);
     tcase_add_test(t, last_voter_moves_off_a_removed_node);
