@@ -89,9 +89,17 @@ check: tests all ## unit, golden, fuzz corpora and simulators; add SAN=address,u
 	@$(call run_with_units,$(SIMS:%="scripts/ci/run-sim short %") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay) \
 	  scripts/ci/check-conformance)
 
-# The simulators have no sanitizer here. They use the processors while unit tests wait.
-check-quick: unit-programs
-	@$(call run_with_units,$(SIMS:$(B)/%="scripts/ci/run-sim quick build/%") $(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
+# The quick suite has time to compile and run only these with sanitizers. They have sockets, timers and callbacks, which
+# cause most wrong accesses. The other programs use the processors while these wait.
+QUICK_SANITIZED := $(filter-out engine,$(THREADED))
+QUICK_PLAIN := $(filter-out $(QUICK_SANITIZED:%=$(B)/unit/%.test),$(UNITS)) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay)
+quick-sanitized-programs: $(QUICK_SANITIZED:%=$(B)/unit/%.test)
+quick-plain-programs: $(QUICK_PLAIN) $(SIMS)
+check-quick: quick-sanitized-programs
+	@$(call run_with_units,$(QUICK_PLAIN:$(B)/%=build/%) $(SIMS:$(B)/%="scripts/ci/run-sim quick build/%") \
+	  $(QUICK_SANITIZED:%=$(B)/unit/%.test))
+check-units: unit-programs
+	@$(call run_with_units,$(UNITS) $(GOLDEN) $(FUZZ:%=$(B)/fuzz/%.replay))
 
 # Real nodes.
 lab: all ## the packages on hosts with systemd: install, cluster, faults, upgrades (root; LAB_ARGS="--short")
@@ -110,5 +118,5 @@ soak: all ## 30 minutes with all features, a rolling upgrade and all faults: not
 
 FORCE:
 .PHONY: FORCE soak tests unit golden fuzz-replay fuzz fuzz-million sim sims sim-long release-check check-arm64 check-newest check-oldest canaries unit-programs \
-  tsan-programs tsan check check-quick lab chaos spread scale torture
+  tsan-programs tsan check check-quick check-units quick-sanitized-programs quick-plain-programs lab chaos spread scale torture
 -include $(wildcard $(B)/t/*.d $(B)/t/*/*.d $(B)/t/*/*/*.d)
