@@ -3,7 +3,7 @@
  * Each loop has its own connections to the loops of a peer.  A frame is appended to the output of
  * its connection and written together with the other frames of the turn.  The peer reads the frame
  * on the loop of its handler.  This needs no locks, queues or hand-over between threads.  The price
- * is more sockets: at most loops x loops x 2 per pair of nodes, of which only the used ones are
+ * is more sockets: at most loops x loops per pair of nodes and priority, of which only the used ones are
  * open.
  *
  * Invariants:
@@ -17,6 +17,8 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+
+#define TLS_RECORD_OVERHEAD 22 /* of TLS 1.3: header, type and tag */
 
 static bool call_eq(const void *item, const void *key)
 {
@@ -87,6 +89,7 @@ struct cluster_link *cluster_link_new(const struct link_conf *c)
     net_timer_init(&l->deadline_timer, on_deadline, l);
     l->last_id = c->epoch << 20;
     cluster_local_init(l);
+    cluster_parcels_init(l);
     cluster_link_serve(l, CLUSTER_SERVICE_ECHO, on_echo_request, l);
     cluster_link_serve(l, CLUSTER_SERVICE_RELAY, cluster_relay_on_request, l);
     return l;
@@ -116,6 +119,7 @@ void cluster_link_stop(struct cluster_link *l)
         size_t at = 0;
         cluster_call_end(l, map_next(&l->calls, &at), CLUSTER_LINK_E_UNREACHABLE, STR(""));
     }
+    cluster_parcels_stop(l);
 }
 
 struct cluster_link *cluster_link_free(struct cluster_link *l)
@@ -148,6 +152,22 @@ struct link_conn *cluster_call_conn_find(struct cluster_link *l, const struct cl
         return NULL;
     return cluster_conn_find(l, &c->peer, c->priority,
                              peer_loop_of_shard(c->shard, p.loops, l->conf.index));
+}
+
+void cluster_link_reconnect(struct cluster_link *l, const struct cluster_call *c)
+{
+    struct link_conn *conn = cluster_call_conn_find(l, c);
+    if (conn != NULL)
+        cluster_conn_free(conn);
+}
+
+size_t cluster_link_packet_payload(struct cluster_link *l, const struct cluster_call *c)
+{
+    const struct link_conn *conn = cluster_call_conn_find(l, c);
+    size_t overhead = LINK_HEAD_LEN + (l->tls != NULL ? TLS_RECORD_OVERHEAD : 0);
+    if (conn == NULL || conn->state != LINK_ST_UP || conn->packet_bytes < overhead)
+        return 0;
+    return conn->packet_bytes - overhead;
 }
 
 /* Finds or opens the connection for a call.  Returns 0 or an outcome.  *out is DOWN when connecting
@@ -391,6 +411,7 @@ void cluster_link_on_frame(struct link_conn *c, const struct link_head *h, struc
         break;
     case LINK_FRAME_PING: {
         struct link_head pong = {.type = LINK_FRAME_PONG, .id = h->id};
+        c->pinged_at = net_loop_now(c->l->conf.loop);
         cluster_conn_put(c, &pong, STR(""));
         break;
     }

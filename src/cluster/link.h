@@ -24,11 +24,15 @@ struct cluster_stream;
 /* size limit of a request, cast, reply or piece of a stream */
 #define CLUSTER_PAYLOAD_MAX ((size_t)16 << 20)
 
+/* Each has its own connections, so that no traffic waits behind that of another priority. */
 enum cluster_priority {
     /* votes, heartbeats, acknowledgements, small requests that others wait for */
     CLUSTER_PRIORITY_CONTROL,
-    CLUSTER_PRIORITY_BULK,  /* log entries with payload, snapshots, deliveries */
-    CLUSTER_PRIORITY_PROBE, /* measures the network, so it must not wait behind other messages */
+    CLUSTER_PRIORITY_BULK,     /* messages for sessions */
+    CLUSTER_PRIORITY_PROBE,    /* measures the network */
+    CLUSTER_PRIORITY_LOG,      /* the log entries of ranges that have much to send */
+    CLUSTER_PRIORITY_TRANSFER, /* snapshots, backups, large replies to queries */
+    CLUSTER_PRIORITY_PARCEL,   /* large payloads that go ahead of their messages (parcel.h) */
     CLUSTER_PRIORITY_COUNT,
 };
 
@@ -48,7 +52,9 @@ enum cluster_service {
     CLUSTER_SERVICE_ARRIVALS = 12, /* which clients have connected to that node */
     CLUSTER_SERVICE_LOGINS = 14,   /* the login cache of that node */
     CLUSTER_SERVICE_HEALTH = 15,   /* the delays of that node */
-    CLUSTER_SERVICE_MAX = 16,
+    CLUSTER_SERVICE_REACH = 16,    /* whether that node reaches another one */
+    CLUSTER_SERVICE_PARCEL = 17,   /* part of the link: large payloads */
+    CLUSTER_SERVICE_MAX = 18,
 };
 
 enum cluster_link_outcome {
@@ -101,6 +107,13 @@ bool cluster_link_is_refused(const struct cluster_link *l, const struct uuid *pe
 /* When this link last received something from this process, also over a connection that has ended.
  * 0: never, or a later process of the peer has been heard since. */
 usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch);
+
+/* Ends the connection that this call would use, which must have no open calls. The next call then
+ * shows whether new connections still succeed. */
+void cluster_link_reconnect(struct cluster_link *l, const struct cluster_call *c);
+
+/* The size of the payload with which this call fills exactly one packet; 0 without a connection. */
+size_t cluster_link_packet_payload(struct cluster_link *l, const struct cluster_call *c);
 
 /* Sends one way, without a timeout.  0 means that the message is queued, not that it arrives. */
 must_use int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c);

@@ -6,6 +6,9 @@
  * handshake, if TLS is configured, and a HELLO, which is answered by WELCOME or BYE.  Only the
  * connecting side sends requests; each node opens its own connections.
  *
+ * HELLO and WELCOME fill a whole packet. So a path that drops large packets has no connection at all,
+ * instead of one that works until the first large message, again and again.
+ *
  * States of an outgoing connection: DOWN -> CONNECTING -> UP (after WELCOME) -> DOWN (after any
  * end; the next attempt waits for the backoff).  An accepted connection exists from its HELLO to
  * its end.  While a connection is CONNECTING, its frames wait in `pending`.  They are never kept
@@ -29,6 +32,7 @@
 #define BACKOFF_MIN (100 * USEC_MSEC)
 #define BACKOFF_MAX (5 * USEC_SEC)
 #define WARN_EVERY (1 * USEC_SEC)
+#define PACKET_BYTES_MAX 9000 /* a jumbo frame; only loopback has larger ones */
 
 struct conn_key {
     struct uuid peer;
@@ -52,6 +56,13 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
 {
     struct conn_key k = {*peer, priority, loop};
     return map_find(&l->conns, conn_hash(peer, priority, loop), conn_eq, &k);
+}
+
+/* On a narrow link, one large frame can take longer than any timeout. */
+usec_t cluster_conn_heard_at(const struct link_conn *c)
+{
+    bool is_up = c->state == LINK_ST_UP && c->s != NULL;
+    return usec_max(c->received_at, is_up ? net_stream_input_at(c->s) : 0);
 }
 
 size_t cluster_conn_backlog(const struct link_conn *c)
@@ -87,15 +98,31 @@ static void put_frame(struct link_conn *c, const struct link_head *h, struct str
     }
 }
 
+static void pack_and_put_frame(struct link_conn *c, const struct link_head *h, struct str payload,
+                               struct str payload_tail)
+{
+    struct buf packed = {0};
+    if (likely(payload.n + payload_tail.n < CLUSTER_PARCEL_BYTES_MIN) ||
+        !cluster_shelf_pack(c->l, &c->peer, payload, payload_tail, &packed)) {
+        put_frame(c, h, payload, payload_tail);
+        return;
+    }
+
+    struct link_head packed_head = *h;
+    packed_head.is_packed = true;
+    put_frame(c, &packed_head, buf_str(&packed), STR(""));
+    buf_deinit(&packed);
+}
+
 void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str payload)
 {
-    put_frame(c, h, payload, STR(""));
+    pack_and_put_frame(c, h, payload, STR(""));
 }
 
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,
                            const struct cluster_call *call)
 {
-    put_frame(c, h, call->payload, call->payload_tail);
+    pack_and_put_frame(c, h, call->payload, call->payload_tail);
 }
 
 /* type: LINK_FRAME_HELLO or LINK_FRAME_WELCOME, which have the same payload. */
@@ -110,6 +137,7 @@ static void put_hello(struct link_conn *c, uint8_t type)
                                   .version_min = LINK_VERSION,
                                   .version_max = LINK_VERSION};
     cluster_record_hello_put(&b, type, &hello);
+    cluster_record_hello_pad(&b, c->packet_bytes);
     cluster_conn_put(c, &h, buf_str(&b));
     buf_deinit(&b);
 }
@@ -192,6 +220,17 @@ static void on_hello(struct link_conn *c, const struct link_head *head, struct s
     set_state_up(c, &h);
 }
 
+/* Without its parcel the frame is lost. Its sender learns of that by the end of the connection. */
+static void on_packed_frame(struct link_conn *c, const struct link_head *h, struct str packed)
+{
+    struct buf payload = {0};
+    if (cluster_shelf_unpack(c->l, packed, &payload))
+        cluster_link_on_frame(c, h, buf_str(&payload));
+    else
+        cluster_conn_end(c, "a frame has come after its parcel was forgotten");
+    buf_deinit(&payload);
+}
+
 /* Handles all complete frames and returns the number of bytes consumed.  Discards the rest of the
  * input when a frame ends the connection. */
 static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
@@ -212,10 +251,12 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *p, size_t 
         }
         struct str payload = str_view(p + consumed + LINK_HEAD_LEN, h.len);
         consumed += LINK_HEAD_LEN + (size_t)h.len;
-        if (c->state == LINK_ST_UP)
-            cluster_link_on_frame(c, &h, payload);
-        else
+        if (c->state != LINK_ST_UP)
             on_hello(c, &h, payload);
+        else if (h.is_packed)
+            on_packed_frame(c, &h, payload);
+        else
+            cluster_link_on_frame(c, &h, payload);
     }
     return c->s == s && !c->is_ending ? consumed : n;
 }
@@ -386,7 +427,7 @@ void cluster_link_disconnect(struct cluster_link *l, const struct uuid *peer)
 /* --- keepalive --- */
 
 /* Ends a connection that does not connect or is silent for too long.  The side that connected also
- * sends a PING. */
+ * sends a PING.  That can wait behind megabytes, so the other side answers any input. */
 static void on_keepalive_timer(void *arg, usec_t now)
 {
     struct link_conn *c = arg;
@@ -394,14 +435,16 @@ static void on_keepalive_timer(void *arg, usec_t now)
         dial_failed(c);
         return;
     }
-    if (now - c->received_at > SILENCE_MAX && !c->is_paused) {
+    usec_t silence = usec_until(cluster_conn_heard_at(c), now);
+    if (silence > SILENCE_MAX && !c->is_paused) {
         log_line(c->l->conf.log, LOG_LEVEL_WARN, "cluster.link.silent",
                  "closed a link: the peer was silent for %u s", (unsigned)(SILENCE_MAX / USEC_SEC));
         net_stream_abort(c->s); /* on_closed is called in this turn */
         return;
     }
-    if (c->is_dialer && c->state == LINK_ST_UP) {
-        struct link_head h = {.type = LINK_FRAME_PING};
+    bool is_ping_late = silence < PING_EVERY && now > c->pinged_at + PING_EVERY;
+    if (c->state == LINK_ST_UP && (c->is_dialer || is_ping_late)) {
+        struct link_head h = {.type = c->is_dialer ? LINK_FRAME_PING : LINK_FRAME_PONG};
         cluster_conn_put(c, &h, STR(""));
     }
     net_timer_set(c->l->conf.loop, &c->timer, now + PING_EVERY);
@@ -447,6 +490,22 @@ static struct net_stream_conf stream_conf(struct link_conn *c, struct net_tls *t
     };
 }
 
+static size_t packet_bytes_of(int fd)
+{
+    int bytes = 0;
+    socklen_t len = sizeof bytes;
+    if (getsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &bytes, &len) != 0 || bytes < 0)
+        return 0;
+    return bytes < PACKET_BYTES_MAX ? (size_t)bytes : PACKET_BYTES_MAX;
+}
+
+/* The preface has only the first two priorities, as older versions reject others. */
+static uint8_t announced_priority(enum cluster_priority priority)
+{
+    bool is_control = priority == CLUSTER_PRIORITY_CONTROL || priority == CLUSTER_PRIORITY_PROBE;
+    return is_control ? CLUSTER_PRIORITY_CONTROL : CLUSTER_PRIORITY_BULK;
+}
+
 /* The socket is connected or has failed.  Sends the preface without encryption, then creates the
  * stream. */
 static void on_connect_done(void *arg, unsigned events)
@@ -456,15 +515,12 @@ static void on_connect_done(void *arg, unsigned events)
     int fd = c->fd, err = 0;
     socklen_t len = sizeof err;
     (void)events;
-    /* Older versions reject the priority of probes, and only this side has to know it. */
-    enum cluster_priority priority =
-        c->priority == CLUSTER_PRIORITY_PROBE ? CLUSTER_PRIORITY_CONTROL : c->priority;
     uint8_t preface[LINK_PREFACE_LEN] = {'B',
                                          'L',
                                          'N',
                                          'K',
                                          LINK_VERSION,
-                                         (uint8_t)priority,
+                                         announced_priority(c->priority),
                                          (uint8_t)(c->loop >> 8),
                                          (uint8_t)c->loop};
     int r = getsockopt(fd, SOL_SOCKET, SO_ERROR, &err, &len);
@@ -474,6 +530,7 @@ static void on_connect_done(void *arg, unsigned events)
         dial_failed(c);
         return;
     }
+    c->packet_bytes = packet_bytes_of(fd);
     c->fd = -1; /* the stream owns the descriptor now */
     dial_stop(c);
     uuid_format(&c->peer, name);
@@ -538,6 +595,7 @@ void cluster_link_adopt(struct cluster_link *l, int fd, enum cluster_priority pr
     struct link_conn *c = conn_new(l, priority, false);
     struct net_stream_conf conf = stream_conf(c, server_tls, NULL);
     c->loop = l->conf.index;
+    c->packet_bytes = packet_bytes_of(fd);
     if (net_stream_adopt(l->conf.loop, fd, &conf, &c->s) != 0) {
         mem_free(c);
         return;

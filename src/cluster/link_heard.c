@@ -35,14 +35,14 @@ void cluster_heard_note(const struct link_conn *ending)
         map_put(all, peer_hash(&ending->peer), heard);
     }
     if (ending->epoch >= heard->epoch)
-        *heard =
-            (struct heard){ending->peer, ending->epoch, usec_max(heard->at, ending->received_at)};
+        *heard = (struct heard){ending->peer, ending->epoch,
+                                usec_max(heard->at, cluster_conn_heard_at(ending))};
 }
 
 static usec_t heard_on(const struct link_conn *c, const struct uuid *peer, uint64_t epoch)
 {
     bool is_of_process = c->state == LINK_ST_UP && c->epoch == epoch && uuid_eq(&c->peer, peer);
-    return is_of_process ? c->received_at : 0;
+    return is_of_process ? cluster_conn_heard_at(c) : 0;
 }
 
 usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *peer, uint64_t epoch)

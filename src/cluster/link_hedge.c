@@ -74,7 +74,7 @@ static void on_timer(void *arg, usec_t now)
     struct hedged_call *h = arg;
     struct link_conn *direct = cluster_call_conn_find(h->l, &h->call);
     bool is_up = direct != NULL && direct->state == LINK_ST_UP;
-    usec_t silent_at = is_up ? usec_add(direct->received_at, h->call.hedge_after) : 0;
+    usec_t silent_at = is_up ? usec_add(cluster_conn_heard_at(direct), h->call.hedge_after) : 0;
     if (now < silent_at)
         net_timer_set(h->l->conf.loop, &h->timer, silent_at);
     else if (direct != NULL)

@@ -5,6 +5,7 @@
 #include "base/list.h"
 #include "base/map.h"
 #include "cluster/link.h"
+#include "cluster/parcel_priv.h"
 #include "net/loop.h"
 #include "net/mailbox.h"
 #include "net/stream.h"
@@ -39,11 +40,12 @@ enum link_frame {
     LINK_FRAME_ABORT,
 };
 
-/* Header of a frame: length of the payload u32, type u8, 0 u8, service u16, id u64, shard u32,
+/* Header of a frame: length of the payload u32, type u8, is_packed u8, service u16, id u64, shard u32,
  * timeout in ms u32. */
 struct link_head {
     uint32_t len;
     uint8_t type;
+    bool is_packed; /* the payload refers to parcels */
     uint16_t service;
     uint64_t id;
     /* frames of an open stream reuse it: the credit in ACCEPT and CREDIT, the outcome in ABORT */
@@ -108,7 +110,9 @@ struct link_conn {
     struct list requests; /* accepted: requests of the peer */
     size_t request_count;
     struct map streams;       /* struct cluster_stream by id */
-    usec_t received_at;       /* when the last bytes arrived */
+    size_t packet_bytes;      /* the most that one TCP segment carries */
+    usec_t received_at;       /* when the last frame arrived; see cluster_conn_heard_at */
+    usec_t pinged_at;         /* accepted: when the last PING arrived */
     usec_t retry_at, backoff; /* outgoing: earliest next attempt to connect, and its delay */
     struct net_timer timer;   /* keepalive */
     struct list link;         /* accepted: link in l->accepted */
@@ -195,6 +199,7 @@ struct cluster_link {
     bool is_closing;
     usec_t warn_at; /* earliest time for another log line about a failed connection */
     struct cluster_link_stats stats;
+    struct link_parcels parcels;
 };
 
 struct cluster_link *cluster_link_new(const struct link_conf *c) must_use;
@@ -222,7 +227,8 @@ struct link_conn *cluster_conn_find(struct cluster_link *l, const struct uuid *p
 struct link_conn *cluster_conn_dial(struct cluster_link *l, const struct uuid *peer,
                                     const struct link_peer *p, enum cluster_priority priority,
                                     uint32_t loop);
-size_t cluster_conn_backlog(const struct link_conn *c); /* unsent bytes */
+usec_t cluster_conn_heard_at(const struct link_conn *c); /* also of a part of a frame */
+size_t cluster_conn_backlog(const struct link_conn *c);  /* unsent bytes */
 bool cluster_conn_is_full(const struct link_conn *c, size_t extra_bytes);
 void cluster_conn_put(struct link_conn *c, const struct link_head *h, struct str payload);
 void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,

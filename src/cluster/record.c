@@ -6,6 +6,7 @@
 
 #include "base/crc.h"
 #include "cluster/keyring.h"
+#include "base/mem.h"
 #include "codec/layout.h"
 
 #define MAGIC "BLNKROW1"
@@ -28,7 +29,7 @@ void cluster_record_head_put(struct buf *b, const struct link_head *h, size_t n)
     uint8_t *p = buf_reserve(b, LINK_HEAD_LEN + n);
     put_be32(p, (uint32_t)n);
     p[4] = h->type;
-    p[5] = 0;
+    p[5] = h->is_packed;
     p[6] = (uint8_t)(h->service >> 8);
     p[7] = (uint8_t)h->service;
     put_be32(p + 8, (uint32_t)(h->id >> 32));
@@ -43,7 +44,7 @@ void cluster_record_head_get(const uint8_t *p, struct link_head *h)
     struct codec_cursor c = codec_cursor_of(str_view(p, LINK_HEAD_LEN));
     h->len = codec_cursor_u32(&c);
     h->type = codec_cursor_u8(&c);
-    (void)codec_cursor_u8(&c);
+    h->is_packed = codec_cursor_u8(&c) != 0;
     h->service = codec_cursor_u16(&c);
     h->id = codec_cursor_u64(&c);
     h->shard = codec_cursor_u32(&c);
@@ -63,6 +64,14 @@ void cluster_record_hello_put(struct buf *b, uint8_t kind, const struct cluster_
 {
     codec_record_begin(b, kind, 1);
     codec_layout_put(b, hello_layout, countof(hello_layout), h);
+}
+
+void cluster_record_hello_pad(struct buf *b, size_t padding_bytes)
+{
+    enum { TAG_PADDING = 15 };
+    void *zeros = mem_new(padding_bytes + 1);
+    codec_record_bytes(b, TAG_PADDING, str_view(zeros, padding_bytes));
+    mem_free(zeros);
 }
 
 bool cluster_record_hello_get(struct str payload, struct cluster_hello *out)

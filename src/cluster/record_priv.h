@@ -21,6 +21,8 @@ struct cluster_hello {
     uint64_t epoch, label, version_min, version_max;
 };
 void cluster_record_hello_put(struct buf *b, uint8_t kind, const struct cluster_hello *h);
+/* Appends a field that readers skip. */
+void cluster_record_hello_pad(struct buf *b, size_t padding_bytes);
 must_use bool cluster_record_hello_get(struct str payload, struct cluster_hello *out);
 
 /* ---- the file shared.rows: begin, one put for each row, end ---- */

@@ -62,6 +62,8 @@ static void recv_raft(struct kv_loop *l, const struct cluster_from *from, uint32
             kv_lease_reader_applied(r, m.from, m.index);
         if (m.type == RAFT_MSG_READ)
             kv_lease_grant(r, m.from);
+        if (m.type == RAFT_MSG_HEARTBEAT_REPLY)
+            m.has_overtaken = kv_lane_was_overtaken(r, &from->peer, m.stamp);
         kv_step_receive(r, from->peer, &m);
         if (m.type == RAFT_MSG_HEARTBEAT && !r->life.is_closed)
             kv_safe_time_on_heartbeat(r);

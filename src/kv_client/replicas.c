@@ -47,6 +47,12 @@ void kv_client_update_replicas(struct kv_client *c, const struct range_descripto
     r->replicas.term = of_leader->term;
 }
 
+const struct uuid *kv_client_route_replica_at(const struct kv_route *route, size_t i)
+{
+    const struct kv_client_route *r = container_of(route, const struct kv_client_route, info);
+    return i < r->replicas.count ? &r->replicas.remote[i].node : NULL;
+}
+
 static bool is_sick(const struct kv_client *c, const struct uuid *node)
 {
     return cluster_member_has_flag(c->loop->conf.cluster_view, node, CLUSTER_FLAG_SICK);

@@ -125,7 +125,7 @@ static void send_remote(struct kv_client *c, struct call *call)
     struct cluster_call link_call = {
         .peer = call->peer,
         .service = CLUSTER_SERVICE_KV,
-        .priority = call->is_bulk ? CLUSTER_PRIORITY_BULK : CLUSTER_PRIORITY_CONTROL,
+        .priority = call->is_bulk ? CLUSTER_PRIORITY_TRANSFER : CLUSTER_PRIORITY_CONTROL,
         .shard = call->shard,
         .timeout = call->is_at_replica ? usec_min(timeout, REPLICA_ATTEMPT_USEC) : timeout,
         .payload = buf_str(out),

@@ -18,8 +18,10 @@ struct kv_route {
     struct range_bounds bounds;
     struct uuid leader; /* zero: unknown */
     uint64_t term;
-    bool is_local; /* this node has a replica */
-    bool is_ready; /* the machine of the local replica may be read */
+    bool
+        is_leader_failing; /* a call to it has failed on the link, and no batch has succeeded since */
+    bool is_local;         /* this node has a replica */
+    bool is_ready;         /* the machine of the local replica may be read */
     /* The leader does not list this node as a member. A replica that was cut off may not know. */
     bool is_excluded;
     void *machine;
@@ -41,6 +43,9 @@ static inline uint32_t kv_route_shard(uint64_t store, bool is_one_loop, uint64_t
 
 /* The range that owns key; NULL: unknown. */
 const struct kv_route *kv_client_route_of(const struct kv_client *c, struct str key);
+
+/* The other nodes with a replica of the range that keeps up; NULL after the last one. */
+const struct uuid *kv_client_route_replica_at(const struct kv_route *route, size_t i);
 
 /* All known ranges, in no order; NULL after the last one. */
 const struct kv_route *kv_client_route_at(const struct kv_client *c, size_t i);

@@ -74,6 +74,9 @@ struct raft_message {
     uint8_t type;      /* raft_message_type */
     bool is_refused;
     bool is_quiet;
+    /* Of a HEARTBEAT_REPLY, set by the leader's host and not encoded: the heartbeat may have passed
+     * appends on their way, so the reply proves no loss. */
+    bool has_overtaken;
 };
 
 /* Appends the record to b. */

@@ -603,9 +603,9 @@ void raft_recv_heartbeat_reply(struct raft *r, struct raft_out *out, const struc
         p->stamp_acked = m->stamp;
     if (m->round > p->round_acked && m->round <= r->round)
         p->round_acked = m->round;
-    if (p->state == RAFT_PEER_PROBE)
+    if (p->state == RAFT_PEER_PROBE && !m->has_overtaken)
         p->is_paused = p->is_paused && p->sent_at >= m->stamp;
-    else if (p->state == RAFT_PEER_REPLICATE)
+    else if (p->state == RAFT_PEER_REPLICATE && !m->has_overtaken)
         detect_loss(r, out, p, m);
     raft_send_appends(r, out, p);
     raft_read_advance(r, out);

@@ -10,6 +10,7 @@
 
 #include "base/mem.h"
 #include "cluster/cluster.h"
+#include "cluster/parcel.h"
 #include "codec/cursor.h"
 #include "codec/msg.h"
 #include "codec/topic.h"
@@ -66,12 +67,24 @@ static bool has_qos0_receiver(struct str pushes)
     return false;
 }
 
-/* Sends a push to its owner. If there is no memory for a large message that is stored, the owner is
- * told to fetch it. */
+/* The pushes for all other sessions of the owner's loop would wait behind this one. */
+static bool is_obstructive(const struct stores *s, unsigned loop, const struct inbox_effect *e)
+{
+    if (likely(e->message.n < CLUSTER_PARCEL_BYTES_MIN) || s->conf.cluster_view == NULL ||
+        uuid_eq(&e->owner.node, &s->conf.node))
+        return false;
+    struct cluster_link *link = cluster_view_link(s->conf.cluster_view[loop]);
+    return cluster_parcel_packed_size(link, &e->owner.node, e->message) >= CLUSTER_PARCEL_BYTES_MIN;
+}
+
+/* Sends a push to its owner. If a large message that is stored lacks memory or would block the link,
+ * the owner is told to fetch it. */
 static void forward_push(struct stores *s, unsigned loop, const struct inbox_effect *e,
                          struct str effect)
 {
-    if (stores_admission_admit_push(&s->client[loop], e->message.n) || has_qos0_receiver(e->rest)) {
+    bool may_push =
+        stores_admission_admit_push(&s->client[loop], e->message.n) && !is_obstructive(s, loop, e);
+    if (may_push || has_qos0_receiver(e->rest)) {
         forward_to_owner(s, loop, &e->owner, effect);
         return;
     }

@@ -38,7 +38,7 @@ static struct cluster_call call_of(const struct uuid *node, const struct buf *pa
 {
     return (struct cluster_call){.peer = *node,
                                  .service = CLUSTER_SERVICE_LOGINS,
-                                 .priority = CLUSTER_PRIORITY_BULK,
+                                 .priority = CLUSTER_PRIORITY_TRANSFER,
                                  .shard = CLUSTER_SHARD_ANY,
                                  .timeout = TIMEOUT_USEC,
                                  .payload = buf_str(payload),

@@ -31,6 +31,7 @@
 #include "broker/deliver/output_priv.h"
 #include "broker/deliver/retained_priv.h"
 #include "broker/publish/admission_priv.h"
+#include "broker/publish/ahead_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/publish_priv.h"
@@ -369,11 +370,11 @@ static inline void conn_packet(struct broker_conn *c, struct codec_mqtt_packet *
         conn_run_effects(c, out);
 }
 
-/* Tells whether the input waits for subscribers, at a gate or for room. The client's own
+/* Tells whether the input waits for subscribers, at a gate, for room or for a link. The client's own
  * acknowledgements may end such a wait. */
 static bool waits_for_others(struct broker_conn *c, bool is_packet_blocked)
 {
-    if (unlikely(broker_room_is_waiting(c)))
+    if (unlikely(broker_room_is_waiting(c) || broker_ahead_is_sending(c)))
         return is_packet_blocked || !session_is_ready(c->session);
     return is_packet_blocked &&
            (broker_backpressure_must_wait(c) || broker_admission_is_waiting(c));

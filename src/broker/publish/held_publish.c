@@ -16,6 +16,7 @@
 
 #include "base/mem.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/ahead_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/route/lookup_priv.h"
 
@@ -183,6 +184,7 @@ void broker_held_publish_deinit(struct broker_loop *l)
     net_timer_del(l->net, &l->publish.held.timer);
     list_pop_each (w, &l->publish.held.waiting, struct broker_waiting, link) {
         broker_lookup_unref(w->held.lookup);
+        broker_ahead_free(w->ahead);
         codec_msg_unref(w->msg);
         mem_free(w);
     }

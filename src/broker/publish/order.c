@@ -17,7 +17,7 @@
 #include "base/mem.h"
 #include "broker/core/slow_priv.h"
 #include "broker/peer/contact_priv.h"
-#include "broker/publish/room_priv.h"
+#include "broker/publish/ahead_priv.h"
 #include "broker/route/pending_priv.h"
 #include "broker/report/failing_priv.h"
 #include "net/clock.h"
@@ -49,7 +49,7 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
     switch (type) {
     case CODEC_MQTT_PUBLISH:
         return c->subscribing + c->unsubscribing + broker_retained_first_pages(c) > 0 ||
-               ordered_bytes(c) > BYTES_MAX || broker_room_is_waiting(c);
+               ordered_bytes(c) > BYTES_MAX || broker_room_is_waiting(c) || broker_ahead_is_full(c);
     case CODEC_MQTT_SUBSCRIBE:
         return c->unsubscribing > 0 || has_unmatched;
     case CODEC_MQTT_UNSUBSCRIBE:

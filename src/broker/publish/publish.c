@@ -31,6 +31,7 @@
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
 #include "broker/publish/admission_priv.h"
+#include "broker/publish/ahead_priv.h"
 #include "broker/publish/backpressure_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/reserved_priv.h"
@@ -225,6 +226,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
                    usec_until(w->began, broker_loop_now(w->loop)), 1);
     if (unlikely(may_be_stored_in_vain(w)))
         broker_unsent_add(w->loop, w->tenant, w->msg, w->ordered.sent_at);
+    if (unlikely(w->ahead != NULL))
+        broker_ahead_free(w->ahead);
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     if (unlikely(must_disconnect(w)))
@@ -553,6 +556,13 @@ static void room_answered(struct broker_waiting *w)
     broker_publishing_end(&p);
 }
 
+/* True: the publish must wait for room_answered. */
+static bool ask_before_routing(struct broker_publishing *p)
+{
+    bool has_asked = broker_room_ask(p, room_answered);
+    return broker_ahead_send(p, room_answered) || has_asked;
+}
+
 /* Appends a publish to the queue that receiving_continue works off. */
 static struct broker_waiting *receiving_append(struct broker_publishing *p)
 {
@@ -623,7 +633,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
                                   .token = in->token,
                                   .msg = &msg,
                                   .may_be_delivered = in->is_dup};
-    bool has_asked = broker_room_ask(&p, room_answered);
+    bool has_asked = ask_before_routing(&p);
     if (in->is_stored) {
         publish_receive(&p, in);
     } else if (unlikely(has_asked ||
@@ -634,7 +644,7 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     } else {
         publish_route(&p);
     }
-    if (unlikely(broker_room_is_waiting(c)))
+    if (unlikely(broker_room_is_waiting(c) || broker_ahead_is_sending(c)))
         broker_room_leave_gates(c);
     return publish_end(&p, out_reason);
 }
@@ -647,10 +657,13 @@ void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
     atomic_init(&msg.refs, 0);
     publish_begin(l, tenant, &msg);
     struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg, .done = done};
-    if (done && !done->is_needed && broker_room_ask(&p, room_answered))
-        (void)broker_publishing_wait(&p);
-    else
+    if (done && !done->is_needed && ask_before_routing(&p)) {
+        struct broker_waiting *w = broker_publishing_wait(&p);
+        if (w->ahead) /* otherwise the gate would hold all publishers meanwhile */
+            broker_admission_finish(l, tenant, BROKER_GATE_STORES, &w->ticket[BROKER_GATE_STORES]);
+    } else {
         publish_route(&p);
+    }
     uint8_t reason;
     if (publish_end(&p, &reason) == 0 && done && done->fn)
         done->fn(done->arg, reason);
@@ -678,6 +691,7 @@ void broker_publish_conn_deinit(struct broker_conn *c)
 
     /* A node that ends at once may have messages that wait for room. */
     list_pop_each (w, &c->publish.queues->receiving, struct broker_waiting, link) {
+        broker_ahead_free(w->ahead);
         codec_msg_unref(w->msg);
         mem_free(w);
     }

@@ -6,13 +6,15 @@
 #include "broker/publish/publish_priv.h"
 #include "broker/route/target_priv.h"
 
+struct broker_ahead;
 struct broker_loop_link_send;
 struct broker_lookup;
 
 /* A publish that outlasts the call that began it. It waits for its deliveries, and a stay in a queue is
  * one of them. It is in at most one of these queues, and passes them in this order:
  *
- *   receiving  of its connection: the inbox stores the packet identifier, or a queue may be full (publish.c)
+ *   receiving  of its connection: the inbox stores the packet identifier, a queue may be full, or a large
+ *              payload goes ahead (publish.c)
  *   ordered    of its connection: the retain store, or a pending subscription (order.c)
  *   held       of its loop: the index is not usable (held_publish.c) */
 struct broker_waiting {
@@ -26,8 +28,9 @@ struct broker_waiting {
     uint64_t broadcast_cost; /* its part of broker_flows.broadcast_cost */
     usec_t began;
     uint32_t deliveries_left;
-    uint32_t dropped; /* persistent sessions whose queue was full */
-    uint32_t room_question_count;
+    uint32_t dropped;             /* persistent sessions whose queue was full */
+    uint32_t room_question_count; /* a payload that goes ahead counts as one */
+    struct broker_ahead *ahead;
     enum broker_result result;
     enum broker_result room_result; /* of room.c; with an error, nobody gets the message */
     uint8_t qos;

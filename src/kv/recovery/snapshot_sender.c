@@ -331,7 +331,7 @@ static struct cluster_stream *open_stream(struct kv_snapshot_sender *s,
     struct cluster_call call = {
         .peer = to->store,
         .service = CLUSTER_SERVICE_SNAPSHOT,
-        .priority = CLUSTER_PRIORITY_BULK,
+        .priority = CLUSTER_PRIORITY_TRANSFER,
         .shard = kv_shard(r->home->store, r->range_id),
         .timeout = SILENCE_USEC,
         .payload = buf_str(&s->head),

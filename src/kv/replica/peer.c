@@ -51,6 +51,23 @@ static void send_frame(struct kv_loop *l, struct kv_peer *p)
     p->frame.n = 0;
 }
 
+/* Begins a piece. The first one of a frame names the sender's loop. */
+static size_t piece_open(const struct kv_loop *l, struct buf *frame, enum kv_wire_frame kind,
+                         uint64_t tag)
+{
+    if (frame->n == 0)
+        kv_wire_frame_close(frame, kv_wire_frame_open(frame, KV_WIRE_FRAME_FROM, l->index));
+    return kv_wire_frame_open(frame, kind, tag);
+}
+
+void kv_peer_frame_add(const struct kv_loop *l, struct buf *frame, uint64_t tag,
+                       const struct raft_message *m)
+{
+    size_t at = piece_open(l, frame, KV_WIRE_FRAME_RAFT, tag);
+    raft_message_encode(m, frame);
+    kv_wire_frame_close(frame, at);
+}
+
 /* Appends a piece to the frame for a node, which is sent at the end of the turn. Its content is the
  * raft message m (may be NULL), followed by body. */
 /* NOLINTNEXTLINE(readability-function-size): the fields of a frame */
@@ -63,12 +80,7 @@ void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
     struct kv_peer *p = kv_peer_ensure(l, node, shard);
     p->used_at = kv_loop_now(l);
     p->send_at = 0;
-    size_t at;
-    if (p->frame.n == 0) {
-        at = kv_wire_frame_open(&p->frame, KV_WIRE_FRAME_FROM, l->index);
-        kv_wire_frame_close(&p->frame, at);
-    }
-    at = kv_wire_frame_open(&p->frame, kind, tag);
+    size_t at = piece_open(l, &p->frame, kind, tag);
     if (m)
         raft_message_encode(m, &p->frame);
     buf_put_str(&p->frame, body);
@@ -93,17 +105,22 @@ void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
         p->send_at = send_at;
 }
 
+static void flush_frame(struct kv_loop *l, struct kv_peer *p)
+{
+    if (kv_loop_now(l) < p->send_at) {
+        net_timer_set_by(l->net, &l->turn.timer, p->send_at);
+        return;
+    }
+    kv_node_heartbeat_piggyback(l, p);
+    send_frame(l, p);
+}
+
 void kv_peer_flush(struct kv_loop *l)
 {
     list_each_item (p, &l->peers, struct kv_peer, link) {
-        if (p->frame.n == 0)
-            continue;
-        if (kv_loop_now(l) < p->send_at) {
-            net_timer_set_by(l->net, &l->turn.timer, p->send_at);
-            continue;
-        }
-        kv_node_heartbeat_piggyback(l, p);
-        send_frame(l, p);
+        if (p->frame.n > 0)
+            flush_frame(l, p);
+        kv_lane_flush(p->lane);
     }
 }
 
@@ -111,6 +128,7 @@ void kv_peer_deinit(struct kv_loop *l)
 {
     list_pop_each (p, &l->peers, struct kv_peer, link) {
         buf_deinit(&p->frame);
+        kv_lane_free(p->lane);
         mem_free(p);
     }
 }

@@ -19,12 +19,16 @@ struct kv_peer { /* one loop of another node */
         usec_t received_at, sent_at;
         uint32_t watcher_count; /* sleeping replicas that rely on this peer */
     } heartbeat;
+    struct kv_lane *lane; /* lane.c; NULL: no range has needed it yet */
 };
 
 /* peer.c */
 void kv_peer_send(struct kv_loop *l, const struct uuid *node, uint32_t shard,
                   enum kv_wire_frame kind, uint64_t tag, const struct raft_message *m,
                   struct str body);
+/* Appends a raft message to a frame, which may be empty. */
+void kv_peer_frame_add(const struct kv_loop *l, struct buf *frame, uint64_t tag,
+                       const struct raft_message *m);
 /* For a COMMIT message that no caller waits for. */
 void kv_peer_send_commit(struct kv_replica *r, const struct uuid *node,
                          const struct raft_message *m);
@@ -33,6 +37,15 @@ struct kv_peer *kv_peer_ensure(struct kv_loop *l, const struct uuid *node, uint3
 struct kv_peer *kv_peer_find(struct kv_loop *l, const struct uuid *node, uint32_t loop);
 void kv_peer_flush(struct kv_loop *l);
 void kv_peer_deinit(struct kv_loop *l);
+
+/* lane.c */
+/* Sends an APPEND on the connection for heavy appends if it belongs there. False: it does not. */
+must_use bool kv_lane_send(struct kv_replica *r, const struct uuid *node,
+                           const struct raft_message *m);
+/* May a heartbeat with this stamp have passed appends of the range on their way to the node? */
+bool kv_lane_was_overtaken(struct kv_replica *r, const struct uuid *node, usec_t stamp);
+void kv_lane_flush(struct kv_lane *lane);
+struct kv_lane *kv_lane_free(struct kv_lane *lane);
 
 /* node_heartbeat.c */
 void kv_node_heartbeat_init(struct kv_loop *l);

@@ -29,6 +29,8 @@ static void replica_send(struct kv_replica *r, const struct raft_out *out)
             to = raft_config_find(r->applied.config, m->to);
         /* Not a member: answer the sender of the message. */
         const struct uuid *node = to ? &to->store : r->loop->step.from;
+        if (to && m->type == RAFT_MSG_APPEND && kv_lane_send(r, node, m))
+            continue;
         /* With read leases, answers to writes wait until the followers have applied them. */
         if (node && m->type == RAFT_MSG_COMMIT && !r->home->store->conf.has_safe_time)
             kv_peer_send_commit(r, node, m);

@@ -6,7 +6,10 @@
 
 #include "cluster/cluster.h"
 #include "cluster/link.h"
+#include "cluster/parcel.h"
 #include "sim/kvsim/net.h"
+
+#define SIM_PACKET_BYTES 1448 /* the data of a full packet */
 
 struct sim_row {
     struct cluster_row row;
@@ -34,6 +37,21 @@ struct cluster_view {
     bool is_joined;
 };
 
+/* Only filters (filters.h) give a connection a state. */
+struct sim_connection {
+    uint64_t peer_boot_id; /* 0: it is not open */
+    usec_t stuck_until;    /* a packet was dropped, and TCP gives up then */
+    bool has_failed;       /* and has not been open since */
+};
+
+/* One step of a request or reply, on the connection that the sender of the request has opened. */
+struct sim_hop {
+    unsigned from, to;
+    enum cluster_priority priority;
+    bool is_reply;
+    size_t bytes;
+};
+
 struct cluster_link {
     struct world *world;
     unsigned node, index;
@@ -46,6 +64,8 @@ struct cluster_link {
     struct list streams; /* cluster_stream */
     /* of the last request from each node: its process, and when it was sent */
     uint64_t heard_boot_id[SIM_NODE_MAX], heard_at[SIM_NODE_MAX];
+    struct sim_connection connection[SIM_NODE_MAX][CLUSTER_PRIORITY_COUNT];
+    usec_t failed_at[SIM_NODE_MAX]; /* of any connection to that node */
 };
 
 /* Provided by the world. */
@@ -69,6 +89,13 @@ static usec_t world_requeue_at(struct world *w, unsigned from, unsigned to);
 static unsigned world_relay(const struct world *w, unsigned from, unsigned to);
 /* The connection between two nodes has broken, and cannot be opened again. */
 static bool world_is_broken(const struct world *w, unsigned from, unsigned to);
+/* 0 if the filters let the packet pass; otherwise the time at which its connection fails. */
+static usec_t world_hop_fails_at(struct world *w, struct sim_hop hop);
+/* The connection has failed, and the filters let no new one through. */
+static bool world_is_filtered(const struct world *w, unsigned from, unsigned to,
+                              enum cluster_priority priority);
+/* Like world_arrival, for so many bytes on a line that may be narrow. */
+static usec_t world_hop_arrival(struct world *w, struct sim_hop hop);
 /* This node knows that no member has the previous protocol version any more. */
 static bool world_is_upgraded(const struct world *w, unsigned node);
 static void world_row_put(struct world *w, unsigned node, uint8_t space, struct str key,
@@ -271,6 +298,7 @@ struct sim_packet {
     struct uuid sender;
     uint32_t shard;
     uint16_t service;
+    enum cluster_priority priority;
     uint64_t call;    /* 0: a cast */
     uint64_t boot_id; /* of the sender */
     uint32_t loop;    /* of the sender */
@@ -286,6 +314,7 @@ struct cluster_request {
     unsigned next_hop;
     uint32_t loop;
     uint64_t call, boot_id;
+    enum cluster_priority priority;
 };
 
 void cluster_link_serve(struct cluster_link *l, uint16_t service, cluster_link_handler *handler,
@@ -338,20 +367,48 @@ static void link_call_end(struct cluster_link *l, uint64_t boot_id, uint64_t cal
     }
 }
 
-/* A third node passes the packet on to its target. */
-static void packet_relay(struct world *w, struct sim_packet *p,
-                         void (*arrives)(struct world_event *))
+static void packet_arrives(struct world_event *ev);
+static void reply_arrives(struct world_event *ev);
+
+/* The connection of a dropped packet has failed; ev->u is the node that has called. */
+static void packet_fails(struct world_event *ev)
 {
-    usec_t at = world_link(w, p->to, 0) ? world_arrival(w, p->to, p->target, false) : USEC_NEVER;
+    struct sim_packet *p = ev->a;
+    link_call_end(world_link(ev->b, (unsigned)ev->u, p->loop), p->boot_id, p->call,
+                  CLUSTER_LINK_E_UNREACHABLE, STR(""));
+    packet_free(p);
+}
+
+/* Sends the packet from p->from to p->to, or frees it. */
+static void packet_send(struct world *w, struct sim_packet *p, bool is_reply)
+{
+    struct sim_hop hop = {p->from, p->to, p->priority, is_reply, p->payload.n};
+    usec_t fails_at = world_hop_fails_at(w, hop);
+    if (fails_at != 0) {
+        world_at(w, fails_at, packet_fails, p, w)->u = is_reply ? p->target : p->origin;
+        return;
+    }
+
+    usec_t at = world_hop_arrival(w, hop);
     if (at == USEC_NEVER) {
+        packet_free(p);
+        return;
+    }
+    p->sent = world_now(w);
+    p->seq = world_next_seq(w, p->from, p->to);
+    world_at(w, at, is_reply ? reply_arrives : packet_arrives, p, w);
+}
+
+/* A third node passes the packet on to its target. */
+static void packet_relay(struct world *w, struct sim_packet *p, bool is_reply)
+{
+    if (!world_link(w, p->to, 0)) {
         packet_free(p);
         return;
     }
     p->from = p->to;
     p->to = p->target;
-    p->sent = world_now(w);
-    p->seq = world_next_seq(w, p->from, p->to);
-    world_at(w, at, arrives, p, w);
+    packet_send(w, p, is_reply);
 }
 
 static void reply_arrives(struct world_event *ev)
@@ -365,7 +422,7 @@ static void reply_arrives(struct world_event *ev)
         return;
     }
     if (retry_at == 0 && p->to != p->target) {
-        packet_relay(w, p, reply_arrives);
+        packet_relay(w, p, /*is_reply=*/true);
         return;
     }
     if (retry_at == USEC_NEVER)
@@ -385,7 +442,7 @@ static void packet_arrives(struct world_event *ev)
         return;
     }
     if (retry_at == 0 && p->to != p->target) {
-        packet_relay(w, p, packet_arrives);
+        packet_relay(w, p, /*is_reply=*/false);
         return;
     }
     if (retry_at == USEC_NEVER)
@@ -399,8 +456,8 @@ static void packet_arrives(struct world_event *ev)
         struct cluster_from from = {.peer = p->sender, .shard = p->shard, .deadline = USEC_NEVER};
         if (p->call) {
             rq = mem_new(sizeof *rq);
-            *rq = (struct cluster_request){w,       p->to,   p->origin, p->from,
-                                           p->loop, p->call, p->boot_id};
+            *rq = (struct cluster_request){w,       p->to,   p->origin,  p->from,
+                                           p->loop, p->call, p->boot_id, p->priority};
         }
         l->handler[p->service](l->handler_arg[p->service], rq, &from, buf_str(&p->payload));
     }
@@ -410,21 +467,17 @@ static void packet_arrives(struct world_event *ev)
 /* Sends the reply and frees the request. */
 static void request_end(struct cluster_request *rq, int outcome, struct str payload)
 {
-    usec_t at = world_arrival(rq->world, rq->from, rq->next_hop, false);
-    if (at != USEC_NEVER) {
-        struct sim_packet *p = mem_new(sizeof *p);
-        *p = (struct sim_packet){.to = rq->next_hop,
-                                 .target = rq->to,
-                                 .call = rq->call,
-                                 .boot_id = rq->boot_id,
-                                 .loop = rq->loop,
-                                 .outcome = outcome,
-                                 .from = rq->from,
-                                 .sent = world_now(rq->world),
-                                 .seq = world_next_seq(rq->world, rq->from, rq->next_hop)};
-        buf_put_str(&p->payload, payload);
-        world_at(rq->world, at, reply_arrives, p, rq->world);
-    }
+    struct sim_packet *p = mem_new(sizeof *p);
+    *p = (struct sim_packet){.from = rq->from,
+                             .to = rq->next_hop,
+                             .target = rq->to,
+                             .priority = rq->priority,
+                             .call = rq->call,
+                             .boot_id = rq->boot_id,
+                             .loop = rq->loop,
+                             .outcome = outcome};
+    buf_put_str(&p->payload, payload);
+    packet_send(rq->world, p, /*is_reply=*/true);
     mem_free(rq);
 }
 
@@ -458,10 +511,8 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
     struct uuid current_uuid = world_uuid(l->world, target);
     if (!uuid_eq(&current_uuid, &c->peer))
         return; /* to a node with a lost disk */
-    usec_t at = world_arrival(l->world, l->node, to, false);
-    for (int copy = 0; copy < (call == 0 && world_is_doubled(l->world) ? 2 : 1); copy++) {
-        if (at == USEC_NEVER)
-            return;
+    int copy_count = call == 0 && world_is_doubled(l->world) ? 2 : 1;
+    for (int copy = 0; copy < copy_count; copy++) {
         struct sim_packet *p = mem_new(sizeof *p);
         *p = (struct sim_packet){.from = l->node,
                                  .sender = world_uuid(l->world, l->node),
@@ -470,15 +521,13 @@ static void send_packet(struct cluster_link *l, const struct cluster_call *c, ui
                                  .target = target,
                                  .shard = c->shard,
                                  .service = c->service,
+                                 .priority = c->priority,
                                  .call = call,
                                  .boot_id = l->boot_id,
-                                 .loop = l->index,
-                                 .sent = world_now(l->world),
-                                 .seq = world_next_seq(l->world, l->node, to)};
+                                 .loop = l->index};
         buf_put_str(&p->payload, c->payload);
         buf_put_str(&p->payload, c->payload_tail);
-        world_at(l->world, at, packet_arrives, p, l->world);
-        at += rng_below(world_rng(l->world), 5000);
+        packet_send(l->world, p, /*is_reply=*/false);
     }
 }
 
@@ -491,6 +540,17 @@ usec_t cluster_link_heard_at(const struct cluster_link *l, const struct uuid *pe
 {
     unsigned node = world_node_of(l->world, peer);
     return l->heard_boot_id[node] == epoch ? l->heard_at[node] : 0;
+}
+
+void cluster_link_reconnect(struct cluster_link *l, const struct cluster_call *c)
+{
+    l->connection[world_node_of(l->world, &c->peer)][c->priority] = (struct sim_connection){0};
+}
+
+size_t cluster_link_packet_payload(struct cluster_link *l, const struct cluster_call *c)
+{
+    (void)l, (void)c;
+    return SIM_PACKET_BYTES;
 }
 
 int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
@@ -543,7 +603,9 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     bool is_proposal = c->service == CLUSTER_SERVICE_KV && c->payload_tail.n > 0;
     usec_t timeout = is_proposal ? usec_min(c->timeout, 5 * USEC_SEC) : c->timeout;
     call->timeout = world_at(l->world, world_now(l->world) + timeout, call_timeout, call, NULL);
-    bool is_broken = world_is_broken(l->world, l->node, world_node_of(l->world, &c->peer));
+    unsigned peer = world_node_of(l->world, &c->peer);
+    bool is_broken = world_is_broken(l->world, l->node, peer) ||
+                     world_is_filtered(l->world, l->node, peer, c->priority);
     send_packet(l, c, call->id, c->may_relay && is_broken);
     if (c->hedge_after == 0)
         return 0;
@@ -555,245 +617,28 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     return 0;
 }
 
-/* ---- streams --------------------------------------------------------------------------------- */
+/* ---- parcels: simulated messages are too small for them --------------------------------------- */
 
-struct cluster_stream {
-    struct list link;
-    struct cluster_link *owner;
-    uint64_t id, boot_id, peer_boot_id;
-    unsigned node, peer;
-    uint32_t loop, peer_loop;
-    const struct cluster_stream_ops *ops;
-    void *arg;
-    size_t credit;
-    usec_t timeout, received_at;
-    bool is_writer, is_open, is_ended;
-};
-
-enum stream_packet_kind {
-    PACKET_OPEN,
-    PACKET_ACCEPT,
-    PACKET_DATA,
-    PACKET_CREDIT,
-    PACKET_END,
-    PACKET_FINISH,
-    PACKET_ABORT
-};
-
-struct stream_packet {
-    uint64_t id, boot_id, to_boot_id;
-    unsigned from, to;
-    uint32_t loop, from_loop;
-    uint16_t service;
-    enum stream_packet_kind kind;
-    size_t n;
-    usec_t timeout;
-    struct buf payload;
-};
-
-static void stream_arrives(struct world_event *ev);
-
-static void stream_send(struct cluster_stream *s, enum stream_packet_kind kind, struct str payload,
-                        size_t n, uint16_t service)
+struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
+                                          const struct uuid *node, size_t node_count,
+                                          void (*arrived)(void *arg), void *arg)
 {
-    struct world *w = s->owner->world;
-    usec_t at = world_arrival(w, s->node, s->peer, true);
-    if (at == USEC_NEVER)
-        return;
-    struct stream_packet *p = mem_new(sizeof *p);
-    *p = (struct stream_packet){.id = s->id,
-                                .boot_id = s->boot_id,
-                                .to_boot_id = s->peer_boot_id,
-                                .from = s->node,
-                                .to = s->peer,
-                                .loop = s->peer_loop,
-                                .from_loop = s->loop,
-                                .service = service,
-                                .kind = kind,
-                                .n = n,
-                                .timeout = s->timeout};
-    buf_put_str(&p->payload, payload);
-    world_at(w, at, stream_arrives, p, w);
+    (void)l, (void)bytes, (void)node, (void)node_count, (void)arrived, (void)arg;
+    must(!"a simulated message is as large as a parcel");
+    return NULL;
 }
 
-static void stream_free(struct cluster_stream *s)
+struct cluster_parcel *cluster_parcel_free(struct cluster_parcel *p)
 {
-    list_del(&s->link);
-    mem_free(s);
+    must(p == NULL);
+    return NULL;
 }
 
-/* Runs every second for a link, and closes a stream that has timed out. */
-static void stream_timeout_tick(struct world_event *ev)
+size_t cluster_parcel_packed_size(struct cluster_link *l, const struct uuid *node,
+                                  struct str payload)
 {
-    struct cluster_link *l = ev->a;
-    if (!l)
-        return;
-    if (world_paused_until(l->world, l->node) != 0) {
-        world_at(l->world, world_paused_until(l->world, l->node) + USEC_SEC, stream_timeout_tick, l,
-                 NULL);
-        return;
-    }
-    list_each (&l->streams, x) {
-        struct cluster_stream *s = container_of(x, struct cluster_stream, link);
-        if (s->is_ended && !s->is_writer)
-            continue;
-        if (world_now(l->world) > s->received_at + s->timeout) {
-            s->ops->closed(s->arg, s, CLUSTER_LINK_E_TIMEOUT, STR(""));
-            stream_free(s);
-            break; /* the callback may have changed the list */
-        }
-    }
-    world_at(l->world, world_now(l->world) + USEC_SEC, stream_timeout_tick, l, NULL);
+    (void)l, (void)node;
+    return payload.n;
 }
 
-/* The connection of two nodes is reset: the streams on this side end now. */
-static void link_reset(struct cluster_link *l, unsigned peer)
-{
-    struct list *x = l->streams.next;
-    while (x != &l->streams) {
-        struct cluster_stream *s = container_of(x, struct cluster_stream, link);
-        x = x->next;
-        if (s->peer != peer || (s->is_ended && !s->is_writer))
-            continue;
-        s->ops->closed(s->arg, s, CLUSTER_LINK_E_UNREACHABLE, STR(""));
-        stream_free(s);
-        x = l->streams.next; /* the callback may have changed the list */
-    }
-}
-
-static struct cluster_stream *stream_new(struct cluster_link *l, uint64_t id, unsigned peer,
-                                         usec_t timeout)
-{
-    struct cluster_stream *s = mem_new(sizeof *s);
-    s->owner = l;
-    s->id = id;
-    s->boot_id = l->boot_id;
-    s->node = l->node;
-    s->loop = l->index;
-    s->peer = peer;
-    s->timeout = timeout;
-    s->received_at = world_now(l->world);
-    list_push_back(&l->streams, &s->link);
-    return s;
-}
-
-/* Offers an incoming stream to its service, and answers with ACCEPT or ABORT. */
-static void stream_accept(struct cluster_link *l, struct stream_packet *p)
-{
-    struct cluster_stream *s = stream_new(l, p->id, p->from, p->timeout);
-    struct cluster_from from = {.peer = world_uuid(l->world, p->from), .deadline = USEC_NEVER};
-    s->peer_boot_id = p->boot_id;
-    s->peer_loop = p->from_loop;
-    if (!l->accept[p->service] || !l->accept[p->service](l->accept_arg[p->service], s, &from,
-                                                         buf_str(&p->payload), &s->ops, &s->arg)) {
-        stream_send(s, PACKET_ABORT, STR(""), 0, 0);
-        stream_free(s);
-        return;
-    }
-    stream_send(s, PACKET_ACCEPT, STR(""), 0, 0);
-}
-
-static void stream_receive(struct cluster_stream *s, struct stream_packet *p)
-{
-    s->received_at = world_now(s->owner->world);
-    switch (p->kind) {
-    case PACKET_OPEN:
-        break;
-    case PACKET_ACCEPT:
-        s->peer_boot_id = p->boot_id;
-        s->is_open = true;
-        s->credit = CLUSTER_STREAM_WINDOW;
-        s->ops->writable(s->arg, s);
-        break;
-    case PACKET_DATA:
-        s->ops->data(s->arg, s, buf_str(&p->payload));
-        break;
-    case PACKET_CREDIT:
-        s->credit += p->n;
-        s->ops->writable(s->arg, s);
-        break;
-    case PACKET_END:
-        s->is_ended = true;
-        s->ops->closed(s->arg, s, 0, STR(""));
-        break;
-    case PACKET_FINISH:
-    case PACKET_ABORT:
-        s->ops->closed(s->arg, s, p->kind == PACKET_FINISH ? 0 : CLUSTER_LINK_E_CANCELLED,
-                       buf_str(&p->payload));
-        stream_free(s);
-        break;
-    }
-}
-
-static void stream_arrives(struct world_event *ev)
-{
-    struct stream_packet *p = ev->a;
-    struct cluster_link *l = world_link(ev->b, p->to, p->loop);
-    if (world_paused_until(ev->b, p->to) != 0) {
-        world_at(ev->b, world_requeue_at(ev->b, p->from, p->to), stream_arrives, p, ev->b);
-        return;
-    }
-    if (l && p->kind == PACKET_OPEN)
-        stream_accept(l, p);
-    else if (l)
-        list_each (&l->streams, x) {
-            struct cluster_stream *s = container_of(x, struct cluster_stream, link);
-            if (s->id != p->id || s->peer != p->from)
-                continue;
-            stream_receive(s, p);
-            break;
-        }
-    buf_deinit(&p->payload);
-    mem_free(p);
-}
-
-struct cluster_stream *cluster_stream_open(struct cluster_link *l, const struct cluster_call *c,
-                                           const struct cluster_stream_ops *ops, void *arg,
-                                           int *out_outcome)
-{
-    static uint64_t id;
-    struct cluster_stream *s = stream_new(l, ++id, world_node_of(l->world, &c->peer), c->timeout);
-    *out_outcome = 0;
-    s->peer_loop = c->shard;
-    s->ops = ops;
-    s->arg = arg;
-    s->is_writer = true;
-    stream_send(s, PACKET_OPEN, c->payload, 0, c->service);
-    return s;
-}
-
-int cluster_stream_write(struct cluster_stream *s, struct str piece)
-{
-    if (piece.n > s->credit)
-        return CLUSTER_LINK_E_OVERLOADED;
-    s->credit -= piece.n;
-    stream_send(s, PACKET_DATA, piece, 0, 0);
-    return 0;
-}
-
-size_t cluster_stream_credit(const struct cluster_stream *s)
-{
-    return s->credit;
-}
-
-void cluster_stream_end(struct cluster_stream *s)
-{
-    stream_send(s, PACKET_END, STR(""), 0, 0);
-}
-
-void cluster_stream_consume(struct cluster_stream *s, size_t n)
-{
-    stream_send(s, PACKET_CREDIT, STR(""), n, 0);
-}
-
-void cluster_stream_finish(struct cluster_stream *s, struct str result)
-{
-    stream_send(s, PACKET_FINISH, result, 0, 0);
-    stream_free(s);
-}
-
-void cluster_stream_abort(struct cluster_stream *s)
-{
-    stream_send(s, PACKET_ABORT, STR(""), 0, 0);
-    stream_free(s);
-}
+#include "sim/kvsim/link_streams.h"

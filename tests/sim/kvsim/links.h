@@ -9,6 +9,7 @@
 static bool is_linked(const struct world *w, unsigned i, unsigned k)
 {
     return w->node[i].is_up && w->node[k].is_up && !w->cut[i][k] && !w->cut[k][i] &&
+           !w->filter[i][k].drops_gossip && !w->filter[k][i].drops_gossip &&
            world_paused_until(w, i) == 0 && world_paused_until(w, k) == 0;
 }
 
@@ -45,7 +46,8 @@ static void indirect_flags_update(struct world *w, unsigned k)
         n->direct_at = w->now;
     else if (w->now >= n->direct_at + INDIRECT_NOTICED_USEC)
         n->flagged_until = w->now + INDIRECT_HOLD_USEC;
-    uint32_t flags = w->now < n->flagged_until ? CLUSTER_FLAG_INDIRECT : 0;
+    uint32_t flags =
+        w->now < n->flagged_until ? CLUSTER_FLAG_INDIRECT : n->flags & CLUSTER_FLAG_INDIRECT;
     for (unsigned i = 0; i < w->node_count; i++) {
         struct cluster_member *m = &w->node[i].cluster_view.member[k];
         if (!w->node[i].is_up || world_paused_until(w, i) != 0 ||

@@ -59,6 +59,15 @@ struct sim_node {
     uint64_t checked[256];    /* state of a replica at its last check, by its identity */
 };
 
+/* What a firewall, a tunnel or a narrow line does to the links in one direction (filters.h). */
+struct sim_filter {
+    bool drops_new;     /* attempts to connect */
+    bool drops_packets; /* of all connections, if they are larger than `passing_bytes` */
+    size_t passing_bytes;
+    bool drops_gossip;
+    uint64_t bytes_per_sec; /* 0: no limit */
+};
+
 struct seen { /* the first value that was seen for the key (a, b) */
     uint64_t a, b, value;
 };
@@ -84,8 +93,9 @@ struct world {
     usec_t last_arrival[SIM_NODE_MAX][SIM_NODE_MAX]; /* of an ordered packet */
     usec_t broken_at[SIM_NODE_MAX][SIM_NODE_MAX];    /* earlier packets are lost */
     uint64_t sent_count[SIM_NODE_MAX][SIM_NODE_MAX], arrived_count[SIM_NODE_MAX][SIM_NODE_MAX];
-    usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];               /* a slow link */
-    uint32_t tcp_loss_ppm[SIM_NODE_MAX][SIM_NODE_MAX];    /* such packets are sent again */
+    usec_t lag[SIM_NODE_MAX][SIM_NODE_MAX];            /* a slow link */
+    uint32_t tcp_loss_ppm[SIM_NODE_MAX][SIM_NODE_MAX]; /* such packets are sent again */
+    struct sim_filter filter[SIM_NODE_MAX][SIM_NODE_MAX];
     usec_t false_death_until[SIM_NODE_MAX][SIM_NODE_MAX]; /* [i][k]: i takes k for dead */
     usec_t slow_until;                /* leaders may be slow, so that a CONNECT times out */
     bool client_cut[SIM_NODE_MAX][2]; /* between clients and this node: 0 to it, 1 from it */
@@ -266,6 +276,7 @@ static void row_update_refresh(struct row_update *s, const struct sim_node *from
         buf_put_str(&s->value, row->value);
 }
 
+#include "sim/kvsim/filters.h"
 #include "sim/kvsim/links.h"
 
 static void row_update_arrives(struct world_event *ev)

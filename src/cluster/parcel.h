@@ -1,0 +1,30 @@
+/* Sends a large payload ahead to the nodes that will need it.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * Proposals, log entries and forwarded messages keep their order, so everything behind one of 8 MB
+ * would wait for seconds on a narrow link. A parcel travels in pieces on a connection of its own, while
+ * only its sender waits. Afterwards, any frame between two nodes that have the parcel carries a
+ * reference instead of these bytes. Users of the link do not notice that.
+ *
+ * Threads: the loop of the link. */
+#pragma once
+
+#include "cluster/link.h"
+
+#define CLUSTER_PARCEL_BYTES_MIN ((size_t)512 << 10) /* 0.2 s on a line of 20 Mbit/s */
+
+struct cluster_parcel;
+
+/* Sends `bytes`, which must stay valid until `arrived` is called, to these other nodes. That happens once,
+ * in a later turn, when each node has the parcel, has failed, or has taken no piece for some seconds.
+ * All nodes must know FORMAT_CAN_PARCELS. */
+struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
+                                          const struct uuid *node, size_t node_count,
+                                          void (*arrived)(void *arg), void *arg) must_use;
+
+/* The nodes may forget the parcel, and `arrived` is not called any more. Accepts NULL; returns NULL. */
+struct cluster_parcel *cluster_parcel_free(struct cluster_parcel *p);
+
+/* The bytes that a frame with this payload takes on its way to the node. */
+size_t cluster_parcel_packed_size(struct cluster_link *l, const struct uuid *node,
+                                  struct str payload);
