@@ -32,6 +32,7 @@
 #include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/peer/peer_priv.h"
+#include "broker/peer/reach_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/held_publish_priv.h"
 #include "broker/publish/order_priv.h"
@@ -307,6 +308,7 @@ void broker_start(struct broker *b, struct stores *s)
         b->loop[i].routes = stores_index(s);
         broker_peer_start(&b->loop[i]);
         broker_contact_start(&b->loop[i]);
+        broker_reach_start(&b->loop[i]);
         broker_sick_start(&b->loop[i]);
     }
     broker_login_sync_start(b);

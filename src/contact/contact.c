@@ -52,6 +52,12 @@ bool contact_is_view_reliable(const struct contact *c, usec_t now)
            (c->rejoined_at == 0 || now > usec_add(c->rejoined_at, CONTACT_REFUTE_USEC));
 }
 
+/* The index still counts as current for a moment after the last contact. */
+static bool is_silent(const struct contact *c, usec_t now)
+{
+    return usec_until(c->reached_at, now) > CONTACT_SILENCE_USEC - CONTACT_STALENESS_USEC;
+}
+
 /* Contact is back. Other nodes may have taken this one for dead, unless it has run and no member
  * has changed: then only the link to a leader had failed. */
 static bool has_rejoined(const struct contact *c, const struct contact_event *ev)
@@ -79,17 +85,20 @@ static usec_t on_check(struct contact *c, const struct contact_event *ev)
         (ev->dead > 0 || usec_until(c->checked_at, now) > CONTACT_GIVE_UP_USEC))
         missed_before = c->gave_up_at = now; /* no client can subscribe before contact is back */
     if (has_contact && has_rejoined(c, ev))
-        c->rejoined_at = now;
+        c->rejoined_at = c->skipped_at = now;
+    if (has_contact && (c->was_silent || is_silent(c, now)))
+        c->skipped_at = now;
     c->checked_at = now;
     if (!has_contact)
         return missed_before;
     c->contact_at = now;
-    if (c->rejoined_at != 0 && is_recent(c->rejoined_at, now))
+    c->was_silent = false;
+    if (c->skipped_at != 0 && is_recent(c->skipped_at, now))
         return missed_before;
     /* a process that has ended cannot report what this node has missed */
     if (ev->processes_hash != c->processes_hash || ev->last_end_at > c->last_end_at)
-        missed_before = usec_max(missed_before, c->rejoined_at);
-    c->rejoined_at = 0;
+        missed_before = usec_max(missed_before, c->skipped_at);
+    c->rejoined_at = c->skipped_at = 0;
     c->processes_hash = ev->processes_hash;
     c->last_end_at = ev->last_end_at;
     return missed_before;
@@ -114,6 +123,7 @@ static void on_reached(struct contact *c, const struct contact_event *ev)
     size_t done = 1; /* this node */
     list_each_item (p, &c->peers, const struct contact_peer, link)
         done += p->reported_round == c->round || p->has_ended;
+    c->was_silent |= is_silent(c, ev->now) && c->contact_at != ev->now;
     c->reached_at = ev->now;
     if (c->absence.ended_at == 0)
         c->absence.ended_at = ev->now;

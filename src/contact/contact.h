@@ -47,7 +47,10 @@ struct contact {
     struct contact_period hang, cut_off; /* the last ones; cut_off.ended_at is 0 while it lasts */
     usec_t timeouts_until;               /* a hang explains the timeouts before this time */
     usec_t rejoined_at; /* contact came back, and others may have taken this node for dead; or 0 */
-    uint64_t processes_hash, last_end_at;      /* as they were before that */
+    usec_t skipped_at;  /* the same, or they may have stopped waiting for it, as it was silent */
+    uint64_t processes_hash, last_end_at; /* as they were before that */
+    bool
+        was_silent; /* since the last check with contact, for so long that others may have gone on */
     usec_t reached_at, present_until, poll_at; /* reached: by the other nodes */
     struct list peers;
     struct contact_period absence; /* began_at 0: present; ended_at: reached again in this round */

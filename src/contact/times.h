@@ -18,6 +18,9 @@
 static_assert(2 * CONTACT_HEDGE_USEC < CONTACT_TAKEOVER_USEC, "a relayed REPEAT_CLAIM is in time");
 static_assert(CONTACT_CLOCK_ERROR_USEC < CONTACT_TAKEOVER_USEC, "a moved claim is dated back");
 
+/* Publishers stop waiting for a node that most others have asked in vain for this time. */
+#define CONTACT_SILENCE_USEC (2 * CONTACT_TAKEOVER_USEC)
+
 /* A reader of a local replica sees every answered write while kv_safe_time_get is not older. */
 #define CONTACT_STALENESS_USEC (CONTACT_TAKEOVER_USEC / 2)
 #define CONTACT_LEASE_USEC (CONTACT_STALENESS_USEC * 6 / 5) /* clocks run at different speeds */

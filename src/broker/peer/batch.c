@@ -76,6 +76,18 @@ void broker_peer_batch_remove(struct broker_peer_batch *b, broker_peer_batch_fil
     }
 }
 
+void broker_peer_batch_release(struct broker_peer_batch *b, struct broker_peer_batch *released)
+{
+    for (struct broker_peer_message *m = b->message; m < b->message + b->message_count; m++) {
+        if (m->ops == NULL)
+            continue;
+        note_message(released, *m);
+        m->ops = NULL;
+        m->from_conn_id = 0;
+    }
+    b->awaited_count = b->awaited_bytes = 0;
+}
+
 void broker_peer_batch_end(struct broker_peer_batch *b, enum broker_result result)
 {
     list_del(&b->link);

@@ -43,5 +43,8 @@ typedef bool broker_peer_batch_filter(const struct broker_peer_message *m, void 
 void broker_peer_batch_remove(struct broker_peer_batch *b, broker_peer_batch_filter *is_chosen,
                               void *arg, struct broker_peer_batch *removed);
 
+/* No publish waits for the messages any longer. They stay in the batch, and are noted in `released`. */
+void broker_peer_batch_release(struct broker_peer_batch *b, struct broker_peer_batch *released);
+
 /* Passes the result to the publishes that wait, and frees the batch. */
 void broker_peer_batch_end(struct broker_peer_batch *b, enum broker_result result);

@@ -8,6 +8,9 @@
  * A batch for which no publish waits needs no reply of its own: the receiver takes no batch behind a
  * gap, so the reply to a later one confirms it too.
  *
+ * Publishes do not wait for a process that is unresponsive or silent (reach.c). Their messages still go
+ * to it, but may be lost, so it is told that its subscribers of QoS 1 and 2 may have missed some.
+ *
  * Messages do not wait for a process that is taken for dead. Such a process may only have hung or
  * been cut off. When it is back, it is told that it has missed messages, and disconnects the clients
  * concerned (contact.c). The messages are not kept, as they would arrive after newer ones of the
@@ -27,6 +30,7 @@
 #include "base/mem.h"
 #include "broker/peer/batch_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/peer/reach_priv.h"
 #include "broker/report/loss_priv.h"
 #include "cluster/cluster.h"
 #include "cluster/link.h"
@@ -41,6 +45,7 @@
 #define BACKLOG_BYTES ((size_t)512 << 10) /* without an answer: the node counts as behind */
 #define ASK_USEC_MAX USEC_SEC
 #define RETRY_USEC (20 * USEC_MSEC)       /* delay before failed batches are sent again */
+#define WATCH_USEC (50 * USEC_MSEC)       /* interval of checks while a reply is late */
 #define DEAD_CHECK_USEC (200 * USEC_MSEC) /* interval of checks whether a dead process is back */
 /* A reply is requested after so many bytes, or so long after the first batch without one. */
 #define CONFIRM_BYTES ((size_t)256 << 10)
@@ -69,7 +74,8 @@ struct broker_forward {
     bool has_backlog;                      /* as of the last reply */
     /* when the process last missed a message; 0: it knows of all such messages */
     usec_t missed_at[BROKER_MISSED_COUNT];
-    struct net_timer retry_timer, confirm_timer;
+    struct broker_reach *reach; /* NULL: no reply was late yet */
+    struct net_timer retry_timer, confirm_timer, watch_timer;
 };
 
 /* ---- what the cluster says about the process ---- */
@@ -79,10 +85,13 @@ static bool is_unresponsive(const struct broker_loop *l, const struct uuid *node
     return cluster_member_has_flag(broker_peer_view(l), node, CLUSTER_FLAG_UNRESPONSIVE);
 }
 
-bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
+/* Witnesses have confirmed a silence, so that needs no further proof that this node is in contact. */
+static bool must_wait(const struct broker_forward *f)
 {
-    return !is_unresponsive(l, &to->uuid) ||
-           !contact_is_view_reliable(broker_contact_get(l), net_clock_now());
+    if (broker_reach_is_silent(f->reach))
+        return false;
+    return !is_unresponsive(f->loop, &f->node) ||
+           !contact_is_view_reliable(broker_contact_get(f->loop), net_clock_now());
 }
 
 static bool seems_dead(const struct broker_forward *f)
@@ -297,6 +306,8 @@ static void open_send(struct broker_forward *f)
     bytes_add(f, b);
     list_push_back(&f->unsent, &b->link);
     send_unsent(f);
+    if (b->awaited_count > 0 && !net_timer_is_set(&f->watch_timer))
+        net_timer_set(f->loop->net, &f->watch_timer, broker_loop_now(f->loop) + WATCH_USEC);
 }
 
 static void on_confirm_timer(void *arg, usec_t now)
@@ -351,11 +362,54 @@ static void report_missed(struct broker_forward *f, enum broker_missed who)
 
     bool is_back = !seems_dead(f);
     if (who == BROKER_MISSED_BY_ACKNOWLEDGING)
-        is_back = is_back && !is_unresponsive(f->loop, &f->node);
+        is_back =
+            is_back && !is_unresponsive(f->loop, &f->node) && !broker_reach_is_silent(f->reach);
     if (is_back)
         send_missed_report(f, who);
     else
         schedule_retry(f, DEAD_CHECK_USEC);
+}
+
+/* ---- while a reply is late ---- */
+
+static void release_all(struct broker_forward *f, struct list *batches,
+                        struct broker_peer_batch *released)
+{
+    list_each_item (b, batches, struct broker_peer_batch, link) {
+        bytes_remove(f, b);
+        broker_peer_batch_release(b, released);
+        bytes_add(f, b);
+    }
+}
+
+static void release_publishes(struct broker_forward *f)
+{
+    struct broker_peer_batch *released = broker_peer_batch_new(f);
+    release_all(f, &f->sent, released);
+    release_all(f, &f->unsent, released);
+    note_missed(f, BROKER_MISSED_BY_ACKNOWLEDGING);
+    broker_peer_batch_end(released, BROKER_OK);
+}
+
+static void on_watch_timer(void *arg, usec_t now)
+{
+    struct broker_forward *f = arg;
+    if (f->awaited_bytes == 0 && !broker_reach_is_silent(f->reach)) {
+        f->reach = broker_reach_free(f->reach);
+        return;
+    }
+    if (seems_dead(f)) { /* the failed batches decide from here on */
+        f->reach = broker_reach_free(f->reach);
+        return;
+    }
+    net_timer_set(f->loop->net, &f->watch_timer, now + WATCH_USEC);
+
+    if (f->reach == NULL && now >= f->progress_at + WATCH_USEC)
+        f->reach = broker_reach_new(f->loop, &f->node, f->epoch);
+    if (f->reach != NULL)
+        broker_reach_check(f->reach);
+    if (f->awaited_bytes > 0 && !must_wait(f))
+        release_publishes(f);
 }
 
 /* ---- after a failure ---- */
@@ -493,6 +547,8 @@ static void forward_free(struct broker_forward *f)
 {
     net_timer_del(f->loop->net, &f->retry_timer);
     net_timer_del(f->loop->net, &f->confirm_timer);
+    net_timer_del(f->loop->net, &f->watch_timer);
+    broker_reach_free(f->reach);
     list_del(&f->link);
     mem_free(f);
 }
@@ -540,8 +596,14 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     list_init(&f->unsent);
     net_timer_init(&f->retry_timer, on_retry_timer, f);
     net_timer_init(&f->confirm_timer, on_confirm_timer, f);
+    net_timer_init(&f->watch_timer, on_watch_timer, f);
     list_push_back(&l->peer.forwards, &f->link);
     return f;
+}
+
+bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)
+{
+    return !broker_peer_view(l) || must_wait(forward_ensure(l, to));
 }
 
 /* Too much QoS 0 waits for the process. If it still confirms batches, that is overload, which drops
@@ -587,7 +649,7 @@ bool broker_forward_has_backlog(struct broker_loop *l, const struct dist_node *t
         return false;
 
     size_t bytes = f->awaited_bytes + (f->open ? f->open->awaited_bytes : 0);
-    return (f->has_backlog || bytes > BACKLOG_BYTES) && broker_forward_must_wait(l, to);
+    return (f->has_backlog || bytes > BACKLOG_BYTES) && must_wait(f);
 }
 
 bool broker_forward_is_retrying(struct broker_loop *l, const struct dist_node *to)

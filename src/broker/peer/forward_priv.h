@@ -47,7 +47,7 @@ void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *t
 /* Passes the batches to the connection, at the end of the turn. */
 void broker_forward_flush(struct broker_loop *l);
 
-/* False if this process is sick and has disconnected the clients that must not miss a message. */
+/* False if this process is sick or silent. It disconnects the clients that must not miss a message. */
 bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to);
 
 void broker_forward_init(struct broker_loop *l);

@@ -79,7 +79,7 @@ static void check_with_member(struct cluster_view *view, const struct gossip_mem
     struct shared_member *m = cluster_shared_member_new(g, NULL);
     view->members = cluster_shared_list_new((void *[]){m}, 1, false);
     (void)cluster_shared_member_unref(m);
-    FIXTURE_UNTIL(l->peer.contact.contact_at > last && l->peer.contact.rejoined_at == 0);
+    FIXTURE_UNTIL(l->peer.contact.contact_at > last && l->peer.contact.skipped_at == 0);
     view->members = cluster_shared_list_unref(view->members);
 }
 
@@ -101,8 +101,8 @@ START_TEST(clean_session_ends_only_if_another_process_has_ended)
     g.since += g.state != other_process[_i].after;
     g.state = other_process[_i].after;
     g.epoch += other_process[_i].has_restarted;
-    l->peer.contact.rejoined_at = net_clock_now() - 11 * USEC_SEC;
-    clients_conn[id]->opened_at = l->peer.contact.rejoined_at - 1;
+    l->peer.contact.skipped_at = net_clock_now() - 11 * USEC_SEC;
+    clients_conn[id]->opened_at = l->peer.contact.skipped_at - 1;
     check_with_member(&view, &g);
     broker_contact_deinit(l);
     fixture_broker->conf.cluster_view = NULL;

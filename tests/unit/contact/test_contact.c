@@ -289,10 +289,27 @@ START_TEST(clean_sessions_end_if_a_process_cannot_report)
     seen.last_end_at = _i == 2;
     run(10 * SEC);
     seen.is_index_current = false; /* a node that is cut off takes living processes for dead */
-    run(SEC);
+    run(500 * MS);
     ck_assert_uint_eq(missed_before, 0);
     cut_off(SEC);
     ck_assert_uint_eq(missed_before, _i ? rejoined_at : 0);
+}
+END_TEST
+
+/* Publishers stop waiting long before gossip declares a death. The loop hangs or is cut off, for a time
+ * that may allow this or for a shorter one. */
+START_TEST(clean_sessions_end_if_a_process_cannot_report_a_silence)
+{
+    bool is_long = _i / 2;
+    usec_t time = is_long ? CONTACT_SILENCE_USEC : CONTACT_TAKEOVER_USEC;
+    if (_i % 2)
+        check_after(time);
+    else
+        cut_off(time);
+    usec_t back_at = seen.now;
+    seen.processes_hash = 1;
+    run(11 * SEC);
+    ck_assert_uint_eq(missed_before, is_long ? back_at : 0);
 }
 END_TEST
 
@@ -411,6 +428,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, view_stays_unreliable_when_clean_sessions_end);
     tcase_add_test(t, long_hang_ends_clean_sessions);
     tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report, 0, 3);
+    tcase_add_loop_test(t, clean_sessions_end_if_a_process_cannot_report_a_silence, 0, 4);
     tcase_add_test(t, loop_is_not_absent_while_a_majority_answers);
     tcase_add_test(t, absence_ends_with_the_reports_of_all_nodes);
     tcase_add_test(t, absence_waits_two_seconds_for_a_node_that_a_peer_counts);
