@@ -225,7 +225,8 @@ static const struct uuid *pick_new_voter(const struct balance_plan *p)
 
 /* With a sick or unreachable voter, the next failure would stop the range although most nodes are
  * healthy. */
-static bool find_move_from_failing_voter(const struct balance_plan *p, struct balance_vote_move *out)
+static bool find_move_from_failing_voter(const struct balance_plan *p,
+                                         struct balance_vote_move *out)
 {
     const struct range_descriptor *d = p->range;
     for (const struct range_member *m = d->member; m < d->member + d->member_count; m++) {
@@ -256,7 +257,8 @@ bool balance_replace_voter(const struct balance_analysis *s, const struct range_
         .range = d,
         .from = m->node,
         .to = *to,
-        .why = "the replica does not answer although its node is alive, and another takes its vote"};
+        .why =
+            "the replica does not answer although its node is alive, and another takes its vote"};
     if (!vote_move_step(s, &move, out))
         return false;
     out->kind = BALANCE_UNREACHABLE;
@@ -369,8 +371,9 @@ bool balance_replicas(const struct balance_analysis *s, const struct range_descr
         keep_dropped_as_learners(&p);
     add_learners(&p, want_learners, /*is_repair=*/false);
     struct balance_vote_move from_failing;
-    const struct balance_vote_move *move =
-        find_move_from_failing_voter(&current, &from_failing) ? &from_failing : balance_find_vote_move(s, d);
+    const struct balance_vote_move *move = find_move_from_failing_voter(&current, &from_failing)
+                                               ? &from_failing
+                                               : balance_find_vote_move(s, d);
     drop_surplus_learners(&p, want_learners, move ? &move->to : NULL);
     if (balance_plan_step(&p, BALANCE_REPLICAS,
                           dead ? "lost members are replaced" : "members adjusted to the rules",

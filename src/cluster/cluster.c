@@ -572,6 +572,16 @@ usec_t cluster_rtt_limit(unsigned i)
     return gossip_rtt_limit(i);
 }
 
+struct cluster_sighting cluster_member_sighting(const struct cluster_view *s,
+                                                const struct uuid *uuid)
+{
+    const struct gossip_member *m = gossip_member_find(s->c->gossip, uuid);
+    if (m == NULL)
+        return (struct cluster_sighting){0};
+    return (struct cluster_sighting){.alive_at = m->answered_at,
+                                     .link_failed_at = m->unreachable_at};
+}
+
 void cluster_stats_get(const struct cluster_view *s, struct cluster_stats *out)
 {
     const struct cluster *c = s->c;
@@ -591,6 +601,7 @@ void cluster_stats_get(const struct cluster_view *s, struct cluster_stats *out)
     out->syncs = g.syncs;
     out->score = g.score;
     out->indirect_count = g.indirect_count;
+    out->unpinged_count = g.unpinged_count;
     out->queue_len = g.queue_len;
     out->rows = gossip_table_count(gossip_table_of(c->gossip));
     static_assert(CLUSTER_RTT_COUNT == GOSSIP_RTT_COUNT, "one is shown as the other");

@@ -170,6 +170,14 @@ bool cluster_is_minority(const struct cluster_view *s);
 /* The same if this node reaches `count` members, itself included. */
 bool cluster_is_minority_of(const struct cluster_view *s, size_t count);
 
+/* What this node last saw of a member; 0: never.  Only for the cluster view of loop 0. */
+struct cluster_sighting {
+    usec_t alive_at;       /* it has answered gossip after this time, perhaps through other nodes */
+    usec_t link_failed_at; /* a connection of any loop to it has ended, or could not be opened */
+};
+struct cluster_sighting cluster_member_sighting(const struct cluster_view *s,
+                                                const struct uuid *uuid);
+
 /* Appends the last result of each configured seed.  Only for the cluster view of loop 0. */
 void cluster_seeds_results_format(const struct cluster_view *s, struct buf *out);
 
@@ -249,6 +257,7 @@ struct cluster_stats {
     unsigned score;        /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len;      /* updates waiting to be gossiped */
     size_t rows;           /* in the table */
+    size_t unpinged_count; /* live members that answer, but not to datagrams */
     size_t indirect_count; /* live members that answer only through others */
     /* number of probes by round-trip time, see cluster_rtt_limit */
     uint64_t rtt[CLUSTER_RTT_COUNT];

@@ -5,6 +5,9 @@
 #include "cluster/admin_state.h"
 #include "net/loop.h"
 
+/* Members beyond the neighbours are probed for so long after a connection to them has failed. */
+#define DOUBT_USEC (30 * USEC_SEC)
+
 struct cluster_health {
     struct cluster_health_conf conf;
     struct health machine;
@@ -23,6 +26,15 @@ static struct health_out step(struct cluster_health *h, struct health_event *ev)
 
 /* --- probes */
 
+/* Older versions ignore the zeros behind a probe or a report. */
+static void pad(struct buf *b, size_t size)
+{
+    if (b->n >= size)
+        return;
+    memset(buf_reserve(b, size - b->n), 0, size - b->n);
+    b->n = size;
+}
+
 static void on_probe(void *arg, struct cluster_request *rq, const struct cluster_from *from,
                      struct str payload)
 {
@@ -34,6 +46,7 @@ static void on_probe(void *arg, struct cluster_request *rq, const struct cluster
                               .wants = payload.n > 0 ? (uint8_t)payload.p[0] : 0};
     struct health_out out = step(arg, &ev);
     health_report_encode(&out.report, &answer);
+    pad(&answer, payload.n);
     cluster_request_reply(rq, buf_str(&answer));
     buf_deinit(&answer);
 }
@@ -50,36 +63,83 @@ static void on_answer(void *arg, int outcome, struct str answer)
     (void)step(p->host, &ev);
 }
 
-static void probe_send(struct cluster_health *h, unsigned peer, uint8_t wants)
+static void probe_send(struct cluster_health *h, unsigned peer, const struct health_out *out)
 {
+    struct cluster_link *link = cluster_view_link(h->conf.view);
     struct cluster_call call = {.peer = h->machine.peer[peer].member.node,
                                 .service = CLUSTER_SERVICE_HEALTH,
                                 .priority = CLUSTER_PRIORITY_PROBE,
                                 .shard = 0,
-                                .timeout = HEALTH_PROBE_TIMEOUT_USEC,
-                                .payload = str_view(&wants, 1)};
-    int outcome =
-        cluster_link_call(cluster_view_link(h->conf.view), &call, on_answer, &h->probe[peer], NULL);
+                                .timeout = HEALTH_PROBE_TIMEOUT_USEC};
+    if (out->must_reconnect[peer])
+        cluster_link_reconnect(link, &call);
+
+    struct buf probe = {0};
+    buf_put_u8(&probe, out->wants);
+    pad(&probe, cluster_link_packet_payload(link, &call));
+    call.payload = buf_str(&probe);
+    int outcome = cluster_link_call(link, &call, on_answer, &h->probe[peer], NULL);
+    buf_deinit(&probe);
     if (outcome != 0)
         on_answer(&h->probe[peer], outcome, STR(""));
 }
 
-/* Chooses the live members that follow this node in the order of the UUIDs, so that each node of a
- * large cluster answers the same number of probes. */
-static unsigned peers_choose(const struct cluster_view *v,
+/* --- peers */
+
+static bool is_peer(const struct cluster_view *v, const struct cluster_member *m)
+{
+    return m->state <= CLUSTER_ST_SUSPECT && !uuid_eq(&m->uuid, cluster_self(v)) &&
+           !cluster_is_revoked(v, &m->uuid);
+}
+
+static struct health_member member_of(const struct cluster_view *v, const struct cluster_member *m)
+{
+    struct cluster_sighting seen = cluster_member_sighting(v, &m->uuid);
+    return (struct health_member){.node = m->uuid,
+                                  .epoch = m->epoch,
+                                  .is_serving = (m->flags & CLUSTER_FLAG_READY) &&
+                                                !(m->flags & CLUSTER_FLAG_SICK),
+                                  .is_unresponsive = m->flags & CLUSTER_FLAG_UNRESPONSIVE,
+                                  .alive_at = seen.alive_at,
+                                  .link_failed_at = seen.link_failed_at};
+}
+
+/* A member that is apart may fail to reach this node, which learns that only by asking. */
+static bool is_in_doubt(const struct cluster_health *h, const struct cluster_member *m)
+{
+    usec_t failed_at = cluster_member_sighting(h->conf.view, &m->uuid).link_failed_at;
+    return (m->flags & CLUSTER_FLAG_INDIRECT) ||
+           (failed_at != 0 && h->machine.now < failed_at + DOUBT_USEC);
+}
+
+/* The neighbours are the live members before and behind this node in the order of the UUIDs. So each
+ * node of a large cluster answers the same number of probes, and both ends of a link probe it. */
+static unsigned peers_choose(const struct cluster_health *h,
                              struct health_member out[HEALTH_PEER_MAX])
 {
+    const struct cluster_view *v = h->conf.view;
     const struct cluster_member *m;
-    size_t total = 0, self = 0;
-    unsigned count = 0;
-    for (; (m = cluster_member_at(v, total)) != NULL; total++)
+    size_t total = 0, self = 0, peer_count = 0;
+    for (; (m = cluster_member_at(v, total)) != NULL; total++) {
+        peer_count += is_peer(v, m);
         if (uuid_eq(&m->uuid, cluster_self(v)))
             self = total;
-    for (size_t i = 1; i < total && count < HEALTH_PEER_MAX; i++) {
+    }
+
+    const size_t side = HEALTH_NEIGHBOUR_MAX / 2;
+    unsigned count = 0, doubt_count = 0;
+    for (size_t i = 1, position = 0; i < total; i++) {
         m = cluster_member_at(v, (self + i) % total);
-        bool is_serving = (m->flags & CLUSTER_FLAG_READY) && !(m->flags & CLUSTER_FLAG_SICK);
-        if (m->state <= CLUSTER_ST_SUSPECT && !cluster_is_revoked(v, &m->uuid))
-            out[count++] = (struct health_member){m->uuid, m->epoch, is_serving};
+        if (!is_peer(v, m))
+            continue;
+        bool is_neighbour = position < side || position + side >= peer_count;
+        position++;
+        if (is_neighbour) {
+            out[count++] = member_of(v, m);
+        } else if (doubt_count < HEALTH_PEER_MAX - HEALTH_NEIGHBOUR_MAX && is_in_doubt(h, m)) {
+            out[count++] = member_of(v, m);
+            doubt_count++;
+        }
     }
     return count;
 }
@@ -146,13 +206,13 @@ static void on_tick(void *arg, usec_t now)
     (void)now;
     h->conf.measure(h->conf.arg, &ev.sample);
     if (h->conf.view)
-        ev.member_count = peers_choose(h->conf.view, member);
+        ev.member_count = peers_choose(h, member);
     struct health_out out = step(h, &ev);
     if (h->conf.view)
         announce(h);
     for (unsigned i = 0; i < HEALTH_PEER_MAX; i++)
         if (out.must_probe[i])
-            probe_send(h, i, out.wants);
+            probe_send(h, i, &out);
     if (out.must_sync)
         h->conf.start_sync(h->conf.arg);
     log_changes(h, &old);

@@ -389,6 +389,14 @@ static void mark_dead_as_left(struct gossip *g, const struct uuid *uuid, struct 
     gossip_statement_apply(g, &m, /*is_unconfirmed=*/false, out);
 }
 
+static void on_unreachable(struct gossip *g, const struct uuid *uuid)
+{
+    struct gossip_peer *p = gossip_peer_find(g, uuid);
+    if (p != NULL)
+        p->pub.unreachable_at = g->now;
+    g->urgent_target = *uuid;
+}
+
 /* Detects a hang that has cost a probe, handles the event, and then runs the timers that are due. */
 void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out)
 {
@@ -429,7 +437,7 @@ void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_
         load_row(g, ev, out);
         break;
     case GOSSIP_EV_UNREACHABLE:
-        g->urgent_target = ev->uuid;
+        on_unreachable(g, &ev->uuid);
         break;
     case GOSSIP_EV_FORGET:
         mark_dead_as_left(g, &ev->uuid, out);
@@ -495,11 +503,15 @@ void gossip_stats_get(const struct gossip *g, struct gossip_stats *out)
     out->queue_len = gossip_queue_len(&g->rumours);
     out->is_isolated = g->is_isolated;
     out->clock_ahead = usec_max(g->stats.clock_ahead, g->clock_ahead);
-    out->indirect_count = 0;
+    out->indirect_count = out->unpinged_count = 0;
     /* A sick member that loses packets must not cost this node its leaderships. */
-    for (size_t i = 0; i < g->ring_count; i++)
-        out->indirect_count += g->ring[i]->indirect_acks >= GOSSIP_INDIRECT_ACKS_MIN &&
-                               !(g->ring[i]->pub.flags & GOSSIP_FLAG_UNRESPONSIVE);
+    for (size_t i = 0; i < g->ring_count; i++) {
+        const struct gossip_peer *p = g->ring[i];
+        if (p->pub.flags & GOSSIP_FLAG_UNRESPONSIVE)
+            continue;
+        out->indirect_count += p->indirect_acks >= GOSSIP_INDIRECT_ACKS_MIN;
+        out->unpinged_count += p->missed_pings >= GOSSIP_MISSED_PINGS_MIN;
+    }
 }
 
 /* The numbers in the comments are those of the invariants in README.md. */

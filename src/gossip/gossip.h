@@ -63,7 +63,9 @@ struct gossip_member {
     usec_t rtt;                        /* smoothed round trip time of probes; 0: unknown */
     usec_t suspect_until;              /* SUSPECT: time at which we will declare it dead */
     unsigned accusers;                 /* SUSPECT: number of independent accusers that we know of */
-    uint32_t flaps; /* number of changes from SUSPECT or DEAD to ALIVE in this epoch */
+    uint32_t flaps;        /* number of changes from SUSPECT or DEAD to ALIVE in this epoch */
+    usec_t answered_at;    /* when the last probe began that it has answered, by whichever way */
+    usec_t unreachable_at; /* of the last GOSSIP_EV_UNREACHABLE */
 };
 
 struct gossip_conf {
@@ -205,6 +207,7 @@ struct gossip_stats {
     unsigned score;   /* local health score of Lifeguard: 0 (healthy) to 7 */
     size_t queue_len; /* number of waiting rumours */
     bool is_isolated;
+    size_t unpinged_count; /* live members that answer, but not to datagrams, and are not sick */
     size_t indirect_count; /* live members that answer only through others and are not sick */
     uint64_t rtt[GOSSIP_RTT_COUNT]; /* number of probes by round trip time; see gossip_rtt_limit */
     usec_t rtt_sum;

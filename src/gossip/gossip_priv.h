@@ -16,7 +16,8 @@
 #define GOSSIP_SYNCS_MAX 4 /* limit for exchanges that this node has opened */
 /* consecutive answers through others that show a failed link; fewer may be packet loss */
 #define GOSSIP_INDIRECT_ACKS_MIN 3
-#define GOSSIP_RELAYS_MAX 64 /* limit for indirect probes on behalf of others */
+#define GOSSIP_MISSED_PINGS_MIN 4 /* fewer may be packet loss */
+#define GOSSIP_RELAYS_MAX 64      /* limit for indirect probes on behalf of others */
 #define GOSSIP_SEEDS_MAX 256
 
 struct gossip_peer {                   /* a member with the data that only this node has */
@@ -28,7 +29,8 @@ struct gossip_peer {                   /* a member with the data that only this 
     usec_t heal_at;                    /* DEAD: time of the next attempt to reach it */
     usec_t forget_at;                  /* DEAD, LEFT: time at which it is forgotten */
     unsigned stream_only_acks;         /* consecutive answers that came only over streams */
-    unsigned indirect_acks;           /* consecutive answers that came only through other members */
+    unsigned indirect_acks; /* consecutive answers that came only through other members */
+    unsigned missed_pings;  /* consecutive answers that came in either of these two ways */
     struct gossip_clock_sample clock; /* from its last packet */
     unsigned failed_exchanges;        /* consecutive exchanges that it did not complete */
     usec_t view_sent_at;              /* last time at which we told it our view of it */

@@ -331,6 +331,8 @@ static void on_own_probe_ack(struct gossip *g, const struct gossip_head *h,
             update_rtt(g, p);
             gossip_time_sample(g, h, /*is_answer=*/true, out);
         }
+        p->pub.answered_at = g->probe.sent_at;
+        p->missed_pings = is_direct && ev->kind != GOSSIP_EV_STREAM ? 0 : p->missed_pings + 1;
         p->indirect_acks = g->probe.is_indirect && !is_direct ? p->indirect_acks + 1 : 0;
         /* clients wait until a failed link is confirmed */
         if (p->indirect_acks > 0 && p->indirect_acks < GOSSIP_INDIRECT_ACKS_MIN &&

@@ -46,6 +46,15 @@ static void sample_add(struct health *h, const struct health_sample *s)
     h->sample.disk_usec = disk;
 }
 
+/* The broken links for which no other node has taken the blame. */
+static unsigned broken_link_count(const struct health *h)
+{
+    unsigned count = 0;
+    for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++)
+        count += p->is_live && !p->member.is_unresponsive && health_link_is_broken(h, p);
+    return count;
+}
+
 /* The parts of the verdict that need no comparison. */
 static void conditions_update(struct health *h)
 {
@@ -55,7 +64,7 @@ static void conditions_update(struct health *h)
         h->busy_since = h->now;
     if (h->loops.recent >= hang)
         h->hung_until = h->now + HUNG_HOLD_USEC;
-    if (s->has_indirect_peer)
+    if (s->has_indirect_peer || broken_link_count(h) > 0)
         h->apart_until = h->now + APART_HOLD_USEC;
     h->verdict.is_disk_failed = s->is_disk_failed;
     h->verdict.is_disk_slow = h->now >= h->busy_since + BUSY_USEC_MAX || h->disk.recent >= hang ||
@@ -95,6 +104,7 @@ static void on_symptom(struct health *h, enum health_symptom symptom)
         return;
     h->symptom_at = h->now;
     h->verdict.sickness = symptom;
+    h->verdict.has_broken_links = symptom == HEALTH_LINKS_SLOW && broken_link_count(h) > 0;
     h->verdict.is_chronic = h->now >= h->sick_since + CHRONIC_USEC;
     /* One long turn must not cost more connections than a hang of the whole process does. */
     if (symptom == HEALTH_LINKS_SLOW || symptom == HEALTH_LOOPS_SLOW ||
@@ -106,8 +116,13 @@ static void recover(struct health *h)
 {
     h->verdict.sickness = HEALTH_NO_SYMPTOM;
     h->verdict.is_recovering = h->verdict.is_unresponsive = h->verdict.is_chronic = false;
-    for (unsigned i = 0; i < HEALTH_PEER_MAX; i++) /* else one more late probe is a relapse */
-        memset(h->peer[i].late_at, 0, sizeof h->peer[i].late_at);
+    h->verdict.has_broken_links = false;
+
+    /* Otherwise one more late probe is a relapse. */
+    for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
+        memset(p->late_at, 0, sizeof p->late_at);
+        health_link_forget_cut(h, p);
+    }
 }
 
 static void sickness_update(struct health *h)

@@ -11,7 +11,8 @@
 #define HEALTH_THRESHOLD_USEC (100 * USEC_MSEC) /* the default */
 #define HEALTH_HOLD_USEC (15 * USEC_SEC)        /* the first one; each relapse doubles it */
 #define HEALTH_HOLD_USEC_MAX (64 * HEALTH_HOLD_USEC)
-#define HEALTH_PEER_MAX 6
+#define HEALTH_NEIGHBOUR_MAX 6 /* peers that are always probed */
+#define HEALTH_PEER_MAX 8      /* with further members whose links are in doubt */
 #define HEALTH_LATE_MAX 64
 
 enum health_symptom {
@@ -41,28 +42,36 @@ struct health_sample {
 struct health_member { /* another live node */
     struct uuid node;
     uint64_t epoch;
-    bool is_serving; /* ready, and not sick */
+    bool is_serving;       /* ready, and not sick */
+    bool is_unresponsive;  /* it has taken the blame for its bad links */
+    usec_t alive_at;       /* it has answered gossip after this time */
+    usec_t link_failed_at; /* when a connection to it last failed, for whichever work */
 };
 
 struct health_verdict {
     enum health_symptom sickness; /* the last symptom of a sick node; otherwise none */
+    bool has_broken_links;        /* with HEALTH_LINKS_SLOW: they do not work at all */
     bool is_recovering;           /* the symptom has ended, and the hold lasts */
     bool is_unresponsive;         /* the sickness also delays answers that need no disk */
     bool is_chronic; /* the symptom has lasted so long that a copy of the data is worth it */
     /* These hold whatever the peers measure. */
     bool is_disk_failed, is_disk_slow, is_disk_stuck;
     bool has_hung; /* an event loop, in the last seconds */
-    bool is_apart; /* from a member that is not sick */
+    bool is_apart; /* a link to a member that is not sick is broken */
 };
 
 struct health_peer {
     struct health_member member;
-    bool is_live;    /* a member of the last tick */
-    bool is_asked;   /* a probe is on its way */
-    bool has_failed; /* the last probe */
-    bool is_older;   /* it answers without a report */
+    bool is_live;          /* a member of the last tick */
+    bool is_asked;         /* a probe is on its way */
+    bool has_failed;       /* the last probe */
+    bool is_older;         /* it answers without a report */
+    bool is_failing_alive; /* when the last probe left, it had outlived the first failure */
+    bool is_cut;           /* it lives, but no probe of this node gets an answer */
     usec_t asked_at;
-    usec_t reported_at; /* when the probe for `report` was sent; 0: there is none */
+    usec_t connected_at;  /* when the last probe with a new connection was sent */
+    usec_t failing_since; /* when the first of the failed probes was sent */
+    usec_t reported_at;   /* when the probe for `report` was sent; 0: there is none */
     struct health_report report;
     usec_t rtt, rtt_min;
     usec_t late_at[HEALTH_LATE_MAX]; /* newest first; 0: unused */
@@ -104,10 +113,11 @@ struct health_event {
 };
 
 struct health_out {
-    bool must_probe[HEALTH_PEER_MAX]; /* each probe ends with one ANSWER or FAILURE */
-    uint8_t wants;                    /* the content of these probes */
-    bool must_sync;                   /* write to the disk and sync it */
-    struct health_report report;      /* the answer to a PROBE */
+    bool must_probe[HEALTH_PEER_MAX];     /* each probe ends with one ANSWER or FAILURE */
+    bool must_reconnect[HEALTH_PEER_MAX]; /* before that probe */
+    uint8_t wants;                        /* the content of these probes */
+    bool must_sync;                       /* write to the disk and sync it */
+    struct health_report report;          /* the answer to a PROBE */
 };
 
 void health_init(struct health *h, const struct uuid *self);

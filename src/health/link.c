@@ -2,17 +2,33 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Probes have a TCP connection of their own, and one of them is on its way at a time. So a lost
- * packet makes one probe late by a retransmission timeout, which is at least 200 ms. */
+ * packet makes one probe late by a retransmission timeout, which is at least 200 ms.
+ *
+ * A probe does what requests do: it fills a packet in each direction, and from time to time it
+ * opens a new connection. If probes keep failing while gossip reaches the peer, the link is broken,
+ * whatever the cause. */
 #include <string.h>
 
 #include "health/health_priv.h"
 
 #define CALM_PROBE_USEC (2 * HEALTH_TICK_USEC) /* between two probes, to any peer */
-#define RETRY_USEC USEC_SEC
-/* One outage counts as this many late probes, however long it is: gossip and Raft handle it. */
+#define RETRY_USEC (2 * USEC_SEC)              /* each failure also causes a probe of gossip */
+/* A firewall that has lost its rules still passes the connections that it knows. */
+#define RECONNECT_USEC (10 * USEC_SEC)
+#define ALIVE_USEC USEC_SEC /* a peer that lives this long after a probe has had time to answer */
+#define RECONNECT_ROUND_TRIPS 4 /* TCP, TLS, HELLO and the probe itself */
+#define CUT_REPORT_USEC                                                                            \
+    (HEALTH_PROBE_TIMEOUT_USEC + RETRY_USEC) /* a report of a cut counts this long */
+/* One outage counts as this many late probes, however long it is. It ends as a death or a cut. */
 #define OUTAGE_COUNT 3
 /* A link that was always slow leads to a distant site, up to this round trip. */
 #define DISTANCE_USEC_MAX (150 * USEC_MSEC)
+
+void health_link_forget_cut(const struct health *h, struct health_peer *p)
+{
+    p->is_cut = p->is_failing_alive = p->report.is_cut = false;
+    p->failing_since = h->now;
+}
 
 static struct health_peer *peer_find(struct health *h, const struct health_member *m)
 {
@@ -48,10 +64,28 @@ void health_link_set_members(struct health *h, const struct health_member *membe
     for (unsigned i = 0; i < count; i++)
         if (!peer_find(h, &member[i]))
             peer_add(h, &member[i]);
+
+    /* The death of a peer explains its failed probes. */
+    for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++)
+        if (!p->is_live)
+            health_link_forget_cut(h, p);
+}
+
+static bool must_reconnect(const struct health *h, const struct health_peer *p)
+{
+    bool has_other_failed = p->member.link_failed_at > p->connected_at + RETRY_USEC;
+    return p->has_failed || has_other_failed || h->now >= p->connected_at + RECONNECT_USEC;
 }
 
 static void probe(struct health *h, struct health_peer *p, struct health_out *out)
 {
+    if (must_reconnect(h, p)) {
+        out->must_reconnect[p - h->peer] = true;
+        p->connected_at = h->now;
+    }
+
+    /* A probe that left before a sign of life may have met an outage that is over by now. */
+    p->is_failing_alive = p->has_failed && p->member.alive_at >= p->failing_since + ALIVE_USEC;
     p->is_asked = out->must_probe[p - h->peer] = true;
     p->asked_at = h->now;
     h->probe_at = h->now - h->now % HEALTH_TICK_USEC + CALM_PROBE_USEC;
@@ -84,15 +118,17 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
 {
     p->report = r ? *r : (struct health_report){0};
     p->reported_at = p->asked_at;
-    p->rtt = h->now - p->asked_at;
-    p->rtt_min = usec_min(p->rtt_min, p->rtt);
+    usec_t took = h->now - p->asked_at;
+    p->rtt = p->connected_at == p->asked_at ? took / RECONNECT_ROUND_TRIPS : took;
+    if (p->connected_at != p->asked_at)
+        p->rtt_min = usec_min(p->rtt_min, p->rtt);
     /* Busy event loops delay the probe at both ends, and the whole network may have become slow. */
     usec_t expected = usec_max(p->rtt_min, p->report.other_rtt_min) + health_loop_delay(h) +
                       p->report.loops.recent;
     if (p->rtt >= 2 * expected + h->threshold)
-        late_add(h, p, p->has_failed ? 1 : 1 + p->rtt / USEC_SEC);
+        late_add(h, p, p->has_failed ? 1 : 1 + took / USEC_SEC);
     p->is_older = r == NULL;
-    p->is_asked = p->has_failed = false;
+    p->is_asked = p->has_failed = p->is_cut = false;
 }
 
 void health_link_on_failure(struct health *h, struct health_peer *p)
@@ -100,8 +136,16 @@ void health_link_on_failure(struct health *h, struct health_peer *p)
     bool has_hung = health_loop_delay(h) >= HEALTH_SHORT_HANG_FACTOR * h->threshold;
     if (!p->has_failed && !has_hung)
         late_add(h, p, OUTAGE_COUNT);
+    if (!p->has_failed)
+        p->failing_since = p->asked_at;
+    p->is_cut |= p->is_failing_alive && !has_hung;
     p->is_asked = false;
     p->has_failed = true;
+}
+
+bool health_link_is_broken(const struct health *h, const struct health_peer *p)
+{
+    return p->is_cut || (p->report.is_cut && h->now < p->reported_at + CUT_REPORT_USEC);
 }
 
 uint64_t health_link_late_count(const struct health *h, const struct health_peer *p)
@@ -126,6 +170,7 @@ void health_link_report(const struct health *h, const struct uuid *to, struct he
         uint64_t late = health_link_late_count(h, p);
         if (uuid_eq(&p->member.node, to)) {
             out->late_count = late;
+            out->is_cut = p->is_cut;
             continue;
         }
         if (is_first || late < out->other_late_min)

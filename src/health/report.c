@@ -15,6 +15,7 @@ void health_report_encode(const struct health_report *r, struct buf *out)
     const uint64_t *field[] = {FIELDS(r)};
     for (size_t i = 0; i < countof(field); i++)
         buf_put_varint(out, *field[i]);
+    buf_put_varint(out, r->is_cut);
 }
 
 bool health_report_decode(struct str bytes, struct health_report *out)
@@ -26,5 +27,6 @@ bool health_report_decode(struct str bytes, struct health_report *out)
         if (*field[i] > VALUE_MAX)
             return false;
     }
+    out->is_cut = codec_cursor_left(&c) > 0 && codec_cursor_varint(&c) != 0;
     return !c.bad;
 }

@@ -4,7 +4,7 @@
 #include "base/buf.h"
 #include "health/series.h"
 
-/* A probe is one byte with these bits. An idle peer has no delays, so a node that has some asks for
+/* The first byte of a probe has these bits. An idle peer has no delays, so a node that has some asks for
  * measurements to compare them with. */
 enum health_want {
     HEALTH_WANT_PROBES = 1, /* probe all links at each tick */
@@ -18,6 +18,7 @@ struct health_report {
     uint64_t late_count; /* of the link to the node that asks */
     uint64_t other_late_min, other_late_max;
     usec_t other_rtt_min;
+    bool is_cut; /* its probes to the node that asks fail; false from versions before 0.2.1 */
 };
 
 void health_report_encode(const struct health_report *r, struct buf *out);

@@ -67,8 +67,19 @@ static enum vote vote_on_links(const struct health *h, const struct health_peer 
                        late_min + FASTER_FACTOR * p->report.other_late_min);
 }
 
+/* A broken link may bring no reports. A peer that serves is taken to reach the others, unless its last
+ * report says that all its links are bad. */
+static bool is_better_connected(const struct health *h, const struct health_peer *p)
+{
+    bool has_report = h->now <= p->reported_at + HEALTH_LATE_USEC;
+    return p->member.is_serving && !(has_report && p->report.other_late_min >= LATE_MIN);
+}
+
 static enum vote vote_of(const struct health *h, const struct health_peer *p, enum health_symptom s)
 {
+    if (s == HEALTH_LINKS_SLOW && health_link_is_broken(h, p))
+        return vote_if(is_better_connected(h, p));
+
     usec_t age_max = s == HEALTH_LINKS_SLOW ? HEALTH_LATE_USEC : REPORT_USEC_MAX;
     if (p->reported_at == 0 || h->now > p->reported_at + age_max)
         return VOTE_NOT_FASTER;
@@ -87,15 +98,16 @@ static enum vote vote_of(const struct health *h, const struct health_peer *p, en
 }
 
 /* The link to p is the only bad one of p. If it is also the only bad one of this node, neither end is
- * to blame. The one with the higher UUID then yields, so that the remaining nodes have good links. */
+ * to blame. The one with the higher UUID then yields, so that the remaining nodes have good links. A
+ * broken link needs no such step, as a third node relays its messages. */
 static bool must_yield_for_link(const struct health *h, const struct health_peer *p)
 {
     struct health_report own = {0};
     health_link_report(h, &p->member.node, &own);
     uint64_t few = own.late_count / LATE_MIN;
-    if (own.late_count < ONE_LINK_LATE_MIN || p->report.late_count < ONE_LINK_LATE_MIN ||
-        p->report.other_late_max > few || !p->member.is_serving ||
-        has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES))
+    if (health_link_is_broken(h, p) || own.late_count < ONE_LINK_LATE_MIN ||
+        p->report.late_count < ONE_LINK_LATE_MIN || p->report.other_late_max > few ||
+        !p->member.is_serving || has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES))
         return false;
     return own.other_late_max >= ONE_LINK_LATE_MIN ||
            (own.other_late_max <= few && uuid_cmp(&h->self, &p->member.node) > 0);

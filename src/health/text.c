@@ -41,10 +41,16 @@ static void put_delay(const struct health_summary *s, struct buf *out)
 void health_symptom_format(const struct health *h, struct buf *out)
 {
     enum health_symptom s = h->verdict.sickness;
+    const char *past = h->verdict.has_broken_links ? "its links did not work" : symptom[s].past;
     if (h->verdict.is_recovering) {
         usec_t left = usec_until(h->now, h->symptom_at + h->hold_usec);
-        buf_printf(out, "%s; it returns in %llu s", symptom[s].past,
+        buf_printf(out, "%s; it returns in %llu s", past,
                    (unsigned long long)(left / USEC_SEC) + 1);
+        return;
+    }
+    if (h->verdict.has_broken_links) {
+        buf_put_str(out, STR("its links to the other nodes do not work although gossip passes, as "
+                             "with a firewall or a wrong MTU"));
         return;
     }
     buf_put_str(out, str_of(symptom[s].present));

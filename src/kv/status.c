@@ -156,6 +156,8 @@ static void item_set_descriptor(const struct kv_loop *l, struct item *item,
             .is_next_voter = d->is_joint ? d->member[i].is_next_voter : d->member[i].is_voter,
             .is_live = kv_node_is_live(l, &d->member[i].node),
             .is_sick = kv_node_is_sick(l->kv, l->index, &d->member[i].node),
+            .is_apart =
+                cluster_member_has_flag(l->cluster_view, &d->member[i].node, CLUSTER_FLAG_INDIRECT),
             .is_new = !d->member[i].is_current,
             .lag = d->member[i].lag,
         };

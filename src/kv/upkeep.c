@@ -11,12 +11,16 @@
 #define JOIN_USEC (3 * USEC_SEC) /* a node that has just started may not know the other nodes yet */
 #define LINES_MAX 20u            /* largest number of ranges logged in one round */
 
-/* True if the range has a leader, and its node is alive. */
+/* True if the range has a leader that this node can use. When all voters have a broken link, the
+ * leadership cannot move away from one. */
 static bool has_live_leader(const void *loop, const struct kv_route *r)
 {
     const struct kv_loop *l = loop;
-    return !uuid_is_zero(&r->leader) &&
-           (uuid_eq(&r->leader, &l->kv->conf.node) || kv_node_is_live(l, &r->leader));
+    if (uuid_is_zero(&r->leader))
+        return false;
+    if (uuid_eq(&r->leader, &l->kv->conf.node))
+        return true;
+    return kv_node_is_live(l, &r->leader) && !(r->is_leader_failing && kv_loop_is_apart(l));
 }
 
 /* True if all stores have routes without gaps and every range has a leader. */

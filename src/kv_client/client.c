@@ -439,8 +439,10 @@ void kv_client_batch_deliver(struct kv_client_batch *b)
     struct kv_client_route *r = kv_client_route_of_tag(c, b->sent.tag);
     list_del(&b->in_flight_link);
     if (status == OUTCOME_OK) {
-        if (r)
+        if (r) {
             r->answered_at = kv_client_now(c);
+            r->info.is_leader_failing = false;
+        }
         kv_client_delays_update(c, b);
         deliver_ok(c, b);
     } else {

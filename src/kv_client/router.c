@@ -275,6 +275,7 @@ static void update_leader(struct kv_client *c, struct kv_client_route *r,
         !(is_later || (update->term == info->term && uuid_is_zero(&info->leader))))
         return;
     r->back_off_until = 0;
+    info->is_leader_failing = false;
     set_leader(c, r, &update->leader, update->term);
 }
 
@@ -311,6 +312,7 @@ void kv_client_route_redirect(struct kv_client *c, uint64_t tag, const struct uu
     }
     if (!uuid_eq(&r->info.leader, leader))
         r->back_off_until = 0;
+    r->info.is_leader_failing = false;
     set_leader(c, r, leader, term);
 }
 
@@ -319,8 +321,10 @@ void kv_client_route_back_off(struct kv_client *c, uint64_t tag, const struct uu
                               uint64_t term)
 {
     struct kv_client_route *r = kv_client_route_of_tag(c, tag);
-    if (r && kv_client_route_is_leader(c, r, leader, term))
-        r->back_off_until = kv_client_now(c) + AVOID_USEC;
+    if (!r || !kv_client_route_is_leader(c, r, leader, term))
+        return;
+    r->back_off_until = kv_client_now(c) + AVOID_USEC;
+    r->info.is_leader_failing = true;
 }
 
 struct uuid kv_client_route_leader(const struct kv_client *c, const struct kv_client_route *r)

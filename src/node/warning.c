@@ -283,6 +283,17 @@ void node_restart_warnings_save(struct node *n, struct str pending)
             buf_printf(&n->restart_warnings, "%.*s\n", STR_ARG(line));
 }
 
+/* The cluster works, but news spreads slowly. A broken link has an alarm of its own. */
+static void raise_blocked_gossip(const struct node *n, struct alarm_list *out)
+{
+    struct cluster_stats gossip = {0};
+    const struct health *health = cluster_health_get(n->health);
+    if (n->cluster_view)
+        cluster_stats_get(n->cluster_view[0], &gossip);
+    if (gossip.unpinged_count > 0 && !health->verdict.is_apart && !health_is_sick(health))
+        (void)alarm_raise(out, ALARM_GOSSIP_BLOCKED, NULL);
+}
+
 void node_warnings_alarms(const struct node *n, struct alarm_list *out)
 {
     if (n->reload_warning.n > 0) {
@@ -291,6 +302,7 @@ void node_warnings_alarms(const struct node *n, struct alarm_list *out)
     }
     raise_for_lines(buf_str(&n->restart_warnings), ALARM_RESTART_PENDING, out);
     raise_logged_warnings(n, out);
+    raise_blocked_gossip(n, out);
 
     const char *failure = auth_http_failure(n->http);
     if (failure)

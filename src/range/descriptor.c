@@ -36,13 +36,21 @@ enum {
     FLAG_IDLE = 128
 };
 enum { MEMBER_NODE = 1, MEMBER_REPLICA = 2, MEMBER_LAG = 3, MEMBER_SILENT = 4, MEMBER_ROLE = 5 };
-enum { IS_VOTER = 1, IS_LEARNER = 2, IS_NEXT_VOTER = 4, IS_NEXT_LEARNER = 8, IS_CURRENT = 16, IS_MISSING = 32 };
+enum {
+    IS_VOTER = 1,
+    IS_LEARNER = 2,
+    IS_NEXT_VOTER = 4,
+    IS_NEXT_LEARNER = 8,
+    IS_CURRENT = 16,
+    IS_MISSING = 32
+};
 
 static void encode_member(const struct range_member *m, struct buf *out)
 {
     uint64_t role = (m->is_voter ? IS_VOTER : 0u) | (m->is_learner ? IS_LEARNER : 0u) |
                     (m->is_next_voter ? IS_NEXT_VOTER : 0u) |
-                    (m->is_next_learner ? IS_NEXT_LEARNER : 0u) | (m->is_current ? IS_CURRENT : 0u) | (m->is_missing ? IS_MISSING : 0u);
+                    (m->is_next_learner ? IS_NEXT_LEARNER : 0u) |
+                    (m->is_current ? IS_CURRENT : 0u) | (m->is_missing ? IS_MISSING : 0u);
     size_t at = codec_record_open(out, TAG_MEMBER);
     codec_record_bytes(out, MEMBER_NODE, str_view(m->node.b, sizeof m->node.b));
     codec_record_u64(out, MEMBER_REPLICA, m->replica);

@@ -10,6 +10,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct health_report report, again;
     struct buf b = {0};
+    memset(&report, 0, sizeof report); /* with their padding */
+    memset(&again, 0, sizeof again);
     if (!health_report_decode(str_view(data, size), &report))
         return 0;
     health_report_encode(&report, &b);

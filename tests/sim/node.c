@@ -11,7 +11,7 @@
  * whole cluster (kvsim/world.h); of some links between nodes, while gossip finds other paths; of
  * links between clients and nodes; all of these and single crashes; long partitions that
  * connections survive; one node or link at a time, or all links (nodesim/failures.h); sick nodes in
- * clusters of three to five (nodesim/sickness.h).
+ * clusters of three to five (nodesim/sickness.h), or networks that work in part (nodesim/half_broken.h).
  *
  * In a quarter of the worlds, one node alone has the subscription index. In four of seven, the
  * ranges of all three tables split, merge and change their leader meanwhile.
@@ -30,7 +30,7 @@
 #include "sim/nodesim/failures.h"
 #include "sim/nodesim/probe.h"
 #include "sim/nodesim/ranges.h"
-#include "sim/nodesim/sickness.h"
+#include "sim/nodesim/half_broken.h"
 #include "sim/nodesim/status.h"
 #include "sim/nodesim/team_checks.h"
 #include "stores/stores.h"
@@ -310,12 +310,18 @@ static void long_cut(struct world_event *ev)
 
 /* ---- one world ------------------------------------------------------------------------------- */
 
+static bool is_half_broken(uint64_t seed)
+{
+    return fault_of(seed) == FAULT_SICK && seed / 23 / 3 % 2 == 1;
+}
+
 static void begin_chaos(struct world_event *ev)
 {
     struct world *w = ev->b;
     w->is_chaos = true;
     enum fault_kind kind = fault_of(w->seed);
-    w->is_indirect = kind == FAULT_LINKS || kind == FAULT_ALL || kind == FAULT_LONG;
+    w->is_indirect =
+        kind == FAULT_LINKS || kind == FAULT_ALL || kind == FAULT_LONG || is_half_broken(w->seed);
     w->survives_cuts = kind == FAULT_LONG || (kind == FAULT_ONE && rng_below(&w->rng, 2) == 0);
     for (unsigned i = 0; i < w->node_count && kind == FAULT_ONE; i++)
         w->node[i].healthy_since = w->now;
@@ -324,7 +330,8 @@ static void begin_chaos(struct world_event *ev)
                                                 : kind == FAULT_SICK  ? sickness_tick
                                                 : kind == FAULT_LONG  ? long_cut
                                                                       : net_fault;
-    world_at(w, w->now + 1, first_fault, ev->a, w)->u = kind;
+    world_at(w, w->now + 1, is_half_broken(w->seed) ? half_broken_tick : first_fault, ev->a, w)->u =
+        kind;
 }
 
 static struct range_changes *range_changes_new(struct world *w, struct workload *c)
@@ -501,7 +508,13 @@ static bool run_seed(uint64_t seed, bool is_verbose, unsigned canary, struct sim
     failing = failing_new(workload);
     struct sickness *sickness =
         kind == FAULT_SICK ? sickness_new(workload, w->now + WARMUP_USEC) : NULL;
-    world_at(w, w->now + WARMUP_USEC, begin_chaos, sickness ? (void *)sickness : failing, w);
+    struct half_broken half_broken = {.sickness = sickness};
+    void *faults = sickness ? (void *)sickness : failing;
+    if (is_half_broken(seed)) {
+        sickness->availability.padding = HALF_BROKEN_PADDING;
+        faults = &half_broken;
+    }
+    world_at(w, w->now + WARMUP_USEC, begin_chaos, faults, w);
     if (kind == FAULT_ONE)
         world_at(w, w->now + WARMUP_USEC / 2, residents_tick, &failing->residents, w);
     if (has_range_changes(w))

@@ -1,7 +1,8 @@
 /* Which further failures the cluster survives.  SPDX-License-Identifier: Apache-2.0
  *
  * A voter counts if its node is live and not sick, and it keeps up with its leader.  During a change
- * of members, the old and the new voters each need a majority (Raft thesis 4.3). */
+ * of members, the old and the new voters each need a majority (Raft thesis 4.3).  Voters with broken
+ * links may not reach each other, so together they count as one. */
 #include "api/cluster/survival_priv.h"
 
 #include "base/mem.h"
@@ -63,12 +64,15 @@ static void voters_get(const struct api_survival *s, const struct kv_range_statu
                        struct voters *out)
 {
     out->count = out->working_count = 0;
+    bool has_apart = false;
     for (const struct kv_member *m = r->member; m < r->member + r->member_count; m++) {
         if (!(is_next ? m->is_next_voter : m->is_voter))
             continue;
         out->count++;
-        if (m->is_live && !m->is_sick && !m->is_new)
-            out->zone[out->working_count++] = zone_of(s, &m->node);
+        if (!m->is_live || m->is_sick || m->is_new || (m->is_apart && has_apart))
+            continue;
+        has_apart |= m->is_apart;
+        out->zone[out->working_count++] = zone_of(s, &m->node);
     }
 }
 
@@ -123,6 +127,9 @@ void api_survival_range_add(struct api_survival *s, const struct kv_range_status
     s->wanted_node_failures = is_first ? wanted : smaller(s->wanted_node_failures, wanted);
     if (r->voters_configured > s->voter_count_max)
         s->voter_count_max = r->voters_configured;
+    for (size_t i = 0; i < r->member_count; i++)
+        s->has_apart_voter |=
+            r->member[i].is_voter && r->member[i].is_live && r->member[i].is_apart;
     s->has_missing_voter |= old.working_count < old.count || next.working_count < next.count;
     for (size_t z = 0; z < s->zone_count; z++)
         s->zone[z].stopped_range_count +=
@@ -185,6 +192,8 @@ void api_survival_nodes_format(const struct api_survival *s, struct buf *out)
         buf_put_str(out, STR(": some ranges are on no live node"));
     else if (s->node_failures == wanted)
         buf_put_str(out, STR(", as wanted"));
+    else if (s->node_failures < wanted && s->has_missing_voter && s->has_apart_voter)
+        buf_printf(out, ", %u wanted: links between voters are broken", wanted);
     else if (s->node_failures < wanted && s->has_missing_voter)
         buf_printf(out, ", %u wanted: voters are down or behind", wanted);
     else if (s->node_failures < wanted && s->live_count < needed)

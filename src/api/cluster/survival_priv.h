@@ -32,6 +32,7 @@ struct api_survival {
     unsigned live_count, range_count, store_count;
     unsigned voter_count_max; /* of the rules */
     bool has_missing_voter;   /* a voter is down or behind */
+    bool has_apart_voter;     /* a voter has a broken link */
     bool has_unknown_range;   /* no node describes a part of the keys */
     const char *store;        /* of the last range */
     struct buf covered_until; /* the ranges of that store so far cover the keys before this one */

@@ -20,12 +20,16 @@ struct tester {
     uint32_t sent, acked, received, visit;
     usec_t sent_at, visit_at; /* 0: the client does not wait */
     uint32_t heard[WORKLOAD_NODES_MAX];
+    bool
+        may_be_unready; /* its node has the fault, and must be as fast as usual only while it is ready */
+    usec_t unready_at;
     usec_t due_at; /* from then on the node must be ready, and as fast as usual; or USEC_NEVER */
 };
 
 struct availability {
     struct world *world;
     struct tester tester[WORKLOAD_NODES_MAX];
+    uint16_t padding; /* of every other message */
 };
 
 static void tester_ready(struct device *d, bool is_present)
@@ -71,7 +75,8 @@ static const struct device_ops tester_ops = {.ready = tester_ready,
 
 static void tester_publish(struct device *d, uint32_t id)
 {
-    struct device_out o = {.id = id, .qos = 1};
+    const struct tester *t = d->arg;
+    struct device_out o = {.id = id, .qos = 1, .padding = id % 2 ? t->all->padding : 0};
     str_copy(o.topic, sizeof o.topic, str_of(d->sub.filter));
     device_publish(d, &o);
 }
@@ -89,19 +94,26 @@ static void tester_visit(struct tester *t)
     tester_publish(d, t->visit);
 }
 
-static void tester_check(const struct tester *t)
+static bool can_serve(const struct sim_node *n)
+{
+    return n->is_up && kv_is_ready(n->kv) &&
+           stores_accounts_are_current(((struct mqtt *)n->app)->stores);
+}
+
+static void tester_check(struct tester *t)
 {
     struct world *w = t->all->world;
     const struct sim_node *n = &w->node[t->node];
     const char *error = NULL;
-    if (w->now < t->due_at)
+    if (t->may_be_unready && (is_sick(n) || !can_serve(n)))
+        t->unready_at = w->now;
+    if (w->now < t->due_at || (t->may_be_unready && w->now < t->unready_at + CONTACT_CONNECT_USEC))
         return;
     if (t->sent_at != 0 && w->now > t->sent_at + USUAL_USEC)
         error = "a message waits although a majority is healthy";
     else if (t->visit_at != 0 && w->now > t->visit_at + USUAL_USEC)
         error = "a new subscriber waits although a majority is healthy";
-    else if (!is_sick(n) &&
-             (!kv_is_ready(n->kv) || !stores_accounts_are_current(((struct mqtt *)n->app)->stores)))
+    else if (!is_sick(n) && !can_serve(n))
         error = "a healthy node is not ready";
     if (error && !w->canary && !w->failed)
         printf("at node %u\n", t->node);

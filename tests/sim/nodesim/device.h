@@ -38,6 +38,7 @@ struct device_out {
     char topic[24];
     bool is_retain, is_empty, is_received, was_sent;
     uint32_t expiry_sec; /* 0: none */
+    uint16_t padding;    /* bytes behind the id in the payload */
     uint8_t qos;
 };
 
@@ -181,6 +182,8 @@ static void device_send(struct device *d, struct device_out *o)
     }
     if (!o->is_empty)
         buf_put_u32(&payload, o->id);
+    for (unsigned i = 0; i < o->padding; i++)
+        buf_put_u8(&payload, 0);
     struct codec_msg msg = {.topic = str_of(o->topic),
                             .payload = buf_str(&payload),
                             .qos = o->qos,
@@ -324,7 +327,7 @@ static bool conn_on_publish(struct device_conn *l, struct codec_mqtt_packet *p)
     bool is_repeated = m.qos == 2 && d->received[m.packet_id];
     if (m.qos == 2)
         d->received[m.packet_id] = true;
-    if (m.payload.n == 4) {
+    if (m.payload.n >= 4) {
         struct codec_cursor c = codec_cursor_of(m.payload);
         id = codec_cursor_u32(&c);
     }

@@ -49,6 +49,22 @@ void cluster_flags_set(struct cluster_view *s, uint32_t set, uint32_t clear)
     }
 }
 
+/* Gossip probes a member soon after a link to it has failed. */
+struct cluster_sighting cluster_member_sighting(const struct cluster_view *s,
+                                                const struct uuid *uuid)
+{
+    struct world *w = s->world;
+    unsigned k = world_node_of(w, uuid);
+    const struct sim_node *n = &w->node[s->node];
+    usec_t failed_at = n->link.failed_at[k];
+    struct cluster_sighting seen = {0};
+    if (can_reach(w, s->node, k))
+        seen.alive_at = sim_clock_at(&n->clock, w->now - USEC_SEC / 2);
+    if (failed_at != 0 && failed_at <= w->now)
+        seen.link_failed_at = sim_clock_at(&n->clock, failed_at);
+    return seen;
+}
+
 static void refutation_happens(struct world_event *ev)
 {
     struct sim_node *n = ev->a;

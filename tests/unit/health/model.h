@@ -9,7 +9,7 @@
 #define MS USEC_MSEC
 #define SEC USEC_SEC
 #define MIB (UINT64_C(1) << 20)
-#define NODES_MAX (HEALTH_PEER_MAX + 1)
+#define NODES_MAX (HEALTH_NEIGHBOUR_MAX + 1)
 #define STEP (10 * MS)
 #define RETRANSMISSION (200 * MS)
 #define HANGS (100000 * SEC)
@@ -27,6 +27,7 @@ struct node {
     uint64_t write_rate, send_rate, cpu_rate;
     uint32_t loss_ppm[NODES_MAX]; /* of the packets to that node */
     usec_t delay[NODES_MAX];
+    bool cannot_connect[NODES_MAX]; /* to that node; open connections work */
     bool is_idle, is_dead, is_older;
     struct health_sample sample;
 
@@ -86,6 +87,21 @@ static void probe_advance(unsigned i, unsigned peer)
     p->fails_at = 0;
 }
 
+/* Gossip reaches a node that runs, unless all its packets or those of the asking node are lost. */
+static struct health_member member_of(unsigned from, unsigned k)
+{
+    static usec_t alive_at[NODES_MAX][NODES_MAX];
+    if (alive_at[from][k] > now)
+        alive_at[from][k] = 0; /* of an earlier test */
+    if (is_running(&node[k]) && node[from].loss_ppm[k] < 1000000)
+        alive_at[from][k] = now - SEC;
+    return (struct health_member){.node = uuid_of(k),
+                                  .epoch = 1,
+                                  .is_serving = !is_sick(k),
+                                  .is_unresponsive = node[k].health.verdict.is_unresponsive,
+                                  .alive_at = alive_at[from][k]};
+}
+
 static void tick(unsigned i)
 {
     struct node *n = &node[i];
@@ -95,18 +111,22 @@ static void tick(unsigned i)
     ev.sample.turn_usec = n->stuck_since ? now - n->stuck_since : 0;
     for (unsigned k = 0; k < node_count; k++)
         if (k != i && !node[k].is_dead)
-            member[ev.member_count++] = (struct health_member){uuid_of(k), 1, !is_sick(k)};
+            member[ev.member_count++] = member_of(i, k);
     struct health_out out = health_step(&n->health, &ev);
     health_check(&n->health);
     n->sample.disk_usec = 0;
     if (out.must_sync && n->sync_began_at == 0)
         n->sync_began_at = now;
-    for (unsigned k = 0; k < HEALTH_PEER_MAX; k++)
-        if (out.must_probe[k])
-            n->probe[k] =
-                (struct probe){.arrives_at = arrival(i, n->health.peer[k].member.node.b[1]),
-                               .fails_at = now + HEALTH_PROBE_TIMEOUT_USEC,
-                               .wants = out.wants};
+    for (unsigned k = 0; k < HEALTH_PEER_MAX; k++) {
+        unsigned to = n->health.peer[k].member.node.b[1];
+        if (!out.must_probe[k])
+            continue;
+        bool is_blocked = out.must_reconnect[k] && n->cannot_connect[to];
+        n->probe[k] =
+            (struct probe){.arrives_at = is_blocked ? USEC_NEVER : arrival(i, to),
+                           .fails_at = now + (is_blocked ? 3 * SEC : HEALTH_PROBE_TIMEOUT_USEC),
+                           .wants = out.wants};
+    }
 }
 
 static void work(struct node *n)

@@ -119,6 +119,38 @@ START_TEST(one_end_of_a_lossy_link_yields)
 }
 END_TEST
 
+/* Its own probes succeed, so it learns of the fault only from the reports. */
+START_TEST(node_that_accepts_no_new_connection_is_found)
+{
+    start_calm(_i);
+    for (struct node *n = node; n < node + node_count; n++)
+        n->cannot_connect[1] = true;
+    ck_assert_uint_le(time_until(1, true), 20 * SEC);
+    run(100 * SEC);
+    assert_only_sick(1, HEALTH_LINKS_SLOW);
+    assert_text(1, "sick: its links to the other nodes do not work");
+    ck_assert(!node[0].health.verdict.is_apart);
+
+    for (struct node *n = node; n < node + node_count; n++)
+        n->cannot_connect[1] = false;
+    ck_assert_uint_le(time_until(1, false), HEALTH_HOLD_USEC + 6 * SEC);
+}
+END_TEST
+
+START_TEST(both_ends_of_a_broken_link_are_apart)
+{
+    start_calm(_i);
+    node[0].cannot_connect[2] = true;
+    assert_nobody_sick_for(100 * SEC);
+    for (unsigned i = 0; i < node_count; i++)
+        ck_assert(node[i].health.verdict.is_apart == (i == 0 || i == 2));
+
+    node[0].cannot_connect[2] = false;
+    run(10 * SEC);
+    ck_assert(!node[0].health.verdict.is_apart && !node[2].health.verdict.is_apart);
+}
+END_TEST
+
 START_TEST(stuck_loop_is_unresponsive_only_if_it_lasts)
 {
     start_calm(_i);
@@ -286,6 +318,16 @@ START_TEST(single_outage_is_no_sickness)
 }
 END_TEST
 
+START_TEST(frozen_node_breaks_no_link)
+{
+    start_calm(_i);
+    node[0].paused_until = now + 30 * SEC;
+    for (usec_t end = now + 60 * SEC; now < end; run(STEP))
+        for (unsigned i = 0; i < node_count; i++)
+            ck_assert(!node[i].health.verdict.is_apart);
+}
+END_TEST
+
 START_TEST(half_of_the_nodes_are_never_sick)
 {
     start_calm(_i);
@@ -321,14 +363,16 @@ END_TEST
 
 START_TEST(report_has_a_fixed_format_that_can_grow)
 {
-    struct health_report got, r = {{1, 2, 3, 4, 5}, {6, 7, 8, 9, 10}, 11, 12, 13, 14, 15};
+    struct health_report got, r = {{1, 2, 3, 4, 5}, {6, 7, 8, 9, 10}, 11, 12, 13, 14, 15, true};
     struct buf b = {0};
     health_report_encode(&r, &b);
-    ck_assert(str_eq(buf_str(&b), STR("\1\2\3\4\5\6\7\10\11\12\13\14\15\16\17")));
-    for (size_t n = 0; n < b.n; n++)
+    ck_assert(str_eq(buf_str(&b), STR("\1\2\3\4\5\6\7\10\11\12\13\14\15\16\17\1")));
+    for (size_t n = 0; n < b.n - 1; n++)
         ck_assert(!health_report_decode(str_view(b.p, n), &got));
+    ck_assert(health_report_decode(str_view(b.p, b.n - 1), &got) && !got.is_cut); /* of 0.2.0 */
     buf_put_varint(&b, 16);
-    ck_assert(health_report_decode(buf_str(&b), &got) && memcmp(&got, &r, sizeof r) == 0);
+    ck_assert(health_report_decode(buf_str(&b), &got) && got.is_cut);
+    ck_assert(memcmp(&got, &r, offsetof(struct health_report, is_cut)) == 0);
     b.n = 0;
     r.disk.recent = UINT64_MAX;
     health_report_encode(&r, &b);
@@ -349,6 +393,9 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, lossy_node_is_found, 0, TEST_REPEATS(4 * SIZES));
     tcase_add_loop_test(t, busy_leader_with_delayed_links_is_found, 0, SIZES);
     tcase_add_loop_test(t, one_end_of_a_lossy_link_yields, 0, SIZES);
+    tcase_add_loop_test(t, node_that_accepts_no_new_connection_is_found, 0, SIZES);
+    tcase_add_loop_test(t, both_ends_of_a_broken_link_are_apart, 0, SIZES);
+    tcase_add_loop_test(t, frozen_node_breaks_no_link, 0, SIZES);
     tcase_add_loop_test(t, stuck_loop_is_unresponsive_only_if_it_lasts, 0, SIZES);
     tcase_add_loop_test(t, process_that_keeps_pausing_is_found, 0, SIZES);
     tcase_add_test(t, two_of_five_nodes_are_sick);
