@@ -14,12 +14,13 @@
  *
  * 1. An entry has one owner.
  * 2. A waiting claim becomes the owner only when the owner has released the client, or its node
- *    does not answer.
+ *    does not answer or is unresponsive.
  * 3. A newer claim replaces an older waiting one, which is refused.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/arena.h"
 #include "base/mem.h"
+#include "cluster/cluster.h"
 #include "directory/directory_priv.h"
 
 /* A KILL that is answered when the entry is freed. */
@@ -246,6 +247,16 @@ static void on_first_claim(struct directory_loop *d, const struct directory_mess
         entry_grant(d, e);
 }
 
+/* A node whose links are broken may still confirm a DISCONNECT, but then cannot finish the work of
+ * that connection. */
+static bool can_release(const struct directory_loop *d, const struct directory_owner *owner)
+{
+    bool is_remote = !uuid_eq(&owner->node, &d->directory->conf.node);
+    return directory_is_responsive(d, owner) &&
+           !(is_remote && cluster_member_has_flag(directory_cluster_view(d), &owner->node,
+                                                  CLUSTER_FLAG_UNRESPONSIVE));
+}
+
 /* Grants a claim if the client has no owner. Otherwise the claim waits until the owner has
  * released the client. */
 static void on_claim(struct directory_loop *d, const struct directory_message *m)
@@ -278,7 +289,7 @@ static void on_claim(struct directory_loop *d, const struct directory_message *m
     waiting_set(e, &numbered.owner);
     e->is_waiting_closed = (m->value & DIRECTORY_IS_CLOSED) != 0;
     note_arrival(d, e, m);
-    if (!directory_is_responsive(d, &e->owner))
+    if (!can_release(d, &e->owner))
         entry_replace_owner(d, e);
     else if (!(m->value & DIRECTORY_IS_CLOSED))
         send_about_entry(d, &e->owner, DIRECTORY_DISCONNECT, e, DIRECTORY_DISCONNECT_TAKEOVER);

@@ -612,6 +612,7 @@ int main(int argc, char **argv)
         3081,    /* a registrar that had restarted got the RELEASE for its former process */
         5119,    /* the removal of a member's route overtook its addition */
         11458,   /* clean sessions were closed when a node failed soon after a link */
+        80, /* a takeover waited for a node that confirmed it, but could not reach the leader */
         0};
     static const struct sim_main m = {run_seed, 4, canary, CANARY_SEEDS, regression_seeds, 416};
     return sim_main(argc, argv, &m);
