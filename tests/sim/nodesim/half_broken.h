@@ -11,7 +11,8 @@
 
 #include "sim/nodesim/sickness.h"
 
-#define HALF_BROKEN_CURE (20 * USEC_SEC)
+/* Failing new connections show after 16 s, and the leaderships are spread again 5 s later. */
+#define HALF_BROKEN_CURE (25 * USEC_SEC)
 #define HALF_BROKEN_LOSS_CURE (35 * USEC_SEC)
 #define HALF_BROKEN_CRASH_CURE (12 * USEC_SEC)
 #define HALF_BROKEN_PADDING 2000
