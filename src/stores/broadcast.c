@@ -9,11 +9,13 @@
  * 2. The lines take turns. Their steps share one window, and wait while the stores lag.
  * 3. All copies for one session are in one step.
  * 4. A large retained message for a new subscription begins with a bare step, as the range may have it
- *    for other devices. Its line is that of its receiver. */
+ *    for other devices. Its line is that of its receiver. If the range lacks it, a very large one goes ahead as a parcel. */
 #include "base/budget.h"
 #include "base/hash.h"
 #include "base/mem.h"
+#include "cluster/parcel.h"
 #include "codec/msg.h"
+#include "stores/place.h"
 #include "stores/stores_priv.h"
 
 #define STEP_BYTES (512u << 10)    /* of the receivers, whose names may be long */
@@ -46,6 +48,7 @@ struct stores_broadcast {
     size_t step_count;
     size_t bare_count; /* steps without an answer */
     bool is_abandoned;
+    bool awaits_parcel;               /* of its insert */
     struct receivers repeated;        /* they need the bytes, and may be in any range */
     size_t next_bucket, bucket_count; /* a small message has all its receivers in one */
     struct receivers bucket[];
@@ -239,6 +242,8 @@ static void broadcast_end(struct stores_broadcast *b, enum outcome outcome)
     struct stores_insert *insert = b->insert;
     insert->client->broadcasts.waiting_bytes -= b->charged_bytes;
     insert->broadcast = NULL;
+    if (b->awaits_parcel)
+        insert->parcel = cluster_parcel_free(insert->parcel);
 
     list_del(&b->link);
     buf_deinit(&b->head);
@@ -284,11 +289,34 @@ void stores_broadcast_count_step(struct stores_insert *insert, struct stores_ste
         run_soon(insert->client);
 }
 
+static void on_parcel_arrived(void *arg)
+{
+    struct stores_broadcast *b = arg;
+    b->awaits_parcel = false;
+    run_soon(b->insert->client);
+}
+
+/* No publisher has sent the payload of a replay ahead. */
+static void send_ahead(struct stores_broadcast *b, struct str receiver)
+{
+    struct stores_insert *insert = b->insert;
+    struct stores_places places = {.client = insert->client, .tenant = insert->tenant};
+    struct inbox_receiver r;
+    (void)inbox_insert_receiver_next(&receiver, &r);
+    stores_places_add_inbox(&places, r.client);
+    insert->parcel = stores_places_send(&places, buf_str(&b->head), on_parcel_arrived, b);
+    b->awaits_parcel = insert->parcel != NULL;
+}
+
 void stores_broadcast_repeat(struct stores_insert *insert, struct str receiver)
 {
     struct stores_broadcast *b = insert->broadcast;
-    if (b != NULL) /* otherwise the insert has failed */
-        buf_put_str(&b->repeated.all, receiver);
+    if (b == NULL) /* the insert has failed */
+        return;
+    buf_put_str(&b->repeated.all, receiver);
+    if (insert->is_replay && insert->parcel == NULL &&
+        stores_places_are_needed(insert->client, b->head.n))
+        send_ahead(b, receiver);
 }
 
 /* Moves receivers into a step. Returns false if it had no room for all. */
@@ -407,7 +435,7 @@ static bool line_take_turn(struct stores_client *c, struct line *line, usec_t no
 
     /* A small message has passed its gate, and has waited here only for its order. */
     bool is_small = b->bucket_count == 1;
-    if (!has_receivers(b) || !(is_small || check_window(c, now)))
+    if (!has_receivers(b) || b->awaits_parcel || !(is_small || check_window(c, now)))
         return false;
 
     step_send(b);

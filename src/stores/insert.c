@@ -14,6 +14,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
 #include "base/mem.h"
+#include "cluster/parcel.h"
 #include "codec/msg.h"
 #include "inbox/named.h"
 #include "stores/op_priv.h"
@@ -45,6 +46,8 @@ void stores_insert_release(struct stores_insert *insert, enum outcome outcome)
     insert->result.outcome = overall_outcome(&insert->result);
     if (insert->cb)
         insert->cb(insert->arg, &insert->result);
+    if (unlikely(insert->parcel != NULL))
+        cluster_parcel_free(insert->parcel);
     buf_deinit(&insert->full_queue);
     mem_free(insert);
 }

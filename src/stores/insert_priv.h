@@ -17,6 +17,7 @@ struct stores_insert {
     unsigned pending_count;        /* its commands in progress, and one while it may send more */
     struct stores_broadcast *broadcast; /* NULL: it sends no more commands */
     bool is_paced;                      /* its commands count for the window of the broadcasts */
+    struct cluster_parcel *parcel;      /* of a replay (broadcast.c) */
     bool is_will, is_replay, is_expendable;
     uint64_t cancel_group;
     struct str tenant;

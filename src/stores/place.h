@@ -1,4 +1,4 @@
-/* The nodes on which a message will be stored.
+/* The other nodes that will get a message, for a payload that goes ahead of it (cluster/parcel.h).
  *
  * Threads and lifetime are those of stores.h.
  *
@@ -7,16 +7,25 @@
 
 #include "stores/stores.h"
 
-/* Called for each other node with a replica that keeps up, perhaps several times. */
-typedef void stores_place_cb(void *arg, const struct uuid *node);
+struct cluster_parcel;
 
-/* The places of the sessions or shared subscriptions of a tenant. Begin with zeros. */
-struct stores_place_set {
-    uint64_t bucket_bits[4];
+/* Begin with `client`, `tenant` and zeros. Nodes that are failing are left out. */
+struct stores_places {
+    struct stores_client *client;
+    struct str tenant;
+    uint64_t bucket_bits[4]; /* whose nodes are added */
+    struct uuid *node;
+    size_t count, cap;
 };
-void stores_place_add(struct stores_place_set *set, struct str client);
-void stores_place_of_inboxes(struct stores_client *c, struct str tenant,
-                             const struct stores_place_set *set, stores_place_cb *cb, void *arg);
 
-void stores_place_of_retained(struct stores_client *c, struct str tenant, struct str topic,
-                              stores_place_cb *cb, void *arg);
+/* False without a cluster, during an upgrade, and for a size that needs no parcel. */
+bool stores_places_are_needed(const struct stores_client *c, size_t payload_bytes);
+
+void stores_places_add_node(struct stores_places *p, const struct uuid *node);
+/* These add the replicas that keep up. `name` is that of a session or a shared subscription. */
+void stores_places_add_inbox(struct stores_places *p, struct str name);
+void stores_places_add_retained(struct stores_places *p, struct str topic);
+
+/* Frees the set, and sends the bytes as cluster_parcel_new does. NULL: there is no other node. */
+struct cluster_parcel *stores_places_send(struct stores_places *p, struct str bytes,
+                                          void (*arrived)(void *arg), void *arg) must_use;

@@ -71,6 +71,7 @@ struct broker_forward {
     uint64_t last_number;                  /* number of the last batch */
     usec_t progress_at;                    /* the last reply, or when the wait for one began */
     usec_t absent_at;                      /* when a retry last found this loop absent */
+    usec_t watched_until;                  /* even if no publish waits */
     bool has_backlog;                      /* as of the last reply */
     /* when the process last missed a message; 0: it knows of all such messages */
     usec_t missed_at[BROKER_MISSED_COUNT];
@@ -394,7 +395,7 @@ static void release_publishes(struct broker_forward *f)
 static void on_watch_timer(void *arg, usec_t now)
 {
     struct broker_forward *f = arg;
-    if (f->awaited_bytes == 0 && !broker_reach_is_silent(f->reach)) {
+    if (f->awaited_bytes == 0 && now >= f->watched_until && !broker_reach_is_silent(f->reach)) {
         f->reach = broker_reach_free(f->reach);
         return;
     }
@@ -599,6 +600,13 @@ static struct broker_forward *forward_ensure(struct broker_loop *l, const struct
     net_timer_init(&f->watch_timer, on_watch_timer, f);
     list_push_back(&l->peer.forwards, &f->link);
     return f;
+}
+
+void broker_forward_watch(struct broker_loop *l, const struct dist_node *to)
+{
+    struct broker_forward *f = forward_ensure(l, to);
+    f->watched_until = broker_loop_now(l) + 2 * CONTACT_SILENCE_USEC;
+    net_timer_set_by(l->net, &f->watch_timer, broker_loop_now(l) + WATCH_USEC);
 }
 
 bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to)

@@ -47,6 +47,9 @@ void broker_forward_note_missed(struct broker_loop *l, const struct dist_node *t
 /* Passes the batches to the connection, at the end of the turn. */
 void broker_forward_flush(struct broker_loop *l);
 
+/* A publish will wait for this process in a moment. If it is silent, the wait for that verdict begins now. */
+void broker_forward_watch(struct broker_loop *l, const struct dist_node *to);
+
 /* False if this process is sick or silent. It disconnects the clients that must not miss a message. */
 bool broker_forward_must_wait(struct broker_loop *l, const struct dist_node *to);
 

@@ -7,11 +7,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/ahead_priv.h"
 
-#include "broker/peer/contact_priv.h"
 #include "broker/peer/forward_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/publish/share_priv.h"
-#include "cluster/cluster.h"
 #include "dist/index.h"
 #include "stores/place.h"
 
@@ -25,47 +23,23 @@ struct broker_ahead {
     struct cluster_parcel *parcel;
 };
 
-struct node_set {
-    const struct cluster_view *view;
-    struct uuid *node;
-    size_t count, cap;
-};
-
-/* A publisher must not wait for a node that is failing. */
-static void node_add(void *arg, const struct uuid *node)
-{
-    struct node_set *set = arg;
-    for (size_t i = 0; i < set->count; i++)
-        if (uuid_eq(&set->node[i], node))
-            return;
-    const struct cluster_member *m = cluster_member_find(set->view, node);
-    if (m == NULL || m->state != CLUSTER_ST_ALIVE || (m->flags & CLUSTER_FLAG_UNRESPONSIVE) ||
-        uuid_eq(node, cluster_self(set->view)))
-        return;
-
-    set->node = mem_grow(set->node, &set->cap, set->count + 1, sizeof *set->node);
-    set->node[set->count++] = *node;
-}
-
-static void nodes_collect(const struct broker_publishing *p, struct node_set *set)
+static void places_collect(const struct broker_publishing *p, struct stores_places *places)
 {
     struct broker_loop *l = p->loop;
-    struct str tenant = p->tenant->name.view;
     const struct broker_targets *t = broker_targets_match(l, p->tenant, p->msg->topic);
-    for (size_t i = 0; i < t->node_count; i++)
+    for (size_t i = 0; i < t->node_count; i++) {
+        broker_forward_watch(l, t->node[i]);
         if (broker_forward_must_wait(l, t->node[i]))
-            node_add(set, &t->node[i]->uuid);
+            stores_places_add_node(places, &t->node[i]->uuid);
+    }
 
-    struct stores_place_set places = {0};
     for (size_t i = 0; i < t->inbox_count; i++)
-        stores_place_add(&places, str_view(t->inbox[i]->client, t->inbox[i]->client_len));
+        stores_places_add_inbox(places, str_view(t->inbox[i]->client, t->inbox[i]->client_len));
     for (size_t i = 0; i < t->group_count; i++)
-        stores_place_add(&places,
-                         broker_share_queue(net_loop_arena(l->net), &t->group[i], p->msg).client);
-    stores_place_of_inboxes(l->stores, tenant, &places, node_add, set);
-
+        stores_places_add_inbox(
+            places, broker_share_queue(net_loop_arena(l->net), &t->group[i], p->msg).client);
     if (p->msg->is_retain)
-        stores_place_of_retained(l->stores, tenant, p->msg->topic, node_add, set);
+        stores_places_add_retained(places, p->msg->topic);
 }
 
 static void on_arrived(void *arg)
@@ -83,12 +57,11 @@ static void on_arrived(void *arg)
 
 bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answered)
 {
-    struct node_set set = {.view = broker_peer_view(p->loop)};
-    if (set.view == NULL || !stores_can(p->loop->stores, FORMAT_CAN_PARCELS) ||
-        p->msg->payload.n > CLUSTER_PAYLOAD_MAX)
+    struct stores_places places = {.client = p->loop->stores, .tenant = p->tenant->name.view};
+    if (!stores_places_are_needed(p->loop->stores, p->msg->payload.n))
         return false;
-    nodes_collect(p, &set);
-    if (set.count == 0)
+    places_collect(p, &places);
+    if (places.count == 0)
         return false;
 
     struct broker_waiting *w = broker_waiting_ensure(p);
@@ -101,9 +74,7 @@ bool broker_ahead_start(struct broker_publishing *p, broker_room_answered *answe
     struct broker_ahead *a = w->ahead = mem_new(sizeof *a);
     a->waiting = w;
     a->answered = answered;
-    a->parcel = cluster_parcel_new(cluster_view_link(broker_peer_view(p->loop)), w->msg->payload,
-                                   set.node, set.count, on_arrived, a);
-    mem_free(set.node);
+    a->parcel = stores_places_send(&places, w->msg->payload, on_arrived, a);
     return true;
 }
 

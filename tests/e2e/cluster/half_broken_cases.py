@@ -154,6 +154,66 @@ def test_large_retained_message_passes_narrow_lines(w):
         assert newcomer.expect(PUBLISH).payload == image, "another message was retained"
 
 
+def test_large_retained_message_for_a_persistent_session_passes_narrow_lines(w):
+    """The node of the new subscriber stores a copy in its session."""
+    with three_sites(w) as (n, (_, source, target)):
+        publisher, device = n.client(source), n.client(target, "newcomer", **PERSISTENT)
+        image = os.urandom(FIRMWARE_BYTES)
+        publisher.publish("firmware", image, 1, True)
+        time.sleep(scaled(3))  # the nodes have forgotten the payload of the publish
+
+        assert_equal(device.subscribe(("firmware", 1)), [1])
+        assert device.expect(PUBLISH).payload == image, "another message was retained"
+
+
+def test_replica_catches_up_over_a_narrow_line(w):
+    """A node has missed 30 MB, which take twelve seconds on its line. Its clients are served meanwhile."""
+    with Nodes(w, netns=True) as n:
+        leader, other, late = session_leader_and_others(n)
+        device = n.client(leader, "absent", **PERSISTENT)
+        assert_equal(device.subscribe(("readings", 1)), [1])
+        device.disconnect(wait=True)
+
+        n.run("stop", str(late))
+        publisher = n.client(leader)
+        for _ in range(300):
+            publisher.publish("readings", os.urandom(100 * 1000), 1)
+        with prepare(n, late, Fault(loss=0, mbit=20))[0]:
+            n.run("start", str(late))
+            with Flow(n, late, other) as flow:
+                since = time.monotonic()
+                n.run("whole")
+                assert time.monotonic() > since + 3, "the replica had caught up before the measurement"
+                assert_flowing([flow], since, scaled(2))
+
+
+def test_frame_that_takes_long_keeps_its_connection(w):
+    """A device fetches its message of 8 MB from the leader at 5 Mbit/s. That takes longer than a link may be silent."""
+    with Nodes(w, netns=True) as n:
+        leader, target, _ = session_leader_and_others(n)
+        device = n.client(target, "absent", **PERSISTENT)
+        assert_equal(device.subscribe(("firmware", 1)), [1])
+        device.disconnect(wait=True)
+        image = os.urandom(FIRMWARE_BYTES)
+        n.client(leader).publish("firmware", image, 1)
+        time.sleep(scaled(3))  # the nodes have forgotten the payload of the publish
+
+        with prepare(n, target, Fault(loss=0, mbit=5))[0], Flow(n, target, leader) as flow:
+            since = time.monotonic()
+            assert n.client(target, "absent", **PERSISTENT).expect(PUBLISH).payload == image, "the image has changed"
+            assert_flowing([flow], since, scaled(3))
+
+
+def test_gossip_without_datagrams_raises_an_alarm(w):
+    """A security group opens the port of gossip only for TCP. All nodes keep serving."""
+    with Nodes(w, netns=True) as n:
+        network, checks = prepare(n, session_leader_and_others(n)[0], Fault(traffic="gossip-udp"))
+        with network:
+            assert_equal(checks.alarm(scaled(30)), [])
+            assert_equal(checks.alarms, {"gossip_blocked"})
+            assert_equal(checks.service(scaled(3)), [])
+
+
 def test_large_message_of_qos_0_passes_narrow_lines(w):
     """The message is not stored, but it shares a line with the heartbeats of the leader."""
     with three_sites(w) as (n, (leader, target, _)):

@@ -7,7 +7,7 @@
 
 /* Nodes and ranges have one character for each node.
  * nodes: its zone, in upper case if it is dead; '-' is no zone, '_' no zone and dead.
- * ranges: 'v' voter, 'b' voter that is behind, 'o' and 'n' only an old or a new voter, 'l' learner. */
+ * ranges: 'v' voter, 'b' voter that is behind, 'a' voter with a broken link, 'o' and 'n' only an old or a new voter, 'l' learner. */
 static bool is_live(char node)
 {
     return !isupper(node) && node != '_';
@@ -29,10 +29,11 @@ static struct kv_range_status range_of(const char *nodes, const char *members, u
         if (members[i] != '.')
             r.member[r.member_count++] = (struct kv_member){
                 .node = {.b = {(uint8_t)i}},
-                .is_voter = strchr("vbo", members[i]),
-                .is_next_voter = strchr("vbn", members[i]),
+                .is_voter = strchr("vbao", members[i]),
+                .is_next_voter = strchr("vban", members[i]),
                 .is_live = is_live(nodes[i]),
                 .is_new = members[i] == 'b',
+                .is_apart = members[i] == 'a',
             };
     return r;
 }
@@ -78,6 +79,12 @@ static const struct {
      {"vvb"},
      "survives no further node failure, 1 wanted: voters are down or behind",
      NULL},
+    {"---",
+     3,
+     {"aav"},
+     "survives no further node failure, 1 wanted: links between voters are broken",
+     NULL},
+    {"----", 3, {"avv."}, "survives 1 node failure, as wanted", NULL},
     {"_---", 3, {"lvvv"}, "survives 1 node failure, as wanted", NULL},
     {"aaabbb", 3, {"vv.v"}, NULL, NOT_ZONE "a: that needs 3 zones, and the nodes are in 2"},
     {"cba", 3, {"vvv"}, NULL, "survives the loss of any one of its 3 zones"},
