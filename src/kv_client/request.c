@@ -102,6 +102,17 @@ static void on_remote_reply(void *arg, int outcome, struct str reply)
     kv_request_done(call->client->loop->conf.net, sent, status);
 }
 
+/* A large reply can take long on a narrow link, and a second copy would only queue behind it. The link
+ * itself reports a broken or silent connection. */
+static usec_t timeout_of(const struct call *call)
+{
+    if (call->is_bulk && !call->sent.is_command)
+        return kv_client_attempt_timeout(call->client, usec_add(call->deadline, call->grace),
+                                         /*grace=*/0);
+    usec_t timeout = kv_client_attempt_timeout(call->client, call->deadline, call->grace);
+    return call->is_at_replica ? usec_min(timeout, REPLICA_ATTEMPT_USEC) : timeout;
+}
+
 static void send_remote(struct kv_client *c, struct call *call)
 {
     struct buf *out = &c->loop->scratch;
@@ -121,13 +132,12 @@ static void send_remote(struct kv_client *c, struct call *call)
                                   .size = sent->size};
         kv_client_wire_query_encode(&q, out);
     }
-    usec_t timeout = kv_client_attempt_timeout(c, call->deadline, call->grace);
     struct cluster_call link_call = {
         .peer = call->peer,
         .service = CLUSTER_SERVICE_KV,
         .priority = call->is_bulk ? CLUSTER_PRIORITY_TRANSFER : CLUSTER_PRIORITY_CONTROL,
         .shard = call->shard,
-        .timeout = call->is_at_replica ? usec_min(timeout, REPLICA_ATTEMPT_USEC) : timeout,
+        .timeout = timeout_of(call),
         .payload = buf_str(out),
     };
     if (cluster_link_call(c->loop->conf.link, &link_call, on_remote_reply, call, NULL) != 0)

@@ -10,6 +10,8 @@
 
 #define GRACE_TIMEOUTS 5 /* further timeouts that a request waits while there is a quorum */
 
+#define REPLY_USEC_PER_BYTE 4u /* a line of 2 Mbit/s */
+
 #define RETRY_USEC USEC_SEC /* interval of requests that are repeated until they succeed */
 
 static void on_resend_timer(void *arg, usec_t now)
@@ -111,6 +113,7 @@ void stores_op_send(struct stores_op *op)
         /* One more microsecond per byte, as busy disks write at least 1 MB/s. */
         op->deadline = usec_add(net_loop_now(c->net), s->conf.timeout_usec + op->bytes.n);
         op->grace = op->is_will ? 0 : GRACE_TIMEOUTS * s->conf.timeout_usec;
+        op->grace += op->size.bytes * REPLY_USEC_PER_BYTE;
     }
     if (!op->is_query) {
         struct kv_proposal p = {.key = buf_str(&op->key),

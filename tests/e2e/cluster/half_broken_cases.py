@@ -174,11 +174,12 @@ def test_replica_catches_up_over_a_narrow_line(w):
         assert_equal(device.subscribe(("readings", 1)), [1])
         device.disconnect(wait=True)
 
+        narrow_line = prepare(n, late, Fault(loss=0, mbit=20))[0]
         n.run("stop", str(late))
         publisher = n.client(leader)
         for _ in range(300):
             publisher.publish("readings", os.urandom(100 * 1000), 1)
-        with prepare(n, late, Fault(loss=0, mbit=20))[0]:
+        with narrow_line:
             n.run("start", str(late))
             with Flow(n, late, other) as flow:
                 since = time.monotonic()
