@@ -96,6 +96,7 @@ def test_rolling_restart_loses_and_doubles_no_message(w):
     assert added() == before >= len(STORES)  # a restart moves no data
 
 
+@slow("drains each node in turn under load")
 def test_rolling_drain_under_load_loses_no_message(w):
     """Each node is drained until only its replicas are left, stopped as for maintenance, restarted and undrained."""
     nodes = ready_cluster(w, 3)

@@ -107,6 +107,7 @@ def test_isolated_node_rejoins(w):
             assert n.count_of(i, "is dead") == 1, n.log(i)
 
 
+@slow("waits for the end of a partition")
 def test_partitioned_bootstrap_creates_one_cluster(w):
     with Nodes(w, 2, netns=True) as a, Nodes(w, 2, netns=True) as b:
         for one, other in ((a, b), (b, a)):
@@ -194,6 +195,7 @@ def test_node_with_a_tenth_of_a_core_stays_a_member(w):
         assert "nr_throttled 0\n" not in open(os.path.join(share.dir, "cpu.stat")).read()
 
 
+@slow("waits until the node counts as dead")
 def test_paused_process_rejoins_with_its_identity(w):
     with Nodes(w) as n:
         n.until_live(3, (1, 2, 3), 10)
@@ -217,6 +219,7 @@ def test_leaving_node_is_known_immediately(w):
             assert n.count_of(i, "has left") == 1 and n.count_of(i, "does not answer") == was[i], n.log(i)
 
 
+@slow("restarts a node many times")
 def test_repeated_restarts_of_a_node(w):
     with Nodes(w) as n:
         n.until_live(3, (1, 2, 3), 10)

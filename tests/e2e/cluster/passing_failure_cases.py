@@ -60,6 +60,7 @@ def test_node_that_starts_without_a_quorum_keeps_its_port_closed(w):
     assert not refuses_connections(first.port)
 
 
+@slow("waits for the notice of a drain")
 def test_drain_turns_unready_and_closes_its_port_before_it_moves_clients(w):
     n, other, _ = nodes = ready_cluster(w, 3)
     wait_replicated(nodes)

@@ -117,6 +117,7 @@ def crash(w, name, done):
     return m
 
 
+@slow("waits for all attempts of a job")
 def test_consumer_that_crashes_at_one_job_does_the_others(w):
     for flt, t in each_group(w):
         name, done = unique_name("worker"), set()

@@ -7,6 +7,7 @@ import random
 import select
 import struct
 import time
+from case_runner import slow
 from collections import Counter
 
 import model
@@ -195,6 +196,7 @@ class Scenario:
             self.end_connection(i, has_disconnect=True)
 
 
+@slow("plays many random scenarios")
 def test_random_scenarios_match_a_single_broker(w):
     nodes = w.cluster(3)
     wait_three_voters(nodes)

@@ -9,7 +9,7 @@ import subprocess
 import time
 
 from api import api_get, with_api
-from case_runner import has_speed_target
+from case_runner import has_speed_target, slow
 from deadlines import DEADLINE
 from logs import log_count, wait_logged
 from mqtt import Client, gather
@@ -373,6 +373,7 @@ def test_verify_finds_damaged_data(w):
     assert code == 78, (code, text)
 
 
+@slow("starts a node for each kind of damage")
 def test_foreign_and_damaged_data_is_refused(w):
     """A newer format, another cluster, the log of another node, a damaged NODE file: exit code 78, each with
     instructions, and nothing is changed."""
