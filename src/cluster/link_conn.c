@@ -6,8 +6,8 @@
  * handshake, if TLS is configured, and a HELLO, which is answered by WELCOME or BYE.  Only the
  * connecting side sends requests; each node opens its own connections.
  *
- * HELLO and WELCOME fill a whole packet. So a path that drops large packets has no connection at all,
- * instead of one that works until the first large message, again and again.
+ * For probes, and after a failure, HELLO and WELCOME fill a whole packet. So a path that drops large
+ * packets stays down, instead of working until the next large message, again and again.
  *
  * States of an outgoing connection: DOWN -> CONNECTING -> UP (after WELCOME) -> DOWN (after any
  * end; the next attempt waits for the backoff).  An accepted connection exists from its HELLO to
@@ -32,6 +32,7 @@
 #define BACKOFF_MIN (100 * USEC_MSEC)
 #define BACKOFF_MAX (5 * USEC_SEC)
 #define WARN_EVERY (1 * USEC_SEC)
+#define PLAIN_HELLO_BYTES_MAX 256
 #define PACKET_BYTES_MAX 9000 /* a jumbo frame; only loopback has larger ones */
 
 struct conn_key {
@@ -109,7 +110,7 @@ static void pack_and_put_frame(struct link_conn *c, const struct link_head *h, s
     }
 
     struct link_head packed_head = *h;
-    packed_head.is_packed = true;
+    packed_head.is_packed = c->has_packed = true;
     put_frame(c, &packed_head, buf_str(&packed), STR(""));
     buf_deinit(&packed);
 }
@@ -126,7 +127,7 @@ void cluster_conn_put_call(struct link_conn *c, const struct link_head *h,
 }
 
 /* type: LINK_FRAME_HELLO or LINK_FRAME_WELCOME, which have the same payload. */
-static void put_hello(struct link_conn *c, uint8_t type)
+static void put_hello(struct link_conn *c, uint8_t type, bool fills_packet)
 {
     struct buf b = {0};
     struct link_head h = {.type = type};
@@ -137,7 +138,8 @@ static void put_hello(struct link_conn *c, uint8_t type)
                                   .version_min = LINK_VERSION,
                                   .version_max = LINK_VERSION};
     cluster_record_hello_put(&b, type, &hello);
-    cluster_record_hello_pad(&b, c->packet_bytes);
+    if (fills_packet)
+        cluster_record_hello_pad(&b, c->packet_bytes);
     cluster_conn_put(c, &h, buf_str(&b));
     buf_deinit(&b);
 }
@@ -215,7 +217,7 @@ static void on_hello(struct link_conn *c, const struct link_head *head, struct s
     }
     if (!c->is_dialer) {
         c->peer = h.uuid;
-        put_hello(c, LINK_FRAME_WELCOME);
+        put_hello(c, LINK_FRAME_WELCOME, /*fills_packet=*/payload.n > PLAIN_HELLO_BYTES_MAX);
     }
     set_state_up(c, &h);
 }
@@ -289,6 +291,12 @@ static void conn_reset(struct link_conn *c)
 {
     struct cluster_link *l = c->l;
     cluster_heard_note(c);
+
+    /* The peer may have restarted without its parcels, and would refuse each repetition. */
+    if (c->has_packed)
+        cluster_shelf_forget_holder(l, &c->peer);
+    c->has_packed = false;
+
     net_timer_del(l->conf.loop, &c->timer);
     c->s = NULL;
     c->state = LINK_ST_DOWN;
@@ -541,7 +549,7 @@ static void on_connect_done(void *arg, unsigned events)
         return;
     }
     set_state_connecting(c, PING_EVERY);
-    put_hello(c, LINK_FRAME_HELLO);
+    put_hello(c, LINK_FRAME_HELLO, c->priority == CLUSTER_PRIORITY_PROBE || c->backoff != 0);
 }
 
 /* Starts a non-blocking connect.  Returns the socket or -errno. */

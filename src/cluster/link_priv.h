@@ -100,6 +100,7 @@ struct link_conn {
     bool is_paused;  /* not read until the peer has read our replies */
     bool is_ending;  /* no more input; on_closed will follow */
     bool is_refused; /* the last attempt to connect was refused */
+    bool has_packed; /* a frame on it has referred to a parcel */
     enum cluster_priority priority;
     uint32_t loop; /* outgoing: loop of the peer; accepted: index of our loop */
     struct uuid peer;

@@ -4,17 +4,19 @@
  * have taken all of them. This node is one of them, and gets its pieces by local calls.
  *
  * 1. A parcel exists until its owner has freed it, it is released, and its last call has ended.
- * 2. A node that takes no piece for CONTACT_SILENCE_USEC is left out, until it takes one again. */
+ * 2. A node that takes no piece for CONTACT_SILENCE_USEC is left out, until it takes one again.
+ * 3. Parcels for one node begin in their order. Those for other nodes pass them. */
 #include "base/mem.h"
 #include "cluster/link_priv.h"
 #include "contact/times.h"
 #include "net/random.h"
 
 #define PIECE_BYTES ((size_t)64 << 10) /* each one proves progress, also on a slow line */
-#define SENDING_BYTES_MAX                                                                          \
-    ((size_t)16 << 20) /* fills a long line, and fits into the queue of a link */
+/* For one node. It fills a long line, and fits into the queue of a link. */
+#define SENDING_BYTES_MAX ((size_t)16 << 20)
 /* A message of QoS 0 is finished before its frames are made, at the end of the turn. */
 #define RELEASE_USEC (5 * USEC_MSEC)
+#define OPTIONAL_USEC_MIN (100 * USEC_MSEC)
 #define CHECK_USEC (100 * USEC_MSEC)
 
 struct route { /* the pieces on their way to one node */
@@ -22,13 +24,15 @@ struct route { /* the pieces on their way to one node */
     struct uuid node;
     size_t open_count;
     usec_t progress_at;
+    bool is_behind;  /* a parcel has gone on without it */
+    bool is_awaited; /* by an earlier parcel, during start_waiting */
 };
 
 struct receiver {
     struct cluster_parcel *parcel;
     struct uuid node;
     size_t open_count; /* of its calls */
-    bool has_failed;
+    bool is_optional, has_failed;
 };
 
 enum parcel_state { PARCEL_WAITING, PARCEL_SENDING, PARCEL_ANNOUNCING, PARCEL_ARRIVED };
@@ -41,6 +45,8 @@ struct cluster_parcel {
     struct str bytes;
     void (*arrived)(void *arg);
     void *arg;
+    usec_t began_at;
+    usec_t optional_until; /* the wait for slow optional nodes; 0: it has not begun */
     usec_t freed_at;
     size_t ref_count; /* the owner and the open calls */
     size_t receiver_count;
@@ -143,11 +149,18 @@ static bool call(struct receiver *r, const struct cluster_call *c, cluster_link_
     return true;
 }
 
+static bool is_left_out(const struct receiver *r)
+{
+    const struct route *route = route_find(r->parcel->l, &r->node);
+    return is_stalled(r->parcel->l, &r->node) ||
+           (r->is_optional && route != NULL && route->is_behind);
+}
+
 static void send_pieces(struct receiver *r)
 {
     struct cluster_parcel *p = r->parcel;
     struct buf head = {0};
-    r->has_failed = is_stalled(p->l, &r->node);
+    r->has_failed = is_left_out(r);
     for (size_t at = 0; at < p->bytes.n && !r->has_failed; at += PIECE_BYTES) {
         request_begin(p, PARCEL_PIECE, &head);
         buf_put_u32(&head, (uint32_t)p->bytes.n);
@@ -193,24 +206,68 @@ static bool has_open_calls(struct cluster_parcel *p)
     return is_open;
 }
 
+/* True if all required nodes, and half of the optional ones, are done. */
+static bool has_enough(const struct cluster_parcel *p)
+{
+    size_t optional_count = 0, done_count = 0;
+    for (const struct receiver *r = p->receiver; r < p->receiver + p->receiver_count; r++) {
+        if (!r->is_optional && r->open_count > 0 && !r->has_failed)
+            return false;
+        optional_count += r->is_optional;
+        done_count += r->is_optional && r->open_count == 0 && !r->has_failed;
+    }
+    return done_count >= optional_count / 2;
+}
+
+/* The rest gets as much time again, which is enough on equal lines. */
+static void leave_slow_nodes_out(struct cluster_parcel *p)
+{
+    usec_t now = net_loop_now(p->l->conf.loop);
+    if (p->optional_until == 0 && has_enough(p))
+        p->optional_until = now + usec_max(now - p->began_at, OPTIONAL_USEC_MIN);
+    if (p->optional_until == 0 || now < p->optional_until)
+        return;
+
+    for (struct receiver *r = p->receiver; r < p->receiver + p->receiver_count; r++) {
+        if (r->open_count == 0)
+            continue;
+        r->has_failed = true;
+        route_find(p->l, &r->node)->is_behind = true;
+    }
+}
+
 static void leave_queue(struct cluster_parcel *p)
 {
-    if (p->state == PARCEL_SENDING || p->state == PARCEL_ANNOUNCING)
-        p->l->parcels.sending_bytes -= p->bytes.n;
     list_del(&p->link);
     p->state = PARCEL_ARRIVED;
 }
 
+/* A node without room for this parcel takes no later one either. */
+static bool check_room(const struct cluster_parcel *p)
+{
+    bool has_room = true;
+    for (const struct receiver *r = p->receiver; r < p->receiver + p->receiver_count; r++) {
+        struct route *route = route_find(p->l, &r->node);
+        if (route == NULL || is_left_out(r))
+            continue;
+        route->is_awaited |= route->open_count * PIECE_BYTES + p->bytes.n > SENDING_BYTES_MAX;
+        has_room = has_room && !route->is_awaited;
+    }
+    return has_room;
+}
+
 static void start_waiting(struct link_parcels *all)
 {
-    struct cluster_parcel *p;
-    while ((p = list_first(&all->waiting, struct cluster_parcel, link)) != NULL) {
-        if (all->sending_bytes > 0 && all->sending_bytes + p->bytes.n > SENDING_BYTES_MAX)
-            return;
+    list_each_item (route, &all->routes, struct route, link)
+        route->is_awaited = false;
+
+    list_each_item (p, &all->waiting, struct cluster_parcel, link) {
+        if (!check_room(p))
+            continue;
         list_del(&p->link);
         list_push_back(&all->sending, &p->link);
-        all->sending_bytes += p->bytes.n;
         p->state = PARCEL_SENDING;
+        p->began_at = net_loop_now(p->l->conf.loop);
         for (size_t i = 0; i < p->receiver_count; i++)
             send_pieces(&p->receiver[i]);
     }
@@ -220,6 +277,8 @@ static void start_waiting(struct link_parcels *all)
 static struct cluster_parcel *advance(struct link_parcels *all)
 {
     list_each_item (p, &all->sending, struct cluster_parcel, link) {
+        if (p->state == PARCEL_SENDING)
+            leave_slow_nodes_out(p);
         if (p->state == PARCEL_SENDING && !has_open_calls(p)) {
             p->state = PARCEL_ANNOUNCING;
             announce(p);
@@ -256,7 +315,7 @@ static void on_send_timer(void *arg, usec_t now)
         p->arrived(p->arg);
     }
     start_waiting(&l->parcels);
-    if (!list_empty(&l->parcels.sending))
+    if (!list_empty(&l->parcels.sending) || !list_empty(&l->parcels.waiting))
         check_soon(l, CHECK_USEC);
     if (!list_empty(&l->parcels.freed))
         check_soon(l, RELEASE_USEC);
@@ -265,7 +324,7 @@ static void on_send_timer(void *arg, usec_t now)
 /* ---- functions for other files ---- */
 
 struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
-                                          const struct uuid *node, size_t node_count,
+                                          const struct cluster_parcel_node *node, size_t node_count,
                                           void (*arrived)(void *arg), void *arg)
 {
     must(bytes.n >= CLUSTER_PARCEL_BYTES_MIN && bytes.n <= CLUSTER_PAYLOAD_MAX);
@@ -277,9 +336,10 @@ struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str byt
     p->arg = arg;
     p->ref_count = 1;
     p->receiver_count = node_count + 1;
-    for (size_t i = 0; i <= node_count; i++)
+    for (size_t i = 0; i < node_count; i++)
         p->receiver[i] =
-            (struct receiver){.parcel = p, .node = i < node_count ? node[i] : l->conf.self};
+            (struct receiver){.parcel = p, .node = node[i].id, .is_optional = node[i].is_optional};
+    p->receiver[node_count] = (struct receiver){.parcel = p, .node = l->conf.self};
 
     list_push_back(&l->parcels.waiting, &p->link);
     check_soon(l, 0);

@@ -15,11 +15,17 @@
 
 struct cluster_parcel;
 
+struct cluster_parcel_node {
+    struct uuid id;
+    /* A follower, of which a quorum needs only half. It is left out if it is much slower than the rest. */
+    bool is_optional;
+};
+
 /* Sends `bytes`, which must stay valid until `arrived` is called, to these other nodes. That happens once,
  * in a later turn, when each node has the parcel, has failed, or has taken no piece for some seconds.
  * All nodes must know FORMAT_CAN_PARCELS. */
 struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
-                                          const struct uuid *node, size_t node_count,
+                                          const struct cluster_parcel_node *node, size_t node_count,
                                           void (*arrived)(void *arg), void *arg) must_use;
 
 /* The nodes may forget the parcel, and `arrived` is not called any more. Accepts NULL; returns NULL. */

@@ -16,8 +16,7 @@ enum parcel_request { PARCEL_PIECE = 1, PARCEL_ANNOUNCE, PARCEL_RELEASE };
 
 struct link_parcels {                    /* of one link */
     struct list waiting, sending, freed; /* struct cluster_parcel, in the order of their creation */
-    size_t sending_bytes;
-    struct list routes; /* the progress with each node */
+    struct list routes;                  /* the progress with each node */
     struct net_timer send_timer;
 
     struct list
@@ -38,6 +37,8 @@ void cluster_shelf_deinit(struct cluster_link *l);
  * nothing, if they contain no parcel that the node has. */
 must_use bool cluster_shelf_pack(const struct cluster_link *l, const struct uuid *node,
                                  struct str payload, struct str tail, struct buf *out);
+/* Frames for this node no longer refer to the present parcels. */
+void cluster_shelf_forget_holder(struct cluster_link *l, const struct uuid *node);
 /* Returns false if the payload is invalid, or refers to a parcel that this node no longer has. */
 must_use bool cluster_shelf_unpack(const struct cluster_link *l, struct str packed,
                                    struct buf *out);

@@ -33,6 +33,7 @@ struct stored_parcel {
 struct shelved_parcel {
     struct list link;
     struct stored_parcel *parcel;
+    struct buf holders; /* those of the parcel, as far as this loop still believes it */
     usec_t until;
     bool is_released;
 };
@@ -70,6 +71,7 @@ static void shelved_free(struct shelved_parcel *s)
 {
     list_del(&s->link);
     stored_unref(s->parcel);
+    buf_deinit(&s->holders);
     mem_free(s);
 }
 
@@ -107,6 +109,7 @@ static void shelve(struct cluster_link *l, struct stored_parcel *p)
     struct shelved_parcel *s = mem_new(sizeof *s);
     atomic_fetch_add(&p->refs, 1);
     s->parcel = p;
+    buf_put_str(&s->holders, buf_str(&p->holders));
     s->until = net_loop_now(l->conf.loop) + KEEP_USEC + RELEASED_USEC;
     list_push_back(&l->parcels.shelf, &s->link);
 }
@@ -226,12 +229,21 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
 
 /* ---- frames ---- */
 
-static bool is_holder(const struct stored_parcel *p, const struct uuid *node)
+static uint8_t *holder_find(const struct shelved_parcel *s, const struct uuid *node)
 {
-    for (size_t at = 0; at + sizeof node->b <= p->holders.n; at += sizeof node->b)
-        if (memcmp(p->holders.p + at, node->b, sizeof node->b) == 0)
-            return true;
-    return false;
+    for (size_t at = 0; at + sizeof node->b <= s->holders.n; at += sizeof node->b)
+        if (memcmp(s->holders.p + at, node->b, sizeof node->b) == 0)
+            return (uint8_t *)s->holders.p + at;
+    return NULL;
+}
+
+void cluster_shelf_forget_holder(struct cluster_link *l, const struct uuid *node)
+{
+    list_each_item (s, &l->parcels.shelf, struct shelved_parcel, link) {
+        uint8_t *holder = holder_find(s, node);
+        if (holder != NULL)
+            memset(holder, 0, sizeof node->b);
+    }
 }
 
 /* Returns where the parcel is in these bytes, or NULL. */
@@ -273,7 +285,7 @@ static void pack(struct packing *k, struct str bytes)
         const struct stored_parcel *p = s->parcel;
         bool is_usable =
             !s->is_released && net_loop_now(k->l->conf.loop) + RELEASED_USEC < s->until;
-        const char *at = is_usable && is_holder(p, k->node) ? search(bytes, p) : NULL;
+        const char *at = is_usable && holder_find(s, k->node) != NULL ? search(bytes, p) : NULL;
         if (at == NULL)
             continue;
 

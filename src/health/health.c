@@ -55,6 +55,21 @@ static unsigned broken_link_count(const struct health *h)
     return count;
 }
 
+/* If all nodes have the same fault, their open connections may still work. Moving a leadership
+ * would then need new ones. So a broken link has consequences only if one of its ends has another that works. */
+static void broken_links_update(struct health *h)
+{
+    bool has_proven = false, are_all_broken = true;
+    for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
+        bool is_other_end_apart = p->member.is_apart && health_link_is_broken(h, p);
+        has_proven |= p->is_live && (health_link_is_proven(h, p) || is_other_end_apart);
+        are_all_broken &= !p->is_live || health_link_is_broken(h, p);
+    }
+    if (has_proven && broken_link_count(h) > 0)
+        h->apart_until = h->now + APART_HOLD_USEC;
+    h->verdict.is_cut_off = are_all_broken && broken_link_count(h) > 0;
+}
+
 /* The parts of the verdict that need no comparison. */
 static void conditions_update(struct health *h)
 {
@@ -64,8 +79,9 @@ static void conditions_update(struct health *h)
         h->busy_since = h->now;
     if (h->loops.recent >= hang)
         h->hung_until = h->now + HUNG_HOLD_USEC;
-    if (s->has_indirect_peer || broken_link_count(h) > 0)
+    if (s->has_indirect_peer)
         h->apart_until = h->now + APART_HOLD_USEC;
+    broken_links_update(h);
     h->verdict.is_disk_failed = s->is_disk_failed;
     h->verdict.is_disk_slow = h->now >= h->busy_since + BUSY_USEC_MAX || h->disk.recent >= hang ||
                               h->disk.typical >= HEALTH_DISK_ALARM_FACTOR * h->threshold;

@@ -44,6 +44,7 @@ struct health_member { /* another live node */
     uint64_t epoch;
     bool is_serving;       /* ready, and not sick */
     bool is_unresponsive;  /* it has taken the blame for its bad links */
+    bool is_apart;         /* so it has a link that works, beside a broken one */
     usec_t alive_at;       /* it has answered gossip after this time */
     usec_t link_failed_at; /* when a connection to it last failed, for whichever work */
 };
@@ -56,8 +57,9 @@ struct health_verdict {
     bool is_chronic; /* the symptom has lasted so long that a copy of the data is worth it */
     /* These hold whatever the peers measure. */
     bool is_disk_failed, is_disk_slow, is_disk_stuck;
-    bool has_hung; /* an event loop, in the last seconds */
-    bool is_apart; /* a link to a member that is not sick is broken */
+    bool has_hung;   /* an event loop, in the last seconds */
+    bool is_apart;   /* a link to a member that is not sick is broken, and another one works */
+    bool is_cut_off; /* all links are broken. Unless it is sick, no other node is better off */
 };
 
 struct health_peer {
@@ -70,6 +72,7 @@ struct health_peer {
     bool is_cut;           /* it lives, but no probe of this node gets an answer */
     usec_t asked_at;
     usec_t connected_at;  /* when the last probe with a new connection was sent */
+    usec_t proven_at;     /* when the last of them was sent that got an answer */
     usec_t failing_since; /* when the first of the failed probes was sent */
     usec_t reported_at;   /* when the probe for `report` was sent; 0: there is none */
     struct health_report report;

@@ -27,6 +27,8 @@ uint64_t health_link_late_count(const struct health *h, const struct health_peer
 bool health_link_is_late_now(const struct health *h, const struct health_peer *p);
 /* Both ends live, but requests of at least one of them do not finish. */
 bool health_link_is_broken(const struct health *h, const struct health_peer *p);
+/* A new connection has just worked. */
+bool health_link_is_proven(const struct health *h, const struct health_peer *p);
 void health_link_forget_cut(const struct health *h, struct health_peer *p);
 /* Fills in the fields about links, for the node `to`. */
 void health_link_report(const struct health *h, const struct uuid *to, struct health_report *out);

@@ -16,7 +16,8 @@
 /* A firewall that has lost its rules still passes the connections that it knows. */
 #define RECONNECT_USEC (10 * USEC_SEC)
 #define ALIVE_USEC USEC_SEC /* a peer that lives this long after a probe has had time to answer */
-#define RECONNECT_ROUND_TRIPS 4 /* TCP, TLS, HELLO and the probe itself */
+#define PROVEN_USEC (RETRY_USEC + USEC_SEC) /* shorter than two failed probes */
+#define RECONNECT_ROUND_TRIPS 4             /* TCP, TLS, HELLO and the probe itself */
 #define CUT_REPORT_USEC                                                                            \
     (HEALTH_PROBE_TIMEOUT_USEC + RETRY_USEC) /* a report of a cut counts this long */
 /* One outage counts as this many late probes, however long it is. It ends as a death or a cut. */
@@ -71,10 +72,21 @@ void health_link_set_members(struct health *h, const struct health_member *membe
             health_link_forget_cut(h, p);
 }
 
+static bool is_any_link_failing(const struct health *h)
+{
+    for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++)
+        if (p->is_live && !p->member.is_unresponsive &&
+            (p->has_failed || health_link_is_broken(h, p)))
+            return true;
+    return false;
+}
+
+/* While one link fails, the others must show that they do not have the same fault. */
 static bool must_reconnect(const struct health *h, const struct health_peer *p)
 {
+    usec_t interval = is_any_link_failing(h) ? RETRY_USEC : RECONNECT_USEC;
     bool has_other_failed = p->member.link_failed_at > p->connected_at + RETRY_USEC;
-    return p->has_failed || has_other_failed || h->now >= p->connected_at + RECONNECT_USEC;
+    return p->has_failed || has_other_failed || h->now >= p->connected_at + interval;
 }
 
 static void probe(struct health *h, struct health_peer *p, struct health_out *out)
@@ -120,7 +132,9 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
     p->reported_at = p->asked_at;
     usec_t took = h->now - p->asked_at;
     p->rtt = p->connected_at == p->asked_at ? took / RECONNECT_ROUND_TRIPS : took;
-    if (p->connected_at != p->asked_at)
+    if (p->connected_at == p->asked_at)
+        p->proven_at = p->asked_at;
+    else
         p->rtt_min = usec_min(p->rtt_min, p->rtt);
     /* Busy event loops delay the probe at both ends, and the whole network may have become slow. */
     usec_t expected = usec_max(p->rtt_min, p->report.other_rtt_min) + health_loop_delay(h) +
@@ -141,6 +155,11 @@ void health_link_on_failure(struct health *h, struct health_peer *p)
     p->is_cut |= p->is_failing_alive && !has_hung;
     p->is_asked = false;
     p->has_failed = true;
+}
+
+bool health_link_is_proven(const struct health *h, const struct health_peer *p)
+{
+    return !p->has_failed && !health_link_is_broken(h, p) && h->now < p->proven_at + PROVEN_USEC;
 }
 
 bool health_link_is_broken(const struct health *h, const struct health_peer *p)

@@ -47,10 +47,12 @@ static enum vote vote_on_delays(const struct health *h, const struct health_summ
     return vote_if(is_slow || hangs_often);
 }
 
-/* A leader always sends more than its followers, but its links may have carried as much before. */
+/* A leader always sends more than its followers, but its links may have carried as much before. On
+ * equal narrow lines, the node of the publishers sends as much as the leader. */
 static bool may_saturate_links(const struct health *h, const struct health_peer *p)
 {
-    return has_more_work(h->links.rate, p->report.send_rate, LITTLE_BYTES) &&
+    return h->links.rate > LITTLE_BYTES / 2 &&
+           !has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES) &&
            has_more_work(h->links.rate, h->proven_send_rate, 0);
 }
 
@@ -67,12 +69,14 @@ static enum vote vote_on_links(const struct health *h, const struct health_peer 
                        late_min + FASTER_FACTOR * p->report.other_late_min);
 }
 
-/* A broken link may bring no reports. A peer that serves is taken to reach the others, unless its last
- * report says that all its links are bad. */
+/* A broken link may bring no reports, but the flag of a peer shows that another of its links works. It
+ * drops the flag when this node has taken the blame. */
 static bool is_better_connected(const struct health *h, const struct health_peer *p)
 {
     bool has_report = h->now <= p->reported_at + HEALTH_LATE_USEC;
-    return p->member.is_serving && !(has_report && p->report.other_late_min >= LATE_MIN);
+    bool are_all_lossy = has_report && p->report.other_late_min >= LATE_MIN;
+    return p->member.is_serving && !are_all_lossy &&
+           (p->member.is_apart || h->verdict.sickness == HEALTH_LINKS_SLOW);
 }
 
 static enum vote vote_of(const struct health *h, const struct health_peer *p, enum health_symptom s)

@@ -283,14 +283,18 @@ void node_restart_warnings_save(struct node *n, struct str pending)
             buf_printf(&n->restart_warnings, "%.*s\n", STR_ARG(line));
 }
 
-/* The cluster works, but news spreads slowly. A broken link has an alarm of its own. */
-static void raise_blocked_gossip(const struct node *n, struct alarm_list *out)
+/* The cluster may still work. A node that is sick or apart has an alarm for that. */
+static void raise_network_warnings(const struct node *n, struct alarm_list *out)
 {
     struct cluster_stats gossip = {0};
     const struct health *health = cluster_health_get(n->health);
     if (n->cluster_view)
         cluster_stats_get(n->cluster_view[0], &gossip);
-    if (gossip.unpinged_count > 0 && !health->verdict.is_apart && !health_is_sick(health))
+    if (health->verdict.is_apart || health_is_sick(health))
+        return;
+    if (health->verdict.is_cut_off)
+        (void)alarm_raise(out, ALARM_LINKS_BROKEN, NULL);
+    else if (gossip.unpinged_count > 0)
         (void)alarm_raise(out, ALARM_GOSSIP_BLOCKED, NULL);
 }
 
@@ -302,7 +306,7 @@ void node_warnings_alarms(const struct node *n, struct alarm_list *out)
     }
     raise_for_lines(buf_str(&n->restart_warnings), ALARM_RESTART_PENDING, out);
     raise_logged_warnings(n, out);
-    raise_blocked_gossip(n, out);
+    raise_network_warnings(n, out);
 
     const char *failure = auth_http_failure(n->http);
     if (failure)

@@ -21,19 +21,27 @@ bool stores_places_are_needed(const struct stores_client *c, size_t payload_byte
            view_of(c) != NULL && stores_can(c, FORMAT_CAN_PARCELS);
 }
 
-void stores_places_add_node(struct stores_places *p, const struct uuid *node)
+static void node_add(struct stores_places *p, const struct uuid *node, bool is_optional)
 {
     const struct cluster_view *view = view_of(p->client);
-    for (size_t i = 0; i < p->count; i++)
-        if (uuid_eq(&p->node[i], node))
-            return;
+    for (size_t i = 0; i < p->count; i++) {
+        if (!uuid_eq(&p->node[i].id, node))
+            continue;
+        p->node[i].is_optional &= is_optional;
+        return;
+    }
     const struct cluster_member *m = cluster_member_find(view, node);
     if (m == NULL || m->state != CLUSTER_ST_ALIVE || (m->flags & CLUSTER_FLAG_UNRESPONSIVE) ||
         uuid_eq(node, cluster_self(view)))
         return;
 
     p->node = mem_grow(p->node, &p->cap, p->count + 1, sizeof *p->node);
-    p->node[p->count++] = *node;
+    p->node[p->count++] = (struct cluster_parcel_node){*node, is_optional};
+}
+
+void stores_places_add_node(struct stores_places *p, const struct uuid *node)
+{
+    node_add(p, node, /*is_optional=*/false);
 }
 
 /* Frees the key. */
@@ -43,7 +51,7 @@ static void add_replicas(struct stores_places *p, enum stores_table table, struc
     const struct kv_route *route = kv != NULL ? kv_client_route_of(kv, buf_str(key)) : NULL;
     const struct uuid *node;
     for (size_t i = 0; route != NULL && (node = kv_client_route_replica_at(route, i)) != NULL; i++)
-        stores_places_add_node(p, node);
+        node_add(p, node, /*is_optional=*/!uuid_eq(node, &route->leader));
     buf_deinit(key);
 }
 

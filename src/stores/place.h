@@ -8,13 +8,14 @@
 #include "stores/stores.h"
 
 struct cluster_parcel;
+struct cluster_parcel_node;
 
 /* Begin with `client`, `tenant` and zeros. Nodes that are failing are left out. */
 struct stores_places {
     struct stores_client *client;
     struct str tenant;
     uint64_t bucket_bits[4]; /* whose nodes are added */
-    struct uuid *node;
+    struct cluster_parcel_node *node;
     size_t count, cap;
 };
 

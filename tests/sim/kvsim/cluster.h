@@ -620,7 +620,7 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
 /* ---- parcels: simulated messages are too small for them --------------------------------------- */
 
 struct cluster_parcel *cluster_parcel_new(struct cluster_link *l, struct str bytes,
-                                          const struct uuid *node, size_t node_count,
+                                          const struct cluster_parcel_node *node, size_t node_count,
                                           void (*arrived)(void *arg), void *arg)
 {
     (void)l, (void)bytes, (void)node, (void)node_count, (void)arrived, (void)arg;

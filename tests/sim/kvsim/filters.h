@@ -11,19 +11,22 @@ static bool filter_drops(const struct sim_filter *f, size_t bytes)
     return f->drops_packets && usec_min(bytes, SIM_PACKET_BYTES) >= f->passing_bytes;
 }
 
-/* The handshake has a full packet in each direction. */
-static bool filters_let_connect(const struct world *w, unsigned from, unsigned to)
+/* The handshake of a probe, and one after a failure, has a full packet in each direction. */
+static bool filters_let_connect(const struct world *w, unsigned from, unsigned to,
+                                enum cluster_priority priority)
 {
-    return !w->filter[from][to].drops_new &&
-           !filter_drops(&w->filter[from][to], SIM_PACKET_BYTES) &&
-           !filter_drops(&w->filter[to][from], SIM_PACKET_BYTES);
+    bool is_full = priority == CLUSTER_PRIORITY_PROBE ||
+                   w->node[from].link.connection[to][priority].has_failed;
+    size_t bytes = is_full ? SIM_PACKET_BYTES : 0;
+    return !w->filter[from][to].drops_new && !filter_drops(&w->filter[from][to], bytes) &&
+           !filter_drops(&w->filter[to][from], bytes);
 }
 
 static bool world_is_filtered(const struct world *w, unsigned from, unsigned to,
                               enum cluster_priority priority)
 {
     const struct sim_connection *c = &w->node[from].link.connection[to][priority];
-    return c->has_failed && w->now >= c->stuck_until && !filters_let_connect(w, from, to);
+    return c->has_failed && w->now >= c->stuck_until && !filters_let_connect(w, from, to, priority);
 }
 
 static usec_t world_hop_fails_at(struct world *w, struct sim_hop hop)
@@ -35,7 +38,8 @@ static usec_t world_hop_fails_at(struct world *w, struct sim_hop hop)
         return c->stuck_until;
 
     /* TCP also needs the acknowledgements of the other direction. */
-    bool is_open = c->peer_boot_id == w->node[peer].boot_id || filters_let_connect(w, dialer, peer);
+    bool is_open = c->peer_boot_id == w->node[peer].boot_id ||
+                   filters_let_connect(w, dialer, peer, hop.priority);
     if (is_open && !filter_drops(&w->filter[hop.from][hop.to], hop.bytes) &&
         !filter_drops(&w->filter[hop.to][hop.from], 0)) {
         *c = (struct sim_connection){.peer_boot_id = w->node[peer].boot_id};

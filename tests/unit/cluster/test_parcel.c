@@ -25,6 +25,7 @@ static struct node {
 
 static struct buf payload[2];
 static unsigned arrived_count;
+static bool is_follower_optional;
 
 static struct {
     unsigned count;
@@ -97,6 +98,7 @@ static void setup(void)
     for (unsigned i = 0; i < NODES; i++)
         node_init(i);
     arrived_count = answer.count = 0;
+    is_follower_optional = false;
 }
 
 static void teardown(void)
@@ -131,7 +133,8 @@ static void on_arrived(void *arg)
 /* Sends a payload to the first node_count nodes behind SOURCE, and waits for its arrival. */
 static struct cluster_parcel *send_ahead(const struct buf *bytes, size_t node_count)
 {
-    const struct uuid to[] = {uuid_of(LEADER), uuid_of(FOLLOWER)};
+    const struct cluster_parcel_node to[] = {{uuid_of(LEADER), false},
+                                             {uuid_of(FOLLOWER), is_follower_optional}};
     struct cluster_parcel *p =
         cluster_parcel_new(node[SOURCE].link[0], buf_str(bytes), to, node_count, on_arrived, NULL);
     run_until_count(&arrived_count, arrived_count + 1);
@@ -264,9 +267,38 @@ START_TEST(frame_behind_a_forgotten_parcel_fails_its_call)
 }
 END_TEST
 
+/* The follower has restarted, and the sender does not release the parcel. */
+START_TEST(repeated_frame_no_longer_refers_to_a_lost_parcel)
+{
+    struct cluster_parcel *p = send_ahead(&payload[0], 2);
+    cluster_shelf_deinit(node[FOLLOWER].link[1]);
+    echo_begin(LEADER, FOLLOWER, buf_str(&payload[0]), STR(""));
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);
+
+    const struct uuid follower = uuid_of(FOLLOWER);
+    cluster_link_disconnect(node[LEADER].link[1], &follower); /* ends the backoff */
+    ck_assert_uint_eq(echo(LEADER, FOLLOWER, buf_str(&payload[0]), STR("")), 2);
+    cluster_parcel_free(p);
+}
+END_TEST
+
+/* A node that is only slow takes pieces, so no silence would end the wait for it. */
+START_TEST(optional_node_is_left_out_before_it_counts_as_silent)
+{
+    is_follower_optional = node[FOLLOWER].is_frozen = true;
+    struct cluster_parcel *p = send_ahead(&payload[0], 2);
+    usec_t began = net_clock_now();
+    cluster_parcel_free(send_ahead(&payload[1], 2));
+    ck_assert_uint_lt(net_clock_now() - began, TEST_PATIENCE(USEC_SEC));
+    ck_assert_uint_eq(echo(SOURCE, LEADER, buf_str(&payload[0]), STR("")), 0);
+    cluster_parcel_free(p);
+}
+END_TEST
+
 START_TEST(stop_ends_the_wait)
 {
-    const struct uuid to = uuid_of(LEADER);
+    const struct cluster_parcel_node to = {uuid_of(LEADER), false};
     node[LEADER].is_frozen = true;
     struct cluster_parcel *p =
         cluster_parcel_new(node[SOURCE].link[0], buf_str(&payload[0]), &to, 1, on_arrived, NULL);
@@ -289,6 +321,8 @@ Suite *suite_parcel(void)
     tcase_add_test(t, payload_that_repeats_the_bytes_before_it_is_found);
     tcase_add_loop_test(t, node_that_is_frozen_or_short_of_memory_is_left_out, 0, 2);
     tcase_add_test(t, frame_behind_a_forgotten_parcel_fails_its_call);
+    tcase_add_test(t, repeated_frame_no_longer_refers_to_a_lost_parcel);
+    tcase_add_test(t, optional_node_is_left_out_before_it_counts_as_silent);
     tcase_add_loop_test(t, stop_ends_the_wait, 0, 3);
     suite_add_tcase(s, t);
     return s;

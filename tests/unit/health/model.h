@@ -99,6 +99,7 @@ static struct health_member member_of(unsigned from, unsigned k)
                                   .epoch = 1,
                                   .is_serving = !is_sick(k),
                                   .is_unresponsive = node[k].health.verdict.is_unresponsive,
+                                  .is_apart = node[k].health.verdict.is_apart,
                                   .alive_at = alive_at[from][k]};
 }
 

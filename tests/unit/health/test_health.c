@@ -318,6 +318,19 @@ START_TEST(single_outage_is_no_sickness)
 }
 END_TEST
 
+START_TEST(equally_broken_links_move_nothing)
+{
+    start_calm(_i);
+    run(rng_below(&rng, 10 * SEC));
+    for (struct node *n = node; n < node + node_count; n++)
+        memset(n->cannot_connect, true, sizeof n->cannot_connect);
+    for (usec_t end = now + 60 * SEC; now < end; run(STEP))
+        for (unsigned i = 0; i < node_count; i++)
+            ck_assert(!node[i].health.verdict.is_apart && !is_sick(i));
+    ck_assert(node[0].health.verdict.is_cut_off);
+}
+END_TEST
+
 START_TEST(frozen_node_breaks_no_link)
 {
     start_calm(_i);
@@ -395,6 +408,7 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, one_end_of_a_lossy_link_yields, 0, SIZES);
     tcase_add_loop_test(t, node_that_accepts_no_new_connection_is_found, 0, SIZES);
     tcase_add_loop_test(t, both_ends_of_a_broken_link_are_apart, 0, SIZES);
+    tcase_add_loop_test(t, equally_broken_links_move_nothing, 0, 4 * SIZES);
     tcase_add_loop_test(t, frozen_node_breaks_no_link, 0, SIZES);
     tcase_add_loop_test(t, stuck_loop_is_unresponsive_only_if_it_lasts, 0, SIZES);
     tcase_add_loop_test(t, process_that_keeps_pausing_is_found, 0, SIZES);
