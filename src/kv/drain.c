@@ -53,8 +53,7 @@ static bool is_live(const struct kv_loop *l, const struct uuid *node)
 
 static bool is_unfit(const struct kv_loop *l, const struct uuid *node)
 {
-    return cluster_member_has_flag(l->cluster_view, node,
-                                   CLUSTER_FLAGS_UNFIT | CLUSTER_FLAG_INDIRECT);
+    return cluster_member_has_flag(l->cluster_view, node, CLUSTER_FLAGS_UNFIT);
 }
 
 /* Returns the live voter with the most entries. An unfit node is chosen only if there is no
@@ -112,8 +111,7 @@ static void hand_over_to_healthy(struct kv_replica *r)
 void kv_drain_hand_over_if_sick(struct kv_loop *l)
 {
     if (!cluster_member_has_flag(l->cluster_view, &l->kv->conf.node,
-                                 CLUSTER_FLAG_SICK | CLUSTER_FLAG_STORAGE_FAILED |
-                                     CLUSTER_FLAG_INDIRECT))
+                                 CLUSTER_FLAG_SICK | CLUSTER_FLAG_STORAGE_FAILED))
         return;
     list_each_item (r, &l->replicas, struct kv_replica, link)
         if (!r->life.is_closed)

@@ -371,6 +371,7 @@ def test_publishes_wait_for_leaders_that_move_late(w):
         n.until("n2 knows that its index may be old", 5, lambda: "apart:" in readiness(n, 2)[1])
         late.publish(t, "waits for the index", 1, wait=False)
         assert late.recv(12) is None and early.recv(0.1) is None
+        assert "no leader" in readiness(n, 2)[1]  # so that a load balancer sends it no further clients
         switch_balancers("enable")
         assert early.expect(PUBREC, RECOVERY_TIMEOUT).reason == 0
         assert late.expect(PUBACK, RECOVERY_TIMEOUT).reason == 0
