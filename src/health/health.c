@@ -38,10 +38,10 @@ static void sample_add(struct health *h, const struct health_sample *s)
     health_series_add(&h->disk_series, h->now, disk, disk >= hang, s->written_total);
     h->disk = health_series_summary(&h->disk_series, h->now);
 
-    health_series_add(&h->link_series, h->now, /*delay=*/0, /*is_hang=*/false, s->sent_total);
+    health_series_add(&h->link_series, h->now, /*delay=*/0, /*is_hang=*/false, s->traffic_total);
     h->links = health_series_summary(&h->link_series, h->now);
-    if (health_late_count(h) == 0 && h->links.rate > h->proven_send_rate)
-        h->proven_send_rate = h->links.rate;
+    if (health_late_count(h) == 0 && h->links.rate > h->proven_traffic_rate)
+        h->proven_traffic_rate = h->links.rate;
     h->sample = *s;
     h->sample.disk_usec = disk;
 }

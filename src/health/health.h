@@ -33,7 +33,7 @@ struct health_sample {
     usec_t disk_usec;
     usec_t
         turn_usec; /* the age of the oldest unfinished or overdue turn of the other event loops */
-    uint64_t written_total, sent_total, cpu_usec_total;
+    uint64_t written_total, traffic_total, cpu_usec_total;
     bool is_disk_failed;    /* full or damaged */
     bool is_disk_busy;      /* its queue of writes is full */
     bool has_indirect_peer; /* a member that is not sick answers gossip only through others */
@@ -73,6 +73,7 @@ struct health_peer {
     usec_t asked_at;
     usec_t connected_at;  /* when the last probe with a new connection was sent */
     usec_t proven_at;     /* when the last of them was sent that got an answer */
+    usec_t troubled_at;   /* the last answer that ended a failure, or reported a cut */
     usec_t failing_since; /* when the first of the failed probes was sent */
     usec_t reported_at;   /* when the probe for `report` was sent; 0: there is none */
     struct health_report report;
@@ -88,7 +89,7 @@ struct health {
     struct health_sample sample;
     struct health_series disk_series, loop_series, link_series;
     struct health_summary disk, loops, links;
-    uint64_t proven_send_rate; /* the highest that the links have carried without a late probe */
+    uint64_t proven_traffic_rate; /* the highest that the links have carried without a late probe */
     struct health_peer peer[HEALTH_PEER_MAX];
     usec_t probe_at, sync_at;
     usec_t probes_wanted_until, syncs_wanted_until; /* by peers */

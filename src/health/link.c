@@ -141,6 +141,8 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
                       p->report.loops.recent;
     if (p->rtt >= 2 * expected + h->threshold)
         late_add(h, p, p->has_failed ? 1 : 1 + took / USEC_SEC);
+    if (p->has_failed || p->report.is_cut)
+        p->troubled_at = h->now;
     p->is_older = r == NULL;
     p->is_asked = p->has_failed = p->is_cut = false;
 }
@@ -157,9 +159,11 @@ void health_link_on_failure(struct health *h, struct health_peer *p)
     p->has_failed = true;
 }
 
+/* After the repair of a common fault, the other links need a moment to show that they work too. */
 bool health_link_is_proven(const struct health *h, const struct health_peer *p)
 {
-    return !p->has_failed && !health_link_is_broken(h, p) && h->now < p->proven_at + PROVEN_USEC;
+    return !p->has_failed && h->now >= p->troubled_at + CUT_REPORT_USEC &&
+           h->now < p->proven_at + PROVEN_USEC;
 }
 
 bool health_link_is_broken(const struct health *h, const struct health_peer *p)
@@ -200,7 +204,7 @@ void health_link_report(const struct health *h, const struct uuid *to, struct he
             out->other_rtt_min = p->rtt;
         is_first = false;
     }
-    out->send_rate = h->links.rate;
+    out->traffic_rate = h->links.rate;
 }
 
 uint64_t health_late_count(const struct health *h)

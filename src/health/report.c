@@ -7,7 +7,7 @@
 
 #define SUMMARY_FIELDS(s) &(s).recent, &(s).high, &(s).typical, &(s).rate, &(s).hang_count
 #define FIELDS(r)                                                                                  \
-    SUMMARY_FIELDS((r)->disk), SUMMARY_FIELDS((r)->loops), &(r)->send_rate, &(r)->late_count,      \
+    SUMMARY_FIELDS((r)->disk), SUMMARY_FIELDS((r)->loops), &(r)->traffic_rate, &(r)->late_count,   \
         &(r)->other_late_min, &(r)->other_late_max, &(r)->other_rtt_min
 
 void health_report_encode(const struct health_report *r, struct buf *out)

@@ -47,13 +47,13 @@ static enum vote vote_on_delays(const struct health *h, const struct health_summ
     return vote_if(is_slow || hangs_often);
 }
 
-/* A leader always sends more than its followers, but its links may have carried as much before. On
- * equal narrow lines, the node of the publishers sends as much as the leader. */
+/* A leader always has more traffic than its followers, but its links may have carried as much before.
+ * On equal narrow lines, uploading clients give their node as much traffic as the leader has. */
 static bool may_saturate_links(const struct health *h, const struct health_peer *p)
 {
     return h->links.rate > LITTLE_BYTES / 2 &&
-           !has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES) &&
-           has_more_work(h->links.rate, h->proven_send_rate, 0);
+           !has_more_work(p->report.traffic_rate, h->links.rate, LITTLE_BYTES) &&
+           has_more_work(h->links.rate, h->proven_traffic_rate, 0);
 }
 
 static enum vote vote_on_links(const struct health *h, const struct health_peer *p)
@@ -111,7 +111,7 @@ static bool must_yield_for_link(const struct health *h, const struct health_peer
     uint64_t few = own.late_count / LATE_MIN;
     if (health_link_is_broken(h, p) || own.late_count < ONE_LINK_LATE_MIN ||
         p->report.late_count < ONE_LINK_LATE_MIN || p->report.other_late_max > few ||
-        !p->member.is_serving || has_more_work(p->report.send_rate, h->links.rate, LITTLE_BYTES))
+        !p->member.is_serving || has_more_work(p->report.traffic_rate, h->links.rate, LITTLE_BYTES))
         return false;
     return own.other_late_max >= ONE_LINK_LATE_MIN ||
            (own.other_late_max <= few && uuid_cmp(&h->self, &p->member.node) > 0);

@@ -590,6 +590,7 @@ struct net_loop_heartbeat net_loop_heartbeat(struct net_loop *l)
     return (struct net_loop_heartbeat){
         .turn_count = atomic_load_explicit(&l->turn_count, memory_order_relaxed),
         .sent_bytes = atomic_load_explicit(&l->sent_bytes, memory_order_relaxed),
+        .received_bytes = atomic_load_explicit(&l->received_bytes, memory_order_relaxed),
         .due_at = atomic_load_explicit(&l->due_at, memory_order_relaxed),
     };
 }

@@ -85,7 +85,7 @@ void net_loop_tap(struct net_loop *l, bool is_on);
 /* The progress of a loop.  Any thread. */
 struct net_loop_heartbeat {
     uint64_t turn_count;
-    uint64_t sent_bytes; /* by all its streams */
+    uint64_t sent_bytes, received_bytes; /* by all its streams */
     /* when its current turn began, or when a timer is to end its sleep; 0: it has not run yet */
     usec_t due_at;
 };

@@ -88,7 +88,7 @@ struct net_loop {
     int wake_fd; /* an eventfd: other threads write to it to end the sleep */
 
     _Atomic(pthread_t) current_thread; /* the thread that runs the turns */
-    _Atomic uint64_t turn_count, sent_bytes;
+    _Atomic uint64_t turn_count, sent_bytes, received_bytes;
     _Atomic usec_t due_at;
 
     /* Written by other threads, therefore on a cache line of its own. */

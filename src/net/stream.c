@@ -409,6 +409,7 @@ static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_
 {
     bool is_in_own_buffer = s->in && base == s->in->rope.buf.p;
     s->read_total += n;
+    atomic_fetch_add_explicit(&s->loop->received_bytes, n, memory_order_relaxed);
     if (s->ops && s->ops->on_transfer)
         s->ops->on_transfer(s->arg, n, 0);
     if (n > 0) {

@@ -8,7 +8,7 @@ static void measure_loops(const struct node *n, struct health_sample *out)
     usec_t now = net_clock_now();
     for (unsigned i = 0; i < n->running_count; i++) {
         struct net_loop_heartbeat beat = net_loop_heartbeat(n->loop[i]);
-        out->sent_total += beat.sent_bytes;
+        out->traffic_total += beat.sent_bytes + beat.received_bytes;
         if (i > 0 && beat.due_at != 0)
             out->turn_usec = usec_max(out->turn_usec, usec_until(beat.due_at, now));
     }

@@ -24,7 +24,7 @@ struct probe {
 struct node {
     /* the conditions, which a test sets */
     usec_t sync_usec, paused_until, stuck_since;
-    uint64_t write_rate, send_rate, cpu_rate;
+    uint64_t write_rate, traffic_rate, cpu_rate;
     uint32_t loss_ppm[NODES_MAX]; /* of the packets to that node */
     usec_t delay[NODES_MAX];
     bool cannot_connect[NODES_MAX]; /* to that node; open connections work */
@@ -137,7 +137,7 @@ static void work(struct node *n)
     if (n->sync_began_at == 0 || now >= n->sync_began_at + n->sync_usec)
         n->sync_began_at = n->is_idle ? 0 : now;
     n->sample.written_total += n->write_rate * STEP / SEC;
-    n->sample.sent_total += n->send_rate * STEP / SEC;
+    n->sample.traffic_total += n->traffic_rate * STEP / SEC;
     n->sample.cpu_usec_total += n->cpu_rate * STEP / SEC;
 }
 

@@ -99,7 +99,7 @@ END_TEST
 START_TEST(busy_leader_with_delayed_links_is_found)
 {
     start(_i);
-    node[0].send_rate = 20 * MIB;
+    node[0].traffic_rate = 20 * MIB;
     run(12 * SEC);
     links_set(0, 0, (usec_t)(200 + 400 * _i) * MS);
     ck_assert_uint_le(time_until(0, true), 12 * SEC);
@@ -282,7 +282,7 @@ START_TEST(overloaded_leader_is_not_sick)
 {
     start_calm(_i);
     for (struct node *n = node; n < node + node_count; n++) {
-        n->write_rate = n->send_rate = (n == node ? 100 : 30) * MIB;
+        n->write_rate = n->traffic_rate = (n == node ? 100 : 30) * MIB;
         n->cpu_rate = n == node ? 2 * SEC : SEC;
     }
     node[0].sync_usec = 900 * MS;
@@ -328,6 +328,10 @@ START_TEST(equally_broken_links_move_nothing)
         for (unsigned i = 0; i < node_count; i++)
             ck_assert(!node[i].health.verdict.is_apart && !is_sick(i));
     ck_assert(node[0].health.verdict.is_cut_off);
+
+    for (struct node *n = node; n < node + node_count; n++)
+        memset(n->cannot_connect, false, sizeof n->cannot_connect);
+    assert_nobody_sick_for(30 * SEC);
 }
 END_TEST
 
