@@ -9,7 +9,8 @@
  * 2. The lines take turns. Their steps share one window, and wait while the stores lag.
  * 3. All copies for one session are in one step.
  * 4. A large retained message for a new subscription begins with a bare step, as the range may have it
- *    for other devices. Its line is that of its receiver. If the range lacks it, a very large one goes ahead as a parcel. */
+ *    for other devices. Its line is that of its receiver. If the range lacks it, a very large one
+ *    goes ahead as a parcel. */
 #include "base/budget.h"
 #include "base/hash.h"
 #include "base/mem.h"

@@ -10,7 +10,7 @@
 
 #define GRACE_TIMEOUTS 5 /* further timeouts that a request waits while there is a quorum */
 
-#define REPLY_USEC_PER_BYTE 4u /* a line of 2 Mbit/s */
+#define REPLY_USEC_PER_BYTE UINT64_C(4) /* a line of 2 Mbit/s */
 
 #define RETRY_USEC USEC_SEC /* interval of requests that are repeated until they succeed */
 

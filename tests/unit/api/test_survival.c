@@ -7,7 +7,8 @@
 
 /* Nodes and ranges have one character for each node.
  * nodes: its zone, in upper case if it is dead; '-' is no zone, '_' no zone and dead.
- * ranges: 'v' voter, 'b' voter that is behind, 'a' voter with a broken link, 'o' and 'n' only an old or a new voter, 'l' learner. */
+ * ranges: 'v' voter, 'b' voter that is behind, 'a' voter with a broken link,
+ * 'o' and 'n' only an old or a new voter, 'l' learner. */
 static bool is_live(char node)
 {
     return !isupper(node) && node != '_';
