@@ -104,7 +104,7 @@ static void pack_and_put_frame(struct link_conn *c, const struct link_head *h, s
 {
     struct buf packed = {0};
     if (likely(payload.n + payload_tail.n < CLUSTER_PARCEL_BYTES_MIN) ||
-        !cluster_shelf_pack(c->l, &c->peer, payload, payload_tail, &packed)) {
+        !cluster_cache_pack(c->l, &c->peer, payload, payload_tail, &packed)) {
         put_frame(c, h, payload, payload_tail);
         return;
     }
@@ -226,7 +226,7 @@ static void on_hello(struct link_conn *c, const struct link_head *head, struct s
 static void on_packed_frame(struct link_conn *c, const struct link_head *h, struct str packed)
 {
     struct buf payload = {0};
-    if (cluster_shelf_unpack(c->l, packed, &payload))
+    if (cluster_cache_unpack(c->l, packed, &payload))
         cluster_link_on_frame(c, h, buf_str(&payload));
     else
         cluster_conn_end(c, "a frame has come after its parcel was forgotten");
@@ -294,7 +294,7 @@ static void conn_reset(struct link_conn *c)
 
     /* The peer may have restarted without its parcels, and would refuse each repetition. */
     if (c->has_packed)
-        cluster_shelf_forget_holder(l, &c->peer);
+        cluster_cache_forget_holder(l, &c->peer);
     c->has_packed = false;
 
     net_timer_del(l->conf.loop, &c->timer);

@@ -364,7 +364,7 @@ void cluster_parcels_init(struct cluster_link *l)
     list_init(&l->parcels.freed);
     list_init(&l->parcels.routes);
     net_timer_init(&l->parcels.send_timer, on_send_timer, l);
-    cluster_shelf_init(l);
+    cluster_cache_init(l);
 }
 
 static void end_all(struct list *parcels)
@@ -383,5 +383,5 @@ void cluster_parcels_stop(struct cluster_link *l)
     list_each_item (p, &l->parcels.freed, struct cluster_parcel, link)
         release(p);
     net_timer_del(l->conf.loop, &l->parcels.send_timer);
-    cluster_shelf_deinit(l);
+    cluster_cache_deinit(l);
 }

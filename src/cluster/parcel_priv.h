@@ -21,8 +21,8 @@ struct link_parcels {                    /* of one link */
 
     struct list
         arriving;      /* struct stored_parcel of which pieces are missing, or the announcement */
-    struct list shelf; /* struct shelved_parcel, oldest first */
-    struct net_timer shelf_timer;
+    struct list cache; /* struct cached_parcel, oldest first */
+    struct net_timer cache_timer;
 };
 
 /* parcel.c */
@@ -30,15 +30,15 @@ void cluster_parcels_init(struct cluster_link *l);
 /* Call it when the calls of the link have ended. All parcels count as arrived. */
 void cluster_parcels_stop(struct cluster_link *l);
 
-/* parcel_shelf.c */
-void cluster_shelf_init(struct cluster_link *l);
-void cluster_shelf_deinit(struct cluster_link *l);
+/* parcel_cache.c */
+void cluster_cache_init(struct cluster_link *l);
+void cluster_cache_deinit(struct cluster_link *l);
 /* Appends the packed form of these two parts of a payload for the node. Returns false, and appends
  * nothing, if they contain no parcel that the node has. */
-must_use bool cluster_shelf_pack(const struct cluster_link *l, const struct uuid *node,
+must_use bool cluster_cache_pack(const struct cluster_link *l, const struct uuid *node,
                                  struct str payload, struct str tail, struct buf *out);
 /* Frames for this node no longer refer to the present parcels. */
-void cluster_shelf_forget_holder(struct cluster_link *l, const struct uuid *node);
+void cluster_cache_forget_holder(struct cluster_link *l, const struct uuid *node);
 /* Returns false if the payload is invalid, or refers to a parcel that this node no longer has. */
-must_use bool cluster_shelf_unpack(const struct cluster_link *l, struct str packed,
+must_use bool cluster_cache_unpack(const struct cluster_link *l, struct str packed,
                                    struct buf *out);

@@ -244,10 +244,10 @@ START_TEST(node_that_is_frozen_or_short_of_memory_is_left_out)
 }
 END_TEST
 
-static bool is_shelf_empty(unsigned i)
+static bool is_cache_empty(unsigned i)
 {
-    return list_empty(&node[i].link[0]->parcels.shelf) &&
-           list_empty(&node[i].link[1]->parcels.shelf);
+    return list_empty(&node[i].link[0]->parcels.cache) &&
+           list_empty(&node[i].link[1]->parcels.cache);
 }
 
 /* The leader has not seen the release, as it was frozen. */
@@ -256,9 +256,9 @@ START_TEST(frame_behind_a_forgotten_parcel_fails_its_call)
     cluster_parcel_free(send_ahead(&payload[0], 2));
     node[LEADER].is_frozen = true;
     for (usec_t end = net_clock_now() + PATIENCE;
-         !is_shelf_empty(FOLLOWER) && net_clock_now() < end;)
+         !is_cache_empty(FOLLOWER) && net_clock_now() < end;)
         turn_all();
-    ck_assert(is_shelf_empty(FOLLOWER));
+    ck_assert(is_cache_empty(FOLLOWER));
 
     echo_begin(LEADER, FOLLOWER, buf_str(&payload[0]), STR(""));
     node[LEADER].is_frozen = false;
@@ -271,7 +271,7 @@ END_TEST
 START_TEST(repeated_frame_no_longer_refers_to_a_lost_parcel)
 {
     struct cluster_parcel *p = send_ahead(&payload[0], 2);
-    cluster_shelf_deinit(node[FOLLOWER].link[1]);
+    cluster_cache_deinit(node[FOLLOWER].link[1]);
     echo_begin(LEADER, FOLLOWER, buf_str(&payload[0]), STR(""));
     run_until_count(&answer.count, 1);
     ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_UNREACHABLE);

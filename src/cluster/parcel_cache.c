@@ -1,8 +1,8 @@
 /* The receiver of parcels, and their use in frames.  SPDX-License-Identifier: Apache-2.0
  *
- * One loop collects the pieces. An announced parcel no longer changes, and lies on the shelf of every
+ * One loop collects the pieces. An announced parcel no longer changes, and is in the cache of every
  * loop, as any of them may send or receive a frame with it. A frame that refers to a parcel may still
- * be on its way when the parcel is released, so the shelf keeps it for a moment.
+ * be on its way when the parcel is released, so the cache keeps it for a moment.
  *
  * 1. An announcement is answered when all loops have the parcel.
  * 2. Only a parcel that is not released is packed, and only for nodes that have it. */
@@ -30,7 +30,7 @@ struct stored_parcel {
     char bytes[];
 };
 
-struct shelved_parcel {
+struct cached_parcel {
     struct list link;
     struct stored_parcel *parcel;
     struct buf holders; /* those of the parcel, as far as this loop still believes it */
@@ -57,17 +57,17 @@ static void stored_unref(struct stored_parcel *p)
     mem_free(p);
 }
 
-/* ---- the shelf ---- */
+/* ---- the cache ---- */
 
-static struct shelved_parcel *shelved_find(const struct cluster_link *l, uint64_t id)
+static struct cached_parcel *cached_find(const struct cluster_link *l, uint64_t id)
 {
-    list_each_item (s, &l->parcels.shelf, struct shelved_parcel, link)
+    list_each_item (s, &l->parcels.cache, struct cached_parcel, link)
         if (s->parcel->id == id)
             return s;
     return NULL;
 }
 
-static void shelved_free(struct shelved_parcel *s)
+static void cached_free(struct cached_parcel *s)
 {
     list_del(&s->link);
     stored_unref(s->parcel);
@@ -85,38 +85,38 @@ static void tidy(void *arg, usec_t now)
 {
     struct cluster_link *l = arg;
     size_t released_bytes = 0;
-    list_each_item (s, &l->parcels.shelf, const struct shelved_parcel, link)
+    list_each_item (s, &l->parcels.cache, const struct cached_parcel, link)
         released_bytes += s->is_released ? s->parcel->size : 0;
 
-    list_each_item (s, &l->parcels.shelf, struct shelved_parcel, link) {
+    list_each_item (s, &l->parcels.cache, struct cached_parcel, link) {
         bool is_crowded =
             released_bytes > RELEASED_BYTES_MAX || !budget_has_spare(s->parcel->budget, 0);
         if (now < s->until && !(s->is_released && is_crowded && released_bytes > s->parcel->size))
             continue;
         released_bytes -= s->is_released ? s->parcel->size : 0;
-        shelved_free(s);
+        cached_free(s);
     }
     list_each_item (p, &l->parcels.arriving, struct stored_parcel, link)
         if (now >= p->touched_at + KEEP_USEC)
             arriving_free(p);
 
-    if (!list_empty(&l->parcels.shelf) || !list_empty(&l->parcels.arriving))
-        net_timer_set_by(l->conf.loop, &l->parcels.shelf_timer, now + RELEASED_USEC / 2);
+    if (!list_empty(&l->parcels.cache) || !list_empty(&l->parcels.arriving))
+        net_timer_set_by(l->conf.loop, &l->parcels.cache_timer, now + RELEASED_USEC / 2);
 }
 
-static void shelve(struct cluster_link *l, struct stored_parcel *p)
+static void cache_add(struct cluster_link *l, struct stored_parcel *p)
 {
-    struct shelved_parcel *s = mem_new(sizeof *s);
+    struct cached_parcel *s = mem_new(sizeof *s);
     atomic_fetch_add(&p->refs, 1);
     s->parcel = p;
     buf_put_str(&s->holders, buf_str(&p->holders));
     s->until = net_loop_now(l->conf.loop) + KEEP_USEC + RELEASED_USEC;
-    list_push_back(&l->parcels.shelf, &s->link);
+    list_push_back(&l->parcels.cache, &s->link);
 }
 
 static void release(struct cluster_link *l, uint64_t id)
 {
-    struct shelved_parcel *s = shelved_find(l, id);
+    struct cached_parcel *s = cached_find(l, id);
     if (s == NULL)
         return;
     s->is_released = true;
@@ -139,7 +139,7 @@ static void visit_loop(struct net_loop *here, struct net_message *message)
     struct visit *v = container_of(message, struct visit, message);
     struct cluster_link *l = v->at;
     if (v->parcel != NULL && !l->is_closing)
-        shelve(l, v->parcel);
+        cache_add(l, v->parcel);
     else
         release(l, v->id);
     tidy(l, net_loop_now(here));
@@ -180,7 +180,7 @@ static struct stored_parcel *arriving_new(struct cluster_link *l, uint64_t id, s
     struct stored_parcel *p = mem_alloc(sizeof *p + size);
     *p = (struct stored_parcel){.refs = 1, .id = id, .budget = budget, .size = size};
     list_push_back(&l->parcels.arriving, &p->link);
-    net_timer_set_by(l->conf.loop, &l->parcels.shelf_timer, net_loop_now(l->conf.loop) + KEEP_USEC);
+    net_timer_set_by(l->conf.loop, &l->parcels.cache_timer, net_loop_now(l->conf.loop) + KEEP_USEC);
     return p;
 }
 
@@ -229,7 +229,7 @@ static void on_request(void *arg, struct cluster_request *rq, const struct clust
 
 /* ---- frames ---- */
 
-static uint8_t *holder_find(const struct shelved_parcel *s, const struct uuid *node)
+static uint8_t *holder_find(const struct cached_parcel *s, const struct uuid *node)
 {
     for (size_t at = 0; at + sizeof node->b <= s->holders.n; at += sizeof node->b)
         if (memcmp(s->holders.p + at, node->b, sizeof node->b) == 0)
@@ -237,9 +237,9 @@ static uint8_t *holder_find(const struct shelved_parcel *s, const struct uuid *n
     return NULL;
 }
 
-void cluster_shelf_forget_holder(struct cluster_link *l, const struct uuid *node)
+void cluster_cache_forget_holder(struct cluster_link *l, const struct uuid *node)
 {
-    list_each_item (s, &l->parcels.shelf, struct shelved_parcel, link) {
+    list_each_item (s, &l->parcels.cache, struct cached_parcel, link) {
         uint8_t *holder = holder_find(s, node);
         if (holder != NULL)
             memset(holder, 0, sizeof node->b);
@@ -281,7 +281,7 @@ static void put_literal(struct packing *k)
 
 static void pack(struct packing *k, struct str bytes)
 {
-    list_each_item (s, &k->l->parcels.shelf, const struct shelved_parcel, link) {
+    list_each_item (s, &k->l->parcels.cache, const struct cached_parcel, link) {
         const struct stored_parcel *p = s->parcel;
         bool is_usable =
             !s->is_released && net_loop_now(k->l->conf.loop) + RELEASED_USEC < s->until;
@@ -299,7 +299,7 @@ static void pack(struct packing *k, struct str bytes)
     k->literal[k->literal_count++] = bytes;
 }
 
-bool cluster_shelf_pack(const struct cluster_link *l, const struct uuid *node, struct str payload,
+bool cluster_cache_pack(const struct cluster_link *l, const struct uuid *node, struct str payload,
                         struct str tail, struct buf *out)
 {
     struct packing k = {.l = l, .node = node, .out = out};
@@ -312,12 +312,12 @@ bool cluster_shelf_pack(const struct cluster_link *l, const struct uuid *node, s
     return true;
 }
 
-bool cluster_shelf_unpack(const struct cluster_link *l, struct str packed, struct buf *out)
+bool cluster_cache_unpack(const struct cluster_link *l, struct str packed, struct buf *out)
 {
     struct codec_cursor in = codec_cursor_of(packed);
     buf_put_str(out, codec_cursor_sized(&in));
     while (!in.bad && codec_cursor_left(&in) > 0) {
-        const struct shelved_parcel *s = shelved_find(l, codec_cursor_u64(&in));
+        const struct cached_parcel *s = cached_find(l, codec_cursor_u64(&in));
         if (s == NULL || out->n > CLUSTER_PAYLOAD_MAX)
             return false;
         buf_put(out, s->parcel->bytes, s->parcel->size);
@@ -330,24 +330,24 @@ size_t cluster_parcel_packed_size(struct cluster_link *l, const struct uuid *nod
                                   struct str payload)
 {
     struct buf packed = {0};
-    size_t size = cluster_shelf_pack(l, node, payload, STR(""), &packed) ? packed.n : payload.n;
+    size_t size = cluster_cache_pack(l, node, payload, STR(""), &packed) ? packed.n : payload.n;
     buf_deinit(&packed);
     return size;
 }
 
-void cluster_shelf_init(struct cluster_link *l)
+void cluster_cache_init(struct cluster_link *l)
 {
     list_init(&l->parcels.arriving);
-    list_init(&l->parcels.shelf);
-    net_timer_init(&l->parcels.shelf_timer, tidy, l);
+    list_init(&l->parcels.cache);
+    net_timer_init(&l->parcels.cache_timer, tidy, l);
     cluster_link_serve(l, CLUSTER_SERVICE_PARCEL, on_request, l);
 }
 
-void cluster_shelf_deinit(struct cluster_link *l)
+void cluster_cache_deinit(struct cluster_link *l)
 {
-    net_timer_del(l->conf.loop, &l->parcels.shelf_timer);
-    list_each_item (s, &l->parcels.shelf, struct shelved_parcel, link)
-        shelved_free(s);
+    net_timer_del(l->conf.loop, &l->parcels.cache_timer);
+    list_each_item (s, &l->parcels.cache, struct cached_parcel, link)
+        cached_free(s);
     list_each_item (p, &l->parcels.arriving, struct stored_parcel, link)
         arriving_free(p);
 }
