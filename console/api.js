@@ -34,6 +34,22 @@ export function whenAnswered(f)
     onAnswer = f;
 }
 
+// Called with the sentence of a node about a change that it has made, but that may not do what was meant.
+let onWarning = () => {};
+export function whenWarned(f)
+{
+    onWarning = f;
+}
+
+function decoded(text)
+{
+    try {
+        return decodeURIComponent(text);
+    } catch {
+        return text; // the node has shortened a name within a character
+    }
+}
+
 function encodedPairs(parameters)
 {
     return Object.entries(parameters ?? {}).flatMap(([ name, value ]) => {
@@ -90,6 +106,8 @@ async function request(method, path, parameters, body, signal)
     if (!reply.headers.has('req_id') && !reply.headers.has('Bilrost-Length') &&
         (reply.ok || reply.headers.get('Content-Type') !== 'text/plain'))
         throw new ApiError(0, `A proxy answers with status ${reply.status} in place of the node.`);
+    if (method !== 'GET' && reply.headers.has('Bilrost-Warning'))
+        onWarning(decoded(reply.headers.get('Bilrost-Warning')));
     if (reply.ok)
         return reply;
     const text = (await reply.text()).trim();

@@ -16,7 +16,7 @@
 //   link(page, path, query)   the address of a route, for href
 //   go(page, path, query)     opens it
 // }
-import {api, whenAnswered, whenSignedOut} from './api.js';
+import {api, whenAnswered, whenSignedOut, whenWarned} from './api.js';
 import {consoleOf} from './nodes.js';
 import {button, el, fill, learnMembers, nodeText, toast} from './ui.js';
 
@@ -128,6 +128,8 @@ function refresher(banner)
 let main, banner, nav, tenantChoice, tenantCount = 1, members = [];
 
 const partial = el('div', {class : 'banner', role : 'status', hidden : true});
+whenWarned((text) => toast(`Warning: ${text}.`, 'bad'));
+
 const silentNodes = new Map(); // by the paths that this page requests
 whenAnswered((path, nodes) => {
     const all = [...new Set([...silentNodes.set(path, nodes).values() ].flat()) ];

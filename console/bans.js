@@ -35,6 +35,8 @@ export function askBan(context, known, then)
             {
                 name : 'kind',
                 label : 'What',
+                help : `A client identifier is banned in the tenant ${
+                    context.tenant}, a user or an address in all tenants.`,
                 options : choices.map(
                     ([ kind,
                        text ]) => [kind, given[kind] ? `${text} ${cut(given[kind], 60)}` : text]),
@@ -56,6 +58,7 @@ export function askBan(context, known, then)
                 name : v.name ?? given[v.kind],
                 seconds : v.seconds === '0' ? null : v.seconds,
                 why : v.why || null,
+                create : 'true',
             });
             toast(`Banned the ${kinds[v.kind]}.`);
             then();

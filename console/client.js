@@ -112,7 +112,8 @@ function queueFacts(s, inbox, drops, groups)
         [ 'Bytes', s.inbox && bytes(s.inbox.queuedBytes) ],
         [ 'Dropped', droppedText(drops, s.inbox?.dropped, s.dropped) ],
         [ 'Session since', s.inbox && ago(s.inbox.createdAt) ],
-        [ 'User', !s.online && inbox?.userId ? name(inbox.userId) : null ],
+        [ 'User', !s.online && inbox?.userId && !inbox.boundToUser ? name(inbox.userId) : null ],
+        [ 'Bound to', inbox?.boundToUser && (inbox.userId ? name(inbox.userId) : 'anonymous clients') ],
         [ 'Away since', s.inbox?.detachedAt && ago(s.inbox.detachedAt) ],
         [
             'Expires',
@@ -395,6 +396,16 @@ export function showClient(root, id, context, back)
         'Deleted the session.',
         load,
     );
+    const release = () => act(
+        {
+            title : 'Release this session from its user?',
+            action : 'Release',
+            text : 'The next client with this identifier gets the session, whichever user it has.',
+        },
+        () => api('DELETE', '/session/user', tenant),
+        'Released the session.',
+        load,
+    );
 
     async function showGroup(group, drops)
     {
@@ -454,6 +465,7 @@ export function showClient(root, id, context, back)
                                   load),
                               ),
                 ],
+            context.may('admin') && inbox?.boundToUser && button('Release…', release),
             context.may('admin') && session?.inbox &&
                 button('Delete the session…', remove, {class : 'warns'}),
         );

@@ -110,7 +110,11 @@ function listing(root, context, {path, key, headers, placeholder, add, columns, 
 function showUsers(root, context)
 {
     const isAdmin = context.may('admin');
-    let roles = [], tenants = [];
+    const tenantOfNewUser = context.tenant === 'default' ? '' : context.tenant;
+    let roles = [], tenants = [ context.tenant ];
+    // The tenant of a user may have been removed. Without its option, saving would move the user.
+    const tenantOptions = (own) => [['', 'that of the listener'],
+                                    ...[...new Set([...tenants, own ?? context.tenant ])].map((t) => [t, t])];
     const access = (u) => [
         {
             name: 'roles',
@@ -130,13 +134,13 @@ function showUsers(root, context)
             placeholder: 'readwrite plant/%u/#',
             help: ruleHelp,
         },
-        ...(tenants.length > 1 || u?.tenant
+        ...(tenants.length > 1 || u?.tenant || tenantOfNewUser
             ? [
                   {
                       name: 'tenant',
                       label: 'Tenant',
-                      value: u?.tenant ?? '',
-                      options: [['', 'that of the listener'], ...tenants.map((t) => [t, t])],
+                      value: u ? u.tenant ?? '' : tenantOfNewUser,
+                      options: tenantOptions(u?.tenant),
                   },
               ]
             : []),
@@ -291,7 +295,8 @@ function showRoles(root, context)
     const edit = (r) => ask({
         title : r ? `Change the role ${cut(r.name, 60)}` : 'Add a role',
         action : 'Save',
-        text : r && 'The new rules apply to connected clients at once.',
+        text : r ? 'The new rules apply to connected clients at once, in all tenants.'
+                 : 'Users of all tenants can have this role.',
         fields : [
             ...(r ? [] : [ {name : 'role', label : 'Name', required : true} ]),
             {
@@ -305,7 +310,8 @@ function showRoles(root, context)
             },
         ],
         submit : async (v) => {
-            await api('PUT', '/role', {role_id : r?.name ?? v.role}, v.rules || '\n');
+            await api('PUT', '/role', {role_id : r?.name ?? v.role, create : r ? null : 'true'},
+                      v.rules || '\n');
             toast('Saved the role.');
             reload();
         },

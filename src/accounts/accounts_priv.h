@@ -65,10 +65,14 @@ void accounts_index_barrier_set(struct accounts_index *index, uint64_t barrier);
 void accounts_index_replace(struct accounts_index *index, struct accounts_item *const *item,
                             size_t count);
 
+/* The same with the records of another index. */
+void accounts_index_copy(struct accounts_index *to, const struct accounts_index *from);
+
 struct accounts_past_change {
     struct list link;
-    uint64_t digest_before; /* of all records */
-    struct str key;
+    uint64_t digest_before;     /* of all records */
+    struct accounts_item *item; /* the new record, or the removed one */
+    bool is_del;
 };
 
 struct accounts_history {
@@ -76,7 +80,8 @@ struct accounts_history {
     size_t bytes;
 };
 
-void accounts_history_add(struct accounts_history *h, uint64_t digest_before, struct str key);
+void accounts_history_add(struct accounts_history *h, uint64_t digest_before,
+                          struct accounts_item *item, bool is_del);
 void accounts_history_clear(struct accounts_history *h);
 /* The latest change of a state with this digest, and the change after c. NULL: there is none. */
 const struct accounts_past_change *accounts_history_find(const struct accounts_history *h,

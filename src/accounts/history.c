@@ -1,25 +1,35 @@
-/* The keys of the latest changes of a replica, for mirrors.  SPDX-License-Identifier: Apache-2.0
+/* The latest changes of a replica, for mirrors.  SPDX-License-Identifier: Apache-2.0
  *
  * The history is no part of the replicated state: it is empty after rows were loaded. */
 #include "accounts/accounts_priv.h"
 #include "base/mem.h"
 
-#define HISTORY_BYTES_MAX (1u << 20) /* about 15,000 changes */
+#define HISTORY_BYTES_MAX (4u << 20) /* about 15,000 changes of users */
+
+static size_t size_of(const struct accounts_past_change *c)
+{
+    return sizeof *c + sizeof *c->item + c->item->key.n + c->item->record.value.n;
+}
 
 static void free_oldest(struct accounts_history *h)
 {
     struct accounts_past_change *c =
         container_of(list_pop_front(&h->changes), struct accounts_past_change, link);
-    h->bytes -= sizeof *c + c->key.n;
+    h->bytes -= size_of(c);
+    accounts_item_unref(c->item);
     mem_free(c);
 }
 
-void accounts_history_add(struct accounts_history *h, uint64_t digest_before, struct str key)
+void accounts_history_add(struct accounts_history *h, uint64_t digest_before,
+                          struct accounts_item *item, bool is_del)
 {
-    struct accounts_past_change init = {.digest_before = digest_before, .key = key};
-    struct accounts_past_change *c = STR_PACK(&init, &init.key);
+    struct accounts_past_change *c = mem_new(sizeof *c);
+    *c = (struct accounts_past_change){
+        .digest_before = digest_before, .item = item, .is_del = is_del};
+    item->refs++;
+
     list_push_back(&h->changes, &c->link);
-    h->bytes += sizeof *c + key.n;
+    h->bytes += size_of(c);
     while (h->bytes > HISTORY_BYTES_MAX)
         free_oldest(h);
 }

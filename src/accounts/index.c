@@ -266,3 +266,18 @@ void accounts_index_replace(struct accounts_index *index, struct accounts_item *
     for (unsigned i = 0; i < KIND_COUNT; i++)
         announce_change(index, kinds[i], counts[i]);
 }
+
+void accounts_index_copy(struct accounts_index *to, const struct accounts_index *from)
+{
+    struct table *t = atomic_load_explicit(&from->table, memory_order_relaxed);
+    struct accounts_item **all = mem_new((t->used + 1) * sizeof(struct accounts_item *));
+    size_t count = 0;
+    for (size_t i = 0; i <= t->mask; i++) {
+        struct accounts_item *item = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
+        if (item && item != TOMBSTONE)
+            all[count++] = item;
+    }
+
+    accounts_index_replace(to, all, count);
+    mem_free(all);
+}

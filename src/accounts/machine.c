@@ -75,7 +75,8 @@ struct accounts_item *accounts_item_new(struct str key, const struct accounts_re
 }
 
 /* Sets or replaces the record of a key in memory. */
-static void entry_set(struct machine *m, struct str key, const struct accounts_record *r)
+static struct accounts_item *entry_set(struct machine *m, struct str key,
+                                       const struct accounts_record *r)
 {
     struct entry *old = entry_find(m, key);
     if (old)
@@ -92,6 +93,7 @@ static void entry_set(struct machine *m, struct str key, const struct accounts_r
         heap_put(&m->expiry, &e->expiry, r->until_ms);
     if (writes_index(m))
         accounts_index_put(m->conf->index, e->item);
+    return e->item;
 }
 
 /* ---- applying ---- */
@@ -99,7 +101,7 @@ static void entry_set(struct machine *m, struct str key, const struct accounts_r
 static void delete_record(struct machine *m, struct entry *e, struct range_out *out)
 {
     range_out_del(out, e->node.key);
-    accounts_history_add(&m->history, m->digest, e->node.key);
+    accounts_history_add(&m->history, m->digest, e->item, /*is_del=*/true);
     if (writes_index(m))
         accounts_index_del(m->conf->index, e->node.key);
     entry_free(m, e);
@@ -129,8 +131,8 @@ static uint8_t apply_change(struct machine *m, const struct accounts_change *c, 
     struct buf row = {0};
     accounts_value_encode(&row, &r);
     range_out_put(out, c->key, buf_str(&row));
-    accounts_history_add(&m->history, m->digest, c->key);
-    entry_set(m, c->key, &r);
+    uint64_t digest_before = m->digest;
+    accounts_history_add(&m->history, digest_before, entry_set(m, c->key, &r), /*is_del=*/false);
     buf_deinit(&row);
     return 0;
 }
@@ -279,7 +281,7 @@ static void put_mirror_reply(struct buf *reply, enum accounts_rows_status status
     buf_deinit(rows);
 }
 
-/* Replies with the present rows of the keys that have changed since the state with this digest. */
+/* Replies with the changes since the state with this digest, in their order. */
 static void query_changes(const struct machine *m, uint64_t since, struct buf *reply)
 {
     struct buf rows = {0};
@@ -290,12 +292,11 @@ static void query_changes(const struct machine *m, uint64_t since, struct buf *r
         return;
     }
     for (; c && rows.n < MIRROR_BYTES_MAX; c = accounts_history_next(&m->history, c)) {
-        const struct entry *e = entry_find(m, c->key);
-        if (e) {
-            put_row(&rows, c->key, &e->item->record);
-        } else {
-            buf_put_sized(&rows, c->key);
+        if (c->is_del) {
+            buf_put_sized(&rows, c->item->key);
             buf_put_sized(&rows, STR(""));
+        } else {
+            put_row(&rows, c->item->key, &c->item->record);
         }
     }
     put_mirror_reply(reply, c ? ACCOUNTS_ROWS_MORE : ACCOUNTS_ROWS_LAST,
@@ -391,7 +392,7 @@ static void machine_load(void *arg, struct str key, struct str value)
 {
     struct accounts_record r;
     if (key.n > 1 && accounts_value_decode(value, &r))
-        entry_set(arg, key, &r);
+        (void)entry_set(arg, key, &r);
 }
 
 void accounts_machine_fill_index(void *machine)

@@ -2,9 +2,10 @@
  *
  * 1. The mirror names its state by the digest of its records, and gets the rows that have changed
  *    since. It is current only when its digest equals that of the replica.
- * 2. If the replica does not remember that state, the mirror reads all rows page by page, replaces
- *    the index in one step, and asks for the changes since the first page.
- * 3. Each reply has the latest value of its rows, so a record never returns to an older version. */
+ * 2. If the replica does not remember that state, the mirror reads all rows page by page. It applies
+ *    the changes since the first page to this copy, and then replaces the index in one step.
+ * 3. So readers see only states that the replica has had. An import relies on the order of its
+ *    changes. The exception is a copy that took longer than the replica remembers. */
 #include "accounts/mirror.h"
 
 #include "accounts/accounts_priv.h"
@@ -17,6 +18,7 @@ struct accounts_mirror {
     bool is_copying;
     struct accounts_item **copied; /* the rows of the pages so far, in order */
     size_t copied_count, copied_cap;
+    struct accounts_index *staged; /* the whole copy until it has caught up; NULL: none */
 };
 
 struct accounts_mirror *accounts_mirror_new(struct accounts_index *index)
@@ -37,8 +39,10 @@ static void free_copied(struct accounts_mirror *m)
 
 struct accounts_mirror *accounts_mirror_free(struct accounts_mirror *m)
 {
-    if (m)
-        free_copied(m);
+    if (!m)
+        return NULL;
+    free_copied(m);
+    accounts_index_free(m->staged);
     return mem_free(m);
 }
 
@@ -86,15 +90,15 @@ static bool are_rows_valid(const struct accounts_mirror *m, struct codec_cursor 
     return !c.bad;
 }
 
-static void apply_changes(struct accounts_mirror *m, struct codec_cursor c)
+static void apply_changes(struct accounts_index *index, struct codec_cursor c)
 {
     for (struct row row; row_next(&c, &row);) {
         if (row.is_deleted) {
-            accounts_index_del(m->index, row.key);
+            accounts_index_del(index, row.key);
             continue;
         }
         struct accounts_item *item = accounts_item_new(row.key, &row.record);
-        accounts_index_put(m->index, item);
+        accounts_index_put(index, item);
         accounts_item_unref(item);
     }
 }
@@ -108,6 +112,21 @@ static void add_page(struct accounts_mirror *m, struct codec_cursor c)
     }
 }
 
+/* The staged index has no readers. */
+static void reclaim_now(void *arg, void *ptr, void (*fn)(void *ptr))
+{
+    (void)arg;
+    fn(ptr);
+}
+
+static void stage_copy(struct accounts_mirror *m)
+{
+    m->staged = accounts_index_new(&(struct accounts_index_conf){.reclaim = reclaim_now});
+    accounts_index_replace(m->staged, m->copied, m->copied_count);
+    free_copied(m);
+    m->is_copying = false;
+}
+
 enum accounts_mirror_state accounts_mirror_apply(struct accounts_mirror *m, struct str reply)
 {
     struct codec_cursor c = codec_cursor_of(reply);
@@ -119,17 +138,19 @@ enum accounts_mirror_state accounts_mirror_apply(struct accounts_mirror *m, stru
     if (m->is_copying) {
         m->since = m->copied_count == 0 ? digest : m->since;
         add_page(m, c);
-        if (status == ACCOUNTS_ROWS_LAST) {
-            accounts_index_replace(m->index, m->copied, m->copied_count);
-            free_copied(m);
-            m->is_copying = false;
-        }
+        if (status == ACCOUNTS_ROWS_LAST)
+            stage_copy(m);
         return ACCOUNTS_MIRROR_COPYING;
     }
-    apply_changes(m, c);
+
+    apply_changes(m->staged ? m->staged : m->index, c);
     m->since = digest;
     if (status == ACCOUNTS_ROWS_MORE)
-        return ACCOUNTS_MIRROR_MORE;
+        return m->staged ? ACCOUNTS_MIRROR_COPYING : ACCOUNTS_MIRROR_MORE;
+
+    if (m->staged)
+        accounts_index_copy(m->index, m->staged);
+    m->staged = accounts_index_free(m->staged);
     m->is_copying = status == ACCOUNTS_ROWS_UNKNOWN || digest != accounts_index_digest(m->index);
     return m->is_copying ? ACCOUNTS_MIRROR_COPYING : ACCOUNTS_MIRROR_CURRENT;
 }

@@ -26,26 +26,12 @@
 
 /* ---- requests ---- */
 
-/* Tries the unix socket, then the header Authorization, or without it the cookie of the console. */
-static enum api_role authenticate(struct api_request *req)
+/* The data of a removed tenant stay readable, so a misspelt name would only give empty lists. */
+static void warn_about_unknown_tenant(struct api_request *req)
 {
-    uint32_t uid, gid;
-    if (http_peer_cred(req->http, &uid, &gid)) {
-        snprintf(req->who, sizeof req->who, "uid %u", uid);
-        /* the mode of the socket admits only root, the service and its group */
-        return API_ROLE_ADMIN;
-    }
-    struct str header = http_header(req->http, "Authorization");
-    struct str token = api_bearer_token(header);
-    enum api_role role = token.p    ? api_token_find(req->api, token)
-                         : header.n ? API_ROLE_NONE
-                                    : api_login_authenticate(req);
-    if (token.p && role != API_ROLE_NONE)
-        api_token_name(req, token);
-    else if (!req->who[0])
-        snprintf(req->who, sizeof req->who, "%s", header.n ? "a wrong token" : "nobody");
-    api_who_append_address(req);
-    return role;
+    struct str name = api_param(req, "tenant_id");
+    if (name.n > 0 && req->route->fn != api_tenant_put && !api_tenant_find(req->api, name))
+        api_warn(req, "there is no tenant %.*s", API_SHORT(name));
 }
 
 /* Authenticates an HTTP request, checks its role and parameters, and calls its endpoint. */
@@ -53,7 +39,7 @@ static void on_request(void *arg, struct http_request *http)
 {
     struct api *api = arg;
     struct api_request *req = api_request_new(api, http);
-    req->role = authenticate(req);
+    req->role = api_authenticate(req);
     struct str method = http_method(http);
     const struct api_route *r = req->route = api_route_find(method, http_path(http));
     const char *fault = api_params_read(req);
@@ -79,6 +65,7 @@ static void on_request(void *arg, struct http_request *http)
     } else if (fault) {
         api_reply_text(req, 400, fault);
     } else if (api_params_check(req) && api_route_check_versions(req)) {
+        warn_about_unknown_tenant(req);
         r->fn(req);
     }
 }
@@ -121,6 +108,8 @@ static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MA
         .tls = is_local ? NULL : api->conf.tls,
         .head_bytes_max = HEAD_BYTES_MAX,
         .body_bytes_max = api->conf.body_bytes_max,
+        .large_prefix = "POST /retain",
+        .large_bytes_max = api->conf.retained_bytes_max,
         .idle_usec_max = IDLE_USEC_MAX,
         .connection_count_max = api->conf.connection_count_max,
         .request = on_request,

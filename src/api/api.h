@@ -71,6 +71,7 @@ struct api_conf {
     const char *console_dir;                   /* files of the web console; NULL: none */
     const char *console_names; /* host names of the console, with commas between them; borrowed */
     size_t body_bytes_max;
+    size_t retained_bytes_max;   /* the same for POST /retain; 0: body_bytes_max */
     size_t connection_count_max; /* over TCP, and the same number over the unix socket; 0: 256 */
     bool is_metrics_open;        /* /metrics, /healthz and /readyz need no token */
     bool is_health_open;         /* /healthz and /readyz need no token */

@@ -59,6 +59,7 @@ static const struct {
     {api_tenant_put, FORMAT_CAN_TENANTS},
     {api_tenant_delete, FORMAT_CAN_TENANTS},
     {api_session_absent, FORMAT_CAN_PRESENCE},
+    {api_inbox_release, FORMAT_CAN_BOUND_SESSIONS},
     {api_rebalance, FORMAT_CAN_CLIENT_MOVES},
     {api_queue_purge, FORMAT_CAN_LONG_QUEUES},
     {api_named_queue_put, FORMAT_CAN_NAMED_QUEUES},

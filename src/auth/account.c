@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "crypto/password.h"
+#include "definition/user.h"
 
 bool auth_account_rules_put(const struct codec_json *rules, struct buf *out)
 {
@@ -47,21 +48,15 @@ static struct auth_acl *rules_read(const struct accounts_index *index,
     rules_put(user, &text);
     for (size_t i = 0; i < codec_json_count(roles); i++)
         role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
-    bool has_rules = codec_json_count(roles) + codec_json_count(codec_json_get(user, "rules")) > 0;
-    if (has_rules && auth_acl_parse_for_client(buf_str(&text), &acl, &line, error))
+    if (definition_user_has_rules(user) &&
+        auth_acl_parse_for_client(buf_str(&text), &acl, &line, error))
         must(auth_acl_parse_for_client(STR(""), &acl, &line, error) == 0);
     buf_deinit(&text);
     return acl;
 }
 
-static bool is_console_only(const struct codec_json *user)
-{
-    const struct codec_json *roles = codec_json_get(user, "roles");
-    return codec_json_count(roles) == 1 && codec_json_count(codec_json_get(user, "rules")) == 0 &&
-           str_eq(codec_json_text(codec_json_at(roles, 0)), STR(AUTH_ACCOUNT_CONSOLE_ROLE));
-}
-
-bool auth_account_read(const struct accounts_index *index, struct str user, struct auth_account *a)
+static bool account_read_once(const struct accounts_index *index, struct str user,
+                              struct auth_account *a)
 {
     char error[CODEC_JSON_ERROR_MAX];
     uint64_t roles = accounts_index_version(index, ACCOUNTS_ROLE);
@@ -76,13 +71,25 @@ bool auth_account_read(const struct accounts_index *index, struct str user, stru
     struct codec_json *j = codec_json_parse(r->value, error);
     a->version = r->version;
     a->is_disabled = !j || codec_json_bool(codec_json_get(j, "disabled"));
-    a->is_console_only = is_console_only(j);
+    a->is_console_only = definition_user_is_console_only(j);
     buf_put_str(&a->name, user);
     buf_put_str(&a->hash, codec_json_text(codec_json_get(j, "password")));
     buf_put_str(&a->tenant, codec_json_text(codec_json_get(j, "tenant")));
     a->acl = rules_read(index, j);
     codec_json_free(j);
     return true;
+}
+
+/* An import moves a user away from a role before it changes that role. Another thread may apply both
+ * between the reading of the user and that of its roles, which would give a mix of old and new rules. */
+bool auth_account_read(const struct accounts_index *index, struct str user, struct auth_account *a)
+{
+    while (account_read_once(index, user, a)) {
+        const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, user);
+        if (r && r->version == a->version)
+            return true;
+    }
+    return false;
 }
 
 void auth_account_deinit(struct auth_account *a)
@@ -151,7 +158,7 @@ static bool record_check(enum accounts_kind kind, const struct codec_json *j,
     if (!string_list_check(j, "rules", error) ||
         (kind == ACCOUNTS_USER && !string_list_check(j, "roles", error)))
         return false;
-    if (kind == ACCOUNTS_USER && password && !crypto_password_is_hash(codec_json_text(password)))
+    if (kind == ACCOUNTS_USER && password && !crypto_password_can_check(codec_json_text(password)))
         return FAIL(error,
                     "password must be a hash as `bilrostctl passwd` or mosquitto_passwd "
                     "writes it: %s",

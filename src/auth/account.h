@@ -16,10 +16,6 @@
 #include "auth/acl.h"
 #include "codec/json.h"
 
-/* A new operator without roles and rules gets this role. A user that has nothing else cannot connect
- * as a client. The role needs no record, so older versions allow it no topic either. */
-#define AUTH_ACCOUNT_CONSOLE_ROLE "console-only"
-
 struct auth_account {
     struct buf name;
     struct buf hash;        /* of the password; empty: none */

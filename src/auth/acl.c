@@ -512,6 +512,26 @@ enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user
     return v == AUTH_ACL_UNMATCHED ? AUTH_ACL_NO : v;
 }
 
+bool auth_acl_denies_group(const struct auth_acl *acl, const struct auth_acl_query *q)
+{
+    struct rule_iter iter = rule_iter_begin(acl, q->user, q->client_id);
+    bool is_denied = false, denies_all = false, is_allowed = false;
+    for (const struct rule *r; (r = rule_iter_next(&iter)) != NULL;) {
+        if (!(r->access & AUTH_ACL_READ) || !str_has_prefix(r->filter, STR("$share/")))
+            continue;
+
+        enum codec_topic_relation relation = rule_iter_compare(&iter, r, q->topic);
+        if (!(r->access & ACCESS_DENY))
+            is_allowed |= relation == CODEC_TOPIC_COVERS;
+        else if (str_eq(r->filter, STR("$share/#")))
+            denies_all = true;
+        else
+            is_denied |= relation != CODEC_TOPIC_DISJOINT;
+    }
+    buf_deinit(&iter.scratch);
+    return is_denied || (denies_all && !is_allowed);
+}
+
 static enum codec_topic_relation compare_to_subscription(struct rule_iter *iter,
                                                          const struct rule *r,
                                                          const struct auth_acl_query *q)

@@ -80,6 +80,10 @@ enum auth_acl_verdict auth_acl_check(const struct auth_acl *acl, struct str user
                                      struct str client_id, enum auth_acl_action action,
                                      struct str topic);
 
+/* Tells whether the rules forbid the shared subscription $share/GROUP/FILTER, which is q->topic. Only
+ * rules that begin with $share/ count. `deny $share/#` spares the subscriptions that such a rule allows. */
+bool auth_acl_denies_group(const struct auth_acl *acl, const struct auth_acl_query *q);
+
 /* The part of a filter's topics that a client may read. */
 enum auth_acl_cover {
     AUTH_ACL_NONE, /* none: refuse the subscription */

@@ -269,6 +269,11 @@ struct str auth_hash_find(const struct auth_files *f, struct str user)
     return p ? p->hash : str_view(NULL, 0);
 }
 
+bool auth_has_user(const struct auth_files *f, struct str user)
+{
+    return auth_hash_find(f, user).n > 0;
+}
+
 const struct auth_http_format *auth_files_http(const struct auth_files *f)
 {
     return f->http;

@@ -84,6 +84,9 @@ must_use struct auth_files *auth_files_renew(struct auth_files *f, struct str ur
 /* The keys for tokens; NULL: none. */
 struct auth_jwt *auth_files_jwt(const struct auth_files *f);
 
+/* Tells whether the password file has a hash for this user. */
+bool auth_has_user(const struct auth_files *f, struct str user);
+
 /* The access rules of a tenant; NULL: everything is allowed. */
 const struct auth_acl *auth_acl_find(const struct auth_files *f, struct str tenant);
 

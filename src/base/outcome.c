@@ -33,6 +33,7 @@ const char *outcome_name(enum outcome o)
         [OUTCOME_E_LIMIT] = "limit",
         [OUTCOME_E_EXISTS] = "exists",
         [OUTCOME_E_NO_SUB] = "no subscription",
+        [OUTCOME_E_BOUND] = "bound",
     };
     return name[o];
 }

@@ -30,6 +30,7 @@ enum outcome {
     OUTCOME_E_LIMIT,       /* a limit of the tenant */
     OUTCOME_E_EXISTS,      /* the item existed already */
     OUTCOME_E_NO_SUB,      /* the subscription did not exist */
+    OUTCOME_E_BOUND,       /* the session belongs to another user */
     OUTCOME_COUNT
 };
 

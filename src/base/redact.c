@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/redact.h"
 
-#define HIDDEN STR("***")
 #define SECRET_LEN_MIN 6
 
 /* Takes the text before the first of these characters. */
@@ -25,7 +24,7 @@ static void query_put(struct buf *out, struct str query)
         }
         bool is_placeholder = str_has_prefix(value, STR("${")) &&
                               memchr(value.p, '}', value.n) == value.p + value.n - 1;
-        buf_put_str(out, is_placeholder ? value : HIDDEN);
+        buf_put_str(out, is_placeholder ? value : REDACT_HIDDEN);
         if (query.p)
             buf_put_u8(out, '&');
     }
@@ -39,7 +38,7 @@ static void url_put(struct buf *out, struct str url)
     const char *at =
         memrchr(url.p, '@', memchr(authority.p, ':', authority.n) ? url.n : authority.n);
     if (at) {
-        buf_put_str(out, HIDDEN);
+        buf_put_str(out, REDACT_HIDDEN);
         url = str_view(at, url.n - (size_t)(at - url.p));
     }
     buf_put_str(out, take_until(&url, "?"));
@@ -64,7 +63,7 @@ void redact_to_origin_put(struct buf *out, struct str url)
 {
     struct str scheme = take_until(&url, ":");
     if (!str_has_prefix(url, STR("://"))) {
-        buf_put_str(out, HIDDEN);
+        buf_put_str(out, REDACT_HIDDEN);
         return;
     }
     url = str_view(url.p + 3, url.n - 3);
@@ -74,10 +73,10 @@ void redact_to_origin_put(struct buf *out, struct str url)
         host = str_view(at + 1, host.n - (size_t)(at + 1 - host.p));
     /* "USER:PASS" looks like a host if the password has a / that should have been escaped. */
     if (!at && memchr(host.p, ':', host.n) && memchr(url.p, '@', url.n))
-        host = HIDDEN;
+        host = REDACT_HIDDEN;
     buf_printf(out, "%.*s://%.*s", STR_ARG(scheme), STR_ARG(host));
     buf_put_str(out, url.n > 0 ? STR("/") : STR(""));
-    buf_put_str(out, url.n > 1 ? HIDDEN : STR(""));
+    buf_put_str(out, url.n > 1 ? REDACT_HIDDEN : STR(""));
 }
 
 void redact_to_origins_put(struct buf *out, struct str text)

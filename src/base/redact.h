@@ -4,6 +4,8 @@
 
 #include "base/buf.h"
 
+#define REDACT_HIDDEN STR("***")
+
 /* Appends the text.  In each URL, *** replaces the credentials before the host and the values of
  * the query, except placeholders like ${username}.  A URL ends at a blank or a double quote. */
 void redact_urls_put(struct buf *out, struct str text);

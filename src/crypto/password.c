@@ -13,7 +13,9 @@
 
 #define MEMORY_KIB 19456 /* with PASSES: the first recommendation of OWASP for Argon2id */
 #define PASSES 2
-#define ARGON2_TEXT_MAX 512 /* mosquitto writes 64 bytes of salt and of hash */
+#define ARGON2_TEXT_MAX 512         /* mosquitto writes 64 bytes of salt and of hash */
+#define MEMORY_KIB_MAX (256u << 10) /* each worker thread may need so much during a login */
+#define WORK_KIB_MAX (2u << 20)     /* memory times passes: about a second */
 #define KEY_LEN 32
 
 _Static_assert(crypto_pwhash_STRBYTES <= CRYPTO_PASSWORD_TEXT_MAX, "the hash text fits");
@@ -50,20 +52,38 @@ static bool is_base64(struct str text, size_t bytes_min)
 }
 
 /* libsodium verifies texts of any length, but checks the form of its own short ones only. */
-static bool is_argon2id(struct str text)
+static bool argon2id_parse(struct str text, uint64_t *out_memory_kib, uint64_t *out_passes)
 {
     const struct str prefix = STR("$argon2id$v=19$");
-    uint64_t memory_kib, passes, lanes;
+    uint64_t lanes;
     if (!str_has_prefix(text, prefix) || text.n >= ARGON2_TEXT_MAX)
         return false;
     struct str rest = str_view(text.p + prefix.n, text.n - prefix.n), salt;
-    return parameter_take(&rest, STR("m="), ',', &memory_kib) &&
-           parameter_take(&rest, STR("t="), ',', &passes) &&
-           parameter_take(&rest, STR("p="), '$', &lanes) && memory_kib >= 8 * lanes &&
+    return parameter_take(&rest, STR("m="), ',', out_memory_kib) &&
+           parameter_take(&rest, STR("t="), ',', out_passes) &&
+           parameter_take(&rest, STR("p="), '$', &lanes) && *out_memory_kib >= 8 * lanes &&
            str_next(&rest, '$', &salt) && is_base64(salt, 8) && is_base64(rest, 16);
 }
 
+static bool is_argon2id(struct str text)
+{
+    uint64_t memory_kib, passes;
+    return argon2id_parse(text, &memory_kib, &passes);
+}
+
+static bool is_too_costly(struct str text)
+{
+    uint64_t memory_kib, passes;
+    return argon2id_parse(text, &memory_kib, &passes) &&
+           (memory_kib > MEMORY_KIB_MAX || memory_kib * passes > WORK_KIB_MAX);
+}
+
 bool crypto_password_is_hash(struct str text)
+{
+    return crypto_password_can_check(text) && !is_too_costly(text);
+}
+
+bool crypto_password_can_check(struct str text)
 {
     return crypto_scram_is_stored(text) || crypto_mosquitto_is_hash(text) || is_argon2id(text) ||
            crypto_foreign_is_hash(text);
@@ -74,7 +94,7 @@ struct str crypto_password_hash_field(struct str fields)
 {
     struct str hash = text_trim(fields);
     for (const char *colon;
-         !crypto_password_is_hash(hash) && (colon = memrchr(hash.p, ':', hash.n));)
+         !crypto_password_can_check(hash) && (colon = memrchr(hash.p, ':', hash.n));)
         hash = text_trim(str_view(hash.p, (size_t)(colon - hash.p)));
     return hash;
 }
@@ -99,6 +119,8 @@ const char *crypto_password_hash_problem(struct str text)
         {"SCRAM-", "the SCRAM keys are damaged or not for SHA-256"},
         {"$", "this kind of hash is not supported"},
     };
+    if (is_too_costly(text))
+        return "the Argon2id hash needs more than 256 MiB, or more than 2 GiB in all its passes";
     for (size_t i = 0; i < countof(known); i++)
         if (str_has_prefix(text, str_of(known[i].prefix)))
             return known[i].problem;
@@ -117,7 +139,7 @@ int crypto_password_check(struct str password, struct str text)
         return crypto_mosquitto_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
     if (crypto_foreign_is_hash(text))
         return crypto_foreign_check(password, text) ? 0 : CRYPTO_PASSWORD_E_WRONG;
-    if (!crypto_password_is_hash(text))
+    if (!is_argon2id(text))
         return CRYPTO_PASSWORD_E_FORMAT;
     str_copy(z, sizeof z, text);
     errno = 0;

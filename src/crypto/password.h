@@ -27,8 +27,10 @@ must_use int crypto_password_check(struct str password, struct str text);
 /* The same, but false also if the hash would not notice a change at the end of this password. */
 bool crypto_password_is_current(struct str password, struct str text);
 
-/* True when crypto_password_check supports this hash.  Fast, for reading configuration files. */
+/* True for a supported hash within the limits.  Fast, for reading configuration files. */
 bool crypto_password_is_hash(struct str text);
+/* True also for Argon2id above the limits, which the cluster may have stored with an older version. */
+bool crypto_password_can_check(struct str text);
 
 /* The hash in the fields behind "NAME:" of a password file. */
 struct str crypto_password_hash_field(struct str fields);

@@ -8,6 +8,7 @@
 #include <errno.h>
 
 #include "base/escape.h"
+#include "base/hash.h"
 #include "codec/json.h"
 #include "ctl/answer.h"
 #include "ctl/older.h"
@@ -194,13 +195,30 @@ static int report_rejection(int status, struct str body)
     return is_forbidden ? CTL_EXIT_PERMISSION : CTL_EXIT_REFUSED;
 }
 
+/* Each page of a list has the same warning. */
+static void print_warning(const struct http_answer *answer)
+{
+    static uint64_t last_hash;
+    struct str encoded = http_answer_header(answer, HTTP_ADMIN_WARNING);
+    if (encoded.n == 0 || hash_str(encoded, 0) == last_hash)
+        return;
+    last_hash = hash_str(encoded, 0);
+
+    struct buf decoded = {0}, text = {0};
+    bool is_decoded = escape_percent_decode(encoded, /*is_form=*/false, &decoded);
+    escape_put(&text, is_decoded ? buf_str(&decoded) : encoded);
+    fprintf(stderr, "bilrostctl: warning: %.*s\n", STR_ARG(buf_str(&text)));
+    buf_deinit(&decoded);
+    buf_deinit(&text);
+}
+
 /* ---- sending ---- */
 
 struct exchange {
     const struct ctl_options *options;
     const struct ctl_call *call;
     struct ctl_call adapted; /* for an older node */
-    bool is_quiet, is_question, is_unchanged;
+    bool is_quiet, is_question, is_unchanged, shows_warning;
     ctl_part_fn *part; /* NULL: the answer has the body */
     void *arg;
     char id[24];
@@ -210,6 +228,7 @@ struct exchange {
 static bool on_part(void *arg, const struct http_answer *answer, struct str bytes)
 {
     const struct exchange *x = arg;
+    print_warning(answer);
     return !ctl_answer_fault(x->call->method, x->call->path, answer) && x->part(x->arg, bytes);
 }
 
@@ -309,6 +328,8 @@ static int run(struct exchange *x, struct buf *out)
     code = code ? code : resend_if_query_is_unread(x);
     code = code ? code : judge(x);
     x->is_unchanged = code == 0 && http_answer_header(&x->answer, HTTP_ADMIN_UNCHANGED).n > 0;
+    if (code == 0 && x->shows_warning)
+        print_warning(&x->answer);
     if (out) {
         buf_deinit(out);
         *out = x->answer.body;
@@ -320,7 +341,7 @@ static int run(struct exchange *x, struct buf *out)
 
 int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)
 {
-    return run(&(struct exchange){.options = o, .call = c}, out);
+    return run(&(struct exchange){.options = o, .call = c, .shows_warning = true}, out);
 }
 
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out)

@@ -13,6 +13,7 @@
 
 /* A user without any role would have all topics. */
 #define DEFAULT_ROLE "imported"
+#define UNKNOWN_BYTES_MAX 8192u /* each object may have other members */
 
 #define KEY(name, type, field, preset, choices)                                                    \
     {                                                                                              \
@@ -43,6 +44,33 @@ void ctl_convert_note(struct convert *c, const char *fmt, ...)
     escape_put(&c->out, str_of(text));
     buf_put_u8(&c->out, '\n');
     fprintf(stderr, "bilrostctl: %.*s", (int)(c->out.n - at), (const char *)c->out.p + at);
+}
+
+void ctl_convert_note_unknown(struct convert *c, const char *what, struct str name)
+{
+    struct buf entry = {0};
+    buf_printf(&entry, "\n%s %.*s\n", what, STR_ARG(name));
+    bool is_noted = c->unknown.n > 0 && memmem(c->unknown.p, c->unknown.n, entry.p, entry.n);
+    if (!is_noted && c->unknown.n < UNKNOWN_BYTES_MAX) {
+        buf_put_str(&c->unknown, buf_str(&entry));
+        ctl_convert_note(c,
+                         "%s \"%.*s\" is unknown and left out: check whether it restricts anybody",
+                         what, STR_ARG(name));
+    }
+    buf_deinit(&entry);
+}
+
+void ctl_convert_note_members(struct convert *c, const char *what, const struct codec_json *object,
+                              const char *known)
+{
+    const struct codec_json *value;
+    struct str key;
+    for (void *at = NULL; codec_json_next(object, &at, &key, &value);) {
+        char word[64];
+        snprintf(word, sizeof word, " %.60s ", key.p);
+        if (!strstr(known, word))
+            ctl_convert_note_unknown(c, what, key);
+    }
 }
 
 int ctl_convert_fail(const struct convert *c, int code, const char *why)
@@ -101,6 +129,8 @@ static int convert_passwords(struct convert *c, struct str rest)
         } else if (ctl_convert_name_check(c, text_trim(name))) {
             struct str hash = crypto_password_hash_field(line);
             hash_count += crypto_password_is_hash(hash);
+            if (crypto_password_is_hash(hash) && text_trim(line).n > hash.n + 1)
+                ctl_convert_note(c, "line %u: the fields after the hash are left out", number);
             ctl_convert_user_put(c, text_trim(name), hash, &(struct buf){0});
         }
     }
@@ -169,12 +199,26 @@ static struct codec_json *keys_read(struct convert *c, int argc, char *const *ar
     return values;
 }
 
-int ctl_convert(const char *file, int argc, char *const *arg)
+static bool tenant_option_apply(struct convert *c, const struct ctl_options *o)
+{
+    if (!o->has_tenant)
+        return true;
+    if (c->tenant.n > 0 && !str_eq(c->tenant, str_of(o->tenant))) {
+        (void)ctl_convert_fail(c, 0, "--tenant and the key tenant name different tenants");
+        return false;
+    }
+
+    c->tenant = str_of(o->tenant);
+    return true;
+}
+
+int ctl_convert(const struct ctl_options *o, const char *file, int argc, char *const *arg)
 {
     struct convert c = {.file = file};
     struct buf text = {0};
     struct codec_json *values = keys_read(&c, argc, arg);
-    int r = values ? ctl_import_read_text(file, &text) : CTL_EXIT_USAGE;
+    int r =
+        values && tenant_option_apply(&c, o) ? ctl_import_read_text(file, &text) : CTL_EXIT_USAGE;
     if (r == 0)
         code_page_decode(&c, &text);
     r = r ? r : convert_text(&c, buf_str(&text));
@@ -188,5 +232,6 @@ int ctl_convert(const char *file, int argc, char *const *arg)
     codec_json_free(values);
     buf_wipe(&text);
     buf_deinit(&c.out);
+    buf_deinit(&c.unknown);
     return r;
 }

@@ -3,8 +3,7 @@
 
 #include "ctl/convert_priv.h"
 
-#define NARROWER                                                                                   \
-    "may get less than before: here a denial ignores priorities, and covers reading and writing"
+#define DESCRIPTIONS " textname textName textdescription " /* these members are only for people */
 
 struct index {
     struct entry {
@@ -56,25 +55,58 @@ static const struct codec_json *index_find(const struct index *x, struct str nam
                                                                        : NULL;
 }
 
+/* who: "role" or "user". */
+static void note_differences(struct dynsec *d, const char *who, struct str name,
+                             const struct convert_rights *rights)
+{
+    for (size_t i = 0; i < rights->lost.count; i++)
+        ctl_convert_note(d->convert, "%s %s loses: %s", who, name.p, rights->lost.rule[i].p);
+    for (size_t i = 0; i < rights->ungrouped.count; i++)
+        ctl_convert_note(d->convert,
+                         "%s %s needs the rule %s for its group, which also allows a "
+                         "subscription without the group",
+                         who, name.p, rights->ungrouped.rule[i].p);
+}
+
+static void note_acl(struct dynsec *d, struct str role, const struct codec_json *acl)
+{
+    struct str type = text_of(acl, "acltype"), topic = text_of(acl, "topic");
+    const char *why = ctl_convert_acl_obstacle(d->convert, acl);
+    bool denies_text = str_eq(type, STR("subscribeLiteral")) && !codec_json_bool(GET(acl, "allow"));
+    if (!why && denies_text && topic.p[0] != '$' && strpbrk(topic.p, "+#"))
+        why = "it denies only this text, and the subscription brings only topics that the user may "
+              "read";
+
+    if (why)
+        ctl_convert_note(d->convert, "role %s: %.*s %.*s is left out: %s", role.p, STR_ARG(type),
+                         STR_ARG(topic), why);
+    ctl_convert_note_members(d->convert, "the ACL option", acl, " acltype topic priority allow ");
+}
+
 static void role_put(struct dynsec *d, const struct entry *role)
 {
-    struct convert_rules rules = {0};
+    ctl_convert_note_members(d->convert, "the role option", role->json,
+                             " rolename acls allowwildcardsubs" DESCRIPTIONS);
+    if (ctl_convert_forbids_wildcards(role->json))
+        ctl_convert_note(
+            d->convert,
+            "role %s has allowwildcardsubs=false, which no rule can express: its users "
+            "may use wildcards, but read only the topics that an ACL names in full",
+            role->name.p);
+    for (size_t i = 0; i < codec_json_count(GET(role->json, "acls")); i++)
+        note_acl(d, role->name, codec_json_at(GET(role->json, "acls"), i));
+
+    struct convert_rights rights = {0};
+    ctl_convert_rights_add(&rights, d->convert, d->defaults,
+                           &(struct convert_grant){.role = role->json}, 1);
+    note_differences(d, "role", role->name, &rights);
+
     struct buf members = {0};
-    for (size_t i = 0; i < codec_json_count(GET(role->json, "acls")); i++) {
-        const struct codec_json *acl = codec_json_at(GET(role->json, "acls"), i);
-        const char *why = ctl_convert_acl_obstacle(d->convert, role->json, acl);
-        if (why)
-            ctl_convert_note(d->convert, "role %s: %.*s %.*s is left out: %s", role->name.p,
-                             STR_ARG(text_of(acl, "acltype")), STR_ARG(text_of(acl, "topic")), why);
-    }
-    ctl_convert_rules_add(&rules, d->convert, d->defaults,
-                          &(struct convert_grant){.role = role->json}, 1);
-    if (rules.is_narrower)
-        ctl_convert_note(d->convert, "role %s " NARROWER, role->name.p);
     codec_json_put(ctl_member_begin(&members, "name"), role->name);
-    ctl_convert_rules_put(&rules, ctl_member_begin(&members, "rules"));
+    ctl_convert_rules_put(&rights.rules, ctl_member_begin(&members, "rules"));
     ctl_line_put(CTL_ROLE, NULL, &members, &d->convert->out);
     buf_put_u8(&d->convert->out, '\n');
+    ctl_convert_rights_deinit(&rights);
 }
 
 /* ---- clients ---- */
@@ -85,41 +117,66 @@ static void grants_add(struct dynsec *d, const struct codec_json *owner, bool is
         const struct codec_json *ref = codec_json_at(GET(owner, "roles"), i),
                                 *role = index_find(&d->roles, text_of(ref, "rolename"), 0);
         d->grant = mem_grow(d->grant, &d->grant_cap, d->grant_count + 1, sizeof *d->grant);
-        if (role)
+        if (!role)
+            ctl_convert_note_unknown(d->convert, "the role", text_of(ref, "rolename"));
+        else
             d->grant[d->grant_count++] = (struct convert_grant){
                 role, is_group ? owner : NULL,
                 GET(ref, "priority") ? codec_json_number(GET(ref, "priority")) : -1};
     }
 }
 
+static void roles_put(const struct dynsec *d, struct buf *members)
+{
+    struct buf list = {0};
+    for (size_t i = 0; i < d->grant_count; i++)
+        ctl_list_add(&list, text_of(d->grant[i].role, "rolename"));
+    ctl_list_end(&list);
+    buf_put_str(ctl_member_begin(members, "roles"), buf_str(&list));
+    buf_deinit(&list);
+}
+
+/* The notes of its roles have the other losses. */
+static void note_own_losses(struct dynsec *d, struct str name, const struct convert_rules *together,
+                            const struct convert_rules *apart)
+{
+    for (size_t i = 0; i < together->count; i++) {
+        size_t k = 0;
+        while (k < apart->count && !str_eq(apart->rule[k].view, together->rule[i].view))
+            k++;
+        if (k == apart->count)
+            ctl_convert_note(d->convert, "user %s loses: %s", name.p, together->rule[i].p);
+    }
+}
+
 /* One role may deny what another allows. The user then gets its own rules in place of both. */
 static void rights_put(struct dynsec *d, struct str name, struct buf *members)
 {
-    struct convert_rules together = {0}, apart = {0};
-    struct buf own = {0}, of_roles = {0};
-    ctl_convert_rules_add(&together, d->convert, d->defaults, d->grant, d->grant_count);
+    struct convert_rights together = {0}, apart = {0};
+    ctl_convert_rights_add(&together, d->convert, d->defaults, d->grant, d->grant_count);
     for (size_t i = 0; i < d->grant_count; i++)
-        ctl_convert_rules_add(&apart, d->convert, d->defaults, &d->grant[i], 1);
-    bool has_rights = together.count > 0;
-    ctl_convert_rules_put(&together, &own);
-    ctl_convert_rules_put(&apart, &of_roles);
+        ctl_convert_rights_add(&apart, d->convert, d->defaults, &d->grant[i], 1);
+
+    struct buf own = {0}, of_roles = {0};
+    ctl_convert_rules_put(&together.rules, &own);
+    ctl_convert_rules_put(&apart.rules, &of_roles);
     if (d->grant_count > 0 && str_eq(buf_str(&own), buf_str(&of_roles))) {
-        (void)ctl_member_begin(members, "roles");
-        for (size_t i = 0; i < d->grant_count; i++) {
-            buf_put_u8(members, i > 0 ? ',' : '[');
-            codec_json_put(members, text_of(d->grant[i].role, "rolename"));
-        }
-        buf_put_u8(members, ']');
+        roles_put(d, members);
+        note_own_losses(d, name, &together.lost, &apart.lost);
     } else {
         buf_put_str(ctl_member_begin(members, "rules"),
-                    has_rights ? buf_str(&own) : STR("[\"deny #\"]"));
+                    together.rules.count > 0 ? buf_str(&own) : STR("[\"deny #\"]"));
         if (d->grant_count > 0)
             ctl_convert_note(d->convert,
-                             "user %s has rules in place of its roles, which affect each other%s",
-                             name.p, together.is_narrower ? "; it " NARROWER : "");
+                             "user %s has rules in place of its roles, which affect each other",
+                             name.p);
+        note_differences(d, "user", name, &together);
     }
+
     buf_deinit(&own);
     buf_deinit(&of_roles);
+    ctl_convert_rights_deinit(&together);
+    ctl_convert_rights_deinit(&apart);
 }
 
 static void client_put(struct dynsec *d, const struct codec_json *client)
@@ -128,6 +185,10 @@ static void client_put(struct dynsec *d, const struct codec_json *client)
     struct buf members = {0}, hash = {0};
     const struct codec_json *group;
     bool is_bound = text_of(client, "clientid").n > 0 && !d->convert->allows_any_client;
+    ctl_convert_note_members(d->convert, "the client option", client,
+                             " username clientid disabled roles groups password salt iterations "
+                             "encoded_password" DESCRIPTIONS);
+
     d->grant_count = 0;
     grants_add(d, client, /*is_group=*/false);
     for (size_t i = 0; (group = index_find(&d->memberships, name, i)); i++)
@@ -154,6 +215,21 @@ static void client_put(struct dynsec *d, const struct codec_json *client)
     buf_deinit(&hash);
 }
 
+static void note_options(struct convert *c, const struct codec_json *all)
+{
+    const struct codec_json *defaults = GET(all, "defaultACLAccess");
+    ctl_convert_note_members(c, "the option", all,
+                             " clients groups roles defaultACLAccess anonymousGroup changeIndex ");
+    ctl_convert_note_members(c, "the default access", defaults,
+                             " publishClientSend publishClientReceive subscribe unsubscribe ");
+
+    if (GET(defaults, "unsubscribe") && !codec_json_bool(GET(defaults, "unsubscribe")))
+        ctl_convert_note(c, "unsubscribe=false is left out: each client may unsubscribe");
+    if (GET(all, "anonymousGroup"))
+        ctl_convert_note(
+            c, "anonymousGroup is left out: clients without a name have the rules of the ACL file");
+}
+
 int ctl_convert_dynsec(struct convert *c, const struct codec_json *all)
 {
     struct dynsec d = {.convert = c, .defaults = GET(all, "defaultACLAccess")};
@@ -165,9 +241,12 @@ int ctl_convert_dynsec(struct convert *c, const struct codec_json *all)
             : 0;
     index_add(&d.roles, GET(all, "roles"), "rolename", NULL);
     index_add(&d.groups, GET(all, "groups"), "groupname", NULL);
-    for (size_t i = 0; i < d.groups.count; i++)
-        index_add(&d.memberships, GET(d.groups.at[i].json, "clients"), "username",
-                  d.groups.at[i].json);
+    for (size_t i = 0; i < d.groups.count; i++) {
+        const struct codec_json *group = d.groups.at[i].json;
+        index_add(&d.memberships, GET(group, "clients"), "username", group);
+        ctl_convert_note_members(c, "the group option", group,
+                                 " groupname roles clients" DESCRIPTIONS);
+    }
     index_sort(&d.roles);
     index_sort(&d.groups);
     index_sort(&d.memberships);
@@ -178,9 +257,7 @@ int ctl_convert_dynsec(struct convert *c, const struct codec_json *all)
                                  "the name of a role is invalid, or is there twice");
         else
             role_put(&d, &d.roles.at[i]);
-    if (GET(all, "anonymousGroup"))
-        ctl_convert_note(
-            c, "anonymousGroup is left out: clients without a name have the rules of the ACL file");
+    note_options(c, all);
     for (size_t i = 0; r == 0 && (client = codec_json_at(GET(all, "clients"), i)); i++)
         if (ctl_convert_name_check(c, text_of(client, "username")))
             client_put(&d, client);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <strings.h>
 
+#include "crypto/password.h"
 #include "crypto/successor.h"
 #include "ctl/convert_priv.h"
 #include "definition/value.h"
@@ -76,6 +77,32 @@ static const char *hash_put(const struct convert *c, const struct str *field, st
     return NULL;
 }
 
+static bool looks_like_hash(struct str text)
+{
+    size_t digits = 0;
+    while (digits < text.n && isxdigit((uint8_t)text.p[digits]))
+        digits++;
+
+    bool is_digest = digits == text.n && digits >= 32 && digits % 8 == 0;
+    return is_digest || crypto_password_can_check(text);
+}
+
+/* EMQX imports the text of a password under the name "password", but a table of its database has the
+ * hash there. A hash that is taken for the text would become the password. Returns NULL, or what is
+ * missing. */
+static const char *password_column_settle(const struct convert *c, struct str *field)
+{
+    if (field[PASSWORD_HASH].n > 0 || field[PASSWORD].n == 0)
+        return NULL;
+
+    /* With both columns, each user has one of them. */
+    if (c->hash.n > 0 && !field[PASSWORD_HASH].p)
+        field[PASSWORD_HASH] = field[PASSWORD];
+    else if (!is_word(c->hash, "plain") && (field[SALT].n > 0 || looks_like_hash(field[PASSWORD])))
+        return "the column password may have hashes: name it password_hash, or give hash=plain";
+    return NULL;
+}
+
 /* Spreadsheets translate true and false. */
 static bool is_superuser(struct convert *c, const struct str *field)
 {
@@ -102,7 +129,8 @@ static bool is_rounded(struct str s)
            s.p[i] == 'E' && s.p[i + 1] == '+';
 }
 
-static int user_put(struct convert *c, const struct str *field)
+/* A field of a missing column has p == NULL. */
+static int user_put(struct convert *c, struct str *field)
 {
     struct buf hash = {0}, members = {0};
     if (!ctl_convert_name_check(c, field[USER_ID]))
@@ -112,7 +140,9 @@ static int user_put(struct convert *c, const struct str *field)
                          STR_ARG(field[USER_ID]));
         return 0;
     }
-    const char *why = hash_put(c, field, &hash);
+    const char *why = password_column_settle(c, field);
+    if (!why)
+        why = hash_put(c, field, &hash);
     if (!why && is_superuser(c, field))
         buf_put_str(ctl_member_begin(&members, "rules"), STR("[\"readwrite #\",\"read $SYS/#\"]"));
     if (!why)
@@ -129,10 +159,12 @@ int ctl_convert_emqx_json(struct convert *c, const struct codec_json *users)
         struct str field[COLUMN_COUNT];
         for (size_t k = 0; k < COLUMN_COUNT; k++) {
             const struct codec_json *value = GET(codec_json_at(users, i), column_name[k]);
-            field[k] = value && !definition_is_reset(value)
-                           ? definition_value_text(value, &scratch[k])
-                           : STR("");
+            field[k] = value ? STR("") : str_view(NULL, 0);
+            if (value && !definition_is_reset(value))
+                field[k] = definition_value_text(value, &scratch[k]);
         }
+        ctl_convert_note_members(c, "the member", codec_json_at(users, i),
+                                 " user_id password_hash salt is_superuser password ");
         r = user_put(c, field);
         for (size_t k = 0; k < COLUMN_COUNT; k++)
             buf_deinit(&scratch[k]);
@@ -216,6 +248,17 @@ bool ctl_convert_is_csv(struct str text)
     return has_header;
 }
 
+static void note_unknown_columns(struct convert *c, const struct csv *header)
+{
+    for (size_t i = 0; i < header->count; i++) {
+        size_t k = 0;
+        while (k < COLUMN_COUNT && header->at[k] != i)
+            k++;
+        if (k == COLUMN_COUNT)
+            ctl_convert_note_unknown(c, "the column", header->cell[i]);
+    }
+}
+
 int ctl_convert_emqx_csv(struct convert *c, struct str text)
 {
     struct csv csv = {.rest = text};
@@ -223,12 +266,16 @@ int ctl_convert_emqx_csv(struct convert *c, struct str text)
     char why[80];
     int r = 0;
     must(header_read(&csv));
+    note_unknown_columns(c, &csv);
     while (r == 0 && csv.rest.n > 0 && str_next(&csv.rest, '\n', &line)) {
         snprintf(why, sizeof why, "line %u has a wrong quote, or more cells than the header",
                  ++csv.number);
         row_split(&csv, line);
-        for (size_t k = 0; k < COLUMN_COUNT; k++)
-            field[k] = csv.at[k] < csv.count ? csv.cell[csv.at[k]] : STR("");
+        for (size_t k = 0; k < COLUMN_COUNT; k++) {
+            field[k] = csv.at[k] != SIZE_MAX ? STR("") : str_view(NULL, 0);
+            if (csv.at[k] < csv.count)
+                field[k] = csv.cell[csv.at[k]];
+        }
         if (csv.is_broken || csv.count > csv.header_count)
             r = ctl_convert_fail(c, CTL_EXIT_DAMAGED, why);
         else if (csv.count > 0)

@@ -4,9 +4,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/escape.h"
+#include "base/hash.h"
 #include "base/mem.h"
 #include "codec/topic.h"
 #include "definition/queue.h"
+#include "definition/secret.h"
 
 #define PAGE_ROWS 1000u
 
@@ -18,15 +21,26 @@ struct listing {
     struct buf changes; /* for the next line */
     struct buf *held;   /* lines that the API gives in no order */
     size_t held_count, held_cap;
-    bool lacks_hashes;
 };
 
 static void emit(struct listing *l, const struct codec_json *row)
 {
     struct buf line = {0};
     ctl_line_put(l->kind, row, &l->changes, &line);
+
+    /* Otherwise an import with the same --tenant would move this user into that tenant. */
+    if (l->kind == CTL_USER && l->options->has_tenant && !GET(row, "tenant")) {
+        line.n--;
+        ctl_member_put(&line, "tenant", NULL);
+        ctl_object_end(&line);
+    }
     l->fn(l->arg, buf_str(&line));
     buf_deinit(&line);
+}
+
+static void mark_redacted(struct listing *l)
+{
+    buf_put_str(ctl_member_begin(&l->changes, "redacted"), STR("true"));
 }
 
 static void hold(struct listing *l, const struct codec_json *row)
@@ -87,7 +101,8 @@ static void emit_row(struct listing *l, const struct codec_json *row)
     if (GET(row, "operator") &&
         codec_json_count(GET(row, "roles")) == 0) /* an empty list would restrict it */
         ctl_member_put(&l->changes, "roles", NULL);
-    l->lacks_hashes |= codec_json_bool(GET(row, "hasPassword")) && !GET(row, "password");
+    if (codec_json_bool(GET(row, "hasPassword")) && !GET(row, "password"))
+        mark_redacted(l);
     emit(l, row);
 }
 
@@ -97,7 +112,8 @@ static int list_pages(struct listing *l, const char *path, const char *rows, boo
     int r;
     do {
         struct ctl_draft d = {.method = "GET", .path = path};
-        ctl_draft_param(&d, "tenant_id", str_of(l->options->tenant));
+        if (l->kind >= CTL_RETAINED)
+            ctl_draft_param(&d, "tenant_id", str_of(l->options->tenant));
         if (l->kind == CTL_RETAINED)
             ctl_draft_param(&d, "payload", STR("true"));
         if (l->kind < CTL_RETAINED)
@@ -133,10 +149,37 @@ static int list_items(struct listing *l, const char *path, const char *rows, ite
     return r;
 }
 
-int ctl_export_tenants(const struct ctl_options *o, struct codec_json **answer)
+static bool tenant_has_name(const void *row, const void *name)
 {
-    return get_if_supported(o, &(struct ctl_draft){.method = "GET", .path = "/tenants"}, NULL,
-                            answer);
+    return str_eq(text_of(row, "tenantId"), *(const struct str *)name);
+}
+
+int ctl_export_tenants(const struct ctl_options *o, struct ctl_tenants *out)
+{
+    int r = get_if_supported(o, &(struct ctl_draft){.method = "GET", .path = "/tenants"}, NULL,
+                             &out->answer);
+    const struct codec_json *list = GET(out->answer, "tenants");
+    for (size_t i = 0; i < codec_json_count(list); i++) {
+        const struct codec_json *row = codec_json_at(list, i);
+        map_put(&out->by_name, hash_str(text_of(row, "tenantId"), 0), (void *)row);
+    }
+    return r;
+}
+
+const struct codec_json *ctl_tenants_find(const struct ctl_tenants *tenants, struct str name)
+{
+    return map_find(&tenants->by_name, hash_str(name, 0), tenant_has_name, &name);
+}
+
+bool ctl_tenants_lack(const struct ctl_tenants *tenants, struct str name)
+{
+    return tenants->answer && !ctl_tenants_find(tenants, name);
+}
+
+void ctl_tenants_deinit(struct ctl_tenants *tenants)
+{
+    map_deinit(&tenants->by_name);
+    codec_json_free(tenants->answer);
 }
 
 /* The values in files belong to their nodes. */
@@ -276,6 +319,8 @@ static int list_connector(struct listing *l, const struct codec_json *connector)
                            CTL_CONNECTOR_OWN_KEYS);
     ctl_object_put_without(ctl_member_begin(&l->changes, "queue"), GET(queue, "definition"),
                            CTL_CONNECTOR_QUEUE_OWN_KEYS);
+    if (definition_hidden_key(definition))
+        mark_redacted(l);
     hold(l, connector);
     codec_json_free(queue);
     return r;
@@ -319,10 +364,6 @@ int ctl_export_kind(const struct ctl_options *o, enum ctl_kind kind, ctl_line_fn
         buf_deinit(&l.held[i]);
     }
     mem_free(l.held);
-    if (l.lacks_hashes)
-        fputs("bilrostctl: only an admin gets password hashes and the full URLs of connectors: do "
-              "not import this file\n",
-              stderr);
     return r;
 }
 
@@ -353,23 +394,75 @@ int ctl_export_counterpart(const struct ctl_options *o, enum ctl_kind kind,
     return r;
 }
 
+/* ---- the command ---- */
+
+struct output {
+    struct ctl_tenants tenants;
+    enum ctl_kind kind; /* of the next lines */
+    size_t bytes;
+    bool is_redacted;
+    struct buf removed_tenant; /* one that a user or connector still names */
+};
+
+/* No cluster would accept a user or connector of a removed tenant, so its line becomes a comment. */
 static void print_line(void *arg, struct str line)
 {
-    (void)arg;
+    struct output *out = arg;
+    if (out->kind == CTL_USER || out->kind == CTL_CONNECTOR) {
+        struct codec_json *j = ctl_line_parse(line);
+        struct str tenant = text_of(j, "tenant");
+        out->is_redacted |= GET(j, "redacted") != NULL;
+        if (tenant.n > 0 && ctl_tenants_lack(&out->tenants, tenant)) {
+            fputs("# its tenant is removed: ", stdout);
+            out->removed_tenant.n = 0;
+            escape_put(&out->removed_tenant, tenant);
+        }
+        codec_json_free(j);
+    }
+
     printf("%.*s\n", STR_ARG(line));
+    out->bytes += line.n + 1;
+}
+
+static void print_warnings(const struct output *out)
+{
+    if (out->is_redacted)
+        fputs("bilrostctl: only an admin gets password hashes and the secrets of connectors: this "
+              "export cannot be imported\n",
+              stderr);
+    if (out->removed_tenant.n > 0)
+        fprintf(stderr,
+                "bilrostctl: warning: the users and connectors of removed tenants, such as %.*s, "
+                "are comments\n",
+                STR_ARG(buf_str(&out->removed_tenant)));
+    if (out->bytes > CTL_IMPORT_BYTES_MAX)
+        fputs("bilrostctl: warning: an import takes at most 1 GiB: divide this export with "
+              "split -C 1G, and import the parts in their order\n",
+              stderr);
 }
 
 int ctl_export(const struct ctl_options *o, const char *kind)
 {
     bool is_one = kind && strcmp(kind, "definitions") != 0;
-    enum ctl_kind next = is_one ? ctl_kind_of(str_of(kind)) : 0;
-    unsigned end = is_one ? next + 1 : kind ? CTL_RETAINED : CTL_KIND_COUNT;
-    int r = 0;
-    if (next == CTL_KIND_COUNT) {
+    enum ctl_kind first = is_one ? ctl_kind_of(str_of(kind)) : 0;
+    unsigned end = is_one ? first + 1 : kind ? CTL_RETAINED : CTL_KIND_COUNT;
+    if (first == CTL_KIND_COUNT) {
         fputs("bilrostctl: KIND is definitions, " CTL_KIND_NAMES "\n", stderr);
         return CTL_EXIT_USAGE;
     }
-    while (r == 0 && next < end)
-        r = ctl_export_kind(o, next++, print_line, NULL);
+    if (end <= CTL_RETAINED && strcmp(o->tenant, "default") != 0)
+        fputs(
+            "bilrostctl: warning: the export has the definitions of all tenants; --tenant selects "
+            "only retained messages and subscriptions\n",
+            stderr);
+
+    struct output out = {.kind = first};
+    int r = ctl_export_tenants(o, &out.tenants);
+    for (; r == 0 && out.kind < end; out.kind++)
+        r = ctl_export_kind(o, out.kind, print_line, &out);
+    print_warnings(&out);
+
+    ctl_tenants_deinit(&out.tenants);
+    buf_deinit(&out.removed_tenant);
     return r;
 }

@@ -79,6 +79,24 @@ static bool ignores_tenant(const struct ctl_command *c)
     return false;
 }
 
+static bool reads_tenant(const struct ctl_command *c)
+{
+    static const char *const special[] = {"import",  "export", "convert",
+                                          "preview", "retry",  "help"};
+    for (size_t i = 0; i < countof(special); i++)
+        if (strcmp(c->name, special[i]) == 0 || strcmp(c->sub, special[i]) == 0)
+            return true;
+    return strstr(c->params, "@T") || strstr(c->params, "@N");
+}
+
+/* This is no error, as scripts pass the option to all their commands. */
+static void warn_about_ignored_tenant(const struct ctl_options *o, const struct ctl_command *c)
+{
+    if (strcmp(o->tenant, "default") != 0 && !reads_tenant(c))
+        fprintf(stderr, "bilrostctl: warning: %s%s%s ignores --tenant\n", c->name,
+                c->sub[0] ? " " : "", c->sub);
+}
+
 /* "queue purge --limit 10" would drop all messages, and "user disable --for 1h" last for ever. */
 static bool check_options_apply(const struct ctl_options *o, const struct ctl_command *c)
 {
@@ -120,6 +138,13 @@ static bool check_no_key(const struct ctl_command *c, char *const *arg)
 bool ctl_guard_allows(const struct ctl_options *o, const struct ctl_command *c, int argc,
                       char *const *arg)
 {
-    return check_names_not_empty(c, argc, arg) && check_no_key(c, arg) &&
-           check_options_apply(o, c) && confirm_command(o, c, argc);
+    if (o->tenant[0] == 0) {
+        fputs("bilrostctl: --tenant is empty: is a variable not set?\n", stderr);
+        return false;
+    }
+    if (!check_names_not_empty(c, argc, arg) || !check_no_key(c, arg) || !check_options_apply(o, c))
+        return false;
+
+    warn_about_ignored_tenant(o, c);
+    return confirm_command(o, c, argc);
 }

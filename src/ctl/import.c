@@ -1,7 +1,8 @@
 /* Runs the steps of an import.  SPDX-License-Identifier: Apache-2.0
  *
  * 1. This program and then the node check all lines before the first one takes effect.
- * 2. An item is added after those that it needs, and removed before them. So an interrupted import can be repeated.
+ * 2. Each step leaves a state that neither loses nor leaks (import_order.c). So an interrupted import
+ *    can be repeated.
  * 3. The requests about one client, or the queues of one tenant, do not run at the same time. */
 #include <errno.h>
 #include <signal.h>
@@ -16,17 +17,37 @@
 /* Processes that send at the same time. Most of the time, each waits for the disks of the nodes. */
 #define SENDERS_MAX 32
 #define ITEMS_PER_SENDER 8
-#define REMOVALS (2u * CTL_KIND_COUNT) /* the first phase with them */
-#define PHASE_COUNT (REMOVALS + CTL_KIND_COUNT)
-#define PHASE_CHECK PHASE_COUNT
+#define LARGE_LINE_BYTES ((size_t)256 << 10)
+#define PHASE_CHECK                                                                                \
+    IMPORT_PHASE_COUNT /* its tasks are the items; those of the others are the steps */
 
-static bool is_in_phase(const struct import *import, size_t i, unsigned phase)
+static size_t task_count(const struct import *import, unsigned phase)
 {
-    const struct import_item *item = import->item[i];
-    enum import_action action = import->shared->state[i].action;
-    unsigned own = action == IMPORT_REMOVE ? PHASE_COUNT - 1 - item->kind
-                                           : 2u * item->kind + item->has_dead_letters;
-    return action != IMPORT_KEEP && (phase == PHASE_CHECK || phase == own);
+    return phase == PHASE_CHECK ? import->count : import->step_count;
+}
+
+static bool is_in_phase(const struct import *import, size_t task, unsigned phase)
+{
+    if (phase == PHASE_CHECK)
+        return import->shared->state[task].action != IMPORT_KEEP;
+    return import->step[task].phase == phase;
+}
+
+/* A node takes only a few large requests at the same time. */
+static size_t sender_of(const struct import *import, size_t task, unsigned phase, size_t count)
+{
+    const struct import_item *item =
+        import->item[phase == PHASE_CHECK ? task : import->step[task].item];
+    if (item->kind == CTL_RETAINED && item->wanted.n > LARGE_LINE_BYTES)
+        return 0;
+    return hash_str(str_of(item->key.p + 1), 0) % count;
+}
+
+static int task_run(const struct import *import, size_t task, unsigned phase)
+{
+    if (phase == PHASE_CHECK)
+        return ctl_import_ask(import, task);
+    return ctl_import_apply(import, &import->step[task]);
 }
 
 /* Its errors are captured, and only the first sender that fails prints them, as the others often fail
@@ -39,10 +60,10 @@ static int sender_run(const struct import *import, unsigned phase, size_t index,
           SIGKILL); /* or it would work against the repetition of a killed import */
     if (captured >= 0)
         dup2(captured, STDERR_FILENO);
-    for (size_t i = 0; code == 0 && i < import->count && !import->shared->has_failed; i++)
-        if (hash_str(str_of(import->item[i]->key.p + 1), 0) % count == index &&
-            is_in_phase(import, i, phase))
-            code = (phase == PHASE_CHECK ? ctl_import_ask : ctl_import_apply)(import, i);
+    for (size_t i = 0; code == 0 && i < task_count(import, phase) && !import->shared->has_failed;
+         i++)
+        if (is_in_phase(import, i, phase) && sender_of(import, i, phase, count) == index)
+            code = task_run(import, i, phase);
     if (code && !atomic_exchange(&import->shared->has_failed, true)) {
         ssize_t n = pread(captured, why, sizeof why, 0);
         if (n > 0)
@@ -55,7 +76,7 @@ static int phase_run(const struct import *import, unsigned phase)
 {
     size_t count = 0;
     int code = 0, status;
-    for (size_t i = 0; i < import->count; i++)
+    for (size_t i = 0; i < task_count(import, phase); i++)
         count += is_in_phase(import, i, phase);
     count = (count + ITEMS_PER_SENDER - 1) / ITEMS_PER_SENDER;
     count = count < SENDERS_MAX ? count : SENDERS_MAX;
@@ -104,16 +125,21 @@ static int check_all_messages(const struct import *import)
 
 static int plan_and_apply(struct import *import)
 {
-    int r = ctl_import_plan(import);
+    int r = ctl_import_tenants_settle(import);
+    r = r ? r : ctl_import_plan(import);
+    import->changes_limits = ctl_import_changes_limits(import);
     r = r ? r : probe_check_only(import);
     r = r ? r : phase_run(import, PHASE_CHECK);
+    r = r ? r : ctl_import_order(import);
     if (r)
         return r;
+
     ctl_import_warn(import);
     r = check_all_messages(import);
     if (r && !import->options->is_dry_run)
         return r;
-    for (unsigned phase = 0; r == 0 && phase < PHASE_COUNT && !import->options->is_dry_run; phase++)
+    for (unsigned phase = 0; r == 0 && phase < IMPORT_PHASE_COUNT && !import->options->is_dry_run;
+         phase++)
         r = phase_run(import, phase);
     ctl_import_report(import);
     return r;
@@ -137,6 +163,9 @@ int ctl_import(const struct ctl_options *o, const char *file)
     }
     mem_free(import.item);
     map_deinit(&import.by_key);
-    codec_json_free(import.tenants);
+    for (size_t i = 0; i < import.step_count; i++)
+        str_free(&import.step[i].text);
+    mem_free(import.step);
+    ctl_tenants_deinit(&import.tenants);
     return r;
 }

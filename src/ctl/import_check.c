@@ -1,9 +1,12 @@
 /* Checks what does not depend on the cluster, and gives equal lines the same form.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "codec/props_json.h"
+#include "codec/topic.h"
 #include "crypto/password.h"
 #include "ctl/import_priv.h"
 #include "definition/connector.h"
+#include "definition/secret.h"
+#include "definition/user.h"
 #include "net/address.h"
 #include "net/clock.h"
 
@@ -30,17 +33,30 @@ static bool names_check(const struct check *c, enum ctl_kind kind)
     return true;
 }
 
+/* An export of an older version has no member "redacted", and a list of the API has none either. */
+static bool secrets_check(const struct check *c, enum ctl_kind kind)
+{
+    bool lacks_hash = codec_json_bool(GET(c->line, "hasPassword")) && !GET(c->line, "password") &&
+                      !GET(c->line, "passwordFile");
+    bool has_hidden_key =
+        kind == CTL_CONNECTOR && definition_hidden_key(GET(c->line, "definition"));
+    if (codec_json_bool(GET(c->line, "redacted")) || lacks_hash || has_hidden_key)
+        return definition_fail(c->why, "its secrets are hidden: take the export as an admin");
+    return true;
+}
+
 static bool user_check(struct check *c)
 {
     struct str hash = text_of(c->line, "password");
     /* The node does this only for a new operator, so a second import would give it all topics. */
     if (text_of(c->line, "operator").n > 0 &&
         codec_json_kind(GET(c->line, "roles")) == CODEC_JSON_ARRAY &&
-        codec_json_count(GET(c->line, "roles")) + codec_json_count(GET(c->line, "rules")) == 0)
-        buf_put_str(ctl_member_begin(&c->changes, "roles"), STR("[\"console-only\"]"));
+        !definition_user_has_rules(c->line))
+        buf_put_str(ctl_member_begin(&c->changes, "roles"),
+                    STR("[\"" DEFINITION_CONSOLE_ROLE "\"]"));
     if (hash.p && text_of(c->line, "passwordFile").p)
         return definition_fail(c->why, "a user has either \"password\" or \"passwordFile\"");
-    return !hash.p || crypto_password_is_hash(hash) ||
+    return !hash.p || crypto_password_can_check(hash) ||
            definition_fail(
                c->why,
                "\"password\" is a hash, and \"passwordFile\" names a file with the text: %s",
@@ -125,6 +141,8 @@ static bool retained_check(struct check *c)
                  : text.n == 0)
         return definition_fail(c->why,
                                "it needs \"payload\" or \"payloadBase64\", and not an empty one");
+    if (codec_topic_name_check(text_of(c->line, "topic"), NULL) != 0)
+        return definition_fail(c->why, "UNACCEPTED_TOPIC: no client can publish to \"topic\"");
     if (base64.p && str_is_utf8_text(buf_str(&c->scratch))) {
         codec_json_put(ctl_member_begin(&c->changes, "payload"), buf_str(&c->scratch));
         ctl_member_put(&c->changes, "payloadBase64", NULL);
@@ -132,15 +150,22 @@ static bool retained_check(struct check *c)
     return codec_json_count(props) == 0 || codec_props_from_json(props, &c->scratch, c->why);
 }
 
+static bool subscription_check(struct check *c)
+{
+    struct str filter = text_of(c->line, "topicFilter");
+    struct codec_topic_filter parsed;
+    char *room = (char *)buf_reserve(&c->scratch, filter.n + 1);
+    return codec_topic_subscription_parse(filter, NULL, room, &parsed) == 0 ||
+           definition_fail(c->why, "%.100s is not a topic filter", filter.p);
+}
+
 bool ctl_import_line_check(const struct import *import, const struct codec_json *line,
                            struct buf *out, char why[DEFINITION_ERROR_MAX])
 {
-    static bool (*const check[CTL_KIND_COUNT])(struct check *
-                                               c) = {[CTL_USER] = user_check,
-                                                     [CTL_BAN] = ban_check,
-                                                     [CTL_QUEUE] = queue_check,
-                                                     [CTL_CONNECTOR] = connector_check,
-                                                     [CTL_RETAINED] = retained_check};
+    static bool (*const check[CTL_KIND_COUNT])(struct check * c) = {
+        [CTL_USER] = user_check,         [CTL_BAN] = ban_check,
+        [CTL_QUEUE] = queue_check,       [CTL_CONNECTOR] = connector_check,
+        [CTL_RETAINED] = retained_check, [CTL_SUBSCRIPTION] = subscription_check};
     enum ctl_kind kind = ctl_kind_of(text_of(line, "kind"));
     struct str tenant = text_of(line, "tenant");
     struct check c = {.line = line,
@@ -150,7 +175,7 @@ bool ctl_import_line_check(const struct import *import, const struct codec_json 
     if (kind == CTL_KIND_COUNT)
         return definition_fail(why, "\"kind\" must be " CTL_KIND_NAMES);
     bool is_valid = codec_json_check(line, ctl_kinds[kind].schema, why) && names_check(&c, kind) &&
-                    (!check[kind] || check[kind](&c));
+                    secrets_check(&c, kind) && (!check[kind] || check[kind](&c));
     if (is_valid)
         ctl_line_put(kind, line, &c.changes, out);
     buf_deinit(&c.changes);

@@ -1,37 +1,78 @@
 /* Reads the file of an import, which people may have written.  SPDX-License-Identifier: Apache-2.0 */
 #include <errno.h>
 #include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/escape.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "base/usec.h"
 #include "ctl/import_priv.h"
 
-#define FILE_BYTES_MAX ((size_t)1 << 30)
-#define READ_BYTES 65536
+#define FIRST_MAPPING_BYTES ((size_t)1 << 20)
+
+/* Unlike a struct buf, this does not end the process when a pipe brings more than fits into memory. */
+struct mapping {
+    char *p;
+    size_t len, cap;
+};
+
+static bool mapping_grow(struct mapping *m)
+{
+    size_t cap = usec_min(m->cap > 0 ? 2 * m->cap : FIRST_MAPPING_BYTES, CTL_IMPORT_BYTES_MAX + 1);
+    void *p = m->p ? mremap(m->p, m->cap, cap, MREMAP_MAYMOVE)
+                   : mmap(NULL, cap, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (p == MAP_FAILED)
+        return false;
+
+    m->p = p;
+    m->cap = cap;
+    return true;
+}
+
+/* Returns NULL, or why the file cannot be read. */
+static const char *read_all(int fd, struct mapping *m)
+{
+    const char *too_large = "it is larger than 1 GiB";
+    struct stat info;
+    if (fstat(fd, &info) == 0 && S_ISREG(info.st_mode) &&
+        (size_t)info.st_size > CTL_IMPORT_BYTES_MAX)
+        return too_large;
+
+    while (m->len <= CTL_IMPORT_BYTES_MAX) {
+        if (m->len == m->cap && !mapping_grow(m))
+            return "it does not fit into the memory";
+
+        ssize_t n = read(fd, m->p + m->len, m->cap - m->len);
+        if (n <= 0)
+            return n < 0 ? strerrordesc_np(errno) : NULL;
+        m->len += (size_t)n;
+    }
+    return too_large;
+}
 
 int ctl_import_read_text(const char *file, struct buf *out)
 {
     int fd = strcmp(file, "-") == 0 ? dup(STDIN_FILENO) : open(file, O_RDONLY | O_CLOEXEC);
+    struct mapping bytes = {0};
+    const char *failure = fd < 0 ? strerrordesc_np(errno) : read_all(fd, &bytes);
+
     char why[TEXT_ERROR_MAX];
-    struct buf bytes = {0};
-    ssize_t n = fd < 0 ? -1 : 1;
     int r = 0;
-    while (n > 0 && bytes.n < FILE_BYTES_MAX) {
-        n = read(fd, buf_reserve(&bytes, READ_BYTES), READ_BYTES);
-        bytes.n += n > 0 ? (size_t)n : 0;
-    }
-    if (n != 0) {
-        fprintf(stderr, "bilrostctl: %s: %s\n", file, strerrordesc_np(n < 0 ? errno : EFBIG));
+    if (failure) {
+        fprintf(stderr, "bilrostctl: %s: %s\n", file, failure);
         r = CTL_EXIT_REFUSED;
-    } else if (text_decode(buf_str(&bytes), out, why)) {
+    } else if (text_decode(str_view(bytes.p, bytes.len), out, why)) {
         fprintf(stderr, "bilrostctl: %s: %s. Nothing was changed\n", file, why);
         r = CTL_EXIT_DAMAGED;
     }
+
     if (fd >= 0)
         close(fd);
-    buf_deinit(&bytes);
+    if (bytes.p)
+        munmap(bytes.p, bytes.cap);
     return r;
 }
 
@@ -94,6 +135,7 @@ static int object_add(struct import *import, struct str text, unsigned number)
     struct buf line = {0};
     struct codec_json *j = codec_json_parse(text, why);
     bool is_valid = j && ctl_import_line_check(import, j, &line, why);
+    bool mentions_tenant = GET(j, "tenant") != NULL;
     j = codec_json_free(j);
     if (is_valid) {
         j = ctl_line_parse(buf_str(&line));
@@ -102,6 +144,7 @@ static int object_add(struct import *import, struct str text, unsigned number)
             fprintf(stderr, "bilrostctl: %s: line %u replaces line %u\n", import->file, number,
                     item->line);
         item->line = number;
+        item->lacks_tenant = item->kind == CTL_USER && !mentions_tenant;
         item->has_dead_letters = number_of(GET(j, "definition"), "attempts") > 0;
         str_set(&item->wanted, buf_str(&line));
         import->has_kind[item->kind] = true;

@@ -1,6 +1,7 @@
 /* Compares the file of an import with the cluster.  SPDX-License-Identifier: Apache-2.0 */
 #include <stdlib.h>
 
+#include "crypto/password.h"
 #include "crypto/successor.h"
 #include "ctl/import_priv.h"
 #include "definition/queue.h"
@@ -37,10 +38,27 @@ static bool is_pruned(const struct import *import, enum ctl_kind kind)
     return import->options->is_pruning && import->has_kind[kind];
 }
 
+/* One changed role changes the rights of each user at once. With more changes, users may have to avoid
+ * a mix of old and new (import_rights.c). */
+static bool may_move_users(const struct import *import)
+{
+    size_t change_count = import->has_kind[CTL_TENANT];
+    for (size_t i = 0; i < import->count; i++) {
+        const struct import_item *item = import->item[i];
+        if (item->kind != CTL_ROLE)
+            continue;
+        if (ctl_import_is_leftover_copy(item))
+            return true;
+        change_count += item->line > 0 && !str_eq(item->wanted.view, item->current.view);
+    }
+    return change_count > 1;
+}
+
 /* Other kinds may need what a prune would remove, and connectors need the queue `dead`. */
 static bool is_relevant(const struct import *import, enum ctl_kind kind)
 {
-    return import->has_kind[kind] || (kind == CTL_USER && is_pruned(import, CTL_ROLE)) ||
+    return import->has_kind[kind] ||
+           (kind == CTL_USER && (is_pruned(import, CTL_ROLE) || may_move_users(import))) ||
            (kind == CTL_ROLE && import->has_kind[CTL_USER]) ||
            (kind == CTL_CONNECTOR && import->has_kind[CTL_QUEUE]) ||
            ((kind == CTL_USER || kind >= CTL_QUEUE) && is_pruned(import, CTL_TENANT));
@@ -49,21 +67,15 @@ static bool is_relevant(const struct import *import, enum ctl_kind kind)
 int ctl_import_plan_read_cluster(struct import *import)
 {
     int r = ctl_export_tenants(import->options, &import->tenants);
-    for (enum ctl_kind kind = 0; r == 0 && kind < CTL_RETAINED; kind++)
-        r = is_relevant(import, kind) ? ctl_export_kind(import->options, kind, on_current, import)
-                                      : 0;
+    for (enum ctl_kind kind = 0; r == 0 && kind < CTL_RETAINED; kind++) {
+        if (!is_relevant(import, kind))
+            continue;
+        r = ctl_export_kind(import->options, kind, on_current, import);
+        import->knows_users |= kind == CTL_USER;
+    }
     if (import->count > 1)
         qsort(import->item, import->count, sizeof(struct import_item *), by_key);
     return r;
-}
-
-const struct codec_json *ctl_import_tenant_find(const struct import *import, struct str name)
-{
-    const struct codec_json *list = GET(import->tenants, "tenants");
-    for (size_t i = 0; i < codec_json_count(list); i++)
-        if (str_eq(text_of(codec_json_at(list, i), "tenantId"), name))
-            return codec_json_at(list, i);
-    return NULL;
 }
 
 /* ---- what the cluster has in another form ---- */
@@ -94,26 +106,12 @@ static bool user_adapt(struct pair *p)
     struct str stored = text_of(p->current, "password"), file = text_of(p->wanted, "passwordFile");
     if (file.p)
         return password_file_hash(p, file, stored);
-    if (stored.n > 0 && crypto_hash_stands_for(stored, text_of(p->wanted, "password")))
-        ctl_member_put(&p->changes, "password", GET(p->current, "password"));
-    return true;
-}
 
-/* The node checks each line only against the tenants that it has. */
-static bool tenant_adapt(struct pair *p)
-{
-    struct str name = text_of(GET(p->wanted, "settings"), "loginName");
-    for (size_t i = 0; name.n > 0 && i < p->import->count && p->import->item[i]->kind == CTL_TENANT;
-         i++) {
-        const struct import_item *other = p->import->item[i];
-        struct codec_json *j = other != p->item ? ctl_line_parse(other->wanted.view) : NULL;
-        bool is_taken = str_eq(text_of(j, "name"), name) ||
-                        str_eq(text_of(GET(j, "settings"), "loginName"), name);
-        codec_json_free(j);
-        if (is_taken)
-            return definition_fail(p->why, "its loginName also names the tenant of line %u",
-                                   other->line);
-    }
+    struct str hash = text_of(p->wanted, "password");
+    if (stored.n > 0 && crypto_hash_stands_for(stored, hash))
+        ctl_member_put(&p->changes, "password", GET(p->current, "password"));
+    else if (hash.p && !crypto_password_is_hash(hash))
+        return definition_fail(p->why, "%s", crypto_password_hash_problem(hash));
     return true;
 }
 
@@ -144,14 +142,6 @@ static bool gets_dead_letters(const struct import *import, struct str topic)
     return is_found;
 }
 
-static bool list_has(const struct codec_json *list, struct str text)
-{
-    for (size_t i = 0; i < codec_json_count(list); i++)
-        if (str_eq(definition_item(list, i), text))
-            return true;
-    return false;
-}
-
 /* The cluster adds the topics of dead letters to the queue `dead`, and would do so again. */
 static bool queue_adapt(struct pair *p)
 {
@@ -167,7 +157,8 @@ static bool queue_adapt(struct pair *p)
     out->n--;
     for (size_t i = 0; i < codec_json_count(present); i++) {
         struct str filter = definition_item(present, i);
-        if (list_has(GET(definition, "filter"), filter) || !gets_dead_letters(p->import, filter))
+        if (ctl_list_has(GET(definition, "filter"), filter) ||
+            !gets_dead_letters(p->import, filter))
             continue;
         buf_put_u8(out, ',');
         codec_json_put(out, filter);
@@ -204,7 +195,8 @@ static bool mark_needs(struct pair *p, const struct codec_json *line)
     struct import_item *item = ctl_import_item_find(p->import, CTL_TENANT, tenant);
     if (item)
         item->is_needed = true;
-    return item || !p->import->tenants || ctl_import_tenant_find(p->import, tenant) ||
+    bool stays_as_it_is = p->current && !ctl_line_differs(p->item->kind, line, p->current);
+    return item || stays_as_it_is || !ctl_tenants_lack(&p->import->tenants, tenant) ||
            definition_fail(p->why, "there is no such tenant in the cluster or in the file: %.100s",
                            tenant.p);
 }
@@ -213,8 +205,7 @@ static bool mark_needs(struct pair *p, const struct codec_json *line)
 
 static bool plan_wanted(struct pair *p, uint8_t *out_action)
 {
-    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_TENANT] = tenant_adapt,
-                                                                   [CTL_USER] = user_adapt,
+    static bool (*const adapt[CTL_KIND_COUNT])(struct pair * p) = {[CTL_USER] = user_adapt,
                                                                    [CTL_BAN] = ban_adapt,
                                                                    [CTL_QUEUE] = queue_adapt,
                                                                    [CTL_CONNECTOR] =
@@ -223,12 +214,9 @@ static bool plan_wanted(struct pair *p, uint8_t *out_action)
     if (!mark_needs(p, p->wanted) || (adapt[kind] && !adapt[kind](p)))
         return false;
     if (p->changes.n > 0) {
-        struct buf line = {0};
-        ctl_line_put(kind, p->wanted, &p->changes, &line);
-        str_set(&p->item->wanted, buf_str(&line));
+        ctl_line_change(kind, &p->item->wanted, &p->changes);
         codec_json_free(p->wanted);
-        p->wanted = ctl_line_parse(buf_str(&line));
-        buf_deinit(&line);
+        p->wanted = ctl_line_parse(p->item->wanted.view);
     }
     uint64_t ends_at = number_of(p->wanted, "endsAt");
     if (ends_at > 0 && ends_at <= net_clock_wall() / USEC_MSEC)
@@ -240,16 +228,39 @@ static bool plan_wanted(struct pair *p, uint8_t *out_action)
     return true;
 }
 
+/* It stays, but an interrupted import may have left it with copies of its roles. */
+static bool plan_kept(struct pair *p, uint8_t *out_action)
+{
+    if (p->item->kind == CTL_USER)
+        ctl_import_undo_copies(p->import, p->current, &p->changes);
+    if (p->changes.n > 0) {
+        str_set(&p->item->wanted, p->item->current.view);
+        ctl_line_change(CTL_USER, &p->item->wanted, &p->changes);
+        p->wanted = ctl_line_parse(p->item->wanted.view);
+        *out_action = IMPORT_CHANGE;
+    }
+    (void)mark_needs(p, p->wanted ? p->wanted : p->current);
+    return true;
+}
+
 static bool plan_unwanted(struct pair *p, uint8_t *out_action)
 {
     enum ctl_kind kind = p->item->kind;
     struct str name = text_of(p->current, "name");
     if (is_dead_queue(p->item, p->current))
         return true;
-    if (!is_pruned(p->import, kind)) {
-        (void)mark_needs(p, p->current);
-    } else if (kind == CTL_TENANT &&
-               codec_json_bool(GET(ctl_import_tenant_find(p->import, name), "inFile"))) {
+    if (kind == CTL_ROLE && ctl_import_is_leftover_copy(p->item)) {
+        *out_action = p->item->is_needed ? IMPORT_KEEP : IMPORT_REMOVE;
+        return true;
+    }
+
+    p->item->is_spared =
+        is_pruned(p->import, kind) && ctl_import_is_outside_tenant(p->import, p->item, p->current);
+    if (!is_pruned(p->import, kind) || p->item->is_spared)
+        return plan_kept(p, out_action);
+
+    if (kind == CTL_TENANT &&
+        codec_json_bool(GET(ctl_tenants_find(&p->import->tenants, name), "inFile"))) {
         /* The configuration keeps it, so only its values go. */
         buf_printf(&p->changes, "{\"kind\":\"tenant\",\"name\":\"%.*s\"}", STR_ARG(name));
         str_set(&p->item->wanted, buf_str(&p->changes));

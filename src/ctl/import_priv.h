@@ -22,6 +22,47 @@ struct import_item {
     struct str_owned wanted, current; /* lines; empty: none */
     bool is_needed;                   /* by something that stays, so it cannot be pruned */
     bool has_dead_letters;            /* so it follows the queues that may collect them */
+    bool lacks_tenant;                /* a user whose line does not mention one */
+    bool is_spared;                   /* from --prune, by --tenant */
+    bool has_users;                   /* a role, before the import */
+    bool is_changing, has_copy;       /* such a role, during the import */
+};
+
+/* A phase begins when the one before it has ended. The files that add steps explain the order. */
+enum import_phase {
+    IMPORT_UNUSED_ROLES,
+    IMPORT_BANS,
+    IMPORT_QUEUE_RIGHTS,
+    IMPORT_TENANTS,
+    IMPORT_USERS_AWAY,
+    IMPORT_ROLES,
+    IMPORT_USERS,
+    IMPORT_USER_REMOVALS,
+    IMPORT_OPENED_TENANTS,
+    IMPORT_USERS_BACK,
+    IMPORT_TRAFFIC,
+    IMPORT_BALANCERS,
+    IMPORT_QUEUES,
+    IMPORT_QUEUES_WITH_DEAD_LETTERS,
+    IMPORT_CONNECTORS,
+    IMPORT_RETAINED,
+    IMPORT_SUBSCRIPTIONS,
+    IMPORT_HANDED_OVER_FILTERS,
+    IMPORT_REMOVALS, /* one phase for each kind, the last kind first */
+    IMPORT_PHASE_COUNT = IMPORT_REMOVALS + CTL_KIND_COUNT,
+};
+
+/* One change of the cluster. */
+struct import_step {
+    enum import_phase phase;
+    enum import_step_type {
+        IMPORT_STEP_FINAL, /* the action of the item */
+        IMPORT_STEP_LINE,  /* sets what the text says, which is a line of any kind */
+        IMPORT_STEP_PATCH, /* changes only the keys of the item that the text has */
+        IMPORT_STEP_DROP,  /* removes what the text names, which is a line */
+    } type;
+    size_t item; /* for which this is done */
+    struct str_owned text;
 };
 
 struct import {
@@ -31,9 +72,14 @@ struct import {
     size_t count, cap;
     struct map by_key;
     bool has_kind[CTL_KIND_COUNT]; /* the file */
-    struct codec_json *tenants;    /* the answer of /tenants; NULL: not needed, or an old node */
-    bool has_check_only;           /* the node */
-    struct import_shared {         /* with the sending processes */
+    struct ctl_tenants tenants;
+    bool knows_users;                /* those of the cluster are among the items */
+    bool has_check_only;             /* the node */
+    bool changes_limits;             /* of the tenant of the retained messages and subscriptions */
+    bool begins_grants, ends_grants; /* a tenant turns QueueGrantRequired on, or off */
+    struct import_step *step;
+    size_t step_count, step_cap;
+    struct import_shared { /* with the sending processes */
         atomic_bool has_failed;
         struct import_state {
             uint8_t action;
@@ -59,8 +105,35 @@ must_use bool ctl_import_line_check(const struct import *import, const struct co
 int ctl_import_plan_read_cluster(struct import *import);
 /* Gives each item its action, as far as this program can tell. */
 int ctl_import_plan(struct import *import);
-/* NULL: the cluster lacks it. */
-const struct codec_json *ctl_import_tenant_find(const struct import *import, struct str name);
+
+/* import_tenant.c */
+/* Gives the users the tenant of --tenant, and checks the login names of the tenants. */
+int ctl_import_tenants_settle(struct import *import);
+/* Tells whether --tenant names a tenant, and this definition does not belong to it. */
+bool ctl_import_is_outside_tenant(const struct import *import, const struct import_item *item,
+                                  const struct codec_json *line);
+/* Tells whether the file has users without a tenant to which --tenant does not apply. */
+bool ctl_import_keeps_tenants_of_users(const struct import *import);
+bool ctl_import_changes_limits(const struct import *import);
+
+/* import_order.c: turns the actions into steps. */
+int ctl_import_order(struct import *import);
+void ctl_import_step_add(struct import *import, enum import_phase phase, size_t item,
+                         enum import_step_type type, struct str text);
+/* Adds the action of the item, if it has one. */
+void ctl_import_step_add_final(struct import *import, enum import_phase phase, size_t item);
+enum import_phase ctl_import_removal_phase(enum ctl_kind kind);
+
+/* import_rights.c: the steps of roles and users. */
+void ctl_import_order_rights(struct import *import);
+/* Tells whether an interrupted import has left this role. */
+bool ctl_import_is_leftover_copy(const struct import_item *role);
+/* Adds the roles that this user had before that import to `changes`, if the file has them. */
+void ctl_import_undo_copies(const struct import *import, const struct codec_json *user,
+                            struct buf *changes);
+
+/* import_filters.c: the steps of queues and connectors that are added or changed. */
+int ctl_import_order_filters(struct import *import);
 
 /* import_risk.c */
 void ctl_import_warn(const struct import *import);
@@ -70,7 +143,7 @@ int ctl_import_check_messages(const struct import *import, const struct import_i
 /* import_send.c */
 /* Lets the node check an item, and corrects its action. */
 int ctl_import_ask(const struct import *import, size_t i);
-int ctl_import_apply(const struct import *import, size_t i);
+int ctl_import_apply(const struct import *import, const struct import_step *step);
 
 /* import_report.c */
 void ctl_import_report(const struct import *import);

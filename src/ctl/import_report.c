@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/escape.h"
 #include "ctl/import_priv.h"
+#include "definition/secret.h"
 
 static const char *const action_name[] = {
     [IMPORT_ADD] = "add", [IMPORT_CHANGE] = "change", [IMPORT_REMOVE] = "remove"};
@@ -10,6 +11,7 @@ struct report {
     bool is_json;
     struct buf text;
     size_t difference_count; /* of the item */
+    bool is_in_connector;    /* its definition is being compared */
 };
 
 void ctl_import_name_put(const struct import_item *item, struct buf *out)
@@ -22,12 +24,15 @@ void ctl_import_name_put(const struct import_item *item, struct buf *out)
     }
 }
 
-static void value_put(struct buf *out, const char *key, const struct codec_json *value)
+static void value_put(struct report *r, const char *key, const struct codec_json *value)
 {
+    struct buf *out = &r->text;
     if (!value)
         buf_put_str(out, STR("null"));
     else if (strcmp(key, "password") == 0 || strcmp(key, "url") == 0)
         buf_put_str(out, STR("\"***\""));
+    else if (r->is_in_connector)
+        definition_put_value_without_secrets(out, str_of(key), value);
     else
         codec_json_print(value, out);
 }
@@ -43,9 +48,9 @@ static void difference_put(struct report *r, const char *key, const struct codec
         escape_put(&r->text, str_of(key));
     }
     buf_put_str(&r->text, r->is_json ? STR(":[") : STR(": "));
-    value_put(&r->text, key, from);
+    value_put(r, key, from);
     buf_put_str(&r->text, r->is_json ? STR(",") : STR(" -> "));
-    value_put(&r->text, key, to);
+    value_put(r, key, to);
     buf_put_str(&r->text, r->is_json ? STR("]") : STR(""));
 }
 
@@ -79,11 +84,13 @@ static void item_put(struct report *r, const struct import_item *item, enum impo
         ctl_import_name_put(item, &r->text);
     }
     for (const struct codec_json_member *m = kind->schema;
-         from && action == IMPORT_CHANGE && m->name; m++)
+         from && action == IMPORT_CHANGE && m->name; m++) {
+        r->is_in_connector = item->kind == CTL_CONNECTOR && strcmp(m->name, "definition") == 0;
         if (m->type == CODEC_JSON_T_OBJECT)
             object_differences_put(r, GET(from, m->name), GET(to, m->name));
         else if (ctl_member_differs(m, from, to))
             difference_put(r, m->name, GET(from, m->name), GET(to, m->name));
+    }
     buf_put_str(&r->text, r->is_json ? STR("}}") : STR("\n"));
     codec_json_free(from);
     codec_json_free(to);

@@ -7,6 +7,7 @@ struct change {
     const struct import *import;
     enum ctl_kind kind;
     struct codec_json *line, *current;
+    struct str patch; /* the body, in place of the values of the line */
     bool is_check, is_removal, is_unchanged;
     struct ctl_draft draft;
 };
@@ -19,9 +20,7 @@ static void copy_param(struct change *c, const char *param, const char *member)
 /* A tenant of the file does not exist yet during the check. */
 static struct str tenant_for(const struct change *c, struct str name)
 {
-    return c->is_check && c->import->tenants && !ctl_import_tenant_find(c->import, name)
-               ? STR("default")
-               : name;
+    return c->is_check && ctl_tenants_lack(&c->import->tenants, name) ? STR("default") : name;
 }
 
 /* The API keeps the keys that a body lacks. */
@@ -174,7 +173,9 @@ static int change_send(struct change *c)
             copy_param(c, route->param[i], ctl_kinds[c->kind].schema[1 + i].name);
     if (c->is_check)
         ctl_draft_param(&c->draft, "check_only", STR("true"));
-    if (!c->is_removal) {
+    if (c->patch.n > 0) {
+        buf_put_str(&c->draft.body, c->patch);
+    } else if (!c->is_removal) {
         route->build(c);
     } else if (c->kind == CTL_TRAFFIC) {
         buf_put_u8(&c->draft.body, '[');
@@ -220,8 +221,10 @@ int ctl_import_ask(const struct import *import, size_t i)
         state->action = IMPORT_CHANGE;
     }
     c.is_check = true;
-    if (r == 0 && !c.is_unchanged && !c.is_removal && import->has_check_only &&
-        routes[c.kind].has_check)
+    /* The node would apply the limits that this import replaces. */
+    bool can_check = import->has_check_only && routes[c.kind].has_check &&
+                     !(c.kind >= CTL_RETAINED && import->changes_limits);
+    if (r == 0 && !c.is_unchanged && !c.is_removal && can_check)
         r = change_send(&c);
     /* The check of a user has named another tenant than the file. */
     if (c.is_unchanged && c.kind != CTL_USER)
@@ -236,10 +239,9 @@ int ctl_import_ask(const struct import *import, size_t i)
     return r;
 }
 
-int ctl_import_apply(const struct import *import, size_t i)
+static int action_send(const struct import *import, size_t i)
 {
     struct change c = change_of(import, i);
-    struct buf name = {0};
     int r = c.is_removal ? ctl_import_check_messages(import, import->item[i])
                          : 0; /* some may have come since the plan */
     r = r ? r : change_send(&c);
@@ -247,18 +249,46 @@ int ctl_import_apply(const struct import *import, size_t i)
     if (r == 0 && !c.is_removal &&
         codec_json_count(GET(c.line, "queue")) + codec_json_count(GET(c.current, "queue")) > 0)
         r = connector_queue_send(&c);
-    if (r != 0) {
-        if (import->item[i]->line > 0)
-            buf_printf(&name, "line %u", import->item[i]->line);
-        else
-            ctl_import_name_put(import->item[i], &name);
-        fprintf(stderr,
-                "bilrostctl: %s: %.*s has failed, and other changes may be missing: remove the "
-                "cause, and import the file again\n",
-                import->file, STR_ARG(buf_str(&name)));
-    }
-    buf_deinit(&name);
+
     codec_json_free(c.line);
     codec_json_free(c.current);
+    return r;
+}
+
+static int interim_send(const struct import *import, const struct import_step *step)
+{
+    const struct import_item *item = import->item[step->item];
+    bool is_patch = step->type == IMPORT_STEP_PATCH;
+    struct change c = {.import = import,
+                       .line = ctl_line_parse(is_patch ? item->current.view : step->text.view),
+                       .current = ctl_line_parse(item->current.view),
+                       .patch = is_patch ? step->text.view : STR(""),
+                       .is_removal = step->type == IMPORT_STEP_DROP};
+    c.kind = ctl_kind_of(text_of(c.line, "kind"));
+    int r = change_send(&c);
+
+    codec_json_free(c.line);
+    codec_json_free(c.current);
+    return r;
+}
+
+int ctl_import_apply(const struct import *import, const struct import_step *step)
+{
+    int r = step->type == IMPORT_STEP_FINAL ? action_send(import, step->item)
+                                            : interim_send(import, step);
+    if (r == 0)
+        return 0;
+
+    const struct import_item *item = import->item[step->item];
+    struct buf name = {0};
+    if (item->line > 0)
+        buf_printf(&name, "line %u", item->line);
+    else
+        ctl_import_name_put(item, &name);
+    fprintf(stderr,
+            "bilrostctl: %s: %.*s has failed, and other changes may be missing: remove the "
+            "cause, and import the file again\n",
+            import->file, STR_ARG(buf_str(&name)));
+    buf_deinit(&name);
     return r;
 }

@@ -24,14 +24,15 @@ const struct ctl_kind_info ctl_kinds[CTL_KIND_COUNT] = {
     KIND("role", 1, MEMBER("name", TEXT), MEMBER("rules", LINES)),
     KIND("user", 1, MEMBER("name", TEXT), MEMBER("password", TEXT), MEMBER("passwordFile", TEXT),
          MEMBER("disabled", BOOL), MEMBER("tenant", TEXT), MEMBER("operator", TEXT),
-         MEMBER("roles", LINES), MEMBER("rules", LINES), MEMBER("hasPassword", IGNORED)),
+         MEMBER("roles", LINES), MEMBER("rules", LINES), MEMBER("hasPassword", IGNORED),
+         MEMBER("redacted", BOOL)),
     KIND("ban", 3, MEMBER("type", TEXT), MEMBER("tenant", TEXT), MEMBER("name", TEXT),
          MEMBER("why", TEXT), NUMBER("endsAt", (uint64_t)1 << 53), MEMBER("bannedAt", IGNORED)),
     KIND("traffic", 2, MEMBER("service", TEXT), MEMBER("prefix", TEXT), MEMBER("groups", OBJECT)),
     KIND("balancer", 2, MEMBER("store", TEXT), MEMBER("name", TEXT), MEMBER("rules", OBJECT)),
     KIND("queue", 2, MEMBER("tenant", TEXT), MEMBER("name", TEXT), MEMBER("definition", OBJECT)),
     KIND("connector", 1, MEMBER("name", TEXT), MEMBER("tenant", TEXT), MEMBER("definition", OBJECT),
-         MEMBER("queue", OBJECT)),
+         MEMBER("queue", OBJECT), MEMBER("redacted", BOOL)),
     KIND("retained", 1, MEMBER("topic", TEXT), NUMBER("qos", 2),
          NUMBER("expirySeconds", UINT32_MAX), MEMBER("payload", TEXT),
          MEMBER("payloadBase64", TEXT), MEMBER("properties", OBJECT), MEMBER("bytes", IGNORED),
@@ -111,7 +112,36 @@ void ctl_line_put(enum ctl_kind kind, const struct codec_json *row, struct buf *
     buf_deinit(changes);
 }
 
+void ctl_line_change(enum ctl_kind kind, struct str_owned *line, struct buf *changes)
+{
+    struct codec_json *old = ctl_line_parse(line->view);
+    struct buf text = {0};
+    ctl_line_put(kind, old, changes, &text);
+    str_set(line, buf_str(&text));
+    buf_deinit(&text);
+    codec_json_free(old);
+}
+
+void ctl_list_add(struct buf *list, struct str text)
+{
+    buf_put_u8(list, list->n > 0 ? ',' : '[');
+    codec_json_put(list, text);
+}
+
+void ctl_list_end(struct buf *list)
+{
+    buf_put_str(list, list->n > 0 ? STR("]") : STR("[]"));
+}
+
 /* ---- comparing ---- */
+
+bool ctl_list_has(const struct codec_json *list, struct str text)
+{
+    for (size_t i = 0; i < codec_json_count(list); i++)
+        if (str_eq(codec_json_text(codec_json_at(list, i)), text))
+            return true;
+    return false;
+}
 
 static bool is_blank(const struct codec_json *j)
 {

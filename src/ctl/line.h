@@ -39,6 +39,12 @@ struct codec_json *ctl_line_parse(struct str text) must_use;
 /* Appends a line with the members of `row`. Those in `changes`, which it empties, replace them. */
 void ctl_line_put(enum ctl_kind kind, const struct codec_json *row, struct buf *changes,
                   struct buf *out);
+/* Applies such changes to the text of a line. */
+void ctl_line_change(enum ctl_kind kind, struct str_owned *line, struct buf *changes);
+/* These add a text to a list that is empty or not closed yet, and close it. */
+void ctl_list_add(struct buf *list, struct str text);
+void ctl_list_end(struct buf *list);
+bool ctl_list_has(const struct codec_json *list, struct str text);
 /* These add a member to an object that is empty or not closed yet. The first returns it for the value. */
 struct buf *ctl_member_begin(struct buf *object, const char *name);
 void ctl_member_put(struct buf *object, const char *name, const struct codec_json *value);

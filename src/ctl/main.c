@@ -89,7 +89,7 @@ static int run_special_command(const struct options *o, const struct ctl_command
         return ctl_preview(&o->request, argc, argv);
     if (strcmp(c->name, "connector") == 0)
         return strcmp(c->sub, "test") == 0 ? ctl_connector_test(&o->request, argv[0])
-                                           : ctl_mosquitto_convert(argv[0]);
+                                           : ctl_mosquitto_convert(&o->request, argv[0]);
     if (strcmp(c->name, "queue") == 0)
         return ctl_retry(&o->request, argc, argv);
     if (strcmp(c->name, "export") == 0)
@@ -97,7 +97,7 @@ static int run_special_command(const struct options *o, const struct ctl_command
     if (strcmp(c->name, "import") == 0)
         return ctl_import(&o->request, argv[0]);
     if (strcmp(c->name, "user") == 0)
-        return ctl_convert(argv[0], argc - 1, argv + 1);
+        return ctl_convert(&o->request, argv[0], argc - 1, argv + 1);
     if (strcmp(c->name, "restore") == 0)
         return ctl_restore(&o->request, argv[0]);
     if (strcmp(c->name, "founding") == 0)

@@ -8,7 +8,6 @@
 #include <glob.h>
 
 #include "base/escape.h"
-#include "ctl/request.h"
 #include "definition/connector.h"
 #include "net/file.h"
 
@@ -25,18 +24,25 @@ struct bridge {
 };
 
 struct conversion {
+    const char *tenant; /* of --tenant; NULL: none */
     struct bridge bridge;
     struct buf out;
     size_t count;
     bool has_failed;
 };
 
-static void argument_put(struct buf *out, const char *key, struct str value)
+static void quoted_put(struct buf *out, struct str value)
 {
-    buf_printf(out, " \\\n    %s='", key);
+    buf_put_u8(out, '\'');
     for (size_t i = 0; i < value.n; i++)
         buf_put_str(out, value.p[i] == '\'' ? STR("'\\''") : str_view(value.p + i, 1));
     buf_put_u8(out, '\'');
+}
+
+static void argument_put(struct buf *out, const char *key, struct str value)
+{
+    buf_printf(out, " \\\n    %s=", key);
+    quoted_put(out, value);
 }
 
 static void comment_put(struct bridge *b, struct str option, const char *text)
@@ -108,9 +114,14 @@ static void bridge_end(struct conversion *c)
     }
     if (b->has_notifications)
         state_topic_put(b);
-    buf_printf(&c->out, "%s%.*sbilrostctl connector add%s %s mqtt protocol=%s",
-               c->count++ ? "\n" : "", STR_ARG(buf_str(&b->comments)),
-               b->name[0] == '-' ? " --" : "", b->name, b->protocol);
+
+    buf_printf(&c->out, "%s%.*sbilrostctl", c->count++ ? "\n" : "", STR_ARG(buf_str(&b->comments)));
+    if (c->tenant) {
+        buf_put_str(&c->out, STR(" --tenant "));
+        quoted_put(&c->out, str_of(c->tenant));
+    }
+    buf_printf(&c->out, " connector add%s %s mqtt protocol=%s", b->name[0] == '-' ? " --" : "",
+               b->name, b->protocol);
     urls_put(b, &c->out);
     buf_printf(&c->out, "%.*s\n", STR_ARG(buf_str(&b->arguments)));
     buf_deinit(&b->arguments);
@@ -258,9 +269,7 @@ static void option_take(struct bridge *b, struct str option, struct str value)
         comment_put(b, option, "set serverName to a name in the certificate of the other broker");
     else if (is_one_of(option, "bridge_insecure bridge_tls_use_os_certs"))
         return; /* these are the defaults here */
-    else if (str_has_prefix(option, STR("bridge_")) ||
-             is_one_of(option, "start_type idle_timeout threshold round_robin restart_timeout "
-                               "local_clientid local_cleansession"))
+    else
         comment_put(b, option, "not converted");
 }
 
@@ -320,9 +329,9 @@ static void file_take(struct conversion *c, const char *path, bool is_included)
     buf_wipe(&text);
 }
 
-int ctl_mosquitto_convert(const char *path)
+int ctl_mosquitto_convert(const struct ctl_options *o, const char *path)
 {
-    struct conversion c = {.count = 0};
+    struct conversion c = {.tenant = o->has_tenant ? o->tenant : NULL};
     file_take(&c, path, /*is_included=*/false);
     bridge_end(&c);
     if (!c.has_failed && c.count == 0)

@@ -1,5 +1,7 @@
 /* Converts the bridges of a mosquitto.conf.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "ctl/request.h"
+
 /* Prints a shell script of `bilrostctl connector add` commands. Returns an exit code. */
-int ctl_mosquitto_convert(const char *path);
+int ctl_mosquitto_convert(const struct ctl_options *o, const char *path);

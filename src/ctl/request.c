@@ -158,7 +158,8 @@ static int run_trace(const struct request *req)
     usec_t earliest_end = net_clock_now() + seconds * USEC_SEC / 100 * 98; /* clocks drift */
     int r = ctl_call_stream(req->options, &c, ctl_trace_part, &trace);
     if (r == 0 && (trace.rest.n > 0 || net_clock_now() < earliest_end)) {
-        fputs("bilrostctl: the trace is cut off: the node has stopped, or a proxy has ended it\n",
+        fputs("bilrostctl: the trace is cut off: the node has stopped, the token is no longer "
+              "valid, or a proxy has ended it\n",
               stderr);
         r = CTL_EXIT_PROTOCOL;
     }

@@ -45,7 +45,7 @@ int ctl_call(const struct ctl_options *o, const struct ctl_call *c, struct buf *
 int ctl_call_quiet(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
 /* The same, but a missing right is reported as by ctl_call. */
 int ctl_call_question(const struct ctl_options *o, const struct ctl_call *c, struct buf *out);
-/* As ctl_call. Also tells whether the node has found everything as wanted. */
+/* As ctl_call, but without the warnings of the node. Also tells whether the node has found everything as wanted. */
 int ctl_call_change(const struct ctl_options *o, const struct ctl_call *c, struct buf *out,
                     bool *out_is_unchanged);
 

@@ -38,6 +38,8 @@
 #define SEND_USEC_MAX (60 * USEC_SEC)
 #define CONNECTION_COUNT_MAX 256
 #define BACKLOG 128
+#define LARGE_REQUESTS_MAX                                                                         \
+    4u /* strangers can send them too, as libevent reads a body before its login */
 #define UNSENT_BYTES_MAX ((size_t)4 << 20) /* parts of a response that a client may leave unread */
 
 struct http_server {
@@ -71,6 +73,13 @@ struct conn {
     bool is_head;                 /* in waiting: that response is for a HEAD request */
     /* in waiting: the reason, if this file rejected the request; static */
     const char *fault;
+    enum conn_size {
+        CONN_USUAL,
+        CONN_MAY_BE_LARGE, /* the request begins with conf.large_prefix */
+        CONN_LARGE,        /* it has exceeded the usual limit */
+        CONN_CROWDED_OUT,  /* it would have, but there were too many such requests */
+    } size;
+    size_t received; /* in waiting: bytes of the request */
 };
 
 struct http_request {
@@ -115,6 +124,9 @@ static void conn_move(struct conn *c, struct list *to)
     c->has_partial_request = evbuffer_get_length(bufferevent_get_input(c->bev)) > 0;
     c->has_error_page = c->is_head = false;
     c->fault = NULL;
+    c->size = CONN_USUAL;
+    c->received = evbuffer_get_length(bufferevent_get_input(c->bev));
+    evhttp_connection_set_max_body_size(c->ev, (ssize_t)c->http->conf.body_bytes_max);
     c->since = net_loop_now(c->http->loop);
     arm_timer(c->http);
 }
@@ -132,11 +144,56 @@ static void on_output(struct evbuffer *b, const struct evbuffer_cb_info *info, v
     net_loop_defer(c->http->loop, &c->http->error_page);
 }
 
+static bool begins_large_request(const struct conn *c, struct evbuffer *input)
+{
+    const struct http_server_conf *conf = &c->http->conf;
+    char start[64];
+    if (conf->large_bytes_max <= conf->body_bytes_max)
+        return false;
+
+    ssize_t n = evbuffer_copyout(input, start, sizeof start);
+    return n > 0 && str_has_prefix(str_view(start, (size_t)n), str_of(conf->large_prefix));
+}
+
+static size_t count_large_requests(struct http_server *h)
+{
+    size_t count = 0;
+    list_each_item (c, &h->waiting, const struct conn, link)
+        count += c->size == CONN_LARGE;
+    return count;
+}
+
+/* libevent compares the size of a body with the limit of its connection after each read. */
+static void limit_body(struct conn *c, struct evbuffer *input)
+{
+    const struct http_server_conf *conf = &c->http->conf;
+    bool is_start = c->received == evbuffer_get_length(input);
+    if (c->size == CONN_USUAL && is_start && begins_large_request(c, input)) {
+        c->size = CONN_MAY_BE_LARGE;
+        evhttp_connection_set_max_body_size(c->ev, (ssize_t)conf->large_bytes_max);
+    }
+    if (c->size != CONN_MAY_BE_LARGE || c->received <= conf->head_bytes_max + conf->body_bytes_max)
+        return;
+
+    if (count_large_requests(c->http) < LARGE_REQUESTS_MAX) {
+        c->size = CONN_LARGE;
+    } else {
+        c->size = CONN_CROWDED_OUT;
+        evhttp_connection_set_max_body_size(c->ev, (ssize_t)conf->body_bytes_max);
+    }
+}
+
+/* Runs before libevent reads the new bytes. */
 static void on_input(struct evbuffer *b, const struct evbuffer_cb_info *info, void *arg)
 {
     struct conn *c = arg;
-    (void)b;
-    c->has_partial_request |= info->n_added > 0;
+    if (info->n_added == 0)
+        return;
+
+    c->has_partial_request = true;
+    c->received += info->n_added;
+    if (c->list == &c->http->waiting)
+        limit_body(c, b);
 }
 
 /* libevent closes the connection.  A response that is still to come is dropped. */
@@ -241,9 +298,15 @@ static void replace_error_page(struct conn *c)
     if (sscanf(head, "HTTP/1.%*1u %3u", &status) != 1 || status < 400)
         return; /* status 100: the client may continue */
     const char *phrase = "Bad Request";
-    if (status == 413) {
+    const struct http_server_conf *conf = &c->http->conf;
+    if (status == 413 && c->size == CONN_CROWDED_OUT) {
+        status = 429;
+        phrase = "Too Many Requests";
+        buf_put_str(&body, STR("too many large requests at once: try again"));
+    } else if (status == 413) {
         phrase = "Request Entity Too Large";
-        buf_printf(&body, "the body is larger than %zu bytes", c->http->conf.body_bytes_max);
+        buf_printf(&body, "the body is larger than %zu bytes",
+                   c->size == CONN_USUAL ? conf->body_bytes_max : conf->large_bytes_max);
     } else if (status == 501) {
         status = 400;
         buf_printf(&body, "no such path and method");

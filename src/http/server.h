@@ -15,7 +15,7 @@ struct http_request;
 
 /* An invalid request that the server has answered itself.  The server closes the connection. */
 struct http_refusal {
-    int status;       /* 400, 408 or 413 */
+    int status;       /* 400, 408, 413 or 429 */
     struct str body;  /* the body of the response: one sentence */
     const char *peer; /* the address of the peer; "uid N" on a unix socket */
 };
@@ -28,6 +28,9 @@ struct http_server_conf {
     struct net_tls *tls;    /* NULL: no TLS */
     size_t head_bytes_max;  /* request line and headers; 0: 16 KiB */
     size_t body_bytes_max;  /* 0: 1 MiB */
+    /* A request that begins with this text may have a larger body, but only a few at the same time. */
+    const char *large_prefix;
+    size_t large_bytes_max; /* 0: body_bytes_max */
     usec_t idle_usec_max;   /* limit for the arrival of a whole request; 0: 30 s */
     usec_t send_usec_max;   /* limit for the client to receive the response; 0: 60 s */
     /* 0: 256.  Above the limit, the server closes the connection that has waited longest for its

@@ -149,6 +149,7 @@ static void apply_command(struct inbox_apply_ctx *st, uint8_t kind, struct str f
         [INBOX_K_ROUTED] = inbox_apply_routed,   [INBOX_K_REMOVE] = inbox_apply_remove,
         [INBOX_K_TRIM] = inbox_apply_trim,       [INBOX_K_REWIND] = inbox_apply_rewind,
         [INBOX_K_PURGE] = apply_purge,           [INBOX_K_WILL_DONE] = inbox_apply_will_done,
+        [INBOX_K_UNBIND] = inbox_apply_unbind,
     };
     if (kind == INBOX_K_INSERT)
         inbox_apply_insert(st);

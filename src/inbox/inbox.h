@@ -76,6 +76,7 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_DEFERRED,
                      /* insert without the bytes of its message: repeat it with them for this receiver */
                      INBOX_E_NEEDS_BYTES,
+                     INBOX_E_BOUND, /* attach: the session belongs to another user */
 };
 
 enum inbox_phase {
@@ -154,7 +155,11 @@ struct inbox_attach {
     uint32_t window;
     bool qos0_drop_oldest;
     struct inbox_owner owner;
-    struct str user; /* user name of the client, for operators */
+    struct str user; /* user name of the client */
+    /* Binds the session to this user. If it is bound to another one, the result is INBOX_E_BOUND, unless
+     * ignores_binding is set. An attach without binds_user keeps only a binding to its own user.
+     * Needs format 6. */
+    bool binds_user, ignores_binding;
     struct str will; /* encoded will message; empty: none */
     uint32_t will_delay_sec;
     /* Not empty: INBOX_EFFECT_WILL reports the beginning and the end of the connection with these
@@ -312,6 +317,9 @@ void inbox_command_release(struct buf *out, const struct inbox_ref *ref, uint16_
 void inbox_command_delete(struct buf *out, const struct inbox_ref *ref);
 /* The same for a client that connects with Clean Start. */
 void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref);
+
+/* Ends the binding of a session to its user; needs format 6. */
+void inbox_command_unbind(struct buf *out, const struct inbox_ref *ref);
 
 /* Drops all queued messages of a session; needs format 3. The reply has their number. */
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client);
@@ -510,7 +518,7 @@ struct inbox_state {
     uint64_t dropped; /* messages of QoS 1 and 2 that the queue has dropped in format 3 */
     uint32_t expiry_sec, limit, sub_count, received_count, will_delay_sec;
     uint32_t member_count; /* of the queue of a shared subscription: the connected ones */
-    bool has_will, qos0_drop_oldest;
+    bool has_will, qos0_drop_oldest, is_bound;
     /* wills of former connections are still being published; also set with INBOX_E_NONE */
     bool has_wills;
     struct str will; /* the will message; not in lists */

@@ -29,6 +29,7 @@ static void load_meta(struct inbox_machine *m, struct inbox_session *s, struct s
     s->byte_max = f.byte_max;
     s->window = (uint32_t)f.window;
     s->qos0_drop_oldest = (f.flags & INBOX_FLAG_DROP_OLDEST) != 0;
+    s->is_bound = (f.flags & INBOX_FLAG_BOUND) != 0;
     s->created_hlc = f.created_hlc;
     s->detached_hlc = f.detached_hlc;
     s->sent = f.sent;

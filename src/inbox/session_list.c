@@ -30,6 +30,7 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
                   s->live != NULL ? s->live->inbound_count : 0);
     inbox_put_u64(v, INBOX_TAG(state_record, has_will), s->will != NULL);
     inbox_put_u64(v, INBOX_TAG(state_record, qos0_drop_oldest), s->qos0_drop_oldest);
+    inbox_put_u64(v, INBOX_TAG(state_record, is_bound), s->is_bound);
     if (s->owner_entry != NULL)
         inbox_put_owner(v, &s->owner_entry->owner);
     inbox_put_str(v, INBOX_TAG(state_record, user), inbox_session_user(s));
@@ -68,6 +69,7 @@ bool inbox_state_decode(const struct inbox_state_record *f, struct inbox_state *
     out->received_count = (uint32_t)f->received_count;
     out->has_will = f->has_will != 0;
     out->qos0_drop_oldest = f->qos0_drop_oldest != 0;
+    out->is_bound = f->is_bound != 0;
     out->will_delay_sec = (uint32_t)f->will_delay_sec;
     out->will = f->will;
     out->filters = f->filters;

@@ -6,6 +6,7 @@
 
 #include "api/api.h"
 #include "net/address.h"
+#include "node/conf_priv.h"
 #include "node/node_priv.h"
 
 #define NODE_API_SOCKET "/run/bilrost/api.sock" /* the default in conf.def */
@@ -83,6 +84,14 @@ static const char *socket_path(struct node *n)
     return NULL;
 }
 
+/* An import must be able to send each retained message, unless the operator has chosen a limit. */
+static size_t retained_bytes_max(const struct node_conf *c)
+{
+    bool is_chosen =
+        strcmp(node_conf_origin(c, "apiServerConfig.maxContentLength"), "default") != 0;
+    return is_chosen ? 0 : SESSION_PAYLOAD_MAX;
+}
+
 int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
 {
     const struct node_conf *c = n->conf;
@@ -116,6 +125,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .console_dir = node_null_if_empty(c->console_dir),
         .console_names = c->console_names,
         .body_bytes_max = (size_t)c->api_content_max,
+        .retained_bytes_max = retained_bytes_max(c),
         .connection_count_max = (size_t)c->api_connection_max,
         .is_metrics_open = c->api_metrics_open != 0,
         .is_health_open = c->api_health_open != 0,

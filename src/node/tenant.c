@@ -1,8 +1,9 @@
 /* Keeps the tenants of the broker equal to those of the files and the cluster.
  * SPDX-License-Identifier: Apache-2.0
  *
- * After a reload, and after a change of the records in accounts.store, the node builds the whole
- * set again, and passes the differences to the broker. */
+ * After a reload, the node builds the whole set again, and passes the differences to the broker. A
+ * changed record in accounts.store mostly concerns only its own tenant. That saves the other
+ * thousands, which an import would otherwise build once for each of its lines. */
 #include <stdio.h>
 
 #include "api/tenant.h"
@@ -11,6 +12,17 @@
 #include "node/node_priv.h"
 #include "node/tenant_set_priv.h"
 #include "stores/accounts.h"
+
+/* After a power cut, the node does not know yet whether the operator has turned them off. */
+static bool keeps_former_defaults(const struct node *n)
+{
+    return n->format.state.is_upgraded && n->tenants.are_loaded;
+}
+
+static struct node_tenant_record record_of(const struct accounts_record *r)
+{
+    return (struct node_tenant_record){r->name, r->value, r->version};
+}
 
 /* change may be NULL. */
 static struct node_tenant_set *set_build(const struct node *n, const struct node_conf *files,
@@ -22,13 +34,12 @@ static struct node_tenant_set *set_build(const struct node *n, const struct node
     struct node_tenant_record *record = mem_new((found_count + 1) * sizeof *record);
     for (size_t i = 0; i < found_count; i++)
         if (!change || !str_eq(found[i]->name, change->name))
-            record[count++] = (struct node_tenant_record){found[i]->name, found[i]->value};
+            record[count++] = record_of(found[i]);
     if (change && change->record.p)
-        record[count++] = (struct node_tenant_record){change->name, change->record};
+        record[count++] = (struct node_tenant_record){change->name, change->record, 0};
     struct node_tenant_set *set =
         node_tenant_set_new(files, node_conf_durability(n->conf), record, count);
-    /* After a power cut, the node does not know yet whether the operator has turned them off. */
-    if (n->format.state.is_upgraded && n->tenants.are_loaded)
+    if (keeps_former_defaults(n))
         node_tenant_set_keep_former_defaults(set);
     mem_free(record);
     mem_free(found);
@@ -109,13 +120,70 @@ void node_tenants_apply(struct node *n)
     stores_accounts_tenants_applied(n->stores, n->tenants.version);
 }
 
+/* ---- single records. A function that returns false needs node_tenants_apply to finish its work. ---- */
+
+static bool take_changed_records(struct node *n)
+{
+    size_t count;
+    const struct accounts_record **found =
+        accounts_index_list(stores_accounts(n->stores), ACCOUNTS_TENANT, &count);
+    bool is_taken = true;
+    for (size_t i = 0; is_taken && i < count; i++) {
+        struct node_tenant_record record = record_of(found[i]);
+        const struct node_tenant *t = node_tenant_find(n->tenants.set, record.name);
+        if (t && t->record_version == record.version)
+            continue;
+
+        is_taken =
+            has_room_for(n, record.name) && node_tenant_set_take(n->tenants.set, n->conf, &record);
+        if (is_taken)
+            tenant_put(n, &node_tenant_find(n->tenants.set, record.name)->value);
+    }
+    mem_free(found);
+    return is_taken;
+}
+
+static bool drop_removed_records(struct node *n)
+{
+    const struct accounts_index *index = stores_accounts(n->stores);
+    struct node_tenant_set *set = n->tenants.set;
+    size_t former_count = set->count;
+    for (size_t i = set->count; i-- > 0;) {
+        const struct node_tenant *t = set->tenant[i];
+        if (t->record_version == 0 ||
+            accounts_index_find(index, ACCOUNTS_TENANT, str_of(t->value.name)))
+            continue;
+        if (t->is_in_file)
+            return false;
+        node_tenant_set_remove(set, i);
+    }
+
+    if (set->count < former_count)
+        remove_missing(n, set);
+    return true;
+}
+
 void node_tenants_update(void *arg)
 {
     struct node *n = arg;
-    if (!n->is_freeing &&
-        accounts_index_version(stores_accounts(n->stores), ACCOUNTS_TENANT) != n->tenants.version)
+    if (n->is_freeing)
+        return;
+    uint64_t version = accounts_index_version(stores_accounts(n->stores), ACCOUNTS_TENANT);
+    if (version == n->tenants.version)
+        return;
+
+    const struct node_tenant_set *set = n->tenants.set;
+    bool is_set_usable =
+        set && set->problems.n == 0 && set->keeps_former_defaults == keeps_former_defaults(n);
+    if (is_set_usable && drop_removed_records(n) && take_changed_records(n)) {
+        n->tenants.version = version;
+        stores_accounts_tenants_applied(n->stores, version);
+    } else {
         node_tenants_apply(n);
+    }
 }
+
+/* ---- reloads and alarms ---- */
 
 void node_tenants_add_new(struct node *n, const struct node_conf *c)
 {
@@ -192,18 +260,30 @@ static void check_reset_keys(const struct node *n, const struct api_tenant_chang
 }
 
 /* Problems that exist already do not count: they would block the changes that repair them. */
+static void put_new_problems(struct node *n, const struct api_tenant_change *change,
+                             struct buf *why)
+{
+    struct node_tenant_record record = {change->name, change->record, 0};
+    bool is_harmless = change->record.p ? node_tenant_set_can_take(n->tenants.set, n->conf, &record)
+                                        : !is_in_file(n, change->name);
+    if (is_harmless)
+        return;
+
+    struct node_tenant_set *set = set_build(n, n->conf, change);
+    for (struct str rest = buf_str(&set->problems), line; rest.n && str_next(&rest, '\n', &line);)
+        if (!has_line(buf_str(&n->tenants.set->problems), line))
+            buf_printf(why, "%.*s\n", STR_ARG(line));
+    node_tenant_set_free(set);
+}
+
 static bool check(void *arg, const struct api_tenant_change *change, struct buf *why)
 {
     struct node *n = arg;
     node_tenants_update(n);
-    struct node_tenant_set *set = set_build(n, n->conf, change);
     check_reset_keys(n, change, why);
-    for (struct str rest = buf_str(&set->problems), line; rest.n && str_next(&rest, '\n', &line);)
-        if (!has_line(buf_str(&n->tenants.set->problems), line))
-            buf_printf(why, "%.*s\n", STR_ARG(line));
+    put_new_problems(n, change, why);
     if (why->n == 0 && change->record.p && !has_room_for(n, change->name))
         put_no_room(why, change->name);
-    node_tenant_set_free(set);
     return why->n == 0;
 }
 

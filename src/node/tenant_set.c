@@ -143,11 +143,18 @@ const struct node_tenant *node_tenant_find(const struct node_tenant_set *set, st
     return set ? tenant_find(set, name) : NULL;
 }
 
+static void tenant_insert(struct node_tenant_set *set, struct node_tenant *t)
+{
+    set->tenant = mem_grow(set->tenant, &set->cap, set->count + 1, sizeof(struct node_tenant *));
+    set->tenant[set->count++] = t;
+    map_put(&set->by_name, hash_str(str_of(t->value.name), 0), t);
+}
+
 static struct node_tenant *tenant_add(struct node_tenant_set *set, struct str name)
 {
-    struct node_tenant *t = set->tenant[set->count++] = mem_new(sizeof *t);
+    struct node_tenant *t = mem_new(sizeof *t);
     node_conf_tenant_init(&t->value, name, "");
-    map_put(&set->by_name, hash_str(name, 0), t);
+    tenant_insert(set, t);
     return t;
 }
 
@@ -222,6 +229,7 @@ static void record_read(struct node_tenant_set *set, const struct node_tenant_re
     struct node_tenant *t = tenant_ensure(set, r->name);
     if (!t)
         return;
+    t->record_version = r->version;
     struct codec_json *j = codec_json_parse(r->json, why);
     const struct codec_json *value;
     const char *problem;
@@ -247,7 +255,7 @@ static void settings_inherit(struct node_tenant *t, const struct node_tenant *fr
     struct key k;
     for (size_t i = node_keys_tenant.count; key_at(i, &k); i++)
         if (t->origin[i].source == NODE_TENANT_BUILT_IN &&
-            from->origin[i].source != NODE_TENANT_BUILT_IN)
+            from->origin[i].source > NODE_TENANT_UPGRADE)
             number_set(t, &k, number_of(&from->value, &k),
                        (struct node_tenant_origin){from->origin[i].source, true});
 }
@@ -280,10 +288,17 @@ static bool has_login_name(const void *item, const void *name)
     return strcmp(((const struct node_tenant *)item)->value.login_name, name) == 0;
 }
 
+/* The tenant that this name stands for in a login; NULL: none. */
+static const struct node_tenant *tenant_of_login(const struct node_tenant_set *set,
+                                                 const char *name)
+{
+    const struct node_tenant *t = tenant_find(set, str_of(name));
+    return t ? t : map_find(&set->by_login_name, hash_str(str_of(name), 0), has_login_name, name);
+}
+
 /* Invariant 3. */
 static void login_names_reconcile(struct node_tenant_set *set)
 {
-    struct map taken = {0};
     struct key k;
     must(key_find(STR("loginName"), &k));
     for (size_t i = 0; i < set->count; i++) {
@@ -291,11 +306,9 @@ static void login_names_reconcile(struct node_tenant_set *set)
         struct str name = str_of(t->value.login_name);
         if (name.n == 0)
             continue;
-        const struct node_tenant *other = tenant_find(set, name);
-        if (!other)
-            other = map_find(&taken, hash_str(name, 0), has_login_name, name.p);
+        const struct node_tenant *other = tenant_of_login(set, name.p);
         if (!other) {
-            map_put(&taken, hash_str(name, 0), t);
+            map_put(&set->by_login_name, hash_str(name, 0), t);
         } else if (other != t) {
             problem_put(&set->problems, str_of(t->value.name),
                         "loginName is \"%.200s\", but tenant %s has that name", name.p,
@@ -303,7 +316,6 @@ static void login_names_reconcile(struct node_tenant_set *set)
             text_set(t, &k, "", (struct node_tenant_origin){NODE_TENANT_BUILT_IN, false});
         }
     }
-    map_deinit(&taken);
 }
 
 /* ---- the set ---- */
@@ -318,7 +330,7 @@ struct node_tenant_set *node_tenant_set_new(const struct node_conf *files, int d
                                             struct node_tenant_record *record, size_t count)
 {
     struct node_tenant_set *set = mem_new(sizeof *set);
-    set->tenant = mem_new((files->tenant_count + count) * sizeof(struct node_tenant *));
+    set->durability = durability;
     for (size_t i = 0; i < files->tenant_count; i++)
         section_read(set, &files->tenant[i]);
     if (count > 1) /* all nodes must settle a conflict in the same way */
@@ -337,6 +349,7 @@ void node_tenant_set_keep_former_defaults(struct node_tenant_set *set)
 {
     const struct node_tenant_origin upgrade = {NODE_TENANT_UPGRADE, false};
     struct key k;
+    set->keeps_former_defaults = true;
     for (size_t i = node_keys_tenant.count; key_at(i, &k); i++) {
         int64_t former = session_settings_former_default(k.setting);
         if (former == k.setting->value_default)
@@ -358,8 +371,91 @@ struct node_tenant_set *node_tenant_set_free(struct node_tenant_set *set)
     }
     mem_free(set->tenant);
     map_deinit(&set->by_name);
+    map_deinit(&set->by_login_name);
     buf_deinit(&set->problems);
     return mem_free(set);
+}
+
+/* ---- one record ---- */
+
+static bool is_name_free(const struct node_tenant_set *set, const char *name,
+                         const struct node_tenant *former)
+{
+    const struct node_tenant *other = name[0] ? tenant_of_login(set, name) : NULL;
+    return other == NULL || other == former;
+}
+
+/* Returns a set with only the tenant of this record, as it would be in `set`. NULL: it does not fit. */
+static struct node_tenant_set *single_set_new(const struct node_tenant_set *set,
+                                              const struct node_conf *files,
+                                              const struct node_tenant_record *record)
+{
+    const struct node_tenant *former = tenant_find(set, record->name);
+    bool is_full = !former && set->count >= BROKER_TENANT_COUNT_MAX;
+    if (set->problems.n > 0 || former == set->tenant[0] || is_full)
+        return NULL;
+
+    struct node_tenant_set *single = mem_new(sizeof *single);
+    for (size_t i = 0; former && former->is_in_file && i < files->tenant_count; i++)
+        if (str_eq(str_of(files->tenant[i].name), record->name))
+            section_read(single, &files->tenant[i]);
+    record_read(single, record);
+    if (single->problems.n > 0)
+        return node_tenant_set_free(single);
+
+    struct node_tenant *t = single->tenant[0];
+    settings_inherit(t, set->tenant[0]);
+    settings_reconcile(single, t, set->durability);
+    if (set->keeps_former_defaults)
+        node_tenant_set_keep_former_defaults(single);
+
+    bool has_free_names =
+        is_name_free(set, t->value.name, former) && is_name_free(set, t->value.login_name, former);
+    return single->problems.n == 0 && has_free_names ? single : node_tenant_set_free(single);
+}
+
+bool node_tenant_set_can_take(const struct node_tenant_set *set, const struct node_conf *files,
+                              const struct node_tenant_record *record)
+{
+    struct node_tenant_set *single = single_set_new(set, files, record);
+    bool fits = single != NULL;
+    node_tenant_set_free(single);
+    return fits;
+}
+
+void node_tenant_set_remove(struct node_tenant_set *set, size_t i)
+{
+    must(i > 0 && i < set->count);
+    struct node_tenant *t = set->tenant[i];
+    set->tenant[i] = set->tenant[--set->count];
+
+    must(map_del(&set->by_name, hash_str(str_of(t->value.name), 0), t));
+    (void)map_del(&set->by_login_name, hash_str(str_of(t->value.login_name), 0), t);
+    node_conf_tenant_deinit(&t->value);
+    mem_free(t);
+}
+
+bool node_tenant_set_take(struct node_tenant_set *set, const struct node_conf *files,
+                          const struct node_tenant_record *record)
+{
+    struct node_tenant_set *single = single_set_new(set, files, record);
+    if (!single)
+        return false;
+
+    const struct node_tenant *former = tenant_find(set, record->name);
+    for (size_t i = 1; former && i < set->count; i++) {
+        if (set->tenant[i] == former) {
+            node_tenant_set_remove(set, i);
+            break;
+        }
+    }
+
+    struct node_tenant *t = single->tenant[--single->count];
+    tenant_insert(set, t);
+    if (t->value.login_name[0])
+        map_put(&set->by_login_name, hash_str(str_of(t->value.login_name), 0), t);
+    node_tenant_set_free(single);
+    return true;
 }
 
 bool node_tenant_has_same_values(const struct node_tenant *a, const struct node_tenant *b)

@@ -17,6 +17,7 @@ struct codec_json;
 
 struct node_tenant_record {
     struct str name, json;
+    uint64_t version;
 };
 
 enum node_tenant_source {
@@ -32,13 +33,16 @@ struct node_tenant {
         uint8_t source; /* enum node_tenant_source */
         bool is_inherited;
     } origin[2 * NODE_CONF_SETTINGS_MAX]; /* the limits, then the settings */
+    uint64_t record_version;              /* 0: it has no record */
     bool is_in_file;
 };
 
 struct node_tenant_set {
     struct node_tenant **tenant; /* the first one is "default" */
-    size_t count;
-    struct map by_name;
+    size_t count, cap;
+    struct map by_name, by_login_name;
+    int durability;
+    bool keeps_former_defaults;
     struct buf problems; /* one line for each value or tenant that was left out */
 };
 
@@ -51,6 +55,15 @@ struct node_tenant_set *node_tenant_set_free(struct node_tenant_set *set);
 
 /* Gives the settings that nobody has set their session_settings_former_default. */
 void node_tenant_set_keep_former_defaults(struct node_tenant_set *set);
+
+/* Building a set takes time for each of its tenants. These two handle a record without that. They return
+ * false, and change nothing, if the record may affect other tenants, or if there is any problem. */
+bool node_tenant_set_can_take(const struct node_tenant_set *set, const struct node_conf *files,
+                              const struct node_tenant_record *record);
+bool node_tenant_set_take(struct node_tenant_set *set, const struct node_conf *files,
+                          const struct node_tenant_record *record);
+/* Removes the i-th tenant, which the files must not have. The last one takes its place. */
+void node_tenant_set_remove(struct node_tenant_set *set, size_t i);
 
 /* set may be NULL. */
 const struct node_tenant *node_tenant_find(const struct node_tenant_set *set, struct str name);

@@ -439,6 +439,8 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
                                    .qos0_drop_oldest = a->is_drop_oldest,
                                    .owner = {conf->node, conf->epoch, c->loop},
                                    .user = a->user,
+                                   .binds_user = a->binds_user,
+                                   .ignores_binding = a->ignores_binding,
                                    .will = buf_str(&c->scratch),
                                    .presence = a->presence,
                                    .will_delay_sec = a->will_delay_sec};

@@ -78,6 +78,7 @@ struct stores_session_info stores_session_info_of(struct net_loop *l, struct str
         .received_count = s->received_count,
         .has_will = s->has_will,
         .is_qos0_oldest_dropped = s->qos0_drop_oldest,
+        .is_bound = s->is_bound,
         .node = s->owner.node,
         .filters = s->filters,
         .user = s->user,

@@ -34,6 +34,7 @@ struct stores_session_info {
      * PUBREL */
     uint32_t expiry_sec, limit, sub_count, received_count;
     bool has_will, is_qos0_oldest_dropped, is_group;
+    bool is_bound;                /* to its user */
     struct uuid node;             /* of the owner; zero: none */
     struct str filters;           /* read them with stores_session_filter */
     struct str user;              /* unknown if a leader of an older version has listed it */

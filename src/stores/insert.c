@@ -124,6 +124,7 @@ static bool add_result(struct stores_inserted *r, uint8_t result)
         r->gone++;
         return true;
     case INBOX_E_NEEDS_BYTES:
+    case INBOX_E_BOUND:
     case INBOX_E_MOVED:
     case INBOX_E_EXISTS:
     case INBOX_E_NO_SUB:

@@ -77,6 +77,8 @@ enum outcome stores_inbox_outcome(uint8_t outcome)
         return OUTCOME_E_NO_SUB;
     case INBOX_E_FULL:
         return OUTCOME_E_LIMIT;
+    case INBOX_E_BOUND:
+        return OUTCOME_E_BOUND;
     case INBOX_E_INVALID:
     case INBOX_E_MOVED:
     case INBOX_E_DROPPED:
@@ -459,9 +461,9 @@ void stores_will_done(struct stores_client *c, struct str tenant, struct str cli
     stores_op_send(&request->op);
 }
 
-static void delete_with(struct stores_client *c, const struct stores_session *s,
-                        void (*encode)(struct buf *, const struct inbox_ref *), stores_done *done,
-                        void *arg)
+static void send_for_session(struct stores_client *c, const struct stores_session *s,
+                             void (*encode)(struct buf *, const struct inbox_ref *),
+                             stores_done *done, void *arg)
 {
     struct session_op *request = session_op_new(c, s->tenant, s->client, finish_with_outcome);
     struct inbox_ref ref = ref_of(s);
@@ -474,13 +476,20 @@ static void delete_with(struct stores_client *c, const struct stores_session *s,
 void stores_delete_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg)
 {
-    delete_with(c, s, inbox_command_delete, done, arg);
+    send_for_session(c, s, inbox_command_delete, done, arg);
 }
 
 void stores_delete_for_clean_start(struct stores_client *c, const struct stores_session *s,
                                    stores_done *done, void *arg)
 {
-    delete_with(c, s, inbox_command_clean_start, done, arg);
+    send_for_session(c, s, inbox_command_clean_start, done, arg);
+}
+
+void stores_unbind_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg)
+{
+    must(stores_can(c, FORMAT_CAN_BOUND_SESSIONS));
+    send_for_session(c, s, inbox_command_unbind, done, arg);
 }
 
 static void finish_purge(struct session_op *request, enum outcome outcome,

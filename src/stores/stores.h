@@ -254,8 +254,9 @@ struct stores_attach {
     uint64_t queue_len_max, queue_byte_max;
     bool is_drop_oldest; /* QoS0DropOldest */
     struct str user;
-    struct str address;           /* address of the client; stored with the will */
-    const struct codec_msg *will; /* NULL: none */
+    bool binds_user, ignores_binding; /* as in struct inbox_attach */
+    struct str address;               /* address of the client; stored with the will */
+    const struct codec_msg *will;     /* NULL: none */
     uint32_t will_delay_sec;
     struct str presence; /* for stores_will; empty: the connection is not reported */
 };
@@ -507,6 +508,10 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
 
 /* Deletes a session. attach_seq 0: with any owner; incarnation 0: the current session. */
 void stores_delete_session(struct stores_client *c, const struct stores_session *s,
+                           stores_done *done, void *arg);
+
+/* Lets the next login of any user take the session. Needs FORMAT_CAN_BOUND_SESSIONS. */
+void stores_unbind_session(struct stores_client *c, const struct stores_session *s,
                            stores_done *done, void *arg);
 
 /* Drops all queued messages of a session, and passes on their number. E_NO_SESSION; E_INVALID

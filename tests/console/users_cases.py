@@ -67,6 +67,36 @@ def test_admin_manages_users(w):
     assert w.cluster.api("GET", "/user", {"user_id": "newcomer"})[0] == 404
 
 
+def test_user_is_added_to_the_chosen_tenant(w):
+    w.cluster.ctl("tenant", "add", "customer")
+    w.sign_in("ann", route="#/users")
+    w.click("header select option", "customer")
+    w.click("button", "Add a user…")
+    w.type("dialog input[name=user]", "theirs")
+    w.type("dialog input[name=password]", "a long secret")
+    w.type("dialog input[name=roles]", "misspelt")
+    confirm(w, "Add")
+    w.wait_text("there is no role misspelt", ".toasts")
+    assert user(w, "theirs")["tenant"] == "customer"
+
+    w.click("header select option", "default")
+    w.cluster.ctl("user", "remove", "theirs")
+    w.cluster.ctl("--yes", "tenant", "remove", "customer")
+
+
+def test_adding_a_role_replaces_none(w):
+    w.cluster.ctl("role", "set", "taken", "deny secret/#")
+    w.sign_in("ann", route="#/users/roles")
+    w.expected = ["409"]
+    w.click("button", "Add a role…")
+    w.type("dialog input[name=role]", "taken")
+    w.type("dialog textarea", "read #")
+    w.click("dialog .actions button", "Save")
+    w.wait_text("exists already", "dialog .error")
+    assert w.cluster.api("GET", "/role", {"role_id": "taken"})[1]["rules"] == ["deny secret/#"]
+    w.cluster.ctl("role", "remove", "taken")
+
+
 def test_roles_are_assigned_to_users(w):
     w.sign_in("ann", route="#/users/roles")
     w.click("button", "Add a role…")

@@ -3,6 +3,13 @@
 
 #include "api/core/core_priv.h"
 
+/* ---- caller.c ---- */
+
+/* Returns the role of the caller, and sets req->who. */
+enum api_role api_authenticate(struct api_request *req);
+/* For a streamed response: false when its token or operator has lost the role meanwhile. */
+bool api_is_still_allowed(struct api_request *req);
+
 /* ---- token.c ---- */
 
 /* Returns the token of "Bearer TOKEN", or p == NULL for another scheme. */

@@ -13,6 +13,7 @@
 #include "crypto/foreign_hash.h"
 #include "crypto/password.h"
 #include "crypto/successor.h"
+#include "definition/user.h"
 #include "net/worker.h"
 #include "stores/accounts.h"
 
@@ -169,6 +170,12 @@ static bool patch_check(const struct change *c, const struct codec_json *old,
         if (!is_stored && !codec_json_check_member(key, value, schema, error))
             return false;
     }
+    struct str hash = codec_json_text(codec_json_get(c->record.patch, "password"));
+    bool is_new_hash = !str_eq(hash, codec_json_text(codec_json_get(old, "password")));
+    if (is_new_hash && crypto_password_can_check(hash) && !crypto_password_is_hash(hash)) {
+        snprintf(error, CODEC_JSON_ERROR_MAX, "%s", crypto_password_hash_problem(hash));
+        return false;
+    }
     if (!old || !name || str_eq(codec_json_text(name), c->record.name.view))
         return true;
     snprintf(error, CODEC_JSON_ERROR_MAX,
@@ -184,11 +191,9 @@ static void restrict_new_operator(const struct codec_json *old, const struct cod
     const struct codec_json *roles = codec_json_get(patch, "roles");
     struct codec_json *user = api_json_parse(buf_str(value));
     if (codec_json_get(user, "operator") && !codec_json_get(old, "operator") &&
-        codec_json_count(codec_json_get(user, "roles")) == 0 &&
-        codec_json_count(codec_json_get(user, "rules")) == 0 &&
-        !(roles && codec_json_kind(roles) == CODEC_JSON_NULL)) {
+        !definition_user_has_rules(user) && !(roles && codec_json_kind(roles) == CODEC_JSON_NULL)) {
         struct codec_json *role =
-            api_json_parse(STR("{\"roles\":[\"" AUTH_ACCOUNT_CONSOLE_ROLE "\"]}"));
+            api_json_parse(STR("{\"roles\":[\"" DEFINITION_CONSOLE_ROLE "\"]}"));
         value->n = 0;
         api_json_merge(user, role, is_derived, value);
         codec_json_free(role);
@@ -199,7 +204,7 @@ static void restrict_new_operator(const struct codec_json *old, const struct cod
 static void change_write_done(void *arg, enum outcome outcome, struct str result)
 {
     if (api_record_change_written(arg, outcome, result))
-        api_record_change_end(arg, 200, "OK");
+        api_advise_and_end(arg);
 }
 
 /* Deletes the record, or writes it with the patch applied.  old: NULL if there is no record. */
@@ -217,6 +222,8 @@ static void change_write_record(struct change *c, const struct accounts_record *
         restrict_new_operator(old_json, c->record.patch, &value);
         is_valid =
             patch_check(c, old_json, error) && auth_account_check(c->kind, buf_str(&value), error);
+        if (is_valid && c->kind == ACCOUNTS_USER && c->record.tries == 0)
+            api_advise_on_user(&c->record, old_json, buf_str(&value));
         codec_json_free(old_json);
         if (is_valid)
             api_audit_set_values(c->record.request, c->record.patch);
@@ -234,7 +241,7 @@ static void change_write_record(struct change *c, const struct accounts_record *
              (c->record.name.n > ACCOUNTS_NAME_MAX || value.n > ACCOUNTS_VALUE_MAX))
         api_record_change_end(&c->record, 400, "the name or the value is too long");
     else if (c->record.is_check_only || c->record.request->is_unchanged)
-        api_record_change_end(&c->record, 200, "OK");
+        api_advise_and_end(&c->record);
     else
         stores_accounts_change(c->stores, buf_str(&command), change_write_done, c);
     buf_deinit(&command);
@@ -487,6 +494,8 @@ void api_user_rules_put(struct api_request *req)
 
 void api_role_put(struct api_request *req)
 {
+    if (!api_require_word(req, "create", "true if-missing false"))
+        return;
     struct codec_json *patch = parse_rules(req);
     if (patch)
         change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), patch);
@@ -494,5 +503,6 @@ void api_role_put(struct api_request *req)
 
 void api_role_delete(struct api_request *req)
 {
+    api_advise_on_role_removal(req, api_param(req, "role_id"));
     change_start(req, ACCOUNTS_ROLE, api_param(req, "role_id"), NULL);
 }

@@ -13,6 +13,7 @@ struct api_record_change {
     struct codec_json *patch; /* NULL: remove the record */
     bool must_be_new, must_exist, is_check_only;
     unsigned tries;
+    size_t checked_roles;                      /* of the patch, in advice.c */
     void (*read)(struct api_record_change *c); /* begins a try */
 };
 
@@ -25,6 +26,15 @@ void api_record_change_end(struct api_record_change *c, int status, const char *
  * begun another try, or has ended. */
 must_use bool api_record_change_written(struct api_record_change *c, enum outcome outcome,
                                         struct str result);
+
+/* ---- advice.c: warnings about valid changes ---- */
+
+/* old: NULL for a new user. */
+void api_advise_on_user(const struct api_record_change *c, const struct codec_json *old,
+                        struct str value);
+void api_advise_on_role_removal(struct api_request *req, struct str role);
+/* Ends a successful change, with a warning about each role of the patch that does not exist. */
+void api_advise_and_end(struct api_record_change *c);
 
 /* ---- tenant_change.c ---- */
 

@@ -64,6 +64,8 @@ static void change_done(void *arg, enum outcome outcome, struct str result)
         api_reply_outcome(arg, outcome);
     else if (result.p[0] == ACCOUNTS_E_NONE)
         api_reply_text(arg, 404, "there is no such ban");
+    else if (result.p[0] == ACCOUNTS_E_CONFLICT)
+        api_reply_text(arg, 409, "this ban exists already: end it first");
     else if (result.p[0])
         api_reply_text(arg, 400, "the name or the reason is too long");
     else
@@ -119,7 +121,9 @@ void api_ban(struct api_request *req)
     struct buf name = {0}, value = {0}, command = {0};
     uint64_t duration_sec;
     struct str subject;
-    if (!api_param_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
+    bool must_be_new = str_eq(api_param(req, "create"), STR("true"));
+    if (!api_require_word(req, "create", "true if-missing false") ||
+        !api_param_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
         !parse_record_name(req, &name, &subject)) {
         buf_deinit(&name);
         return;
@@ -133,7 +137,7 @@ void api_ban(struct api_request *req)
     struct accounts_record r = {.kind = ACCOUNTS_BAN,
                                 .name = buf_str(&name),
                                 .value = buf_str(&value),
-                                .version = ACCOUNTS_ANY,
+                                .version = must_be_new ? 0 : ACCOUNTS_ANY,
                                 .until_ms = duration_sec
                                                 ? net_loop_time(req->api->conf.loop) / USEC_MSEC +
                                                       duration_sec * 1000

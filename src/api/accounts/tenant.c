@@ -135,19 +135,30 @@ struct row {
 struct cluster_totals {
     struct api_request *request;
     const struct broker_tenant *single; /* the tenant of /tenant; NULL: all */
-    struct row *row;
+    struct row *row;                    /* ordered by name */
     size_t count, cap;
     struct buf unanswered; /* for api_put_incomplete */
 };
 
 static struct row *row_ensure(struct cluster_totals *totals, struct str name)
 {
-    for (size_t i = 0; i < totals->count; i++)
-        if (str_eq(totals->row[i].name.view, name))
-            return &totals->row[i];
+    size_t low = 0, high = totals->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        int order = str_cmp(totals->row[middle].name.view, name);
+        if (order == 0)
+            return &totals->row[middle];
+        if (order < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+
     totals->row = mem_grow(totals->row, &totals->cap, totals->count + 1, sizeof *totals->row);
-    totals->row[totals->count] = (struct row){.name = str_dup(name)};
-    return &totals->row[totals->count++];
+    memmove(totals->row + low + 1, totals->row + low,
+            (totals->count++ - low) * sizeof *totals->row);
+    totals->row[low] = (struct row){.name = str_dup(name)};
+    return &totals->row[low];
 }
 
 /* Adds the counters of one node to the totals. */
@@ -210,11 +221,6 @@ static void put_limits_and_settings(const struct api *api, const struct broker_t
     buf_put_u8(b, ']');
 }
 
-static int compare_names(const void *a, const void *b)
-{
-    return str_cmp(((const struct row *)a)->name.view, ((const struct row *)b)->name.view);
-}
-
 /* Writes the totals of a tenant.  The caller closes the object. */
 static void put_row(const struct cluster_totals *totals, const struct row *r, struct buf *b)
 {
@@ -238,8 +244,6 @@ static void tenants_end(void *arg)
 {
     struct cluster_totals *totals = arg;
     struct buf b = {0};
-    if (totals->count > 1)
-        qsort(totals->row, totals->count, sizeof *totals->row, compare_names);
     if (!totals->single)
         buf_put_str(&b, STR("{\"tenants\":["));
     for (size_t i = 0; i < totals->count; i++) {

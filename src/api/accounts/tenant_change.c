@@ -221,6 +221,7 @@ static bool require_known_keys(struct api_request *req, const struct codec_json 
         {"RefuseConnectWhenUnavailable", FORMAT_CAN_LIBRARY_SETTINGS},
         {"PersistentTopicAlias", FORMAT_CAN_LIBRARY_SETTINGS},
         {"CopyPerSubscription", FORMAT_CAN_SUBSCRIPTION_COPIES},
+        {"SessionBoundToUser", FORMAT_CAN_BOUND_SESSIONS},
     };
     for (size_t i = 0; i < countof(later); i++)
         if (codec_json_get(patch, later[i].key) && !api_require_upgraded(req, later[i].need))

@@ -1,4 +1,4 @@
-/* /session/inbox: shows and deletes stored sessions.  SPDX-License-Identifier: Apache-2.0
+/* /session/inbox: shows, releases and deletes stored sessions.  SPDX-License-Identifier: Apache-2.0
  *
  * A client with a clean session has at most its will in the stores.  While the client is connected,
  * its node returns the other fields. */
@@ -110,6 +110,8 @@ static void reply_stored_session(struct inbox_answer *answer, const struct store
     buf_put_u8(&answer->json, '{');
     api_put_text(&answer->json, "clientId", s->client);
     api_put_text(&answer->json, "userId", s->user);
+    if (s->is_bound)
+        api_put_bool(&answer->json, "boundToUser", true);
     api_put_stored(&answer->json, s);
     put_inbox_state(&answer->json, s, answer->clean, net_clock_wall() / USEC_MSEC);
     if (s->queue_count + s->qos0_count > 0 && req->api)
@@ -283,4 +285,19 @@ static void inbox_delete(struct api_request *req, struct str tenant, struct str 
 void api_inbox_delete(struct api_request *req)
 {
     user_check_begin(req, inbox_delete);
+}
+
+static void on_released(void *req, enum outcome o)
+{
+    if (o == OUTCOME_E_NO_SESSION)
+        api_reply_text(req, 404, "NO_INBOX");
+    else
+        api_reply_outcome(req, o);
+}
+
+void api_inbox_release(struct api_request *req)
+{
+    struct stores_session s = {.tenant = api_param(req, "tenant_id"),
+                               .client = api_param(req, "client_id")};
+    stores_unbind_session(api_stores_client(req->api), &s, on_released, req);
 }

@@ -1,13 +1,14 @@
 /* /trace and /messages: show live what clients do on all nodes.  SPDX-License-Identifier: Apache-2.0
  *
- * The response has one JSON object per line and ends with the time limit or with the connection of
- * the operator.  Several times a second, this node polls every live node for new lines.  The nodes
+ * The response has one JSON object per line and ends with the time limit, or with the connection or
+ * the role of the operator.  Several times a second, this node polls every live node for new lines.  The nodes
  * end a trace that is not polled, so a trace never outlives the node that shows it.
  *
  * Invariants:
  * 1. A node has at most one request in progress, so a node that hangs delays only its own lines.
  * 2. A trace is freed when it has ended and no request is in progress. */
 
+#include "api/access/access_priv.h"
 #include "api/clients/clients_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
@@ -210,6 +211,11 @@ static void trace_end(struct trace *trace)
 static void on_poll_timer(void *arg, usec_t now)
 {
     struct trace *trace = arg;
+    if (!api_is_still_allowed(trace->request)) {
+        trace_end(trace);
+        return;
+    }
+
     struct buf out = {0};
     sort_lines(&trace->lines, &out);
     trace->lines.n = 0;

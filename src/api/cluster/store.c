@@ -338,6 +338,7 @@ static void command_done(void *arg, const struct kv_reply *reply)
     case OUTCOME_E_LIMIT:
     case OUTCOME_E_EXISTS:
     case OUTCOME_E_NO_SUB:
+    case OUTCOME_E_BOUND:
     case OUTCOME_COUNT:
         break;
     }

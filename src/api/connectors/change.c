@@ -7,6 +7,7 @@
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "definition/connector.h"
+#include "definition/secret.h"
 #include "net/random.h"
 #include "stores/accounts.h"
 #include "stores/queue.h"
@@ -108,7 +109,7 @@ static void definition_store(struct change *c, struct str old)
     struct definition_connector connector;
     struct buf queue = {0};
     char error[DEFINITION_ERROR_MAX];
-    api_audit_set_values(c->record.request, c->record.patch);
+    definition_put_without_secrets(&c->record.request->audit_values, c->record.patch);
     c->record.request->is_unchanged = str_eq(old, buf_str(&c->definition));
     definition_connector_init(&connector, buf_str(&c->definition));
     if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue, error))
@@ -134,6 +135,8 @@ static void definition_change(struct change *c, struct str old)
     else if (old.n == 0 && accounts_index_count(stores_accounts(api->conf.stores),
                                                 ACCOUNTS_CONNECTOR) >= CONNECTORS_MAX)
         change_end(c, 400, "a cluster has at most 256 connectors");
+    else if (definition_hidden_key(c->record.patch))
+        change_end(c, 400, "a value ends with ***, which hides a secret: read it as an admin");
     else if (!definition_connector_merge(&change, &c->definition, error))
         change_end(c, 400, error);
     else if (c->definition.n > ACCOUNTS_VALUE_MAX)

@@ -6,6 +6,7 @@
 #include "base/mem.h"
 #include "base/redact.h"
 #include "definition/connector.h"
+#include "definition/secret.h"
 #include "net/random.h"
 #include "stores/accounts.h"
 
@@ -80,7 +81,7 @@ static void put_connector(const struct view *v, struct str name, const struct co
     if (v->request->role == API_ROLE_ADMIN)
         codec_json_print(definition, b);
     else
-        api_put_without_secrets(b, definition);
+        definition_put_without_secrets(b, definition);
     struct summary s = put_hosts(nodes, name, b);
     api_put_text(b, "state",
                  is_disabled   ? STR("disabled")

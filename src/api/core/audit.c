@@ -1,6 +1,7 @@
 /* The audit log: who has changed what, and to which values.  SPDX-License-Identifier: Apache-2.0 */
 #include "api/core/core_priv.h"
 #include "base/escape.h"
+#include "base/redact.h"
 #include "base/text.h"
 
 #define PARAM_LEN_MAX 256
@@ -74,11 +75,23 @@ void api_audit_begin(struct api_request *req)
 
 void api_audit_set_values(struct api_request *req, const struct codec_json *values)
 {
-    req->audit_values.n = 0;
-    if (codec_json_kind(values) == CODEC_JSON_OBJECT)
-        api_put_without_secrets(&req->audit_values, values);
-    else
-        codec_json_print(values, &req->audit_values);
+    struct buf *b = &req->audit_values;
+    b->n = 0;
+    if (codec_json_kind(values) != CODEC_JSON_OBJECT) {
+        codec_json_print(values, b);
+        return;
+    }
+
+    const struct codec_json *value;
+    struct str key;
+    buf_put_u8(b, '{');
+    for (void *at = NULL; codec_json_next(values, &at, &key, &value);) {
+        if (str_eq(key, STR("password")) && codec_json_text(value).n > 0)
+            api_put_text(b, key.p, REDACT_HIDDEN);
+        else
+            api_put_member(b, key, value);
+    }
+    buf_put_u8(b, '}');
 }
 
 void api_audit_log(const struct api *api, struct str what, const char *who, int status)

@@ -79,6 +79,7 @@ struct api_request {
     bool is_unchanged;             /* for HTTP_ADMIN_UNCHANGED */
     bool is_change;                /* neither GET nor HEAD: goes to the audit log */
     struct buf audit, audit_values;
+    struct buf warning;        /* for HTTP_ADMIN_WARNING */
     struct net_timer deadline; /* see api_request_set_deadline */
     struct api_param *param;
     size_t param_count, param_cap;
@@ -113,6 +114,11 @@ bool api_route_param_next(struct str *list, struct str *out, char *out_mark);
 
 const char *api_role_name(enum api_role role);
 
+/* Adds a sentence to a successful response, outside of its body, which programs compare. */
+void api_warn(struct api_request *req, const char *fmt, ...) print_like(2, 3);
+/* For "%.*s" in such a sentence: the start of a name. */
+#define API_SHORT(name) (int)usec_min((name).n, 60), (name).p
+
 /* Sends the response and frees the request. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body);
 void api_reply_text(struct api_request *req, int status, const char *text);
@@ -136,7 +142,8 @@ void api_reply_names(struct api_request *req, const char *const *name, size_t co
 void api_who_append_address(struct api_request *req);
 /* Notes the request line and the parameters, unless that was done already. */
 void api_audit_begin(struct api_request *req);
-/* Notes the new values of a change. A body that may have secrets must have passed its checks. */
+/* Notes the new values of a change, and hides "password". A body that may have one must have passed its
+ * checks. */
 void api_audit_set_values(struct api_request *req, const struct codec_json *values);
 void api_audit_end(struct api_request *req, int status);
 void api_audit_log(const struct api *api, struct str what, const char *who, int status);
@@ -217,8 +224,6 @@ struct codec_json *api_json_parse(struct str text);
 bool api_json_text_eq(struct str a, struct str b);
 /* Appends a member to an object that begins at the start of b. */
 void api_put_member(struct buf *b, struct str key, const struct codec_json *value);
-/* Appends a record or definition without its password, and with only the origins of its url. */
-void api_put_without_secrets(struct buf *b, const struct codec_json *object);
 /* Merges a patch into an object (RFC 7396, first level only).  old and is_ignored may be NULL. */
 void api_json_merge(const struct codec_json *old, const struct codec_json *patch,
                     bool (*is_ignored)(struct str key, const struct codec_json *value),

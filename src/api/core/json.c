@@ -1,6 +1,5 @@
 /* Writes and reads JSON.  SPDX-License-Identifier: Apache-2.0 */
 #include "api/core/core_priv.h"
-#include "base/redact.h"
 
 void api_put_key(struct buf *b, const char *name)
 {
@@ -104,39 +103,6 @@ void api_put_label(struct buf *b, const char *name, struct str value)
         buf_put_u8(b, value.p[i] == '\n' ? 'n' : (uint8_t)value.p[i]);
     }
     buf_put_u8(b, '"');
-}
-
-static void put_origin(struct buf *b, const char *name, const struct codec_json *url)
-{
-    struct buf origin = {0};
-    redact_to_origin_put(&origin, codec_json_text(url));
-    api_put_text(b, name, buf_str(&origin));
-    buf_deinit(&origin);
-}
-
-void api_put_without_secrets(struct buf *b, const struct codec_json *object)
-{
-    const struct codec_json *value;
-    struct str key;
-    struct buf text = {0};
-    buf_put_u8(&text, '{');
-    for (void *at = NULL; codec_json_next(object, &at, &key, &value);) {
-        bool is_url = str_eq(key, STR("url")), is_text = codec_json_text(value).n > 0;
-        if (str_eq(key, STR("password")) && is_text) {
-            api_put_text(&text, key.p, STR("***"));
-        } else if (is_url && is_text) {
-            put_origin(&text, key.p, value);
-        } else if (is_url && codec_json_kind(value) == CODEC_JSON_ARRAY) {
-            api_put_array(&text, key.p);
-            for (size_t i = 0; i < codec_json_count(value); i++)
-                put_origin(&text, NULL, codec_json_at(value, i));
-            buf_put_u8(&text, ']');
-        } else {
-            api_put_member(&text, key, value);
-        }
-    }
-    buf_printf(b, "%.*s}", STR_ARG(buf_str(&text)));
-    buf_deinit(&text);
 }
 
 bool api_json_text_eq(struct str a, struct str b)

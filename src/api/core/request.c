@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * Invariant: a request is in api->requests until its response frees it. */
+#include <stdarg.h>
 #include <stdio.h>
 #include <strings.h>
 
@@ -10,6 +11,8 @@
 #include "broker/broker.h"
 #include "net/loop.h"
 #include "stores/stores.h"
+
+#define WARNING_LEN_MAX 480 /* encoded; a header has at most 511 bytes */
 
 struct api_request *api_request_new(struct api *api, struct http_request *http)
 {
@@ -36,6 +39,7 @@ static void request_free(struct api_request *req)
     list_del(&req->link);
     buf_deinit(&req->audit);
     buf_deinit(&req->audit_values);
+    buf_deinit(&req->warning);
     api_params_free(req);
     mem_free(req);
 }
@@ -91,6 +95,31 @@ static void add_number_header(struct api_request *req, const char *name, uint64_
     http_reply_header(req->http, name, str_of(text));
 }
 
+void api_warn(struct api_request *req, const char *fmt, ...)
+{
+    char text[WARNING_LEN_MAX];
+    va_list args;
+    va_start(args, fmt);
+    (void)vsnprintf(text, sizeof text, fmt, args);
+    va_end(args);
+
+    if (req->warning.n > 0)
+        buf_put_str(&req->warning, STR("; "));
+    for (const char *at = text; *at && req->warning.n < WARNING_LEN_MAX; at++) {
+        uint8_t c = (uint8_t)*at;
+        if (c < ' ' || c > '~' || c == '%')
+            buf_printf(&req->warning, "%%%02X", c);
+        else
+            buf_put_u8(&req->warning, c);
+    }
+}
+
+static void add_warning_header(struct api_request *req)
+{
+    if (req->warning.n > 0)
+        http_reply_header(req->http, HTTP_ADMIN_WARNING, buf_str(&req->warning));
+}
+
 /* Sends and logs nothing if the API was freed in the meantime. */
 void api_reply(struct api_request *req, int status, const char *type, struct str body)
 {
@@ -101,6 +130,8 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
         add_number_header(req, HTTP_ADMIN_LENGTH, body.n);
         if (req->is_unchanged && status == 200)
             add_number_header(req, HTTP_ADMIN_UNCHANGED, 1);
+        if (status == 200)
+            add_warning_header(req);
         http_reply(req->http, status, type, body);
     }
     request_free(req);
@@ -109,6 +140,7 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
 void api_stream_begin(struct api_request *req, const char *type)
 {
     add_number_header(req, "req_id", req->id);
+    add_warning_header(req);
     http_reply_begin(req->http, 200, type);
 }
 
@@ -153,6 +185,7 @@ void api_reply_outcome(struct api_request *req, enum outcome o)
         [OUTCOME_E_LIMIT] = {400, "EXCEED_LIMIT"},
         [OUTCOME_E_EXISTS] = {200, "EXISTS"},
         [OUTCOME_E_NO_SUB] = {404, "NO_SUB"},
+        [OUTCOME_E_BOUND] = {409, "CONFLICT"},
     };
     if (outcome_is_unavailable(o))
         api_reply_text(req, 500, "TRY_LATER");

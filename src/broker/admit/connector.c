@@ -11,31 +11,46 @@
 
 static bool is_local_user(const struct broker *b, struct str name, struct str user)
 {
-    struct definition_connector d;
     const struct accounts_record *record =
         accounts_index_find(stores_accounts(b->stores), ACCOUNTS_CONNECTOR, name);
-    definition_connector_init(&d, record ? record->value : STR(""));
+    if (!record)
+        return false;
+
+    struct definition_connector d;
+    definition_connector_init(&d, record->value);
     bool is_same = str_eq(d.local_user, user);
     definition_connector_deinit(&d);
     return is_same;
 }
 
-/* The listener of a new installation is anonymous, and ignores logins. Other clients rely on that.
- * In the client identifier, a dot and more may follow the name of the connector, which may have dots too. */
+/* In the client identifier, a dot and more may follow the name of the connector, which may have dots too. */
+static bool is_login_of_connector(const struct broker *b, struct str id, struct str user)
+{
+    struct str prefix = STR(DEFINITION_CONNECTOR_CLIENT);
+    if (!str_has_prefix(id, prefix))
+        return false;
+
+    id = str_view(id.p + prefix.n, id.n - prefix.n);
+    for (size_t n = 1; n <= id.n && n <= DEFINITION_CONNECTOR_NAME_MAX; n++)
+        if ((n == id.n || id.p[n] == '.') && is_local_user(b, str_view(id.p, n), user))
+            return true;
+    return false;
+}
+
+/* The listener of a new installation is anonymous, and ignores logins. Other clients rely on that. */
 const struct auth_chain *broker_connector_login_chain(const struct broker_conn *c,
                                                       const struct auth_request *login)
 {
     static const struct auth_chain password = {.methods = AUTH_PASSWORD};
-    struct str prefix = STR(DEFINITION_CONNECTOR_CLIENT), id = login->client_id;
-    if (c->listener->auth.methods != AUTH_ANONYMOUS || login->user.n == 0 ||
-        !str_has_prefix(id, prefix))
-        return &c->listener->auth;
-    id = str_view(id.p + prefix.n, id.n - prefix.n);
-    for (size_t n = 1; n <= id.n && n <= DEFINITION_CONNECTOR_NAME_MAX; n++)
-        if ((n == id.n || id.p[n] == '.') &&
-            is_local_user(c->loop->broker, str_view(id.p, n), login->user))
-            return &password;
+    if (c->listener->auth.methods == AUTH_ANONYMOUS && login->user.n > 0 &&
+        is_login_of_connector(c->loop->broker, login->client_id, login->user))
+        return &password;
     return &c->listener->auth;
+}
+
+bool broker_connector_is_its_user(const struct broker_conn *c)
+{
+    return is_login_of_connector(c->loop->broker, session_client_id(c->session), c->user.view);
 }
 
 bool broker_connector_has_client_id(const struct broker_conn *c)

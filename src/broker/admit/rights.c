@@ -35,6 +35,29 @@ enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str
     return acl ? broker_rights_acl_covers(c, acl, filter, qos) : AUTH_ACL_ALL;
 }
 
+/* In the ACL file of mosquitto and the rules of EMQX, a rule about $share/ has no effect. */
+bool broker_rights_deny_group(const struct broker_conn *c, const struct codec_topic_filter *f)
+{
+    bool has_rules_of_user = c->admit.acl && c->admit.account && c->admit.account->has_rules;
+    if (f->kind == CODEC_TOPIC_NORMAL || f->is_queue || !has_rules_of_user)
+        return false;
+
+    struct buf name = {0};
+    buf_printf(&name, "$share/%.*s/%.*s", STR_ARG(f->group), STR_ARG(f->filter));
+    struct auth_acl_query q = broker_rights_acl_query(c, AUTH_ACL_READ, buf_str(&name), 0);
+    bool is_denied = auth_acl_denies_group(c->admit.acl, &q);
+    buf_deinit(&name);
+    return is_denied;
+}
+
+bool broker_rights_may_share(const struct broker_conn *c, struct str subscription, uint8_t qos)
+{
+    struct codec_topic_filter f;
+    if (codec_topic_filter_parse(subscription, NULL, &f) != 0 || broker_rights_deny_group(c, &f))
+        return false;
+    return broker_rights_suffice(c, broker_rights_covers(c, f.filter, qos), /*is_shared=*/true);
+}
+
 enum auth_acl_verdict broker_rights_rule_for(const struct broker_conn *c, struct str name,
                                              uint8_t qos)
 {

@@ -21,6 +21,11 @@ bool broker_rights_admit_publish(struct broker_conn *c, const struct codec_msg *
 enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str filter,
                                          uint8_t qos);
 
+/* Tells whether a rule of c's user forbids it to join the group of this subscription. */
+bool broker_rights_deny_group(const struct broker_conn *c, const struct codec_topic_filter *f);
+/* Tells whether c may be a member of this shared subscription, and read enough of its topics. */
+bool broker_rights_may_share(const struct broker_conn *c, struct str subscription, uint8_t qos);
+
 /* What the rules say about subscribing to this name: YES, NO, or UNMATCHED, also if there are none. */
 enum auth_acl_verdict broker_rights_rule_for(const struct broker_conn *c, struct str name,
                                              uint8_t qos);

@@ -1,19 +1,13 @@
-/* Processes a CONNECT up to its CONNACK: limits, authentication, the claim of the client
- * identifier, the inbox.
+/* Processes a CONNECT from its login to its CONNACK: the claim of the client identifier, the inbox.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "broker/core/conn_priv.h"
 
-/* Carry out the effects SESSION_FX_AUTHENTICATE, _AUTH, _ATTACH and _CONNECTED. */
-void broker_connect_authenticate(struct broker_conn *c, const struct codec_mqtt_connect *connect);
-void broker_connect_auth(struct broker_conn *c, struct str method, struct str data);
+/* Carry out the effects SESSION_FX_ATTACH and SESSION_FX_CONNECTED. */
 void broker_connect_attach(struct broker_conn *c, const struct session_attach *a);
 void broker_connect_connected(struct broker_conn *c, bool is_session_present);
-
-/* Frees the state of connecting or of re-authentication. NULL is allowed. */
-void broker_connect_state_free(struct broker_conn *c);
 
 /* The connection has ended. It gives up its inbox and its client identifier, in this order: now, or with
  * broker_connect_detach after its last packet in progress. */

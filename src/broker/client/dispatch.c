@@ -20,6 +20,7 @@
 #include "broker/admit/account_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/client/connect_priv.h"
+#include "broker/client/login_priv.h"
 #include "broker/client/overtake_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/subscribe_priv.h"
@@ -69,7 +70,7 @@ static void conn_free(struct broker_conn *c)
     broker_settings_unref(c->settings);
     broker_inbox_reader_free(c);
     broker_deliver_conn_deinit(c);
-    broker_connect_state_free(c);
+    broker_login_state_free(c);
     str_free(&c->user);
     mem_free(c->closed_address);
     mem_free(c);
@@ -214,10 +215,10 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
 {
     switch (fx->type) {
     case SESSION_FX_AUTHENTICATE:
-        broker_connect_authenticate(c, fx->connect);
+        broker_login_begin(c, fx->connect);
         break;
     case SESSION_FX_AUTH:
-        broker_connect_auth(c, fx->auth.method, fx->auth.data);
+        broker_login_continue(c, fx->auth.method, fx->auth.data);
         break;
     case SESSION_FX_ATTACH:
         broker_connect_attach(c, &fx->attach);

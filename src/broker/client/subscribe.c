@@ -585,6 +585,10 @@ static uint8_t subscribe_admit(struct broker_conn *c, struct filter_item *item,
         return CODEC_MQTT_RC_TOPIC_FILTER_INVALID;
     if (item->is_queue && !broker_access_has_service(c)) /* its reader applies the rules */
         return SESSION_SUB_PERFORM;
+    if (broker_rights_deny_group(c, &in->filter)) {
+        broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, in->filter.text, "");
+        return result_set(item, BROKER_E_NOT_AUTHORIZED);
+    }
     enum auth_acl_cover cover = broker_access_is_used(c)
                                     ? broker_access_subscribe(c, in, item->request->done != NULL)
                                     : broker_rights_covers(c, in->filter.filter, in->qos);

@@ -88,8 +88,7 @@ void broker_subscribe_reauthorize(struct broker_conn *c)
     if (c->is_open)
         broker_member_reauthorize(c);
     for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next)
-        if (!broker_rights_suffice(c, broker_rights_covers(c, s->filter, s->qos),
-                                   /*is_shared=*/true)) {
+        if (!broker_rights_may_share(c, s->text, s->qos)) {
             broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, s->text, "");
             broker_conn_kick(c, SESSION_END_NOT_AUTHORIZED_CLIENT, CODEC_MQTT_RC_NOT_AUTHORIZED);
             return;

@@ -12,9 +12,7 @@
 
 static bool is_allowed(struct broker_conn *c, struct str filter, uint8_t qos)
 {
-    struct codec_topic_filter f;
-    if (codec_topic_filter_parse(filter, NULL, &f) == 0 &&
-        broker_rights_suffice(c, broker_rights_covers(c, f.filter, qos), /*is_shared=*/true))
+    if (broker_rights_may_share(c, filter, qos))
         return true;
     c->deliver.reader->has_denied_group = true;
     broker_report_topic(c, EVENT_SUB_ACTION_DISALLOW, filter,

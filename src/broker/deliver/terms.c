@@ -39,12 +39,9 @@ static bool may_read_named(const struct broker_member *m)
 
 bool broker_terms_allow(const struct broker_member *m)
 {
-    struct codec_topic_filter f;
     if (m->is_named)
         return may_read_named(m);
-    must(codec_topic_filter_parse(broker_member_filter(m), NULL, &f) == 0);
-    return broker_rights_suffice(m->conn, broker_rights_covers(m->conn, f.filter, m->options.qos),
-                                 /*is_shared=*/true);
+    return broker_rights_may_share(m->conn, broker_member_filter(m), m->options.qos);
 }
 
 /* After an edit, the connector or its queue is ahead for a moment. The connector then tries again. */

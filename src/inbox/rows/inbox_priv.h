@@ -65,6 +65,7 @@ struct inbox_session {
     uint16_t client_len, user_len;
     uint8_t bucket;
     bool qos0_drop_oldest;
+    bool is_bound; /* to its user */
     char client[]; /* then the user name */
 };
 

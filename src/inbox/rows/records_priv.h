@@ -27,6 +27,8 @@ enum inbox_flag {
     INBOX_FLAG_COPIES = 8192,
     INBOX_FLAG_COMPACT = 1 << 14,
     INBOX_FLAG_BROADCAST = 1 << 16,
+    INBOX_FLAG_BOUND = 1 << 17,
+    INBOX_FLAG_IGNORES_BINDING = 1 << 18,
 };
 
 enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new ones come last */
@@ -73,6 +75,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_TRIM,
                   INBOX_K_Q_ROOM,
                   INBOX_K_Q_PAYLOADS,
+                  INBOX_K_UNBIND,
 };
 #define INBOX_VERSION 1
 

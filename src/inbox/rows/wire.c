@@ -88,7 +88,9 @@ void inbox_command_attach(struct buf *out, const struct inbox_attach *a)
     inbox_put_str(out, INBOX_T_CLIENT, a->client);
     inbox_put_u64(out, INBOX_TAG(attach_command, flags),
                   (a->clean_start ? INBOX_FLAG_CLEAN : 0u) |
-                      (a->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u));
+                      (a->qos0_drop_oldest ? INBOX_FLAG_DROP_OLDEST : 0u) |
+                      (a->binds_user ? INBOX_FLAG_BOUND : 0u) |
+                      (a->ignores_binding ? INBOX_FLAG_IGNORES_BINDING : 0u));
     inbox_put_u64(out, INBOX_TAG(attach_command, expiry_sec), a->expiry_sec);
     inbox_put_u64(out, INBOX_TAG(attach_command, limit), a->limit);
     inbox_put_u64(out, INBOX_TAG(attach_command, byte_max), a->byte_max);
@@ -342,6 +344,12 @@ void inbox_command_clean_start(struct buf *out, const struct inbox_ref *ref)
     inbox_put_u64(out, INBOX_TAG(delete_command, flags), INBOX_FLAG_CLEAN);
 }
 
+void inbox_command_unbind(struct buf *out, const struct inbox_ref *ref)
+{
+    command_begin(out, INBOX_K_UNBIND);
+    inbox_put_ref(out, ref);
+}
+
 void inbox_command_purge(struct buf *out, struct str tenant, struct str client)
 {
     command_begin(out, INBOX_K_PURGE);
@@ -372,8 +380,9 @@ bool inbox_reply_decode(struct str bytes, struct inbox_reply *out)
     if (!inbox_record_open(bytes, &kind, &fields) || kind != INBOX_K_REPLY)
         return false;
     const struct inbox_reply_record f = inbox_reply_record_of(fields);
-    if (f.is_truncated || f.outcome > INBOX_E_PUSHED || f.options > UINT8_MAX ||
-        f.sub_id > UINT32_MAX || !inbox_owner_decode(&f.owner, &out->old))
+    bool is_outcome = f.outcome <= INBOX_E_PUSHED || f.outcome == INBOX_E_BOUND;
+    if (f.is_truncated || !is_outcome || f.options > UINT8_MAX || f.sub_id > UINT32_MAX ||
+        !inbox_owner_decode(&f.owner, &out->old))
         return false;
     out->outcome = (uint8_t)f.outcome;
     out->is_present = (f.flags & INBOX_FLAG_PRESENT) != 0;

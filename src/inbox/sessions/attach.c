@@ -98,8 +98,32 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
     codec_record_close(reply, opened);
 }
 
-/* Makes the sender the owner of the session: resumes the stored one or creates a new one. Refuses a
- * delayed attach, whose fencing token is lower than that of the last one. */
+static bool is_bound_to(const struct inbox_session *s, struct str user)
+{
+    return s->is_bound && str_eq(inbox_session_user(s), inbox_user_truncate(user));
+}
+
+/* Answers an attach that may not have this session. A delayed one has a lower fencing token than the
+ * last one. */
+static bool refuse_attach(struct inbox_apply_ctx *st, const struct inbox_session *s,
+                          const struct inbox_attach_command *f)
+{
+    bool respects_binding =
+        (f->flags & INBOX_FLAG_BOUND) && !(f->flags & INBOX_FLAG_IGNORES_BINDING);
+    if (respects_binding && s->is_bound && !is_bound_to(s, f->user)) {
+        inbox_reply_outcome(st, INBOX_E_BOUND);
+        return true;
+    }
+
+    if (f->token != 0 && f->token < s->token) {
+        inbox_reply_outcome(st, INBOX_E_CONFLICT);
+        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, token), s->token);
+        return true;
+    }
+    return false;
+}
+
+/* Makes the sender the owner of the session: resumes the stored one or creates a new one. */
 void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
 {
     const struct inbox_attach_command f = inbox_attach_command_of(fields);
@@ -112,11 +136,8 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     }
     struct inbox_session *s = inbox_session_find(m, f.ref.tenant, f.ref.client);
     uint64_t former = s != NULL ? s->incarnation : 0, token = f.token;
-    if (s != NULL && token != 0 && token < s->token) {
-        inbox_reply_outcome(st, INBOX_E_CONFLICT);
-        inbox_put_u64(&st->out->reply, INBOX_TAG(reply_record, token), s->token);
+    if (s != NULL && refuse_attach(st, s, &f))
         return;
-    }
     if (s != NULL && s->owner_entry != NULL) {
         old = s->owner_entry->owner;
         if (st->in->has_host)
@@ -144,6 +165,7 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
         if (inbox_expiry_note_sent(s, s->sent))
             inbox_counters_write(st, s);
         inbox_session_clear_owner(m, s);
+        s->is_bound = is_bound_to(s, f.user);
         s = inbox_session_set_user(m, s, f.user);
     } else {
         s = inbox_session_new(m, f.ref.tenant, f.ref.client, f.user);
@@ -152,6 +174,7 @@ void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields)
     }
     s->attach_seq++;
     s->token = token;
+    s->is_bound |= (f.flags & INBOX_FLAG_BOUND) != 0;
     s->detached_hlc = 0;
     s->expiry_sec = (uint32_t)f.expiry_sec;
     s->limit = (uint32_t)f.limit;
@@ -187,6 +210,20 @@ void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields)
     inbox_session_amend_will(st, s, (uint32_t)f.will_delay_sec_min, f.alive_hlc);
     inbox_presence_end(st, s, f.reason);
     inbox_session_detach(st, s);
+    inbox_reply_outcome(st, INBOX_OK);
+}
+
+void inbox_apply_unbind(struct inbox_apply_ctx *st, struct str fields)
+{
+    const struct inbox_ref_record f = inbox_ref_record_of(fields);
+    struct inbox_session *s = inbox_session_of_command(st, &f.ref);
+    if (s == NULL)
+        return;
+
+    if (s->is_bound) {
+        s->is_bound = false;
+        inbox_session_write(st, s);
+    }
     inbox_reply_outcome(st, INBOX_OK);
 }
 

@@ -65,6 +65,7 @@ void inbox_attach_reply_put(const struct inbox_machine *m, struct buf *reply,
                             const struct inbox_owner *old);
 void inbox_apply_attach(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_detach(struct inbox_apply_ctx *st, struct str fields);
+void inbox_apply_unbind(struct inbox_apply_ctx *st, struct str fields);
 void inbox_apply_delete(struct inbox_apply_ctx *st, struct str fields);
 
 /* will.c */

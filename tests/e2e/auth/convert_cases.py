@@ -6,6 +6,7 @@ import itertools
 import json
 import pathlib
 import random
+import re
 import shutil
 import subprocess
 
@@ -92,6 +93,21 @@ def test_convert_names_what_it_leaves_out(w):
     assert "8.61E+14 is left out" in converted(w, path, "hash=sha256", "salt=prefix")
 
 
+def test_hash_in_the_column_password_does_not_become_the_password(w):
+    n, = account_cluster(w, 1)
+    digest = hashlib.sha256(PASSWORD.encode() + b"s1").hexdigest()
+    table = n.file("table", "user_id,password,salt,enabled\nmeter,%s,s1,1\n" % digest)
+    for path in table, n.file("unsalted", json.dumps([{"user_id": "meter", "password": digest}])):
+        code, out, err = run_ctl(w, "user", "convert", path)
+        assert (code, out) == (64, "") and "may have hashes" in err, err
+
+    text = converted(w, table, "hash=sha256", "salt=suffix", "aclFile=true")
+    assert 'the column "enabled" is unknown' in text
+    imported(w, n, text + converted(w, n.file("plain", "user_id,password\nplain," + PASSWORD), "aclFile=true"))
+    retry(lambda: [login(n, name, PASSWORD) for name in ("meter", "plain")])
+    assert_refused(n, "meter", digest)
+
+
 def test_convert_reads_files_of_spreadsheets(w):
     path, results = pathlib.Path(w.directory(), "users"), set()
     plain = 'user_id,password_hash,salt,is_superuser\n"a ""b""",%s,007,true\nü,%s,,false\n' % ("ab" * 32, "cd" * 32)
@@ -109,6 +125,7 @@ def test_convert_reads_files_of_spreadsheets(w):
 
 TOPICS = ["/".join(levels) for count in (1, 2, 3) for levels in itertools.product("ab", repeat=count)]
 FILTERS = "#", "a/#", "b/#", "+/a", "a/+", "a/b", "a/b/#", "+/+/b", "a", "+", "%u/#"
+GROUPS = "$share/g/a/#", "$share/h/a/#", "$share/g/b/a"
 TYPES = "publishClientSend", "publishClientReceive", "subscribePattern", "subscribeLiteral"
 
 
@@ -126,11 +143,14 @@ def add_random_users(security, rng):
     security["clients"] += [{**admin, "username": "allowed", "roles": [{"rolename": name} for name in roles[:2]]},
                             {**admin, "username": "source", "roles": [{"rolename": "all"}]}, {**admin, "username": "bound", "clientid": "only"}]
     security["groups"] = [{"groupname": name, "roles": some("rolename", roles, 2), "clients": some("username", users, 6)} for name in "gh"]
+    for role in security["roles"][1:-1]:
+        role["acls"] += [{**acl, "acltype": rng.choice(TYPES[2:]), "allow": role["rolename"] in roles[:2] or rng.random() < 0.6}
+                         for acl in some("topic", GROUPS, 1)]
     return users + ["allowed"]
 
 
 def rights_at(port, users):
-    """What each user may write, and which messages it gets."""
+    """What each user may write, which groups it may join, and which messages it gets."""
     def client(name):
         c = Client(port, 5)
         c.connect(user=name, password=PASSWORD)
@@ -139,12 +159,26 @@ def rights_at(port, users):
     for name in users:
         c = client(name)
         rights |= {(name, "write", topic) for topic in TOPICS if c.publish(topic, "x", 1) < 0x80}
+        rights |= {(name, "join", group) for group in GROUPS if c.subscribe((group, 0)) == [0]}
         c.subscribe(*((f, 0) for f in {*FILTERS, *TOPICS}))
         assert all(source.publish(topic, "x", 1) < 0x80 for topic in TOPICS)
         c.subscribe(("end", 0))  # with one event loop, its answer follows the messages
         rights |= {(name, "read", p.topic) for p in c.inbox if p.kind == PUBLISH}
+        c.unsubscribe(*GROUPS)
         c.disconnect()
     return rights
+
+
+def covers(wide, narrow):
+    return re.fullmatch(re.escape(wide).replace(r"\+", "[^/#]*").replace(r"/\#", "(/.*)?").replace(r"\#", ".*"), narrow)
+
+
+def is_named_as_lost(text, right):
+    """Tells whether a note about the user or one of its roles covers this right."""
+    name, access, topic = right
+    owners = {("user", name), *(("role", role) for role in objects(text)[name].get("roles", ()))}
+    return any((kind, owner) in owners and lost_access == access and covers(lost, topic)
+               for kind, owner, lost_access, lost in re.findall(r"^# (\w+) (\S+) loses: (\w+) (.*)", text, re.M))
 
 
 def test_converted_roles_grant_no_more_than_mosquitto(w):
@@ -165,9 +199,47 @@ def test_converted_roles_grant_no_more_than_mosquitto(w):
         mosquitto = w.exits.enter_context(subprocess.Popen([shutil.which("mosquitto") or "/usr/sbin/mosquitto", "-c", n.file("mosquitto", conf)],
                                                            stderr=subprocess.DEVNULL))
         w.exits.callback(mosquitto.kill)
-        imported(w, n, converted(w, path))
+        imported(w, n, text := converted(w, path))
         theirs, ours = rights_at(port, users), rights_at(n.port, users)
         assert_equal(ours - theirs, set())
+        assert_equal([right for right in theirs - ours if right[1] != "join" and not is_named_as_lost(text, right)], [])
         assert len(ours) > len(theirs) / 2 and not any(name == "allowed" for name, _, _ in theirs - ours), (seed, theirs - ours)
     assert login(n, "admin", PASSWORD).subscribe(("$SYS/#", 0)) == [0]
     assert_refused(n, "bound", PASSWORD, 0x87)
+
+
+def dynamic_security(w, roles, clients, **more):
+    """roles: for each name, its ACLs as (type, topic, is it allowed). clients: for each name, its roles."""
+    def acls(name):
+        return [{"acltype": kind, "topic": topic, "allow": is_allowed} for kind, topic, is_allowed in roles[name]]
+    salt = b"twelve bytes"
+    secret = {"iterations": 101, "salt": base64.b64encode(salt).decode(),
+              "password": base64.b64encode(hashlib.pbkdf2_hmac("sha512", PASSWORD.encode(), salt, 101)).decode()}
+    path = pathlib.Path(w.directory(), "security.json")
+    path.write_text(json.dumps({"defaultACLAccess": {"publishClientReceive": True},
+                                "roles": [{"rolename": name, "acls": acls(name), **more.get(name, {})} for name in roles],
+                                "clients": [{"username": name, "roles": [{"rolename": r} for r in own], **secret} for name, own in clients.items()]}))
+    return converted(w, path)
+
+
+def test_converted_user_joins_only_its_groups(w):
+    n, = account_cluster(w, 1)
+    group = "$share/workers/jobs/#"
+    text = dynamic_security(w, {"work": [("subscribePattern", group, True)],
+                                "watch": [("subscribePattern", "jobs/#", True), ("subscribeLiteral", "#", False)]},
+                            {"worker": ["work"], "dashboard": ["watch"], "both": ["work", "watch"]})
+    assert "role work needs the rule read jobs/#" in text and "loses" not in text and "in place of its roles" not in text, text
+    imported(w, n, text)
+
+    filters = [(f, 1) for f in (group, "$oshare/workers/jobs/#", "$share/others/jobs/#", "jobs/#")]
+    clients = {name: retry(lambda name=name: login(n, name, PASSWORD)) for name in ("worker", "dashboard", "both")}
+    assert_equal([c.subscribe(*filters) for c in clients.values()], [[1, 1, 0x87, 1], [0x87, 0x87, 0x87, 1], [1, 1, 0x87, 1]])
+    command(w, n, "user", "roles", "both", "watch")
+    assert_disconnected(clients["both"])
+
+
+def test_convert_names_the_options_that_it_cannot_keep(w):
+    text = dynamic_security(w, {"exact": [("subscribeLiteral", "a", True)], "wide": [("subscribePattern", "b/#", True)]},
+                            {"ann": ["exact", "wide", "missing"]}, exact={"allowwildcardsubs": False, "maxqos": 0})
+    assert all(note in text for note in ("allowwildcardsubs=false", '"maxqos" is unknown', '"missing" is unknown', "user ann loses: read b/#")), text
+    assert_equal(objects(text)["ann"]["rules"], ["deny $share/#", "read a"])

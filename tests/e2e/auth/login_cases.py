@@ -90,8 +90,8 @@ def test_new_operator_has_no_mqtt_rights(w):
         checked_output(ctl(w, n, "user", "add", name, stdin="x\n"))
     checked_output(ctl(w, n, "user", "rules", "ben", "readwrite b"))
     c = retry(lambda: login(n, "ann", "x"))
-    for name in ("ann", "ben"):
-        checked_output(ctl(w, n, "user", "operator", name, "read"))
+    checked_output(ctl(w, n, "user", "operator", "ann", "read"))
+    assert "warning: ben is an operator and has rights for MQTT" in ctl(w, n, "user", "operator", "ben", "read")[2]
     assert_disconnected(c)
     assert_refused(n, "ann", "x", 0x87)
     login(n, "ben", "x")

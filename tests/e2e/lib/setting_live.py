@@ -17,7 +17,8 @@ from setting_probes import (count_receivers, event, make_subscribers, member, pe
 from timing import seconds
 
 CHANGED, FIXED_AT_CONNECT = {}, {}
-OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired", "RefuseConnectWhenUnavailable", "CopyPerSubscription"}
+OWN_TEST = {"NoLWTWhenServerShuttingDown", "QueueGrantRequired", "RefuseConnectWhenUnavailable", "CopyPerSubscription",
+            "SessionBoundToUser"}
 
 
 def table():
@@ -368,5 +369,5 @@ def stays(port, version):
 
 VERSIONS = {"MQTT3Enabled": 3, "MQTT4Enabled": 4}
 for _key, _when in table().items():
-    if _when == "CONNECT" and _key not in FIXED_AT_CONNECT:
+    if _when == "CONNECT" and _key not in FIXED_AT_CONNECT and _key not in OWN_TEST:
         FIXED_AT_CONNECT[_key] = lambda port, other, v=VERSIONS.get(_key, 5): stays(port, v)

@@ -523,7 +523,7 @@ def test_every_setting_has_an_effect(w):
     both = {"Durability": "DurabilityInPubAck"}
     told = set(CHANGED) | OWN_TEST | {both.get(k) for k in CHANGED}
     assert {k for k in when if when[k] == "LIVE"} - told == set(), "no connected client for %s" % when
-    assert {k for k in when if when[k] == "CONNECT"} == set(FIXED_AT_CONNECT)
+    assert {k for k in when if when[k] == "CONNECT"} - OWN_TEST == set(FIXED_AT_CONNECT)
 
 
 def test_wills_at_shutdown(w):

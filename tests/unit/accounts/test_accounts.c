@@ -410,13 +410,70 @@ START_TEST(mirror_follows_random_changes)
 }
 END_TEST
 
+struct observer {
+    const struct fixture *copy;
+    unsigned state_count;
+};
+
+/* In the source, ann never has a later value than ben. */
+static void check_order_of_values(void *arg)
+{
+    struct observer *o = arg;
+    const struct accounts_record *ann = user_find(o->copy, "ann"), *ben = user_find(o->copy, "ben");
+    ck_assert(!ann || (ben && ann->value.p[0] <= ben->value.p[0]));
+    o->state_count++;
+}
+
+static void reclaim_now(void *arg, void *ptr, void (*fn)(void *ptr))
+{
+    (void)arg;
+    fn(ptr);
+}
+
+static void put_large_value(struct fixture *f, const char *name, char first)
+{
+    static char value[ACCOUNTS_VALUE_MAX];
+    value[0] = first;
+    ck_assert_int_eq(user_put(f, str_of(name), str_view(value, sizeof value), ACCOUNTS_ANY, 0), 0);
+}
+
+/* With _i, the mirror must read all rows, and the two users are on different pages. */
+START_TEST(readers_of_a_mirror_see_only_states_of_the_replica)
+{
+    struct fixture source, copy = {0};
+    struct observer observer = {.copy = &copy};
+    fixture_open(&source);
+    copy.index = accounts_index_new(&(struct accounts_index_conf){
+        .reclaim = reclaim_now, .changed = check_order_of_values, .arg = &observer});
+    struct accounts_mirror *m = accounts_mirror_new(copy.index);
+
+    put_large_value(&source, "ben", '1');
+    put_large_value(&source, "ann", '1');
+    put_large_value(&source, "anna", '1');
+    if (_i)
+        replica_reload(&source.replica);
+    for (char value = '2'; value < '6'; value++) {
+        put_large_value(&source, "ben", value);
+        put_large_value(&source, "ann", value);
+        (void)mirror_step(m, &source);
+    }
+    while (mirror_step(m, &source) != ACCOUNTS_MIRROR_CURRENT)
+        ;
+
+    ck_assert_uint_gt(observer.state_count, 0);
+    accounts_mirror_free(m);
+    accounts_index_free(copy.index);
+    fixture_close(&source);
+}
+END_TEST
+
 START_TEST(mirror_reads_all_rows_after_more_changes_than_the_history_keeps)
 {
     struct fixture source, copy;
     fixture_open(&source);
     fixture_open(&copy);
     struct accounts_mirror *m = accounts_mirror_new(copy.index);
-    for (unsigned i = 0; i < 30000; i++)
+    for (unsigned i = 0; i < 60000; i++)
         ck_assert_int_eq(user_put(&source, STR("ann"), STR("1"), ACCOUNTS_ANY, 0), 0);
     ck_assert_int_eq(mirror_step(m, &source), ACCOUNTS_MIRROR_COPYING);
     ck_assert_int_eq(mirror_step(m, &source), ACCOUNTS_MIRROR_COPYING);
@@ -462,6 +519,7 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, random_changes_match_a_model, 1, 11);
     tcase_add_test(t, index_is_read_without_locks);
     tcase_add_loop_test(t, mirror_follows_random_changes, 1, 4);
+    tcase_add_loop_test(t, readers_of_a_mirror_see_only_states_of_the_replica, 0, 2);
     tcase_add_test(t, mirror_reads_all_rows_after_more_changes_than_the_history_keeps);
     tcase_add_test(t, replica_leaves_the_index_to_a_mirror);
     suite_add_tcase(s, t);

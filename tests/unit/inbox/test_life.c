@@ -380,6 +380,33 @@ START_TEST(sessions_of_a_dead_node)
 }
 END_TEST
 
+/* Two users have both found no session, and attach one after the other. The first one has a clean session with _i. */
+START_TEST(bound_session_refuses_another_user)
+{
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_attach own = attach_of("c", 1), other = attach_of("c", 2);
+    own.binds_user = other.binds_user = true;
+    own.expiry_sec = _i ? 0 : 100;
+    other.user = STR("other");
+    struct inbox_ref ref = attach(&w, &own);
+    replica_reload(&w.r);
+
+    ck_assert_uint_eq(attach_with_token(&w, &other, 5), INBOX_E_BOUND);
+    other.clean_start = true;
+    ck_assert_uint_eq(attach_with_token(&w, &other, 6), INBOX_E_BOUND);
+
+    inbox_command_unbind(&w.command, &ref);
+    ck_assert_uint_eq(apply(&w), INBOX_OK);
+    replica_reload(&w.r);
+    ck_assert_uint_eq(attach_with_token(&w, &other, 7), INBOX_OK);
+    ck_assert_uint_eq(attach_with_token(&w, &own, 8), INBOX_E_BOUND);
+    own.ignores_binding = true;
+    ck_assert_uint_eq(attach_with_token(&w, &own, 9), INBOX_OK);
+    fixture_close(&w);
+}
+END_TEST
+
 Suite *inbox_life_suite(void)
 {
     Suite *s = suite_create("inbox life");
@@ -396,6 +423,7 @@ Suite *inbox_life_suite(void)
     tcase_add_test(t, owner_of_an_expired_session_learns_its_token);
     tcase_add_loop_test(t, attach_of_a_node_that_is_back_is_known_after_a_reload, 0, 2);
     tcase_add_test(t, sessions_of_a_dead_node);
+    tcase_add_loop_test(t, bound_session_refuses_another_user, 0, 2);
     suite_add_tcase(s, t);
     return s;
 }

@@ -1,0 +1,98 @@
+/* Warns about changes of users and roles that are valid, but probably not meant.
+ * SPDX-License-Identifier: Apache-2.0
+ *
+ * They are not refused: a script may name a role before it defines it. */
+#include "api/accounts/accounts_priv.h"
+#include "auth/auth.h"
+#include "base/mem.h"
+#include "broker/broker.h"
+#include "definition/user.h"
+#include "stores/accounts.h"
+
+void api_advise_on_user(const struct api_record_change *c, const struct codec_json *old,
+                        struct str value)
+{
+    struct api_request *req = c->request;
+    struct codec_json *user = api_json_parse(value);
+    if (definition_user_becomes_operator_and_device(old, user))
+        api_warn(req, "%.*s " DEFINITION_OPERATOR_WARNING, API_SHORT(c->name.view));
+    codec_json_free(user);
+
+    const struct auth_files *files = req->api ? broker_auth_get(req->api->conf.broker) : NULL;
+    if (!old && files && auth_has_user(files, c->name.view))
+        api_warn(req, "the password file has a user %.*s too, whose password no longer counts",
+                 API_SHORT(c->name.view));
+}
+
+static bool has_role(const struct accounts_record *user, struct str role, struct str quoted_role)
+{
+    /* Parsing each of a million users would take seconds. */
+    if (!memmem(user->value.p, user->value.n, quoted_role.p, quoted_role.n))
+        return false;
+
+    struct codec_json *j = api_json_parse(user->value);
+    const struct codec_json *roles = codec_json_get(j, "roles");
+    bool is_found = false;
+    for (size_t i = 0; i < codec_json_count(roles); i++)
+        is_found |= str_eq(codec_json_text(codec_json_at(roles, i)), role);
+    codec_json_free(j);
+    return is_found;
+}
+
+void api_advise_on_role_removal(struct api_request *req, struct str role)
+{
+    struct buf quoted = {0};
+    codec_json_put(&quoted, role);
+    size_t count, i = 0;
+    const struct accounts_record **user =
+        accounts_index_list(stores_accounts(req->api->conf.stores), ACCOUNTS_USER, &count);
+
+    while (i < count && !has_role(user[i], role, buf_str(&quoted)))
+        i++;
+    if (i < count)
+        api_warn(req,
+                 "users such as %.*s still have this role, which now neither allows nor denies",
+                 API_SHORT(user[i]->name));
+
+    mem_free(user);
+    buf_deinit(&quoted);
+}
+
+/* ---- roles that do not exist ---- */
+
+static struct str role_of_patch(const struct api_record_change *c)
+{
+    return codec_json_text(codec_json_at(codec_json_get(c->patch, "roles"), c->checked_roles));
+}
+
+static void on_role_read(void *arg, enum outcome outcome, struct accounts_reply *reply)
+{
+    struct api_record_change *c = arg;
+    struct accounts_record role;
+    if (outcome != OUTCOME_OK) {
+        api_record_change_end(c, 200, "OK");
+        return;
+    }
+
+    if (!accounts_reply_next(reply, &role))
+        api_warn(c->request, "there is no role %.*s", API_SHORT(role_of_patch(c)));
+    c->checked_roles++;
+    api_advise_and_end(c);
+}
+
+/* This node may not have applied a role that was created a moment ago, so the leader decides. */
+void api_advise_and_end(struct api_record_change *c)
+{
+    const struct api *api = c->request->api;
+    for (; api && !c->is_check_only && role_of_patch(c).n > 0; c->checked_roles++) {
+        struct str role = role_of_patch(c);
+        if (str_eq(role, STR(DEFINITION_CONSOLE_ROLE)) ||
+            accounts_index_find(stores_accounts(api->conf.stores), ACCOUNTS_ROLE, role))
+            continue;
+
+        struct accounts_page page = {.kind = ACCOUNTS_ROLE, .name = role, .count_max = 1};
+        stores_accounts_list(api_stores_client(api), &page, on_role_read, c);
+        return;
+    }
+    api_record_change_end(c, 200, "OK");
+}
