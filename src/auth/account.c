@@ -31,6 +31,12 @@ static void role_rules_put(const struct accounts_index *index, struct str name, 
 {
     char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
+
+    /* An import removes a copy only when the original has its rules. A slower import may still assign it. */
+    struct str original;
+    if (!r && definition_role_is_copy(name, &original))
+        r = accounts_index_find(index, ACCOUNTS_ROLE, original);
+
     struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
     rules_put(role, out);
     codec_json_free(role);

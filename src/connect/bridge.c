@@ -194,6 +194,18 @@ static void subscriptions_continue(struct bridge *b)
         connect_link_fail(l, CONNECT_SETUP, "the filters exceed the Maximum Packet Size");
 }
 
+/* Each operator sees the errors, and the prefix may be the key of an account. */
+static struct str without_remote_prefix(const struct bridge *b, struct str filter)
+{
+    for (size_t i = 0; i < b->rules.count; i++) {
+        const struct definition_rule *rule = &b->rules.rule[i];
+        size_t len = rule->prefix_len[DEFINITION_REMOTE];
+        if (str_eq(buf_str(&rule->filter[DEFINITION_REMOTE]), filter))
+            return str_view(filter.p + len, filter.n - len);
+    }
+    return filter;
+}
+
 static bool on_suback(struct bridge *b, struct codec_mqtt_packet *p)
 {
     struct codec_mqtt_suback ack;
@@ -203,9 +215,11 @@ static bool on_suback(struct bridge *b, struct codec_mqtt_packet *p)
         return false;
     for (size_t i = 0; is_suback && i < ack.codes.n; i++)
         if ((uint8_t)ack.codes.p[i] >= 0x80) {
-            connect_link_fail(
-                &b->remote.link, CONNECT_SETUP, "the broker refuses the subscription to %.*s: %s",
-                STR_ARG(b->sub[i].filter), codec_mqtt_reason_text((uint8_t)ack.codes.p[i]));
+            struct str shown = without_remote_prefix(b, b->sub[i].filter);
+            connect_link_fail(&b->remote.link, CONNECT_SETUP,
+                              "the broker refuses the subscription to %s%.*s: %s",
+                              shown.n < b->sub[i].filter.n ? "***" : "", STR_ARG(shown),
+                              codec_mqtt_reason_text((uint8_t)ack.codes.p[i]));
             return true;
         }
     subscriptions_continue(b);

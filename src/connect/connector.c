@@ -234,6 +234,9 @@ void connect_connector_print(const struct connect_connector *c, struct buf *b)
 {
     buf_put_u8(b, '{');
     connect_health_print(&c->health, b);
+    if (c->run && c->run->is_target_up) /* a bridge has then subscribed to its rules */
+        buf_printf(b, ",\"connectedRevision\":%llu",
+                   (unsigned long long)definition_connector_revision(&c->run->setup->def));
     if (c->test_id && !c->test.state) {
         buf_printf(b, ",\"test\":{\"id\":%llu,\"ok\":%s,\"text\":", (unsigned long long)c->test_id,
                    c->test.result.fault == CONNECT_OK ? "true" : "false");

@@ -147,6 +147,11 @@ const char *ctl_convert_acl_obstacle(const struct convert *c, const struct codec
     if (!is_allowed)
         return NULL;
 
+    struct str group = str_view(filter.p, filter.n - topics.n);
+    bool names_no_group = has_wildcard(group) || str_eq(filter, STR(ALL_GROUPS));
+    if (names_no_group && str_eq(text_of(acl, "acltype"), STR("subscribeLiteral")))
+        return "no group has a wildcard in its name";
+
     bool is_reserved = (topics.p[0] == '$' && !str_has_prefix(topics, STR("$SYS/"))) ||
                        str_has_prefix(filter, STR("$share/$"));
     if (!is_plain(filter) || !is_plain(topics) || is_reserved)
@@ -173,6 +178,17 @@ static void rule_add(struct convert_rules *r, const char *access, struct str fil
         r->rule[i] = str_dup(buf_str(&text));
     }
     buf_deinit(&text);
+}
+
+static void rules_add_all(struct convert_rules *to, const struct convert_rules *from)
+{
+    for (size_t i = 0; i < from->count; i++) {
+        struct str filter = from->rule[i].view, word;
+        char access[8];
+        must(str_next(&filter, ' ', &word));
+        str_copy(access, sizeof access, word);
+        rule_add(to, access, filter);
+    }
 }
 
 /* The filter of the i-th rule if it has this access; otherwise empty. */
@@ -414,7 +430,8 @@ void ctl_convert_rights_add(struct convert_rights *out, const struct convert *c,
                             const struct codec_json *defaults, const struct convert_grant *grant,
                             size_t count)
 {
-    struct acls all = {.out = out};
+    struct convert_rights own = {0}; /* `out` may have the denials of other roles */
+    struct acls all = {.out = &own};
     for (size_t i = 0; i < count; i++)
         acls_of_role_add(&all, c, &grant[i]);
     for (enum question q = 0; q < QUESTION_COUNT; q++) {
@@ -438,4 +455,9 @@ void ctl_convert_rights_add(struct convert_rights *out, const struct convert *c,
         str_free(&all.allowance[i].filter);
     mem_free(all.allowance);
     mem_free(all.at);
+
+    rules_add_all(&out->rules, &own.rules);
+    rules_add_all(&out->lost, &own.lost);
+    rules_add_all(&out->ungrouped, &own.ungrouped);
+    ctl_convert_rights_deinit(&own);
 }

@@ -12,6 +12,7 @@ struct filter {
     size_t item;
     struct str_owned tenant, topics;
     struct str_owned entry; /* as the definition has it, which is a rule in a bridge */
+    bool is_incoming;       /* such a rule subscribes at the other broker */
 };
 
 struct filters {
@@ -23,7 +24,8 @@ static void filter_add(struct filters *all, size_t item, struct str tenant, stru
                        struct str entry)
 {
     all->at = mem_grow(all->at, &all->cap, all->count + 1, sizeof *all->at);
-    all->at[all->count++] = (struct filter){item, str_dup(tenant), str_dup(topics), str_dup(entry)};
+    all->at[all->count++] =
+        (struct filter){item, str_dup(tenant), str_dup(topics), str_dup(entry), false};
 }
 
 static void filters_deinit(struct filters *all)
@@ -54,42 +56,86 @@ static void difference_add(struct filters *all, size_t item, const struct codec_
     for (size_t i = 0; i < codec_json_count(entries); i++) {
         struct str entry = definition_item(entries, i);
         struct str topics = has_rules ? buf_str(&rules.rule[i].filter[DEFINITION_LOCAL]) : entry;
-        if (!ctl_list_has(GET(GET(other, "definition"), key), entry))
-            filter_add(all, item, text_of(line, "tenant"), topics, entry);
+        if (ctl_list_has(GET(GET(other, "definition"), key), entry))
+            continue;
+
+        filter_add(all, item, text_of(line, "tenant"), topics, entry);
+        all->at[all->count - 1].is_incoming = has_rules && rules.rule[i].is_from[DEFINITION_REMOTE];
     }
     definition_rules_deinit(&rules);
 }
 
-static bool is_added_or_changed(const struct import *import, size_t i)
-{
-    enum import_action action = import->shared->state[i].action;
-    return action == IMPORT_ADD || action == IMPORT_CHANGE;
-}
-
-static void gains_add(const struct import *import, size_t i, struct filters *gains)
+static void moves_add(const struct import *import, size_t i, struct filters *gains,
+                      struct filters *losses)
 {
     const struct import_item *item = import->item[i];
     struct codec_json *wanted = ctl_line_parse(item->wanted.view),
                       *current = ctl_line_parse(item->current.view);
     struct codec_topic_filter f;
+    bool is_bridge = GET(GET(wanted, "definition"), "rule") != NULL;
+
+    /* A bridge may have got its rule from an interrupted import, and may not have subscribed yet. */
     if (item->kind != CTL_SUBSCRIPTION)
-        difference_add(gains, i, wanted, current);
+        difference_add(gains, i, wanted, is_bridge ? NULL : current);
     else if (codec_topic_filter_parse(text_of(wanted, "topicFilter"), NULL, &f) == 0)
         filter_add(gains, i, str_of(import->options->tenant), f.filter, f.text);
+
+    /* An item that is removed keeps its filters until the end. */
+    if (wanted)
+        difference_add(losses, i, current, wanted);
 
     codec_json_free(wanted);
     codec_json_free(current);
 }
 
+static bool succeeds(const struct filter *gain, const struct filter *loss)
+{
+    return gain->item != loss->item && str_eq(gain->tenant.view, loss->tenant.view) &&
+           codec_topic_compare(gain->topics.view, loss->topics.view) != CODEC_TOPIC_DISJOINT;
+}
+
 static bool has_successor(const struct filter *loss, const struct filters *gains)
 {
-    for (size_t i = 0; i < gains->count; i++) {
-        const struct filter *gain = &gains->at[i];
-        if (gain->item != loss->item && str_eq(gain->tenant.view, loss->tenant.view) &&
-            codec_topic_compare(gain->topics.view, loss->topics.view) != CODEC_TOPIC_DISJOINT)
+    for (size_t i = 0; i < gains->count; i++)
+        if (succeeds(&gains->at[i], loss))
             return true;
-    }
     return false;
+}
+
+static bool is_enabled(const struct import_item *connector)
+{
+    struct codec_json *line = ctl_line_parse(connector->wanted.view);
+    bool is_disabled = codec_json_bool(GET(GET(line, "definition"), "disabled"));
+    codec_json_free(line);
+    return !is_disabled;
+}
+
+/* Waits for each bridge that gets incoming messages which this changed or removed one gives up. */
+static void await_successors(struct import *import, size_t i, const struct filters *gains)
+{
+    const struct import_item *item = import->item[i];
+    struct codec_json *wanted = ctl_line_parse(item->wanted.view),
+                      *current = ctl_line_parse(item->current.view);
+    struct filters losses = {0};
+    difference_add(&losses, i, current, wanted);
+
+    size_t awaited = i; /* the gains of an item are adjacent */
+    for (size_t k = 0; k < gains->count; k++) {
+        const struct filter *gain = &gains->at[k];
+        bool takes_over = false;
+        for (size_t n = 0; gain->is_incoming && n < losses.count; n++)
+            takes_over |= losses.at[n].is_incoming && succeeds(gain, &losses.at[n]);
+        if (!takes_over || gain->item == awaited || !is_enabled(import->item[gain->item]))
+            continue;
+
+        awaited = gain->item;
+        ctl_import_step_add(import, IMPORT_SUBSCRIBED_BRIDGES, awaited, IMPORT_STEP_AWAIT,
+                            text_of(current, "name"));
+    }
+
+    filters_deinit(&losses);
+    codec_json_free(wanted);
+    codec_json_free(current);
 }
 
 /* Adds the new definition with these entries in place of its own. */
@@ -132,7 +178,30 @@ static enum import_phase usual_phase_of(const struct import_item *item)
     return item->has_dead_letters ? IMPORT_QUEUES_WITH_DEAD_LETTERS : IMPORT_QUEUES;
 }
 
-static int order_item(struct import *import, size_t i, const struct filters *all_gains)
+static bool has_predecessor(const struct filters *gains, const struct filters *all_losses)
+{
+    for (size_t i = 0; i < all_losses->count; i++)
+        if (has_successor(&all_losses->at[i], gains))
+            return true;
+    return false;
+}
+
+static bool changes_target(const struct codec_json *wanted, const struct codec_json *current)
+{
+    static const char *const keys[] = {"url", "urlFile", "brokers", "topic", "table"};
+    for (size_t i = 0; i < countof(keys); i++)
+        if (ctl_member_differs(&(struct codec_json_member){keys[i], CODEC_JSON_T_TEXT, 0},
+                               GET(wanted, "definition"), GET(current, "definition")))
+            return true;
+    return false;
+}
+
+/* What all items gain and lose. */
+struct moves {
+    struct filters gains, losses;
+};
+
+static int order_item(struct import *import, size_t i, const struct moves *all)
 {
     const struct import_item *item = import->item[i];
     struct codec_json *wanted = ctl_line_parse(item->wanted.view),
@@ -147,7 +216,7 @@ static int order_item(struct import *import, size_t i, const struct filters *all
     for (size_t k = 0; k < codec_json_count(own); k++)
         ctl_list_add(&entries, definition_item(own, k));
     for (size_t k = 0; k < losses.count; k++) {
-        if (!has_successor(&losses.at[k], all_gains))
+        if (!has_successor(&losses.at[k], &all->gains))
             continue;
         ctl_list_add(&entries, losses.at[k].entry.view);
         hands_over = true;
@@ -155,7 +224,12 @@ static int order_item(struct import *import, size_t i, const struct filters *all
     ctl_list_end(&entries);
 
     int r = 0;
-    if (hands_over && gains.count > 0)
+    bool needs_both = hands_over && has_predecessor(&gains, &all->losses);
+    if (needs_both && item->kind == CTL_CONNECTOR && changes_target(wanted, current))
+        r = ctl_import_refuse(import, item->line,
+                              "it swaps filters with others, so its new target would get messages "
+                              "of an old filter: change the target with a second import");
+    else if (needs_both)
         r = interim_add(import, i, usual_phase_of(item), wanted, buf_str(&entries));
     ctl_import_step_add_final(import,
                               hands_over ? IMPORT_HANDED_OVER_FILTERS : usual_phase_of(item), i);
@@ -170,19 +244,24 @@ static int order_item(struct import *import, size_t i, const struct filters *all
 
 int ctl_import_order_filters(struct import *import)
 {
-    struct filters gains = {0};
+    struct moves all = {0};
     for (size_t i = 0; i < import->count; i++) {
         enum ctl_kind kind = import->item[i]->kind;
-        if (kind >= CTL_QUEUE && kind != CTL_RETAINED && is_added_or_changed(import, i))
-            gains_add(import, i, &gains);
+        bool may_gain = kind == CTL_CONNECTOR || ctl_import_is_set(import, i);
+        if (kind >= CTL_QUEUE && kind != CTL_RETAINED && may_gain)
+            moves_add(import, i, &all.gains, &all.losses);
     }
 
     int r = 0;
     for (size_t i = 0; r == 0 && i < import->count; i++) {
         enum ctl_kind kind = import->item[i]->kind;
-        if ((kind == CTL_QUEUE || kind == CTL_CONNECTOR) && is_added_or_changed(import, i))
-            r = order_item(import, i, &gains);
+        if ((kind == CTL_QUEUE || kind == CTL_CONNECTOR) && ctl_import_is_set(import, i))
+            r = order_item(import, i, &all);
+        if (kind == CTL_CONNECTOR && import->shared->state[i].action != IMPORT_KEEP)
+            await_successors(import, i, &all.gains);
     }
-    filters_deinit(&gains);
+
+    filters_deinit(&all.gains);
+    filters_deinit(&all.losses);
     return r;
 }

@@ -6,15 +6,12 @@
  * 1. What the old and the new definitions both allow, or both collect, still works.
  * 2. What neither allows is denied.
  *
- * A restriction that stands on its own therefore begins before all other changes, and ends after them:
- * a ban, the user of a queue, and the settings in `guards`. import_rights.c changes the rules of each user
- * in one step, and import_filters.c lets a queue give up a filter only when its successor has it. */
+ * A restriction that stands on its own therefore begins before the other changes, and ends after them:
+ * a ban, the user of a queue, and some settings (import_settings.c). import_rights.c changes the rules of
+ * each user in one step, and import_filters.c lets a queue give up a filter only when its successor has it. */
 #include "ctl/import_priv.h"
 
-#define GRANT_SETTING "QueueGrantRequired"
 #define NOBODY "~import-nobody"
-
-static const char *const guards[] = {GRANT_SETTING, "SessionBoundToUser"};
 
 void ctl_import_step_add(struct import *import, enum import_phase phase, size_t item,
                          enum import_step_type type, struct str text)
@@ -33,82 +30,17 @@ void ctl_import_step_add_final(struct import *import, enum import_phase phase, s
         ctl_import_step_add(import, phase, item, IMPORT_STEP_FINAL, STR(""));
 }
 
+bool ctl_import_is_set(const struct import *import, size_t i)
+{
+    enum import_action action = import->shared->state[i].action;
+    return action == IMPORT_ADD || action == IMPORT_CHANGE;
+}
+
 /* An item is removed before those that it needs. */
 enum import_phase ctl_import_removal_phase(enum ctl_kind kind)
 {
     return IMPORT_PHASE_COUNT - 1 - kind;
 }
-
-/* ---- tenants ---- */
-
-/* An unset guard is that of the configuration or of the tenant default, so it may be on. */
-enum strictness { GUARD_OFF, GUARD_UNSET, GUARD_ON };
-
-static enum strictness strictness_of(const struct codec_json *tenant, const char *guard)
-{
-    const struct codec_json *value = GET(GET(tenant, "settings"), guard);
-    if (!value || definition_is_reset(value))
-        return GUARD_UNSET;
-
-    char ignored[DEFINITION_WHY_MAX];
-    struct buf scratch = {0};
-    int64_t is_on = 1;
-    (void)definition_number_read((struct definition_bounds){DEFINITION_BOOL, 0, 1, ""},
-                                 definition_value_text(value, &scratch), &is_on, ignored);
-    buf_deinit(&scratch);
-    return is_on ? GUARD_ON : GUARD_OFF;
-}
-
-/* Appends the new settings with the stricter value of each guard. Returns false if these are the new ones. */
-static bool guarded_settings_put(const struct codec_json *wanted, const struct codec_json *current,
-                                 struct buf *out)
-{
-    const struct codec_json *value;
-    struct str key;
-    for (void *at = NULL; codec_json_next(GET(wanted, "settings"), &at, &key, &value);)
-        if (strcmp(key.p, guards[0]) != 0 && strcmp(key.p, guards[1]) != 0)
-            ctl_member_put(out, key.p, value);
-
-    bool is_opened = false;
-    for (size_t i = 0; i < countof(guards); i++) {
-        bool opens = strictness_of(wanted, guards[i]) < strictness_of(current, guards[i]);
-        value = GET(GET(opens ? current : wanted, "settings"), guards[i]);
-        if (value)
-            ctl_member_put(out, guards[i], value);
-        is_opened |= opens;
-    }
-    ctl_object_end(out);
-    return is_opened;
-}
-
-static void order_tenant(struct import *import, size_t i)
-{
-    const struct import_item *item = import->item[i];
-    struct codec_json *wanted = ctl_line_parse(item->wanted.view),
-                      *current = ctl_line_parse(item->current.view);
-    struct buf settings = {0}, changes = {0}, line = {0};
-
-    if (guarded_settings_put(wanted, current, &settings)) {
-        buf_put_str(ctl_member_begin(&changes, "settings"), buf_str(&settings));
-        ctl_line_put(CTL_TENANT, wanted, &changes, &line);
-        ctl_import_step_add(import, IMPORT_TENANTS, i, IMPORT_STEP_LINE, buf_str(&line));
-        ctl_import_step_add_final(import, IMPORT_OPENED_TENANTS, i);
-    } else {
-        ctl_import_step_add_final(import, IMPORT_TENANTS, i);
-    }
-
-    enum strictness from = strictness_of(current, GRANT_SETTING),
-                    to = strictness_of(wanted, GRANT_SETTING);
-    import->begins_grants |= to > from;
-    import->ends_grants |= to < from;
-
-    buf_deinit(&settings);
-    buf_deinit(&line);
-    codec_json_free(wanted);
-    codec_json_free(current);
-}
-
-/* ---- all kinds ---- */
 
 /* Tells whether the clients that this user has now may stay. */
 static bool keeps_its_login(const struct import *import, struct str name)
@@ -167,13 +99,15 @@ int ctl_import_order(struct import *import)
 
         if (action == IMPORT_REMOVE)
             ctl_import_step_add_final(import, ctl_import_removal_phase(kind), i);
-        else if (kind == CTL_TENANT)
-            order_tenant(import, i);
         else if (kind == CTL_QUEUE)
             reserve_queue_early(import, i);
-        else if (kind != CTL_CONNECTOR)
+        else if (kind != CTL_CONNECTOR && kind != CTL_TENANT)
             ctl_import_step_add_final(import, plain_phase[kind], i);
     }
+
+    int r = ctl_import_order_settings(import);
+    if (r != 0)
+        return r;
 
     ctl_import_order_rights(import);
     return ctl_import_order_filters(import);

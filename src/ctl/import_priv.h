@@ -34,6 +34,7 @@ enum import_phase {
     IMPORT_BANS,
     IMPORT_QUEUE_RIGHTS,
     IMPORT_TENANTS,
+    IMPORT_DEFAULT_TENANT,
     IMPORT_USERS_AWAY,
     IMPORT_ROLES,
     IMPORT_USERS,
@@ -47,6 +48,8 @@ enum import_phase {
     IMPORT_CONNECTORS,
     IMPORT_RETAINED,
     IMPORT_SUBSCRIPTIONS,
+    IMPORT_NARROWED_TENANTS,
+    IMPORT_SUBSCRIBED_BRIDGES,
     IMPORT_HANDED_OVER_FILTERS,
     IMPORT_REMOVALS, /* one phase for each kind, the last kind first */
     IMPORT_PHASE_COUNT = IMPORT_REMOVALS + CTL_KIND_COUNT,
@@ -60,6 +63,7 @@ struct import_step {
         IMPORT_STEP_LINE,  /* sets what the text says, which is a line of any kind */
         IMPORT_STEP_PATCH, /* changes only the keys of the item that the text has */
         IMPORT_STEP_DROP,  /* removes what the text names, which is a line */
+        IMPORT_STEP_AWAIT, /* waits until the item has subscribed in place of the bridge in the text */
     } type;
     size_t item; /* for which this is done */
     struct str_owned text;
@@ -122,7 +126,12 @@ void ctl_import_step_add(struct import *import, enum import_phase phase, size_t 
                          enum import_step_type type, struct str text);
 /* Adds the action of the item, if it has one. */
 void ctl_import_step_add_final(struct import *import, enum import_phase phase, size_t item);
+/* Tells whether the item is added or changed. */
+bool ctl_import_is_set(const struct import *import, size_t i);
 enum import_phase ctl_import_removal_phase(enum ctl_kind kind);
+
+/* import_settings.c: the steps of tenants that are added or changed. */
+int ctl_import_order_settings(struct import *import);
 
 /* import_rights.c: the steps of roles and users. */
 void ctl_import_order_rights(struct import *import);
@@ -134,6 +143,9 @@ void ctl_import_undo_copies(const struct import *import, const struct codec_json
 
 /* import_filters.c: the steps of queues and connectors that are added or changed. */
 int ctl_import_order_filters(struct import *import);
+
+/* import_bridge.c: carries out IMPORT_STEP_AWAIT. */
+int ctl_import_await_bridge(const struct import *import, struct str successor, struct str former);
 
 /* import_risk.c */
 void ctl_import_warn(const struct import *import);

@@ -9,16 +9,14 @@
  *   IMPORT_ROLES         the roles change; each user that still has one sees only this change
  *   IMPORT_USERS_BACK    the user gets the roles again, and the copies are removed
  *
- * The name of a copy has a hash of its rules, so no later import changes a copy that is in use.
+ * The name of a copy has a hash of its rules, so no later import changes a copy that is in use. If two
+ * imports of one file overlap, the faster one removes the copies, and nodes then take the roles instead.
  *
  * A reader of a named queue needs its new grants before QueueGrantRequired begins, and its old ones until
- * that setting has ended. It gets them as a further role for that time. */
+ * that setting has ended. It gets them for that time as a further role, which is a copy without an original. */
 #include "base/hash.h"
 #include "ctl/import_priv.h"
 #include "definition/user.h"
-
-#define COPY_MARK "~import-"
-#define COPY_HASH_DIGITS 16
 
 /* A user while its steps are chosen. */
 struct move {
@@ -41,21 +39,10 @@ static struct import_item *role_at(const struct import *import, const struct cod
 
 /* ---- copies ---- */
 
-/* Returns false if this is not the name of a copy. That of a further role has an empty original. */
-static bool original_of(struct str name, struct str *out)
-{
-    size_t suffix_len = strlen(COPY_MARK) + COPY_HASH_DIGITS;
-    if (name.n < suffix_len)
-        return false;
-
-    *out = str_view(name.p, name.n - suffix_len);
-    return str_has_prefix(str_view(name.p + out->n, suffix_len), STR(COPY_MARK));
-}
-
 bool ctl_import_is_leftover_copy(const struct import_item *role)
 {
     struct str original;
-    return role->line == 0 && original_of(str_of(role->key.p + 1), &original);
+    return role->line == 0 && definition_role_is_copy(str_of(role->key.p + 1), &original);
 }
 
 void ctl_import_undo_copies(const struct import *import, const struct codec_json *user,
@@ -71,7 +58,7 @@ void ctl_import_undo_copies(const struct import *import, const struct codec_json
             continue;
         }
 
-        must(original_of(name, &original));
+        must(definition_role_is_copy(name, &original));
         const struct import_item *successor = ctl_import_item_find(import, CTL_ROLE, original);
         bool is_undone = original.n == 0 || (successor && successor->line > 0);
         if (original.n > 0)
@@ -87,7 +74,8 @@ void ctl_import_undo_copies(const struct import *import, const struct codec_json
 
 static void copy_name_put(struct buf *out, struct str original, uint64_t hash)
 {
-    buf_printf(out, "%.*s" COPY_MARK "%016llx", STR_ARG(original), (unsigned long long)hash);
+    buf_printf(out, "%.*s" DEFINITION_COPY_MARK "%016llx", STR_ARG(original),
+               (unsigned long long)hash);
 }
 
 /* Creates a role at the start of the import, and removes it at the end. */

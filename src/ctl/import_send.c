@@ -150,6 +150,10 @@ static int draft_send(struct change *c)
     struct ctl_options options = *c->import->options;
     options.has_tenant = false; /* a line names its own */
     int r = ctl_call_change(&options, &call, &answer, &c->is_unchanged);
+    /* Another import of this file has been faster. */
+    if (r == CTL_EXIT_REFUSED && c->is_removal &&
+        str_has_prefix(buf_str(&answer), STR("there is no such")))
+        r = 0;
     /* A line that only has to wait for the end of an upgrade, or for a leader, is not invalid. */
     if (r == CTL_EXIT_REFUSED && c->is_check && !str_eq(buf_str(&answer), STR("TRY_LATER")) &&
         !str_has_prefix(buf_str(&answer), STR("this needs all nodes upgraded")))
@@ -274,12 +278,17 @@ static int interim_send(const struct import *import, const struct import_step *s
 
 int ctl_import_apply(const struct import *import, const struct import_step *step)
 {
-    int r = step->type == IMPORT_STEP_FINAL ? action_send(import, step->item)
-                                            : interim_send(import, step);
+    const struct import_item *item = import->item[step->item];
+    int r;
+    if (step->type == IMPORT_STEP_FINAL)
+        r = action_send(import, step->item);
+    else if (step->type == IMPORT_STEP_AWAIT)
+        r = ctl_import_await_bridge(import, str_of(item->key.p + 1), step->text.view);
+    else
+        r = interim_send(import, step);
     if (r == 0)
         return 0;
 
-    const struct import_item *item = import->item[step->item];
     struct buf name = {0};
     if (item->line > 0)
         buf_printf(&name, "line %u", item->line);

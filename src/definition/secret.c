@@ -17,9 +17,9 @@ static const struct {
 
 /* These name things of this cluster, or addresses and tables of the target. */
 static const char *const public_texts[] = {
-    "kind",       "tenant", "id",      "filter",   "formerFilter", "localUser",   "deadLetterTopic",
-    "stateTopic", "field",  "each",    "tag",      "measurement",  "contentType", "brokers",
-    "topic",      "table",  "payload", "protocol", "alpn",         "serverName",
+    "kind",  "tenant",  "id",       "filter",      "localUser",   "deadLetterTopic", "stateTopic",
+    "field", "each",    "tag",      "measurement", "contentType", "brokers",         "topic",
+    "table", "payload", "protocol", "alpn",        "serverName",
 };
 
 static bool has_suffix(struct str text, struct str suffix)

@@ -39,3 +39,14 @@ bool definition_user_becomes_operator_and_device(const struct codec_json *old,
     return has_role_for_mqtt(user) ||
            has_text_without_prefix(codec_json_get(user, "rules"), STR("deny "));
 }
+
+bool definition_role_is_copy(struct str name, struct str *out_original)
+{
+    size_t suffix_len = strlen(DEFINITION_COPY_MARK) + 16;
+    if (name.n < suffix_len)
+        return false;
+
+    *out_original = str_view(name.p, name.n - suffix_len);
+    return str_has_prefix(str_view(name.p + out_original->n, suffix_len),
+                          STR(DEFINITION_COPY_MARK));
+}

@@ -105,7 +105,8 @@ def test_only_admins_see_secrets_anywhere_in_a_connector(w):
     command(w, n, "connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a", "field=t:/t", "proxy=http://127.0.0.1:2/" + SECRET,
             'body={"routing_key": "%s", "t": {t}}' % SECRET, 'where=/key == "%s"' % SECRET)
     command(w, n, "connector", "add", "bridge", "mqtt", "url=mqtt://127.0.0.1:1", "user=" + SECRET, "clientId=" + SECRET,
-            "rule=# out 1 up/ %s/" % SECRET, "rule=down/# in")
+            "rule=old in 1 cmd/ %s/" % SECRET)
+    command(w, n, "connector", "set", "bridge", "rule=# out 1 up/ %s/" % SECRET, "rule=down/# in")
     for path in "/status", "/connectors":
         text = api_request(n.api, "GET", path, READ)[1]
         assert SECRET not in text and all(shown in text for shown in ("down/# in", "t:/t", "mqtt://127.0.0.1:1")), text
@@ -164,6 +165,15 @@ def test_export_with_the_largest_messages_is_imported(w):
 
     lines = [json.loads(line) for line in command(w, new, "export", "retained").splitlines()]
     assert {line["topic"]: base64.b64decode(line["payloadBase64"]) for line in lines} == payloads
+
+
+def test_export_with_data_beyond_its_limits_is_imported(w):
+    old, new = queue_node(w), queue_node(w)
+    command(w, old, "retain", "set", "a/b/c", "x" * 2000)
+    command(w, old, "tenant", "set", "default", "MaxUserPayloadBytes=1KiB", "RetainEnabled=false", "MaxTopicLevels=2")
+    exported = command(w, old, "export")
+    checked_output(ctl(w, new, "import", "-", stdin=exported))
+    assert_equal(command(w, new, "export"), exported)
 
 
 def test_few_large_requests_are_read_at_once(w):

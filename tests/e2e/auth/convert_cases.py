@@ -243,3 +243,11 @@ def test_convert_names_the_options_that_it_cannot_keep(w):
                             {"ann": ["exact", "wide", "missing"]}, exact={"allowwildcardsubs": False, "maxqos": 0})
     assert all(note in text for note in ("allowwildcardsubs=false", '"maxqos" is unknown', '"missing" is unknown', "user ann loses: read b/#")), text
     assert_equal(objects(text)["ann"]["rules"], ["deny $share/#", "read a"])
+
+
+def test_convert_names_a_loss_in_any_order_of_roles(w):
+    roles = {"viewer": [("subscribePattern", "#", True), ("publishClientReceive", "audit/#", False)],
+             "logger": [("publishClientSend", "audit/#", True), ("subscribeLiteral", "$share/+/jobs/#", True)]}
+    text = dynamic_security(w, roles, {"ann": ["viewer", "logger"], "ben": ["logger", "viewer"]})
+    assert all("user %s loses: write audit/#" % name in text for name in ("ann", "ben")), text
+    assert_equal(objects(text)["logger"]["rules"], ["write audit/#"])
