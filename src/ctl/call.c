@@ -328,7 +328,11 @@ static int run(struct exchange *x, struct buf *out)
     code = code ? code : resend_if_query_is_unread(x);
     code = code ? code : judge(x);
     x->is_unchanged = code == 0 && http_answer_header(&x->answer, HTTP_ADMIN_UNCHANGED).n > 0;
-    if (code == 0 && x->shows_warning)
+
+    /* A refusal that names the tenant says it all. */
+    const struct buf *body = &x->answer.body;
+    bool is_said = code != 0 && body->n > 0 && memmem(body->p, body->n, "tenant", strlen("tenant"));
+    if (x->shows_warning && !is_said)
         print_warning(&x->answer);
     if (out) {
         buf_deinit(out);

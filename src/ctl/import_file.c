@@ -148,6 +148,8 @@ static int object_add(struct import *import, struct str text, unsigned number)
         item->has_dead_letters = number_of(GET(j, "definition"), "attempts") > 0;
         str_set(&item->wanted, buf_str(&line));
         import->has_kind[item->kind] = true;
+        if (item->kind == CTL_USER || item->kind >= CTL_RETAINED)
+            import->is_edited |= !str_eq(text, buf_str(&line));
     }
     codec_json_free(j);
     buf_deinit(&line);

@@ -76,6 +76,7 @@ struct import {
     size_t count, cap;
     struct map by_key;
     bool has_kind[CTL_KIND_COUNT]; /* the file */
+    bool is_edited; /* one of its users, messages or subscriptions is not as in an export */
     struct ctl_tenants tenants;
     bool knows_users;                /* those of the cluster are among the items */
     bool has_check_only;             /* the node */

@@ -133,10 +133,9 @@ static void warn_about_tenant_option(const struct import *import)
             spared_count);
 
     if (ctl_import_keeps_tenants_of_users(import))
-        fputs(
-            "bilrostctl: warning: in a file with retained messages or subscriptions, --tenant does "
-            "not apply to users: those without \"tenant\" have that of their listener\n",
-            stderr);
+        fputs("bilrostctl: warning: this is an export, so --tenant does not apply to users: those "
+              "without \"tenant\" have that of their listener\n",
+              stderr);
 }
 
 void ctl_import_warn(const struct import *import)

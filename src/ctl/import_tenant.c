@@ -6,10 +6,12 @@
 
 /* ---- the option ---- */
 
-/* Such a file is probably an export, which has the users of all tenants, and the messages of one. */
-static bool has_data(const struct import *import)
+/* An export has the users of all tenants, and the data of one. Older versions did not mark the users
+ * without a tenant in it. */
+static bool is_export(const struct import *import)
 {
-    return import->has_kind[CTL_RETAINED] || import->has_kind[CTL_SUBSCRIPTION];
+    bool has_data = import->has_kind[CTL_RETAINED] || import->has_kind[CTL_SUBSCRIPTION];
+    return has_data && !import->is_edited;
 }
 
 static bool is_tenant_named(const struct import *import)
@@ -19,7 +21,7 @@ static bool is_tenant_named(const struct import *import)
 
 bool ctl_import_keeps_tenants_of_users(const struct import *import)
 {
-    for (size_t i = 0; is_tenant_named(import) && has_data(import) && i < import->count; i++)
+    for (size_t i = 0; is_tenant_named(import) && is_export(import) && i < import->count; i++)
         if (import->item[i]->lacks_tenant)
             return true;
     return false;
@@ -116,7 +118,7 @@ static int login_names_check(const struct import *import)
 int ctl_import_tenants_settle(struct import *import)
 {
     int r = login_names_check(import);
-    bool assigns_users = import->options->has_tenant && !has_data(import);
+    bool assigns_users = import->options->has_tenant && !is_export(import);
     for (size_t i = 0; r == 0 && assigns_users && i < import->count; i++)
         if (import->item[i]->lacks_tenant)
             r = user_assign(import, import->item[i]);

@@ -36,7 +36,7 @@ bool definition_user_becomes_operator_and_device(const struct codec_json *old,
     /* Its own rules are for an operator's own client, but a role is what devices share. */
     if (codec_json_get(old, "operator"))
         return has_role_for_mqtt(user) && !has_role_for_mqtt(old);
-    return has_role_for_mqtt(user) ||
+    return !definition_user_has_rules(user) || has_role_for_mqtt(user) ||
            has_text_without_prefix(codec_json_get(user, "rules"), STR("deny "));
 }
 

@@ -16,5 +16,5 @@
 /* Answer: the request has found everything as it wants it. */
 #define HTTP_ADMIN_UNCHANGED "Bilrost-Unchanged"
 
-/* Answer: the request has succeeded, but may not do what was meant. A sentence, percent-encoded. */
+/* Answer: the request may not do what was meant. A sentence, percent-encoded. */
 #define HTTP_ADMIN_WARNING "Bilrost-Warning"

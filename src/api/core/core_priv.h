@@ -114,7 +114,7 @@ bool api_route_param_next(struct str *list, struct str *out, char *out_mark);
 
 const char *api_role_name(enum api_role role);
 
-/* Adds a sentence to a successful response, outside of its body, which programs compare. */
+/* Adds a sentence to a response with status 200 or 404, outside of its body, which programs compare. */
 void api_warn(struct api_request *req, const char *fmt, ...) print_like(2, 3);
 /* For "%.*s" in such a sentence: the start of a name. */
 #define API_SHORT(name) (int)usec_min((name).n, 60), (name).p

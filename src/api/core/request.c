@@ -130,7 +130,7 @@ void api_reply(struct api_request *req, int status, const char *type, struct str
         add_number_header(req, HTTP_ADMIN_LENGTH, body.n);
         if (req->is_unchanged && status == 200)
             add_number_header(req, HTTP_ADMIN_UNCHANGED, 1);
-        if (status == 200)
+        if (status == 200 || status == 404)
             add_warning_header(req);
         http_reply(req->http, status, type, body);
     }

@@ -182,8 +182,8 @@ def test_slow_import_is_overtaken_by_another_of_the_same_file(w):
 def test_setting_moves_between_tenants_and_their_default(w):
     n = queue_node(w)
 
-    def tenants(of_default, of_acme):
-        return n.file("tenants", text_of({"kind": "tenant", "name": "default", "settings": of_default}, {"kind": "tenant", "name": "zeta", "settings": of_acme}))
+    def tenants(of_default, of_zeta):
+        return n.file("tenants", text_of({"kind": "tenant", "name": "default", "settings": of_default}, {"kind": "tenant", "name": "zeta", "settings": of_zeta}))
 
     def values():
         settings = {s["name"]: s["value"] for s in api_get(n.api, "/tenant", tenant_id="zeta")["settings"]}
@@ -202,7 +202,8 @@ def test_new_target_never_gets_an_old_filter(w):
         return {"kind": "connector", "name": name, "definition": {"kind": "http", "url": "http://127.0.0.1:1/" + path, "filter": [topic]}}
 
     def routes():
-        return {(c["definition"]["url"].rpartition("/")[2], topic) for c in api_get(n.api, "/connectors")["connectors"] for topic in c["definition"]["filter"]}
+        definitions = [json.loads(line)["definition"] for line in command(w, n, "export", "connector").splitlines()]
+        return {(d["url"].rpartition("/")[2], topic) for d in definitions for topic in d["filter"]}
     command(w, n, "import", n.file("old", text_of(hook("out", "accountant", "payroll"))))
     watch = Watch(w, n)
     watch.look = routes

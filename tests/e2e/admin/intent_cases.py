@@ -21,6 +21,7 @@ from proxies import remote
 from waiting import assert_equal, retry
 
 SECRET = "Zq7secret"
+RETAINED = {"kind": "retained", "topic": "a", "payload": "x"}
 ARGON2 = "$argon2id$v=19$m=%d,t=%d,p=1$" + "A" * 22 + "$" + "A" * 43
 
 
@@ -47,7 +48,7 @@ def warning_of(answer):
 def test_users_of_an_import_belong_to_its_tenant(w):
     n = queue_node(w)
     checked_output(import_of(w, n, [{"kind": "tenant", "name": "acme"}, user("ours")]))
-    checked_output(import_of(w, n, [user("theirs"), user("guest", tenant=None), user("gone")], "--tenant", "acme"))
+    checked_output(import_of(w, n, [user("theirs"), user("guest", tenant=None), user("gone"), RETAINED], "--tenant", "acme"))
     assert_equal(tenants_of_users(w, n), {"ours": None, "theirs": "acme", "guest": None, "gone": "acme"})
 
     code, _, err = import_of(w, n, [user("ours", disabled=True)], "--tenant", "acme")
@@ -57,7 +58,6 @@ def test_users_of_an_import_belong_to_its_tenant(w):
     assert_equal(tenants_of_users(w, n), wanted)
 
     # An export has all users, and the messages of one tenant. That of an older version has no "tenant": null.
-    command(w, n, "--tenant", "acme", "retain", "set", "a", "x")
     exported = command(w, n, "--tenant", "acme", "export")
     for text, warning in (exported, ""), (exported.replace(',"tenant":null', ""), "does not apply to users"):
         other = queue_node(w)
@@ -89,6 +89,8 @@ def test_names_without_effect_are_reported(w):
         err = warning_of(ctl(w, n, *words))
         assert err.count("\n") == 1 and err.startswith("bilrostctl: warning: ") and warning in err, (words, err)
     assert "can sign in" in warning_of(import_of(w, n, [user("valve", rules=["write a"], operator="read")]))
+    assert "can sign in" in warning_of(import_of(w, n, [user("unrestricted", operator="read")]))
+    assert "there is no tenant acne" in ctl(w, n, "--tenant", "acne", "--yes", "kill", "all")[2]
     assert ctl(w, n, "--tenant", "", "kill", "c")[0] == 64
 
 
