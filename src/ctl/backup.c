@@ -364,6 +364,14 @@ static int part_open(const char *path)
 /* Writes FILE.part, and renames it when it is complete. */
 int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *source, const char *file)
 {
+    /* As root, the rename would put the backup in place of a device such as /dev/null. */
+    struct stat old;
+    if (stat(file, &old) == 0 && !S_ISREG(old.st_mode)) {
+        fprintf(stderr, "bilrostctl: %s is not a regular file; - writes to standard output\n",
+                file);
+        return CTL_EXIT_USAGE;
+    }
+
     struct buf part = {0};
     buf_printf(&part, "%s.part", file);
     buf_put_u8(&part, 0);

@@ -95,6 +95,16 @@ static struct warning ban_warning(const struct import *import, const struct code
     return (struct warning){is_unknown ? "there is no tenant " : NULL, tenant};
 }
 
+/* It may be a user of the password file, or of another login method. */
+static struct warning named_user_warning(const struct import *import,
+                                         const struct codec_json *wanted, const char *key)
+{
+    struct str name = text_of(GET(wanted, "definition"), key);
+    bool is_unknown =
+        name.n > 0 && import->has_kind[CTL_USER] && !ctl_import_item_find(import, CTL_USER, name);
+    return (struct warning){is_unknown ? "the cluster has no user " : NULL, name};
+}
+
 static struct warning warning_of(const struct import *import, size_t i,
                                  const struct codec_json *wanted, const struct codec_json *current)
 {
@@ -113,6 +123,8 @@ static struct warning warning_of(const struct import *import, size_t i,
         w = user_warning(import, wanted, current);
     else if (item->kind == CTL_BAN)
         w = ban_warning(import, wanted);
+    else if (item->kind >= CTL_QUEUE && action != IMPORT_KEEP)
+        w = named_user_warning(import, wanted, item->kind == CTL_QUEUE ? "user" : "localUser");
     if (!w.text && changes_others && !GET(wanted, "tenant") && item->kind != CTL_TENANT &&
         item->kind != CTL_USER && ctl_import_is_outside_tenant(import, item, wanted))
         w = (struct warning){"it applies to all tenants, not only to ",

@@ -122,6 +122,9 @@ static int file_read(const char *file, struct buf *out, struct stat *st, char wh
 /* Replaces the file atomically, with the mode and owner of the original if there was one. */
 static int file_replace(const char *file, const struct buf *content, const struct stat *original)
 {
+    if (original->st_mode && !S_ISREG(original->st_mode))
+        return -EINVAL; /* the rename would destroy a device */
+
     char temporary[4096];
     snprintf(temporary, sizeof temporary, "%s.new.%d", file, (int)getpid());
     int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0640);

@@ -33,6 +33,8 @@ must_use bool api_record_change_written(struct api_record_change *c, enum outcom
 void api_advise_on_user(const struct api_record_change *c, const struct codec_json *old,
                         struct str value);
 void api_advise_on_role_removal(struct api_request *req, struct str role);
+/* For a definition that names a user. name may be empty. */
+void api_advise_on_named_user(struct api_request *req, struct str name);
 /* Ends a successful change, with a warning about each role of the patch that does not exist. */
 void api_advise_and_end(struct api_record_change *c);
 

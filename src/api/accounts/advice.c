@@ -24,6 +24,18 @@ void api_advise_on_user(const struct api_record_change *c, const struct codec_js
                  API_SHORT(c->name.view));
 }
 
+/* Without any user in the cluster, logins come from elsewhere, and each name would be unknown. */
+void api_advise_on_named_user(struct api_request *req, struct str name)
+{
+    const struct accounts_index *index = stores_accounts(req->api->conf.stores);
+    const struct auth_files *files = broker_auth_get(req->api->conf.broker);
+    if (name.n == 0 || accounts_index_count(index, ACCOUNTS_USER) == 0)
+        return;
+
+    if (!accounts_index_find(index, ACCOUNTS_USER, name) && !(files && auth_has_user(files, name)))
+        api_warn(req, "neither the cluster nor the password file has a user %.*s", API_SHORT(name));
+}
+
 static bool has_role(const struct accounts_record *user, struct str role, struct str quoted_role)
 {
     /* Parsing each of a million users would take seconds. */

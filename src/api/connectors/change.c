@@ -198,6 +198,8 @@ void api_connector_put(struct api_request *req)
     if (!api_require_word(req, "create", "true if-missing false"))
         return;
     struct codec_json *patch = api_body_parse(req, CODEC_JSON_OBJECT);
+    if (patch)
+        api_advise_on_named_user(req, codec_json_text(codec_json_get(patch, "localUser")));
     if (definition_connector_has_later_key(patch) &&
         !api_require_upgraded(req, FORMAT_CAN_CONNECTOR_EDITS))
         codec_json_free(patch);

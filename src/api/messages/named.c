@@ -1,5 +1,6 @@
 /* /queue/named and /queue/rewind: declares, shows, rewinds and removes named queues.
  * SPDX-License-Identifier: Apache-2.0 */
+#include "api/accounts/accounts_priv.h"
 #include "api/messages/messages_priv.h"
 #include "base/mem.h"
 #include "definition/queue.h"
@@ -134,6 +135,7 @@ void api_named_queue_put(struct api_request *req)
     if (!patch)
         return;
     api_audit_set_values(req, patch);
+    api_advise_on_named_user(req, codec_json_text(codec_json_get(patch, "user")));
     if (codec_json_get(patch, "revision") ||
         (str_has_prefix(name, STR(DEFINITION_CONNECTOR_QUEUE)) &&
          (may_be_new || codec_json_get(patch, "filter") || codec_json_get(patch, "user")))) {

@@ -6,6 +6,7 @@ import os
 import resource
 import select
 import socket
+import stat
 import subprocess
 import time
 
@@ -81,6 +82,9 @@ def test_names_without_effect_are_reported(w):
     checked_output(ctl(w, n, "user", "add", "pump", stdin="pw\n"))
     for words, warning in ((("user", "roles", "pump", "device,gerät"), "there is no role gerät"),
                            (("user", "operator", "pump", "admin"), "each device with its password can sign in"),
+                           (("queue", "add", "jobs", "a", "user=wroker"), "has a user wroker"),
+                           (("connector", "add", "c", "http", "url=http://127.0.0.1:1/", "filter=a", "localUser=exprot", "localPasswordFile=p"),
+                            "has a user exprot"),
                            (("role", "remove", "device"), "users such as pump still have this role"),
                            (("--tenant", "acne", "ban", "client", "c"), "there is no tenant acne"),
                            (("--tenant", "acne", "session", "list"), "there is no tenant acne"),
@@ -91,6 +95,8 @@ def test_names_without_effect_are_reported(w):
     assert "can sign in" in warning_of(import_of(w, n, [user("valve", rules=["write a"], operator="read")]))
     assert "can sign in" in warning_of(import_of(w, n, [user("unrestricted", operator="read")]))
     assert "there is no tenant acne" in ctl(w, n, "--tenant", "acne", "--yes", "kill", "all")[2]
+    reserved = {"kind": "queue", "name": "q", "definition": {"filter": "a", "user": "wroker"}}
+    assert "no user wroker" in warning_of(import_of(w, n, [user("worker"), reserved]))
     assert ctl(w, n, "--tenant", "", "kill", "c")[0] == 64
 
 
@@ -98,6 +104,13 @@ def test_adding_a_role_or_ban_replaces_none(w):
     n = queue_node(w)
     for target, body in ("/role?role_id=r", b"read a"), ("/ban?tenant_id=default&kind=user&name=u", None):
         assert_equal([admin_request(n, "PUT", target + "&create=true", body)[0] for _ in range(2)], [200, 409])
+
+
+def test_backup_replaces_no_special_file(w):
+    n = queue_node(w)
+    os.mkfifo(pipe := os.path.join(n.dir, "pipe"))
+    code, _, err = ctl(w, n, "backup", pipe)
+    assert code == 64 and "not a regular file" in err and stat.S_ISFIFO(os.stat(pipe).st_mode), err
 
 
 # ---- secrets
