@@ -366,7 +366,7 @@ int ctl_backup_save(const struct ctl_options *o, struct ctl_backup_source *sourc
 {
     /* As root, the rename would put the backup in place of a device such as /dev/null. */
     struct stat old;
-    if (stat(file, &old) == 0 && !S_ISREG(old.st_mode)) {
+    if (stat(file, &old) == 0 && !S_ISREG(old.st_mode) && !S_ISDIR(old.st_mode)) {
         fprintf(stderr, "bilrostctl: %s is not a regular file; - writes to standard output\n",
                 file);
         return CTL_EXIT_USAGE;

@@ -17,7 +17,7 @@ REFUSAL = "this needs all nodes upgraded; an older version is on "
 NEED_PROTOCOL_5 = {"PUT /tenant", "DELETE /tenant", "GET /rebalance", "POST /rebalance", "GET /session/absent",
                    "GET /queue/named", "PUT /queue/named", "DELETE /queue/named", "POST /queue/rewind", "GET /connectors",
                    "GET /connector", "PUT /connector", "DELETE /connector", "POST /connector/test", "POST /connector/preview",
-                   "POST /queue/retry", "POST /queue/skip"}
+                   "POST /queue/retry", "POST /queue/skip", "DELETE /session/user"}
 NEED_PROTOCOL_4 = {"DELETE /queue"}
 NEED_PROTOCOL_3 = {"GET /users", "GET /user", "PUT /user", "PUT /user/rules", "DELETE /user", "GET /roles", "GET /role", "PUT /role",
                    "DELETE /role", "GET /bans", "PUT /ban", "DELETE /ban", "POST /backup", "GET /backup", "PUT /backup",
