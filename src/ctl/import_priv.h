@@ -25,7 +25,7 @@ struct import_item {
     bool lacks_tenant;                /* a user whose line does not mention one */
     bool is_spared;                   /* from --prune, by --tenant */
     bool has_users;                   /* a role, before the import */
-    bool is_changing, has_copy;       /* such a role, during the import */
+    bool is_changing, has_copy;       /* a role that clients may have, during the import */
 };
 
 /* A phase begins when the one before it has ended. The files that add steps explain the order. */
@@ -36,6 +36,9 @@ enum import_phase {
     IMPORT_TENANTS,
     IMPORT_DEFAULT_TENANT,
     IMPORT_USERS_AWAY,
+    IMPORT_ROLES_RESTRICTED,
+    IMPORT_ROLES_WIDENED,
+    IMPORT_ROLES_NARROWED,
     IMPORT_ROLES,
     IMPORT_USERS,
     IMPORT_USER_REMOVALS,
@@ -141,6 +144,11 @@ bool ctl_import_is_leftover_copy(const struct import_item *role);
 /* Adds the roles that this user had before that import to `changes`, if the file has them. */
 void ctl_import_undo_copies(const struct import *import, const struct codec_json *user,
                             struct buf *changes);
+
+/* import_roles.c: the steps of one role among several that change. */
+void ctl_import_order_role_in_stages(struct import *import, size_t i);
+/* rules is a JSON list. */
+void ctl_import_role_line_put(struct str name, struct str rules, struct buf *line);
 
 /* import_filters.c: the steps of queues and connectors that are added or changed. */
 int ctl_import_order_filters(struct import *import);

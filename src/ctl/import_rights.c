@@ -6,7 +6,7 @@
  *
  *   IMPORT_UNUSED_ROLES  each changing role gets a copy with its new rules
  *   IMPORT_USERS_AWAY    the user gets its new record, with the copies in place of these roles
- *   IMPORT_ROLES         the roles change; each user that still has one sees only this change
+ *   IMPORT_ROLES         the roles change (import_roles.c); each user that still has one sees only that
  *   IMPORT_USERS_BACK    the user gets the roles again, and the copies are removed
  *
  * The name of a copy has a hash of its rules, so no later import changes a copy that is in use. If two
@@ -85,10 +85,8 @@ static void temporary_role_add(const struct move *m, struct str name, struct str
     if (ctl_import_item_find(m->import, CTL_ROLE, name))
         return;
 
-    struct buf members = {0}, line = {0};
-    codec_json_put(ctl_member_begin(&members, "name"), name);
-    buf_put_str(ctl_member_begin(&members, "rules"), rules);
-    ctl_line_put(CTL_ROLE, NULL, &members, &line);
+    struct buf line = {0};
+    ctl_import_role_line_put(name, rules, &line);
 
     ctl_import_step_add(m->import, IMPORT_UNUSED_ROLES, m->item, IMPORT_STEP_LINE, buf_str(&line));
     ctl_import_step_add(m->import, ctl_import_removal_phase(CTL_ROLE), m->item, IMPORT_STEP_DROP,
@@ -273,9 +271,30 @@ static void mark_roles_with_users(const struct import *import)
     }
 }
 
-static void order_role(struct import *import, size_t i)
+static bool is_role_with_change(const struct import *import, size_t i)
+{
+    const struct import_item *item = import->item[i];
+    return item->kind == CTL_ROLE && import->shared->state[i].action != IMPORT_KEEP &&
+           !ctl_import_is_leftover_copy(item);
+}
+
+static size_t count_roles_with_change(const struct import *import)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < import->count; i++)
+        count += is_role_with_change(import, i);
+    return count;
+}
+
+static void order_role(struct import *import, size_t i, bool do_several_change)
 {
     struct import_item *role = import->item[i];
+    if (do_several_change && is_role_with_change(import, i)) {
+        role->is_changing = true;
+        ctl_import_order_role_in_stages(import, i);
+        return;
+    }
+
     enum import_action action = import->shared->state[i].action;
     role->is_changing = role->has_users && (action == IMPORT_ADD || action == IMPORT_CHANGE);
 
@@ -289,10 +308,11 @@ static void order_role(struct import *import, size_t i)
 void ctl_import_order_rights(struct import *import)
 {
     mark_roles_with_users(import);
+    bool do_several_change = count_roles_with_change(import) > 1;
     for (size_t i = 0; i < import->count; i++) { /* the roles precede the users */
         const struct import_item *item = import->item[i];
         if (item->kind == CTL_ROLE)
-            order_role(import, i);
+            order_role(import, i, do_several_change);
         if (item->kind != CTL_USER)
             continue;
 
