@@ -20,7 +20,7 @@ const words = {
     EXCEED_LIMIT : 'This is more than a limit of the tenant allows.',
 };
 
-// Called when a request shows that nobody is signed in any more.
+// Called when a request shows that nobody is signed in any more, with the sentence of the node.
 let onSignedOut = () => {};
 export function whenSignedOut(f)
 {
@@ -104,15 +104,17 @@ async function request(method, path, parameters, body, signal)
     const reply = await sendWithParameters(path, options, encodedPairs(parameters));
     // The sign-in page of a proxy has status 200.  The HTTP server of a node refuses a long body without these headers.
     if (!reply.headers.has('req_id') && !reply.headers.has('Bilrost-Length') &&
-        (reply.ok || reply.headers.get('Content-Type') !== 'text/plain'))
-        throw new ApiError(0, `A proxy answers with status ${reply.status} in place of the node.`);
+        (reply.ok || reply.headers.get('Content-Type') !== 'text/plain')) {
+        const advice = reply.status === 401 ? ' Reload the page to sign in there again.' : '';
+        throw new ApiError(0, `A proxy answers with status ${reply.status} in place of the node.${advice}`);
+    }
     if (method !== 'GET' && reply.headers.has('Bilrost-Warning'))
         onWarning(decoded(reply.headers.get('Bilrost-Warning')));
     if (reply.ok)
         return reply;
     const text = (await reply.text()).trim();
     if (reply.status === 401 && path !== '/console/session')
-        onSignedOut();
+        onSignedOut(text);
     throw new ApiError(reply.status,
                        words[text] || text || `The node answers with status ${reply.status}.`);
 }

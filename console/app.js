@@ -7,7 +7,7 @@
 //
 // route: {page, path, query}.  #/clients/a%2Fb?filter=x gives page 'clients', path ['a/b'] and query {filter: 'x'}.
 // context: {
-//   session            {name, role, env, version, commit, node}
+//   session            {name, role, env, version, commit, node}; tenant, if the role applies only there
 //   tenant             the chosen tenant
 //   learnTenants(list) updates the choice of tenants from the list of /tenants, or asks the node for it
 //   may(role)          whether the operator has this role: 'read', 'operate' or 'admin'
@@ -29,9 +29,13 @@ const pages = [
     [ 'users', 'Users' ],
     [ 'tenants', 'Tenants' ],
 ];
+const pagesOfOneTenant = [ 'clients', 'topics', 'queues' ];
 const roles = [ 'read', 'operate', 'admin' ];
 
 let session, tenant = 'default', endPage = () => {}, shown = 0;
+
+const ownPages = () => pages.filter(([ page ]) => !session.tenant || pagesOfOneTenant.includes(page));
+const firstPage = () => ownPages()[0][0];
 
 // ---- routes
 
@@ -56,7 +60,7 @@ function routeOf(hash)
         }
     });
     return {
-        page : parts[0] || 'overview',
+        page : parts[0] || firstPage(),
         path : parts.slice(1),
         query : Object.fromEntries(new URLSearchParams(search))
     };
@@ -156,6 +160,10 @@ function showBanner(error)
 
 async function signOut()
 {
+    if (session.singleSignOn) {
+        location.assign(session.signOutUrl);
+        return;
+    }
     try {
         await api('DELETE', '/console/session');
     } catch (e) {
@@ -173,6 +181,8 @@ function setTenant(name)
 
 async function loadMembers()
 {
+    if (session.tenant)
+        return;
     members = (await api('GET', '/cluster')).nodes;
     learnMembers(members);
     const own = document.getElementById('own-node');
@@ -184,12 +194,14 @@ async function loadMembers()
 function showTenantChoice()
 {
     const {page} = routeOf(location.hash);
-    tenantChoice.parentElement.hidden =
-        tenantCount < 2 || !['clients', 'topics', 'queues', 'users'].includes(page);
+    const isByTenant = [...pagesOfOneTenant, 'users' ].includes(page);
+    tenantChoice.parentElement.hidden = !session.tenant && (tenantCount < 2 || !isByTenant);
 }
 
 async function loadTenants(known)
 {
+    if (session.tenant)
+        known = [ {tenantId : session.tenant} ];
     const names = (known ?? (await api('GET', '/tenants')).tenants).map((t) => t.tenantId);
     if (!names.includes(tenant))
         tenant = 'default';
@@ -208,7 +220,7 @@ function showFrame()
     nav = el(
         'nav',
         {'aria-label' : 'Pages'},
-        pages.map(([ page, title ]) => el('a', {href : link(page), 'data-page' : page}, title)),
+        ownPages().map(([ page, title ]) => el('a', {href : link(page), 'data-page' : page}, title)),
     );
     tenantChoice = el('select', {onchange : () => setTenant(tenantChoice.value)});
     document.body.replaceChildren(
@@ -229,7 +241,7 @@ function showFrame()
             null,
             el(
                 'a',
-                {class : 'brand', href : link('overview')},
+                {class : 'brand', href : link(firstPage())},
                 el('img', {src : 'icon.svg', alt : '', width : 28, height : 28}),
                 'Bilrost',
                 session.env && el('span', {class : 'env'}, session.env),
@@ -241,7 +253,8 @@ function showFrame()
                 {class : 'who', title : `role: ${session.role}`},
                 session.name === 'token' ? `token (${session.role})` : session.name,
                 ),
-            button('Sign out', signOut, {class : 'quiet'}),
+            (!session.singleSignOn || session.signOutUrl) &&
+                button('Sign out', signOut, {class : 'quiet'}),
             ),
         nav,
         el(
@@ -265,7 +278,7 @@ function showFrame()
 async function showRoute()
 {
     const route = routeOf(location.hash), mine = ++shown;
-    const known = pages.find(([ page ]) => page === route.page);
+    const known = ownPages().find(([ page ]) => page === route.page);
     endPage();
     endPage = () => {};
     for (const a of nav.children)
@@ -315,7 +328,8 @@ async function showRoute()
 
 // ---- sign-in
 
-function showSignIn(why)
+// signOutUrl: the proxy has signed in a person who is no operator.
+function showSignIn(why, signOutUrl)
 {
     endPage();
     endPage = () => {};
@@ -354,6 +368,7 @@ function showSignIn(why)
             el('h1', null, el('img', {src : 'icon.svg', alt : '', width : 36, height : 36}),
                'Bilrost'),
             say,
+            signOutUrl && el('p', null, el('a', {href : signOutUrl}, 'Sign in as somebody else')),
             el('label', null, 'Name', user),
             el('label', null, 'Password', password),
             el(
@@ -369,7 +384,7 @@ function showSignIn(why)
                 {class : 'dim'},
                 el('summary', null, 'How do I get a name?'),
                 el('p', null, 'On a host of the cluster, as root:'),
-                el('pre', null, 'bilrostctl user add ann\nbilrostctl user operator ann admin'),
+                el('pre', null, 'bilrostctl user add olga\nbilrostctl user operator olga admin'),
                 ),
             ),
     );
@@ -378,13 +393,17 @@ function showSignIn(why)
 
 function start()
 {
-    tenant = localStorage.getItem('tenant') || 'default';
+    tenant = session.tenant || localStorage.getItem('tenant') || 'default';
     showFrame();
     showRoute();
 }
 
-whenSignedOut(() => {
-    if (session)
+const refusal = (why) => `The single sign-on gives no access: ${why}.`;
+
+whenSignedOut((why) => {
+    if (session?.singleSignOn)
+        showSignIn(refusal(why), session.signOutUrl);
+    else if (session)
         showSignIn('You have been signed out.');
 });
 window.addEventListener('hashchange', () => {
@@ -398,7 +417,7 @@ api('GET', '/console/session')
             if (s.role)
                 start();
             else
-                showSignIn();
+                showSignIn(s.refused && refusal(s.refused), s.signOutUrl);
         },
         (e) => showSignIn(e.message),
     );

@@ -24,8 +24,9 @@ const hostOf = (address) => address?.replace(/:\d+$/, '').replace(/^\[(.*)\]$/, 
 export function askBan(context, known, then)
 {
     const given = {client : known.client, user : known.user, address : hostOf(known.address)};
-    const choices =
-        Object.entries(kinds).filter(([ kind ]) => known.client === undefined || given[kind]);
+    const choices = Object.entries(kinds)
+                        .filter(([ kind ]) => known.client === undefined || given[kind])
+                        .filter(([ kind ]) => !context.session.tenant || kind === 'client');
     return ask({
         title : 'Ban',
         action : 'Ban',

@@ -71,8 +71,13 @@ function showAll(root, context)
     const add = () => askAddQueue(context.tenant, (id) => context.go('queues', [ id ]));
     if (context.may('admin'))
         titleBar(root, button('Add a queue…', add, {class : 'primary'}));
-    root.append(card('Named queues', queues.element), card('Connectors', connectors.element));
-    context.refresh(5, () => Promise.all([ queues.reload(), connectors.reload() ]));
+    root.append(card('Named queues', queues.element));
+
+    // Only an operator of the cluster sees connectors.
+    const tables = context.session.tenant ? [ queues ] : [ queues, connectors ];
+    if (tables.includes(connectors))
+        root.append(card('Connectors', connectors.element));
+    context.refresh(5, () => Promise.all(tables.map((t) => t.reload())));
 }
 
 function definitionFacts({definition : d})
@@ -94,7 +99,8 @@ function showOne(root, id, context)
     const messages = queuedMessages(`$queue/${id}`, context, () => reload());
     const {tenant} = context, isAdmin = context.may('admin'), isOwn = !id.startsWith(CONNECTOR);
     titleBar(root, actions, el('a', {href : context.link('queues')}, 'Queues'), ' / ', name(id));
-    const connector = isOwn ? null : connectorView(id.slice(CONNECTOR.length), context, () => reload());
+    const hasConnector = !isOwn && !context.session.tenant;
+    const connector = hasConnector ? connectorView(id.slice(CONNECTOR.length), context, () => reload()) : null;
     if (connector)
         root.append(connector.element);
     root.append(el('div', {class : 'grid'}, card('Now', now), card('Definition', definition)),

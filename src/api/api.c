@@ -39,7 +39,7 @@ static void on_request(void *arg, struct http_request *http)
 {
     struct api *api = arg;
     struct api_request *req = api_request_new(api, http);
-    req->role = api_authenticate(req);
+    api_authenticate(req);
     struct str method = http_method(http);
     const struct api_route *r = req->route = api_route_find(method, http_path(http));
     const char *fault = api_params_read(req);
@@ -53,18 +53,18 @@ static void on_request(void *arg, struct http_request *http)
         return;
     http_reply_header(http, "Cache-Control", STR("no-store"));
     bool is_open = r && r->is_open &&
-                   (req->role == API_ROLE_METRICS || api->conf.is_metrics_open ||
+                   (req->caller.role == API_ROLE_METRICS || api->conf.is_metrics_open ||
                     (api->conf.is_health_open && r->fn != api_metrics));
-    if (req->role == API_ROLE_NONE && !is_open) {
-        http_reply_header(http, "WWW-Authenticate", STR("Bearer"));
-        api_reply_text(req, 401, "a token is needed: Authorization: Bearer TOKEN");
+    if (req->caller.role == API_ROLE_NONE && !is_open) {
+        api_reply_unidentified(req);
     } else if (!r) {
         api_reply_text(req, 400, "no such path and method");
-    } else if (req->role < r->role && !is_open) {
+    } else if (req->caller.role < r->role && !is_open) {
         api_reply_text(req, 403, "the role of this token does not allow that");
     } else if (fault) {
         api_reply_text(req, 400, fault);
-    } else if (api_params_check(req) && api_route_check_versions(req)) {
+    } else if (api_params_check(req) && (is_open || api_scope_check(req)) &&
+               api_route_check_versions(req)) {
         warn_about_unknown_tenant(req);
         r->fn(req);
     }

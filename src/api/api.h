@@ -11,6 +11,7 @@
 struct alarm_list;
 struct api;
 struct api_tenant_host;
+struct auth_jwt;
 struct broker;
 struct cluster_view;
 struct kv;
@@ -70,6 +71,7 @@ struct api_conf {
     struct net_worker *worker;                 /* for passwords of operators */
     const char *console_dir;                   /* files of the web console; NULL: none */
     const char *console_names; /* host names of the console, with commas between them; borrowed */
+    const char *sign_out_url;  /* ends a single sign-on; borrowed; NULL: none */
     size_t body_bytes_max;
     size_t retained_bytes_max;   /* the same for POST /retain; 0: body_bytes_max */
     size_t connection_count_max; /* over TCP, and the same number over the unix socket; 0: 256 */
@@ -83,6 +85,8 @@ struct api_conf {
     /* Raises the alarms that the node knows about itself: its readiness, disk and configuration. */
     void (*alarms)(void *arg, struct alarm_list *out);
     bool (*is_out_of_service)(void *arg);
+    /* The keys and settings for tokens of operators, valid during this turn; NULL: no single sign-on. */
+    struct auth_jwt *(*operator_tokens)(void *arg);
     struct api_disk_space (*disk_space)(void *arg); /* does not wait for the disk; may be NULL */
     /* Describes the scrub, and may first begin a pass. False: there is no disk. May be NULL. */
     bool (*scrub)(void *arg, bool should_begin, struct api_scrub *out);

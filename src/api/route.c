@@ -188,6 +188,17 @@ static bool is_standard_header(struct str name)
     return false;
 }
 
+/* The modules of Apache for single sign-on and for TLS describe the person in such headers. */
+static bool is_header_of_login(struct str name)
+{
+    static const char *const prefix[] = {"oidc_", "oauth2_",     "mellon_",
+                                         "ssl_",  "remote_user", "auth_type"};
+    for (size_t i = 0; i < countof(prefix); i++)
+        if (api_has_prefix_nocase(name, str_of(prefix[i])))
+            return true;
+    return false;
+}
+
 /* The largest edit distance that still counts as a misspelling of a name with n letters. */
 static size_t typo_distance_max(size_t n)
 {
@@ -255,12 +266,24 @@ static bool check_known(struct api_request *req, struct str name)
     return false;
 }
 
+/* bilrostctl and the console put their parameters in the query, so any other header is from a proxy. */
+static bool is_from_own_program(const struct api_request *req)
+{
+    return api_header(req, HTTP_ADMIN_PARAMETERS).n > 0 ||
+           (api_header(req, HTTP_ADMIN_CONSOLE).n > 0 && req->param_count == 0);
+}
+
 static bool check_all_known(struct api_request *req)
 {
+    if (is_from_own_program(req))
+        return true;
+
     struct str name, value;
-    for (void *at = NULL; http_header_next(req->http, &at, &name, &value);)
-        if (strcasecmp(name.p, HTTP_ADMIN_FENCE) != 0 && !check_known(req, name))
+    for (void *at = NULL; http_header_next(req->http, &at, &name, &value);) {
+        bool is_ignored = strcasecmp(name.p, HTTP_ADMIN_FENCE) == 0 || is_header_of_login(name);
+        if (!is_ignored && !check_known(req, name))
             return false;
+    }
     return true;
 }
 

@@ -16,3 +16,6 @@ must_use bool api_params_check(struct api_request *req);
 
 /* If the route needs all nodes upgraded and they are not, sends a 409 and returns false. */
 must_use bool api_route_check_versions(struct api_request *req);
+
+/* scope.c: sends a 403 and returns false if the operator of one tenant may not make this request. */
+must_use bool api_scope_check(struct api_request *req);

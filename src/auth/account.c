@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "base/mem.h"
 #include "crypto/password.h"
 #include "definition/user.h"
 
@@ -27,7 +28,8 @@ static void rules_put(const struct codec_json *record, struct buf *out)
     (void)auth_account_rules_put(codec_json_get(record, "rules"), out);
 }
 
-static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+/* Returns false if there is no such role. */
+static bool role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
 {
     char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
@@ -40,23 +42,34 @@ static void role_rules_put(const struct accounts_index *index, struct str name, 
     struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
     rules_put(role, out);
     codec_json_free(role);
+    return r != NULL;
 }
 
-/* The rules of a user and its roles. If they cannot be read, nothing is allowed. */
-static struct auth_acl *rules_read(const struct accounts_index *index,
-                                   const struct codec_json *user)
+/* If the rules cannot be read, nothing is allowed. */
+static struct auth_acl *rules_parse(struct str text)
 {
-    const struct codec_json *roles = codec_json_get(user, "roles");
-    struct buf text = {0};
     struct auth_acl *acl = NULL;
     char error[AUTH_ACL_ERROR_MAX];
     size_t line;
+    if (auth_acl_parse_for_client(text, &acl, &line, error) != 0)
+        must(auth_acl_parse_for_client(STR(""), &acl, &line, error) == 0);
+    return acl;
+}
+
+/* The rules of a user and its roles. */
+static struct auth_acl *rules_read(const struct accounts_index *index,
+                                   const struct codec_json *user)
+{
+    if (!definition_user_has_rules(user))
+        return NULL;
+
+    const struct codec_json *roles = codec_json_get(user, "roles");
+    struct buf text = {0};
     rules_put(user, &text);
     for (size_t i = 0; i < codec_json_count(roles); i++)
-        role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
-    if (definition_user_has_rules(user) &&
-        auth_acl_parse_for_client(buf_str(&text), &acl, &line, error))
-        must(auth_acl_parse_for_client(STR(""), &acl, &line, error) == 0);
+        (void)role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
+
+    struct auth_acl *acl = rules_parse(buf_str(&text));
     buf_deinit(&text);
     return acl;
 }
@@ -124,6 +137,52 @@ void auth_account_put_with_hash(struct str json, struct str hash, struct buf *ou
     }
     buf_put_u8(out, '}');
     codec_json_free(j);
+}
+
+/* ---- roles of a token ---- */
+
+struct auth_token_roles *auth_token_roles_new(struct str names, struct auth_acl *own)
+{
+    struct auth_token_roles *roles = mem_new(sizeof *roles);
+    roles->names = str_dup(names);
+    roles->own = own;
+    return roles;
+}
+
+struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles)
+{
+    if (!roles)
+        return NULL;
+    str_free(&roles->names);
+    auth_acl_free(roles->own);
+    return mem_free(roles);
+}
+
+struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
+                                       struct auth_token_roles *roles)
+{
+    struct buf text = {0};
+    bool has_role;
+
+    /* An import changes the roles in a safe order, which a reading across two changes would mix up. */
+    do {
+        roles->version = accounts_index_version(index, ACCOUNTS_ROLE);
+        text.n = 0;
+        has_role = false;
+        for (struct str rest = roles->names.view, name; rest.n && str_next(&rest, '\n', &name);)
+            has_role |= role_rules_put(index, name, &text);
+    } while (roles->version != accounts_index_version(index, ACCOUNTS_ROLE));
+
+    struct auth_acl *acl = NULL;
+    if (has_role || !auth_acl_is_empty(roles->own))
+        acl = rules_parse(buf_str(&text));
+    buf_deinit(&text);
+    if (!acl || !roles->own)
+        return acl;
+
+    struct auth_acl *joined = auth_acl_join(acl, roles->own);
+    auth_acl_free(acl);
+    return joined;
 }
 
 /* ---- checking a record ---- */

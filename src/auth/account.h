@@ -33,6 +33,22 @@ must_use bool auth_account_read(const struct accounts_index *x, struct str user,
                                 struct auth_account *a);
 void auth_account_deinit(struct auth_account *a);
 
+/* The roles that a token names. Their rules can change while its client is connected. */
+struct auth_token_roles {
+    struct str_owned names; /* one on each line */
+    struct auth_acl *own;   /* the rules in the token; NULL: none */
+    uint64_t version;       /* of all roles when the rules were last read */
+};
+
+/* Copies the names, and takes `own`. */
+struct auth_token_roles *auth_token_roles_new(struct str names, struct auth_acl *own);
+/* Accepts NULL; returns NULL. */
+struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles);
+/* Returns the rules of the token and its roles, which the caller frees. Returns NULL if the token has
+ * no rules, and the cluster none of its roles. */
+struct auth_acl *auth_token_roles_read(const struct accounts_index *x,
+                                       struct auth_token_roles *roles);
+
 /* Appends a user, or a change of one, with this hash in place of any password. */
 void auth_account_put_with_hash(struct str json, struct str hash, struct buf *out);
 

@@ -269,6 +269,44 @@ bool auth_acl_new_ordered(const struct auth_acl_rule *in, size_t count, struct a
     return is_valid;
 }
 
+/* The text of `from` is at this offset in that of `acl`. */
+static void rule_copy(struct auth_acl *acl, const struct auth_acl *from, size_t i, size_t offset)
+{
+    struct rule rule = from->rule[i];
+    if (rule.filter.n > 0)
+        rule.filter.p = acl->text.p + offset + (rule.filter.p - from->text.p);
+    acl->rule[acl->count++] = rule;
+}
+
+struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_acl *own)
+{
+    must(roles->is_for_one_client && own->is_for_one_client);
+    struct auth_acl *acl = mem_new(sizeof *acl);
+    acl->is_for_one_client = true;
+    acl->has_qos_condition = roles->has_qos_condition || own->has_qos_condition;
+    acl->rule = mem_new((roles->count + own->count + 1) * sizeof *acl->rule);
+
+    struct buf text = {0};
+    buf_put_str(&text, roles->text.view);
+    buf_put_str(&text, own->text.view);
+    acl->text = str_dup(buf_str(&text));
+    buf_deinit(&text);
+
+    size_t next = 0;
+    while (next < roles->count && (roles->rule[next].access & ACCESS_DENY))
+        rule_copy(acl, roles, next++, 0);
+    for (size_t i = 0; i < own->count; i++)
+        rule_copy(acl, own, i, roles->text.n);
+    while (next < roles->count)
+        rule_copy(acl, roles, next++, 0);
+    return acl;
+}
+
+bool auth_acl_is_empty(const struct auth_acl *acl)
+{
+    return !acl || acl->count == 0;
+}
+
 struct auth_acl *auth_acl_free(struct auth_acl *acl)
 {
     if (!acl)

@@ -53,6 +53,11 @@ struct auth_acl_rule {
  * false with one sentence. */
 must_use bool auth_acl_new_ordered(const struct auth_acl_rule *rule, size_t count,
                                    struct auth_acl **out_acl, char out_error[AUTH_ACL_ERROR_MAX]);
+/* The rules of one client from two sources: the deny rules of `roles`, then `own` in its order, then
+ * the other rules of `roles`. Both are rules of one client, and are copied. */
+struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_acl *own);
+/* Accepts NULL. */
+bool auth_acl_is_empty(const struct auth_acl *acl);
 struct auth_acl *auth_acl_free(struct auth_acl *acl);
 
 enum auth_acl_verdict {

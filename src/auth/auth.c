@@ -51,8 +51,8 @@ struct auth_files {
     struct tenant_acl *tenant;
     size_t tenant_count;
     struct auth_plugins *plugins;
-    struct auth_jwt *jwt;          /* NULL: no listener takes tokens */
-    struct auth_http_format *http; /* NULL: no service */
+    struct auth_jwt *jwt[AUTH_JWT_USE_COUNT]; /* NULL: no such tokens */
+    struct auth_http_format *http;            /* NULL: no service */
     /* sums of hashes, so that the order of lines and tenants does not matter */
     uint64_t sum[AUTH_KIND_COUNT][2];
     struct auth_files *base; /* owns everything but jwt; NULL: this struct does */
@@ -169,6 +169,25 @@ static int passwords_read(struct auth_files *f, const char *path, char error[AUT
     return 0;
 }
 
+static int token_keys_read(struct auth_files *f, const struct auth_conf *conf,
+                           char error[AUTH_ERROR_MAX])
+{
+    static_assert(AUTH_ERROR_MAX >= AUTH_JWT_ERROR_MAX, "the error fits");
+    const char *previous_keys = "";
+    for (size_t use = 0; use < AUTH_JWT_USE_COUNT; use++) {
+        if (!conf->jwt[use])
+            continue;
+        f->jwt[use] = auth_jwt_new(conf->jwt[use], error);
+        if (!f->jwt[use])
+            return -EINVAL;
+
+        if (strcmp(conf->jwt[use]->keys, previous_keys) != 0)
+            auth_jwt_warnings_put(f->jwt[use], STR(""), &f->warnings);
+        previous_keys = conf->jwt[use]->keys;
+    }
+    return 0;
+}
+
 int auth_files_new(const struct auth_conf *conf, char out_error[AUTH_ERROR_MAX],
                    struct auth_files **out_files)
 {
@@ -185,11 +204,8 @@ int auth_files_new(const struct auth_conf *conf, char out_error[AUTH_ERROR_MAX],
         f->tenant_count = i + 1;
         r = acl_read(f, f->tenant[i].tenant.view, conf->acl[i].file, &f->tenant[i].acl, out_error);
     }
-    static_assert(AUTH_ERROR_MAX >= AUTH_JWT_ERROR_MAX, "the error fits");
-    if (r == 0 && conf->jwt && !(f->jwt = auth_jwt_new(conf->jwt, out_error)))
-        r = -EINVAL;
-    if (f->jwt)
-        auth_jwt_warnings_put(f->jwt, STR(""), &f->warnings);
+    if (r == 0)
+        r = token_keys_read(f, conf, out_error);
     static_assert(AUTH_ERROR_MAX >= AUTH_HTTP_ERROR_MAX, "the error fits");
     if (r == 0 && conf->http && !(f->http = auth_http_format_new(conf->http, out_error)))
         r = -EINVAL;
@@ -217,7 +233,8 @@ struct auth_files *auth_files_unref(struct auth_files *f)
 {
     if (!f || atomic_fetch_sub_explicit(&f->refs, 1, memory_order_acq_rel) > 1)
         return NULL;
-    auth_jwt_free(f->jwt);
+    for (size_t use = 0; use < AUTH_JWT_USE_COUNT; use++)
+        auth_jwt_free(f->jwt[use]);
     if (f->base) {
         auth_files_unref(f->base);
         return mem_free(f);
@@ -240,19 +257,24 @@ struct auth_files *auth_files_unref(struct auth_files *f)
 struct auth_files *auth_files_renew(struct auth_files *f, struct str url, struct str text,
                                     char out_error[AUTH_ERROR_MAX])
 {
-    struct auth_jwt *jwt = auth_jwt_renew(f->jwt, url, text, out_error);
-    if (!jwt)
-        return NULL;
     struct auth_files *fresh = mem_dup(f, sizeof *f);
     atomic_init(&fresh->refs, 1);
-    fresh->jwt = jwt;
+    memset(fresh->jwt, 0, sizeof fresh->jwt);
     fresh->base = auth_files_ref(f->base ? f->base : f);
+
+    for (size_t use = 0; use < AUTH_JWT_USE_COUNT; use++) {
+        if (!f->jwt[use])
+            continue;
+        fresh->jwt[use] = auth_jwt_renew(f->jwt[use], url, text, out_error);
+        if (!fresh->jwt[use])
+            return auth_files_unref(fresh);
+    }
     return fresh;
 }
 
-struct auth_jwt *auth_files_jwt(const struct auth_files *f)
+struct auth_jwt *auth_files_jwt(const struct auth_files *f, enum auth_jwt_use use)
 {
-    return f->jwt;
+    return f->jwt[use];
 }
 
 const struct auth_acl *auth_acl_find(const struct auth_files *f, struct str tenant)
@@ -414,8 +436,8 @@ void auth_abandon(struct auth_request *req)
 static void token_work(struct net_worker_job *job)
 {
     struct auth_request *req = container_of(job, struct auth_request, job);
-    req->out_why = auth_jwt_check(req->files->jwt, req->secret.view, req->token_client_id.view,
-                                  net_clock_wall(), &req->token);
+    req->out_why = auth_jwt_check(req->files->jwt[AUTH_JWT_CLIENTS], req->secret.view,
+                                  req->token_client_id.view, net_clock_wall(), &req->token);
 }
 
 static void token_end(struct auth_request *req)
@@ -437,7 +459,10 @@ static void token_done(struct net_worker_job *job)
     }
     req->out_user = buf_str(&req->token.user);
     buf_put_str(&req->out_tenant, buf_str(&req->token.tenant));
-    req->out_acl = req->token.acl;
+    if (req->token.uses_roles)
+        req->out_roles = auth_token_roles_new(buf_str(&req->token.roles), req->token.acl);
+    else
+        req->out_acl = req->token.acl;
     req->token.acl = NULL;
     if (req->token.remaining)
         req->out_ends_at = usec_add(net_loop_now(job->loop), req->token.remaining);
@@ -562,6 +587,7 @@ void auth_end(struct auth_request *req)
         req->files = auth_files_unref(req->files);
     }
     req->out_acl = auth_acl_free(req->out_acl);
+    req->out_roles = auth_token_roles_free(req->out_roles);
     explicit_bzero(&req->out_login, sizeof req->out_login);
     if (req->account)
         auth_account_deinit(req->account);

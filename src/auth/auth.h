@@ -60,9 +60,9 @@ struct auth_conf {
         const char *tenant, *file;
     } * acl; /* files of single tenants */
     size_t acl_count;
-    const struct auth_jwt_conf *jwt;   /* NULL: none */
-    const struct auth_http_conf *http; /* NULL: none */
-    struct auth_plugins *plugins;      /* outlive the files; NULL: none */
+    const struct auth_jwt_conf *jwt[AUTH_JWT_USE_COUNT]; /* NULL: none */
+    const struct auth_http_conf *http;                   /* NULL: none */
+    struct auth_plugins *plugins;                        /* outlive the files; NULL: none */
 };
 
 #define AUTH_ERROR_MAX 512
@@ -82,7 +82,7 @@ struct str auth_files_warnings(const struct auth_files *f);
 must_use struct auth_files *auth_files_renew(struct auth_files *f, struct str url, struct str text,
                                              char out_error[AUTH_ERROR_MAX]);
 /* The keys for tokens; NULL: none. */
-struct auth_jwt *auth_files_jwt(const struct auth_files *f);
+struct auth_jwt *auth_files_jwt(const struct auth_files *f, enum auth_jwt_use use);
 
 /* Tells whether the password file has a hash for this user. */
 bool auth_has_user(const struct auth_files *f, struct str user);
@@ -136,11 +136,13 @@ struct auth_request {
     struct buf out_data; /* enhanced: data for the client, with E_MORE and OK */
     /* with OK: access rules for this client, owned by the caller; NULL: those of the files */
     struct auth_acl *out_acl;
+    /* with OK: in place of out_acl, owned by the caller; NULL: the login names no roles */
+    struct auth_token_roles *out_roles;
     /* with OK: the tenant that the login names, appended by the method; empty: none (join_priv.h) */
     struct buf out_tenant;
     bool out_uses_http_access; /* with OK: the service decides about each topic (access.c) */
     usec_t out_ends_at;  /* with OK: when the login expires, by the clock of the loop; 0: never */
-    const char *out_why; /* after a refusal: a static text for the operator; NULL: none */
+    const char *out_why; /* after a refusal: for the operator, valid until auth_end; NULL: none */
     struct auth_login out_login; /* of a password */
     bool out_is_new_login;       /* out_login is right and new in the cache */
     struct net_worker_job job;   /* This and the following fields are internal. */

@@ -9,6 +9,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 
+#include "auth/claim.h"
 #include "auth/jwt_key.h"
 #include "auth/rules.h"
 #include "base/hash.h"
@@ -43,7 +44,8 @@ struct auth_jwt {
     size_t source_count, source_cap;
     _Atomic bool has_key_miss; /* no key fitted a token */
     unsigned algorithms;
-    char *audience, *issuer, *user_claim, *client_claim, *tenant_claim;
+    struct str_owned audience, issuer, client_audience;
+    struct str_owned user_claim, client_claim, tenant_claim, roles_claim, required_claims;
 };
 
 #define FAIL(error, ...) (snprintf(error, AUTH_JWT_ERROR_MAX, __VA_ARGS__), false)
@@ -150,16 +152,25 @@ static bool algorithms_read(struct auth_jwt *jwt, const char *list, char error[A
     return true;
 }
 
+static struct str_owned setting_dup(const char *text)
+{
+    return str_dup(text ? str_of(text) : STR(""));
+}
+
 struct auth_jwt *auth_jwt_new(const struct auth_jwt_conf *conf, char out_error[AUTH_JWT_ERROR_MAX])
 {
     struct auth_jwt *jwt = mem_new(sizeof *jwt);
+    jwt->audience = setting_dup(conf->audience);
+    jwt->issuer = setting_dup(conf->issuer);
+    jwt->client_audience = setting_dup(conf->client_audience);
+    jwt->user_claim = setting_dup(conf->user_claim);
+    jwt->client_claim = setting_dup(conf->client_claim);
+    jwt->tenant_claim = setting_dup(conf->tenant_claim);
+    jwt->roles_claim = setting_dup(conf->roles_claim);
+    jwt->required_claims = setting_dup(conf->required_claims);
+
     struct str all = str_of(conf->keys), one;
-    jwt->audience = mem_dup_text(conf->audience);
-    jwt->issuer = mem_dup_text(conf->issuer);
-    jwt->user_claim = mem_dup_text(conf->user_claim);
-    jwt->client_claim = mem_dup_text(conf->client_claim);
-    jwt->tenant_claim = mem_dup_text(conf->tenant_claim);
-    bool is_valid = algorithms_read(jwt, conf->algorithms, out_error);
+    bool is_valid = algorithms_read(jwt, conf->algorithms ? conf->algorithms : "", out_error);
     while (is_valid && all.n && str_next(&all, ',', &one))
         is_valid = source_read(jwt, one, out_error);
     return is_valid ? jwt : auth_jwt_free(jwt);
@@ -169,13 +180,17 @@ struct auth_jwt *auth_jwt_renew(const struct auth_jwt *old, struct str url, stru
                                 char out_error[AUTH_JWT_ERROR_MAX])
 {
     struct auth_jwt *jwt = mem_new(sizeof *jwt);
-    bool is_valid = true;
-    jwt->audience = mem_dup_text(old->audience);
-    jwt->issuer = mem_dup_text(old->issuer);
-    jwt->user_claim = mem_dup_text(old->user_claim);
-    jwt->client_claim = mem_dup_text(old->client_claim);
-    jwt->tenant_claim = mem_dup_text(old->tenant_claim);
+    jwt->audience = str_dup(old->audience.view);
+    jwt->issuer = str_dup(old->issuer.view);
+    jwt->client_audience = str_dup(old->client_audience.view);
+    jwt->user_claim = str_dup(old->user_claim.view);
+    jwt->client_claim = str_dup(old->client_claim.view);
+    jwt->tenant_claim = str_dup(old->tenant_claim.view);
+    jwt->roles_claim = str_dup(old->roles_claim.view);
+    jwt->required_claims = str_dup(old->required_claims.view);
     jwt->algorithms = old->algorithms;
+
+    bool is_valid = true;
     for (size_t i = 0; i < old->source_count && is_valid; i++) {
         const struct source *source = &old->source[i];
         source_put(jwt, source->name.view,
@@ -184,6 +199,24 @@ struct auth_jwt *auth_jwt_renew(const struct auth_jwt *old, struct str url, stru
             is_valid = keys_read(jwt, &jwt->source[i], out_error);
     }
     return is_valid ? jwt : auth_jwt_free(jwt);
+}
+
+bool auth_jwt_has_url(const struct auth_jwt *jwt, struct str url)
+{
+    for (size_t i = 0; i < jwt->source_count; i++)
+        if (str_eq(jwt->source[i].name.view, url))
+            return true;
+    return false;
+}
+
+bool auth_jwt_has_keys(const struct auth_jwt *jwt)
+{
+    return jwt->keys.count > 0;
+}
+
+bool auth_jwt_reads_tenant(const struct auth_jwt *jwt)
+{
+    return jwt->tenant_claim.n > 0;
 }
 
 void auth_jwt_set_current(struct auth_jwt *jwt, usec_t at)
@@ -207,11 +240,14 @@ struct auth_jwt *auth_jwt_free(struct auth_jwt *jwt)
     }
     mem_free(jwt->source);
     auth_jwt_keys_deinit(&jwt->keys);
-    mem_free(jwt->audience);
-    mem_free(jwt->issuer);
-    mem_free(jwt->user_claim);
-    mem_free(jwt->client_claim);
-    mem_free(jwt->tenant_claim);
+    str_free(&jwt->audience);
+    str_free(&jwt->issuer);
+    str_free(&jwt->client_audience);
+    str_free(&jwt->user_claim);
+    str_free(&jwt->client_claim);
+    str_free(&jwt->tenant_claim);
+    str_free(&jwt->roles_claim);
+    str_free(&jwt->required_claims);
     return mem_free(jwt);
 }
 
@@ -340,35 +376,74 @@ static bool audience_has(const struct codec_json *aud, struct str name)
     return is_found;
 }
 
-/* Checks audience, issuer and client identifier, and appends the user name. Returns NULL or the
- * reason. */
+/* Checks audience, issuer and client identifier. Returns NULL or the reason. */
 static const char *names_check(const struct auth_jwt *jwt, const struct codec_json *claims,
-                               struct str client_id, struct buf *out_user)
+                               struct str client_id)
 {
-    struct str user = codec_json_text(codec_json_get(claims, jwt->user_claim));
-    if (jwt->audience[0] && !audience_has(codec_json_get(claims, "aud"), str_of(jwt->audience)))
+    const struct codec_json *aud = codec_json_get(claims, "aud");
+    if (jwt->audience.n > 0 && !audience_has(aud, jwt->audience.view))
         return "the token is for another audience";
-    if (jwt->issuer[0] &&
-        !str_eq(codec_json_text(codec_json_get(claims, "iss")), str_of(jwt->issuer)))
+
+    /* Keycloak can give a token the audiences of all clients in which its user has a role. */
+    if (jwt->client_audience.n > 0 && audience_has(aud, jwt->client_audience.view))
+        return "the token also has the audience of MQTT clients, so it is no operator's";
+
+    struct str issuer = auth_claim_text(codec_json_get(claims, "iss"));
+    if (jwt->issuer.n > 0 && !str_eq(issuer, jwt->issuer.view))
         return "the token is from another issuer";
-    if (jwt->client_claim[0]) {
-        struct str id = codec_json_text(codec_json_get(claims, jwt->client_claim));
-        if (id.n == 0 || !str_eq(id, client_id))
-            return "the token is for another client identifier";
+
+    struct str id = auth_claim_text(auth_claim_find(claims, jwt->client_claim.view));
+    if (jwt->client_claim.n > 0 && (id.n == 0 || !str_eq(id, client_id)))
+        return "the token is for another client identifier";
+    return NULL;
+}
+
+static const char *demands_check(const struct auth_jwt *jwt, const struct codec_json *claims,
+                                 struct buf *why)
+{
+    struct str list = jwt->required_claims.view;
+    struct auth_claim_demand demand;
+    while (auth_claim_demand_next(&list, &demand)) {
+        if (auth_claim_meets(claims, &demand))
+            continue;
+
+        buf_printf(why, "the token lacks the required claim %.*s", STR_ARG(demand.name));
+        if (demand.value.p)
+            buf_printf(why, "=%.*s", STR_ARG(demand.value));
+        buf_put_u8(why, 0);
+        return (const char *)why->p;
     }
+    return NULL;
+}
+
+static const char *user_read(const struct auth_jwt *jwt, const struct codec_json *claims,
+                             struct buf *out)
+{
+    struct str user = auth_claim_text(auth_claim_find(claims, jwt->user_claim.view));
     if (user.n == 0 || user.n > UINT16_MAX || !str_is_utf8(user))
         return "the token has no valid user name";
-    buf_put_str(out_user, user);
+    buf_put_str(out, user);
     return NULL;
 }
 
 static const char *tenant_read(const struct auth_jwt *jwt, const struct codec_json *claims,
                                struct buf *out)
 {
-    const struct codec_json *tenant =
-        jwt->tenant_claim[0] ? codec_json_get(claims, jwt->tenant_claim) : NULL;
-    buf_put_str(out, codec_json_text(tenant));
+    const struct codec_json *tenant = auth_claim_find(claims, jwt->tenant_claim.view);
+    if (codec_json_kind(tenant) == CODEC_JSON_ARRAY && codec_json_count(tenant) > 1)
+        return "the token names several tenants, but must name one";
+
+    buf_put_str(out, auth_claim_text(tenant));
     return tenant && out->n == 0 ? "the tenant in the token must be a text" : NULL;
+}
+
+static const char *roles_read(const struct auth_jwt *jwt, const struct codec_json *claims,
+                              struct auth_jwt_login *out)
+{
+    out->uses_roles = jwt->roles_claim.n > 0;
+    if (!auth_claim_values_put(claims, jwt->roles_claim.view, &out->roles))
+        return "the roles in the token must be a list of texts";
+    return NULL;
 }
 
 static const char *rules_read(const struct codec_json *claims, struct auth_acl **out)
@@ -394,7 +469,13 @@ const char *auth_jwt_check(struct auth_jwt *jwt, struct str token, struct str cl
     if (!why)
         why = time_check(claims, now, &out->remaining);
     if (!why)
-        why = names_check(jwt, claims, client_id, &out->user);
+        why = names_check(jwt, claims, client_id);
+    if (!why)
+        why = user_read(jwt, claims, &out->user);
+    if (!why)
+        why = demands_check(jwt, claims, &out->why);
+    if (!why)
+        why = roles_read(jwt, claims, out);
     if (!why)
         why = tenant_read(jwt, claims, &out->tenant);
     if (!why)
@@ -408,5 +489,7 @@ void auth_jwt_login_deinit(struct auth_jwt_login *l)
 {
     buf_deinit(&l->user);
     buf_deinit(&l->tenant);
+    buf_deinit(&l->roles);
+    buf_deinit(&l->why);
     l->acl = auth_acl_free(l->acl);
 }

@@ -8,6 +8,7 @@
  *   LAST_BACKUP    empty; its time is that of the last backup of a node without a cluster
  *   TIMED_BACKUP   the schedule and last result of its timed backups
  *   STARTS         the times of the last starts, for the alarm about a node that keeps restarting
+ *   TOKEN_KEYS     the keys for tokens that the identity providers had last
  *   log/           the Raft log (engine/log.h)
  *   state/<store>/ the applied state of a store (engine/state.h) */
 #pragma once

@@ -10,6 +10,9 @@
  * so never run a command without its parameters. */
 #define HTTP_ADMIN_FENCE "Req-Id"
 
+/* Request: it comes from the console.  The page of another site cannot send this header. */
+#define HTTP_ADMIN_CONSOLE "X-Bilrost-Console"
+
 /* Answer: the length of the body. Proxies rewrite Content-Length, also for a body that is cut off. */
 #define HTTP_ADMIN_LENGTH "Bilrost-Length"
 

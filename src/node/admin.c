@@ -31,6 +31,12 @@ static bool is_out_of_service(void *arg)
     return n->is_out_of_service && !n->is_draining;
 }
 
+static struct auth_jwt *get_operator_tokens(void *arg)
+{
+    const struct node *n = arg;
+    return auth_files_jwt(n->auth, AUTH_JWT_OPERATORS);
+}
+
 static void put_metrics(void *arg, struct buf *out)
 {
     const struct node *n = arg;
@@ -124,6 +130,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .worker = n->worker,
         .console_dir = node_null_if_empty(c->console_dir),
         .console_names = c->console_names,
+        .sign_out_url = node_null_if_empty(c->console_sign_out_url),
         .body_bytes_max = (size_t)c->api_content_max,
         .retained_bytes_max = retained_bytes_max(c),
         .connection_count_max = (size_t)c->api_connection_max,
@@ -135,6 +142,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .not_ready = put_not_ready_reasons,
         .alarms = raise_alarms,
         .is_out_of_service = is_out_of_service,
+        .operator_tokens = get_operator_tokens,
         .metrics = put_metrics,
         .address_at = get_address,
         .tenant_host = &node_tenant_host,

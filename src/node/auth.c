@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "base/mem.h"
+#include "node/conf_priv.h"
 #include "node/node_priv.h"
 
 /* Loads each item of the key `plugins`, which is "FILE" or "FILE=SETTINGS". */
@@ -36,13 +37,6 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
     for (size_t i = 0; i < c->tenant_count; i++)
         if (c->tenant[i].acl_file[0])
             acl[count++] = (struct auth_acl){c->tenant[i].name, c->tenant[i].acl_file};
-    struct auth_jwt_conf jwt = {.keys = c->jwt_keys,
-                                .algorithms = c->jwt_algorithms,
-                                .audience = c->jwt_audience,
-                                .issuer = c->jwt_issuer,
-                                .user_claim = c->jwt_user_claim,
-                                .client_claim = c->jwt_client_claim,
-                                .tenant_claim = c->jwt_tenant_claim};
     struct auth_http_conf http = {
         .format = c->http_format,
         .endpoint = {[AUTH_HTTP_LOGIN] = c->http_login,
@@ -60,10 +54,15 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
                              .acl_file = node_null_if_empty(c->acl_file),
                              .acl = acl,
                              .acl_count = count,
-                             .jwt = c->jwt_keys[0] ? &jwt : NULL,
                              .http = &http,
                              .plugins = n->plugins};
     memcpy(conf.secret, n->auth_secret, sizeof conf.secret);
+
+    struct auth_jwt_conf jwt[AUTH_JWT_USE_COUNT];
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT; use++)
+        if (node_conf_token_get(c, use, &jwt[use]))
+            conf.jwt[use] = &jwt[use];
+
     char why[AUTH_ERROR_MAX];
     int r = auth_files_new(&conf, why, out_files);
     mem_free(acl);

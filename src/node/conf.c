@@ -537,9 +537,7 @@ size_t node_conf_check(struct node_conf *c)
     check_file_readable(c, node_conf_origin(c, "auth.password_file"), "auth.password_file",
                         c->password_file);
     check_file_readable(c, node_conf_origin(c, "auth.acl_file"), "auth.acl_file", c->acl_file);
-    if (!c->jwt_user_claim[0])
-        node_conf_error(c, node_conf_origin(c, "auth.jwt_user_claim"),
-                        "auth.jwt_user_claim is empty, but must name a claim, for example sub");
+    node_conf_token_check(c);
     check_file_readable(c, node_conf_origin(c, "auth.http_ca_file"), "auth.http_ca_file",
                         c->http_ca_file);
     check_file_readable(c, node_conf_origin(c, "auth.http_cert_file"), "auth.http_cert_file",

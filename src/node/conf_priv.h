@@ -1,6 +1,7 @@
 /* The table of configuration keys.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "auth/jwt.h"
 #include "definition/value.h"
 #include "node/conf.h"
 #include "session/settings.h"
@@ -88,6 +89,16 @@ struct node_conf_listener *node_conf_listener_add(struct node_conf *c, const cha
 struct node_conf_listener *node_conf_listener_find(struct node_conf *c, const char *name);
 /* Resets a listener to its defaults, with a new origin. */
 void node_conf_listener_reset(struct node_conf_listener *l, const char *where);
+
+/* ---- conf_token.c ---- */
+
+/* Returns false if such tokens are not configured.  The texts are those of c. */
+bool node_conf_token_get(const struct node_conf *c, enum auth_jwt_use use,
+                         struct auth_jwt_conf *out);
+/* Tells whether a node without keys for tokens would refuse all clients from the network. */
+bool node_conf_admits_only_tokens(const struct node_conf *c);
+void node_conf_token_check(struct node_conf *c);
+void node_conf_token_warnings(const struct node_conf *c, struct buf *warnings);
 
 /* ---- conf_text.c ---- */
 

@@ -81,6 +81,7 @@ static void raise_further_reasons(const struct node *n, struct alarm_list *out)
     if (health_is_sick(health))
         raise_sickness(health, out);
     node_storage_readiness_alarms(n, out);
+    node_jwks_readiness_alarms(n, out);
 }
 
 void node_health_alarms(const struct node *n, struct alarm_list *out)

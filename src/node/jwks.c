@@ -1,7 +1,8 @@
 /* Reads the keys of JSON Web Tokens from URLs (JWKS).  SPDX-License-Identifier: Apache-2.0
  *
  * The node reads them at its start, every five minutes, and soon after a token that matches no key.
- * After a failure the last keys stay in use.  Everything here runs on loop 0. */
+ * After a failure the last keys stay in use, also across a restart (jwks_file.c).  Everything here runs
+ * on loop 0. */
 #include <stdio.h>
 
 #include "auth/jwt.h"
@@ -9,6 +10,7 @@
 #include "base/redact.h"
 #include "codec/json.h"
 #include "net/clock.h"
+#include "node/conf_priv.h"
 #include "node/node_priv.h"
 
 #define CHECK_USEC USEC_SEC
@@ -17,7 +19,7 @@
 #define REQUEST_TIMEOUT_USEC (10 * USEC_SEC)
 #define KEYS_BYTES_MAX ((size_t)1 << 20)
 
-/* One URL of auth.jwt_keys. */
+/* One URL of auth.jwt_keys or auth.operator_keys. */
 struct node_jwks {
     struct list link;
     struct node *node;
@@ -27,6 +29,7 @@ struct node_jwks {
     struct buf text;     /* the last keys that were valid; empty: none yet */
     usec_t requested_at; /* 0: never */
     usec_t read_at;      /* when the keys were last read, or else when the first try began */
+    usec_t earlier_age;  /* of saved keys at read_at, which is the start of the node */
     bool is_fetching;
     bool is_removed;          /* from the configuration; freed when its request has ended */
     char why[AUTH_ERROR_MAX]; /* the last failure; empty: none */
@@ -61,19 +64,55 @@ static void record_failure(struct node_jwks *k, const char *why)
 static void log_skipped_keys(const struct node_jwks *k)
 {
     struct buf lines = {0};
-    auth_jwt_warnings_put(auth_files_jwt(k->node->auth), k->url.view, &lines);
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT && lines.n == 0; use++) {
+        const struct auth_jwt *jwt = auth_files_jwt(k->node->auth, use);
+        if (jwt)
+            auth_jwt_warnings_put(jwt, k->url.view, &lines);
+    }
     for (struct str rest = buf_str(&lines), line; rest.n && str_next(&rest, '\n', &line);)
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s", STR_ARG(line));
     buf_deinit(&lines);
 }
 
-/* From now on, a token whose key was missed before the oldest of the last requests is wrong. */
-static void publish_current_at(struct node *n)
+static usec_t age_of_keys(const struct node_jwks *k)
 {
-    usec_t at = USEC_NEVER;
+    return k->earlier_age + usec_until(k->read_at, net_clock_now());
+}
+
+/* From now on, a token whose key was missed before the oldest of the last requests is wrong. */
+static void publish_current_at(const struct node *n)
+{
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT; use++) {
+        struct auth_jwt *jwt = auth_files_jwt(n->auth, use);
+        if (!jwt)
+            continue;
+
+        usec_t at = USEC_NEVER;
+        list_each_item (k, &n->jwks, const struct node_jwks, link)
+            if (auth_jwt_has_url(jwt, k->url.view))
+                at = usec_min(at, k->current_at);
+        auth_jwt_set_current(jwt, at);
+    }
+}
+
+static bool take_key_miss(const struct node *n)
+{
+    bool has_miss = false;
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT; use++) {
+        struct auth_jwt *jwt = auth_files_jwt(n->auth, use);
+        has_miss |= jwt && auth_jwt_take_key_miss(jwt);
+    }
+    return has_miss;
+}
+
+static void save_keys(struct node *n)
+{
+    struct buf entries = {0};
     list_each_item (k, &n->jwks, const struct node_jwks, link)
-        at = k->is_removed ? at : usec_min(at, k->current_at);
-    auth_jwt_set_current(auth_files_jwt(n->auth), at);
+        if (!k->is_removed && k->text.n > 0)
+            node_jwks_file_entry_put(&entries, k->url.view, buf_str(&k->text), age_of_keys(k));
+    n->has_unsaved_jwks = !node_jwks_file_write(n, buf_str(&entries));
+    buf_deinit(&entries);
 }
 
 /* Gives all loops the new keys. */
@@ -125,7 +164,9 @@ static void on_answer(struct http_client_job *job)
         return;
     k->read_at = net_clock_now();
     k->current_at = k->requested_at;
+    k->earlier_age = 0;
     publish_current_at(k->node);
+    save_keys(k->node);
 }
 
 static void request_keys(struct node_jwks *k, usec_t now)
@@ -150,10 +191,12 @@ static void on_timer(void *arg, usec_t now)
         bool is_due =
             k->requested_at == 0 || age >= REFRESH_USEC || (k->why[0] && age >= RETRY_USEC);
         if (!is_due && age >= RETRY_USEC && !is_key_missing && !k->is_removed)
-            is_key_missing = auth_jwt_take_key_miss(auth_files_jwt(n->auth));
+            is_key_missing = take_key_miss(n);
         if (!k->is_fetching && !k->is_removed && (is_due || (is_key_missing && age >= RETRY_USEC)))
             request_keys(k, now);
     }
+    if (n->has_unsaved_jwks)
+        save_keys(n);
     if (!list_empty(&n->jwks))
         net_timer_set(n->loop[0], &n->jwks_timer, now + CHECK_USEC);
 }
@@ -198,22 +241,53 @@ static struct node_jwks *jwks_ensure(struct node *n, struct str url)
     return k;
 }
 
+static void use_saved_keys(struct node_jwks *k)
+{
+    struct buf text = {0};
+    usec_t age;
+    if (node_jwks_file_read(k->node, k->url.view, &text, &age))
+        apply_keys(k, buf_str(&text));
+    if (k->text.n > 0) {
+        k->earlier_age = age;
+        log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks",
+                 "%.*s: these are the saved keys, read %llu s ago", STR_ARG(buf_str(&k->name)),
+                 (unsigned long long)(age / USEC_SEC));
+    }
+    k->why[0] = 0; /* a damaged file is no failure of the URL */
+    buf_deinit(&text);
+}
+
+static void url_add(struct node *n, struct str url)
+{
+    struct node_jwks *k = jwks_ensure(n, url);
+    if (!k->is_removed)
+        return; /* clients and operators share it */
+    name_set(k);
+    k->is_removed = false;
+
+    bool is_starting = n->running_count == 0;
+    if (is_starting)
+        use_saved_keys(k);
+    else if (k->text.n > 0) /* the reload has read the files, but not the URL */
+        apply_keys(k, buf_str(&k->text));
+}
+
 /* Adds the URLs of the configuration and removes all others.  Known URLs keep their keys. */
 void node_jwks_configure(struct node *n, const struct node_conf *c)
 {
-    struct str all = str_of(c->jwt_keys), one;
-    list_each (&n->jwks, it) {
-        container_of(it, struct node_jwks, link)->is_removed = true;
+    n->admits_only_tokens = node_conf_admits_only_tokens(c);
+    list_each_item (k, &n->jwks, struct node_jwks, link)
+        k->is_removed = true;
+
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT; use++) {
+        struct auth_jwt_conf conf;
+        if (!node_conf_token_get(c, use, &conf))
+            continue;
+        for (struct str all = str_of(conf.keys), one; all.n && str_next(&all, ',', &one);)
+            if (auth_jwt_is_url(one))
+                url_add(n, one);
     }
-    while (all.n && str_next(&all, ',', &one))
-        if (auth_jwt_is_url(one)) {
-            struct node_jwks *k = jwks_ensure(n, one);
-            if (k->is_removed)
-                name_set(k);
-            k->is_removed = false;
-            if (k->text.n) /* the reload has read the files, but not the URL */
-                apply_keys(k, buf_str(&k->text));
-        }
+
     list_each_item (k, &n->jwks, struct node_jwks, link)
         if (k->is_removed && !k->is_fetching)
             jwks_free(k);
@@ -240,6 +314,15 @@ void node_jwks_alarms(const struct node *n, struct alarm_list *out)
     }
 }
 
+/* With other clients to serve, the node stays ready: an outage of the provider would else take all new
+ * nodes from them. */
+void node_jwks_readiness_alarms(const struct node *n, struct alarm_list *out)
+{
+    const struct auth_jwt *jwt = auth_files_jwt(n->auth, AUTH_JWT_CLIENTS);
+    if (n->admits_only_tokens && jwt && !auth_jwt_has_keys(jwt))
+        (void)alarm_raise(out, ALARM_TOKEN_KEYS_MISSING, NULL);
+}
+
 void node_jwks_metrics_put(const struct node *n, struct buf *out)
 {
     static const char name[] = "bilrost_auth_keys_age_seconds";
@@ -251,7 +334,6 @@ void node_jwks_metrics_put(const struct node *n, struct buf *out)
         buf_printf(out, "%s{url=", name);
         codec_json_put(
             out, buf_str(&k->name)); /* labels escape quotes and backslashes in the same way */
-        buf_printf(out, "} %llu\n",
-                   (unsigned long long)(usec_until(k->read_at, net_clock_now()) / USEC_SEC));
+        buf_printf(out, "} %llu\n", (unsigned long long)(age_of_keys(k) / USEC_SEC));
     }
 }

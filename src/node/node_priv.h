@@ -66,6 +66,13 @@ struct node {
     struct auth_http *http; /* asks services about logins */
     struct list jwks;       /* jwks.c: URLs with keys for tokens */
     struct net_timer jwks_timer;
+    bool has_unsaved_jwks;
+    bool admits_only_tokens; /* by its current listeners */
+    struct node_jwks_file {
+        struct net_worker_job job;
+        struct buf text; /* that the job writes; empty: there is no job */
+        int error;
+    } jwks_file;
     struct auth_files *auth;
     uint64_t auth_secret[4]; /* random; stays the same across reloads */
     struct broker *broker;
@@ -306,7 +313,17 @@ void node_jwks_init(struct node *n);
 void node_jwks_configure(struct node *n, const struct node_conf *c);
 void node_jwks_free(struct node *n);
 void node_jwks_alarms(const struct node *n, struct alarm_list *out);
+/* Raises an alarm if the node can admit no client, because it has no key yet. */
+void node_jwks_readiness_alarms(const struct node *n, struct alarm_list *out);
 void node_jwks_metrics_put(const struct node *n, struct buf *out);
+
+/* jwks_file.c: keeps these keys in the data directory. */
+/* Appends the saved keys of a URL, and tells how long ago it had them.  False: none.  Blocks. */
+bool node_jwks_file_read(const struct node *n, struct str url, struct buf *out_keys,
+                         usec_t *out_age);
+void node_jwks_file_entry_put(struct buf *entries, struct str url, struct str keys, usec_t age);
+/* Begins to replace the file.  Returns false if that must be tried again later. */
+bool node_jwks_file_write(struct node *n, struct str entries);
 
 /* data.c: data directory, replicated tables and stores; starts the broker. */
 must_use int node_data_open(struct node *n, char error[NODE_ERROR_MAX]);

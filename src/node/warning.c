@@ -8,6 +8,7 @@
 
 #include "codec/json.h"
 #include "net/clock.h"
+#include "node/conf_priv.h"
 #include "node/node_priv.h"
 
 #define LOG_USEC (USEC_SEC * 3600 * 24) /* the log repeats the warnings at this interval */
@@ -132,16 +133,6 @@ static void check_not_empty(const char *key, const char *file, struct buf *warni
         buf_printf(warnings, "%s: \"%s\" is empty: it allows no access\n", key, file);
 }
 
-static void check_audience(const struct node_conf *c, struct buf *warnings)
-{
-    bool accepts_tokens = false;
-    for (size_t i = 0; i < c->listener_count; i++)
-        accepts_tokens |= strstr(c->listener[i].auth, "jwt") != NULL;
-    if (accepts_tokens && !c->jwt_audience[0])
-        buf_put_str(warnings, STR("auth.jwt_audience is empty: tokens that the same keys have "
-                                  "signed for other services can log in too\n"));
-}
-
 static void check_values(const struct node_conf *c, struct buf *warnings)
 {
     buf_put_str(warnings, buf_str(&c->warnings));
@@ -156,7 +147,7 @@ static void check_values(const struct node_conf *c, struct buf *warnings)
     check_not_empty("auth.password_file", c->password_file, warnings);
     check_not_empty("auth.acl_file", c->acl_file, warnings);
     check_not_empty("apiServerConfig.tokenFile", c->api_tokens, warnings);
-    check_audience(c, warnings);
+    node_conf_token_warnings(c, warnings);
     check_settings(c, warnings);
 }
 

@@ -5,10 +5,28 @@
 
 /* ---- caller.c ---- */
 
-/* Returns the role of the caller, and sets req->who. */
-enum api_role api_authenticate(struct api_request *req);
+/* Sets req->caller. */
+void api_authenticate(struct api_request *req);
+/* For a token of the file or of the identity provider.  Any other gives no role. */
+void api_identify_token(const struct api *api, struct str token, struct api_caller *out);
+/* Answers a caller without a role. */
+void api_reply_unidentified(struct api_request *req);
 /* For a streamed response: false when its token or operator has lost the role meanwhile. */
 bool api_is_still_allowed(struct api_request *req);
+
+/* ---- origin.c ---- */
+
+/* Checks the headers Host and Origin, to reject requests from the pages of other sites. */
+bool api_is_same_origin(const struct api_request *req);
+/* The request also has the header of the console. */
+bool api_is_from_console(const struct api_request *req);
+
+/* ---- provider.c ---- */
+
+/* Tells whether single sign-on is configured, and this is a JSON Web Token. */
+bool api_provider_knows(const struct api *api, struct str token);
+/* Checks such a token.  A refused one gives no role, and the reason. */
+void api_provider_identify(const struct api *api, struct str token, struct api_caller *out);
 
 /* ---- token.c ---- */
 
@@ -18,10 +36,8 @@ struct str api_bearer_token(struct str header);
 /* Reads the token file, if there is one.  Returns 0, or -errno with a message in out_error. */
 must_use int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX]);
 void api_tokens_close(struct api *api);
-/* Returns the role of a token; API_ROLE_NONE when there is no such token. */
-enum api_role api_token_find(const struct api *api, struct str token);
-/* Sets req->who to the role and name of a valid token. */
-void api_token_name(struct api_request *req, struct str token);
+/* Returns false, and changes nothing, when the file has no such token. */
+bool api_token_identify(const struct api *api, struct str token, struct api_caller *out);
 enum api_role api_role_parse(struct str name);
 
 /* ---- console.c ---- */
@@ -36,9 +52,9 @@ must_use bool api_console_handle(struct api_request *req);
 /* Answers a request for /console/session: who is signed in, sign-in, sign-out. */
 void api_login_handle(struct api_request *req);
 
-/* Returns the role of the session that the cookie of this request names, and appends the name of
- * the operator to req->who. */
-enum api_role api_login_authenticate(struct api_request *req);
+/* Finds the operator whose session the cookie of this request names.  Returns false, and changes
+ * nothing, if there is none. */
+bool api_login_identify(struct api_request *req, struct api_caller *out);
 
 void api_logins_open(struct api *api);
 /* Cancels the waiting sign-ins.  Call it before the open requests are detached from the API. */

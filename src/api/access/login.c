@@ -2,7 +2,7 @@
  *
  * Invariants:
  * 1. A session has the role that its token or user has now.  It ends when the token or the user is
- *    removed, or when the user is disabled or gets another password.
+ *    removed, when the token expires, or when the user is disabled or gets another password.
  * 2. A cookie counts only beside the header X-Bilrost-Console.  A page of another site cannot send
  *    that header, and its browser does not send the cookie (SameSite).
  * 3. Each sign-in counts as failed until it has succeeded, so parallel guesses are slowed down
@@ -10,14 +10,13 @@
  *
  * Sessions are in the memory of this node only. */
 #include <stdio.h>
-#include <strings.h>
-#include <unistd.h>
 
 #include "api/access/access_priv.h"
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/mem.h"
 #include "base/version.h"
+#include "broker/broker.h"
 #include "codec/json_schema.h"
 #include "contact/times.h"
 #include "crypto/password.h"
@@ -119,67 +118,26 @@ static enum api_role operator_read(const struct api *api, struct str user, struc
     return out_hash->n ? role : API_ROLE_NONE;
 }
 
-/* Returns the current role of the session's token or user; none if the password has changed. */
-static enum api_role session_role(const struct api *api, const struct session *s)
+static void name_set(struct api_caller *caller, struct str user)
 {
+    snprintf(caller->who, sizeof caller->who, "%.*s", user.n < 64 ? (int)user.n : 64, user.p);
+    (void)str_copy(caller->name, sizeof caller->name, user);
+}
+
+/* The token or user of the session as it is now; without a role if the password has changed. */
+static void session_identify(const struct api *api, const struct session *s, struct api_caller *out)
+{
+    if (s->user.n == 0) {
+        api_identify_token(api, s->secret.view, out);
+        return;
+    }
+
     struct buf hash = {0};
-    if (s->user.n == 0)
-        return api_token_find(api, s->secret.view);
     enum api_role role = operator_read(api, s->user.view, &hash);
-    if (!crypto_hash_stands_for(buf_str(&hash), s->secret.view))
-        role = API_ROLE_NONE;
+    if (crypto_hash_stands_for(buf_str(&hash), s->secret.view))
+        out->role = role;
     buf_deinit(&hash);
-    return role;
-}
-
-/* ---- where a request comes from ---- */
-
-static bool name_is_listed(const char *list, struct str name)
-{
-    struct str rest = str_of(list), one;
-    while (rest.n && str_next(&rest, ',', &one))
-        if (one.n == name.n && strncasecmp(one.p, name.p, one.n) == 0)
-            return true;
-    return false;
-}
-
-/* Removes ":PORT". */
-static struct str without_port(struct str host)
-{
-    const char *colon = memrchr(host.p, ':', host.n), *bracket = memrchr(host.p, ']', host.n);
-    return colon && colon > bracket ? str_view(host.p, (size_t)(colon - host.p)) : host;
-}
-
-/* True for an IP address and for the names of this host.  The owner of any other name could point
- * it at this host after the browser has loaded a page from that name (DNS rebinding). */
-static bool is_own_name(const struct api *api, struct str name)
-{
-    struct net_address address;
-    char text[300], host[256] = "";
-    snprintf(text, sizeof text, "%.*s:1", (int)(name.n < 256 ? name.n : 256), name.p);
-    (void)gethostname(host, sizeof host - 1);
-    return net_address_parse(str_of(text), &address) == 0 || name_is_listed("localhost", name) ||
-           name_is_listed(host, name) || name_is_listed(api->conf.console_names, name);
-}
-
-/* Checks the headers Host and Origin, to reject requests from the pages of other sites. */
-static bool is_same_origin(const struct api_request *req)
-{
-    struct str host = api_header(req, "Host"), origin = api_header(req, "Origin");
-    /* A proxy may have replaced Host. Browsers send this header only with TLS or to loopback, where
-     * no other site can take the name. */
-    if (str_eq(api_header(req, "Sec-Fetch-Site"), STR("same-origin")))
-        return true;
-    if (!req->api->conf.tls && !is_own_name(req->api, without_port(host)))
-        return false; /* with TLS, the certificate has proved the name */
-    const char *at = memmem(origin.p, origin.n, "://", 3);
-    if (origin.n == 0)
-        return true;
-    if (!at)
-        return false;
-    origin = str_view(at + 3, origin.n - (size_t)(at + 3 - origin.p));
-    return (origin.n == host.n && strncasecmp(origin.p, host.p, host.n) == 0) ||
-           name_is_listed(req->api->conf.console_names, without_port(origin));
+    name_set(out, s->user.view);
 }
 
 /* ---- sessions ---- */
@@ -211,7 +169,7 @@ static struct session *session_find(struct api_request *req)
     struct api *api = req->api;
     struct session *found = NULL;
     usec_t now = loop_now(api);
-    if (api_header(req, "X-Bilrost-Console").n == 0 || !is_same_origin(req))
+    if (!api_is_from_console(req))
         return NULL;
     struct str key = session_cookie(req);
     for (struct list *it = api->logins->sessions.next, *next; it != &api->logins->sessions;
@@ -227,23 +185,25 @@ static struct session *session_find(struct api_request *req)
 }
 
 /* Also marks the session as used, or ends it if its token or user is no longer valid. */
-enum api_role api_login_authenticate(struct api_request *req)
+bool api_login_identify(struct api_request *req, struct api_caller *out)
 {
     struct session *s = list_empty(&req->api->logins->sessions) ? NULL : session_find(req);
-    enum api_role role = s ? session_role(req->api, s) : API_ROLE_NONE;
     if (!s)
-        return API_ROLE_NONE;
-    if (role < API_ROLE_READ) {
+        return false;
+
+    struct api_caller caller = {0};
+    session_identify(req->api, s, &caller);
+    if (caller.role < API_ROLE_READ) {
         session_end(req->api, s);
-        return API_ROLE_NONE;
+        return false;
     }
+
     s->used_at = loop_now(req->api);
     list_del(&s->link);
     list_push_back(&req->api->logins->sessions, &s->link);
-    snprintf(req->who, sizeof req->who, "%.*s", s->user.n < 64 ? (int)s->user.n : 64, s->user.p);
-    if (s->user.n == 0)
-        api_token_name(req, s->secret.view);
-    return role;
+    *out = caller;
+    out->has_session = true;
+    return true;
 }
 
 /* An empty value deletes the cookie. */
@@ -338,18 +298,33 @@ static void uncount_attempt(struct api_request *req, struct str user)
 
 /* ---- requests ---- */
 
-/* Tells the console who is signed in; an empty object means nobody. */
-static void reply_identity(struct api_request *req, enum api_role role, struct str name)
+static void identity_put(const struct api *api, const struct api_caller *caller, struct buf *b)
 {
+    api_put_text(b, "name", str_of(caller->name));
+    api_put_text(b, "role", str_of(api_role_name(caller->role)));
+    if (caller->tenant)
+        api_put_text(b, "tenant", caller->tenant->name.view);
+    api_put_text(b, "env", str_of(api->conf.env));
+    api_put_text(b, "version", str_of(api->conf.version));
+    api_put_text(b, "commit", str_of(version_commit));
+    api_put_uuid(b, "node", &api->conf.node);
+}
+
+/* Tells the console who is signed in; an object without a role means nobody. */
+static void reply_identity(struct api_request *req)
+{
+    const struct api_caller *caller = &req->caller;
     struct buf b = {0};
     buf_put_u8(&b, '{');
-    if (role != API_ROLE_NONE) {
-        api_put_text(&b, "name", name);
-        api_put_text(&b, "role", str_of(api_role_name(role)));
-        api_put_text(&b, "env", str_of(req->api->conf.env));
-        api_put_text(&b, "version", str_of(req->api->conf.version));
-        api_put_text(&b, "commit", str_of(version_commit));
-        api_put_uuid(&b, "node", &req->api->conf.node);
+    if (caller->role >= API_ROLE_READ && (caller->has_session || caller->is_from_proxy))
+        identity_put(req->api, caller, &b);
+
+    if (caller->is_from_proxy) {
+        api_put_bool(&b, "singleSignOn", true);
+        if (req->api->conf.sign_out_url)
+            api_put_text(&b, "signOutUrl", str_of(req->api->conf.sign_out_url));
+        if (caller->why[0])
+            api_put_text(&b, "refused", str_of(caller->why));
     }
     buf_put_u8(&b, '}');
     api_reply_json(req, &b);
@@ -394,7 +369,9 @@ static void login_end(struct login *l)
     } else {
         uncount_attempt(req, l->user.view);
         session_begin(req, l->user.view, buf_str(&l->hash));
-        reply_identity(req, l->role, l->user.view);
+        req->caller.role = l->role;
+        req->caller.has_session = true;
+        reply_identity(req);
     }
     login_free(l);
 }
@@ -429,7 +406,8 @@ static void login_verify(struct login *l)
     struct str name = l->hash.n ? l->user.view : STR("an unknown user");
     if (l->hash.n == 0)
         buf_put_str(&l->hash, STR(DUMMY_HASH));
-    snprintf(req->who, sizeof req->who, "%.*s", name.n < 64 ? (int)name.n : 64, name.p);
+    req->caller = (struct api_caller){0}; /* that of a proxy, or an earlier session */
+    name_set(&req->caller, name);
     api_who_append_address(req);
     if (!req->api->conf.worker || net_worker_push(req->api->conf.worker, req->api->conf.loop,
                                                   &l->job, password_check, password_check_done)) {
@@ -481,6 +459,28 @@ void api_logins_close(struct api *api)
     api->logins = mem_free(api->logins);
 }
 
+static void sign_in_token(struct api_request *req, struct str token)
+{
+    if (!admit_attempt(req, STR("")))
+        return;
+
+    struct api_caller *caller = &req->caller;
+    api_identify_token(req->api, token, caller);
+    api_who_append_address(req);
+    if (caller->is_undecided) {
+        api_reply_unidentified(req);
+    } else if (caller->role == API_ROLE_NONE) {
+        api_reply_text(req, 401, caller->why[0] ? caller->why : "there is no such token");
+    } else if (caller->role < API_ROLE_READ) {
+        api_reply_text(req, 403, "this token is only for metrics");
+    } else {
+        uncount_attempt(req, STR(""));
+        session_begin(req, STR(""), token);
+        caller->has_session = true;
+        reply_identity(req);
+    }
+}
+
 static void sign_in(struct api_request *req)
 {
     static const struct codec_json_member schema[] = {{"user", CODEC_JSON_T_TEXT, 0},
@@ -492,24 +492,13 @@ static void sign_in(struct api_request *req)
     if (!j)
         return;
     struct str token = codec_json_text(codec_json_get(j, "token"));
-    enum api_role role = token.n ? api_token_find(req->api, token) : API_ROLE_NONE;
     if (!codec_json_check(j, schema, why)) {
         api_reply_text(req, 400, why);
     } else if (token.n == 0) {
         sign_in_user(req, codec_json_text(codec_json_get(j, "user")),
                      codec_json_text(codec_json_get(j, "password")));
-    } else if (!admit_attempt(req, STR(""))) {
-        /* refused */
-    } else if (role == API_ROLE_NONE) {
-        api_reply_text(req, 401, "there is no such token");
-    } else if (role < API_ROLE_READ) {
-        api_reply_text(req, 403, "this token is only for metrics");
     } else {
-        api_token_name(req, token);
-        api_who_append_address(req);
-        uncount_attempt(req, STR(""));
-        session_begin(req, STR(""), token);
-        reply_identity(req, role, STR("token"));
+        sign_in_token(req, token);
     }
     codec_json_free(j);
 }
@@ -526,19 +515,16 @@ static void sign_out(struct api_request *req)
 void api_login_handle(struct api_request *req)
 {
     struct str method = http_method(req->http);
-    struct session *s;
     http_reply_header(req->http, "Cache-Control", STR("no-store"));
-    if (!is_same_origin(req)) {
+    if (!api_is_same_origin(req)) {
         api_reply_text(
             req, 403,
             "this name is not one of this node: open the console by its address or with TLS, "
             "or add the name to console_names");
     } else if (!req->is_change) {
-        s = req->role == API_ROLE_NONE ? NULL : session_find(req);
-        reply_identity(req, s ? req->role : API_ROLE_NONE,
-                       s && s->user.n ? s->user.view : STR("token"));
-    } else if (api_header(req, "X-Bilrost-Console").n == 0) {
-        api_reply_text(req, 403, "header not found: X-Bilrost-Console");
+        reply_identity(req);
+    } else if (api_header(req, HTTP_ADMIN_CONSOLE).n == 0) {
+        api_reply_text(req, 403, "header not found: " HTTP_ADMIN_CONSOLE);
     } else if (str_eq(method, STR("POST"))) {
         sign_in(req);
     } else if (str_eq(method, STR("DELETE"))) {

@@ -35,15 +35,15 @@ static const struct token *find(const struct api *api, struct str token)
     return found;
 }
 
-enum api_role api_token_find(const struct api *api, struct str token)
+bool api_token_identify(const struct api *api, struct str token, struct api_caller *out)
 {
     const struct token *t = find(api, token);
-    return t ? t->role : API_ROLE_NONE;
-}
+    if (!t)
+        return false;
 
-void api_token_name(struct api_request *req, struct str token)
-{
-    snprintf(req->who, sizeof req->who, "%s", find(req->api, token)->label);
+    *out = (struct api_caller){.role = t->role, .name = "token"};
+    snprintf(out->who, sizeof out->who, "%s", t->label);
+    return true;
 }
 
 /* The case of the scheme does not matter (RFC 9110, 11.1). */

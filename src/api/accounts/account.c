@@ -78,7 +78,7 @@ static struct listing *listing_new(struct api_request *req)
     struct listing *l = mem_new(sizeof *l);
     l->request = req;
     l->includes_hash =
-        req->role == API_ROLE_ADMIN && !str_eq(api_param(req, "hashes"), STR("false"));
+        req->caller.role == API_ROLE_ADMIN && !str_eq(api_param(req, "hashes"), STR("false"));
     return l;
 }
 

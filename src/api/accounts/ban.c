@@ -3,6 +3,7 @@
 
 #include "accounts/accounts.h"
 #include "api/core/core_priv.h"
+#include "broker/broker.h"
 #include "net/loop.h"
 #include "stores/accounts.h"
 
@@ -28,6 +29,14 @@ static void put_ban(const struct api_request *req, const struct accounts_record 
     codec_json_free(j);
 }
 
+/* How the records that the caller may see begin: the operator of a tenant sees only the bans of its
+ * clients.  They are adjacent in the list. */
+static void visible_prefix_put(const struct api_request *req, struct buf *out)
+{
+    if (req->caller.tenant)
+        auth_ban_record_name_put(out, AUTH_BAN_CLIENT, req->caller.tenant->name.view, STR(""));
+}
+
 static void list_done(void *arg, enum outcome outcome, struct accounts_reply *reply)
 {
     struct api_request *req = arg;
@@ -37,10 +46,17 @@ static void list_done(void *arg, enum outcome outcome, struct accounts_reply *re
         api_reply_outcome(req, outcome);
         return;
     }
+
+    struct buf prefix = {0};
+    visible_prefix_put(req, &prefix);
     buf_put_str(&b, STR("{\"bans\":["));
     while (accounts_reply_next(reply, &r))
-        put_ban(req, &r, &b);
-    api_reply_page(req, &b, reply->after);
+        if (str_has_prefix(r.name, buf_str(&prefix)))
+            put_ban(req, &r, &b);
+
+    bool has_more = str_has_prefix(reply->after, buf_str(&prefix));
+    buf_deinit(&prefix);
+    api_reply_page(req, &b, has_more ? reply->after : STR(""));
 }
 
 void api_bans(struct api_request *req)
@@ -52,7 +68,13 @@ void api_bans(struct api_request *req)
                                  .after = api_param(req, "after"),
                                  .contains = api_param(req, "contains"),
                                  .count_max = (uint32_t)count};
+
+    struct buf prefix = {0};
+    visible_prefix_put(req, &prefix);
+    if (str_cmp(page.after, buf_str(&prefix)) < 0)
+        page.after = buf_str(&prefix);
     stores_accounts_list(api_stores_client(req->api), &page, list_done, req);
+    buf_deinit(&prefix);
 }
 
 /* ---- changing ---- */

@@ -78,7 +78,7 @@ static void put_connector(const struct view *v, struct str name, const struct co
     api_put_text(b, "name", name);
     api_put_text(b, "kind", text_of(definition, "kind"));
     api_put_key(b, "definition");
-    if (v->request->role == API_ROLE_ADMIN)
+    if (v->request->caller.role == API_ROLE_ADMIN)
         codec_json_print(definition, b);
     else
         definition_put_without_secrets(b, definition);

@@ -16,24 +16,24 @@ static void forwarded_append(struct api_request *req)
     struct str name, value, last = STR("");
     struct net_cidr client;
     char text[NET_ADDRESS_TEXT];
-    size_t n = strlen(req->who);
+    size_t n = strlen(req->caller.who);
     for (void *at = NULL; http_header_next(req->http, &at, &name, &value);)
         while (strcasecmp(name.p, "X-Forwarded-For") == 0 && value.n > 0)
             must(str_next(&value, ',', &last));
     if (last.n == 0 || net_cidr_parse(text_trim(last), &client) != 0)
         return;
     (void)net_address_format_host(&client.base, text);
-    snprintf(req->who + n, sizeof req->who - n, " for %s", text);
+    snprintf(req->caller.who + n, sizeof req->caller.who - n, " for %s", text);
 }
 
 void api_who_append_address(struct api_request *req)
 {
     struct net_address peer;
     char text[NET_ADDRESS_TEXT] = "?";
-    size_t n = strlen(req->who);
+    size_t n = strlen(req->caller.who);
     if (http_peer(req->http, &peer))
         (void)net_address_format_host(&peer, text);
-    snprintf(req->who + n, sizeof req->who - n, " at %s", text);
+    snprintf(req->caller.who + n, sizeof req->caller.who - n, " at %s", text);
     forwarded_append(req);
 }
 
@@ -109,14 +109,14 @@ void api_audit_end(struct api_request *req, int status)
     struct str rest = buf_str(&req->audit_values);
     api_audit_begin(req);
     if (rest.n == 0)
-        api_audit_log(req->api, buf_str(&req->audit), req->who, status);
+        api_audit_log(req->api, buf_str(&req->audit), req->caller.who, status);
     for (size_t head_len = req->audit.n; rest.n > 0; req->audit.n = head_len) {
         size_t n = rest.n < VALUES_LEN_MAX ? rest.n : VALUES_LEN_MAX;
         while (n < rest.n && ((uint8_t)rest.p[n] & 0xC0) == 0x80)
             n++; /* to the end of the character */
         buf_printf(&req->audit, " values%s=%.*s", rest.n < req->audit_values.n ? "+" : "", (int)n,
                    rest.p);
-        api_audit_log(req->api, buf_str(&req->audit), req->who, status);
+        api_audit_log(req->api, buf_str(&req->audit), req->caller.who, status);
         rest = str_view(rest.p + n, rest.n - n);
     }
 }

@@ -19,6 +19,7 @@ enum api_role { API_ROLE_NONE, API_ROLE_METRICS, API_ROLE_READ, API_ROLE_OPERATE
 #define API_COMMON_PARAMS "req_id header_encoding tenant_id client_type client_meta_*"
 
 struct api_request;
+struct broker_tenant;
 struct cluster_member;
 
 struct api_route {
@@ -67,13 +68,25 @@ struct api_param {
     bool is_in_query;
 };
 
+/* Who has sent a request. */
+struct api_caller {
+    enum api_role role;
+    const struct broker_tenant
+        *tenant;        /* the role applies only there; NULL: to the whole cluster */
+    char who[512];      /* for the audit log */
+    char name[256];     /* for the console */
+    char why[200];      /* a token of the identity provider was refused; empty: no */
+    bool is_undecided;  /* the key of that token may still come */
+    bool is_from_proxy; /* the token is in the header, where a proxy puts it */
+    bool has_session;   /* of the console */
+};
+
 /* An open request. */
 struct api_request {
     struct list link;
     struct api *api;           /* NULL: the API was freed, so responses are dropped */
     struct http_request *http; /* NULL if api is NULL, and in requests of the node itself */
-    enum api_role role;
-    char who[208];                 /* the caller, as the audit log names it */
+    struct api_caller caller;
     const struct api_route *route; /* NULL: unknown path or method */
     uint64_t id;                   /* req_id of the client, or a generated one */
     bool is_unchanged;             /* for HTTP_ADMIN_UNCHANGED */
@@ -138,7 +151,7 @@ void api_reply_names(struct api_request *req, const char *const *name, size_t co
 
 /* ---- audit.c ---- */
 
-/* Adds the address of the client to req->who. */
+/* Adds the address of the client to req->caller.who. */
 void api_who_append_address(struct api_request *req);
 /* Notes the request line and the parameters, unless that was done already. */
 void api_audit_begin(struct api_request *req);

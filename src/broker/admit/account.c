@@ -1,7 +1,7 @@
 /* Users of the cluster: their rules, and changes while they are connected.
  *
  * 1. A client that is connected when its user is removed or disabled, or gets another password or
- *    tenant, is disconnected. So is a client whose tenant is removed.
+ *    tenant, is disconnected. So is a client whose tenant is removed, or the last role of its token.
  * 2. After a change of rules, each message for an ordinary subscription is checked again. A client
  *    with a shared subscription that is no longer allowed is disconnected, as a message that the
  *    chosen member may not read would be lost to all members. A persistent session stays, and
@@ -83,6 +83,37 @@ static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, str
     return broker_ban_applies(c, auth->client_id, c->user.view) ? CODEC_MQTT_RC_BANNED : 0;
 }
 
+/* Reads the rules of the roles that the token of c names. Returns false if it has no rights left. */
+static bool token_roles_apply(struct broker_conn *c)
+{
+    struct auth_acl *acl = auth_token_roles_read(accounts_of(c), c->admit.account->roles);
+    if (!acl)
+        return false;
+
+    auth_acl_free(c->admit.acl);
+    c->admit.acl = acl;
+    c->admit.acl_version = c->loop->acl_version - 1; /* forces a check of the subscriptions */
+    return true;
+}
+
+/* Returns false if the token gives no rights. Even without topics, its client could take a session
+ * over, and drop the messages in it. */
+static bool token_roles_take(struct broker_conn *c, struct auth_request *auth)
+{
+    if (!c->admit.account)
+        c->admit.account = mem_new(sizeof *c->admit.account);
+    c->admit.account->roles = auth->out_roles;
+    auth->out_roles = NULL;
+    return token_roles_apply(c);
+}
+
+static bool token_roles_refresh(struct broker_conn *c)
+{
+    const struct auth_token_roles *roles = c->admit.account->roles;
+    return !roles || roles->version == accounts_index_version(accounts_of(c), ACCOUNTS_ROLE) ||
+           token_roles_apply(c);
+}
+
 /* Runs once after a successful login. Remembers the versions of the records, so that
  * broker_account_update can detect changes. */
 uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
@@ -92,16 +123,22 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
     broker_account_set_rules(c, auth);
     if (auth->out_uses_http_access)
         broker_access_begin(c, auth_http_login_answer(auth->http));
-    c->admit.acl_version = c->loop->acl_version;
     c->admit.bans_version = accounts_index_version(accounts_of(c), ACCOUNTS_BAN);
     if (is_known) {
         struct broker_conn_account account = {.version = a->version,
                                               .roles_version = a->roles_version,
                                               .password_digest = password_digest(a),
+                                              .is_user = true,
                                               .has_fixed_tenant = auth->out_tenant.n > 0};
         c->admit.account = mem_dup(&account, sizeof(account));
         broker_rehash_offer(c->loop, auth);
     }
+    if (auth->out_roles && !token_roles_take(c, auth)) {
+        auth->out_why = "the token names no role of the cluster, and has no rules";
+        return CODEC_MQTT_RC_NOT_AUTHORIZED;
+    }
+    c->admit.acl_version = c->loop->acl_version;
+
     if (a->is_console_only && !c->admit.acl) {
         auth->out_why = "the user is for the web console only: give it roles or rules";
         return CODEC_MQTT_RC_NOT_AUTHORIZED;
@@ -118,7 +155,7 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
 
 /* Applies changes of the user record and of the roles to c. Returns false if the user may not stay
  * connected. */
-static bool account_refresh(struct broker_conn *c)
+static bool user_refresh(struct broker_conn *c)
 {
     const struct accounts_index *index = accounts_of(c);
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_USER, c->user.view);
@@ -143,6 +180,11 @@ static bool account_refresh(struct broker_conn *c)
     }
     auth_account_deinit(&a);
     return may_stay;
+}
+
+static bool account_refresh(struct broker_conn *c)
+{
+    return (!c->admit.account->is_user || user_refresh(c)) && token_roles_refresh(c);
 }
 
 bool broker_account_update(struct broker_conn *c)
@@ -178,6 +220,8 @@ void broker_account_set_rules(struct broker_conn *c, struct auth_request *auth)
     auth_acl_free(c->admit.acl);
     c->admit.acl = auth->out_acl;
     auth->out_acl = NULL;
+    if (c->admit.account)
+        c->admit.account->roles = auth_token_roles_free(c->admit.account->roles);
     c->admit.allowed_topic_hash = 0;
 }
 
@@ -185,6 +229,8 @@ void broker_account_leave(struct broker_conn *c)
 {
     broker_limit_leave(c);
     broker_access_end(c);
+    if (c->admit.account)
+        auth_token_roles_free(c->admit.account->roles);
     mem_free(c->admit.account);
     auth_acl_free(c->admit.acl);
 }

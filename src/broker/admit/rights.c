@@ -38,8 +38,9 @@ enum auth_acl_cover broker_rights_covers(const struct broker_conn *c, struct str
 /* In the ACL file of mosquitto and the rules of EMQX, a rule about $share/ has no effect. */
 bool broker_rights_deny_group(const struct broker_conn *c, const struct codec_topic_filter *f)
 {
-    bool has_rules_of_user = c->admit.acl && c->admit.account && c->admit.account->has_rules;
-    if (f->kind == CODEC_TOPIC_NORMAL || f->is_queue || !has_rules_of_user)
+    const struct broker_conn_account *account = c->admit.account;
+    bool has_rules_of_cluster = c->admit.acl && account && (account->has_rules || account->roles);
+    if (f->kind == CODEC_TOPIC_NORMAL || f->is_queue || !has_rules_of_cluster)
         return false;
 
     struct buf name = {0};

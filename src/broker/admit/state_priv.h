@@ -6,10 +6,12 @@
 #include "base/list.h"
 #include "base/map.h"
 
-/* The user of a connection, as last applied. */
+/* The user of a connection and the roles of its token, as last applied. */
 struct broker_conn_account {
     uint64_t version, roles_version, password_digest;
-    bool has_rules;        /* broker_admit_conn.acl has its rules */
+    struct auth_token_roles *roles; /* broker_admit_conn.acl has their rules; NULL: none */
+    bool is_user;                   /* of the cluster */
+    bool has_rules;                 /* broker_admit_conn.acl has its rules */
     bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
 };
 
@@ -18,7 +20,7 @@ struct broker_admit_conn {
     struct broker_access *access; /* answers of a service; NULL: the access rules decide */
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
     uint64_t bans_version;        /* when the bans were last checked */
-    struct broker_conn_account *account; /* NULL: not a user of the cluster */
+    struct broker_conn_account *account; /* NULL: neither a user of the cluster nor roles */
     const char *refused_why;             /* the limit that refuses this connection; NULL: none */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
     uint8_t refused_reason;              /* with refused_why: the reason code for CONNACK */

@@ -19,9 +19,12 @@ def signed(sign, header, claims):
     return text + "." + base64url(sign(text.encode()))
 
 
+def signed_with_secret(claims, secret=SECRET):
+    return signed(lambda text: hmac.new(secret, text, hashlib.sha256).digest(), {"alg": "HS256", "typ": "JWT"}, claims)
+
+
 def token(secret=SECRET, **claims):
-    return signed(lambda text: hmac.new(secret, text, hashlib.sha256).digest(), {"alg": "HS256", "typ": "JWT"},
-                  {"sub": "ann", "exp": int(time.time()) + 600, **claims})
+    return signed_with_secret({"sub": "ann", "exp": int(time.time()) + 600, **claims}, secret)
 
 
 def jwks(*secrets):

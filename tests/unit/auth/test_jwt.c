@@ -396,7 +396,7 @@ START_TEST(unknown_key_is_wrong_only_after_the_url_was_read_again)
     struct token_key old = token_key_new("ES256"), fresh = token_key_new("ES256");
     struct buf text = {0}, skipped = {0};
     struct auth_jwt *empty =
-        auth_jwt_new(&(struct auth_jwt_conf){"http://a:b@h/k", "", "", "", "sub", "", ""}, error);
+        auth_jwt_new(&(struct auth_jwt_conf){.keys = "http://a:b@h/k", .user_claim = "sub"}, error);
     buf_printf(&text, "{\"keys\":[{\"use\":\"enc\",\"kid\":\"e\"},{\"kty\":\"oct\",\"k\":\"AA\"},");
     token_jwk_put(&old, "old", &text);
     buf_printf(&text, "]}");
