@@ -63,10 +63,10 @@ class Browser:
 class Cluster:
     """Three nodes of scripts/virtualcluster; numbers begin with 1."""
 
-    def __init__(self, count=3, conf=""):
+    def __init__(self, count=3, conf="", auth='"anonymous", "password"'):
         self.dir = tempfile.mkdtemp(prefix="bilrost-console-")
         self.count = count
-        self.env = dict(os.environ, VIRTUALCLUSTER_DIR=self.dir, EXTRA_CONF=conf, MQTT_AUTH='"anonymous", "password"')
+        self.env = dict(os.environ, VIRTUALCLUSTER_DIR=self.dir, EXTRA_CONF=conf, MQTT_AUTH=auth)
 
     def start(self):
         self.run("up", "-n", str(self.count))
