@@ -154,6 +154,11 @@ static void half_broken_continue(struct half_broken *b, struct world *w)
         expect_cure(b, w, HALF_BROKEN_CRASH_CURE);
         b->sickness->availability.tester[f->other].may_be_unready =
             f->other == f->node || w->node_count > 3;
+
+        /* A node that was sick may wrongly take others for dead. So after its recovery, its publishers
+         * wait for the subscribers of the crashed node until that could have objected. */
+        if (is_sick(&w->node[f->other]))
+            b->sickness->availability.tester[f->other].due_at += CONTACT_REFUTE_USEC;
         return;
     }
 
