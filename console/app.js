@@ -410,7 +410,22 @@ window.addEventListener('hashchange', () => {
     if (session)
         showRoute();
 });
-api('GET', '/console/session')
+
+// After a change of keys at the identity provider, the node needs some seconds to fetch the new one.
+async function readSession()
+{
+    for (let triesLeft = 15;; triesLeft--) {
+        try {
+            return await api('GET', '/console/session');
+        } catch (error) {
+            if (error.status !== 503 || triesLeft === 0)
+                throw error;
+        }
+        await new Promise((resolve) => { setTimeout(resolve, 1000); });
+    }
+}
+
+readSession()
     .then(
         (s) => {
             session = s;

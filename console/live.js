@@ -38,7 +38,7 @@ export function showLive(root, route, context)
                                       rows,
                                       ),
                               );
-    let ending, waiting = [], drawing, seen = 0, missed = 0;
+    let ending, waiting = [], drawing, seen = 0, missed = 0, renewals = 0;
     const silent = new Set();
     root.append(
         el(
@@ -115,6 +115,7 @@ export function showLive(root, route, context)
             state,
             ending ? `${number(seen)} messages` : 'stopped',
             missed > 0 && `, ${number(missed)} more were too many to show`,
+            renewals > 0 && `, ${number(renewals)} short gaps when the connection was renewed`,
             silent.size > 0 && el('span', {class : 'error'},
                                   `, no answer from ${[...silent].map(nodeText).join(', ')}`),
         );
@@ -154,19 +155,22 @@ export function showLive(root, route, context)
         filter.disabled = true;
         rows.replaceChildren();
         waiting = [];
-        seen = missed = 0;
+        seen = missed = renewals = 0;
         silent.clear();
         draw();
         try {
             while (ending === mine) {
-                // the node ends each answer after an hour
+                // The node ends each answer after an hour, or when the operator's token expires.
+                const began = Date.now();
                 await stream(
                     '/messages',
                     {tenant_id : context.tenant, topic_filter : filter.value, seconds : 3600},
                     onLine,
                     mine.signal,
                 );
-                await new Promise((resolve) => { setTimeout(resolve, 1000); });
+                renewals++;
+                draw();
+                await new Promise((resolve) => { setTimeout(resolve, began + 1000 - Date.now()); });
             }
         } catch (error) {
             if (ending !== mine)

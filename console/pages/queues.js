@@ -41,6 +41,8 @@ function connectorTable(context)
     });
 }
 
+const mayDefine = (context) => context.may('admin') && !context.session.tenant;
+
 function showAll(root, context)
 {
     const count = (text, key) =>
@@ -69,7 +71,7 @@ function showAll(root, context)
               empty : 'There is no named queue.',
           });
     const add = () => askAddQueue(context.tenant, (id) => context.go('queues', [ id ]));
-    if (context.may('admin'))
+    if (mayDefine(context))
         titleBar(root, button('Add a queue…', add, {class : 'primary'}));
     root.append(card('Named queues', queues.element));
 
@@ -99,6 +101,7 @@ function showOne(root, id, context)
     const messages = queuedMessages(`$queue/${id}`, context, () => reload());
     const {tenant} = context, isAdmin = context.may('admin'), isOwn = !id.startsWith(CONNECTOR);
     titleBar(root, actions, el('a', {href : context.link('queues')}, 'Queues'), ' / ', name(id));
+    const mayChange = isOwn && mayDefine(context);
     const hasConnector = !isOwn && !context.session.tenant;
     const connector = hasConnector ? connectorView(id.slice(CONNECTOR.length), context, () => reload()) : null;
     if (connector)
@@ -116,8 +119,8 @@ function showOne(root, id, context)
                  button('Rewind…', () => askRewindQueue(tenant, id, reload)),
              isAdmin && (q.deadLetters > 0 || !isOwn) &&
                  button('Retry dead letters…', () => askRetryQueue(tenant, id, reload)),
-             isAdmin && isOwn && button('Change…', () => askChangeQueue(tenant, queue, reload)),
-             isAdmin && isOwn && button('Remove…', remove, {class : 'danger'}));
+             mayChange && button('Change…', () => askChangeQueue(tenant, queue, reload)),
+             mayChange && button('Remove…', remove, {class : 'danger'}));
         fill(
             now, facts([
                 [ 'Waiting', `${number(q.queued)} · ${bytes(q.queuedBytes)}` ],

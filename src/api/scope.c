@@ -2,7 +2,8 @@
  *
  * Each endpoint of this list shows and changes only what belongs to the tenant in its parameter
  * tenant_id.  Users, roles and connectors have names of the whole cluster, and could give rights beyond a
- * tenant.  The limits of a tenant protect the others, so its own operators cannot change them. */
+ * tenant.  The limits of a tenant protect the others, so its own operators cannot change them.  Nor can
+ * they define named queues, which have their own limits. */
 #include <stdio.h>
 
 #include "api/route_priv.h"
@@ -38,8 +39,6 @@ static void (*const of_one_tenant[])(struct api_request *req) = {
     api_queue_show,
     api_queue_purge,
     api_named_queue,
-    api_named_queue_put,
-    api_named_queue_delete,
     api_named_queue_rewind,
     api_named_queue_skip,
     api_dead_letters_retry,

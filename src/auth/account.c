@@ -28,8 +28,7 @@ static void rules_put(const struct codec_json *record, struct buf *out)
     (void)auth_account_rules_put(codec_json_get(record, "rules"), out);
 }
 
-/* Returns false if there is no such role. */
-static bool role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
 {
     char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
@@ -42,7 +41,6 @@ static bool role_rules_put(const struct accounts_index *index, struct str name, 
     struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
     rules_put(role, out);
     codec_json_free(role);
-    return r != NULL;
 }
 
 /* If the rules cannot be read, nothing is allowed. */
@@ -67,7 +65,7 @@ static struct auth_acl *rules_read(const struct accounts_index *index,
     struct buf text = {0};
     rules_put(user, &text);
     for (size_t i = 0; i < codec_json_count(roles); i++)
-        (void)role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
+        role_rules_put(index, codec_json_text(codec_json_at(roles, i)), &text);
 
     struct auth_acl *acl = rules_parse(buf_str(&text));
     buf_deinit(&text);
@@ -162,21 +160,22 @@ struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
                                        struct auth_token_roles *roles)
 {
     struct buf text = {0};
-    bool has_role;
 
     /* An import changes the roles in a safe order, which a reading across two changes would mix up. */
     do {
         roles->version = accounts_index_version(index, ACCOUNTS_ROLE);
         text.n = 0;
-        has_role = false;
         for (struct str rest = roles->names.view, name; rest.n && str_next(&rest, '\n', &name);)
-            has_role |= role_rules_put(index, name, &text);
+            role_rules_put(index, name, &text);
     } while (roles->version != accounts_index_version(index, ACCOUNTS_ROLE));
 
-    struct auth_acl *acl = NULL;
-    if (has_role || !auth_acl_is_empty(roles->own))
-        acl = rules_parse(buf_str(&text));
+    struct auth_acl *acl = rules_parse(buf_str(&text));
     buf_deinit(&text);
+
+    /* An import creates a role with its deny rules first. A device that it admitted then would lose
+     * its queued messages. */
+    if (!auth_acl_allows_a_topic(acl) && auth_acl_is_empty(roles->own))
+        return auth_acl_free(acl);
     if (!acl || !roles->own)
         return acl;
 

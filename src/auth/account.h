@@ -45,7 +45,7 @@ struct auth_token_roles *auth_token_roles_new(struct str names, struct auth_acl 
 /* Accepts NULL; returns NULL. */
 struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles);
 /* Returns the rules of the token and its roles, which the caller frees. Returns NULL if the token has
- * no rules, and the cluster none of its roles. */
+ * no rules, and none of its roles allows a topic. */
 struct auth_acl *auth_token_roles_read(const struct accounts_index *x,
                                        struct auth_token_roles *roles);
 

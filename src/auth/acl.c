@@ -302,6 +302,14 @@ struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_a
     return acl;
 }
 
+bool auth_acl_allows_a_topic(const struct auth_acl *acl)
+{
+    for (size_t i = 0; acl && i < acl->count; i++)
+        if (!(acl->rule[i].access & ACCESS_DENY))
+            return true;
+    return false;
+}
+
 bool auth_acl_is_empty(const struct auth_acl *acl)
 {
     return !acl || acl->count == 0;

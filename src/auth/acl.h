@@ -56,7 +56,8 @@ must_use bool auth_acl_new_ordered(const struct auth_acl_rule *rule, size_t coun
 /* The rules of one client from two sources: the deny rules of `roles`, then `own` in its order, then
  * the other rules of `roles`. Both are rules of one client, and are copied. */
 struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_acl *own);
-/* Accepts NULL. */
+/* These accept NULL. */
+bool auth_acl_allows_a_topic(const struct auth_acl *acl);
 bool auth_acl_is_empty(const struct auth_acl *acl);
 struct auth_acl *auth_acl_free(struct auth_acl *acl);
 

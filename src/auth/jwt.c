@@ -214,6 +214,11 @@ bool auth_jwt_has_keys(const struct auth_jwt *jwt)
     return jwt->keys.count > 0;
 }
 
+bool auth_jwt_reads_roles(const struct auth_jwt *jwt)
+{
+    return jwt->roles_claim.n > 0;
+}
+
 bool auth_jwt_reads_tenant(const struct auth_jwt *jwt)
 {
     return jwt->tenant_claim.n > 0;
@@ -477,9 +482,11 @@ const char *auth_jwt_check(struct auth_jwt *jwt, struct str token, struct str cl
     if (!why)
         why = roles_read(jwt, claims, out);
     if (!why)
-        why = tenant_read(jwt, claims, &out->tenant);
-    if (!why)
         why = rules_read(claims, &out->acl);
+    if (!why) {
+        why = tenant_read(jwt, claims, &out->tenant);
+        out->lacks_only_tenant = why != NULL;
+    }
     codec_json_free(header);
     codec_json_free(claims);
     return why;

@@ -47,6 +47,7 @@ struct auth_jwt *auth_jwt_free(struct auth_jwt *j);
 bool auth_jwt_is_url(struct str name);
 bool auth_jwt_has_url(const struct auth_jwt *j, struct str url);
 bool auth_jwt_has_keys(const struct auth_jwt *j);
+bool auth_jwt_reads_roles(const struct auth_jwt *j);
 bool auth_jwt_reads_tenant(const struct auth_jwt *j);
 /* Appends one line for each skipped key of this URL, or of the files if url is empty. */
 void auth_jwt_warnings_put(const struct auth_jwt *j, struct str url, struct buf *out);
@@ -65,6 +66,7 @@ struct auth_jwt_login {
     struct buf roles;        /* one name on each line */
     usec_t remaining;        /* until the token expires; 0: it does not */
     bool may_need_new_key;   /* after a refusal: the key may be at a URL by now */
+    bool lacks_only_tenant;  /* after a refusal: all is good but the claim with the tenant */
     struct buf why;          /* internal */
 };
 

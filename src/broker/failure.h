@@ -19,6 +19,7 @@ struct broker;
 /* lines: one JSON object per line, in any order. */
 typedef void broker_failures_cb(void *arg, struct str lines);
 
-/* Copies the names. client: empty for all clients of the tenant. */
+/* Copies the names. client: empty for all clients of the tenant. Failures before a login count for the
+ * tenant of the listener; needs_known_tenant omits them. */
 void broker_failures_get(struct broker *b, struct str tenant, struct str client,
-                         broker_failures_cb *cb, void *arg);
+                         bool needs_known_tenant, broker_failures_cb *cb, void *arg);

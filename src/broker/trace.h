@@ -23,6 +23,7 @@ struct broker_trace_query {
     struct str address; /* an address, or a range as 10.0.0.0/8 */
     bool is_messages;   /* with filter: the messages with their payloads, and nothing else */
     bool is_end;
+    bool needs_known_tenant; /* omits what comes before a login: it may be of another tenant */
 };
 /* for STR_PACK */
 #define BROKER_TRACE_TEXTS(q) &(q).tenant, &(q).client, &(q).filter, &(q).address

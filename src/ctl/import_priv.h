@@ -147,6 +147,7 @@ void ctl_import_undo_copies(const struct import *import, const struct codec_json
 
 /* import_roles.c: the steps of one role among several that change. */
 void ctl_import_order_role_in_stages(struct import *import, size_t i);
+bool ctl_import_role_denies(const struct codec_json *role);
 /* rules is a JSON list. */
 void ctl_import_role_line_put(struct str name, struct str rules, struct buf *line);
 

@@ -112,6 +112,9 @@ static struct warning warning_of(const struct import *import, size_t i,
     enum import_action action = import->shared->state[i].action;
     if (item->kind == CTL_TENANT && action == IMPORT_REMOVE)
         return (struct warning){"its sessions and retained messages stay stored", STR("")};
+    if (item->kind == CTL_ROLE && action == IMPORT_REMOVE && ctl_import_role_denies(current) &&
+        !ctl_import_is_leftover_copy(item))
+        return (struct warning){"clients whose tokens name it lose its deny rules", STR("")};
     if (!wanted)
         return (struct warning){NULL, STR("")};
 
@@ -159,7 +162,9 @@ void ctl_import_warn(const struct import *import)
             break;
 
         struct codec_json *wanted = ctl_line_parse(item->wanted.view),
-                          *current = wanted ? ctl_line_parse(item->current.view) : NULL;
+                          *current = wanted || item->kind == CTL_ROLE
+                                         ? ctl_line_parse(item->current.view)
+                                         : NULL;
         struct warning warning = warning_of(import, i, wanted, current);
         if (warning.text) {
             struct buf text = {0};

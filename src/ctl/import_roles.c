@@ -38,6 +38,15 @@ static bool rule_split(struct str rule, struct str *out_filter)
     return has_access && str_eq(str_view(rule.p, n), STR("deny"));
 }
 
+bool ctl_import_role_denies(const struct codec_json *role)
+{
+    struct str filter;
+    for (size_t i = 0; i < codec_json_count(GET(role, "rules")); i++)
+        if (rule_split(definition_item(GET(role, "rules"), i), &filter))
+            return true;
+    return false;
+}
+
 static enum import_phase phase_of_addition(struct str rule)
 {
     struct str filter;

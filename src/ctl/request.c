@@ -243,12 +243,15 @@ static int node_names_load(const struct request *req)
                      show == CTL_SHOW_TRACE;
     if (!has_nodes || req->options->is_json)
         return 0;
-    int r = ctl_call(req->options, &(struct ctl_call){.method = "GET", .path = "/cluster"}, &body);
+    int r = ctl_call_quiet(req->options, &(struct ctl_call){.method = "GET", .path = "/cluster"},
+                           &body);
     struct codec_json *cluster = r ? NULL : codec_json_parse(buf_str(&body), why);
     ctl_node_names_set(cluster);
     codec_json_free(cluster);
     buf_deinit(&body);
-    return r;
+
+    /* The operator of a tenant may not list the nodes. The command itself reports any other refusal. */
+    return r == CTL_EXIT_REFUSED ? 0 : r;
 }
 
 static int run_request(struct request *req)

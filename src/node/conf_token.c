@@ -180,6 +180,10 @@ void node_conf_token_warnings(const struct node_conf *c, struct buf *warnings)
     if (c->operator_roles_claim[0] && !c->operator_audience[0])
         buf_put_str(warnings, STR("auth.operator_roles_claim is set, but auth.operator_audience is "
                                   "empty: single sign-on is off\n"));
+    bool have_same_provider = c->operator_audience[0] && !c->operator_keys[0];
+    if (have_same_provider && c->jwt_tenant_claim[0] && !c->operator_tenant_claim[0])
+        buf_put_str(warnings, STR("the tokens of clients name a tenant, but each operator's role "
+                                  "applies to all tenants: set auth.operator_tenant_claim\n"));
     if (!has_token_listener(c))
         return;
 

@@ -29,7 +29,7 @@ struct node_jwks {
     struct buf text;     /* the last keys that were valid; empty: none yet */
     usec_t requested_at; /* 0: never */
     usec_t read_at;      /* when the keys were last read, or else when the first try began */
-    usec_t earlier_age;  /* of saved keys at read_at, which is the start of the node */
+    usec_t earlier_age;  /* of saved keys at read_at, when the file was read */
     bool is_fetching;
     bool is_removed;          /* from the configuration; freed when its request has ended */
     char why[AUTH_ERROR_MAX]; /* the last failure; empty: none */
@@ -248,12 +248,14 @@ static void use_saved_keys(struct node_jwks *k)
     if (node_jwks_file_read(k->node, k->url.view, &text, &age))
         apply_keys(k, buf_str(&text));
     if (k->text.n > 0) {
+        k->read_at = net_clock_now();
         k->earlier_age = age;
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks",
                  "%.*s: these are the saved keys, read %llu s ago", STR_ARG(buf_str(&k->name)),
                  (unsigned long long)(age / USEC_SEC));
     }
-    k->why[0] = 0; /* a damaged file is no failure of the URL */
+    if (k->requested_at == 0) /* a damaged file is no failure of the URL */
+        k->why[0] = 0;
     buf_deinit(&text);
 }
 
@@ -265,11 +267,10 @@ static void url_add(struct node *n, struct str url)
     name_set(k);
     k->is_removed = false;
 
-    bool is_starting = n->running_count == 0;
-    if (is_starting)
-        use_saved_keys(k);
-    else if (k->text.n > 0) /* the reload has read the files, but not the URL */
+    if (k->text.n > 0) /* the reload has read the files, but not the URL */
         apply_keys(k, buf_str(&k->text));
+    else
+        use_saved_keys(k);
 }
 
 /* Adds the URLs of the configuration and removes all others.  Known URLs keep their keys. */

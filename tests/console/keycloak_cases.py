@@ -102,10 +102,10 @@ def check_foreign_tokens(recipe, device_token):
 
 def check_tenants(w, recipe, cluster):
     recipe.sign_in_as_admin()
-    recipe.shell(recipe.steps[6][0], cluster.dir + "/n1/api.sock")
+    recipe.shell(recipe.steps[6][1], cluster.dir + "/n1/api.sock")
     with open(cluster.dir + "/n1/bilrostd.conf") as f:
         settings = f.read()
-    settings = settings.replace('jwt_required_claims = ["typ=Bearer"];', recipe.steps[6][1].partition("{")[2].rpartition("}")[0])
+    settings = settings.replace('jwt_required_claims = ["typ=Bearer"];', recipe.steps[6][0].partition("{")[2].rpartition("}")[0])
     with open(cluster.dir + "/n1/bilrostd.conf", "w") as f:
         f.write(settings)
     with open(cluster.dir + "/n1/pid") as f:
@@ -158,10 +158,10 @@ def test_recipe_for_keycloak(w):
         recipe.shell(recipe.steps[1][0] + recipe.steps[2][0])
 
         # virtualcluster has the section of the API, and a file can have it only once.
-        settings, api_section, sign_out = recipe.steps[3][0].partition("apiServerConfig: { metricsWithoutToken = false; };")
+        settings, api_section, sign_out = recipe.steps[3][0].partition("apiServerConfig: { metricsWithoutToken = false; healthWithoutToken = true; };")
         assert api_section
         with contextlib.closing(Cluster(conf=settings + sign_out, auth='"jwt"')) as cluster:
-            cluster.env["apiServerConfig_metricsWithoutToken"] = "false"
+            cluster.env.update(apiServerConfig_metricsWithoutToken="false", apiServerConfig_healthWithoutToken="true")
             cluster.start()
             recipe.start_apache(cluster.value(1, "api"), "openid")
 

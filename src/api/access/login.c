@@ -521,6 +521,8 @@ void api_login_handle(struct api_request *req)
             req, 403,
             "this name is not one of this node: open the console by its address or with TLS, "
             "or add the name to console_names");
+    } else if (!req->is_change && req->caller.is_undecided) {
+        api_reply_unidentified(req);
     } else if (!req->is_change) {
         reply_identity(req);
     } else if (api_header(req, HTTP_ADMIN_CONSOLE).n == 0) {

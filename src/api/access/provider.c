@@ -43,9 +43,11 @@ static const struct broker_tenant *tenant_find(const struct api *api, struct str
     return NULL;
 }
 
-/* Sets the role and the tenant.  Returns NULL, or why the person is no operator. */
+/* Sets the role and the tenant.  Returns NULL, or why the person is no operator.  tenant_error matters only
+ * to the operator of a tenant: that of the cluster may be a member of several organizations. */
 static const char *rights_read(const struct api *api, const struct auth_jwt *jwt,
-                               const struct auth_jwt_login *login, struct api_caller *out)
+                               const struct auth_jwt_login *login, const char *tenant_error,
+                               struct api_caller *out)
 {
     if (login->remaining == 0)
         return "the token of an operator must expire";
@@ -61,6 +63,8 @@ static const char *rights_read(const struct api *api, const struct auth_jwt *jwt
 
     if (plain < API_ROLE_READ)
         return "the token has none of the roles read, operate and admin";
+    if (tenant_error)
+        return tenant_error;
     if (login->tenant.n == 0)
         return "the token names no tenant, and none of the roles cluster-read, cluster-operate and "
                "cluster-admin";
@@ -97,8 +101,8 @@ void api_provider_identify(const struct api *api, struct str token, struct api_c
     *out = (struct api_caller){.who = "a wrong token", .is_undecided = login.may_need_new_key};
     if (login.user.n > 0)
         name_set(out, buf_str(&login.user));
-    if (!why)
-        why = rights_read(api, jwt, &login, out);
+    if (!why || login.lacks_only_tenant)
+        why = rights_read(api, jwt, &login, why, out);
     if (why)
         (void)str_copy(out->why, sizeof out->why, str_of(why));
     auth_jwt_login_deinit(&login);

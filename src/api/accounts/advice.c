@@ -51,6 +51,13 @@ static bool has_role(const struct accounts_record *user, struct str role, struct
     return is_found;
 }
 
+static bool can_tokens_name_roles(const struct api *api)
+{
+    const struct auth_files *files = broker_auth_get(api->conf.broker);
+    const struct auth_jwt *jwt = files ? auth_files_jwt(files, AUTH_JWT_CLIENTS) : NULL;
+    return jwt && auth_jwt_reads_roles(jwt);
+}
+
 void api_advise_on_role_removal(struct api_request *req, struct str role)
 {
     struct buf quoted = {0};
@@ -65,6 +72,8 @@ void api_advise_on_role_removal(struct api_request *req, struct str role)
         api_warn(req,
                  "users such as %.*s still have this role, which now neither allows nor denies",
                  API_SHORT(user[i]->name));
+    else if (can_tokens_name_roles(req->api))
+        api_warn(req, "tokens may still name this role, which now neither allows nor denies");
 
     mem_free(user);
     buf_deinit(&quoted);

@@ -8,6 +8,8 @@
 #include "stores/accounts.h"
 
 #define LIMIT_MAX 1000u
+#define TENANT_TEXT_MAX 512u    /* client identifier and reason */
+#define TENANT_BANS_MAX 100000u /* of the whole cluster */
 #define SECONDS_MAX ((uint64_t)3650 * 86400)
 
 /* ---- reading ---- */
@@ -137,6 +139,23 @@ static void put_record_value(const struct api_request *req, struct str subject,
     buf_put_u8(out, '}');
 }
 
+/* Each node has all bans in memory, and no limit of a tenant covers them.  If the operator of a tenant
+ * asks for too much, sends an error and returns false. */
+static bool require_room_for_ban(struct api_request *req)
+{
+    if (!req->caller.tenant)
+        return true;
+
+    const struct accounts_index *index = stores_accounts(req->api->conf.stores);
+    if (api_param(req, "name").n + api_param(req, "why").n > TENANT_TEXT_MAX)
+        api_reply_text(req, 400, "the name and the reason have more than 512 bytes");
+    else if (accounts_index_count(index, ACCOUNTS_BAN) >= TENANT_BANS_MAX)
+        api_reply_text(req, 403, "with 100000 bans, only an operator of the cluster can add one");
+    else
+        return true;
+    return false;
+}
+
 /* Adds or replaces a ban.  Without the header "seconds", it never expires. */
 void api_ban(struct api_request *req)
 {
@@ -144,7 +163,7 @@ void api_ban(struct api_request *req)
     uint64_t duration_sec;
     struct str subject;
     bool must_be_new = str_eq(api_param(req, "create"), STR("true"));
-    if (!api_require_word(req, "create", "true if-missing false") ||
+    if (!require_room_for_ban(req) || !api_require_word(req, "create", "true if-missing false") ||
         !api_param_number(req, "seconds", 0, SECONDS_MAX, 0, &duration_sec) ||
         !parse_record_name(req, &name, &subject)) {
         buf_deinit(&name);

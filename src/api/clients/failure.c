@@ -14,8 +14,8 @@ static void local_failures_done(void *arg, struct str lines)
 void api_serve_failures(struct api *api, const struct api_peer_request *request,
                         struct api_peer_job *job)
 {
-    broker_failures_get(api->conf.broker, request->tenant, request->client, local_failures_done,
-                        job);
+    broker_failures_get(api->conf.broker, request->tenant, request->client,
+                        request->needs_known_tenant, local_failures_done, job);
 }
 
 struct failures {
@@ -84,7 +84,8 @@ void api_failures(struct api_request *req)
     struct api_peer_request q = {.op = API_PEER_FAILURES,
                                  .tenant = api_param(req, "tenant_id"),
                                  .client = api_param(req, "client_id"),
-                                 .count_max = 1};
+                                 .count_max = 1,
+                                 .needs_known_tenant = req->caller.tenant != NULL};
     q.has_client = q.client.n > 0;
     api_peer_list_all(req->api, &q, on_node_answer, failures_end, f);
 }

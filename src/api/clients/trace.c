@@ -22,7 +22,11 @@
 #define KEEPALIVE_USEC USEC_SEC /* without lines, an empty line shows that the trace is alive */
 #define SECONDS_MAX 3600u
 #define SECONDS_DEFAULT 300u
-#define TRACES_MAX 8u /* of this node */
+
+/* Of this node.  The operators of tenants have their own, so that they take none from the others. */
+#define CLUSTER_TRACES_MAX 8u
+#define TENANT_TRACES_MAX 4u
+#define ALL_TENANTS_TRACES_MAX 32u
 
 struct traced_node {
     struct uuid node;
@@ -57,10 +61,10 @@ static void take_done(void *arg, struct str lines, uint64_t missed)
 void api_serve_trace(struct api *api, const struct api_peer_request *request,
                      struct api_peer_job *job)
 {
-    struct broker_trace_query q = {request->conn_id,       request->tenant,
-                                   request->client,        request->filter,
-                                   request->address,       request->op == API_PEER_MESSAGES,
-                                   request->is_unsubscribe};
+    struct broker_trace_query q = {request->conn_id,        request->tenant,
+                                   request->client,         request->filter,
+                                   request->address,        request->op == API_PEER_MESSAGES,
+                                   request->is_unsubscribe, request->needs_known_tenant};
     broker_trace_take(api->conf.broker, &q, take_done, job);
 }
 
@@ -167,7 +171,8 @@ static void poll_node(struct trace *trace, const struct uuid *node)
                                  .filter = trace->query.filter,
                                  .address = trace->query.address,
                                  .conn_id = trace->query.id,
-                                 .is_unsubscribe = trace->query.is_end};
+                                 .is_unsubscribe = trace->query.is_end,
+                                 .needs_known_tenant = trace->query.needs_known_tenant};
     struct traced_node *n = node_ensure(trace, node);
     if (n->is_polling && !trace->query.is_end) /* invariant 1 */
         return;
@@ -254,6 +259,19 @@ static bool parse_query(struct api_request *req, struct broker_trace_query *out)
     return false;
 }
 
+static bool has_room_for_trace(const struct api_request *req)
+{
+    unsigned own_count = 0, tenants_count = 0;
+    list_each_item (trace, &req->api->traces->open, const struct trace, link) {
+        own_count += trace->request->caller.tenant == req->caller.tenant;
+        tenants_count += trace->request->caller.tenant != NULL;
+    }
+
+    if (!req->caller.tenant)
+        return own_count < CLUSTER_TRACES_MAX;
+    return own_count < TENANT_TRACES_MAX && tenants_count < ALL_TENANTS_TRACES_MAX;
+}
+
 /* Starts a streamed response.  is_messages: messages with their payloads, instead of packets and
  * decisions. */
 static void trace_begin(struct api_request *req, bool is_messages)
@@ -261,9 +279,6 @@ static void trace_begin(struct api_request *req, bool is_messages)
     struct broker_trace_query q;
     struct api *api = req->api;
     uint64_t duration_sec;
-    unsigned count = 0;
-    list_each (&api->traces->open, it)
-        count++;
     if (str_eq(http_method(req->http), STR("HEAD"))) { /* has no body that could show the end */
         api_reply(req, 200, "application/x-ndjson", STR(""));
         return;
@@ -271,7 +286,7 @@ static void trace_begin(struct api_request *req, bool is_messages)
     if (!api_param_number(req, "seconds", 1, SECONDS_MAX, SECONDS_DEFAULT, &duration_sec) ||
         !parse_query(req, &q))
         return;
-    if (count >= TRACES_MAX) {
+    if (!has_room_for_trace(req)) {
         api_reply_text(req, 429, "too many traces at once on this node");
         return;
     }
@@ -279,7 +294,8 @@ static void trace_begin(struct api_request *req, bool is_messages)
                                    .client = q.client,
                                    .filter = q.filter,
                                    .address = q.address,
-                                   .is_messages = is_messages}};
+                                   .is_messages = is_messages,
+                                   .needs_known_tenant = req->caller.tenant != NULL}};
     struct trace *trace = STR_PACK(&init, BROKER_TRACE_TEXTS(init.query));
     usec_t now = net_loop_now(api->conf.loop);
     trace->api = api;

@@ -38,12 +38,13 @@ struct api_peer_request {
     bool wants_subs, is_unsubscribe;
     bool is_ranked; /* LIST: as in broker_clients_query; older versions ignore it */
     uint64_t count_max;
-    uint64_t conn_id, loop; /* SUB: the connection and its event loop */
-    uint64_t qos;           /* SUB */
-    uint64_t reason;        /* KILL: the Reason Code for DISCONNECT */
-    uint64_t version;       /* TENANT_WAIT; 0: no record */
-    uint64_t connected_ms;  /* MOVE */
-    bool includes_kept;     /* MOVE */
+    uint64_t conn_id, loop;  /* SUB: the connection and its event loop */
+    uint64_t qos;            /* SUB */
+    uint64_t reason;         /* KILL: the Reason Code for DISCONNECT */
+    uint64_t version;        /* TENANT_WAIT; 0: no record */
+    uint64_t connected_ms;   /* MOVE */
+    bool includes_kept;      /* MOVE */
+    bool needs_known_tenant; /* TRACE, FAILURES: for the operator of one tenant */
 };
 
 struct api_peer_answer {

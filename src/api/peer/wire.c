@@ -38,6 +38,7 @@ enum {
     TAG_RECORD_VERSION,
     TAG_CONNECTED_MS,
     TAG_INCLUDES_KEPT,
+    TAG_KNOWN_TENANT,
     TAG_END,
 };
 
@@ -78,6 +79,7 @@ void api_peer_request_encode(struct buf *b, const struct api_peer_request *reque
     put_nonzero(b, TAG_RECORD_VERSION, request->version);
     put_nonzero(b, TAG_CONNECTED_MS, request->connected_ms);
     put_nonzero(b, TAG_INCLUDES_KEPT, request->includes_kept);
+    put_nonzero(b, TAG_KNOWN_TENANT, request->needs_known_tenant);
 }
 
 /* Fields by tag.  If a field is repeated, the last one counts. */
@@ -136,6 +138,7 @@ bool api_peer_request_decode(struct str bytes, struct api_peer_request *out)
         .reason = f.number[TAG_REASON],
         .version = f.number[TAG_RECORD_VERSION],
         .connected_ms = f.number[TAG_CONNECTED_MS],
+        .needs_known_tenant = f.number[TAG_KNOWN_TENANT] != 0,
         .includes_kept = f.number[TAG_INCLUDES_KEPT] != 0,
     };
     return out->op != 0;

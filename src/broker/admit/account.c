@@ -114,6 +114,21 @@ static bool token_roles_refresh(struct broker_conn *c)
            token_roles_apply(c);
 }
 
+/* The operators of the token's tenant must see why their client is refused. */
+static uint8_t refuse_token_without_rights(struct broker_conn *c, struct auth_request *auth,
+                                           struct str user_tenant)
+{
+    struct str name;
+    struct broker_tenant *t =
+        broker_join_find_tenant(c, buf_str(&auth->out_tenant), user_tenant, &name);
+    if (t) {
+        c->tenant = t;
+        c->is_tenant_known = true;
+    }
+    auth->out_why = "the token names no role of the cluster that allows a topic, and has no rules";
+    return CODEC_MQTT_RC_NOT_AUTHORIZED;
+}
+
 /* Runs once after a successful login. Remembers the versions of the records, so that
  * broker_account_update can detect changes. */
 uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
@@ -133,10 +148,8 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
         c->admit.account = mem_dup(&account, sizeof(account));
         broker_rehash_offer(c->loop, auth);
     }
-    if (auth->out_roles && !token_roles_take(c, auth)) {
-        auth->out_why = "the token names no role of the cluster, and has no rules";
-        return CODEC_MQTT_RC_NOT_AUTHORIZED;
-    }
+    if (auth->out_roles && !token_roles_take(c, auth))
+        return refuse_token_without_rights(c, auth, buf_str(&a->tenant));
     c->admit.acl_version = c->loop->acl_version;
 
     if (a->is_console_only && !c->admit.acl) {

@@ -154,6 +154,7 @@ bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
     uint32_t own =
         t->limits.queue_bytes_max < UINT32_MAX ? (uint32_t)t->limits.queue_bytes_max : UINT32_MAX;
     c->tenant = t;
+    c->is_tenant_known = true;
     session_budget_set(c->session, &t->memory,
                        own ? own : c->listener->session_conf.queue_bytes_max);
     net_stream_set_budget(c->stream, &t->memory);

@@ -43,8 +43,8 @@ void broker_refusal_by_listener(void *arg, struct net_loop *here, const struct n
     (void)net_address_format(peer, address);
     struct telemetry_event_client client = {.tenant = listener->tenant->name.view,
                                             .address = str_of(address)};
-    broker_loop_report(l, is_at_limit ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR, &client,
-                       why);
+    broker_loop_report_before_login(l, is_at_limit ? EVENT_RESOURCE_THROTTLED : EVENT_CHANNEL_ERROR,
+                                    &client, why);
 }
 
 /* Other protocols than these two come from scanners and health probes. */

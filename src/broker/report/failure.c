@@ -22,8 +22,9 @@ struct broker_failure {
     uint64_t hash; /* of tenant and client identifier */
     enum telemetry_event_id id;
     const struct broker_tenant *tenant;
-    uint32_t len[PARTS]; /* client identifier, user, address, topic, detail */
-    struct buf text;     /* all parts, one after the other */
+    bool is_tenant_known; /* else it is that of the listener */
+    uint32_t len[PARTS];  /* client identifier, user, address, topic, detail */
+    struct buf text;      /* all parts, one after the other */
 };
 
 bool broker_failure_is_kept(enum telemetry_event_id id)
@@ -51,7 +52,8 @@ static void text_set(struct broker_failure *f, const struct telemetry_event_clie
 
 /* Stores a failure in the ring of the loop, or counts it if it repeats a recent one. */
 static void failure_record(struct broker_loop *l, enum telemetry_event_id id,
-                           const struct telemetry_event_client *who, const char *detail)
+                           const struct telemetry_event_client *who, bool is_tenant_known,
+                           const char *detail)
 {
     struct broker_failures *failures = &l->report.failures;
     uint64_t hash = client_hash(who->tenant, who->client_id), now = broker_loop_time_ms(l);
@@ -60,7 +62,7 @@ static void failure_record(struct broker_loop *l, enum telemetry_event_id id,
     struct broker_failure *f = NULL;
     for (uint64_t i = failures->count; !f && i > 0 && i + REPEAT_MAX > failures->count; i--) {
         struct broker_failure *old = &failures->ring[(i - 1) % BROKER_FAILURES_MAX];
-        if (old->hash == hash && old->id == id)
+        if (old->hash == hash && old->id == id && old->is_tenant_known == is_tenant_known)
             f = old;
     }
     if (!f) {
@@ -74,6 +76,7 @@ static void failure_record(struct broker_loop *l, enum telemetry_event_id id,
     f->hash = hash;
     f->id = id;
     f->tenant = broker_tenant_find(l->broker, who->tenant);
+    f->is_tenant_known = is_tenant_known;
     text_set(f, who, str_of(detail));
 }
 
@@ -82,7 +85,15 @@ void broker_loop_report(struct broker_loop *l, enum telemetry_event_id id,
 {
     telemetry_event_report(&l->broker->events, id, who, "%s", detail);
     if (broker_failure_is_kept(id))
-        failure_record(l, id, who, detail);
+        failure_record(l, id, who, /*is_tenant_known=*/true, detail);
+}
+
+void broker_loop_report_before_login(struct broker_loop *l, enum telemetry_event_id id,
+                                     const struct telemetry_event_client *who, const char *detail)
+{
+    telemetry_event_report(&l->broker->events, id, who, "%s", detail);
+    if (broker_failure_is_kept(id))
+        failure_record(l, id, who, /*is_tenant_known=*/false, detail);
 }
 
 void broker_failures_deinit(struct broker_loop *l)
@@ -97,6 +108,7 @@ void broker_failures_deinit(struct broker_loop *l)
 struct failures_request {
     struct broker_visit visit;
     struct str tenant, client;
+    bool needs_known_tenant;
     struct buf lines;
     broker_failures_cb *cb;
     void *arg;
@@ -139,6 +151,8 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
     uint64_t hash = client_hash(req->tenant, req->client);
     for (size_t i = 0; i < BROKER_FAILURES_MAX && i < failures->count; i++) {
         const struct broker_failure *f = &failures->ring[i];
+        if (req->needs_known_tenant && !f->is_tenant_known)
+            continue;
         if (req->client.n ? f->hash == hash
                           : f->tenant && str_eq(f->tenant->name.view, req->tenant))
             put_line(f, &req->lines);
@@ -147,9 +161,10 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 }
 
 void broker_failures_get(struct broker *b, struct str tenant, struct str client,
-                         broker_failures_cb *cb, void *arg)
+                         bool needs_known_tenant, broker_failures_cb *cb, void *arg)
 {
-    struct failures_request init = {.tenant = tenant, .client = client};
+    struct failures_request init = {
+        .tenant = tenant, .client = client, .needs_known_tenant = needs_known_tenant};
     struct failures_request *req = STR_PACK(&init, &init.tenant, &init.client);
     req->cb = cb;
     req->arg = arg;

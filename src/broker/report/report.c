@@ -18,5 +18,8 @@ void broker_report_topic(const struct broker_conn *c, enum telemetry_event_id id
         (void)net_address_format(peer, address);
     struct telemetry_event_client client = {c->tenant->name.view, c->user.view,
                                             session_client_id(c->session), str_of(address), topic};
-    broker_loop_report(c->loop, id, &client, detail ? detail : "");
+    if (c->is_tenant_known)
+        broker_loop_report(c->loop, id, &client, detail ? detail : "");
+    else
+        broker_loop_report_before_login(c->loop, id, &client, detail ? detail : "");
 }

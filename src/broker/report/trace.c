@@ -20,7 +20,7 @@
 
 #define LINES_BYTES_MAX ((size_t)128 << 10)
 #define MESSAGES_MAX 50u /* in one request for the lines of a trace of messages */
-#define TRACES_MAX 64u
+#define TRACES_MAX 256u
 
 struct trace {
     struct list link; /* loop->report.traces */
@@ -46,8 +46,9 @@ struct subject {
 
 static bool is_wanted(const struct trace *t, const struct subject *s)
 {
-    if (t->query.is_messages != s->is_message ||
-        (s->tenant.n > 0 && !str_eq(t->query.tenant, s->tenant)))
+    bool is_visible =
+        s->tenant.n > 0 ? str_eq(t->query.tenant, s->tenant) : !t->query.needs_known_tenant;
+    if (t->query.is_messages != s->is_message || !is_visible)
         return false;
     if (t->query.client.n)
         return str_eq(t->query.client, s->client);
@@ -78,7 +79,7 @@ static bool admit_line(const struct broker_loop *l, const struct subject *s)
 
 static struct subject subject_of(const struct broker_conn *c, struct str topic)
 {
-    return (struct subject){c->has_joined_tenant ? c->tenant->name.view : STR(""),
+    return (struct subject){c->is_tenant_known ? c->tenant->name.view : STR(""),
                             session_client_id(c->session),
                             c->user.view,
                             c->stream ? net_stream_peer(c->stream) : c->closed_address,

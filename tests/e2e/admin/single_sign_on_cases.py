@@ -2,6 +2,7 @@
 import http.client
 import json
 import os
+import re
 import subprocess
 import time
 
@@ -10,6 +11,7 @@ from connectors import command
 from ctl import ctl
 from deadlines import DEADLINE, scaled
 from logs import wait_logged
+from mqtt import Client
 from paths import TOP
 from proxies import remote
 from routes import BODY, VALUE, endpoints
@@ -110,10 +112,13 @@ def test_operator_of_a_tenant_reaches_nothing_else(w):
                 assert "tenant_id" in params or path in ("/healthz", "/readyz", "/openapi.json", "/bans"), route
 
     assert_equal({route for tenant, route in allowed if tenant == "default"}, {"GET /healthz", "GET /readyz", "GET /openapi.json", "GET /bans"})
-    assert {("acme", route) for route in ("POST /pub", "GET /sessions", "DELETE /kill", "PUT /queue/named", "PUT /ban", "GET /tenant")} <= allowed
-    assert not {("acme", route) for route in ("PUT /user", "DELETE /user", "PUT /connector", "PUT /tenant", "DELETE /tenant")} & allowed
+    assert {("acme", route) for route in ("POST /pub", "GET /sessions", "DELETE /kill", "GET /queue/named", "PUT /ban", "GET /tenant")} <= allowed
+    assert not {("acme", route) for route in ("PUT /user", "DELETE /user", "PUT /connector", "PUT /queue/named", "PUT /tenant", "DELETE /tenant")} & allowed
     assert_equal(api_request(n.api, "GET", "/drops", of_acme)[0], 403)  # without a tenant, it shows all
     assert_equal(api_request(n.api, "PUT", "/ban", of_acme, tenant_id="acme", kind="user", name="ann")[0], 403)
+    assert_equal(api_request(n.api, "PUT", "/ban", of_acme, tenant_id="acme", kind="client", name="a", why="x" * 512)[0], 400)
+    for words in ("session", "list"), ("explain", "pump", "a/b"):
+        assert_equal(remote(w, "http://127.0.0.1:%d" % n.api, "--tenant", "acme", *words, token=of_acme)[::2], (0, ""))
     assert_equal(api_request(n.api, "POST", "/pub", operator("read", organization="acme"), b"x", tenant_id="acme", topic="a", qos=0, client_type="t")[0], 403)
 
     for words in ("client", "a"), ("--tenant", "acme", "client", "b"), ("--tenant", "acme", "client", "c"), ("user", "u"), ("address", "192.0.2.1"):
@@ -132,6 +137,57 @@ def test_missing_tenant_makes_no_operator_of_the_cluster(w):
 
     of_cluster = identity(n, operator("cluster-read", "admin", organization="default"))
     assert of_cluster["role"] == "read" and "tenant" not in of_cluster, of_cluster
+    assert_equal(identity(n, operator("cluster-read", organization=["a", "b"]))["role"], "read")
+    assert "several tenants" in identity(n, operator("admin", organization=["a", "b"]))["refused"]
+
+
+def open_trace(n, bearer, tenant):
+    c = http.client.HTTPConnection("127.0.0.1", n.api, timeout=DEADLINE)
+    c.request("GET", "/trace?address=127.0.0.0/8&tenant_id=" + tenant, headers={"Authorization": "Bearer " + bearer})
+    return c.getresponse()
+
+
+def read_until(trace, text):
+    lines = ""
+    while text not in lines:
+        lines += trace.readline().decode()
+    return lines
+
+
+def test_operator_of_a_tenant_sees_no_logins_of_others(w):
+    n = sign_on_node(w, BY_TENANT + 'jwt_tenant_claim = "organization"; jwt_roles_claim = "roles";')
+    command(w, n, "tenant", "add", "acme")
+    command(w, n, "role", "set", "device", "write up")
+    of_default, of_acme, of_cluster = operator("read", organization="default"), operator("read", organization="acme"), operator("cluster-read")
+
+    traces = [open_trace(n, of_default, "default") for _ in range(5)]
+    assert_equal([trace.status for trace in traces], [200] * 4 + [429])
+    complete = open_trace(n, of_cluster, "default")
+    traces[0].readline(), complete.readline()  # an empty line: they have begun
+
+    for user, claims, reason in (("admitted", {"organization": "acme", "roles": "device"}, 0),
+                                 ("roleless", {"organization": "acme"}, 0x87),
+                                 ("expired", {"organization": "acme", "exp": 1}, 0x86),
+                                 ("own", {"organization": "default", "roles": "device"}, 0)):
+        c = Client(n.port, 5)
+        c.connect(user, ok=False, user=user, password=token(sub=user, aud="mqtt", **claims))
+        assert_equal(c.connect_result(), reason)
+
+    assert "admitted" in read_until(complete, '"own"')
+    assert not re.search("admitted|roleless|expired", read_until(traces[0], '"own"'))
+
+    def failed(bearer, tenant):
+        answer = json.loads(api_request(n.api, "GET", "/failures", bearer, tenant_id=tenant)[1])
+        return {failure.get("clientId") for failure in answer["failures"]} & {"roleless", "expired"}
+
+    assert_equal([failed(of_acme, "acme"), failed(of_default, "default"), failed(of_cluster, "default")], [{"roleless"}, set(), {"expired"}])
+
+
+def test_roles_for_all_tenants_give_a_warning(w):
+    for more, is_warned in ("", True), (BY_TENANT, False):
+        n = jwt_node(w, SETTINGS + 'jwt_tenant_claim = "organization"; ' + more)
+        said = subprocess.run([w.args.broker, "--test-config", "-c", n.conf], capture_output=True, text=True, check=True)
+        assert_equal("set auth.operator_tenant_claim" in said.stdout + said.stderr, is_warned)
 
 
 def test_other_sites_cannot_use_the_token_that_a_proxy_adds(w):

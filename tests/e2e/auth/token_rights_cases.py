@@ -11,6 +11,7 @@ from api import READ, api_get, api_request, with_api
 from case_runner import slow
 from certificates import openssl
 from connectors import command
+from ctl import ctl
 from logs import log_of, wait_logged
 from mqtt import Client
 from ports import free_port
@@ -55,7 +56,8 @@ def test_token_names_roles_of_the_cluster(w):
 
     # The rules of a user with the same name give a token nothing.
     command(w, n, "import", n.file("user", json.dumps({"kind": "user", "name": "ann", "roles": ["news"]})))
-    for nothing in with_roles(), with_roles(acl=[]), token(aud="mqtt"):
+    command(w, n, "role", "set", "limited", "deny news")
+    for nothing in with_roles(), with_roles("limited"), with_roles(acl=[]), token(aud="mqtt"):
         assert_equal(rights(nothing), 0x87)
     assert jwt_login(n.port, with_roles(), 4)[1] == 5
     wait_logged(n, "the token names no role of the cluster")
@@ -75,10 +77,20 @@ def test_changed_roles_apply_to_connected_tokens(w):
     until(lambda: writable(c, "c"))
     assert writable(c, "abd") == {"a", "b"}  # a delivered message would come before the next PUBACK
 
-    command(w, n, "--yes", "role", "remove", "first")
+    assert ctl(w, n, "--yes", "role", "remove", "first")[0] == 0
     until(lambda: not writable(c, "a"))
-    command(w, n, "--yes", "role", "remove", "later")
+    assert ctl(w, n, "--yes", "role", "remove", "later")[0] == 0
     assert_disconnected(c)
+
+
+def test_removal_of_a_role_that_tokens_may_name_gives_a_warning(w):
+    n = started(jwt_node(w, ROLES))
+    for name in "intern", "guest":
+        command(w, n, "role", "set", name, "deny salaries")
+
+    assert "tokens may still name this role" in ctl(w, n, "--yes", "role", "remove", "guest")[2]
+    roles = n.file("roles", json.dumps({"kind": "role", "name": "staff", "rules": ["read #"]}))
+    assert "lose its deny rules" in ctl(w, n, "--prune", "--dry-run", "import", roles)[2]
 
 
 def test_required_and_nested_claims(w):
@@ -155,6 +167,11 @@ def test_keys_survive_a_restart(w):
         restart()
         assert login_result(n, old_token) == login_result(n, token()) == 0
         until(lambda: "the old keys stay in use" in api_request(n.api, "GET", "/status", READ)[1])
+
+        for old_path, new_path in ("/certs", "/spare"), ("/spare", "/certs"):
+            n.edit(old_path, new_path)
+            n.reload()
+        assert login_result(n, old_token) == 0
 
         # The provider has withdrawn a key while the node was down.
         keys[:] = [new]
