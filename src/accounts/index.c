@@ -1,4 +1,4 @@
-/* A hash table with one writer and readers without locks.  SPDX-License-Identifier: Apache-2.0
+/* Hash tables with one writer and readers without locks.  SPDX-License-Identifier: Apache-2.0
  *
  * 1. An item is complete before the release store that links it.
  * 2. A slot changes from free to an item, and from then on between items and TOMBSTONE.
@@ -31,11 +31,17 @@ static unsigned kind_index(enum accounts_kind kind)
     return i;
 }
 
+/* Each kind has its own table, so that a list of the tenants does not visit a million users. */
+struct tables {
+    struct table *_Atomic of_kind[KIND_COUNT];
+};
+
 struct accounts_index {
     struct accounts_index_conf conf;
-    struct table *_Atomic table;
+    struct tables *_Atomic tables;
     _Atomic uint64_t version[KIND_COUNT];
     _Atomic size_t count[KIND_COUNT];
+    _Atomic uint64_t changed_user[ACCOUNTS_RECENT_USERS]; /* by the version before the change */
     _Atomic uint64_t barrier;
     uint64_t digest;
 };
@@ -61,11 +67,25 @@ static void table_add(struct table *t, struct accounts_item *item)
     t->used++;
 }
 
+static struct tables *tables_new(const size_t count[KIND_COUNT])
+{
+    struct tables *all = mem_new(sizeof *all);
+    for (unsigned k = 0; k < KIND_COUNT; k++)
+        atomic_init(&all->of_kind[k], table_new(count[k]));
+    return all;
+}
+
+static struct table *table_of(const struct accounts_index *index, enum accounts_kind kind)
+{
+    const struct tables *all = atomic_load_explicit(&index->tables, memory_order_acquire);
+    return atomic_load_explicit(&all->of_kind[kind_index(kind)], memory_order_acquire);
+}
+
 struct accounts_index *accounts_index_new(const struct accounts_index_conf *conf)
 {
     struct accounts_index *index = mem_new(sizeof *index);
     index->conf = *conf;
-    atomic_init(&index->table, table_new(0));
+    atomic_init(&index->tables, tables_new((size_t[KIND_COUNT]){0}));
     return index;
 }
 
@@ -98,13 +118,16 @@ struct accounts_index *accounts_index_free(struct accounts_index *index)
 {
     if (!index)
         return NULL;
-    struct table *t = atomic_load(&index->table);
-    for (size_t i = 0; i <= t->mask; i++) {
-        struct accounts_item *item = atomic_load(&t->slot[i]);
-        if (item && item != TOMBSTONE)
-            accounts_item_unref(item);
+    for (unsigned k = 0; k < KIND_COUNT; k++) {
+        struct table *t = table_of(index, kinds[k]);
+        for (size_t i = 0; i <= t->mask; i++) {
+            struct accounts_item *item = atomic_load(&t->slot[i]);
+            if (item && item != TOMBSTONE)
+                accounts_item_unref(item);
+        }
+        mem_free(t);
     }
-    mem_free(t);
+    mem_free(atomic_load(&index->tables));
     return mem_free(index);
 }
 
@@ -130,7 +153,7 @@ static uint64_t hash_of(enum accounts_kind kind, struct str name)
 const struct accounts_record *accounts_index_find(const struct accounts_index *index,
                                                   enum accounts_kind kind, struct str name)
 {
-    struct table *t = atomic_load_explicit(&index->table, memory_order_acquire);
+    struct table *t = table_of(index, kind);
     struct accounts_item *_Atomic *slot = slot_find(t, hash_of(kind, name), kind, name);
     if (!slot)
         return NULL;
@@ -143,7 +166,7 @@ const struct accounts_record *accounts_index_find(const struct accounts_index *i
 const struct accounts_record **accounts_index_list(const struct accounts_index *index,
                                                    enum accounts_kind kind, size_t *out_count)
 {
-    struct table *t = atomic_load_explicit(&index->table, memory_order_acquire);
+    struct table *t = table_of(index, kind);
     const struct accounts_record **found = NULL;
     size_t cap = 0;
     *out_count = 0;
@@ -160,6 +183,20 @@ const struct accounts_record **accounts_index_list(const struct accounts_index *
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind)
 {
     return atomic_load_explicit(&index->version[kind_index(kind)], memory_order_acquire);
+}
+
+uint64_t accounts_user_hash(struct str name)
+{
+    return hash_of(ACCOUNTS_USER, name);
+}
+
+uint64_t accounts_index_changed_user(const struct accounts_index *index, uint64_t version)
+{
+    uint64_t hash = atomic_load_explicit(&index->changed_user[version % ACCOUNTS_RECENT_USERS],
+                                         memory_order_acquire);
+    bool may_be_overwritten =
+        accounts_index_version(index, ACCOUNTS_USER) - version >= ACCOUNTS_RECENT_USERS;
+    return may_be_overwritten ? 0 : hash;
 }
 
 size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind)
@@ -182,9 +219,15 @@ void accounts_index_barrier_set(struct accounts_index *index, uint64_t barrier)
     atomic_store_explicit(&index->barrier, barrier, memory_order_release);
 }
 
-/* Sets the number of records of this kind, raises their version, and calls conf.changed. */
-static void announce_change(struct accounts_index *index, enum accounts_kind kind, size_t count)
+/* Sets the number of records of this kind, raises their version, and calls conf.changed. hash is that of the
+ * changed record, or 0 for all. */
+static void announce_change(struct accounts_index *index, enum accounts_kind kind, uint64_t hash,
+                            size_t count)
 {
+    if (kind == ACCOUNTS_USER) {
+        uint64_t slot = accounts_index_version(index, kind) % ACCOUNTS_RECENT_USERS;
+        atomic_store_explicit(&index->changed_user[slot], hash, memory_order_release);
+    }
     atomic_store_explicit(&index->count[kind_index(kind)], count, memory_order_relaxed);
     atomic_fetch_add_explicit(&index->version[kind_index(kind)], 1, memory_order_release);
     if (index->conf.changed)
@@ -193,21 +236,19 @@ static void announce_change(struct accounts_index *index, enum accounts_kind kin
 
 /* Makes room for one more item: rebuilds the table without tombstones if it would be more than 3/4
  * full. */
-static void reserve_slot(struct accounts_index *index)
+static void reserve_slot(struct accounts_index *index, enum accounts_kind kind)
 {
-    struct table *old = atomic_load_explicit(&index->table, memory_order_relaxed);
+    struct table *old = table_of(index, kind);
     if ((old->used + 1) * 4 <= (old->mask + 1) * 3)
         return;
-    size_t count = 1;
-    for (unsigned i = 0; i < KIND_COUNT; i++)
-        count += accounts_index_count(index, kinds[i]);
-    struct table *t = table_new(count);
+    struct table *t = table_new(accounts_index_count(index, kind) + 1);
     for (size_t i = 0; i <= old->mask; i++) {
         struct accounts_item *item = atomic_load_explicit(&old->slot[i], memory_order_relaxed);
         if (item && item != TOMBSTONE)
             table_add(t, item);
     }
-    atomic_store_explicit(&index->table, t, memory_order_release);
+    struct tables *all = atomic_load_explicit(&index->tables, memory_order_relaxed);
+    atomic_store_explicit(&all->of_kind[kind_index(kind)], t, memory_order_release);
     index->conf.reclaim(index->conf.arg, old, table_reclaimed);
 }
 
@@ -216,66 +257,81 @@ void accounts_index_put(struct accounts_index *index, struct accounts_item *item
     item->refs++;
     index->digest += item->digest;
     item->hash = hash_of(item->record.kind, item->record.name);
-    struct table *t = atomic_load_explicit(&index->table, memory_order_relaxed);
+    struct table *t = table_of(index, item->record.kind);
     struct accounts_item *_Atomic *slot =
         slot_find(t, item->hash, item->record.kind, item->record.name);
     if (slot) {
         struct accounts_item *old = atomic_load_explicit(slot, memory_order_relaxed);
         atomic_store_explicit(slot, item, memory_order_release);
         retire_item(index, old);
-        announce_change(index, item->record.kind, accounts_index_count(index, item->record.kind));
+        announce_change(index, item->record.kind, item->hash,
+                        accounts_index_count(index, item->record.kind));
         return;
     }
-    reserve_slot(index);
-    table_add(atomic_load_explicit(&index->table, memory_order_relaxed), item);
-    announce_change(index, item->record.kind, accounts_index_count(index, item->record.kind) + 1);
+    reserve_slot(index, item->record.kind);
+    table_add(table_of(index, item->record.kind), item);
+    announce_change(index, item->record.kind, item->hash,
+                    accounts_index_count(index, item->record.kind) + 1);
 }
 
 void accounts_index_del(struct accounts_index *index, struct str key)
 {
     enum accounts_kind kind = (enum accounts_kind)(unsigned char)key.p[0];
     struct str name = str_view(key.p + 1, key.n - 1);
-    struct table *t = atomic_load_explicit(&index->table, memory_order_relaxed);
+    struct table *t = table_of(index, kind);
     struct accounts_item *_Atomic *slot = slot_find(t, hash_of(kind, name), kind, name);
     if (!slot)
         return;
     struct accounts_item *old = atomic_load_explicit(slot, memory_order_relaxed);
     atomic_store_explicit(slot, TOMBSTONE, memory_order_release);
     retire_item(index, old);
-    announce_change(index, kind, accounts_index_count(index, kind) - 1);
+    announce_change(index, kind, hash_of(kind, name), accounts_index_count(index, kind) - 1);
 }
 
-/* Publishes a new table with these items in one step, so readers see all old or all new records. */
+static void retire_tables(struct accounts_index *index, struct tables *all)
+{
+    for (unsigned k = 0; k < KIND_COUNT; k++) {
+        struct table *t = atomic_load_explicit(&all->of_kind[k], memory_order_relaxed);
+        for (size_t i = 0; i <= t->mask; i++)
+            retire_item(index, atomic_load_explicit(&t->slot[i], memory_order_relaxed));
+        index->conf.reclaim(index->conf.arg, t, table_reclaimed);
+    }
+    index->conf.reclaim(index->conf.arg, all, table_reclaimed);
+}
+
+/* Publishes new tables with these items in one step, so readers see all old or all new records. */
 void accounts_index_replace(struct accounts_index *index, struct accounts_item *const *item,
                             size_t count)
 {
-    struct table *old = atomic_load_explicit(&index->table, memory_order_relaxed),
-                 *t = table_new(count);
     size_t counts[KIND_COUNT] = {0};
-    for (size_t i = 0; i < count; i++) {
+    for (size_t i = 0; i < count; i++)
         counts[kind_index(item[i]->record.kind)]++;
+
+    struct tables *fresh = tables_new(counts);
+    for (size_t i = 0; i < count; i++) {
         item[i]->refs++;
         index->digest += item[i]->digest;
         item[i]->hash = hash_of(item[i]->record.kind, item[i]->record.name);
-        table_add(t, item[i]);
+        table_add(atomic_load(&fresh->of_kind[kind_index(item[i]->record.kind)]), item[i]);
     }
-    atomic_store_explicit(&index->table, t, memory_order_release);
-    for (size_t i = 0; i <= old->mask; i++)
-        retire_item(index, atomic_load_explicit(&old->slot[i], memory_order_relaxed));
-    index->conf.reclaim(index->conf.arg, old, table_reclaimed);
+
+    retire_tables(index, atomic_exchange(&index->tables, fresh));
     for (unsigned i = 0; i < KIND_COUNT; i++)
-        announce_change(index, kinds[i], counts[i]);
+        announce_change(index, kinds[i], /*hash=*/0, counts[i]);
 }
 
 void accounts_index_copy(struct accounts_index *to, const struct accounts_index *from)
 {
-    struct table *t = atomic_load_explicit(&from->table, memory_order_relaxed);
-    struct accounts_item **all = mem_new((t->used + 1) * sizeof(struct accounts_item *));
-    size_t count = 0;
-    for (size_t i = 0; i <= t->mask; i++) {
-        struct accounts_item *item = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
-        if (item && item != TOMBSTONE)
-            all[count++] = item;
+    struct accounts_item **all = NULL;
+    size_t count = 0, cap = 0;
+    for (unsigned k = 0; k < KIND_COUNT; k++) {
+        const struct table *t = table_of(from, kinds[k]);
+        all = mem_grow(all, &cap, count + t->used + 1, sizeof(struct accounts_item *));
+        for (size_t i = 0; i <= t->mask; i++) {
+            struct accounts_item *item = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
+            if (item && item != TOMBSTONE)
+                all[count++] = item;
+        }
     }
 
     accounts_index_replace(to, all, count);

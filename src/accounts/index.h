@@ -29,6 +29,12 @@ const struct accounts_record **accounts_index_list(const struct accounts_index *
 
 /* Grows with every change of a record of this kind. */
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind);
+/* The index remembers which users its latest changes were about. */
+#define ACCOUNTS_RECENT_USERS 1024u
+uint64_t accounts_user_hash(struct str name);
+/* The hash of the user whose change has raised the version of the users from this one, which must be
+ * below the present one. Returns 0 if that is forgotten, or if all users were replaced. */
+uint64_t accounts_index_changed_user(const struct accounts_index *index, uint64_t version);
 /* The number of records of this kind. */
 size_t accounts_index_count(const struct accounts_index *index, enum accounts_kind kind);
 /* The barrier of the last accounts_command_barrier that this node has applied. */

@@ -254,6 +254,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_failures_deinit(l);
     broker_failing_deinit(l);
     broker_join_forget(l);
+    map_deinit(&l->admit.users);
     broker_deliver_deinit(l);
     buf_deinit(&l->scratch);
     auth_files_unref(l->auth_files);

@@ -22,6 +22,7 @@
 #include "broker/admit/join_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/rehash_priv.h"
+#include "broker/admit/user_conns_priv.h"
 #include "crypto/successor.h"
 #include "stores/accounts.h"
 
@@ -146,6 +147,7 @@ uint8_t broker_account_apply(struct broker_conn *c, struct auth_request *auth)
                                               .is_user = true,
                                               .has_fixed_tenant = auth->out_tenant.n > 0};
         c->admit.account = mem_dup(&account, sizeof(account));
+        broker_user_conns_add(c);
         broker_rehash_offer(c->loop, auth);
     }
     if (auth->out_roles && !token_roles_take(c, auth))
@@ -242,6 +244,7 @@ void broker_account_leave(struct broker_conn *c)
 {
     broker_limit_leave(c);
     broker_access_end(c);
+    broker_user_conns_remove(c);
     if (c->admit.account)
         auth_token_roles_free(c->admit.account->roles);
     mem_free(c->admit.account);

@@ -10,8 +10,11 @@
 struct broker_conn_account {
     uint64_t version, roles_version, password_digest;
     struct auth_token_roles *roles; /* broker_admit_conn.acl has their rules; NULL: none */
-    bool is_user;                   /* of the cluster */
-    bool has_rules;                 /* broker_admit_conn.acl has its rules */
+    struct broker_conn *conn; /* these three belong to user_conns.c; NULL: it does not have c */
+    struct list same_user;
+    uint64_t user_hash;
+    bool is_user;          /* of the cluster */
+    bool has_rules;        /* broker_admit_conn.acl has its rules */
     bool has_fixed_tenant; /* the login named the tenant, so that of the user does not count */
 };
 
@@ -30,6 +33,7 @@ struct broker_admit_conn {
 
 struct broker_admit_loop {
     struct map tenants;     /* by the names that logins use (join.c) */
+    struct map users;       /* user_conns.c */
     uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
     struct list rehashes;
     size_t rehash_bytes;

@@ -18,11 +18,13 @@
 #include "base/mem.h"
 #include "broker/admit/account_priv.h"
 #include "broker/admit/join_priv.h"
+#include "broker/admit/user_conns_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/durability_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/route/target_priv.h"
 #include "broker/tenant.h"
+#include "stores/accounts.h"
 
 #define STEP_MAX 1000 /* limits a turn to some hundred microseconds */
 
@@ -110,6 +112,14 @@ static void update_begin(struct broker_loop *l)
     net_timer_set(l->net, &l->client.settings_update.timer, broker_loop_now(l));
 }
 
+static void conn_update(struct broker_conn *c, struct merge_cache *cache)
+{
+    bool needed_grant = c->settings->value.queue_grant_required;
+    conn_update_settings(c, cache);
+    if (broker_account_update(c) || needed_grant != c->settings->value.queue_grant_required)
+        broker_subscribe_reauthorize(c);
+}
+
 /* Updates the next STEP_MAX connections, and runs again in the next turn until all changes are
  * applied. */
 static void on_timer(void *arg, usec_t now)
@@ -123,10 +133,7 @@ static void on_timer(void *arg, usec_t now)
     for (unsigned n = 0; it != &l->conns && n < STEP_MAX; n++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
-        bool needed_grant = c->settings->value.queue_grant_required;
-        conn_update_settings(c, &cache);
-        if (broker_account_update(c) || needed_grant != c->settings->value.queue_grant_required)
-            broker_subscribe_reauthorize(c);
+        conn_update(c, &cache);
     }
     merge_cache_clear(&cache);
     cursor_move(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);
@@ -189,7 +196,6 @@ static void on_update(struct net_loop *here, struct net_message *message)
         broker_tenant_settings_set(update->tenant, l->index, update->settings);
         broker_join_forget(l);
         broker_targets_invalidate(l); /* for CopyPerSubscription */
-        update_begin(l);
     }
     broker_settings_unref(update->settings);
     if (update->files) {
@@ -197,8 +203,8 @@ static void on_update(struct net_loop *here, struct net_message *message)
         l->auth_files = update->files;
         broker_targets_invalidate(l); /* targets depend on the access rules */
         l->acl_version++;
-        update_begin(l);
     }
+    update_begin(l);
     mem_free(update);
 }
 
@@ -252,7 +258,53 @@ void broker_tenant_set(struct broker *b, struct str name, struct broker_settings
 void broker_tenant_remove(struct broker *b, struct broker_tenant *t)
 {
     atomic_store_explicit(&t->is_removed, true, memory_order_relaxed);
-    broker_settings_update_on_accounts(b);
+    for (unsigned i = 0; i < b->loop_count; i++)
+        update_send(b, i, NULL, NULL, NULL);
+}
+
+/* Updates the connections of the users that have changed since this version. Returns false if these
+ * users are not known, or have too many connections for one turn. */
+static bool update_changed_users(struct broker_loop *l, const struct accounts_index *index,
+                                 uint64_t from, uint64_t to)
+{
+    struct broker_conn *conn[STEP_MAX];
+    size_t count = 0;
+    for (uint64_t version = from; version < to; version++) {
+        uint64_t hash = accounts_index_changed_user(index, version);
+        size_t more =
+            hash == 0 ? SIZE_MAX : broker_user_conns_list(l, hash, conn + count, STEP_MAX - count);
+        if (more == SIZE_MAX)
+            return false;
+        count += more;
+    }
+
+    /* A user that has changed twice has its connections twice in the list, and the first update may end them. */
+    for (size_t i = 0; i < count; i++)
+        broker_conn_ref(conn[i]);
+
+    struct merge_cache cache = {0};
+    for (size_t i = 0; i < count; i++) {
+        conn_update(conn[i], &cache);
+        broker_conn_unref(conn[i]);
+    }
+    merge_cache_clear(&cache);
+    return true;
+}
+
+/* A role or a ban may concern any connection. A changed tenant has its own message. */
+static void apply_changed_accounts(struct broker_loop *l)
+{
+    const struct accounts_index *index = stores_accounts(l->broker->stores);
+    struct broker_settings_update *u = &l->client.settings_update;
+    uint64_t users = accounts_index_version(index, ACCOUNTS_USER);
+    uint64_t others =
+        accounts_index_version(index, ACCOUNTS_ROLE) + accounts_index_version(index, ACCOUNTS_BAN);
+
+    if (others != u->roles_and_bans_version ||
+        !update_changed_users(l, index, u->users_version, users))
+        update_begin(l);
+    u->users_version = users;
+    u->roles_and_bans_version = others;
 }
 
 static void on_accounts_changed(struct net_loop *here, struct net_message *message)
@@ -262,7 +314,7 @@ static void on_accounts_changed(struct net_loop *here, struct net_message *messa
     (void)here;
     (void)atomic_exchange_explicit(&l->client.is_accounts_message_sent, false,
                                    memory_order_acq_rel);
-    update_begin(l);
+    apply_changed_accounts(l);
     if (l->index == 0 && conf->accounts_changed)
         conf->accounts_changed(conf->arg);
 }

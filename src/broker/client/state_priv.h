@@ -41,6 +41,7 @@ struct broker_client_loop {
         struct broker_conn *cursor; /* the next connection; NULL: start with the first one */
         /* changes that have arrived, that the current update applies, that all connections have */
         uint64_t change_count, applying_count, applied_count;
+        uint64_t users_version, roles_and_bans_version; /* of the accounts at the last change */
     } settings_update;
     struct cluster_watch *watch; /* sick.c; NULL: no cluster */
     bool is_unresponsive;        /* this node */

@@ -244,6 +244,24 @@ static void assert_copy_matches_model(struct fixture *f, const struct model_reco
     fixture_close(&copy);
 }
 
+START_TEST(latest_changed_users_are_known)
+{
+    struct fixture f;
+    fixture_open(&f);
+    uint64_t first = accounts_index_version(f.index, ACCOUNTS_USER);
+    ck_assert_int_eq(user_put(&f, STR("ann"), STR("1"), ACCOUNTS_ANY, 0), 0);
+    ck_assert_uint_eq(accounts_index_changed_user(f.index, first), accounts_user_hash(STR("ann")));
+
+    for (unsigned i = 0; i < ACCOUNTS_RECENT_USERS; i++)
+        ck_assert_int_eq(user_put(&f, STR("ben"), i % 2 ? STR("1") : STR("2"), ACCOUNTS_ANY, 0), 0);
+    uint64_t last = accounts_index_version(f.index, ACCOUNTS_USER);
+    ck_assert_uint_eq(accounts_index_changed_user(f.index, first), 0);
+    ck_assert_uint_eq(accounts_index_changed_user(f.index, last - 1),
+                      accounts_user_hash(STR("ben")));
+    fixture_close(&f);
+}
+END_TEST
+
 START_TEST(random_changes_match_a_model)
 {
     struct rng rng;
@@ -516,6 +534,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, name_and_value_limits);
     tcase_add_test(t, expired_records_are_removed);
     tcase_add_test(t, paging_returns_each_record_once);
+    tcase_add_test(t, latest_changed_users_are_known);
     tcase_add_loop_test(t, random_changes_match_a_model, 1, 11);
     tcase_add_test(t, index_is_read_without_locks);
     tcase_add_loop_test(t, mirror_follows_random_changes, 1, 4);
