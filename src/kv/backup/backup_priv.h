@@ -15,6 +15,8 @@ void kv_cut_run(struct kv_replica *r, struct kv_request *req);
 bool kv_copy_poll(struct kv_replica *r, enum outcome *out);
 /* Called on every replica when it applies such an entry. */
 void kv_cut_apply(struct kv_replica *r, uint64_t index, const struct range_command *c);
+/* True from the first marker until the backup has ended, or has not been renewed. */
+bool kv_cut_is_kept(const struct kv_replica *r);
 /* True if this entry must wait for the end of a pause. */
 bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e);
 /* Raft has accepted the entry. */

@@ -241,6 +241,11 @@ static void on_pause_timeout(void *arg, usec_t now)
     kv_replica_report(r, KV_EVENT_COMMAND);
 }
 
+bool kv_cut_is_kept(const struct kv_replica *r)
+{
+    return r->backup.cut != NULL || r->backup.pause != NULL;
+}
+
 /* Between the two markers of a backup, the leader proposes no entry except the second marker. */
 bool kv_cut_is_paused(const struct kv_replica *r, const struct kv_entry *e)
 {

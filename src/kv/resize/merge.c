@@ -21,6 +21,7 @@
  * range was merged. This holds because the boundary version of a key's owner only grows, and a
  * range keeps its first key until it is merged. */
 #include "kv/requests/requests_priv.h"
+#include "kv/backup/backup_priv.h"
 #include "kv/resize/resize_priv.h"
 #include "kv/replica/wire_priv.h"
 
@@ -72,7 +73,7 @@ bool kv_merge_run(struct kv_replica *r)
 {
     const struct kv_route *right = r->range.bounds.is_open ? NULL : right_neighbour(r);
     if (!right || !r->is_leader_announced || raft_config_get(&r->raft)->is_joint ||
-        r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE)
+        r->range.frozen != 0 || r->range.merge.state != RANGE_MERGE_NONE || kv_cut_is_kept(r))
         return false;
     struct range_command c = {.kind = RANGE_CMD_MERGE_BEGIN,
                               .version = r->range.version,
@@ -236,6 +237,10 @@ bool kv_merge_freeze(struct kv_replica *r, const struct kv_request *req)
     struct range_command c = {.kind = RANGE_CMD_MERGE_FREEZE};
     if (!decode_merge_request(req->command.key, &c) || !r->is_leader_announced ||
         !has_same_members(r, &req->command) || !has_contact_to_all(r))
+        return false;
+
+    /* A merge ends this range, and with it the view that a backup is reading. */
+    if (r->range.frozen != c.serial && kv_cut_is_kept(r))
         return false;
     c.version = c.other_version;
     if (r->range.frozen != c.serial)
