@@ -18,6 +18,7 @@ enum {
     KIND_COLLECT = 0xD3,
     KIND_STAT = 0xD4,
     KIND_MATCH = 0xD5,
+    KIND_ROWS = 0xD6,
     VERSION = 1,
 };
 
@@ -30,13 +31,15 @@ enum { /* field tags of all record kinds */
        TAG_MAX,
        TAG_TENANT,
        TAG_TOPIC,
+       TAG_FROM,
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
 #define COLLECT_FILTERS 16384   /* filters visited by one query, which takes some milliseconds */
 #define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
-#define STATE_SEED 0x64697374   /* fixed, as state hashes of different processes are compared */
+#define ROWS_BYTES_MAX (256u << 10)
+#define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */
 
 struct machine {
     struct dist_index *index;
@@ -303,10 +306,35 @@ void dist_query_match(struct buf *out, struct str tenant, struct str topic)
     codec_record_bytes(out, TAG_TOPIC, topic);
 }
 
+void dist_query_rows(struct buf *out, struct str from, uint32_t row_max)
+{
+    codec_record_begin(out, KIND_ROWS, VERSION);
+    codec_record_bytes(out, TAG_FROM, from);
+    codec_record_u64(out, TAG_MAX, row_max);
+}
+
+bool dist_reply_row(struct str *rest, struct str *out_key, struct dist_route *out)
+{
+    struct codec_cursor rows = codec_cursor_of(*rest);
+    struct str key = codec_cursor_sized(&rows);
+    struct codec_cursor value = codec_cursor_of(codec_cursor_sized(&rows));
+    if (rows.bad)
+        return false;
+    *out_key = key;
+    *rest = str_view(rows.p, codec_cursor_left(&rows));
+
+    struct codec_field f;
+    uint32_t member_max;
+    if (!read_head(&value, KIND_ROW) || !codec_record_next(&value, &f) || !f.is_bytes ||
+        !dist_wire_decode(f.bytes, out, &member_max))
+        *out = (struct dist_route){.kind = 0};
+    return true;
+}
+
 struct request {
     struct uuid node;
     uint64_t epoch, cursor, route_max;
-    struct str tenant, topic;
+    struct str tenant, topic, from;
 };
 
 static bool request_decode(struct codec_cursor *c, struct request *out)
@@ -318,6 +346,8 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->tenant = f.bytes;
         else if (f.is_bytes && f.tag == TAG_TOPIC)
             out->topic = f.bytes;
+        else if (f.is_bytes && f.tag == TAG_FROM)
+            out->from = f.bytes;
         else if (f.is_bytes)
             (void)node_decode(&f, &out->node);
         else if (f.tag == TAG_EPOCH)
@@ -481,7 +511,16 @@ bool dist_reply_match(struct dist_reply_cursor *c, struct dist_route *out)
     return has_field && !c->is_bad;
 }
 
-/* Answers a read. All answers come from the index, so no scan of rows is needed. */
+/* A position in the index would not last from one page to the next, but a key does. */
+static int query_rows(const struct request *q, struct range_scan *scan)
+{
+    *scan = (struct range_scan){.from = q->from,
+                                .to = STR(""),
+                                .row_max = (uint32_t)usec_min(q->route_max, UINT32_MAX),
+                                .byte_max = ROWS_BYTES_MAX};
+    return RANGE_QUERY_E_SCAN;
+}
+
 static int query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
                  struct range_scan *scan)
 {
@@ -490,10 +529,12 @@ static int query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
     struct request q;
     uint8_t kind, version;
     (void)hlc;
-    (void)scan;
     codec_record_head(&c, &kind, &version);
     if (c.bad || version != VERSION || !request_decode(&c, &q))
         return RANGE_QUERY_E_INVALID;
+    if (kind == KIND_ROWS)
+        return query_rows(&q, scan);
+
     if (kind == KIND_COLLECT)
         query_collect(m, &q, reply);
     else if (kind == KIND_STAT)

@@ -62,6 +62,11 @@ must_use bool dist_reply_collect(struct str reply, uint64_t *out_at, struct str 
 must_use bool dist_command_select(struct buf *out, struct str command, uint64_t incarnation_min,
                                   uint64_t incarnation_max);
 
+/* Requests up to row_max rows of a range, from this key on. */
+void dist_query_rows(struct buf *out, struct str from, uint32_t row_max);
+/* Takes the next row of the reply. Its texts are views into it. One without a valid route has kind 0. */
+must_use bool dist_reply_row(struct str *rest, struct str *out_key, struct dist_route *out);
+
 /* Counts the routes of one tenant in the whole index, or of all tenants (empty tenant). */
 void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);

@@ -20,7 +20,7 @@ static void free_mem(void *p)
 static void free_ext(void *p)
 {
     struct dist_filter_ext *ext = p;
-    map_deinit(&ext->by_identity);
+    mem_free(atomic_load_explicit(&ext->by_identity.table, memory_order_relaxed));
     mem_free(ext);
 }
 
@@ -44,77 +44,15 @@ void dist_index_commit(struct dist_index *index)
 
 /* ---- edges ---- */
 
-static struct dist_table *table_new(size_t cap)
-{
-    struct dist_table *t = mem_new(sizeof *t + cap * sizeof t->slot[0]);
-    t->mask = cap - 1;
-    return t;
-}
-
-/* Stores v in the first free slot or tombstone from the position of the hash on. */
-static void table_put(struct dist_table *t, size_t hash, uint64_t v, memory_order order,
-                      size_t *used)
-{
-    size_t i = hash & t->mask;
-    uint64_t old;
-    while ((old = atomic_load_explicit(&t->slot[i], memory_order_relaxed)) > DIST_SLOT_TOMBSTONE)
-        i = (i + 1) & t->mask;
-    *used += old == 0;
-    atomic_store_explicit(&t->slot[i], v, order);
-}
-
-/* Replaces the table by a larger one without removed slots. Readers may still use the old table. */
-static void table_grow(struct dist_index *index, struct dist_edges *e)
-{
-    struct dist_table *old = atomic_load_explicit(&e->table, memory_order_relaxed);
-    size_t cap = 8;
-    while (cap < (e->live + 1) * 2)
-        cap *= 2;
-    struct dist_table *t = table_new(cap);
-    e->used = 0;
-    for (size_t i = 0; old != NULL && i <= old->mask; i++) {
-        uint64_t v = atomic_load_explicit(&old->slot[i], memory_order_relaxed);
-        dist_table_prefetch(old, i);
-        if (v > DIST_SLOT_TOMBSTONE) {
-            const struct dist_trie *c =
-                (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);
-            table_put(t, c->hash, v, memory_order_relaxed, &e->used);
-        }
-    }
-    atomic_store_explicit(&e->table, t, memory_order_release);
-    if (old != NULL)
-        dist_index_retire(index, old, NULL);
-}
-
-/* Links the trie node c in the hash table. Its slot has the upper 16 bits of the hash and the
- * address of c. */
-void dist_edge_put(struct dist_index *index, struct dist_edges *e, uint64_t hash,
+void dist_edge_put(struct dist_index *index, struct dist_slots *e, uint64_t hash,
                    struct dist_trie *c)
 {
-    const struct dist_table *t = atomic_load_explicit(&e->table, memory_order_relaxed);
-    if (t == NULL || (e->used + 1) * 4 > (t->mask + 1) * 3)
-        table_grow(index, e);
-    must(((uint64_t)(uintptr_t)c & ~DIST_SLOT_ADDRESS_MASK) == 0);
-    c->hash = (uint32_t)hash;
-    uint64_t v = (hash & ~DIST_SLOT_ADDRESS_MASK) | (uint64_t)(uintptr_t)c;
-    table_put(atomic_load_explicit(&e->table, memory_order_relaxed), c->hash, v,
-              memory_order_release, &e->used);
-    e->live++;
+    dist_slots_put(index, e, hash, c, offsetof(struct dist_trie, hash));
 }
 
-/* Leaves a tombstone, so that readers keep probing past the slot. */
-void dist_edge_del(struct dist_edges *e, const struct dist_trie *c)
+void dist_edge_del(struct dist_slots *e, const struct dist_trie *c)
 {
-    struct dist_table *t = atomic_load_explicit(&e->table, memory_order_relaxed);
-    for (size_t i = c->hash & t->mask;; i = (i + 1) & t->mask) {
-        uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
-        must(v != 0);
-        if ((v & DIST_SLOT_ADDRESS_MASK) == (uint64_t)(uintptr_t)c) {
-            atomic_store_explicit(&t->slot[i], DIST_SLOT_TOMBSTONE, memory_order_release);
-            e->live--;
-            return;
-        }
-    }
+    dist_slots_replace(e, c->hash, c, NULL);
 }
 
 /* ---- paths ---- */

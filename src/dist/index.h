@@ -98,6 +98,7 @@ struct dist_receiver {
     uint64_t session;
     uint64_t incarnation;
     uint32_t sub_id;
+    uint32_t hash;       /* low bits of that of its identity, in the table of a filter */
     uint16_t owner;      /* owner in the index; used by the writer only */
     uint16_t generation; /* generation of the owner; used by the writer only */
     uint16_t client_len;
@@ -252,6 +253,13 @@ const struct dist_node *dist_filter_first_node(const struct dist_filter *f);
 /* The other routes: further nodes and persistent receivers, in no particular order. Check each with
  * dist_receiver_is_live. */
 const struct dist_receiver *dist_filter_receivers(const struct dist_filter *f);
+
+uint32_t dist_filter_receiver_count(const struct dist_filter *f);
+
+/* The one of them with the identity of this route, or NULL. The time does not depend on their number. */
+const struct dist_receiver *dist_filter_receiver_find(const struct dist_index *index,
+                                                      const struct dist_filter *f,
+                                                      const struct dist_route *r);
 
 const struct dist_group *dist_filter_groups(const struct dist_filter *f);
 

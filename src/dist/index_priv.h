@@ -24,12 +24,26 @@ struct dist_children {
     _Atomic uint32_t named_count;            /* number of children with a name */
 };
 
+/* A hash table with open addressing and linear probing. A slot has 16 bits of the hash and 48 bits
+ * of the address. 0 is free, and 1 is a tombstone. */
+struct dist_table {
+    size_t mask;
+    _Atomic uint64_t slot[];
+};
+
+/* The edges of a trie, or the receivers of a filter. */
+struct dist_slots {
+    struct dist_table *_Atomic table;
+    size_t live, used; /* slots with an item, and slots with an item or a tombstone */
+};
+
 /* Data that few filters need: several routes, persistent receivers and groups. */
 struct dist_filter_ext {
     struct dist_receiver *_Atomic receiver;
     struct dist_group *_Atomic group;
-    struct map by_identity; /* finds a receiver once there are many; used by the writer only */
-    uint32_t receiver_count, group_count;
+    struct dist_slots by_identity; /* finds a receiver once there are many */
+    _Atomic uint32_t receiver_count;
+    uint32_t group_count;
 };
 
 struct dist_filter {
@@ -42,20 +56,8 @@ struct dist_filter {
     bool is_multi_level; /* the filter ends with /# after this node */
 };
 
-/* A hash table with open addressing and linear probing. A slot has 16 bits of the hash and 48 bits
- * of the address. 0 is free, and 1 is a tombstone. */
-struct dist_table {
-    size_t mask;
-    _Atomic uint64_t slot[];
-};
-
-struct dist_edges {
-    struct dist_table *_Atomic table;
-    size_t live, used; /* slots with an edge, and slots with an edge or a tombstone */
-};
-
 struct dist_tenant {
-    struct dist_edges edges;
+    struct dist_slots edges;
     struct dist_tenant_stat stat;
     _Atomic uint64_t size; /* stat.routes and stat.members, for any thread */
     struct dist_trie root; /* must be the last field, as the name follows it */
@@ -68,7 +70,7 @@ struct dist_garbage {
 
 struct dist_index {
     struct dist_index_conf conf;
-    struct dist_edges tenants; /* roots of tenants; their parent is NULL */
+    struct dist_slots tenants; /* roots of tenants; their parent is NULL */
     _Atomic uint64_t version;
     struct map nodes; /* struct dist_node by uuid and epoch */
     /* by owner: counts its reloads, so that a reload finds stale routes. Owner 0 has the
@@ -97,11 +99,18 @@ static inline void dist_table_prefetch(const struct dist_table *t, size_t slot)
 
 uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,
                         struct str level);
-struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,
+struct dist_trie *dist_edge_find(const struct dist_slots *e, uint64_t hash,
                                  const struct dist_trie *parent, struct str level);
-void dist_edge_put(struct dist_index *index, struct dist_edges *e, uint64_t hash,
+void dist_edge_put(struct dist_index *index, struct dist_slots *e, uint64_t hash,
                    struct dist_trie *t);
-void dist_edge_del(struct dist_edges *e, const struct dist_trie *t);
+void dist_edge_del(struct dist_slots *e, const struct dist_trie *t);
+
+/* slots.c: each item has the low 32 bits of its hash at hash_offset. Readers see each change at once. */
+void dist_slots_put(struct dist_index *index, struct dist_slots *s, uint64_t hash, void *item,
+                    size_t hash_offset);
+/* The replacement has the same hash; NULL removes the item. */
+void dist_slots_replace(struct dist_slots *s, uint32_t hash, const void *item,
+                        const void *replacement);
 
 struct dist_tenant *dist_tenant_find(const struct dist_index *index, struct str name);
 

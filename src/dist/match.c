@@ -19,7 +19,7 @@ uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *
 
 /* Finds the child of `parent` for a level. A slot has the upper 16 bits of the hash and the address
  * of the child. */
-struct dist_trie *dist_edge_find(const struct dist_edges *e, uint64_t hash,
+struct dist_trie *dist_edge_find(const struct dist_slots *e, uint64_t hash,
                                  const struct dist_trie *parent, struct str level)
 {
     const struct dist_table *t = atomic_load_explicit(&e->table, memory_order_acquire);
@@ -165,6 +165,12 @@ const struct dist_receiver *dist_filter_receivers(const struct dist_filter *f)
 {
     const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
     return ext != NULL ? atomic_load_explicit(&ext->receiver, memory_order_acquire) : NULL;
+}
+
+uint32_t dist_filter_receiver_count(const struct dist_filter *f)
+{
+    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
+    return ext != NULL ? atomic_load_explicit(&ext->receiver_count, memory_order_relaxed) : 0;
 }
 
 const struct dist_group *dist_filter_groups(const struct dist_filter *f)

@@ -11,7 +11,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 
-#define RECEIVER_MAP_MIN 16 /* above this number of receivers, a map finds them */
+#define RECEIVER_TABLE_MIN 16 /* above this number of receivers, a table finds them */
 
 static bool is_valid_filter(struct str f)
 {
@@ -118,17 +118,24 @@ struct identity {
     struct str client;
 };
 
-static bool receiver_eq(const void *item, const void *key)
+/* Readers cannot look a process up, so they have a node of their own with its name. */
+static bool is_same_process(const struct dist_node *a, const struct dist_node *b)
 {
-    const struct dist_receiver *r = item;
-    const struct identity *k = key;
-    return r->kind == k->kind && r->node == k->node && r->client_len == k->client.n &&
-           memcmp(r->client, k->client.p != NULL ? k->client.p : "", k->client.n) == 0;
+    return a == b ||
+           (a != NULL && b != NULL && a->epoch == b->epoch && uuid_eq(&a->uuid, &b->uuid));
+}
+
+static bool receiver_eq(const struct dist_receiver *r, const struct identity *k)
+{
+    return r->kind == k->kind && is_same_process(r->node, k->node) &&
+           str_eq(str_view(r->client, r->client_len), k->client);
 }
 
 static uint64_t receiver_hash(const struct dist_index *index, const struct identity *k)
 {
-    return hash_str(k->client, index->conf.seed) ^ hash_u64((uint64_t)(uintptr_t)k->node + k->kind);
+    if (k->node == NULL)
+        return hash_str(k->client, index->conf.seed);
+    return hash_bytes(&k->node->uuid, sizeof k->node->uuid, index->conf.seed ^ k->node->epoch);
 }
 
 static uint64_t receiver_hash_of(const struct dist_index *index, const struct dist_receiver *r)
@@ -155,22 +162,79 @@ static struct dist_receiver *receiver_new(const struct dist_route *r, struct dis
     return receiver;
 }
 
+static struct dist_receiver *table_find(const struct dist_table *t, uint64_t hash,
+                                        const struct identity *k)
+{
+    for (size_t i = (uint32_t)hash & t->mask;; i = (i + 1) & t->mask) {
+        uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_acquire);
+        if (v == 0)
+            return NULL;
+
+        struct dist_receiver *r = (struct dist_receiver *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);
+        if (v != DIST_SLOT_TOMBSTONE && v >> 48 == hash >> 48 && receiver_eq(r, k))
+            return r;
+    }
+}
+
+/* Any thread. */
 static struct dist_receiver *receiver_find(const struct dist_index *index,
                                            const struct dist_filter_ext *ext,
                                            const struct identity *k)
 {
     if (ext == NULL)
         return NULL;
-    if (ext->by_identity.cap > 0)
-        return map_find(&ext->by_identity, receiver_hash(index, k), receiver_eq, k);
-    struct dist_receiver *r = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
+    const struct dist_table *t =
+        atomic_load_explicit(&ext->by_identity.table, memory_order_acquire);
+    if (t != NULL)
+        return table_find(t, receiver_hash(index, k), k);
+
+    struct dist_receiver *r = atomic_load_explicit(&ext->receiver, memory_order_acquire);
     while (r != NULL && !receiver_eq(r, k))
-        r = atomic_load_explicit(&r->next, memory_order_relaxed);
+        r = atomic_load_explicit(&r->next, memory_order_acquire);
     return r;
 }
 
+const struct dist_receiver *dist_filter_receiver_find(const struct dist_index *index,
+                                                      const struct dist_filter *f,
+                                                      const struct dist_route *r)
+{
+    struct dist_node process = {.uuid = r->node, .epoch = r->epoch};
+    struct identity k = {(uint8_t)r->kind, r->kind == DIST_KIND_INBOX ? NULL : &process, r->client};
+    return receiver_find(index, atomic_load_explicit(&f->ext, memory_order_acquire), &k);
+}
+
+static bool has_table(const struct dist_filter_ext *ext)
+{
+    return atomic_load_explicit(&ext->by_identity.table, memory_order_relaxed) != NULL;
+}
+
+static void table_add(struct dist_index *index, struct dist_slots *slots, struct dist_receiver *r)
+{
+    dist_slots_put(index, slots, receiver_hash_of(index, r), r,
+                   offsetof(struct dist_receiver, hash));
+}
+
+/* Readers get the table only when it is complete. */
+static void table_build(struct dist_index *index, struct dist_filter_ext *ext)
+{
+    struct dist_slots slots = {.live = 0};
+    struct dist_receiver *r = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
+    for (; r != NULL; r = atomic_load_explicit(&r->next, memory_order_relaxed))
+        table_add(index, &slots, r);
+
+    ext->by_identity.live = slots.live;
+    ext->by_identity.used = slots.used;
+    atomic_store_explicit(&ext->by_identity.table, slots.table, memory_order_release);
+}
+
+static void receiver_count_add(struct dist_filter_ext *ext, int delta)
+{
+    uint32_t count = atomic_load_explicit(&ext->receiver_count, memory_order_relaxed);
+    atomic_store_explicit(&ext->receiver_count, count + (uint32_t)delta, memory_order_relaxed);
+}
+
 /* Adds a receiver at the front of the list, which readers may be traversing. */
-static void receiver_link(const struct dist_index *index, struct dist_filter_ext *ext,
+static void receiver_link(struct dist_index *index, struct dist_filter_ext *ext,
                           struct dist_receiver *r)
 {
     struct dist_receiver *head = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
@@ -178,13 +242,12 @@ static void receiver_link(const struct dist_index *index, struct dist_filter_ext
     if (head != NULL)
         head->prev = r;
     atomic_store_explicit(&ext->receiver, r, memory_order_release);
-    ext->receiver_count++;
-    if (ext->by_identity.cap > 0) {
-        map_put(&ext->by_identity, receiver_hash_of(index, r), r);
-    } else if (ext->receiver_count > RECEIVER_MAP_MIN) {
-        for (; r != NULL; r = atomic_load_explicit(&r->next, memory_order_relaxed))
-            map_put(&ext->by_identity, receiver_hash_of(index, r), r);
-    }
+
+    receiver_count_add(ext, 1);
+    if (has_table(ext))
+        table_add(index, &ext->by_identity, r);
+    else if (ext->receiver_count > RECEIVER_TABLE_MIN)
+        table_build(index, ext);
 }
 
 static void receiver_unlink(struct dist_index *index, struct dist_filter_ext *ext,
@@ -195,9 +258,9 @@ static void receiver_unlink(struct dist_index *index, struct dist_filter_ext *ex
         next->prev = r->prev;
     atomic_store_explicit(r->prev != NULL ? &r->prev->next : &ext->receiver, next,
                           memory_order_release);
-    ext->receiver_count--;
-    if (ext->by_identity.cap > 0)
-        must(map_del(&ext->by_identity, receiver_hash_of(index, r), r));
+    receiver_count_add(ext, -1);
+    if (has_table(ext))
+        dist_slots_replace(&ext->by_identity, r->hash, r, NULL);
     dist_index_retire(index, r, NULL);
 }
 
@@ -207,16 +270,14 @@ static void receiver_replace(struct dist_index *index, struct dist_filter_ext *e
 {
     struct dist_receiver *next = atomic_load_explicit(&old->next, memory_order_relaxed);
     replacement->prev = old->prev;
+    replacement->hash = old->hash;
     atomic_store_explicit(&replacement->next, next, memory_order_relaxed);
     if (next != NULL)
         next->prev = replacement;
     atomic_store_explicit(old->prev != NULL ? &old->prev->next : &ext->receiver, replacement,
                           memory_order_release);
-    if (ext->by_identity.cap > 0) {
-        uint64_t hash = receiver_hash_of(index, old);
-        must(map_del(&ext->by_identity, hash, old));
-        map_put(&ext->by_identity, hash, replacement);
-    }
+    if (has_table(ext))
+        dist_slots_replace(&ext->by_identity, old->hash, old, replacement);
     dist_index_retire(index, old, NULL);
 }
 

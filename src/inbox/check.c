@@ -5,6 +5,7 @@
 #include "inbox/groups/group_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/queues/payload_priv.h"
+#include "inbox/rows/order_priv.h"
 
 #define STATE_SEED 0x696e626f78u /* fixed, because processes compare their hashes */
 
@@ -194,6 +195,7 @@ void inbox_machine_check(const void *arg)
     uint64_t refs = 0, waiting = 0;
     for (const struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         check_session(s, &sum);
+    inbox_orders_check(m);
     at = 0;
     for (const struct inbox_shared_message *shared;
          (shared = map_next(inbox_shared_all(m), &at)) != NULL; refs += shared->refs) {

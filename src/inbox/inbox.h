@@ -580,6 +580,11 @@ void inbox_query_expire(struct buf *out, struct str tenant, uint32_t age_sec, ui
 /* The number of sessions in such a command. */
 uint64_t inbox_expire_count(struct str command);
 
+/* Asks which sessions of a list have ended. The reply has one byte for each, INBOX_OK or INBOX_E_NONE,
+ * and ends before the first session of another range. */
+void inbox_ended_list_put(struct buf *list, const struct inbox_ref *session);
+void inbox_query_ended(struct buf *out, struct str list);
+
 struct inbox_stat {
     uint64_t sessions, attached, subs, messages, bytes, shared_messages;
 };

@@ -348,17 +348,45 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
                          struct buf *reply)
 {
     const struct inbox_expire_query f = inbox_expire_query_of(fields);
-    uint64_t left = f.count_max;
-    size_t at = 0;
+    uint64_t left = usec_min(f.count_max, EXPIRE_MAX);
     m->value.n = 0;
-    left = left < EXPIRE_MAX ? left : EXPIRE_MAX;
-    for (const struct inbox_session *s; left > 0 && (s = map_next(&m->by_name, &at)) != NULL;) {
-        if (!is_absent(s, &f, hlc))
+
+    /* A search from the start would pass the sessions that stay again for each batch. */
+    for (size_t step = 0; step < m->by_name.cap && left > 0; step++) {
+        m->expiry_slot = (m->expiry_slot + 1) & (m->by_name.cap - 1);
+        const struct inbox_session *s = m->by_name.slot[m->expiry_slot].item;
+        if (s == NULL || !is_absent(s, &f, hlc))
             continue;
         put_session_element(&m->value, s);
         left--;
     }
     put_list_command(m, INBOX_K_EXPIRE, reply);
+}
+
+void inbox_ended_list_put(struct buf *list, const struct inbox_ref *session)
+{
+    inbox_element_put(list, &(struct inbox_element){session->tenant, session->client,
+                                                    session->incarnation, 0, false});
+}
+
+void inbox_query_ended(struct buf *out, struct str list)
+{
+    codec_record_begin(out, INBOX_K_Q_ENDED, INBOX_VERSION);
+    inbox_put_str(out, INBOX_TAG(list_command, elements), list);
+}
+
+static void query_ended(struct inbox_machine *m, struct str fields, struct buf *reply)
+{
+    struct codec_cursor c = codec_cursor_of(inbox_list_command_of(fields).elements);
+    for (struct inbox_element e; inbox_element_next(&c, &e);) {
+        uint8_t name_error = inbox_validate_name(m, e.tenant, e.client);
+        if (name_error == INBOX_E_MOVED)
+            return;
+
+        const struct inbox_session *s = inbox_session_find(m, e.tenant, e.client);
+        bool has_ended = s == NULL || s->incarnation != e.incarnation;
+        buf_put_u8(reply, has_ended ? INBOX_E_NONE : INBOX_OK);
+    }
 }
 
 /* The time at which the machine needs a command. */
@@ -457,6 +485,9 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         return 0;
     case INBOX_K_Q_EXPIRE:
         query_expire(m, hlc, fields, reply);
+        return 0;
+    case INBOX_K_Q_ENDED:
+        query_ended(m, fields, reply);
         return 0;
     case INBOX_K_Q_STAT:
         query_stat(m, inbox_ref_record_of(fields).ref.tenant, reply);

@@ -1,11 +1,14 @@
 /* Lists the sessions of a range for administrators.
  * SPDX-License-Identifier: Apache-2.0
  *
- * Sessions are in a hash table. One pass over it finds the smallest client identifiers after the
- * last one of the previous page, or the longest queues. */
+ * A page takes the smallest client identifiers after the previous page from each bucket, in which they
+ * are sorted. Only the longest queues, and a search that finds little, need a pass over all sessions. */
 #include "base/mem.h"
 #include "inbox/machine_priv.h"
 #include "inbox/groups/named_priv.h"
+#include "inbox/rows/order_priv.h"
+
+#define PREFETCH_DISTANCE 8u /* the sessions of a fleet are not in the processor cache */
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
@@ -122,8 +125,9 @@ static bool is_before(const struct page *p, const struct inbox_session *a,
     return str_cmp(inbox_session_client(a), inbox_session_client(b)) < 0;
 }
 
-/* Inserts a session at its place. If the page is full, the last session is dropped. */
-static void page_put(struct page *p, const struct inbox_session *s)
+/* Inserts a session at its place. If the page is full, the last session is dropped. Returns false if
+ * that is this one. */
+static bool page_put(struct page *p, const struct inbox_session *s)
 {
     size_t lo = 0, hi = p->count;
     while (lo < hi) {
@@ -135,11 +139,12 @@ static void page_put(struct page *p, const struct inbox_session *s)
     }
     p->is_more |= p->count == p->max;
     if (lo == p->max)
-        return;
+        return false;
     size_t following_count = (p->count < p->max ? p->count : p->max - 1) - lo;
     memmove(p->session + lo + 1, p->session + lo, following_count * sizeof *p->session);
     p->session[lo] = s;
     p->count += p->count < p->max;
+    return true;
 }
 
 static bool has_substring(struct str s, struct str part)
@@ -180,7 +185,7 @@ void inbox_busy_group_list(const struct inbox_machine *m, struct buf *reply)
     struct buf entry = {0};
     list_each_item (g, &m->all_groups, const struct inbox_group, link)
         if (g->member_count > 0 && message_count(g->session) > 0)
-            page_put(&p, g->session);
+            (void)page_put(&p, g->session);
     buf_put_u8(reply, 0);
     for (size_t i = 0; i < p.count; i++)
         entry_put(reply, p.session[i], &entry);
@@ -197,6 +202,22 @@ void inbox_named_list(const struct inbox_machine *m, struct buf *reply)
     buf_deinit(&entry);
 }
 
+static void page_fill_from_bucket(struct page *p, const struct inbox_page_query *f,
+                                  const struct inbox_order *order)
+{
+    struct str first = str_cmp(f->prefix, f->after) > 0 ? f->prefix : f->after;
+    for (size_t i = inbox_order_seek(order, first); i < order->count; i++) {
+        const struct inbox_session *s = order->session[i];
+        if (i + PREFETCH_DISTANCE < order->count)
+            __builtin_prefetch(order->session[i + PREFETCH_DISTANCE]->client);
+
+        if (!str_has_prefix(inbox_session_client(s), f->prefix))
+            return;
+        if (is_listed(f, s) && !page_put(p, s) && !p->is_ranked)
+            return;
+    }
+}
+
 /* Answers with one page of a tenant's sessions. */
 void inbox_session_list(const struct inbox_machine *m, struct str fields, struct buf *reply)
 {
@@ -204,12 +225,13 @@ void inbox_session_list(const struct inbox_machine *m, struct str fields, struct
     uint64_t max = f.count_max;
     struct page p = {.max = max < 1 ? 1 : max < INBOX_LIST_MAX ? (size_t)max : INBOX_LIST_MAX};
     p.is_ranked = f.is_ranked != 0;
-    const struct inbox_tenant *t = inbox_tenant_find(m, f.tenant);
-    size_t at = 0;
     p.session = mem_new(p.max * sizeof *p.session);
-    for (const struct inbox_session *s; t != NULL && (s = map_next(&m->by_name, &at)) != NULL;)
-        if (s->tenant == t && is_listed(&f, s))
-            page_put(&p, s);
+    for (unsigned bucket = 0; bucket < INBOX_BUCKETS; bucket++) {
+        const struct inbox_order *order = inbox_order_find(m, f.tenant, (uint8_t)bucket);
+        if (order != NULL)
+            page_fill_from_bucket(&p, &f, order);
+    }
+
     buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
     struct buf entry = {0};
     for (size_t i = 0; i < p.count; i++)

@@ -11,6 +11,7 @@
 #include "inbox/queues/lanes_priv.h"
 #include "inbox/machine_priv.h"
 #include "inbox/queues/payload_priv.h"
+#include "inbox/rows/order_priv.h"
 
 struct split {
     struct inbox_machine *left, *right;
@@ -127,6 +128,12 @@ static bool move_session(void *arg, void *item)
     return true;
 }
 
+static bool order_goes_right(void *arg, void *item)
+{
+    const struct inbox_session *s = ((const struct inbox_order *)item)->session[0];
+    return goes_right(arg, s->tenant, s->bucket);
+}
+
 static bool due_goes_right(void *arg, const struct heap_node *x)
 {
     const struct inbox_session *s = container_of(x, const struct inbox_session, due);
@@ -152,6 +159,7 @@ void *inbox_split(void *arg, const struct range_bounds *left, const struct range
     inbox_machine_set_bounds(split.left, left);
     inbox_machine_set_bounds(split.right, right);
     inbox_shared_split(m, split.right); /* before the sessions add their copies */
+    map_split(&m->orders, &split.right->orders, order_goes_right, &split);
     map_split(&m->by_name, &split.right->by_name, move_session, &split);
     heap_split(&m->due, &split.right->due, due_goes_right, &split);
     inbox_pending_will_split(m, split.right);

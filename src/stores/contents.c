@@ -16,8 +16,7 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
-#define EXPIRE_BATCH_MAX 500u           /* sessions deleted by one command */
-#define EXPIRE_USEC_MAX (60 * USEC_SEC) /* timeout of the whole deletion */
+#define EXPIRE_BATCH_MAX 500u /* sessions deleted by one command */
 
 bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
 {
@@ -375,7 +374,7 @@ struct expire_op {
     struct stores_op op;
     struct buf end_key, tenant;
     uint32_t age_sec;
-    usec_t deadline;
+    uint64_t count_max;
     uint64_t deleted_count, batch_count; /* batch_count: sessions in the current command */
     stores_expired_cb *cb;
     void *arg;
@@ -395,14 +394,16 @@ static void expire_end(struct expire_op *expire, enum outcome outcome)
 /* Asks the current range for its next batch of expired sessions. */
 static void send_expire_query(struct expire_op *expire)
 {
-    expire->op.bytes.n = 0;
-    expire->op.deadline = 0;
-    if (net_loop_now(expire->op.client->net) >= expire->deadline) {
-        expire_end(expire, OUTCOME_E_UNAVAILABLE);
+    uint64_t left = usec_until(expire->deleted_count, expire->count_max);
+    if (left == 0) {
+        expire_end(expire, OUTCOME_OK);
         return;
     }
+
+    expire->op.bytes.n = 0;
+    expire->op.deadline = 0;
     inbox_query_expire(&expire->op.bytes, buf_str(&expire->tenant), expire->age_sec,
-                       EXPIRE_BATCH_MAX);
+                       (uint32_t)usec_min(left, EXPIRE_BATCH_MAX));
     expire->op.end = on_expire_query_reply;
     expire->op.is_query = true;
     stores_op_send(&expire->op);
@@ -453,12 +454,12 @@ static void on_expire_query_reply(struct stores_op *op, enum outcome outcome,
 }
 
 void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t age_sec,
-                            stores_expired_cb *cb, void *arg)
+                            uint64_t count_max, stores_expired_cb *cb, void *arg)
 {
     struct expire_op *expire =
         stores_op_new(c, STORES_TABLE_INBOX, sizeof *expire, on_expire_query_reply);
     expire->age_sec = age_sec;
-    expire->deadline = usec_add(net_loop_now(c->net), EXPIRE_USEC_MAX);
+    expire->count_max = count_max;
     expire->cb = cb;
     expire->arg = arg;
     buf_put_str(&expire->tenant, tenant);

@@ -134,11 +134,11 @@ typedef void stores_tenant_usage_cb(void *arg, const struct stores_tenant_usage 
 void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
                               stores_tenant_usage_cb *cb, void *arg);
 
-/* stores_expire_sessions deletes the sessions of a tenant that had no owner for age_sec.
+/* stores_expire_sessions deletes up to count_max sessions of a tenant that had no owner for age_sec.
  * stores_expire_retained deletes its retained messages that are older than age_sec, except topics that
  * begin with $. count: the number of deleted entries, also after an error. */
 typedef void stores_expired_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t age_sec,
-                            stores_expired_cb *cb, void *arg);
+                            uint64_t count_max, stores_expired_cb *cb, void *arg);
 void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t age_sec,
                             stores_expired_cb *cb, void *arg);

@@ -319,6 +319,8 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
         if (!range->is_busy)
             led_range_free(range);
     }
+    if (table == STORES_TABLE_DIST && r->start.n == 0)
+        stores_route_audit_set_in_charge(c, is_leader);
     if (!is_leader)
         return;
     struct led_range *range = mem_new(sizeof *range);

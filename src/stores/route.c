@@ -103,15 +103,8 @@ bool stores_index_has_route(const struct stores *s, const struct dist_route *rou
     if (route->kind == DIST_KIND_NODE && n != NULL && n->epoch == route->epoch &&
         uuid_eq(&n->uuid, &route->node))
         return true;
-    for (const struct dist_receiver *r = dist_filter_receivers(f); r != NULL;
-         r = dist_receiver_next(r)) {
-        if (route->kind != DIST_KIND_NODE
-                ? receiver_has_route(r, route)
-                : r->kind == DIST_KIND_NODE && r->node->epoch == route->epoch &&
-                      uuid_eq(&r->node->uuid, &route->node))
-            return true;
-    }
-    return false;
+    const struct dist_receiver *r = dist_filter_receiver_find(s->index, f, route);
+    return r != NULL && (route->kind == DIST_KIND_NODE || receiver_has_route(r, route));
 }
 
 static void wait_for_index(void *arg, usec_t now);

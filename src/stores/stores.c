@@ -284,6 +284,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_broadcasts_init(c);
         stores_payload_cache_init(c);
         stores_orphans_init(c);
+        stores_route_audit_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
         stores_disk_budget_init(c);
@@ -337,6 +338,7 @@ struct stores *stores_free(struct stores *s)
         stores_payload_cache_clear(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
+        stores_route_audit_deinit(c);
         stores_survey_deinit(c);
         stores_verify_deinit(c);
         stores_disk_budget_deinit(c);

@@ -347,25 +347,21 @@ static bool require_age(struct api_request *req, uint64_t *out_seconds)
     return false;
 }
 
-/* Lets fn remove the tenant's retained messages or sessions that are older than expiry_seconds. */
-static void expire(struct api_request *req,
-                   void (*fn)(struct stores_client *c, struct str tenant, uint32_t age_sec,
-                              stores_expired_cb *cb, void *arg))
+void api_retain_expire(struct api_request *req)
 {
     uint64_t seconds;
     if (require_age(req, &seconds))
-        fn(api_stores_client(req->api), api_param(req, "tenant_id"), (uint32_t)seconds, expire_done,
-           req);
-}
-
-void api_retain_expire(struct api_request *req)
-{
-    expire(req, stores_expire_retained);
+        stores_expire_retained(api_stores_client(req->api), api_param(req, "tenant_id"),
+                               (uint32_t)seconds, expire_done, req);
 }
 
 void api_session_expire(struct api_request *req)
 {
-    expire(req, stores_expire_sessions);
+    uint64_t seconds, limit;
+    if (require_age(req, &seconds) &&
+        api_param_number(req, "limit", 1, UINT32_MAX, UINT64_MAX, &limit))
+        stores_expire_sessions(api_stores_client(req->api), api_param(req, "tenant_id"),
+                               (uint32_t)seconds, limit, expire_done, req);
 }
 
 static void absent_counted(void *arg, enum outcome o, const struct stores_absent *sum)

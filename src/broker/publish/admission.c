@@ -8,6 +8,7 @@
 
 #include "base/mem.h"
 #include "broker/deliver/loop_link_priv.h"
+#include "broker/publish/estimate_priv.h"
 #include "broker/publish/publishing_priv.h"
 #include "broker/publish/slowed_priv.h"
 
@@ -167,7 +168,7 @@ void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t 
         (void)flow_ensure(c, BROKER_GATE_STORES);
 
     /* If thousands of clients each send a broadcast, only the gate can stop them. */
-    bool is_further_publisher = !c || c->publish.flows->broadcast_cost == 0;
+    bool is_further_publisher = !c || c->publish.flows->broadcast_cost == w->broadcast_cost;
     if (is_further_publisher && stores_has_broadcast_backlog(p->loop->stores))
         broker_admission_charge(p, BROKER_GATE_STORES, ticket, receiver_count);
     else
@@ -234,6 +235,7 @@ void broker_admission_init(struct broker_loop *l)
 void broker_admission_deinit(struct broker_loop *l)
 {
     loops_caught_up(l, NULL);
+    broker_estimate_deinit(l);
     net_defer_del(&l->publish.admission.turns);
     net_timer_del(l->net, &l->publish.admission.timer);
 }

@@ -18,6 +18,7 @@
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/estimate_priv.h"
 #include "broker/publish/held_publish_priv.h"
 
 #include "base/hash.h"
@@ -123,9 +124,13 @@ struct broker_waiting *broker_delivery_begin(struct broker_publishing *p, size_t
     return delivery_begin_at(p, BROKER_GATE_STORES, queue_count);
 }
 
+/* A message that waits before its match is charged for its receivers now. Otherwise thousands of
+ * broadcasts would be admitted as cheap ones during an election, and be stored at once after it. */
 struct broker_waiting *broker_publishing_wait(struct broker_publishing *p)
 {
-    struct broker_waiting *w = broker_delivery_begin(p, 0);
+    bool is_charged = p->waiting != NULL && p->waiting->msg != NULL;
+    size_t receiver_count = is_charged || p->receiver_count > 0 ? 0 : broker_estimate_receivers(p);
+    struct broker_waiting *w = broker_delivery_begin(p, receiver_count);
     if (!w->msg)
         w->msg = codec_msg_dup(p->msg);
     p->is_continued_later = true;
@@ -432,6 +437,8 @@ void broker_publishing_fan_out(struct broker_publishing *p, const struct broker_
                             &(struct broker_trace_receivers){
                                 p->tenant, t->local_count, (size_t)__builtin_popcountll(t->loops),
                                 t->node_count, t->inbox_count, t->group_count});
+    if (unlikely(p->lookup != NULL))
+        broker_estimate_learn(p, t->inbox_count);
     p->receiver_count += t->local_count;
     if (t->local_count)
         broker_publishing_note_sent(p);

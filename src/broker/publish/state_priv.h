@@ -7,9 +7,11 @@
 #include "base/list.h"
 #include "base/map.h"
 #include "broker/tenant.h"
+#include "dist/index.h"
 #include "net/loop.h"
 
-#define BROKER_SHARE_TURN_SLOTS 1024    /* Groups that share a slot choose at random. */
+#define BROKER_SHARE_TURN_SLOTS 1024 /* Groups that share a slot choose at random. */
+#define BROKER_AUDIENCE_SLOTS 128    /* A topic without a slot counts as one without receivers. */
 #define BROKER_OFFLINE_MEMBER_SLOTS 256 /* When a slot is overwritten, the inbox is asked again. */
 
 /* A persistent member of a shared subscription whose inbox said that it is not connected. */
@@ -70,6 +72,13 @@ struct broker_publish_loop {
         uint64_t period, count, previous_count;
     } askers;
     uint64_t early_acked_bytes; /* acknowledged, but not stored yet (BROKER_DURABILITY_MEMORY) */
+    struct {
+        struct dist_match match; /* scratch space */
+        struct broker_audience_size {
+            uint64_t topic_hash;
+            size_t count;
+        } learned[BROKER_AUDIENCE_SLOTS];
+    } estimate;
     struct broker_admission {
         struct gate gate[BROKER_GATE_COUNT];
         struct list loop_tickets;

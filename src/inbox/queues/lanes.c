@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
 #include "inbox/queues/lanes_priv.h"
+#include "inbox/rows/order_priv.h"
 
 static struct inbox_group *group_new(struct inbox_machine *m, struct inbox_session *s)
 {
@@ -36,6 +37,7 @@ struct inbox_session *inbox_session_new(struct inbox_machine *m, struct str tena
     s->next = s->qos0_next = s->exchange_next = 1;
     list_init(&s->owner_link);
     map_put(&m->by_name, inbox_name_hash(tenant, client), s);
+    inbox_order_add(m, s);
     if (inbox_is_group(client))
         inbox_live_ensure(s)->group = group_new(m, s);
     else

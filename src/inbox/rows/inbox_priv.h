@@ -71,6 +71,7 @@ struct inbox_session {
 
 struct inbox_machine {
     struct map by_name; /* sessions and groups */
+    struct map orders;  /* the same by tenant and bucket (order.c) */
     struct map tenants;
     const struct inbox_conf *conf; /* may be NULL */
     struct heap due;               /* sessions by will or expiry time */
@@ -83,6 +84,8 @@ struct inbox_machine {
     /* not replicated: this leader has notified the owners of all queues */
     bool has_notified_owners;
     uint64_t proposal_timeout_ms; /* not replicated: tick waits for its last command until then */
+    size_t
+        expiry_slot; /* not replicated: where the last search of by_name for absent sessions ended */
     struct inbox_queues_machine queues;
     struct inbox_sessions_machine sessions;
     struct buf key, value, text; /* temporary buffers */

@@ -76,6 +76,7 @@ enum inbox_kind { /* kinds of records; the numbers are stored in logs, so new on
                   INBOX_K_Q_ROOM,
                   INBOX_K_Q_PAYLOADS,
                   INBOX_K_UNBIND,
+                  INBOX_K_Q_ENDED,
 };
 #define INBOX_VERSION 1
 

@@ -8,6 +8,7 @@
 #include "inbox/groups/group_priv.h"
 #include "inbox/sessions/session_priv.h"
 #include "inbox/queues/payload_priv.h"
+#include "inbox/rows/order_priv.h"
 
 /* --- owners */
 
@@ -93,6 +94,7 @@ struct inbox_session *inbox_session_set_user(struct inbox_machine *m, struct inb
     if (copy->live != NULL)
         copy->live->session = copy;
     map_put(&m->by_name, hash, copy);
+    inbox_order_replace(m, copy);
     mem_free(s);
     return copy;
 }
@@ -124,6 +126,7 @@ void inbox_session_free_all(struct inbox_machine *m)
     for (struct inbox_session *s; (s = map_next(&m->by_name, &at)) != NULL;)
         session_release(m, s);
     map_deinit(&m->by_name);
+    inbox_orders_free(m);
     for (struct inbox_pending_will *w; at = 0, (w = map_next(&m->sessions.wills, &at)) != NULL;)
         inbox_pending_will_free(m, w);
     must(m->sessions.owners.count == 0);
@@ -195,6 +198,7 @@ void inbox_session_end(struct inbox_apply_ctx *st, struct inbox_session *s,
     must(s->will == NULL && inbox_queue_count(s) + inbox_qos0_count(s) == 0); /* invariant 4 */
     uint64_t hash = inbox_name_hash(inbox_session_tenant(s), inbox_session_client(s));
     must(map_del(&m->by_name, hash, s));
+    inbox_order_remove(m, s);
     session_release(m, s);
 }
 

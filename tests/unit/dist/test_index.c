@@ -336,6 +336,49 @@ START_TEST(random_operations_match_a_model)
 }
 END_TEST
 
+static const struct dist_receiver *receiver_of(const struct test_index *b, struct dist_route r)
+{
+    const struct dist_filter *f = dist_index_find(b->index, r.tenant, r.filter);
+    return f != NULL ? dist_filter_receiver_find(b->index, f, &r) : NULL;
+}
+
+/* The counts are below and above that from which a table finds the receivers. */
+START_TEST(receivers_are_found_by_their_identity)
+{
+    static const unsigned counts[] = {6, 3000};
+    struct test_index b;
+    char name[16];
+    index_open(&b);
+    uint16_t owner = dist_index_owner_new(b.index);
+    for (uint8_t node = 1; node <= 2; node++) {
+        struct dist_route r = route_node("t", "all", node, 1);
+        ck_assert_int_eq(dist_index_add(b.index, owner, &r, 0), 0);
+    }
+
+    for (unsigned round = 1; round <= 2; round++) {
+        for (unsigned i = 0; i < counts[_i]; i++) {
+            snprintf(name, sizeof name, "c%u", i);
+            struct dist_route r = route_inbox("t", "all", name, round);
+            bool is_removed = round == 2 && i % 3 == 0;
+            ck_assert_int_eq(is_removed ? dist_index_del(b.index, owner, &r)
+                                        : dist_index_add(b.index, owner, &r, 0),
+                             0);
+        }
+    }
+
+    for (unsigned i = 0; i <= counts[_i]; i++) {
+        snprintf(name, sizeof name, "c%u", i);
+        const struct dist_receiver *found = receiver_of(&b, route_inbox("t", "all", name, 0));
+        ck_assert_uint_eq(found != NULL ? found->incarnation : 0, i % 3 == 0 ? 0 : 2);
+    }
+    ck_assert(receiver_of(&b, route_node("t", "all", 2, 0)) != NULL);
+    ck_assert(receiver_of(&b, route_node("t", "all", 3, 0)) == NULL);
+    ck_assert_uint_eq(dist_filter_receiver_count(dist_index_find(b.index, STR("t"), STR("all"))),
+                      counts[_i] / 3 * 2 + 1);
+    index_close(&b);
+}
+END_TEST
+
 Suite *index_suite(void)
 {
     Suite *s = suite_create("dist index");
@@ -346,6 +389,7 @@ Suite *index_suite(void)
     tcase_add_test(t, routes_are_ordered);
     tcase_add_test(t, shared_subscription_groups);
     tcase_add_test(t, host_slot);
+    tcase_add_loop_test(t, receivers_are_found_by_their_identity, 0, 2);
     tcase_add_test(t, index_is_reloaded);
     tcase_add_loop_test(t, random_operations_match_a_model, 0, 5);
     suite_add_tcase(s, t);

@@ -658,7 +658,7 @@ START_TEST(sessions_are_listed_and_expired)
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     ck_assert(a.is_last);
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* it is connected */
     CALL_AND_WAIT(
         a, stores_detach(client[1], &s,
@@ -666,9 +666,9 @@ START_TEST(sessions_are_listed_and_expired)
                          answer_done, &a));
     CALL_AND_WAIT(a, stores_list_sessions(client[1], &q, on_session_page, &a));
     ck_str(buf_str(&page_text), STR("sensor-a/#"));
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, on_count, &a));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, UINT64_MAX, on_count, &a));
     ck_assert_uint_eq(a.count, 0); /* too recent */
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, on_count, &a));
+    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_count, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     CALL_AND_WAIT(a, stores_count_sessions(client[0], TENANT, on_count, &a));
