@@ -9,8 +9,8 @@ bench-kv: $(B)/bench/kv ## whole kv nodes: proposals per fdatasync, latency, ran
 	$<
 bench-items: all ## memory and processor time per subscription, session, retained topic and connection
 	@scripts/bench/items
-bench-growth: all ## processor time per publish with ten times the subscriptions, and ten times the stored sessions
-	@scripts/bench/items --growth
+bench-growth: all ## a publish with ten times the subscriptions; each packet, route, page and failure with 100000 and 1000000 devices
+	@scripts/bench/items --growth && scripts/bench/fleet
 bench-failover: all ## how long clients wait when one of three nodes is killed, hangs, is cut off or is sick (root)
 	@scripts/bench/failover
 bench-sites: all ## latency with 2 to 90 ms between three nodes (root)

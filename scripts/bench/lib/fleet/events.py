@@ -1,0 +1,120 @@
+"""What concerns the whole fleet: exports, backups, nodes that go and come, and the end of all sessions.
+SPDX-License-Identifier: Apache-2.0"""
+import contextlib
+from typing import Iterator
+
+from lib.fleet.device import CONNACK, PUBLISH, RULES, SUBACK, UNSUBACK, Client
+from lib.fleet.fleet import BACKEND, Fleet, expect_count
+from lib.fleet.meter import BYSTANDERS, Scope
+from lib.fleet.nodes import wait_for
+
+SERVICES = len(BYSTANDERS) + 1  # sessions and users beside the devices
+VICTIM = 3  # the bystander uses the other nodes
+
+
+@contextlib.contextmanager
+def event(fleet: Fleet, name: str, may_wait: bool = False) -> Iterator[None]:
+    """Includes the work that the nodes do afterwards."""
+    with fleet.meter.step(name, Scope.MANY, may_wait=may_wait):
+        yield
+        fleet.meter.wait_calm()
+
+
+def measure_lists(fleet: Fleet) -> None:
+    for kind, lines in ("user", fleet.size + SERVICES), ("retained", fleet.size), ("subscription", 3 * fleet.size + 1):
+        with fleet.meter.step("export " + kind, Scope.MANY):
+            text = fleet.nodes.ctl("export", kind)
+        expect_count("lines of the kind " + kind, text.count('"kind":"%s"' % kind), lines)
+
+    with fleet.meter.step("list of all sessions", Scope.MANY):
+        text = fleet.nodes.ctl("--json", "--limit", str(2 * fleet.size), "session", "list")
+    expect_count("listed sessions", text.count('"clientId":"device-'), fleet.size)
+
+
+def measure_changes(fleet: Fleet) -> None:
+    nodes = fleet.nodes
+    with event(fleet, "change of the devices' role"):
+        nodes.ctl("role", "set", "device", RULES + "\nread news")
+    with event(fleet, "change of their tenant"):
+        nodes.ctl("tenant", "set", "default", "MaxUserPayloadBytes=64KiB")
+    with event(fleet, "scrub"):
+        nodes.ctl("store", "scrub")
+
+    for store in "inbox.store", "dist.worker", "retain.store":
+        before = nodes.ranges(store)
+        with event(fleet, "split of " + store):
+            nodes.ctl("range", "split", store, before[0]["id"])
+            wait_for(lambda: len(nodes.ranges(store)) > len(before), "the split")
+
+
+def measure_kill(fleet: Fleet) -> None:
+    with contextlib.closing(Client(fleet.ports[0], BACKEND)) as backend:
+        backend.connect()
+        backend.subscribe("will/#", qos=1)
+        backend.expect(CONNACK, SUBACK)
+        with event(fleet, "kill of a node, until the last will", may_wait=True):
+            fleet.nodes.run("kill", str(VICTIM))
+            missing = {device.name for device in fleet.connected[VICTIM - 1::len(fleet.ports)]}
+            while missing:
+                body = backend.expect(PUBLISH)
+                missing.discard(body[2:2 + int.from_bytes(body[:2])].decode().removeprefix("will/"))
+        backend.unsubscribe("will/#")
+        backend.expect(UNSUBACK)
+
+    with event(fleet, "its devices move to the other nodes"):
+        fleet.move_devices(VICTIM)
+    with event(fleet, "its start"):
+        fleet.nodes.run("start", str(VICTIM))
+        fleet.nodes.wait_whole()
+
+
+def is_drained(fleet: Fleet) -> bool:
+    left = [drain["left"] for drain in fleet.nodes.get("/drain") if "left" in drain]
+    return bool(left) and left[0]["clients"] == left[0]["leaders"] == 0
+
+
+def measure_nodes(fleet: Fleet) -> None:
+    nodes = fleet.nodes
+    measure_kill(fleet)
+
+    fleet.connect_all()
+    with event(fleet, "restart of a node"):
+        nodes.run("stop", str(VICTIM))
+        nodes.run("start", str(VICTIM))
+        nodes.wait_whole()
+
+    fleet.connect_all()
+    with event(fleet, "drain and return"):
+        nodes.ctl("drain", number=VICTIM)
+        wait_for(lambda: is_drained(fleet), "the drain")
+        nodes.ctl("undrain", number=VICTIM)
+        nodes.wait_whole()
+
+    former = nodes.node_id(VICTIM)
+    with event(fleet, "replacement of a node"):
+        nodes.run("stop", str(VICTIM))
+        nodes.run("wipe", str(VICTIM))
+        wait_for(lambda: nodes.request("DELETE", "/cluster?node_id=" + former)[0] == 200, "the removal")
+        nodes.run("start", str(VICTIM))
+        nodes.wait_whole()
+
+
+def measure_backup(fleet: Fleet) -> None:
+    path = str(fleet.nodes.where / "backup")
+    with event(fleet, "backup"):
+        fleet.nodes.ctl("backup", path)
+    with event(fleet, "restore", may_wait=True):
+        fleet.nodes.ctl("restore", path)
+        fleet.nodes.wait_whole()
+    fleet.expect_total("routes", 3 * fleet.size + 1)
+
+
+def measure_end(fleet: Fleet) -> None:
+    fleet.disconnect_all()
+    fleet.meter.wait_calm()
+    with event(fleet, "expiry of all sessions, with their wills"):
+        fleet.nodes.ctl("session", "expire", "0")
+        fleet.expect_total("routes", 1)
+    with event(fleet, "expiry of all retained states"):
+        fleet.nodes.ctl("retain", "expire", "0")
+    expect_count("retained states", len(fleet.nodes.get("/retain?tenant_id=default&topic_filter=state/%23")["messages"]), 0)
