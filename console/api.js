@@ -105,7 +105,7 @@ async function request(method, path, parameters, body, signal)
     // The sign-in page of a proxy has status 200.  The HTTP server of a node refuses a long body without these headers.
     if (!reply.headers.has('req_id') && !reply.headers.has('Bilrost-Length') &&
         (reply.ok || reply.headers.get('Content-Type') !== 'text/plain')) {
-        const advice = reply.status === 401 ? ' Reload the page to sign in there again.' : '';
+        const advice = reply.ok || reply.status === 401 ? ' Reload the page to sign in there again.' : '';
         throw new ApiError(0, `A proxy answers with status ${reply.status} in place of the node.${advice}`);
     }
     if (method !== 'GET' && reply.headers.has('Bilrost-Warning'))
@@ -123,7 +123,9 @@ async function request(method, path, parameters, body, signal)
 // Returns parsed JSON, or text.  Throws an ApiError with the sentence of the node.
 export async function api(method, path, parameters, body)
 {
-    const reply = await request(method, path, parameters, body);
+    // Behind a proxy that hangs, a page would show its last figures for ever.
+    const deadline = method === 'GET' ? AbortSignal.timeout(30000) : undefined;
+    const reply = await request(method, path, parameters, body, deadline);
     const text = await reply.text();
     if (!reply.headers.get('Content-Type')?.startsWith('application/json'))
         return text;

@@ -3,7 +3,7 @@
  * Each endpoint of this list shows and changes only what belongs to the tenant in its parameter
  * tenant_id.  Users, roles and connectors have names of the whole cluster, and could give rights beyond a
  * tenant.  The limits of a tenant protect the others, so its own operators cannot change them.  Nor can
- * they define named queues, which have their own limits. */
+ * they create named queues or stored sessions, to which the API does not apply them. */
 #include <stdio.h>
 
 #include "api/route_priv.h"
@@ -23,7 +23,6 @@ static void (*const of_one_tenant[])(struct api_request *req) = {
     api_session_absent,
     api_session_list,
     api_inbox_find,
-    api_inbox_sub,
     api_inbox_delete,
     api_inbox_release,
     api_kill,

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/mem.h"
 #include "crypto/password.h"
 #include "definition/user.h"
@@ -28,16 +29,21 @@ static void rules_put(const struct codec_json *record, struct buf *out)
     (void)auth_account_rules_put(codec_json_get(record, "rules"), out);
 }
 
-static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+static const struct accounts_record *role_find(const struct accounts_index *index, struct str name)
 {
-    char error[CODEC_JSON_ERROR_MAX];
     const struct accounts_record *r = accounts_index_find(index, ACCOUNTS_ROLE, name);
 
     /* An import removes a copy only when the original has its rules. A slower import may still assign it. */
     struct str original;
     if (!r && definition_role_is_copy(name, &original))
         r = accounts_index_find(index, ACCOUNTS_ROLE, original);
+    return r;
+}
 
+static void role_rules_put(const struct accounts_index *index, struct str name, struct buf *out)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    const struct accounts_record *r = role_find(index, name);
     struct codec_json *role = r ? codec_json_parse(r->value, error) : NULL;
     rules_put(role, out);
     codec_json_free(role);
@@ -156,6 +162,27 @@ struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles)
     return mem_free(roles);
 }
 
+static uint64_t digest_of_roles(const struct accounts_index *index, struct str names)
+{
+    uint64_t digest = 0;
+    for (struct str name; names.n && str_next(&names, '\n', &name);) {
+        const struct accounts_record *role = role_find(index, name);
+        digest = hash_str(role ? role->value : STR(""), digest);
+    }
+    return digest;
+}
+
+bool auth_token_roles_check_changed(const struct accounts_index *index,
+                                    struct auth_token_roles *roles)
+{
+    uint64_t version = accounts_index_version(index, ACCOUNTS_ROLE);
+    if (version == roles->version)
+        return false;
+
+    roles->version = version;
+    return digest_of_roles(index, roles->names.view) != roles->digest;
+}
+
 struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
                                        struct auth_token_roles *roles)
 {
@@ -164,6 +191,7 @@ struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
     /* An import changes the roles in a safe order, which a reading across two changes would mix up. */
     do {
         roles->version = accounts_index_version(index, ACCOUNTS_ROLE);
+        roles->digest = digest_of_roles(index, roles->names.view);
         text.n = 0;
         for (struct str rest = roles->names.view, name; rest.n && str_next(&rest, '\n', &name);)
             role_rules_put(index, name, &text);
@@ -172,9 +200,9 @@ struct auth_acl *auth_token_roles_read(const struct accounts_index *index,
     struct auth_acl *acl = rules_parse(buf_str(&text));
     buf_deinit(&text);
 
-    /* An import creates a role with its deny rules first. A device that it admitted then would lose
-     * its queued messages. */
-    if (!auth_acl_allows_a_topic(acl) && auth_acl_is_empty(roles->own))
+    /* A role may be missing for a while, and an import creates it with its deny rules first. A device that
+     * was admitted then would lose its queued messages. */
+    if (!auth_acl_allows_a_topic(acl) && !auth_acl_allows_a_topic(roles->own))
         return auth_acl_free(acl);
     if (!acl || !roles->own)
         return acl;

@@ -37,15 +37,19 @@ void auth_account_deinit(struct auth_account *a);
 struct auth_token_roles {
     struct str_owned names; /* one on each line */
     struct auth_acl *own;   /* the rules in the token; NULL: none */
-    uint64_t version;       /* of all roles when the rules were last read */
+    uint64_t version;       /* of all roles when the rules were last checked */
+    uint64_t digest;        /* of these roles */
 };
 
 /* Copies the names, and takes `own`. */
 struct auth_token_roles *auth_token_roles_new(struct str names, struct auth_acl *own);
 /* Accepts NULL; returns NULL. */
 struct auth_token_roles *auth_token_roles_free(struct auth_token_roles *roles);
-/* Returns the rules of the token and its roles, which the caller frees. Returns NULL if the token has
- * no rules, and none of its roles allows a topic. */
+/* Tells whether one of these roles has changed since they were read. */
+bool auth_token_roles_check_changed(const struct accounts_index *index,
+                                    struct auth_token_roles *roles);
+/* Returns the rules of the token and its roles, which the caller frees. Returns NULL if none of
+ * them allows a topic. */
 struct auth_acl *auth_token_roles_read(const struct accounts_index *x,
                                        struct auth_token_roles *roles);
 

@@ -310,11 +310,6 @@ bool auth_acl_allows_a_topic(const struct auth_acl *acl)
     return false;
 }
 
-bool auth_acl_is_empty(const struct auth_acl *acl)
-{
-    return !acl || acl->count == 0;
-}
-
 struct auth_acl *auth_acl_free(struct auth_acl *acl)
 {
     if (!acl)

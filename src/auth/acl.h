@@ -58,7 +58,6 @@ must_use bool auth_acl_new_ordered(const struct auth_acl_rule *rule, size_t coun
 struct auth_acl *auth_acl_join(const struct auth_acl *roles, const struct auth_acl *own);
 /* These accept NULL. */
 bool auth_acl_allows_a_topic(const struct auth_acl *acl);
-bool auth_acl_is_empty(const struct auth_acl *acl);
 struct auth_acl *auth_acl_free(struct auth_acl *acl);
 
 enum auth_acl_verdict {

@@ -57,8 +57,11 @@ bool auth_claim_values_put(const struct codec_json *claims, struct str name, str
     bool has_words = str_eq(name, STR("scope")) || str_eq(name, STR("scp")); /* RFC 8693, 4.2 */
 
     if (kind == CODEC_JSON_ARRAY) {
-        for (size_t i = 0; i < codec_json_count(claim); i++)
+        for (size_t i = 0; i < codec_json_count(claim); i++) {
+            if (codec_json_kind(codec_json_at(claim, i)) != CODEC_JSON_TEXT)
+                return false;
             value_put(codec_json_text(codec_json_at(claim, i)), out);
+        }
     } else if (has_words) {
         for (struct str rest = codec_json_text(claim), word; rest.n && str_next(&rest, ' ', &word);)
             value_put(word, out);
@@ -66,6 +69,12 @@ bool auth_claim_values_put(const struct codec_json *claims, struct str name, str
         value_put(codec_json_text(claim), out);
     }
     return kind == CODEC_JSON_ARRAY || kind == CODEC_JSON_TEXT || kind == CODEC_JSON_NULL;
+}
+
+void auth_claim_demand_put(struct str text, struct buf *out)
+{
+    for (size_t i = 0; i < text.n; i++)
+        buf_put_str(out, text.p[i] == ',' ? STR("%2C") : str_view(text.p + i, 1));
 }
 
 bool auth_claim_demand_next(struct str *list, struct auth_claim_demand *out)
@@ -102,10 +111,35 @@ static bool has_value(const struct codec_json *claim)
     case CODEC_JSON_OBJECT:
         return codec_json_count(claim) > 0;
     case CODEC_JSON_BOOL:
+        return codec_json_bool(claim);
     case CODEC_JSON_NUMBER:
         break;
     }
     return true;
+}
+
+static bool is_demanded_value(struct str value, struct str demanded)
+{
+    struct buf escaped = {0};
+    auth_claim_demand_put(value, &escaped);
+    bool is_equal = str_eq(buf_str(&escaped), demanded);
+    buf_deinit(&escaped);
+    return is_equal;
+}
+
+/* For email_verified=true or version=2, the value is compared as JSON writes it. */
+static void json_values_put(const struct codec_json *claim, struct buf *out)
+{
+    bool is_list = codec_json_kind(claim) == CODEC_JSON_ARRAY;
+    for (size_t i = 0; i < (is_list ? codec_json_count(claim) : 1); i++) {
+        const struct codec_json *value = is_list ? codec_json_at(claim, i) : claim;
+        if (codec_json_kind(value) == CODEC_JSON_TEXT) {
+            value_put(codec_json_text(value), out);
+        } else {
+            codec_json_print(value, out);
+            buf_put_u8(out, '\n');
+        }
+    }
 }
 
 bool auth_claim_meets(const struct codec_json *claims, const struct auth_claim_demand *demand)
@@ -114,14 +148,13 @@ bool auth_claim_meets(const struct codec_json *claims, const struct auth_claim_d
     if (!demand->value.p)
         return has_value(claim);
 
-    /* For email_verified=true or version=2, the value is compared as JSON writes it. */
     struct buf values = {0};
     if (!auth_claim_values_put(claims, demand->name, &values))
-        codec_json_print(claim, &values);
+        json_values_put(claim, &values);
 
     bool is_found = false;
     for (struct str rest = buf_str(&values), one; rest.n && str_next(&rest, '\n', &one);)
-        is_found |= str_eq(one, demand->value);
+        is_found |= is_demanded_value(one, demand->value);
     buf_deinit(&values);
     return is_found;
 }

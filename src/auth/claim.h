@@ -29,3 +29,5 @@ struct auth_claim_demand {
 bool auth_claim_demand_next(struct str *list, struct auth_claim_demand *out);
 bool auth_claim_is_demanded(struct str list, struct str name);
 bool auth_claim_meets(const struct codec_json *claims, const struct auth_claim_demand *demand);
+/* Appends one demand to such a list. A comma, as in the name of an LDAP group, becomes %2C. */
+void auth_claim_demand_put(struct str text, struct buf *out);

@@ -214,6 +214,17 @@ bool auth_jwt_has_keys(const struct auth_jwt *jwt)
     return jwt->keys.count > 0;
 }
 
+uint64_t auth_jwt_settings_hash(const struct auth_jwt *jwt)
+{
+    const struct str_owned *setting[] = {
+        &jwt->audience,     &jwt->issuer,      &jwt->user_claim,     &jwt->client_claim,
+        &jwt->tenant_claim, &jwt->roles_claim, &jwt->required_claims};
+    uint64_t hash = 0;
+    for (size_t i = 0; i < countof(setting); i++)
+        hash = hash_str(setting[i]->view, hash);
+    return hash;
+}
+
 bool auth_jwt_reads_roles(const struct auth_jwt *jwt)
 {
     return jwt->roles_claim.n > 0;
@@ -451,8 +462,14 @@ static const char *roles_read(const struct auth_jwt *jwt, const struct codec_jso
     return NULL;
 }
 
-static const char *rules_read(const struct codec_json *claims, struct auth_acl **out)
+static const char *rules_read(const struct auth_jwt *jwt, const struct codec_json *claims,
+                              struct auth_acl **out)
 {
+    /* Without roles, a token that has no rules may have all topics, so null is refused there. */
+    if (auth_jwt_reads_roles(jwt) &&
+        codec_json_kind(codec_json_get(claims, "acl")) == CODEC_JSON_NULL)
+        return NULL;
+
     char error[AUTH_ACL_ERROR_MAX];
     struct auth_rules_values values = {.attributes = codec_json_get(claims, "client_attrs")};
     return auth_rules_read(codec_json_get(claims, "acl"), &values, out, error)
@@ -482,7 +499,7 @@ const char *auth_jwt_check(struct auth_jwt *jwt, struct str token, struct str cl
     if (!why)
         why = roles_read(jwt, claims, out);
     if (!why)
-        why = rules_read(claims, &out->acl);
+        why = rules_read(jwt, claims, &out->acl);
     if (!why) {
         why = tenant_read(jwt, claims, &out->tenant);
         out->lacks_only_tenant = why != NULL;

@@ -47,6 +47,8 @@ struct auth_jwt *auth_jwt_free(struct auth_jwt *j);
 bool auth_jwt_is_url(struct str name);
 bool auth_jwt_has_url(const struct auth_jwt *j, struct str url);
 bool auth_jwt_has_keys(const struct auth_jwt *j);
+/* Of all settings that say what the claims mean. The keys may be at other places on each host. */
+uint64_t auth_jwt_settings_hash(const struct auth_jwt *j);
 bool auth_jwt_reads_roles(const struct auth_jwt *j);
 bool auth_jwt_reads_tenant(const struct auth_jwt *j);
 /* Appends one line for each skipped key of this URL, or of the files if url is empty. */

@@ -9,8 +9,8 @@
  *   IMPORT_ROLES_NARROWED    the old allow rules are removed
  *   IMPORT_ROLES             the old deny rules are removed
  *
- * `deny $share/#` spares the groups that allow rules name.  So it comes after these, and they stay as
- * long as it does. */
+ * `deny $share/#` spares the groups that allow rules name.  So these rules and then it have two
+ * stages of their own before the other allow rules, and they stay as long as it does. */
 #include "base/text.h"
 #include "ctl/import_priv.h"
 
@@ -51,8 +51,9 @@ static enum import_phase phase_of_addition(struct str rule)
 {
     struct str filter;
     if (!rule_split(rule, &filter))
-        return IMPORT_ROLES_WIDENED;
-    return str_eq(filter, STR("$share/#")) ? IMPORT_ROLES_NARROWED : IMPORT_ROLES_RESTRICTED;
+        return str_has_prefix(filter, STR("$share/")) ? IMPORT_ROLES_GROUPS_NAMED
+                                                      : IMPORT_ROLES_WIDENED;
+    return str_eq(filter, STR("$share/#")) ? IMPORT_ROLES_GROUPS_CLOSED : IMPORT_ROLES_RESTRICTED;
 }
 
 static enum import_phase phase_of_removal(struct str rule)

@@ -5,6 +5,7 @@
 #include <libconfig.h>
 #include <stdio.h>
 
+#include "auth/claim.h"
 #include "net/file.h"
 #include "node/conf_priv.h"
 
@@ -41,6 +42,12 @@ static const char *type_name(const config_setting_t *s)
     }
 }
 
+static bool is_list_of_demands(const config_setting_t *s)
+{
+    const char *name = config_setting_name(s);
+    return name && strstr(name, "_required_claims") != NULL;
+}
+
 /* Converts a value to text.  Returns false when it is a section, or a list where none is
  * allowed. */
 static bool value_to_text(const config_setting_t *s, bool may_be_list, struct buf *out)
@@ -69,7 +76,11 @@ static bool value_to_text(const config_setting_t *s, bool may_be_list, struct bu
             return false;
         if (i > 0)
             buf_put_u8(out, ',');
-        if (!value_to_text(config_setting_get_elem(s, (unsigned)i), false, out))
+
+        const config_setting_t *item = config_setting_get_elem(s, (unsigned)i);
+        if (is_list_of_demands(s) && config_setting_type(item) == CONFIG_TYPE_STRING)
+            auth_claim_demand_put(str_of(config_setting_get_string(item)), out);
+        else if (!value_to_text(item, false, out))
             return false;
     }
     return may_be_list;

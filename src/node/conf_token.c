@@ -24,9 +24,14 @@ static struct auth_jwt_conf for_clients(const struct node_conf *c)
 }
 
 /* With keys of their own, operators have another provider than the clients. */
+static bool have_same_provider(const struct node_conf *c)
+{
+    return !c->operator_keys[0] || strcmp(c->operator_keys, c->jwt_keys) == 0;
+}
+
 static struct auth_jwt_conf for_operators(const struct node_conf *c)
 {
-    bool shares_provider = !c->operator_keys[0];
+    bool shares_provider = have_same_provider(c);
     return (struct auth_jwt_conf){
         .keys = or_else(c->operator_keys, c->jwt_keys),
         .algorithms = shares_provider ? c->jwt_algorithms : "",
@@ -111,7 +116,7 @@ static void check_operators(struct node_conf *c)
         node_conf_error(c, where,
                         "auth.operator_audience must differ from auth.jwt_audience, or the token "
                         "of a device could be that of an operator");
-    if (has_token_listener(c) && !c->jwt_audience[0] && !c->operator_keys[0])
+    if (has_token_listener(c) && !c->jwt_audience[0] && have_same_provider(c))
         node_conf_error(c, where,
                         "auth.operator_audience needs auth.jwt_audience, which tells the tokens "
                         "of clients from those of operators");
@@ -180,8 +185,11 @@ void node_conf_token_warnings(const struct node_conf *c, struct buf *warnings)
     if (c->operator_roles_claim[0] && !c->operator_audience[0])
         buf_put_str(warnings, STR("auth.operator_roles_claim is set, but auth.operator_audience is "
                                   "empty: single sign-on is off\n"));
-    bool have_same_provider = c->operator_audience[0] && !c->operator_keys[0];
-    if (have_same_provider && c->jwt_tenant_claim[0] && !c->operator_tenant_claim[0])
+    if (c->operator_audience[0] && c->jwt_issuer[0] && !for_operators(c).issuer[0])
+        buf_put_str(warnings, STR("auth.jwt_issuer does not apply to auth.operator_keys: set "
+                                  "auth.operator_issuer\n"));
+    if (c->operator_audience[0] && have_same_provider(c) && c->jwt_tenant_claim[0] &&
+        !c->operator_tenant_claim[0])
         buf_put_str(warnings, STR("the tokens of clients name a tenant, but each operator's role "
                                   "applies to all tenants: set auth.operator_tenant_claim\n"));
     if (!has_token_listener(c))

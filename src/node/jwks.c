@@ -115,7 +115,7 @@ static void save_keys(struct node *n)
     buf_deinit(&entries);
 }
 
-/* Gives all loops the new keys. */
+/* The caller then gives n->auth to the loops. */
 static void apply_keys(struct node_jwks *k, struct str text)
 {
     struct node *n = k->node;
@@ -127,7 +127,6 @@ static void apply_keys(struct node_jwks *k, struct str text)
     }
     auth_files_unref(n->auth);
     n->auth = fresh;
-    broker_auth_set(n->broker, fresh);
     if (str_eq(text, buf_str(&k->text)))
         return;
     k->text.n = 0;
@@ -158,8 +157,10 @@ static void on_answer(struct http_client_job *job)
         log_line(k->node->log, LOG_LEVEL_NOTICE, "auth.jwks", "%.*s: the keys are current again",
                  STR_ARG(buf_str(&k->name)));
     k->why[0] = 0;
-    if (!is_same)
+    if (!is_same) {
         apply_keys(k, buf_str(&job->answer));
+        broker_auth_set(k->node->broker, k->node->auth);
+    }
     if (k->why[0])
         return;
     k->read_at = net_clock_now();
@@ -273,7 +274,8 @@ static void url_add(struct node *n, struct str url)
         use_saved_keys(k);
 }
 
-/* Adds the URLs of the configuration and removes all others.  Known URLs keep their keys. */
+/* Adds the URLs of the configuration and removes all others.  Known URLs keep their keys.
+ * The loops must get n->auth only afterwards, or they would refuse good tokens while it lacks those. */
 void node_jwks_configure(struct node *n, const struct node_conf *c)
 {
     n->admits_only_tokens = node_conf_admits_only_tokens(c);

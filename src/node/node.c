@@ -153,6 +153,8 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     buf_put_str(&n->conf->warnings, auth_files_warnings(n->auth));
     node_warnings_update(n, n->conf);
     node_jwks_configure(n, n->conf);
+    if (!list_empty(&n->jwks))
+        broker_auth_set(n->broker, n->auth);
     *out_node = n;
     return 0;
 }
@@ -306,10 +308,10 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     }
     node_warnings_update(n, conf);
     auth_http_reload(n->http);
-    broker_auth_set(n->broker, auth);
     auth_files_unref(n->auth);
     n->auth = auth;
     node_jwks_configure(n, conf);
+    broker_auth_set(n->broker, n->auth);
     struct buf pending = {0};
     node_conf_apply_reloadable(n->conf, conf, &pending);
     node_tenants_apply(n);

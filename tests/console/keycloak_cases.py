@@ -117,7 +117,7 @@ def check_tenants(w, recipe, cluster):
     acme = recipe.admin("GET", "/organizations")[0]["id"]
     recipe.admin("POST", "/organizations/%s/members" % acme, add_person(recipe, "tina"))
     recipe.set_role("POST", "tina", "mqtt", "device")
-    recipe.set_role("POST", "tina", "bilrost-console", "admin")
+    recipe.set_role("POST", "tina", "bilrost-console", "acme:admin")
     assert_equal(login(cluster, app_tokens(recipe, "tina")["access_token"])[1], 0x86)
     device, reason = login(cluster, app_tokens(recipe, "tina", "organization")["access_token"], client_id="of-acme")
     assert reason == 0

@@ -30,6 +30,21 @@ static enum api_role highest_role(struct str names, struct str prefix)
     return highest;
 }
 
+/* In Keycloak a role belongs to the person.  With `admin`, the admin of one organization would be that of
+ * each other one of which it is a member, so a role can name its tenant: `acme:admin`. */
+static enum api_role highest_role_in_tenant(const struct auth_jwt_login *login)
+{
+    if (login->tenant.n == 0)
+        return API_ROLE_NONE;
+
+    struct buf prefix = {0};
+    buf_put_str(&prefix, buf_str(&login->tenant));
+    buf_put_u8(&prefix, ':');
+    enum api_role role = highest_role(buf_str(&login->roles), buf_str(&prefix));
+    buf_deinit(&prefix);
+    return role;
+}
+
 /* Finds a tenant by its name or its loginName.  The API runs on loop 0. */
 static const struct broker_tenant *tenant_find(const struct api *api, struct str name)
 {
@@ -54,6 +69,9 @@ static const char *rights_read(const struct api *api, const struct auth_jwt *jwt
 
     enum api_role of_cluster = highest_role(buf_str(&login->roles), STR(CLUSTER_PREFIX));
     enum api_role plain = highest_role(buf_str(&login->roles), STR(""));
+    enum api_role of_tenant = highest_role_in_tenant(login);
+    if (of_tenant > plain)
+        plain = of_tenant;
     if (!auth_jwt_reads_tenant(jwt) && plain > of_cluster)
         of_cluster = plain;
     if (of_cluster >= API_ROLE_READ || (of_cluster > API_ROLE_NONE && plain < API_ROLE_READ)) {

@@ -171,8 +171,17 @@ void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
              (unsigned long long)tag[1]);
 }
 
-/* Writes salted hashes of the password file and the ACL files, so that another node can compare its
- * own files with them. */
+void api_token_settings_tag(const struct api *api, enum auth_jwt_use use, char out[API_FILES_TAG])
+{
+    const struct auth_files *files = broker_auth_get(api->conf.broker);
+    const struct auth_jwt *jwt = files ? auth_files_jwt(files, use) : NULL;
+    out[0] = 0;
+    if (jwt)
+        snprintf(out, API_FILES_TAG, "%016llx", (unsigned long long)auth_jwt_settings_hash(jwt));
+}
+
+/* Writes hashes of the password file, the ACL files and the settings for tokens, so that another node
+ * can compare its own with them. */
 static void put_auth_file_tags(const struct api *api, struct buf *b)
 {
     char salt[17], tag[API_FILES_TAG];
@@ -183,6 +192,11 @@ static void put_auth_file_tags(const struct api *api, struct buf *b)
     api_put_text(b, "passwordFile", str_of(tag));
     api_files_tag(api, AUTH_RULES, number, tag);
     api_put_text(b, "aclFiles", str_of(tag));
+
+    api_token_settings_tag(api, AUTH_JWT_CLIENTS, tag);
+    api_put_text(b, "clientTokens", str_of(tag));
+    api_token_settings_tag(api, AUTH_JWT_OPERATORS, tag);
+    api_put_text(b, "operatorTokens", str_of(tag));
 }
 
 /* Writes the state of this node, from which /status derives its alarms. */

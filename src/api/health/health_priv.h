@@ -19,6 +19,8 @@ void api_own_alarms(const struct api *api, struct alarm_list *out);
 #define API_FILES_TAG 33
 void api_files_tag(const struct api *api, enum auth_kind kind, uint64_t salt,
                    char out[API_FILES_TAG]);
+/* Empty if the node takes no such tokens. */
+void api_token_settings_tag(const struct api *api, enum auth_jwt_use use, char out[API_FILES_TAG]);
 
 /* Resident memory of the process in bytes; 0 when unknown. */
 uint64_t api_memory_used(void);

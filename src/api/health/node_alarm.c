@@ -93,6 +93,25 @@ static void auth_files_alarm(struct api_status *s, const struct codec_json *fact
     }
 }
 
+/* A node that takes no tokens, or has an older version, reports no settings. */
+static void token_settings_alarm(struct api_status *s, const struct codec_json *facts,
+                                 struct str id)
+{
+    static const char *const key[] = {
+        [AUTH_JWT_CLIENTS] = "clientTokens", [AUTH_JWT_OPERATORS] = "operatorTokens"};
+    bool differs = false;
+    for (enum auth_jwt_use use = 0; use < AUTH_JWT_USE_COUNT && s->request->api; use++) {
+        char own[API_FILES_TAG];
+        api_token_settings_tag(s->request->api, use, own);
+        struct str other = codec_json_text(GET(facts, key[use]));
+        differs |= own[0] && other.n > 0 && !str_eq(other, str_of(own));
+    }
+
+    if (differs)
+        (void)alarm_raise(&s->alarms, ALARM_TOKEN_SETTINGS_DIFFER,
+                          &(struct alarm_values){.node = id});
+}
+
 /* Warns if the node's wall clock is not between the start of the request and now, within a
  * tolerance. */
 static void clock_alarm(struct api_status *s, const struct codec_json *facts, struct str id)
@@ -151,6 +170,7 @@ void api_node_alarms_add(struct api_status *s, const struct codec_json *facts, s
     durability_alarm(s, facts, id);
     clock_alarm(s, facts, id);
     auth_files_alarm(s, facts, id);
+    token_settings_alarm(s, facts, id);
     api_disk_node_compare(&s->fullest_node, facts, id.p);
     api_failing_add(&s->failing, facts);
 }

@@ -110,9 +110,8 @@ static bool token_roles_take(struct broker_conn *c, struct auth_request *auth)
 
 static bool token_roles_refresh(struct broker_conn *c)
 {
-    const struct auth_token_roles *roles = c->admit.account->roles;
-    return !roles || roles->version == accounts_index_version(accounts_of(c), ACCOUNTS_ROLE) ||
-           token_roles_apply(c);
+    struct auth_token_roles *roles = c->admit.account->roles;
+    return !roles || !auth_token_roles_check_changed(accounts_of(c), roles) || token_roles_apply(c);
 }
 
 /* The operators of the token's tenant must see why their client is refused. */
@@ -126,7 +125,8 @@ static uint8_t refuse_token_without_rights(struct broker_conn *c, struct auth_re
         c->tenant = t;
         c->is_tenant_known = true;
     }
-    auth->out_why = "the token names no role of the cluster that allows a topic, and has no rules";
+    auth->out_why =
+        "the token names no role of the cluster that allows a topic, and has no such rule";
     return CODEC_MQTT_RC_NOT_AUTHORIZED;
 }
 

@@ -7,6 +7,7 @@ import subprocess
 import time
 
 from api import ADMIN, api_request, with_api
+from clusters import ready_cluster
 from connectors import command
 from ctl import ctl
 from deadlines import DEADLINE, scaled
@@ -16,7 +17,7 @@ from paths import TOP
 from proxies import remote
 from routes import BODY, VALUE, endpoints
 from waiting import assert_equal
-from web_tokens import jwks, jwt_login, jwt_node, signed_with_secret, token
+from web_tokens import SECRET, jwks, jwt_login, jwt_node, signed_with_secret, token
 
 SETTINGS = 'jwt_audience = "mqtt"; operator_audience = "console"; operator_roles_claim = "access.roles"; '
 BY_TENANT = 'operator_tenant_claim = "organization"; '
@@ -113,7 +114,7 @@ def test_operator_of_a_tenant_reaches_nothing_else(w):
 
     assert_equal({route for tenant, route in allowed if tenant == "default"}, {"GET /healthz", "GET /readyz", "GET /openapi.json", "GET /bans"})
     assert {("acme", route) for route in ("POST /pub", "GET /sessions", "DELETE /kill", "GET /queue/named", "PUT /ban", "GET /tenant")} <= allowed
-    assert not {("acme", route) for route in ("PUT /user", "DELETE /user", "PUT /connector", "PUT /queue/named", "PUT /tenant", "DELETE /tenant")} & allowed
+    assert not {("acme", route) for route in ("PUT /user", "DELETE /user", "PUT /connector", "PUT /queue/named", "PUT /session/inbox", "PUT /tenant", "DELETE /tenant")} & allowed
     assert_equal(api_request(n.api, "GET", "/drops", of_acme)[0], 403)  # without a tenant, it shows all
     assert_equal(api_request(n.api, "PUT", "/ban", of_acme, tenant_id="acme", kind="user", name="ann")[0], 403)
     assert_equal(api_request(n.api, "PUT", "/ban", of_acme, tenant_id="acme", kind="client", name="a", why="x" * 512)[0], 400)
@@ -138,6 +139,8 @@ def test_missing_tenant_makes_no_operator_of_the_cluster(w):
     of_cluster = identity(n, operator("cluster-read", "admin", organization="default"))
     assert of_cluster["role"] == "read" and "tenant" not in of_cluster, of_cluster
     assert_equal(identity(n, operator("cluster-read", organization=["a", "b"]))["role"], "read")
+    assert_equal(identity(n, operator("acme:admin", "default:read", organization="default"))["role"], "read")
+    assert "none of the roles" in identity(n, operator("acme:admin", organization="default"))["refused"]
     assert "several tenants" in identity(n, operator("admin", organization=["a", "b"]))["refused"]
 
 
@@ -181,6 +184,22 @@ def test_operator_of_a_tenant_sees_no_logins_of_others(w):
         return {failure.get("clientId") for failure in answer["failures"]} & {"roleless", "expired"}
 
     assert_equal([failed(of_acme, "acme"), failed(of_default, "default"), failed(of_cluster, "default")], [{"roleless"}, set(), {"expired"}])
+
+
+def test_nodes_with_other_settings_for_tokens_raise_an_alarm(w):
+    nodes = ready_cluster(w, 2)
+
+    def alarms_with(*settings):
+        for n, more in zip(nodes, settings):
+            with open(n.conf) as f:
+                others = [line for line in f if not line.startswith("auth:")]
+            with open(n.conf, "w") as f:
+                f.write('%s\nauth: { jwt_keys = ["%s"]; %s };\n' % ("".join(others), n.file("keys", jwks(SECRET)), SETTINGS + more))
+            n.reload()
+        return ctl(w, nodes[0], "status")[1]
+
+    assert "has other settings for tokens" in alarms_with(BY_TENANT, "")
+    assert "has other settings for tokens" not in alarms_with(BY_TENANT, BY_TENANT)
 
 
 def test_roles_for_all_tenants_give_a_warning(w):

@@ -57,12 +57,20 @@ def test_token_names_roles_of_the_cluster(w):
     # The rules of a user with the same name give a token nothing.
     command(w, n, "import", n.file("user", json.dumps({"kind": "user", "name": "ann", "roles": ["news"]})))
     command(w, n, "role", "set", "limited", "deny news")
-    for nothing in with_roles(), with_roles("limited"), with_roles(acl=[]), token(aud="mqtt"):
+    for nothing in with_roles(), with_roles("limited"), with_roles(acl=["deny news"]), with_roles(acl=[]), token(aud="mqtt"):
         assert_equal(rights(nothing), 0x87)
     assert jwt_login(n.port, with_roles(), 4)[1] == 5
     wait_logged(n, "the token names no role of the cluster")
     assert_equal(rights(with_roles("device")), {"up/ann/1"})
     assert_equal(rights(token(aud="mqtt", realm_access={"roles": {"news": True}})), 0x86)
+    assert_equal([rights(with_roles("news", ["limited"])), rights(with_roles("news", acl=None))], [0x86, {"news"}])
+
+
+def test_required_values_with_commas_and_numbers(w):
+    n = started(jwt_node(w, 'jwt_required_claims = ["groups=CN=iot,OU=groups", "levels=2", "verified"];'))
+    good = {"groups": ["CN=iot,OU=groups"], "levels": [1, 2], "verified": True}
+    changes = {}, {"groups": ["CN=iot"]}, {"levels": [1]}, {"verified": False}
+    assert_equal([jwt_login(n.port, token(**good | change))[1] for change in changes], [0, 0x86, 0x86, 0x86])
 
 
 def test_changed_roles_apply_to_connected_tokens(w):
@@ -198,7 +206,7 @@ def test_node_without_keys_is_not_ready_unless_others_can_log_in(w):
 @slow("many imports")
 def test_imports_neither_lose_nor_leak_rights_of_tokens(w):
     names, topics, rng = ("r0", "r1", "r2", "r3"), "abc", random.Random(int(os.environ.get("SEED", 1)))
-    rules = ["%s %s" % (access, topic) for access in ("write", "write", "deny") for topic in topics]
+    rules = ["%s %s" % (access, topic) for access in ("readwrite", "readwrite", "deny") for topic in topics] + ["deny $share/#"] * 2
     n = started(jwt_node(w, ROLES))
     relay, lock, states = Relay(w, n.api), threading.Lock(), []
 
@@ -213,6 +221,7 @@ def test_imports_neither_lose_nor_leak_rights_of_tokens(w):
             c, reason = jwt_login(n.port, with_roles(*roles), client_id=os.urandom(4).hex())  # one that keeps reconnecting would wait
             if reason == 0:
                 found |= {(roles, right) for right in writable(c, topics) | {"connect"}}
+                found |= {(roles, "$share/g/" + topic) for topic in topics if c.subscribe(("$share/g/" + topic, 0)) == [0]}
             c.drop()
         return found
 
@@ -227,7 +236,7 @@ def test_imports_neither_lose_nor_leak_rights_of_tokens(w):
     command(w, n, "import", definitions())
     for number in range(40):
         old, states[:] = what_works(), []
-        assert_equal(remote(w, relay.url, "import", "--prune", definitions())[::2], (0, ""))
+        assert_equal(remote(w, relay.url, "import", "--prune", definitions())[0], 0)
         new = what_works()
         for *change, state in states:
             lost, leaked = (old & new) - state, state - (old | new)
