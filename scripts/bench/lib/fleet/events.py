@@ -1,7 +1,7 @@
 """What concerns the whole fleet: exports, backups, nodes that go and come, and the end of all sessions.
 SPDX-License-Identifier: Apache-2.0"""
 import contextlib
-from typing import Iterator
+from typing import Any, Iterator
 
 from lib.fleet.device import CONNACK, PUBLISH, RULES, SUBACK, UNSUBACK, Client
 from lib.fleet.fleet import BACKEND, Fleet, expect_count
@@ -10,6 +10,7 @@ from lib.fleet.nodes import wait_for
 
 SERVICES = len(BYSTANDERS) + 1  # sessions and users beside the devices
 VICTIM = 3  # the bystander uses the other nodes
+MIDDLES = {"inbox.store": b"default\0\x7f", "dist.worker": b"default\0\x7f", "retain.store": b"default\0state/device-8"}
 
 
 @contextlib.contextmanager
@@ -31,6 +32,12 @@ def measure_lists(fleet: Fleet) -> None:
     expect_count("listed sessions", text.count('"clientId":"device-'), fleet.size)
 
 
+def range_with(ranges: list[Any], key: bytes) -> str:
+    """A balancer may have split the store already."""
+    starts = {bytes.fromhex(r["boundary"]["startKey"] or ""): str(r["id"]) for r in ranges}
+    return starts[max(start for start in starts if start < key)]
+
+
 def measure_changes(fleet: Fleet) -> None:
     nodes = fleet.nodes
     with event(fleet, "change of the devices' role"):
@@ -40,10 +47,10 @@ def measure_changes(fleet: Fleet) -> None:
     with event(fleet, "scrub"):
         nodes.ctl("store", "scrub")
 
-    for store in "inbox.store", "dist.worker", "retain.store":
+    for store, middle in MIDDLES.items():
         before = nodes.ranges(store)
         with event(fleet, "split of " + store):
-            nodes.ctl("range", "split", store, before[0]["id"])
+            nodes.ctl("range", "split", store, range_with(before, middle), middle.hex())
             wait_for(lambda: len(nodes.ranges(store)) > len(before), "the split")
 
 

@@ -104,7 +104,7 @@ def expect_count(what: str, count: int, expected: int) -> None:
 
 @contextlib.contextmanager
 def new_fleet(size: int, saved: pathlib.Path | None) -> Iterator[Fleet]:
-    with new_nodes() as nodes:
+    with new_nodes("fleet-%d" % size) as nodes:
         nodes.ctl("role", "set", "device", RULES)
         nodes.ctl("role", "set", "service", "readwrite #")
         services = nodes.where / "services"

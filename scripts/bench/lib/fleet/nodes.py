@@ -27,7 +27,7 @@ def wait_for(is_done: Callable[[], bool], what: str) -> None:
 
 
 class Nodes:
-    def __init__(self, where: str) -> None:
+    def __init__(self, where: str, name: str) -> None:
         self.where = pathlib.Path(where)
         self.token = secrets.token_hex(16)
         self.pids: dict[int, int] = {}
@@ -38,6 +38,7 @@ class Nodes:
         self.environment = os.environ | {
             "VIRTUALCLUSTER_DIR": where + "/cluster",
             "BILROSTD": os.path.abspath(BILROSTD),
+            "clusterConfig_env": name,  # saved nodes remember addresses, where another cluster may be now
             "MQTT_AUTH": '"password", "scram"',
             "apiServerConfig_tokenFile": str(tokens),
             "EXTRA_CONF": "mqttServiceConfig: { server: { maxConnPerSec = 0; }; };"}
@@ -103,9 +104,9 @@ class Nodes:
 
 
 @contextlib.contextmanager
-def new_nodes() -> Iterator[Nodes]:
+def new_nodes(name: str) -> Iterator[Nodes]:
     with tempfile.TemporaryDirectory(prefix="bilrost-bench-") as where:
-        nodes = Nodes(where)
+        nodes = Nodes(where, name)
         try:
             nodes.run("up", "-n", str(len(NUMBERS)))
             nodes.run("whole")
