@@ -5,7 +5,7 @@ const errors = `constructor-super eqeqeq for-direction getter-return no-async-pr
   no-import-assign no-invalid-regexp no-loss-of-precision no-new-func no-redeclare no-self-assign no-self-compare no-sparse-arrays
   no-this-before-super no-undef no-unreachable no-unsafe-finally no-unsafe-negation no-unsafe-optional-chaining no-unused-vars
   no-useless-escape no-var use-isnan valid-typeof`;
-const browser = `AbortController Node ResizeObserver TextDecoderStream TextEncoder URL URLSearchParams atob clearTimeout document
+const browser = `AbortController AbortSignal Node ResizeObserver TextDecoderStream TextEncoder URL URLSearchParams atob clearTimeout document
   fetch history localStorage location performance setInterval setTimeout window`;
 const table = (names, value) => Object.fromEntries(names.split(/\s+/).map((name) => [name, value]));
 

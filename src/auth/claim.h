@@ -15,7 +15,7 @@ const struct codec_json *auth_claim_find(const struct codec_json *claims, struct
 struct str auth_claim_text(const struct codec_json *claim);
 
 /* Appends the values of a claim, one on each line: a text, or the texts of a list. The claims scope and
- * scp have several values in one text. Returns false if the claim has another type. */
+ * scp have several values in one text. Returns false if the claim or an item has another type. */
 must_use bool auth_claim_values_put(const struct codec_json *claims, struct str name,
                                     struct buf *out);
 

@@ -7,11 +7,11 @@ static struct codec_json *claims_new(void)
 {
     char error[CODEC_JSON_ERROR_MAX];
     struct codec_json *claims = codec_json_parse(
-        STR("{\"realm\":{\"roles\":[\"a\",7,\"b\\nadmin\",\"c d\"],\"name\":\"inner\"},"
+        STR("{\"realm\":{\"roles\":[\"a\",\"b\\nadmin\",\"c d\"],\"name\":\"inner\"},"
             "\"realm.name\":\"literal\",\"https://example.org/org\":[\"acme\"],"
             "\"clients\":{\"app.example.org\":{\"role\":\"one\"}},\"two\":[\"x\",\"y\"],"
             "\"scope\":\"openid mqtt\",\"verified\":true,\"locked\":false,\"version\":2,"
-            "\"empty\":\"\",\"none\":[],\"null\":null,\"query\":\"a=b\"}"),
+            "\"empty\":\"\",\"none\":[],\"numbers\":[1,2],\"null\":null,\"query\":\"a=b\"}"),
         error);
     ck_assert_msg(claims != NULL, "%s", error);
     return claims;
@@ -54,6 +54,7 @@ START_TEST(values_are_whole_texts)
         {"null", ""},
         {"realm", NULL},
         {"version", NULL},
+        {"numbers", NULL},
     };
     struct codec_json *claims = claims_new();
     for (size_t i = 0; i < countof(c); i++) {
@@ -82,7 +83,8 @@ START_TEST(demands_need_a_value)
 {
     expect_all("realm,realm.roles=c d,two=y, scope = mqtt ,verified=true,version=2,query=a=b",
                true);
-    expect_all("missing,empty,none,null,two=z,two=x y,scope=mq,locked=true,realm.roles=admin",
+    expect_all("locked,numbers=3,missing,empty,none,null,two=z,two=x "
+               "y,scope=mq,locked=true,realm.roles=admin",
                false);
     ck_assert(auth_claim_is_demanded(STR("typ=Bearer,acl"), STR("typ")));
     ck_assert(!auth_claim_is_demanded(STR("typ=acl,acls"), STR("acl")));
