@@ -11,6 +11,7 @@
 #include "broker/admin/clients_priv.h"
 #include "broker/admin/sys_priv.h"
 #include "broker/admit/join_priv.h"
+#include "broker/admit/user_conns_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/login_sync_priv.h"
 #include "broker/admit/rehash_priv.h"
@@ -254,7 +255,7 @@ static void loop_deinit(struct broker_loop *l)
     broker_failures_deinit(l);
     broker_failing_deinit(l);
     broker_join_forget(l);
-    map_deinit(&l->admit.users);
+    broker_user_conns_deinit(l);
     broker_deliver_deinit(l);
     buf_deinit(&l->scratch);
     auth_files_unref(l->auth_files);

@@ -19,6 +19,11 @@ static struct broker_conn_account *next_of(const struct broker_conn_account *a)
     return container_of(a->same_user.next, struct broker_conn_account, same_user);
 }
 
+void broker_user_conns_deinit(struct broker_loop *l)
+{
+    map_deinit(&l->admit.users);
+}
+
 void broker_user_conns_add(struct broker_conn *c)
 {
     struct map *users = &c->loop->admit.users;

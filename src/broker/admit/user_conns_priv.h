@@ -5,6 +5,8 @@
 
 #include "broker/core/conn_priv.h"
 
+void broker_user_conns_deinit(struct broker_loop *l);
+
 /* c->admit.account must exist. */
 void broker_user_conns_add(struct broker_conn *c);
 /* Accepts a connection that was not added. */
