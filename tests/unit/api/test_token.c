@@ -53,7 +53,9 @@ START_TEST(token_file_encodings)
         char error[API_ERROR_MAX] = "", path[32];
         ck_assert_msg(read_tokens(c[i].text, c[i].n, &a, error, path) == 0, "case %zu: %s", i,
                       error);
-        ck_assert_msg(api_token_find(&a, str_of(c[i].token)) == API_ROLE_ADMIN, "case %zu", i);
+        struct api_caller caller = {0};
+        ck_assert_msg(api_token_identify(&a, str_of(c[i].token), &caller), "case %zu", i);
+        ck_assert_int_eq(caller.role, API_ROLE_ADMIN);
         api_tokens_close(&a);
     }
 }
