@@ -18,7 +18,7 @@
 #define PAGE_ROUTES 1000u
 #define PAGE_PAUSE_USEC (10 * USEC_MSEC)
 #define PASS_PAUSE_USEC (30 * USEC_SEC)
-/* With this further pause, the passes take less than a hundredth of one processor. */
+/* With this further pause, the passes take about the same small share of a processor in any fleet. */
 #define PAUSE_USEC_PER_ROUTE 300u
 
 struct suspect {

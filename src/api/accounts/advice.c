@@ -9,6 +9,9 @@
 #include "definition/user.h"
 #include "stores/accounts.h"
 
+#define SEARCHED_USERS_MAX                                                                         \
+    50000u /* a million would stop the clients of this loop for half a second */
+
 void api_advise_on_user(const struct api_record_change *c, const struct codec_json *old,
                         struct str value)
 {
@@ -60,6 +63,12 @@ static bool can_tokens_name_roles(const struct api *api)
 
 void api_advise_on_role_removal(struct api_request *req, struct str role)
 {
+    if (accounts_index_count(stores_accounts(req->api->conf.stores), ACCOUNTS_USER) >
+        SEARCHED_USERS_MAX) {
+        api_warn(req, "users may still have this role, which now neither allows nor denies");
+        return;
+    }
+
     struct buf quoted = {0};
     codec_json_put(&quoted, role);
     size_t count, i = 0;

@@ -115,10 +115,10 @@ class Meter:
         self.sample()
         return self.peak_bytes
 
-    def busy_share(self) -> float:
+    def busy_share(self, seconds: float = 2) -> float:
         before = self.cpu_seconds()
-        time.sleep(2)
-        return (self.cpu_seconds() - before) / 2
+        time.sleep(seconds)
+        return (self.cpu_seconds() - before) / seconds
 
     def wait_calm(self) -> None:
         """Waits for the work that follows a step: removals, compactions, and the rows that the nodes write later."""
@@ -132,6 +132,9 @@ class Meter:
     def step(self, name: str, scope: Scope, count: int = 1, may_wait: bool = False) -> Iterator[None]:
         """Of several steps with one name, the lowest cost counts, as a compaction may have run beside the others."""
         sick_count = self.nodes.sick_count()
+
+        # The work that follows the last step, or a pass over all routes, must not count for this one.
+        wait_for(lambda: self.busy_share(0.1) < 0.25, "a calm moment")
         self.bystander.take_longest_wait()
         self.peak_bytes = 0
         began, cpu = time.monotonic(), self.cpu_seconds()
