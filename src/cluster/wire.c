@@ -375,6 +375,10 @@ static void send_datagram(struct cluster *c, const struct gossip_effect *e, stru
 
 void cluster_wire_run_effect(struct cluster *c, const struct gossip_effect *e, struct str bytes)
 {
+    /* The other parts of a stopping node may still change their rows. */
+    if (c->wire.dgram == NULL)
+        return;
+
     struct wire *w;
     switch ((unsigned)e->kind) {
     case GOSSIP_OUT_PACKET:

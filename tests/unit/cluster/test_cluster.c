@@ -59,6 +59,18 @@ START_TEST(test_three_nodes)
 }
 END_TEST
 
+/* The other parts of a node end after the sockets are closed, and may still announce something. */
+START_TEST(test_stopped_node_sends_nothing)
+{
+    nodes_start_three(NULL);
+    cluster_stop(node[1].c);
+    ck_assert(
+        cluster_row_put(cluster_view(node[1].c, 0), CLUSTER_SPACE_NODE, STR("mqtt"), STR("here")));
+    nodes_run(0.5);
+    ck_assert(!row_everywhere());
+}
+END_TEST
+
 START_TEST(test_killed_node_is_detected)
 {
     nodes_start_three(NULL);
@@ -199,6 +211,7 @@ Suite *suite_cluster(void)
     tcase_set_timeout(t, TEST_PATIENCE(60));
     tcase_add_checked_fixture(t, nodes_setup, nodes_teardown);
     tcase_add_test(t, test_three_nodes);
+    tcase_add_test(t, test_stopped_node_sends_nothing);
     tcase_add_test(t, test_killed_node_is_detected);
     tcase_add_test(t, test_nodes_of_other_clusters_do_not_join);
     tcase_add_test(t, test_shared_rows_survive);
