@@ -1,8 +1,6 @@
 /* Searches the connections of all loops.
  *
- * 1. Between two turns, a search holds the connection at which it continues (broker_conn_ref), so
- *    that this connection stays in the list.
- * 2. A list has at most count_max + 1 entries.
+ * A list has at most count_max + 1 entries.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/admin/clients_priv.h"
@@ -11,6 +9,7 @@
 #include "broker/admit/rights_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/subscribe_priv.h"
+#include "broker/core/roster_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/member_priv.h"
@@ -32,8 +31,9 @@ struct search {
     struct broker_visit visit;
     struct broker_clients_query query; /* views into text */
     struct buf text;
-    struct broker_conn *cursor; /* the connection at which the search continues; held */
-    struct entry **entry;       /* in the order of the result */
+    struct buf scope;     /* the start of all keys of the roster that can match */
+    struct buf cursor;    /* the key at which the search continues on this loop */
+    struct entry **entry; /* in the order of the result */
     size_t count;
     bool has_more;
     bool is_disconnect;
@@ -56,6 +56,17 @@ static struct str next_text_view(struct search *search, struct str s, size_t *at
     return kept;
 }
 
+static void cursor_rewind(struct search *search)
+{
+    const struct broker_clients_query *q = &search->query;
+    search->cursor.n = 0;
+    if (!q->is_any_tenant && !search->is_disconnect && !q->client.p &&
+        str_cmp(q->after, q->prefix) > 0)
+        broker_roster_key(&search->cursor, q->tenant, q->after);
+    else
+        buf_put_str(&search->cursor, buf_str(&search->scope));
+}
+
 static struct search *search_new(const struct broker_clients_query *q, struct str reference)
 {
     struct search *search = mem_new(sizeof *search);
@@ -75,6 +86,11 @@ static struct search *search_new(const struct broker_clients_query *q, struct st
     search->query.contains = next_text_view(search, q->contains, &at);
     search->query.group = next_text_view(search, q->group, &at);
     search->reference = next_text_view(search, reference, &at);
+
+    if (!q->is_any_tenant)
+        broker_roster_key(&search->scope, q->tenant, q->client.p ? q->client : q->prefix);
+    if (!q->is_any_tenant && q->client.p)
+        buf_put_u8(&search->scope, 0);
     return search;
 }
 
@@ -100,7 +116,7 @@ static bool client_contains(const struct broker_conn *c, struct str client, stru
 static bool matches_query(const struct search *search, const struct broker_conn *c)
 {
     const struct broker_clients_query *q = &search->query;
-    if (!c->is_open || !(q->is_any_tenant || str_eq(c->tenant->name.view, q->tenant)))
+    if (!q->is_any_tenant && !str_eq(c->tenant->name.view, q->tenant))
         return false;
     if (q->is_ranked &&
         (session_is_persistent(c->session) || session_waiting_count(c->session) == 0))
@@ -201,21 +217,23 @@ static size_t insert_position(const struct search *search, const struct broker_c
     return lo;
 }
 
-/* Adds c to the result, which keeps the first count_max clients. */
-static void insert_sorted(struct search *search, struct broker_conn *c)
+/* Adds c to the result, which keeps the first count_max clients. Returns false if it is not among
+ * them. */
+static bool insert_sorted(struct search *search, struct broker_conn *c)
 {
     size_t at = insert_position(search, c);
     if (at >= search->query.count_max) {
         search->has_more = true;
-        return;
+        return false;
     }
     memmove(search->entry + at + 1, search->entry + at,
             (search->count - at) * sizeof search->entry[0]);
     search->entry[at] = entry_new(search, c);
-    if (++search->count > search->query.count_max) { /* invariant 2 */
+    if (++search->count > search->query.count_max) {
         entry_free(search->entry[--search->count]);
         search->has_more = true;
     }
+    return true;
 }
 
 /* ---- the search ---- */
@@ -236,33 +254,46 @@ static void search_end(struct broker_visit *v)
         entry_free(search->entry[i]);
     mem_free(search->entry);
     buf_deinit(&search->text);
+    buf_deinit(&search->scope);
+    buf_deinit(&search->cursor);
     mem_free(search);
+}
+
+static const struct skip_node *if_in_scope(const struct search *search,
+                                           const struct skip_node *node)
+{
+    return node && str_has_prefix(node->key, buf_str(&search->scope)) ? node : NULL;
 }
 
 /* Visits up to STEP_MAX connections of a loop. Returns false if the loop has more. */
 static bool search_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
     struct search *search = container_of(v, struct search, visit);
-    struct list *it = search->cursor ? &search->cursor->link : l->conns.next;
+    bool is_in_order = !search->query.is_ranked && !search->query.is_any_tenant;
     uint64_t to_disconnect[DISCONNECT_MAX];
     size_t to_disconnect_count = 0;
-    for (unsigned seen = 0;
-         it != &l->conns && seen < STEP_MAX && to_disconnect_count < DISCONNECT_MAX;
-         it = it->next, seen++) {
-        struct broker_conn *c = container_of(it, struct broker_conn, link);
+    const struct skip_node *node =
+        if_in_scope(search, skip_seek(&l->roster, buf_str(&search->cursor)));
+    for (unsigned seen = 0; node && seen < STEP_MAX && to_disconnect_count < DISCONNECT_MAX;
+         seen++) {
+        struct broker_conn *c = broker_roster_conn(node);
+        node = if_in_scope(search, node->next[0]);
         if (!matches_query(search, c))
             continue;
         if (search->is_disconnect)
             to_disconnect[to_disconnect_count++] = c->conn_id;
-        else
-            insert_sorted(search, c);
+        else if (!insert_sorted(search, c) && is_in_order)
+            node = NULL;
     }
-    struct broker_conn *previous = search->cursor;
-    search->cursor = it != &l->conns ? container_of(it, struct broker_conn, link) : NULL;
-    if (search->cursor)
-        broker_conn_ref(search->cursor); /* invariant 1 */
-    if (previous)
-        broker_conn_unref(previous);
+
+    bool is_done = !node;
+    if (is_done) {
+        cursor_rewind(search);
+    } else {
+        search->cursor.n = 0;
+        buf_put_str(&search->cursor, node->key);
+    }
+
     for (size_t i = 0; i < to_disconnect_count; i++) {
         struct broker_conn *c = broker_conn_find(l, to_disconnect[i]);
         if (!c)
@@ -274,11 +305,12 @@ static bool search_on_loop(struct broker_visit *v, struct broker_loop *l)
             search->reference);
         search->disconnected_count++;
     }
-    return !search->cursor;
+    return is_done;
 }
 
 static void search_begin(struct broker *b, struct search *search)
 {
+    cursor_rewind(search);
     search->visit.on_loop = search_on_loop;
     search->visit.end = search_end;
     broker_visit_begin(b, &search->visit);

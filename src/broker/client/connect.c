@@ -22,6 +22,7 @@
 #include "broker/admit/rights_priv.h"
 #include "broker/client/login_priv.h"
 #include "broker/client/settings_update_priv.h"
+#include "broker/core/roster_priv.h"
 #include "broker/deliver/inbox_reader_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/peer/arrivals_priv.h"
@@ -455,7 +456,7 @@ void broker_connect_attach(struct broker_conn *c, const struct session_attach *a
 void broker_connect_connected(struct broker_conn *c, bool is_session_present)
 {
     struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    c->is_open = true;
+    broker_conn_set_open(c, true);
     c->client.connected_ms = net_clock_wall() / USEC_MSEC;
     c->opened_at = net_clock_now();
     c->opened_hlc = hlc_of_ms(broker_loop_time_ms(c->loop));

@@ -24,6 +24,7 @@
 #include "broker/client/overtake_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/subscribe_priv.h"
+#include "broker/core/roster_priv.h"
 #include "broker/core/slow_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/deliver/deliver_priv.h"
@@ -81,7 +82,7 @@ static void conn_force_free(struct broker_conn *c)
     if (c->stream)
         net_stream_detach(c->stream);
     c->stream = NULL;
-    c->is_open = false;
+    broker_conn_set_open(c, false);
     c->refs = 0;
     for (struct broker_shared_sub *s; (s = c->client.shared) != NULL; mem_free(s))
         c->client.shared = s->next; /* the stores have stopped, so the route cannot be removed */
@@ -149,7 +150,7 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
     }
     if (c->conn_id)
         (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);
-    c->is_open = false;
+    broker_conn_set_open(c, false);
     broker_room_abandon(c);
     net_timer_del(l->net, &c->timer);
     if (c->stream && !end->was_open && !end->is_by_client)
@@ -578,7 +579,7 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
         ev.lost.is_by_client = why == NET_STREAM_END_PEER;
         broker_conn_step(c, &ev);
     }
-    c->is_open = false;
+    broker_conn_set_open(c, false);
     broker_conn_unref(c);
 }
 
@@ -704,6 +705,7 @@ void broker_dispatch_init(struct broker_loop *l)
         conn_free, publish_for_conn};
     l->conn_ops = &ops;
     list_init(&l->conns);
+    skip_init(&l->roster, l->broker->seed);
     list_init(&l->dirty);
     list_init(&l->dirty_at_tick);
 }

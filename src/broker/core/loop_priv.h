@@ -12,6 +12,7 @@
 #include "base/hlc.h"
 #include "base/list.h"
 #include "base/map.h"
+#include "base/skip.h"
 #include "broker/admit/state_priv.h"
 #include "broker/broker.h"
 #include "broker/client/state_priv.h"
@@ -52,6 +53,7 @@ struct broker_loop {
     struct buf scratch; /* for one call; its contents do not survive a call of another function */
     struct list conns;  /* all connections of this loop */
     uint64_t conn_count;
+    struct skip roster;    /* roster_priv.h */
     struct map by_conn_id; /* connections with a conn_id */
     struct list dirty;     /* connections with work at the end of the turn */
     struct net_defer turn_end;
