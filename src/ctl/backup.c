@@ -27,6 +27,8 @@
 #include "ctl/backup_check.h"
 #include "ctl/backup_dir.h"
 #include "ctl/backup_ranges.h"
+#include "ctl/json.h"
+#include "ctl/progress.h"
 #include "net/clock.h"
 
 #define ATTEMPT_MAX 5             /* a backup starts again if a node fails during it */
@@ -35,6 +37,7 @@
 #define CHUNK_BYTES ((size_t)128 << 10)   /* for older nodes, which do not tell their limit */
 #define CHUNK_BYTES_MAX ((size_t)1 << 20) /* the default limit of nginx */
 #define UNWRITTEN_BYTES (1u << 20)        /* more than zstd holds back and adds */
+#define END_LIMIT "limit: 200000"         /* routes; they take some seconds */
 #define DEFAULT_DATA_DIR "/var/lib/bilrost"
 
 /* Prints the error and returns the exit code. */
@@ -174,6 +177,7 @@ static int copy_range(struct backup *b, struct str store, struct str range)
         if (r)
             return -r;
         b->bytes += b->page.n;
+        ctl_progress("%llu MiB are saved so far", (unsigned long long)(b->bytes >> 20));
         r = ctl_archive_put_rows(b->archive, buf_str(&b->page));
         if (r)
             return -report_errno(b->file, -r);
@@ -455,6 +459,29 @@ static int send_part(const struct ctl_options *o, const char *id, size_t chunk_b
     return r;
 }
 
+/* The answers of an older node lack "ended", and it takes no limit. */
+static int restore_end(const struct ctl_options *o, const char *id, bool has_rounds)
+{
+    struct ctl_call call = {"PUT", "/restore/end", {id, has_rounds ? END_LIMIT : NULL}, STR("")};
+    struct codec_json *answer = NULL;
+    int r = ctl_call_json(o, &call, &answer);
+    for (unsigned round = 1; r == 0 && has_rounds && !codec_json_bool(GET(answer, "ended"));
+         round++) {
+        ctl_progress("removing former subscriptions, round %u", round);
+        r = ctl_call_json(o, &call, &answer);
+    }
+    codec_json_free(answer);
+    return r;
+}
+
+static void restore_show_progress(int fd)
+{
+    struct stat file;
+    if (fstat(fd, &file) == 0 && file.st_size > 0)
+        ctl_progress("%d %% of the backup are restored",
+                     (int)(lseek(fd, 0, SEEK_CUR) * 100 / file.st_size));
+}
+
 /* Begins a restore of these stores, sends all rows and ends it.  Returns an exit code. */
 static int send_archive(const struct ctl_options *o, int fd, const char *file, struct str stores)
 {
@@ -474,13 +501,15 @@ static int send_archive(const struct ctl_options *o, int fd, const char *file, s
     size_t body_max = (size_t)codec_json_u64(codec_json_get(j, "maxContentLength"));
     body_max = body_max < CHUNK_BYTES_MAX ? body_max : CHUNK_BYTES_MAX;
     struct ctl_archive *a = ctl_archive_reader_new(fd);
-    while (r == 0 && (next = ctl_archive_next(a, &part)) == 0)
+    while (r == 0 && (next = ctl_archive_next(a, &part)) == 0) {
+        restore_show_progress(fd);
         r = part.store.n > 0 ? send_part(o, id, body_max ? body_max : CHUNK_BYTES, &part) : 0;
+    }
     if (r == 0 && next != CTL_ARCHIVE_E_END)
         r = report_errno(file,
                          next < 0 ? -next : EIO); /* the file has changed since it was checked */
     if (r == 0)
-        r = ctl_call(o, &(struct ctl_call){"PUT", "/restore/end", {id}, STR("")}, &answer);
+        r = restore_end(o, id, GET(j, "ended") != NULL);
     if (r)
         fputs("bilrostctl: the restore is incomplete, and the cluster accepts no persistent "
               "sessions and retained messages until it is repeated\n",

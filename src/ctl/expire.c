@@ -1,53 +1,75 @@
-/* Ends absent sessions in rounds, as a million take longer than a request may.
+/* Removes old sessions or retained messages in rounds, as a million take longer than a request may.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "ctl/expire.h"
 
 #include <stdio.h>
 
 #include "ctl/json.h"
+#include "ctl/line.h"
+#include "ctl/progress.h"
 
-#define ROUND_SESSIONS 20000u
+#define ROUND_COUNT 20000u
 
-int ctl_session_expire(const struct ctl_options *o, const char *age)
+struct expiry {
+    const struct ctl_options *options;
+    const char *path, *age;
+    bool has_limit;
+    struct codec_json *answer; /* of the last round */
+};
+
+/* An older node has no limit.  So the first round prints no refusal, and is repeated without one. */
+static int round_run(struct expiry *e)
 {
-    struct buf tenant = {0}, expiry = {0}, limit = {0}, body = {0};
-    buf_printf(&tenant, "tenant_id: %s%c", o->tenant, 0);
-    buf_printf(&expiry, "expiry_seconds: %s%c", age, 0);
-    buf_printf(&limit, "limit: %u%c", ROUND_SESSIONS, 0);
-    struct ctl_call call = {.method = "DELETE",
-                            .path = "/session",
-                            .param = {buf_str(&tenant).p, buf_str(&expiry).p, buf_str(&limit).p}};
+    struct ctl_draft d = {.method = "DELETE", .path = e->path};
+    ctl_draft_param(&d, "tenant_id", str_of(e->options->tenant));
+    ctl_draft_param(&d, "expiry_seconds", str_of(e->age));
+    if (e->has_limit)
+        ctl_draft_number(&d, "limit", ROUND_COUNT);
+    if (text_of(e->answer, "after").n > 0)
+        ctl_draft_param(&d, "after", text_of(e->answer, "after"));
 
-    unsigned long long total = 0;
-    int code;
-    for (;;) {
-        char ignored[CODEC_JSON_ERROR_MAX];
-        body.n = 0;
-        code = total == 0 ? ctl_call_question(o, &call, &body) : ctl_call(o, &call, &body);
+    struct buf body = {0};
+    struct ctl_call call = ctl_draft_call(&d);
+    bool is_question = e->has_limit && e->answer == NULL;
+    int code = is_question ? ctl_call_question(e->options, &call, &body)
+                           : ctl_call(e->options, &call, &body);
 
-        /* An older node has no limit.  For any other refusal, this call prints the reason. */
-        if (code == CTL_EXIT_REFUSED && total == 0) {
-            call.param[2] = NULL;
-            body.n = 0;
-            code = ctl_call(o, &call, &body);
-        }
+    char ignored[CODEC_JSON_ERROR_MAX];
+    codec_json_free(e->answer);
+    e->answer = code == 0 ? codec_json_parse(buf_str(&body), ignored) : NULL;
+    buf_deinit(&body);
+    ctl_draft_deinit(&d);
+    return code;
+}
 
-        struct codec_json *j = code == 0 ? codec_json_parse(buf_str(&body), ignored) : NULL;
-        uint64_t count = number_of(j, "removed");
-        codec_json_free(j);
-        total += count;
-        if (count < ROUND_SESSIONS || call.param[2] == NULL)
-            break;
-        fprintf(stderr, "bilrostctl: %llu sessions have ended so far\n", total);
+/* Sessions have no position: each round takes the oldest ones. */
+static bool has_more(const struct expiry *e)
+{
+    if (strcmp(e->path, "/session") == 0)
+        return e->has_limit && number_of(e->answer, "removed") >= ROUND_COUNT;
+    return text_of(e->answer, "after").n > 0;
+}
+
+int ctl_expire(const struct ctl_options *o, const char *path, const char *age)
+{
+    struct expiry e = {.options = o, .path = path, .age = age, .has_limit = true};
+    int code = round_run(&e);
+    if (code == CTL_EXIT_REFUSED) {
+        e.has_limit = false;
+        code = round_run(&e);
+    }
+
+    unsigned long long total = number_of(e.answer, "removed");
+    while (code == 0 && has_more(&e)) {
+        ctl_progress("%llu are removed so far", total);
+        code = round_run(&e);
+        total += number_of(e.answer, "removed");
     }
 
     if (code == 0)
         printf(o->is_json ? "{\"removed\":%llu}\n" : "removed: %llu\n", total);
     else if (total > 0)
-        fprintf(stderr, "bilrostctl: repeat the command for the other sessions\n");
-    buf_deinit(&tenant);
-    buf_deinit(&expiry);
-    buf_deinit(&limit);
-    buf_deinit(&body);
+        fprintf(stderr, "bilrostctl: %llu are removed: repeat the command for the others\n", total);
+    codec_json_free(e.answer);
     return code;
 }

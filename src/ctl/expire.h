@@ -1,7 +1,7 @@
-/* bilrostctl session expire.  SPDX-License-Identifier: Apache-2.0 */
+/* bilrostctl session expire and retain expire.  SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "ctl/request.h"
 
-/* Returns an exit code. */
-int ctl_session_expire(const struct ctl_options *o, const char *age);
+/* path: "/session" or "/retain".  Returns an exit code. */
+int ctl_expire(const struct ctl_options *o, const char *path, const char *age);

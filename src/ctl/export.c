@@ -8,10 +8,12 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/topic.h"
+#include "ctl/progress.h"
 #include "definition/queue.h"
 #include "definition/secret.h"
 
 #define PAGE_ROWS 1000u
+#define PAGE_SUBS 200u /* sessions */
 
 struct listing {
     const struct ctl_options *options;
@@ -109,15 +111,17 @@ static void emit_row(struct listing *l, const struct codec_json *row)
 static int list_pages(struct listing *l, const char *path, const char *rows, bool has_dollar)
 {
     struct codec_json *page = NULL;
+    size_t count = 0;
     int r;
     do {
+        ctl_progress("%zu lines of the kind %s are read so far", count, ctl_kinds[l->kind].name);
         struct ctl_draft d = {.method = "GET", .path = path};
         if (l->kind >= CTL_RETAINED)
             ctl_draft_param(&d, "tenant_id", str_of(l->options->tenant));
         if (l->kind == CTL_RETAINED)
             ctl_draft_param(&d, "payload", STR("true"));
-        if (l->kind < CTL_RETAINED)
-            ctl_draft_number(&d, "limit", PAGE_ROWS);
+        if (l->kind != CTL_RETAINED)
+            ctl_draft_number(&d, "limit", l->kind == CTL_SUBSCRIPTION ? PAGE_SUBS : PAGE_ROWS);
         if (has_dollar)
             ctl_draft_param(&d, "topic_filter", STR("$#"));
         if (page)
@@ -127,6 +131,7 @@ static int list_pages(struct listing *l, const char *path, const char *rows, boo
                 : get(l->options, &d, &page);
         for (size_t i = 0; i < codec_json_count(GET(page, rows)); i++)
             emit_row(l, codec_json_at(GET(page, rows), i));
+        count += codec_json_count(GET(page, rows));
     } while (text_of(page, "after").n > 0);
     codec_json_free(page);
     return r;

@@ -5,6 +5,8 @@
  *    can be repeated.
  * 3. The requests about one client, or the queues of one tenant, do not run at the same time. */
 #include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
 #include <signal.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -13,6 +15,7 @@
 
 #include "base/hash.h"
 #include "ctl/import_priv.h"
+#include "ctl/progress.h"
 
 /* Processes that send at the same time. Most of the time, each waits for the disks of the nodes. */
 #define SENDERS_MAX 32
@@ -61,9 +64,12 @@ static int sender_run(const struct import *import, unsigned phase, size_t index,
     if (captured >= 0)
         dup2(captured, STDERR_FILENO);
     for (size_t i = 0; code == 0 && i < task_count(import, phase) && !import->shared->has_failed;
-         i++)
-        if (is_in_phase(import, i, phase) && sender_of(import, i, phase, count) == index)
-            code = task_run(import, i, phase);
+         i++) {
+        if (!is_in_phase(import, i, phase) || sender_of(import, i, phase, count) != index)
+            continue;
+        code = task_run(import, i, phase);
+        import->shared->done_count++;
+    }
     if (code && !atomic_exchange(&import->shared->has_failed, true)) {
         ssize_t n = pread(captured, why, sizeof why, 0);
         if (n > 0)
@@ -72,14 +78,27 @@ static int sender_run(const struct import *import, unsigned phase, size_t index,
     return code;
 }
 
+/* Each sender has the writing end of the pipe, so it ends with the last one. */
+static void show_progress_until_end(const struct import *import, unsigned phase, size_t total,
+                                    int pipe_fd)
+{
+    struct pollfd senders = {.fd = pipe_fd, .events = POLLIN};
+    while (poll(&senders, 1, /*timeout=*/1000) == 0)
+        ctl_progress("%zu of %zu %s", (size_t)import->shared->done_count, total,
+                     phase == PHASE_CHECK ? "lines are checked" : "changes of this step are done");
+}
+
 static int phase_run(const struct import *import, unsigned phase)
 {
-    size_t count = 0;
-    int code = 0, status;
+    size_t total = 0;
     for (size_t i = 0; i < task_count(import, phase); i++)
-        count += is_in_phase(import, i, phase);
-    count = (count + ITEMS_PER_SENDER - 1) / ITEMS_PER_SENDER;
+        total += is_in_phase(import, i, phase);
+    size_t count = (total + ITEMS_PER_SENDER - 1) / ITEMS_PER_SENDER;
     count = count < SENDERS_MAX ? count : SENDERS_MAX;
+
+    int code = 0, status, ends[2];
+    bool has_pipe = count > 0 && pipe2(ends, O_CLOEXEC) == 0;
+    import->shared->done_count = 0;
     for (size_t index = 0; index < count && code == 0; index++) {
         pid_t pid = fork();
         if (pid == 0)
@@ -88,6 +107,12 @@ static int phase_run(const struct import *import, unsigned phase)
             fprintf(stderr, "bilrostctl: cannot start a process: %s\n", strerrordesc_np(errno));
             code = CTL_EXIT_UNAVAILABLE;
         }
+    }
+
+    if (has_pipe) {
+        close(ends[1]);
+        show_progress_until_end(import, phase, total, ends[0]);
+        close(ends[0]);
     }
     while (wait(&status) > 0)
         if (code == 0)

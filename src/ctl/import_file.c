@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "base/usec.h"
 #include "ctl/import_priv.h"
+#include "ctl/progress.h"
 
 #define FIRST_MAPPING_BYTES ((size_t)1 << 20)
 
@@ -183,6 +184,7 @@ int ctl_import_file_read(struct import *import)
     struct str rest = buf_str(&text), line;
     for (unsigned number = 1, first = 1; r == 0 && rest.n > 0 && str_next(&rest, '\n', &line);
          number++) {
+        ctl_progress("%u lines of the file are read", number - 1);
         if (object.n == 0)
             first = number;
         else

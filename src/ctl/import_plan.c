@@ -4,6 +4,7 @@
 #include "crypto/password.h"
 #include "crypto/successor.h"
 #include "ctl/import_priv.h"
+#include "ctl/progress.h"
 #include "definition/queue.h"
 #include "net/clock.h"
 #include "net/file.h"
@@ -280,6 +281,7 @@ int ctl_import_plan(struct import *import)
 {
     int r = 0;
     for (size_t i = import->count; r == 0 && i-- > 0;) {
+        ctl_progress("%zu of %zu items are compared", import->count - 1 - i, import->count);
         struct import_item *item = import->item[i];
         struct pair p = {.import = import,
                          .item = item,

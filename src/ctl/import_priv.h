@@ -91,6 +91,7 @@ struct import {
     size_t step_count, step_cap;
     struct import_shared { /* with the sending processes */
         atomic_bool has_failed;
+        atomic_size_t done_count; /* tasks of the running phase */
         struct import_state {
             uint8_t action;
             bool is_done;

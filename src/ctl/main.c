@@ -157,8 +157,8 @@ static int command_run(const struct options *o, int argc, char **argv)
     }
     if (!ctl_guard_allows(&o->request, c, argc, argv + used))
         return CTL_EXIT_USAGE;
-    if (strcmp(c->method, "DELETE") == 0 && strcmp(c->path, "/session") == 0)
-        return ctl_session_expire(&o->request, argv[used]);
+    if (strcmp(c->method, "DELETE") == 0 && strcmp(c->sub, "expire") == 0)
+        return ctl_expire(&o->request, c->path, argv[used]);
     if (strcmp(c->method, "NONE") == 0)
         return run_special_command(o, c, argc, argv + used);
     if (c->show == CTL_SHOW_TRACE &&

@@ -1,6 +1,6 @@
 /* The state machine of routes: applies commands to the index and writes rows.
  *
- * 1. The routes that this state machine owns in the index are exactly those of its rows.
+ * 1. The routes that this state machine owns in the index, within its bounds, are exactly those of its rows.
  * 2. A command is decoded completely before any part of it is applied.
  * 3. Keys outside the bounds are not changed.
  * 4. The state does not depend on which nodes are dead, as that is the view of one node. */
@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/mem.h"
 #include "codec/record.h"
+#include "dist/owner.h"
 #include "dist/wire_priv.h"
 
 enum {
@@ -32,20 +33,20 @@ enum { /* field tags of all record kinds */
        TAG_TENANT,
        TAG_TOPIC,
        TAG_FROM,
+       TAG_ROWS,
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
-#define COLLECT_FILTERS 16384   /* filters visited by one query, which takes some milliseconds */
-#define COMMAND_BYTES_USUAL 128 /* with one route; growing to it would take a second allocation */
+#define COLLECT_FILTERS 16384     /* filters visited by one query, which takes some milliseconds */
+#define COMMAND_BYTES_USUAL 128   /* with one route; growing to it would take a second allocation */
+#define MATCH_RECEIVERS_MAX 1000u /* of one filter in a reply */
 #define ROWS_BYTES_MAX (256u << 10)
 #define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */
 
 struct machine {
     struct dist_index *index;
-    uint16_t owner; /* marks the routes of this range in the index */
-    struct str_owned start, end;
-    bool is_open;          /* the range has no upper bound */
+    struct dist_range range;
     struct buf key, value; /* scratch space */
 };
 
@@ -95,8 +96,7 @@ static bool is_in_range(struct machine *m, struct str tenant, struct str filter)
 {
     m->key.n = 0;
     dist_key(&m->key, tenant, filter);
-    struct str key = buf_str(&m->key);
-    return str_cmp(m->start.view, key) <= 0 && (m->is_open || str_cmp(key, m->end.view) < 0);
+    return range_bounds_has(&m->range.bounds, buf_str(&m->key));
 }
 
 /* ---- commands ---- */
@@ -158,8 +158,8 @@ static uint8_t apply_operation(struct machine *m, const struct codec_field *f,
     must(dist_wire_decode(f->bytes, &r, &member_max));
     if (!is_in_range(m, r.tenant, r.filter))
         return DIST_REPLY_MOVED;
-    int result = f->tag == TAG_ADD ? dist_index_add(m->index, m->owner, &r, member_max)
-                                   : dist_index_del(m->index, m->owner, &r);
+    int result = f->tag == TAG_ADD ? dist_index_add(m->index, m->range.owner, &r, member_max)
+                                   : dist_index_del(m->index, m->range.owner, &r);
     if (result != 0)
         return (uint8_t)result;
     row_key_finish(&m->key, &r);
@@ -195,8 +195,6 @@ static struct machine *machine_new_for_index(struct dist_index *x)
 {
     struct machine *m = mem_new(sizeof *m);
     m->index = x;
-    m->owner = dist_index_owner_new(m->index);
-    m->is_open = true;
     return m;
 }
 
@@ -205,37 +203,19 @@ static void *machine_new(void *conf)
     return machine_new_for_index(((const struct dist_conf *)conf)->index);
 }
 
-static void free_bounds(struct machine *m)
-{
-    str_free(&m->start);
-    str_free(&m->end);
-}
-
 static void machine_free(void *arg)
 {
     struct machine *m = arg;
-    dist_index_owner_free(m->index, m->owner);
-    free_bounds(m);
+    dist_range_end(m->index, &m->range);
     buf_deinit(&m->key);
     buf_deinit(&m->value);
     mem_free(m);
 }
 
-static void set_bounds(struct machine *m, const struct range_bounds *b)
-{
-    free_bounds(m);
-    m->start = str_dup(b->start);
-    m->end = str_dup(b->end);
-    m->is_open = b->is_open;
-}
-
-/* Starts a reload. The routes stay in the index, so that matches have no gap, until `loaded`
- * removes the stale ones. */
 static void machine_reset(void *arg, const struct range_bounds *b)
 {
     struct machine *m = arg;
-    set_bounds(m, b);
-    dist_index_reload_begin(m->index, m->owner);
+    dist_range_load_begin(m->index, &m->range, b);
 }
 
 /* Adds the routes of one row to the index while a replica is loaded. */
@@ -252,32 +232,32 @@ static void load(void *arg, struct str key, struct str value)
         uint32_t member_max;
         if (f.tag == TAG_ADD && f.is_bytes && dist_wire_decode(f.bytes, &r, &member_max)) {
             /* Rows always have valid routes. The storage engine detects damaged ones. */
-            if (dist_index_add(m->index, m->owner, &r, /*member_max=*/0) == DIST_E_INVALID)
+            if (dist_index_add(m->index, m->range.owner, &r, /*member_max=*/0) == DIST_E_INVALID)
                 return;
         }
     }
 }
 
-static bool is_in_range_cb(void *arg, struct str tenant, struct str filter)
-{
-    return is_in_range(arg, tenant, filter);
-}
-
 static void loaded(void *arg)
 {
     struct machine *m = arg;
-    dist_index_reload_end(m->index, m->owner, is_in_range_cb, m);
+    dist_range_load_end(m->index, &m->range);
 }
 
-/* Returns the machine of the right half. Its routes stay in the index and get another owner. */
+/* Publishes must not be matched with routes that the new rows lack. */
+static bool tidy(void *arg)
+{
+    const struct machine *m = arg;
+    return dist_index_sweep_strays(m->index);
+}
+
+/* Returns the machine of the right half. Its routes stay in the index as they are. */
 static void *split(void *arg, const struct range_bounds *left, const struct range_bounds *right,
                    struct range_out *rows)
 {
     (void)rows;
     struct machine *m = arg, *right_machine = machine_new_for_index(m->index);
-    set_bounds(m, left);
-    set_bounds(right_machine, right);
-    dist_index_transfer(m->index, m->owner, right_machine->owner, is_in_range_cb, right_machine);
+    dist_range_split(m->index, &m->range, left, &right_machine->range, right);
     return right_machine;
 }
 
@@ -304,6 +284,7 @@ void dist_query_match(struct buf *out, struct str tenant, struct str topic)
     codec_record_begin(out, KIND_MATCH, VERSION);
     codec_record_bytes(out, TAG_TENANT, tenant);
     codec_record_bytes(out, TAG_TOPIC, topic);
+    codec_record_u64(out, TAG_ROWS, 1);
 }
 
 void dist_query_rows(struct buf *out, struct str from, uint32_t row_max)
@@ -335,6 +316,7 @@ struct request {
     struct uuid node;
     uint64_t epoch, cursor, route_max;
     struct str tenant, topic, from;
+    bool reads_rows; /* an older node does not */
 };
 
 static bool request_decode(struct codec_cursor *c, struct request *out)
@@ -356,11 +338,14 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->cursor = f.u64;
         else if (f.tag == TAG_MAX)
             out->route_max = f.u64;
+        else if (f.tag == TAG_ROWS)
+            out->reads_rows = true;
     }
     return !c->bad;
 }
 
 struct collect {
+    struct machine *machine;
     const struct request *q;
     struct buf command;
     uint64_t count;
@@ -375,19 +360,22 @@ static void collect_route(void *arg, const struct dist_route *r)
     if (is_inbox != (r->kind == DIST_KIND_INBOX) ||
         (!is_inbox && (r->epoch != c->q->epoch || !uuid_eq(&r->node, &c->q->node))))
         return;
+    if (!is_in_range(c->machine, r->tenant, r->filter))
+        return;
+
     if (c->count++ == 0)
         dist_command_begin(&c->command);
     dist_command_del(&c->command, r);
 }
 
 /* Answers with a cursor and a command that removes the next routes of a dead process. */
-static void query_collect(const struct machine *m, const struct request *q, struct buf *reply)
+static void query_collect(struct machine *m, const struct request *q, struct buf *reply)
 {
-    struct collect c = {.q = q};
+    struct collect c = {.machine = m, .q = q};
     uint64_t at = q->cursor;
     size_t seen = 0;
     do {
-        dist_index_walk(m->index, m->owner, &at, COLLECT_STEP, collect_route, &c);
+        dist_index_walk(m->index, m->range.owner, &at, COLLECT_STEP, collect_route, &c);
         seen += COLLECT_STEP;
     } while (at != 0 && c.count < q->route_max && seen < COLLECT_FILTERS);
     buf_put_varint(reply, at);
@@ -457,10 +445,26 @@ static void put_receiver(struct buf *reply, struct dist_route *r, const struct d
         dist_wire_put(reply, TAG_ADD, r, /*member_max=*/0);
 }
 
+/* Names the rows of the persistent sessions, and appends the node routes among the receivers. */
+static void put_rows_and_nodes(struct machine *m, struct buf *reply, const struct dist_filter *f,
+                               struct dist_route *r)
+{
+    row_key_finish(&m->key, &(struct dist_route){.kind = DIST_KIND_INBOX});
+    codec_record_bytes(reply, TAG_ROWS, buf_str(&m->key));
+
+    size_t at = 0;
+    for (const struct dist_node *n; (n = dist_index_node_next(m->index, &at)) != NULL;) {
+        struct dist_route wanted = {.kind = DIST_KIND_NODE, .node = n->uuid, .epoch = n->epoch};
+        const struct dist_receiver *c = dist_filter_receiver_find(m->index, f, &wanted);
+        if (c != NULL)
+            put_receiver(reply, r, c);
+    }
+}
+
 /* Appends the live routes of a filter, if it belongs to this range. text: scratch space of
  * DIST_TEXT_MAX bytes. */
-static void put_filter(struct machine *m, struct buf *reply, const struct dist_filter *f,
-                       char *text)
+static void put_filter(struct machine *m, const struct request *q, struct buf *reply,
+                       const struct dist_filter *f, char *text)
 {
     struct str filter = {text, dist_filter_text(f, text)};
     struct dist_route r = {.tenant = dist_filter_tenant(f), .filter = filter};
@@ -474,9 +478,17 @@ static void put_filter(struct machine *m, struct buf *reply, const struct dist_f
         first.epoch = n->epoch;
         dist_wire_put(reply, TAG_ADD, &first, /*member_max=*/0);
     }
+
     const struct dist_receiver *c = dist_filter_receivers(f);
-    for (; c != NULL; c = dist_receiver_next(c))
-        put_receiver(reply, &r, c);
+    bool is_large =
+        dist_filter_receiver_count(f) > MATCH_RECEIVERS_MAX || reply->n > ROWS_BYTES_MAX;
+    if (c != NULL && is_large && q->reads_rows) {
+        put_rows_and_nodes(m, reply, f, &r);
+    } else {
+        for (; c != NULL; c = dist_receiver_next(c))
+            put_receiver(reply, &r, c);
+    }
+
     const struct dist_group *g = dist_filter_groups(f);
     for (; g != NULL; g = dist_group_next(g)) {
         const struct dist_members *members = dist_group_members(g);
@@ -494,7 +506,7 @@ static void query_match(struct machine *m, const struct request *q, struct buf *
     dist_index_match(m->index, q->tenant, q->topic, &found);
     char *text = mem_alloc(DIST_TEXT_MAX);
     for (size_t i = 0; i < found.count; i++)
-        put_filter(m, reply, found.filter[i], text);
+        put_filter(m, q, reply, found.filter[i], text);
     mem_free(text);
     dist_match_deinit(&found);
 }
@@ -505,8 +517,10 @@ bool dist_reply_match(struct dist_reply_cursor *c, struct dist_route *out)
     struct codec_field f;
     uint32_t member_max;
     bool has_field = codec_record_next(&fields, &f);
+    c->rows = has_field && f.is_bytes && f.tag == TAG_ROWS ? f.bytes : STR("");
+    bool is_route = has_field && c->rows.n == 0;
     c->is_bad =
-        fields.bad || (has_field && (!f.is_bytes || !dist_wire_decode(f.bytes, out, &member_max)));
+        fields.bad || (is_route && (!f.is_bytes || !dist_wire_decode(f.bytes, out, &member_max)));
     c->rest = str_view(fields.p, codec_cursor_left(&fields));
     return has_field && !c->is_bad;
 }
@@ -559,10 +573,9 @@ static void split_key(void *arg, struct str hint, struct buf *out_key)
     uint8_t bucket = (uint8_t)nul[1];
     struct buf key = {0};
     buf_put(&key, hint.p, (size_t)(nul - hint.p) + 2);
-    if (str_cmp(buf_str(&key), m->start.view) <= 0 && bucket < UINT8_MAX)
+    if (str_cmp(buf_str(&key), m->range.bounds.start) <= 0 && bucket < UINT8_MAX)
         key.p[key.n - 1]++;
-    if (str_cmp(m->start.view, buf_str(&key)) < 0 &&
-        (m->is_open || str_cmp(buf_str(&key), m->end.view) < 0))
+    if (range_bounds_can_split(&m->range.bounds, buf_str(&key)))
         buf_put_str(out_key, buf_str(&key));
     buf_deinit(&key);
 }
@@ -590,6 +603,7 @@ static uint64_t tick(void *arg, uint64_t hlc, struct buf *out_command)
 }
 
 struct hash_state {
+    struct machine *machine;
     uint64_t sum;
     struct buf encoded;
 };
@@ -597,6 +611,9 @@ struct hash_state {
 static void hash_route(void *arg, const struct dist_route *r)
 {
     struct hash_state *h = arg;
+    if (!is_in_range(h->machine, r->tenant, r->filter))
+        return;
+
     h->encoded.n = 0;
     dist_wire_put(&h->encoded, TAG_ADD, r, /*member_max=*/0);
     h->sum += hash_bytes(h->encoded.p, h->encoded.n,
@@ -605,10 +622,10 @@ static void hash_route(void *arg, const struct dist_route *r)
 
 static uint64_t state_hash(void *arg)
 {
-    const struct machine *m = arg;
-    struct hash_state h = {.sum = 0};
+    struct machine *m = arg;
+    struct hash_state h = {.machine = m};
     uint64_t at = 0;
-    dist_index_walk(m->index, m->owner, &at, SIZE_MAX, hash_route, &h);
+    dist_index_walk(m->index, m->range.owner, &at, SIZE_MAX, hash_route, &h);
     buf_deinit(&h.encoded);
     return hash_u64(h.sum);
 }
@@ -621,6 +638,7 @@ const struct range_machine_ops *dist_machine(void)
                                                  .reset = machine_reset,
                                                  .load = load,
                                                  .loaded = loaded,
+                                                 .tidy = tidy,
                                                  .split = split,
                                                  .apply = apply,
                                                  .query = query,

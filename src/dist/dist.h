@@ -72,10 +72,12 @@ void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);
 
 /* Requests the routes that match this topic, for a node without a replica. Read them with
- * dist_reply_match until it returns false. */
+ * dist_reply_match until it returns false. If a filter has many persistent sessions, the reply has only
+ * the common start of their keys, for dist_query_rows. The client identifier follows it. */
 void dist_query_match(struct buf *out, struct str tenant, struct str topic);
 struct dist_reply_cursor {
     struct str rest;
+    struct str rows; /* not empty: this start of keys stands in place of a route */
     bool is_bad;
 };
 /* The texts of *out are views into the reply. */

@@ -226,10 +226,8 @@ struct dist_index *dist_index_new(const struct dist_index_conf *conf)
     must(conf->reclaim != NULL);
     struct dist_index *index = mem_new(sizeof *index);
     index->conf = *conf;
-    index->owner_count = DIST_OWNER_HOST + 1;
-    index->generation = mem_grow(index->generation, &index->owner_cap, index->owner_count,
-                                 sizeof *index->generation);
-    memset(index->generation, 0, index->owner_count * sizeof *index->generation);
+    index->last_owner = DIST_OWNER_HOST;
+    list_init(&index->ranges);
     return index;
 }
 
@@ -310,22 +308,9 @@ void dist_index_free(struct dist_index *index)
     for (struct dist_node *n; (n = map_next(&index->nodes, &at)) != NULL;)
         mem_free(n);
     map_deinit(&index->nodes);
-    mem_free(index->generation);
-    mem_free(index->free_owner);
+    buf_deinit(&index->key);
     mem_free(index->garbage);
     mem_free(index);
-}
-
-/* Returns an unused number with which a range replica marks its routes in the index. */
-uint16_t dist_index_owner_new(struct dist_index *index)
-{
-    if (index->free_count > 0)
-        return index->free_owner[--index->free_count];
-    must(index->owner_count < UINT16_MAX);
-    index->generation = mem_grow(index->generation, &index->owner_cap, index->owner_count + 1,
-                                 sizeof *index->generation);
-    index->generation[index->owner_count] = 0;
-    return (uint16_t)index->owner_count++;
 }
 
 void dist_index_stat(const struct dist_index *index, struct dist_index_stat *out)

@@ -11,8 +11,8 @@
  * ("inboxes"), and shared groups. Tenants do not see the filters of each other.
  *
  * Routes belong to the range that has added them, or to the host (DIST_OWNER_HOST). The host adds
- * routes of this process whose range is not on this node. Additions and removals by ranges ignore
- * the routes of the host, so that the replicated table is the same on every replica.
+ * routes of this process whose range is not on this node. Additions and removals by a range ignore
+ * the routes of other owners, so that the replicated table is the same on every replica.
  *
  * Costs: about 110 bytes for a filter with one node route (a trie node, an entry and a hash slot),
  * and about 64 bytes plus the client identifier for a persistent receiver. Adding, removing and
@@ -98,9 +98,8 @@ struct dist_receiver {
     uint64_t session;
     uint64_t incarnation;
     uint32_t sub_id;
-    uint32_t hash;       /* low bits of that of its identity, in the table of a filter */
-    uint16_t owner;      /* owner in the index; used by the writer only */
-    uint16_t generation; /* generation of the owner; used by the writer only */
+    uint32_t hash;  /* low bits of that of its identity, in the table of a filter */
+    uint32_t owner; /* used by the writer only */
     uint16_t client_len;
     uint8_t kind; /* enum dist_kind */
     uint8_t options;
@@ -130,8 +129,8 @@ struct dist_index_conf {
      * use ptr any more. */
     void (*reclaim)(void *arg, void *ptr, void (*fn)(void *ptr));
     /* The writer calls it when a route of this process (dist_index_set_local_node) was removed. The
-     * callback knows whether the route is still needed. It is not called when an owner ends or
-     * orphans are removed, as these routes still exist on other nodes. May be NULL. Must not change
+     * callback knows whether the route is still needed. It is not called when a range leaves this
+     * node, as its routes still exist on other nodes. May be NULL. Must not change
      * the index. */
     void (*lost)(void *arg, const struct dist_route *r);
     void *arg;
@@ -144,46 +143,17 @@ void dist_index_free(struct dist_index *index);
 
 /* ---- functions for the writer ---- */
 
-#define DIST_OWNER_HOST 1
-
-/* Returns a new owner. Each range replica is an owner, so that the index can remove its routes
- * separately. */
-uint16_t dist_index_owner_new(struct dist_index *x) must_use;
-
-/* Removes all routes of an owner, except that routes of this process (dist_index_set_local_node) go
- * to the host, as they still exist. The number may be used again. */
-void dist_index_owner_free(struct dist_index *index, uint16_t owner);
+#define DIST_OWNER_HOST 1 /* for the other owners see owner.h */
 
 /* Adds or replaces a route. member_max: limit for the members of a shared group; 0: none. Returns
- * 0, DIST_E_OLD, _FULL or _INVALID. A route that exists with the same incarnation goes to this
- * owner. */
-must_use int dist_index_add(struct dist_index *index, uint16_t owner, const struct dist_route *r,
+ * 0, DIST_E_OLD, _FULL or _INVALID. A route of another owner is replaced whatever its incarnation,
+ * except that the host does not replace a route whose range is on this node. */
+must_use int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_route *r,
                             uint32_t member_max);
 
 /* Removes a route unless a newer incarnation exists. Returns 0, DIST_E_OLD, _NONE or _INVALID.
- * DIST_OWNER_HOST removes routes of the host only, and any other owner removes the other routes. */
-must_use int dist_index_del(struct dist_index *index, uint16_t owner, const struct dist_route *r);
-
-/* Removes the remaining routes of the host and reports them to conf.lost. Call it when the index
- * has had every range for a while, as no table has these routes then. */
-void dist_index_sweep_host_routes(struct dist_index *index);
-
-/* Reload the routes of an owner without a gap: call begin, add every current route, call end. end
- * removes the owner's routes that were not added again. is_in_range tells whether a route belongs
- * to the range. A route outside the range becomes an orphan. Call dist_index_sweep_orphans when the
- * new owner of such routes has had time to load. is_in_range may be NULL if all routes
- * belong to the range. */
-void dist_index_reload_begin(struct dist_index *index, uint16_t owner);
-void dist_index_reload_end(struct dist_index *index, uint16_t owner,
-                           bool (*is_in_range)(void *arg, struct str tenant, struct str filter),
-                           void *arg);
-/* Moves the routes for which should_move returns true to the owner `to` and its generation. Readers
- * see no change. */
-void dist_index_transfer(struct dist_index *index, uint16_t owner, uint16_t to,
-                         bool (*should_move)(void *arg, struct str tenant, struct str filter),
-                         void *arg);
-/* Removes orphans. Those of this process go to the host. Fast if there are none. */
-void dist_index_sweep_orphans(struct dist_index *index);
+ * An owner removes its own routes, and the host also those whose range has left this node. */
+must_use int dist_index_del(struct dist_index *index, uint32_t owner, const struct dist_route *r);
 
 /* Sets the process to which this index belongs. */
 void dist_index_set_local_node(struct dist_index *index, const struct uuid *node, uint64_t epoch);
@@ -198,12 +168,13 @@ const struct dist_node *dist_index_node_next(const struct dist_index *index, siz
 
 /* Calls fn for each route of one owner, in no particular order, and visits at most `max` filters.
  * *at begins as 0 and is 0 again at the end. Routes may be added or removed between calls, but not
- * by fn. Such routes may be missed or seen twice. */
-void dist_index_walk(const struct dist_index *index, uint16_t owner, uint64_t *at, size_t max,
+ * by fn. Such routes may be missed, and any route may be seen twice. */
+void dist_index_walk(const struct dist_index *index, uint32_t owner, uint64_t *at, size_t max,
                      void (*fn)(void *arg, const struct dist_route *r), void *arg);
 
 struct dist_index_stat {
     uint64_t tenants, filters, trie_nodes, node_routes, inbox_routes, groups, members;
+    uint64_t host_routes; /* of any kind */
 };
 void dist_index_stat(const struct dist_index *index, struct dist_index_stat *out);
 

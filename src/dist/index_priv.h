@@ -3,6 +3,8 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
+#include "base/buf.h"
+#include "base/list.h"
 #include "base/map.h"
 #include "dist/index.h"
 
@@ -28,6 +30,7 @@ struct dist_children {
  * of the address. 0 is free, and 1 is a tombstone. */
 struct dist_table {
     size_t mask;
+    uint32_t version; /* counts the tables that it has replaced */
     _Atomic uint64_t slot[];
 };
 
@@ -52,7 +55,7 @@ struct dist_filter {
     struct dist_node *_Atomic first_node; /* the first node route, which needs no receiver */
     struct dist_filter_ext *_Atomic ext;  /* all other routes; NULL: none */
     uint64_t first_incarnation;           /* of the route to first_node; used by the writer only */
-    uint16_t first_owner, first_generation;
+    uint32_t first_owner;
     bool is_multi_level; /* the filter ends with /# after this node */
 };
 
@@ -72,19 +75,18 @@ struct dist_index {
     struct dist_index_conf conf;
     struct dist_slots tenants; /* roots of tenants; their parent is NULL */
     _Atomic uint64_t version;
-    struct map nodes; /* struct dist_node by uuid and epoch */
-    /* by owner: counts its reloads, so that a reload finds stale routes. Owner 0 has the
-     * orphans. */
-    uint16_t *generation;
-    size_t owner_count, owner_cap;
-    uint16_t *free_owner; /* numbers of ended owners, for reuse */
-    size_t free_count, free_cap;
+    struct map nodes;   /* struct dist_node by uuid and epoch */
+    struct list ranges; /* struct dist_range */
+    uint32_t last_owner;
+    bool needs_sweep;
+    bool has_spared_strays; /* a sweep has left them to a range that was loading */
+    uint64_t sweep_at;
+    struct buf key;               /* scratch space */
     struct dist_garbage *garbage; /* parts that the current operation has removed */
     size_t garbage_count, garbage_cap;
     struct dist_index_stat stat;
     struct uuid local_node;
     uint64_t local_epoch;
-    bool has_orphans;
 };
 
 #define DIST_SLOT_TOMBSTONE 1u
@@ -114,8 +116,22 @@ void dist_slots_replace(struct dist_slots *s, uint32_t hash, const void *item,
 
 struct dist_tenant *dist_tenant_find(const struct dist_index *index, struct str name);
 
-/* Does the same as dist_index_del without a call of conf.lost. */
-int dist_index_del_silently(struct dist_index *index, uint16_t owner, const struct dist_route *r);
+#define DIST_OWNER_ANY UINT32_MAX
+
+/* Does the same as dist_index_del, but calls conf.lost only if is_lost. */
+int dist_index_remove(struct dist_index *index, uint32_t owner, const struct dist_route *r,
+                      bool is_lost);
+
+void dist_route_set_owner(struct dist_index *index, uint32_t *field, uint32_t owner);
+
+/* Tells whether a range on this node has the key of the route. */
+bool dist_route_has_range(struct dist_index *index, const struct dist_route *r);
+
+/* As dist_index_walk, for the routes of all owners.  fn may call dist_route_set_owner. */
+typedef void dist_visit_fn(void *arg, const struct dist_filter *f, const struct dist_route *r,
+                           uint32_t *owner);
+void dist_index_visit(const struct dist_index *index, uint64_t *at, size_t max, dist_visit_fn *fn,
+                      void *arg);
 
 /* Tells whether the route belongs to this process. */
 bool dist_route_is_local(const struct dist_index *index, const struct dist_route *r);

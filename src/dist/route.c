@@ -2,7 +2,7 @@
  *
  * 1. An entry has one route per identity (struct dist_route). Its incarnation never decreases.
  * 2. Receivers and members that readers can see are replaced, not changed.
- * 3. A route belongs to one owner. Owner 0 has the orphans.
+ * 3. The result of a range's command does not depend on the routes of other owners.
  * 4. An entry stays linked while the host slot is set.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -144,16 +144,28 @@ static uint64_t receiver_hash_of(const struct dist_index *index, const struct di
                          &(struct identity){r->kind, r->node, str_view(r->client, r->client_len)});
 }
 
-static struct dist_receiver *receiver_new(const struct dist_route *r, struct dist_node *node,
-                                          uint16_t owner, uint16_t generation)
+void dist_route_set_owner(struct dist_index *index, uint32_t *field, uint32_t owner)
+{
+    index->stat.host_routes -= *field == DIST_OWNER_HOST;
+    index->stat.host_routes += owner == DIST_OWNER_HOST;
+    *field = owner;
+}
+
+static void receiver_retire(struct dist_index *index, struct dist_receiver *r)
+{
+    dist_route_set_owner(index, &r->owner, 0);
+    dist_index_retire(index, r, NULL);
+}
+
+static struct dist_receiver *receiver_new(struct dist_index *index, const struct dist_route *r,
+                                          struct dist_node *node, uint32_t owner)
 {
     struct dist_receiver *receiver = mem_new(sizeof *receiver + r->client.n);
     receiver->node = node;
     receiver->session = r->session;
     receiver->incarnation = r->incarnation;
     receiver->sub_id = r->sub_id;
-    receiver->owner = owner;
-    receiver->generation = generation;
+    dist_route_set_owner(index, &receiver->owner, owner);
     receiver->client_len = (uint16_t)r->client.n;
     receiver->kind = (uint8_t)r->kind;
     receiver->options = r->options;
@@ -261,7 +273,7 @@ static void receiver_unlink(struct dist_index *index, struct dist_filter_ext *ex
     receiver_count_add(ext, -1);
     if (has_table(ext))
         dist_slots_replace(&ext->by_identity, r->hash, r, NULL);
-    dist_index_retire(index, r, NULL);
+    receiver_retire(index, r);
 }
 
 /* Replaces a receiver in its list. A concurrent reader sees exactly one of the two. */
@@ -278,7 +290,7 @@ static void receiver_replace(struct dist_index *index, struct dist_filter_ext *e
                           memory_order_release);
     if (has_table(ext))
         dist_slots_replace(&ext->by_identity, old->hash, old, replacement);
-    dist_index_retire(index, old, NULL);
+    receiver_retire(index, old);
 }
 
 static struct dist_filter_ext *ext_ensure(struct dist_filter *f)
@@ -314,14 +326,28 @@ struct route_position {
     struct dist_receiver *receiver;
     bool is_first_node;
     uint64_t incarnation;
-    uint16_t owner;
+    uint32_t owner;
 };
 
-/* Tells whether one owner is the host and the other is not. Routes that this process has added by
- * itself (DIST_OWNER_HOST) must not influence the results of replicated commands. */
-static bool is_host_and_range(uint16_t owner, uint16_t other)
+/* Tells whether an addition leaves the existing route as it is.  Routes of the host and strays differ
+ * between replicas, so a range acts as if they did not exist. */
+static bool outlasts_addition(struct dist_index *index, const struct route_position *existing,
+                              uint32_t owner, const struct dist_route *r)
 {
-    return (owner == DIST_OWNER_HOST) != (other == DIST_OWNER_HOST);
+    if (existing->owner == owner)
+        return r->incarnation <= existing->incarnation;
+    return owner == DIST_OWNER_HOST && dist_route_has_range(index, r);
+}
+
+/* Returns 0 if the existing route may be removed, and else the result of the removal. */
+static int check_removal(struct dist_index *index, const struct route_position *existing,
+                         uint32_t owner, const struct dist_route *r)
+{
+    bool is_own = existing->owner == owner || owner == DIST_OWNER_ANY ||
+                  (owner == DIST_OWNER_HOST && !dist_route_has_range(index, r));
+    if (!is_own)
+        return DIST_E_NONE;
+    return existing->incarnation > r->incarnation ? DIST_E_OLD : 0;
 }
 
 /* Finds a route of the entry that is in no shared group. Returns false if there is none. */
@@ -344,33 +370,19 @@ static bool find_unshared(const struct dist_index *index, struct dist_filter *f,
     return true;
 }
 
-static void set_owner(struct dist_index *index, const struct route_position *position,
-                      uint16_t owner)
-{
-    *(position->is_first_node ? &position->filter->first_owner : &position->receiver->owner) =
-        owner;
-    *(position->is_first_node ? &position->filter->first_generation
-                              : &position->receiver->generation) = index->generation[owner];
-}
-
 /* Adds or replaces a route without a shared group. The first node route is stored in the entry
- * itself. A range replaces a route of the host whatever its incarnation, but never the reverse. */
+ * itself. */
 static int add_unshared(struct dist_index *index, struct dist_tenant *t, struct dist_filter *f,
-                        uint16_t owner, const struct dist_route *r, struct dist_node *node)
+                        uint32_t owner, const struct dist_route *r, struct dist_node *node)
 {
     struct identity k = {(uint8_t)r->kind, node, r->client};
     struct route_position position;
     bool exists = find_unshared(index, f, &k, &position);
-    bool is_host_vs_range = exists && is_host_and_range(position.owner, owner);
-    if (is_host_vs_range && owner == DIST_OWNER_HOST)
+    if (exists && outlasts_addition(index, &position, owner, r))
         return DIST_E_OLD;
-    if (exists && !is_host_vs_range && r->incarnation <= position.incarnation) {
-        set_owner(index, &position, owner);
-        return DIST_E_OLD;
-    }
     if (exists && position.is_first_node) {
         f->first_incarnation = r->incarnation;
-        set_owner(index, &position, owner);
+        dist_route_set_owner(index, &f->first_owner, owner);
         return 0;
     }
     if (!exists)
@@ -378,12 +390,11 @@ static int add_unshared(struct dist_index *index, struct dist_tenant *t, struct 
     if (!exists && k.kind == DIST_KIND_NODE &&
         atomic_load_explicit(&f->first_node, memory_order_relaxed) == NULL) {
         f->first_incarnation = r->incarnation;
-        f->first_owner = owner;
-        f->first_generation = index->generation[owner];
+        dist_route_set_owner(index, &f->first_owner, owner);
         atomic_store_explicit(&f->first_node, node, memory_order_release);
         return 0;
     }
-    struct dist_receiver *receiver = receiver_new(r, node, owner, index->generation[owner]);
+    struct dist_receiver *receiver = receiver_new(index, r, node, owner);
     if (exists)
         receiver_replace(index, ext_ensure(f), position.receiver, receiver);
     else
@@ -393,20 +404,23 @@ static int add_unshared(struct dist_index *index, struct dist_tenant *t, struct 
 
 /* Removes a route without a shared group, unless it has a later incarnation than r. */
 static int del_unshared(struct dist_index *index, struct dist_tenant *t, struct dist_filter *f,
-                        uint16_t owner, const struct dist_route *r, struct dist_node *node)
+                        uint32_t owner, const struct dist_route *r, struct dist_node *node)
 {
     struct identity k = {(uint8_t)r->kind, node, r->client};
     struct route_position position;
-    if (!find_unshared(index, f, &k, &position) || is_host_and_range(position.owner, owner))
-        return DIST_E_NONE;
-    if (position.incarnation > r->incarnation)
-        return DIST_E_OLD;
+    int result = find_unshared(index, f, &k, &position) ? check_removal(index, &position, owner, r)
+                                                        : DIST_E_NONE;
+    if (result != 0)
+        return result;
+
     route_count_add(index, t, k.kind, node, -1);
-    if (position.is_first_node)
+    if (position.is_first_node) {
+        dist_route_set_owner(index, &f->first_owner, 0);
         atomic_store_explicit(&f->first_node, NULL, memory_order_release);
-    else
+    } else {
         receiver_unlink(index, atomic_load_explicit(&f->ext, memory_order_relaxed),
                         position.receiver);
+    }
     return 0;
 }
 
@@ -450,13 +464,17 @@ static uint32_t member_find(const struct dist_members *m, const struct identity 
     return i;
 }
 
-/* Counts the members for member_max. Those that only the host has added differ between replicas and
- * do not count. */
-static uint32_t count_replicated_members(const struct dist_members *m)
+static struct route_position position_of(const struct dist_receiver *member)
+{
+    return (struct route_position){.incarnation = member->incarnation, .owner = member->owner};
+}
+
+/* Counts the members for member_max. Those of other owners differ between replicas. */
+static uint32_t count_own_members(const struct dist_members *m, uint32_t owner)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < m->count; i++)
-        count += m->member[i]->owner != DIST_OWNER_HOST;
+        count += m->member[i]->owner == owner;
     return count;
 }
 
@@ -481,7 +499,7 @@ static void group_count_add(struct dist_index *index, struct dist_tenant *t,
 /* Adds or replaces a member of a shared group. Readers get a new array of members. */
 /* NOLINTNEXTLINE(readability-function-size): the parts of a route are looked up once, by the caller */
 static int add_member(struct dist_index *index, struct dist_tenant *t, struct dist_filter *f,
-                      uint16_t owner, const struct dist_route *r, struct dist_node *node,
+                      uint32_t owner, const struct dist_route *r, struct dist_node *node,
                       uint32_t member_max)
 {
     struct identity k = {(uint8_t)r->kind, node, r->client};
@@ -492,7 +510,7 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
         g->share = (uint8_t)r->share;
         g->name_len = (uint16_t)r->group.n;
         memcpy(g->name, r->group.p, r->group.n);
-        struct dist_receiver *receiver = receiver_new(r, node, owner, index->generation[owner]);
+        struct dist_receiver *receiver = receiver_new(index, r, node, owner);
         atomic_init(&g->members, members_with(NULL, 0, receiver));
         atomic_init(&g->next, atomic_load_explicit(&ext->group, memory_order_relaxed));
         atomic_store_explicit(&ext->group, g, memory_order_release);
@@ -503,22 +521,19 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
     struct dist_members *old = atomic_load_explicit(&g->members, memory_order_relaxed);
     uint32_t i = member_find(old, &k);
     struct dist_receiver *existing = i < old->count ? old->member[i] : NULL;
-    bool is_host_vs_range = existing != NULL && is_host_and_range(existing->owner, owner);
-    if (is_host_vs_range && owner == DIST_OWNER_HOST)
-        return DIST_E_OLD;
-    if (existing != NULL && !is_host_vs_range && r->incarnation <= existing->incarnation) {
-        set_owner(index, &(struct route_position){.filter = f, .receiver = existing}, owner);
-        return DIST_E_OLD;
+    if (existing != NULL) {
+        struct route_position position = position_of(existing);
+        if (outlasts_addition(index, &position, owner, r))
+            return DIST_E_OLD;
     }
-    if ((existing == NULL || is_host_vs_range) && member_max > 0 &&
-        count_replicated_members(old) >= member_max)
+    if ((existing == NULL || existing->owner != owner) && member_max > 0 &&
+        count_own_members(old, owner) >= member_max)
         return DIST_E_FULL;
-    struct dist_members *ext =
-        members_with(old, i, receiver_new(r, node, owner, index->generation[owner]));
+    struct dist_members *ext = members_with(old, i, receiver_new(index, r, node, owner));
     atomic_store_explicit(&g->members, ext, memory_order_release);
     dist_index_retire(index, old, NULL);
     if (existing != NULL)
-        dist_index_retire(index, existing, NULL);
+        receiver_retire(index, existing);
     else
         member_count_add(index, t, node, 1);
     return 0;
@@ -526,19 +541,22 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
 
 /* Removes a member of a shared group, and the group with its last member. */
 static int del_member(struct dist_index *index, struct dist_tenant *t, struct dist_filter *f,
-                      uint16_t owner, const struct dist_route *r, struct dist_node *node)
+                      uint32_t owner, const struct dist_route *r, struct dist_node *node)
 {
     struct identity k = {(uint8_t)r->kind, node, r->client};
     struct dist_group *g = group_find(f, r);
     struct dist_members *old =
         g != NULL ? atomic_load_explicit(&g->members, memory_order_relaxed) : NULL;
     uint32_t i = old != NULL ? member_find(old, &k) : 0;
-    if (old == NULL || i == old->count || is_host_and_range(old->member[i]->owner, owner))
+    if (old == NULL || i == old->count)
         return DIST_E_NONE;
-    if (old->member[i]->incarnation > r->incarnation)
-        return DIST_E_OLD;
+    struct route_position position = position_of(old->member[i]);
+    int result = check_removal(index, &position, owner, r);
+    if (result != 0)
+        return result;
+
     member_count_add(index, t, node, -1);
-    dist_index_retire(index, old->member[i], NULL);
+    receiver_retire(index, old->member[i]);
     if (old->count > 1) {
         atomic_store_explicit(&g->members, members_with(old, i, NULL), memory_order_release);
         dist_index_retire(index, old, NULL);
@@ -558,10 +576,9 @@ static int del_member(struct dist_index *index, struct dist_tenant *t, struct di
 
 /* ---- functions of index.h ---- */
 
-int dist_index_add(struct dist_index *index, uint16_t owner, const struct dist_route *r,
+int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_route *r,
                    uint32_t member_max)
 {
-    must(owner < index->owner_count);
     if (!is_valid_route(r))
         return DIST_E_INVALID;
     struct dist_node *node =
@@ -581,16 +598,13 @@ bool dist_route_is_local(const struct dist_index *index, const struct dist_route
            uuid_eq(&r->node, &index->local_node);
 }
 
-/* Removes a route, and reports it to conf.lost if it belongs to this process. */
-int dist_index_del(struct dist_index *index, uint16_t owner, const struct dist_route *r)
+int dist_index_del(struct dist_index *index, uint32_t owner, const struct dist_route *r)
 {
-    int result = dist_index_del_silently(index, owner, r);
-    if (result == 0 && index->conf.lost != NULL && dist_route_is_local(index, r))
-        index->conf.lost(index->conf.arg, r);
-    return result;
+    return dist_index_remove(index, owner, r, /*is_lost=*/true);
 }
 
-int dist_index_del_silently(struct dist_index *index, uint16_t owner, const struct dist_route *r)
+int dist_index_remove(struct dist_index *index, uint32_t owner, const struct dist_route *r,
+                      bool is_lost)
 {
     if (!is_valid_route(r))
         return DIST_E_INVALID;
@@ -602,9 +616,12 @@ int dist_index_del_silently(struct dist_index *index, uint16_t owner, const stru
         return DIST_E_NONE;
     int result = r->share == DIST_SHARE_NONE ? del_unshared(index, t, f, owner, r, node)
                                              : del_member(index, t, f, owner, r, node);
-    if (result == 0) {
-        (void)dist_filter_remove_if_unused(index, t, f);
-        dist_index_commit(index);
-    }
-    return result;
+    if (result != 0)
+        return result;
+
+    (void)dist_filter_remove_if_unused(index, t, f);
+    dist_index_commit(index);
+    if (is_lost && index->conf.lost != NULL && dist_route_is_local(index, r))
+        index->conf.lost(index->conf.arg, r);
+    return 0;
 }

@@ -33,6 +33,7 @@ static void table_grow(struct dist_index *index, struct dist_slots *s, size_t ha
         cap *= 2;
 
     struct dist_table *t = table_new(cap);
+    t->version = old != NULL ? old->version + 1 : 0;
     s->used = 0;
     for (size_t i = 0; old != NULL && i <= old->mask; i++) {
         uint64_t v = atomic_load_explicit(&old->slot[i], memory_order_relaxed);

@@ -1,34 +1,37 @@
-/* Visits all routes: for reloads, orphans, the removal of dead processes, and checks.
+/* Visits all routes: for sweeps, the removal of dead processes, and checks.
  *
  * A position has a slot of the tenant table and a slot of the tenant's edge table. The root of a
  * tenant is visited before its first edge, and each node together with its chain of + children.
- * Removing a route moves no slot, so a visit can continue after the removal.
+ * Removing a route moves no slot, so a visit can continue after the removal.  A table that
+ * has grown has other slots, so the position also has the versions of both, and such a table is
+ * visited again from its start.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "dist/index_priv.h"
 
-#include "base/buf.h"
 #include "base/mem.h"
-#include "dist/wire_priv.h"
 
-#define EDGE_BITS 40 /* of a position; the other bits are the slot of the tenant */
-#define STEP_FILTERS 4096
-#define TAG_ROUTE 1
+/* The parts of a position, from the lowest bits on. */
+#define EDGE_BITS 30
+#define TENANT_BITS 22
+#define VERSION_BITS 6
 
-/* Visits one route. The function may change its owner and generation. */
-typedef void visit_fn(void *arg, const struct dist_route *r, uint16_t *owner, uint16_t *generation);
+struct position {
+    uint64_t edge_slot, tenant_slot, edges_version, tenants_version;
+};
 
 struct visitor {
-    visit_fn *fn;
+    dist_visit_fn *fn;
     void *arg;
     size_t filters; /* filters visited so far */
     char *text;     /* DIST_TEXT_MAX bytes */
 };
 
-static void visit_receiver(const struct visitor *v, struct dist_receiver *c, struct dist_route *r)
+static void visit_receiver(const struct visitor *v, const struct dist_filter *f,
+                           struct dist_receiver *c, struct dist_route *r)
 {
     dist_receiver_to_route(c, r);
-    v->fn(v->arg, r, &c->owner, &c->generation);
+    v->fn(v->arg, f, r, &c->owner);
 }
 
 /* Calls the visitor for each route of an entry: the first node route, the receivers, and the
@@ -47,21 +50,21 @@ static void visit_filter(struct visitor *v, struct dist_filter *f)
         first.node = n->uuid;
         first.epoch = n->epoch;
         first.incarnation = f->first_incarnation;
-        v->fn(v->arg, &first, &f->first_owner, &f->first_generation);
+        v->fn(v->arg, f, &first, &f->first_owner);
     }
     const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
     if (ext == NULL)
         return;
     struct dist_receiver *c = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
     for (; c != NULL; c = atomic_load_explicit(&c->next, memory_order_relaxed))
-        visit_receiver(v, c, &r);
+        visit_receiver(v, f, c, &r);
     const struct dist_group *g = atomic_load_explicit(&ext->group, memory_order_relaxed);
     for (; g != NULL; g = dist_group_next(g)) {
         const struct dist_members *m = dist_group_members(g);
         r.share = (enum dist_share)g->share;
         r.group = str_view(g->name, g->name_len);
         for (uint32_t i = 0; i < m->count; i++)
-            visit_receiver(v, m->member[i], &r);
+            visit_receiver(v, f, m->member[i], &r);
     }
 }
 
@@ -90,194 +93,107 @@ static const struct dist_trie *slot_get(const struct dist_table *t, uint64_t i)
                : NULL;
 }
 
-/* Continues from *at until max filters were visited. *at is 0 at the end. In a position, edges
- * count from 1, and 0 is the root. */
+static uint64_t take_bits(uint64_t *from, unsigned count)
+{
+    uint64_t bits = *from & ((UINT64_C(1) << count) - 1);
+    *from >>= count;
+    return bits;
+}
+
+static struct position position_decode(uint64_t at)
+{
+    struct position p;
+    p.edge_slot = take_bits(&at, EDGE_BITS);
+    p.tenant_slot = take_bits(&at, TENANT_BITS);
+    p.edges_version = take_bits(&at, VERSION_BITS);
+    p.tenants_version = take_bits(&at, VERSION_BITS);
+    return p;
+}
+
+static uint64_t position_encode(const struct position *p)
+{
+    must(p->edge_slot >> EDGE_BITS == 0 && p->tenant_slot >> TENANT_BITS == 0);
+    uint64_t versions = p->tenants_version << VERSION_BITS | p->edges_version;
+    return (versions << TENANT_BITS | p->tenant_slot) << EDGE_BITS | p->edge_slot;
+}
+
+static uint64_t version_of(const struct dist_table *t)
+{
+    return t != NULL ? t->version % (1u << VERSION_BITS) : 0;
+}
+
+/* In a position, edges count from 1, and 0 is the root. */
+static void visit_tenant(struct visitor *v, const struct dist_tenant *t, struct position *p,
+                         size_t max)
+{
+    const struct dist_table *edges = atomic_load_explicit(&t->edges.table, memory_order_relaxed);
+    if (p->edges_version != version_of(edges))
+        p->edge_slot = 0;
+    p->edges_version = version_of(edges);
+
+    uint64_t count = edges != NULL ? edges->mask + 1 : 0;
+    for (; p->edge_slot <= count && v->filters < max; p->edge_slot++)
+        visit_node(v, p->edge_slot == 0 ? &t->root : slot_get(edges, p->edge_slot - 1));
+}
+
+/* Continues from *at until max filters were visited. *at is 0 at the end. */
 static void walk(const struct dist_index *index, struct visitor *v, uint64_t *at, size_t max)
 {
     const struct dist_table *roots =
         atomic_load_explicit(&index->tenants.table, memory_order_relaxed);
-    uint64_t tenant_slot = *at >> EDGE_BITS, edge_slot = *at & ((UINT64_C(1) << EDGE_BITS) - 1);
-    char *text = mem_alloc(DIST_TEXT_MAX);
-    v->text = text;
+    struct position p = position_decode(*at);
+    if (p.tenants_version != version_of(roots))
+        p = (struct position){.tenants_version = version_of(roots)};
+
+    v->text = mem_alloc(DIST_TEXT_MAX);
     *at = 0;
-    for (; roots != NULL && tenant_slot <= roots->mask; tenant_slot++, edge_slot = 0) {
-        const struct dist_trie *root = slot_get(roots, tenant_slot);
-        if (root == NULL)
-            continue;
-        const struct dist_tenant *t = container_of(root, const struct dist_tenant, root);
-        const struct dist_table *edges =
-            atomic_load_explicit(&t->edges.table, memory_order_relaxed);
-        uint64_t count = edges != NULL ? edges->mask + 1 : 0;
-        for (; edge_slot <= count && v->filters < max; edge_slot++)
-            visit_node(v, edge_slot == 0 ? root : slot_get(edges, edge_slot - 1));
+    for (; roots != NULL && p.tenant_slot <= roots->mask; p.tenant_slot++, p.edge_slot = 0) {
+        const struct dist_trie *root = slot_get(roots, p.tenant_slot);
+        if (root != NULL)
+            visit_tenant(v, container_of(root, const struct dist_tenant, root), &p, max);
         if (v->filters >= max) {
-            *at = tenant_slot << EDGE_BITS | edge_slot;
+            *at = position_encode(&p);
             break;
         }
     }
-    mem_free(text);
+    mem_free(v->text);
+}
+
+void dist_index_visit(const struct dist_index *index, uint64_t *at, size_t max, dist_visit_fn *fn,
+                      void *arg)
+{
+    walk(index, &(struct visitor){.fn = fn, .arg = arg}, at, max);
 }
 
 struct owner_walk {
-    uint16_t owner;
+    uint32_t owner;
     void (*fn)(void *arg, const struct dist_route *r);
     void *arg;
 };
 
-static void visit_if_owned(void *arg, const struct dist_route *r, uint16_t *owner,
-                           uint16_t *generation)
+static void visit_if_owned(void *arg, const struct dist_filter *f, const struct dist_route *r,
+                           uint32_t *owner) /* NOLINT(readability-non-const-parameter) */
 {
     const struct owner_walk *w = arg;
-    (void)generation;
+    (void)f;
     if (*owner == w->owner)
         w->fn(w->arg, r);
 }
 
-void dist_index_walk(const struct dist_index *index, uint16_t owner, uint64_t *at, size_t max,
+void dist_index_walk(const struct dist_index *index, uint32_t owner, uint64_t *at, size_t max,
                      void (*fn)(void *arg, const struct dist_route *r), void *arg)
 {
-    struct owner_walk w = {owner, fn, arg};
-    walk(index, &(struct visitor){.fn = visit_if_owned, .arg = &w}, at, max);
-}
-
-/* ---- reloads and sweeps ---- */
-
-struct sweep {
-    const struct dist_index *index;
-    uint16_t owner;
-    bool is_any_generation; /* false: only routes from before the last reload */
-    /* the routes still exist on other nodes: do not report them as lost, and keep those of this
-     * process for the host */
-    bool exists_elsewhere;
-    bool has_orphaned;
-    bool (*is_in_range)(void *arg, struct str tenant, struct str filter);
-    void *arg;
-    struct buf to_remove; /* routes to remove after the visit, which must not change under it */
-};
-
-/* Selects a route of the swept owner for removal, or gives it to the host, or makes it an orphan
- * (owner 0) if its range has moved. */
-static void visit_sweep(void *arg, const struct dist_route *r, uint16_t *owner,
-                        uint16_t *generation)
-{
-    struct sweep *s = arg;
-    if (*owner != s->owner ||
-        (!s->is_any_generation && *generation == s->index->generation[s->owner]))
-        return;
-    if (s->exists_elsewhere && dist_route_is_local(s->index, r)) {
-        *owner = DIST_OWNER_HOST;
-        *generation = s->index->generation[DIST_OWNER_HOST];
-        return;
-    }
-    if (s->is_in_range != NULL && !s->is_in_range(s->arg, r->tenant, r->filter)) {
-        *owner = 0;
-        s->has_orphaned = true;
-    } else {
-        dist_wire_put(&s->to_remove, TAG_ROUTE, r, /*member_max=*/0);
-    }
-}
-
-/* Removes the routes that visit_sweep selects. Collects them in batches first, as the index must
- * not change during a visit. */
-static void sweep(struct dist_index *index, struct sweep *s)
-{
-    uint64_t at = 0;
-    do {
-        walk(index, &(struct visitor){.fn = visit_sweep, .arg = s}, &at, STEP_FILTERS);
-        struct codec_cursor c = codec_cursor_of(buf_str(&s->to_remove));
-        struct codec_field f;
-        while (codec_record_next(&c, &f)) {
-            struct dist_route r;
-            uint32_t member_max;
-            must(dist_wire_decode(f.bytes, &r, &member_max));
-            must((s->exists_elsewhere ? dist_index_del_silently : dist_index_del)(index, s->owner,
-                                                                                  &r) == 0);
-        }
-        s->to_remove.n = 0;
-    } while (at != 0);
-    index->has_orphans |= s->has_orphaned;
-    buf_deinit(&s->to_remove);
-}
-
-/* Starts a new generation. Routes that are not added again keep the old one, and
- * dist_index_reload_end removes them. */
-void dist_index_reload_begin(struct dist_index *index, uint16_t owner)
-{
-    must(owner > DIST_OWNER_HOST && owner < index->owner_count);
-    index->generation[owner]++;
-}
-
-void dist_index_reload_end(struct dist_index *index, uint16_t owner,
-                           bool (*is_in_range)(void *arg, struct str tenant, struct str filter),
-                           void *arg)
-{
-    sweep(index,
-          &(struct sweep){.index = index, .owner = owner, .is_in_range = is_in_range, .arg = arg});
-}
-
-struct transfer {
-    const struct dist_index *index;
-    uint16_t owner, to;
-    bool (*should_move)(void *arg, struct str tenant, struct str filter);
-    void *arg;
-};
-
-static void visit_transfer(void *arg, const struct dist_route *r, uint16_t *owner,
-                           uint16_t *generation)
-{
-    const struct transfer *c = arg;
-    if (*owner != c->owner || !c->should_move(c->arg, r->tenant, r->filter))
-        return;
-    *owner = c->to;
-    *generation = c->index->generation[c->to];
-}
-
-void dist_index_transfer(struct dist_index *index, uint16_t owner, uint16_t to,
-                         bool (*should_move)(void *arg, struct str tenant, struct str filter),
-                         void *arg)
-{
-    uint64_t at = 0;
-    struct transfer c = {index, owner, to, should_move, arg};
-    must(owner > DIST_OWNER_HOST && owner < index->owner_count && to > DIST_OWNER_HOST &&
-         to < index->owner_count && owner != to);
-    walk(index, &(struct visitor){.fn = visit_transfer, .arg = &c}, &at, SIZE_MAX);
-}
-
-void dist_index_sweep_orphans(struct dist_index *index)
-{
-    if (index->has_orphans)
-        sweep(index,
-              &(struct sweep){
-                  .index = index, .owner = 0, .is_any_generation = true, .exists_elsewhere = true});
-    index->has_orphans = false;
-}
-
-/* Removes the routes of a range replica that leaves this node, and frees its number for reuse. */
-void dist_index_owner_free(struct dist_index *index, uint16_t owner)
-{
-    must(owner > DIST_OWNER_HOST && owner < index->owner_count);
-    sweep(index,
-          &(struct sweep){
-              .index = index, .owner = owner, .is_any_generation = true, .exists_elsewhere = true});
-    index->free_owner = mem_grow(index->free_owner, &index->free_cap, index->free_count + 1,
-                                 sizeof *index->free_owner);
-    index->free_owner[index->free_count++] = owner;
-}
-
-void dist_index_sweep_host_routes(struct dist_index *index)
-{
-    sweep(index,
-          &(struct sweep){.index = index, .owner = DIST_OWNER_HOST, .is_any_generation = true});
+    dist_index_visit(index, at, max, visit_if_owned, &(struct owner_walk){owner, fn, arg});
 }
 
 /* ---- checks ---- */
 
-static void visit_count(void *arg, const struct dist_route *r, uint16_t *owner,
-                        uint16_t *generation)
+static void visit_count(void *arg, const struct dist_filter *f, const struct dist_route *r,
+                        uint32_t *owner) /* NOLINT(readability-non-const-parameter) */
 {
     struct dist_index_stat *s = arg;
-    (void)generation;
-    (void)owner;
+    (void)f;
+    s->host_routes += *owner == DIST_OWNER_HOST;
     if (r->share != DIST_SHARE_NONE)
         s->members++;
     else if (r->kind == DIST_KIND_NODE)
@@ -345,5 +261,6 @@ void dist_index_check(const struct dist_index *index)
     must(counted.node_routes == index->stat.node_routes);
     must(counted.inbox_routes == index->stat.inbox_routes);
     must(counted.members == index->stat.members);
+    must(counted.host_routes == index->stat.host_routes);
     must(index->garbage_count == 0);
 }

@@ -63,6 +63,14 @@ static void send_reply(struct cluster_request *rq, const struct kv_wire_reply *r
 {
     struct buf out = {0};
     kv_client_wire_reply_encode(r, &out);
+
+    /* An older node asks for all subscribers of a topic at once, and there may be a million. */
+    if (out.n > CLUSTER_PAYLOAD_MAX) {
+        struct kv_wire_reply refusal = {.answer = r->answer, .bytes = STR(""), .end = STR("")};
+        refusal.answer.status = OUTCOME_E_INVALID;
+        out.n = 0;
+        kv_client_wire_reply_encode(&refusal, &out);
+    }
     cluster_request_reply(rq, buf_str(&out));
     buf_deinit(&out);
 }

@@ -133,6 +133,10 @@ struct range_machine_ops {
     void (*load)(void *m, struct str key, struct str value);
     void (*loaded)(void *m);
 
+    /* Does a short step of the work that follows loaded(). The host uses the machine when this has
+     * returned true. May be NULL. */
+    bool (*tidy)(void *m);
+
     /* Rows whose keys begin with the same prefix can be a run, of which load() needs only the last
      * row. The host may skip the others. Returns the length of this prefix; 0: the row is in no run.
      * Needs no machine and may run on any thread. May be NULL. */

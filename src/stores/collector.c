@@ -49,7 +49,8 @@ void stores_collectors_find(struct stores_client *c, struct str tenant, struct s
                             stores_collectors_cb *cb, void *arg)
 {
     struct search init = {tenant, topic, cb, arg};
-    stores_match(c, tenant, topic, on_routes, STR_PACK(&init, &init.tenant, &init.topic));
+    stores_match_some(c, tenant, topic, STR(STORES_QUEUE_PREFIX), on_routes,
+                      STR_PACK(&init, &init.tenant, &init.topic));
 }
 
 /* ---- the queue `dead` ---- */

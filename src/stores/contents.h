@@ -134,11 +134,20 @@ typedef void stores_tenant_usage_cb(void *arg, const struct stores_tenant_usage 
 void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant, size_t count,
                               stores_tenant_usage_cb *cb, void *arg);
 
-/* stores_expire_sessions deletes up to count_max sessions of a tenant that had no owner for age_sec.
- * stores_expire_retained deletes its retained messages that are older than age_sec, except topics that
- * begin with $. count: the number of deleted entries, also after an error. */
+/* Deletes up to count_max sessions of a tenant that had no owner for age_sec. count: the number of
+ * deleted ones, also after an error. */
 typedef void stores_expired_cb(void *arg, enum outcome outcome, uint64_t count);
 void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t age_sec,
                             uint64_t count_max, stores_expired_cb *cb, void *arg);
-void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t age_sec,
-                            stores_expired_cb *cb, void *arg);
+
+/* Checks up to count_max retained messages of a tenant, and deletes those older than age_sec, except
+ * topics that begin with $. after: where the next call continues; empty: at the start, or the end. */
+struct stores_retained_expiry {
+    struct str tenant, after;
+    uint32_t age_sec;
+    uint64_t count_max;
+};
+typedef void stores_retained_expired_cb(void *arg, enum outcome outcome, uint64_t count,
+                                        struct str after);
+void stores_expire_retained(struct stores_client *c, const struct stores_retained_expiry *e,
+                            stores_retained_expired_cb *cb, void *arg);

@@ -22,9 +22,10 @@ struct expire {
     struct buf after;   /* start of the next page; empty: there is none */
     uint64_t before_ms; /* messages that were published earlier are deleted */
     uint64_t deleted_count;
+    uint64_t left_count; /* of the messages to check */
     unsigned pending_count;
     enum outcome outcome;
-    stores_expired_cb *cb;
+    stores_retained_expired_cb *cb;
     void *arg;
 };
 
@@ -41,11 +42,11 @@ static void pending_done(struct expire *expire)
 {
     if (--expire->pending_count > 0)
         return;
-    if (expire->outcome == OUTCOME_OK && expire->after.n > 0) {
+    if (expire->outcome == OUTCOME_OK && expire->after.n > 0 && expire->left_count > 0) {
         request_page(expire);
         return;
     }
-    expire->cb(expire->arg, expire->outcome, expire->deleted_count);
+    expire->cb(expire->arg, expire->outcome, expire->deleted_count, buf_str(&expire->after));
     str_free(&expire->tenant);
     buf_deinit(&expire->after);
     mem_free(expire);
@@ -103,19 +104,23 @@ static void on_page(void *arg, const struct stores_retained *r)
 static void request_page(struct expire *expire)
 {
     struct str_owned after = str_dup(buf_str(&expire->after));
+    uint32_t count = (uint32_t)usec_min(expire->left_count, PAGE_MAX);
+    expire->left_count -= count;
     expire->pending_count = 1;
-    stores_retain_match(expire->client, expire->tenant.view, STR("#"), after.view, PAGE_MAX,
-                        on_page, expire);
+    stores_retain_match(expire->client, expire->tenant.view, STR("#"), after.view, count, on_page,
+                        expire);
     str_free(&after);
 }
 
-void stores_expire_retained(struct stores_client *c, struct str tenant, uint32_t age_sec,
-                            stores_expired_cb *cb, void *arg)
+void stores_expire_retained(struct stores_client *c, const struct stores_retained_expiry *e,
+                            stores_retained_expired_cb *cb, void *arg)
 {
     struct expire *expire = mem_new(sizeof *expire);
-    uint64_t now_ms = hlc_ms(stores_time(c)), age_ms = age_sec * UINT64_C(1000);
+    uint64_t now_ms = hlc_ms(stores_time(c)), age_ms = e->age_sec * UINT64_C(1000);
     expire->client = c;
-    expire->tenant = str_dup(tenant);
+    expire->tenant = str_dup(e->tenant);
+    expire->left_count = e->count_max;
+    buf_put_str(&expire->after, e->after);
     expire->before_ms = now_ms > age_ms ? now_ms - age_ms : 0;
     expire->cb = cb;
     expire->arg = arg;

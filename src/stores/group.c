@@ -13,6 +13,7 @@
 #include "inbox/named.h"
 #include "kv/damage.h"
 #include "stores/op_priv.h"
+#include "stores/queue.h"
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
@@ -190,7 +191,11 @@ static void read_routes(struct group_op *request, struct str filter, stores_matc
     topic->n = 0; /* one that the filter matches */
     for (size_t i = 0; i < filter.n; i++)
         buf_put_u8(topic, filter.p[i] == '+' || filter.p[i] == '#' ? 'x' : (uint8_t)filter.p[i]);
-    stores_match(request->op.client, request->ref.tenant, buf_str(topic), cb, request);
+
+    /* The filter of a shared subscription may also have a million subscribers outside the group. */
+    struct str readers = inbox_is_named(request->ref.client) ? STR("") : STR(STORES_QUEUE_PREFIX);
+    stores_match_some(request->op.client, request->ref.tenant, buf_str(topic), readers, cb,
+                      request);
 }
 
 /* A persistent session that reads a named queue has an ordinary route for $queue/NAME. */

@@ -7,9 +7,13 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "stores/local_route_priv.h"
 
+#include "dist/owner.h"
 #include "stores/stores_priv.h"
 
 #define RECHECK_DELAY_USEC USEC_SEC /* several members often come back at the same time */
+#define SWEEP_USEC (60 * USEC_SEC)
+#define STEP_PAUSE_USEC (2 * USEC_MSEC)
+#define STEP_FILTERS 4096
 
 /* Runs on the requesting loop after the index was changed. */
 static void on_written(struct net_loop *here, struct net_message *message)
@@ -60,34 +64,54 @@ static void report_lost(void *arg, const struct dist_route *r)
 static void on_recheck_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
-    uint64_t cursor = 0;
-    (void)now;
-    if (stores_index_state_get(c) == STORES_INDEX_PARTIAL)
-        dist_index_walk(c->stores->index, DIST_OWNER_HOST, &cursor, SIZE_MAX, report_lost,
-                        c->stores);
+    struct stores_local_routes *local = &c->local_routes;
+    if (stores_index_state_get(c) != STORES_INDEX_PARTIAL)
+        return;
+
+    dist_index_walk(c->stores->index, DIST_OWNER_HOST, &local->recheck_at, STEP_FILTERS,
+                    report_lost, c->stores);
+    if (local->recheck_at != 0)
+        net_timer_set(c->net, &local->recheck_timer, now + STEP_PAUSE_USEC);
 }
 
 void stores_local_route_recheck(struct stores_client *c)
 {
+    c->local_routes.recheck_at = 0;
     if (c->loop == c->stores->dist_loop)
-        net_timer_set(c->net, &c->local_route_timer,
+        net_timer_set(c->net, &c->local_routes.recheck_timer,
                       usec_add(net_loop_now(c->net), RECHECK_DELAY_USEC));
 }
 
-bool stores_local_route_sweep(struct stores_client *c)
+/* Removes the routes of ranges that have left this node.  With all ranges, no table has the routes
+ * that still belong to the host. */
+static void on_sweep_timer(void *arg, usec_t now)
 {
-    if (stores_index_state_get(c) != STORES_INDEX_CURRENT)
-        return false;
-    dist_index_sweep_host_routes(c->stores->index);
-    return true;
+    struct stores_client *c = arg;
+    struct dist_index *index = c->stores->index;
+    bool is_done = dist_index_sweep_strays(index);
+    if (is_done && stores_index_state_get(c) == STORES_INDEX_CURRENT)
+        is_done = dist_index_sweep_host_routes(index, &c->local_routes.sweep_at);
+
+    if (is_done)
+        stores_local_route_schedule_sweep(c);
+    else
+        net_timer_set(c->net, &c->local_routes.sweep_timer, now + STEP_PAUSE_USEC);
+}
+
+void stores_local_route_schedule_sweep(struct stores_client *c)
+{
+    c->local_routes.sweep_at = 0;
+    net_timer_set(c->net, &c->local_routes.sweep_timer, net_loop_now(c->net) + SWEEP_USEC);
 }
 
 void stores_local_route_init(struct stores_client *c)
 {
-    net_timer_init(&c->local_route_timer, on_recheck_timer, c);
+    net_timer_init(&c->local_routes.recheck_timer, on_recheck_timer, c);
+    net_timer_init(&c->local_routes.sweep_timer, on_sweep_timer, c);
 }
 
 void stores_local_route_deinit(struct stores_client *c)
 {
-    net_timer_del(c->net, &c->local_route_timer);
+    net_timer_del(c->net, &c->local_routes.recheck_timer);
+    net_timer_del(c->net, &c->local_routes.sweep_timer);
 }

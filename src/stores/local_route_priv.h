@@ -13,6 +13,11 @@
 
 struct stores_client;
 
+struct stores_local_routes {
+    struct net_timer recheck_timer, sweep_timer;
+    uint64_t recheck_at, sweep_at; /* positions in the index */
+};
+
 /* A request to the loop that writes the index. */
 struct stores_local_route {
     struct net_message message;
@@ -29,9 +34,9 @@ void stores_local_route_send(struct stores_local_route *request);
  * (stores_host.route_lost). */
 void stores_local_route_recheck(struct stores_client *c);
 
-/* Removes the routes of the host and reports them as lost, as no range has them. Does nothing and
- * returns false unless the index is complete and current. */
-bool stores_local_route_sweep(struct stores_client *c);
+/* Call it on the loop that writes the index when a range is loaded. A minute later, and then each
+ * minute, the routes that no range of this node has are removed from the index. */
+void stores_local_route_schedule_sweep(struct stores_client *c);
 
 void stores_local_route_init(struct stores_client *c);
 void stores_local_route_deinit(struct stores_client *c);

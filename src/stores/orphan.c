@@ -22,8 +22,8 @@
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
-#define SEARCH_USEC (30 * USEC_SEC)   /* interval of searches without an event */
-#define SWEEP_USEC (60 * USEC_SEC)    /* replicas are loaded long before */
+#define SEARCH_USEC (30 * USEC_SEC) /* interval of searches without an event */
+#define RESUME_USEC (2 * USEC_MSEC)
 #define REROUTE_USEC (600 * USEC_SEC) /* ranges of sessions may be in a salvage too */
 #define SESSIONS_MAX 1000u            /* per command; applying them takes some milliseconds */
 #define ROUTES_MAX 1000u
@@ -42,6 +42,7 @@ struct led_range {
     bool is_former_leader;           /* free it when the command has ended */
     struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
     uint64_t collect_cursor;         /* dist: where collecting continues; 0: at the start */
+    struct net_timer resume_timer;
 };
 
 /* Tells whether this node may decide that a process is dead. A node that was cut off takes the others
@@ -95,6 +96,7 @@ static bool may_remove_routes(const struct stores_client *c, const struct uuid *
 
 static void led_range_free(struct led_range *range)
 {
+    net_timer_del(range->client->net, &range->resume_timer);
     list_del(&range->link);
     str_free(&range->start);
     mem_free(range);
@@ -220,24 +222,24 @@ static bool select_dead_process(struct led_range *range)
     return false;
 }
 
-/* Proposes commands that remove the routes of dead processes in this range. */
+/* Proposes a command that removes routes of a dead process in this range.  They may be a few among
+ * millions, so one call searches only a part of the index. */
 static void search_dist(struct led_range *range, struct buf *request, struct buf *reply)
 {
-    while (!range->is_busy && select_dead_process(range)) {
-        struct str command;
-        request->n = 0;
-        dist_query_collect(request, &range->dead_process.node, range->dead_process.epoch,
-                           range->collect_cursor, ROUTES_MAX);
-        if (!query_local_machine(range, dist_machine(), request, reply) ||
-            !dist_reply_collect(buf_str(reply), &range->collect_cursor, &command)) {
-            range->collect_cursor = 0;
-            return;
-        }
-        if (command.n > 0)
-            propose_cleanup(range, command);
-        else if (range->collect_cursor == 0)
-            return; /* the other routes belong to other ranges */
-    }
+    if (!select_dead_process(range))
+        return;
+
+    struct str command;
+    dist_query_collect(request, &range->dead_process.node, range->dead_process.epoch,
+                       range->collect_cursor, ROUTES_MAX);
+    if (!query_local_machine(range, dist_machine(), request, reply) ||
+        !dist_reply_collect(buf_str(reply), &range->collect_cursor, &command))
+        range->collect_cursor = 0;
+    else if (command.n > 0)
+        propose_cleanup(range, command);
+    else if (range->collect_cursor != 0)
+        net_timer_set(range->client->net, &range->resume_timer,
+                      net_loop_now(range->client->net) + RESUME_USEC);
 }
 
 static void search_range(struct led_range *range)
@@ -253,30 +255,18 @@ static void search_range(struct led_range *range)
     buf_deinit(&reply);
 }
 
+static void on_resume_timer(void *arg, usec_t now)
+{
+    (void)now;
+    search_range(arg);
+}
+
 static void on_search_timer(void *arg, usec_t now)
 {
     struct stores_client *c = arg;
     list_each (&c->orphans.led_ranges, it)
         search_range(container_of(it, struct led_range, link));
     net_timer_set(c->net, &c->orphans.search_timer, now + SEARCH_USEC);
-}
-
-/* Removes the routes that no range of this node has taken over from the index. Tries again later
- * while the index is not current. */
-static void on_sweep_timer(void *arg, usec_t now)
-{
-    struct stores_client *c = arg;
-    (void)now;
-    if (c->loop != c->stores->dist_loop)
-        return;
-    dist_index_sweep_orphans(c->stores->index);
-    if (!stores_local_route_sweep(c))
-        stores_orphans_schedule_sweep(c);
-}
-
-void stores_orphans_schedule_sweep(struct stores_client *c)
-{
-    net_timer_set(c->net, &c->orphans.sweep_timer, net_loop_now(c->net) + SWEEP_USEC);
 }
 
 void stores_orphans_schedule_search(struct stores_client *c)
@@ -330,6 +320,7 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     range->term = r->term;
     range->machine = r->machine;
     range->start = str_dup(r->start);
+    net_timer_init(&range->resume_timer, on_resume_timer, range);
     list_push_back(&c->orphans.led_ranges, &range->link);
     stores_orphans_schedule_search(c);
 }
@@ -374,14 +365,12 @@ void stores_orphans_init(struct stores_client *c)
 {
     list_init(&c->orphans.led_ranges);
     net_timer_init(&c->orphans.search_timer, on_search_timer, c);
-    net_timer_init(&c->orphans.sweep_timer, on_sweep_timer, c);
     c->orphans.members_known_at = usec_add(net_loop_now(c->net), CONTACT_ORPHAN_USEC);
 }
 
 void stores_orphans_deinit(struct stores_client *c)
 {
     net_timer_del(c->net, &c->orphans.search_timer);
-    net_timer_del(c->net, &c->orphans.sweep_timer);
     list_each (&c->orphans.led_ranges, it)
         led_range_free(container_of(it, struct led_range, link));
 }

@@ -16,8 +16,6 @@
 struct stores_orphans {
     struct list led_ranges; /* struct led_range: ranges with their leader on this loop */
     struct net_timer search_timer;
-    /* removes routes whose range has moved and that no range on this node has taken over */
-    struct net_timer sweep_timer;
     usec_t reroute_until;
     usec_t members_known_at; /* from then on an unknown node counts as dead */
 };
@@ -31,10 +29,6 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
 
 /* Searches soon, as a member has joined or left. */
 void stores_orphans_schedule_search(struct stores_client *c);
-
-/* A range of the dist table has been loaded on this loop. Routes left over from moved ranges are
- * removed a little later, when their new ranges have had time to load. */
-void stores_orphans_schedule_sweep(struct stores_client *c);
 
 void stores_orphans_each_led_inbox(const struct stores_client *c,
                                    void (*fn)(void *arg, const void *machine), void *arg);

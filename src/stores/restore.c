@@ -19,10 +19,11 @@
 #include "stores/op_priv.h"
 #include "stores/restore_shared_priv.h"
 #include "stores/route_priv.h"
+#include "stores/route_purge_priv.h"
 #include "stores/stores_priv.h"
 
 #define CALL_USEC (30 * USEC_SEC) /* long enough for a new leader on a busy disk */
-#define ROUTES_MAX 1000u          /* routes that one command removes, or one batch adds */
+#define ROUTES_MAX 1000u          /* routes that one batch adds */
 #define ROW_BYTES_MAX ((size_t)16 << 20)
 #define PUT_BYTES ((size_t)2 << 20) /* no further row is added to a command of this size */
 
@@ -35,6 +36,7 @@ struct stores_restore {
     struct buf rows;     /* those of the running command, as they are to be written */
     struct inbox_restore inbox;
     struct stores_shared_spool shared;
+    struct stores_route_purge later_routes, former_routes;
     bool has_rows;                /* `received` may have a complete row */
     bool is_abandoned;            /* freed by its owner while a batch was being written */
     struct {                      /* a put or flush that waits for earlier rows */
@@ -119,6 +121,8 @@ struct stores_restore *stores_restore_free(struct stores_restore *restore)
     buf_deinit(&restore->received);
     stores_shared_spool_deinit(&restore->shared);
     buf_deinit(&restore->rows);
+    stores_route_purge_deinit(&restore->later_routes);
+    stores_route_purge_deinit(&restore->former_routes);
     return mem_free(restore);
 }
 
@@ -155,108 +159,19 @@ static void kv_restore_done(void *arg, enum outcome outcome)
     pending_done(arg, restore_outcome_of(outcome));
 }
 
-/* --- routes of former sessions */
-
-struct route_removal {
-    struct stores_op op;
-    struct stores_restore *restore;
-    struct buf next_range_start; /* start of the next range */
-    uint64_t cursor;             /* position in the current range; 0: at its start, or finished */
-    bool is_last_range;
-    uint64_t incarnation_min, incarnation_max; /* of the routes to remove */
-    stores_done *done;                         /* called with the restore */
-};
-
-static void removal_query(struct route_removal *removal);
-
-static void removal_end(struct route_removal *removal, enum outcome outcome)
-{
-    struct stores_restore *restore = removal->restore;
-    stores_done *done = removal->done;
-    buf_deinit(&removal->next_range_start);
-    stores_op_free(&removal->op);
-    done(restore, outcome);
-}
-
-/* Continues in this range, or in the next one. */
-static void removal_continue(struct route_removal *removal)
-{
-    if (removal->cursor == 0 && removal->is_last_range) {
-        removal_end(removal, OUTCOME_OK);
-        return;
-    }
-    if (removal->cursor == 0) {
-        removal->op.key.n = 0;
-        buf_put_str(&removal->op.key, buf_str(&removal->next_range_start));
-    }
-    removal_query(removal);
-}
-
-/* Callback of both steps that remove the routes of former sessions: a query returns the command for
- * some routes, and that command is then proposed. */
-static void on_removal_reply(struct stores_op *op, enum outcome outcome,
-                             const struct kv_reply *reply)
-{
-    struct route_removal *removal = container_of(op, struct route_removal, op);
-    struct str command;
-    if (outcome != OUTCOME_OK) {
-        removal_end(removal, outcome);
-        return;
-    }
-    if (!op->is_query) {
-        removal_continue(removal);
-        return;
-    }
-    if (!dist_reply_collect(reply->bytes, &removal->cursor, &command)) {
-        removal_end(removal, OUTCOME_E_INVALID);
-        return;
-    }
-    removal->is_last_range = reply->is_last;
-    removal->next_range_start.n = 0;
-    buf_put_str(&removal->next_range_start, reply->range_end);
-    op->bytes.n = 0;
-    if (!dist_command_select(&op->bytes, command, removal->incarnation_min,
-                             removal->incarnation_max)) {
-        removal_continue(removal);
-        return;
-    }
-    op->is_query = false;
-    op->deadline = 0;
-    stores_op_send(op);
-}
-
-/* Asks the range for a command that removes routes. The zero node selects all persistent
- * sessions. */
-static void removal_query(struct route_removal *removal)
-{
-    removal->op.is_query = true;
-    removal->op.bytes.n = 0;
-    removal->op.deadline = 0;
-    dist_query_collect(&removal->op.bytes, &(struct uuid){{0}}, /*epoch=*/0, removal->cursor,
-                       ROUTES_MAX);
-    stores_op_send(&removal->op);
-}
-
-/* Removes the routes of persistent sessions whose incarnation is within these bounds. */
-static void remove_routes(struct stores_restore *restore, uint64_t incarnation_min,
-                          uint64_t incarnation_max, stores_done *done)
-{
-    struct route_removal *removal =
-        stores_op_new(restore->client, STORES_TABLE_DIST, sizeof *removal, on_removal_reply);
-    removal->restore = restore;
-    removal->incarnation_min = incarnation_min;
-    removal->incarnation_max = incarnation_max;
-    removal->done = done;
-    removal_query(removal);
-}
+/* --- the beginning */
 
 /* The stores now accept only the restore. */
 static void on_stores_frozen(void *arg, enum outcome outcome)
 {
     struct stores_restore *restore = arg;
     restore->hlc = stores_time(restore->client);
+    restore->former_routes.incarnation_max = restore->hlc - 1;
+    restore->later_routes.incarnation_min = restore->hlc;
+    restore->later_routes.incarnation_max = UINT64_MAX;
     if (outcome == OUTCOME_OK && stores_restore_has_sessions(restore))
-        remove_routes(restore, restore->hlc, UINT64_MAX, kv_restore_done);
+        stores_route_purge_run(restore->client, &restore->later_routes, UINT64_MAX, kv_restore_done,
+                               restore);
     else
         kv_restore_done(restore, outcome);
 }
@@ -481,10 +396,15 @@ void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void
     net_loop_post(s->conf.loop[0], s->conf.loop[0], &round->message, on_disconnect_round);
 }
 
+bool stores_restore_has_routes_left(const struct stores_restore *restore)
+{
+    return stores_restore_has_sessions(restore) && !restore->former_routes.is_done;
+}
+
 static void on_former_routes_removed(void *arg, enum outcome outcome)
 {
     struct stores_restore *restore = arg;
-    if (outcome != OUTCOME_OK) {
+    if (outcome != OUTCOME_OK || stores_restore_has_routes_left(restore)) {
         kv_restore_done(restore, outcome);
         return;
     }
@@ -493,11 +413,13 @@ static void on_former_routes_removed(void *arg, enum outcome outcome)
                           restore);
 }
 
-void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg)
+void stores_restore_end(struct stores_restore *restore, uint64_t route_max, stores_done *done,
+                        void *arg)
 {
     call_begin(restore, done, arg);
-    if (stores_restore_has_sessions(restore))
-        remove_routes(restore, 0, restore->hlc - 1, on_former_routes_removed);
+    if (stores_restore_has_routes_left(restore))
+        stores_route_purge_run(restore->client, &restore->former_routes, route_max,
+                               on_former_routes_removed, restore);
     else
         on_former_routes_removed(restore, OUTCOME_OK);
 }

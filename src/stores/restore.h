@@ -43,8 +43,11 @@ void stores_restore_flush(struct stores_restore *restore, stores_done *done, voi
 void stores_restore_disconnect_clients(struct stores *s, stores_done *done, void *arg);
 
 /* Removes the routes of the former sessions, and lets the stores accept changes again. Call it
- * after a successful flush. */
-void stores_restore_end(struct stores_restore *restore, stores_done *done, void *arg);
+ * after a successful flush. It stops after checking about route_max routes; call it again while
+ * routes are left. */
+void stores_restore_end(struct stores_restore *restore, uint64_t route_max, stores_done *done,
+                        void *arg);
+bool stores_restore_has_routes_left(const struct stores_restore *restore);
 
 /* Call it when no callback is due. */
 struct stores_restore *stores_restore_free(struct stores_restore *restore);

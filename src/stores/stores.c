@@ -148,7 +148,7 @@ static void on_dist_ready(void *arg, const struct kv_range_view *r, bool is_read
     for (const struct dist_node *n; (n = dist_index_node_next(s->index, &at)) != NULL;)
         if (stores_process_has_ended(&s->client[r->loop], &n->uuid, n->epoch))
             dist_index_node_set_dead(s->index, &n->uuid, n->epoch, /*is_dead=*/true);
-    stores_orphans_schedule_sweep(&s->client[r->loop]);
+    stores_local_route_schedule_sweep(&s->client[r->loop]);
     /* A restart may have come between the salvage and the new routes. */
     if (r->salvage_hlc != 0 &&
         stores_time(&s->client[r->loop]) < r->salvage_hlc + hlc_of_ms(REROUTE_MS)) {

@@ -202,6 +202,9 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c);
 typedef void stores_match_cb(void *arg, enum outcome outcome, struct dist_index *index);
 void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
                   void *arg);
+/* The same, but outside shared groups it may lack the sessions whose name does not begin so. */
+void stores_match_some(struct stores_client *c, struct str tenant, struct str topic,
+                       struct str client_prefix, stores_match_cb *cb, void *arg);
 
 /* A route to live sessions of this node. With an empty group there is one route per filter for all
  * sessions of the node, and the broker distributes the messages. Otherwise there is one route per

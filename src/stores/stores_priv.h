@@ -63,9 +63,9 @@ struct stores_client {
     struct map route_additions; /* those in progress that no removal has overtaken (route.c) */
     struct map retained_usage;  /* struct stores_retained_usage by tenant (retained_limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];
-    struct net_timer local_route_timer; /* local_route.c */
-    struct list retrying;               /* struct stores_op that are repeated without a deadline */
-    struct list numbered_inserts;       /* those in progress, oldest first (insert.c) */
+    struct stores_local_routes local_routes;
+    struct list retrying;         /* struct stores_op that are repeated without a deadline */
+    struct list numbered_inserts; /* those in progress, oldest first (insert.c) */
     uint64_t last_insert_number;
     struct stores_broadcasts broadcasts;
     struct stores_series series;

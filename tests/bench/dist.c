@@ -50,7 +50,7 @@ static void measure_index(size_t clients, size_t filters_each, const char *suffi
         .tenant = STR("tenant"), .kind = DIST_KIND_NODE, .node = {{1}}, .incarnation = 1};
     struct dist_conf conf = {index};
     void *m = dist_machine()->new (&conf);
-    uint16_t owner = DIST_OWNER_HOST + 1; /* of the first machine of a new index */
+    uint32_t owner = DIST_OWNER_HOST + 1; /* of the first machine of a new index */
     char at[64], line[80];
     size_t count = clients * filters_each;
     dist_machine()->reset(m, &(struct range_bounds){.is_open = true});

@@ -23,7 +23,7 @@ static void read_replies(struct str s)
     if (dist_reply_stat(s, &stat) && dist_reply_collect(s, &at, &command))
         return;
     while (dist_reply_match(&c, &r))
-        must(r.client.n <= s.n);
+        must((c.rows.n > 0 ? c.rows.n : r.client.n) <= s.n);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n)

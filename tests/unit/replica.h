@@ -75,6 +75,8 @@ static inline void replica_reload(struct replica *r)
             r->ops->load(r->m, r->row[i].key.view, r->row[i].value.view);
     }
     r->ops->loaded(r->m);
+    while (r->ops->tidy && !r->ops->tidy(r->m))
+        continue;
 }
 
 static inline void replica_open(struct replica *r, const struct range_machine_ops *ops, void *conf)

@@ -288,6 +288,7 @@ struct api_restore {
     struct stores_restore *stores;
     struct api_request *request; /* the request in progress; NULL: none */
     uint64_t id;                 /* the ID of the request that began the restore */
+    uint64_t route_max;          /* of the request that ends it */
     bool is_ending;              /* the client has sent all rows */
     bool is_upgraded; /* api_data_format.is_upgraded of the cluster that took the backup */
     unsigned unable_node_count; /* nodes that did not answer or do not support restores */
@@ -313,20 +314,23 @@ static void restore_step_done(void *arg, enum outcome outcome)
 {
     struct api_restore *r = arg;
     struct api_request *req = r->request;
-    char text[96];
+    char text[128];
     r->request = NULL;
     if (!req->api) {
         restore_free(r);
         api_reply_text(req, 503, "");
         return;
     }
-    if (r->is_ending && outcome == OUTCOME_OK) {
+    bool has_ended =
+        r->is_ending && outcome == OUTCOME_OK && !stores_restore_has_routes_left(r->stores);
+    if (has_ended) {
         if (r->is_upgraded)
             req->api->conf.mark_upgraded(req->api->conf.arg);
         req->api->restore = restore_free(r);
     }
-    snprintf(text, sizeof text, "{\"id\":\"%016llx\",\"maxContentLength\":%zu}",
-             (unsigned long long)req->id, req->api->conf.body_bytes_max);
+    snprintf(text, sizeof text, "{\"id\":\"%016llx\",\"maxContentLength\":%zu,\"ended\":%s}",
+             (unsigned long long)req->id, req->api->conf.body_bytes_max,
+             has_ended ? "true" : "false");
     if (outcome == OUTCOME_OK)
         api_reply(req, 200, "application/json", str_of(text));
     else if (outcome == OUTCOME_E_INVALID)
@@ -371,7 +375,7 @@ static void disconnect_done(void *arg)
 {
     struct api_restore *r = arg;
     if (r->request->api && r->is_ending)
-        stores_restore_end(r->stores, restore_step_done, r);
+        stores_restore_end(r->stores, r->route_max, restore_step_done, r);
     else
         restore_step_done(r, OUTCOME_OK);
 }
@@ -521,9 +525,14 @@ void api_restore_put(struct api_request *req)
 
 void api_restore_end(struct api_request *req)
 {
+    uint64_t limit;
+    if (!api_param_number(req, "limit", 1, UINT32_MAX, UINT64_MAX, &limit))
+        return;
     struct api_restore *r = restore_claim(req);
     if (!r)
         return;
+
+    r->route_max = limit;
     r->is_ending = true;
     stores_restore_flush(r->stores, disconnect_clients, r);
 }

@@ -318,13 +318,15 @@ void api_retain_list(struct api_request *req)
     page_fetch(p);
 }
 
-static void expire_done(void *arg, enum outcome o, uint64_t count)
+static void expire_page_done(void *arg, enum outcome o, uint64_t count, struct str after)
 {
     struct api_request *req = arg;
     struct buf b = {0};
     if (o == OUTCOME_OK) {
         buf_put_u8(&b, '{');
         api_put_number(&b, "removed", count);
+        if (after.n > 0)
+            api_put_text(&b, "after", after);
         buf_put_u8(&b, '}');
         api_reply_json(req, &b);
     } else if (o == OUTCOME_E_FULL || outcome_is_unavailable(o)) {
@@ -334,6 +336,11 @@ static void expire_done(void *arg, enum outcome o, uint64_t count)
         api_reply_outcome(req, o);
     }
     buf_deinit(&b);
+}
+
+static void expire_done(void *arg, enum outcome o, uint64_t count)
+{
+    expire_page_done(arg, o, count, STR(""));
 }
 
 static bool require_age(struct api_request *req, uint64_t *out_seconds)
@@ -349,10 +356,16 @@ static bool require_age(struct api_request *req, uint64_t *out_seconds)
 
 void api_retain_expire(struct api_request *req)
 {
-    uint64_t seconds;
-    if (require_age(req, &seconds))
-        stores_expire_retained(api_stores_client(req->api), api_param(req, "tenant_id"),
-                               (uint32_t)seconds, expire_done, req);
+    uint64_t seconds, limit;
+    if (!require_age(req, &seconds) ||
+        !api_param_number(req, "limit", 1, UINT32_MAX, UINT64_MAX, &limit))
+        return;
+
+    struct stores_retained_expiry expiry = {.tenant = api_param(req, "tenant_id"),
+                                            .after = api_param(req, "after"),
+                                            .age_sec = (uint32_t)seconds,
+                                            .count_max = limit};
+    stores_expire_retained(api_stores_client(req->api), &expiry, expire_page_done, req);
 }
 
 void api_session_expire(struct api_request *req)

@@ -150,6 +150,36 @@ static void load_part(const struct load_job *j)
     }
 }
 
+static void tidy_next(struct load_job *j);
+
+static void tidy_pause(struct net_worker_job *job)
+{
+    (void)job;
+}
+
+static void tidy_pause_done(struct net_worker_job *job)
+{
+    struct load_job *j = container_of(job, struct load_job, job);
+    if (j->replica->life.is_closed || job->is_cancelled)
+        load_job_free(j);
+    else
+        tidy_next(j);
+}
+
+/* The loop does other work while an empty job visits the worker. */
+static void tidy_next(struct load_job *j)
+{
+    struct kv_replica *r = j->replica;
+    const struct range_machine_ops *ops = r->home->store->conf.ops;
+    while (ops->tidy && !ops->tidy(r->machine))
+        if (net_worker_push(r->loop->kv->conf.worker, r->loop->net, &j->job, tidy_pause,
+                            tidy_pause_done) == 0)
+            return;
+
+    kv_replica_report(r, KV_EVENT_LOADED);
+    load_job_free(j);
+}
+
 /* Gives one part of the rows to the machine and requests the next part. */
 static void read_part_done(struct net_worker_job *job)
 {
@@ -170,8 +200,7 @@ static void read_part_done(struct net_worker_job *job)
         return;
     }
     r->home->store->conf.ops->loaded(r->machine);
-    kv_replica_report(r, KV_EVENT_LOADED);
-    load_job_free(j);
+    tidy_next(j);
 }
 
 static void on_view(struct kv_state_job *view)

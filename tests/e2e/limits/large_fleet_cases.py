@@ -117,7 +117,7 @@ def test_sessions_are_listed_and_expired_in_steps(w):
     assert listed == sorted(names)
 
     assert_equal(admin_request(n, "DELETE", "/session", tenant_id="default", expiry_seconds=0, limit=600), (200, '{"removed":600}'))
-    assert_equal(ctl(w, n, "--yes", "session", "expire", "0"), (0, "removed: 24300\n", "bilrostctl: 20000 sessions have ended so far\n"))
+    assert_equal(ctl(w, n, "--yes", "session", "expire", "0")[:2], (0, "removed: 24300\n"))
     retry(lambda: assert_equal(route_count(n), len(staying)))
 
 
@@ -137,3 +137,65 @@ def test_changed_user_reaches_each_of_its_connections(w):
         for c in clients[user]:
             assert_disconnected(c)
     assert_equal([c.publish("t", "x", 1) for c in clients["other"]], [0x10] * 3)
+
+
+@slow("a cluster with thousands of sessions")
+def test_node_without_the_index_reads_a_large_filter_in_pages(w):
+    nodes = ready_cluster(w, 3)
+    place_replicas(nodes, "dist.worker", voters=1, learners=0)
+    keeper, _, (n, other) = roles(nodes, "dist.worker")
+    listeners = [connected(x) for x in (keeper, n, other)]
+    for c in listeners:
+        c.subscribe(("all", 1))
+    names = store_fleet(keeper.port, "all") + store_fleet(keeper.port, "all/#", 1500)
+    store_fleet(keeper.port, "all2", 10)
+
+    assert connected(n).publish("all", "hello", 1) == 0
+    for c in listeners:
+        assert c.expect(PUBLISH).payload == b"hello"
+    retry(lambda: assert_equal(api_get(n.api, "/session/absent", tenant_id="default", expiry_seconds=0)["queued"], len(names)))
+
+
+def test_restore_removes_former_routes_in_rounds(w):
+    n, n.api = api_node(w, config=FAST_CONNECTS, data=True)
+    store_fleet(n.port, "former", 2500)
+    split(n.api, "dist.worker", HALVES)
+    restore = json.loads(admin_request(n, "POST", "/restore", store_name="inbox.store", confirm="replaces-all")[1])
+
+    ends = [False]
+    while not ends[-1]:
+        ends.append(json.loads(admin_request(n, "PUT", "/restore/end", restore_id=restore["id"], limit=1000)[1])["ended"])
+    assert_equal((ends[1:], route_count(n)), ([False, False, True], 0))
+    store_fleet(n.port, "later", 1)
+
+
+def test_retained_messages_expire_in_rounds(w):
+    n, n.api = api_node(w, data=True)
+    server = connected(n)
+    for number in range(700):
+        server.publish("state/%03d" % number, "on", 1, retain=True)
+    time.sleep(0.01)
+
+    def expire(age, **more):
+        return json.loads(admin_request(n, "DELETE", "/retain", tenant_id="default", expiry_seconds=age, limit=600, **more)[1])
+
+    page = expire(3600)
+    assert page["removed"] == 0
+    assert_equal(expire(0, after=page["after"]), {"removed": 100})
+    assert_equal(ctl(w, n, "--yes", "retain", "expire", "0")[:2], (0, "removed: 600\n"))
+
+
+def test_pages_list_each_connected_client_once(w):
+    n, n.api = api_node(w, config=FAST_CONNECTS)
+    names = [prefix + str(number) for prefix in ("a", "b", "b1-", "c") for number in range(400)]
+    clients = [connected(n, name) for name in names]
+
+    listed, page = [], {"after": "a"}
+    while "after" in page:
+        page = api_get(n.api, "/sessions", tenant_id="default", limit=70, prefix="b", after=page["after"])
+        listed += [session["clientId"] for session in page["sessions"]]
+    assert listed == sorted(name for name in names if name[0] == "b")
+
+    assert admin_request(n, "DELETE", "/kill", tenant_id="default", client_id="b1", client_type="test")[0] == 200
+    assert_disconnected(clients[names.index("b1")], 0x98)
+    assert clients[names.index("b10")].publish("t", "x", 1) == 0x10

@@ -2,6 +2,7 @@
 #include "unit/dist/dist_unit.h"
 
 #include "base/mem.h"
+#include "dist/owner.h"
 
 static void defer_free(void *arg, void *ptr, void (*fn)(void *ptr))
 {
@@ -23,6 +24,14 @@ void index_reclaim(struct test_index *b)
     for (size_t i = 0; i < b->retired_count; i++)
         b->retired[i].fn(b->retired[i].ptr);
     b->retired_count = 0;
+}
+
+unsigned index_sweep(struct test_index *b)
+{
+    unsigned steps = 1;
+    while (!dist_index_sweep_strays(b->index))
+        steps++;
+    return steps;
 }
 
 void index_close(struct test_index *b)

@@ -7,6 +7,7 @@
 
 Suite *index_suite(void);
 Suite *dist_suite(void);
+Suite *owner_suite(void);
 Suite *readers_suite(void);
 
 /* An index that frees nothing until the test says that no reader is left. */
@@ -20,6 +21,8 @@ struct test_index {
 };
 void index_open(struct test_index *b);
 void index_reclaim(struct test_index *b);
+/* Removes all strays, and returns the number of steps. */
+unsigned index_sweep(struct test_index *b);
 void index_close(struct test_index *b);
 
 /* Whether a filter matches a topic, by the simplest algorithm. */

@@ -10,6 +10,8 @@ Suite *unit_suites(int i)
         return dist_suite();
     case 2:
         return readers_suite();
+    case 3:
+        return owner_suite();
     default:
         return NULL;
     }

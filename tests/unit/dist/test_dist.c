@@ -2,6 +2,7 @@
  * routes.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "dist/dist.h"
+#include "dist/owner.h"
 #include "unit/dist/dist_unit.h"
 #include "unit/replica.h"
 
@@ -255,8 +256,10 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
     struct replica again;
     replica_copy(&again, &w.r, &w.conf);
     w.r.ops->free(w.r.m);
+    index_sweep(&w.index);
     ck_assert_uint_eq(count_routes(w.index.index), 4); /* the second range has them all */
     again.ops->free(again.m);
+    index_sweep(&w.index);
     ck_assert_uint_eq(count_routes(w.index.index), 2);
     ck_assert_int_eq(dist_index_del(w.index.index, 0, &gone), DIST_E_NONE); /* in no table */
     /* the range returns without one of them */
@@ -265,7 +268,7 @@ START_TEST(local_routes_survive_the_removal_of_their_range)
                                                 .is_del = true});
     replica_reload(&again);
     ck_assert_uint_eq(count_routes(w.index.index), 4);
-    dist_index_sweep_host_routes(w.index.index);
+    ck_assert(dist_index_sweep_host_routes(w.index.index, &(uint64_t){0}));
     ck_assert_uint_eq(count_routes(w.index.index), 3);
     ck_assert_ptr_null(dist_index_find(w.index.index, STR("t"), STR("b")));
     replica_close(&again);
@@ -307,7 +310,7 @@ START_TEST(receiver_keys)
 }
 END_TEST
 
-/* Two halves of a split share the index, and matching continues meanwhile. */
+/* A replica has missed a split, and loads both halves. */
 START_TEST(split_index_matches_both_halves)
 {
     struct fixture w;
@@ -328,8 +331,6 @@ START_TEST(split_index_matches_both_halves)
     w.r.is_open = false;
     replica_reload(&w.r);
     struct dist_index_stat s;
-    dist_index_stat(w.index.index, &s);
-    ck_assert_uint_eq(s.inbox_routes, 200);
     right = (struct replica){.ops = dist_machine(), .is_open = true};
     right.m = right.ops->new (&w.conf);
     buf_put_str(&right.start, buf_str(&key));
@@ -337,7 +338,6 @@ START_TEST(split_index_matches_both_halves)
         replica_write(&right, &(struct range_write){.key = w.r.row[i].key.view,
                                                     .value = w.r.row[i].value.view});
     replica_reload(&right);
-    dist_index_sweep_orphans(w.index.index);
     dist_index_stat(w.index.index, &s);
     ck_assert_uint_eq(s.inbox_routes, 200);
     size_t moved = 0;
@@ -349,6 +349,7 @@ START_TEST(split_index_matches_both_halves)
     ck_assert_uint_gt(moved, 50);
     ck_assert_uint_lt(moved, 150);
     replica_close(&right);
+    index_sweep(&w.index);
     dist_index_stat(w.index.index, &s);
     ck_assert_uint_eq(s.inbox_routes, 200 - moved);
     buf_deinit(&hint);

@@ -194,43 +194,6 @@ START_TEST(host_slot)
 }
 END_TEST
 
-static bool is_below_m(void *arg, struct str tenant, struct str filter)
-{
-    (void)arg;
-    (void)tenant;
-    return filter.p[0] < 'm';
-}
-
-START_TEST(index_is_reloaded)
-{
-    struct test_index b;
-    index_open(&b);
-    uint16_t one = dist_index_owner_new(b.index), two = dist_index_owner_new(b.index);
-    struct dist_route a = route_node("t", "a", 1, 1), c = route_inbox("t", "c/+", "x", 1),
-                      z = route_inbox("t", "z/#", "x", 1);
-    ck_assert_int_eq(dist_index_add(b.index, one, &a, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.index, one, &c, 0), 0);
-    ck_assert_int_eq(dist_index_add(b.index, one, &z, 0), 0);
-    dist_index_reload_begin(b.index, one);
-    ck_assert_int_eq(dist_index_add(b.index, one, &c, 0), DIST_E_OLD);
-    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("a"))); /* no gap */
-    dist_index_reload_end(b.index, one, is_below_m, NULL);
-    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("a")));
-    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("c/+")));
-    /* a route without an owner */
-    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("z/#")));
-    dist_index_reload_begin(b.index, two);
-    ck_assert_int_eq(dist_index_add(b.index, two, &z, 0), DIST_E_OLD);
-    dist_index_reload_end(b.index, two, NULL, NULL);
-    dist_index_sweep_orphans(b.index);
-    ck_assert_ptr_nonnull(dist_index_find(b.index, STR("t"), STR("z/#"))); /* the owner is back */
-    dist_index_owner_free(b.index, two);
-    ck_assert_ptr_null(dist_index_find(b.index, STR("t"), STR("z/#")));
-    ck_assert_uint_eq(dist_index_owner_new(b.index), two);
-    index_close(&b);
-}
-END_TEST
-
 /* --- model
  * ------------------------------------------------------------------------------------------------------
  */
@@ -349,7 +312,7 @@ START_TEST(receivers_are_found_by_their_identity)
     struct test_index b;
     char name[16];
     index_open(&b);
-    uint16_t owner = dist_index_owner_new(b.index);
+    uint32_t owner = DIST_OWNER_HOST + 1;
     for (uint8_t node = 1; node <= 2; node++) {
         struct dist_route r = route_node("t", "all", node, 1);
         ck_assert_int_eq(dist_index_add(b.index, owner, &r, 0), 0);
@@ -390,7 +353,6 @@ Suite *index_suite(void)
     tcase_add_test(t, shared_subscription_groups);
     tcase_add_test(t, host_slot);
     tcase_add_loop_test(t, receivers_are_found_by_their_identity, 0, 2);
-    tcase_add_test(t, index_is_reloaded);
     tcase_add_loop_test(t, random_operations_match_a_model, 0, 5);
     suite_add_tcase(s, t);
     return s;

@@ -16,7 +16,7 @@
 struct stores {
     struct net_loop *loop;
     struct dist_index *index;
-    uint16_t owner;
+    uint32_t owner;
     enum outcome outcome[FAKE_STORES_OP_COUNT];
     uint64_t last_number; /* the last incarnation or exchange number */
     unsigned wills_done;
@@ -73,7 +73,7 @@ static struct dist_index *index_new(void)
     return x;
 }
 
-static void index_add(struct dist_index *x, uint16_t owner, const char *tenant, const char *filter)
+static void index_add(struct dist_index *x, uint32_t owner, const char *tenant, const char *filter)
 {
     struct dist_route r = {.tenant = str_of(tenant),
                            .filter = str_of(filter),
@@ -173,7 +173,7 @@ struct stores *fake_stores_new(struct net_loop *l)
     s->loop = l;
     list_init(&s->held);
     s->index = index_new();
-    s->owner = dist_index_owner_new(s->index);
+    s->owner = DIST_OWNER_HOST + 1;
     s->accounts = accounts_index_new(&(struct accounts_index_conf){.reclaim = on_reclaim});
     return s;
 }

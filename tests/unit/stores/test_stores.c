@@ -636,6 +636,12 @@ static void on_count(void *arg, enum outcome outcome, uint64_t count)
     answer_done(a, outcome);
 }
 
+static void on_retained_expired(void *arg, enum outcome outcome, uint64_t count, struct str after)
+{
+    ck_assert_uint_eq(after.n, 0);
+    on_count(arg, outcome, count);
+}
+
 START_TEST(sessions_are_listed_and_expired)
 {
     struct answer a;
@@ -677,11 +683,14 @@ START_TEST(sessions_are_listed_and_expired)
     ck_str(buf_str(&page_text), STR(""));
     retain(STR("r/1"), STR("one"));
     retain(STR("r/2"), STR("two"));
-    CALL_AND_WAIT(a, stores_expire_retained(client[0], STR("other"), 0, on_count, &a));
+    struct stores_retained_expiry expiry = {.tenant = STR("other"), .count_max = UINT64_MAX};
+    CALL_AND_WAIT(a, stores_expire_retained(client[0], &expiry, on_retained_expired, &a));
     ck_assert_uint_eq(a.count, 0);
     for (int i = 0; i < 20; i++)
         turn();
-    CALL_AND_WAIT(a, stores_expire_retained(client[0], TENANT, 3600, on_count, &a));
+    expiry.tenant = TENANT;
+    expiry.age_sec = 3600;
+    CALL_AND_WAIT(a, stores_expire_retained(client[0], &expiry, on_retained_expired, &a));
     ck_assert_uint_eq(a.count, 0);
     buf_deinit(&page_text);
     page_text = (struct buf){0};

@@ -119,6 +119,10 @@ class Client:
             payload += field(self.name) + field(PASSWORD)
         self.send(CONNECT, field("MQTT") + bytes([5, flags, 0, 0]) + properties(own_properties) + payload)
 
+    def connect_without_session(self) -> None:
+        """Has an identifier of its own."""
+        self.send(CONNECT, field("MQTT") + bytes([5, 0xC2, 0, 0]) + properties(b"") + field("") + field(self.name) + field(PASSWORD))
+
     def begin_scram(self) -> None:
         self.connect(DAY_SECONDS, scram="n,,n=%s,r=nonce" % self.name)
 

@@ -1,12 +1,14 @@
 """What concerns the whole fleet: exports, backups, nodes that go and come, and the end of all sessions.
 SPDX-License-Identifier: Apache-2.0"""
 import contextlib
+import json
 from typing import Any, Iterator
 
 from lib.fleet.device import CONNACK, PUBLISH, RULES, SUBACK, UNSUBACK, Client
 from lib.fleet.fleet import BACKEND, Fleet, expect_count
 from lib.fleet.meter import BYSTANDERS, Scope
-from lib.fleet.nodes import wait_for
+from lib.fleet.nodes import NUMBERS, wait_for
+from lib.fleet.packets import measure_broadcast
 
 SERVICES = len(BYSTANDERS) + 1  # sessions and users beside the devices
 VICTIM = 3  # the bystander uses the other nodes
@@ -54,11 +56,45 @@ def measure_changes(fleet: Fleet) -> None:
             wait_for(lambda: len(nodes.ranges(store)) > len(before), "the split")
 
 
+def place_index(fleet: Fleet, voters: int, learners: int) -> None:
+    rules = {"votersPerRange": voters, "learnersPerRange": learners}
+    fleet.nodes.ctl("balancer", "rules", "dist.worker", "ReplicaCntBalancer", json.dumps(rules))
+    wait_for(lambda: all(len(members_of(r)) == voters for r in fleet.nodes.ranges("dist.worker")), "the replicas of the index")
+
+
+def members_of(row: Any) -> list[str]:
+    return [*row["clusterConfig"]["voters"], *row["clusterConfig"]["learners"]]
+
+
+def measure_index(fleet: Fleet) -> None:
+    """A node without the index asks for the receivers of each message."""
+    nodes = fleet.nodes
+    with event(fleet, "two nodes give up the index"):
+        place_index(fleet, voters=1, learners=0)
+
+    keepers = members_of(nodes.ranges("dist.worker")[0])
+    number = next(number for number in NUMBERS if nodes.node_id(number) not in keepers)
+    with contextlib.closing(Client(nodes.port(number), BACKEND)) as backend:
+        backend.connect()
+        backend.expect(CONNACK)
+        measure_broadcast(fleet, backend, "PUBLISH to all devices without the index")
+
+    with event(fleet, "they get it back"):
+        place_index(fleet, voters=len(NUMBERS), learners=-1)
+        nodes.wait_whole()
+
+
 def measure_kill(fleet: Fleet) -> None:
-    with contextlib.closing(Client(fleet.ports[0], BACKEND)) as backend:
+    """The route of the visitor stays behind, and must be found among all the others."""
+    with (contextlib.closing(Client(fleet.ports[0], BACKEND)) as backend,
+          contextlib.closing(Client(fleet.ports[VICTIM - 1], BACKEND)) as visitor):
         backend.connect()
         backend.subscribe("will/#", qos=1)
         backend.expect(CONNACK, SUBACK)
+        visitor.connect_without_session()
+        visitor.subscribe("news")
+        visitor.expect(CONNACK, SUBACK)
+
         with event(fleet, "kill of a node, until the last will", may_wait=True):
             fleet.nodes.run("kill", str(VICTIM))
             missing = {device.name for device in fleet.connected[VICTIM - 1::len(fleet.ports)]}
@@ -73,6 +109,7 @@ def measure_kill(fleet: Fleet) -> None:
     with event(fleet, "its start"):
         fleet.nodes.run("start", str(VICTIM))
         fleet.nodes.wait_whole()
+        fleet.expect_total("routes", 3 * fleet.size + 1)
 
 
 def is_drained(fleet: Fleet) -> bool:

@@ -79,6 +79,15 @@ def measure_round(fleet: Fleet, backend: Client) -> None:
     leave(devices, b"\4")
 
 
+def measure_broadcast(fleet: Fleet, backend: Client, name: str) -> None:
+    with fleet.meter.step(name, Scope.MANY):
+        backend.publish(COMMON_TOPIC)
+        backend.expect(PUBACK)
+        for device in fleet.connected:
+            device.expect(PUBLISH)
+        fleet.meter.wait_calm()
+
+
 def measure_packets(fleet: Fleet) -> None:
     with contextlib.closing(Client(fleet.ports[0], BACKEND)) as backend:
         backend.connect()
@@ -86,12 +95,7 @@ def measure_packets(fleet: Fleet) -> None:
         for _ in range(ROUNDS):
             measure_round(fleet, backend)
 
-        with fleet.meter.step("PUBLISH to all devices", Scope.MANY):
-            backend.publish(COMMON_TOPIC)
-            backend.expect(PUBACK)
-            for device in fleet.connected:
-                device.expect(PUBLISH)
-            fleet.meter.wait_calm()
+        measure_broadcast(fleet, backend, "PUBLISH to all devices")
 
         with fleet.meter.step("SUBSCRIBE to all retained states", Scope.MANY):
             backend.subscribe("state/#", qos=1)

@@ -76,7 +76,8 @@ REQUESTS = [
     search("GET /subs?%s&topic_filter=none" % TENANT),
     Request("PUT /sub?%s&topic_filter=group/extra&sub_qos=1" % ONLINE),
     Request("DELETE /unsub?%s&topic_filter=group/extra" % ONLINE),
-    Request("GET /explain?%s&topic=all" % ABSENT),
+    Request("GET /explain?%s&topic=own/$absent" % ABSENT),
+    search("GET /explain?%s&topic=all" % ABSENT),  # looks for a full queue among all receivers
     Request("GET /trace?%s&seconds=1" % ONLINE, is_single=True),
     Request("GET /messages?%s&topic_filter=all&seconds=1" % TENANT, is_single=True),
     Request("GET /failures?" + TENANT),
