@@ -16,10 +16,9 @@
 #include "stores/stores_priv.h"
 
 #define PAGE_ROUTES 1000u
-#define PAGE_PAUSE_USEC (10 * USEC_MSEC)
+#define PAGE_PAUSE_USEC (300 * USEC_MSEC) /* so the audit takes the same small share in any fleet */
+#define HASTY_PAUSE_USEC (10 * USEC_MSEC) /* after a removal, as further ones are likely */
 #define PASS_PAUSE_USEC (30 * USEC_SEC)
-/* With this further pause, the passes take about the same small share of a processor in any fleet. */
-#define PAUSE_USEC_PER_ROUTE 300u
 
 struct suspect {
     struct dist_route route;
@@ -31,7 +30,7 @@ struct page {
     struct stores_op op;
     struct buf rows; /* the routes are views into them */
     struct buf next; /* the key after this page */
-    bool is_last;
+    bool is_last, has_removals;
     struct suspect *suspect; /* in the order of the keys of their sessions */
     size_t count, cap, answered_count, removal_count;
 };
@@ -41,7 +40,10 @@ static void page_end(struct page *page, bool is_done)
 {
     struct stores_client *c = page->op.client;
     struct stores_route_audit *audit = &c->route_audit;
-    usec_t pause = is_done ? PAGE_PAUSE_USEC : PASS_PAUSE_USEC;
+    usec_t pause = page->has_removals ? HASTY_PAUSE_USEC : PAGE_PAUSE_USEC;
+    if (!is_done || page->is_last)
+        pause = PASS_PAUSE_USEC;
+
     if (is_done && !c->stores->is_stopping) {
         audit->cursor.n = 0;
         buf_put_str(&audit->cursor, page->is_last ? STR("") : buf_str(&page->next));
@@ -52,8 +54,7 @@ static void page_end(struct page *page, bool is_done)
             log_line(c->stores->conf.log, LOG_LEVEL_NOTICE, "stores.routes.removed",
                      "removed %llu routes of sessions that had ended",
                      (unsigned long long)audit->removed_count);
-        pause = PASS_PAUSE_USEC + audit->row_count * PAUSE_USEC_PER_ROUTE;
-        audit->row_count = audit->removed_count = 0;
+        audit->removed_count = 0;
     }
 
     audit->is_busy = false;
@@ -81,6 +82,7 @@ static void remove_routes(struct page *page)
     for (size_t i = 0; i < page->count; i++) {
         if (!page->suspect[i].has_ended)
             continue;
+        page->has_removals = true;
         page->removal_count++;
         stores_dist_route_del(page->op.client, &page->suspect[i].route, on_removed, page);
     }
@@ -147,7 +149,6 @@ static struct str suspects_read(struct page *page)
     struct str rest = buf_str(&page->rows), key = STR("");
     struct dist_route route;
     while (dist_reply_row(&rest, &key, &route)) {
-        page->op.client->route_audit.row_count++;
         if (route.kind != DIST_KIND_INBOX)
             continue;
         page->suspect = mem_grow(page->suspect, &page->cap, page->count + 1, sizeof *page->suspect);
