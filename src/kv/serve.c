@@ -64,7 +64,7 @@ static void send_reply(struct cluster_request *rq, const struct kv_wire_reply *r
     struct buf out = {0};
     kv_client_wire_reply_encode(r, &out);
 
-    /* An older node asks for all subscribers of a topic at once, and there may be a million. */
+    /* The query of an older node may ask for a million rows at once. */
     if (out.n > CLUSTER_PAYLOAD_MAX) {
         struct kv_wire_reply refusal = {.answer = r->answer, .bytes = STR(""), .end = STR("")};
         refusal.answer.status = OUTCOME_E_INVALID;

@@ -36,7 +36,9 @@ static void drop(struct skip *roster, struct str key)
     struct skip_node *node = skip_find(roster, key);
     must(node != NULL);
     skip_del(roster, node);
-    mem_free((struct broker_conn **)node - 1);
+
+    struct broker_conn **item = (struct broker_conn **)node - 1;
+    mem_free(item);
 }
 
 void broker_conn_set_open(struct broker_conn *c, bool is_open)

@@ -3,7 +3,8 @@
  * If the index is behind that of the cluster, publishes wait until it has caught up. If the index
  * lacks ranges, other nodes match the topics (lookup.c).
  *
- * 1. Publishes continue in the order in which they came.
+ * 1. Publishes continue in the order in which they came, except that those of other clients on other
+ *    topics pass a slow lookup.
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
  * 3. held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
  *    for them.
@@ -21,7 +22,9 @@
 #include "broker/route/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
-#define LOG_USEC (60 * USEC_SEC)   /* interval of log lines about held publishes */
+#define SLOW_LOOKUP_USEC (100 * USEC_MSEC)
+#define PASSED_MAX 8
+#define LOG_USEC (60 * USEC_SEC) /* interval of log lines about held publishes */
 
 /* While the index is not current or earlier messages wait, QoS 1 and 2 always wait. QoS 0 waits
  * only while that can help: while lookups get answers, behind other QoS 0 messages, or for a
@@ -146,19 +149,73 @@ static void hold_start_lookups(struct broker_loop *l)
             w->held.lookup = broker_lookup_ensure(l, w->tenant, w->msg->topic);
 }
 
+/* The messages that later ones have passed; one for each client and topic. */
+struct passed {
+    const struct broker_waiting *message[PASSED_MAX];
+    size_t count;
+};
+
+enum kinship { KIN_NONE, KIN_CLIENT_OR_TOPIC, KIN_BOTH };
+
+static enum kinship kinship_of(const struct passed *passed, const struct broker_waiting *w)
+{
+    enum kinship found = KIN_NONE;
+    for (size_t i = 0; i < passed->count; i++) {
+        const struct broker_waiting *earlier = passed->message[i];
+        bool has_topic = str_eq(earlier->msg->topic, w->msg->topic);
+        bool has_client = str_eq(session_client_id(earlier->publisher->session),
+                                 session_client_id(w->publisher->session));
+        if (has_topic && has_client)
+            return KIN_BOTH;
+        if (has_topic || has_client)
+            found = KIN_CLIENT_OR_TOPIC;
+    }
+    return found;
+}
+
+static bool has_slow_lookup(const struct broker_loop *l, const struct broker_waiting *w)
+{
+    return w->publisher && w->held.lookup && !w->held.lookup->is_done &&
+           usec_until(w->held.since, broker_loop_now(l)) >= SLOW_LOOKUP_USEC;
+}
+
+/* Returns the first message that may go on, or NULL. The lookup of a million receivers takes seconds,
+ * so other clients pass it. A will has no client here, and must follow the messages of its own. */
+static struct broker_waiting *next_decided(struct broker_loop *l, enum stores_index_state index,
+                                           enum hold_verdict *out)
+{
+    struct passed passed = {.count = 0};
+    list_each_item (w, &l->publish.held.waiting, struct broker_waiting, link) {
+        if (passed.count > 0 && !w->publisher)
+            return NULL;
+        if (index == STORES_INDEX_PARTIAL && !w->held.lookup)
+            hold_start_lookups(l);
+
+        enum kinship kinship = kinship_of(&passed, w);
+        if (kinship == KIN_BOTH)
+            continue;
+        if (kinship == KIN_NONE) {
+            *out = hold_decide(l, w, index);
+            if (*out != HOLD_WAIT)
+                return w;
+            if (!has_slow_lookup(l, w))
+                return NULL;
+        }
+
+        if (passed.count == PASSED_MAX)
+            return NULL;
+        passed.message[passed.count++] = w;
+    }
+    return NULL;
+}
+
 /* Continues the messages that no longer have to wait, for example after a lookup. */
 static void retry(struct broker_loop *l)
 {
     enum stores_index_state index = stores_index_state_get(l->stores);
     usec_t now = broker_loop_now(l);
-    while (!list_empty(&l->publish.held.waiting)) {
-        struct broker_waiting *w =
-            container_of(l->publish.held.waiting.next, struct broker_waiting, link);
-        if (index == STORES_INDEX_PARTIAL && !w->held.lookup)
-            hold_start_lookups(l);
-        enum hold_verdict verdict = hold_decide(l, w, index);
-        if (verdict == HOLD_WAIT)
-            break;
+    enum hold_verdict verdict;
+    for (struct broker_waiting *w; (w = next_decided(l, index, &verdict)) != NULL;) {
         list_del(&w->link);
         hold_end(w, verdict);
     }

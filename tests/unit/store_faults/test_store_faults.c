@@ -498,6 +498,33 @@ START_TEST(publish_asks_peers_for_missing_subscriptions)
 }
 END_TEST
 
+/* The topic t has a million receivers. */
+START_TEST(other_clients_pass_a_slow_lookup)
+{
+    fake_stores_set_index_state(stores, STORES_INDEX_PARTIAL);
+    fake_stores_hold(stores, FAKE_STORES_MATCH);
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    SEND("\x32\x07\0\1t\0\1\0a\x32\x07\0\1u\0\2\0b");
+    TURN_UNTIL(fake_stores_held_count(stores) == 2);
+    ck_assert(fake_stores_complete_last(stores));
+
+    int first_fd = fd;
+    open_connection();
+    SEND("\x10\x0e\0\4MQTT\5\2\0\0\0\0\1z");
+    ck_assert_int_eq(receive_packet(2).p[1], 0);
+    SEND("\x32\x07\0\1v\0\1\0c\x32\x07\0\1u\0\2\0d");
+    TURN_UNTIL(fake_stores_held_count(stores) == 3);
+    ck_assert(fake_stores_complete_last(stores) && fake_stores_complete_last(stores));
+    ck_assert_int_eq(receive_packet(4).p[1], 1);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("c")));
+
+    ck_assert(fake_stores_complete_last(stores));
+    ck_assert_int_eq(receive_packet(4).p[1], 2);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("cabd")));
+    close(first_fd);
+}
+END_TEST
+
 /* No peer answers. QoS 1 and 2 are refused, together with all later messages. QoS 0 goes to the
  * known subscribers, and does not wait again until a peer has answered. */
 START_TEST(publish_fails_when_no_peer_answers)
@@ -647,6 +674,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, qos2_publish_does_not_overtake_one_of_a_lost_session);
     tcase_add_test(t, reads_stop_until_a_refusal_is_sent);
     tcase_add_test(t, publish_asks_peers_for_missing_subscriptions);
+    tcase_add_test(t, other_clients_pass_a_slow_lookup);
     tcase_add_test(t, publish_fails_when_no_peer_answers);
     tcase_add_test(t, failed_will_is_published_again);
     tcase_add_test(t, will_that_another_node_published_is_dropped);
