@@ -4,8 +4,9 @@
  * 2. No parameter is lost unnoticed. Parameters go in the query, as nginx drops headers with an
  *    underscore. An older node refuses that request (http/admin.h), and gets headers only if its
  *    refusal repeats our header req_id, which proves that such headers arrive.
- * 3. No other request is repeated. Tokens are never printed. */
+ * 3. No other request is repeated, unless the options are patient. Tokens are never printed. */
 #include <errno.h>
+#include <unistd.h>
 
 #include "base/escape.h"
 #include "base/hash.h"
@@ -13,9 +14,11 @@
 #include "ctl/answer.h"
 #include "ctl/older.h"
 #include "http/admin.h"
+#include "net/clock.h"
 #include "net/random.h"
 
 #define TIMEOUT_USEC (70 * USEC_SEC)
+#define PATIENCE_USEC (60 * USEC_SEC)
 #define REPEATED_LEN_MAX 256 /* of a header that is in the query too */
 
 /* This process has fallen back to headers. Each further refusal would be in the audit log. */
@@ -321,11 +324,27 @@ static int judge(const struct exchange *x)
     return CTL_EXIT_PROTOCOL;
 }
 
+/* One of a million requests always meets the death of a node. */
+static int resend_while_store_is_silent(struct exchange *x)
+{
+    usec_t end = net_clock_now() + PATIENCE_USEC;
+    int code = 0;
+    while (code == 0 && x->options->is_patient && x->answer.status / 100 != 2 &&
+           str_eq(buf_str(&x->answer.body), STR("TRY_LATER")) && net_clock_now() < end) {
+        sleep(1);
+        http_answer_deinit(&x->answer);
+        x->answer = (struct http_answer){.status = 0};
+        code = uses_headers ? send_with_headers(x) : send_once(x);
+    }
+    return code;
+}
+
 static int run(struct exchange *x, struct buf *out)
 {
     snprintf(x->id, sizeof x->id, "%llu", (unsigned long long)(net_random_u64() >> 11));
     int code = uses_headers ? send_with_headers(x) : send_once(x);
     code = code ? code : resend_if_query_is_unread(x);
+    code = code ? code : resend_while_store_is_silent(x);
     code = code ? code : judge(x);
     x->is_unchanged = code == 0 && http_answer_header(&x->answer, HTTP_ADMIN_UNCHANGED).n > 0;
 

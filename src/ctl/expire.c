@@ -3,73 +3,95 @@
 #include "ctl/expire.h"
 
 #include <stdio.h>
+#include <unistd.h>
 
 #include "ctl/json.h"
 #include "ctl/line.h"
 #include "ctl/progress.h"
 
 #define ROUND_COUNT 20000u
+#define FAILURES_MAX 5 /* in a row */
+#define TRY_LATER "TRY_LATER: "
 
 struct expiry {
     const struct ctl_options *options;
     const char *path, *age;
-    bool has_limit;
-    struct codec_json *answer; /* of the last round */
+    bool has_limit, is_more;
+    struct buf after, body;
+    unsigned long long total;
 };
 
-/* An older node has no limit.  So the first round prints no refusal, and is repeated without one. */
-static int round_run(struct expiry *e)
+static int round_send(struct expiry *e, bool prints_refusal)
 {
     struct ctl_draft d = {.method = "DELETE", .path = e->path};
     ctl_draft_param(&d, "tenant_id", str_of(e->options->tenant));
     ctl_draft_param(&d, "expiry_seconds", str_of(e->age));
     if (e->has_limit)
         ctl_draft_number(&d, "limit", ROUND_COUNT);
-    if (text_of(e->answer, "after").n > 0)
-        ctl_draft_param(&d, "after", text_of(e->answer, "after"));
+    if (e->after.n > 0)
+        ctl_draft_param(&d, "after", buf_str(&e->after));
 
-    struct buf body = {0};
     struct ctl_call call = ctl_draft_call(&d);
-    bool is_question = e->has_limit && e->answer == NULL;
-    int code = is_question ? ctl_call_question(e->options, &call, &body)
-                           : ctl_call(e->options, &call, &body);
-
-    char ignored[CODEC_JSON_ERROR_MAX];
-    codec_json_free(e->answer);
-    e->answer = code == 0 ? codec_json_parse(buf_str(&body), ignored) : NULL;
-    buf_deinit(&body);
+    int code = (prints_refusal ? ctl_call : ctl_call_question)(e->options, &call, &e->body);
     ctl_draft_deinit(&d);
     return code;
 }
 
-/* Sessions have no position: each round takes the oldest ones. */
-static bool has_more(const struct expiry *e)
+/* Such an answer continues with the number of those that were removed before the failure. */
+static bool take_interruption(struct expiry *e)
 {
-    if (strcmp(e->path, "/session") == 0)
-        return e->has_limit && number_of(e->answer, "removed") >= ROUND_COUNT;
-    return text_of(e->answer, "after").n > 0;
+    struct str rest = buf_str(&e->body), word;
+    uint64_t count;
+    if (!str_has_prefix(rest, STR(TRY_LATER)))
+        return false;
+
+    rest = str_view(rest.p + strlen(TRY_LATER), rest.n - strlen(TRY_LATER));
+    if (str_next(&rest, ' ', &word) && str_to_u64(word, &count))
+        e->total += count;
+    return true;
+}
+
+static int round_run(struct expiry *e)
+{
+    int code = round_send(e, /*prints_refusal=*/false);
+    unsigned failure_count = 0;
+    while (code == CTL_EXIT_REFUSED && take_interruption(e) && ++failure_count < FAILURES_MAX) {
+        sleep(1);
+        code = round_send(e, /*prints_refusal=*/false);
+    }
+
+    /* An older node has no limit.  For any other refusal, this call prints the reason. */
+    if (code == CTL_EXIT_REFUSED) {
+        e->has_limit = e->is_more || failure_count > 0;
+        code = round_send(e, /*prints_refusal=*/true);
+    }
+    if (code != 0)
+        return code;
+
+    struct codec_json *answer = ctl_line_parse(buf_str(&e->body));
+    e->total += number_of(answer, "removed");
+    e->is_more = codec_json_bool(GET(answer, "more"));
+    e->after.n = 0;
+    buf_put_str(&e->after, text_of(answer, "after"));
+    codec_json_free(answer);
+    return 0;
 }
 
 int ctl_expire(const struct ctl_options *o, const char *path, const char *age)
 {
     struct expiry e = {.options = o, .path = path, .age = age, .has_limit = true};
-    int code = round_run(&e);
-    if (code == CTL_EXIT_REFUSED) {
-        e.has_limit = false;
+    int code;
+    do {
+        ctl_progress("%llu are removed so far", e.total);
         code = round_run(&e);
-    }
-
-    unsigned long long total = number_of(e.answer, "removed");
-    while (code == 0 && has_more(&e)) {
-        ctl_progress("%llu are removed so far", total);
-        code = round_run(&e);
-        total += number_of(e.answer, "removed");
-    }
+    } while (code == 0 && e.is_more);
 
     if (code == 0)
-        printf(o->is_json ? "{\"removed\":%llu}\n" : "removed: %llu\n", total);
-    else if (total > 0)
-        fprintf(stderr, "bilrostctl: %llu are removed: repeat the command for the others\n", total);
-    codec_json_free(e.answer);
+        printf(o->is_json ? "{\"removed\":%llu}\n" : "removed: %llu\n", e.total);
+    else if (e.total > 0)
+        fprintf(stderr, "bilrostctl: %llu are removed: repeat the command for the others\n",
+                e.total);
+    buf_deinit(&e.after);
+    buf_deinit(&e.body);
     return code;
 }

@@ -148,8 +148,11 @@ static int list_items(struct listing *l, const char *path, const char *rows, ite
     int r = get_if_supported(l->options, &(struct ctl_draft){.method = "GET", .path = path}, NULL,
                              &answer);
     const struct codec_json *list = rows ? GET(answer, rows) : answer;
-    for (size_t i = 0; r == 0 && i < codec_json_count(list); i++)
+    for (size_t i = 0; r == 0 && i < codec_json_count(list); i++) {
+        ctl_progress("%zu of %zu items with the kind %s are read", i, codec_json_count(list),
+                     ctl_kinds[l->kind].name);
         r = fn(l, codec_json_at(list, i));
+    }
     codec_json_free(answer);
     return r;
 }

@@ -172,7 +172,9 @@ static int plan_and_apply(struct import *import)
 
 int ctl_import(const struct ctl_options *o, const char *file)
 {
-    struct import import = {.options = o, .file = file};
+    struct ctl_options patient = *o;
+    patient.is_patient = true;
+    struct import import = {.options = &patient, .file = file};
     int r = ctl_import_file_read(&import);
     r = r ? r : ctl_import_plan_read_cluster(&import);
     size_t size = sizeof *import.shared + import.count * sizeof *import.shared->state;

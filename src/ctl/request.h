@@ -26,6 +26,7 @@ struct ctl_options {
     const char *why;                    /* the reason of a ban */
     bool has_tenant;                    /* --tenant was given */
     enum ctl_passwd_action passwd;      /* -s or -x */
+    bool is_patient;                    /* repeats requests while a store does not answer */
     bool is_json, is_confirmed;         /* --json, --yes */
 };
 

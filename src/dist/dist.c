@@ -34,13 +34,15 @@ enum { /* field tags of all record kinds */
        TAG_TOPIC,
        TAG_FROM,
        TAG_ROWS,
+       TAG_OMITS_MEMBERS,
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
 #define COLLECT_STEP 256
 #define COLLECT_FILTERS 16384     /* filters visited by one query, which takes some milliseconds */
 #define COMMAND_BYTES_USUAL 128   /* with one route; growing to it would take a second allocation */
-#define MATCH_RECEIVERS_MAX 1000u /* of one filter in a reply */
+#define MATCH_RECEIVERS_MAX 2048u /* of one filter in a reply */
+#define MATCH_MEMBERS_MAX 200u
 #define ROWS_BYTES_MAX (256u << 10)
 #define STATE_SEED 0x64697374 /* fixed, as state hashes of different processes are compared */
 
@@ -279,12 +281,14 @@ void dist_query_stat(struct buf *out, struct str tenant)
     codec_record_bytes(out, TAG_TENANT, tenant);
 }
 
-void dist_query_match(struct buf *out, struct str tenant, struct str topic)
+void dist_query_match(struct buf *out, struct str tenant, struct str topic, bool omits_members)
 {
     codec_record_begin(out, KIND_MATCH, VERSION);
     codec_record_bytes(out, TAG_TENANT, tenant);
     codec_record_bytes(out, TAG_TOPIC, topic);
     codec_record_u64(out, TAG_ROWS, 1);
+    if (omits_members)
+        codec_record_u64(out, TAG_OMITS_MEMBERS, 1);
 }
 
 void dist_query_rows(struct buf *out, struct str from, uint32_t row_max)
@@ -317,6 +321,7 @@ struct request {
     uint64_t epoch, cursor, route_max;
     struct str tenant, topic, from;
     bool reads_rows; /* an older node does not */
+    bool omits_members;
 };
 
 static bool request_decode(struct codec_cursor *c, struct request *out)
@@ -340,6 +345,8 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->route_max = f.u64;
         else if (f.tag == TAG_ROWS)
             out->reads_rows = true;
+        else if (f.tag == TAG_OMITS_MEMBERS)
+            out->omits_members = true;
     }
     return !c->bad;
 }
@@ -445,6 +452,21 @@ static void put_receiver(struct buf *reply, struct dist_route *r, const struct d
         dist_wire_put(reply, TAG_ADD, r, /*member_max=*/0);
 }
 
+static void put_members(const struct request *q, struct buf *reply, struct dist_route *r,
+                        const struct dist_members *members)
+{
+    if (!q->omits_members || members->persistent_count <= MATCH_MEMBERS_MAX) {
+        for (uint32_t i = 0; i < members->count; i++)
+            put_receiver(reply, r, members->member[i]);
+        return;
+    }
+
+    uint32_t i = 0;
+    while (members->member[i]->kind != DIST_KIND_INBOX)
+        i++;
+    put_receiver(reply, r, members->member[i]);
+}
+
 /* Names the rows of the persistent sessions, and appends the node routes among the receivers. */
 static void put_rows_and_nodes(struct machine *m, struct buf *reply, const struct dist_filter *f,
                                struct dist_route *r)
@@ -494,8 +516,7 @@ static void put_filter(struct machine *m, const struct request *q, struct buf *r
         const struct dist_members *members = dist_group_members(g);
         r.share = (enum dist_share)g->share;
         r.group = str_view(g->name, g->name_len);
-        for (uint32_t i = 0; i < members->count; i++)
-            put_receiver(reply, &r, members->member[i]);
+        put_members(q, reply, &r, members);
     }
 }
 

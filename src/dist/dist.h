@@ -73,8 +73,9 @@ must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);
 
 /* Requests the routes that match this topic, for a node without a replica. Read them with
  * dist_reply_match until it returns false. If a filter has many persistent sessions, the reply has only
- * the common start of their keys, for dist_query_rows. The client identifier follows it. */
-void dist_query_match(struct buf *out, struct str tenant, struct str topic);
+ * the common start of their keys, for dist_query_rows. The client identifier follows it.
+ * With omits_members, a group with many persistent members has only one of them. */
+void dist_query_match(struct buf *out, struct str tenant, struct str topic, bool omits_members);
 struct dist_reply_cursor {
     struct str rest;
     struct str rows; /* not empty: this start of keys stands in place of a route */

@@ -108,8 +108,8 @@ struct dist_receiver {
 
 /* The members of a group at one moment. */
 struct dist_members {
-    uint32_t count;
-    struct dist_receiver *member[];
+    uint32_t count, persistent_count, acknowledging_count; /* the latter have QoS 1 or 2 */
+    struct dist_receiver *member[];                        /* followed by the hash of each */
 };
 
 struct dist_group {
@@ -231,6 +231,11 @@ uint32_t dist_filter_receiver_count(const struct dist_filter *f);
 const struct dist_receiver *dist_filter_receiver_find(const struct dist_index *index,
                                                       const struct dist_filter *f,
                                                       const struct dist_route *r);
+
+/* The member of a shared group with the identity of this route, or NULL. */
+const struct dist_receiver *dist_filter_member_find(const struct dist_index *index,
+                                                    const struct dist_filter *f,
+                                                    const struct dist_route *r);
 
 const struct dist_group *dist_filter_groups(const struct dist_filter *f);
 

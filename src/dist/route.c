@@ -426,42 +426,84 @@ static int del_unshared(struct dist_index *index, struct dist_tenant *t, struct 
 
 /* ---- shared groups ---- */
 
+/* Any thread. */
 static struct dist_group *group_find(const struct dist_filter *f, const struct dist_route *r)
 {
-    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
+    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
     struct dist_group *g =
-        ext != NULL ? atomic_load_explicit(&ext->group, memory_order_relaxed) : NULL;
+        ext != NULL ? atomic_load_explicit(&ext->group, memory_order_acquire) : NULL;
     while (g != NULL && (g->share != r->share || !str_eq(str_view(g->name, g->name_len), r->group)))
-        g = atomic_load_explicit(&g->next, memory_order_relaxed);
+        g = atomic_load_explicit(&g->next, memory_order_acquire);
     return g;
+}
+
+/* Abandoned sessions can give a group many thousand members.  With the hashes and counts at hand, a
+ * change loads no other member. */
+static const uint32_t *hashes_of(const struct dist_members *m)
+{
+    return (const uint32_t *)(m->member + m->count);
+}
+
+static void members_count(struct dist_members *m, const struct dist_receiver *r, int delta)
+{
+    if (r != NULL && r->kind == DIST_KIND_INBOX)
+        m->persistent_count += (uint32_t)delta;
+    if (r != NULL && (r->options & DIST_OPTION_QOS) > 0)
+        m->acknowledging_count += (uint32_t)delta;
 }
 
 /* Copies the members and replaces the one at index `at`. A replacement of NULL removes it. An index
  * after the last member appends the replacement. */
-static struct dist_members *members_with(const struct dist_members *old, uint32_t at,
+static struct dist_members *members_with(const struct dist_index *index,
+                                         const struct dist_members *old, uint32_t at,
                                          struct dist_receiver *replacement)
 {
-    uint32_t count = old != NULL ? old->count : 0;
-    struct dist_members *m = mem_alloc(sizeof *m + (count + 1) * sizeof m->member[0]);
-    m->count = 0;
-    for (uint32_t i = 0; i < count; i++) {
-        if (i != at)
-            m->member[m->count++] = old->member[i];
-        else if (replacement != NULL)
-            m->member[m->count++] = replacement;
+    const struct dist_receiver *replaced = at < old->count ? old->member[at] : NULL;
+    uint32_t old_rest = at + (replaced != NULL), new_rest = at + (replacement != NULL);
+    uint32_t rest_count = old->count - old_rest, count = new_rest + rest_count;
+    struct dist_members *m =
+        mem_alloc(sizeof *m + count * (sizeof m->member[0] + sizeof(uint32_t)));
+    *m = *old;
+    m->count = count;
+    members_count(m, replaced, -1);
+    members_count(m, replacement, 1);
+
+    uint32_t *hash = (uint32_t *)(m->member + count);
+    memcpy(m->member, old->member, at * sizeof m->member[0]);
+    memcpy(m->member + new_rest, old->member + old_rest, rest_count * sizeof m->member[0]);
+    memcpy(hash, hashes_of(old), at * sizeof *hash);
+    memcpy(hash + new_rest, hashes_of(old) + old_rest, rest_count * sizeof *hash);
+    if (replacement != NULL) {
+        m->member[at] = replacement;
+        hash[at] = (uint32_t)receiver_hash_of(index, replacement);
     }
-    if (at == count && replacement != NULL)
-        m->member[m->count++] = replacement;
     return m;
 }
 
 /* Returns the index of the member, or m->count if there is none. */
-static uint32_t member_find(const struct dist_members *m, const struct identity *k)
+static uint32_t member_find(const struct dist_index *index, const struct dist_members *m,
+                            const struct identity *k)
 {
-    uint32_t i = 0;
-    while (i < m->count && !receiver_eq(m->member[i], k))
+    const uint32_t *hash = hashes_of(m);
+    uint32_t wanted = (uint32_t)receiver_hash(index, k), i = 0;
+    while (i < m->count && (hash[i] != wanted || !receiver_eq(m->member[i], k)))
         i++;
     return i;
+}
+
+const struct dist_receiver *dist_filter_member_find(const struct dist_index *index,
+                                                    const struct dist_filter *f,
+                                                    const struct dist_route *r)
+{
+    const struct dist_group *g = group_find(f, r);
+    if (g == NULL)
+        return NULL;
+
+    struct dist_node process = {.uuid = r->node, .epoch = r->epoch};
+    struct identity k = {(uint8_t)r->kind, r->kind == DIST_KIND_INBOX ? NULL : &process, r->client};
+    const struct dist_members *m = dist_group_members(g);
+    uint32_t i = member_find(index, m, &k);
+    return i < m->count ? m->member[i] : NULL;
 }
 
 static struct route_position position_of(const struct dist_receiver *member)
@@ -511,7 +553,8 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
         g->name_len = (uint16_t)r->group.n;
         memcpy(g->name, r->group.p, r->group.n);
         struct dist_receiver *receiver = receiver_new(index, r, node, owner);
-        atomic_init(&g->members, members_with(NULL, 0, receiver));
+        atomic_init(&g->members,
+                    members_with(index, &(struct dist_members){.count = 0}, 0, receiver));
         atomic_init(&g->next, atomic_load_explicit(&ext->group, memory_order_relaxed));
         atomic_store_explicit(&ext->group, g, memory_order_release);
         group_count_add(index, t, ext, 1);
@@ -519,7 +562,7 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
         return 0;
     }
     struct dist_members *old = atomic_load_explicit(&g->members, memory_order_relaxed);
-    uint32_t i = member_find(old, &k);
+    uint32_t i = member_find(index, old, &k);
     struct dist_receiver *existing = i < old->count ? old->member[i] : NULL;
     if (existing != NULL) {
         struct route_position position = position_of(existing);
@@ -529,7 +572,7 @@ static int add_member(struct dist_index *index, struct dist_tenant *t, struct di
     if ((existing == NULL || existing->owner != owner) && member_max > 0 &&
         count_own_members(old, owner) >= member_max)
         return DIST_E_FULL;
-    struct dist_members *ext = members_with(old, i, receiver_new(index, r, node, owner));
+    struct dist_members *ext = members_with(index, old, i, receiver_new(index, r, node, owner));
     atomic_store_explicit(&g->members, ext, memory_order_release);
     dist_index_retire(index, old, NULL);
     if (existing != NULL)
@@ -547,7 +590,7 @@ static int del_member(struct dist_index *index, struct dist_tenant *t, struct di
     struct dist_group *g = group_find(f, r);
     struct dist_members *old =
         g != NULL ? atomic_load_explicit(&g->members, memory_order_relaxed) : NULL;
-    uint32_t i = old != NULL ? member_find(old, &k) : 0;
+    uint32_t i = old != NULL ? member_find(index, old, &k) : 0;
     if (old == NULL || i == old->count)
         return DIST_E_NONE;
     struct route_position position = position_of(old->member[i]);
@@ -558,7 +601,7 @@ static int del_member(struct dist_index *index, struct dist_tenant *t, struct di
     member_count_add(index, t, node, -1);
     receiver_retire(index, old->member[i]);
     if (old->count > 1) {
-        atomic_store_explicit(&g->members, members_with(old, i, NULL), memory_order_release);
+        atomic_store_explicit(&g->members, members_with(index, old, i, NULL), memory_order_release);
         dist_index_retire(index, old, NULL);
         return 0;
     }

@@ -550,6 +550,8 @@ struct inbox_list_query {
     uint32_t count_max;
     /* the longest queues first; with those of shared subscriptions, without empty ones of sessions */
     bool is_ranked;
+    bool omits_filters;
+    uint32_t byte_max; /* a reply of this size gets no further session; 0: no limit */
 };
 void inbox_query_list(struct buf *out, const struct inbox_list_query *q);
 struct inbox_list {

@@ -11,6 +11,7 @@
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
+#define SUBS_MAX 2000u /* a command that may end sessions with so many takes no further one */
 
 static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
@@ -269,7 +270,7 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields,
 {
     const struct inbox_dead_query f = inbox_dead_query_of(fields);
     struct inbox_owner process;
-    uint64_t left = f.count_max;
+    uint64_t left = f.count_max, sub_count = 0;
     uint64_t latest = hlc + hlc_of_ms(HLC_AHEAD_MAX / USEC_MSEC); /* later: from a wrong clock */
     size_t at = 0;
     m->value.n = 0;
@@ -282,9 +283,12 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields,
     at = 0;
     for (const struct inbox_owner_entry *entry;
          (entry = next_owner_of_process(m, &at, &process)) != NULL;) {
-        for (struct list *l = entry->attached.next; l != &entry->attached && left > 0;
-             l = l->next, left--)
-            put_session_element(&m->value, container_of(l, struct inbox_session, owner_link));
+        for (struct list *l = entry->attached.next;
+             l != &entry->attached && left > 0 && sub_count < SUBS_MAX; l = l->next, left--) {
+            const struct inbox_session *s = container_of(l, struct inbox_session, owner_link);
+            put_session_element(&m->value, s);
+            sub_count += s->expiry_sec == 0 ? s->sub_count : 0;
+        }
     }
     put_dead_members(m, &process, f.dead_hlc, latest, left);
     put_list_command(m, INBOX_K_ORPHAN, reply);
@@ -348,16 +352,17 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
                          struct buf *reply)
 {
     const struct inbox_expire_query f = inbox_expire_query_of(fields);
-    uint64_t left = usec_min(f.count_max, EXPIRE_MAX);
+    uint64_t left = usec_min(f.count_max, EXPIRE_MAX), sub_count = 0;
     m->value.n = 0;
 
     /* A search from the start would pass the sessions that stay again for each batch. */
-    for (size_t step = 0; step < m->by_name.cap && left > 0; step++) {
+    for (size_t step = 0; step < m->by_name.cap && left > 0 && sub_count < SUBS_MAX; step++) {
         m->expiry_slot = (m->expiry_slot + 1) & (m->by_name.cap - 1);
         const struct inbox_session *s = m->by_name.slot[m->expiry_slot].item;
         if (s == NULL || !is_absent(s, &f, hlc))
             continue;
         put_session_element(&m->value, s);
+        sub_count += s->sub_count;
         left--;
     }
     put_list_command(m, INBOX_K_EXPIRE, reply);
@@ -412,13 +417,16 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
         return m->proposal_timeout_ms;
     m->value.n = 0;
     /* A heap is ordered from the top: a due child has a due parent. */
-    unsigned count = 0;
-    for (size_t i = 0; i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX; i++) {
-        if (m->due.slot[i].at <= now) {
-            put_session_element(&m->value,
-                                container_of(m->due.slot[i].node, struct inbox_session, due));
-            count++;
-        }
+    size_t count = 0, sub_count = 0;
+    for (size_t i = 0;
+         i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX && sub_count < SUBS_MAX; i++) {
+        if (m->due.slot[i].at > now)
+            continue;
+        const struct inbox_session *s =
+            container_of(m->due.slot[i].node, struct inbox_session, due);
+        put_session_element(&m->value, s);
+        sub_count += s->sub_count;
+        count++;
     }
     const struct heap *wills = inbox_pending_wills(m);
     for (size_t i = 0; i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX; i++) {

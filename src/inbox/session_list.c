@@ -12,7 +12,7 @@
 
 enum { LIST_MORE = 1, LIST_RANKED = 2 }; /* the first byte of a reply */
 
-void inbox_state_put(struct buf *v, const struct inbox_session *s)
+static void state_put(struct buf *v, const struct inbox_session *s, bool omits_filters)
 {
     inbox_put_u64(v, INBOX_T_INCARNATION, s->incarnation);
     inbox_put_u64(v, INBOX_T_ATTACH_SEQ, s->attach_seq);
@@ -37,7 +37,8 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
     if (s->owner_entry != NULL)
         inbox_put_owner(v, &s->owner_entry->owner);
     inbox_put_str(v, INBOX_TAG(state_record, user), inbox_session_user(s));
-    inbox_put_str(v, INBOX_TAG(state_record, filters), inbox_subs_encoded(s));
+    inbox_put_str(v, INBOX_TAG(state_record, filters),
+                  omits_filters ? STR("") : inbox_subs_encoded(s));
     const struct inbox_group *g = inbox_session_group(s);
     uint64_t leased_count = 0;
     for (size_t i = 0; g != NULL && i < g->lane_count; i++)
@@ -47,6 +48,11 @@ void inbox_state_put(struct buf *v, const struct inbox_session *s)
         inbox_put_str(v, INBOX_T_TENANT, inbox_session_tenant(s));
     if (inbox_session_named(s) != NULL)
         inbox_named_state_put(v, s);
+}
+
+void inbox_state_put(struct buf *v, const struct inbox_session *s)
+{
+    state_put(v, s, /*omits_filters=*/false);
 }
 
 /* The inverse of inbox_state_put, which gives the tags WINDOW, PACKET_ID and DELAY another
@@ -92,6 +98,8 @@ void inbox_query_list(struct buf *out, const struct inbox_list_query *q)
     inbox_put_str(out, INBOX_TAG(page_query, filter), q->filter);
     inbox_put_u64(out, INBOX_TAG(page_query, count_max), q->count_max);
     inbox_put_u64(out, INBOX_TAG(page_query, is_ranked), q->is_ranked);
+    inbox_put_u64(out, INBOX_TAG(page_query, omits_filters), q->omits_filters);
+    inbox_put_u64(out, INBOX_TAG(page_query, byte_max), q->byte_max);
 }
 
 /* The first sessions found so far, in order. */
@@ -165,11 +173,12 @@ static bool is_listed(const struct inbox_page_query *f, const struct inbox_sessi
            (has_substring(client, part) || has_substring(user, part)) && has_filter(s, f->filter);
 }
 
-static void entry_put(struct buf *reply, const struct inbox_session *s, struct buf *scratch)
+static void entry_put(struct buf *reply, const struct inbox_session *s, bool omits_filters,
+                      struct buf *scratch)
 {
     scratch->n = 0;
     inbox_put_str(scratch, INBOX_T_CLIENT, inbox_session_client(s));
-    inbox_state_put(scratch, s);
+    state_put(scratch, s, omits_filters);
     buf_put_sized(reply, buf_str(scratch));
 }
 
@@ -188,7 +197,7 @@ void inbox_busy_group_list(const struct inbox_machine *m, struct buf *reply)
             (void)page_put(&p, g->session);
     buf_put_u8(reply, 0);
     for (size_t i = 0; i < p.count; i++)
-        entry_put(reply, p.session[i], &entry);
+        entry_put(reply, p.session[i], /*omits_filters=*/false, &entry);
     buf_deinit(&entry);
 }
 
@@ -198,7 +207,7 @@ void inbox_named_list(const struct inbox_machine *m, struct buf *reply)
     buf_put_u8(reply, 0);
     list_each_item (g, &m->all_groups, const struct inbox_group, link)
         if (g->named != NULL)
-            entry_put(reply, g->session, &entry);
+            entry_put(reply, g->session, /*omits_filters=*/false, &entry);
     buf_deinit(&entry);
 }
 
@@ -232,10 +241,13 @@ void inbox_session_list(const struct inbox_machine *m, struct str fields, struct
             page_fill_from_bucket(&p, &f, order);
     }
 
-    buf_put_u8(reply, (p.is_more ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0));
+    size_t start = reply->n, count = 0;
     struct buf entry = {0};
-    for (size_t i = 0; i < p.count; i++)
-        entry_put(reply, p.session[i], &entry);
+    buf_put_u8(reply, 0);
+    while (count < p.count && (f.byte_max == 0 || reply->n - start <= f.byte_max))
+        entry_put(reply, p.session[count++], f.omits_filters != 0, &entry);
+    reply->p[start] =
+        (p.is_more || count < p.count ? LIST_MORE : 0) | (p.is_ranked ? LIST_RANKED : 0);
     buf_deinit(&entry);
     mem_free(p.session);
 }

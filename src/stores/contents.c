@@ -16,6 +16,8 @@
 #include "stores/op_priv.h"
 #include "stores/stores_priv.h"
 
+#define PAGE_BYTES_MAX (512u << 10) /* of each range; a gateway has thousands of filters */
+#define EXPIRE_ROUND_USEC (10 * USEC_SEC)
 #define EXPIRE_BATCH_MAX 500u /* sessions deleted by one command */
 
 bool stores_session_filter(struct str *rest, struct stores_session_filter *out)
@@ -212,6 +214,7 @@ struct page_op {
     size_t reply_count, reply_cap;
     struct stores_session_info *session; /* views into replies */
     size_t count, cap;
+    struct str bound; /* a range has unlisted sessions after this one; p NULL: none has */
     bool is_more, is_ranked, is_partial;
     stores_session_page_cb *cb;
     void *arg;
@@ -236,6 +239,8 @@ static void page_end(struct page_op *page, enum outcome outcome)
     if (page->count > 1)
         qsort(page->session, page->count, sizeof *page->session,
               page->is_ranked ? compare_longest_first : compare_by_client);
+    while (page->bound.p != NULL && str_cmp(page->session[page->count - 1].client, page->bound) > 0)
+        page->count--;
     if (page->count > page->count_max) {
         page->count = page->count_max;
         page->is_more = true;
@@ -260,7 +265,7 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
     struct page_op *page = container_of(op, struct page_op, op);
     struct inbox_list list = {.is_bad = false};
     struct inbox_state state;
-    struct str client;
+    struct str client = {NULL, 0};
     if (outcome != OUTCOME_OK) {
         page_end(page, outcome);
         return;
@@ -275,6 +280,9 @@ static void on_page_reply(struct stores_op *op, enum outcome outcome, const stru
         page->session = mem_grow(page->session, &page->cap, page->count + 1, sizeof *page->session);
         page->session[page->count++] = stores_session_info_of(op->client->net, client, &state);
     }
+    bool is_cut = list.is_more && !page->is_ranked && client.p != NULL;
+    if (is_cut && (page->bound.p == NULL || str_cmp(client, page->bound) < 0))
+        page->bound = client;
     page->is_more |= list.is_more;
     page->is_partial |= page->is_ranked && !list.is_ranked && list.is_more;
     if (!is_valid || list.is_bad)
@@ -302,7 +310,9 @@ void stores_list_sessions(struct stores_client *c, const struct stores_session_q
                                                                  .filter = q->filter,
                                                                  .after = q->after,
                                                                  .count_max = q->count_max,
-                                                                 .is_ranked = q->is_ranked});
+                                                                 .is_ranked = q->is_ranked,
+                                                                 .omits_filters = q->omits_filters,
+                                                                 .byte_max = PAGE_BYTES_MAX});
     stores_op_send(&page->op);
 }
 
@@ -375,6 +385,8 @@ struct expire_op {
     struct buf end_key, tenant;
     uint32_t age_sec;
     uint64_t count_max;
+    usec_t ends_at;
+    bool is_more;
     uint64_t deleted_count, batch_count; /* batch_count: sessions in the current command */
     stores_expired_cb *cb;
     void *arg;
@@ -385,7 +397,7 @@ static void on_expire_query_reply(struct stores_op *op, enum outcome outcome,
 
 static void expire_end(struct expire_op *expire, enum outcome outcome)
 {
-    expire->cb(expire->arg, outcome, expire->deleted_count);
+    expire->cb(expire->arg, outcome, expire->deleted_count, expire->is_more);
     buf_deinit(&expire->end_key);
     buf_deinit(&expire->tenant);
     stores_op_free(&expire->op);
@@ -395,7 +407,8 @@ static void expire_end(struct expire_op *expire, enum outcome outcome)
 static void send_expire_query(struct expire_op *expire)
 {
     uint64_t left = usec_until(expire->deleted_count, expire->count_max);
-    if (left == 0) {
+    if (left == 0 || net_loop_now(expire->op.client->net) >= expire->ends_at) {
+        expire->is_more = true;
         expire_end(expire, OUTCOME_OK);
         return;
     }
@@ -460,6 +473,8 @@ void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t
         stores_op_new(c, STORES_TABLE_INBOX, sizeof *expire, on_expire_query_reply);
     expire->age_sec = age_sec;
     expire->count_max = count_max;
+    expire->ends_at =
+        count_max == UINT64_MAX ? USEC_NEVER : net_loop_now(c->net) + EXPIRE_ROUND_USEC;
     expire->cb = cb;
     expire->arg = arg;
     buf_put_str(&expire->tenant, tenant);

@@ -100,6 +100,7 @@ struct stores_session_query {
     struct str contains, user, filter;
     uint32_t count_max; /* 1 .. STORES_SESSION_PAGE_MAX */
     bool is_ranked;     /* the longest queues first, also those of shared subscriptions */
+    bool omits_filters;
 };
 void stores_list_sessions(struct stores_client *c, const struct stores_session_query *q,
                           stores_session_page_cb *cb, void *arg);
@@ -135,8 +136,9 @@ void stores_tenant_usage_read(struct stores_client *c, const struct str *tenant,
                               stores_tenant_usage_cb *cb, void *arg);
 
 /* Deletes up to count_max sessions of a tenant that had no owner for age_sec. count: the number of
- * deleted ones, also after an error. */
-typedef void stores_expired_cb(void *arg, enum outcome outcome, uint64_t count);
+ * deleted ones, also after an error. Unless count_max is UINT64_MAX, it also stops after some seconds.
+ * is_more: it has stopped early. */
+typedef void stores_expired_cb(void *arg, enum outcome outcome, uint64_t count, bool is_more);
 void stores_expire_sessions(struct stores_client *c, struct str tenant, uint32_t age_sec,
                             uint64_t count_max, stores_expired_cb *cb, void *arg);
 

@@ -13,6 +13,7 @@
 #include "stores/stores_priv.h"
 
 #define PAGE_ROUTES 2000u
+#define TURN_USEC (2 * USEC_MSEC)
 
 struct match {
     struct stores_op op;
@@ -21,6 +22,8 @@ struct match {
     struct buf
         prefixes; /* of the keys of the rows that are still to be read, each with its length */
     struct dist_index *index;
+    struct list link;           /* in stores_large_matches.waiting */
+    void (*delayed)(void *arg); /* NULL: it takes no turn */
     stores_match_cb *cb;
     void *arg;
 };
@@ -34,6 +37,14 @@ static void reclaim_now(void *arg, void *ptr, void (*fn)(void *ptr))
 
 static void match_end(struct match *match, enum outcome outcome)
 {
+    struct stores_client *c = match->op.client;
+    if (c->large_matches.waiting.next == &match->link) {
+        c->large_matches.is_reading = false;
+        if (!c->stores->is_stopping)
+            net_timer_set(c->net, &c->large_matches.timer, net_loop_now(c->net));
+    }
+    list_del(&match->link);
+
     if (outcome != OUTCOME_OK) {
         dist_index_free(match->index);
         match->index = NULL;
@@ -107,6 +118,49 @@ static void on_rows(struct stores_op *op, enum outcome outcome, const struct kv_
     }
 }
 
+/* Each result has a copy of all routes, so a burst of messages must not read them all at once. */
+static void on_turn_timer(void *arg, usec_t now)
+{
+    struct stores_client *c = arg;
+    struct stores_large_matches *large = &c->large_matches;
+    if (large->is_reading || list_empty(&large->waiting))
+        return;
+    if (!list_empty(&c->broadcasts.turns)) {
+        net_timer_set(c->net, &large->timer, now + TURN_USEC);
+        return;
+    }
+
+    large->is_reading = true;
+    read_next_filter(container_of(large->waiting.next, struct match, link));
+}
+
+static void read_large_filters(struct match *match)
+{
+    struct stores_client *c = match->op.client;
+    if (match->prefixes.n == 0 || match->delayed == NULL || c->stores->is_stopping) {
+        read_next_filter(match);
+        return;
+    }
+
+    list_push_back(&c->large_matches.waiting, &match->link);
+    net_timer_set(c->net, &c->large_matches.timer, net_loop_now(c->net));
+    match->delayed(match->arg);
+}
+
+void stores_large_matches_init(struct stores_client *c)
+{
+    list_init(&c->large_matches.waiting);
+    net_timer_init(&c->large_matches.timer, on_turn_timer, c);
+}
+
+void stores_large_matches_stop(struct stores_client *c)
+{
+    list_each_item (match, &c->large_matches.waiting, struct match, link)
+        if (&match->link != c->large_matches.waiting.next || !c->large_matches.is_reading)
+            match_end(match, OUTCOME_E_STOPPED);
+    net_timer_del(c->net, &c->large_matches.timer);
+}
+
 /* ---- the ranges ---- */
 
 static void prefix_add(struct match *match, struct str rows)
@@ -142,18 +196,12 @@ static void on_match_reply(struct stores_op *op, enum outcome outcome, const str
     else if (stores_op_next_range(op, kv, &match->end_key))
         stores_op_send(op);
     else
-        read_next_filter(match);
-}
-
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
-                  void *arg)
-{
-    stores_match_some(c, tenant, topic, STR(""), cb, arg);
+        read_large_filters(match);
 }
 
 /* Collects the matching routes from all ranges of the tenant in a temporary index. */
-void stores_match_some(struct stores_client *c, struct str tenant, struct str topic,
-                       struct str client_prefix, stores_match_cb *cb, void *arg)
+static struct match *match_new(struct stores_client *c, struct str tenant, stores_match_cb *cb,
+                               void *arg)
 {
     struct stores *s = c->stores;
     struct match *match = stores_op_new(c, STORES_TABLE_DIST, sizeof *match, on_match_reply);
@@ -163,9 +211,26 @@ void stores_match_some(struct stores_client *c, struct str tenant, struct str to
     match->index = dist_index_new(&conf);
     dist_index_set_local_node(match->index, &s->conf.node, s->conf.epoch);
     match->op.is_query = true;
-    buf_put_str(&match->client_prefix, client_prefix);
+    list_init(&match->link);
     match->op.grace = CONTACT_PUBLISH_GRACE_USEC;
     dist_key_tenant(&match->op.key, &match->end_key, tenant);
-    dist_query_match(&match->op.bytes, tenant, topic);
+    return match;
+}
+
+void stores_match(struct stores_client *c, struct str tenant, struct str topic,
+                  void (*delayed)(void *arg), stores_match_cb *cb, void *arg)
+{
+    struct match *match = match_new(c, tenant, cb, arg);
+    match->delayed = delayed;
+    dist_query_match(&match->op.bytes, tenant, topic, stores_can(c, FORMAT_CAN_GROUP_QUEUES));
+    send_query(match);
+}
+
+void stores_match_some(struct stores_client *c, struct str tenant, struct str topic,
+                       struct str client_prefix, stores_match_cb *cb, void *arg)
+{
+    struct match *match = match_new(c, tenant, cb, arg);
+    buf_put_str(&match->client_prefix, client_prefix);
+    dist_query_match(&match->op.bytes, tenant, topic, /*omits_members=*/false);
     send_query(match);
 }

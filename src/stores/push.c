@@ -18,6 +18,8 @@
 #include "stores/route_priv.h"
 #include "stores/stores_priv.h"
 
+#define ROUTE_REMOVALS_MAX 10000u
+
 /* of the QoS 0 messages that wait for an attach on one loop; further ones are dropped */
 #define DEFERRED_BYTES_MAX 8388608u
 
@@ -129,6 +131,12 @@ static void publish_will(struct stores *s, unsigned loop, const struct inbox_eff
 static void change_session_routes(struct stores *s, unsigned loop, const struct inbox_effect *e)
 {
     struct stores_client *c = &s->client[loop];
+
+    /* Sessions end faster than their routes go.  The audit finds those that are left out here. */
+    if (e->kind == INBOX_EFFECT_GONE && c->route_removal_count > ROUTE_REMOVALS_MAX &&
+        !inbox_is_group(e->client) && stores_can(c, FORMAT_CAN_ROUTE_AUDITS))
+        return;
+
     struct str rest = e->rest;
     struct inbox_sub sub;
     while (inbox_effect_filter(&rest, &sub)) {

@@ -61,6 +61,7 @@ static void route_end(struct route_op *request, enum outcome outcome)
     void *arg = request->arg;
     if (request->is_add && !request->is_overtaken)
         map_del(&request->op.client->route_additions, route_hash(request), request);
+    request->op.client->route_removal_count -= !request->is_add;
     if (outcome == OUTCOME_OK && !request->is_add && request->route.share != DIST_SHARE_NONE)
         stores_group_route_removed(request->op.client, &request->route);
     net_timer_del(request->op.client->net, &request->check_timer);
@@ -78,18 +79,11 @@ static bool receiver_has_route(const struct dist_receiver *r, const struct dist_
            str_eq(str_view(r->client, r->client_len), route->client);
 }
 
-static bool group_has_route(const struct dist_filter *f, const struct dist_route *route)
+static bool group_has_route(const struct dist_index *index, const struct dist_filter *f,
+                            const struct dist_route *route)
 {
-    for (const struct dist_group *g = dist_filter_groups(f); g != NULL; g = dist_group_next(g)) {
-        if (g->share != (uint8_t)route->share ||
-            !str_eq(str_view(g->name, g->name_len), route->group))
-            continue;
-        const struct dist_members *m = dist_group_members(g);
-        for (uint32_t i = 0; i < m->count; i++)
-            if (receiver_has_route(m->member[i], route))
-                return true;
-    }
-    return false;
+    const struct dist_receiver *member = dist_filter_member_find(index, f, route);
+    return member != NULL && receiver_has_route(member, route);
 }
 
 bool stores_index_has_route(const struct stores *s, const struct dist_route *route)
@@ -98,7 +92,7 @@ bool stores_index_has_route(const struct stores *s, const struct dist_route *rou
     if (f == NULL)
         return false;
     if (route->share != DIST_SHARE_NONE)
-        return group_has_route(f, route);
+        return group_has_route(s->index, f, route);
     const struct dist_node *n = dist_filter_live_node(f);
     if (route->kind == DIST_KIND_NODE && n != NULL && n->epoch == route->epoch &&
         uuid_eq(&n->uuid, &route->node))
@@ -215,6 +209,7 @@ static void route_send(struct stores_client *c, const struct dist_route *r, bool
         map_put(&c->route_additions, route_hash(request), request);
         dist_command_add(&request->op.bytes, r, member_max);
     } else {
+        c->route_removal_count++;
         overtake_additions(request);
         dist_command_del(&request->op.bytes, r);
     }

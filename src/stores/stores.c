@@ -278,6 +278,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         c->loop = i;
         c->net = conf->loop[i];
         list_init(&c->retrying);
+        stores_large_matches_init(c);
         list_init(&c->numbered_inserts);
         c->directory = directory_loop_get(s->directory, i);
         stores_admission_init(c);
@@ -318,6 +319,7 @@ void stores_stop(struct stores *s)
     stores_accounts_stop(s); /* its timer would use the store, which kv has freed */
     for (unsigned i = 0; i < s->conf.loop_count; i++) {
         stores_ops_stop(&s->client[i]);
+        stores_large_matches_stop(&s->client[i]);
         stores_admission_stop(&s->client[i]);
     }
 }
@@ -333,6 +335,7 @@ struct stores *stores_free(struct stores *s)
         if (s->conf.cluster_view != NULL)
             cluster_unsubscribe(c);
         stores_ops_stop(c);
+        stores_large_matches_stop(c);
         stores_broadcasts_stop(c);
         stores_series_clear(c);
         stores_payload_cache_clear(c);

@@ -200,9 +200,11 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c);
  * index has the matching routes only, and every route that was added before the call. The caller
  * owns it (dist_index_free), and it does not change. It is NULL unless the outcome is OUTCOME_OK. */
 typedef void stores_match_cb(void *arg, enum outcome outcome, struct dist_index *index);
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
-                  void *arg);
-/* The same, but outside shared groups it may lack the sessions whose name does not begin so. */
+/* For a publish: a group with a queue may lack members. If a filter has thousands of sessions, `delayed`
+ * is called first. Such matches take turns, each when the broadcasts before it are sent. */
+void stores_match(struct stores_client *c, struct str tenant, struct str topic,
+                  void (*delayed)(void *arg), stores_match_cb *cb, void *arg);
+/* Has all members, but outside shared groups it may lack the sessions whose name does not begin so. */
 void stores_match_some(struct stores_client *c, struct str tenant, struct str topic,
                        struct str client_prefix, stores_match_cb *cb, void *arg);
 

@@ -13,6 +13,7 @@
 #include "kv/kv.h"
 #include "net/loop.h"
 #include "stores/insert_priv.h"
+#include "stores/match_priv.h"
 #include "stores/payload_cache_priv.h"
 #include "stores/accounts_priv.h"
 #include "stores/admission_priv.h"
@@ -61,9 +62,11 @@ struct stores_client {
     size_t kept_bytes;        /* of the fetches that were read ahead (fetch.c) */
     struct map latest_subs;   /* subscriptions that wait for the inbox, one per route (session.c) */
     struct map route_additions; /* those in progress that no removal has overtaken (route.c) */
+    size_t route_removal_count; /* in progress (route.c) */
     struct map retained_usage;  /* struct stores_retained_usage by tenant (retained_limit.c) */
     struct kv_client *kv[STORES_TABLE_COUNT];
     struct stores_local_routes local_routes;
+    struct stores_large_matches large_matches;
     struct list retrying;         /* struct stores_op that are repeated without a deadline */
     struct list numbered_inserts; /* those in progress, oldest first (insert.c) */
     uint64_t last_insert_number;

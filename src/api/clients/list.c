@@ -263,6 +263,7 @@ static void list_begin(struct api_request *req, const struct api_peer_request *p
                                            .contains = peer_request->contains,
                                            .user = peer_request->user,
                                            .filter = peer_request->filter,
+                                           .omits_filters = !peer_request->wants_subs,
                                            .count_max = (uint32_t)peer_request->count_max},
             on_stored_page, l);
     api_peer_list_all(req->api, peer_request, on_node_answer, list_part_done, l);

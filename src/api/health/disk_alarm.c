@@ -216,7 +216,8 @@ static void list_next_tenant(void *arg)
     /* The stores rank by the number of messages, so the page is as long as possible. */
     struct stores_session_query q = {.tenant = buf_str(&s->tenants.entry[s->tenant_at].name),
                                      .count_max = STORES_SESSION_PAGE_MAX,
-                                     .is_ranked = true};
+                                     .is_ranked = true,
+                                     .omits_filters = true};
     stores_list_sessions(api_stores_client(s->request->api), &q, on_queues, s);
 }
 

@@ -222,7 +222,8 @@ void api_queue_list(struct api_request *req)
                                        .prefix = is_named ? STR(STORES_QUEUE_PREFIX) : STR(""),
                                        .contains = request.contains,
                                        .count_max = (uint32_t)request.count_max,
-                                       .is_ranked = true},
+                                       .is_ranked = true,
+                                       .omits_filters = !is_named},
         on_stored_page, r);
     if (is_named)
         return;

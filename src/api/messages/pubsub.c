@@ -318,13 +318,15 @@ void api_retain_list(struct api_request *req)
     page_fetch(p);
 }
 
-static void expire_page_done(void *arg, enum outcome o, uint64_t count, struct str after)
+static void expire_reply(struct api_request *req, enum outcome o, uint64_t count, bool is_more,
+                         struct str after)
 {
-    struct api_request *req = arg;
     struct buf b = {0};
     if (o == OUTCOME_OK) {
         buf_put_u8(&b, '{');
         api_put_number(&b, "removed", count);
+        if (is_more)
+            api_put_bool(&b, "more", true);
         if (after.n > 0)
             api_put_text(&b, "after", after);
         buf_put_u8(&b, '}');
@@ -338,9 +340,14 @@ static void expire_page_done(void *arg, enum outcome o, uint64_t count, struct s
     buf_deinit(&b);
 }
 
-static void expire_done(void *arg, enum outcome o, uint64_t count)
+static void on_retained_expired(void *arg, enum outcome o, uint64_t count, struct str after)
 {
-    expire_page_done(arg, o, count, STR(""));
+    expire_reply(arg, o, count, after.n > 0, after);
+}
+
+static void on_sessions_expired(void *arg, enum outcome o, uint64_t count, bool is_more)
+{
+    expire_reply(arg, o, count, is_more, STR(""));
 }
 
 static bool require_age(struct api_request *req, uint64_t *out_seconds)
@@ -365,7 +372,7 @@ void api_retain_expire(struct api_request *req)
                                             .after = api_param(req, "after"),
                                             .age_sec = (uint32_t)seconds,
                                             .count_max = limit};
-    stores_expire_retained(api_stores_client(req->api), &expiry, expire_page_done, req);
+    stores_expire_retained(api_stores_client(req->api), &expiry, on_retained_expired, req);
 }
 
 void api_session_expire(struct api_request *req)
@@ -374,7 +381,7 @@ void api_session_expire(struct api_request *req)
     if (require_age(req, &seconds) &&
         api_param_number(req, "limit", 1, UINT32_MAX, UINT64_MAX, &limit))
         stores_expire_sessions(api_stores_client(req->api), api_param(req, "tenant_id"),
-                               (uint32_t)seconds, limit, expire_done, req);
+                               (uint32_t)seconds, limit, on_sessions_expired, req);
 }
 
 static void absent_counted(void *arg, enum outcome o, const struct stores_absent *sum)

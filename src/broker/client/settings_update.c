@@ -26,7 +26,8 @@
 #include "broker/tenant.h"
 #include "stores/accounts.h"
 
-#define STEP_MAX 1000 /* limits a turn to some hundred microseconds */
+#define STEP_MAX 1000      /* limits a turn to some hundred microseconds */
+#define DISCONNECT_COST 50 /* in connections that stay; it brings a detach and a will */
 
 /* The arguments and the result of the last settings_merge. Holds references. */
 struct merge_cache {
@@ -133,7 +134,9 @@ static void on_timer(void *arg, usec_t now)
     for (unsigned n = 0; it != &l->conns && n < STEP_MAX; n++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
+        size_t open_count = l->by_conn_id.count;
         conn_update(c, &cache);
+        n += l->by_conn_id.count < open_count ? DISCONNECT_COST : 0;
     }
     merge_cache_clear(&cache);
     cursor_move(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);

@@ -3,12 +3,13 @@
  * If the index is behind that of the cluster, publishes wait until it has caught up. If the index
  * lacks ranges, other nodes match the topics (lookup.c).
  *
- * 1. Publishes continue in the order in which they came, except that those of other clients on other
- *    topics pass a slow lookup.
+ * 1. Publishes continue in the order in which they came, except that those of other clients pass a
+ *    large lookup.
  * 2. A message of QoS 1 or 2 is refused unless a complete index has matched it.
  * 3. held_count is the number of its messages here. A later SUBSCRIBE or UNSUBSCRIBE waits
  *    for them.
- * 4. A message of QoS 0 waits for at most CONTACT_PUBLISH_USEC, and for the messages before it. Then
+ * 4. A message of QoS 0 waits for at most CONTACT_PUBLISH_USEC, and for the messages before it
+ *    or its large lookup. Then
  *    it goes to the subscribers that this node knows.
  * 5. A message of a client that has moved is dropped, unless the retain store has taken it.
  *
@@ -17,14 +18,14 @@
 
 #include "base/mem.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/admission_priv.h"
 #include "broker/publish/ahead_priv.h"
 #include "broker/publish/order_priv.h"
 #include "broker/route/lookup_priv.h"
 
 #define CHECK_USEC (5 * USEC_MSEC) /* interval of checks whether the index has caught up */
-#define SLOW_LOOKUP_USEC (100 * USEC_MSEC)
-#define PASSED_MAX 8
-#define LOG_USEC (60 * USEC_SEC) /* interval of log lines about held publishes */
+#define PASSED_MAX 64              /* clients */
+#define LOG_USEC (60 * USEC_SEC)   /* interval of log lines about held publishes */
 
 /* While the index is not current or earlier messages wait, QoS 1 and 2 always wait. QoS 0 waits
  * only while that can help: while lookups get answers, behind other QoS 0 messages, or for a
@@ -85,6 +86,11 @@ void broker_held_publish_put(struct broker_publishing *p)
 
 enum hold_verdict { HOLD_WAIT, HOLD_USE_LOCAL_INDEX, HOLD_USE_LOOKUP, HOLD_REFUSE, HOLD_DROP };
 
+static bool has_large_lookup_pending(const struct broker_waiting *w)
+{
+    return w->held.lookup && w->held.lookup->is_large && !w->held.lookup->is_done;
+}
+
 /* Decides what to do with a held message, given the state of the index. */
 static enum hold_verdict hold_decide(const struct broker_loop *l, const struct broker_waiting *w,
                                      enum stores_index_state index)
@@ -99,6 +105,8 @@ static enum hold_verdict hold_decide(const struct broker_loop *l, const struct b
     if (may_continue && is_answered && w->held.lookup->index)
         return HOLD_USE_LOOKUP;
     bool has_lookup_failed = is_answered && !w->held.lookup->index && index == STORES_INDEX_PARTIAL;
+    if (has_large_lookup_pending(w) && may_continue)
+        return HOLD_WAIT;
     bool is_overdue = w->msg->qos > 0
                           ? broker_contact_is_overdue(l, w->held.since)
                           : usec_until(w->held.since, broker_loop_now(l)) >= CONTACT_PUBLISH_USEC;
@@ -149,62 +157,49 @@ static void hold_start_lookups(struct broker_loop *l)
             w->held.lookup = broker_lookup_ensure(l, w->tenant, w->msg->topic);
 }
 
-/* The messages that later ones have passed; one for each client and topic. */
+/* The clients whose messages others have passed. */
 struct passed {
-    const struct broker_waiting *message[PASSED_MAX];
+    struct str client[PASSED_MAX];
     size_t count;
 };
 
-enum kinship { KIN_NONE, KIN_CLIENT_OR_TOPIC, KIN_BOTH };
-
-static enum kinship kinship_of(const struct passed *passed, const struct broker_waiting *w)
+static bool is_passed(const struct passed *passed, struct str client)
 {
-    enum kinship found = KIN_NONE;
-    for (size_t i = 0; i < passed->count; i++) {
-        const struct broker_waiting *earlier = passed->message[i];
-        bool has_topic = str_eq(earlier->msg->topic, w->msg->topic);
-        bool has_client = str_eq(session_client_id(earlier->publisher->session),
-                                 session_client_id(w->publisher->session));
-        if (has_topic && has_client)
-            return KIN_BOTH;
-        if (has_topic || has_client)
-            found = KIN_CLIENT_OR_TOPIC;
-    }
-    return found;
+    for (size_t i = 0; i < passed->count; i++)
+        if (str_eq(passed->client[i], client))
+            return true;
+    return false;
 }
 
-static bool has_slow_lookup(const struct broker_loop *l, const struct broker_waiting *w)
+/* It was admitted as an ordinary message. From now on it delays only its own publisher. */
+static void charge_as_broadcast(struct broker_waiting *w)
 {
-    return w->publisher && w->held.lookup && !w->held.lookup->is_done &&
-           usec_until(w->held.since, broker_loop_now(l)) >= SLOW_LOOKUP_USEC;
+    struct broker_publishing p = broker_publishing_resume(w);
+    if (w->publisher && w->broadcast_cost == 0)
+        broker_admission_begin_broadcast(&p, STORES_STEP_RECEIVERS);
 }
 
 /* Returns the first message that may go on, or NULL. The lookup of a million receivers takes seconds,
- * so other clients pass it. A will has no client here, and must follow the messages of its own. */
+ * so other clients pass it. Large lookups end in their order, so a topic keeps its order too. */
 static struct broker_waiting *next_decided(struct broker_loop *l, enum stores_index_state index,
                                            enum hold_verdict *out)
 {
-    struct passed passed = {.count = 0};
+    struct passed passed;
+    passed.count = 0;
     list_each_item (w, &l->publish.held.waiting, struct broker_waiting, link) {
-        if (passed.count > 0 && !w->publisher)
-            return NULL;
         if (index == STORES_INDEX_PARTIAL && !w->held.lookup)
             hold_start_lookups(l);
-
-        enum kinship kinship = kinship_of(&passed, w);
-        if (kinship == KIN_BOTH)
+        if (has_large_lookup_pending(w))
+            charge_as_broadcast(w);
+        if (is_passed(&passed, w->msg->publisher))
             continue;
-        if (kinship == KIN_NONE) {
-            *out = hold_decide(l, w, index);
-            if (*out != HOLD_WAIT)
-                return w;
-            if (!has_slow_lookup(l, w))
-                return NULL;
-        }
 
-        if (passed.count == PASSED_MAX)
+        *out = hold_decide(l, w, index);
+        if (*out != HOLD_WAIT)
+            return w;
+        if (!has_large_lookup_pending(w) || passed.count == PASSED_MAX)
             return NULL;
-        passed.message[passed.count++] = w;
+        passed.client[passed.count++] = w->msg->publisher;
     }
     return NULL;
 }

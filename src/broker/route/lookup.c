@@ -73,6 +73,19 @@ bool broker_lookup_check_failing(struct broker_loop *l, struct broker_tenant *te
     return l->route.lookups.is_failing;
 }
 
+/* It leaves its place to another lookup. */
+static void match_delayed(void *arg)
+{
+    struct broker_lookup *lookup = arg;
+    struct broker_loop *l = lookup->loop;
+    lookup->is_large = true;
+    if (l) {
+        l->route.lookups.in_flight_count--;
+        l->route.lookups.done(l);
+        net_loop_defer(l->net, &l->turn_end);
+    }
+}
+
 static void match_done(void *arg, enum outcome outcome, struct dist_index *index)
 {
     struct broker_lookup *lookup = arg;
@@ -80,7 +93,7 @@ static void match_done(void *arg, enum outcome outcome, struct dist_index *index
     lookup->is_done = true;
     lookup->index = index;
     if (l) {
-        l->route.lookups.in_flight_count--;
+        l->route.lookups.in_flight_count -= !lookup->is_large;
         l->route.lookups.is_failing = outcome != OUTCOME_OK;
         list_del(&lookup->link);
         l->route.lookups.done(l);
@@ -98,7 +111,8 @@ void broker_lookup_flush(struct broker_loop *l)
         must(map_del(&l->route.lookups.by_topic, lookup->hash, lookup));
         list_push_back(&l->route.lookups.in_flight, &lookup->link);
         l->route.lookups.in_flight_count++;
-        stores_match(l->stores, lookup->tenant->name.view, lookup->topic, match_done, lookup);
+        stores_match(l->stores, lookup->tenant->name.view, lookup->topic, match_delayed, match_done,
+                     lookup);
     }
 }
 

@@ -16,6 +16,7 @@ struct broker_lookup {
     struct broker_tenant *tenant;
     uint32_t refs; /* one belongs to the request */
     bool is_done;
+    bool is_large; /* the topic has thousands of sessions, so the answer may take long */
     /* with is_done: the matching subscriptions only; NULL: no node answered */
     struct dist_index *index;
     struct str topic;

@@ -163,14 +163,12 @@ struct broker_target_group broker_target_group_of(const struct dist_group *g,
 {
     char text[DIST_TEXT_MAX];
     uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
-    struct broker_target_group target = {
-        .group = g, .filter = f, .id = hash_bytes(g->name, g->name_len, filter)};
     const struct dist_members *m = dist_group_members(g);
-    for (uint32_t i = 0; i < m->count; i++) {
-        target.has_persistent |= m->member[i]->kind == DIST_KIND_INBOX;
-        target.has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
-    }
-    return target;
+    return (struct broker_target_group){.group = g,
+                                        .filter = f,
+                                        .id = hash_bytes(g->name, g->name_len, filter),
+                                        .has_persistent = m->persistent_count > 0,
+                                        .has_acknowledging = m->acknowledging_count > 0};
 }
 
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)

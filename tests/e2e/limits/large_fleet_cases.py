@@ -1,12 +1,14 @@
 """Work that concerns many sessions finishes, and delays no other client.  SPDX-License-Identifier: Apache-2.0"""
 import json
+import os
 import re
+import threading
 import time
 
 from accounts import assert_disconnected
 from api import admin_request, api_get, api_node, wait_detached
 from case_runner import slow
-from clients import connected
+from clients import PERSISTENT, connected
 from clusters import disable_balancer, pause, place_replicas, ready_cluster, split, wait_ready
 from ctl import ctl
 from fleets import FAST_CONNECTS, store_fleet
@@ -116,7 +118,7 @@ def test_sessions_are_listed_and_expired_in_steps(w):
         listed += [session["clientId"] for session in page["sessions"]]
     assert listed == sorted(names)
 
-    assert_equal(admin_request(n, "DELETE", "/session", tenant_id="default", expiry_seconds=0, limit=600), (200, '{"removed":600}'))
+    assert_equal(admin_request(n, "DELETE", "/session", tenant_id="default", expiry_seconds=0, limit=600), (200, '{"removed":600,"more":true}'))
     assert_equal(ctl(w, n, "--yes", "session", "expire", "0")[:2], (0, "removed: 24300\n"))
     retry(lambda: assert_equal(route_count(n), len(staying)))
 
@@ -147,7 +149,7 @@ def test_node_without_the_index_reads_a_large_filter_in_pages(w):
     listeners = [connected(x) for x in (keeper, n, other)]
     for c in listeners:
         c.subscribe(("all", 1))
-    names = store_fleet(keeper.port, "all") + store_fleet(keeper.port, "all/#", 1500)
+    names = store_fleet(keeper.port, "all") + store_fleet(keeper.port, "all/#", 2500)
     store_fleet(keeper.port, "all2", 10)
 
     assert connected(n).publish("all", "hello", 1) == 0
@@ -199,3 +201,49 @@ def test_pages_list_each_connected_client_once(w):
     assert admin_request(n, "DELETE", "/kill", tenant_id="default", client_id="b1", client_type="test")[0] == 200
     assert_disconnected(clients[names.index("b1")], 0x98)
     assert clients[names.index("b10")].publish("t", "x", 1) == 0x10
+
+
+def store_gateways(n, count, filter_count):
+    names = ["gateway-%d" % number for number in range(count)]
+    for name in names:
+        c = connected(n, name, **PERSISTENT)
+        c.subscribe(*[(("%s/%d/" % (name, number)).ljust(200, "x"), 1) for number in range(filter_count)])
+        c.disconnect(wait=True)
+    wait_detached(n.api, names[-1])
+    return sorted(names)
+
+
+@slow("30,000 subscriptions")
+def test_steps_are_bounded_by_the_subscriptions_of_gateways(w):
+    n, n.api = api_node(w, data=True)
+    split(n.api, "inbox.store", HALVES)
+    names = store_gateways(n, 30, 1000)
+
+    listed, page = [], {"after": "a"}
+    while "after" in page:
+        page = api_get(n.api, "/subs", tenant_id="default", limit=200, after=page["after"])
+        assert len(page["subscriptions"]) <= 8000
+        listed += [sub["clientId"] for sub in page["subscriptions"]]
+    assert listed == [name for name in names for _ in range(1000)]
+
+    assert_equal(ctl(w, n, "--yes", "session", "expire", "0")[:2], (0, "removed: 30\n"))
+    retry(lambda: assert_equal(route_count(n), 0), 120)
+
+
+@slow("a node dies")
+def test_import_outlasts_the_death_of_a_node(w):
+    nodes = ready_cluster(w, 3)
+    for store in "inbox.store", "dist.worker":
+        place_replicas(nodes, store, voters=3, learners=0)
+    leader = roles(nodes, "inbox.store")[0]
+    n = next(x for x in nodes if x is not leader)
+    path = os.path.join(n.dir, "subscriptions")
+    with open(path, "w") as f:
+        f.writelines('{"kind":"subscription","clientId":"c%d","topicFilter":"t","qos":1}\n' % number for number in range(5000))
+
+    death = threading.Thread(target=lambda: (until(lambda: route_count(n) > 0), leader.kill()))
+    death.start()
+    code, _, errors = ctl(w, n, "--yes", "import", path)
+    death.join()
+    assert code == 0, errors
+    retry(lambda: assert_equal(route_count(n), 5000))

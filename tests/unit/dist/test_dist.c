@@ -58,7 +58,7 @@ START_TEST(route_commands)
     ck_assert_uint_eq(bad.n + w.r.out.row_count, 0);
 
     struct buf q = {0}, reply = {0};
-    dist_query_match(&q, STR("t"), STR("a/b"));
+    dist_query_match(&q, STR("t"), STR("a/b"), /*omits_members=*/false);
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
     struct dist_reply_cursor c = {.rest = buf_str(&reply)};
     struct dist_route got;
@@ -69,6 +69,36 @@ START_TEST(route_commands)
     ck_str(got.group, STR("g"));
     ck_str(got.filter, STR("a/+"));
     ck_assert(!dist_reply_match(&c, &got) && !c.is_bad);
+    buf_deinit(&q);
+    buf_deinit(&reply);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(match_of_a_large_filter_is_short)
+{
+    struct fixture w;
+    char name[16];
+    fixture_open(&w);
+    for (int i = 0; i < 6000; i++) {
+        snprintf(name, sizeof name, "c%d", i);
+        struct dist_route r = route_inbox("t", "all", name, 1);
+        r.share = i % 2 ? DIST_SHARE_UNORDERED : DIST_SHARE_NONE;
+        r.group = i % 2 ? STR("g") : STR("");
+        must(add_route(&w, &r, 0) == 0);
+    }
+
+    struct buf q = {0}, reply = {0};
+    dist_query_match(&q, STR("t"), STR("all"), /*omits_members=*/true);
+    ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
+    struct dist_reply_cursor c = {.rest = buf_str(&reply)};
+    struct dist_route got;
+    ck_assert(dist_reply_match(&c, &got) && c.rows.n > 0);
+    ck_assert(str_has_prefix(w.r.row[0].key.view, c.rows));
+    ck_assert(dist_reply_match(&c, &got));
+    ck_str(got.group, STR("g"));
+    ck_assert(!dist_reply_match(&c, &got) && !c.is_bad);
+
     buf_deinit(&q);
     buf_deinit(&reply);
     fixture_close(&w);
@@ -364,6 +394,7 @@ Suite *dist_suite(void)
     TCase *t = tcase_create("machine");
     tcase_set_timeout(t, 60);
     tcase_add_test(t, route_commands);
+    tcase_add_test(t, match_of_a_large_filter_is_short);
     tcase_add_test(t, routes_of_dead_nodes_are_collected);
     tcase_add_loop_test(t, replicas_agree, 0, 4);
     tcase_add_test(t, local_routes_survive_the_removal_of_their_range);

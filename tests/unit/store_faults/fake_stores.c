@@ -311,11 +311,12 @@ enum stores_index_state stores_index_state_get(const struct stores_client *c)
     return c->stores.index_state;
 }
 
-void stores_match(struct stores_client *c, struct str tenant, struct str topic, stores_match_cb *cb,
-                  void *arg)
+void stores_match(struct stores_client *c, struct str tenant, struct str topic,
+                  void (*delayed)(void *arg), stores_match_cb *cb, void *arg)
 {
     (void)tenant;
-    (void)topic;
+    if (str_eq(topic, STR("L")))
+        delayed(arg);
     call_new(c, FAKE_STORES_MATCH, arg)->match = cb;
 }
 

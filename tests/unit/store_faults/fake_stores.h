@@ -46,7 +46,7 @@ void fake_stores_hold(struct stores *s, enum fake_stores_op op);
 bool fake_stores_complete_last(struct stores *s);
 unsigned fake_stores_held_count(const struct stores *s);
 
-/* Sets the result of stores_index_state_get. */
+/* Sets the result of stores_index_state_get. Without the index, the topic L counts as large. */
 void fake_stores_set_index_state(struct stores *s, enum stores_index_state state);
 
 /* The first byte of each stored message, in order. */

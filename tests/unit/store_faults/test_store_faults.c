@@ -498,13 +498,12 @@ START_TEST(publish_asks_peers_for_missing_subscriptions)
 }
 END_TEST
 
-/* The topic t has a million receivers. */
-START_TEST(other_clients_pass_a_slow_lookup)
+START_TEST(other_clients_pass_a_large_lookup)
 {
     fake_stores_set_index_state(stores, STORES_INDEX_PARTIAL);
     fake_stores_hold(stores, FAKE_STORES_MATCH);
     ck_assert_uint_eq(CONNECT_CLEAN(), 0);
-    SEND("\x32\x07\0\1t\0\1\0a\x32\x07\0\1u\0\2\0b");
+    SEND("\x32\x07\0\1L\0\1\0a\x32\x07\0\1u\0\2\0b");
     TURN_UNTIL(fake_stores_held_count(stores) == 2);
     ck_assert(fake_stores_complete_last(stores));
 
@@ -515,13 +514,16 @@ START_TEST(other_clients_pass_a_slow_lookup)
     SEND("\x32\x07\0\1v\0\1\0c\x32\x07\0\1u\0\2\0d");
     TURN_UNTIL(fake_stores_held_count(stores) == 3);
     ck_assert(fake_stores_complete_last(stores) && fake_stores_complete_last(stores));
-    ck_assert_int_eq(receive_packet(4).p[1], 1);
-    ck_assert(str_eq(fake_stores_inserted(stores), STR("c")));
+    for (char id = 1; id <= 2; id++)
+        ck_assert_int_eq(receive_packet(4).p[1], id);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("cd")));
 
+    close(fd);
+    fd = first_fd;
     ck_assert(fake_stores_complete_last(stores));
-    ck_assert_int_eq(receive_packet(4).p[1], 2);
-    ck_assert(str_eq(fake_stores_inserted(stores), STR("cabd")));
-    close(first_fd);
+    for (char id = 1; id <= 2; id++)
+        ck_assert_int_eq(receive_packet(4).p[1], id);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("cdab")));
 }
 END_TEST
 
@@ -674,7 +676,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, qos2_publish_does_not_overtake_one_of_a_lost_session);
     tcase_add_test(t, reads_stop_until_a_refusal_is_sent);
     tcase_add_test(t, publish_asks_peers_for_missing_subscriptions);
-    tcase_add_test(t, other_clients_pass_a_slow_lookup);
+    tcase_add_test(t, other_clients_pass_a_large_lookup);
     tcase_add_test(t, publish_fails_when_no_peer_answers);
     tcase_add_test(t, failed_will_is_published_again);
     tcase_add_test(t, will_that_another_node_published_is_dropped);

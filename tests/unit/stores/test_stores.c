@@ -636,6 +636,12 @@ static void on_count(void *arg, enum outcome outcome, uint64_t count)
     answer_done(a, outcome);
 }
 
+static void on_sessions_expired(void *arg, enum outcome outcome, uint64_t count, bool is_more)
+{
+    ck_assert(!is_more);
+    on_count(arg, outcome, count);
+}
+
 static void on_retained_expired(void *arg, enum outcome outcome, uint64_t count, struct str after)
 {
     ck_assert_uint_eq(after.n, 0);
@@ -664,7 +670,8 @@ START_TEST(sessions_are_listed_and_expired)
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     ck_assert(a.is_last);
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_count, &a));
+    CALL_AND_WAIT(
+        a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_sessions_expired, &a));
     ck_assert_uint_eq(a.count, 0); /* it is connected */
     CALL_AND_WAIT(
         a, stores_detach(client[1], &s,
@@ -672,9 +679,11 @@ START_TEST(sessions_are_listed_and_expired)
                          answer_done, &a));
     CALL_AND_WAIT(a, stores_list_sessions(client[1], &q, on_session_page, &a));
     ck_str(buf_str(&page_text), STR("sensor-a/#"));
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 3600, UINT64_MAX, on_count, &a));
+    CALL_AND_WAIT(
+        a, stores_expire_sessions(client[0], TENANT, 3600, UINT64_MAX, on_sessions_expired, &a));
     ck_assert_uint_eq(a.count, 0); /* too recent */
-    CALL_AND_WAIT(a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_count, &a));
+    CALL_AND_WAIT(
+        a, stores_expire_sessions(client[0], TENANT, 0, UINT64_MAX, on_sessions_expired, &a));
     ck_assert_int_eq(a.outcome, OUTCOME_OK);
     ck_assert_uint_eq(a.count, 1);
     CALL_AND_WAIT(a, stores_count_sessions(client[0], TENANT, on_count, &a));
