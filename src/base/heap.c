@@ -6,6 +6,8 @@
 
 #include "base/mem.h"
 
+#define PREFETCH_AHEAD 8
+
 void heap_deinit(struct heap *h)
 {
     h->slot = mem_free(h->slot);
@@ -80,8 +82,11 @@ void heap_del(struct heap *h, struct heap_node *node)
 
 static void heapify(struct heap *h)
 {
-    for (size_t i = 0; i < h->count; i++)
+    for (size_t i = 0; i < h->count; i++) {
+        if (i + PREFETCH_AHEAD < h->count)
+            __builtin_prefetch(h->slot[i + PREFETCH_AHEAD].node);
         h->slot[i].node->position = i + 1;
+    }
     for (size_t i = h->count / 2; i-- > 0;)
         sift_down(h, i, h->slot[i]);
 }
@@ -92,6 +97,9 @@ void heap_split(struct heap *h, struct heap *out,
     size_t kept = 0;
     must(out->count == 0);
     for (size_t i = 0; i < h->count; i++) {
+        if (i + PREFETCH_AHEAD < h->count)
+            mem_prefetch(h->slot[i + PREFETCH_AHEAD].node);
+
         struct heap_slot s = h->slot[i];
         if (!is_cut(arg, s.node)) {
             h->slot[kept++] = s;

@@ -95,7 +95,7 @@ static size_t mark_for_move(struct map *m, bool (*is_cut)(void *arg, void *item)
     size_t count = 0;
     for (size_t i = 0; i < m->cap; i++) {
         if (i + PREFETCH_AHEAD < m->cap && m->slot[i + PREFETCH_AHEAD].item != NULL)
-            __builtin_prefetch(m->slot[i + PREFETCH_AHEAD].item);
+            mem_prefetch(m->slot[i + PREFETCH_AHEAD].item);
         void *item = m->slot[i].item;
         if (item == NULL || !is_cut(arg, item))
             continue;

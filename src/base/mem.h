@@ -28,3 +28,10 @@ void *mem_free(void *p);
 /* Grows an array of items with `item` bytes each, so that it has room for `need` items, by doubling
  * *cap.  Returns the array. */
 void *mem_grow(void *p, size_t *cap, size_t need, size_t item) must_use;
+
+/* For a loop over many scattered objects: loads the first 256 bytes of one that comes soon. */
+static inline void mem_prefetch(const void *p)
+{
+    for (uintptr_t offset = 0; offset < 256; offset += 64)
+        __builtin_prefetch((const void *)((uintptr_t)p + offset));
+}
