@@ -324,13 +324,21 @@ static int judge(const struct exchange *x)
     return CTL_EXIT_PROTOCOL;
 }
 
+/* A change of leader between the steps of one request ends it with CONFLICT. */
+static bool is_passing_refusal(const struct http_answer *answer)
+{
+    struct str word = buf_str(&answer->body);
+    return answer->status / 100 != 2 &&
+           (str_eq(word, STR("TRY_LATER")) || str_eq(word, STR("CONFLICT")));
+}
+
 /* One of a million requests always meets the death of a node. */
 static int resend_while_store_is_silent(struct exchange *x)
 {
     usec_t end = net_clock_now() + PATIENCE_USEC;
     int code = 0;
-    while (code == 0 && x->options->is_patient && x->answer.status / 100 != 2 &&
-           str_eq(buf_str(&x->answer.body), STR("TRY_LATER")) && net_clock_now() < end) {
+    while (code == 0 && x->options->is_patient && is_passing_refusal(&x->answer) &&
+           net_clock_now() < end) {
         sleep(1);
         http_answer_deinit(&x->answer);
         x->answer = (struct http_answer){.status = 0};
