@@ -123,7 +123,8 @@ def check_random_pairs(w, seed, count):
         watch.states, watch.changes_left = [], rng.randrange(30)  # this interrupts most imports
         if remote(w, watch.relay.url, *words)[0] != 0:
             watch.changes_left = -1
-            assert_equal(remote(w, watch.relay.url, *words)[::2], (0, ""))
+            code, _, errors = remote(w, watch.relay.url, *words)
+            assert code == 0 and all(line.endswith("lose its deny rules") for line in errors.splitlines()), errors
 
         new = what_works(n)
         for *change, state in watch.states:

@@ -1,5 +1,6 @@
 """Nodes of released versions.  SPDX-License-Identifier: Apache-2.0"""
 import os
+import signal
 import subprocess
 
 from api import api_get, with_api
@@ -13,13 +14,14 @@ WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
 PREVIOUS = "84138b1c"  # 0.2.0
 FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4, PREVIOUS: 5}  # in the file FORMAT
 FORMAT = 6
+RELEASES = os.path.join(TOP, "build/releases")
 
 
 def release(commit):
     """The path of bilrostd of this commit, with bilrostctl and the example plugin beside it."""
     made = subprocess.run([os.path.join(TOP, "scripts/ci/build-releases"), commit], capture_output=True, text=True, check=False)
     assert made.returncode == 0, made.stderr[-2000:]
-    return os.path.join(TOP, "build/releases", commit, "build/bilrostd")
+    return os.path.join(RELEASES, commit, "build/bilrostd")
 
 
 def install(node, broker):
@@ -47,7 +49,9 @@ def old_cluster(w, count=3, commit=THIRD):
 
 
 def restart_with(n, broker):
-    assert n.terminate() == 0
+    """A released version may crash at the very end of its stop, when it has closed the socket of gossip."""
+    is_released = n.args.broker.startswith(RELEASES)
+    assert n.terminate() in ((0, -signal.SIGSEGV) if is_released else (0,))
     install(n, broker)
     n.start().wait_ready()
 
