@@ -34,7 +34,7 @@ enum { /* field tags of all record kinds */
        TAG_TOPIC,
        TAG_FROM,
        TAG_ROWS,
-       TAG_OMITS_MEMBERS,
+       TAG_MEMBERS,
 };
 
 /* filters per step; small, so that a reply has hardly more than route_max routes */
@@ -281,14 +281,14 @@ void dist_query_stat(struct buf *out, struct str tenant)
     codec_record_bytes(out, TAG_TENANT, tenant);
 }
 
-void dist_query_match(struct buf *out, struct str tenant, struct str topic, bool omits_members)
+void dist_query_match(struct buf *out, struct str tenant, struct str topic,
+                      enum dist_match_members members)
 {
     codec_record_begin(out, KIND_MATCH, VERSION);
     codec_record_bytes(out, TAG_TENANT, tenant);
     codec_record_bytes(out, TAG_TOPIC, topic);
     codec_record_u64(out, TAG_ROWS, 1);
-    if (omits_members)
-        codec_record_u64(out, TAG_OMITS_MEMBERS, 1);
+    codec_record_u64(out, TAG_MEMBERS, members);
 }
 
 void dist_query_rows(struct buf *out, struct str from, uint32_t row_max)
@@ -320,8 +320,8 @@ struct request {
     struct uuid node;
     uint64_t epoch, cursor, route_max;
     struct str tenant, topic, from;
-    bool reads_rows; /* an older node does not */
-    bool omits_members;
+    bool reads_rows;  /* an older node does not */
+    uint64_t members; /* enum dist_match_members */
 };
 
 static bool request_decode(struct codec_cursor *c, struct request *out)
@@ -345,8 +345,8 @@ static bool request_decode(struct codec_cursor *c, struct request *out)
             out->route_max = f.u64;
         else if (f.tag == TAG_ROWS)
             out->reads_rows = true;
-        else if (f.tag == TAG_OMITS_MEMBERS)
-            out->omits_members = true;
+        else if (f.tag == TAG_MEMBERS)
+            out->members = f.u64;
     }
     return !c->bad;
 }
@@ -452,19 +452,38 @@ static void put_receiver(struct buf *reply, struct dist_route *r, const struct d
         dist_wire_put(reply, TAG_ADD, r, /*member_max=*/0);
 }
 
-static void put_members(const struct request *q, struct buf *reply, struct dist_route *r,
-                        const struct dist_members *members)
+/* Appends the first member that is persistent, or the first with QoS 1 or 2. */
+static void put_first_member(struct buf *reply, struct dist_route *r, const struct dist_group *g,
+                             bool is_persistent)
 {
-    if (!q->omits_members || members->persistent_count <= MATCH_MEMBERS_MAX) {
-        for (uint32_t i = 0; i < members->count; i++)
-            put_receiver(reply, r, members->member[i]);
+    struct dist_member_cursor members = dist_group_members(g);
+    for (const struct dist_receiver *c; (c = dist_member_next(&members)) != NULL;) {
+        if (is_persistent ? c->kind == DIST_KIND_INBOX : (c->options & DIST_OPTION_QOS) > 0) {
+            put_receiver(reply, r, c);
+            return;
+        }
+    }
+}
+
+static void put_members(const struct request *q, struct buf *reply, struct dist_route *r,
+                        const struct dist_group *g)
+{
+    if (q->members == DIST_MEMBERS_FOR_QUEUE && g->persistent_count > MATCH_MEMBERS_MAX) {
+        put_first_member(reply, r, g, /*is_persistent=*/true);
         return;
     }
 
-    uint32_t i = 0;
-    while (members->member[i]->kind != DIST_KIND_INBOX)
-        i++;
-    put_receiver(reply, r, members->member[i]);
+    bool is_sample =
+        q->members == DIST_MEMBERS_SAMPLE && g->persistent_count >= DIST_MEMBER_SAMPLE_SIZE;
+    uint32_t left_count = is_sample ? DIST_MEMBER_SAMPLE_SIZE : UINT32_MAX;
+    struct dist_member_cursor members = dist_group_members(g);
+    for (const struct dist_receiver *c; left_count > 0 && (c = dist_member_next(&members));) {
+        put_receiver(reply, r, c);
+        left_count -= dist_receiver_is_live(c);
+    }
+
+    if (is_sample && dist_group_has_acknowledging(g))
+        put_first_member(reply, r, g, /*is_persistent=*/false);
 }
 
 /* Names the rows of the persistent sessions, and appends the node routes among the receivers. */
@@ -513,10 +532,9 @@ static void put_filter(struct machine *m, const struct request *q, struct buf *r
 
     const struct dist_group *g = dist_filter_groups(f);
     for (; g != NULL; g = dist_group_next(g)) {
-        const struct dist_members *members = dist_group_members(g);
         r.share = (enum dist_share)g->share;
         r.group = str_view(g->name, g->name_len);
-        put_members(q, reply, &r, members);
+        put_members(q, reply, &r, g);
     }
 }
 

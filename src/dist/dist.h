@@ -71,11 +71,20 @@ must_use bool dist_reply_row(struct str *rest, struct str *out_key, struct dist_
 void dist_query_stat(struct buf *out, struct str tenant);
 must_use bool dist_reply_stat(struct str reply, struct dist_tenant_stat *out);
 
+#define DIST_MEMBER_SAMPLE_SIZE 1000u
+
+/* What a match returns of a group with many persistent members. An older node returns all. */
+enum dist_match_members {
+    DIST_MEMBERS_ALL,
+    DIST_MEMBERS_FOR_QUEUE, /* one persistent member, which makes a publisher use the queue */
+    DIST_MEMBERS_SAMPLE,    /* DIST_MEMBER_SAMPLE_SIZE, and one with QoS 1 or 2 if there is one */
+};
+
 /* Requests the routes that match this topic, for a node without a replica. Read them with
  * dist_reply_match until it returns false. If a filter has many persistent sessions, the reply has only
- * the common start of their keys, for dist_query_rows. The client identifier follows it.
- * With omits_members, a group with many persistent members has only one of them. */
-void dist_query_match(struct buf *out, struct str tenant, struct str topic, bool omits_members);
+ * the common start of their keys, for dist_query_rows. The client identifier follows it. */
+void dist_query_match(struct buf *out, struct str tenant, struct str topic,
+                      enum dist_match_members members);
 struct dist_reply_cursor {
     struct str rest;
     struct str rows; /* not empty: this start of keys stands in place of a route */

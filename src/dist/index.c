@@ -11,6 +11,7 @@
 #include "dist/index_priv.h"
 
 #include "base/mem.h"
+#include "dist/group_priv.h"
 
 static void free_mem(void *p)
 {
@@ -189,12 +190,22 @@ static void prune(struct dist_index *index, struct dist_tenant *t, struct dist_t
     }
 }
 
+struct dist_filter_ext *dist_filter_ext_ensure(struct dist_filter *f)
+{
+    struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
+    if (ext == NULL) {
+        ext = mem_new(sizeof *ext);
+        atomic_store_explicit(&f->ext, ext, memory_order_release);
+    }
+    return ext;
+}
+
 /* Unlinks the entry if it has no routes and its host slot is empty. Returns true if it did. */
 bool dist_filter_remove_if_unused(struct dist_index *index, struct dist_tenant *t,
                                   struct dist_filter *f)
 {
     struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_relaxed);
-    if (ext != NULL && ext->receiver_count == 0 && ext->group_count == 0) {
+    if (ext != NULL && ext->receiver_count == 0 && ext->groups == NULL) {
         atomic_store_explicit(&f->ext, NULL, memory_order_release);
         dist_index_retire(index, ext, free_ext);
         ext = NULL;
@@ -243,15 +254,7 @@ static void filter_free(struct dist_filter *f)
             next = atomic_load_explicit(&r->next, memory_order_relaxed);
             mem_free(r);
         }
-        for (struct dist_group *g = atomic_load_explicit(&ext->group, memory_order_relaxed), *next;
-             g != NULL; g = next) {
-            next = atomic_load_explicit(&g->next, memory_order_relaxed);
-            struct dist_members *members = atomic_load_explicit(&g->members, memory_order_relaxed);
-            for (uint32_t i = 0; i < members->count; i++)
-                mem_free(members->member[i]);
-            mem_free(members);
-            mem_free(g);
-        }
+        dist_groups_free(atomic_load_explicit(&ext->groups, memory_order_relaxed));
         free_ext(ext);
     }
     mem_free(f);

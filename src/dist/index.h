@@ -93,12 +93,15 @@ struct dist_node {
 /* One receiver in a list, or a member of a group. For readers, only `next` changes. */
 struct dist_receiver {
     struct dist_receiver *_Atomic next;
-    struct dist_receiver *prev; /* used by the writer only */
-    struct dist_node *node;     /* NODE, MEMBER; else NULL */
+    union {                         /* used by the writer only */
+        struct dist_receiver *prev; /* in a list */
+        uint32_t place;             /* in a group */
+    };
+    struct dist_node *node; /* NODE, MEMBER; else NULL */
     uint64_t session;
     uint64_t incarnation;
     uint32_t sub_id;
-    uint32_t hash;  /* low bits of that of its identity, in the table of a filter */
+    uint32_t hash;  /* low bits of that of its identity, in a table */
     uint32_t owner; /* used by the writer only */
     uint16_t client_len;
     uint8_t kind; /* enum dist_kind */
@@ -106,15 +109,19 @@ struct dist_receiver {
     char client[];
 };
 
-/* The members of a group at one moment. */
+/* The members of a group in the order of their arrival. One that leaves makes its place vacant. */
 struct dist_members {
-    uint32_t count, persistent_count, acknowledging_count; /* the latter have QoS 1 or 2 */
-    struct dist_receiver *member[];                        /* followed by the hash of each */
+    _Atomic uint32_t place_count; /* never 0 */
+    uint32_t cap;
+    struct dist_receiver *_Atomic place[]; /* NULL: vacant */
 };
 
 struct dist_group {
     struct dist_group *_Atomic next;
-    struct dist_members *_Atomic members; /* never NULL, and never empty while linked */
+    struct dist_members *_Atomic members;
+    _Atomic uint32_t member_count; /* never 0 */
+    _Atomic uint32_t persistent_count;
+    _Atomic uint32_t acknowledging_count; /* members with QoS 1 or 2 */
     uint16_t name_len;
     uint8_t share; /* enum dist_share */
     char name[];
@@ -239,6 +246,10 @@ const struct dist_receiver *dist_filter_member_find(const struct dist_index *ind
 
 const struct dist_group *dist_filter_groups(const struct dist_filter *f);
 
+/* The group with this name, or NULL. f may be NULL. Only the writer may change the group. */
+struct dist_group *dist_group_find(const struct dist_index *index, const struct dist_filter *f,
+                                   enum dist_share share, struct str name);
+
 static inline const struct dist_receiver *dist_receiver_next(const struct dist_receiver *r)
 {
     return atomic_load_explicit(&r->next, memory_order_acquire);
@@ -249,9 +260,62 @@ static inline const struct dist_group *dist_group_next(const struct dist_group *
     return atomic_load_explicit(&g->next, memory_order_acquire);
 }
 
-static inline const struct dist_members *dist_group_members(const struct dist_group *g)
+static inline uint32_t dist_group_size(const struct dist_group *g)
 {
-    return atomic_load_explicit(&g->members, memory_order_acquire);
+    return atomic_load_explicit(&g->member_count, memory_order_relaxed);
+}
+
+static inline bool dist_group_has_persistent(const struct dist_group *g)
+{
+    return atomic_load_explicit(&g->persistent_count, memory_order_relaxed) > 0;
+}
+
+static inline bool dist_group_has_acknowledging(const struct dist_group *g)
+{
+    return atomic_load_explicit(&g->acknowledging_count, memory_order_relaxed) > 0;
+}
+
+static inline uint32_t dist_members_place_count(const struct dist_members *m)
+{
+    return atomic_load_explicit(&m->place_count, memory_order_acquire);
+}
+
+static inline struct dist_receiver *dist_members_at(const struct dist_members *m, uint32_t place)
+{
+    return atomic_load_explicit(&m->place[place], memory_order_acquire);
+}
+
+/* Visits each member once. Members that join or leave meanwhile may be left out. */
+struct dist_member_cursor {
+    const struct dist_members *members;
+    uint32_t at;         /* the next place */
+    uint32_t left_count; /* of places */
+    uint32_t place_count;
+};
+
+/* Begins at the place with this number, modulo their count, and continues at the first after the last. */
+static inline struct dist_member_cursor dist_group_members_from(const struct dist_group *g,
+                                                                uint32_t place)
+{
+    const struct dist_members *m = atomic_load_explicit(&g->members, memory_order_acquire);
+    uint32_t count = dist_members_place_count(m);
+    return (struct dist_member_cursor){m, place % count, count, count};
+}
+
+static inline struct dist_member_cursor dist_group_members(const struct dist_group *g)
+{
+    return dist_group_members_from(g, 0);
+}
+
+/* Returns NULL at the end. Only the writer may change the member. */
+static inline struct dist_receiver *dist_member_next(struct dist_member_cursor *c)
+{
+    struct dist_receiver *r = NULL;
+    for (; r == NULL && c->left_count > 0; c->left_count--) {
+        r = dist_members_at(c->members, c->at);
+        c->at = c->at + 1 < c->place_count ? c->at + 1 : 0;
+    }
+    return r;
 }
 
 /* Tells whether the receiver is persistent or its node is not known to be dead. */

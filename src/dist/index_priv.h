@@ -34,19 +34,23 @@ struct dist_table {
     _Atomic uint64_t slot[];
 };
 
-/* The edges of a trie, or the receivers of a filter. */
+/* Edges of a trie, receivers, groups or members. */
 struct dist_slots {
     struct dist_table *_Atomic table;
     size_t live, used; /* slots with an item, and slots with an item or a tombstone */
 };
 
+struct dist_groups {
+    struct dist_group *_Atomic first;
+    struct dist_slots by_name;
+};
+
 /* Data that few filters need: several routes, persistent receivers and groups. */
 struct dist_filter_ext {
     struct dist_receiver *_Atomic receiver;
-    struct dist_group *_Atomic group;
-    struct dist_slots by_identity; /* finds a receiver once there are many */
+    struct dist_groups *_Atomic groups; /* NULL: none */
+    struct dist_slots by_identity;      /* finds a receiver once there are many */
     _Atomic uint32_t receiver_count;
-    uint32_t group_count;
 };
 
 struct dist_filter {
@@ -110,6 +114,9 @@ void dist_edge_del(struct dist_slots *e, const struct dist_trie *t);
 /* slots.c: each item has the low 32 bits of its hash at hash_offset. Readers see each change at once. */
 void dist_slots_put(struct dist_index *index, struct dist_slots *s, uint64_t hash, void *item,
                     size_t hash_offset);
+/* Any thread. */
+void *dist_slots_find(const struct dist_slots *s, uint64_t hash,
+                      bool (*has_key)(const void *item, const void *key), const void *key);
 /* The replacement has the same hash; NULL removes the item. */
 void dist_slots_replace(struct dist_slots *s, uint32_t hash, const void *item,
                         const void *replacement);
@@ -144,6 +151,7 @@ void dist_index_commit(struct dist_index *index);
 /* Returns the entry of a filter, and creates missing trie nodes. */
 struct dist_filter *dist_filter_ensure(struct dist_index *index, struct dist_tenant *t,
                                        struct str filter);
+struct dist_filter_ext *dist_filter_ext_ensure(struct dist_filter *f);
 struct dist_tenant *dist_tenant_ensure(struct dist_index *index, struct str name);
 /* Removes an entry without routes and host slot, and the trie nodes that only it needs. Returns
  * true if the entry was removed. */

@@ -173,12 +173,6 @@ uint32_t dist_filter_receiver_count(const struct dist_filter *f)
     return ext != NULL ? atomic_load_explicit(&ext->receiver_count, memory_order_relaxed) : 0;
 }
 
-const struct dist_group *dist_filter_groups(const struct dist_filter *f)
-{
-    const struct dist_filter_ext *ext = atomic_load_explicit(&f->ext, memory_order_acquire);
-    return ext != NULL ? atomic_load_explicit(&ext->group, memory_order_acquire) : NULL;
-}
-
 /* Returns the length of the filter's text. If `end` is set, writes the text backwards from there,
  * from the last level up to the root. */
 static size_t build_text(const struct dist_filter *f, char *end)

@@ -1,4 +1,4 @@
-/* The writer's part of the hash tables that any thread reads without a lock.
+/* Hash tables that one thread writes and any thread reads without a lock.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "dist/index_priv.h"
@@ -66,6 +66,24 @@ void dist_slots_put(struct dist_index *index, struct dist_slots *s, uint64_t has
     table_put(atomic_load_explicit(&s->table, memory_order_relaxed), low_bits, v,
               memory_order_release, &s->used);
     s->live++;
+}
+
+void *dist_slots_find(const struct dist_slots *s, uint64_t hash,
+                      bool (*has_key)(const void *item, const void *key), const void *key)
+{
+    const struct dist_table *t = atomic_load_explicit(&s->table, memory_order_acquire);
+    if (t == NULL)
+        return NULL;
+
+    for (size_t i = (uint32_t)hash & t->mask;; i = (i + 1) & t->mask) {
+        uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_acquire);
+        if (v == 0)
+            return NULL;
+
+        void *item = (void *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK);
+        if (v != DIST_SLOT_TOMBSTONE && v >> 48 == hash >> 48 && has_key(item, key))
+            return item;
+    }
 }
 
 /* A removal leaves a tombstone, so that readers keep probing past the slot. */

@@ -58,13 +58,12 @@ static void visit_filter(struct visitor *v, struct dist_filter *f)
     struct dist_receiver *c = atomic_load_explicit(&ext->receiver, memory_order_relaxed);
     for (; c != NULL; c = atomic_load_explicit(&c->next, memory_order_relaxed))
         visit_receiver(v, f, c, &r);
-    const struct dist_group *g = atomic_load_explicit(&ext->group, memory_order_relaxed);
-    for (; g != NULL; g = dist_group_next(g)) {
-        const struct dist_members *m = dist_group_members(g);
+    for (const struct dist_group *g = dist_filter_groups(f); g != NULL; g = dist_group_next(g)) {
+        struct dist_member_cursor members = dist_group_members(g);
         r.share = (enum dist_share)g->share;
         r.group = str_view(g->name, g->name_len);
-        for (uint32_t i = 0; i < m->count; i++)
-            visit_receiver(v, f, m->member[i], &r);
+        while ((c = dist_member_next(&members)) != NULL)
+            visit_receiver(v, f, c, &r);
     }
 }
 

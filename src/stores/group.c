@@ -10,6 +10,7 @@
 
 #include "codec/cursor.h"
 #include "codec/msg.h"
+#include "dist/dist.h"
 #include "inbox/named.h"
 #include "kv/damage.h"
 #include "stores/op_priv.h"
@@ -175,14 +176,10 @@ static const struct dist_group *group_find(const struct dist_index *index, struc
                                            struct str group)
 {
     struct codec_topic_filter f;
-    const struct dist_filter *entry =
-        filter_of(group, &f) ? dist_index_find(index, tenant, f.filter) : NULL;
-    for (const struct dist_group *g = entry != NULL ? dist_filter_groups(entry) : NULL; g != NULL;
-         g = dist_group_next(g))
-        if (g->share == (uint8_t)stores_route_share(&f) &&
-            str_eq(str_view(g->name, g->name_len), f.group))
-            return g;
-    return NULL;
+    if (!filter_of(group, &f))
+        return NULL;
+    return dist_group_find(index, dist_index_find(index, tenant, f.filter), stores_route_share(&f),
+                           f.group);
 }
 
 static void read_routes(struct group_op *request, struct str filter, stores_match_cb *cb)
@@ -214,12 +211,14 @@ static void on_qos_routes(void *arg, enum outcome outcome, struct dist_index *in
     struct group_op *request = arg;
     const struct dist_group *g =
         outcome == OUTCOME_OK ? group_find(index, request->ref.tenant, request->ref.client) : NULL;
-    const struct dist_members *m = g != NULL ? dist_group_members(g) : NULL;
     bool has_acknowledging = outcome == OUTCOME_OK && inbox_is_named(request->ref.client) &&
                              has_acknowledging_reader(index, &request->ref);
-    for (uint32_t i = 0; m != NULL && i < m->count; i++)
-        has_acknowledging |= (m->member[i]->options & DIST_OPTION_QOS) > 0;
-    request->checked(request->arg, outcome, m != NULL ? m->count : 0, has_acknowledging);
+    has_acknowledging |= g != NULL && dist_group_has_acknowledging(g);
+
+    uint32_t count = g != NULL ? dist_group_size(g) : 0;
+    if (count >= DIST_MEMBER_SAMPLE_SIZE) /* there may be any number more */
+        count = UINT32_MAX;
+    request->checked(request->arg, outcome, count, has_acknowledging);
     stores_op_free(&request->op);
     if (index != NULL)
         dist_index_free(index);
@@ -237,6 +236,9 @@ void stores_group_count_subscribers(struct stores_client *c, const struct stores
 }
 
 /* ---- the end of a queue ---- */
+
+/* One living member keeps the queue. The next check, or the audit of routes, finds further ended ones. */
+#define MEMBER_CHECK_MAX 32
 
 /* A persistent member whose session may have ended. */
 struct member_op {
@@ -290,11 +292,15 @@ static bool members_check(struct stores_client *c, const struct dist_index *inde
                           struct str tenant, struct str group)
 {
     const struct dist_group *g = group_find(index, tenant, group);
-    const struct dist_members *m = g != NULL ? dist_group_members(g) : NULL;
-    for (uint32_t i = 0; m != NULL && i < m->count; i++)
-        if (m->member[i]->kind == DIST_KIND_INBOX)
-            member_check(c, tenant, group, m->member[i]);
-    return g != NULL;
+    if (g == NULL)
+        return false;
+
+    struct dist_member_cursor members = dist_group_members(g);
+    const struct dist_receiver *r;
+    for (unsigned i = 0; i < MEMBER_CHECK_MAX && (r = dist_member_next(&members)) != NULL; i++)
+        if (r->kind == DIST_KIND_INBOX)
+            member_check(c, tenant, group, r);
+    return true;
 }
 
 /* A node that starts with damaged routes may have missed their salvage. */

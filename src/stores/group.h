@@ -52,7 +52,7 @@ void stores_group_progress(struct stores_client *c, const struct stores_session 
                            const struct stores_progress *p, stores_done *done, void *arg);
 
 /* Counts the sessions that subscribe to the group, connected or not, and tells whether one has QoS 1 or 2.
- * A named queue waits for any future reader, so its count is 0. */
+ * A named queue waits for any future reader, so its count is 0.  That of a huge group is UINT32_MAX. */
 typedef void stores_group_count_cb(void *arg, enum outcome outcome, uint32_t count,
                                    bool has_acknowledging);
 void stores_group_count_subscribers(struct stores_client *c, const struct stores_session *member,

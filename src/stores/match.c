@@ -222,7 +222,9 @@ void stores_match(struct stores_client *c, struct str tenant, struct str topic,
 {
     struct match *match = match_new(c, tenant, cb, arg);
     match->delayed = delayed;
-    dist_query_match(&match->op.bytes, tenant, topic, stores_can(c, FORMAT_CAN_GROUP_QUEUES));
+    dist_query_match(&match->op.bytes, tenant, topic,
+                     stores_can(c, FORMAT_CAN_GROUP_QUEUES) ? DIST_MEMBERS_FOR_QUEUE
+                                                            : DIST_MEMBERS_ALL);
     send_query(match);
 }
 
@@ -231,6 +233,6 @@ void stores_match_some(struct stores_client *c, struct str tenant, struct str to
 {
     struct match *match = match_new(c, tenant, cb, arg);
     buf_put_str(&match->client_prefix, client_prefix);
-    dist_query_match(&match->op.bytes, tenant, topic, /*omits_members=*/false);
+    dist_query_match(&match->op.bytes, tenant, topic, DIST_MEMBERS_SAMPLE);
     send_query(match);
 }

@@ -204,7 +204,8 @@ typedef void stores_match_cb(void *arg, enum outcome outcome, struct dist_index 
  * is called first. Such matches take turns, each when the broadcasts before it are sent. */
 void stores_match(struct stores_client *c, struct str tenant, struct str topic,
                   void (*delayed)(void *arg), stores_match_cb *cb, void *arg);
-/* Has all members, but outside shared groups it may lack the sessions whose name does not begin so. */
+/* Has a sample of a large group (DIST_MEMBERS_SAMPLE). Outside shared groups it may lack the sessions
+ * whose name does not begin so. */
 void stores_match_some(struct stores_client *c, struct str tenant, struct str topic,
                        struct str client_prefix, stores_match_cb *cb, void *arg);
 

@@ -354,12 +354,10 @@ uint64_t broker_group_member_count(struct broker *b, struct str tenant,
                                    const struct codec_topic_filter *f)
 {
     const struct dist_filter *entry = dist_index_find(b->loop[0].routes, tenant, f->filter);
-    uint8_t share =
-        f->kind == CODEC_TOPIC_OSHARE ? DIST_SHARE_ORDERED : (uint8_t)DIST_SHARE_UNORDERED;
-    const struct dist_group *g = entry ? dist_filter_groups(entry) : NULL;
-    while (g && (g->share != share || !str_eq(str_view(g->name, g->name_len), f->group)))
-        g = dist_group_next(g);
-    return g ? dist_group_members(g)->count : 0;
+    enum dist_share share =
+        f->kind == CODEC_TOPIC_OSHARE ? DIST_SHARE_ORDERED : DIST_SHARE_UNORDERED;
+    const struct dist_group *g = dist_group_find(b->loop[0].routes, entry, share, f->group);
+    return g ? dist_group_size(g) : 0;
 }
 
 /* ---- subscriptions ---- */

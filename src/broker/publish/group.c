@@ -188,13 +188,16 @@ static void member_put(struct buf *b, const struct dist_receiver *r)
 static const struct dist_receiver *member_find(const struct broker_target_group *g,
                                                const struct buf *b)
 {
-    const struct dist_members *m = g ? dist_group_members(g->group) : NULL;
-    const struct dist_receiver *r = NULL;
+    if (!g)
+        return NULL;
+
+    struct dist_member_cursor members = dist_group_members(g->group);
     struct buf one = {0};
-    for (uint32_t i = 0; m && i < m->count && !r; i++) {
-        member_put(&one, m->member[i]);
-        if (str_eq(buf_str(&one), buf_str(b)) && dist_receiver_is_live(m->member[i]))
-            r = m->member[i];
+    const struct dist_receiver *r;
+    while ((r = dist_member_next(&members)) != NULL) {
+        member_put(&one, r);
+        if (str_eq(buf_str(&one), buf_str(b)) && dist_receiver_is_live(r))
+            break;
     }
     buf_deinit(&one);
     return r;

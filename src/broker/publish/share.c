@@ -88,26 +88,27 @@ bool broker_share_needs_online_check(const struct broker_loop *l, const struct d
                                      const struct dist_receiver *r)
 {
     return l->broker->conf.cluster_view && g->share == DIST_SHARE_UNORDERED &&
-           dist_group_members(g)->count > 1 && r->kind == DIST_KIND_INBOX && !is_offline(l, r);
+           dist_group_size(g) > 1 && r->kind == DIST_KIND_INBOX && !is_offline(l, r);
 }
 
 /* The message has no receiver, although there are members on nodes that are taken for dead. These
  * nodes are told when they come back. */
-static void note_missed(struct broker_loop *l, const struct dist_members *m)
+static void note_missed(struct broker_loop *l, const struct dist_group *g)
 {
-    for (uint32_t i = 0; i < m->count; i++)
-        if (!dist_receiver_is_live(m->member[i]))
-            broker_forward_note_missed(l, m->member[i]->node, BROKER_MISSED_BY_ACKNOWLEDGING);
+    struct dist_member_cursor members = dist_group_members(g);
+    for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;)
+        if (!dist_receiver_is_live(r))
+            broker_forward_note_missed(l, r->node, BROKER_MISSED_BY_ACKNOWLEDGING);
 }
 
 /* The member with the highest hash for this publisher wins, so that other publishers keep theirs
  * when a member leaves. */
-static const struct dist_receiver *pick_ordered(const struct dist_members *m, struct str publisher)
+static const struct dist_receiver *pick_ordered(const struct dist_group *g, struct str publisher)
 {
     uint64_t publisher_hash = hash_str(publisher, 0), best_score = 0;
     const struct dist_receiver *best = NULL;
-    for (uint32_t i = 0; i < m->count; i++) {
-        const struct dist_receiver *r = m->member[i];
+    struct dist_member_cursor members = dist_group_members(g);
+    for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;) {
         if (!dist_receiver_is_live(r))
             continue;
         uint64_t score = hash_u64(
@@ -142,23 +143,29 @@ static bool can_take_message(const struct broker_loop *l, const struct broker_as
     return !is_stalled(l, r) && !is_offline(l, r) && !is_reported_offline(asked, r);
 }
 
-static uint32_t next_turn(struct broker_loop *l, const struct broker_target_group *g)
+/* Returns the members from the one whose turn it is. A vacant place passes its turn on, or the member
+ * after it would get two. */
+static struct dist_member_cursor next_turn(struct broker_loop *l,
+                                           const struct broker_target_group *g)
 {
     struct broker_share_turn *turn = &l->publish.share_turns[g->id % BROKER_SHARE_TURN_SLOTS];
     if (turn->group_id != g->id)
         *turn = (struct broker_share_turn){g->id, (uint32_t)hash_u64(turn->next + 1)};
-    return turn->next++;
+
+    struct dist_member_cursor members = dist_group_members_from(g->group, turn->next);
+    struct dist_member_cursor ahead = members;
+    (void)dist_member_next(&ahead);
+    turn->next += members.left_count - ahead.left_count;
+    return members;
 }
 
 /* Members take turns. The first living one is used if none is able to take the message now. */
 static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
-                                                    const struct dist_members *m, uint32_t turn,
+                                                    struct dist_member_cursor members,
                                                     const struct broker_asked_members *asked)
 {
     const struct dist_receiver *fallback = NULL;
-    uint32_t first = turn % m->count;
-    for (uint32_t i = 0; i < m->count; i++) {
-        const struct dist_receiver *r = m->member[(first + i) % m->count];
+    for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL;) {
         if (!dist_receiver_is_live(r))
             continue;
         if (can_take_message(l, asked, r))
@@ -168,20 +175,30 @@ static const struct dist_receiver *pick_round_robin(struct broker_loop *l,
     return fallback;
 }
 
+static const struct dist_receiver *pick_living(struct broker_loop *l,
+                                               const struct broker_target_group *g,
+                                               const struct codec_msg *msg,
+                                               const struct broker_asked_members *asked)
+{
+    if (g->group->share == DIST_SHARE_ORDERED)
+        return pick_ordered(g->group, msg->publisher);
+    return pick_round_robin(l, next_turn(l, g), asked);
+}
+
 const struct dist_receiver *broker_share_pick(struct broker_loop *l,
                                               const struct broker_target_group *g,
                                               const struct codec_msg *msg,
                                               const struct broker_asked_members *asked)
 {
-    const struct dist_members *m = dist_group_members(g->group);
-    const struct dist_receiver *r = g->group->share == DIST_SHARE_ORDERED
-                                        ? pick_ordered(m, msg->publisher)
-                                        : pick_round_robin(l, m, next_turn(l, g), asked);
+    const struct dist_receiver *r = pick_living(l, g, msg, asked);
     if (likely(r) || msg->qos == 0)
         return r;
+
     /* A node that was cut off may take living nodes for dead, so it tries a member anyway. */
-    if (!contact_is_view_reliable(broker_contact_get(l), net_clock_now()))
-        return m->member[0];
-    note_missed(l, m);
+    if (!contact_is_view_reliable(broker_contact_get(l), net_clock_now())) {
+        struct dist_member_cursor members = dist_group_members(g->group);
+        return dist_member_next(&members);
+    }
+    note_missed(l, g->group);
     return NULL;
 }

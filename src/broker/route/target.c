@@ -163,12 +163,11 @@ struct broker_target_group broker_target_group_of(const struct dist_group *g,
 {
     char text[DIST_TEXT_MAX];
     uint64_t filter = hash_bytes(text, dist_filter_text(f, text), g->share);
-    const struct dist_members *m = dist_group_members(g);
     return (struct broker_target_group){.group = g,
                                         .filter = f,
                                         .id = hash_bytes(g->name, g->name_len, filter),
-                                        .has_persistent = m->persistent_count > 0,
-                                        .has_acknowledging = m->acknowledging_count > 0};
+                                        .has_persistent = dist_group_has_persistent(g),
+                                        .has_acknowledging = dist_group_has_acknowledging(g)};
 }
 
 static void add_filter(struct broker_loop *l, struct broker_targets *t, const struct dist_filter *f)

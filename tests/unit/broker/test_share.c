@@ -64,6 +64,25 @@ START_TEST(shared_members_take_turns)
 }
 END_TEST
 
+START_TEST(a_member_does_not_inherit_the_turns_of_one_that_left)
+{
+    struct dist_index *index = index_new();
+    const char *const names[] = {"c1", "c2", "c3"};
+    for (size_t i = 0; i < countof(names); i++) {
+        struct dist_route r = member_route(DIST_SHARE_UNORDERED, names[i]);
+        ck_assert_int_eq(dist_index_add(index, 0, &r, 0), 0);
+    }
+    struct dist_route leaving = member_route(DIST_SHARE_UNORDERED, "c2");
+    ck_assert_int_eq(dist_index_del(index, 0, &leaving), 0);
+
+    unsigned first = 0;
+    for (unsigned i = 0; i < MESSAGES; i++)
+        first += receiver_of(group_of(index), i) == '1';
+    ck_assert_uint_eq(first, MESSAGES / 2);
+    dist_index_free(index);
+}
+END_TEST
+
 /* A publisher of $oshare keeps its member when another member disconnects. */
 START_TEST(ordered_share_keeps_the_member_of_a_publisher)
 {
@@ -92,6 +111,7 @@ Suite *suite_share(void)
     Suite *s = suite_create("share");
     TCase *t = tcase_create("share");
     tcase_add_test(t, shared_members_take_turns);
+    tcase_add_test(t, a_member_does_not_inherit_the_turns_of_one_that_left);
     tcase_add_test(t, ordered_share_keeps_the_member_of_a_publisher);
     suite_add_tcase(s, t);
     return s;

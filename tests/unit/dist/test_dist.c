@@ -58,7 +58,7 @@ START_TEST(route_commands)
     ck_assert_uint_eq(bad.n + w.r.out.row_count, 0);
 
     struct buf q = {0}, reply = {0};
-    dist_query_match(&q, STR("t"), STR("a/b"), /*omits_members=*/false);
+    dist_query_match(&q, STR("t"), STR("a/b"), DIST_MEMBERS_ALL);
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
     struct dist_reply_cursor c = {.rest = buf_str(&reply)};
     struct dist_route got;
@@ -89,7 +89,7 @@ START_TEST(match_of_a_large_filter_is_short)
     }
 
     struct buf q = {0}, reply = {0};
-    dist_query_match(&q, STR("t"), STR("all"), /*omits_members=*/true);
+    dist_query_match(&q, STR("t"), STR("all"), DIST_MEMBERS_FOR_QUEUE);
     ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
     struct dist_reply_cursor c = {.rest = buf_str(&reply)};
     struct dist_route got;
@@ -98,6 +98,39 @@ START_TEST(match_of_a_large_filter_is_short)
     ck_assert(dist_reply_match(&c, &got));
     ck_str(got.group, STR("g"));
     ck_assert(!dist_reply_match(&c, &got) && !c.is_bad);
+
+    buf_deinit(&q);
+    buf_deinit(&reply);
+    fixture_close(&w);
+}
+END_TEST
+
+/* The only member with QoS 1 is the last. */
+START_TEST(sample_of_a_large_group_has_an_acknowledging_member)
+{
+    enum { COUNT = 2 * DIST_MEMBER_SAMPLE_SIZE };
+    struct fixture w;
+    char name[16];
+    fixture_open(&w);
+    for (int i = 1; i <= COUNT; i++) {
+        snprintf(name, sizeof name, "c%d", i);
+        struct dist_route r = route_inbox("t", "all", name, 1);
+        r.share = DIST_SHARE_UNORDERED;
+        r.group = STR("g");
+        r.options = i == COUNT;
+        must(add_route(&w, &r, 0) == 0);
+    }
+
+    struct buf q = {0}, reply = {0};
+    dist_query_match(&q, STR("t"), STR("all"), DIST_MEMBERS_SAMPLE);
+    ck_assert_int_eq(replica_query(&w.r, 0, buf_str(&q), &reply), 0);
+    struct dist_reply_cursor c = {.rest = buf_str(&reply)};
+    struct dist_route got;
+    unsigned count = 0, acknowledging_count = 0;
+    for (; dist_reply_match(&c, &got); count++)
+        acknowledging_count += got.options;
+    ck_assert_uint_eq(count, DIST_MEMBER_SAMPLE_SIZE + 1);
+    ck_assert_uint_eq(acknowledging_count, 1);
 
     buf_deinit(&q);
     buf_deinit(&reply);
@@ -395,6 +428,7 @@ Suite *dist_suite(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, route_commands);
     tcase_add_test(t, match_of_a_large_filter_is_short);
+    tcase_add_test(t, sample_of_a_large_group_has_an_acknowledging_member);
     tcase_add_test(t, routes_of_dead_nodes_are_collected);
     tcase_add_loop_test(t, replicas_agree, 0, 4);
     tcase_add_test(t, local_routes_survive_the_removal_of_their_range);

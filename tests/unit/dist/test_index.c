@@ -153,7 +153,7 @@ START_TEST(shared_subscription_groups)
     const struct dist_group *g = dist_filter_groups(dist_index_find(b.index, STR("t"), STR("a/+")));
     ck_assert_uint_eq(g->share, DIST_SHARE_ORDERED);
     g = dist_group_next(g);
-    ck_assert_uint_eq(dist_group_members(g)->count, 2);
+    ck_assert_uint_eq(dist_group_size(g), 2);
     ck_assert_ptr_null(dist_group_next(g));
     ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
     r.share = DIST_SHARE_UNORDERED;
@@ -342,6 +342,65 @@ START_TEST(receivers_are_found_by_their_identity)
 }
 END_TEST
 
+static struct dist_route route_member(char *name, size_t size, unsigned i, bool has_own_group)
+{
+    ck_assert_int_gt(snprintf(name, size, "c%u", i), 0);
+    struct dist_route r = route_inbox("t", "jobs", name, 1);
+    r.share = DIST_SHARE_UNORDERED;
+    r.group = has_own_group ? r.client : STR("g");
+    return r;
+}
+
+/* Counts the members of all groups of the filter. They are those whose number is a multiple of step. */
+static unsigned members_count(const struct dist_filter *f, unsigned step)
+{
+    unsigned count = 0;
+    for (const struct dist_group *g = dist_filter_groups(f); g != NULL; g = dist_group_next(g)) {
+        struct dist_member_cursor members = dist_group_members_from(g, 77);
+        unsigned before = count;
+        for (const struct dist_receiver *r; (r = dist_member_next(&members)) != NULL; count++) {
+            uint64_t number;
+            ck_assert(str_to_u64(str_view(r->client + 1, r->client_len - 1u), &number));
+            ck_assert_uint_eq(number % step, 0);
+        }
+        ck_assert_uint_eq(dist_group_size(g), count - before);
+        ck_assert_uint_le(members.place_count, (uintmax_t)2 * dist_group_size(g));
+    }
+    return count;
+}
+
+/* One group with many members, and then a group for each. */
+START_TEST(members_come_and_go_among_many)
+{
+    enum { COUNT = 3000, STEP = 5 };
+    struct test_index b;
+    char name[16];
+    index_open(&b);
+    for (unsigned i = 0; i < 2 * COUNT; i++) {
+        struct dist_route r = route_member(name, sizeof name, i % COUNT, _i);
+        r.incarnation = 1 + i / COUNT;
+        ck_assert_int_eq(dist_index_add(b.index, 0, &r, 0), 0);
+    }
+
+    const struct dist_filter *f = dist_index_find(b.index, STR("t"), STR("jobs"));
+    ck_assert_uint_eq(members_count(f, 1), COUNT);
+    for (unsigned i = 0; i < COUNT; i++) {
+        struct dist_route r = route_member(name, sizeof name, i, _i);
+        r.incarnation = 2;
+        if (i % STEP != 0)
+            ck_assert_int_eq(dist_index_del(b.index, 0, &r), 0);
+    }
+
+    ck_assert_uint_eq(members_count(f, STEP), COUNT / STEP);
+    for (unsigned i = 0; i < COUNT; i++) {
+        struct dist_route r = route_member(name, sizeof name, i, _i);
+        const struct dist_receiver *found = dist_filter_member_find(b.index, f, &r);
+        ck_assert_uint_eq(found != NULL ? found->incarnation : 0, i % STEP == 0 ? 2 : 0);
+    }
+    index_close(&b);
+}
+END_TEST
+
 Suite *index_suite(void)
 {
     Suite *s = suite_create("dist index");
@@ -353,6 +412,7 @@ Suite *index_suite(void)
     tcase_add_test(t, shared_subscription_groups);
     tcase_add_test(t, host_slot);
     tcase_add_loop_test(t, receivers_are_found_by_their_identity, 0, 2);
+    tcase_add_loop_test(t, members_come_and_go_among_many, 0, 2);
     tcase_add_loop_test(t, random_operations_match_a_model, 0, 5);
     suite_add_tcase(s, t);
     return s;

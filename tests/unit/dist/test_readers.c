@@ -50,9 +50,9 @@ static bool check_match(struct reader *r, const struct dist_match *m, struct str
         }
         for (const struct dist_group *g = dist_filter_groups(f); g != NULL;
              g = dist_group_next(g)) {
-            const struct dist_members *members = dist_group_members(g);
-            for (uint32_t k = 0; k < members->count; k++)
-                if (members->member[k]->client[0] != 'c')
+            struct dist_member_cursor members = dist_group_members(g);
+            for (const struct dist_receiver *c; (c = dist_member_next(&members)) != NULL;)
+                if (c->client[0] != 'c')
                     return false;
         }
         if (dist_filter_host(f) == NULL && r->matches % 16 == 0 &&
