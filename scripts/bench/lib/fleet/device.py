@@ -140,8 +140,8 @@ class Client:
     def unsubscribe(self, text: str) -> None:
         self.send(UNSUBSCRIBE, b"\0\3\0" + field(text))
 
-    def publish(self, topic: str, qos: int = 1, is_retained: bool = False, payload: bytes = b"x" * 32) -> None:
-        self.send(PUBLISH, field(topic) + b"\0\1" * (qos > 0) + b"\0" + payload, 2 * qos + is_retained)
+    def publish(self, topic: str, qos: int = 1, is_retained: bool = False, payload: bytes = b"x" * 32, packet_id: int = 1) -> None:
+        self.send(PUBLISH, field(topic) + packet_id.to_bytes(2) * (qos > 0) + b"\0" + payload, 2 * qos + is_retained)
 
 
 class Device(Client):

@@ -4,13 +4,14 @@ import contextlib
 import json
 from typing import Any, Iterator
 
-from lib.fleet.device import CONNACK, PUBLISH, RULES, SUBACK, UNSUBACK, Client
+from lib.fleet.device import CONNACK, PUBACK, PUBLISH, RULES, SUBACK, UNSUBACK, Client
 from lib.fleet.fleet import BACKEND, Fleet, expect_count
 from lib.fleet.meter import BYSTANDERS, Scope
 from lib.fleet.nodes import NUMBERS, wait_for
 from lib.fleet.packets import measure_broadcast
 
 SERVICES = len(BYSTANDERS) + 1  # sessions and users beside the devices
+IN_FLIGHT = 200  # the default of ReceivingMaximum
 VICTIM = 3  # the bystander uses the other nodes
 MIDDLES = {"inbox.store": b"default\0\x7f", "dist.worker": b"default\0\x7f", "retain.store": b"default\0state/device-8"}
 
@@ -32,6 +33,25 @@ def measure_lists(fleet: Fleet) -> None:
     with fleet.meter.step("list of all sessions", Scope.MANY):
         text = fleet.nodes.ctl("--json", "--limit", str(2 * fleet.size), "session", "list")
     expect_count("listed sessions", text.count('"clientId":"device-'), fleet.size)
+
+
+def measure_purge(fleet: Fleet) -> None:
+    """The queue has as many messages as there are devices."""
+    nodes = fleet.nodes
+    nodes.ctl("queue", "add", "reports", "report/#")
+    with contextlib.closing(Client(fleet.ports[0], BACKEND)) as backend:
+        backend.connect()
+        backend.expect(CONNACK)
+        for _ in range(fleet.size // IN_FLIGHT):
+            for number in range(IN_FLIGHT):
+                backend.publish("report/%d" % number, packet_id=1 + number)
+            backend.expect(*[PUBACK] * IN_FLIGHT)
+    fleet.meter.wait_calm()
+
+    with event(fleet, "purge of a queue with a message of each device"):
+        answer = json.loads(nodes.ctl("--json", "queue", "purge", "$queue/reports"))
+    expect_count("purged messages", answer["purged"], fleet.size // IN_FLIGHT * IN_FLIGHT)
+    nodes.ctl("queue", "remove", "reports")
 
 
 def range_with(ranges: list[Any], key: bytes) -> str:

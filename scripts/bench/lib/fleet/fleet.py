@@ -50,12 +50,13 @@ class Fleet:
         users = self.nodes.where / "users"
         with users.open("w") as f:
             f.writelines(user_line(name_of(number)) for number in range(self.size))
-        with self.meter.step("import of all users", Scope.MANY):
+        with self.meter.step("import of all users", Scope.MANY, adds_data=True):
             self.nodes.ctl("import", str(users))
         self.meter.wait_calm()
 
         numbers = range(self.connected_count, self.size)
-        with multiprocessing.get_context("spawn").Pool(PROCESSES) as pool, self.meter.step("first visit of a device", Scope.ONE, len(numbers)):
+        with (multiprocessing.get_context("spawn").Pool(PROCESSES) as pool,
+              self.meter.step("first visit of a device", Scope.ONE, len(numbers), adds_data=True)):
             pool.starmap(visit, [(self.ports, numbers[len(numbers) * i // PROCESSES:len(numbers) * (i + 1) // PROCESSES]) for i in range(PROCESSES)])
 
     def copy_data(self, saved: pathlib.Path) -> None:

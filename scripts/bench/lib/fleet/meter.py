@@ -30,6 +30,7 @@ class Figures:
     cpu_seconds: float = float("inf")  # of all nodes, for one repetition
     seconds: float = float("inf")
     peak_bytes: int = 0  # of one node
+    passing_bytes: int = 0  # by which the peak exceeds the memory that the stored fleet takes
     wait_seconds: float = 0
     is_sick: bool = False
 
@@ -129,14 +130,14 @@ class Meter:
         self.idle_share = min(self.busy_share() for _ in range(3))
 
     @contextlib.contextmanager
-    def step(self, name: str, scope: Scope, count: int = 1, may_wait: bool = False) -> Iterator[None]:
+    def step(self, name: str, scope: Scope, count: int = 1, may_wait: bool = False, adds_data: bool = False) -> Iterator[None]:
         """Of several steps with one name, the lowest cost counts, as a compaction may have run beside the others."""
         sick_count = self.nodes.sick_count()
 
         # The work that follows the last step, or a pass over all routes, must not count for this one.
         wait_for(lambda: self.busy_share(0.1) < 0.25, "a calm moment")
         self.bystander.take_longest_wait()
-        self.peak_bytes = 0
+        bytes_before = self.memory_bytes()
         began, cpu = time.monotonic(), self.cpu_seconds()
         yield
 
@@ -144,7 +145,9 @@ class Meter:
         figures = self.figures.setdefault(name, Figures(scope, may_wait, NOISE_SECONDS / count))
         figures.cpu_seconds = min(figures.cpu_seconds, max(cpu - seconds * self.idle_share, 0) / count)
         figures.seconds = min(figures.seconds, seconds / count)
-        figures.peak_bytes = max(figures.peak_bytes, self.peak_bytes)
+        peak_bytes = self.peak_bytes
+        figures.peak_bytes = max(figures.peak_bytes, peak_bytes)
+        figures.passing_bytes = max(figures.passing_bytes, peak_bytes - max(bytes_before, self.memory_bytes() if adds_data else 0))
         figures.wait_seconds = max(figures.wait_seconds, self.bystander.take_longest_wait())
         figures.is_sick |= self.nodes.sick_count() > sick_count
         if seconds > 10:

@@ -15,6 +15,7 @@ from typing import Any, Callable, Iterator
 from lib.brokers import BILROSTD
 
 NUMBERS = 1, 2, 3
+MEMORY_MAX = 512 << 20  # the key memory_max
 SECONDS_MAX = 1800  # of one step
 
 
@@ -41,7 +42,7 @@ class Nodes:
             "clusterConfig_env": name,  # saved nodes remember addresses, where another cluster may be now
             "MQTT_AUTH": '"password", "scram"',
             "apiServerConfig_tokenFile": str(tokens),
-            "EXTRA_CONF": "mqttServiceConfig: { server: { maxConnPerSec = 0; }; };"}
+            "EXTRA_CONF": "memory_max = %d; mqttServiceConfig: { server: { maxConnPerSec = 0; }; };" % MEMORY_MAX}
 
     def run(self, *command: str) -> None:
         """Runs a command of virtualcluster."""
