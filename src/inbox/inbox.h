@@ -195,6 +195,8 @@ struct inbox_sub {
  * session and filter. */
 void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struct inbox_sub *s,
                        uint32_t sub_max);
+/* Continues that command: INBOX_E_FULL for a new filter if the session's filters have so many bytes. */
+void inbox_command_sub_limit_bytes(struct buf *out, uint32_t byte_max);
 /* Appended to a sub: begins the replay of retained messages at this position, which is opaque here.
  * Needs format 3. */
 void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new);

@@ -323,6 +323,9 @@ static struct session_op *sub_op_new(struct stores_client *c, const struct store
     return request;
 }
 
+/* A page of a list ends with a whole session, and must fit into one message between nodes. */
+#define FILTER_BYTES_MAX 15728640u
+
 /* Stores the subscription in the inbox. finish_sub then adds its route. */
 void stores_sub(struct stores_client *c, const struct stores_session *s,
                 const struct stores_sub *sub, stores_done *done, void *arg)
@@ -336,6 +339,8 @@ void stores_sub(struct stores_client *c, const struct stores_session *s,
     request->is_add = true;
     latest_sub_begin(request);
     inbox_command_sub(&request->op.bytes, &ref, &in, sub->sub_max);
+    if (stores_can(c, FORMAT_CAN_FILTER_BYTES))
+        inbox_command_sub_limit_bytes(&request->op.bytes, FILTER_BYTES_MAX);
     inbox_command_sub_replay(&request->op.bytes, sub->replay_position, sub->is_replay_only_if_new);
     stores_op_send(&request->op);
 }

@@ -254,7 +254,8 @@ void inbox_apply_sub(struct inbox_apply_ctx *st, struct str fields)
     uint64_t sub_max = f.sub_max > 0 ? f.sub_max : INBOX_SUBS_MAX;
     size_t at, len;
     bool exists = find_sub(s, sub.filter, &at, &len, &old);
-    if (!exists && (s->sub_count >= sub_max || s->sub_count >= INBOX_SUBS_MAX)) {
+    bool has_bytes_left = f.byte_max == 0 || s->queues.subs_len < f.byte_max;
+    if (!exists && (s->sub_count >= sub_max || s->sub_count >= INBOX_SUBS_MAX || !has_bytes_left)) {
         inbox_reply_outcome(st, INBOX_E_FULL);
         return;
     }

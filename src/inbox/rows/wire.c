@@ -136,6 +136,11 @@ void inbox_command_sub(struct buf *out, const struct inbox_ref *ref, const struc
     inbox_put_u64(out, INBOX_TAG(sub_command, sub_max), sub_max);
 }
 
+void inbox_command_sub_limit_bytes(struct buf *out, uint32_t byte_max)
+{
+    inbox_put_u64(out, INBOX_TAG(sub_command, byte_max), byte_max);
+}
+
 void inbox_command_sub_replay(struct buf *out, struct str position, bool is_only_if_new)
 {
     inbox_put_str(out, INBOX_TAG(sub_command, position), position);
