@@ -102,6 +102,10 @@ void inbox_machine_check(const void *m);
 /* Tells whether a will is due and not yet published. */
 bool inbox_machine_has_will(const void *m, struct str tenant, struct str client, uint64_t id);
 
+/* The number of such wills, and whether one has been due since this time or longer. */
+size_t inbox_machine_will_count(const void *m);
+bool inbox_machine_has_will_until(const void *m, uint64_t hlc);
+
 /* The bytes that the queues of this machine count against the disk budget. */
 uint64_t inbox_machine_disk_bytes(const void *m);
 /* The part of them that finished messages have. */
@@ -577,6 +581,7 @@ void inbox_command_orphan_alive(struct buf *out, uint64_t alive_hlc);
 /* Lists the processes that own sessions here, so that a new leader can compare them with the live
  * ones. Call inbox_reply_owner until it returns false. */
 void inbox_query_owners(struct buf *out);
+void inbox_machine_put_owners(const void *machine, struct buf *reply); /* gives the same reply */
 must_use bool inbox_reply_owner(struct str *rest, struct inbox_owner *out, uint64_t *out_sessions);
 /* Returns a command that ends up to `max` sessions of a tenant that have been detached for longer
  * than age_sec. Empty reply: there are none. */

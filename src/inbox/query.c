@@ -303,8 +303,9 @@ static void put_owner_count(struct buf *reply, const struct inbox_owner *owner, 
 }
 
 /* The owner of each member of a shared subscription is listed like one with a single session. */
-static void query_owners(const struct inbox_machine *m, struct buf *reply)
+void inbox_machine_put_owners(const void *machine, struct buf *reply)
 {
+    const struct inbox_machine *m = machine;
     size_t at = 0;
     for (const struct inbox_owner_entry *entry; (entry = inbox_owner_next(m, &at)) != NULL;)
         put_owner_count(reply, &entry->owner, entry->session_count);
@@ -489,7 +490,7 @@ int inbox_query(void *arg, uint64_t hlc, struct str request, struct buf *reply,
         query_dead(m, hlc, fields, reply);
         return 0;
     case INBOX_K_Q_OWNERS:
-        query_owners(m, reply);
+        inbox_machine_put_owners(m, reply);
         return 0;
     case INBOX_K_Q_EXPIRE:
         query_expire(m, hlc, fields, reply);

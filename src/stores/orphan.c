@@ -39,6 +39,7 @@ struct led_range {
     struct str_owned start;
     usec_t rerouted_until;           /* the request that it has followed */
     bool is_busy;                    /* a command is in progress */
+    bool is_detaching;               /* it is for sessions of a dead process */
     bool is_former_leader;           /* free it when the command has ended */
     struct inbox_owner dead_process; /* dist: the process whose routes are being collected */
     uint64_t collect_cursor;         /* dist: where collecting continues; 0: at the start */
@@ -116,7 +117,9 @@ static void cleanup_done(struct stores_op *op, enum outcome outcome, const struc
     struct led_range *range = container_of(op, struct cleanup_op, op)->led_range;
     (void)reply;
     stores_op_free(op);
-    range->is_busy = false;
+    if (range->is_detaching)
+        stores_orphan_progress_on_detached(range->client);
+    range->is_busy = range->is_detaching = false;
     if (range->is_former_leader)
         led_range_free(range);
     else if (outcome == OUTCOME_OK)
@@ -200,6 +203,8 @@ static void search_inbox(struct led_range *range, struct buf *request, struct bu
         if (!query_local_machine(range, inbox_machine(), request, &detach_command))
             continue;
         put_last_sign_of_life(range->client, &owner, &detach_command);
+        stores_orphan_progress_begin(range->client);
+        range->is_detaching = true;
         propose_cleanup(range, buf_str(&detach_command));
     }
     buf_deinit(&detach_command);
@@ -364,12 +369,14 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
 void stores_orphans_init(struct stores_client *c)
 {
     list_init(&c->orphans.led_ranges);
+    stores_orphan_progress_init(c);
     net_timer_init(&c->orphans.search_timer, on_search_timer, c);
     c->orphans.members_known_at = usec_add(net_loop_now(c->net), CONTACT_ORPHAN_USEC);
 }
 
 void stores_orphans_deinit(struct stores_client *c)
 {
+    stores_orphan_progress_deinit(c);
     net_timer_del(c->net, &c->orphans.search_timer);
     list_each (&c->orphans.led_ranges, it)
         led_range_free(container_of(it, struct led_range, link));

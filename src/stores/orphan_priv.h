@@ -10,12 +10,14 @@
 #include "base/list.h"
 #include "kv/kv.h"
 #include "net/loop.h"
+#include "stores/orphan_progress_priv.h"
 #include "stores/table_priv.h"
 #include "stores/stores.h"
 
 struct stores_orphans {
     struct list led_ranges; /* struct led_range: ranges with their leader on this loop */
     struct net_timer search_timer;
+    struct stores_orphan_progress progress;
     usec_t reroute_until;
     usec_t members_known_at; /* from then on an unknown node counts as dead */
 };

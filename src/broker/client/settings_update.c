@@ -26,7 +26,9 @@
 #include "broker/tenant.h"
 #include "stores/accounts.h"
 
-#define STEP_MAX 1000      /* limits a turn to some hundred microseconds */
+#define STEP_MAX 1000     /* limits a turn to some hundred microseconds */
+#define REPORTED_MIN 2000 /* an update of fewer connections is not logged */
+#define REPORT_USEC (2 * USEC_SEC)
 #define DISCONNECT_COST 50 /* in connections that stay; it brings a detach and a will */
 
 /* The arguments and the result of the last settings_merge. Holds references. */
@@ -121,6 +123,27 @@ static void conn_update(struct broker_conn *c, struct merge_cache *cache)
         broker_subscribe_reauthorize(c);
 }
 
+/* Changes may follow each other without a pause, so the last line of an update is limited too. */
+static void report_progress(struct broker_loop *l, usec_t now)
+{
+    struct broker_settings_update *u = &l->client.settings_update;
+    if (u->visited_count < REPORTED_MIN)
+        return;
+
+    if (u->cursor && now >= u->progress_at) {
+        u->progress_at = now + REPORT_USEC;
+        log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.rights.progress",
+                 "event loop %u has applied changed settings or rights to %zu connections so far; "
+                 "it has %zu",
+                 l->index, u->visited_count, l->by_conn_id.count);
+    } else if (!u->cursor && now >= u->quiet_until) {
+        u->quiet_until = now + REPORT_USEC;
+        log_line(l->broker->conf.log, LOG_LEVEL_NOTICE, "broker.rights.done",
+                 "event loop %u has applied changed settings or rights to all %zu connections",
+                 l->index, u->visited_count);
+    }
+}
+
 /* Updates the next STEP_MAX connections, and runs again in the next turn until all changes are
  * applied. */
 static void on_timer(void *arg, usec_t now)
@@ -129,17 +152,22 @@ static void on_timer(void *arg, usec_t now)
     struct broker_settings_update *u = &l->client.settings_update;
     struct list *it = u->cursor ? &u->cursor->link : l->conns.next;
     struct merge_cache cache = {0};
-    if (!u->cursor)
+    if (!u->cursor) {
         u->applying_count = u->change_count;
+        u->visited_count = 0;
+        u->progress_at = now + REPORT_USEC;
+    }
     for (unsigned n = 0; it != &l->conns && n < STEP_MAX; n++) {
         struct broker_conn *c = container_of(it, struct broker_conn, link);
         it = it->next;
         size_t open_count = l->by_conn_id.count;
         conn_update(c, &cache);
+        u->visited_count++;
         n += l->by_conn_id.count < open_count ? DISCONNECT_COST : 0;
     }
     merge_cache_clear(&cache);
     cursor_move(l, it != &l->conns ? container_of(it, struct broker_conn, link) : NULL);
+    report_progress(l, now);
     if (!u->cursor)
         u->applied_count = u->applying_count;
     if (u->applied_count < u->change_count)

@@ -41,6 +41,9 @@ struct broker_client_loop {
         struct broker_conn *cursor; /* the next connection; NULL: start with the first one */
         /* changes that have arrived, that the current update applies, that all connections have */
         uint64_t change_count, applying_count, applied_count;
+        size_t visited_count;                           /* by the current update */
+        usec_t progress_at;                             /* of its next line in the log */
+        usec_t quiet_until;                             /* no update is logged as done before */
         uint64_t users_version, roles_and_bans_version; /* of the accounts at the last change */
     } settings_update;
     struct cluster_watch *watch; /* sick.c; NULL: no cluster */

@@ -55,6 +55,21 @@ bool inbox_machine_has_will(const void *m, struct str tenant, struct str client,
     return inbox_pending_will_find(m, tenant, client, id) != NULL;
 }
 
+size_t inbox_machine_will_count(const void *m)
+{
+    return ((const struct inbox_machine *)m)->sessions.wills.count;
+}
+
+bool inbox_machine_has_will_until(const void *m, uint64_t hlc)
+{
+    const struct map *wills = &((const struct inbox_machine *)m)->sessions.wills;
+    size_t at = 0;
+    for (const struct inbox_pending_will *w; (w = map_next(wills, &at)) != NULL;)
+        if (w->id <= hlc)
+            return true;
+    return false;
+}
+
 /* Creates a will that is due for publishing at once. f has the fields of its row. */
 struct inbox_pending_will *inbox_pending_will_new(struct inbox_machine *m, struct str tenant,
                                                   const struct inbox_pending_will_row *f,

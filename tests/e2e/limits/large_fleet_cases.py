@@ -141,6 +141,17 @@ def test_changed_user_reaches_each_of_its_connections(w):
     assert_equal([c.publish("t", "x", 1) for c in clients["other"]], [0x10] * 3)
 
 
+@slow("thousands of connections on each event loop")
+def test_change_for_a_fleet_is_logged(w):
+    n, n.api = api_node(w, config=FAST_CONNECTS, data=True)
+    clients = [connected(n) for _ in range(2500 * w.args.workers)]
+    assert ctl(w, n, "tenant", "set", "default", "MaxUserPayloadBytes=64KiB")[0] == 0
+
+    def logged_count():
+        return sum(map(int, re.findall(r"has applied changed settings or rights to all (\d+) connections", log_of(n))))
+    retry(lambda: assert_equal(logged_count(), len(clients)))
+
+
 @slow("a cluster with thousands of sessions")
 def test_node_without_the_index_reads_a_large_filter_in_pages(w):
     nodes = ready_cluster(w, 3)
@@ -247,3 +258,36 @@ def test_import_outlasts_the_death_of_a_node(w):
     death.join()
     assert code == 0, errors
     retry(lambda: assert_equal(route_count(n), 5000))
+
+
+@slow("a node dies")
+def test_wills_of_a_dead_node_show_their_progress(w):
+    nodes = ready_cluster(w, 3)
+    place_replicas(nodes, "inbox.store", voters=3, learners=0)
+    victim = roles(nodes, "inbox.store")[0]
+    others = [n for n in nodes if n is not victim]
+    backend = connected(others[0])
+    backend.subscribe(("will/#", 0))
+    devices = [connected(victim, will=("will/%d" % number, "gone"), **PERSISTENT) for number in range(1500)]
+
+    victim.kill()
+    topics = {backend.expect(PUBLISH).topic for _ in devices}
+    assert_equal(len(topics), len(devices))
+    until(lambda: any("has no sessions or wills of a dead node left" in log_of(n) for n in others))
+    assert any(re.search(r"has [1-9]\d+ sessions of a dead node to disconnect", log_of(n)) for n in others)
+
+
+@slow("15 MiB of topic filters")
+def test_session_with_the_longest_filters_stays_usable(w):
+    nodes = ready_cluster(w, 3)
+    c = connected(nodes[0], "gateway", **PERSISTENT)
+    codes = []
+    for packet in range(45):
+        codes += c.subscribe(*[(("%d/%d/" % (packet, number)).ljust(4000, "x"), 1) for number in range(100)])
+    c.disconnect(wait=True)
+    assert_equal(set(codes), {1, 0x97})
+
+    for n in nodes:
+        code, text, errors = ctl(w, n, "export", "subscription")
+        assert_equal((code, errors, text.count('"kind":"subscription"')), (0, "", codes.count(1)))
+        connected(n, "gateway", **PERSISTENT).disconnect(wait=True)
