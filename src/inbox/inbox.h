@@ -106,6 +106,9 @@ bool inbox_machine_has_will(const void *m, struct str tenant, struct str client,
 size_t inbox_machine_will_count(const void *m);
 bool inbox_machine_has_will_until(const void *m, uint64_t hlc);
 
+/* The number of removed messages whose rows are still to be deleted. */
+uint64_t inbox_machine_garbage_count(const void *m);
+
 /* The bytes that the queues of this machine count against the disk budget. */
 uint64_t inbox_machine_disk_bytes(const void *m);
 /* The part of them that finished messages have. */

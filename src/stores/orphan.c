@@ -327,6 +327,7 @@ void stores_orphans_on_leader_change(struct stores_client *c, enum stores_table 
     range->start = str_dup(r->start);
     net_timer_init(&range->resume_timer, on_resume_timer, range);
     list_push_back(&c->orphans.led_ranges, &range->link);
+    stores_purge_progress_on_leading(c);
     stores_orphans_schedule_search(c);
 }
 

@@ -193,6 +193,7 @@ void stores_push_effect(void *arg, const struct kv_range_view *r, struct str eff
         break;
     case INBOX_EFFECT_DROPPED:
         report_dropped(s, r->loop, &e);
+        stores_purge_progress_on_dropped(stores_client_get(s, r->loop), e.drop.count);
         break;
     case INBOX_EFFECT_END:
         break;

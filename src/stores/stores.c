@@ -285,6 +285,7 @@ int stores_new(const struct stores_conf *conf, struct stores **out)
         stores_broadcasts_init(c);
         stores_payload_cache_init(c);
         stores_orphans_init(c);
+        stores_purge_progress_init(c);
         stores_route_audit_init(c);
         stores_survey_init(c);
         stores_verify_init(c);
@@ -341,6 +342,7 @@ struct stores *stores_free(struct stores *s)
         stores_payload_cache_clear(c);
         stores_admission_stop(c);
         stores_orphans_deinit(c);
+        stores_purge_progress_deinit(c);
         stores_route_audit_deinit(c);
         stores_survey_deinit(c);
         stores_verify_deinit(c);

@@ -19,6 +19,7 @@
 #include "stores/admission_priv.h"
 #include "stores/disk_budget_priv.h"
 #include "stores/orphan_priv.h"
+#include "stores/purge_progress_priv.h"
 #include "stores/route_audit_priv.h"
 #include "stores/local_route_priv.h"
 #include "stores/room_priv.h"
@@ -52,6 +53,7 @@ struct stores_client {
     struct directory_loop *directory;
     struct stores_admission admission;
     struct stores_orphans orphans;
+    struct stores_purge_progress purge_progress;
     struct stores_route_audit route_audit;
     struct stores_survey survey;
     struct stores_verify verify;

@@ -128,6 +128,16 @@ uint64_t inbox_garbage_deadline(const struct inbox_machine *m)
     return m->queues.garbage.count > 0 ? m->queues.next_garbage_ms : USEC_NEVER;
 }
 
+uint64_t inbox_machine_garbage_count(const void *m)
+{
+    const struct inbox_machine *machine = m;
+    uint64_t count = 0;
+    size_t at = 0;
+    for (const struct inbox_garbage *g; (g = map_next(&machine->queues.garbage, &at)) != NULL;)
+        count += end_of(key_of(g)) - g->from;
+    return count;
+}
+
 /* Appends a step for at most `left` rows of g, and returns their number. */
 static uint64_t put_step(struct buf *out, const struct inbox_garbage *g, uint64_t left)
 {

@@ -5,17 +5,17 @@ import re
 import threading
 import time
 
-from accounts import assert_disconnected
+from accounts import account_cluster, assert_disconnected, login
 from api import admin_request, api_get, api_node, wait_detached
 from case_runner import slow
 from clients import PERSISTENT, connected
 from clusters import disable_balancer, pause, place_replicas, ready_cluster, split, wait_ready
-from ctl import ctl
+from ctl import checked_output, ctl, ctl_path
 from fleets import FAST_CONNECTS, store_fleet
 from logs import log_of
 from mqtt import PUBLISH
-from queues import resume
-from ranges import move_leaders, ranges_of, roles
+from queues import publish_all, resume
+from ranges import move_leaders, queue_key, ranges_of, roles
 from waiting import assert_equal, retry, until
 
 HALVES = [b"default\0\x80"]
@@ -275,6 +275,67 @@ def test_wills_of_a_dead_node_show_their_progress(w):
     assert_equal(len(topics), len(devices))
     until(lambda: any("has no sessions or wills of a dead node left" in log_of(n) for n in others))
     assert any(re.search(r"has [1-9]\d+ sessions of a dead node to disconnect", log_of(n)) for n in others)
+
+
+@slow("400,000 messages, and a node dies")
+def test_purge_outlasts_its_leader_and_shows_its_progress(w):
+    nodes = ready_cluster(w, 3)
+    place_replicas(nodes, "inbox.store", voters=3, learners=0)
+    checked_output(ctl(w, nodes[0], "queue", "add", "reports", "report"))
+    assert_equal(set(publish_all(connected(nodes[0]), "report", ["x"] * 400000)), {0})
+    leader, others, _ = roles(nodes, "inbox.store", queue_key("reports"))
+
+    assert_equal(admin_request(others[0], "DELETE", "/queue", tenant_id="default", client_id="$queue/reports"), (200, '{"purged":400000}'))
+    leader.kill()
+    until(lambda: any("has no removed messages left to delete" in log_of(n) for n in others))
+    assert any(re.search(r"has \d{6} removed messages to delete", log_of(n)) for n in others)
+
+    assert connected(others[0]).publish("report", "later", 1) == 0
+    reader = connected(others[1])
+    reader.subscribe(("$queue/reports", 1))
+    assert reader.expect(PUBLISH).payload == b"later"
+
+
+def check_list_outlasts_its_leader(w, *words):
+    nodes = ready_cluster(w, 3)
+    place_replicas(nodes, "inbox.store", voters=3, learners=0)
+    split(nodes[0].api, "inbox.store", HALVES)
+    names = store_fleet(nodes[0].port, "fleet", 12000)
+    wait_detached(nodes[0].api, names[-1])
+    leader, (n, _), _ = roles(nodes, "inbox.store")
+
+    # The pipe holds the command back until the leader is dead.
+    lister = w.spawn(ctl_path(w), "-H", "unix:" + os.path.join(n.dir, "api.sock"), "--json", *words)
+    text = lister.stdout.readline()
+    leader.kill()
+    text += lister.stdout.read()
+    assert lister.wait() == 0 or "some nodes did not answer" in text, text[-500:]  # the dead one cannot name its clean sessions
+    assert re.findall(r'"clientId":"(fleet-\d+)"', text) == sorted(names)
+
+
+@slow("a node dies")
+def test_list_of_sessions_outlasts_its_leader(w):
+    check_list_outlasts_its_leader(w, "session", "list")
+
+
+@slow("a node dies")
+def test_list_of_subscriptions_outlasts_its_leader(w):
+    check_list_outlasts_its_leader(w, "sub")
+
+
+@slow("a node dies")
+def test_changed_role_outlasts_its_leader(w):
+    nodes = account_cluster(w, config=FAST_CONNECTS)
+    checked_output(ctl(w, nodes[0], "role", "set", "device", "read news"))
+    checked_output(ctl(w, nodes[0], "user", "add", "fleet", stdin="secret\n"))
+    checked_output(ctl(w, nodes[0], "user", "roles", "fleet", "device"))
+    leader, others, _ = roles(nodes, "accounts.store")
+    devices = [retry(lambda: login(n, "fleet", "secret")) for n in others for _ in range(2500)]
+
+    checked_output(ctl(w, leader, "role", "set", "device", "write reports"))
+    leader.kill()
+    for c in devices:
+        retry(lambda: assert_equal(c.publish("reports", "x", 1), 0x10))
 
 
 @slow("15 MiB of topic filters")
