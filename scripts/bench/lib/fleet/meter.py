@@ -9,7 +9,7 @@ import time
 from typing import Iterator
 
 from lib.fleet.device import CONNACK, PUBACK, PUBLISH, SUBACK, Client
-from lib.fleet.nodes import Nodes, wait_for
+from lib.fleet.nodes import NUMBERS, Nodes, wait_for
 
 PERIOD_SECONDS = 0.04
 BYSTANDERS = "sender", "receiver"
@@ -86,6 +86,7 @@ class Meter:
         self.nodes = nodes
         self.figures: dict[str, Figures] = {}
         self.cpu_by_pid: dict[int, float] = {}  # keeps the time of nodes that have ended
+        self.lifetime_by_pid: dict[int, tuple[float, float]] = {}  # the first and the last sample
         self.peak_bytes = 0
         self.idle_share = 0.0
         self.bystander = Bystander(nodes)
@@ -102,6 +103,8 @@ class Meter:
                 _, resident, of_files, *_ = map(int, f.read().split())
                 self.peak_bytes = max(self.peak_bytes, (resident - of_files) * resource.getpagesize())
                 self.cpu_by_pid[pid] = time.clock_gettime(~pid << 3 | 2)  # as clock_getcpuclockid
+                now = time.monotonic()
+                self.lifetime_by_pid[pid] = self.lifetime_by_pid.get(pid, (now, now))[0], now
 
     def sample_until_closed(self) -> None:
         while not self.is_closed.wait(PERIOD_SECONDS):
@@ -110,6 +113,12 @@ class Meter:
     def cpu_seconds(self) -> float:
         self.sample()
         return sum(list(self.cpu_by_pid.values()))
+
+    def work_seconds(self) -> float:
+        """The processor time beyond that of idle nodes. A dead node takes none."""
+        cpu_seconds = self.cpu_seconds()
+        node_seconds = sum(last - first for first, last in list(self.lifetime_by_pid.values()))
+        return cpu_seconds - node_seconds * self.idle_share / len(NUMBERS)
 
     def memory_bytes(self) -> int:
         self.peak_bytes = 0
@@ -138,12 +147,12 @@ class Meter:
         wait_for(lambda: self.busy_share(0.1) < 0.25, "a calm moment")
         self.bystander.take_longest_wait()
         bytes_before = self.memory_bytes()
-        began, cpu = time.monotonic(), self.cpu_seconds()
+        began, cpu = time.monotonic(), self.work_seconds()
         yield
 
-        cpu, seconds = self.cpu_seconds() - cpu, time.monotonic() - began
+        cpu, seconds = self.work_seconds() - cpu, time.monotonic() - began
         figures = self.figures.setdefault(name, Figures(scope, may_wait, NOISE_SECONDS / count))
-        figures.cpu_seconds = min(figures.cpu_seconds, max(cpu - seconds * self.idle_share, 0) / count)
+        figures.cpu_seconds = min(figures.cpu_seconds, max(cpu, 0) / count)
         figures.seconds = min(figures.seconds, seconds / count)
         peak_bytes = self.peak_bytes
         figures.peak_bytes = max(figures.peak_bytes, peak_bytes)

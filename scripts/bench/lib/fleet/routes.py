@@ -35,7 +35,7 @@ ABSENT, ONLINE = TENANT + "&client_id=$absent", TENANT + "&client_id=$online"
 QUEUE = TENANT + "&name=queue-$i"
 RANGE = "store_name=retain.store&range_id=$range"
 BALANCER = "store_name=inbox.store&balancer_factory_class=RangeMergeBalancer"
-SERVICE = "service_name=mqtt.broker"
+SERVICE = "service_name=session.dict"
 NOBODY, NO_ID = "00000000-0000-0000-0000-00000000000a", "0" * 16
 
 # A changed role, ban or tenant may concern any connection, so it has Scope.MANY.
@@ -135,9 +135,10 @@ REQUESTS = [
     Request("PUT /cluster/ca", "-----BEGIN CMS-----\n", is_single=True),
     Request("GET /services"),
     Request("GET /service/landscape?" + SERVICE),
-    Request("PUT /service/traffic?" + SERVICE, '{"tenant-$i": {"": 1}}'),
+    # A traffic rule may give each connected client another registrar, so all are checked.
+    Request("PUT /service/traffic?" + SERVICE, '{"tenant-$i": {"": 1}}', scope=Scope.MANY),
     Request("GET /service/traffic?" + SERVICE),
-    Request("DELETE /service/traffic?" + SERVICE, '["tenant-$i"]'),
+    Request("DELETE /service/traffic?" + SERVICE, '["tenant-$i"]', scope=Scope.MANY),
     Request("PUT /service/group?%s&server_id=$node" % SERVICE, "[]"),
     Request("GET /drain"),
     Request("GET /rebalance", scope=Scope.MANY),
