@@ -277,8 +277,22 @@ def test_wills_of_a_dead_node_show_their_progress(w):
     assert any(re.search(r"has [1-9]\d+ sessions of a dead node to disconnect", log_of(n)) for n in others)
 
 
+@slow("150,000 messages")
+def test_purge_shows_its_progress(w):
+    n, = ready_cluster(w, 1)
+    backend = connected(n, "backend", **PERSISTENT)
+    backend.subscribe(("report", 1))
+    backend.disconnect(wait=True)
+    assert_equal(set(publish_all(connected(n), "report", ["x"] * 150000)), {0})
+    assert "stores.purge" not in log_of(n)
+
+    assert_equal(checked_output(ctl(w, n, "--yes", "queue", "purge", "backend")), "purged: 150000\n")
+    until(lambda: "has no removed messages left to delete" in log_of(n))
+    assert re.search(r"stores.purge.progress: .* has 1\d{5} removed messages to delete", log_of(n))
+
+
 @slow("400,000 messages, and a node dies")
-def test_purge_outlasts_its_leader_and_shows_its_progress(w):
+def test_next_leader_finishes_a_purge(w):
     nodes = ready_cluster(w, 3)
     place_replicas(nodes, "inbox.store", voters=3, learners=0)
     checked_output(ctl(w, nodes[0], "queue", "add", "reports", "report"))
@@ -331,6 +345,7 @@ def test_changed_role_outlasts_its_leader(w):
     checked_output(ctl(w, nodes[0], "user", "roles", "fleet", "device"))
     leader, others, _ = roles(nodes, "accounts.store")
     devices = [retry(lambda: login(n, "fleet", "secret")) for n in others for _ in range(2500)]
+    assert_equal({c.publish("reports", "x", 1) for c in devices}, {0x87})
 
     checked_output(ctl(w, leader, "role", "set", "device", "write reports"))
     leader.kill()
