@@ -219,31 +219,15 @@ struct update {
     struct auth_files *files;
 };
 
-static bool is_same_settings(const struct broker_settings *a, const struct broker_settings *b)
-{
-    return memcmp(&a->value, &b->value, sizeof a->value) == 0 &&
-           str_eq(a->response_info.view, b->response_info.view) &&
-           str_eq(a->login_name.view, b->login_name.view);
-}
-
-/* Returns false if the tenant has these settings already. The node sets all tenants again after any
- * change of the cluster's settings, such as a traffic rule. */
-static bool tenant_update(struct broker_loop *l, struct broker_tenant *t, struct broker_settings *s)
-{
-    broker_join_forget(l); /* another tenant may be new */
-    if (is_same_settings(s, t->loop[l->index].settings))
-        return false;
-
-    broker_tenant_settings_set(t, l->index, s);
-    broker_targets_invalidate(l); /* for CopyPerSubscription */
-    return true;
-}
-
 static void on_update(struct net_loop *here, struct net_message *message)
 {
     struct update *update = container_of(message, struct update, message);
     struct broker_loop *l = &update->broker->loop[net_loop_index(here)];
-    bool has_changed = !update->settings || tenant_update(l, update->tenant, update->settings);
+    if (update->settings) {
+        broker_tenant_settings_set(update->tenant, l->index, update->settings);
+        broker_join_forget(l);
+        broker_targets_invalidate(l); /* for CopyPerSubscription */
+    }
     broker_settings_unref(update->settings);
     if (update->files) {
         auth_files_unref(l->auth_files);
@@ -251,8 +235,7 @@ static void on_update(struct net_loop *here, struct net_message *message)
         broker_targets_invalidate(l); /* targets depend on the access rules */
         l->acl_version++;
     }
-    if (has_changed)
-        update_begin(l);
+    update_begin(l);
     mem_free(update);
 }
 
