@@ -28,7 +28,6 @@
 
 #define ACCEPT_COUNT_MAX 64                 /* per turn */
 #define ACCEPT_PAUSE_USEC (100 * USEC_MSEC) /* when no descriptors are free */
-#define HANDSHAKE_USEC_MAX (10 * USEC_SEC)
 #define BACKLOG 4096
 
 struct net_listener {
@@ -100,15 +99,27 @@ static void report_refusal(struct net_listener *n, struct net_loop *here,
 static bool is_silent(const struct net_stream *s)
 {
     bool is_by_peer = s->end_reason == NET_STREAM_END_PEER || s->err == -ECONNRESET;
-    return is_by_peer && (!s->extra || s->extra->head.n == 0) &&
-           (s->stage != NET_STREAM_TLS || !net_tls_link_has_received(s->tls));
+    if (!is_by_peer || (s->extra && s->extra->head.n > 0))
+        return false;
+    if (s->stage != NET_STREAM_TLS)
+        return true;
+
+    /* It has left while its first bytes waited for their turn. */
+    if (!s->tls)
+        return !net_stream_has_unread(s);
+    return !net_tls_link_has_received(s->tls);
+}
+
+static bool has_tls_failure(const struct net_stream *s, enum net_tls_link_failure failure)
+{
+    return s->stage == NET_STREAM_TLS && s->tls && net_tls_link_failure(s->tls) == failure;
 }
 
 /* Load balancers check a port for WebSocket with an ordinary request, and expect its refusal. */
 static bool is_plain_http(const struct net_stream *s)
 {
     if (s->stage == NET_STREAM_TLS)
-        return net_tls_link_failure(s->tls) == NET_TLS_LINK_HTTP;
+        return has_tls_failure(s, NET_TLS_LINK_HTTP);
     if (s->stage != NET_STREAM_WS)
         return false;
 
@@ -123,7 +134,7 @@ static enum net_listener_refusal refusal_of(const struct net_stream *s)
 {
     if (is_silent(s))
         return NET_LISTENER_SILENT;
-    if (s->stage == NET_STREAM_TLS && net_tls_link_failure(s->tls) == NET_TLS_LINK_CERTIFICATE)
+    if (has_tls_failure(s, NET_TLS_LINK_CERTIFICATE))
         return NET_LISTENER_CERTIFICATE;
     if (s->stage == NET_STREAM_WS && s->extra->head.n > 0 && s->extra->head.p[0] < ' ')
         return NET_LISTENER_BROKEN; /* another protocol than HTTP: the client waits in vain */
@@ -186,8 +197,7 @@ static void start_stream(struct net_loop *here, const struct handoff *handoff)
         extra->tls = n->conf.tls ? net_tls_ref(n->conf.tls) : NULL;
         extra->ws_path = mem_dup_text(n->ws_path);
         extra->ws_protocol = mem_dup_text(n->ws_protocol);
-        usec_t max = n->conf.limits.handshake_usec_max;
-        net_stream_set_timer(s, usec_add(here->now, max ? max : HANDSHAKE_USEC_MAX));
+        net_stream_set_handshake_timer(s);
     }
     s->stage = NET_STREAM_PROXY;
     if (handoff->is_proxied)
@@ -615,6 +625,11 @@ struct net_listener *net_listener_free(struct net_listener *n)
         unref(n);
     }
     return NULL;
+}
+
+bool net_listener_is_paused(const struct net_listener *n)
+{
+    return net_timer_is_set(&n->pause_timer);
 }
 
 const struct net_address *net_listener_address(const struct net_listener *n)

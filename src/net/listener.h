@@ -110,3 +110,7 @@ struct net_listener_stats net_listener_stats(struct net_listener *n);
 /* Binds a unix socket and replaces the file of a dead process.  Returns the descriptor or
  * -errno. */
 must_use int net_listener_unix_bind(const char *path, unsigned mode, const char *group);
+
+/* True while new connections wait in the kernel, for connect_per_sec_max or for a descriptor.  Call it on
+ * the loop that accepts. */
+bool net_listener_is_paused(const struct net_listener *n);

@@ -120,8 +120,7 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     list_init(&l->later);
     list_init(&l->unowned);
     list_init(&l->closing);
-    list_init(&l->begun_handshakes);
-    list_init(&l->new_handshakes);
+    net_handshakes_init(&l->handshakes);
     rng_init(&l->rng, conf->seed);
     l->read_buffer_bytes = conf->read_buffer_bytes ? conf->read_buffer_bytes : READ_BUFFER_BYTES;
     l->read_buffer = mem_alloc(l->read_buffer_bytes);
@@ -434,11 +433,12 @@ static usec_t timers_wake_at(const struct net_loop *l)
 /* Returns whether the loop may sleep.  If so, the alarm is set. */
 static bool sleep_prepare(struct net_loop *l, usec_t sleep_usec_max)
 {
+    usec_t handshakes_at = net_handshakes_due_at(&l->handshakes);
     if (sleep_usec_max == 0 || l->has_message || !list_empty(&l->deferred) ||
         !list_empty(&l->later) || !list_empty(&l->flush) || !list_empty(&l->bulk_queue) ||
-        net_loop_has_handshakes(l))
+        handshakes_at <= l->now)
         return false;
-    usec_t at = timers_wake_at(l);
+    usec_t at = usec_min(timers_wake_at(l), handshakes_at);
     if (sleep_usec_max != USEC_NEVER || l->batch_first) {
         usec_t sleep_usec =
             l->batch_first ? usec_min(sleep_usec_max, GRACE_RETRY_USEC) : sleep_usec_max;

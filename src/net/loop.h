@@ -160,6 +160,12 @@ struct net_message {
 void net_loop_post(struct net_loop *from, struct net_loop *to, struct net_message *message,
                    void (*fn)(struct net_loop *here, struct net_message *message));
 
+/* Until then, new TLS handshakes get only a quarter of the time of this loop. The rest is for threads
+ * that work for earlier clients. */
+void net_loop_yield_handshakes(struct net_loop *l, usec_t until);
+/* Since when the oldest handshake waits for its turn; USEC_NEVER: none does. Any thread. */
+usec_t net_loop_handshakes_waiting_since(const struct net_loop *l);
+
 /* Watches a descriptor that the caller owns (signalfd, inotify).  fn is called in each turn in
  * which the descriptor is readable or writable.  Free the watch before closing the descriptor. */
 enum net_watch_event {

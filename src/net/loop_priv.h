@@ -38,6 +38,16 @@ struct net_pace {
     uint64_t input_count; /* sparse inputs since span_began */
 };
 
+/* The state of stream_tls.c. */
+struct net_handshakes {
+    struct list to_begin, to_continue; /* net_stream_extra.handshake */
+    struct list in_short_slots;        /* net_stream_extra.short_slot, oldest first */
+    unsigned long_slot_count, short_slot_count;
+    usec_t yields_until;
+    usec_t paused_until;          /* no handshake begins before */
+    _Atomic usec_t waiting_since; /* of the oldest one in to_begin */
+};
+
 struct net_loop {
     struct event_base *base;
     const struct log *log;
@@ -63,8 +73,8 @@ struct net_loop {
     struct list closing;    /* streams that write their last bytes (net_stream_extra.closing) */
     struct list bulk_queue; /* streams that wait for a slice (net_stream_block.bulk) */
     size_t bulk_bytes;      /* written in the current slice (stream_bulk.c) */
-    struct list begun_handshakes, new_handshakes; /* net_stream_extra.handshake */
-    struct net_stream_block *block_pool;          /* unused blocks */
+    struct net_handshakes handshakes;
+    struct net_stream_block *block_pool; /* unused blocks */
     size_t block_pool_count;
     struct rope discarded; /* takes the output of streams that have ended */
     struct buf frames;     /* scratch buffer of stream_out.c */
@@ -100,7 +110,8 @@ struct net_loop {
 };
 
 /* The parts of a turn that belong to the streams (stream.c, stream_out.c, stream_tls.c). */
-bool net_loop_has_handshakes(const struct net_loop *l);
+void net_handshakes_init(struct net_handshakes *h);
+usec_t net_handshakes_due_at(const struct net_handshakes *h); /* USEC_NEVER: none waits */
 void net_loop_run_handshakes(struct net_loop *l);
 void net_loop_run_stream_callbacks(struct net_loop *l);
 void net_loop_flush(struct net_loop *l);

@@ -61,6 +61,7 @@ struct net_stream_extra *net_stream_extra(struct net_stream *s)
         s->extra->stream = s;
         list_init(&s->extra->closing);
         list_init(&s->extra->handshake);
+        list_init(&s->extra->short_slot);
     }
     return s->extra;
 }
@@ -88,6 +89,7 @@ static void extra_free(struct net_stream *s)
     net_prefetch_free(s);
     list_del(&extra->closing);
     list_del(&extra->handshake);
+    net_stream_tls_release_slot(s);
     net_tls_unref(extra->tls);
     mem_free(extra->tls_name);
     mem_free(extra->ws_path);
@@ -294,6 +296,14 @@ void net_stream_set_timer(struct net_stream *s, usec_t at)
     if (!extra->timer.fn)
         net_timer_init(&extra->timer, on_timer, extra);
     net_timer_set(s->loop, &extra->timer, at);
+}
+
+void net_stream_set_handshake_timer(struct net_stream *s)
+{
+    usec_t span = HANDSHAKE_USEC_MAX;
+    if (s->limits && s->limits->handshake_usec_max)
+        span = s->limits->handshake_usec_max;
+    net_stream_set_timer(s, usec_add(s->loop->now, span));
 }
 
 /* Input. */
@@ -604,9 +614,7 @@ void net_stream_advance(struct net_stream *s)
 {
     struct net_stream_extra *extra = s->extra;
     if (s->stage < NET_STREAM_TLS && extra && extra->tls) {
-        s->stage = NET_STREAM_TLS;
-        s->tls = net_tls_link_new(extra->tls, s->fd, extra->tls_name);
-        net_stream_tls_step(s);
+        net_stream_tls_begin(s);
     } else if (s->stage < NET_STREAM_WS && extra && extra->ws_path) {
         s->stage = NET_STREAM_WS;
         net_stream_update_events(s);

@@ -50,6 +50,10 @@ struct net_stream_extra {
     struct list handshake;  /* link in a queue of stream_tls.c */
     usec_t queued_at;       /* when it has joined that queue; 0: it is in none */
     usec_t queued_usec;     /* the time that it has spent there before */
+    struct list short_slot; /* link in net_handshakes.in_short_slots */
+    usec_t began_at;        /* when the handshake has taken its slot */
+    bool has_long_slot;
+    bool is_displaced; /* from its slot, by another handshake */
     struct net_stream *stream;
     struct net_tls *tls; /* for the coming handshake */
     char *tls_name, *ws_path, *ws_protocol;
@@ -116,6 +120,7 @@ void net_stream_all_written(struct net_stream *s); /* all output is written */
 /* Handles bytes of the peer that were read together with the end of a handshake. */
 void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n);
 void net_stream_set_timer(struct net_stream *s, usec_t at);
+void net_stream_set_handshake_timer(struct net_stream *s); /* their time limit counts from now */
 
 /* counts n written bytes and charges them to the write rate */
 void net_stream_written_add(struct net_stream *s, size_t n);
@@ -137,7 +142,9 @@ bool net_prefetch_has_only_end(const struct net_stream *s);
 void net_prefetch_free(struct net_stream *s);
 
 /* stream_tls.c */
+void net_stream_tls_begin(struct net_stream *s); /* s->tls stays NULL until the first step */
 void net_stream_tls_step(struct net_stream *s);
+void net_stream_tls_release_slot(struct net_stream *s);
 /* True if the handshake has waited so long for those of others that its client may have given up. */
 bool net_stream_tls_was_delayed(const struct net_stream *s);
 

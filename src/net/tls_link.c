@@ -155,11 +155,6 @@ enum net_tls_link_failure net_tls_link_failure(const struct net_tls_link *k)
     return k->failure;
 }
 
-bool net_tls_link_has_sent(const struct net_tls_link *k)
-{
-    return BIO_number_written(SSL_get_wbio(k->ssl)) > 0;
-}
-
 ssize_t net_tls_link_read(struct net_tls_link *k, void *p, size_t cap)
 {
     size_t n = 0;

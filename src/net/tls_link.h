@@ -39,7 +39,6 @@ void net_tls_link_shutdown(struct net_tls_link *k);
 
 /* True when the peer has sent a byte. */
 bool net_tls_link_has_received(const struct net_tls_link *k);
-bool net_tls_link_has_sent(const struct net_tls_link *k);
 
 /* Static text; "" while there is no error. */
 const char *net_tls_link_error(const struct net_tls_link *k);

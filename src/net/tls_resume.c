@@ -242,6 +242,7 @@ void net_tls_resume_enable(struct net_tls_resume *r, void *ctx)
     must(SSL_CTX_set_session_id_context(ctx, context, sizeof context) == 1);
     must(SSL_CTX_set_app_data(ctx, r) == 1);
     (void)SSL_CTX_set_timeout(ctx, NET_TLS_SESSION_SEC);
+    must(SSL_CTX_set_num_tickets(ctx, 1) == 1); /* a second one is for parallel connections */
     SSL_CTX_set_cert_verify_callback(ctx, on_verify_chain, NULL);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_SERVER | SSL_SESS_CACHE_NO_INTERNAL);
     SSL_CTX_sess_set_new_cb(ctx, on_new_session);

@@ -7,11 +7,14 @@
 #include "net/worker.h"
 
 #include <pthread.h>
+#include <sys/resource.h>
+#include <unistd.h>
 
 #include "base/err.h"
 #include "base/mem.h"
 
 #define THREADS_MAX 64
+#define NICE_INCREMENT 10 /* leaves a tenth of a core that another thread wants too */
 
 struct queue {
     struct net_worker_job *first, *last;
@@ -24,7 +27,7 @@ struct net_worker {
     struct queue normal, low_priority;
     size_t len_max;
     unsigned thread_count;
-    bool is_stopped;
+    bool is_stopped, is_nice;
     char name[16];
     pthread_t thread[THREADS_MAX];
 };
@@ -50,10 +53,20 @@ static struct net_worker_job *queue_pop(struct net_worker *w)
     return job;
 }
 
+/* On Linux, each thread has its own nice value. A refusal only costs other threads some time. */
+static void lower_own_priority(void)
+{
+    id_t self = (id_t)gettid();
+    (void)setpriority(PRIO_PROCESS, self, getpriority(PRIO_PROCESS, self) + NICE_INCREMENT);
+}
+
 static void *thread_main(void *arg)
 {
     struct net_worker *w = arg;
     pthread_setname_np(pthread_self(), w->name);
+    if (w->is_nice)
+        lower_own_priority();
+
     pthread_mutex_lock(&w->lock);
     while (!w->is_stopped) {
         struct net_worker_job *job = queue_pop(w);
@@ -70,8 +83,8 @@ static void *thread_main(void *arg)
     return NULL;
 }
 
-int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name,
-                   struct net_worker **out_pool)
+static int pool_new(unsigned thread_count, size_t queue_len_max, const char *name, bool is_nice,
+                    struct net_worker **out_pool)
 {
     must(thread_count >= 1);
     must(thread_count <= THREADS_MAX);
@@ -79,6 +92,7 @@ int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name
     must(pthread_mutex_init(&w->lock, NULL) == 0);
     must(pthread_cond_init(&w->has_job, NULL) == 0);
     w->len_max = queue_len_max;
+    w->is_nice = is_nice;
     str_copy(w->name, sizeof w->name, str_of(name));
     for (; w->thread_count < thread_count; w->thread_count++) {
         int r = pthread_create(&w->thread[w->thread_count], NULL, thread_main, w);
@@ -89,6 +103,18 @@ int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name
     }
     *out_pool = w;
     return 0;
+}
+
+int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name,
+                   struct net_worker **out_pool)
+{
+    return pool_new(thread_count, queue_len_max, name, /*is_nice=*/false, out_pool);
+}
+
+int net_worker_new_nice(unsigned thread_count, size_t queue_len_max, const char *name,
+                        struct net_worker **out_pool)
+{
+    return pool_new(thread_count, queue_len_max, name, /*is_nice=*/true, out_pool);
 }
 
 void net_worker_stop(struct net_worker *w)

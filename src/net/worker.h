@@ -29,6 +29,9 @@ struct net_worker_job {
  * Returns 0 or -errno. */
 must_use int net_worker_new(unsigned thread_count, size_t queue_len_max, const char *name,
                             struct net_worker **out_pool);
+/* The same for long computations: the threads have a lower priority than the rest of the process. */
+must_use int net_worker_new_nice(unsigned thread_count, size_t queue_len_max, const char *name,
+                                 struct net_worker **out_pool);
 
 /* Waits for the running jobs and cancels the waiting ones; no new jobs are accepted.  The loops
  * must run one more turn to get the calls of done().  May be called twice. */
