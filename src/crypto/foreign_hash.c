@@ -13,6 +13,7 @@
 #define BCRYPT_COST_MIN 4u
 #define BCRYPT_COST_STRONG 10u
 #define BCRYPT_COST_MAX 14u
+#define BCRYPT_ROUND_USEC UINT64_C(70)
 #define ITERATIONS_MAX 2000000u /* of all blocks of a key */
 #define BYTES_MAX 256u
 #define HASH_BYTES_MIN 16u
@@ -135,6 +136,18 @@ bool crypto_foreign_is_weak(struct str text)
     uint64_t cost = bcrypt_cost(text);
     return cost > 0 ? cost < BCRYPT_COST_STRONG
                     : hash_parse(text, &h) && h.iterations < CRYPTO_PBKDF2_STRONG_ITERATIONS;
+}
+
+uint64_t crypto_foreign_cost_usec(struct str text)
+{
+    if (bcrypt_cost(text) > 0)
+        return BCRYPT_ROUND_USEC << bcrypt_cost(text);
+
+    struct stored_hash h;
+    if (!hash_parse(text, &h))
+        return 0;
+    size_t block_len = (size_t)EVP_MD_size(h.digest);
+    return 1 + h.iterations * ((h.hash_len + block_len - 1) / block_len);
 }
 
 bool crypto_foreign_check(struct str password, struct str text)

@@ -15,5 +15,6 @@
 /* False also for a hash whose check would take more than about a second. */
 bool crypto_foreign_is_hash(struct str text);
 bool crypto_foreign_is_weak(struct str text);
+uint64_t crypto_foreign_cost_usec(struct str text); /* as crypto_password_cost_usec */
 /* Compares in constant time. */
 bool crypto_foreign_check(struct str password, struct str text);

@@ -77,6 +77,12 @@ bool crypto_mosquitto_is_weak(struct str text)
     return hash_parse(text, &p) && p.iterations < CRYPTO_PBKDF2_STRONG_ITERATIONS;
 }
 
+unsigned crypto_mosquitto_iterations(struct str text)
+{
+    struct stored_hash p;
+    return hash_parse(text, &p) ? p.iterations : 0;
+}
+
 static void sha512(struct str password, const struct stored_hash *p, uint8_t out[HASH_LEN])
 {
     unsigned n = HASH_LEN;

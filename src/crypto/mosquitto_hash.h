@@ -10,6 +10,7 @@
 
 bool crypto_mosquitto_is_hash(struct str text);
 bool crypto_mosquitto_is_weak(struct str text);
+unsigned crypto_mosquitto_iterations(struct str text); /* 0: another text */
 
 /* Compares in constant time.  text must be a hash. */
 bool crypto_mosquitto_check(struct str password, struct str text);

@@ -16,6 +16,7 @@
 #define ARGON2_TEXT_MAX 512         /* mosquitto writes 64 bytes of salt and of hash */
 #define MEMORY_KIB_MAX (256u << 10) /* each worker thread may need so much during a login */
 #define WORK_KIB_MAX (2u << 20)     /* memory times passes: about a second */
+#define ARGON2_KIB_PER_MSEC 800     /* in one pass */
 #define KEY_LEN 32
 
 _Static_assert(crypto_pwhash_STRBYTES <= CRYPTO_PASSWORD_TEXT_MAX, "the hash text fits");
@@ -87,6 +88,19 @@ bool crypto_password_can_check(struct str text)
 {
     return crypto_scram_is_stored(text) || crypto_mosquitto_is_hash(text) || is_argon2id(text) ||
            crypto_foreign_is_hash(text);
+}
+
+/* An iteration of PBKDF2 takes about a microsecond. */
+uint64_t crypto_password_cost_usec(struct str text)
+{
+    uint64_t memory_kib, passes;
+    if (argon2id_parse(text, &memory_kib, &passes))
+        return memory_kib * passes / ARGON2_KIB_PER_MSEC * 1000;
+    if (crypto_scram_is_stored(text))
+        return crypto_scram_iterations(text);
+    if (str_has_prefix(text, STR("$7$")))
+        return crypto_mosquitto_iterations(text);
+    return crypto_foreign_cost_usec(text);
 }
 
 /* SCRAM keys have colons of their own. */

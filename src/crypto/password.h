@@ -32,6 +32,9 @@ bool crypto_password_is_hash(struct str text);
 /* True also for Argon2id above the limits, which the cluster may have stored with an older version. */
 bool crypto_password_can_check(struct str text);
 
+/* The time of one check on a core of 2 GHz, roughly; 0 for a text that is no hash. */
+uint64_t crypto_password_cost_usec(struct str text);
+
 /* The hash in the fields behind "NAME:" of a password file. */
 struct str crypto_password_hash_field(struct str fields);
 

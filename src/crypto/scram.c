@@ -88,6 +88,12 @@ bool crypto_scram_is_stored(struct str text)
     return stored_parse(text, &k);
 }
 
+uint32_t crypto_scram_iterations(struct str text)
+{
+    struct stored k;
+    return stored_parse(text, &k) ? k.iterations : 0;
+}
+
 /* SaltedPassword, ClientKey, StoredKey, ServerKey of RFC 5802 section 3. */
 static void derive_keys(struct str password, struct stored *k)
 {

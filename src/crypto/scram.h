@@ -50,6 +50,7 @@ struct crypto_scram *crypto_scram_free(struct crypto_scram *s);
 void crypto_scram_store(struct str password, uint32_t iterations, struct buf *out);
 /* True when the text has the stored form. */
 bool crypto_scram_is_stored(struct str text);
+uint32_t crypto_scram_iterations(struct str text); /* 0: another text */
 /* Checks a password against its stored form.  Takes as long as the work of the client, so call it
  * on a worker.  False for other text. */
 bool crypto_scram_check(struct str password, struct str stored);

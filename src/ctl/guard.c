@@ -48,7 +48,7 @@ static bool is_change(const struct ctl_command *c)
 {
     return (strcmp(c->method, "GET") != 0 && strcmp(c->method, "NONE") != 0) ||
            strcmp(c->name, "restore") == 0 || strcmp(c->name, "rebalance") == 0 ||
-           strcmp(c->sub, "retry") == 0;
+           strcmp(c->sub, "retry") == 0 || strstr(c->sub, "generate");
 }
 
 /* Rejects empty names of nodes, clients and users for commands that change something.  An empty
@@ -81,8 +81,9 @@ static bool ignores_tenant(const struct ctl_command *c)
 
 static bool reads_tenant(const struct ctl_command *c)
 {
-    static const char *const special[] = {"import",  "export", "convert",
-                                          "preview", "retry",  "help"};
+    static const char *const special[] = {"import",   "export",       "convert",
+                                          "preview",  "retry",        "help",
+                                          "generate", "generate-all", "regenerate"};
     for (size_t i = 0; i < countof(special); i++)
         if (strcmp(c->name, special[i]) == 0 || strcmp(c->sub, special[i]) == 0)
             return true;

@@ -166,15 +166,16 @@ static int plan_and_apply(struct import *import)
     for (unsigned phase = 0; r == 0 && phase < IMPORT_PHASE_COUNT && !import->options->is_dry_run;
          phase++)
         r = phase_run(import, phase);
-    ctl_import_report(import);
+    if (!import->lines.p)
+        ctl_import_report(import);
     return r;
 }
 
-int ctl_import(const struct ctl_options *o, const char *file)
+static int import_run(const struct ctl_options *o, const char *file, struct str lines)
 {
     struct ctl_options patient = *o;
     patient.is_patient = true;
-    struct import import = {.options = &patient, .file = file};
+    struct import import = {.options = &patient, .file = file, .lines = lines};
     int r = ctl_import_file_read(&import);
     r = r ? r : ctl_import_plan_read_cluster(&import);
     size_t size = sizeof *import.shared + import.count * sizeof *import.shared->state;
@@ -195,4 +196,15 @@ int ctl_import(const struct ctl_options *o, const char *file)
     mem_free(import.step);
     ctl_tenants_deinit(&import.tenants);
     return r;
+}
+
+int ctl_import(const struct ctl_options *o, const char *file)
+{
+    return import_run(o, file, str_view(NULL, 0));
+}
+
+int ctl_import_text(const struct ctl_options *o, const char *name, struct str lines)
+{
+    must(lines.p != NULL);
+    return import_run(o, name, lines);
 }

@@ -180,8 +180,8 @@ static struct str without_comment(struct str line, int *depth)
 int ctl_import_file_read(struct import *import)
 {
     struct buf text = {0}, object = {0};
-    int r = ctl_import_read_text(import->file, &text), depth = 0;
-    struct str rest = buf_str(&text), line;
+    int r = import->lines.p ? 0 : ctl_import_read_text(import->file, &text), depth = 0;
+    struct str rest = import->lines.p ? import->lines : buf_str(&text), line;
     for (unsigned number = 1, first = 1; r == 0 && rest.n > 0 && str_next(&rest, '\n', &line);
          number++) {
         ctl_progress("%u lines of the file are read", number - 1);

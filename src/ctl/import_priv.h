@@ -77,6 +77,7 @@ struct import_step {
 struct import {
     const struct ctl_options *options;
     const char *file;
+    struct str lines; /* of ctl_import_text, in place of the file; p == NULL: none */
     struct import_item **item;
     size_t count, cap;
     struct map by_key;

@@ -6,6 +6,7 @@
 #include "base/quantity.h"
 #include "base/version.h"
 #include "ctl/convert.h"
+#include "ctl/generate.h"
 #include "ctl/import.h"
 #include "ctl/preview.h"
 #include "ctl/request.h"
@@ -76,6 +77,16 @@ static int print_manual(void)
     return print_and_free(&b, stdout, CTL_EXIT_OK);
 }
 
+/* argv ends with NULL, which stands for an optional argument that is missing. */
+static int run_user_command(const struct ctl_options *o, const char *sub, int argc, char **argv)
+{
+    if (strcmp(sub, "convert") == 0)
+        return ctl_convert(o, argv[0], argc - 1, argv + 1);
+    if (strcmp(sub, "generate-all") == 0)
+        return ctl_generate_all(o, argv[0], argv[1], argv[2]);
+    return ctl_generate(o, argv[0], argv[1], /*exists=*/strcmp(sub, "regenerate") == 0);
+}
+
 /* Runs the commands that send no request, or several.  Returns an exit code. */
 static int run_special_command(const struct options *o, const struct ctl_command *c, int argc,
                                char **argv)
@@ -98,7 +109,7 @@ static int run_special_command(const struct options *o, const struct ctl_command
     if (strcmp(c->name, "import") == 0)
         return ctl_import(&o->request, argv[0]);
     if (strcmp(c->name, "user") == 0)
-        return ctl_convert(&o->request, argv[0], argc - 1, argv + 1);
+        return run_user_command(&o->request, c->sub, argc, argv);
     if (strcmp(c->name, "restore") == 0)
         return ctl_restore(&o->request, argv[0]);
     if (strcmp(c->name, "founding") == 0)
