@@ -11,6 +11,7 @@
 #include "base/mem.h"
 
 #define TOMBSTONE ((struct accounts_item *)(uintptr_t)1)
+#define SAMPLE_VISITS_PER_RECORD 256
 
 struct table {
     size_t mask; /* number of slots - 1 */
@@ -178,6 +179,20 @@ const struct accounts_record **accounts_index_list(const struct accounts_index *
         found[(*out_count)++] = &item->record;
     }
     return found;
+}
+
+size_t accounts_index_sample(const struct accounts_index *index, enum accounts_kind kind,
+                             uint64_t seed, const struct accounts_record **out, size_t count_max)
+{
+    struct table *t = table_of(index, kind);
+    size_t count = 0, visits_max = SAMPLE_VISITS_PER_RECORD * count_max;
+    for (size_t i = 0; i <= t->mask && i < visits_max && count < count_max; i++) {
+        const struct accounts_item *item =
+            atomic_load_explicit(&t->slot[(seed + i) & t->mask], memory_order_acquire);
+        if (item && item != TOMBSTONE && item->record.kind == kind)
+            out[count++] = &item->record;
+    }
+    return count;
 }
 
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind)

@@ -27,6 +27,11 @@ const struct accounts_record *accounts_index_find(const struct accounts_index *i
 const struct accounts_record **accounts_index_list(const struct accounts_index *index,
                                                    enum accounts_kind kind, size_t *out_count);
 
+/* Writes up to count_max records of a kind, chosen by `seed` and the hashes of their names.  Returns their
+ * number, which may be lower although there are more, after most records were removed. */
+size_t accounts_index_sample(const struct accounts_index *index, enum accounts_kind kind,
+                             uint64_t seed, const struct accounts_record **out, size_t count_max);
+
 /* Grows with every change of a record of this kind. */
 uint64_t accounts_index_version(const struct accounts_index *index, enum accounts_kind kind);
 /* The index remembers which users its latest changes were about. */

@@ -95,6 +95,7 @@ static bool account_read_once(const struct accounts_index *index, struct str use
     a->version = r->version;
     a->is_disabled = !j || codec_json_bool(codec_json_get(j, "disabled"));
     a->is_console_only = definition_user_is_console_only(j);
+    a->is_operator = codec_json_get(j, "operator") != NULL;
     buf_put_str(&a->name, user);
     buf_put_str(&a->hash, codec_json_text(codec_json_get(j, "password")));
     buf_put_str(&a->tenant, codec_json_text(codec_json_get(j, "tenant")));
@@ -121,6 +122,14 @@ void auth_account_deinit(struct auth_account *a)
     buf_deinit(&a->hash);
     buf_deinit(&a->tenant);
     a->acl = auth_acl_free(a->acl);
+}
+
+void auth_account_hash_put(const struct accounts_record *user, struct buf *out)
+{
+    char error[CODEC_JSON_ERROR_MAX];
+    struct codec_json *j = codec_json_parse(user->value, error);
+    buf_put_str(out, codec_json_text(codec_json_get(j, "password")));
+    codec_json_free(j);
 }
 
 void auth_account_put_with_hash(struct str json, struct str hash, struct buf *out)

@@ -23,7 +23,7 @@ struct auth_account {
     struct auth_acl *acl;   /* NULL: the rules of the ACL files */
     uint64_t version;       /* of the record */
     uint64_t roles_version; /* version of all roles when the rules were read */
-    bool is_disabled, is_console_only;
+    bool is_disabled, is_console_only, is_operator;
 };
 
 /* Reads a user. a is zeroed, or has the result of an earlier call, which is kept if nothing has
@@ -32,6 +32,8 @@ struct auth_account {
 must_use bool auth_account_read(const struct accounts_index *x, struct str user,
                                 struct auth_account *a);
 void auth_account_deinit(struct auth_account *a);
+/* Appends the password hash in the record of a user, if it has one. */
+void auth_account_hash_put(const struct accounts_record *user, struct buf *out);
 
 /* The roles that a token names. Their rules can change while its client is connected. */
 struct auth_token_roles {

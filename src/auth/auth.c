@@ -3,7 +3,7 @@
  * 1. done is called exactly once for each step.
  * 2. An unknown user name takes as long as a wrong password: its password is compared with the hash
  *    of another user, always of the same one for the same name.
- * 3. Passwords are never logged. crypto/password.h compares them on a worker thread.
+ * 3. Passwords are never logged. Only a generated one is compared with its hash on the loop.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "auth/auth.h"
@@ -22,6 +22,7 @@
 #include "base/map.h"
 #include "base/mem.h"
 #include "contact/times.h"
+#include "crypto/generated.h"
 #include "crypto/password.h"
 #include "net/clock.h"
 #include "net/file.h"
@@ -33,6 +34,8 @@
     "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 
 #define ACCOUNTS_CHECK_USEC (50 * USEC_MSEC)
+#define SLOW_HASH_USEC USEC_MSEC
+#define COST_SAMPLE_MAX 2048
 
 struct tenant_acl {
     struct str_owned tenant;
@@ -45,6 +48,7 @@ struct auth_files {
     struct auth_password *password;
     size_t password_count, password_cap;
     uint64_t secret[4];
+    bool upgrades_hashes;
     struct map by_user;
     struct buf warnings;
     struct auth_acl *acl;
@@ -195,6 +199,7 @@ int auth_files_new(const struct auth_conf *conf, char out_error[AUTH_ERROR_MAX],
     atomic_init(&f->refs, 1);
     memcpy(f->secret, conf->secret, sizeof f->secret);
     f->plugins = conf->plugins;
+    f->upgrades_hashes = conf->upgrades_hashes;
     int r = conf->password_file ? passwords_read(f, conf->password_file, out_error) : 0;
     if (r == 0 && conf->acl_file)
         r = acl_read(f, STR(""), conf->acl_file, &f->acl, out_error);
@@ -296,6 +301,11 @@ bool auth_has_user(const struct auth_files *f, struct str user)
     return auth_hash_find(f, user).n > 0;
 }
 
+bool auth_upgrades_hashes(const struct auth_files *f)
+{
+    return f->upgrades_hashes;
+}
+
 const struct auth_http_format *auth_files_http(const struct auth_files *f)
 {
     return f->http;
@@ -330,6 +340,36 @@ bool auth_hash_is_current(struct auth_request *req, struct str user)
     return false;
 }
 
+/* ---- the cost of all passwords ---- */
+
+/* Adds a hash that stands for `weight` users. */
+static void cost_add(struct auth_cost *cost, struct str hash, double weight)
+{
+    cost->usec += (uint64_t)((double)crypto_password_cost_usec(hash) * weight);
+    if (hash.n > 0 && !crypto_generated_is_hash(hash))
+        cost->cached_count += (uint64_t)(weight + 0.5);
+}
+
+struct auth_cost auth_cost_estimate(const struct auth_files *f, const struct accounts_index *users)
+{
+    struct auth_cost cost = {0};
+    size_t stride = f->password_count / COST_SAMPLE_MAX + 1;
+    for (size_t i = 0; i < f->password_count; i += stride)
+        cost_add(&cost, f->password[i].hash, (double)stride);
+
+    const struct accounts_record *sample[COST_SAMPLE_MAX];
+    size_t count = accounts_index_sample(users, ACCOUNTS_USER, /*seed=*/0, sample, countof(sample));
+    struct buf hash = {0};
+    for (size_t i = 0; i < count; i++) {
+        hash.n = 0;
+        auth_account_hash_put(sample[i], &hash);
+        cost_add(&cost, buf_str(&hash),
+                 (double)accounts_index_count(users, ACCOUNTS_USER) / (double)count);
+    }
+    buf_deinit(&hash);
+    return cost;
+}
+
 /* ---- passwords ---- */
 
 static size_t accounts_count(const struct auth_request *req)
@@ -338,11 +378,24 @@ static size_t accounts_count(const struct auth_request *req)
 }
 
 /* The hash to compare with the password of an unknown user. */
-static struct str unknown_user_hash(const struct auth_request *req, const struct auth_files *f)
+static struct str unknown_user_hash(struct auth_request *req, const struct auth_files *f)
 {
-    uint64_t at = hash_str(req->user, f->secret[0]) % (f->password_count + accounts_count(req) + 1);
-    return at < f->password_count && f->password[at].hash.n ? f->password[at].hash
-                                                            : STR(UNKNOWN_USER_HASH);
+    uint64_t seed = hash_str(req->user, f->secret[0]);
+    size_t user_count = f->password_count + accounts_count(req);
+    if (user_count == 0)
+        return STR(UNKNOWN_USER_HASH);
+
+    struct str hash = STR("");
+    const struct accounts_record *other;
+    if (seed % user_count < f->password_count) {
+        hash = f->password[seed % user_count].hash;
+    } else if (accounts_index_sample(stores_accounts(req->stores), ACCOUNTS_USER, hash_u64(seed),
+                                     &other, 1) == 1) {
+        req->other_hash.n = 0;
+        auth_account_hash_put(other, &req->other_hash);
+        hash = buf_str(&req->other_hash);
+    }
+    return hash.n > 0 ? hash : STR(UNKNOWN_USER_HASH);
 }
 
 static enum auth_login_match cache_find(const struct auth_request *req)
@@ -397,8 +450,8 @@ static void password_done(struct net_worker_job *job)
     req->done(req, outcome);
 }
 
-/* Accepts a login that is in the cache, or lets a worker thread compare the password with its
- * hash. */
+/* Accepts a login that is in the cache, or compares the password with its hash. Only slow hashes go to
+ * the threads for hashing, so that the others do not wait behind them. */
 static void password_begin(struct auth_request *req, struct auth_files *files,
                            struct net_worker *worker, struct net_loop *here)
 {
@@ -408,10 +461,18 @@ static void password_begin(struct auth_request *req, struct auth_files *files,
         req->hash = unknown_user_hash(req, files);
     req->out_user = req->user;
     req->out_login = auth_login_of(req->user, req->password, req->hash);
+    if (crypto_generated_is_hash(req->hash)) {
+        bool is_right = crypto_password_check(req->password, req->hash) == 0;
+        req->done(req, is_right && !req->is_unknown_user ? AUTH_OK : AUTH_E_BAD_PASS);
+        return;
+    }
     if (cache_find(req) == AUTH_LOGIN_SAME) {
         req->done(req, AUTH_OK);
         return;
     }
+
+    if (req->hash_worker && crypto_password_cost_usec(req->hash) > SLOW_HASH_USEC)
+        worker = req->hash_worker;
     req->secret = str_dup(req->password);
     req->files = auth_files_ref(files);
     req->is_hashing = true;
@@ -592,6 +653,7 @@ void auth_end(struct auth_request *req)
     if (req->account)
         auth_account_deinit(req->account);
     req->account = mem_free(req->account);
+    buf_deinit(&req->other_hash);
     buf_deinit(&req->out_tenant);
     buf_deinit(&req->plugin_user);
     auth_jwt_login_deinit(&req->token);

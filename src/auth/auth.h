@@ -54,6 +54,7 @@ struct auth_files;
 struct auth_conf {
     const char *password_file; /* lines "name:hash" and # comments; NULL: none */
     uint64_t secret[4];        /* from a random source; the same at each reload */
+    bool upgrades_hashes;      /* the weak hashes of devices are replaced too */
     /* for every tenant without a file of its own; NULL: everything is allowed */
     const char *acl_file;
     const struct auth_acl {
@@ -83,6 +84,17 @@ must_use struct auth_files *auth_files_renew(struct auth_files *f, struct str ur
                                              char out_error[AUTH_ERROR_MAX]);
 /* The keys for tokens; NULL: none. */
 struct auth_jwt *auth_files_jwt(const struct auth_files *f, enum auth_jwt_use use);
+
+bool auth_upgrades_hashes(const struct auth_files *f);
+
+/* What it takes to check the password of each user once. */
+struct auth_cost {
+    uint64_t usec;         /* as crypto_password_cost_usec */
+    uint64_t cached_count; /* users whose logins need room in the cache */
+};
+struct accounts_index;
+/* From a sample of the password file and of the users of the cluster. Call it on a loop. */
+struct auth_cost auth_cost_estimate(const struct auth_files *f, const struct accounts_index *users);
 
 /* Tells whether the password file has a hash for this user. */
 bool auth_has_user(const struct auth_files *f, struct str user);
@@ -123,6 +135,7 @@ struct auth_request {
     struct str tenant, address;  /* for plugins */
     const struct stores *stores; /* has the users of the cluster; NULL: only the files do */
     struct auth_login_cache *login_cache; /* NULL: none */
+    struct net_worker *hash_worker;       /* for slow password hashes; NULL: that of auth_begin */
     /* where the caller keeps the files, which a reload may replace during the login; NULL: nowhere */
     struct auth_files *const *latest_files;
     struct auth_http_cache *http_cache; /* of this loop; for AUTH_HTTP */
@@ -153,6 +166,7 @@ struct auth_request {
     const struct auth_enhanced *enhanced;
     void *exchange;               /* state of the method */
     struct str hash;              /* the password hash to compare with */
+    struct buf other_hash;        /* that of another user of the cluster, for an unknown one */
     struct auth_account *account; /* the last user of the cluster that was read; NULL: none */
     bool is_unknown_user;         /* hash is of another user */
     bool is_hashing;              /* the password is at the workers */

@@ -13,8 +13,8 @@
 #include "crypto/password.h"
 #include "crypto/successor.h"
 
-#define SLOTS ((size_t)1 << 19) /* 12 MiB when all are used */
-#define WAYS ((size_t)16)       /* the slots in which one login can be */
+#define SLOTS (AUTH_LOGIN_CACHE_BYTES_MAX / sizeof(struct auth_login))
+#define WAYS ((size_t)16) /* the slots in which one login can be */
 #define PAGE_SLOTS (SLOTS / AUTH_LOGIN_CACHE_PAGES)
 
 struct slot {
@@ -25,6 +25,7 @@ struct slot {
 struct auth_login_cache {
     uint64_t *key;
     _Atomic size_t displaced_count;
+    _Atomic uint64_t change_count;
     struct slot slot[SLOTS];
 };
 
@@ -133,8 +134,17 @@ void auth_login_cache_put(struct auth_login_cache *c, const struct auth_login *l
 {
     struct auth_login masked = mask_toggle(c, *login);
     struct slot *s = slot_claim(c, login->id);
+    if (s->masked_proof[0] == masked.proof[0] && s->masked_proof[1] == masked.proof[1])
+        return;
+
     s->masked_proof[0] = masked.proof[0];
     s->masked_proof[1] = masked.proof[1];
+    c->change_count++;
+}
+
+uint64_t auth_login_cache_change_count(const struct auth_login_cache *c)
+{
+    return c->change_count;
 }
 
 void auth_login_cache_export(const struct auth_login_cache *c, uint32_t page, struct buf *out)

@@ -3,8 +3,8 @@
  * A login is found only with the same name, password and stored hash. So a changed or removed user
  * needs no change here. One cache serves all loops of a node: any thread may call these functions.
  *
- * A login is cheap to guess against. It may go to other nodes (login_sync.c), but never to a disk
- * or a log. The cache masks it with a key that is neither swapped out nor part of a core dump.
+ * A login is cheap to guess against. It may go to other nodes (login_sync.c), but never to a log, and
+ * to a disk only encrypted (login_file.h). The cache masks it with a key that is neither swapped out nor part of a core dump.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
@@ -38,6 +38,11 @@ enum auth_login_match auth_login_cache_find(const struct auth_login_cache *c,
 /* May displace another login when the cache is nearly full. */
 void auth_login_cache_put(struct auth_login_cache *c, const struct auth_login *login);
 
+/* Grows with each login that is new in the cache. */
+uint64_t auth_login_cache_change_count(const struct auth_login_cache *c);
+
+#define AUTH_LOGIN_CACHE_USERS 400000u /* that fit before logins displace each other */
+#define AUTH_LOGIN_CACHE_BYTES_MAX ((size_t)12 << 20) /* of all pages */
 #define AUTH_LOGIN_CACHE_PAGES 128u
 
 /* Appends the logins of one page, at most 96 KiB. */

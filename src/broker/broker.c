@@ -17,7 +17,9 @@
 #include "broker/admit/rehash_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
+#include "broker/client/intake_priv.h"
 #include "broker/client/lost_route_priv.h"
+#include "broker/client/move_pace_priv.h"
 #include "broker/client/move_priv.h"
 #include "broker/client/refusal_priv.h"
 #include "broker/client/settings_update_priv.h"
@@ -276,6 +278,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     b->events.listener_arg = conf->plugins;
     list_init(&b->visits);
     list_init(&b->drains);
+    broker_move_pace_init(b);
     list_init(&b->operator_subscribes);
     b->throttle = auth_throttle_new(conf->seed);
     b->arrivals = broker_arrivals_new(conf->seed);
@@ -314,6 +317,7 @@ void broker_start(struct broker *b, struct stores *s)
         broker_sick_start(&b->loop[i]);
     }
     broker_login_sync_start(b);
+    broker_intake_start(b);
     if (!broker_tenant_find(b, STR("default"))) {
         struct session_settings value;
         session_settings_init(&value);
@@ -329,12 +333,19 @@ void broker_start(struct broker *b, struct stores *s)
     }
 }
 
+struct auth_login_cache *broker_login_cache(struct broker *b)
+{
+    return b->login_cache;
+}
+
 struct broker *broker_free(struct broker *b)
 {
     if (!b)
         return NULL;
     b->is_stopping = true;
     broker_drain_free(b);
+    broker_move_pace_deinit(b);
+    broker_intake_stop(b);
     b->sys = broker_sys_free(b->sys);
     broker_clients_stop(b);
     broker_visit_stop(b);

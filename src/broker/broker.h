@@ -36,10 +36,11 @@ enum broker_durability {
 
 struct broker_conf {
     struct uuid node;
-    uint64_t epoch;               /* of this process */
-    struct net_loop *const *loop; /* copied */
-    unsigned loop_count;          /* 1..64 */
-    struct net_worker *worker;    /* for password hashing */
+    uint64_t epoch;                 /* of this process */
+    struct net_loop *const *loop;   /* copied */
+    unsigned loop_count;            /* 1..64 */
+    struct net_worker *worker;      /* for short or blocking work of logins */
+    struct net_worker *hash_worker; /* for slow password hashes */
     /* [loop_count], outlives the broker; NULL: no cluster */
     struct cluster_view *const *cluster_view;
     uint64_t seed; /* from a random source */
@@ -96,6 +97,11 @@ void broker_auth_set(struct broker *b, struct auth_files *files);
 /* The files that are in effect. Loop 0. */
 const struct auth_files *broker_auth_get(const struct broker *b);
 
+/* Any thread may use it until broker_free. */
+struct auth_login_cache *broker_login_cache(struct broker *b);
+/* Replaces the hash of an operator, if it is weak. The caller has checked the password. Loop 0. */
+void broker_rehash_operator(struct broker *b, struct str user, struct str password);
+
 /* Calls done when all connections have the settings and files that were set so far, or when the
  * broker is freed. Loop 0. */
 void broker_settings_await(struct broker *b, void (*done)(void *arg), void *arg);
@@ -132,16 +138,22 @@ void broker_listen_stop(struct broker *b, size_t i);
 /* The address of the i-th listener, or NULL past the end. */
 const struct net_address *broker_listen_address(const struct broker *b, size_t i);
 
+/* A drain disconnects clients as fast as the other nodes take them, within these limits. */
+struct broker_drain_limits {
+    unsigned per_sec_max; /* 0: all at once */
+    usec_t deadline;      /* all remaining clients go then; may be USEC_NEVER */
+    usec_t alone_usec;    /* they also go after this time without another node in service */
+};
+
 /* Prepares the end of the process. The node accepts no new connections and disconnects its
- * clients, at most disconnect_per_sec_max per second (0: all at once). A client of MQTT 5.0 gets
- * reason 0x9C with a server reference, or 0x8B when there is no other server.
- * NoLWTWhenServerShuttingDown decides about wills. done is called on loop 0 when the last client
- * has gone, or at the deadline. */
-void broker_drain(struct broker *b, unsigned disconnect_per_sec_max, usec_t deadline,
+ * clients. A client of MQTT 5.0 gets reason 0x9C with a server reference, or 0x8B when there is no
+ * other server. NoLWTWhenServerShuttingDown decides about wills. done is called on loop 0 when the
+ * last client has gone, or at the deadline. */
+void broker_drain(struct broker *b, const struct broker_drain_limits *limits,
                   void (*done)(void *arg), void *arg);
 
-/* Starts or ends a drain on behalf of an operator. New clients that still reach the node are
- * sent away too. */
+/* Starts or ends a drain on behalf of an operator, which has no deadline. New clients that still
+ * reach the node are sent away too. */
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max);
 
 struct codec_msg;

@@ -6,7 +6,7 @@
 #include "broker/broker.h"
 
 struct broker_move {
-    uint64_t count_max;        /* clients to disconnect; 0: only count */
+    uint64_t count_max;        /* clients to disconnect, as far as the pace allows; 0: only count */
     usec_t connected_usec_min; /* younger connections stay: they may have been moved already */
     bool includes_kept;        /* the kept clients are movable too */
     struct str targets;        /* the struct uuid of each node for server references; copied */

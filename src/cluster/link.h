@@ -54,7 +54,8 @@ enum cluster_service {
     CLUSTER_SERVICE_HEALTH = 15,   /* the delays of that node */
     CLUSTER_SERVICE_REACH = 16,    /* whether that node reaches another one */
     CLUSTER_SERVICE_PARCEL = 17,   /* part of the link: large payloads */
-    CLUSTER_SERVICE_MAX = 18,
+    CLUSTER_SERVICE_INTAKE = 18,   /* how new clients fare at that node */
+    CLUSTER_SERVICE_MAX = 19,
 };
 
 enum cluster_link_outcome {

@@ -13,7 +13,7 @@
 #include "ctl/rebalance_pace.h"
 #include "net/clock.h"
 
-#define RATE_DEFAULT 100
+#define RATE_DEFAULT 1000 /* the nodes keep their own pace below it */
 #define RATE_MAX 100000
 
 struct rebalance {

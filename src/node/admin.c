@@ -127,7 +127,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .unix_group = node_null_if_empty(c->api_group),
         .token_file = node_null_if_empty(c->api_tokens),
         .tls = n->api_tls,
-        .worker = n->worker,
+        .worker = n->hash_worker,
         .console_dir = node_null_if_empty(c->console_dir),
         .console_names = c->console_names,
         .sign_out_url = node_null_if_empty(c->console_sign_out_url),

@@ -51,6 +51,7 @@ int node_auth_open(const struct node *n, const struct node_conf *c, char error[N
         .service = n->http,
     };
     struct auth_conf conf = {.password_file = node_null_if_empty(c->password_file),
+                             .upgrades_hashes = c->upgrades_hashes,
                              .acl_file = node_null_if_empty(c->acl_file),
                              .acl = acl,
                              .acl_count = count,

@@ -287,6 +287,11 @@ const char *node_conf_origin(const struct node_conf *c, const char *path)
     return o ? o : "default";
 }
 
+bool node_conf_is_set(const struct node_conf *c, const char *path)
+{
+    return c->origin[node_key_find(&node_keys_root, str_of(path)) - node_keys_root.key] != NULL;
+}
+
 static void check_file_readable(struct node_conf *c, const char *where, const char *key,
                                 const char *file)
 {

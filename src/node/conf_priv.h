@@ -68,6 +68,7 @@ struct str node_key_nearest(const struct node_keys *t, struct str wrong, bool wi
 void node_conf_error(struct node_conf *c, const char *where, const char *fmt, ...) print_like(3, 4);
 /* Returns where the value of a key was set, or "default". */
 const char *node_conf_origin(const struct node_conf *c, const char *path);
+bool node_conf_is_set(const struct node_conf *c, const char *path); /* false: it has its default */
 /* conf_port.c: adds an error for each port or socket that is used twice. */
 void node_conf_check_ports(struct node_conf *c);
 /* Adds a warning when a value begins or ends with an invisible character, or has a suffix that is

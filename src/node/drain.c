@@ -5,8 +5,9 @@
  * give up virtual addresses; disconnect clients, so that they connect to other nodes; transfer
  * leaderships that the node got meanwhile, and replicate all committed entries to quorums without
  * this node; leave the cluster.
- * Clients are served until they are disconnected.  A stop ends after drain_seconds, whatever the
- * other nodes do.  A second stop request ends the node at once.
+ * Clients are served until they are disconnected, which happens as fast as the other nodes take them.
+ * A stop ends after drain_seconds, whatever the other nodes do.  A second stop request ends the node
+ * at once.
  *
  * Out of service (cluster/admin_state.h) has the same steps, except that the node
  * stays in the cluster, until the operator puts it back.  It is unready for drain_notice_seconds
@@ -16,11 +17,27 @@
 
 #include "cluster/cluster.h"
 #include "cluster/admin_state.h"
+#include "node/conf_priv.h"
 #include "node/node_priv.h"
 
 #define CHECK_USEC (500 * USEC_MSEC)
-/* the first transfer of leaderships may take at most this fraction of the time: 1/4 */
-#define LEADER_TRANSFER_DIVISOR 4
+/* A stop waits for the ranges before and after its clients, and for at most a quarter of its time. */
+#define HAND_OVER_USEC (5 * USEC_SEC)
+#define HAND_OVER_DIVISOR 4
+/* the longest wait that spares no client anything, unless drain_seconds is set */
+#define SHORT_STOP_USEC (20 * USEC_SEC)
+
+static usec_t short_stop_usec(const struct node *n)
+{
+    if (node_conf_is_set(n->conf, "drain_seconds"))
+        return (usec_t)n->conf->drain_seconds * USEC_SEC;
+    return SHORT_STOP_USEC;
+}
+
+static usec_t hand_over_usec(const struct node *n)
+{
+    return usec_min(HAND_OVER_USEC, (usec_t)n->conf->drain_seconds * USEC_SEC / HAND_OVER_DIVISOR);
+}
 
 static void cluster_leave_done(void *arg)
 {
@@ -40,16 +57,22 @@ static void disconnect_all_done(void *arg)
     struct node *n = arg;
     if (n->is_freeing)
         return;
+
+    usec_t until = usec_min(n->drain_until, net_loop_now(n->loop[0]) + short_stop_usec(n));
     if (n->kv)
-        kv_drain(n->kv, n->drain_until, kv_drain_done, n);
+        kv_drain(n->kv, until, kv_drain_done, n);
     else
         kv_drain_done(n);
 }
 
 static void disconnect_all(struct node *n)
 {
-    broker_drain(n->broker, (unsigned)n->conf->mqtt_disconn_per_sec, n->drain_until,
-                 disconnect_all_done, n);
+    struct broker_drain_limits limits = {.per_sec_max = (unsigned)n->conf->mqtt_disconn_per_sec,
+                                         .deadline = n->drain_until,
+                                         .alone_usec = short_stop_usec(n)};
+    if (n->cluster_view)
+        limits.deadline = usec_until(hand_over_usec(n), n->drain_until);
+    broker_drain(n->broker, &limits, disconnect_all_done, n);
 }
 
 static void leader_transfer_done(void *arg)
@@ -61,13 +84,18 @@ static void leader_transfer_done(void *arg)
 
 /* Begins a stop with the transfer of leaderships.  The callbacks above run the further steps, from
  * the bottom up. */
-void node_drain_for_stop(struct node *n)
+void node_drain_for_stop(struct node *n, bool has_failed)
 {
-    usec_t now = net_loop_now(n->loop[0]), span = (usec_t)n->conf->drain_seconds * USEC_SEC;
+    usec_t now = net_loop_now(n->loop[0]);
+    usec_t span = has_failed ? short_stop_usec(n) : (usec_t)n->conf->drain_seconds * USEC_SEC;
+    log_line(n->log, LOG_LEVEL_NOTICE, "node.drain", "draining: at most %llu s, for %llu clients",
+             (unsigned long long)(span / USEC_SEC),
+             (unsigned long long)broker_connection_count(n->broker));
+
     node_cluster_announce_draining(n, /*is_draining=*/true);
     n->drain_until = usec_add(now, span);
     if (n->kv)
-        kv_hand_over(n->kv, usec_add(now, span / LEADER_TRANSFER_DIVISOR), leader_transfer_done, n);
+        kv_hand_over(n->kv, usec_add(now, hand_over_usec(n)), leader_transfer_done, n);
     else
         leader_transfer_done(n);
 }
@@ -119,7 +147,7 @@ static void admin_state_apply(struct node *n, enum cluster_admin_state admin_sta
         node_listen_update(n);
     }
     if (is_out_of_service && n->kv)
-        kv_hand_over(n->kv, usec_add(net_loop_now(n->loop[0]), 5 * USEC_SEC), NULL, NULL);
+        kv_hand_over(n->kv, usec_add(net_loop_now(n->loop[0]), HAND_OVER_USEC), NULL, NULL);
     node_health_check_soon(n);
 }
 

@@ -148,6 +148,7 @@ static void on_health_timer(void *arg, usec_t now)
     node_renewal_update(n, now);
     node_warnings_check(n, now);
     node_tickets_update(n, now);
+    node_logins_update(n, now);
     cluster_time_save(n->time);
     node_address_publish(n);
     node_usage_update(n, now);

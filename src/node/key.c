@@ -248,12 +248,18 @@ void node_conf_apply_reloadable(struct node_conf *running, struct node_conf *fre
     for (size_t i = 0; i < countof(root); i++) {
         const struct node_key *k = &root[i];
         uint8_t *a = (uint8_t *)running + k->offset, *b = (uint8_t *)fresh + k->offset;
-        if (is_same_value(k, running, fresh))
-            continue;
         if (k->needs_restart) {
-            buf_printf(report, "%s changes with the next restart\n", k->path);
+            if (!is_same_value(k, running, fresh))
+                buf_printf(report, "%s changes with the next restart\n", k->path);
             continue;
         }
+
+        char *origin = running->origin[i];
+        running->origin[i] = fresh->origin[i];
+        fresh->origin[i] = origin;
+        if (is_same_value(k, running, fresh))
+            continue;
+
         size_t size = is_number(k) ? sizeof(int64_t) : sizeof(char *);
         uint8_t tmp[sizeof(int64_t)];
         memcpy(tmp, a, size); /* a text belongs to its struct, so the two texts are exchanged */

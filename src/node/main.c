@@ -251,7 +251,7 @@ static void on_signal(void *arg, unsigned events)
         } else {
             proc->is_stopping = true;
             sd_notify(0, "STOPPING=1");
-            node_stop(proc->node);
+            node_stop(proc->node, /*has_failed=*/false);
         }
     }
 }
@@ -279,7 +279,7 @@ static void on_failed(void *arg, enum node_outcome outcome, const char *why)
     struct process *proc = arg;
     log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
     proc->exit_code = exit_code_of((int)outcome);
-    node_stop(proc->node);
+    node_stop(proc->node, /*has_failed=*/true);
 }
 
 static void on_hangs(void *arg, const char *balancer)

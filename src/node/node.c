@@ -17,7 +17,7 @@
 #include "node/node_priv.h"
 #include "stores/stores.h"
 
-#define LOOPS_MAX 64
+#define THREADS_MAX 64 /* of the loops, and of those for hashing */
 #define JOBS_MAX 100000
 
 static int system_error(char error[NODE_ERROR_MAX], int r, const char *what)
@@ -26,10 +26,17 @@ static int system_error(char error[NODE_ERROR_MAX], int r, const char *what)
     return NODE_E_SYSTEM;
 }
 
+static unsigned thread_count_within_limits(unsigned count)
+{
+    if (count < 1)
+        return 1;
+    return count > THREADS_MAX ? THREADS_MAX : count;
+}
+
 static unsigned configured_loop_count(const struct node_params *params)
 {
-    unsigned n = params->conf->workers ? (unsigned)params->conf->workers : params->processor_count;
-    return n < 1 ? 1 : n > LOOPS_MAX ? LOOPS_MAX : n;
+    return thread_count_within_limits(params->conf->workers ? (unsigned)params->conf->workers
+                                                            : params->processor_count);
 }
 
 /* Creates the event loops and the worker threads and, with a data directory, the cluster time. */
@@ -46,6 +53,8 @@ static int threads_new(struct node *n, unsigned count, char error[NODE_ERROR_MAX
             return system_error(error, r, "cannot create an event loop");
     }
     int r = net_worker_new((unsigned)n->conf->worker_threads, JOBS_MAX, "bilrost-work", &n->worker);
+    if (r == 0)
+        r = net_worker_new_nice(n->hash_thread_count, JOBS_MAX, "bilrost-hash", &n->hash_worker);
     if (r)
         return system_error(error, r, "cannot start threads");
     if (n->dir)
@@ -89,6 +98,7 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .loop_count = n->loop_count,
         .cluster_view = n->cluster_view,
         .worker = n->worker,
+        .hash_worker = n->hash_worker,
         .seed = net_random_u64(),
         .log = n->log,
         .reference_host = c->cluster_host,
@@ -104,6 +114,7 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
     };
     n->broker = broker_new(&conf);
     apply_limits(n);
+    node_logins_open(n);
     return node_stores_open(n, error);
 }
 
@@ -117,6 +128,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     n->version = params->version;
     net_random_bytes(n->auth_secret, sizeof n->auth_secret);
     n->memory_limit = params->memory_limit;
+    n->hash_thread_count = thread_count_within_limits(params->processor_count);
     node_health_init(n);
     node_drain_init(n);
     node_address_init(n);
@@ -133,6 +145,8 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
         r = node_plugins_open(n->conf, n->plugins, /*is_trial=*/false, out_error);
     if (r == 0)
         r = node_auth_open(n, n->conf, out_error, &n->auth);
+    if (r == 0)
+        r = node_logins_try(n->conf, out_error);
     if (r == 0)
         r = node_data_open(n, out_error);
     if (r == 0)
@@ -184,6 +198,9 @@ struct node *node_free(struct node *n)
     /* Stop the workers first: their jobs use the rows of kv and the passwords of connections. */
     if (n->worker)
         net_worker_stop(n->worker);
+    if (n->hash_worker)
+        net_worker_stop(n->hash_worker);
+    node_logins_close(n);
     node_balancers_stop(n);
     auth_http_stop(n->http);
     node_scrub_stop(n);
@@ -196,6 +213,7 @@ struct node *node_free(struct node *n)
     flush_loop_messages(n); /* the last requests of the broker reach the stores */
     stores_free(n->stores);
     net_worker_free(n->worker);
+    net_worker_free(n->hash_worker);
     node_balancers_free(n);
     auth_http_free(n->http); /* before the last turn, which receives its cancelled requests */
     auth_plugins_close(n->plugins);
@@ -247,7 +265,7 @@ void node_run(struct node *n)
         net_loop_join(n->loop[i]);
 }
 
-void node_stop(struct node *n)
+void node_stop(struct node *n, bool has_failed)
 {
     if (n->is_draining) {
         log_line(n->log, LOG_LEVEL_WARN, "node.stop.now",
@@ -256,10 +274,8 @@ void node_stop(struct node *n)
         return;
     }
     n->is_draining = true;
-    log_line(n->log, LOG_LEVEL_NOTICE, "node.drain", "draining: at most %lld s",
-             (long long)n->conf->drain_seconds);
     node_health_check_soon(n);
-    node_drain_for_stop(n);
+    node_drain_for_stop(n, has_failed);
 }
 
 /* Checks the new configuration without applying it. */
@@ -321,6 +337,7 @@ int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
     apply_limits(n);
     node_disk_budget_apply(n);
     node_scrub_apply(n);
+    node_logins_reload(n);
     node_conf_free(conf);
     return 0;
 }

@@ -96,8 +96,8 @@ must_use int node_rebuild(const char *data_dir, const struct log *log, bool *out
 void node_run(struct node *n);
 
 /* The first call drains the node: it accepts no new clients and disconnects the others, within
- * conf.drain_seconds.  The second call ends it at once.  On loop 0. */
-void node_stop(struct node *n);
+ * conf.drain_seconds; after a failure, the node takes less time.  The second call ends it at once.  On loop 0. */
+void node_stop(struct node *n, bool has_failed);
 
 /* Applies all changes that are possible at run time: certificates, password and ACL files, tenants,
  * limits.  On loop 0.  Returns 0, and `report` lists the changes that need a restart; or

@@ -49,6 +49,24 @@ struct node_restarts {
     size_t count;
 };
 
+#define NODE_LOGINS_ERROR_MAX 160
+
+struct node_logins {
+    char *dir;                         /* of the file; NULL: no data directory */
+    uint64_t saved_change_count;       /* of the cache */
+    bool is_reloaded;                  /* the configuration, since the last save */
+    usec_t save_at;                    /* at the earliest; USEC_NEVER: the job runs */
+    char error[NODE_LOGINS_ERROR_MAX]; /* of the last save; empty: none */
+    struct node_logins_save {          /* belongs to the job while it runs */
+        struct net_worker_job job;
+        char *key_file;
+        size_t len;
+        char error[NODE_LOGINS_ERROR_MAX];
+    } save;
+    usec_t estimate_at;
+    uint64_t hashing_sec; /* that the cluster would need after a power cut */
+};
+
 struct node {
     struct node_conf *conf;
     const struct log *log;
@@ -59,6 +77,9 @@ struct node {
     unsigned loop_count;
     unsigned running_count; /* loops that node_run has started, including loop 0 */
     struct net_worker *worker;
+    struct net_worker *hash_worker; /* one thread for each core */
+    unsigned hash_thread_count;
+    struct node_logins logins;
     struct auth_plugins *plugins;
     struct node_balancers *balancers; /* of the plugins */
     struct node_usage usage;
@@ -167,6 +188,14 @@ struct node {
     bool is_drained; /* with is_out_of_service: it takes no clients, and sends its own away */
 };
 
+/* logins.c: the saved login cache, and the warning about slow hashes. */
+int node_logins_try(struct node_conf *c, char error[NODE_ERROR_MAX]); /* may add warnings to c */
+void node_logins_open(struct node *n);
+void node_logins_update(struct node *n, usec_t now);
+void node_logins_reload(struct node *n);
+void node_logins_alarms(const struct node *n, struct alarm_list *out);
+void node_logins_close(struct node *n); /* after the worker threads have stopped */
+
 /* health.c: readiness, heartbeats and the status line. */
 void node_health_init(struct node *n);
 void node_health_start(struct node *n);
@@ -255,7 +284,7 @@ void node_tickets_update(struct node *n, usec_t now);
 void node_drain_init(struct node *n);
 /* Begins to poll the administrative state that operators set for this node. */
 void node_drain_watch_start(struct node *n);
-void node_drain_for_stop(struct node *n);
+void node_drain_for_stop(struct node *n, bool has_failed);
 
 /* address.c: virtual IP addresses. */
 void node_address_init(struct node *n);

@@ -48,6 +48,8 @@ int node_try(struct node_conf *c, const struct node_conf *running, char error[NO
     if (r == 0)
         buf_put_str(&c->warnings, auth_files_warnings(n.auth));
     if (r == 0)
+        r = node_logins_try(c, error);
+    if (r == 0)
         r = node_admin_try(c, error);
     if (r == 0)
         r = node_cluster_try(c, error);

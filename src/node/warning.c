@@ -303,6 +303,7 @@ void node_warnings_alarms(const struct node *n, struct alarm_list *out)
     if (failure)
         (void)alarm_raise(out, ALARM_LOGIN_SERVICE_FAILS,
                           &(struct alarm_values){.detail = str_of(failure)});
+    node_logins_alarms(n, out);
     node_jwks_alarms(n, out);
     node_tenants_alarms(n, out);
 }

@@ -86,6 +86,7 @@ static void mqtt_create(struct sim_node *n)
                              .loop_count = 1,
                              .cluster_view = n->cluster_views,
                              .worker = &n->worker,
+                             .hash_worker = &n->worker,
                              .seed = rng_u64(&w->rng),
                              .log = &node_log[n->cluster_view.node]};
     m->broker = broker_new(&bc);

@@ -371,6 +371,7 @@ static void login_end(struct login *l)
         session_begin(req, l->user.view, buf_str(&l->hash));
         req->caller.role = l->role;
         req->caller.has_session = true;
+        broker_rehash_operator(req->api->conf.broker, l->user.view, l->password.view);
         reply_identity(req);
     }
     login_free(l);

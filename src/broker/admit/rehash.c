@@ -6,6 +6,7 @@
 
 #include "auth/account.h"
 #include "base/mem.h"
+#include "crypto/generated.h"
 #include "crypto/successor.h"
 #include "stores/accounts.h"
 
@@ -70,8 +71,8 @@ static void hash_done(struct net_worker_job *job);
 static void hash_first(struct broker_loop *l)
 {
     list_each_item (r, &l->admit.rehashes, struct rehash, link) {
-        if (record_of(r) && net_worker_push_low_priority(l->broker->conf.worker, l->net, &r->job,
-                                                         hash_work, hash_done) == 0)
+        if (record_of(r) && net_worker_push_low_priority(l->broker->conf.hash_worker, l->net,
+                                                         &r->job, hash_work, hash_done) == 0)
             return;
         rehash_free(r);
     }
@@ -88,17 +89,18 @@ static void hash_done(struct net_worker_job *job)
     hash_first(l);
 }
 
-void broker_rehash_offer(struct broker_loop *l, const struct auth_request *auth)
+static void rehash_add(struct broker_loop *l, const struct auth_account *a, struct str password)
 {
-    const struct auth_account *a = auth->account;
-    /* An older node would take the new hash for a new password, and disconnect the user. */
-    if (!a || auth->out_login.id == 0 || auth->password.n == 0 ||
-        !crypto_hash_is_weak(buf_str(&a->hash)) || l->admit.rehash_bytes > WAITING_BYTES_MAX ||
-        !stores_can(l->stores, FORMAT_CAN_FOREIGN_HASHES))
+    if (password.n == 0 || !crypto_hash_is_weak(buf_str(&a->hash)) ||
+        l->admit.rehash_bytes > WAITING_BYTES_MAX)
         return;
+    /* An older node would take the new hash for a new password, and disconnect the user. */
+    if (!stores_can(l->stores, FORMAT_CAN_FOREIGN_HASHES))
+        return;
+
     struct rehash init = {.loop = l,
                           .user = buf_str(&a->name),
-                          .password = auth->password,
+                          .password = password,
                           .weak = buf_str(&a->hash),
                           .version = a->version};
     struct rehash *r = STR_PACK(&init, &init.user, &init.password, &init.weak);
@@ -107,6 +109,27 @@ void broker_rehash_offer(struct broker_loop *l, const struct auth_request *auth)
     l->admit.rehash_bytes += bytes_of(r);
     if (is_first)
         hash_first(l);
+}
+
+void broker_rehash_offer(struct broker_loop *l, const struct auth_request *auth)
+{
+    const struct auth_account *a = auth->account;
+    bool has_used_password = a && auth->out_login.id != 0;
+    if (!has_used_password)
+        return;
+
+    bool is_asked_for =
+        auth_upgrades_hashes(l->auth_files) && !crypto_generated_is_hash(buf_str(&a->hash));
+    if (a->is_operator || is_asked_for)
+        rehash_add(l, a, auth->password);
+}
+
+void broker_rehash_operator(struct broker *b, struct str user, struct str password)
+{
+    struct auth_account account = {0};
+    if (auth_account_read(stores_accounts(b->stores), user, &account))
+        rehash_add(&b->loop[0], &account, password);
+    auth_account_deinit(&account);
 }
 
 void broker_rehash_init(struct broker_loop *l)

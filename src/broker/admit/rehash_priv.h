@@ -1,5 +1,8 @@
 /* Replaces the weak password hash of a user after its login (crypto/successor.h).
  *
+ * A device keeps its hash unless auth.upgrade_hashes is set: after a power cut, a fleet with slow
+ * hashes needs a long time to log in.
+ *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 

@@ -20,6 +20,7 @@
 #include "broker/admit/connector_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/admit/rights_priv.h"
+#include "broker/client/intake_priv.h"
 #include "broker/client/login_priv.h"
 #include "broker/client/settings_update_priv.h"
 #include "broker/core/roster_priv.h"
@@ -468,6 +469,11 @@ void broker_connect_connected(struct broker_conn *c, bool is_session_present)
                                    broker_inbox_of(c).incarnation, /*is_connected=*/true);
     }
     broker_settings_update_rates(c);
+
+    /* The waits that a throttle has imposed say nothing about this node. */
+    const struct broker_connect_state *state = c->client.connecting;
+    broker_intake_note_admitted(c->loop,
+                                state->auth_usec + usec_until(state->claimed_at, c->opened_at));
     broker_login_state_free(c);
     broker_report(c, EVENT_CLIENT_CONNECTED, is_session_present ? "session present" : "");
     if (!is_session_present)

@@ -1,4 +1,4 @@
-/* Disconnects the clients of a node that stops or is drained, at a limited rate.
+/* Disconnects the clients of a node that stops or is drained, at the pace of move_pace.c.
  *
  * A client of MQTT 5.0 gets reason 0x9C with a server reference, or 0x8B if there is no other
  * server. A client of MQTT 3 is disconnected. Each loop disconnects its clients a few at a time and
@@ -11,6 +11,7 @@
 #include "base/mem.h"
 #include "broker/broker.h"
 #include "broker/client/drain_priv.h"
+#include "broker/client/move_pace_priv.h"
 #include "broker/client/redirect_priv.h"
 #include "broker/core/conn_priv.h"
 
@@ -18,12 +19,13 @@
  * work */
 #define CONNECTING_GRACE_USEC USEC_SEC
 
+enum drain_kind { DRAIN_NONE, DRAIN_BY_OPERATOR, DRAIN_FOR_STOP };
+
 struct drain_request { /* goes from loop 0 to one loop and back */
     struct net_message message;
     struct broker_loop *loop;
     struct broker_node_drain *node_drain;
-    unsigned per_sec;
-    usec_t deadline; /* 0: end the drain */
+    enum drain_kind kind;
 };
 
 /* A drain of the whole node, which waits for one drain_request per loop. Loop 0 owns it. */
@@ -61,8 +63,7 @@ bool broker_drain_refuses(struct broker_conn *c, struct session_refused *out,
     if (!l->client.is_draining)
         return false;
     *out = broker_drain_refusal(c, reference);
-    c->client.was_connecting_at_drain =
-        l->client.drain.deadline != USEC_NEVER && out->server_reference.n == 0;
+    c->client.was_connecting_at_drain = l->client.drain.is_for_stop && out->server_reference.n == 0;
     return !c->client.was_connecting_at_drain;
 }
 
@@ -114,31 +115,30 @@ static void report_drained(struct broker_loop *l)
         net_loop_post(l->net, l->broker->loop[0].net, &req->message, on_loop_drained);
 }
 
-/* Disconnects as many clients as this loop's share of the rate allows, and all of them at the
+/* Disconnects as many clients as the pace allows, and all of them at the
  * deadline. */
 static void on_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
     struct broker_drain *d = &l->client.drain;
-    uint64_t allowed_count = (now - d->began) * d->per_sec / USEC_SEC / l->broker->loop_count + 1;
-    bool is_past_deadline = now >= d->deadline;
+    usec_t deadline = broker_move_pace_deadline(l->broker);
+    bool is_past_deadline = now >= deadline;
     list_each_item (c, &l->conns, struct broker_conn, link) {
         enum session_state st = session_state_get(c->session);
         c->client.was_connecting_at_drain |= st != SESSION_ST_OPEN;
         bool is_in_grace =
             (c->client.was_connecting_at_drain && now < d->began + CONNECTING_GRACE_USEC) ||
-            (st == SESSION_ST_WAIT_CONNECT && d->deadline == USEC_NEVER);
+            (st == SESSION_ST_WAIT_CONNECT && !d->is_for_stop);
         if (st == SESSION_ST_ENDED || (is_in_grace && !is_past_deadline))
             continue; /* a client that has not sent CONNECT yet is refused when it does */
-        if (d->per_sec && d->disconnected >= allowed_count && !is_past_deadline)
+        if (!is_past_deadline && !broker_move_pace_take(l->broker, now))
             break;
-        d->disconnected++;
         disconnect_client(c);
     }
     if (l->conn_count == 0 || is_past_deadline)
         report_drained(l);
     else
-        net_timer_set(l->net, &d->timer, usec_min(broker_drain_next_tick(l, now), d->deadline));
+        net_timer_set(l->net, &d->timer, usec_min(broker_drain_next_tick(l, now), deadline));
 }
 
 /* Begins, changes or ends the drain of one loop. */
@@ -155,22 +155,19 @@ static void on_drain_request(struct net_loop *here, struct net_message *message)
     net_timer_del(l->net, &d->timer);
     report_drained(l); /* ends the previous drain of this loop */
     d->request = req;
-    l->client.is_draining = req->deadline != 0;
+    l->client.is_draining = req->kind != DRAIN_NONE;
     if (!l->client.is_draining) {
         report_drained(l);
         return;
     }
-    *d = (struct broker_drain){.timer = d->timer,
-                               .request = req,
-                               .per_sec = req->per_sec,
-                               .deadline = req->deadline,
-                               .began = now};
+    d->is_for_stop = req->kind == DRAIN_FOR_STOP;
+    d->began = now;
     on_timer(l, now);
 }
 
 /* Sends the request to all loops. `done` is called after the last one has finished. */
-static void request_all_loops(struct broker *b, const struct drain_request *params,
-                              void (*done)(void *arg), void *arg)
+static void request_all_loops(struct broker *b, enum drain_kind kind, void (*done)(void *arg),
+                              void *arg)
 {
     struct broker_node_drain *node_drain = mem_new(sizeof *node_drain);
     node_drain->broker = b;
@@ -182,26 +179,26 @@ static void request_all_loops(struct broker *b, const struct drain_request *para
         struct drain_request *req = mem_new(sizeof *req);
         req->loop = &b->loop[i];
         req->node_drain = node_drain;
-        req->per_sec = params->per_sec;
-        req->deadline = params->deadline;
+        req->kind = kind;
         net_loop_post(b->loop[0].net, req->loop->net, &req->message, on_drain_request);
     }
 }
 
-void broker_drain(struct broker *b, unsigned disconnect_per_sec_max, usec_t deadline,
+void broker_drain(struct broker *b, const struct broker_drain_limits *limits,
                   void (*done)(void *arg), void *arg)
 {
     for (size_t i = 0; i < b->listener_count; i++)
         net_listener_stop(b->listener[i]->net);
-    struct drain_request req = {.per_sec = disconnect_per_sec_max, .deadline = deadline};
-    request_all_loops(b, &req, done, arg);
+    broker_move_pace_set_drain(b, limits);
+    request_all_loops(b, DRAIN_FOR_STOP, done, arg);
 }
 
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max)
 {
-    struct drain_request req = {.per_sec = disconnect_per_sec_max,
-                                .deadline = is_on ? USEC_NEVER : 0};
-    request_all_loops(b, &req, NULL, NULL);
+    struct broker_drain_limits limits = {
+        .per_sec_max = disconnect_per_sec_max, .deadline = USEC_NEVER, .alone_usec = USEC_NEVER};
+    broker_move_pace_set_drain(b, is_on ? &limits : NULL);
+    request_all_loops(b, is_on ? DRAIN_BY_OPERATOR : DRAIN_NONE, NULL, NULL);
 }
 
 void broker_drain_init(struct broker_loop *l)

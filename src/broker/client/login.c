@@ -10,12 +10,14 @@
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/login_sync_priv.h"
 #include "broker/client/drain_priv.h"
+#include "broker/client/intake_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/durability_priv.h"
 #include "broker/report/report_priv.h"
 #include "net/random.h"
 
 #define HASH_CHECK_USEC (200 * USEC_MSEC)
+#define HASH_BACKLOG_USEC USEC_SEC
 
 void broker_login_state_free(struct broker_conn *c)
 {
@@ -32,6 +34,8 @@ void broker_login_refuse(struct broker_conn *c, enum session_end_cause cause, ui
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     ev.refused.cause = cause;
     ev.refused.reason = reason;
+    if (reason == CODEC_MQTT_RC_SERVER_BUSY)
+        broker_intake_note_busy(c->loop);
     if (c->client.connecting) {
         ev.refused.why = c->client.connecting->auth.out_why;
         ev.refused.auth_data = buf_str(&c->client.connecting->auth.out_data);
@@ -157,6 +161,9 @@ static void login_done(struct auth_request *auth, enum auth_outcome outcome)
     struct broker_conn *c = container_of(auth, struct broker_connect_state, auth)->conn;
     bool is_rejected = outcome == AUTH_E_BAD_PASS || outcome == AUTH_E_NOT_AUTHORIZED;
     net_timer_del(c->loop->net, &c->client.connecting->hash_timer);
+    if (!auth->method.p) /* an exchange also waits for the client */
+        c->client.connecting->auth_usec =
+            usec_until(c->client.connecting->auth_began_at, broker_loop_now(c->loop));
     if (auth->out_is_new_login)
         broker_login_sync_announce(c->loop, &auth->out_login);
     if (outcome != AUTH_E_MORE)
@@ -188,6 +195,12 @@ static void on_hash_check(void *arg, usec_t now)
         broker_login_refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }
+
+    /* The threads for hashing have a low priority. The handshakes of devices that give up and try again
+     * would take all their time. */
+    if (auth_is_hashing(&state->auth) && now > usec_add(state->auth_began_at, HASH_BACKLOG_USEC))
+        net_loop_yield_handshakes(c->loop->net, usec_add(now, 2 * HASH_CHECK_USEC));
+
     net_timer_set(c->loop->net, &state->hash_timer, usec_add(now, HASH_CHECK_USEC));
 }
 
@@ -221,6 +234,7 @@ static struct broker_connect_state *connect_state_new(struct broker_conn *c, str
     state->auth.done = login_done;
     state->auth.stores = c->loop->broker->stores;
     state->auth.login_cache = c->loop->broker->login_cache;
+    state->auth.hash_worker = c->loop->broker->conf.hash_worker;
     state->auth.latest_files = &c->loop->auth_files;
     state->auth.http_cache = &c->loop->http_cache;
     if ((c->listener->auth.methods & (AUTH_CERTIFICATE | AUTH_PLUGIN | AUTH_HTTP)) &&

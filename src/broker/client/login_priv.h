@@ -19,6 +19,7 @@ struct broker_connect_state {
     struct net_timer wait_timer; /* for throttle.h */
     struct net_timer hash_timer; /* while the password waits for a worker thread */
     usec_t auth_began_at;
+    usec_t auth_usec;  /* that the login has waited for this node */
     usec_t claimed_at; /* when the claim began */
     bool was_closed;   /* the client had closed the connection by then */
     char assigned_id[40];

@@ -12,6 +12,7 @@
 
 #include "base/mem.h"
 #include "broker/client/drain_priv.h"
+#include "broker/client/move_pace_priv.h"
 #include "broker/client/move_priv.h"
 #include "broker/client/subscribe_priv.h"
 #include "broker/core/visit_priv.h"
@@ -158,6 +159,11 @@ void broker_move(struct broker *b, const struct broker_move *move, broker_move_d
                            .arg = arg};
     for (size_t i = 0; i < b->listener_count; i++)
         init.result.has_listener |= is_from_network(b->listener[i]);
+
+    uint64_t allowed_count = move->count_max > 0 ? broker_move_pace_for_rebalance(b) : 0;
+    if (init.move.count_max > allowed_count)
+        init.move.count_max = allowed_count;
+
     struct request *r = STR_PACK(&init, &init.move.targets);
     broker_visit_begin(b, &r->visit);
 }

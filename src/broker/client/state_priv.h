@@ -1,14 +1,17 @@
-/* The fields of a connection and of an event loop that only client/ uses.
+/* The fields of a connection, of an event loop and of the broker that only client/ uses.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
 #include "base/list.h"
+#include "broker/broker.h"
 #include "net/loop.h"
 #include "session/session.h"
 
 /* Steps nest when a completion comes at once. A deeper nesting is an endless loop in our code. */
 #define BROKER_STEP_DEPTH 8
+
+#define BROKER_INTAKE_PERIODS 8u
 
 struct broker_client_conn {
     struct broker_connect_state *connecting; /* until CONNACK */
@@ -54,9 +57,8 @@ struct broker_client_loop {
         struct net_timer timer;
         /* the request that waits for the end of the drain; NULL: none */
         struct drain_request *request;
-        unsigned per_sec; /* 0: all at once */
-        usec_t deadline, began;
-        uint64_t disconnected; /* clients disconnected since the drain began */
+        bool is_for_stop;
+        usec_t began;
     } drain;
     struct broker_moves { /* the clients that move.c has chosen */
         struct net_timer timer;
@@ -66,4 +68,22 @@ struct broker_client_loop {
         struct str_owned targets;
         bool includes_kept;
     } moves;
+    struct broker_intake_period { /* of intake.c; loop 0 reads them too */
+        _Atomic uint64_t number;
+        _Atomic uint32_t admitted_count, late_count;
+    } intake[BROKER_INTAKE_PERIODS];
+};
+
+/* Of move_pace.c. All loops use the atomic fields. */
+struct broker_move_pace {
+    struct net_timer timer;            /* set while clients are moved */
+    struct broker_intake_round *round; /* NULL: no question is open */
+    uint64_t rate;                     /* that the other nodes take */
+    usec_t rebalance_until;
+    bool is_draining;
+    struct broker_drain_limits limits;
+    usec_t accompanied_at;          /* when another node was last in service */
+    _Atomic uint64_t drain_per_sec; /* 0: all at once */
+    _Atomic uint64_t next_nsec;     /* when the next client may go */
+    _Atomic usec_t deadline;
 };

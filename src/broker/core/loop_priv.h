@@ -137,6 +137,7 @@ struct broker {
     struct broker_listener **listener;
     size_t listener_count, listener_cap;
     struct broker_sys *sys;
+    struct broker_move_pace move_pace;
     struct list drains;              /* drains in progress (drain.c); loop 0 */
     struct list visits;              /* requests that visit all loops (visit.c); loop 0 */
     struct list operator_subscribes; /* subscriptions in progress (clients.c); loop 0 */

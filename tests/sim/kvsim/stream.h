@@ -547,6 +547,24 @@ int net_listener_set_closed(struct net_listener *n, bool is_closed)
     return 0;
 }
 
+/* The simulated listeners have neither TLS nor a rate limit. */
+bool net_listener_is_paused(const struct net_listener *n)
+{
+    (void)n;
+    return false;
+}
+
+void net_loop_yield_handshakes(struct net_loop *l, usec_t until)
+{
+    (void)l, (void)until;
+}
+
+usec_t net_loop_handshakes_waiting_since(const struct net_loop *l)
+{
+    (void)l;
+    return USEC_NEVER;
+}
+
 void net_listener_stop(struct net_listener *n)
 {
     n->loop->listener = NULL;

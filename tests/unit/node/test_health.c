@@ -47,8 +47,8 @@ static void on_step(void *arg, usec_t now)
         f->stage = 2;
     } else if (f->stage == 2 && is_alive) {
         f->stage = 3;
-        node_stop(f->node);
-        node_stop(f->node);
+        node_stop(f->node, /*has_failed=*/false);
+        node_stop(f->node, /*has_failed=*/false);
         return;
     }
     net_timer_set(node_loop(f->node), &f->timer, usec_add(now, SPAN / 10));
