@@ -19,7 +19,7 @@ x-node: &node
   depends_on:
     secrets: {condition: service_completed_successfully}
   restart: unless-stopped
-  stop_grace_period: 30s
+  stop_grace_period: 910s  # drain_seconds
   networks:
     default: {aliases: [nodes]}
 

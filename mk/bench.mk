@@ -1,5 +1,6 @@
 # Benchmarks: the programs of tests/bench, and the scripts of scripts/bench.
 $(B)/bench/login: $(B)/t/unit/auth/token.o
+$(B)/bench/devices: $(B)/t/bench/tls_client.o
 $(B)/bench/%: $(B)/t/bench/%.o $(LIBS)
 	@mkdir -p $(@D) && $(CXX) $(LDFLAGS) -o $@ $(filter %.o,$^) $(ALLLIBS) $(JEMALLOC)
 
@@ -13,6 +14,8 @@ bench-growth: all ## a publish with ten times the subscriptions; each packet, ro
 	@scripts/bench/items --growth && scripts/bench/fleet
 bench-failover: all ## how long clients wait when one of three nodes is killed, hangs, is cut off or is sick (root)
 	@scripts/bench/failover
+bench-return: all $(B)/bench/devices ## how DEVICES=15000 with TLS return after a kill, a stop and a power cut; their cost beside mosquitto
+	@scripts/bench/return $(DEVICES)
 bench-sites: all ## latency with 2 to 90 ms between three nodes (root)
 	@scripts/bench/sites
 bench-tables: $(B)/bench/dist $(B)/bench/retain $(B)/bench/inbox ## figures of the three tables: memory, time
@@ -57,4 +60,4 @@ bench-versions: all ## three nodes of this version beside three of the one that 
 	@scripts/bench/versions $(TREE)
 
 .PHONY: bench-mapping bench-log bench-kv bench-tables bench-memory bench-idle bench-idle-cluster bench-logins bench-burst bench-queue bench-connect \
-  bench-broadcast bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-sites
+  bench-broadcast bench-import bench-backlog bench-overload bench-recovery bench-scrub bench-targets bench-peers bench-cost bench-scaling bench-versions bench-items bench-growth bench-failover bench-return bench-sites

@@ -87,11 +87,11 @@ jobResources:
   limits: {cpu: "1", memory: 512Mi}
 
 # A pod that is deleted serves for `delaySeconds`, until the service sends it no new clients.  It stays for up to `quorumSeconds`
-# while the quorum needs it.  Then it drains.
+# while the quorum needs it.  Then it drains, as fast as the other pods take its clients, for at most `seconds`.
 drain:
   quorumSeconds: 1800
   delaySeconds: 5
-  seconds: 20
+  seconds: 900
 
 # DoNotSchedule or ScheduleAnyway.  By default each pod needs its own host; hosts: ScheduleAnyway allows a trial on a single one.
 spread:

@@ -219,13 +219,13 @@ static void publish_acked(struct bench_client *c, uint16_t packet_id)
 
 /* A refusal ends the message [MQTT-4.4.0-2].  If the client sent it again, it would be a new
  * message that is out of order. */
-static void publish_refused(struct bench_client *c, uint16_t packet_id)
+static void publish_refused(struct bench_client *c, uint16_t packet_id, uint8_t reason)
 {
     uint64_t seq;
     if (!release_packet_id(c, packet_id, &seq))
         return;
     c->refused++;
-    c->ops->refused(c->arg, c, seq);
+    c->ops->refused(c->arg, c, seq, reason);
 }
 
 /* Handles PUBACK, PUBREC, PUBREL and PUBCOMP.  Returns NULL or an error text. */
@@ -239,7 +239,7 @@ static const char *on_ack(struct bench_client *c, struct codec_mqtt_packet *p)
     if (is_refused && c->publish_state == NULL)
         return "the broker refused a message";
     if (is_refused) {
-        publish_refused(c, m.packet_id);
+        publish_refused(c, m.packet_id, m.reason);
         return NULL;
     }
     if (p->type == CODEC_MQTT_PUBREC) {

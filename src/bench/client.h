@@ -36,7 +36,7 @@ struct bench_client_ops {
     void (*acked)(void *arg, struct bench_client *c);
     /* The broker refused message seq.  The client does not send the message again.  Only for
      * clients with publish_state. */
-    void (*refused)(void *arg, struct bench_client *c, uint64_t seq);
+    void (*refused)(void *arg, struct bench_client *c, uint64_t seq, uint8_t reason);
     /* The client may publish more: there is space in the output buffer, or an acknowledgement
      * arrived. */
     void (*writable)(void *arg, struct bench_client *c);

@@ -499,9 +499,10 @@ static void on_acked(void *arg, struct bench_client *c)
 }
 
 /* The window continues without the refused message. */
-static void on_refused(void *arg, struct bench_client *c, uint64_t seq)
+static void on_refused(void *arg, struct bench_client *c, uint64_t seq, uint8_t reason)
 {
     struct bench_load *l = arg;
+    l->refused_by_reason[reason]++;
     bench_track_refused(&l->track[c->index], seq); /* failover: one track per publisher */
     c->delivered++;
     on_acked(l, c);

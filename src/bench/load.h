@@ -53,7 +53,8 @@ struct bench_load {
     size_t track_count;
     struct bench_hist hist;
     struct bench_hist outage; /* failover: from the lost connection of a pair to its next message */
-    struct bench_pair *pair;  /* failover only */
+    uint64_t refused_by_reason[UINT8_MAX + 1]; /* messages, by the reason code of MQTT 5 */
+    struct bench_pair *pair;                   /* failover only */
     struct bench_result result;
     /* counted over all clients of this round; publishers connect last */
     uint32_t connect_next, ready_count;

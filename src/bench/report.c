@@ -124,6 +124,10 @@ void bench_report_json(const struct bench_load *l)
            (unsigned long long)r->connections_lost, (unsigned long long)r->sessions_lost,
            (unsigned long long)l->outage.count, ms(bench_hist_quantile(&l->outage, 500)),
            ms(bench_hist_quantile(&l->outage, 990)), ms(l->outage.max));
+    for (unsigned reason = 0; reason < countof(l->refused_by_reason); reason++)
+        if (l->refused_by_reason[reason] > 0)
+            printf("\"refused_0x%02x\":%llu,", reason,
+                   (unsigned long long)l->refused_by_reason[reason]);
     printf("\"refused_requests\":%llu,", (unsigned long long)r->refused_requests);
     printf("\"p50_ms\":%.3f,\"p99_ms\":%.3f,\"p999_ms\":%.3f,\"max_ms\":%.3f,",
            ms(bench_hist_quantile(&l->hist, 500)), ms(bench_hist_quantile(&l->hist, 990)),

@@ -1,10 +1,11 @@
 /* Password hashes of mosquitto_passwd.  SPDX-License-Identifier: Apache-2.0 */
+#define OPENSSL_SUPPRESS_DEPRECATED /* for SHA512_CTX */
 #include "crypto/mosquitto_hash.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
+#include <openssl/sha.h>
 
-#include "base/must.h"
 #include "crypto/foreign_hash.h"
 
 #define SALT_MAX 64
@@ -85,13 +86,59 @@ unsigned crypto_mosquitto_iterations(struct str text)
 
 static void sha512(struct str password, const struct stored_hash *p, uint8_t out[HASH_LEN])
 {
-    unsigned n = HASH_LEN;
-    EVP_MD_CTX *c = EVP_MD_CTX_new();
-    must(c && EVP_DigestInit_ex(c, EVP_sha512(), NULL) == 1);
-    must(EVP_DigestUpdate(c, password.p ? password.p : "", password.n) == 1);
-    must(EVP_DigestUpdate(c, p->salt, (size_t)p->salt_n) == 1);
-    must(EVP_DigestFinal_ex(c, out, &n) == 1);
-    EVP_MD_CTX_free(c);
+    SHA512_CTX c;
+    SHA512_Init(&c);
+    SHA512_Update(&c, password.p, password.n);
+    SHA512_Update(&c, p->salt, (size_t)p->salt_n);
+    SHA512_Final(out, &c);
+    OPENSSL_cleanse(&c, sizeof c);
+}
+
+/* The state after the first block of an HMAC (RFC 2104). */
+static void hmac_pad_init(SHA512_CTX *c, struct str password, uint8_t pad)
+{
+    uint8_t block[SHA512_CBLOCK] = {0};
+    if (password.n > sizeof block)
+        SHA512((const uint8_t *)password.p, password.n, block);
+    else if (password.n > 0)
+        memcpy(block, password.p, password.n);
+
+    for (size_t i = 0; i < sizeof block; i++)
+        block[i] ^= pad;
+    SHA512_Init(c);
+    SHA512_Update(c, block, sizeof block);
+    OPENSSL_cleanse(block, sizeof block);
+}
+
+/* The first block of PBKDF2 (RFC 8018). That of OpenSSL 3 allocates contexts in each iteration, which
+ * takes as long as the hashing: a tenth of all the work for a device that returns. */
+static void pbkdf2(struct str password, const struct stored_hash *p, uint8_t out[HASH_LEN])
+{
+    struct {
+        SHA512_CTX inner, outer, current;
+        uint8_t input[SALT_MAX + sizeof(uint32_t)];
+    } s = {0};
+    hmac_pad_init(&s.inner, password, 0x36);
+    hmac_pad_init(&s.outer, password, 0x5c);
+
+    size_t input_len = (size_t)p->salt_n + sizeof(uint32_t);
+    memcpy(s.input, p->salt, (size_t)p->salt_n);
+    s.input[input_len - 1] = 1; /* the number of the block */
+    memset(out, 0, HASH_LEN);
+
+    for (unsigned round = 0; round < p->iterations; round++) {
+        s.current = s.inner;
+        SHA512_Update(&s.current, s.input, input_len);
+        SHA512_Final(s.input, &s.current);
+        s.current = s.outer;
+        SHA512_Update(&s.current, s.input, HASH_LEN);
+        SHA512_Final(s.input, &s.current);
+
+        input_len = HASH_LEN;
+        for (size_t i = 0; i < HASH_LEN; i++)
+            out[i] ^= s.input[i];
+    }
+    OPENSSL_cleanse(&s, sizeof s);
 }
 
 bool crypto_mosquitto_check(struct str password, struct str text)
@@ -102,8 +149,7 @@ bool crypto_mosquitto_check(struct str password, struct str text)
         return false;
     if (p.iterations == 0)
         sha512(password, &p, hash);
-    else if (PKCS5_PBKDF2_HMAC(password.p ? password.p : "", (int)password.n, p.salt, p.salt_n,
-                               (int)p.iterations, EVP_sha512(), HASH_LEN, hash) != 1)
-        return false;
+    else
+        pbkdf2(password, &p, hash);
     return CRYPTO_memcmp(hash, p.hash, HASH_LEN) == 0;
 }

@@ -3,7 +3,10 @@
 {{/* Each pod carries its configuration.  With a shared ConfigMap, a pod that restarts would take a new one before its turn. */}}
 {{- define "bilrost.config" -}}
 bilrost/chart.conf: |
+  {{- /* With its own default, the broker stops sooner when no other pod is left. */}}
+  {{- if ne (int .Values.drain.seconds) 900 }}
   drain_seconds = {{ int .Values.drain.seconds }};
+  {{- end }}
   {{- include "bilrost.listeners" . | nindent 2 }}
 bilrost/values.conf: {{ .Values.config | default "" | quote }}
 {{- end -}}

@@ -57,9 +57,10 @@
           ansible.builtin.command: "{{ token.stdout }}"
 
     # With --console, this restarts the broker. So each host first waits until the cluster can spare its node.
+    # Another node may be stopping, which takes up to drain_seconds (900) with a large fleet.
     - name: Let clients in
       ansible.builtin.shell:
-        cmd: timeout 600 sh -c 'until bilrostctl may-stop; do sleep 2; done' && bilrost-setup expose {{ bilrost_expose }}
+        cmd: timeout 1500 sh -c 'until bilrostctl may-stop; do sleep 2; done' && bilrost-setup expose {{ bilrost_expose }}
         creates: /etc/bilrost/conf.d/60-listeners.conf
       throttle: 1
 

@@ -19,7 +19,7 @@ from waiting import assert_equal, retry, until
 
 SLOW = slow("many imports")
 SALT = b"twelve bytes"
-# The cluster replaces this weak hash after the first login, and then remembers the password.
+# A weak hash, as these cases log in very often.
 HASH = "$7$101$%s$%s" % (base64.b64encode(SALT).decode(), base64.b64encode(hashlib.pbkdf2_hmac("sha512", b"pw", SALT, 101)).decode())
 TOPICS = "a", "b", "c"
 USERS = "u0", "u1", "u2", "u3"

@@ -55,7 +55,7 @@ def foreign_users(w, n):
 
 
 def test_converted_weak_hashes_are_replaced_unnoticed(w):
-    n, = account_cluster(w, 1)
+    n, = account_cluster(w, 1, "auth : { upgrade_hashes = true; };\n")
     text = foreign_users(w, n)
     imported(w, n, '{"kind": "role", "name": "imported"}\n{"kind": "role", "name": "other"}\n' + text)
     users = objects(text)

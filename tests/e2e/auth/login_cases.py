@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 
-from accounts import account_cluster, assert_disconnected, assert_refused, login, wait_refused
+from accounts import account_cluster, assert_disconnected, assert_refused, hashing_ticks, login, mosquitto_hash, wait_refused
 from api import ADMIN, READ, api_request, assert_status_ok, with_api
 from case_runner import MissingTool
 from clusters import wait_three_voters
@@ -20,31 +20,15 @@ from waiting import assert_equal, retry
 from web_tokens import SECRET, jwks, signed, token
 
 
-def slow_hash(password):
-    salt = os.urandom(12)
-    digest = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, 150000)
-    return "$7$150000$%s$%s" % (base64.b64encode(salt).decode(), base64.b64encode(digest).decode())
-
-
-def worker_time(n):
-    """Clock ticks of the threads that hash passwords."""
-    ticks = 0
-    for path in glob.glob("/proc/%d/task/*/stat" % n.process.pid):
-        with open(path) as f:
-            name, fields = f.read().rsplit(")", 1)
-        ticks += int(fields.split()[11]) if "bilrost-work" in name else 0
-    return ticks
-
-
 def login_cost(n, user):
-    before = worker_time(n)
+    before = hashing_ticks(n)
     retry(lambda: login(n, user, "secret")).drop()
-    return worker_time(n) - before
+    return hashing_ticks(n) - before
 
 
 def test_password_is_hashed_once_in_the_cluster(w):
     """Users of the file and of the cluster, at a surviving node and at one that has restarted."""
-    stored = slow_hash("secret")
+    stored = mosquitto_hash("secret", 150000)
 
     def prepare(n):
         n.api = with_api(n)
@@ -70,17 +54,17 @@ def test_password_is_hashed_once_in_the_cluster(w):
 
 
 def test_passwords_of_closed_connections_are_not_hashed(w):
-    stored, count = slow_hash("secret"), 40
-    n = w.node(auth="password", config='blocking_threads = 1;\nauth : { password_file = "@DIR@/passwords"; };\n')
+    stored, count = mosquitto_hash("secret", 150000), 20 * max(2, len(os.sched_getaffinity(0)))
+    n = w.node(auth="password", config='auth : { password_file = "@DIR@/passwords"; };\n')
     n.file("passwords", "".join("d%d:%s\n" % (i, stored) for i in range(count + 2)))
     n.start()
-    one, before = login_cost(n, "d%d" % count), worker_time(n)
+    one, before = login_cost(n, "d%d" % count), hashing_ticks(n)
     for i in range(count):
         c = Client(n.port, 5)
         c.connect("d%d" % i, ok=False, user="d%d" % i, password="secret")
         c.drop()
     login(n, "d%d" % (count + 1), "secret")  # waits behind them
-    assert worker_time(n) - before < one * count / 2
+    assert hashing_ticks(n) - before < one * count / 2
     wait_logged(n, "the client left before its password was checked")
 
 

@@ -1,4 +1,9 @@
 """Clusters with users, and their logins.  SPDX-License-Identifier: Apache-2.0"""
+import base64
+import hashlib
+import os
+import pathlib
+
 from api import with_api
 from clusters import wait_three_voters
 from ctl import checked_output, ctl
@@ -39,3 +44,18 @@ def wait_refused(*args):
 
 def assert_disconnected(c, want=0x87):
     assert c.expect(DISCONNECT, CHANGE_TIMEOUT).reason == want
+
+
+def mosquitto_hash(password, iterations):
+    salt = os.urandom(12)
+    digest = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, iterations)
+    return "$7$%d$%s$%s" % (iterations, base64.b64encode(salt).decode(), base64.b64encode(digest).decode())
+
+
+def hashing_ticks(n):
+    """Clock ticks of the threads that check slow password hashes."""
+    ticks = 0
+    for path in pathlib.Path("/proc/%d/task" % n.process.pid).glob("*/stat"):
+        name, fields = path.read_text().rsplit(")", 1)
+        ticks += int(fields.split()[11]) if "bilrost-hash" in name else 0
+    return ticks

@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "auth/auth.h"
+#include "auth/login_file.h"
 #include "unit/unit.h"
 
 static enum auth_login_match find(const struct auth_login_cache *c, const char *user,
@@ -41,6 +42,41 @@ START_TEST(copy_of_a_cache_has_all_logins)
     ck_assert_int_eq(find(two, "d1", "right", "new hash"), AUTH_LOGIN_UNKNOWN);
     ck_assert_int_eq(find(two, "other", "right", "hash"), AUTH_LOGIN_UNKNOWN);
     buf_deinit(&logins);
+    auth_login_cache_free(one);
+    auth_login_cache_free(two);
+}
+END_TEST
+
+START_TEST(file_needs_its_key_and_all_its_bytes)
+{
+    struct auth_login_cache *one = auth_login_cache_new(), *two = auth_login_cache_new();
+    struct auth_login login = auth_login_of(STR("ann"), STR("right"), STR("hash"));
+    auth_login_cache_put(one, &login);
+    auth_login_cache_put(one, &login);
+    ck_assert_uint_eq(auth_login_cache_change_count(one), 1);
+
+    struct buf file = {0}, plain = {0};
+    size_t count = 0;
+    ck_assert_uint_eq(auth_login_file_encode(one, STR("key"), &file), 1);
+    auth_login_encode(&login, &plain);
+    for (size_t at = 0; at < plain.n; at += sizeof(uint64_t))
+        ck_assert_ptr_null(memmem(file.p, file.n, plain.p + at, sizeof(uint64_t)));
+
+    ck_assert(!auth_login_file_decode(two, STR("other key"), buf_str(&file), &count));
+    for (size_t at = 0; at < file.n; at++) {
+        ck_assert(!auth_login_file_decode(two, STR("key"), str_view(file.p, at), &count));
+        file.p[at] ^= 1;
+        ck_assert(!auth_login_file_decode(two, STR("key"), buf_str(&file), &count));
+        file.p[at] ^= 1;
+    }
+    ck_assert_uint_eq(auth_login_cache_change_count(two), 0);
+
+    ck_assert(auth_login_file_decode(two, STR("key"), buf_str(&file), &count));
+    ck_assert_uint_eq(count, 1);
+    ck_assert_int_eq(find(two, "ann", "right", "hash"), AUTH_LOGIN_SAME);
+
+    buf_deinit(&file);
+    buf_deinit(&plain);
     auth_login_cache_free(one);
     auth_login_cache_free(two);
 }
@@ -190,6 +226,7 @@ Suite *suite_login_cache(void)
     TCase *cache = tcase_create("cache"), *queue = tcase_create("queue");
     tcase_set_timeout(cache, 60);
     tcase_add_test(cache, copy_of_a_cache_has_all_logins);
+    tcase_add_test(cache, file_needs_its_key_and_all_its_bytes);
     tcase_set_timeout(queue, 60);
     tcase_add_checked_fixture(queue, setup, teardown);
     tcase_add_test(queue, abandoned_and_repeated_logins_are_not_hashed);

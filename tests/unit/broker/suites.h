@@ -20,3 +20,4 @@ Suite *suite_share(void);
 Suite *suite_connect(void);
 Suite *suite_loop_link(void);
 Suite *suite_settings_update(void);
+Suite *suite_move_rate(void);
