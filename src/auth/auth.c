@@ -35,7 +35,6 @@
 
 #define ACCOUNTS_CHECK_USEC (50 * USEC_MSEC)
 #define SLOW_HASH_USEC USEC_MSEC
-#define COST_SAMPLE_MAX 2048
 
 struct tenant_acl {
     struct str_owned tenant;
@@ -301,6 +300,12 @@ bool auth_has_user(const struct auth_files *f, struct str user)
     return auth_hash_find(f, user).n > 0;
 }
 
+const struct auth_password *auth_files_passwords(const struct auth_files *f, size_t *out_count)
+{
+    *out_count = f->password_count;
+    return f->password;
+}
+
 bool auth_upgrades_hashes(const struct auth_files *f)
 {
     return f->upgrades_hashes;
@@ -338,36 +343,6 @@ bool auth_hash_is_current(struct auth_request *req, struct str user)
         return true;
     req->out_why = "the user was changed during the login";
     return false;
-}
-
-/* ---- the cost of all passwords ---- */
-
-/* Adds a hash that stands for `weight` users. */
-static void cost_add(struct auth_cost *cost, struct str hash, double weight)
-{
-    cost->usec += (uint64_t)((double)crypto_password_cost_usec(hash) * weight);
-    if (hash.n > 0 && !crypto_generated_is_hash(hash))
-        cost->cached_count += (uint64_t)(weight + 0.5);
-}
-
-struct auth_cost auth_cost_estimate(const struct auth_files *f, const struct accounts_index *users)
-{
-    struct auth_cost cost = {0};
-    size_t stride = f->password_count / COST_SAMPLE_MAX + 1;
-    for (size_t i = 0; i < f->password_count; i += stride)
-        cost_add(&cost, f->password[i].hash, (double)stride);
-
-    const struct accounts_record *sample[COST_SAMPLE_MAX];
-    size_t count = accounts_index_sample(users, ACCOUNTS_USER, /*seed=*/0, sample, countof(sample));
-    struct buf hash = {0};
-    for (size_t i = 0; i < count; i++) {
-        hash.n = 0;
-        auth_account_hash_put(sample[i], &hash);
-        cost_add(&cost, buf_str(&hash),
-                 (double)accounts_index_count(users, ACCOUNTS_USER) / (double)count);
-    }
-    buf_deinit(&hash);
-    return cost;
 }
 
 /* ---- passwords ---- */

@@ -26,3 +26,6 @@ bool auth_hash_is_current(struct auth_request *req, struct str user);
 void auth_try_next_method(struct auth_request *req, struct auth_files *files);
 /* 32 secret bytes of this process. */
 const uint64_t *auth_secret(const struct auth_files *f);
+
+/* The lines of the password file. */
+const struct auth_password *auth_files_passwords(const struct auth_files *f, size_t *out_count);

@@ -4,7 +4,8 @@
  * needs no change here. One cache serves all loops of a node: any thread may call these functions.
  *
  * A login is cheap to guess against. It may go to other nodes (login_sync.c), but never to a log, and
- * to a disk only encrypted (login_file.h). The cache masks it with a key that is neither swapped out nor part of a core dump.
+ * to a disk only encrypted (login_file.h). The cache masks it with a key that is neither swapped out
+ * nor part of a core dump.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once

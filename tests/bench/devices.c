@@ -4,8 +4,8 @@
  *
  * Each line "name,password" of PASSWORDS is a device of MQTT 5 with a persistent session and a retained
  * will. It subscribes to its commands, publishes a retained state, and is then online: it sends a
- * reading to its own session every 30 s. It chooses a random node, gives an attempt up after 10 s, and waits up to a second
- * before the next one, or two after a failure.
+ * reading to its own session every 30 s. It chooses a random node, gives an attempt up after 10 s, and
+ * waits up to a second before the next one, or two after a failure.
  *
  * -r: they resume their TLS sessions. -s: they stall after their ClientHello, for good.
  * -n: so many are switched on in a second.

@@ -62,7 +62,7 @@ static void drain_rate_update(struct broker *b, usec_t now)
     uint64_t needed_per_sec =
         broker_connection_count(b) * USEC_SEC / usec_max(usec_until(now, p->limits.deadline), 1) +
         1;
-    uint64_t wanted_per_sec = p->rate > needed_per_sec ? p->rate : needed_per_sec;
+    uint64_t wanted_per_sec = p->rate.per_sec > needed_per_sec ? p->rate.per_sec : needed_per_sec;
     p->drain_per_sec = wanted_per_sec < per_sec ? wanted_per_sec : per_sec;
 }
 
@@ -100,12 +100,11 @@ static void round_part_done(struct broker_intake_round *round)
     if (round->broker) {
         struct broker_move_pace *p = &round->broker->move_pace;
         p->round = NULL;
-        p->rate = broker_move_rate_next(p->rate, &round->sum);
+        broker_move_rate_step(&p->rate, &round->sum);
     }
     mem_free(round);
 }
 
-/* Other failures say nothing about new clients: an older version, for example, has no such service. */
 static void on_answer(void *arg, int outcome, struct str answer)
 {
     struct broker_intake_round *round = arg;
@@ -113,6 +112,8 @@ static void on_answer(void *arg, int outcome, struct str answer)
         broker_intake_add(&round->sum, answer);
     else if (outcome == CLUSTER_LINK_E_TIMEOUT)
         round->sum.is_congested = true;
+    else
+        round->sum.is_incomplete = true;
     round_part_done(round);
 }
 
@@ -158,7 +159,7 @@ static void start_if_idle(struct broker *b, usec_t now)
     if (net_timer_is_set(&p->timer))
         return;
 
-    p->rate = BROKER_MOVE_RATE_FIRST;
+    p->rate = (struct broker_move_rate){.per_sec = BROKER_MOVE_RATE_FIRST};
     net_timer_set(b->loop[0].net, &p->timer, now + BROKER_MOVE_RATE_STEP_USEC);
 }
 
@@ -183,7 +184,7 @@ uint64_t broker_move_pace_for_rebalance(struct broker *b)
     usec_t now = broker_loop_now(&b->loop[0]);
     b->move_pace.rebalance_until = now + REBALANCE_USEC;
     start_if_idle(b, now);
-    return b->move_pace.rate;
+    return b->move_pace.rate.per_sec;
 }
 
 void broker_move_pace_init(struct broker *b)

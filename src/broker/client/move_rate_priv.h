@@ -3,9 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include <stdbool.h>
-
-#include "base/usec.h"
+#include "broker/client/state_priv.h"
 
 #define BROKER_MOVE_RATE_STEP_USEC (250 * USEC_MSEC)
 #define BROKER_MOVE_RATE_FIRST 200u /* one small core takes so many with TLS */
@@ -15,7 +13,7 @@
 struct broker_intake {
     uint64_t admitted_count; /* in the last second */
     bool is_congested;       /* they wait long at one of the nodes */
+    bool is_incomplete;      /* a node has not told, as an older version does not */
 };
 
-/* The rate for the next step. */
-uint64_t broker_move_rate_next(uint64_t rate, const struct broker_intake *cluster);
+void broker_move_rate_step(struct broker_move_rate *rate, const struct broker_intake *cluster);

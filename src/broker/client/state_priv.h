@@ -74,11 +74,17 @@ struct broker_client_loop {
     } intake[BROKER_INTAKE_PERIODS];
 };
 
+/* Of move_rate.c. */
+struct broker_move_rate {
+    uint64_t per_sec;           /* begins with BROKER_MOVE_RATE_FIRST */
+    usec_t without_return_usec; /* for so long, hardly a client has arrived */
+};
+
 /* Of move_pace.c. All loops use the atomic fields. */
 struct broker_move_pace {
     struct net_timer timer;            /* set while clients are moved */
     struct broker_intake_round *round; /* NULL: no question is open */
-    uint64_t rate;                     /* that the other nodes take */
+    struct broker_move_rate rate;      /* that the other nodes take */
     usec_t rebalance_until;
     bool is_draining;
     struct broker_drain_limits limits;

@@ -1,7 +1,4 @@
 """The cost of logins, the rights of operators, and what a node says about its credentials.  SPDX-License-Identifier: Apache-2.0"""
-import base64
-import glob
-import hashlib
 import json
 import os
 import shutil

@@ -12,6 +12,7 @@ Suite *stream_suite(void);
 Suite *pace_suite(void);
 Suite *address_suite(void);
 Suite *wrap_suite(void);
+Suite *handshakes_suite(void);
 Suite *resolve_suite(void);
 Suite *tls_file_suite(void);
 
