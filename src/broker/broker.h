@@ -140,9 +140,10 @@ const struct net_address *broker_listen_address(const struct broker *b, size_t i
 
 /* A drain disconnects clients as fast as the other nodes take them, within these limits. */
 struct broker_drain_limits {
-    unsigned per_sec_max; /* 0: all at once */
-    usec_t deadline;      /* all remaining clients go then; may be USEC_NEVER */
-    usec_t alone_usec;    /* they also go after this time without another node in service */
+    unsigned per_sec_max;   /* 0: all at once */
+    usec_t deadline;        /* all remaining clients go then; may be USEC_NEVER */
+    usec_t alone_usec;      /* they also go after this time without another node in service */
+    usec_t unreturned_usec; /* and after this time in which hardly a client has arrived at one */
 };
 
 /* Prepares the end of the process. The node accepts no new connections and disconnects its

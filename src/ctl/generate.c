@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <strings.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <sysexits.h>
@@ -27,6 +28,8 @@
 #define HEADER "name,password"
 #define NAME_BYTES_MAX 65535
 #define NAMED_MAX 10 /* users that a warning names */
+#define LOCK_TRIES 30
+#define LOCK_PAUSE_USEC 100000
 
 /* ---- one user ---- */
 
@@ -79,6 +82,7 @@ struct user {
 };
 
 struct list_run {
+    const struct ctl_options *options;
     const char *names_file, *passwords_file;
     struct arena memory;
     struct user **user; /* of names_file */
@@ -86,6 +90,7 @@ struct list_run {
     struct map by_name;
     size_t existing_count;
     size_t differing_count; /* of these: the file has another password than the cluster */
+    size_t warning_count;
 };
 
 static bool has_name(const void *item, const void *name)
@@ -133,6 +138,8 @@ static const char *name_problem(struct str name)
 {
     if (name.n > NAME_BYTES_MAX)
         return "a name has at most 65535 bytes";
+    if (str_has_prefix(name, STR("#")))
+        return "this file has no comments";
     for (size_t i = 0; i < name.n; i++) {
         if (is_separator(name.p[i]) || name.p[i] == '"')
             return "a line has one name, without commas, semicolons, tabs and quotes";
@@ -164,20 +171,27 @@ static int names_read(struct list_run *run)
     return code;
 }
 
-/* Returns false if the line is not one of ours. Any other password would need a slow hash. */
+static struct str cell_take(struct str *line)
+{
+    size_t len = 0;
+    while (len < line->n && !is_separator(line->p[len]))
+        len++;
+
+    struct str cell = cell_text(str_view(line->p, len));
+    size_t used = len < line->n ? len + 1 : len;
+    *line = str_view(line->p + used, line->n - used);
+    return cell;
+}
+
+/* Returns false if the line is not one of ours. Any other password would need a slow hash. People may
+ * have added columns. */
 static bool password_line_take(struct list_run *run, struct str line)
 {
-    size_t at = 0;
-    while (at < line.n && !is_separator(line.p[at]))
-        at++;
-    if (at == line.n)
-        return false;
-
-    struct str password = cell_text(str_view(line.p + at + 1, line.n - at - 1));
+    struct str name = cell_take(&line), password = cell_take(&line), heading = STR("password");
     if (!crypto_generated_has_form(password))
-        return str_eq(password, STR("password")); /* the header */
+        return password.n == heading.n && strncasecmp(password.p, heading.p, heading.n) == 0;
 
-    struct user *user = user_find(run, cell_text(str_view(line.p, at)));
+    struct user *user = user_find(run, name);
     if (user)
         (void)str_copy(user->password, sizeof user->password, password);
     return true;
@@ -209,16 +223,23 @@ static int passwords_read(struct list_run *run, struct buf *out_lead)
     return code;
 }
 
-static void warn_about_other_password(struct list_run *run, const struct user *user)
+static void warn_about(struct list_run *run, const struct user *user, const char *what)
 {
-    if (run->differing_count++ >= NAMED_MAX)
+    if (run->warning_count++ >= NAMED_MAX)
         return;
 
     struct buf name = {0};
     escape_put(&name, user->name);
-    fprintf(stderr, "bilrostctl: warning: %.*s has another password than %s says\n",
-            STR_ARG(buf_str(&name)), run->passwords_file);
+    fprintf(stderr, "bilrostctl: warning: %.*s %s\n", STR_ARG(buf_str(&name)), what);
     buf_deinit(&name);
+}
+
+/* User names are unique in the cluster, so the list of a customer may have the name of a stranger. */
+static bool is_of_other_tenant(const struct list_run *run, const struct codec_json *line)
+{
+    struct str tenant = text_of(line, "tenant");
+    return run->options->has_tenant &&
+           !str_eq(tenant.n > 0 ? tenant : STR("default"), str_of(run->options->tenant));
 }
 
 static void on_cluster_user(void *arg, struct str line)
@@ -229,13 +250,17 @@ static void on_cluster_user(void *arg, struct str line)
     if (user && !user->exists) {
         user->exists = true;
         run->existing_count++;
+        if (is_of_other_tenant(run, j))
+            warn_about(run, user, "exists in another tenant, and is not added");
     }
 
     if (user && user->password[0]) {
         char hash[CRYPTO_PASSWORD_TEXT_MAX];
         crypto_generated_hash(user->name, str_of(user->password), hash);
-        if (!crypto_hash_stands_for(text_of(j, "password"), str_of(hash)))
-            warn_about_other_password(run, user);
+        if (!crypto_hash_stands_for(text_of(j, "password"), str_of(hash))) {
+            run->differing_count++;
+            warn_about(run, user, "has another password than the file says");
+        }
     }
     codec_json_free(j);
 }
@@ -262,10 +287,14 @@ static bool parent_sync(const char *file)
 }
 
 /* Generates the missing passwords, and appends them to the file behind `lines`. */
-static int passwords_append(const struct list_run *run, int fd, struct buf *lines)
+static int passwords_append(struct list_run *run, int fd, struct buf *lines)
 {
     for (size_t i = 0; i < run->count; i++) {
         struct user *user = run->user[i];
+        if (!user->exists && user->password[0])
+            warn_about(run, user,
+                       "gets the password that the file has already; if that was revoked, run user "
+                       "regenerate");
         if (user->exists || user->password[0])
             continue;
         crypto_generated_make(user->password);
@@ -328,10 +357,21 @@ static int users_add(const struct ctl_options *o, const struct list_run *run, co
         printf("%zu added, with passwords in %s; %zu exist already and keep theirs\n", added_count,
                run->passwords_file, run->existing_count);
 
-    if (run->differing_count > NAMED_MAX)
-        fprintf(stderr, "bilrostctl: warning: the same holds for %zu further users\n",
-                run->differing_count - NAMED_MAX);
+    if (run->warning_count > NAMED_MAX)
+        fprintf(stderr, "bilrostctl: %zu further warnings\n", run->warning_count - NAMED_MAX);
     return 0;
+}
+
+/* The processes of a command that was just killed need a moment to end. A file system without locks
+ * is no obstacle. */
+static bool lock_take(int fd)
+{
+    for (int i = 0; i < LOCK_TRIES; i++) {
+        if (flock(fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK)
+            return true;
+        usleep(LOCK_PAUSE_USEC);
+    }
+    return false;
 }
 
 /* Returns a locked descriptor, or -1 after it has printed why. */
@@ -349,8 +389,10 @@ static int passwords_open(const char *file)
         why = strerrordesc_np(errno);
     else if (!S_ISREG(st.st_mode))
         why = "the passwords need a regular file";
-    else if (flock(fd, LOCK_EX | LOCK_NB) < 0 && errno == EWOULDBLOCK)
+    else if (!lock_take(fd))
         why = "another command is writing it";
+    else if (st.st_mode & S_IROTH)
+        fprintf(stderr, "bilrostctl: warning: all users can read %s\n", file);
     if (!why)
         return fd;
 
@@ -385,7 +427,8 @@ static int list_run_with_file(const struct ctl_options *o, struct list_run *run,
 int ctl_generate_all(const struct ctl_options *o, const char *names_file,
                      const char *passwords_file, const char *roles)
 {
-    struct list_run run = {.names_file = names_file, .passwords_file = passwords_file};
+    struct list_run run = {
+        .options = o, .names_file = names_file, .passwords_file = passwords_file};
     int code = names_read(&run);
     if (code == 0)
         code = list_run_with_file(o, &run, roles);

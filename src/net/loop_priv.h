@@ -43,6 +43,7 @@ struct net_handshakes {
     struct list to_begin, to_continue; /* net_stream_extra.handshake */
     struct list in_short_slots;        /* net_stream_extra.short_slot, oldest first */
     unsigned long_slot_count, short_slot_count;
+    usec_t patient_until; /* no handshake is displaced before */
     usec_t yields_until;
     usec_t paused_until;          /* no handshake begins before */
     _Atomic usec_t waiting_since; /* of the oldest one in to_begin */

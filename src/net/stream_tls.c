@@ -9,7 +9,8 @@
  * 1. The queue gets as much time as the other input of a turn, within limits.
  * 2. Begun handshakes go first. Then the newest one follows, whose client has not given up yet.
  * 3. A handshake keeps a long slot until its timeout, so a slow fleet gets in, part by part. It keeps a
- *    short slot for SHORT_SLOT_USEC if others wait, so clients that never answer lock nobody out. */
+ *    short slot for SHORT_SLOT_USEC if others wait, so clients that never answer lock nobody out.
+ *    While slow handshakes succeed, slots become free anyway, and none is displaced. */
 #include <errno.h>
 
 #include "net/clock.h"
@@ -22,6 +23,7 @@
 #define LONG_SLOT_COUNT 768u
 #define SHORT_SLOT_COUNT 256u
 #define SHORT_SLOT_USEC (2 * USEC_SEC)
+#define PATIENCE_USEC (10 * USEC_SEC)
 #define YIELD_FACTOR 3 /* a loop that yields pauses so much longer than its slice has taken */
 
 void net_handshakes_init(struct net_handshakes *h)
@@ -87,6 +89,10 @@ static void step(struct net_stream *s)
     unsigned events = 0;
     int r = net_tls_link_handshake(s->tls, &events);
     if (r == 0) {
+        bool was_slow =
+            s->extra->began_at != 0 && s->loop->now > s->extra->began_at + SHORT_SLOT_USEC;
+        if (was_slow)
+            s->loop->handshakes.patient_until = s->loop->now + PATIENCE_USEC;
         net_stream_tls_release_slot(s);
         net_stream_advance(s);
     } else if (r != -EAGAIN) {
@@ -167,7 +173,9 @@ usec_t net_handshakes_due_at(const struct net_handshakes *h)
         return USEC_NEVER;
     if (!are_slots_full(h))
         return h->paused_until;
-    return usec_max(h->paused_until, oldest_in_short_slot(h)->began_at + SHORT_SLOT_USEC);
+
+    usec_t displaced_at = oldest_in_short_slot(h)->began_at + SHORT_SLOT_USEC;
+    return usec_max(h->paused_until, usec_max(displaced_at, h->patient_until));
 }
 
 static void run_slice(struct net_loop *l)

@@ -26,6 +26,8 @@
 #define HAND_OVER_DIVISOR 4
 /* the longest wait that spares no client anything, unless drain_seconds is set */
 #define SHORT_STOP_USEC (20 * USEC_SEC)
+/* between the 10 s after which common firmware reconnects, and the 30 s for which a will waits */
+#define UNRETURNED_USEC (15 * USEC_SEC)
 
 static usec_t short_stop_usec(const struct node *n)
 {
@@ -69,7 +71,10 @@ static void disconnect_all(struct node *n)
 {
     struct broker_drain_limits limits = {.per_sec_max = (unsigned)n->conf->mqtt_disconn_per_sec,
                                          .deadline = n->drain_until,
-                                         .alone_usec = short_stop_usec(n)};
+                                         .alone_usec = short_stop_usec(n),
+                                         .unreturned_usec = UNRETURNED_USEC};
+    if (node_conf_is_set(n->conf, "drain_seconds"))
+        limits.unreturned_usec = USEC_NEVER;
     if (n->cluster_view)
         limits.deadline = usec_until(hand_over_usec(n), n->drain_until);
     broker_drain(n->broker, &limits, disconnect_all_done, n);

@@ -43,15 +43,19 @@ int node_logins_try(struct node_conf *c, char error[NODE_ERROR_MAX])
     if (!path[0])
         return 0;
 
+    if (is_in_directory(path, c->data_dir)) {
+        snprintf(error, NODE_ERROR_MAX,
+                 "auth.login_key_file \"%s\": it is in data_dir, beside the file that it protects",
+                 path);
+        return NODE_E_CONFIG;
+    }
+
+    /* The disk of the key may be missing after a power cut. That must not keep the node down. */
     struct buf key = {0};
     const char *why = auth_login_key_read(path, &key);
     buf_wipe(&key);
-    if (!why && is_in_directory(path, c->data_dir))
-        why = "it is in data_dir, beside the file that it protects";
-    if (why) {
-        snprintf(error, NODE_ERROR_MAX, "auth.login_key_file \"%s\": %s", path, why);
-        return NODE_E_CONFIG;
-    }
+    if (why)
+        buf_printf(&c->warnings, "auth.login_key_file \"%s\": %s\n", path, why);
 
     struct stat st;
     if (stat(path, &st) == 0 && (st.st_mode & S_IROTH))

@@ -246,7 +246,11 @@ static void on_signal(void *arg, unsigned events)
     struct process *proc = arg;
     struct signalfd_siginfo info;
     while (read(proc->signal_fd, &info, sizeof info) == sizeof info) {
-        if (info.ssi_signo == SIGHUP) {
+        if (info.ssi_signo == SIGHUP && proc->is_stopping) {
+            log_line(&proc->sink.log, LOG_LEVEL_WARN, "node.reload.refused",
+                     "the node is stopping");
+            node_reload_report(net_clock_now(), STR("the node is stopping\n"));
+        } else if (info.ssi_signo == SIGHUP) {
             reload(proc);
         } else {
             proc->is_stopping = true;

@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "codec/json_schema.h"
 #include "crypto/foreign_hash.h"
+#include "crypto/generated.h"
 #include "crypto/password.h"
 #include "crypto/successor.h"
 #include "definition/user.h"
@@ -465,6 +466,14 @@ static struct codec_json *parse_rules(struct api_request *req)
     return j;
 }
 
+/* Returns false after it has refused a hash that the older nodes would not handle. */
+static bool require_format_for_hash(struct api_request *req, struct str hash)
+{
+    if (crypto_generated_is_hash(hash))
+        return api_require_upgraded(req, FORMAT_CAN_GENERATED_PASSWORDS);
+    return !crypto_foreign_is_hash(hash) || api_require_upgraded(req, FORMAT_CAN_FOREIGN_HASHES);
+}
+
 void api_user_put(struct api_request *req)
 {
     struct codec_json *patch = parse_patch(req);
@@ -472,8 +481,7 @@ void api_user_put(struct api_request *req)
     if (tenant.n && !api_tenant_find(req->api, tenant)) {
         api_reply_text(req, 400, "there is no such tenant");
         codec_json_free(patch);
-    } else if (crypto_foreign_is_hash(codec_json_text(codec_json_get(patch, "password"))) &&
-               !api_require_upgraded(req, FORMAT_CAN_FOREIGN_HASHES)) {
+    } else if (!require_format_for_hash(req, codec_json_text(codec_json_get(patch, "password")))) {
         codec_json_free(patch);
     } else if (patch) {
         change_start(req, ACCOUNTS_USER, api_param(req, "user_id"), patch);

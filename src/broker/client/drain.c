@@ -195,8 +195,10 @@ void broker_drain(struct broker *b, const struct broker_drain_limits *limits,
 
 void broker_drain_set(struct broker *b, bool is_on, unsigned disconnect_per_sec_max)
 {
-    struct broker_drain_limits limits = {
-        .per_sec_max = disconnect_per_sec_max, .deadline = USEC_NEVER, .alone_usec = USEC_NEVER};
+    struct broker_drain_limits limits = {.per_sec_max = disconnect_per_sec_max,
+                                         .deadline = USEC_NEVER,
+                                         .alone_usec = USEC_NEVER,
+                                         .unreturned_usec = USEC_NEVER};
     broker_move_pace_set_drain(b, is_on ? &limits : NULL);
     request_all_loops(b, is_on ? DRAIN_BY_OPERATOR : DRAIN_NONE, NULL, NULL);
 }

@@ -13,6 +13,7 @@
 #define PERIOD_USEC (USEC_SEC / PERIODS_PER_SEC)
 #define LATE_USEC (500 * USEC_MSEC) /* above the round trips between distant sites */
 #define LATE_COUNT_MIN 3            /* a single client may be slow for its own reasons */
+#define MAJOR_DIVISOR 4             /* a major listener has a quarter of the clients */
 
 static_assert(BROKER_INTAKE_PERIODS > PERIODS_PER_SEC + 1,
               "a period is not reused while it counts");
@@ -49,9 +50,13 @@ static bool has_waiting_connections(const struct broker *b, usec_t now)
         if (usec_until(net_loop_handshakes_waiting_since(b->loop[i].net), now) > LATE_USEC)
             return true;
 
-    for (size_t i = 0; i < b->listener_count; i++)
-        if (net_listener_is_paused(b->listener[i]->net))
+    /* A small listener that is always at its rate limit says nothing about the fleet. */
+    for (size_t i = 0; i < b->listener_count; i++) {
+        const struct broker_listener *listener = b->listener[i];
+        bool is_major = listener->connection_count * MAJOR_DIVISOR >= b->connection_count;
+        if (is_major && net_listener_is_paused(listener->net))
             return true;
+    }
     return false;
 }
 

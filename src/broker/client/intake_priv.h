@@ -8,7 +8,7 @@
 
 /* A client has got its CONNACK. wait: the time that it has waited for this node since its CONNECT. */
 void broker_intake_note_admitted(struct broker_loop *l, usec_t wait);
-/* A client was refused because the node is busy. */
+/* A client was refused because the node is busy, or at a limit. */
 void broker_intake_note_busy(struct broker_loop *l);
 
 /* Adds an answer of CLUSTER_SERVICE_INTAKE. */

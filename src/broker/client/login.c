@@ -71,6 +71,7 @@ static void login_accept(struct broker_conn *c)
     c->login_ends_at = state->auth.out_ends_at;
     uint8_t reason = broker_account_apply(c, &state->auth);
     if (broker_limit_exceeded(c)) {
+        broker_intake_note_busy(c->loop);
         broker_limit_refuse(c);
         return;
     }
@@ -292,6 +293,7 @@ void broker_login_begin(struct broker_conn *c, const struct codec_mqtt_connect *
         return;
     }
     if (broker_limit_exceeded(c)) {
+        broker_intake_note_busy(c->loop);
         broker_limit_refuse(c);
         return;
     }

@@ -5,6 +5,8 @@
  * 1. A drain never exceeds per_sec_max before its deadline. Within that limit, it is fast enough to
  *    end by then, however slow the other nodes are.
  * 2. Without another node in service, nobody is spared by waiting: the drain runs at per_sec_max.
+ * 3. Clients that know only this node arrive nowhere. They wait for its restart, and their wills do not
+ *    wait long. So a stop ends early when the other nodes see hardly any of its clients.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/move_pace_priv.h"
@@ -58,11 +60,11 @@ static void drain_rate_update(struct broker *b, usec_t now)
     }
 
     p->accompanied_at = now;
-    p->deadline = p->limits.deadline;
+    p->deadline = usec_min(p->limits.deadline, usec_add(p->returned_at, p->limits.unreturned_usec));
     uint64_t needed_per_sec =
         broker_connection_count(b) * USEC_SEC / usec_max(usec_until(now, p->limits.deadline), 1) +
         1;
-    uint64_t wanted_per_sec = p->rate.per_sec > needed_per_sec ? p->rate.per_sec : needed_per_sec;
+    uint64_t wanted_per_sec = p->rate > needed_per_sec ? p->rate : needed_per_sec;
     p->drain_per_sec = wanted_per_sec < per_sec ? wanted_per_sec : per_sec;
 }
 
@@ -92,15 +94,28 @@ usec_t broker_move_pace_deadline(const struct broker *b)
 
 /* ---- asking the nodes ---- */
 
+static void intake_apply(struct broker *b, const struct broker_intake *cluster)
+{
+    struct broker_move_pace *p = &b->move_pace;
+    p->rate = broker_move_rate_next(p->rate, cluster);
+    if (!p->is_draining)
+        return;
+
+    if (!p->knows_usual_count)
+        p->usual_count = cluster->admitted_count;
+    p->knows_usual_count = true;
+    if (broker_move_rate_may_return(p->drain_per_sec, p->usual_count, cluster))
+        p->returned_at = broker_loop_now(&b->loop[0]);
+}
+
 static void round_part_done(struct broker_intake_round *round)
 {
     if (--round->pending_count > 0)
         return;
 
     if (round->broker) {
-        struct broker_move_pace *p = &round->broker->move_pace;
-        p->round = NULL;
-        broker_move_rate_step(&p->rate, &round->sum);
+        round->broker->move_pace.round = NULL;
+        intake_apply(round->broker, &round->sum);
     }
     mem_free(round);
 }
@@ -159,7 +174,7 @@ static void start_if_idle(struct broker *b, usec_t now)
     if (net_timer_is_set(&p->timer))
         return;
 
-    p->rate = (struct broker_move_rate){.per_sec = BROKER_MOVE_RATE_FIRST};
+    p->rate = BROKER_MOVE_RATE_FIRST;
     net_timer_set(b->loop[0].net, &p->timer, now + BROKER_MOVE_RATE_STEP_USEC);
 }
 
@@ -174,9 +189,12 @@ void broker_move_pace_set_drain(struct broker *b, const struct broker_drain_limi
         return;
 
     p->limits = *limits;
-    p->accompanied_at = now;
+    p->accompanied_at = p->returned_at = now;
+    p->knows_usual_count = false;
     start_if_idle(b, now);
     drain_rate_update(b, now);
+    if (b->conf.cluster_view && !p->round)
+        round_begin(b);
 }
 
 uint64_t broker_move_pace_for_rebalance(struct broker *b)
@@ -184,7 +202,7 @@ uint64_t broker_move_pace_for_rebalance(struct broker *b)
     usec_t now = broker_loop_now(&b->loop[0]);
     b->move_pace.rebalance_until = now + REBALANCE_USEC;
     start_if_idle(b, now);
-    return b->move_pace.rate.per_sec;
+    return b->move_pace.rate;
 }
 
 void broker_move_pace_init(struct broker *b)

@@ -3,7 +3,9 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #pragma once
 
-#include "broker/client/state_priv.h"
+#include <stdbool.h>
+
+#include "base/usec.h"
 
 #define BROKER_MOVE_RATE_STEP_USEC (250 * USEC_MSEC)
 #define BROKER_MOVE_RATE_FIRST 200u /* one small core takes so many with TLS */
@@ -16,4 +18,10 @@ struct broker_intake {
     bool is_incomplete;      /* a node has not told, as an older version does not */
 };
 
-void broker_move_rate_step(struct broker_move_rate *rate, const struct broker_intake *cluster);
+/* The rate for the next step. */
+uint64_t broker_move_rate_next(uint64_t rate, const struct broker_intake *cluster);
+
+/* False if the clients that are sent away at sent_per_sec hardly show at the other nodes, which usually
+ * admit usual_count in a second. */
+bool broker_move_rate_may_return(uint64_t sent_per_sec, uint64_t usual_count,
+                                 const struct broker_intake *cluster);

@@ -4,6 +4,7 @@
 #include "broker/client/refusal_priv.h"
 
 #include "broker/admit/limit_priv.h"
+#include "broker/client/intake_priv.h"
 #include "broker/report/failing_priv.h"
 #include "broker/report/failure_priv.h"
 #include "broker/report/report_priv.h"
@@ -36,8 +37,10 @@ void broker_refusal_by_listener(void *arg, struct net_loop *here, const struct n
     }
 
     bool is_at_limit = kind == NET_LISTENER_FULL || kind == NET_LISTENER_NO_FILES;
-    if (is_at_limit)
+    if (is_at_limit) {
+        broker_intake_note_busy(l);
         broker_count(l, listener->tenant, METRIC_REFUSED, 1);
+    }
 
     char address[NET_ADDRESS_TEXT] = "";
     (void)net_address_format(peer, address);

@@ -74,21 +74,18 @@ struct broker_client_loop {
     } intake[BROKER_INTAKE_PERIODS];
 };
 
-/* Of move_rate.c. */
-struct broker_move_rate {
-    uint64_t per_sec;           /* begins with BROKER_MOVE_RATE_FIRST */
-    usec_t without_return_usec; /* for so long, hardly a client has arrived */
-};
-
 /* Of move_pace.c. All loops use the atomic fields. */
 struct broker_move_pace {
     struct net_timer timer;            /* set while clients are moved */
     struct broker_intake_round *round; /* NULL: no question is open */
-    struct broker_move_rate rate;      /* that the other nodes take */
+    uint64_t rate;                     /* that the other nodes take */
     usec_t rebalance_until;
     bool is_draining;
     struct broker_drain_limits limits;
-    usec_t accompanied_at;          /* when another node was last in service */
+    usec_t accompanied_at; /* when another node was last in service */
+    usec_t returned_at;    /* when clients last seemed to arrive at other nodes */
+    uint64_t usual_count;  /* clients that the nodes admitted in the second before the drain */
+    bool knows_usual_count;
     _Atomic uint64_t drain_per_sec; /* 0: all at once */
     _Atomic uint64_t next_nsec;     /* when the next client may go */
     _Atomic usec_t deadline;

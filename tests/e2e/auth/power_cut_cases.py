@@ -68,7 +68,8 @@ def test_generate_all_can_be_repeated_and_spares_existing_users(w):
     assert_equal(list(first), ["d1", "pümpe 2"])
     assert_equal(stat.S_IMODE(out.stat().st_mode), 0o600)
 
-    assert "2 added" in command(w, n, "user", "generate-all", str(names), str(out), "device")
+    code, told, warned = ctl(w, n, "user", "generate-all", str(names), str(out), "device")
+    assert code == 0 and "2 added" in told and "d1 gets the password that" in warned, (told, warned)
     assert_equal(json.loads(checked_output(ctl(w, n, "--json", "user", "generate-all", "-", str(out), stdin="d1\nd3"))),
                  {"added": 1, "existing": 1, "differing": 0})
     assert first.items() < passwords_in(out).items()
@@ -78,6 +79,8 @@ def test_generate_all_can_be_repeated_and_spares_existing_users(w):
 
     command(w, n, "user", "regenerate", "d1")
     assert "d1 has another password" in ctl(w, n, "user", "generate-all", str(names), str(out))[2]
+    out.write_text(out.read_text().replace("name,password", "Name,Password").replace(",", ";").replace("\n", ";hall 2\r\n"))
+    assert "0 added" in checked_output(ctl(w, n, "user", "generate-all", "-", str(out), stdin="d3\n"))
     before = out.read_text()
     assert_equal(ctl(w, n, "user", "generate-all", "-", str(out), stdin="d4\nd5,hall 2\n")[0], 65)
     assert_equal(ctl(w, n, "user", "generate-all", "-", n.file("weak", "name,password\nd4,secret\n"), stdin="d4\n")[0], 65)
@@ -147,15 +150,19 @@ def test_remembered_logins_survive_a_restart_with_their_key(w):
 @slow("waits for two saves")
 def test_unusable_login_key_is_reported(w):
     n = node_with_login_key(w)
-    os.mkdir(n.dir + "/data")
     key = pathlib.Path(n.dir, "key").read_text()
-    for path, why in (n.file("short", "secret"), "fewer than 32 bytes"), (n.file("data/key", key), "it is in data_dir"):
+
+    def assert_tested(path, code, why):
         tested = subprocess.run([w.args.broker, "-c", n.conf, "-t", "-D", "auth.login_key_file=" + path], capture_output=True, text=True, check=False)
-        assert tested.returncode == 78 and why in tested.stderr, tested
+        assert tested.returncode == code and why in tested.stderr, tested
+
+    assert_tested(n.file("short", "secret"), 0, "fewer than 32 bytes")
+    os.mkdir(n.dir + "/data")
+    assert_tested(n.file("data/key", key), 78, "it is in data_dir")
     os.unlink(n.dir + "/data/key")
 
-    n.start()
     os.unlink(n.dir + "/key")
+    n.start()
     retry(lambda: login(n, "ann", "secret"))
     until(lambda: "logins_unsaved" in alarms_of(n))
     n.file("key", key)

@@ -1,9 +1,11 @@
 """A node sends its clients away as fast as the other nodes take them.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import json
 import select
 import socket
 import subprocess
 import sys
+import threading
 import time
 
 from api import ADMIN, api_request, with_api
@@ -13,6 +15,7 @@ from clusters import wait_ready, wait_three_voters
 from connectors import command
 from deadlines import scaled
 from logs import wait_logged
+from mqtt import Client, Closed
 from paths import TOP
 from waiting import CLUSTER_TIMEOUT
 
@@ -20,9 +23,8 @@ SLOW = slow("waits for a paced drain")
 COUNT = 400  # two seconds at the first rate
 
 
-def cluster_with_clients(w):
-    """The second node accepts one connection per second."""
-    settings = ["", "mqttServiceConfig : { server : { maxConnPerSec = 1; }; };\n", ""]
+def cluster_with_clients(w, first="", second="mqttServiceConfig : { server : { maxConnPerSec = 1; }; };\n"):
+    settings = [first, second, ""]
 
     def prepare(n):
         n.api = with_api(n)
@@ -83,6 +85,41 @@ def test_drain_and_rebalance_have_the_pace_of_a_stop(w):
         moved.append(api_move(nodes[0]))
         time.sleep(1)
     assert 0 < moved[-1] <= 50 and waiting and clients, moved
+
+
+@SLOW
+def test_stop_waits_for_a_node_that_refuses_clients(w):
+    nodes, clients = cluster_with_clients(w, second="connection_max = 1;\n")
+    only, is_over = connected(nodes[1], "only"), threading.Event()
+
+    def knock():
+        while not is_over.wait(0.01):
+            with contextlib.suppress(OSError, Closed):  # beyond some refusals, the node only closes
+                c = Client(nodes[1].port, 5)
+                c.connect("refused", ok=False)
+                c.connect_result()
+                c.drop()
+
+    knocker = threading.Thread(target=knock, daemon=True)
+    knocker.start()
+    nodes[0].process.terminate()
+    try:
+        assert_waits_for_congested_node(clients)
+    finally:
+        is_over.set()
+        knocker.join()
+    assert only
+    nodes[0].kill()
+
+
+@SLOW
+def test_stop_ends_early_if_its_clients_arrive_nowhere(w):
+    """They wait for this node, and their wills wait only 30 s. A reload does not revive the node meanwhile."""
+    nodes, clients = cluster_with_clients(w, first="mqttServiceConfig : { server : { maxDisconnPerSec = 1; }; };\n")
+    nodes[0].process.terminate()
+    wait_logged(nodes[0], "draining: at most 900 s")
+    nodes[0].reload("the node is stopping")
+    assert nodes[0].process.wait(CLUSTER_TIMEOUT) == 0 and not remaining(clients)
 
 
 def api_move(n):

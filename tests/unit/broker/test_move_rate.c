@@ -19,11 +19,11 @@ static struct outcome drain(double capacity, unsigned delay_sec)
     static double sent[STEPS_MAX], admitted[STEPS_MAX];
     struct outcome outcome = {0};
     double left = DEVICE_COUNT, back = 0, queued = 0;
-    struct broker_move_rate rate = {.per_sec = BROKER_MOVE_RATE_FIRST};
+    uint64_t rate = BROKER_MOVE_RATE_FIRST;
 
     for (size_t step = 0; back < DEVICE_COUNT - 1; step++) {
         ck_assert(step < STEPS_MAX);
-        double allowed = (double)rate.per_sec / STEPS_PER_SEC, room = capacity / STEPS_PER_SEC;
+        double allowed = (double)rate / STEPS_PER_SEC, room = capacity / STEPS_PER_SEC;
         sent[step] = allowed < left ? allowed : left;
         left -= sent[step];
 
@@ -36,9 +36,9 @@ static struct outcome drain(double capacity, unsigned delay_sec)
         double wait_sec = queued / capacity, last_second = 0;
         for (size_t age = 0; age < STEPS_PER_SEC && age <= step; age++)
             last_second += admitted[step - age];
-        broker_move_rate_step(&rate,
-                              &(struct broker_intake){.admitted_count = (uint64_t)last_second,
-                                                      .is_congested = wait_sec > 0.5});
+        rate = broker_move_rate_next(
+            rate, &(struct broker_intake){.admitted_count = (uint64_t)last_second,
+                                          .is_congested = wait_sec > 0.5});
 
         outcome.seconds = (double)step / STEPS_PER_SEC;
         if (wait_sec > outcome.wait_sec_max)
@@ -62,31 +62,35 @@ START_TEST(other_nodes_are_used_but_not_overrun)
 }
 END_TEST
 
-static uint64_t rate_after(struct broker_move_rate *rate, unsigned seconds,
-                           struct broker_intake intake)
-{
-    for (unsigned step = 0; step < seconds * STEPS_PER_SEC; step++)
-        broker_move_rate_step(rate, &intake);
-    return rate->per_sec;
-}
-
 START_TEST(drain_goes_on_whatever_the_other_nodes_say)
 {
-    struct broker_move_rate rate = {.per_sec = BROKER_MOVE_RATE_FIRST};
-    ck_assert_uint_eq(rate_after(&rate, 100, (struct broker_intake){.is_congested = true}),
-                      BROKER_MOVE_RATE_MIN);
-    ck_assert_uint_eq(rate_after(&rate, 100, (struct broker_intake){.is_incomplete = true}),
-                      BROKER_MOVE_RATE_FIRST);
+    uint64_t rate = BROKER_MOVE_RATE_FIRST;
+    for (int i = 0; i < 100; i++)
+        rate = broker_move_rate_next(rate, &(struct broker_intake){.is_congested = true});
+    ck_assert_uint_eq(rate, BROKER_MOVE_RATE_MIN);
+
+    for (int i = 0; i < 100; i++)
+        rate = broker_move_rate_next(rate, &(struct broker_intake){0});
+    ck_assert_uint_eq(rate, BROKER_MOVE_RATE_FIRST);
 }
 END_TEST
 
-START_TEST(clients_that_arrive_nowhere_are_not_kept_waiting)
+START_TEST(clients_that_arrive_nowhere_are_told_from_usual_logins)
 {
-    struct broker_move_rate rate = {.per_sec = BROKER_MOVE_RATE_FIRST};
-    struct broker_intake few = {.admitted_count = 5};
-    ck_assert_uint_eq(rate_after(&rate, 29, few), BROKER_MOVE_RATE_FIRST);
-    ck_assert_uint_gt(rate_after(&rate, 5, few), 1000);
-    ck_assert_uint_eq(rate_after(&rate, 1, (struct broker_intake){.admitted_count = 200}), 260);
+    static const struct {
+        uint64_t sent_per_sec, usual_count;
+        struct broker_intake cluster;
+        bool may_return;
+    } row[] = {
+        {200, 0, {.admitted_count = 5}, false},   {200, 30, {.admitted_count = 45}, false},
+        {200, 30, {.admitted_count = 130}, true}, {1000, 3000, {.admitted_count = 200}, true},
+        {10, 500, {.admitted_count = 10}, true},  {20, 0, {.is_congested = true}, true},
+        {200, 0, {.is_incomplete = true}, true},
+    };
+    for (size_t i = 0; i < countof(row); i++)
+        ck_assert_msg(broker_move_rate_may_return(row[i].sent_per_sec, row[i].usual_count,
+                                                  &row[i].cluster) == row[i].may_return,
+                      "row %zu", i);
 }
 END_TEST
 
@@ -97,7 +101,7 @@ Suite *suite_move_rate(void)
     tcase_set_timeout(tc, 60);
     tcase_add_loop_test(tc, other_nodes_are_used_but_not_overrun, 0, 16);
     tcase_add_test(tc, drain_goes_on_whatever_the_other_nodes_say);
-    tcase_add_test(tc, clients_that_arrive_nowhere_are_not_kept_waiting);
+    tcase_add_test(tc, clients_that_arrive_nowhere_are_told_from_usual_logins);
     suite_add_tcase(s, tc);
     return s;
 }
