@@ -15,7 +15,8 @@
 #include "bench/payload.h"
 #include "net/clock.h"
 
-/* limit for one round; if not all clients are ready by then, the run fails */
+/* The run fails if no further client is ready for so long.  Thousands of TLS handshakes take this program
+ * itself a minute. */
 #define CONNECT_USEC_MAX (60 * USEC_SEC)
 #define TICK_USEC (1 * USEC_MSEC) /* granularity of --rate */
 /* without progress for this time, publishers skip lost messages */
@@ -434,6 +435,7 @@ static void on_ready(void *arg, struct bench_client *c)
         schedule_publisher(l, c);
         return;
     }
+    l->ready_at = net_loop_now(l->loop);
     l->ready_count++;
     if (l->ready_count ==
         client_count(l) -
@@ -593,7 +595,8 @@ static void on_tick(void *arg, usec_t now)
     struct bench_load *l = arg;
     net_timer_set(l->loop, &l->timer, now + tick_usec(l->conf));
     send_pings(l, now);
-    if (l->phase == BENCH_PHASE_CONNECT && now > l->round_began + CONNECT_USEC_MAX)
+    if (l->phase == BENCH_PHASE_CONNECT &&
+        now > usec_max(l->round_began, l->ready_at) + CONNECT_USEC_MAX)
         fail_run(l, "not all clients could connect");
     if (l->phase == BENCH_PHASE_RUN) {
         if (l->conf->rate != 0)

@@ -58,6 +58,7 @@ struct bench_load {
     struct bench_result result;
     /* counted over all clients of this round; publishers connect last */
     uint32_t connect_next, ready_count;
+    usec_t ready_at;                /* of the last client */
     uint32_t login_next;            /* login: index of the next client; begins at a random number */
     struct list runnable;           /* publishers that may continue to publish */
     struct net_defer publish_defer; /* lets them publish, once per turn of the loop */
