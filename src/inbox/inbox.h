@@ -442,7 +442,7 @@ struct inbox_effect {
     uint64_t hlc;
     /* WILL: with the incarnation, the exchange number for the detection of duplicates */
     uint64_t will_id;
-    /* WILL: the connection ended through its node, after this time. 0: it ended through its client. */
+    /* WILL: retained messages of other clients from after this time stay. 0: none stays. */
     uint64_t alive_hlc;
     struct str message;     /* PUSH, WILL */
     struct str rest;        /* PUSH: read with inbox_effect_push; GONE: with inbox_effect_filter */

@@ -143,7 +143,7 @@ static void on_existing_message(struct stores_op *op, enum outcome outcome,
     }
 
     /* The will may replace this message of its own client, but not one that comes just now. */
-    if (exists && put->alive_hlc != 0 && m.hlc <= put->sent_at)
+    if (exists && put->replaces_until != 0 && m.hlc <= put->sent_at)
         put->replaces_until = usec_max(m.hlc, put->alive_hlc);
     else
         put->is_forced = true;
@@ -225,7 +225,9 @@ void stores_retain_put(struct stores_client *c, struct str tenant, const struct 
     put->later_hlc_min = put->sent_at + (rules->is_will ? LATER_THAN_WILL_HLC : LATER_HLC);
     put->will_id = rules->is_will ? msg->exchange : 0;
     put->op.is_will = put->will_id != 0;
-    put->alive_hlc = put->replaces_until = rules->alive_hlc;
+    put->alive_hlc = rules->alive_hlc;
+    if (put->alive_hlc < put->sent_at)
+        put->replaces_until = put->alive_hlc;
     put->expiry_sec = expiry_from(msg, put->sent_at, now);
     put->is_late = may_be_cleared && (rules->is_late || put->sent_at + TOO_OLD_HLC < now);
     put->op.must_be_prompt = may_be_cleared && !put->is_late && msg->publisher.n > 0;

@@ -195,6 +195,20 @@ static void finish_detach(struct session_op *request, enum outcome outcome,
 }
 
 /* Stops the deliveries to the connection at once, then tells the inbox. */
+/* The will replaces the retained messages of other clients up to this time; 0: all of them.
+ *
+ * While all disks hang, a device gives up its connection and returns under another identifier. Its
+ * will becomes due seconds later, possibly after the new birth. We know when that connection ended,
+ * so a doubt about the clocks counts for the will. After a failure of the node it counts against it. */
+static uint64_t alive_hlc_of(struct stores_client *c, const struct stores_detach *d)
+{
+    if (d->alive_at != 0)
+        return stores_time_before(c, d->alive_at);
+    if (d->ended_at == 0)
+        return 0;
+    return stores_time_before(c, d->ended_at) + hlc_of_ms(2 * CONTACT_CLOCK_ERROR_USEC / USEC_MSEC);
+}
+
 void stores_detach(struct stores_client *c, const struct stores_session *s,
                    const struct stores_detach *d, stores_done *done, void *arg)
 {
@@ -210,9 +224,9 @@ void stores_detach(struct stores_client *c, const struct stores_session *s,
                                   .keep_will = !d->is_will_discarded,
                                   .sent = d->sent_seq,
                                   .reason = d->reason};
-    if (d->alive_at != 0 && detach.keep_will && stores_can(c, FORMAT_CAN_LATE_WILLS)) {
-        detach.will_delay_sec_min = d->will_delay_sec_min;
-        detach.alive_hlc = stores_time_before(c, d->alive_at);
+    if (detach.keep_will && stores_can(c, FORMAT_CAN_LATE_WILLS)) {
+        detach.will_delay_sec_min = d->alive_at != 0 ? d->will_delay_sec_min : 0;
+        detach.alive_hlc = alive_hlc_of(c, d);
     }
     inbox_command_detach(&request->op.bytes, &detach);
     stores_op_send(&request->op);

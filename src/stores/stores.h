@@ -328,6 +328,7 @@ struct stores_detach {
     /* These have no effect before FORMAT_CAN_LATE_WILLS. */
     usec_t alive_at; /* not 0: the connection has ended through its node, and worked until then */
     uint32_t will_delay_sec_min; /* with alive_at */
+    usec_t ended_at; /* without alive_at: the client has made its will due then; 0: not yet */
 };
 /* Ends the ownership. No deliveries come after the call. E_CONFLICT, E_NO_SESSION. */
 void stores_detach(struct stores_client *c, const struct stores_session *s,
@@ -533,8 +534,8 @@ struct stores_retain_rules {
     uint64_t sent_at;             /* when the node got the message (hlc); 0: now */
     bool is_late;                 /* The publisher may have cleared the topic since sent_at. */
     bool is_will;                 /* sent_at is the time when the will became due. */
-    /* Not 0: a will whose connection ended through its node, at some time after this one. The client
-     * may have returned since under another identifier. */
+    /* Not 0: a will whose connection may have been dead from this time on. The client may have
+     * returned since under another identifier. */
     uint64_t alive_hlc;
 };
 

@@ -116,6 +116,8 @@ void broker_connect_detach(struct broker_conn *c)
         .will_delay_sec_min = c->client.will == SESSION_WILL_WAIT ? SESSION_WILL_WAIT_SEC : 0,
         .alive_at = served_until(c),
     };
+    if (!c->client.is_will_delayed)
+        d.ended_at = c->closed != NULL ? c->closed->at : broker_loop_now(c->loop);
     broker_conn_ref(c);
     stores_detach(c->loop->stores, &s, &d, detach_done, c);
 }
@@ -128,6 +130,7 @@ void broker_connect_end(struct broker_conn *c, const struct session_end *end)
     c->client.detach_expiry_sec = end->expiry_sec;
     c->client.end_cause = (uint8_t)end->cause;
     c->client.will = (uint8_t)end->will;
+    c->client.is_will_delayed = end->will_delay_sec > 0;
     if (c->state == BROKER_CONN_ATTACHING)
         stores_attach_abandon(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
                               c->conn_id);

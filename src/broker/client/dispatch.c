@@ -73,7 +73,7 @@ static void conn_free(struct broker_conn *c)
     broker_deliver_conn_deinit(c);
     broker_login_state_free(c);
     str_free(&c->user);
-    mem_free(c->closed_address);
+    mem_free(c->closed);
     mem_free(c);
 }
 
@@ -571,7 +571,8 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
     telemetry_metric_observe(m, METRIC_EGRESS_BYTES, 0, 1);
     c->client.is_probe = net_stream_read_total(s) == 0 &&
                          (why == NET_STREAM_END_PEER || net_stream_error(s) == -ECONNRESET);
-    c->closed_address = mem_dup(net_stream_peer(s), sizeof(*c->closed_address));
+    struct broker_closed closed = {*net_stream_peer(s), broker_loop_now(c->loop)};
+    c->closed = mem_dup(&closed, sizeof closed);
     c->stream = NULL;
     broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {

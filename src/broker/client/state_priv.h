@@ -18,16 +18,17 @@ struct broker_client_conn {
     struct broker_sub *subs;                 /* ordinary subscriptions of a clean session */
     struct broker_shared_sub *shared;        /* shared subscriptions of a clean session */
     uint32_t ahead_bytes; /* of the unused input, whose acknowledgements and pings are handled */
-    uint32_t requested_bytes;     /* the same for SUBSCRIBE and UNSUBSCRIBE */
-    uint64_t connected_ms;        /* wall clock at CONNACK, since 1970 */
-    uint64_t published_total;     /* messages from the client */
-    uint32_t sub_count;           /* of subs and shared */
-    uint32_t stored_sub_count;    /* added to its inbox on this connection, for the gauge */
-    uint32_t detach_expiry_sec;   /* after its end: expiry interval of the session */
-    uint8_t end_cause;            /* after its end: enum session_end_cause */
-    uint8_t will;                 /* after its end: enum session_will_verdict */
-    bool was_connecting_at_drain; /* the connection was being established when the drain began */
-    bool is_probe;                /* the client disconnected before it sent a byte */
+    uint32_t requested_bytes;         /* the same for SUBSCRIBE and UNSUBSCRIBE */
+    uint64_t connected_ms;            /* wall clock at CONNACK, since 1970 */
+    uint64_t published_total;         /* messages from the client */
+    uint32_t sub_count;               /* of subs and shared */
+    uint32_t stored_sub_count;        /* added to its inbox on this connection, for the gauge */
+    uint32_t detach_expiry_sec;       /* after its end: expiry interval of the session */
+    uint8_t end_cause;                /* after its end: enum session_end_cause */
+    uint8_t will;                     /* after its end: enum session_will_verdict */
+    bool is_will_delayed : 1;         /* after its end */
+    bool was_connecting_at_drain : 1; /* it was being established when the drain began */
+    bool is_probe : 1;                /* the client disconnected before it sent a byte */
 };
 
 struct broker_client_loop {

@@ -101,3 +101,10 @@ void broker_conn_kick_for_store(struct broker_conn *c)
     broker_conn_kick(c, SESSION_END_INBOX_TRANSIENT_ERROR,
                      broker_result_code(BROKER_E_UNAVAILABLE));
 }
+
+const struct net_address *broker_conn_peer(const struct broker_conn *c)
+{
+    if (c->stream != NULL)
+        return net_stream_peer(c->stream);
+    return c->closed != NULL ? &c->closed->peer : NULL;
+}

@@ -22,6 +22,12 @@ enum broker_conn_state {
     BROKER_CONN_RELEASED,  /* nothing any more */
 };
 
+/* What a connection remembers of its stream. */
+struct broker_closed {
+    struct net_address peer;
+    usec_t at; /* monotonic clock */
+};
+
 struct broker_conn {
     /* Each delivery uses the fields up to the first of `deliver`. Keep them in two cache lines, or fan-out
      * gets slower. */
@@ -57,11 +63,14 @@ struct broker_conn {
     struct list link, dirty;             /* in the lists of the loop */
     /* the authenticated user name, on the heap; after a refusal the name that the client sent */
     struct str_owned user;
-    struct net_address *closed_address; /* the address of the client after its stream has ended */
-    usec_t opened_at;                   /* monotonic clock at CONNACK */
-    uint64_t opened_hlc;                /* time of the cluster at CONNACK */
-    struct broker_slow *slow;           /* NULL: it never had to wait (slow.c) */
+    struct broker_closed *closed; /* NULL until its stream has ended */
+    usec_t opened_at;             /* monotonic clock at CONNACK */
+    uint64_t opened_hlc;          /* time of the cluster at CONNACK */
+    struct broker_slow *slow;     /* NULL: it never had to wait (slow.c) */
 };
+
+/* The address of the client, also after the end of its stream. */
+const struct net_address *broker_conn_peer(const struct broker_conn *c);
 
 _Static_assert(sizeof(struct broker_conn) <= 448, "the next size class of jemalloc is 512 bytes");
 

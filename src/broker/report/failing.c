@@ -90,7 +90,7 @@ static void record(struct broker_loop *l, const struct who *who,
 void broker_failing_note(const struct broker_conn *c, const struct broker_failing_note *note)
 {
     struct who who = {c->tenant->name.view, session_client_id(c->session), c->user.view,
-                      c->stream ? net_stream_peer(c->stream) : c->closed_address};
+                      broker_conn_peer(c)};
     record(c->loop, &who, note);
 }
 

@@ -12,7 +12,7 @@ void broker_report_topic(const struct broker_conn *c, enum telemetry_event_id id
     if (broker_trace_is_on(c->loop))
         broker_trace_event(c, id, topic, detail);
     char address[NET_ADDRESS_TEXT] = "";
-    const struct net_address *peer = c->stream ? net_stream_peer(c->stream) : c->closed_address;
+    const struct net_address *peer = broker_conn_peer(c);
     if (peer &&
         (telemetry_event_has_listener(&c->loop->broker->events, id) || broker_failure_is_kept(id)))
         (void)net_address_format(peer, address);

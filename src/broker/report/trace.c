@@ -82,7 +82,7 @@ static struct subject subject_of(const struct broker_conn *c, struct str topic)
     return (struct subject){c->is_tenant_known ? c->tenant->name.view : STR(""),
                             session_client_id(c->session),
                             c->user.view,
-                            c->stream ? net_stream_peer(c->stream) : c->closed_address,
+                            broker_conn_peer(c),
                             topic,
                             false};
 }

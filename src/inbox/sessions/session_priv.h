@@ -70,7 +70,7 @@ void inbox_apply_delete(struct inbox_apply_ctx *st, struct str fields);
 
 /* will.c */
 void inbox_session_publish_will(struct inbox_apply_ctx *st, struct inbox_session *s);
-/* The connection has ended through its node, after alive_hlc. The will waits at least so long. */
+/* The connection may have been dead from alive_hlc on. The will waits at least so long. */
 void inbox_session_amend_will(struct inbox_apply_ctx *st, struct inbox_session *s,
                               uint32_t delay_sec_min, uint64_t alive_hlc);
 void inbox_session_write_will(struct inbox_apply_ctx *st, const struct inbox_session *s);

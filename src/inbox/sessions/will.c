@@ -202,7 +202,7 @@ void inbox_session_amend_will(struct inbox_apply_ctx *st, struct inbox_session *
         return;
 
     /* The token is the time of the CONNECT, unless it is from an older version. */
-    s->will->alive_hlc = usec_min(usec_max(alive_hlc, s->token), st->in->hlc);
+    s->will->alive_hlc = usec_max(alive_hlc, s->token);
     if (s->will->delay_sec < delay_sec_min)
         s->will->delay_sec = delay_sec_min;
 

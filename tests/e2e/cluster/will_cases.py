@@ -10,6 +10,7 @@ from clusters import wait_three_voters
 from connectors import command, queue_node
 from ctl import checked_output, ctl
 from deadlines import DEADLINE, scaled
+from disks import cluster_with_disks, delay_disk
 from mqtt import PUBLISH, PUBREL
 from names import topic
 from pictures import Picture, assert_end_with, device, last_will, read_late_messages, replicated_cluster, stored, watch
@@ -146,6 +147,28 @@ def test_late_will_does_not_replace_a_birth_after_the_kill(w):
     nodes[0].kill()
     devices.append(retry(lambda: device(nodes[1], "state/returns", birth="back"), within=RECOVERY_TIMEOUT))
     check_late_wills(nodes[1], {**AFTER_A_KILL, "state/overwritten": "offline"}, *pictures)
+
+
+@slow("waits for the disks")
+def test_will_that_waits_for_the_disks_does_not_replace_a_later_birth(w):
+    """The connection still has a publish in progress when its device closes it. So its will becomes due late."""
+    nodes = cluster_with_disks(w)
+    names = ["state/%d" % i for i in range(20)]
+    picture = watch(nodes[2], "state/+")
+    old = [device(nodes[0], name) for name in names]
+    new = [connected(nodes[1]) for _ in names]
+    for n in nodes:
+        delay_disk(n, "sync", 3000)
+    for c in old:
+        c.publish("other", "in progress", 1, retain=True, wait=False)
+        c.drop()
+    time.sleep(1.5)  # more than the clocks may differ
+    for c, name in zip(new, names):
+        c.publish(name, "back", 1, retain=True, wait=False)
+    time.sleep(.5)
+    for n in nodes:
+        delay_disk(n, "sync", 0)
+    check_late_wills(nodes[1], dict.fromkeys(names, "back"), picture)
 
 
 @slow("takes about 20 s")
