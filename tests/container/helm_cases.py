@@ -1,6 +1,7 @@
 """What an operator does with helm and kubectl.  SPDX-License-Identifier: Apache-2.0"""
 import glob
 import re
+import select
 
 from control_plane import INSIDE
 from deadlines import DEADLINE
@@ -18,6 +19,12 @@ def running(w, **values):
     load = Load(release)
     release.wait_whole()
     return release, load
+
+
+def connected_at(release, pod):
+    client = release.open_client(pod)
+    client.connect(keepalive=0)
+    return client
 
 
 def has_setting(pod, text):
@@ -118,6 +125,26 @@ def test_deleted_pods_stop_in_turn(w):
     pods[waiting].wait_logged("this one stays")
     output("kubectl", "uncordon", *hosts)
     until(lambda: release.pods.get(waiting) is not pods[waiting])
+    release.wait_rollout().wait_whole()
+    load.assert_nothing_lost()
+
+
+def test_next_pod_waits_for_a_long_drain(w):
+    """60 clients leave at one per second, which outlasts the announcement of the stop."""
+    release, load = running(w, config="mqttServiceConfig: { server: { maxDisconnPerSec = 1; }; };")
+    staying, waiting, draining = (release.pods[ordinal] for ordinal in range(3))
+    clients, moved = [connected_at(release, draining) for _ in range(60)], []
+    output("kubectl", "delete", "pod", draining.name, "--wait=false")
+    draining.wait_logged("node.drain")
+    output("kubectl", "delete", "pod", waiting.name, "--wait=false")
+
+    while clients:
+        assert "node.drain" not in waiting.log()
+        closed, _, _ = select.select([c.s for c in clients], [], [], DEADLINE)
+        assert 0 < len(closed) < 10, len(closed)
+        clients = [c for c in clients if c.s not in closed]
+        moved += [connected_at(release, staying) for _ in closed]
+    until(lambda: release.pods.get(1) is not waiting)
     release.wait_rollout().wait_whole()
     load.assert_nothing_lost()
 

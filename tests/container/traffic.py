@@ -22,8 +22,8 @@ class User(Client):
 class Entrance:
     """A load balancer for a class with engine, host_name, ca(), nodes() and endpoint(node)."""
 
-    def open_client(self):
-        node = random.choice(self.nodes() or [None])
+    def open_client(self, node=None):
+        node = node or random.choice(self.nodes() or [None])
         assert node, "no node runs"
         client = User(self.endpoint(node), 5, node.address)
         client.s = ssl.create_default_context(cadata=self.ca()).wrap_socket(client.s, server_hostname=self.host_name)
