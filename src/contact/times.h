@@ -41,6 +41,9 @@ static_assert(CONTACT_STALENESS_USEC + CONTACT_HEDGE_USEC < CONTACT_REPORT_USEC,
 #define CONTACT_LATER_OWNER_USEC (4 * CONTACT_ELECTION_USEC) /* an owner may be missed */
 #define CONTACT_OPERATION_USEC (5 * CONTACT_ELECTION_USEC)   /* timeout of a request to a store */
 #define CONTACT_CONNECT_USEC (9 * USEC_SEC) /* until CONNACK; clients wait for 10 s or longer */
+/* A will does not replace what its client publishes this much later. So a CONNECT that meets a pending
+ * will waits at least so long for it, even if an outage has used up its own time. */
+#define CONTACT_LATE_WILL_USEC (2 * USEC_SEC + CONTACT_CLOCK_ERROR_USEC)
 /* A hang of this length leaves a request too little time for an election. */
 #define CONTACT_HANG_TIMEOUT_USEC (CONTACT_OPERATION_USEC - 2 * CONTACT_ELECTION_USEC)
 static_assert(CONTACT_NEW_LEADER_USEC < CONTACT_LATER_OWNER_USEC, "an election fails no attach");

@@ -389,8 +389,11 @@ static void on_reply(struct stores_op *op, enum outcome outcome, const struct kv
     if (outcome == OUTCOME_OK && !inbox_reply_decode(kv->bytes, &reply))
         outcome = OUTCOME_E_INVALID;
     if (outcome == OUTCOME_OK && reply.outcome == INBOX_OK && reply.has_wills &&
-        attach->first_reply.n == 0)
+        attach->first_reply.n == 0) {
         buf_put_str(&attach->first_reply, kv->bytes);
+        usec_t now = net_loop_now(op->client->net);
+        attach->deadline = usec_max(attach->deadline, now + CONTACT_LATE_WILL_USEC);
+    }
     if (outcome == OUTCOME_OK && reply.outcome == INBOX_E_MOVED)
         stores_op_send_again(op);
     else if (attach->step == STEP_ATTACH)

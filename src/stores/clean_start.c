@@ -16,6 +16,7 @@ struct clear {
     struct str tenant, client;
     usec_t deadline;     /* of the client */
     usec_t detach_until; /* of stores_attach_awaits_detach */
+    bool has_met_wills;
 };
 
 static void clear_end(struct clear *clear, enum outcome outcome)
@@ -51,6 +52,11 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     bool has_state = outcome == OUTCOME_OK && inbox_reply_state(kv->bytes, &state) &&
                      state.outcome != INBOX_E_MOVED;
     bool has_no_session = has_state && state.outcome == INBOX_E_NONE;
+    if (has_no_session && state.has_wills && !clear->has_met_wills) {
+        clear->has_met_wills = true;
+        clear->deadline = usec_max(clear->deadline, now + CONTACT_LATE_WILL_USEC);
+    }
+
     if (has_no_session && (!state.has_wills || now >= clear->deadline))
         clear_end(clear, OUTCOME_OK);
     else if (now >= clear->deadline)

@@ -24,7 +24,8 @@
 /* A client publishes again when its will has been published, or after it has waited for some seconds
  * (attach.c). A will that is not late must never be lost, so its limit is higher than any difference
  * between two clocks, also right after the start of a node (FAR in gossip/clock.c). */
-#define LATER_THAN_WILL_HLC hlc_of_ms(2000)
+#define LATER_THAN_WILL_HLC                                                                        \
+    hlc_of_ms((CONTACT_LATE_WILL_USEC - CONTACT_CLOCK_ERROR_USEC) / USEC_MSEC)
 /* A message that is older than this when it arrives here may outlive the tombstone of a later clear,
  * as it can wait another 30 s for the store. */
 #define TOO_OLD_HLC hlc_of_ms(RETAIN_TOMBSTONE_SEC * 1000 / 3)

@@ -593,7 +593,8 @@ START_TEST(next_connection_waits_for_the_will)
         wait_for(&a);
         ck_assert_int_eq(a.outcome, OUTCOME_OK);
         ck_assert(i == 2 || a.attached.is_present);
-        ck_assert(i != 1 || net_clock_now() >= began + USEC_SEC);
+        /* The deadline is earlier, but the will could then still replace a new retained message. */
+        ck_assert(i != 1 || net_clock_now() >= began + CONTACT_LATE_WILL_USEC);
         stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
     }
 }
