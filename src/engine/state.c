@@ -612,6 +612,8 @@ static int open_rows(struct engine_state *s)
     if (r == 0)
         r = engine_state_table_open(s);
     if (r == 0)
+        engine_holes_drop_mended(s);
+    if (r == 0)
         r = read_space_numbers(s);
     if (r == 0)
         r = engine_state_end_provisional(s, /*should_drop=*/true);

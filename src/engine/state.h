@@ -94,8 +94,9 @@ void engine_state_stop_waiting(struct engine_state *s);
 
 #define ENGINE_DAMAGE_MAX 320
 
-/* A hole is a span in which rows may be missing or outdated. It stays for ever, so the rows must move to
- * another space. An empty `to` means the end of the space. out_what (may be NULL) gets the finding. */
+/* A hole is a span in which rows may be missing or outdated. It stays while the state is open, so the
+ * rows must move to another space. An empty `to` means the end of the space. out_what (may be NULL) gets
+ * the finding. */
 bool engine_state_has_hole(struct engine_state *s, uint64_t space, struct str from, struct str to,
                            char out_what[ENGINE_DAMAGE_MAX]);
 size_t engine_state_hole_count(const struct engine_state *s);

@@ -4,6 +4,9 @@
  * S5 A hole is durable before LevelDB gets an empty block for it, because a compaction then removes all
  * traces of the damage.
  *
+ * A value file is never compacted with its damage, so an operator can put it back. Its holes are checked
+ * again at each start.
+ *
  * The file HOLES has a checksum, and for each hole its two keys and the finding, each with its length. */
 #include <stdio.h>
 
@@ -126,10 +129,13 @@ static bool add(struct engine_state *s, struct str lo, struct str hi, const char
 {
     struct hole h;
     bool is_known = false;
+    /* A hole that may end must not stand for one that stays. */
+    bool is_in_values = engine_values_file_of_finding(str_of(what)) != 0;
     pthread_mutex_lock(&s->mutex);
     for (struct codec_cursor c = codec_cursor_of(buf_str(&s->holes.list));
          !is_known && hole_next(&c, &h);)
-        is_known = str_cmp(h.lo, lo) <= 0 && str_cmp(hi, h.hi) <= 0;
+        is_known = str_cmp(h.lo, lo) <= 0 && str_cmp(hi, h.hi) <= 0 &&
+                   (is_in_values || engine_values_file_of_finding(h.what) == 0);
     bool is_added = !is_known && !s->is_verifying && s->holes.count < COUNT_MAX;
     if (is_added) {
         buf_put_sized(&s->holes.list, lo);
@@ -230,4 +236,54 @@ int engine_holes_load(struct engine_state *s)
     buf_deinit(&path);
     buf_deinit(&content);
     return r == -ENOENT ? 0 : err_trace(r);
+}
+
+static bool is_mended(struct engine_state *s, const struct hole *h)
+{
+    uint32_t file = engine_values_file_of_finding(h->what);
+    return file != 0 && engine_values_are_readable(s->table, file, h->lo, h->hi);
+}
+
+void engine_holes_drop_mended(struct engine_state *s)
+{
+    if (s->holes.count == 0 || s->conf.dir == NULL || s->table == NULL)
+        return;
+
+    /* Reading may find further holes, which are appended meanwhile. */
+    struct buf old = {0}, kept = {0}, content = {0};
+    size_t dropped_count = 0;
+    pthread_mutex_lock(&s->mutex);
+    buf_put_str(&old, buf_str(&s->holes.list));
+    pthread_mutex_unlock(&s->mutex);
+
+    struct hole h;
+    for (struct codec_cursor c = codec_cursor_of(buf_str(&old)); hole_next(&c, &h);) {
+        if (is_mended(s, &h)) {
+            dropped_count++;
+            continue;
+        }
+        buf_put_sized(&kept, h.lo);
+        buf_put_sized(&kept, h.hi);
+        buf_put_sized(&kept, h.what);
+    }
+
+    if (dropped_count > 0) {
+        pthread_mutex_lock(&s->holes.file_mutex);
+        pthread_mutex_lock(&s->mutex);
+        buf_put(&kept, s->holes.list.p + old.n, s->holes.list.n - old.n);
+        s->holes.list.n = 0;
+        buf_put_str(&s->holes.list, buf_str(&kept));
+        s->holes.count -= dropped_count;
+        pthread_mutex_unlock(&s->mutex);
+
+        size_t count = encode(s, &content);
+        int r = engine_fs_replace(s->conf.fs, s->conf.dir, HOLES_NAME, buf_str(&content));
+        s->holes.saved_count = r == 0 ? count : 0;
+        pthread_mutex_unlock(&s->holes.file_mutex);
+        log_line(s->conf.log, LOG_LEVEL_NOTICE, "engine.state.readable",
+                 "%s: values that were missing or damaged are no longer so", s->conf.dir);
+    }
+    buf_deinit(&old);
+    buf_deinit(&kept);
+    buf_deinit(&content);
 }

@@ -85,6 +85,11 @@ struct engine_table_owner {
 int engine_values_open(const struct engine_state_conf *conf, struct engine_table_owner *owner,
                        struct engine_table **out, struct buf *out_why);
 int engine_values_scrub(struct engine_table *table, struct engine_scrub *scrub);
+/* The number of the value file that a finding is about; 0: it is about something else. */
+uint32_t engine_values_file_of_finding(struct str what);
+/* Reads the values that the keys from lo to before hi have in this file. */
+bool engine_values_are_readable(struct engine_table *table, uint32_t file, struct str lo,
+                                struct str hi);
 
 static inline bool engine_has_value_files(const struct engine_state_conf *conf)
 {

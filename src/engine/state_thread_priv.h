@@ -91,6 +91,7 @@ void engine_state_table_release(struct engine_state *s);
 
 /* state_hole.c. The keys are complete, and spans are [lo, hi). */
 must_use int engine_holes_load(struct engine_state *s);
+void engine_holes_drop_mended(struct engine_state *s); /* when the table has just been opened */
 void engine_holes_clear(struct engine_state *s);
 /* Adds a hole durably. */
 must_use bool engine_holes_save(struct engine_state *s, struct str lo, struct str hi,

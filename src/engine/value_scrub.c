@@ -60,6 +60,51 @@ static int audit(struct value_table *t, struct engine_scrub *scrub, uint32_t sus
     return r < 0 && r != -EBADMSG ? (int)r : ENGINE_SCRUB_MORE;
 }
 
+/* A finding begins with the path of its file, and a colon. */
+uint32_t engine_values_file_of_finding(struct str what)
+{
+    char text[ENGINE_DAMAGE_MAX];
+    (void)str_copy(text, sizeof text, what);
+    char *name = strrchr(text, '/');
+    if (name == NULL)
+        return 0;
+
+    name[strcspn(name, ":")] = 0;
+    return engine_value_number_of_name(name + 1);
+}
+
+/* The hole of one missing file may cover the values of another, so those are read too. */
+bool engine_values_are_readable(struct engine_table *table, uint32_t file, struct str lo,
+                                struct str hi)
+{
+    struct value_table *t = value_table_of(table);
+    struct audit a = {.reader = {.table = t}};
+    struct value_pin pin;
+    engine_value_pin_add(t, &pin, NULL);
+    a.file = engine_value_files_copy(t, &a.count);
+
+    const struct engine_table_ops *ops = t->index->ops;
+    struct engine_cursor *c = ops->cursor(t->index, NULL);
+    struct engine_row row;
+    int r = ops->seek(c, lo, false, &row);
+    while (r == 0 && str_cmp(row.key, hi) < 0) {
+        struct value_pointer p;
+        a.value.n = 0;
+        if (engine_value_pointer_of(row.key, row.value, &p) &&
+            (value_file_number(p.position) == file || is_doubtful(&a, &p)))
+            r = engine_value_read(&a.reader, &p, &a.value);
+        if (r == 0)
+            r = ops->step(c, false, &row);
+    }
+
+    ops->cursor_free(c);
+    engine_value_pin_del(t, &pin);
+    engine_value_reader_deinit(&a.reader);
+    buf_deinit(&a.value);
+    mem_free(a.file);
+    return r >= 0;
+}
+
 static bool never_pause(struct engine_scrub *scrub, size_t bytes)
 {
     (void)scrub, (void)bytes;

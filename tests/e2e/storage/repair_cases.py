@@ -105,6 +105,28 @@ def test_missing_value_file_is_repaired_after_the_start(w):
     assert_serves_after_repair(leader, others, queue)
 
 
+@slow("restarts a node four times")
+def test_value_file_that_is_put_back_is_used_again(w):
+    n = w.node(data=True)
+    n.api = with_api(n)
+    queue = LongQueue(n.start().wait_ready(), "backend")
+    assert not queue.fill(n, 20)
+    n.terminate()
+    file = max((data_path(n) / "state/inbox.store").glob("values-*"), key=lambda path: path.stat().st_size)
+    content = file.read_bytes()
+
+    # First it is missing, then its copy is incomplete.
+    for put_back in file.unlink, lambda: file.write_bytes(content[:len(content) // 2]):
+        put_back()
+        n.start()
+        retry(lambda: expect(store_metric(n, "damaged")))
+        n.terminate()
+
+    file.write_bytes(content)
+    queue.read_all(n.start().wait_ready())
+    assert not store_metric(n, "damaged")
+
+
 @slow("waits for the new replica")
 def test_damage_that_reclaiming_finds_is_repaired(w):
     leader, others, queue, _ = damaged_cluster(w, ["a"])
