@@ -184,9 +184,17 @@ def test_join_tokens(w):
     n.refused(78, "is the first host itself", "join", line, *h.place()[:5], "--rpc-port", n.rpc)
     r = n.join(line)
     assert r.returncode == 0, r.said
-    # the same host again: a new certificate, and no other change
+    # the same host again, also after the line has expired
     before, cert = n.files(), n.read("cluster/node.pem")
-    r = n.join(line)
+    for again in line, "/".join((at, token, pin, "1000")):
+        r = n.join(again)
+        assert r.returncode == 0 and "already" in r.said and n.files() == before, r.said
+    # a certificate that no other node would accept is renewed
+    n.write("cluster/node.pem", h.read("cluster/node.pem"))
+    n.write("cluster/node.key", h.read("cluster/node.key"))
+    assert n.join(line).returncode == 0 and n.read("cluster/node.pem") not in (cert, h.read("cluster/node.pem"))
+    before, cert = n.files(), n.read("cluster/node.pem")
+    r = n.join(line, "--force")
     changed = [k for k, v in n.files().items() if before.get(k) != v]
     assert r.returncode == 0 and sorted(os.path.basename(k) for k in changed) == ["node.key", "node.pem"], (r.said, changed)
     assert cert != n.read("cluster/node.pem")

@@ -11,6 +11,7 @@
   vars:
     bilrost_first: "{{ groups.bilrost[0] }}"  # it has the certificate authority
     bilrost_expose: --self-signed  # or --acme NAME, or --cert FILE --key FILE
+    bilrost_exposed: /etc/bilrost/ansible-expose
     bilrost_cluster_conf: /etc/bilrost/conf.d/50-cluster.conf
   tasks:
     - name: Install the package
@@ -56,13 +57,30 @@
         - name: Run it
           ansible.builtin.command: "{{ token.stdout }}"
 
-    # With --console, this restarts the broker. So each host first waits until the cluster can spare its node.
-    # Another node may be stopping, which takes up to drain_seconds (900) with a large fleet.
+    - name: Read the options of the last run
+      ansible.builtin.shell: test -f /etc/bilrost/conf.d/60-listeners.conf && cat {{ bilrost_exposed }}
+      register: exposed
+      check_mode: false
+      changed_when: false
+      failed_when: false
+
     - name: Let clients in
-      ansible.builtin.shell:
-        cmd: timeout 1500 sh -c 'until bilrostctl may-stop; do sleep 2; done' && bilrost-setup expose {{ bilrost_expose }}
-        creates: /etc/bilrost/conf.d/60-listeners.conf
-      throttle: 1
+      when: exposed.stdout != bilrost_expose
+      block:
+        # With --console, this restarts the broker. So each host first waits until the cluster can spare its node.
+        # Another node may be stopping, which takes up to drain_seconds (900) with a large fleet.
+        # expose keeps earlier options, so the defaults come first: an option that was removed no longer applies.
+        - name: Run expose
+          ansible.builtin.shell: >-
+            timeout 1500 sh -c 'until bilrostctl may-stop; do sleep 2; done' &&
+            bilrost-setup expose --bind '*' --tls-port 8883 --wss-port 8443 {{ bilrost_expose }}
+          throttle: 1
+
+        - name: Record its options
+          ansible.builtin.copy:
+            content: "{{ bilrost_expose }}"
+            dest: "{{ bilrost_exposed }}"
+            mode: "0600"
 
     - name: Wait until the node is ready
       ansible.builtin.command: bilrostctl ready

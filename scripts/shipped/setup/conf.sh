@@ -6,7 +6,9 @@ declare -A conf_value
 test_conf() {
     conf_error=$("$bilrostd" --config "$conf" --test-config 2>&1 >/dev/null) && return
     conf_code=$? # 69: an address cannot be used
-    conf_error=$(head -n 1 <<<"$conf_error")
+    conf_error=$(grep -v -m 1 '^bilrostd: warning: ' <<<"$conf_error")
+    # This is checked last. An expired node certificate must not block join, which renews it, nor leave.
+    [[ $conf_error != *'no link would work'* ]] || [ "$command" = check ] || return 0
     return 1
 }
 # All effective values by their full names; lists as a,b,c.

@@ -32,11 +32,84 @@ make_pair() {
 }
 stage_hook() { # certbot calls it after each renewal
     printf '%s\n' '#!/bin/sh' '# Written by bilrost-setup expose --acme: hands a renewed certificate to bilrostd.' \
-        "case \"\$RENEWED_LINEAGE\" in */$acme) exec $self expose --acme $acme --bind '$bind' --tls-port $tls_port --wss-port $wss_port ;; esac" |
-        stage "$acme_hook" 0755
+        "case \"\$RENEWED_LINEAGE\" in */$acme) exec $self expose --acme $acme ;; esac" | stage "$acme_hook" 0755
+}
+is_called_by_hook() { [ -n "$acme" ] && [ -n "${RENEWED_LINEAGE:-}" ] && grep -qsF -- "*/$acme) exec " "$acme_hook"; }
+# Up to 0.2.0, the hook stayed when the operator installed another certificate.
+is_hook_outdated() {
+    local issued
+    [ "$etc/tls/server.pem" -nt "$acme_hook" ] || return 1
+    for issued in "$root/etc/letsencrypt"/{live,archive}/"$acme"/fullchain*.pem; do
+        ! cmp -s "$issued" "$etc/tls/server.pem" || return 1
+    done
+}
+# Takes the address and the ports from the earlier run, unless options name them.
+keep_earlier_options() {
+    local name address port
+    [ -f "$listeners_conf" ] || return 0
+    [ -n "${is_given[--tls-port]:-}" ] || tls_port=0
+    [ -n "${is_given[--wss-port]:-}" ] || wss_port=0
+    while read -r name address port; do
+        [ -n "${is_given[--bind]:-}" ] || bind=$address
+        [ "$name" != mqtts ] || [ -n "${is_given[--tls-port]:-}" ] || tls_port=$port
+        [ "$name" != wss ] || [ -n "${is_given[--wss-port]:-}" ] || wss_port=$port
+    done < <(exposed_addresses)
+}
+exposed_addresses() { # of the listeners that expose has written, a line each: name, host, port
+    sed -nE '/^ *#/d; s/.*name = "(mqtts|wss)";.* address = "([^"]*):([0-9]+)".*/\1 \2 \3/p' "$listeners_conf"
+}
+wanted_addresses() {
+    [ "$tls_port" = 0 ] || echo "mqtts $bind $tls_port"
+    [ "$wss_port" = 0 ] || echo "wss $bind $wss_port"
+}
+# The file stays as it is, with any edits, unless an option asks for other addresses.
+needs_new_listeners() {
+    [ -f "$listeners_conf" ] || return 0
+    [ -n "${is_given[--bind]:-}${is_given[--tls-port]:-}${is_given[--wss-port]:-}" ] || return 1
+    [ "$(exposed_addresses)" != "$(wanted_addresses)" ]
+}
+stage_listeners() {
+    if [ ! -f "$listeners_conf" ]; then
+        [ "$tls_port" = 0 ] || need_port tcp "$bind" "$tls_port" --tls-port
+        [ "$wss_port" = 0 ] || need_port tcp "$bind" "$wss_port" --wss-port
+    fi
+    {
+        echo "# Listeners for clients from the network, written by bilrost-setup expose.  A file whose name sorts later may replace one by"
+        echo "# its name, or take it away: listeners = ( { name = \"wss\"; enable = false; } );"
+        echo "listeners = ("
+        [ "$tls_port" = 0 ] || printf '  { name = "mqtts"; kind = "tls"; address = "%s:%s"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }%s\n' \
+            "$bind" "$tls_port" "$etc/tls/server.pem" "$etc/tls/server.key" "$([ "$wss_port" = 0 ] || echo ,)"
+        [ "$wss_port" = 0 ] || printf '  { name = "wss"; kind = "wss"; address = "%s:%s"; path = "/mqtt"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }\n' \
+            "$bind" "$wss_port" "$etc/tls/server.pem" "$etc/tls/server.key"
+        echo ");"
+    } | stage "$listeners_conf" 0640
+}
+stage_certificate() {
+    local live=$root/etc/letsencrypt/live/$acme
+    if [ -n "$acme" ]; then
+        [[ $acme =~ ^[A-Za-z0-9.-]+$ ]] || fail 64 "--acme is \"$acme\", which is not a DNS name"
+        [ -r "$live/fullchain.pem" ] || fail 78 "there is no /etc/letsencrypt/live/$acme: certbot certonly --standalone -d $acme creates it"
+        copy_pair "$live/fullchain.pem" "$live/privkey.pem"
+        stage_hook
+    elif [ -n "$cert$key" ]; then
+        [ -n "$cert" ] && [ -n "$key" ] || fail 64 "--cert and --key must be given together"
+        copy_pair "$cert" "$key"
+    elif [ -n "$self_signed" ] && [ -s "$etc/tls/server.pem" ] && [ ${#names[@]} -eq 0 ]; then
+        say "Keeping the certificate $etc/tls/server.pem.  To create a new one, use --self-signed --name NAME"
+    elif [ -n "$self_signed" ]; then
+        make_pair
+    fi
+}
+# certbot would replace the new certificate at its next renewal.
+remove_hook_of_old_certificate() {
+    local new
+    new=$(staged "$etc/tls/server.pem")
+    [ -z "$acme" ] && [ -n "$new" ] && [ -f "$acme_hook" ] && ! cmp -s "$new" "$etc/tls/server.pem" || return 0
+    remove_with_backup "$acme_hook"
 }
 stage_console() { # the admin API, which serves the console
     local at=$bind
+    [ ! -f "$console_conf" ] || [ -n "${is_given[--bind]:-}" ] || return 0
     [ "$at" != '*' ] || at=$([ -s /proc/net/if_inet6 ] && echo :: || echo 0.0.0.0)
     at=${at#[} at=${at%]}
     {
@@ -48,48 +121,40 @@ stage_console() { # the admin API, which serves the console
     cmp -s "$(staged "$console_conf")" "$console_conf" || console=new
 }
 run_expose() {
-    local kinds=0 before
+    local kinds=0 n changes=$console${is_given[--bind]:-}${is_given[--tls-port]:-}${is_given[--wss-port]:-}
     need_tools
     for n in "$cert$key" "$acme" "$self_signed"; do [ -z "$n" ] || kinds=$((kinds + 1)); done
-    if [ $kinds -eq 0 ] && [ -n "$close_local" ] && [ -z "$console" ]; then close_local_only; return; fi
-    [ $kinds -eq 1 ] || fail 64 "expose needs one of --cert FILE --key FILE, --acme NAME, --self-signed"
-    [ "$tls_port" != 0 ] || [ "$wss_port" != 0 ] || [ -n "$console" ] || fail 64 "--tls-port and --wss-port are both 0: nothing would be opened"
+    if [ $kinds -eq 0 ] && [ -n "$close_local" ] && [ -z "$changes" ]; then close_local_only; return; fi
+    if [ $kinds -ne 1 ] && ! { [ $kinds -eq 0 ] && [ -n "$changes" ] && [ -s "$etc/tls/server.pem" ]; }; then
+        fail 64 "expose needs one of --cert FILE --key FILE, --acme NAME, --self-signed"
+    fi
+
+    if is_called_by_hook; then
+        if is_hook_outdated; then
+            say "Keeping $etc/tls/server.pem, which was installed after --acme $acme.  To use certbot again: bilrost-setup expose --acme $acme"
+            return 0
+        fi
+        is_given=() # an old hook has the address and ports of its day
+    fi
+    keep_earlier_options
+    # --console alone opens no port for clients, also after leave has closed them.
+    [ $kinds -eq 1 ] || [ -f "$listeners_conf" ] || [ -n "${is_given[--tls-port]:-}${is_given[--wss-port]:-}" ] || tls_port=0 wss_port=0
+    [ "$tls_port" != 0 ] || [ "$wss_port" != 0 ] || [ -n "$console" ] || ! needs_new_listeners ||
+        fail 64 "--tls-port and --wss-port are both 0: nothing would be opened"
+
     begin
     need_good_conf
-    if [ -n "$acme" ]; then
-        [[ $acme =~ ^[A-Za-z0-9.-]+$ ]] || fail 64 "--acme is \"$acme\", which is not a DNS name"
-        [ -r "$root/etc/letsencrypt/live/$acme/fullchain.pem" ] || fail 78 "there is no /etc/letsencrypt/live/$acme: certbot certonly --standalone -d $acme creates it"
-        copy_pair "$root/etc/letsencrypt/live/$acme/fullchain.pem" "$root/etc/letsencrypt/live/$acme/privkey.pem"
-        stage_hook
-    elif [ -n "$self_signed" ]; then
-        if [ -s "$etc/tls/server.pem" ] && [ ${#names[@]} -eq 0 ]; then
-            say "Keeping the certificate $etc/tls/server.pem.  To create a new one, use --self-signed --name NAME"
-        else
-            make_pair
-        fi
-    else
-        [ -n "$cert" ] && [ -n "$key" ] || fail 64 "--cert and --key must be given together"
-        copy_pair "$cert" "$key"
+    stage_certificate
+    if [ ! -f "$listeners_conf" ] || [ ! -f "$users_conf" ] || [ -n "${is_given[--user]:-}${is_given[--password-file]:-}" ]; then
+        stage_users
     fi
-    stage_users
     stage_local_conf
-    {
-        echo "# Listeners for clients from the network, written by bilrost-setup expose.  A file whose name sorts later may replace one by"
-        echo "# its name, or take it away: listeners = ( { name = \"wss\"; enable = false; } );"
-        echo "listeners = ("
-        [ "$tls_port" = 0 ] || printf '  { name = "mqtts"; kind = "tls"; address = "%s:%s"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }%s\n' \
-            "$bind" "$tls_port" "$etc/tls/server.pem" "$etc/tls/server.key" "$([ "$wss_port" = 0 ] || echo ,)"
-        [ "$wss_port" = 0 ] || printf '  { name = "wss"; kind = "wss"; address = "%s:%s"; path = "/mqtt"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }\n' \
-            "$bind" "$wss_port" "$etc/tls/server.pem" "$etc/tls/server.key"
-        echo ");"
-    } | stage "$listeners_conf" 0640
-    before=$(staged "$listeners_conf")
-    if ! cmp -s "$before" "$listeners_conf" && [ ! -f "$listeners_conf" ]; then
-        [ "$tls_port" = 0 ] || need_port tcp "$bind" "$tls_port" --tls-port
-        [ "$wss_port" = 0 ] || need_port tcp "$bind" "$wss_port" --wss-port
+    if needs_new_listeners && { [ $kinds -eq 1 ] || [ -f "$listeners_conf" ] || [ "$tls_port$wss_port" != 00 ]; }; then
+        stage_listeners
     fi
     [ -z "$console" ] || stage_console
     show_plan
+    remove_hook_of_old_certificate
     [ -z "$dry" ] || return 0
     commit
     if [ "$console" = new ] || [ "$close_local" = new ]; then service_restart; else service_reload; fi

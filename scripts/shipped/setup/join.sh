@@ -10,6 +10,8 @@ parse_join_line() {
     first_host=${first%:*}
     first_host=${first_host#[}
     first_host=${first_host%]}
+}
+need_valid_line() {
     [ "$(date +%s)" -lt "$expires" ] ||
         fail 77 "this join line expired at $(date -u -d "@$expires" '+%F %R UTC'), and by this host's clock it is $(date -u '+%F %R'): bilrost-setup token on $first_host prints another"
 }
@@ -69,12 +71,46 @@ back_up_data_dir() {
     fi 2>/dev/null || fail 73 "cannot move $dir to $to: is there space, and is it writable?"
     conf_load
 }
+# Whether the files that join has written are good for another year, belong to the CA of the line, and are accepted.
+is_joined_well() {
+    local own=$etc/cluster/node.pem one list
+    is_node && [ -f "$(conf_get data_dir)/FORMAT" ] && [ "$(fingerprint "$etc/ca/ca.pem")" != "$pin" ] || return 1
+    [ -z "$env" ] || [ "$env" = "$(conf_get clusterConfig.env)" ] || return 1
+    "$bilrostd" --config "$conf" --test-config >/dev/null 2>&1 && openssl x509 -in "$own" -noout -checkend 31536000 >/dev/null || return 1
+
+    # A node that has missed a change of the gossip keys stays alone.
+    list=$(members)
+    [ -z "$list" ] || [ "$(awk '$4 == "alive"' <<<"$list" | wc -l)" -gt 1 ] || return 1
+
+    mkdir "$stage_dir/cas" && split_pem CERTIFICATE "$stage_dir/cas" <"$etc/cluster/ca.pem"
+    for one in "$stage_dir"/cas/*.pem; do
+        [ "$(fingerprint "$one")" != "$pin" ] || ! openssl verify -no-CApath -no-CAstore -CAfile "$one" "$own" >/dev/null 2>&1 || return 0
+    done
+    return 1
+}
+release_lock() { # before another bilrost-setup runs, which has its own transaction
+    rm -rf "$stage_dir"
+    trap - EXIT
+    exec 9>&-
+}
+apply_options_of_node() {
+    local place=(${root:+--root "$root"} ${no_start:+--no-start} ${dry:+--dry-run})
+    say "This host is a node of the cluster \"$(conf_get clusterConfig.env)\" already, and keeps its key and certificate.  --force renews them."
+    release_lock
+    [ -z "$zone" ] || "$self" zone "$zone" "${place[@]}" || return
+    [ -z "$close_local" ] || "$self" expose --close-local "${place[@]}"
+}
 run_join() {
     local uuid was_node='' seeds
     parse_join_line
     need_tools
     begin
     need_good_conf
+    if [ -z "$force" ] && is_joined_well; then
+        apply_options_of_node
+        return
+    fi
+    need_valid_line
     fetch_ca "$stage_dir/ca.pem"
     if is_node; then
         was_node=1
@@ -159,9 +195,7 @@ take_over_addresses() {
     [ -z "$id" ] || option+=(--router-id "$id")
     [ -z "$root" ] || place=(--root "$root")
     [ -z "$no_start" ] || place+=(--no-start)
-    rm -rf "$stage_dir" # the command has its own transaction and lock
-    trap - EXIT
-    exec 9>&-
+    release_lock
     [ -n "$root" ] || touch /run/bilrost-joined # for keepalived-hook
     if said=$("$self" address "${option[@]}" "${place[@]}" 2>&1); then
         say "This host helps to keep the virtual addresses ${wanted//,/, }, as long as it has a listener for them.  It begins in 90 s."

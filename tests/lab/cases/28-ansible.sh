@@ -34,3 +34,5 @@ check "--check runs" run_playbook --check
 check "it reports a new line" has_unchanged_hosts 2
 check "and does not apply it" not on h1 'bilrostctl role | grep later'
 on h2 'kill $(cat /tmp/device.pid)'
+check "the playbook runs with another bilrost_expose" run_playbook -e '{"bilrost_expose": "--self-signed --wss-port 0"}'
+check "it has closed the port" on h3 'ss -Hltn | grep -q ":8883 " && ! ss -Hltn | grep ":8443 "'
