@@ -122,6 +122,28 @@ static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MA
     return err_trace(r);
 }
 
+int api_files_read(const char *token_file, const char *console_dir, const struct log *log,
+                   struct api_files *out, char out_error[API_ERROR_MAX])
+{
+    if (console_dir)
+        out->console = api_console_read(console_dir);
+    return token_file ? api_tokens_read(token_file, log, &out->tokens, out_error) : 0;
+}
+
+void api_files_swap(struct api *api, struct api_files *files)
+{
+    struct api_files old = {api->tokens, api->console};
+    api->tokens = files->tokens;
+    api->console = files->console;
+    *files = old;
+}
+
+void api_files_deinit(struct api_files *files)
+{
+    files->tokens = api_tokens_free(files->tokens);
+    files->console = api_console_free(files->console);
+}
+
 int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct api **out_api)
 {
     struct api *api = mem_new(sizeof *api);
@@ -135,8 +157,11 @@ int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX], struct a
     api_connector_hosts_open(api);
     api_logins_open(api);
     api_timed_backup_open(api);
-    api_console_reload(api);
-    int r = api_tokens_open(api, out_error);
+    api_last_backup_open(api);
+
+    struct api_files files = {0};
+    int r = api_files_read(conf->token_file, conf->console_dir, conf->log, &files, out_error);
+    api_files_swap(api, &files);
     if (r == 0 && conf->address)
         r = listen_on(api, false, out_error);
     if (r == 0 && conf->unix_path)
@@ -174,7 +199,7 @@ struct api *api_free(struct api *api)
     api_timed_backup_close(api);
     http_server_free(api->tcp);
     http_server_free(api->local);
-    api_console_free(api);
-    api_tokens_close(api);
+    api_console_free(api->console);
+    api_tokens_free(api->tokens);
     return mem_free(api);
 }

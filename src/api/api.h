@@ -69,6 +69,7 @@ struct api_conf {
     const char *token_file;                    /* one "ROLE TOKEN" per line; NULL: none */
     struct net_tls *tls;                       /* NULL: no TLS */
     struct net_worker *worker;                 /* for passwords of operators */
+    struct net_worker *disk_worker;            /* for files in data_path */
     const char *console_dir;                   /* files of the web console; NULL: none */
     const char *console_names; /* host names of the console, with commas between them; borrowed */
     const char *sign_out_url;  /* ends a single sign-on; borrowed; NULL: none */
@@ -105,12 +106,15 @@ must_use int api_new(const struct api_conf *conf, char out_error[API_ERROR_MAX],
 /* Answers open requests with 503.  The loops must have stopped.  Accepts NULL; returns NULL. */
 struct api *api_free(struct api *api);
 
-/* Checks whether a token file is valid.  Returns 0, or -errno with a message in out_error. */
-must_use int api_tokens_check(const char *file, char out_error[API_ERROR_MAX]);
+/* The tokens and the web console, as read from their files.  Begin with zeros. */
+struct api_files {
+    struct api_tokens *tokens;
+    struct api_console *console;
+};
 
-/* Reads the files of the web console again.  Without files there is no console. */
-void api_console_reload(struct api *api);
-
-/* Reads the token file again.  After an error the old tokens stay in use.  Returns 0, or -errno
- * with a message in out_error. */
-must_use int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX]);
+/* Reads them, on any thread.  The first three may be NULL.  Returns 0, or -errno with a message. */
+must_use int api_files_read(const char *token_file, const char *console_dir, const struct log *log,
+                            struct api_files *out, char out_error[API_ERROR_MAX]);
+/* Exchanges them for those in use. */
+void api_files_swap(struct api *api, struct api_files *files);
+void api_files_deinit(struct api_files *files);

@@ -6,8 +6,8 @@
  * Invariants:
  *   K1  The counter for a (uuid, epoch, key) only grows.
  *   K2  A packet (sender, epoch, counter) is accepted at most once, and the epoch of a sender never
- *       decreases.  After a restart this holds for the senders stored by
- *       cluster_cipher_senders_save.
+ *       decreases, except to that of the member: a copy of a node must not silence its original.
+ *       After a restart this holds for the senders stored by cluster_cipher_senders_save.
  *
  * The caller sends the replies to rejected packets. */
 #include "cluster/cipher_priv.h"
@@ -37,6 +37,7 @@ struct sender {
     uint64_t seen[REPLAY_WINDOW / 64];
     uint8_t key_id;
     struct crypto_aead *aead; /* for key_id; NULL: not created yet */
+    struct sender *older;     /* the epoch that the member had when this one came; may be NULL */
 };
 
 struct cluster_cipher {
@@ -50,6 +51,8 @@ struct cluster_cipher {
     size_t key_count;
     struct crypto_aead *own; /* encrypts the packets of this node; NULL without keys */
     struct map senders;
+    cluster_cipher_epoch_fn *member_epoch; /* may be NULL */
+    void *member_arg;
 };
 
 struct head {
@@ -62,6 +65,28 @@ struct head {
 static bool sender_eq(const void *item, const void *key)
 {
     return uuid_eq(&((const struct sender *)item)->uuid, key);
+}
+
+static struct sender *sender_free(struct sender *sender)
+{
+    for (struct sender *older; sender != NULL; sender = older) {
+        older = sender->older;
+        crypto_aead_free(sender->aead);
+        mem_free(sender);
+    }
+    return NULL;
+}
+
+static bool is_member(const struct cluster_cipher *s, const struct sender *sender)
+{
+    return sender != NULL && s->member_epoch != NULL &&
+           s->member_epoch(s->member_arg, &sender->uuid) == sender->epoch;
+}
+
+void cluster_cipher_members_set(struct cluster_cipher *s, cluster_cipher_epoch_fn *fn, void *arg)
+{
+    s->member_epoch = fn;
+    s->member_arg = arg;
 }
 
 uint32_t cluster_cipher_label(struct str env)
@@ -96,7 +121,8 @@ void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key 
     if (key_count > 0)
         s->own = sender_aead_new(&s->key[0], &s->self, s->epoch);
     for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
-        sender->aead = crypto_aead_free(sender->aead);
+        for (; sender != NULL; sender = sender->older)
+            sender->aead = crypto_aead_free(sender->aead);
 }
 
 struct cluster_cipher *cluster_cipher_new(const struct uuid *self, uint64_t epoch, struct str env,
@@ -116,10 +142,8 @@ struct cluster_cipher *cluster_cipher_free(struct cluster_cipher *s)
     size_t at = 0;
     if (s == NULL)
         return NULL;
-    for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
-        crypto_aead_free(sender->aead);
-        mem_free(sender);
-    }
+    for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
+        sender_free(sender);
     map_deinit(&s->senders);
     crypto_aead_free(s->own);
     return mem_free(s);
@@ -218,26 +242,44 @@ static void evict_sender_if_full(struct cluster_cipher *s)
         if (oldest == NULL || sender->last_used < oldest->last_used)
             oldest = sender;
     (void)map_del(&s->senders, uuid_hash(&oldest->uuid), oldest);
-    crypto_aead_free(oldest->aead);
-    mem_free(oldest);
+    sender_free(oldest);
 }
 
-/* Finds or adds the sender of an authenticated packet.  A new epoch resets its replay window. */
-static struct sender *sender_ensure(struct cluster_cipher *s, const struct head *h)
+/* Returns the entry that judges this packet, or NULL for an unknown node. */
+static struct sender *sender_find(const struct cluster_cipher *s, const struct head *h)
 {
     struct sender *sender = map_find(&s->senders, uuid_hash(&h->uuid), sender_eq, &h->uuid);
+    bool is_older = sender != NULL && sender->older != NULL && sender->older->epoch == h->epoch;
+    return is_older && is_member(s, sender->older) ? sender->older : sender;
+}
+
+/* Begins a new replay window, and keeps that of the member beside it. */
+static void begin_epoch(const struct cluster_cipher *s, struct sender *sender, uint64_t epoch)
+{
+    struct sender *older = sender->older;
+    if (!is_member(s, older))
+        older = sender_free(older);
+    sender->older = NULL;
+
+    if (is_member(s, sender))
+        older = mem_dup(sender, sizeof *sender);
+    else
+        crypto_aead_free(sender->aead);
+    *sender = (struct sender){.uuid = sender->uuid, .epoch = epoch, .older = older};
+}
+
+/* Finds or adds the sender of an authenticated packet. */
+static struct sender *sender_ensure(struct cluster_cipher *s, const struct head *h)
+{
+    struct sender *sender = sender_find(s, h);
     if (sender == NULL) {
         evict_sender_if_full(s);
         sender = mem_new(sizeof *sender);
-        sender->uuid = h->uuid;
+        *sender = (struct sender){.uuid = h->uuid, .epoch = h->epoch};
         map_put(&s->senders, uuid_hash(&h->uuid), sender);
     }
-    if (sender->epoch != h->epoch) {
-        sender->epoch = h->epoch;
-        sender->highest = 0;
-        memset(sender->seen, 0, sizeof sender->seen);
-        sender->aead = crypto_aead_free(sender->aead);
-    }
+    if (sender->epoch != h->epoch)
+        begin_epoch(s, sender, h->epoch);
     sender->last_used = ++s->use_count;
     return sender;
 }
@@ -250,6 +292,8 @@ void cluster_cipher_senders_save(const struct cluster_cipher *s, struct buf *out
     if (s->senders.count == 0)
         return;
     for (const struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
+        if (is_member(s, sender->older))
+            sender = sender->older;
         buf_put(out, sender->uuid.b, sizeof sender->uuid.b);
         buf_put_u64(out, sender->epoch);
         buf_put_u64(out, sender->highest);
@@ -334,7 +378,7 @@ int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struc
         return r;
     if (h.label != s->label)
         return CLUSTER_CIPHER_E_LABEL;
-    struct sender *sender = map_find(&s->senders, uuid_hash(&h.uuid), sender_eq, &h.uuid);
+    struct sender *sender = sender_find(s, &h);
     if (sender != NULL &&
         (h.epoch < sender->epoch || (h.epoch == sender->epoch && is_replay(sender, h.counter))))
         return CLUSTER_CIPHER_E_REPLAYED;

@@ -49,6 +49,11 @@ struct cluster_cipher *cluster_cipher_free(struct cluster_cipher *s);
 void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key *key,
                              size_t key_count);
 
+/* Returns the epoch that gossip has accepted for a node; 0: none. */
+typedef uint64_t cluster_cipher_epoch_fn(void *arg, const struct uuid *uuid);
+/* From now on, packets of that epoch stay valid when one of a higher epoch has arrived. */
+void cluster_cipher_members_set(struct cluster_cipher *s, cluster_cipher_epoch_fn *fn, void *arg);
+
 /* Hash of env, as sent in packets. */
 uint32_t cluster_cipher_label(struct str env);
 

@@ -50,12 +50,14 @@ static void log_clock_change(struct cluster *c, const struct gossip_effect *e)
         e->flags & GOSSIP_TIME_BACK ? "ahead" : "behind");
 }
 
-/* Two processes with the same identity would corrupt the cluster, so this one stops. */
+/* Two processes with the same identity would corrupt the cluster, so this one stops. If it was
+ * superseded while the others took it for dead, its next start finds out which one stays. */
 static void on_duplicate_identity(struct cluster *c, const struct gossip_effect *e)
 {
     if (c->state.has_duplicate)
         return; /* already reported; the process is ending */
     c->state.has_duplicate = true;
+
     char at[NET_ADDRESS_TEXT], why[256];
     struct net_address a;
     cluster_addr_to_net(&e->addr, &a);
@@ -65,7 +67,23 @@ static void on_duplicate_identity(struct cluster *c, const struct gossip_effect 
         "another process at %s uses the identity of this node: was the data directory copied?", at);
     log_line(c->log, LOG_LEVEL_ERROR, "cluster.identity.duplicate", "%s", why);
     if (c->fatal.fn != NULL)
-        c->fatal.fn(c->fatal.arg, why);
+        c->fatal.fn(c->fatal.arg, why, e->kind == GOSSIP_OUT_REFUSED ? at : NULL);
+}
+
+static void on_copy_found(struct cluster *c, const struct gossip_effect *e)
+{
+    struct net_address a;
+    char id[UUID_TEXT];
+    cluster_addr_to_net(&e->addr, &a);
+    uuid_format(&e->uuid, id);
+
+    struct cluster_copy *copy = &c->stats.copy;
+    copy->refused_at = net_loop_now(c->loop0);
+    copy->original = e->uuid;
+    static_assert(sizeof copy->host >= NET_ADDRESS_TEXT, "an address fits");
+    (void)net_address_format_host(&a, copy->host);
+    log_line(c->log, LOG_LEVEL_WARN, "cluster.identity.copy", "refused a copy of node %s at %s", id,
+             copy->host);
 }
 
 static void on_leave_done(struct cluster *c)
@@ -123,7 +141,11 @@ static void on_cluster_effect(struct cluster *c, const struct gossip_effect *e)
             "answers over UDP but not over TCP: check that the port is open for both");
         break;
     case GOSSIP_OUT_DUPLICATE:
+    case GOSSIP_OUT_REFUSED:
         on_duplicate_identity(c, e);
+        break;
+    case GOSSIP_OUT_COPY_FOUND:
+        on_copy_found(c, e);
         break;
     case GOSSIP_OUT_LEAVE_DONE:
         on_leave_done(c);
@@ -173,6 +195,8 @@ static void run_effect(struct cluster *c, const struct gossip_effect *e, bool *m
     case GOSSIP_OUT_STREAM_ONLY:
     case GOSSIP_OUT_PACKET_ONLY:
     case GOSSIP_OUT_DUPLICATE:
+    case GOSSIP_OUT_REFUSED:
+    case GOSSIP_OUT_COPY_FOUND:
     case GOSSIP_OUT_LEAVE_DONE:
         on_cluster_effect(c, e);
         break;
@@ -189,6 +213,10 @@ static void step_once(struct cluster *c, struct gossip_event *ev)
     gossip_step(c->gossip, ev, &c->step.out);
     for (unsigned i = 0; offset != gossip_time_offset(c->gossip) && i < c->loop_count; i++)
         net_loop_time_set(c->loop[i], gossip_time_offset(c->gossip));
+    usec_t time_max = gossip_time_max(c->gossip);
+    for (unsigned i = 0; i < c->loop_count; i++)
+        net_loop_time_max_set(c->loop[i], time_max);
+
     for (size_t i = 0; i < c->step.out.count; i++)
         run_effect(c, &c->step.out.effect[i], &must_save_rows);
     gossip_out_reset(&c->step.out);
@@ -445,6 +473,13 @@ static struct cluster *cluster_alloc(const struct cluster_host_conf *conf)
     return c;
 }
 
+static uint64_t member_epoch(void *arg, const struct uuid *uuid)
+{
+    const struct cluster *c = arg;
+    const struct gossip_member *m = gossip_member_find(c->gossip, uuid);
+    return m != NULL ? m->epoch : 0;
+}
+
 int cluster_new(const struct cluster_host_conf *conf, char error[CLUSTER_HOST_ERROR_MAX],
                 struct cluster **out)
 {
@@ -476,6 +511,7 @@ int cluster_new(const struct cluster_host_conf *conf, char error[CLUSTER_HOST_ER
     }
     c->cipher = cluster_cipher_new(&c->id.uuid, c->id.epoch, str_of(c->env), NULL, /*key_count=*/0);
     start_gossip(c, conf, &meta);
+    cluster_cipher_members_set(c->cipher, member_epoch, c);
     views_fill(c);
     *out = c;
     return 0;

@@ -249,7 +249,17 @@ static inline uint64_t cluster_space_bit(uint8_t space)
 #define CLUSTER_RTT_COUNT 8
 
 /* Statistics of the gossip protocol. */
+#define CLUSTER_HOST_TEXT 64
+
+/* The last copy of a member that this node has refused. */
+struct cluster_copy {
+    usec_t refused_at; /* 0: none */
+    struct uuid original;
+    char host[CLUSTER_HOST_TEXT];
+};
+
 struct cluster_stats {
+    struct cluster_copy copy;
     uint64_t packets_in, packets_out, bytes_in, bytes_out;
     uint64_t junk, foreign, unkeyed, forged, replayed, flooded,
         malformed; /* dropped packets, by reason */

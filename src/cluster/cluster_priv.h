@@ -216,7 +216,7 @@ struct cluster {
     struct cluster_stats stats;
 
     struct { /* called when this node must stop */
-        void (*fn)(void *arg, const char *why);
+        void (*fn)(void *arg, const char *why, const char *original);
         void *arg;
     } fatal;
     struct { /* steps of the gossip state machine (cluster.c) */

@@ -49,8 +49,9 @@ struct cluster_host_conf {
     struct str labels;     /* they have passed cluster_labels_check */
     uint16_t protocol_min; /* as cluster_protocol_min_raise; 0: all versions */
     const struct log *log;
-    /* Called on loop 0 when the node cannot continue because another process uses its identity. */
-    void (*fatal)(void *arg, const char *why);
+    /* Called on loop 0 when the node cannot continue because another process uses its identity.
+     * original: not NULL if this node is a copy of the one at that address. */
+    void (*fatal)(void *arg, const char *why, const char *original);
     void *arg;
 };
 

@@ -1,6 +1,8 @@
 /* bilrost-connect.  SPDX-License-Identifier: Apache-2.0
  *
- * Exit codes: 0 after SIGTERM or SIGINT; 64 usage; 71 no event loop; 78 the CA file is unusable. */
+ * Exit codes: 0 after SIGTERM or SIGINT; 64 usage; 71 no event loop; 78 the CA file is unusable.
+ * Under systemd, it waits for a CA file that does not exist yet. */
+#include <errno.h>
 #include <getopt.h>
 #include <limits.h>
 #include <malloc.h>
@@ -13,6 +15,7 @@
 #include "base/version.h"
 #include "connect/host.h"
 #include "net/clock.h"
+#include "net/log_queue.h"
 #include "net/random.h"
 
 #define STOP_USEC (2 * USEC_SEC) /* for threads that wait for a target */
@@ -61,18 +64,37 @@ static int options_parse(int argc, char **argv, struct connect_env *env)
 }
 
 /* The journal reads the level from the prefix. */
-static void log_write(void *arg, enum log_level level, const char *event, struct str text,
-                      const struct log_field *field, size_t field_count)
+static void log_format(enum log_level level, const char *event, struct str text, struct buf *out)
+{
+    if (getenv("JOURNAL_STREAM"))
+        buf_printf(out, "<%d>", (int)level);
+    buf_printf(out, "%s: ", event);
+    escape_put(out, text);
+    buf_put_u8(out, '\n');
+}
+
+static void log_put(void *queue, enum log_level level, const char *event, struct str text,
+                    const struct log_field *field, size_t field_count)
 {
     struct buf line = {0};
     (void)field;
     (void)field_count;
-    if (arg)
-        buf_printf(&line, "<%d>", (int)level);
-    buf_printf(&line, "%s: ", event);
-    escape_put(&line, text);
-    fprintf(stderr, "%.*s\n", STR_ARG(buf_str(&line)));
+    log_format(level, event, text, &line);
+    net_log_queue_put(queue, level <= LOG_LEVEL_NOTICE ? NET_LOG_EVENT : NET_LOG_DETAIL,
+                      buf_str(&line));
     buf_deinit(&line);
+}
+
+static void log_format_loss(void *arg, const char *text, struct buf *out)
+{
+    (void)arg;
+    log_format(LOG_LEVEL_WARN, "log.lost", str_of(text), out);
+}
+
+static void log_write(void *arg, struct str line)
+{
+    (void)arg;
+    net_log_write(STDERR_FILENO, line);
 }
 
 static void on_signal(void *arg, unsigned events)
@@ -101,7 +123,7 @@ static void serve(struct connect_env *env, int signal_fd)
 int main(int argc, char **argv)
 {
     char host[HOST_NAME_MAX + 1] = "", error[NET_TLS_ERROR_MAX];
-    struct log log = {LOG_LEVEL_INFO, log_write, getenv("JOURNAL_STREAM")};
+    struct log log = {.level_max = LOG_LEVEL_INFO, .write = log_put};
     struct connect_env env = {.log = &log,
                               .host = host,
                               .directory = "/etc/bilrost-connect",
@@ -114,7 +136,9 @@ int main(int argc, char **argv)
     if (code >= 0)
         return code;
     struct net_tls_conf conf = {.ca_file = env.ca_file, .verify = NET_TLS_VERIFY_REQUIRED};
-    if (str_has_prefix(str_of(env.api), STR("https:")) && net_tls_new(&conf, error, &tls) != 0) {
+    int r = str_has_prefix(str_of(env.api), STR("https:")) ? net_tls_new(&conf, error, &tls) : 0;
+    /* A missing file may come with its mount. Each request reads it again, and logs the reason. */
+    if (r != 0 && !(r == -ENOENT && getenv("INVOCATION_ID"))) {
         fprintf(stderr, "bilrost-connect: %s\n", error);
         return EX_CONFIG;
     }
@@ -128,12 +152,16 @@ int main(int argc, char **argv)
     sigaddset(&set, SIGTERM);
     sigprocmask(SIG_BLOCK, &set, NULL);
     int signal_fd = signalfd(-1, &set, SFD_CLOEXEC);
-    if (signal_fd < 0 ||
+    struct net_log_queue *queue = NULL;
+    struct net_log_queue_conf output = {.write = log_write, .format_loss = log_format_loss};
+    if (signal_fd < 0 || net_log_queue_new(&output, &queue) != 0 ||
         net_loop_new(&(struct net_loop_conf){.seed = net_random_u64()}, &env.loop) != 0) {
         fputs("bilrost-connect: cannot create the event loop\n", stderr);
         return EX_OSERR;
     }
+    log.arg = queue;
     serve(&env, signal_fd);
+    (void)net_log_queue_flush(queue);
     if (env.closing_count > 0)
         _exit(0); /* the handlers of exit would free what a thread still uses */
     exit(0);      /* the loop stays, as it may still close connections */

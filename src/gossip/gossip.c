@@ -104,6 +104,7 @@ static void on_hang(struct gossip *g, usec_t late, struct gossip_out *out)
 {
     gossip_awareness_add(&g->awareness, (int)(late / USEC_SEC > 7 ? 7 : late / USEC_SEC));
     gossip_out_add(out, GOSSIP_OUT_HUNG)->epoch = late;
+    gossip_time_on_hang(g, late);
     for (size_t i = 0; i < g->ring_count; i++)
         if (g->ring[i]->pub.state == GOSSIP_ST_SUSPECT) {
             gossip_suspicion_extend(&g->ring[i]->suspicion, late);
@@ -156,7 +157,7 @@ static void tick(struct gossip *g, struct gossip_out *out)
         g->expire_at = g->now + EXPIRE_EVERY;
         g->stats.clock_ahead = g->clock_ahead;
         g->clock_ahead = 0;
-        gossip_table_expire(&g->table, g->now, g->time);
+        gossip_table_expire(&g->table, g->now, gossip_time_certain(g));
         gossip_members_expire(g, out);
     }
 }
@@ -245,6 +246,9 @@ static void handle_message(struct gossip *g, const struct gossip_head *h,
     case GOSSIP_MSG_HINT:
         gossip_row_on_rumour(g, h, m, out);
         break;
+    case GOSSIP_MSG_REFUSE:
+        gossip_rival_on_refusal(g, m, out);
+        break;
     default:
         break; /* a message of a later version */
     }
@@ -262,12 +266,12 @@ static void handle_packet(struct gossip *g, const struct gossip_event *ev, struc
         g->stats.malformed++;
         return;
     }
+    if (gossip_rival_intercept(g, &h, ev, c, out))
+        return;
     bool is_self = uuid_eq(&h.uuid, &g->self->pub.uuid);
-    if (is_self && ev->kind == GOSSIP_EV_PACKET) {
-        if (h.epoch > g->self->pub.epoch)
-            gossip_out_add(out, GOSSIP_OUT_DUPLICATE)->addr = ev->addr;
+    if (is_self && ev->kind == GOSSIP_EV_PACKET)
         return; /* our own packet came back */
-    }
+
     g->clock_ahead = usec_max(g->clock_ahead, usec_until(g->time, hlc_ms(h.hlc) * USEC_MSEC));
     hlc_update(&g->hlc, g->time, h.hlc);
     g->is_sender_unreliable = is_sender_unreliable(g, &h);
@@ -333,7 +337,7 @@ static void write_row(struct gossip *g, const struct gossip_event *ev, struct go
     struct gossip_row r = {
         .space = ev->space,
         .is_tombstone = ev->kind == GOSSIP_EV_ROW_DEL,
-        .version = hlc_now(&g->hlc, g->time),
+        .version = hlc_now(&g->hlc, gossip_time_certain(g)),
         .key = ev->key,
         .value = ev->kind == GOSSIP_EV_ROW_DEL ? STR("") : ev->bytes,
     };

@@ -168,6 +168,8 @@ enum gossip_effect_kind {
     GOSSIP_OUT_PACKET_ONLY,
     /* addr: a node with our uuid and a higher epoch runs there; this node must stop now */
     GOSSIP_OUT_DUPLICATE,
+    GOSSIP_OUT_REFUSED,    /* addr: this node is a copy of the one there, and must stop for good */
+    GOSSIP_OUT_COPY_FOUND, /* uuid, addr: a copy of this member was refused; the port is random */
     GOSSIP_OUT_LEAVE_DONE, /* the announcement of leaving was sent; the host may stop */
 };
 
@@ -237,6 +239,10 @@ void gossip_check(const struct gossip *g);
 
 /* The time of the cluster (clock.h) minus the monotonic clock. Steps change it. */
 int64_t gossip_time_offset(const struct gossip *g);
+
+/* Until the next step, a later time of the cluster may come from a leap of the clock, and must not
+ * make anything expire. */
+usec_t gossip_time_max(const struct gossip *g);
 
 /* This node. */
 const struct gossip_member *gossip_self(const struct gossip *g);

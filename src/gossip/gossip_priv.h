@@ -20,6 +20,13 @@
 #define GOSSIP_RELAYS_MAX 64      /* limit for indirect probes on behalf of others */
 #define GOSSIP_SEEDS_MAX 256
 
+struct gossip_rival { /* another process with the identity of a live member (rival.c) */
+    uint64_t epoch;   /* 0: none */
+    usec_t since;
+    struct gossip_addr addr; /* that it announces; port 0: unknown */
+    bool is_copy;            /* the member has answered since */
+};
+
 struct gossip_peer {                   /* a member with the data that only this node has */
     struct gossip_member pub;          /* must be first */
     struct buf meta;                   /* holds the bytes of pub.meta */
@@ -32,9 +39,10 @@ struct gossip_peer {                   /* a member with the data that only this 
     unsigned indirect_acks; /* consecutive answers that came only through other members */
     unsigned missed_pings;  /* consecutive answers that came in either of these two ways */
     struct gossip_clock_sample clock; /* from its last packet */
-    unsigned failed_exchanges;        /* consecutive exchanges that it did not complete */
-    usec_t view_sent_at;              /* last time at which we told it our view of it */
-    usec_t sync_backoff, sync_at;     /* backoff for exchanges after a hash mismatch, and its end */
+    struct gossip_rival rival;
+    unsigned failed_exchanges;    /* consecutive exchanges that it did not complete */
+    usec_t view_sent_at;          /* last time at which we told it our view of it */
+    usec_t sync_backoff, sync_at; /* backoff for exchanges after a hash mismatch, and its end */
 };
 
 struct gossip_probe {
@@ -150,10 +158,23 @@ uint64_t gossip_member_subject(const struct uuid *u);
 
 /* clock.c: the time of the cluster */
 void gossip_time_set(struct gossip *g, usec_t now);
+usec_t gossip_time_certain(const struct gossip *g); /* without a leap that is not judged yet */
+void gossip_time_on_hang(struct gossip *g, usec_t late);
 /* Handles the time of the sender of a packet. is_answer: the packet answers a ping of ours, so it
  * is not old. */
 void gossip_time_sample(struct gossip *g, const struct gossip_head *h, bool is_answer,
                         struct gossip_out *out);
+
+/* rival.c: copies of members */
+/* Returns true if the packet is from a rival, and must be ignored. */
+bool gossip_rival_intercept(struct gossip *g, const struct gossip_head *h,
+                            const struct gossip_event *ev, struct codec_cursor messages,
+                            struct gossip_out *out);
+/* This epoch of the member has answered the running probe. */
+void gossip_rival_on_answer(const struct gossip *g, struct gossip_peer *p, uint64_t epoch);
+void gossip_rival_on_death(struct gossip *g, const struct gossip_peer *p, struct gossip_out *out);
+void gossip_rival_on_refusal(const struct gossip *g, const struct gossip_msg *m,
+                             struct gossip_out *out);
 
 /* send.c: packets and frames */
 void gossip_packet_begin(struct gossip *g);

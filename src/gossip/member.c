@@ -349,6 +349,8 @@ static void mark_dead_or_left(struct gossip *g, struct gossip_peer *p, enum goss
         emit_member_effect(out, GOSSIP_OUT_UPDATED, p);
     queue_state_rumour(g, p, accuser);
     update_isolation(g, out);
+    if (was_live)
+        gossip_rival_on_death(g, p, out);
 }
 
 /* Applies a newer statement that a known member lives: it has refuted a suspicion or its death, has

@@ -36,6 +36,7 @@ enum gossip_msg_kind {
     /* uuid, epoch, replaces (after), seq (up to), version (floor), flags: GOSSIP_DELTA_*. The rows
      * follow as ROW messages. */
     GOSSIP_MSG_DELTA = 20,
+    GOSSIP_MSG_REFUSE = 21, /* uuid, epoch: this process is a copy; addr: its original */
 };
 
 enum gossip_sync_phase {

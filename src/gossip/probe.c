@@ -327,10 +327,12 @@ static void on_own_probe_ack(struct gossip *g, const struct gossip_head *h,
     }
     bool is_direct = uuid_eq(&h->uuid, &m->uuid);
     if (uuid_eq(&m->uuid, &g->probe.target) && m->epoch >= g->probe.epoch) {
-        if (!g->probe.is_indirect && is_direct) {
+        if (!g->probe.is_indirect && is_direct)
             update_rtt(g, p);
+        /* A slow answer is too inexact for small corrections, but can judge a leap. */
+        if (is_direct && (!g->probe.is_indirect || g->clock.leap != 0))
             gossip_time_sample(g, h, /*is_answer=*/true, out);
-        }
+        gossip_rival_on_answer(g, p, m->epoch);
         p->pub.answered_at = g->probe.sent_at;
         p->missed_pings = is_direct && ev->kind != GOSSIP_EV_STREAM ? 0 : p->missed_pings + 1;
         p->indirect_acks = g->probe.is_indirect && !is_direct ? p->indirect_acks + 1 : 0;

@@ -13,11 +13,11 @@ static void start_packet(struct gossip *g)
         .uuid = g->self->pub.uuid,
         .epoch = g->self->pub.epoch,
         .incarnation = g->self->pub.incarnation,
-        .hlc = hlc_now(&g->hlc, g->time),
+        .hlc = hlc_now(&g->hlc, gossip_time_certain(g)),
         .table_hash = gossip_table_hash(&g->table),
         .member_hash = g->member_hash,
         .time = g->time,
-        .is_settled = g->clock.is_settled,
+        .is_settled = g->clock.is_settled && g->clock.leap == 0,
     };
     g->pkt.n = 0;
     gossip_head_encode(&g->pkt, &h);

@@ -127,6 +127,7 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     l->alarm_at = USEC_NEVER;
     l->now = net_clock_now();
     atomic_store(&l->time_offset, (int64_t)(net_clock_wall() - l->now));
+    atomic_store(&l->time_max, USEC_NEVER);
     must(event_assign(&l->alarm, l->base, l->alarm_fd, EV_READ | EV_PERSIST, on_alarm, l) == 0);
     must(event_assign(&l->wake, l->base, l->wake_fd, EV_READ | EV_ET | EV_PERSIST, on_wake, l) ==
          0);
@@ -567,6 +568,22 @@ usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
 void net_loop_time_set(struct net_loop *l, int64_t offset)
 {
     atomic_store_explicit(&l->time_offset, offset, memory_order_relaxed);
+}
+
+usec_t net_loop_time_certain(const struct net_loop *l)
+{
+    usec_t time_max = net_loop_time_max(l);
+    return usec_min(net_loop_time(l), time_max);
+}
+
+void net_loop_time_max_set(struct net_loop *l, usec_t time_max)
+{
+    atomic_store_explicit(&l->time_max, time_max, memory_order_release);
+}
+
+usec_t net_loop_time_max(const struct net_loop *l)
+{
+    return atomic_load_explicit(&l->time_max, memory_order_acquire);
 }
 
 struct arena *net_loop_arena(struct net_loop *l)

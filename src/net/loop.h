@@ -79,6 +79,13 @@ usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time);
 /* Sets the offset between net_loop_now and net_loop_time.  Any thread. */
 void net_loop_time_set(struct net_loop *l, int64_t offset);
 
+/* net_loop_time for decisions about expiry. It is lower after a leap of the monotonic clock, until
+ * another node has confirmed that so much time has passed. */
+usec_t net_loop_time_certain(const struct net_loop *l);
+/* Sets its upper limit, after net_loop_time_set.  Any thread. */
+void net_loop_time_max_set(struct net_loop *l, usec_t time_max);
+usec_t net_loop_time_max(const struct net_loop *l);
+
 /* While it is on, the streams of this loop pass their output to net_stream_ops.on_output. */
 void net_loop_tap(struct net_loop *l, bool is_on);
 

@@ -107,6 +107,7 @@ struct net_loop {
     _Atomic int is_asleep;
     _Atomic int is_stopping;
     _Atomic int64_t time_offset; /* net_loop_time - net_loop_now */
+    _Atomic usec_t time_max;     /* of net_loop_time_certain */
     int64_t date_offset;         /* wall clock - net_loop_time, for people */
 };
 

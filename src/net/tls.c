@@ -18,16 +18,16 @@
 #include <stdio.h>
 #include <strings.h>
 #include <sys/stat.h>
-#include <time.h>
 
 #include "base/arena.h"
 #include "base/err.h"
 #include "base/hash.h"
 #include "base/mem.h"
+#include "net/tls_check_priv.h"
 #include "net/tls_priv.h"
 
 struct context_set {
-    SSL_CTX *ctx;       /* the context of new connections */
+    struct net_tls_loaded files;
     SSL_CTX **name_ctx; /* one for each conf.name */
     uint64_t stamp;     /* of the files, before they were read */
 };
@@ -52,7 +52,8 @@ static void context_set_free(struct context_set *set, size_t name_count)
         return;
     for (size_t i = 0; i < name_count; i++)
         SSL_CTX_free(set->name_ctx[i]);
-    SSL_CTX_free(set->ctx);
+    SSL_CTX_free(set->files.ctx);
+    sk_X509_pop_free(set->files.leaves, X509_free);
     mem_free(set->name_ctx);
     mem_free(set);
 }
@@ -225,6 +226,14 @@ static uint64_t files_stamp(const struct net_tls_conf *c)
     return stamp;
 }
 
+/* Remembers the certificate that the context has loaded last.  ctx may be NULL. */
+static void add_leaf(struct context_set *set, const SSL_CTX *ctx)
+{
+    X509 *leaf = ctx ? SSL_CTX_get0_certificate(ctx) : NULL;
+    if (leaf)
+        must(X509_add_cert(set->files.leaves, leaf, X509_ADD_FLAG_UP_REF) == 1);
+}
+
 /* Loads all certificates: the default one and those for server names (SNI). */
 static int context_set_new(struct net_tls *t, char *out_error, struct context_set **out_set)
 {
@@ -233,15 +242,21 @@ static int context_set_new(struct net_tls *t, char *out_error, struct context_se
     int r = 0;
     set->stamp = files_stamp(c);
     set->name_ctx = mem_new((c->name_count + 1) * sizeof(SSL_CTX *));
-    set->ctx = ctx_new(t, c->cert_file, c->key_file, out_error, &r);
-    if (set->ctx && c->is_server && c->name_count) {
-        SSL_CTX_set_tlsext_servername_callback(set->ctx, on_server_name);
-        SSL_CTX_set_tlsext_servername_arg(set->ctx, t);
+    must((set->files.leaves = sk_X509_new_null()) != NULL);
+
+    set->files.ctx = ctx_new(t, c->cert_file, c->key_file, out_error, &r);
+    add_leaf(set, set->files.ctx);
+    if (set->files.ctx && c->is_server && c->name_count) {
+        SSL_CTX_set_tlsext_servername_callback(set->files.ctx, on_server_name);
+        SSL_CTX_set_tlsext_servername_arg(set->files.ctx, t);
     }
-    if (r == 0 && c->alt_cert_file)
-        r = net_tls_pair_load(set->ctx, c->alt_cert_file, c->alt_key_file, out_error);
+    if (r == 0 && c->alt_cert_file) {
+        r = net_tls_pair_load(set->files.ctx, c->alt_cert_file, c->alt_key_file, out_error);
+        add_leaf(set, set->files.ctx);
+    }
     for (size_t i = 0; r == 0 && i < c->name_count; i++) {
         set->name_ctx[i] = ctx_new(t, c->name[i].cert_file, c->name[i].key_file, out_error, &r);
+        add_leaf(set, set->name_ctx[i]);
         if (r == 0)
             join_same_name(c, set, i);
     }
@@ -271,6 +286,8 @@ static void conf_dup(struct net_tls *t, const struct net_tls_conf *conf)
     t->conf.cert_file = arena_dup(&t->texts, str_of(conf->cert_file)).p;
     t->conf.key_file = arena_dup(&t->texts, str_of(conf->key_file)).p;
     t->conf.issued_names = arena_dup(&t->texts, str_of(conf->issued_names)).p;
+    t->conf.own_name = arena_dup(&t->texts, str_of(conf->own_name)).p;
+    t->conf.own_uri = arena_dup(&t->texts, str_of(conf->own_uri)).p;
     t->conf.alt_cert_file = arena_dup(&t->texts, str_of(conf->alt_cert_file)).p;
     t->conf.alt_key_file = arena_dup(&t->texts, str_of(conf->alt_key_file)).p;
     t->conf.ca_file = arena_dup(&t->texts, str_of(conf->ca_file)).p;
@@ -330,13 +347,52 @@ struct net_tls *net_tls_unref(struct net_tls *t)
     return NULL;
 }
 
+bool net_tls_has_fault(const struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
+{
+    enum net_tls_fault end = t->conf.is_mutual ? NET_TLS_FAULT_COUNT : NET_TLS_FAULT_EXPIRED;
+    for (enum net_tls_fault fault = 0; fault < end; fault++)
+        if (net_tls_check_fault(&t->conf, &t->set->files, fault, out_error))
+            return true;
+    return false;
+}
+
+/* A fault that the files in use have too must not block every reload until it is mended. */
+bool net_tls_is_worse(const struct net_tls *old, const struct net_tls *fresh,
+                      char out_error[NET_TLS_ERROR_MAX])
+{
+    const struct context_set *set = fresh->prepared ? fresh->prepared : fresh->set;
+    char ignored[NET_TLS_ERROR_MAX];
+    for (enum net_tls_fault fault = 0; fault < NET_TLS_FAULT_COUNT; fault++)
+        if (net_tls_check_fault(&fresh->conf, &set->files, fault, out_error) &&
+            !net_tls_check_fault(&old->conf, &old->set->files, fault, ignored))
+            return true;
+    return false;
+}
+
 int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
 {
     if (!t)
         return 0;
+
     net_tls_reload_finish(t, /*is_applied=*/false);
     int r = context_set_new(t, out_error, &t->prepared);
+    if (r == 0 && net_tls_is_worse(t, t, out_error)) {
+        net_tls_reload_finish(t, /*is_applied=*/false);
+        r = -EINVAL;
+    }
     return r ? err_trace(r) : 0;
+}
+
+bool net_tls_reload_has_changes(const struct net_tls *t)
+{
+    return t && t->prepared && t->prepared->stamp != t->set->stamp;
+}
+
+void *net_tls_prepared_ssl_new(struct net_tls *t)
+{
+    SSL *ssl = SSL_new(t->prepared->files.ctx);
+    must(ssl != NULL);
+    return ssl;
 }
 
 void net_tls_reload_finish(struct net_tls *t, bool is_applied)
@@ -354,12 +410,6 @@ void net_tls_reload_finish(struct net_tls *t, bool is_applied)
     context_set_free(unused, t->conf.name_count);
 }
 
-static bool has_expired(const struct context_set *set)
-{
-    const X509 *cert = SSL_CTX_get0_certificate(set->ctx);
-    return cert && ASN1_TIME_cmp_time_t(X509_get0_notAfter(cert), time(NULL)) == -1;
-}
-
 enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
 {
     uint64_t before = t->seen_stamp;
@@ -373,12 +423,13 @@ enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERR
     }
     if (net_tls_reload_prepare(t, out_error) != 0)
         return NET_TLS_OUTDATED;
-    /* A restore of /etc or a job that copies files can bring back an old pair. */
-    bool is_worse = has_expired(t->prepared) && !has_expired(t->set);
-    if (is_worse)
-        snprintf(out_error, NET_TLS_ERROR_MAX, "the new certificate has expired");
-    net_tls_reload_finish(t, /*is_applied=*/!is_worse);
-    return is_worse ? NET_TLS_OUTDATED : NET_TLS_RENEWED;
+
+    char loss[NET_TLS_ERROR_MAX];
+    if (t->conf.is_mutual || !net_tls_check_loss(&t->set->files, &t->prepared->files, loss))
+        return NET_TLS_PREPARED;
+    snprintf(out_error, NET_TLS_ERROR_MAX, "%.400s; if that is intended, reload the node", loss);
+    net_tls_reload_finish(t, /*is_applied=*/false);
+    return NET_TLS_OUTDATED;
 }
 
 bool net_tls_is_revoked(struct net_tls *t, void *chain)
@@ -390,7 +441,7 @@ bool net_tls_is_revoked(struct net_tls *t, void *chain)
         return false;
     must((ctx = X509_STORE_CTX_new()) != NULL);
     pthread_mutex_lock(&t->lock);
-    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->ctx), NULL, NULL) == 1);
+    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(t->set->files.ctx), NULL, NULL) == 1);
     for (int depth = 0; depth < sk_X509_num(chain); depth++) {
         X509 *cert = sk_X509_value(chain, depth);
         STACK_OF(X509_CRL) *crls = X509_STORE_CTX_get1_crls(ctx, X509_get_issuer_name(cert));
@@ -407,7 +458,7 @@ bool net_tls_is_revoked(struct net_tls *t, void *chain)
 void *net_tls_ssl_new(struct net_tls *t)
 {
     pthread_mutex_lock(&t->lock);
-    SSL *ssl = SSL_new(t->set->ctx);
+    SSL *ssl = SSL_new(t->set->files.ctx);
     pthread_mutex_unlock(&t->lock);
     must(ssl != NULL);
     return ssl;

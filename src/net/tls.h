@@ -38,6 +38,8 @@ struct net_tls_conf {
     const char *ca_file;
     const char *crl_file; /* PEM, may be NULL */
     enum net_tls_verify verify;
+    bool is_mutual;                  /* peers verify our certificate with the same CAs */
+    const char *own_name, *own_uri;  /* that they expect in it; both or none */
     const char *version_min;         /* "1.2" (default) or "1.3" */
     const char *ciphers;             /* cipher list of OpenSSL for TLS 1.2; NULL: its default */
     const char *alpn;                /* one protocol name, or NULL */
@@ -56,16 +58,32 @@ struct net_tls *net_tls_ref(struct net_tls *t);
 struct net_tls *net_tls_unref(struct net_tls *t);
 
 /* A reload has two steps, so that several contexts change together or not at all.  The first reads
- * the files again.  The second uses them for new connections or discards them; it does nothing
- * unless the first has succeeded.  t may be NULL.  One thread at a time. */
+ * the files again, and fails also if they are worse.  The second uses them for new connections or
+ * discards them; it does nothing unless the first has succeeded.  t may be NULL.  One thread at a time. */
 must_use int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
 void net_tls_reload_finish(struct net_tls *t, bool is_applied);
 
-enum net_tls_renewal { NET_TLS_CURRENT, NET_TLS_RENEWED, NET_TLS_OUTDATED };
+/* Whether the first step has read other files than those in use. */
+bool net_tls_reload_has_changes(const struct net_tls *t);
 
-/* Reloads the files if they have changed, but not since the previous call.  NET_TLS_OUTDATED has its
- * reason in out_error.  On the thread that reloads. */
+enum net_tls_renewal { NET_TLS_CURRENT, NET_TLS_PREPARED, NET_TLS_OUTDATED };
+
+/* Takes the first step of a reload if the files have changed, but not since the previous call.  No
+ * person has asked for it, so it also refuses what may lock clients out, such as other names or CAs.
+ * NET_TLS_OUTDATED has its reason in out_error. */
 enum net_tls_renewal net_tls_renew(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
+
+/* Finds a reason why handshakes with these files fail.  Unless is_mutual, it leaves out those that
+ * net_tls_file_warnings reports. */
+bool net_tls_has_fault(const struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
+/* Finds any such reason that `old` does not have. */
+bool net_tls_is_worse(const struct net_tls *old, const struct net_tls *fresh,
+                      char out_error[NET_TLS_ERROR_MAX]);
+
+/* Makes a handshake as a client on a blocking socket, with the prepared files or with those in use.
+ * Returns 0; -EACCES with a reason if one side refuses the other; or -EIO. */
+must_use int net_tls_try(struct net_tls *t, bool is_prepared, int fd, const char *name,
+                         char out_error[NET_TLS_ERROR_MAX]);
 
 /* The earliest expiry of the certificates and revocation lists of a file, in seconds since 1970; 0
  * when the file cannot be read or nothing expires. */

@@ -11,6 +11,7 @@
 
 #include "net/file.h"
 #include "net/key_file.h"
+#include "net/tls_check_priv.h"
 #include "net/tls_priv.h"
 
 /* automatic renewal happens much earlier, when a third of the lifetime is left */
@@ -349,7 +350,7 @@ static void warn_lifetime(const struct warner *w, const char *subject, int64_t f
 /* Returns whether the issuer of the last certificate is missing.  Certificates of public CAs
  * contain the address of their issuer.  If the issuer is not in the file, it must be a root
  * certificate that clients have. */
-static bool is_issuer_missing(X509 *last)
+bool net_tls_is_issuer_missing(X509 *last)
 {
     X509_STORE *store = X509_STORE_new();
     X509_STORE_CTX *ctx = X509_STORE_CTX_new();
@@ -385,7 +386,7 @@ static void warn_chain(const struct warner *w, STACK_OF(X509) * chain)
                      "certificate %d of the file is not the issuer of certificate %d: put each "
                      "issuer behind what it has issued",
                      i + 1, i);
-    if (!text[0] && count && is_issuer_missing(sk_X509_value(chain, count - 1)))
+    if (!text[0] && count && net_tls_is_issuer_missing(sk_X509_value(chain, count - 1)))
         snprintf(text, sizeof text,
                  "the certificate that issued certificate %d of the file is missing: clients may "
                  "refuse the connection; add it at the end",

@@ -7,6 +7,7 @@ bool net_tls_is_server(const struct net_tls *t);
 /* True when the current revocation list has a certificate of this chain, a STACK_OF(X509). */
 bool net_tls_is_revoked(struct net_tls *t, void *chain);
 bool net_tls_checks_name(const struct net_tls *t);
+void *net_tls_prepared_ssl_new(struct net_tls *t) must_use; /* between the steps of a reload */
 
 /* tls_resume.c: the sessions of a server; they outlive its reloads. */
 struct net_tls_resume *net_tls_resume_new(struct net_tls_tickets *tickets) must_use;

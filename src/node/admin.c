@@ -8,6 +8,7 @@
 #include "net/address.h"
 #include "node/conf_priv.h"
 #include "node/node_priv.h"
+#include "node/sink_priv.h"
 
 #define NODE_API_SOCKET "/run/bilrost/api.sock" /* the default in conf.def */
 
@@ -23,6 +24,10 @@ static void raise_alarms(void *arg, struct alarm_list *out)
     node_health_alarms(n, out);
     node_storage_alarms(n, out);
     node_restarts_alarm(n, out);
+    node_copy_alarm(n, out);
+    node_reader_alarm(n, out);
+    if (n->log_queue)
+        node_sink_alarm(n->log_queue, out);
 }
 
 static bool is_out_of_service(void *arg)
@@ -44,6 +49,8 @@ static void put_metrics(void *arg, struct buf *out)
     auth_http_metrics_put(n->http, out);
     node_jwks_metrics_put(n, out);
     node_vitals_metrics_put(n, out);
+    if (n->log_queue)
+        node_sink_metrics_put(n->log_queue, out);
 }
 
 static struct api_disk_space get_disk_space(void *arg)
@@ -128,6 +135,7 @@ int node_admin_open(struct node *n, char error[NODE_ERROR_MAX])
         .token_file = node_null_if_empty(c->api_tokens),
         .tls = n->api_tls,
         .worker = n->hash_worker,
+        .disk_worker = n->worker,
         .console_dir = node_null_if_empty(c->console_dir),
         .console_names = c->console_names,
         .sign_out_url = node_null_if_empty(c->console_sign_out_url),
@@ -165,36 +173,37 @@ int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     net_tls_unref(n.api_tls);
     if (r)
         return r;
-    r = c->api_tokens[0] ? api_tokens_check(c->api_tokens, why) : 0;
+
+    struct api_files files = {0};
+    r = api_files_read(node_null_if_empty(c->api_tokens), NULL, NULL, &files, why);
+    api_files_deinit(&files);
     if (r)
         snprintf(error, NODE_ERROR_MAX, "%s", why);
     return r ? NODE_E_CONFIG : 0;
 }
 
-int node_admin_reload_prepare(struct node *n, struct buf *report)
+int node_admin_reload_prepare(const struct node *n, struct node_reloading *job)
 {
     char why[API_ERROR_MAX > NET_TLS_ERROR_MAX ? API_ERROR_MAX : NET_TLS_ERROR_MAX];
     if (net_tls_reload_prepare(n->api_tls, why)) {
-        buf_printf(report, "apiServerConfig.sslConfig: %s; the old certificate stays in use\n",
-                   why);
+        buf_printf(&job->report,
+                   "apiServerConfig.sslConfig: %s; the old certificate stays in use\n", why);
         return NODE_E_CONFIG;
     }
-    if (!n->api || !n->conf->api_tokens[0] || api_tokens_check(n->conf->api_tokens, why) == 0)
+
+    const struct node_conf *c = n->conf;
+    if (!n->api || api_files_read(node_null_if_empty(c->api_tokens),
+                                  node_null_if_empty(c->console_dir), n->log, &job->api, why) == 0)
         return 0;
-    buf_printf(report, "%s; the old tokens stay in use\n", why);
+    buf_printf(&job->report, "%s; the old tokens stay in use\n", why);
     return NODE_E_CONFIG;
 }
 
-/* Also reads the files of the console again. */
-void node_admin_reload_finish(struct node *n, bool is_applied, struct buf *report)
+void node_admin_reload_finish(struct node *n, struct node_reloading *job, bool is_applied)
 {
-    char why[API_ERROR_MAX];
     net_tls_reload_finish(n->api_tls, is_applied);
-    if (!n->api || !is_applied)
-        return;
-    api_console_reload(n->api);
-    if (api_tokens_reload(n->api, why)) /* the file has changed since its check */
-        buf_printf(report, "%s; the old tokens stay in use\n", why);
+    if (n->api && is_applied)
+        api_files_swap(n->api, &job->api);
 }
 
 void node_admin_close(struct node *n)

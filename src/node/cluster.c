@@ -81,8 +81,15 @@ static int rpc_tls_new(const struct node_conf *c, const struct uuid *node, bool 
     char why[NET_TLS_ERROR_MAX], id[UUID_TEXT], names[16 + 2 * UUID_TEXT];
     uuid_format(node, id);
     snprintf(names, sizeof names, "URI:node:%s,DNS:%s", id, id);
+    char uri[8 + UUID_TEXT];
+    snprintf(uri, sizeof uri, "node:%s", id);
+    bool is_known = !uuid_is_zero(node);
+
     struct net_tls_conf conf = {
         .is_server = is_server,
+        .is_mutual = true,
+        .own_name = is_known ? id : NULL,
+        .own_uri = is_known ? uri : NULL,
         .cert_file = node_null_if_empty(c->rpc_cert),
         .key_file = node_null_if_empty(c->rpc_key),
         .issued_names = c->rpc_issue ? names : NULL,
@@ -99,10 +106,12 @@ static int rpc_tls_new(const struct node_conf *c, const struct uuid *node, bool 
 
 /* --- the cluster --- */
 
-static void on_fatal(void *arg, const char *why)
+static void on_fatal(void *arg, const char *why, const char *original)
 {
     struct node *n = arg;
-    if (n->events.failed)
+    if (original)
+        node_copy_on_refused(n, original);
+    else if (n->events.failed)
         n->events.failed(n->events.arg, NODE_E_SYSTEM, why);
 }
 
@@ -238,6 +247,30 @@ int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX])
     return r;
 }
 
+int node_cluster_try_certificate(const struct node_conf *c, char error[NODE_ERROR_MAX])
+{
+    struct uuid node = {0};
+    struct buf ignored = {0};
+    if (!c->cluster_enable || !c->rpc_ssl)
+        return 0;
+    if (c->data_dir[0] && engine_dir_read_node_id(engine_fs_posix(), c->data_dir, &node, &ignored))
+        node = (struct uuid){0};
+    buf_deinit(&ignored);
+
+    int r = 0;
+    for (int is_server = 0; r == 0 && is_server <= 1; is_server++) {
+        struct net_tls *tls;
+        char why[NET_TLS_ERROR_MAX];
+        r = rpc_tls_new(c, &node, is_server, error, &tls);
+        if (r == 0 && net_tls_has_fault(tls, why)) {
+            snprintf(error, NODE_ERROR_MAX, "rpcConfig.sslConfig: no link would work: %s", why);
+            r = NODE_E_CONFIG;
+        }
+        net_tls_unref(tls);
+    }
+    return r;
+}
+
 /* Saves what a reload needs: the TLS contexts, and whether gossip is encrypted. */
 static void store_secrets(struct node *n, const struct cluster_settings *s)
 {
@@ -305,32 +338,48 @@ static int gossip_keys_reread(const struct node *n, const struct node_conf *c,
     return 0;
 }
 
-int node_cluster_reload_prepare(struct node *n, const struct node_conf *c, struct buf *report)
+/* A reload does not take changed paths, but the next start would. */
+static int changed_paths_try(const struct node *n, const struct node_conf *c, struct buf *report)
 {
-    char why[NET_TLS_ERROR_MAX];
-    struct cluster_host_key key[KEYS_MAX];
-    size_t key_count;
-    int r = n->cluster ? gossip_keys_reread(n, c, key, &key_count, report) : 0;
-    explicit_bzero(key, sizeof key);
-    for (unsigned i = 0; r == 0 && i < countof(n->rpc_tls); i++)
-        if (net_tls_reload_prepare(n->rpc_tls[i], why) != 0) {
-            buf_printf(report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
-            r = NODE_E_CONFIG;
-        }
+    const struct node_conf *old = n->conf;
+    bool are_same = strcmp(c->rpc_cert, old->rpc_cert) == 0 &&
+                    strcmp(c->rpc_ca, old->rpc_ca) == 0 && c->rpc_ssl == old->rpc_ssl;
+    char error[NODE_ERROR_MAX];
+    int r = are_same ? 0 : node_cluster_try_certificate(c, error);
+    if (r)
+        buf_printf(report, "%s\n", error);
     return r;
 }
 
-void node_cluster_reload_finish(struct node *n, const struct node_conf *c, bool is_applied,
-                                struct buf *report)
+int node_cluster_reload_prepare(const struct node *n, struct node_reloading *job)
 {
-    struct cluster_host_key key[KEYS_MAX];
-    size_t key_count;
+    if (!n->cluster)
+        return 0;
+    int r = gossip_keys_reread(n, job->conf, job->key, &job->key_count, &job->report);
+    if (r == 0)
+        r = changed_paths_try(n, job->conf, &job->report);
+    if (r)
+        return r;
+
+    char why[NET_TLS_ERROR_MAX];
+    struct net_tls *server = n->rpc_tls[0], *client = n->rpc_tls[1];
+    if (net_tls_reload_prepare(server, why) == 0 && net_tls_reload_prepare(client, why) == 0 &&
+        !(net_tls_reload_has_changes(client) &&
+          cluster_link_try_fails(&n->reader.peers, client, why)))
+        return 0;
+    buf_printf(&job->report, "rpcConfig.sslConfig: %s; the old certificate stays in use\n", why);
+    return NODE_E_CONFIG;
+}
+
+void node_cluster_reload_finish(struct node *n, const struct node_reloading *job, bool is_applied)
+{
+    const struct node_conf *c = job->conf;
     for (unsigned i = 0; i < countof(n->rpc_tls); i++)
         net_tls_reload_finish(n->rpc_tls[i], is_applied);
-    if (is_applied && n->cluster && gossip_keys_reread(n, c, key, &key_count, report) == 0)
-        cluster_keys_set(n->cluster, key, key_count);
-    explicit_bzero(key, sizeof key);
+
     if (is_applied && n->cluster) {
+        cluster_keys_set(n->cluster, job->key, job->key_count);
+
         struct buf labels = {0};
         node_conf_labels_format(c, &labels);
         cluster_labels_set(n->cluster, buf_str(&labels));

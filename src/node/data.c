@@ -140,6 +140,8 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
             snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %s", n->conf->data_dir,
                      r < 0 ? strerrordesc_np(-r) : "not a data directory");
         buf_deinit(&why);
+        if (r == ENGINE_DIR_E_LOCKED || r == -ENOENT)
+            return r == -ENOENT ? NODE_E_ABSENT : NODE_E_BUSY;
         return r > 0 ? NODE_E_DATA : node_outcome_from_errno(r);
     }
     n->uuid = engine_dir_node(n->dir);

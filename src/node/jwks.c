@@ -270,7 +270,7 @@ static void url_add(struct node *n, struct str url)
 
     if (k->text.n > 0) /* the reload has read the files, but not the URL */
         apply_keys(k, buf_str(&k->text));
-    else
+    else if (n->running_count == 0) /* the file has no URL that a reload adds */
         use_saved_keys(k);
 }
 

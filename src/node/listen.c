@@ -119,14 +119,10 @@ static char *listener_settings_text(const struct node_conf *c, const struct node
     return text;
 }
 
-/* Adds an entry with its certificates, which does not listen yet. */
-static int listener_add(struct node *n, const struct node_conf *c,
-                        const struct node_conf_listener *l, char error[NODE_ERROR_MAX])
+/* Adds an entry that does not listen yet.  It takes the reference to tls, which may be NULL. */
+static void listener_add(struct node *n, const struct node_conf *c,
+                         const struct node_conf_listener *l, struct net_tls *tls)
 {
-    struct net_tls *tls = NULL;
-    int r = is_tls(l) ? listener_tls_new(n, l, error, &tls) : 0;
-    if (r)
-        return r;
     n->listener =
         mem_grow(n->listener, &n->listener_cap, n->listener_count + 1, sizeof *n->listener);
     n->listener[n->listener_count++] =
@@ -135,7 +131,6 @@ static int listener_add(struct node *n, const struct node_conf *c,
                                .address = mem_dup_text(l->address),
                                .tls = tls,
                                .broker_index = SIZE_MAX};
-    return 0;
 }
 
 static void listener_remove(struct node *n, size_t i)
@@ -152,9 +147,23 @@ static void listener_remove(struct node *n, size_t i)
 int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX])
 {
     int r = 0;
-    for (size_t i = 0; i < n->conf->listener_count && r == 0; i++)
-        r = listener_add(n, n->conf, &n->conf->listener[i], error);
+    for (size_t i = 0; i < n->conf->listener_count && r == 0; i++) {
+        const struct node_conf_listener *l = &n->conf->listener[i];
+        struct net_tls *tls = NULL;
+        r = is_tls(l) ? listener_tls_new(n, l, error, &tls) : 0;
+        if (r == 0)
+            listener_add(n, n->conf, l, tls);
+    }
     return r;
+}
+
+/* Many devices check less than a library does, so these faults are no reason to refuse a start. */
+void node_listeners_warn(const struct node *n, struct buf *warnings)
+{
+    char why[NET_TLS_ERROR_MAX];
+    for (size_t i = 0; i < n->listener_count; i++)
+        if (n->listener[i].tls && net_tls_has_fault(n->listener[i].tls, why))
+            buf_printf(warnings, "%s: %s\n", n->listener[i].origin, why);
 }
 
 void node_listeners_free(struct node *n)
@@ -319,7 +328,7 @@ int node_listen(struct node *n, const struct node_params *params, char error[NOD
 /* ---- reload ---- */
 
 /* Returns the entry with the settings of l, or NULL. */
-static struct node_listener *listener_find(struct node *n, const struct node_conf *c,
+static struct node_listener *listener_find(const struct node *n, const struct node_conf *c,
                                            const struct node_conf_listener *l)
 {
     char *text = listener_settings_text(c, l);
@@ -373,24 +382,61 @@ static int open_missing_listeners(struct node *n, const struct node_conf *c,
     return r;
 }
 
-/* Marks the entries that c has, adds the missing ones, and reads all their certificates. */
-static int listeners_prepare_reload(struct node *n, const struct node_conf *c,
-                                    char error[NODE_ERROR_MAX])
+/* Loads the files of a listener whose settings are new.  If it takes the port of a running one, they
+ * must not be worse than the files of that one. */
+static int successor_tls_new(const struct node *n, const struct node_conf_listener *l,
+                             char error[NODE_ERROR_MAX], struct net_tls **out)
 {
-    char why[NET_TLS_ERROR_MAX];
-    int r = 0;
-    for (size_t i = 0; i < n->listener_count; i++)
-        n->listener[i].is_wanted = false;
-    for (size_t i = 0; i < c->listener_count && r == 0; i++) {
-        struct node_listener *entry = listener_find(n, c, &c->listener[i]);
-        if (entry && (r = net_tls_reload_prepare(entry->tls, why)) != 0)
-            snprintf(error, NODE_ERROR_MAX, "%s: %s", c->listener[i].origin, why);
-        if (!entry && (r = listener_add(n, c, &c->listener[i], error)) == 0)
-            entry = &n->listener[n->listener_count - 1];
-        if (entry)
-            entry->is_wanted = true;
+    int r = listener_tls_new(n, l, error, out);
+    for (size_t i = 0; r == 0 && i < n->listener_count; i++) {
+        const struct node_listener *old = &n->listener[i];
+        char why[NET_TLS_ERROR_MAX];
+        if (old->tls && strcmp(old->address, l->address) == 0 &&
+            net_tls_is_worse(old->tls, *out, why)) {
+            snprintf(error, NODE_ERROR_MAX, "%s: %s", l->origin, why);
+            r = NODE_E_CONFIG;
+        }
     }
     return r;
+}
+
+int node_listeners_reload_prepare(const struct node *n, struct node_reloading *job)
+{
+    const struct node_conf *c = job->conf;
+    char why[NET_TLS_ERROR_MAX], error[NODE_ERROR_MAX];
+    int r = 0;
+    job->tls = mem_new((c->listener_count + 1) * sizeof(struct net_tls *));
+    job->tls_count = c->listener_count;
+
+    for (size_t i = 0; i < c->listener_count && r == 0; i++) {
+        const struct node_conf_listener *l = &c->listener[i];
+        const struct node_listener *entry = listener_find(n, c, l);
+        if (entry && (r = net_tls_reload_prepare(entry->tls, why)) != 0)
+            snprintf(error, sizeof error, "%s: %s", l->origin, why);
+        if (!entry && is_tls(l))
+            r = successor_tls_new(n, l, error, &job->tls[i]);
+    }
+    if (r)
+        buf_printf(&job->report, "%s; no listener has changed\n", error);
+    return r ? NODE_E_CONFIG : 0;
+}
+
+/* Marks the entries that the new configuration has, and adds the missing ones. */
+static void listeners_mark_wanted(struct node *n, struct node_reloading *job)
+{
+    const struct node_conf *c = job->conf;
+    for (size_t i = 0; i < n->listener_count; i++)
+        n->listener[i].is_wanted = false;
+
+    for (size_t i = 0; i < c->listener_count; i++) {
+        struct node_listener *entry = listener_find(n, c, &c->listener[i]);
+        if (!entry) {
+            listener_add(n, c, &c->listener[i], job->tls[i]);
+            job->tls[i] = NULL;
+            entry = &n->listener[n->listener_count - 1];
+        }
+        entry->is_wanted = true;
+    }
 }
 
 /* Returns to the listeners of the running configuration, which are the first old_count entries. */
@@ -407,13 +453,14 @@ static void listeners_restore(struct node *n, size_t old_count, struct buf *repo
         buf_printf(report, "%s; this previous listener stays closed\n", error);
 }
 
-int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report)
+int node_listen_reload(struct node *n, struct node_reloading *job)
 {
     char error[NODE_ERROR_MAX];
     size_t old_count = n->listener_count;
-    if (listeners_prepare_reload(n, c, error) || open_missing_listeners(n, c, error)) {
-        buf_printf(report, "%s; no listener has changed\n", error);
-        listeners_restore(n, old_count, report);
+    listeners_mark_wanted(n, job);
+    if (open_missing_listeners(n, job->conf, error)) {
+        buf_printf(&job->report, "%s; no listener has changed\n", error);
+        listeners_restore(n, old_count, &job->report);
         return NODE_E_CONFIG;
     }
     for (size_t i = n->listener_count; i-- > 0;)

@@ -18,8 +18,10 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "node/await_priv.h"
 #include "node/cgroup_priv.h"
 #include "node/memory_priv.h"
+#include "node/notify_priv.h"
 #include "node/reload_priv.h"
 #include "node/service_priv.h"
 #include "node/sink_priv.h"
@@ -57,6 +59,7 @@ struct process {
     const struct options *options;
     struct node *node;
     struct node_sink sink;
+    struct node_notifier notifier;
     int signal_fd;
     struct net_watch *watch;
     struct net_timer watchdog;
@@ -180,6 +183,8 @@ static int exit_code_of(int outcome)
     switch ((enum node_outcome)outcome) {
     case NODE_E_CONFIG:
     case NODE_E_DATA:
+    case NODE_E_BUSY:
+    case NODE_E_ABSENT:
         return EX_CONFIG;
     case NODE_E_ADDRESS:
         return EX_UNAVAILABLE;
@@ -191,6 +196,20 @@ static int exit_code_of(int outcome)
         return EX_DATAERR;
     }
     return EX_SOFTWARE;
+}
+
+/* The unit restarts the node after every exit code but those that need an operator. */
+static int start_exit_code_of(int outcome)
+{
+    int code = exit_code_of(outcome);
+    bool must_retry = node_outcome_may_pass(outcome) && node_is_supervised();
+    return must_retry && code == EX_CONFIG ? EX_TEMPFAIL : code;
+}
+
+static struct node_conf *on_read_conf(void *arg)
+{
+    const struct process *proc = arg;
+    return conf_read(proc->options);
 }
 
 /* Reloading. */
@@ -206,38 +225,43 @@ static void reload_done(void *arg)
              is_refused ? "node.reload.refused" : "node.reloaded",
              is_refused ? "the configuration has mistakes: nothing was changed"
                         : "the configuration is in effect");
-    sd_notifyf(0, "READY=1\nSTATUS=%s",
-               is_refused ? "serving; the last reload was refused, see the log" : "reloaded");
-    node_reload_report(proc->reload.began, is_refused ? buf_str(&proc->reload.text) : STR(""));
+    node_notify(&proc->notifier, "READY=1\nSTATUS=%s",
+                is_refused ? "serving; the last reload was refused, see the log" : "reloaded");
+    node_notify_reload(&proc->notifier, proc->reload.began,
+                       is_refused ? buf_str(&proc->reload.text) : STR(""));
     buf_deinit(&proc->reload.text);
 }
 
-/* Handles SIGHUP: reads the configuration again and applies it.  reload_done reports the result. */
-static void reload(struct process *proc)
+/* reload_done follows. */
+static void on_reloaded(void *arg, const struct node_reload_result *result)
 {
-    const struct log *log = &proc->sink.log;
-    proc->reload.text.n = 0;
-    proc->reload.began = net_clock_now();
-    struct timespec now; /* systemd expects this clock */
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    sd_notifyf(0, "RELOADING=1\nMONOTONIC_USEC=%llu\nSTATUS=reading the configuration",
-               (unsigned long long)now.tv_sec * USEC_SEC + (unsigned long long)now.tv_nsec / 1000);
-    struct node_conf *c = conf_read(proc->options);
-    char level[16];
-    (void)str_copy(level, sizeof level, str_of(c->log_level));
-    size_t mistakes = node_conf_check(c);
-    int is_refused = node_reload(proc->node, c, &proc->reload.text);
-    must(is_refused || mistakes == 0);
-    if (!is_refused)
-        node_sink_level_set(&proc->sink, level);
-    struct str rest = buf_str(&proc->reload.text), line;
+    struct process *proc = arg;
+    if (!result->is_refused)
+        node_sink_level_set(&proc->sink, result->conf->log_level);
+
+    struct str rest = result->report, line;
     while (str_next(&rest, '\n', &line))
         if (line.n)
-            log_line(log, is_refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE, "node.reload", "%.*s",
-                     STR_ARG(line));
-    proc->reload.is_refused = is_refused;
+            log_line(&proc->sink.log, result->is_refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
+                     "node.reload", "%.*s", STR_ARG(line));
+
+    proc->reload.began = result->began_at;
+    proc->reload.is_refused = result->is_refused;
+    proc->reload.text.n = 0;
+    buf_put_str(&proc->reload.text, result->report);
     proc->reload.pending_count++;
     node_reload_await(proc->node, reload_done, proc);
+}
+
+/* Handles SIGHUP. */
+static void reload(struct process *proc)
+{
+    struct timespec now; /* systemd expects this clock */
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    node_notify(&proc->notifier,
+                "RELOADING=1\nMONOTONIC_USEC=%llu\nSTATUS=reading the configuration",
+                (unsigned long long)now.tv_sec * USEC_SEC + (unsigned long long)now.tv_nsec / 1000);
+    node_reload(proc->node);
 }
 
 static void on_signal(void *arg, unsigned events)
@@ -249,12 +273,12 @@ static void on_signal(void *arg, unsigned events)
         if (info.ssi_signo == SIGHUP && proc->is_stopping) {
             log_line(&proc->sink.log, LOG_LEVEL_WARN, "node.reload.refused",
                      "the node is stopping");
-            node_reload_report(net_clock_now(), STR("the node is stopping\n"));
+            node_notify_reload(&proc->notifier, net_clock_now(), STR("the node is stopping\n"));
         } else if (info.ssi_signo == SIGHUP) {
             reload(proc);
         } else {
             proc->is_stopping = true;
-            sd_notify(0, "STOPPING=1");
+            node_notify(&proc->notifier, "STOPPING=1");
             node_stop(proc->node, /*has_failed=*/false);
         }
     }
@@ -268,20 +292,25 @@ static void on_ready(void *arg, const char *status)
     proc->is_ready = true;
     log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.ready", "bilrostd %s %s", version_number,
              status);
-    sd_notifyf(0, "READY=1\nSTATUS=%s", status);
+    node_notify(&proc->notifier, "READY=1\nSTATUS=%s", status);
 }
 
 static void on_status(void *arg, const char *status)
 {
-    const struct process *proc = arg;
+    struct process *proc = arg;
+    if (proc->exit_code != EX_OK)
+        return; /* the status keeps the reason of the failure */
+
     bool is_starting_or_stopping = !proc->is_ready || proc->is_stopping;
-    sd_notifyf(0, "STATUS=%s%s", status, is_starting_or_stopping ? "\n" EXTEND_TIMEOUT : "");
+    node_notify(&proc->notifier, "%sSTATUS=%s", is_starting_or_stopping ? EXTEND_TIMEOUT "\n" : "",
+                status);
 }
 
 static void on_failed(void *arg, enum node_outcome outcome, const char *why)
 {
     struct process *proc = arg;
     log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed", "%s", why);
+    node_notify(&proc->notifier, "STATUS=%s", why);
     proc->exit_code = exit_code_of((int)outcome);
     node_stop(proc->node, /*has_failed=*/true);
 }
@@ -291,6 +320,7 @@ static void on_hangs(void *arg, const char *balancer)
     struct process *proc = arg;
     log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.failed",
              "the balancer %s does not return: the process ends without it", balancer);
+    (void)net_log_queue_flush(proc->sink.queue);
     _exit(EX_SOFTWARE);
 }
 
@@ -299,7 +329,7 @@ static void on_watchdog(void *arg, usec_t now)
 {
     struct process *proc = arg;
     if (node_check_alive(proc->node, proc->watchdog_usec / 2))
-        sd_notify(0, "WATCHDOG=1");
+        node_notify(&proc->notifier, "WATCHDOG=1");
     net_timer_set(node_loop(proc->node), &proc->watchdog, usec_add(now, proc->watchdog_usec / 4));
 }
 
@@ -359,8 +389,6 @@ static int serve(struct process *proc, struct node_conf *conf)
     struct node_passed_socket passed[PASSED_SOCKETS_MAX];
     char **names = NULL, error[NODE_ERROR_MAX] = "";
     uint64_t watchdog = 0;
-    node_sink_init(&proc->sink, conf->log_level, conf->log_output);
-    proc->signal_fd = signals_open();
     raise_open_files_limit(&proc->sink.log);
     use_batch_scheduling();
     node_memory_purge_start();
@@ -369,7 +397,8 @@ static int serve(struct process *proc, struct node_conf *conf)
         .log = &proc->sink.log,
         .passed_socket = passed,
         .passed_socket_count = passed_sockets_take(passed, &names),
-        .events = {on_ready, on_status, on_failed, on_hangs, proc},
+        .log_queue = proc->sink.queue,
+        .events = {on_read_conf, on_reloaded, on_ready, on_status, on_failed, on_hangs, proc},
         .version = version_number,
         .memory_limit = node_memory_limit(NODE_CGROUP_PROC, NODE_CGROUP_SYS),
         .processor_count = node_processor_count(NODE_CGROUP_PROC, NODE_CGROUP_SYS),
@@ -379,11 +408,17 @@ static int serve(struct process *proc, struct node_conf *conf)
     for (char **name = names; name && *name; name++)
         free(*name);
     free(names);
+    if (outcome == 0 && node_notifier_open(&proc->notifier, node_loop(proc->node)) != 0) {
+        snprintf(error, sizeof error, "cannot start threads");
+        outcome = NODE_E_SYSTEM;
+        node_free(proc->node);
+    }
     if (outcome) {
         log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.start.failed", "%s", error);
-        sd_notifyf(0, "STATUS=%s", error);
-        return exit_code_of(outcome);
+        sd_notifyf(0, "STATUS=%s%s", node_outcome_may_pass(outcome) ? "waiting: " : "", error);
+        return start_exit_code_of(outcome);
     }
+
     node_reload_report(/*began=*/0, STR(""));
     proc->watch =
         net_watch_new(node_loop(proc->node), proc->signal_fd, NET_WATCH_READ, on_signal, proc);
@@ -396,9 +431,48 @@ static int serve(struct process *proc, struct node_conf *conf)
     net_timer_del(node_loop(proc->node), &proc->watchdog);
     net_watch_free(proc->watch);
     close(proc->signal_fd);
+    node_notifier_close(&proc->notifier);
     node_free(proc->node);
     log_line(&proc->sink.log, LOG_LEVEL_NOTICE, "node.stopped", "stopped");
     return proc->exit_code;
+}
+
+/* Returns whether there are any. */
+static bool print_errors(const struct node_conf *conf)
+{
+    if (conf->error_count > 0)
+        fwrite(conf->errors.p, 1, conf->errors.n, stderr);
+    if (conf->error_count > 1)
+        fprintf(stderr, "bilrostd: %zu mistakes in the configuration\n", conf->error_count);
+    return conf->error_count > 0;
+}
+
+/* The command without options.  Returns the exit code. */
+static int start(const struct options *o)
+{
+    /* Threads that hang in a file or in the log may still refer to these when the process ends. */
+    static struct options options;
+    static struct process proc = {.options = &options};
+    options = *o;
+
+    signal(SIGHUP, SIG_IGN); /* each attempt reads the configuration anyway */
+    struct node_conf *conf = node_await(on_read_conf, &proc);
+    if (print_errors(conf)) {
+        bool lacks_only_files = conf->absent_count == conf->error_count;
+        node_conf_free(conf);
+        return start_exit_code_of(lacks_only_files ? NODE_E_ABSENT : NODE_E_CONFIG);
+    }
+
+    proc.signal_fd = signals_open();
+    signal(SIGHUP, SIG_DFL);
+    if (node_sink_open(&proc.sink, conf->log_level, conf->log_output) != 0) {
+        fputs("bilrostd: cannot start threads\n", stderr);
+        node_conf_free(conf);
+        return EX_OSERR;
+    }
+    int code = serve(&proc, conf);
+    node_sink_close(&proc.sink);
+    return code;
 }
 
 /* --node-id.  Does not check the configuration: it may refer to files that can only be created once
@@ -434,6 +508,8 @@ static int config_test(struct node_conf *conf)
         node_conf_warnings(conf, &warnings);
         outcome = node_try_resources(conf, NULL, &warnings, error);
     }
+    if (outcome == 0)
+        outcome = node_cluster_try_certificate(conf, error);
     print_lines("warning: ", &warnings);
     if (outcome)
         fprintf(stderr, "bilrostd: %s\n", error);
@@ -547,6 +623,8 @@ int main(int argc, char **argv)
     }
     if (o.verify)
         return verify_data(o.verify, o.is_salvage);
+    if (!o.is_test && !o.is_dump && !o.is_node_id && !o.reload)
+        return start(&o);
     if (o.is_test)
         node_service_exec_config_test(o.file ? o.file : CONF_FILE, argv);
     struct node_conf *conf = conf_read(&o);
@@ -556,10 +634,7 @@ int main(int argc, char **argv)
         node_conf_free(conf);
         return reload_request(o.reload, NULL);
     }
-    if (node_conf_check(conf) > 0) {
-        fwrite(conf->errors.p, 1, conf->errors.n, stderr);
-        if (conf->error_count > 1)
-            fprintf(stderr, "bilrostd: %zu mistakes in the configuration\n", conf->error_count);
+    if (node_conf_check(conf) > 0 && print_errors(conf)) {
         node_conf_free(conf);
         return EX_CONFIG;
     }
@@ -568,13 +643,12 @@ int main(int argc, char **argv)
     if (out.n)
         fwrite(out.p, 1, out.n, stdout);
     buf_deinit(&out);
-    if (o.is_dump || o.is_test || o.reload) {
-        int code = o.reload    ? reload_request(o.reload, conf)
-                   : o.is_test ? config_test(conf)
-                               : EX_OK;
-        node_conf_free(conf);
-        return code;
-    }
-    struct process proc = {.options = &o};
-    return serve(&proc, conf);
+
+    int code = EX_OK;
+    if (o.reload)
+        code = reload_request(o.reload, conf);
+    else if (o.is_test)
+        code = config_test(conf);
+    node_conf_free(conf);
+    return code;
 }

@@ -55,6 +55,8 @@ static int threads_new(struct node *n, unsigned count, char error[NODE_ERROR_MAX
     int r = net_worker_new((unsigned)n->conf->worker_threads, JOBS_MAX, "bilrost-work", &n->worker);
     if (r == 0)
         r = net_worker_new_nice(n->hash_thread_count, JOBS_MAX, "bilrost-hash", &n->hash_worker);
+    if (r == 0)
+        r = node_reader_open(n);
     if (r)
         return system_error(error, r, "cannot start threads");
     if (n->dir)
@@ -66,8 +68,7 @@ static int threads_new(struct node *n, unsigned count, char error[NODE_ERROR_MAX
     return 0;
 }
 
-/* Passes the limits of memory and connections to the broker. */
-static void apply_limits(struct node *n)
+void node_limits_apply(struct node *n)
 {
     uint64_t old_max = broker_memory_max(n->broker);
     uint64_t max = node_memory_max(n->conf->memory_max, n->memory_limit);
@@ -113,7 +114,7 @@ static int broker_and_stores_open(struct node *n, char error[NODE_ERROR_MAX])
         .arg = n,
     };
     n->broker = broker_new(&conf);
-    apply_limits(n);
+    node_limits_apply(n);
     node_logins_open(n);
     return node_stores_open(n, error);
 }
@@ -124,6 +125,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     struct node *n = mem_new(sizeof *n);
     n->conf = params->conf;
     n->log = params->log;
+    n->log_queue = params->log_queue;
     n->events = params->events;
     n->version = params->version;
     net_random_bytes(n->auth_secret, sizeof n->auth_secret);
@@ -148,6 +150,8 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     if (r == 0)
         r = node_logins_try(n->conf, out_error);
     if (r == 0)
+        r = node_copy_try(n->conf, out_error);
+    if (r == 0)
         r = node_data_open(n, out_error);
     if (r == 0)
         r = threads_new(n, configured_loop_count(params), out_error);
@@ -165,7 +169,9 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     }
     node_vitals_open(n);
     buf_put_str(&n->conf->warnings, auth_files_warnings(n->auth));
-    node_warnings_update(n, n->conf);
+    struct node_findings findings = {0};
+    node_findings_read(&findings, n->conf);
+    node_warnings_update(n, &findings);
     node_jwks_configure(n, n->conf);
     if (!list_empty(&n->jwks))
         broker_auth_set(n->broker, n->auth);
@@ -186,6 +192,7 @@ struct node *node_free(struct node *n)
     if (!n)
         return NULL;
     n->is_freeing = true;
+    node_reader_close(n);
     if (n->loop_count) {
         net_timer_del(n->loop[0], &n->health_timer);
         net_timer_del(n->loop[0], &n->address_release.timer);
@@ -224,6 +231,11 @@ struct node *node_free(struct node *n)
         node_jwks_free(n);
     node_cluster_free(n);
     n->time = cluster_time_free(n->time);
+    node_copy_close(n);
+    node_data_close(n);
+    if (n->reader.is_abandoned)
+        return NULL;
+
     node_listeners_free(n);
     auth_files_unref(n->auth);
     auth_plugins_free(n->plugins);
@@ -233,7 +245,6 @@ struct node *node_free(struct node *n)
     mem_free(n->heartbeat);
     net_grace_free(n->grace);
     net_tls_tickets_free(n->tickets);
-    node_data_close(n);
     node_warnings_deinit(n);
     node_tenants_free(n);
     node_conf_free(n->conf);
@@ -276,75 +287,6 @@ void node_stop(struct node *n, bool has_failed)
     n->is_draining = true;
     node_health_check_soon(n);
     node_drain_for_stop(n, has_failed);
-}
-
-/* Checks the new configuration without applying it. */
-static int reload_try(struct node *n, struct node_conf *conf, struct buf *report,
-                      struct auth_files **out_auth)
-{
-    char error[NODE_ERROR_MAX];
-    if (conf->error_count == 0)
-        node_conf_durability_resolve(conf, n->conf);
-    if (conf->error_count) {
-        buf_put_str(report, buf_str(&conf->errors));
-        return NODE_E_CONFIG;
-    }
-    int r = node_try(conf, n->conf, error);
-    if (r == 0)
-        r = node_try_resources(conf, n->conf, report, error);
-    if (r == 0)
-        r = node_tenants_check_count(n, conf, error);
-    if (r == 0)
-        r = node_auth_open(n, conf, error, out_auth);
-    if (r)
-        buf_printf(report, "%s\n", error);
-    return r;
-}
-
-/* Runs every step that can fail first, then switches to the new configuration.  Frees conf. */
-int node_reload(struct node *n, struct node_conf *conf, struct buf *report)
-{
-    struct auth_files *auth = NULL;
-    int r = reload_try(n, conf, report, &auth);
-    if (r == 0)
-        r = node_cluster_reload_prepare(n, conf, report);
-    if (r == 0)
-        r = node_admin_reload_prepare(n, report);
-    if (r == 0)
-        r = node_listen_reload(n, conf, report);
-    node_listen_update(n);
-    node_listeners_reload_finish(n, r == 0);
-    node_admin_reload_finish(n, r == 0, report);
-    node_cluster_reload_finish(n, conf, r == 0, report);
-    node_reload_result_save(n, r != 0, buf_str(report));
-    if (r) {
-        auth_files_unref(auth);
-        node_conf_free(conf);
-        return NODE_E_CONFIG;
-    }
-    node_warnings_update(n, conf);
-    auth_http_reload(n->http);
-    auth_files_unref(n->auth);
-    n->auth = auth;
-    node_jwks_configure(n, conf);
-    broker_auth_set(n->broker, n->auth);
-    struct buf pending = {0};
-    node_conf_apply_reloadable(n->conf, conf, &pending);
-    node_tenants_apply(n);
-    node_restart_warnings_save(n, buf_str(&pending));
-    buf_put_str(report, buf_str(&pending));
-    buf_deinit(&pending);
-    apply_limits(n);
-    node_disk_budget_apply(n);
-    node_scrub_apply(n);
-    node_logins_reload(n);
-    node_conf_free(conf);
-    return 0;
-}
-
-void node_reload_await(struct node *n, void (*done)(void *arg), void *arg)
-{
-    broker_settings_await(n->broker, done, arg);
 }
 
 struct net_loop *node_loop(struct node *n)

@@ -7,22 +7,32 @@
 #pragma once
 
 #include "base/log.h"
+#include "base/usec.h"
 #include "base/uuid.h"
 #include "node/conf.h"
 
 struct node;
 struct net_loop;
+struct net_log_queue;
 
 /* Why a node cannot start.  main has an exit code for each. */
 enum node_outcome {
     NODE_E_CONFIG = 1, /* the configuration is invalid or cannot be applied */
     NODE_E_ADDRESS,    /* an address is in use, or does not belong to this machine */
     NODE_E_PERMISSION, /* the user may not use a file or port */
-    /* the data directory is damaged, in use, or from another node or a newer version */
+    /* the data directory is damaged, or from another node or a newer version */
     NODE_E_DATA,
     NODE_E_SYSTEM,  /* the system has no more descriptors, threads or memory */
     NODE_E_DAMAGED, /* node_verify found damage */
+    NODE_E_BUSY,    /* another process has the data directory open */
+    NODE_E_ABSENT,  /* the directory above the data directory is missing */
 };
+
+/* Whether the cause may end without an operator. */
+static inline bool node_outcome_may_pass(int outcome)
+{
+    return outcome == NODE_E_ADDRESS || outcome == NODE_E_BUSY || outcome == NODE_E_ABSENT;
+}
 
 #define NODE_ERROR_MAX 640
 
@@ -32,8 +42,19 @@ struct node_passed_socket {
     int fd;
 };
 
-/* Events for the owner of the node.  Called on loop 0.  All may be NULL. */
+struct node_reload_result {
+    usec_t began_at;   /* before the first file was read */
+    bool is_refused;   /* nothing has changed */
+    struct str report; /* the reasons for that, or else the changes that need a restart */
+    const struct node_conf *conf; /* in effect */
+};
+
+/* Events for the owner of the node.  Called on loop 0.  Those of a reload are needed for node_reload;
+ * the others may be NULL. */
 struct node_events {
+    /* Reads the configuration, which may have errors.  Called on another thread, and may block. */
+    struct node_conf *(*read_conf)(void *arg);
+    void (*reloaded)(void *arg, const struct node_reload_result *result);
     /* The node listens, has joined the cluster, and its ranges have leaders; or half a minute has
      * passed, and `status` says what is missing. */
     void (*ready)(void *arg, const char *status);
@@ -47,8 +68,9 @@ struct node_events {
 
 /* The arguments of node_new. */
 struct node_params {
-    struct node_conf *conf; /* owned by the node */
-    const struct log *log;  /* must live longer than the node */
+    struct node_conf *conf;          /* owned by the node */
+    const struct log *log;           /* must live longer than the node */
+    struct net_log_queue *log_queue; /* behind the log, for its losses; may be NULL */
     const struct node_passed_socket *passed_socket;
     size_t passed_socket_count;
     struct node_events events;
@@ -66,10 +88,15 @@ must_use int node_try(struct node_conf *conf, const struct node_conf *running,
 
 /* Checks the other requirements of a start: addresses are available, and directories are usable.
  * Binds and closes sockets.  An address that a running bilrostd uses counts as available.  Appends
- * a line to `warnings` for each seed without an address.  running: the configuration of the node in
+ * a line to `warnings` (may be NULL) for each seed without an address.  running: the configuration of the node in
  * this process, whose ports count as available; NULL: none.  Returns as node_try. */
 must_use int node_try_resources(const struct node_conf *conf, const struct node_conf *running,
                                 struct buf *warnings, char out_error[NODE_ERROR_MAX]);
+
+/* Checks the certificate of the links as the other nodes will.  A start does not, as its clock may
+ * still be wrong.  Returns as node_try. */
+must_use int node_cluster_try_certificate(const struct node_conf *conf,
+                                          char out_error[NODE_ERROR_MAX]);
 
 /* Opens the data and the listeners, but serves no client yet.  Returns 0, or an outcome with one
  * sentence in out_error. */
@@ -100,10 +127,8 @@ void node_run(struct node *n);
 void node_stop(struct node *n, bool has_failed);
 
 /* Applies all changes that are possible at run time: certificates, password and ACL files, tenants,
- * limits.  On loop 0.  Returns 0, and `report` lists the changes that need a restart; or
- * NODE_E_CONFIG, nothing has changed, and `report` has the reasons.  The node owns conf, which may
- * have errors. */
-must_use int node_reload(struct node *n, struct node_conf *conf, struct buf *report);
+ * limits.  On loop 0.  The event `reloaded` follows; calls that wait for an earlier one share it. */
+void node_reload(struct node *n);
 /* Calls done on loop 0 when all event loops use the reloaded configuration, or when the node is freed. */
 void node_reload_await(struct node *n, void (*done)(void *arg), void *arg);
 

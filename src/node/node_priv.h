@@ -6,6 +6,8 @@
 #include "auth/http_request.h"
 #include "broker/broker.h"
 #include "cluster/health.h"
+#include "cluster/host.h"
+#include "cluster/link_try.h"
 #include "engine/monitor.h"
 #include "kv/damage.h"
 #include "kv/disk.h"
@@ -67,9 +69,50 @@ struct node_logins {
     uint64_t hashing_sec; /* that the cluster would need after a power cut */
 };
 
+/* What the certificates say about their dates, as lines of text (warning.c). */
+struct node_dates {
+    struct buf schedule;       /* present and future warnings */
+    struct buf expiry_metrics; /* when certificates and revocation lists expire */
+};
+
+/* The warnings about a configuration. */
+struct node_findings {
+    struct buf certificate_list; /* the files of `dates` */
+    struct node_dates dates;
+    struct buf value_warnings;
+};
+
+/* What the reader loads for a reload (reconfigure.c). */
+struct node_reloading {
+    struct net_worker_job job;
+    struct node *node;
+    usec_t began_at;
+    bool is_refused;
+    struct buf report; /* as in struct node_reload_result */
+    struct node_conf *conf;
+    struct auth_files *auth;
+    struct net_tls **tls; /* by listener of conf; NULL unless the listener is new */
+    size_t tls_count;
+    struct cluster_host_key key[CLUSTER_KEYRING_MAX]; /* of gossip */
+    size_t key_count;
+    struct api_files api;
+    struct node_findings findings;
+};
+
+struct node_reader {
+    struct net_worker *worker;
+    struct net_worker_job own_job, *job; /* job: NULL while the reader is idle */
+    usec_t began_at;
+    struct cluster_link_peers peers; /* when the job began */
+    _Atomic bool is_working;
+    bool is_abandoned; /* it still hung when the node was freed */
+};
+
 struct node {
     struct node_conf *conf;
     const struct log *log;
+    struct net_log_queue *log_queue; /* may be NULL */
+    struct node_reader reader;
     struct node_events events;
     const char *version;
     struct net_grace *grace; /* defers freeing shared memory until no loop can still read it */
@@ -156,13 +199,10 @@ struct node {
     usec_t status_reported_at;
     uint64_t memory_limit; /* memory limit of the service; 0: none */
     /* warning.c; lines of text */
-    struct buf warnings;             /* the logged ones: about certificates, then value_warnings */
-    struct buf reload_warning;       /* why the last reload was refused; empty: it was not */
-    struct buf value_warnings;       /* about configured values */
-    struct buf restart_warnings;     /* keys whose new value takes effect only with a restart */
-    struct buf certificate_schedule; /* present and future warnings about certificates */
-    struct buf expiry_metrics;       /* when certificates and revocation lists expire */
-    struct buf certificate_list;     /* the files of these two */
+    struct buf warnings;         /* the logged ones: about certificates, then value_warnings */
+    struct buf reload_warning;   /* why the last reload was refused; empty: it was not */
+    struct buf restart_warnings; /* keys whose new value takes effect only with a restart */
+    struct node_findings findings;
     usec_t warned_at;
     struct {
         usec_t due_at;
@@ -181,12 +221,35 @@ struct node {
         void (*done)(struct node *n);
     } address_release;      /* address.c */
     bool is_draining;       /* node_stop was called */
+    bool is_reload_wanted;  /* when the reader is idle again */
+    bool is_copy;           /* the cluster has refused it */
     bool is_ready;          /* `ready` was reported */
     bool is_freeing;        /* node_free has begun: callbacks must not start further steps */
     bool has_served;        /* at least one health check found no reason against serving */
     bool is_out_of_service; /* an operator took the node out of service */
     bool is_drained; /* with is_out_of_service: it takes no clients, and sends its own away */
 };
+
+/* Passes the limits of memory and connections to the broker. */
+void node_limits_apply(struct node *n);
+
+/* reader.c */
+must_use int node_reader_open(struct node *n); /* returns 0 or -errno */
+/* Runs work() on its thread, then done() on loop 0.  The reader must be idle. */
+void node_reader_run(struct node *n, struct net_worker_job *job,
+                     void (*work)(struct net_worker_job *job),
+                     void (*done)(struct net_worker_job *job));
+void node_reader_alarm(const struct node *n, struct alarm_list *out);
+void node_reader_close(struct node *n);
+
+/* reconfigure.c */
+void node_reload_continue(struct node *n); /* begins a reload that has waited for the reader */
+
+/* copy.c: cloned hosts. */
+void node_copy_on_refused(struct node *n, const char *original);
+void node_copy_close(const struct node *n); /* marks the data directory of a refused node */
+must_use int node_copy_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
+void node_copy_alarm(const struct node *n, struct alarm_list *out);
 
 /* logins.c: the saved login cache, and the warning about slow hashes. */
 int node_logins_try(struct node_conf *c, char error[NODE_ERROR_MAX]); /* may add warnings to c */
@@ -259,7 +322,12 @@ void node_upgraded_update(struct node *n);
 void node_upgraded_mark(void *node);
 
 /* warning.c: warnings about the configuration in effect and about a rejected reload. */
-void node_warnings_update(struct node *n, const struct node_conf *c);
+/* Both read files.  Begin with zeros. */
+void node_findings_read(struct node_findings *f, const struct node_conf *c);
+void node_dates_read(struct node_dates *d, struct str certificate_list);
+void node_findings_deinit(struct node_findings *f);
+void node_dates_deinit(struct node_dates *d);
+void node_warnings_update(struct node *n, struct node_findings *f); /* takes them */
 /* After a refused reload, the first line of `report` is a warning until the next reload. */
 void node_reload_result_save(struct node *n, bool is_refused, struct str report);
 /* pending: a line for each changed key that needs a restart. */
@@ -269,8 +337,6 @@ void node_certificates_metrics_put(const struct node *n, struct buf *out);
 void node_warnings_alarms(const struct node *n, struct alarm_list *out);
 /* Adds and removes warnings as time passes. */
 void node_warnings_check(struct node *n, usec_t now);
-/* Call it when all files of certificates are in use. */
-void node_warnings_read_dates(struct node *n);
 void node_warnings_deinit(struct node *n);
 
 /* renewal.c: takes certificates that another program has replaced. */
@@ -301,11 +367,14 @@ must_use int node_listeners_prepare(struct node *n, char error[NODE_ERROR_MAX]);
 void node_listeners_free(struct node *n);
 /* Opens the ports if the node takes clients now, and closes them otherwise. */
 void node_listen_update(struct node *n);
-/* Uses or discards the certificates that node_listen_reload has read. */
+void node_listeners_warn(const struct node *n, struct buf *warnings);
+/* On the reader: loads the certificates.  Like its siblings, it explains a failure in the report. */
+must_use int node_listeners_reload_prepare(const struct node *n, struct node_reloading *job);
+/* Uses or discards them. */
 void node_listeners_reload_finish(struct node *n, bool is_applied);
-/* Opens the listeners that c adds and closes those that it no longer has.  All other listeners and
+/* Opens the listeners that a reload adds and closes those that it no longer has.  All other listeners and
  * all clients stay.  When a listener cannot be opened, nothing has changed. */
-must_use int node_listen_reload(struct node *n, struct node_conf *c, struct buf *report);
+must_use int node_listen_reload(struct node *n, struct node_reloading *job);
 must_use int node_listen(struct node *n, const struct node_params *params,
                          char error[NODE_ERROR_MAX]);
 
@@ -377,11 +446,9 @@ void node_name_check_domain(struct node *n, usec_t now);
 /* cluster.c: membership and links; opened before the stores. */
 must_use int node_cluster_open(struct node *n, char error[NODE_ERROR_MAX]);
 must_use int node_cluster_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
-/* Checks the gossip keys and reads the certificates again, but does not use them yet. */
-must_use int node_cluster_reload_prepare(struct node *n, const struct node_conf *c,
-                                         struct buf *report);
-void node_cluster_reload_finish(struct node *n, const struct node_conf *c, bool is_applied,
-                                struct buf *report);
+/* On the reader: loads the gossip keys and the certificates. */
+must_use int node_cluster_reload_prepare(const struct node *n, struct node_reloading *job);
+void node_cluster_reload_finish(struct node *n, const struct node_reloading *job, bool is_applied);
 void node_cluster_announce_ready(struct node *n); /* the node serves clients */
 /* Reports once that all ranges of this node serve, so a quorum is reachable. */
 void node_cluster_announce_serving(struct node *n);
@@ -398,9 +465,9 @@ must_use int node_admin_try(const struct node_conf *c, char error[NODE_ERROR_MAX
 void node_admin_close(struct node *n);
 /* True when the default unix socket is configured and its directory does not exist. */
 bool node_admin_is_socket_skipped(const struct node_conf *c);
-/* Checks the tokens and reads the certificate again, but does not use them yet. */
-must_use int node_admin_reload_prepare(struct node *n, struct buf *report);
-void node_admin_reload_finish(struct node *n, bool is_applied, struct buf *report);
+/* On the reader: loads the tokens, the certificate and the console. */
+must_use int node_admin_reload_prepare(const struct node *n, struct node_reloading *job);
+void node_admin_reload_finish(struct node *n, struct node_reloading *job, bool is_applied);
 
 /* Converts -errno to an enum node_outcome. */
 int node_outcome_from_errno(int r);

@@ -1,10 +1,12 @@
 /* The log output.  SPDX-License-Identifier: Apache-2.0
  *
  * Under systemd, each line goes to the journal with its fields in upper case, for filters such as
- * `journalctl CLIENT_ID=x`.  Otherwise it is printed as text.  Any thread. */
+ * `journalctl CLIENT_ID=x`.  Otherwise it is printed as text.  Any thread formats its
+ * lines, and the thread of the queue writes them. */
 #include "node/sink_priv.h"
 
 #define SD_JOURNAL_SUPPRESS_LOCATION
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -14,10 +16,13 @@
 #include <unistd.h>
 
 #include "base/escape.h"
+#include "net/clock.h"
 
 #define FIELDS_MAX 16
 #define LINE_LEN 256      /* most lines are shorter */
 #define VALUE_LEN_MAX 256 /* bytes of a field in the text; the journal field has all */
+
+#define ALARM_USEC (600 * USEC_SEC)
 
 static const struct {
     const char *name;
@@ -53,55 +58,109 @@ static void put_text(struct buf *b, struct str text, const struct log_field *fie
     }
 }
 
-/* Sends one entry to the journal.  Its "KEY=value" fields are built in one buffer, and `start` has
- * their offsets. */
-static void write_journal(void *arg, enum log_level level, const char *event, struct str text,
-                          const struct log_field *field, size_t field_count)
+struct entry {
+    enum log_level level;
+    const char *event;
+    struct str text;
+    const struct log_field *field;
+    size_t field_count;
+};
+
+/* Moves one "KEY=value" to the fields of a journal entry.  Each has its length before it. */
+static void end_field(struct buf *field, struct buf *out)
 {
-    (void)arg;
+    buf_put(out, &field->n, sizeof field->n);
+    buf_put_str(out, buf_str(field));
+    field->n = 0;
+}
+
+static void format_journal(const struct entry *e, struct buf *out)
+{
     struct buf b = {0};
-    struct iovec iov[FIELDS_MAX + 4];
-    size_t start[FIELDS_MAX + 5], count = 0;
-    start[count++] = b.n;
-    buf_printf(&b, "PRIORITY=%d", (int)level);
-    start[count++] = b.n;
-    buf_printf(&b, "BILROST_EVENT=%s", event);
-    start[count++] = b.n;
+    buf_printf(&b, "PRIORITY=%d", (int)e->level);
+    end_field(&b, out);
+    buf_printf(&b, "BILROST_EVENT=%s", e->event);
+    end_field(&b, out);
     buf_put_str(&b, STR("MESSAGE="));
-    put_text(&b, text, field, field_count);
-    for (size_t i = 0; i < field_count && i < FIELDS_MAX; i++) {
-        start[count++] = b.n;
-        for (const char *k = field[i].key; *k; k++)
+    put_text(&b, e->text, e->field, e->field_count);
+    end_field(&b, out);
+
+    for (size_t i = 0; i < e->field_count && i < FIELDS_MAX; i++) {
+        for (const char *k = e->field[i].key; *k; k++)
             buf_put_u8(&b, journal_field_char(*k));
         buf_put_u8(&b, '=');
-        buf_put_str(&b, field[i].value);
+        buf_put_str(&b, e->field[i].value);
+        end_field(&b, out);
     }
-    start[count] = b.n;
-    for (size_t i = 0; i < count; i++)
-        iov[i] = (struct iovec){b.p + start[i], start[i + 1] - start[i]};
-    (void)sd_journal_sendv(iov, (int)count);
     buf_deinit(&b);
 }
 
-static void write_text(void *arg, enum log_level level, const char *event, struct str text,
-                       const struct log_field *field, size_t field_count)
+static void write_journal(struct str fields)
 {
-    const struct node_sink *sink = arg;
-    struct buf b = {0};
+    struct iovec iov[FIELDS_MAX + 3];
+    size_t count = 0;
+    for (size_t at = 0, n; at < fields.n; at += sizeof n + n) {
+        memcpy(&n, fields.p + at, sizeof n);
+        must(count < countof(iov));
+        iov[count++] = (struct iovec){(void *)(uintptr_t)(fields.p + at + sizeof n), n};
+    }
+    (void)sd_journal_sendv(iov, (int)count);
+}
+
+static void format_text(const struct entry *e, struct buf *out)
+{
     struct timespec t;
     struct tm tm;
     char second[32];
     clock_gettime(CLOCK_REALTIME, &t);
     gmtime_r(&t.tv_sec, &tm);
     must(strftime(second, sizeof second, "%Y-%m-%dT%H:%M:%S", &tm) > 0);
-    (void)buf_reserve(&b, LINE_LEN);
-    buf_printf(&b, "%s.%03ldZ %s %s: ", second, t.tv_nsec / 1000000, level_name(level), event);
-    put_text(&b, text, field, field_count);
-    buf_put_u8(&b, '\n');
-    /* one call, so that lines of several threads do not mix */
-    ssize_t r = write(sink->fd, b.p, b.n);
-    (void)r;
-    buf_deinit(&b);
+
+    buf_printf(out, "%s.%03ldZ %s %s: ", second, t.tv_nsec / 1000000, level_name(e->level),
+               e->event);
+    put_text(out, e->text, e->field, e->field_count);
+    buf_put_u8(out, '\n');
+}
+
+static void format(const struct node_sink *s, const struct entry *e, struct buf *out)
+{
+    (void)buf_reserve(out, LINE_LEN);
+    if (s->is_journal)
+        format_journal(e, out);
+    else
+        format_text(e, out);
+}
+
+static void format_loss(void *arg, const char *text, struct buf *out)
+{
+    format(arg, &(struct entry){.level = LOG_LEVEL_WARN, .event = "log.lost", .text = str_of(text)},
+           out);
+}
+
+static void write_line(void *arg, struct str line)
+{
+    const struct node_sink *s = arg;
+    if (s->is_journal)
+        write_journal(line);
+    else
+        net_log_write(s->fd, line);
+}
+
+static enum net_log_rank rank_of(enum log_level level, const char *event)
+{
+    if (strcmp(event, "api.audit") == 0)
+        return NET_LOG_AUDIT;
+    return level <= LOG_LEVEL_NOTICE ? NET_LOG_EVENT : NET_LOG_DETAIL;
+}
+
+static void put_line(void *arg, enum log_level level, const char *event, struct str text,
+                     const struct log_field *field, size_t field_count)
+{
+    struct node_sink *s = arg;
+    struct buf line = {0};
+    format(s, &(struct entry){level, event, text, field, field_count}, &line);
+    net_log_queue_put(s->queue, rank_of(level, event), buf_str(&line));
+    buf_deinit(&line);
 }
 
 /* systemd sets JOURNAL_STREAM to the file of our standard error if that is the journal
@@ -122,12 +181,64 @@ void node_sink_level_set(struct node_sink *s, const char *level)
             s->log.level_max = levels[i].level;
 }
 
-void node_sink_init(struct node_sink *s, const char *level, const char *output)
+/* A signal handler has no argument. */
+static struct net_log_queue *_Atomic queue_at_abort;
+
+/* The lines before a failed assertion explain it. */
+static void on_abort(int number)
+{
+    struct net_log_queue *queue = queue_at_abort;
+    if (queue != NULL)
+        (void)net_log_queue_flush(queue);
+    (void)raise(number);
+}
+
+int node_sink_open(struct node_sink *s, const char *level, const char *output)
 {
     memset(s, 0, sizeof *s);
     s->fd = strcmp(output, "stdout") == 0 ? STDOUT_FILENO : STDERR_FILENO;
     s->is_journal = is_journal();
-    s->log.write = s->is_journal ? write_journal : write_text;
+    s->log.write = put_line;
     s->log.arg = s;
     node_sink_level_set(s, level);
+
+    struct net_log_queue_conf conf = {.write = write_line, .format_loss = format_loss, .arg = s};
+    int r = net_log_queue_new(&conf, &s->queue);
+    queue_at_abort = s->queue;
+    struct sigaction action = {.sa_handler = on_abort, .sa_flags = (int)SA_RESETHAND};
+    (void)sigaction(SIGABRT, &action, NULL);
+    return r;
+}
+
+void node_sink_close(struct node_sink *s)
+{
+    queue_at_abort = NULL;
+    s->queue = net_log_queue_free(s->queue);
+}
+
+void node_sink_alarm(struct net_log_queue *queue, struct alarm_list *out)
+{
+    struct net_log_losses losses = net_log_queue_losses(queue);
+    if (losses.last_at == 0 || usec_until(losses.last_at, net_clock_now()) > ALARM_USEC)
+        return;
+
+    struct alarm_values v = {.total = losses.count[NET_LOG_AUDIT]};
+    for (unsigned rank = 0; rank < NET_LOG_RANK_COUNT; rank++)
+        v.count += losses.count[rank];
+    (void)alarm_raise(out, ALARM_LOG_LINES_LOST, &v);
+}
+
+void node_sink_metrics_put(struct net_log_queue *queue, struct buf *out)
+{
+    static const char name[] = "bilrost_log_lines_lost_total";
+    static const char *const kind[NET_LOG_RANK_COUNT] = {"detail", "event", "audit"};
+    struct net_log_losses losses = net_log_queue_losses(queue);
+
+    buf_printf(out,
+               "# HELP %s log lines that were not read in time, by kind: detail, event or audit\n# "
+               "TYPE %s counter\n",
+               name, name);
+    for (unsigned rank = 0; rank < NET_LOG_RANK_COUNT; rank++)
+        buf_printf(out, "%s{kind=\"%s\"} %llu\n", name, kind[rank],
+                   (unsigned long long)losses.count[rank]);
 }

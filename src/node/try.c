@@ -41,6 +41,8 @@ int node_try(struct node_conf *c, const struct node_conf *running, char error[NO
     struct auth_plugins *plugins = auth_plugins_new(
         &(struct auth_plugins_conf){.version = "", .is_builtin_balancer = kv_balancer_is_known});
     int r = node_listeners_prepare(&n, error);
+    if (r == 0 && !running)
+        node_listeners_warn(&n, &c->warnings);
     if (r == 0)
         r = node_plugins_open(c, plugins, /*is_trial=*/true, error);
     if (r == 0)
@@ -55,6 +57,8 @@ int node_try(struct node_conf *c, const struct node_conf *running, char error[NO
         r = node_cluster_try(c, error);
     if (r == 0 && !(running && has_same_data(c, running))) /* that disk may hang */
         r = data_format_try(c, error);
+    if (r == 0 && !running)
+        r = node_copy_try(c, error);
     node_listeners_free(&n);
     auth_files_unref(n.auth);
     auth_plugins_free(plugins);

@@ -245,8 +245,10 @@ static int data_dir_try(struct trial *t)
     const char *dir = t->conf->data_dir;
     if (!dir[0] || access(dir, R_OK | W_OK | X_OK) == 0)
         return 0;
-    if (errno == ENOENT)
-        return create_file_try(t, "data_dir", dir);
+    if (errno == ENOENT) {
+        int outcome = create_file_try(t, "data_dir", dir);
+        return outcome == NODE_E_CONFIG ? NODE_E_ABSENT : outcome;
+    }
     if (errno == EROFS &&
         is_made_by_systemd(dir)) /* read-only for this process, but not for the service */
         return 0;
@@ -334,7 +336,7 @@ int node_try_resources(const struct node_conf *c, const struct node_conf *runnin
         r = api_try(&t);
     if (r == 0)
         r = cluster_try(&t);
-    if (r == 0 && !running) /* a reload must not wait for a name server */
+    if (r == 0 && warnings && !running) /* a reload must not wait for a name server */
         seeds_check(c, warnings);
     return r;
 }

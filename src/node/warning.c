@@ -194,14 +194,14 @@ static void expiry_metrics_put(struct str list, struct buf *out)
 
 void node_certificates_metrics_put(const struct node *n, struct buf *out)
 {
-    buf_put_str(out, buf_str(&n->expiry_metrics));
+    buf_put_str(out, buf_str(&n->findings.dates.expiry_metrics));
 }
 
 static void raise_logged_warnings(const struct node *n, struct alarm_list *out)
 {
-    schedule_raise_current(buf_str(&n->certificate_schedule), out);
+    schedule_raise_current(buf_str(&n->findings.dates.schedule), out);
     node_renewal_alarms(n, out);
-    raise_for_lines(buf_str(&n->value_warnings), ALARM_CONFIG_DOUBTFUL, out);
+    raise_for_lines(buf_str(&n->findings.value_warnings), ALARM_CONFIG_DOUBTFUL, out);
 }
 
 /* Logs the warnings if they have changed or if is_due. */
@@ -222,21 +222,40 @@ static void warnings_refresh(struct node *n, bool is_due)
     alarm_list_deinit(&alarms);
 }
 
-void node_warnings_read_dates(struct node *n)
+void node_dates_read(struct node_dates *d, struct str certificate_list)
 {
-    n->renewal.has_new_dates = false;
-    n->renewal.failed_looks = 0;
-    n->certificate_schedule.n = n->expiry_metrics.n = 0;
-    schedule_build(buf_str(&n->certificate_list), &n->certificate_schedule);
-    expiry_metrics_put(buf_str(&n->certificate_list), &n->expiry_metrics);
+    d->schedule.n = d->expiry_metrics.n = 0;
+    schedule_build(certificate_list, &d->schedule);
+    expiry_metrics_put(certificate_list, &d->expiry_metrics);
 }
 
-void node_warnings_update(struct node *n, const struct node_conf *c)
+void node_dates_deinit(struct node_dates *d)
 {
-    n->certificate_list.n = n->value_warnings.n = 0;
-    certificate_list_build(c, &n->certificate_list);
-    node_warnings_read_dates(n);
-    check_values(c, &n->value_warnings);
+    buf_deinit(&d->schedule);
+    buf_deinit(&d->expiry_metrics);
+}
+
+void node_findings_read(struct node_findings *f, const struct node_conf *c)
+{
+    certificate_list_build(c, &f->certificate_list);
+    node_dates_read(&f->dates, buf_str(&f->certificate_list));
+    check_values(c, &f->value_warnings);
+}
+
+void node_findings_deinit(struct node_findings *f)
+{
+    buf_deinit(&f->certificate_list);
+    buf_deinit(&f->value_warnings);
+    node_dates_deinit(&f->dates);
+}
+
+void node_warnings_update(struct node *n, struct node_findings *f)
+{
+    node_findings_deinit(&n->findings);
+    n->findings = *f;
+    *f = (struct node_findings){0};
+    n->renewal.has_new_dates = false;
+    n->renewal.failed_looks = 0;
     warnings_refresh(n, /*is_due=*/true);
 }
 
@@ -247,11 +266,11 @@ void node_warnings_check(struct node *n, usec_t now)
 
 void node_warnings_deinit(struct node *n)
 {
-    struct buf *all[] = {
-        &n->warnings,         &n->renewal.failures, &n->reload_warning, &n->certificate_schedule,
-        &n->restart_warnings, &n->value_warnings,   &n->expiry_metrics, &n->certificate_list};
-    for (size_t i = 0; i < countof(all); i++)
-        buf_deinit(all[i]);
+    buf_deinit(&n->warnings);
+    buf_deinit(&n->renewal.failures);
+    buf_deinit(&n->reload_warning);
+    buf_deinit(&n->restart_warnings);
+    node_findings_deinit(&n->findings);
 }
 
 void node_reload_result_save(struct node *n, bool is_refused, struct str report)

@@ -18,7 +18,7 @@
 /* Advances the hybrid logical clock that all loops of this node share. */
 uint64_t stores_hlc_next(struct stores_client *c)
 {
-    uint64_t physical = stores_time(c);
+    uint64_t physical = hlc_of_ms(net_loop_time_certain(c->net) / USEC_MSEC);
     uint64_t last = atomic_load_explicit(&c->stores->hlc, memory_order_relaxed), next;
     do
         next = physical > last ? physical : last + 1;

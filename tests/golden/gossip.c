@@ -140,7 +140,7 @@ static void trace_msg(struct simulation *t, const struct gossip_msg *m)
         [GOSSIP_MSG_ROW] = "row",       [GOSSIP_MSG_HINT] = "hint",
         [GOSSIP_MSG_SYNC] = "sync",     [GOSSIP_MSG_MEMBER] = "member",
         [GOSSIP_MSG_DIGEST] = "digest", [GOSSIP_MSG_SHARED] = "shared",
-        [GOSSIP_MSG_DELTA] = "delta",
+        [GOSSIP_MSG_DELTA] = "delta",   [GOSSIP_MSG_REFUSE] = "refuse",
     };
     static const char *const phase[] = {"", " ask", " reply", " finish"};
     const char *k = m->kind < countof(kind) && kind[m->kind] != NULL ? kind[m->kind] : "unknown";
@@ -230,6 +230,10 @@ static void trace_node_event(struct simulation *t, unsigned who, const struct go
     else if (e->kind == GOSSIP_OUT_DUPLICATE)
         buf_printf(t->trace, "must stop: its identity runs at %c, port %u\n", name_at(t, &e->addr),
                    e->addr.port);
+    else if (e->kind == GOSSIP_OUT_REFUSED)
+        buf_printf(t->trace, "must stop for good: it is a copy of %c\n", name_at(t, &e->addr));
+    else if (e->kind == GOSSIP_OUT_COPY_FOUND)
+        buf_printf(t->trace, "refuses the copy at %c\n", name_at(t, &e->addr));
     else
         buf_printf(t->trace, "may go\n");
 }
@@ -275,6 +279,8 @@ static void on_effect(struct gossip_net *n, unsigned who, const struct gossip_ef
     case GOSSIP_OUT_STREAM_ONLY:
     case GOSSIP_OUT_PACKET_ONLY:
     case GOSSIP_OUT_DUPLICATE:
+    case GOSSIP_OUT_REFUSED:
+    case GOSSIP_OUT_COPY_FOUND:
     case GOSSIP_OUT_LEAVE_DONE:
         trace_node_event(t, who, e);
         break;

@@ -599,11 +599,11 @@ static void scenario_restarts(struct gossip_net *n)
             world_fail(n->w, "%u still counts the node whose address was taken as alive", i);
     }
     expect_within(n, 3, members_agree, "new identity everywhere");
-    /* the same identity at another address */
+    /* the same identity at another address: it could be a copy until the old process is dead */
     gossip_net_kill(n, 3);
     n->node[3].addr.port = 9999;
     gossip_net_start(n, 3, 5, 1);
-    expect_within(n, 3, members_agree, "new address everywhere");
+    expect_within(n, 12, members_agree, "new address everywhere");
     run_for(n, 60);
     if (!members_agree(n))
         world_fail(n->w, "ghosts after restarts");
@@ -625,8 +625,14 @@ static void scenario_duplicate(struct gossip_net *n)
     gossip_net_kill(n, 3);
     gossip_net_start(n, 3, 0, 1);
     run_for(n, 10);
-    if (n->node[1].duplicate_seen == 0 || n->node[3].duplicate_seen != 0)
-        world_fail(n->w, "two processes with one identity: the older one must stop");
+    if (n->node[1].duplicate_seen != 0 || n->node[3].duplicate_seen == 0)
+        world_fail(n->w, "two processes with one identity: the newer one must stop");
+
+    for (unsigned i = 0; i <= 2; i += 2) {
+        const struct gossip_member *m = gossip_member_find(n->node[i].g, &n->node[1].uuid);
+        if (m->epoch != n->node[1].epoch || m->state != GOSSIP_ST_ALIVE)
+            world_fail(n->w, "%u has taken the copy for its original", i);
+    }
 }
 
 /* Both copies were started in the same epoch, so the epoch does not tell which is older. */

@@ -34,15 +34,18 @@ void api_provider_identify(const struct api *api, struct str token, struct api_c
 struct str api_bearer_token(struct str header);
 
 /* Reads the token file, if there is one.  Returns 0, or -errno with a message in out_error. */
-must_use int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX]);
-void api_tokens_close(struct api *api);
+/* Replaces *tokens if the file is valid. log may be NULL. */
+must_use int api_tokens_read(const char *file, const struct log *log, struct api_tokens **tokens,
+                             char out_error[API_ERROR_MAX]);
+struct api_tokens *api_tokens_free(struct api_tokens *t);
 /* Returns false, and changes nothing, when the file has no such token. */
 bool api_token_identify(const struct api *api, struct str token, struct api_caller *out);
 enum api_role api_role_parse(struct str name);
 
 /* ---- console.c ---- */
 
-void api_console_free(struct api *api);
+struct api_console *api_console_read(const char *root) must_use;
+struct api_console *api_console_free(struct api_console *console);
 
 /* Answers requests for the console.  Returns false for all others. */
 must_use bool api_console_handle(struct api_request *req);

@@ -46,14 +46,15 @@ static const char *content_type_of(const char *name)
 }
 
 /* Reads a file into memory; skips it if it cannot be opened.  dir is empty or ends with '/'. */
-static void load_file(struct api *api, const char *dir, const char *name, const char *type)
+static void load_file(struct api_console *console, const char *root, const char *dir,
+                      const char *name, const char *type)
 {
     char path[4096];
-    snprintf(path, sizeof path, "%s/%s%s", api->conf.console_dir, dir, name);
+    snprintf(path, sizeof path, "%s/%s%s", root, dir, name);
     FILE *f = fopen(path, "re");
     if (!f)
         return;
-    struct file *file = &api->console->file[api->console->count++];
+    struct file *file = &console->file[console->count++];
     *file = (struct file){.type = type};
     for (size_t n = 1; n > 0 && file->text.n < FILE_BYTES_MAX; file->text.n += n)
         n = fread(buf_reserve(&file->text, 65536), 1, 65536, f);
@@ -64,37 +65,35 @@ static void load_file(struct api *api, const char *dir, const char *name, const 
              (unsigned long long)hash_bytes(file->text.p, file->text.n, 0));
 }
 
-static void load_dir(struct api *api, const char *dir)
+static void load_dir(struct api_console *console, const char *root, const char *dir)
 {
     char path[4096];
-    snprintf(path, sizeof path, "%s/%s", api->conf.console_dir, dir);
+    snprintf(path, sizeof path, "%s/%s", root, dir);
     DIR *d = opendir(path);
     for (const struct dirent *e; d && (e = readdir(d)) != NULL;) {
         const char *type = content_type_of(e->d_name);
-        if (type && api->console->count < FILES_MAX)
-            load_file(api, dir, e->d_name, type);
+        if (type && console->count < FILES_MAX)
+            load_file(console, root, dir, e->d_name, type);
     }
     if (d)
         closedir(d);
 }
 
-void api_console_free(struct api *api)
+struct api_console *api_console_free(struct api_console *console)
 {
-    for (size_t i = 0; api->console && i < api->console->count; i++) {
-        mem_free(api->console->file[i].path);
-        buf_deinit(&api->console->file[i].text);
+    for (size_t i = 0; console && i < console->count; i++) {
+        mem_free(console->file[i].path);
+        buf_deinit(&console->file[i].text);
     }
-    api->console = mem_free(api->console);
+    return mem_free(console);
 }
 
-void api_console_reload(struct api *api)
+struct api_console *api_console_read(const char *root)
 {
-    api_console_free(api);
-    if (!api->conf.console_dir)
-        return;
-    api->console = mem_new(sizeof *api->console);
-    load_dir(api, "");
-    load_dir(api, "pages/");
+    struct api_console *console = mem_new(sizeof *console);
+    load_dir(console, root, "");
+    load_dir(console, root, "pages/");
+    return console;
 }
 
 /* ---- responses ---- */

@@ -58,7 +58,7 @@ struct str api_bearer_token(struct str header)
     return header;
 }
 
-static struct api_tokens *tokens_free(struct api_tokens *t)
+struct api_tokens *api_tokens_free(struct api_tokens *t)
 {
     if (!t)
         return NULL;
@@ -160,9 +160,8 @@ static int parse_tokens(struct str text, const struct log *log, struct api_token
     return 0;
 }
 
-/* Replaces *tokens if the file is valid. log may be NULL. */
-static int load_tokens(const char *file, const struct log *log, struct api_tokens **tokens,
-                       char out_error[API_ERROR_MAX])
+int api_tokens_read(const char *file, const struct log *log, struct api_tokens **tokens,
+                    char out_error[API_ERROR_MAX])
 {
     struct api_tokens *fresh = mem_new(sizeof *fresh);
     struct buf text = {0};
@@ -174,33 +173,8 @@ static int load_tokens(const char *file, const struct log *log, struct api_token
     else
         r = parse_tokens(buf_str(&text), log, fresh, out_error);
     buf_wipe(&text);
-    tokens_free(r ? fresh : *tokens);
+    api_tokens_free(r ? fresh : *tokens);
     if (r == 0)
         *tokens = fresh;
     return err_trace(r);
-}
-
-int api_tokens_check(const char *file, char out_error[API_ERROR_MAX])
-{
-    struct api_tokens *tokens = NULL;
-    int r = load_tokens(file, /*log=*/NULL, &tokens, out_error);
-    tokens_free(tokens);
-    return r;
-}
-
-int api_tokens_open(struct api *api, char out_error[API_ERROR_MAX])
-{
-    return api->conf.token_file
-               ? load_tokens(api->conf.token_file, api->conf.log, &api->tokens, out_error)
-               : 0;
-}
-
-int api_tokens_reload(struct api *api, char out_error[API_ERROR_MAX])
-{
-    return api->tokens ? load_tokens(api->tokens->file, api->conf.log, &api->tokens, out_error) : 0;
-}
-
-void api_tokens_close(struct api *api)
-{
-    api->tokens = tokens_free(api->tokens);
 }

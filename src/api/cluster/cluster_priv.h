@@ -81,3 +81,10 @@ void api_reply_rule_error(struct api_request *req, int outcome, const char *why)
 /* balancer_step.c: writes the members of an object. */
 struct kv_balancer_entry;
 void api_put_balancer_step(struct buf *b, const struct kv_balancer_entry *s);
+
+void api_last_backup_open(struct api *api);
+
+/* note.c.  out has PATH_MAX bytes.  False: there is no data directory. */
+bool api_note_path(const struct api *api, const char *name, char *out);
+/* Replaces this file of the data directory, and answers the request. */
+void api_note_write(struct api_request *req, const char *name, struct str text);

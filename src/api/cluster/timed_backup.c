@@ -10,6 +10,7 @@
 #include "net/file.h"
 
 #define ROW_KEY STR("backup.timed")
+#define FILE_NAME "TIMED_BACKUP"
 #define PERIOD_SEC_MAX ((uint64_t)3650 * 86400)
 
 struct api_timed_backup {
@@ -28,18 +29,13 @@ static struct api_timed_backup parse(struct str text)
     return (struct api_timed_backup){number[0], number[1], number[2] != 0};
 }
 
-static bool format_path(const struct api *api, char out[PATH_MAX])
-{
-    const char *dir = api->conf.data_path;
-    return dir && snprintf(out, PATH_MAX, "%s/TIMED_BACKUP", dir) < PATH_MAX;
-}
-
 void api_timed_backup_open(struct api *api)
 {
     char path[PATH_MAX];
     struct buf text = {0};
     api->timed_backup = mem_new(sizeof *api->timed_backup);
-    if (!api->conf.cluster_view && format_path(api, path) && net_file_read(path, &text) == 0)
+    if (!api->conf.cluster_view && api_note_path(api, FILE_NAME, path) &&
+        net_file_read(path, &text) == 0)
         *api->timed_backup = parse(buf_str(&text));
     buf_deinit(&text);
 }
@@ -59,25 +55,18 @@ static struct api_timed_backup record_get(const struct api *api)
 }
 
 /* The alarm does not depend on the file: a full disk is a common reason for the failure. */
-static bool record_put(struct api *api, struct api_timed_backup t)
-{
-    char text[64], path[PATH_MAX];
-    snprintf(text, sizeof text, "%llu %llu %d", (unsigned long long)t.at_sec,
-             (unsigned long long)t.period_sec, t.has_failed);
-    if (api->conf.cluster_view)
-        return cluster_row_put(api->conf.cluster_view, CLUSTER_SPACE_SETTING, ROW_KEY,
-                               str_of(text));
-    *api->timed_backup = t;
-    FILE *f = format_path(api, path) ? fopen(path, "we") : NULL;
-    if (!f)
-        return !api->conf.data_path;
-    (void)fputs(text, f);
-    return fclose(f) == 0;
-}
-
 static void record_and_reply(struct api_request *req, struct api_timed_backup t)
 {
-    if (record_put(req->api, t))
+    struct api *api = req->api;
+    struct cluster_view *view = api->conf.cluster_view;
+    char text[64];
+    snprintf(text, sizeof text, "%llu %llu %d", (unsigned long long)t.at_sec,
+             (unsigned long long)t.period_sec, t.has_failed);
+    *api->timed_backup = t;
+
+    if (!view && api->conf.data_path)
+        api_note_write(req, FILE_NAME, str_of(text));
+    else if (!view || cluster_row_put(view, CLUSTER_SPACE_SETTING, ROW_KEY, str_of(text)))
         api_reply_text(req, 200, "OK");
     else
         api_reply_text(req, 409, "this node cannot write to its data directory");

@@ -58,6 +58,7 @@ struct api {
     struct api_traces *traces;
     struct api_restore *restore; /* NULL: none */
     struct api_timed_backup *timed_backup;
+    uint64_t backup_saved_sec; /* without a cluster: of the last backup, since 1970; 0: none */
     struct api_history *history;
     struct api_alarm_history *alarm_history;
     struct api_connector_hosts *connector_hosts;

@@ -151,7 +151,7 @@ static inline usec_t broker_loop_now(const struct broker_loop *l)
 /* The time of the cluster, which messages are stamped with. */
 static inline uint64_t broker_loop_time_ms(const struct broker_loop *l)
 {
-    return net_loop_time(l->net) / USEC_MSEC;
+    return net_loop_time_certain(l->net) / USEC_MSEC;
 }
 
 static inline struct telemetry_metrics *broker_loop_metrics(const struct broker_loop *l,

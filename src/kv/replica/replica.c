@@ -125,12 +125,19 @@ void kv_replica_announce_leadership(struct kv_replica *r)
 uint64_t kv_replica_now(struct kv_replica *r)
 {
     usec_t now = kv_loop_input_now(r->loop);
+    usec_t time_max = net_loop_time_max(r->loop->net);
     usec_t time = net_loop_time(r->loop->net) + usec_until(kv_loop_now(r->loop), now);
+    time = usec_min(time, time_max);
+
     if (r->range.hlc != r->time.hlc) {
         r->time.hlc = r->range.hlc;
         r->time.at = now;
+        r->time.cluster_time = time;
     }
-    usec_t elapsed = usec_until(r->time.at, now);
+    r->time.cluster_time = usec_min(r->time.cluster_time, time);
+
+    /* The monotonic clock may have leapt, or the time of the cluster may have been set forward. */
+    usec_t elapsed = usec_min(usec_until(r->time.at, now), time - r->time.cluster_time);
     usec_t time_min = hlc_ms(r->time.hlc) * USEC_MSEC + elapsed - elapsed / 1000;
     return hlc_of_ms(usec_max(time, time_min) / USEC_MSEC);
 }

@@ -12,8 +12,8 @@ struct kv_replica;
 
 struct kv_time {
     uint64_t hlc; /* time of the last command */
-    /* When that command was applied here. */
-    usec_t at;
+    /* When that command was applied here, by the monotonic clock and by that of the cluster. */
+    usec_t at, cluster_time;
     struct hlc clock; /* the last time that kv_replica_hlc returned */
 };
 

@@ -284,6 +284,9 @@ static void on_machine_tick(void *arg, usec_t now)
     if (next == UINT64_MAX)
         return;
     uint64_t now_ms = hlc_ms(hlc), wait_ms = next > now_ms ? next - now_ms : 0;
+    /* After a leap of the clock, another node is about to confirm that much more is due. */
+    if (net_loop_time_certain(r->loop->net) < net_loop_time(r->loop->net))
+        wait_ms = 0;
     usec_t at = usec_add(now, wait_ms > 3600000 ? 3600 * USEC_SEC : wait_ms * USEC_MSEC);
     net_timer_set(r->loop->net, &r->tick,
                   at > now + KV_MACHINE_TICK_USEC ? at : now + KV_MACHINE_TICK_USEC);

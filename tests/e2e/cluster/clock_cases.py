@@ -1,12 +1,16 @@
 """Clients do not see differences between the wall clocks of the nodes.  SPDX-License-Identifier: Apache-2.0"""
+import signal
 import time
 
+from api import socket_request
 from case_runner import slow
 from clock import clock_set, with_clock
 from clusters import wait_three_voters
+from logs import wait_logged
 from mqtt import PUBLISH, Client
 from names import topic
-from waiting import CLUSTER_TIMEOUT, retry
+from ranges import session_leader
+from waiting import CLUSTER_TIMEOUT, assert_equal, retry
 
 HOUR, YEAR = 3600, 365 * 86400
 EXPIRY = 0x02  # of a message
@@ -70,3 +74,62 @@ def test_expiry_does_not_depend_on_wall_clocks(w):
     assert away.present
     for i in range(3 * count):
         check_message(away.expect(PUBLISH), b"%d" % (i % count), began)
+
+
+def cluster_with_absent_device(w):
+    """Returns the nodes, the leader of the session first."""
+    nodes = w.cluster(3, prepare=with_clock((0, 0, 0)))
+    wait_three_voters(nodes)
+    away = connect_with_retry(nodes[0], "away", 600)
+    away.subscribe(("commands", 1))
+    away.disconnect(wait=True)
+    assert connect_with_retry(nodes[0]).publish("commands", "open", 1, p=[(EXPIRY, LIFETIME)]) == 0
+    leader = session_leader(nodes, "away")
+    return sorted(nodes, key=lambda n: n is not leader)
+
+
+def leap_of_one_clock(w, leaping, dead=None, dead_later=None):
+    began, nodes = time.monotonic(), cluster_with_absent_device(w)
+    if dead is not None:
+        nodes[dead].kill()
+    clock_set(nodes[leaping], 40 * 24 * HOUR, "boot")
+    wait_logged(nodes[leaping], "s ahead; check the clock")
+    time.sleep(7)  # a node follows the median of the clocks after five seconds
+    if dead_later is not None:
+        nodes[dead_later].kill()
+
+    away = connect_with_retry(nodes[leaping], "away", 600)
+    assert away.present
+    check_message(away.expect(PUBLISH), b"open", began)
+
+
+@slow("takes about 15 s")
+def test_leap_of_the_leaders_clock_ends_no_session(w):
+    leap_of_one_clock(w, 0)
+
+
+@slow("takes about 15 s")
+def test_leap_of_one_of_two_clocks_ends_no_session(w):
+    leap_of_one_clock(w, 0, dead=2)
+
+
+@slow("takes about 15 s")
+def test_leap_of_a_followers_clock_ends_no_session_later(w):
+    leap_of_one_clock(w, 1, dead_later=0)
+
+
+@slow("takes about 10 s")
+def test_sessions_expire_while_all_hosts_sleep(w):
+    nodes = cluster_with_absent_device(w)
+
+    def state():
+        return socket_request(nodes[0].dir, "/session/inbox", tenant_id="default", client_id="away")
+
+    assert state()[0] == 200
+    for n in nodes:
+        n.process.send_signal(signal.SIGSTOP)
+    for n in nodes:
+        clock_set(n, HOUR, "boot")
+    for n in nodes:
+        n.process.send_signal(signal.SIGCONT)
+    retry(lambda: assert_equal(state()[0], 404))

@@ -1,6 +1,7 @@
 """Authentication between nodes, and nodes that are rejected.  SPDX-License-Identifier: Apache-2.0"""
 import json
 import os
+import pathlib
 import random
 import re
 import shutil
@@ -10,17 +11,18 @@ import subprocess
 import threading
 import time
 
+from alarms import alarms_of
 from api import socket_request
 from case_runner import MissingTool, slow
 from certificates import issue_certificate, make_authority, tls
-from clients import assert_delivered, connected, publish_acked, subscribed
-from clusters import gossip_port
+from clients import PERSISTENT, assert_delivered, connected, publish_acked, subscribed
+from clusters import gossip_port, wait_three_voters
 from deadlines import DEADLINE
 from logs import log_of, wait_logged
 from names import topic
 from ports import free_port
 from startup import BARE, TCP, assert_start_fails
-from waiting import RECOVERY_TIMEOUT, retry
+from waiting import RECOVERY_TIMEOUT, expect, retry
 
 
 def openssl(*argv, **kw):
@@ -275,7 +277,7 @@ def test_data_directory_is_used_by_one_node(w):
     again_conf = first.file("again.conf", text.replace(":%d" % first.port, ":%d" % free_port()))
     r = subprocess.run([w.args.broker, "-c", again_conf], capture_output=True, text=True, timeout=DEADLINE, check=False)
     assert r.returncode != 0 and "another process" in r.stdout + r.stderr, (r.returncode, r.stdout + r.stderr)
-    # a copy of it: the older node stops and logs the reason
+    # a copy of it: the copy stops and logs the reason
     copy = w.node(data=True, config='clusterConfig : { enable = true; env = "e2e%d"; host = "127.0.0.1"; port = %d; '
                   'seedEndpoints = "127.0.0.1:%d"; };\nrpcConfig : { host = "127.0.0.1"; port = %d; };\n'
                   % (seed, free_port(), seed, free_port()))
@@ -286,15 +288,91 @@ def test_data_directory_is_used_by_one_node(w):
     finally:
         first.process.send_signal(signal.SIGCONT)
     copy.launch()
-    end = time.monotonic() + DEADLINE
-    while first.process.poll() is None and copy.process.poll() is None:
-        assert time.monotonic() < end, log_of(first) + log_of(copy)
-        time.sleep(0.05)
-    gone, stays = (first, copy) if first.process.poll() is not None else (copy, first)
-    assert gone.process.returncode != 0
-    assert log_of(gone).count("cluster.identity.duplicate") == 1 and "was the data directory copied?" in log_of(gone), log_of(gone)
-    assert socket_request(stays.dir, "/cluster")[0] == 200  # it may take no clients while it is alone
-    assert stays.process.poll() is None, log_of(stays)
+    assert copy.process.wait(DEADLINE) == 78 and "bilrost-setup reset --force" in log_of(copy), log_of(copy)
+    assert_delivered(connected(first), "stays", subscribed(first, "stays", 1))
+
+
+@slow("restarts nodes")
+def test_running_node_wins_against_its_clone(w):
+    nodes, ca, key = secure_cluster(w, 3, "clone")
+    wait_three_voters(nodes)
+    original, device = nodes[2], subscribed(nodes[2], "plant", 1, "device", **PERSISTENT)
+    clone = secure_node(w, "clone", [gossip_port(nodes[0])], ca, key)
+    shutil.rmtree(os.path.join(clone.dir, "data"))
+    original.process.send_signal(signal.SIGSTOP)
+    os.waitpid(original.process.pid, os.WUNTRACED)
+    subprocess.run(["cp", "-a", *(os.path.join(original.dir, name) for name in ("data", "node.pem", "node.key")), clone.dir], check=True)
+    original.process.send_signal(signal.SIGCONT)
+
+    clone.launch()
+    assert clone.process.wait(DEADLINE) == 78 and "To make this host a new node" in log_of(clone), log_of(clone)
+    retry(lambda: expect(original.uuid in alarms_of(nodes[0])["node_copied"]["what"]))
+    time.sleep(10)  # a node whose packets count as replays would be dead by now
+    assert_delivered(connected(nodes[0]), "plant", device)
+    assert not any("cluster.member.dead" in log_of(n) for n in nodes)
+
+    # The clone boots again while its original restarts.
+    assert original.terminate() == 0
+    clone.launch()
+    assert clone.process.wait(DEADLINE) == 78 and "COPIED" in log_of(clone)
+    original.start().wait_ready()
+    wait_three_voters(nodes)
+
+
+def check_config(n):
+    return subprocess.run([n.args.broker, "-c", n.conf, "--test-config"], capture_output=True, text=True, timeout=DEADLINE, check=False)
+
+
+@slow("waits for the looks of the nodes at their files")
+def test_node_keeps_a_certificate_that_works(w):
+    nodes, ca, _ = secure_cluster(w, 3, "renewal")
+    new_ca = os.path.join(nodes[0].dir, "new-ca")
+    make_ca(new_ca)
+    issue_node_certificate(nodes[0], nodes[0].uuid, new_ca)
+    issue_node_certificate(nodes[1], nodes[2].uuid, ca)
+    for n, why in (nodes[0], "is not valid by the CA file"), (nodes[1], "lacks the names DNS:" + nodes[1].uuid):
+        assert (r := check_config(n)).returncode == 78 and why in r.stderr, r.stderr
+        assert why in n.reload("nothing was changed")
+    retry(lambda: expect("the old certificate stays" in alarms_of(nodes[0])["certificate_not_renewed"]["what"]), within=3 * DEADLINE)
+
+    nodes[2].kill()
+    nodes[2].start().wait_ready()
+    wait_three_voters(nodes)
+
+
+@slow("starts three nodes")
+def test_ca_of_the_links_changes_only_in_the_right_order(w):
+    """Each node has its own CA file, so only a handshake tells what the others trust."""
+    if shutil.which("openssl") is None:
+        raise MissingTool("openssl")
+    old, new, seed = os.path.join(w.directory(), "old"), os.path.join(w.directory(), "new"), free_port()
+    make_ca(old)
+    make_ca(new)
+
+    def trust(n, *cas):
+        n.file("trusted", "".join(pathlib.Path(ca + ".pem").read_text() for ca in cas))
+
+    nodes = [secure_node(w, "order", [seed] if i else [], old, "ab" * 32, port=None if i else seed) for i in range(3)]
+    for n in nodes:
+        n.edit(old + ".pem", n.dir + "/trusted")
+        trust(n, old)
+        n.start().wait_ready()
+
+    first = nodes[0]
+    trust(first, old, new)
+    issue_node_certificate(first, first.uuid, new)
+    assert "refuses the new certificate" in first.reload("nothing was changed")
+    for n in nodes[1:]:
+        trust(n, old, new)
+        n.reload()
+    first.reload()
+
+    trust(first, new)
+    assert "would not be valid by the CA file" in first.reload("nothing was changed")
+    for n in nodes[1:]:
+        issue_node_certificate(n, n.uuid, new)
+        n.reload()
+    first.reload()
 
 
 def write_revocation_list(n, ca, certs, days=2):

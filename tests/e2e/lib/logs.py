@@ -1,4 +1,6 @@
 """Reads the log of a node.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
+import glob
 import os
 import time
 
@@ -6,13 +8,29 @@ from deadlines import DEADLINE
 from waiting import CLUSTER_TIMEOUT, retry
 
 
+def thread_states(pid, name):
+    for task in glob.glob("/proc/%d/task/*/stat" % pid):
+        with contextlib.suppress(OSError), open(task) as f:
+            own, _, rest = f.read().partition("(")[2].rpartition(") ")
+            if own == name:
+                yield rest[0]
+
+
+def wait_written(n):
+    """A thread writes the log. When it sleeps, the file has all that the node has logged so far."""
+    process, end = getattr(n, "process", None), time.monotonic() + 1
+    while process and set(thread_states(process.pid, "log")) & set("RD") and time.monotonic() < end:
+        time.sleep(0.001)
+
+
 def log_of(n):
+    wait_written(n)
     with open(os.path.join(n.dir, "log")) as f:
         return f.read()
 
 
 def log_count(node, what):
-    node.log.flush()
+    wait_written(node)
     with open(node.log.name) as f:
         return f.read().count(what)
 

@@ -12,6 +12,7 @@ import time
 from case_runner import MissingTool, Skip
 from deadlines import DEADLINE
 from failures import keep_log
+from logs import wait_written
 from ports import OPENING, free_port
 
 
@@ -116,6 +117,7 @@ class Node:
 
     def tail(self, size):
         """The end of the log."""
+        wait_written(self)
         with open(self.log.name, errors="replace") as f:
             return f.read()[-size:]
 

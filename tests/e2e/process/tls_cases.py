@@ -4,11 +4,12 @@ import re
 import shutil
 import socket
 import ssl
+import subprocess
 import time
 
 from api import READ, api_request, with_api
 from case_runner import slow
-from certificates import openssl
+from certificates import make_authority, openssl
 from clients import client_on_socket
 from clusters import wait_three_voters
 from deadlines import DEADLINE
@@ -245,6 +246,50 @@ def test_broken_renewal_keeps_the_old_certificate(w):
         shutil.copy(new.file, c.file)
     retry(lambda: assert_equal({shown_at(port) for port in ports.values()}, {read(new.crt)}), within=2 * DEADLINE)
     assert "the old certificate stays" not in api_request(api, "GET", "/status", READ)[1]
+
+
+def test_reload_refuses_files_with_which_no_client_connects(w):
+    n = w.node()
+    root, other = Certificate(w, n, "root"), Certificate(w, n, "other")
+    server, device = Certificate(w, n, "server", root), Certificate(w, n, "device", root)
+    port = mutual(n, server, read(root.crt), root.crl())
+    n.start().wait_ready()
+
+    for name, text, why in (("crl", root.crl(age=120, seconds=-60), "has expired or is not valid yet"),
+                            ("crl", other.crl(), "is signed by no CA of the CA file"),
+                            ("trusted", read(device.crt), "has no root certificate"),
+                            ("server.pem", read(Certificate(w, n, "expired", root, seconds=-30).file), "has expired")):
+        good = read(os.path.join(n.dir, name))
+        n.file(name, text)
+        assert why in n.reload("nothing was changed")
+        assert re.search("warning: .*(%s|expired on)" % why, subprocess.run([w.args.broker, "-tc", n.conf], capture_output=True, text=True, check=False).stderr)
+        assert Device(cert=device).login(port) == "full"
+        n.file(name, good)
+
+
+@slow("waits for the looks of the node at its files")
+def test_renewal_that_may_lock_clients_out_needs_a_reload(w):
+    n = w.node()
+    api, root, other = with_api(n), Certificate(w, n, "root"), Certificate(w, n, "other")
+    issuer = Certificate(w, n, "issuer", root, is_ca=True)
+    chained, named, elsewhere = Certificate(w, n, "chained", issuer), n.certificate(), make_authority(w, n.dir, "elsewhere")
+    n.add_listener("tls", files_of(chained))
+    n.add_listener("tls", 'certFile = "%s"; keyFile = "%s";' % named)
+    port = mutual(n, root, read(root.crt))
+    n.start().wait_ready()
+
+    n.file("chained.pem", read(chained.crt) + read(chained.key))
+    n.file("trusted", read(other.crt))
+    for new, old in zip(elsewhere, named):
+        shutil.copy(new, old)
+
+    def has_alarms():
+        status = api_request(api, "GET", "/status", READ)[1]
+        assert all(x in status for x in ("no longer has the issuer", "has no name of the old one", "has none of its old CAs")), status
+    retry(has_alarms, within=3 * DEADLINE)
+    assert Device(cert=Certificate(w, n, "device", root)).login(port) == "full"
+    n.reload()
+    assert Device(cert=Certificate(w, n, "newcomer", other)).login(port) == "full"
 
 
 def test_reload_that_cannot_bind_changes_nothing(w):

@@ -391,10 +391,13 @@ static void run_effects(struct gossip_net *n, unsigned i)
             n->node[i].isolated_seen++;
             break;
         case GOSSIP_OUT_DUPLICATE:
+        case GOSSIP_OUT_REFUSED:
             n->node[i].duplicate_seen++;
             break;
         case GOSSIP_OUT_LEAVE_DONE:
             n->node[i].gone_seen++;
+            break;
+        case GOSSIP_OUT_COPY_FOUND:
             break;
         case GOSSIP_OUT_PACKET_ONLY:
             n->node[i].packet_only_seen++;

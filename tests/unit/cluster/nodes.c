@@ -17,8 +17,9 @@ const char *__lsan_default_suppressions(void)
 }
 #endif
 
-static void on_fatal(void *arg, const char *why)
+static void on_fatal(void *arg, const char *why, const char *original)
 {
+    (void)original;
     (void)why;
     ((struct unit_node *)arg)->fatal++;
 }

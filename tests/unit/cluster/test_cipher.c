@@ -224,6 +224,48 @@ START_TEST(test_random_packets_are_rejected)
 }
 END_TEST
 
+static uint64_t epoch_of_member(void *epoch, const struct uuid *uuid)
+{
+    (void)uuid;
+    return *(const uint64_t *)epoch;
+}
+
+static int send_from_epoch(uint64_t epoch)
+{
+    struct cluster_cipher *original = a;
+    a = cluster_cipher_new(&a_uuid, epoch, STR("env"), &key_1, 1);
+    int r = send_a_to_b();
+    cluster_cipher_free(a);
+    a = original;
+    return r;
+}
+
+START_TEST(test_copy_of_a_node_does_not_silence_its_original)
+{
+    uint64_t member = 5;
+    struct buf saved = {0};
+    ciphers_new(&key_1, &key_1, STR("env"));
+    cluster_cipher_members_set(b, epoch_of_member, &member);
+    ck_assert_int_eq(send_a_to_b(), 0);
+
+    for (uint64_t copy = 8; copy <= 9; copy++) {
+        ck_assert_int_eq(send_from_epoch(copy), 0);
+        ck_assert_int_eq(send_a_to_b(), 0);
+        ck_assert_int_eq(cluster_cipher_decrypt(b, buf_str(&encrypted), &got),
+                         CLUSTER_CIPHER_E_REPLAYED);
+    }
+    cluster_cipher_senders_save(b, &saved);
+    member = 9;
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_REPLAYED);
+
+    cluster_cipher_free(b);
+    b = cluster_cipher_new(&b_uuid, 7, STR("env"), &key_1, 1);
+    ck_assert(cluster_cipher_senders_restore(b, buf_str(&saved)));
+    ck_assert_int_eq(send_a_to_b(), 0);
+    buf_deinit(&saved);
+}
+END_TEST
+
 Suite *suite_cipher(void);
 
 Suite *suite_cipher(void)
@@ -234,6 +276,7 @@ Suite *suite_cipher(void)
     tcase_add_checked_fixture(t, NULL, teardown);
     tcase_add_test(t, test_packet_is_decrypted_once);
     tcase_add_test(t, test_replay_window);
+    tcase_add_test(t, test_copy_of_a_node_does_not_silence_its_original);
     tcase_add_test(t, test_packets_of_an_earlier_epoch_are_rejected);
     tcase_add_test(t, test_replay_protection_survives_a_restart);
     tcase_add_test(t, test_packets_of_other_clusters_are_rejected);

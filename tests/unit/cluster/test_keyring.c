@@ -111,6 +111,7 @@ START_TEST(test_key_rotation)
     expect_no_member_lost();
     ck_assert_uint_eq(key_seen_by(1, &nodes_key_a).holders, 0);
     /* a restart with the old configuration: the keys from the commands take precedence */
+    node[2].port = cluster_port(node[2].c);
     nodes_stop(&node[2]);
     nodes_start(&node[2], "test", &nodes_key_a);
     ck_assert(nodes_run_until(nodes_agree, 5));

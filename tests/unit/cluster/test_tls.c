@@ -191,6 +191,7 @@ static void reload_tls(unsigned i)
 /* Forces new connections between the nodes. */
 static void restart_node_0(void)
 {
+    node[0].port = cluster_port(node[0].c);
     nodes_stop(&node[0]);
     id[0].epoch++;
     nodes_set_seed(&node[0], &node[1]);

@@ -110,6 +110,28 @@ START_TEST(test_start_under_load_keeps_the_cluster_time)
 }
 END_TEST
 
+/* The monotonic clock has leapt by a year. The answer differs from our time by this much. */
+static const struct {
+    int64_t answer, want;
+} leap[] = {
+    {0, 0},                 /* a real pause */
+    {-SEC, 0},              /* the same; the answer has waited behind other packets */
+    {-YEAR, -YEAR},         /* no time has passed */
+    {-YEAR / 2, -YEAR / 2}, /* some has */
+    {-50 * YEAR, -YEAR},    /* the other member has the wrong clock */
+    {YEAR, 0},
+};
+
+START_TEST(test_another_member_judges_a_leap)
+{
+    struct gossip_clock c = {.is_settled = true, .leap = YEAR};
+    struct gossip_clock_sample answer = {SETTLED, leap[_i].answer};
+    ck_assert_int_eq(gossip_clock_resolve(&c, USEC_SEC, answer), leap[_i].want);
+    ck_assert_int_eq(c.offset, leap[_i].want);
+    ck_assert_uint_eq(c.leap, 0);
+}
+END_TEST
+
 Suite *suite_clock(void)
 {
     Suite *s = suite_create("clock");
@@ -119,6 +141,7 @@ Suite *suite_clock(void)
     tcase_add_test(t, test_paused_node_returns_to_the_cluster_time);
     tcase_add_test(t, test_small_differences_are_slewed);
     tcase_add_test(t, test_start_under_load_keeps_the_cluster_time);
+    tcase_add_loop_test(t, test_another_member_judges_a_leap, 0, countof(leap));
     suite_add_tcase(s, t);
     return s;
 }
