@@ -18,7 +18,7 @@ static int read_tokens(const char *text, size_t n, struct api *a, char error[API
     ck_assert_int_eq((int)write(fd, text, n), (int)n);
     close(fd);
     *a = (struct api){.conf.token_file = path};
-    int r = api_tokens_open(a, error);
+    int r = api_tokens_read(a->conf.token_file, NULL, &a->tokens, error);
     unlink(path);
     return r;
 }
@@ -56,7 +56,7 @@ START_TEST(token_file_encodings)
         struct api_caller caller = {0};
         ck_assert_msg(api_token_identify(&a, str_of(c[i].token), &caller), "case %zu", i);
         ck_assert_int_eq(caller.role, API_ROLE_ADMIN);
-        api_tokens_close(&a);
+        api_tokens_free(a.tokens);
     }
 }
 END_TEST
