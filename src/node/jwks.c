@@ -270,7 +270,7 @@ static void url_add(struct node *n, struct str url)
 
     if (k->text.n > 0) /* the reload has read the files, but not the URL */
         apply_keys(k, buf_str(&k->text));
-    else if (n->running_count == 0) /* the file has no URL that a reload adds */
+    else
         use_saved_keys(k);
 }
 
@@ -300,6 +300,7 @@ void node_jwks_configure(struct node *n, const struct node_conf *c)
 
 void node_jwks_free(struct node *n)
 {
+    buf_deinit(&n->jwks_file.saved);
     net_timer_del(n->loop[0], &n->jwks_timer);
     list_each (&n->jwks, it) {
         jwks_free(container_of(it, struct node_jwks, link));

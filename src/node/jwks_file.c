@@ -24,16 +24,20 @@ static void url_hash_format(struct str url, char out[HASH_TEXT])
     snprintf(out, HASH_TEXT, "%016llx", (unsigned long long)hash_str(url, 0));
 }
 
+void node_jwks_file_open(struct node *n)
+{
+    char path[PATH_MAX];
+    if (n->dir && snprintf(path, sizeof path, "%s/" FILE_NAME, n->conf->data_dir) < PATH_MAX &&
+        net_file_read_max(path, FILE_LEN_MAX, &n->jwks_file.saved) != 0)
+        buf_deinit(&n->jwks_file.saved);
+}
+
 bool node_jwks_file_read(const struct node *n, struct str url, struct buf *out_keys,
                          usec_t *out_age)
 {
-    char path[PATH_MAX], hash[HASH_TEXT], error[CODEC_JSON_ERROR_MAX];
-    struct buf text = {0};
-    struct codec_json *all = NULL;
-    if (n->dir && snprintf(path, sizeof path, "%s/" FILE_NAME, n->conf->data_dir) < PATH_MAX &&
-        net_file_read_max(path, FILE_LEN_MAX, &text) == 0)
-        all = codec_json_parse(buf_str(&text), error);
-    buf_deinit(&text);
+    char hash[HASH_TEXT], error[CODEC_JSON_ERROR_MAX];
+    struct str saved = buf_str(&n->jwks_file.saved);
+    struct codec_json *all = saved.n > 0 ? codec_json_parse(saved, error) : NULL;
 
     url_hash_format(url, hash);
     const struct codec_json *entry = codec_json_get(all, hash);
@@ -67,8 +71,8 @@ static void write_done(struct net_worker_job *job)
     if (n->jwks_file.error != 0)
         log_line(n->log, LOG_LEVEL_WARN, "auth.jwks", "cannot save the keys in " FILE_NAME ": %s",
                  strerrordesc_np(-n->jwks_file.error));
-    buf_deinit(&n->jwks_file.text);
-    n->jwks_file = (struct node_jwks_file){0};
+    buf_deinit(&n->jwks_file.saved);
+    n->jwks_file = (struct node_jwks_file){.saved = n->jwks_file.text};
 }
 
 bool node_jwks_file_write(struct node *n, struct str entries)
@@ -84,6 +88,5 @@ bool node_jwks_file_write(struct node *n, struct str entries)
         return true;
 
     buf_deinit(&file->text);
-    *file = (struct node_jwks_file){0};
     return false;
 }

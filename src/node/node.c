@@ -172,6 +172,7 @@ int node_new(const struct node_params *params, char out_error[NODE_ERROR_MAX],
     struct node_findings findings = {0};
     node_findings_read(&findings, n->conf);
     node_warnings_update(n, &findings);
+    node_jwks_file_open(n);
     node_jwks_configure(n, n->conf);
     if (!list_empty(&n->jwks))
         broker_auth_set(n->broker, n->auth);

@@ -134,7 +134,8 @@ struct node {
     bool admits_only_tokens; /* by its current listeners */
     struct node_jwks_file {
         struct net_worker_job job;
-        struct buf text; /* that the job writes; empty: there is no job */
+        struct buf text;  /* that the job writes; empty: there is no job */
+        struct buf saved; /* the content of the file */
         int error;
     } jwks_file;
     struct auth_files *auth;
@@ -416,7 +417,8 @@ void node_jwks_readiness_alarms(const struct node *n, struct alarm_list *out);
 void node_jwks_metrics_put(const struct node *n, struct buf *out);
 
 /* jwks_file.c: keeps these keys in the data directory. */
-/* Appends the saved keys of a URL, and tells how long ago it had them.  False: none.  Blocks. */
+void node_jwks_file_open(struct node *n); /* blocks */
+/* Appends the saved keys of a URL, and tells how long ago it had them.  False: none. */
 bool node_jwks_file_read(const struct node *n, struct str url, struct buf *out_keys,
                          usec_t *out_age);
 void node_jwks_file_entry_put(struct buf *entries, struct str url, struct str keys, usec_t age);

@@ -232,7 +232,7 @@ run_sign() {
     public_listeners | sed 's/^/listener=/'
     [ ! -f "$console_conf" ] || echo console=1
     [ ! -f "$local_conf" ] || echo close_local=1
-    [ ! -f "$acme_hook" ] || sed -n 's/.* --acme \([A-Za-z0-9.-]*\) --bind .*/acme=\1/p' "$acme_hook"
+    [ ! -f "$acme_hook" ] || sed -n 's/.* --acme \([A-Za-z0-9.-]*\) .*/acme=\1/p' "$acme_hook"
     put_file node.pem "$stage_dir/pem"
     put_file ca.pem "$etc/cluster/ca.pem"
     put_file gossip.keys "$(conf_get clusterConfig.keyFile)"

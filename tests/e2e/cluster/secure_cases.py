@@ -429,4 +429,6 @@ def test_revoked_client_certificates_are_refused(w):
     retry(lambda: publish_acked(stays, "bob/y", "x"), within=RECOVERY_TIMEOUT)  # mosquitto_sub may not have subscribed yet
     assert sub.wait(DEADLINE) == 0
     write_revocation_list(n, ca, [ann], days=0)
-    assert "revocation list expired on 2020-01-02" in n.reload()
+    assert "has expired" in n.reload("nothing was changed") and not publish_error(ports[0], bob, "bob/x")
+    n.terminate()
+    assert "revocation list expired on 2020-01-02" in log_of(n.start().wait_ready())

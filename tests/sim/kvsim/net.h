@@ -252,6 +252,17 @@ usec_t net_loop_time(const struct net_loop *l)
     return l->now + (usec_t)l->time_offset;
 }
 
+usec_t net_loop_time_certain(const struct net_loop *l)
+{
+    return net_loop_time(l);
+}
+
+usec_t net_loop_time_max(const struct net_loop *l)
+{
+    (void)l;
+    return USEC_NEVER;
+}
+
 usec_t net_loop_to_wall_time(struct net_loop *l, usec_t time)
 {
     (void)l;

@@ -8,7 +8,7 @@
 
 #define TOKEN "aaaaaaaaaaaaaaaa"
 
-/* Loads a token file with this text into a. Returns the result of api_tokens_open. */
+/* Loads a token file with this text into a. Returns the result of api_tokens_read. */
 static int read_tokens(const char *text, size_t n, struct api *a, char error[API_ERROR_MAX],
                        char path[32])
 {

@@ -640,7 +640,13 @@ START_TEST(range_that_is_ahead_loses_time)
     net_loop_time_set(n.loop[0], right);
     usec_t began = net_loop_now(n.loop[0]);
     uint64_t before = range_ms(&n);
-    container_of(n.kv->loop[0].replicas.next, struct kv_replica, link)->time.at -= idle;
+    struct kv_replica *r = container_of(n.kv->loop[0].replicas.next, struct kv_replica, link);
+
+    /* A leap of the monotonic clock alone does not count. */
+    r->time.at -= idle;
+    ck_assert_uint_le(range_ms(&n) - before, 2 + (net_clock_now() - began) / USEC_MSEC);
+
+    r->time.cluster_time -= idle;
     uint64_t shown = range_ms(&n) - before;
     ck_assert_uint_ge(shown, 19979);
     ck_assert_uint_le(shown, 19982 + (net_clock_now() - began) / USEC_MSEC);
