@@ -176,7 +176,8 @@ def test_export_with_the_largest_messages_is_imported(w):
     payloads, device = {"large": os.urandom(9 << 20), **{"medium/%d" % i: os.urandom(700_000) for i in range(12)}}, connected(old)
     for topic, payload in payloads.items():
         assert device.publish(topic, payload, 1, retain=True) < 0x80
-    checked_output(ctl(w, new, "import", "-", stdin=command(w, old, "export")))
+    code, _, err = ctl(w, new, "import", "-", stdin=command(w, old, "export"))
+    assert code == 0 and all(line.endswith(("are checked", "are done")) for line in err.splitlines()), err  # progress
 
     lines = [json.loads(line) for line in command(w, new, "export", "retained").splitlines()]
     assert {line["topic"]: base64.b64decode(line["payloadBase64"]) for line in lines} == payloads
