@@ -217,7 +217,7 @@ void session_incoming_check(const struct session *s)
 /* MQTT 3 has no reason codes in acknowledgements. A publish that was not accepted is left without
  * an acknowledgement, and the connection ends so that the client sends it again. A publish without
  * permission is acknowledged [MQTT-3.3.5-2]. */
-static bool is_mqtt3_refusal(const struct session *s, uint8_t reason)
+bool session_is_ended_by_reason(const struct session *s, uint8_t reason)
 {
     return s->version != CODEC_MQTT_V5 && reason >= 0x80 && reason != RC(NOT_AUTHORIZED);
 }
@@ -270,7 +270,7 @@ static void acknowledge(struct session *s, struct session_out *out,
                         const struct session_published *details)
 {
     struct session_in *in = s->in;
-    if (is_mqtt3_refusal(s, p->reason)) {
+    if (session_is_ended_by_reason(s, p->reason)) {
         session_end(s, out,
                     p->reason == RC(TOPIC_NAME_INVALID) ? SESSION_END_INVALID_TOPIC
                                                         : SESSION_END_SERVER_BUSY,

@@ -377,6 +377,9 @@ bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_
 /* Does the same as SESSION_EV_PUBLISHED with this reason and no further texts. */
 void session_published(struct session *s, uint64_t token, uint8_t reason, struct session_out *out);
 
+/* Tells whether this result of a publish ends the connection, as MQTT 3 has no codes for it. */
+bool session_is_ended_by_reason(const struct session *s, uint8_t reason);
+
 /* Tells whether the acknowledgement of this publish has been written. It waits for those of earlier
  * publishes [MQTT-4.6.0-2, -3]. */
 bool session_is_publish_acked(const struct session *s, uint64_t token);

@@ -15,6 +15,7 @@
  * 2. The messages of a publisher reach each receiver in their order.
  * 3. A message of QoS 1 or 2 is not acknowledged if it was matched by an index that may lack a
  *    subscription (held_publish.c).
+ * 4. No message is routed behind one that is refused to a client of MQTT 3.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/peer/contact_priv.h"
@@ -137,6 +138,23 @@ struct broker_waiting *broker_publishing_wait(struct broker_publishing *p)
     return w;
 }
 
+/* MQTT 3 has no refusal: the connection ends when the earlier publishes are acknowledged. The client then
+ * repeats this message and all later ones, and subscribers would get a copy of those with each attempt. */
+static void refusal_note(struct broker_conn *c, uint64_t token, uint8_t reason)
+{
+    if (token == 0 || !session_is_ended_by_reason(c->session, reason))
+        return;
+    struct broker_publish_queues *q = broker_order_queues_ensure(c);
+    if (q->refused_token == 0 || token < q->refused_token)
+        q->refused_token = token;
+}
+
+static bool is_behind_refusal(const struct broker_publishing *p)
+{
+    const struct broker_publish_queues *q = p->conn ? p->conn->publish.queues : NULL;
+    return q && q->refused_token != 0 && (p->token == 0 || p->token > q->refused_token);
+}
+
 static void acknowledge(const struct broker_waiting *w)
 {
     w->loop->conn_ops->published(w->conn, w->token, broker_result_code(w->result), w->dropped);
@@ -235,6 +253,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         broker_ahead_free(w->ahead);
     codec_msg_unref(w->msg);
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
+    if (broker_result_is_error(w->result))
+        refusal_note(w->conn, w->token, broker_result_code(w->result));
     if (unlikely(must_disconnect(w)))
         broker_conn_kick(w->publisher, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (w->conn && is_failed)
@@ -476,6 +496,8 @@ static void publish_route(struct broker_publishing *p)
     if (unlikely(p->waiting && p->waiting->room_result != BROKER_OK)) {
         broker_publishing_report(p, EVENT_OVERFLOWED);
         p->result = p->waiting->room_result;
+    } else if (unlikely(is_behind_refusal(p))) {
+        p->result = BROKER_E_OVER_LIMIT; /* the client never gets this answer */
     } else if (unlikely(broker_order_is_needed(p))) {
         broker_order_put(p);
     } else {
@@ -619,7 +641,8 @@ static uint8_t refuse_access(struct broker_conn *c, const struct codec_msg *msg,
     return broker_result_code(result);
 }
 
-int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)
+static int publish_admit(struct broker_conn *c, const struct session_publish *in,
+                         uint8_t *out_reason)
 {
     struct codec_msg msg;
     memcpy(&msg, &in->msg, sizeof(msg));
@@ -654,6 +677,14 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
     if (unlikely(broker_room_is_waiting(c) || broker_ahead_is_sending(c)))
         broker_room_leave_gates(c);
     return publish_end(&p, out_reason);
+}
+
+int broker_publish(struct broker_conn *c, const struct session_publish *in, uint8_t *out_reason)
+{
+    int result = publish_admit(c, in, out_reason);
+    if (result == 0 && unlikely(*out_reason >= 0x80))
+        refusal_note(c, in->token, *out_reason);
+    return result;
 }
 
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,

@@ -44,8 +44,9 @@ struct broker_publish_queues {
     uint32_t receiving_count;
     uint32_t held_count; /* its messages in held_publish.c */
     size_t ordered_bytes;
-    size_t ahead_bytes;    /* of the payloads that are on their way (ahead.c) */
-    uint64_t retained_hlc; /* when the client sent its latest retained message */
+    size_t ahead_bytes;     /* of the payloads that are on their way (ahead.c) */
+    uint64_t refused_token; /* the first publish that ends this connection of MQTT 3; 0: none */
+    uint64_t retained_hlc;  /* when the client sent its latest retained message */
 };
 
 struct broker_flows {

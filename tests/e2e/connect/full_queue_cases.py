@@ -4,6 +4,7 @@ from clients import PERSISTENT, connected, connected_to, offline_session, subscr
 from clusters import ready_cluster, wait_replicated
 from connectors import command, queue_info, queue_node, reader, take, wait_backlog
 from ctl import ctl, wait_for_status
+from mqtt import PUBACK
 from queues import publish_all, read_to_end
 from waiting import until
 
@@ -29,6 +30,26 @@ def test_full_queue_is_named_and_refuses_before_others_get_the_message(w):
     command(w, n, "--yes", "queue", "purge", "jobs")
     assert p.publish("a", KB, 2) == 0 and others[1].message() == ("a", KB)
     until(lambda: "maxBytes" not in ctl(w, n, "status")[1])
+
+
+def test_nothing_behind_a_refused_publish_of_mqtt_3_is_delivered(w):
+    n = queue_node(w, data=True)
+    command(w, n, "queue", "add", "jobs", "full", "maxBytes=2000")
+    assert 0x97 in publish_all(connected(n), "full", [KB] * 5)
+    other = subscribed(n, "orders", 1, "stored", **PERSISTENT)
+    old, packets = connected_to(n.port, 4), []
+    write, old.raw = old.raw, packets.append
+    old.publish("orders", "before", 1, retain=True, wait=False)
+    old.publish("full", KB, 1, wait=False)
+    for qos in 0, 1, 2:
+        for retain in False, True:
+            old.publish("orders", "behind", qos, retain=retain, wait=False)
+    write(b"".join(packets))
+
+    old.expect(PUBACK)
+    old.closed()
+    assert read_to_end(n, other, "orders") == ["before"]
+    assert subscribed(n, "orders", 1).message() == ("orders", "before")
 
 
 def test_one_large_message_makes_no_full_queue(w):
