@@ -16,9 +16,11 @@ const results = {
 function answerView(a)
 {
     const more = a.count - a.records.length;
+    const reason = a.reason && name(a.reason, TEXT_MAX);
     return [
         a.position && el('p', {class : 'dim'}, `Position ${a.position}, topic `, name(a.topic)),
-        el('p', null, badge(...results[a.result]), ' ', a.reason && name(a.reason, TEXT_MAX)),
+        a.unfit && el('p', null, badge('bad', `dead letter for ${number(a.unfit)} of its items`), ' ', reason),
+        el('p', null, badge(...results[a.result]), ' ', !a.unfit && reason),
         a.records.map((r) => el('pre', null, r.url && `POST ${r.url}\n`, name(r.text, TEXT_MAX))),
         more > 0 && el('p', {class : 'dim'}, `and ${number(more)} more`),
     ];

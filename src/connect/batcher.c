@@ -3,13 +3,15 @@
  * 1. The topic chooses the lane, and a lane has one batch in flight. This keeps the order of a topic.
  * 2. A batch is what has arrived while the last one was in flight, or during batchWait.
  * 3. A batch whose messages may be to blame is halved until one is left.
- * 4. A lane continues when its dead letters are stored, because PostgreSQL would skip these messages in a
- *    later attempt.
+ * 4. If that message is bad and has several records, the lane sifts them before it goes on.
+ * 5. With PostgreSQL, a lane continues when its dead letters are stored. After a crash, the target would
+ *    skip these messages, and nothing would find them again.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/hash.h"
 #include "base/mem.h"
 #include "connect/position.h"
+#include "connect/sieve.h"
 
 #define LATE_USEC (USEC_SEC / 2) /* a sink that has its own timeout reports first */
 
@@ -18,9 +20,10 @@ struct lane {
     struct list waiting; /* with the items of the batch */
     struct connect_batch batch;
     struct connect_permit permit;
+    struct connect_sieve sieve; /* item NULL: none is sifted */
     size_t count_max;
     size_t dead_count; /* dead letters on their way */
-    usec_t backoff_usec, written_at;
+    usec_t backoff_usec;
     struct net_defer start;
     struct net_timer timer; /* the next attempt, or the timeout of this one */
     bool is_writing, is_held, is_failing;
@@ -70,11 +73,14 @@ static void on_dead_letter(void *arg)
 
 static void note_ended(struct batcher *b, const struct connect_item *item)
 {
-    b->position.ended_seq = usec_max(b->position.ended_seq, item->seq);
+    if (!item->is_scouted)
+        b->position.ended_seq = usec_max(b->position.ended_seq, item->seq);
 }
 
 static void await_dead_letter(struct lane *l, struct connect_item *item)
 {
+    if (!l->batcher->position.run)
+        return;
     item->on_finish = on_dead_letter;
     item->arg = l;
     l->dead_count++;
@@ -119,6 +125,7 @@ static void batch_fill(struct lane *l)
                      item->seq <= last->seq || !is_wanted(l->batcher, item)))
             break;
         batch->item[batch->count++] = item;
+        batch->is_trial = item->is_probe;
         last = item;
     }
 }
@@ -139,9 +146,53 @@ static usec_t lane_due_time(const struct lane *l)
     return count > 0 ? at : 0;
 }
 
-static struct connect_item *large_item_of(const struct connect_batch *batch)
+/* False: the item must wait for a permit. */
+static bool records_load(struct lane *l, struct connect_item *item)
 {
-    return batch->count == 1 && connect_item_is_large(batch->item[0]) ? batch->item[0] : NULL;
+    if (!connect_item_is_large(item) || item->mapped.p)
+        return true;
+    if (!connect_permit_take(&l->permit))
+        return false;
+    connect_item_load(item, l->batcher->run->setup);
+    return true;
+}
+
+static void records_unload(struct lane *l, struct connect_item *item)
+{
+    connect_permit_return(&l->permit);
+    if (connect_item_is_large(item))
+        str_free(&item->mapped);
+}
+
+static void batch_reset(struct lane *l)
+{
+    l->batch = (struct connect_batch){.item = l->batch.item, .done = l->batch.done};
+}
+
+static usec_t answer_deadline(const struct lane *l)
+{
+    usec_t sent_at = usec_min(l->batch.sent_at, net_loop_now(l->batcher->loop));
+    return sent_at + l->batcher->run->setup->timeout_usec + LATE_USEC;
+}
+
+static void batch_write(struct lane *l)
+{
+    struct batcher *b = l->batcher;
+    l->is_writing = true;
+    l->batch.sent_at = net_loop_now(b->loop);
+    net_timer_set(b->loop, &l->timer, answer_deadline(l));
+    b->ops->write(b->sink, &l->batch);
+}
+
+static void part_write(struct lane *l)
+{
+    batch_reset(l);
+    l->batch.item[l->batch.count++] = l->sieve.item;
+    l->batch.part = connect_sieve_part(&l->sieve);
+    l->batch.is_trial = connect_sieve_is_trial(&l->sieve);
+    if (l->batcher->position.run)
+        connect_position_plan(&l->batcher->position, &l->batch);
+    batch_write(l);
 }
 
 static void lane_start(void *arg)
@@ -153,13 +204,19 @@ static void lane_start(void *arg)
     unwanted_remove(l);
     if (l->dead_count > 0)
         return;
+    if (l->sieve.item) {
+        part_write(l);
+        return;
+    }
+
     usec_t due_at = lane_due_time(l);
     if (due_at > net_loop_now(b->loop)) {
         net_timer_set(b->loop, &l->timer, due_at);
         return;
     }
+
     l->is_flushing = false;
-    l->batch = (struct connect_batch){.item = l->batch.item, .done = l->batch.done};
+    batch_reset(l);
     batch_fill(l);
     if (b->position.run)
         connect_position_plan(&b->position, &l->batch);
@@ -168,15 +225,8 @@ static void lane_start(void *arg)
             lane_note(l, NULL);
         return;
     }
-    struct connect_item *large = large_item_of(&l->batch);
-    if (large && !connect_permit_take(&l->permit))
-        return;
-    if (large)
-        connect_item_load(large, b->run->setup);
-    l->is_writing = true;
-    l->written_at = net_loop_now(b->loop);
-    net_timer_set(b->loop, &l->timer, l->written_at + b->run->setup->timeout_usec + LATE_USEC);
-    b->ops->write(b->sink, &l->batch);
+    if (l->batch.count != 1 || records_load(l, l->batch.item[0]))
+        batch_write(l);
 }
 
 static void lane_resume(void *arg)
@@ -195,6 +245,11 @@ static void on_timer(void *arg, usec_t now)
         lane_resume(l);
         return;
     }
+    if (now < answer_deadline(l)) {
+        net_timer_set(l->batcher->loop, &l->timer, answer_deadline(l));
+        return;
+    }
+
     if (r.fault != CONNECT_PASSING && r.fault != CONNECT_SETUP)
         connect_result_set(&r, CONNECT_PASSING, "the target does not answer");
     lane_note(l, &r);
@@ -213,7 +268,7 @@ static void lane_back_off(void *arg)
 
 static void lane_recall(struct lane *l)
 {
-    size_t begun = l->is_writing ? l->batch.count : 0, index = 0;
+    size_t begun = l->is_writing && !l->sieve.item ? l->batch.count : 0, index = 0;
     list_each_item (item, &l->waiting, struct connect_item, stage) {
         if (index++ < begun)
             continue;
@@ -222,11 +277,56 @@ static void lane_recall(struct lane *l)
     }
 }
 
+/* ---- the records of a bad message ---- */
+
+static void sieve_end(struct lane *l)
+{
+    struct connect_item *item = l->sieve.item;
+    bool has_sent = l->sieve.good_len > 0;
+    l->sieve.item = NULL;
+    records_unload(l, item);
+    if (item->bad)
+        await_dead_letter(l, item);
+    connect_run_end_sifted(l->batcher->run, item, has_sent);
+}
+
+/* To find the record that makes the target hang would take many timeouts. */
+static void sieve_step(struct lane *l)
+{
+    const struct connect_result *r = &l->batch.result;
+    struct connect_item *item = l->sieve.item;
+    if (r->fault == CONNECT_OK)
+        connect_sieve_pass(&l->sieve);
+    else if (r->code == CONNECT_CODE_TIMEOUT || l->batch.cannot_roll_back)
+        connect_sieve_give_up(&l->sieve, r->text);
+    else
+        connect_sieve_fail(&l->sieve, r->text);
+
+    if (l->sieve.stage == CONNECT_SIEVE_DONE) {
+        sieve_end(l);
+    } else if (l->sieve.stage == CONNECT_SIEVE_STORING && item->bad) {
+        l->dead_count++;
+        connect_run_copy_bad_records(l->batcher->run, item, on_dead_letter, l);
+    }
+}
+
+/* ---- answers ---- */
+
 /* The rest of a halved batch must not pass a message that comes again. */
 static void first_fail(struct lane *l)
 {
+    struct batcher *b = l->batcher;
     struct connect_item *item = lane_pop(l);
-    if (connect_run_fail(l->batcher->run, item, &l->batch.result))
+    bool is_bad = connect_run_fail(b->run, item, &l->batch.result);
+    if (is_bad && item->record_count > 1) {
+        connect_sieve_init(&l->sieve, item, /*has_trials=*/b->position.run != NULL,
+                           definition_connector_is_single(&b->run->setup->def));
+        sieve_step(l);
+        return;
+    }
+
+    records_unload(l, item);
+    if (is_bad)
         await_dead_letter(l, item);
     else
         lane_recall(l);
@@ -260,31 +360,43 @@ static bool has_suspect(const struct connect_batch *batch, size_t confirmed)
     return false;
 }
 
-static void on_done(struct connect_batch *batch)
+static void lane_go_on(struct lane *l, const struct connect_result *fault)
 {
-    struct lane *l = container_of(batch, struct lane, batch);
+    l->batcher->needs_trial = false;
+    l->backoff_usec = 0;
+    lane_note(l, fault);
+    net_loop_defer(l->batcher->loop, &l->start);
+}
+
+static void on_part_done(struct lane *l)
+{
+    const struct connect_batch *batch = &l->batch;
+    if (batch->result.fault == CONNECT_OK) {
+        connect_position_note_stored(&l->batcher->position, batch);
+    } else if (!has_suspect(batch, 0) && !batch->cannot_roll_back) {
+        on_target_fault(l);
+        return;
+    }
+    sieve_step(l);
+    lane_go_on(l, NULL);
+}
+
+static void on_batch_done(struct lane *l)
+{
     struct batcher *b = l->batcher;
+    struct connect_batch *batch = &l->batch;
     enum connect_fault fault = batch->result.fault;
     size_t confirmed = fault == CONNECT_OK ? batch->count : batch->confirmed_count;
     size_t left = batch->count - confirmed;
-    l->is_writing = false;
-    net_timer_del(b->loop, &l->timer);
-    connect_permit_return(&l->permit);
-    if (large_item_of(batch))
-        str_free(&batch->item[0]->mapped);
-    if (batch->has_gap) {
-        l->is_held = true;
-        connect_position_fill_gap(&b->position, batch);
-        return;
-    }
     for (size_t i = 0; i < confirmed; i++)
         first_confirm(l);
     if (fault != CONNECT_OK && !has_suspect(batch, confirmed)) {
         on_target_fault(l);
         return;
     }
+
     if (left == 0) {
-        if (net_loop_now(b->loop) - l->written_at <
+        if (net_loop_now(b->loop) - batch->sent_at <
             b->run->setup->timeout_usec / 3) /* twice as many fit */
             l->count_max = usec_min(2 * l->count_max, b->run->setup->def.batch_max);
         connect_position_note_stored(&b->position, batch);
@@ -293,10 +405,28 @@ static void on_done(struct connect_batch *batch)
     } else {
         first_fail(l);
     }
-    b->needs_trial = false;
-    l->backoff_usec = 0;
-    lane_note(l, left > 1 && fault != CONNECT_REJECTED ? &batch->result : NULL);
-    net_loop_defer(b->loop, &l->start);
+    lane_go_on(l, left > 1 && fault != CONNECT_REJECTED ? &batch->result : NULL);
+}
+
+static void on_done(struct connect_batch *batch)
+{
+    struct lane *l = container_of(batch, struct lane, batch);
+    l->is_writing = false;
+    net_timer_del(l->batcher->loop, &l->timer);
+
+    /* The sieve keeps large records, and a message that has failed may need it. */
+    bool may_be_sifted = batch->result.fault != CONNECT_OK && has_suspect(batch, 0);
+    if (batch->count == 1 && !l->sieve.item && !may_be_sifted)
+        records_unload(l, batch->item[0]);
+
+    if (batch->has_gap) {
+        l->is_held = true;
+        connect_position_fill_gap(&l->batcher->position, batch);
+    } else if (l->sieve.item) {
+        on_part_done(l);
+    } else {
+        on_batch_done(l);
+    }
 }
 
 static void batcher_recall(void *target)
@@ -327,8 +457,7 @@ static void batcher_send(void *target, struct connect_item *item)
     } else if (item->verdict == MAPPING_SKIPPED) {
         connect_run_finish(b->run, item, /*is_sent=*/false);
     } else {
-        if (b->position.run)
-            await_dead_letter(l, item);
+        await_dead_letter(l, item);
         connect_run_reject(b->run, item, item->mapped.p);
     }
 }

@@ -112,6 +112,9 @@ static void on_rejected(void *arg, struct connect_item *item, uint8_t reason, co
     struct bridge *b = arg;
     struct connect_result r;
     connect_result_set(&r, CONNECT_REJECTED, "%s", why);
+    if (reason == CODEC_MQTT_RC_TOPIC_NAME_INVALID ||
+        reason == CODEC_MQTT_RC_PAYLOAD_FORMAT_INVALID)
+        r.blame = CONNECT_BLAME_PROVEN;
     connect_health_set(b->run->health, CONNECT_TARGET, NULL);
     if (reason == CODEC_MQTT_RC_PACKET_TOO_LARGE) /* the broker has not seen it */
         connect_run_reject(b->run, item, why);
@@ -372,7 +375,7 @@ static void *bridge_open(struct connect_run *run)
                                                       .qos_max = b->def->qos_max,
                                                       .in_flight_max = b->def->in_flight_max,
                                                       .packet_len_max = b->def->packet_len_max,
-                                                      .per_sec_max = b->def->per_sec_max,
+                                                      .per_sec_max = b->def->rate_max,
                                                       .sends_retain = b->def->sends_retain});
     return b;
 }

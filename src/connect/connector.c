@@ -122,7 +122,7 @@ static void on_test(struct connect_trial *test)
     bool has_sent = c->has_any_host_sent || c->health.sent_count > 0;
     test->result.is_unproven &= !has_sent;
     if (!fault && c->run &&
-        c->run->triage.judge.rejected_count >= (has_sent ? TEST_REJECTED_MAX : 1))
+        c->run->triage.judge.streak.rejected_count >= (has_sent ? TEST_REJECTED_MAX : 1))
         fault = &c->run->triage.fault;
     if (test->result.fault == CONNECT_OK && fault)
         connect_result_set(&test->result, fault->fault,
@@ -154,8 +154,9 @@ static void on_check(struct connect_trial *check)
 /* A message that hangs would wander from host to host, and never be judged. */
 static bool may_be_local(const struct connect_connector *c, const struct connect_result *fault)
 {
+    const struct connect_source *common = &c->run->triage.judge.streak.source;
     if (fault->code == CONNECT_CODE_TIMEOUT)
-        return c->run->triage.judge.failed_count > 1;
+        return common->publisher == 0 || common->topic == 0;
     return fault != &c->health.part[CONNECT_PUBLISHER] &&
            (fault->blame == CONNECT_BLAME_TARGET || fault->blame == CONNECT_BLAME_UNLIKELY);
 }
@@ -176,7 +177,7 @@ void connect_connector_compare(struct connect_connector *c, const struct codec_j
     if (!c->run || !fault || !may_be_local(c, fault))
         return;
     struct str next = connect_succession_find(hosts, (now - h->failing_since) / USEC_SEC,
-                                              c->run->triage.judge.passed_at != 0);
+                                              c->run->triage.judge.has_passed);
     if (next.n == 0)
         return;
     connect_receiver_acknowledge_finished(&c->run->queue);

@@ -5,8 +5,8 @@
 #include "http/client.h"
 #include "net/clock.h"
 
-#define FILES_USEC USEC_SEC /* then they are read again */
-#define WAIT_USEC_MAX (3600 * USEC_SEC)
+#define FILES_USEC USEC_SEC             /* then they are read again */
+#define RATE_SLACK_USEC (5 * USEC_MSEC) /* timers are late */
 #define ANSWER_LEN_SHOWN 160u
 
 struct sink {
@@ -16,11 +16,17 @@ struct sink {
     struct connect_webhook_secrets secrets;
     usec_t secrets_until;
     size_t request_count;
+
+    /* maxRate and Retry-After hold up the requests of all lanes. */
+    struct list waiting;
+    usec_t next_at;
+    struct net_timer timer;
 };
 
 struct request {
     struct http_client_job job;
     struct net_message message; /* ends a request that was not sent */
+    struct list link;           /* while it waits */
     struct sink *sink;
     struct connect_batch *batch;
     struct str_owned url; /* with its placeholders */
@@ -76,12 +82,20 @@ static enum connect_fault fault_of(const struct request *r, int status)
                : CONNECT_PASSING;
 }
 
+/* InfluxDB has then tried each point: their times are beyond its retention, or their types are wrong. */
+static bool is_partial_write(const struct request *r)
+{
+    struct str answer = buf_str(&r->job.answer), words = STR("partial write");
+    return r->sink->setup->def.measurement.n > 0 && answer.n > 0 &&
+           memmem(answer.p, answer.n, words.p, words.n);
+}
+
 /* A firewall answers some payloads with 403, and a proxy with 502 if they crash the server. */
 static enum connect_blame blame_of(const struct request *r)
 {
     int status = r->job.status;
     if (fault_of(r, status) == CONNECT_REJECTED)
-        return CONNECT_BLAME_MESSAGE;
+        return status == 413 || is_partial_write(r) ? CONNECT_BLAME_PROVEN : CONNECT_BLAME_MESSAGE;
     if (status == 429 || r->job.retry_after_usec > 0)
         return CONNECT_BLAME_LOAD;
     if (!r->job.was_sent || status == 407)
@@ -96,6 +110,13 @@ static const char *hint_of(int status)
            : status == 407                  ? " (check proxyLoginFile)"
            : status == 415                  ? " (set contentType)"
                                             : "";
+}
+
+/* A service may ask for a day, or give milliseconds in place of seconds. */
+static void retry_after_note(struct sink *s, struct connect_batch *b, usec_t asked_usec)
+{
+    b->wait_usec = usec_min(asked_usec, s->setup->def.retry_after_sec_max * USEC_SEC);
+    s->next_at = usec_max(s->next_at, net_loop_now(s->setup->env->loop) + b->wait_usec);
 }
 
 static void result_set(struct request *r)
@@ -127,8 +148,9 @@ static void result_set(struct request *r)
                            job->status, hint_of(job->status), text.n > 0 ? ": " : "",
                            STR_ARG(text));
     b->result.is_unproven = b->result.fault == CONNECT_OK && fault != CONNECT_OK;
-    b->wait_usec = usec_min(job->retry_after_usec, WAIT_USEC_MAX);
     b->result.blame = blame_of(r);
+    if (b->result.fault != CONNECT_OK && b->result.blame == CONNECT_BLAME_LOAD)
+        retry_after_note(r->sink, b, job->retry_after_usec);
     b->result.code = job->outcome == HTTP_CLIENT_E_TIMEOUT && job->was_sent ? CONNECT_CODE_TIMEOUT
                                                                             : (unsigned)job->status;
 }
@@ -198,7 +220,31 @@ static bool request_send(struct request *r)
     if (is_valid)
         must(http_client_push(s->client, s->setup->env->loop, &r->job, &request, on_answer) == 0);
     connect_webhook_deinit(&w);
-    return is_valid || connect_result_set(&r->batch->result, CONNECT_REJECTED, "%s", w.refusal);
+    if (!is_valid) {
+        connect_result_set(&r->batch->result, CONNECT_REJECTED, "%s", w.refusal);
+        r->batch->result.blame = CONNECT_BLAME_PROVEN;
+    }
+    return is_valid;
+}
+
+/* Requests are evenly spaced, as services count them in windows of different lengths. */
+static void waiting_send(void *arg, usec_t now)
+{
+    struct sink *s = arg;
+    const struct definition_connector *def = &s->setup->def;
+    struct net_loop *loop = s->setup->env->loop;
+    while (now >= s->next_at && !list_empty(&s->waiting)) {
+        struct request *r = container_of(list_pop_front(&s->waiting), struct request, link);
+        r->batch->sent_at = now;
+        if (!secrets_refresh(s, &r->batch->result) || !request_send(r))
+            net_loop_post(NULL, loop, &r->message, on_unsent);
+        else if (def->rate_max > 0)
+            s->next_at = usec_max(s->next_at, usec_until(RATE_SLACK_USEC, now)) +
+                         (def->rate_period_sec * USEC_SEC + def->rate_max - 1) / def->rate_max;
+    }
+
+    if (!list_empty(&s->waiting))
+        net_timer_set(loop, &s->timer, s->next_at);
 }
 
 static void sink_write(void *sink, struct connect_batch *b)
@@ -207,9 +253,10 @@ static void sink_write(void *sink, struct connect_batch *b)
     struct request *r = mem_new(sizeof *r);
     r->sink = s;
     r->batch = b;
+    b->sent_at = USEC_NEVER;
     s->request_count++;
-    if (!secrets_refresh(s, &b->result) || !request_send(r))
-        net_loop_post(NULL, s->setup->env->loop, &r->message, on_unsent);
+    list_push_back(&s->waiting, &r->link);
+    waiting_send(s, net_loop_now(s->setup->env->loop));
 }
 
 static void *sink_open(struct connect_setup *setup)
@@ -221,12 +268,20 @@ static void *sink_open(struct connect_setup *setup)
     s->ca_file = connect_setup_path(setup, setup->def.ca_file);
     s->cert_file = connect_setup_path(setup, setup->def.cert_file);
     s->key_file = connect_setup_path(setup, setup->def.key_file);
+    list_init(&s->waiting);
+    net_timer_init(&s->timer, waiting_send, s);
     return s;
 }
 
 static void sink_close(void *sink)
 {
     struct sink *s = sink;
+    net_timer_del(s->setup->env->loop, &s->timer);
+    list_pop_each (r, &s->waiting, struct request, link) {
+        mem_free(r);
+        s->request_count--;
+    }
+
     s->client = http_client_free(s->client);
     s->setup->env->closing_count++;
     sink_release(s);

@@ -1,128 +1,193 @@
-/* Tells a bad message from a bad target.  SPDX-License-Identifier: Apache-2.0 */
+/* Decides whether a message becomes a dead letter.  SPDX-License-Identifier: Apache-2.0 */
 #include "connect/judge.h"
 
-/* After so many bad messages with one code, that code counts as a rejection. A broken device may send
- * them faster than each one can be proven. */
-#define PROVEN_COUNT 3u
-#define PROVEN_USEC (600 * USEC_SEC)
-/* The first repeats have no probe between them. A load balancer could give each probe to its good server. */
-#define PROBE_FAILURES 4u
-#define OVERTAKE_FAILURES 7u
-#define TIMEOUT_STRIKES 4u
-#define PROBE_SHARE 20u /* of the waiting time, so an outage rarely ends during a probe */
-#define WAIT_USEC_MIN (25 * USEC_MSEC)
+/* An error is first repeated without probes, for three seconds. Most outages are shorter, and a load
+ * balancer could give each probe to its good server. */
+#define PLAIN_FAILURES 6u
+
+#define WAIT_USEC_MIN (25 * USEC_MSEC) /* doubles with each failure */
 #define WAIT_USEC_MAX (10 * USEC_SEC)
-#define BAD_USEC (20 * USEC_SEC)
-#define BAD_COUNT 3u
+#define REFUSED_USEC (20 * USEC_SEC) /* of unclear answers; a restart of the target is shorter */
+
+/* A longer time between two answers was an outage of another kind, and is no part of their pause. */
+#define ANSWER_GAP_USEC_MAX (60 * USEC_SEC)
 
 void connect_judge_pass(struct connect_judge *j, const struct connect_attempt *a)
 {
-    j->passed_at = ++j->clock;
-    j->do_others_pass = true;
-    j->failed_count = j->rejected_count = 0;
-    j->pause_usec = j->failed_time = j->release_count = j->release_left = 0;
+    j->has_passed = true;
+    j->streak = (struct connect_streak){0};
+
+    /* The message has failed before, so the errors of this target prove little. */
     if (a->evidence->failure_count > 0) {
-        j->acquitted_at = j->clock;
-        j->probed_seq = j->proven_count = 0;
         *a->evidence = (struct connect_evidence){0};
+        j->recovery_count++;
+        j->witness_seq = 0;
+        j->has_bad_code = false;
     } else if (a->is_probe) {
-        j->probed_seq = a->seq;
+        j->witness_seq = a->seq;
+        j->witness = a->source;
     }
 }
 
-static unsigned proven_count(const struct connect_judge *j, const struct connect_attempt *a)
+/* ---- the evidence ---- */
+
+static void source_note(struct connect_streak *s, struct connect_source source)
 {
-    return a->code == j->proven_code && a->now < j->proven_time + PROVEN_USEC ? j->proven_count : 0;
+    if (!s->has_begun)
+        s->source = source;
+    s->has_begun = true;
+
+    if (s->source.publisher != source.publisher)
+        s->source.publisher = 0;
+    if (s->source.topic != source.topic)
+        s->source.topic = 0;
 }
 
-/* The repeat notices a target that has begun to fail at random. */
-static bool is_rejection(const struct connect_judge *j, const struct connect_attempt *a)
+/* Tells whether the failing messages share a publisher or topic that the witness does not have. */
+static bool is_one_source_failing(const struct connect_judge *j)
 {
-    return a->blame == CONNECT_BLAME_MESSAGE ||
-           (proven_count(j, a) == PROVEN_COUNT && a->evidence->failure_count > 1);
+    const struct connect_source *common = &j->streak.source;
+    return (common->publisher != 0 && common->publisher != j->witness.publisher) ||
+           (common->topic != 0 && common->topic != j->witness.topic);
 }
 
-/* If the target fails at random, a strike is at most as likely as a success. */
-static void failure_note(struct connect_judge *j, const struct connect_attempt *a)
+static void answer_note(struct connect_streak *s, const struct connect_attempt *a)
 {
-    struct connect_evidence *e = a->evidence;
-    bool is_new = e->failed_at <= j->acquitted_at && e->strike_count == 0;
-    j->failed_count += e->failed_at <= j->passed_at;
-    e->failed_at = ++j->clock;
-    if (e->failure_count++ == 0) {
-        e->first_failed_at = j->clock;
-        e->first_failed_time = a->now;
+    bool is_same = s->answered_at != 0 && s->code == a->code;
+    if (is_same) {
+        s->pause_usec += usec_min(a->now - s->answered_at, ANSWER_GAP_USEC_MAX);
+    } else {
+        s->pause_usec = 0;
+        s->release_count = 0;
     }
-    if (!a->is_probe && j->do_others_pass && j->passed_at > e->first_failed_at)
-        e->strike_count += a->code == CONNECT_CODE_TIMEOUT ? TIMEOUT_STRIKES : 1;
-    else if (is_new)
-        j->do_others_pass = false;
+
+    s->blame = a->blame;
+    s->code = a->code;
+    s->answered_at = a->now;
 }
 
-/* Good messages may wait behind more bad ones than the connector can hold. The time of an outage between
- * two failures does not count. */
+static bool has_witness(const struct connect_judge *j, const struct connect_attempt *a)
+{
+    return a->seq < j->witness_seq;
+}
+
+static bool is_known_answer(const struct connect_judge *j, const struct connect_attempt *a)
+{
+    return j->has_bad_code && j->bad_code == a->code;
+}
+
+/* ---- the decision ---- */
+
+/* Each timeout holds up all messages, so few must suffice. A broken device may send its messages faster
+ * than each one can get eight strikes. */
+static unsigned strikes_needed(const struct connect_judge *j, const struct connect_attempt *a)
+{
+    if (a->blame == CONNECT_BLAME_MESSAGE)
+        return 1;
+    if (a->code == CONNECT_CODE_TIMEOUT)
+        return is_known_answer(j, a) ? 1 : 2;
+    return is_known_answer(j, a) ? 2 : 8;
+}
+
+static bool convict(struct connect_judge *j, const struct connect_attempt *a)
+{
+    bool is_rejection = a->blame == CONNECT_BLAME_MESSAGE;
+    if (is_rejection && j->streak.rejected_count <= CONNECT_JUDGE_CREDIT)
+        return true;
+
+    a->evidence->strike_count = has_witness(j, a) ? a->evidence->strike_count + 1 : 0;
+    if (a->evidence->strike_count < strikes_needed(j, a))
+        return false;
+
+    if (!is_rejection) {
+        j->has_bad_code = true;
+        j->bad_code = a->code;
+    }
+    return true;
+}
+
+/* If all messages are bad, no witness comes. Each maxPause releases twice as many as the last one. */
 static bool release(struct connect_judge *j, const struct connect_attempt *a)
 {
-    if (a->blame < CONNECT_BLAME_UNCLEAR ||
-        (a->blame == CONNECT_BLAME_UNCLEAR && a->evidence->failure_count == 1))
+    struct connect_streak *s = &j->streak;
+    bool is_repeated = a->evidence->failure_count > 1;
+    if (a->blame != CONNECT_BLAME_MESSAGE && !(a->blame == CONNECT_BLAME_UNCLEAR && is_repeated))
         return false;
-    if (j->failed_time != 0 && j->release_left == 0)
-        j->pause_usec += usec_min(a->now - j->failed_time, 2 * WAIT_USEC_MAX);
-    j->failed_time = a->now;
-    if (j->release_left == 0 && j->pause_usec >= j->pause_usec_max) {
-        j->release_left = j->release_count = usec_max(CONNECT_JUDGE_RELEASE, 2 * j->release_count);
-        j->pause_usec = 0;
+
+    if (s->releasable_count == 0) {
+        if (s->pause_usec / (s->release_count + 1) < j->pause_usec_max)
+            return false;
+        s->releasable_count = (uint64_t)CONNECT_JUDGE_RELEASE << s->release_count++;
     }
-    if (j->release_left == 0)
-        return false;
-    j->release_left--;
+    s->releasable_count--;
     return true;
 }
 
 bool connect_judge_fail(struct connect_judge *j, const struct connect_attempt *a)
 {
+    struct connect_streak *s = &j->streak;
     if (a->blame < CONNECT_BLAME_UNLIKELY)
         return false;
-    failure_note(j, a);
+
+    struct connect_evidence *e = a->evidence;
+    bool is_news = e->failure_count++ == 0 || e->recovery_count != j->recovery_count;
+    e->recovery_count = j->recovery_count;
+    s->rejected_count += a->blame >= CONNECT_BLAME_MESSAGE && !a->is_probe;
+    if (a->blame == CONNECT_BLAME_PROVEN)
+        return !a->is_probe;
+
+    /* An error for yet another kind of message: the target may have failed since the witness passed. */
+    source_note(s, a->source);
+    if (a->blame != CONNECT_BLAME_MESSAGE && is_news && !is_one_source_failing(j))
+        j->witness_seq = 0;
     if (a->is_probe)
         return false;
-    unsigned proven = proven_count(j, a);
-    bool is_bad = a->blame != CONNECT_BLAME_MESSAGE &&
-                  a->evidence->strike_count >= CONNECT_JUDGE_STRIKES >> proven;
-    if (!is_bad && is_rejection(j, a))
-        is_bad = a->seq < j->probed_seq ||
-                 (a->blame >= CONNECT_BLAME_UNCLEAR && j->rejected_count++ < CONNECT_JUDGE_CREDIT);
-    if (is_bad && a->blame != CONNECT_BLAME_MESSAGE) {
-        j->proven_code = a->code;
-        j->proven_count = proven + (proven < PROVEN_COUNT);
-        j->proven_time = a->now;
-    }
-    return is_bad || release(j, a);
+
+    answer_note(s, a);
+    s->is_holding = !convict(j, a);
+    return !s->is_holding || release(j, a);
+}
+
+/* ---- the next steps ---- */
+
+static usec_t wait_after(uint32_t count)
+{
+    return usec_min(WAIT_USEC_MIN << usec_min(count, 16), WAIT_USEC_MAX);
 }
 
 struct connect_plan connect_judge_plan(const struct connect_judge *j,
                                        const struct connect_attempt *a)
 {
     const struct connect_evidence *e = a->evidence;
-    uint32_t count = j->do_others_pass && e->strike_count > 0 ? e->strike_count : e->failure_count;
-    usec_t wait = usec_min(WAIT_USEC_MIN << usec_min(count, 16), WAIT_USEC_MAX);
-    bool may_overtake =
-        a->blame >= CONNECT_BLAME_UNCLEAR || a->now - e->first_failed_time >= j->pause_usec_max;
-    if (a->code == CONNECT_CODE_TIMEOUT)
-        return (struct connect_plan){true, may_overtake, 0, wait};
-    if (is_rejection(j, a))
-        return (struct connect_plan){true, may_overtake, USEC_SEC, wait};
-    return (struct connect_plan){.needs_probe = e->failure_count >= PROBE_FAILURES,
-                                 .may_overtake =
-                                     may_overtake && e->failure_count >= OVERTAKE_FAILURES,
-                                 .probe_usec = j->do_others_pass ? 0 : wait / PROBE_SHARE,
-                                 .wait_usec = e->failure_count > 1 ? wait : 0};
+    bool is_lasting = e->failure_count > PLAIN_FAILURES;
+    bool is_urgent = a->blame == CONNECT_BLAME_MESSAGE || a->code == CONNECT_CODE_TIMEOUT ||
+                     is_known_answer(j, a);
+    struct connect_plan plan = {.needs_probe = is_lasting || is_urgent,
+                                .may_overtake = a->blame >= CONNECT_BLAME_UNCLEAR ||
+                                                j->streak.pause_usec >= j->pause_usec_max};
+
+    if (!has_witness(j, a)) {
+        plan.needs_scout = is_lasting || a->code == CONNECT_CODE_TIMEOUT;
+        plan.probe_usec = USEC_SEC;
+        plan.wait_usec = e->failure_count > 1 || is_urgent ? wait_after(e->failure_count) : 0;
+    } else if (is_known_answer(j, a)) {
+        plan.needs_probe = false;
+    } else {
+        /* With one probe before each strike, a target that fails at random loses its witness. */
+        plan.wait_usec = wait_after(e->strike_count);
+    }
+    return plan;
 }
 
-bool connect_judge_is_target_bad(const struct connect_judge *j, enum connect_blame blame)
+enum connect_standing connect_judge_standing(const struct connect_judge *j)
 {
-    if (blame == CONNECT_BLAME_MESSAGE)
-        return j->rejected_count > CONNECT_JUDGE_CREDIT;
-    return blame == CONNECT_BLAME_UNCLEAR && j->failed_count >= BAD_COUNT &&
-           (j->pause_usec >= BAD_USEC || j->release_count > 0);
+    const struct connect_streak *s = &j->streak;
+    if (!s->is_holding)
+        return CONNECT_WORKS;
+    if (s->source.publisher != 0 || s->source.topic != 0)
+        return CONNECT_SOURCE_FAILS;
+
+    bool is_refused = s->blame == CONNECT_BLAME_MESSAGE ||
+                      (s->blame == CONNECT_BLAME_UNCLEAR && s->pause_usec >= REFUSED_USEC);
+    return is_refused ? CONNECT_ALL_REFUSED : CONNECT_ALL_FAIL;
 }

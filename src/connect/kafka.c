@@ -127,6 +127,8 @@ static void message_fail(struct sink *s, size_t index, rd_kafka_resp_err_t e)
     if (e == RD_KAFKA_RESP_ERR_UNKNOWN || e == RD_KAFKA_RESP_ERR_INVALID_MSG ||
         e == RD_KAFKA_RESP_ERR_POLICY_VIOLATION)
         s->result.blame = CONNECT_BLAME_UNCLEAR;
+    if (e == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE || e == RD_KAFKA_RESP_ERR_INVALID_RECORD)
+        s->result.blame = CONNECT_BLAME_PROVEN;
 }
 
 static void on_error(struct sink *s, rd_kafka_event_t *ev)
@@ -349,7 +351,7 @@ static void message_produce(struct sink *s, size_t index)
 {
     struct connect_item **at = &s->batch->item[index];
     struct mapping_record record = {.text = (*at)->msg->payload};
-    struct str rest = (*at)->mapped.view;
+    struct str rest = connect_batch_records(s->batch, index);
     (void)mapping_record_next(&rest, &record);
     do {
         rd_kafka_resp_err_t e = produce(s->producer, at, &record);

@@ -27,7 +27,7 @@ void connect_position_plan(const struct connect_position *p, struct connect_batc
     if (b->count == 0)
         return;
     b->span.queue_id = b->item[0]->queue_id;
-    b->span.to = b->item[0]->is_probe ? 0 : b->item[b->count - 1]->seq;
+    b->span.to = b->is_trial ? 0 : b->item[b->count - 1]->seq;
 }
 
 static void gap_report(struct connect_position *p)

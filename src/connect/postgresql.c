@@ -16,6 +16,10 @@
 
 #define UNDEFINED_TABLE "42P01"
 #define PROTOCOL_VIOLATION "08P01"
+#define UPDATED_TWICE "21000" /* two rows of a batch have one key */
+#define NOT_NULL_VIOLATION "23502"
+#define CHECK_VIOLATION "23514"
+#define WRONG_STATE "55000" /* onConflict with a deferrable key */
 #define QUERY_CANCELED "57014"
 #define CHECK_DEFERRED "SET CONSTRAINTS ALL IMMEDIATE"
 #define KEPT_BYTES_MAX ((size_t)2 << 20) /* libpq never shrinks the buffer of a connection */
@@ -34,13 +38,14 @@ struct sink {
     PGresult *description; /* has the texts of the table */
     struct connect_span span;
     uint64_t table_seq, stored_seq; /* the positions of this table and of any */
-    bool has_gap, is_sample, is_one_message;
+    bool has_gap, is_sample, is_one_record;
     bool needs_rollback; /* a probe or a sample */
     bool is_begin_refused;
     uint64_t committed_seq; /* the position after the last batch; 0: that has failed */
     struct connect_result result;
-    char state[6];     /* SQLSTATE */
-    bool hits_any_row; /* the error needs no certain topic or payload */
+    char state[6];       /* SQLSTATE */
+    bool is_row_refused; /* by a constraint of the table, so each value fits its column */
+    bool hits_any_row;   /* the error needs no certain topic or payload */
     usec_t deadline;
     PGconn *conn;
     PGresult *rows; /* of the last statement that has returned some */
@@ -64,9 +69,30 @@ static bool is_in(const char *state, const char *classes)
 /* By the class of the SQLSTATE. P0001 is the exception that a trigger raises. */
 static enum connect_fault fault_of(const char *state)
 {
-    if (is_in(state, "22 23 54 ") || strcmp(state, "P0001") == 0)
+    if (is_in(state, "22 23 54 ") || strcmp(state, "P0001") == 0 ||
+        strcmp(state, UPDATED_TWICE) == 0)
         return CONNECT_REJECTED;
-    return is_in(state, "0A 28 3D 3F 42 ") ? CONNECT_SETUP : CONNECT_PASSING;
+    if (is_in(state, "0A 28 3D 3F 42 ") || strcmp(state, WRONG_STATE) == 0)
+        return CONNECT_SETUP;
+    return CONNECT_PASSING;
+}
+
+/* A further column without a default, or a missing partition. */
+static bool hits_any_row(const struct sink *s, const PGresult *r)
+{
+    if (strcmp(s->state, CHECK_VIOLATION) == 0)
+        return !PQresultErrorField(r, PG_DIAG_CONSTRAINT_NAME);
+    return strcmp(s->state, NOT_NULL_VIOLATION) == 0 &&
+           !connect_sql_fills(s->setup, str_of(PQresultErrorField(r, PG_DIAG_COLUMN_NAME)));
+}
+
+/* A constraint or a type refuses the row. An overflow may be that of a serial column, and a division by
+ * zero that of our guards. Triggers raise errors for any reason. */
+static bool proves_bad_row(const struct sink *s, const PGresult *r)
+{
+    const char *context = PQresultErrorField(r, PG_DIAG_CONTEXT);
+    return is_in(s->state, "22 23 54 ") && !s->hits_any_row &&
+           !strstr("22003 2200H 22012", s->state) && !(context && strstr(context, "PL/"));
 }
 
 static void error_note(struct sink *s, const PGresult *r)
@@ -76,14 +102,14 @@ static void error_note(struct sink *s, const PGresult *r)
     if (s->result.fault != CONNECT_OK)
         return;
     str_copy(s->state, sizeof s->state, str_of(state));
-    /* a further column without a default, or a missing partition */
-    s->hits_any_row =
-        strcmp(s->state, "23502") == 0 ||
-        (strcmp(s->state, "23514") == 0 && !PQresultErrorField(r, PG_DIAG_CONSTRAINT_NAME));
+    s->hits_any_row = hits_any_row(s, r);
+    s->is_row_refused = is_in(s->state, "23 ") && PQresultErrorField(r, PG_DIAG_TABLE_NAME);
     if (state && text)
         connect_result_set(&s->result, fault_of(s->state), "%s (SQLSTATE %s)", text, state);
     else
         connect_result_set(&s->result, CONNECT_PASSING, "%s", PQerrorMessage(s->conn));
+    if (proves_bad_row(s, r))
+        s->result.blame = CONNECT_BLAME_PROVEN;
 }
 
 /* The blocking calls of libpq would wait for ever on a server that hangs. */
@@ -181,11 +207,11 @@ static bool conn_open(struct sink *s)
 static bool describe(struct sink *s)
 {
     struct buf sql = {0};
-    connect_sql_describe(&s->setup->def, &sql);
+    connect_sql_describe(s->setup, &sql);
     if (!execute(s, &sql))
         return false;
     const PGresult *r = s->rows;
-    int count = PQnfields(r) == 6 ? PQntuples(r) : 0;
+    int count = PQnfields(r) == 7 ? PQntuples(r) : 0;
     PQclear(s->description);
     mem_free(s->table.column);
     s->description = s->rows;
@@ -193,11 +219,16 @@ static bool describe(struct sink *s)
     s->table = (struct connect_table){mem_new(((size_t)count + 1) * sizeof *s->table.column),
                                       (size_t)count};
     for (int i = 0; i < count; i++)
-        s->table.column[i] =
-            (struct connect_column){PQgetvalue(r, i, 0), PQgetvalue(r, i, 1), PQgetvalue(r, i, 2),
-                                    PQgetvalue(r, i, 3), PQgetvalue(r, i, 4), PQgetvalue(r, i, 5)};
-    connect_sql_insert(s->setup, &s->table, &s->insert);
-    return true;
+        s->table.column[i] = (struct connect_column){
+            PQgetvalue(r, i, 0),          PQgetvalue(r, i, 1), PQgetvalue(r, i, 2),
+            PQgetvalue(r, i, 3),          PQgetvalue(r, i, 4), PQgetvalue(r, i, 5),
+            PQgetvalue(r, i, 6)[0] == 't'};
+
+    return connect_sql_insert(s->setup, &s->table, &s->insert) ||
+           connect_result_set(&s->result, CONNECT_SETUP,
+                              "onConflict=update needs a primary key or unique index in %s, on "
+                              "columns that the connector fills",
+                              s->setup->def.table.p);
 }
 
 static bool position_read(struct sink *s)
@@ -334,6 +365,12 @@ static bool adapt(struct sink *s)
     struct connect_result failure = s->result;
     if (!s->conn || failure.blame == CONNECT_BLAME_TARGET || failure.code == CONNECT_CODE_TIMEOUT)
         return create_if_missing(s);
+    if (s->is_row_refused) { /* the statement has fitted the table */
+        (void)roll_back(s);
+        s->result = failure;
+        return false;
+    }
+
     uint64_t before = hash_str(buf_str(&s->insert), s->table_seq);
     if (!roll_back(s) || !describe(s) || !position_read(s))
         return create_if_missing(s);
@@ -376,8 +413,10 @@ static void field_blame(struct sink *s)
         if (!c || field_try(s, c, i))
             continue;
         unsigned code = failure.code;
-        if (s->result.fault == CONNECT_REJECTED)
+        if (s->result.fault == CONNECT_REJECTED) {
             connect_result_set(&failure, CONNECT_REJECTED, "field %s: %s", c->name, s->result.text);
+            failure.blame = CONNECT_BLAME_PROVEN;
+        }
         failure.code = code;
         break;
     }
@@ -407,10 +446,11 @@ static void work(void *arg)
 {
     struct sink *s = arg;
     const char *table = s->setup->def.table.p;
-    s->has_gap = false;
+    s->has_gap = s->is_row_refused = false;
     bool is_stored = batch_store(s);
     s->committed_seq = is_stored ? usec_max(s->span.to, s->table_seq) : 0;
-    if (!is_stored && s->is_one_message && s->result.fault == CONNECT_REJECTED && s->conn)
+    if (!is_stored && s->is_one_record && s->result.fault == CONNECT_REJECTED && s->conn &&
+        !s->is_row_refused)
         field_blame(s);
     if (is_stored)
         connect_result_set(&s->result, CONNECT_OK, "the login works, and may insert into %s",
@@ -439,6 +479,7 @@ static void on_done(void *arg)
         s->result.fault == CONNECT_OK && s->batch->has_sample && !s->is_sample;
     s->batch->stored_seq = s->stored_seq;
     s->batch->has_gap = s->has_gap;
+    s->batch->cannot_roll_back = s->batch->is_trial && s->is_begin_refused;
     s->batch->done(s->batch);
 }
 
@@ -476,13 +517,19 @@ static void sample_put(struct sink *s)
     buf_deinit(&topic);
 }
 
+static bool has_one_record(struct str records)
+{
+    struct mapping_record ignored;
+    return mapping_record_next(&records, &ignored) && records.n == 0;
+}
+
 static void sink_write(void *sink, struct connect_batch *b)
 {
     struct sink *s = sink;
     s->batch = b;
     s->span = b->span;
     s->is_sample = b->has_sample && !s->setup->def.fields; /* nobody can invent their values */
-    s->is_one_message = b->count == 1;
+    s->is_one_record = b->count == 1 && has_one_record(connect_batch_records(b, 0));
     s->needs_rollback = b->span.to == 0 && (s->is_sample || b->count > 0);
     connect_sql_span_put(&b->span, s->parameter);
     if (s->setup->def.fields)

@@ -37,6 +37,8 @@ static void item_free(struct connect_item *item)
     item->receiver->bytes -= sizeof *item + codec_msg_cost(item->msg) + item->mapped_len;
     item->receiver->count--;
     str_free(&item->mapped);
+    str_free(&item->selection);
+    mem_free(item->bad);
     list_del(&item->link);
     codec_msg_unref(item->msg);
     codec_msg_unref(item->out);
@@ -83,6 +85,17 @@ struct connect_item *connect_receiver_add(struct connect_receiver *r, const stru
     return item;
 }
 
+struct connect_item *connect_receiver_add_queued(struct connect_receiver *r, struct codec_msg *m)
+{
+    bool is_incoming = definition_incoming_take(&m->props);
+    struct str selection = definition_selection_take(&m->props);
+    struct connect_item *item = connect_receiver_add(r, m);
+    item->is_incoming = is_incoming;
+    if (selection.n > 0)
+        item->selection = str_dup(selection);
+    return item;
+}
+
 static void message_init(struct connect_receiver *r, const struct codec_mqtt_publish *p,
                          struct codec_msg *out)
 {
@@ -97,12 +110,10 @@ static void message_init(struct connect_receiver *r, const struct codec_mqtt_pub
                               .is_utf8 = p->is_utf8};
 }
 
-static struct connect_item *take(struct connect_receiver *r, const struct codec_mqtt_publish *p,
-                                 const struct codec_msg *m)
+static struct connect_item *take(struct connect_item *item, const struct codec_mqtt_publish *p)
 {
-    struct connect_item *item = connect_receiver_add(r, m);
     item->packet_id = p->packet_id;
-    item->expires_at = net_loop_now(r->link->loop) + m->expiry_sec * USEC_SEC;
+    item->expires_at = net_loop_now(item->receiver->link->loop) + p->expiry_sec * USEC_SEC;
     item->ack_type = p->qos == 0 ? 0 : p->qos == 1 ? CODEC_MQTT_PUBACK : CODEC_MQTT_PUBREC;
     return item;
 }
@@ -112,7 +123,7 @@ struct connect_item *connect_receiver_take(struct connect_receiver *r,
 {
     struct codec_msg m;
     message_init(r, p, &m);
-    return take(r, p, &m);
+    return take(connect_receiver_add(r, &m), p);
 }
 
 /* A publisher may use the same names, so the last ones count. */
@@ -139,9 +150,7 @@ struct connect_item *connect_receiver_take_queued(struct connect_receiver *r,
     m.props.n = own_len;
     m.publisher = field[CLIENT];
     m.qos = (uint8_t)qos;
-    bool is_incoming = definition_incoming_take(&m.props);
-    struct connect_item *item = take(r, p, &m);
-    item->is_incoming = is_incoming;
+    struct connect_item *item = take(connect_receiver_add_queued(r, &m), p);
     item->queue_id = id;
     item->seq = seq;
     item->time_ms = time_ms;
@@ -178,7 +187,7 @@ void connect_receiver_acknowledge_finished(struct connect_receiver *r)
 void connect_item_finish(struct connect_item *item)
 {
     struct connect_receiver *r = item->receiver;
-    bool is_queued = item->seq != 0;
+    bool is_queued = item->seq != 0 && r->link != NULL;
     if (item->on_finish)
         item->on_finish(item->arg);
     item->is_finished = true;
@@ -202,7 +211,8 @@ bool connect_receiver_is_full(const struct connect_receiver *r)
 /* Valid until the next call. */
 static struct str records_of(struct connect_item *item, const struct connect_setup *s)
 {
-    struct mapping_input in = {item->msg, item->queue_id, item->seq, item->time_ms};
+    struct mapping_input in = {item->msg, item->queue_id, item->seq, item->time_ms,
+                               item->selection.view};
     struct mapping_result *r = &s->env->mapped;
     item->verdict = mapping_apply(s->mapping, &in, r);
     item->record_count = r->count;
@@ -215,6 +225,14 @@ void connect_item_map(struct connect_item *item, const struct connect_setup *s)
     item->mapped_len = records.n;
     if (!connect_item_is_large(item))
         str_set(&item->mapped, records);
+
+    const struct mapping_result *r = &s->env->mapped;
+    if (item->verdict == MAPPING_RECORDS && r->unfit.count > 0) {
+        item->bad = mem_new(sizeof *item->bad);
+        item->bad->items = r->unfit;
+        str_copy(item->bad->why, sizeof item->bad->why, str_of(r->reason));
+    }
+
     item->receiver->bytes += item->mapped_len;
     pace(item->receiver);
 }
@@ -223,4 +241,13 @@ void connect_item_load(struct connect_item *item, const struct connect_setup *s)
 {
     str_set(&item->mapped, records_of(item, s));
     must(item->mapped.n == item->mapped_len);
+}
+
+void connect_item_note_bad_record(struct connect_item *item, uint64_t number, const char *why)
+{
+    if (!item->bad) {
+        item->bad = mem_new(sizeof *item->bad);
+        str_copy(item->bad->why, sizeof item->bad->why, str_of(why));
+    }
+    mapping_items_add(&item->bad->items, number);
 }

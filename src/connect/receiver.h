@@ -7,6 +7,12 @@
 
 #include "connect/link.h"
 
+/* The records of a message that become its dead letter, while the others go to the target. */
+struct connect_bad_records {
+    struct mapping_items items;
+    char why[CONNECT_TEXT_MAX]; /* of the first one */
+};
+
 struct connect_item {
     struct list link;  /* in its receiver */
     struct list stage; /* in a lane or a sender */
@@ -27,10 +33,14 @@ struct connect_item {
     struct str_owned mapped;         /* its records, or why it is unfit */
     size_t mapped_len, record_count; /* also while large records are not kept */
     size_t confirmed_len;            /* of the records, if each one is a request */
+    struct str_owned selection;      /* of a retried message: see mapping_input */
+    struct connect_bad_records *bad; /* NULL: none */
     /* of the triage */
     struct connect_evidence evidence;
     uint8_t place;
     bool is_probe, gets_no_answer;
+    bool is_scouted;      /* a copy of a message that is still to come */
+    bool overtakes;       /* as a probe, it would pass a message of its topic */
     bool needs_no_target; /* it ends at once, also during an examination */
     struct {
         uint16_t id;
@@ -58,6 +68,8 @@ void connect_receiver_deinit(struct connect_receiver *r);
 
 /* Copies the message. */
 struct connect_item *connect_receiver_add(struct connect_receiver *r, const struct codec_msg *m);
+/* The same for a message of a named queue, without the properties that a retry has added. */
+struct connect_item *connect_receiver_add_queued(struct connect_receiver *r, struct codec_msg *m);
 struct connect_item *connect_receiver_take(struct connect_receiver *r,
                                            const struct codec_mqtt_publish *p);
 /* The same for a message of a named queue. NULL: it lacks the properties of one. */
@@ -84,6 +96,8 @@ static inline bool connect_item_is_large(const struct connect_item *item)
 void connect_item_map(struct connect_item *item, const struct connect_setup *s);
 /* Makes the records of a large item again. */
 void connect_item_load(struct connect_item *item, const struct connect_setup *s);
+
+void connect_item_note_bad_record(struct connect_item *item, uint64_t number, const char *why);
 
 /* The item must be in no stage. It may be freed at once. */
 void connect_item_finish(struct connect_item *item);

@@ -20,7 +20,7 @@ void connect_rows_pack(const struct connect_batch *b, struct buf *out)
 {
     struct mapping_record record;
     for (size_t i = 0; i < b->count; i++)
-        for (struct str rest = b->item[i]->mapped.view;
+        for (struct str rest = connect_batch_records(b, i);
              b->item[i]->verdict == MAPPING_RECORDS && mapping_record_next(&rest, &record);) {
             buf_put_varint(out, b->item[i]->seq);
             buf_put_sized(out, record.values);
@@ -96,9 +96,12 @@ bool connect_rows_put(const struct mapping *m, const struct connect_table *t,
                 continue;
             buf_printf(out, ",\"%zu\":", i);
             const char *why = value_put(out, v, form[i]);
-            if (why)
-                return connect_result_set(out_result, CONNECT_REJECTED, "field %.*s: %s",
-                                          STR_ARG(mapping_field_name(m, i)), why);
+            if (why) {
+                connect_result_set(out_result, CONNECT_REJECTED, "field %.*s: %s",
+                                   STR_ARG(mapping_field_name(m, i)), why);
+                out_result->blame = CONNECT_BLAME_PROVEN;
+                return false;
+            }
         }
         buf_put_u8(out, '}');
     }

@@ -9,6 +9,7 @@
 struct connect_column {
     const char *name, *type, *category; /* of the base type for a domain, without a length */
     const char *type_oid, *row_type, *declared_type;
+    bool is_key; /* for onConflict=update */
 };
 
 struct connect_table {

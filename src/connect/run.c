@@ -68,6 +68,8 @@ static void dead_letter_push(struct connect_run *run, struct connect_item *item,
         buf_put_str(&props, m->props);
     else if (!is_cut)
         codec_mqtt_props_put_selected(&props, m->props, is_not_format);
+    if (!is_cut && item->selection.n > 0)
+        codec_mqtt_user_put(&props, STR(DEFINITION_PROP_SELECTION), item->selection.view);
     definition_death_put(&props,
                          &(struct definition_death){
                              queue, str_of(why), item->is_incoming ? 0 : item->seq, item->time_ms,
@@ -89,6 +91,20 @@ static void set_aside(struct connect_run *run, struct connect_item *item, const 
     connect_result_set(&r, CONNECT_REJECTED, "%s", why);
     connect_health_note_rejected(run->health, item->msg->topic, r.text);
     dead_letter_push(run, item, r.text, /*is_cut=*/false);
+}
+
+/* The dead letter has the whole payload, and tells a retry which items are missing at the target. */
+static void bad_records_set_aside(struct connect_run *run, struct connect_item *item,
+                                  const struct connect_bad_records *bad)
+{
+    struct buf text = {0};
+    mapping_items_put(&text, &bad->items, run->setup->def.each);
+    str_set(&item->selection, buf_str(&text));
+
+    text.n = 0;
+    buf_printf(&text, "%zu of its items: %s%c", bad->items.count, bad->why, 0);
+    set_aside(run, item, (const char *)text.p);
+    buf_deinit(&text);
 }
 
 /* An operator has removed the queue for the dead letters. Even an empty edit declares one. */
@@ -188,8 +204,12 @@ static void triage_recall(void *arg)
 
 static void triage_confirm(void *arg, struct connect_item *item)
 {
-    ((struct connect_run *)arg)->health->sent_count++;
-    connect_item_finish(item);
+    struct connect_run *run = arg;
+    run->health->sent_count++;
+    if (item->bad)
+        bad_records_set_aside(run, item, item->bad);
+    else
+        connect_item_finish(item);
 }
 
 static void triage_report(void *arg, const struct connect_result *fault)
@@ -197,10 +217,36 @@ static void triage_report(void *arg, const struct connect_result *fault)
     connect_health_set(((struct connect_run *)arg)->health, CONNECT_MESSAGES, fault);
 }
 
+static void item_prepare(const struct connect_setup *s, struct connect_item *item);
+
+static bool on_scouted(void *arg, struct connect_item *item)
+{
+    struct connect_run *run = arg;
+    item_prepare(run->setup, item);
+    if (item->gets_no_answer)
+        return false;
+    connect_triage_offer(&run->triage, item);
+    return true;
+}
+
+static void triage_scout(void *arg, bool may_overtake)
+{
+    struct connect_run *run = arg;
+    if (!run->scout)
+        run->scout = connect_scout_new(run->setup, &run->queue, on_scouted, run);
+    connect_scout_search(run->scout, may_overtake);
+}
+
+static void triage_scout_end(void *arg)
+{
+    struct connect_run *run = arg;
+    run->scout = connect_scout_free(run->scout);
+}
+
 static void triage_init(struct connect_run *run)
 {
-    static const struct connect_triage_ops ops = {triage_send, triage_recall, triage_confirm,
-                                                  triage_report};
+    static const struct connect_triage_ops ops = {triage_send,   triage_recall, triage_confirm,
+                                                  triage_report, triage_scout,  triage_scout_end};
     const struct definition_connector *def = &run->setup->def;
     run->triage =
         (struct connect_triage){.ops = &ops,
@@ -226,8 +272,10 @@ static usec_t due_time(const struct connect_setup *s, const struct connect_item 
 
 /* A message that no filter matches any more is a dead letter, even if a condition excludes it.
  * PostgreSQL must store the position of a skipped one, or the next run would report a gap. */
-static void item_map(const struct connect_setup *s, struct connect_item *item)
+static void item_prepare(const struct connect_setup *s, struct connect_item *item)
 {
+    item->gets_no_answer =
+        s->def.kind == DEFINITION_MQTT && (item->msg->qos == 0 || item->is_incoming);
     if ((!s->def.conditions && !mapping_has_records(s->mapping)) ||
         !definition_filters_match(s->def.filters, item->msg->topic))
         return;
@@ -243,10 +291,8 @@ bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *
     struct connect_item *item = connect_receiver_take_queued(&run->queue, p);
     if (!item)
         return false;
-    item->gets_no_answer =
-        run->setup->def.kind == DEFINITION_MQTT && (item->msg->qos == 0 || item->is_incoming);
     item->due_at = due_time(run->setup, item);
-    item_map(run->setup, item);
+    item_prepare(run->setup, item);
     connect_triage_add(&run->triage, item);
     return true;
 }
@@ -261,15 +307,38 @@ bool connect_run_fail(struct connect_run *run, struct connect_item *item,
                       const struct connect_result *r)
 {
     bool is_bad = connect_triage_fail(&run->triage, item, r, net_loop_now(run->setup->env->loop));
-    if (is_bad)
+    if (is_bad && item->record_count <= 1)
         set_aside(run, item, r->text);
     triage_wake(run);
     return is_bad;
 }
 
+void connect_run_copy_bad_records(struct connect_run *run, struct connect_item *item,
+                                  void (*on_stored)(void *arg), void *arg)
+{
+    struct connect_item *copy = connect_receiver_add(&run->copies, item->msg);
+    copy->seq = item->seq;
+    copy->time_ms = item->time_ms;
+    copy->expires_at = item->expires_at;
+    copy->on_finish = on_stored;
+    copy->arg = arg;
+    bad_records_set_aside(run, copy, item->bad);
+    item->bad = mem_free(item->bad);
+}
+
+void connect_run_end_sifted(struct connect_run *run, struct connect_item *item, bool has_sent)
+{
+    if (has_sent) {
+        connect_triage_note_records_passed(&run->triage);
+        triage_confirm(run, item);
+    } else {
+        bad_records_set_aside(run, item, item->bad);
+    }
+}
+
 static void triage_end(struct connect_run *run, struct connect_item *item)
 {
-    if (item->receiver == &run->queue)
+    if (item->receiver == &run->queue || item->is_scouted)
         connect_triage_end(&run->triage, item);
     triage_wake(run);
 }
@@ -284,13 +353,18 @@ void connect_run_publish(struct connect_run *run, struct connect_item *item,
 void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why)
 {
     triage_end(run, item);
-    set_aside(run, item, why);
+    if (item->is_scouted)
+        connect_item_finish(item);
+    else
+        set_aside(run, item, why);
 }
 
 void connect_run_finish(struct connect_run *run, struct connect_item *item, bool is_sent)
 {
-    run->health->sent_count += is_sent;
-    run->health->skipped_count += !is_sent;
+    if (!item->is_scouted) {
+        run->health->sent_count += is_sent;
+        run->health->skipped_count += !is_sent;
+    }
     triage_end(run, item);
     connect_item_finish(item);
 }
@@ -351,6 +425,7 @@ struct connect_run *connect_run_new(struct connect_setup *s, struct connect_heal
     connect_health_set_active(h, true);
     connect_receiver_init(&run->queue, reader);
     connect_receiver_init(&run->own, NULL);
+    connect_receiver_init(&run->copies, NULL);
     connect_link_init(&run->publisher, s->env->loop, &ops, run, BACKOFF_USEC_MAX);
     connect_sender_init(&run->sender, &(struct connect_sender_conf){.link = &run->publisher,
                                                                     .on_confirmed = on_confirmed,
@@ -377,6 +452,8 @@ struct connect_run *connect_run_free(struct connect_run *run)
     connect_receiver_acknowledge_finished(&run->queue);
     connect_receiver_deinit(&run->queue);
     connect_receiver_deinit(&run->own);
+    connect_receiver_deinit(&run->copies);
+    connect_scout_free(run->scout);
     connect_health_set_active(run->health, false);
     return mem_free(run);
 }

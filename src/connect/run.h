@@ -5,6 +5,7 @@
 #pragma once
 
 #include "connect/health.h"
+#include "connect/scout.h"
 #include "connect/sender.h"
 #include "connect/triage.h"
 #include "connect/trial.h"
@@ -30,11 +31,13 @@ struct connect_run {
     struct connect_setup *setup;
     struct connect_health *health;
     struct connect_receiver queue, own;
-    struct connect_link publisher; /* to the local broker */
+    struct connect_receiver copies; /* dead letters of items that go on */
+    struct connect_link publisher;  /* to the local broker */
     struct connect_sender sender;
     void *target;
     struct connect_triage triage;
     struct net_timer triage_timer;
+    struct connect_scout *scout; /* NULL: the triage needs none */
     struct connect_call *repair; /* NULL: none yet */
     bool is_target_up;           /* for stateTopic */
 };
@@ -48,9 +51,15 @@ struct connect_run *connect_run_free(struct connect_run *run);
 must_use bool connect_run_take(struct connect_run *run, const struct codec_mqtt_publish *p);
 
 void connect_run_confirm(struct connect_run *run, struct connect_item *item);
-/* The target has failed with this item alone. True: it becomes a dead letter. Otherwise it comes again. */
+/* The target has failed with this item alone. False: it comes again. True: it becomes a dead letter; but
+ * if it has several records, the caller first sifts them, and then calls connect_run_end_sifted. */
 bool connect_run_fail(struct connect_run *run, struct connect_item *item,
                       const struct connect_result *r);
+void connect_run_end_sifted(struct connect_run *run, struct connect_item *item, bool has_sent);
+/* Publishes the dead letter for the bad records now, and takes them from the item. */
+void connect_run_copy_bad_records(struct connect_run *run, struct connect_item *item,
+                                  void (*on_stored)(void *arg), void *arg);
+
 /* These are no evidence about the target. A dead letter finishes when the local broker has confirmed it. */
 void connect_run_reject(struct connect_run *run, struct connect_item *item, const char *why);
 void connect_run_finish(struct connect_run *run, struct connect_item *item, bool is_sent);

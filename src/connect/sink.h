@@ -11,6 +11,9 @@ struct connect_batch {
     struct connect_item **item;
     size_t count;
     bool has_sample; /* without items: the target may get a sample, but must not store it */
+    /* Of a single item whose records are sifted; empty: all of them. */
+    struct str part;
+    bool is_trial; /* the target must roll the items back */
     /* For a target that stores the position of the queue. to 0: it stays. */
     struct connect_span {
         uint64_t queue_id;
@@ -22,8 +25,17 @@ struct connect_batch {
     usec_t wait_usec;       /* before the next attempt, at least */
     uint64_t stored_seq;    /* the position before this batch; 0: none */
     bool has_gap;
+    bool cannot_roll_back;
+    usec_t
+        sent_at; /* of the last request, for a sink with a rate; USEC_NEVER while one waits for it */
     void (*done)(struct connect_batch *b);
 };
+
+/* For mapping_record_next. */
+static inline struct str connect_batch_records(const struct connect_batch *b, size_t i)
+{
+    return b->part.n > 0 ? b->part : b->item[i]->mapped.view;
+}
 
 struct connect_sink_ops {
     void *(*open)(struct connect_setup *s);

@@ -117,23 +117,7 @@ void connect_sql_is_used(const struct definition_connector *def, struct buf *out
     buf_put_u8(out, 0);
 }
 
-void connect_sql_describe(const struct definition_connector *def, struct buf *out)
-{
-    struct buf table = {0};
-    name_put(&table, def->table);
-    out->n = 0;
-    buf_put_str(out,
-                STR("SELECT attname, format_type(coalesce(nullif(typbasetype, 0), atttypid), -1), "
-                    "typcategory, atttypid, reltype::regtype, "
-                    "format_type(atttypid, atttypmod) FROM pg_attribute "
-                    "JOIN pg_type t ON t.oid = atttypid JOIN pg_class c ON c.oid = attrelid "
-                    "WHERE attnum > 0 AND attrelid = "));
-    literal_put(out, buf_str(&table));
-    buf_printf(out, "::regclass%c", 0);
-    buf_deinit(&table);
-}
-
-/* ---- the insert ---- */
+/* ---- the columns ---- */
 
 static const struct value {
     const char *column, *plain;
@@ -148,6 +132,66 @@ static const struct value {
     {"payload", PAYLOAD_TEXT, NULL},
     {"properties", "nullif(m.props, '')::jsonb", "NULL"},
 };
+
+static size_t column_count(const struct connect_setup *s)
+{
+    return s->def.fields ? mapping_field_count(s->mapping) : countof(values);
+}
+
+static struct str column_name(const struct connect_setup *s, size_t i)
+{
+    return s->def.fields ? mapping_field_name(s->mapping, i) : str_of(values[i].column);
+}
+
+bool connect_sql_fills(const struct connect_setup *s, struct str column)
+{
+    for (size_t i = 0; i < column_count(s); i++)
+        if (str_eq(column_name(s, i), column))
+            return true;
+    return false;
+}
+
+/* The primary key, unless it has a column that we do not fill, such as a serial number. */
+static void is_key_put(const struct connect_setup *s, struct buf *out)
+{
+    buf_put_str(out, STR("coalesce(attnum = ANY ((SELECT k FROM pg_index, LATERAL (SELECT "
+                         "(indkey::int2[])[0:indnkeyatts - 1] AS k) i WHERE indrelid = c.oid AND "
+                         "indisunique AND indisvalid AND indimmediate AND indpred IS NULL AND k <@ "
+                         "ARRAY(SELECT a.attnum FROM pg_attribute a WHERE a.attrelid = c.oid AND "
+                         "a.attname IN ("));
+    for (size_t i = 0; i < column_count(s); i++) {
+        buf_put_str(out, i == 0 ? STR("") : STR(", "));
+        literal_put(out, column_name(s, i));
+    }
+    buf_put_str(out, STR(")) ORDER BY indisprimary DESC, indexrelid LIMIT 1)::int2[]), false)"));
+}
+
+static bool updates(const struct connect_setup *s)
+{
+    return str_eq(s->def.on_conflict, STR("update"));
+}
+
+void connect_sql_describe(const struct connect_setup *s, struct buf *out)
+{
+    struct buf table = {0};
+    name_put(&table, s->def.table);
+    out->n = 0;
+    buf_put_str(out,
+                STR("SELECT attname, format_type(coalesce(nullif(typbasetype, 0), atttypid), -1), "
+                    "typcategory, atttypid, reltype::regtype, format_type(atttypid, atttypmod), "));
+    if (updates(s))
+        is_key_put(s, out);
+    else
+        buf_put_str(out, STR("false"));
+
+    buf_put_str(out, STR(" FROM pg_attribute JOIN pg_type t ON t.oid = atttypid "
+                         "JOIN pg_class c ON c.oid = attrelid WHERE attnum > 0 AND attrelid = "));
+    literal_put(out, buf_str(&table));
+    buf_printf(out, "::regclass%c", 0);
+    buf_deinit(&table);
+}
+
+/* ---- the insert ---- */
 
 /* A cast to a string type would cut a long value, so the assignment converts it. */
 static void value_put(const struct definition_connector *def, const struct value *v,
@@ -177,48 +221,124 @@ static void guard_put(const struct connect_column *c, struct buf *out)
                    c->name, c->type_oid);
 }
 
-static void messages_select(const struct definition_connector *def, const struct connect_table *t,
-                            struct buf *out)
+/* The value for column i, from a row m of source_put. */
+static void expression_put(const struct connect_setup *s, const struct connect_table *t, size_t i,
+                           struct buf *out)
 {
-    for (size_t i = 0; i < countof(values); i++)
-        buf_printf(out, "%s%s", i == 0 ? " (" : ", ", values[i].column);
-    for (size_t i = 0; i < countof(values); i++) {
-        buf_put_str(out, i == 0 ? STR(") SELECT ") : STR(", "));
-        value_put(def, &values[i], connect_table_find(t, str_of(values[i].column)), out);
-    }
-    buf_put_str(
-        out,
-        STR(" FROM (SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), unnest($6::text[]), "
-            "unnest($7::text[]), unnest($8::smallint[]), unnest($9::boolean[]), "
-            "unnest($10::bytea[]), unnest($11::text[])) "
-            "AS m (seq, time, topic, client, qos, retain, payload, props)" ONLY_NEW));
-    guard_put(connect_table_find(t, STR("payload")), out);
+    if (s->def.fields)
+        buf_printf(out, "m.\"%zu\"", i);
+    else
+        value_put(&s->def, &values[i], connect_table_find(t, column_name(s, i)), out);
 }
 
-static void fields_select(const struct mapping *m, const struct connect_table *t, struct buf *out)
+static void source_put(const struct connect_setup *s, const struct connect_table *t,
+                       struct buf *out)
 {
-    size_t count = mapping_field_count(m);
-    for (size_t i = 0; i < count; i++) {
-        buf_put_str(out, i == 0 ? STR(" (") : STR(", "));
-        name_put(out, mapping_field_name(m, i));
+    if (!s->def.fields) {
+        buf_put_str(out, STR("(SELECT unnest($4::bigint[]), unnest($5::timestamptz[]), "
+                             "unnest($6::text[]), unnest($7::text[]), unnest($8::smallint[]), "
+                             "unnest($9::boolean[]), unnest($10::bytea[]), unnest($11::text[])) "
+                             "AS m (seq, time, topic, client, qos, retain, payload, props)"));
+        return;
     }
-    for (size_t i = 0; i < count; i++)
-        buf_printf(out, "%sm.\"%zu\"", i == 0 ? ") SELECT " : ", ", i);
-    buf_put_str(out, STR(" FROM json_to_recordset($4::json) AS m (seq bigint"));
-    for (size_t i = 0; i < count; i++) {
-        const struct connect_column *c = connect_table_find(t, mapping_field_name(m, i));
+
+    buf_put_str(out, STR("json_to_recordset($4::json) AS m (seq bigint"));
+    for (size_t i = 0; i < column_count(s); i++) {
+        const struct connect_column *c = connect_table_find(t, column_name(s, i));
         buf_printf(out, ", \"%zu\" %s", i, c ? c->type : "text");
     }
-    buf_put_str(out, STR(")" ONLY_NEW));
-    for (size_t i = 0; i < count; i++)
-        guard_put(connect_table_find(t, mapping_field_name(m, i)), out);
+    buf_put_u8(out, ')');
 }
 
-void connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
+static bool is_key(const struct connect_setup *s, const struct connect_table *t, size_t i)
+{
+    const struct connect_column *c = connect_table_find(t, column_name(s, i));
+    return c && c->is_key;
+}
+
+static size_t key_count(const struct connect_setup *s, const struct connect_table *t)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < column_count(s); i++)
+        count += is_key(s, t, i);
+    return count;
+}
+
+static void key_expressions_put(const struct connect_setup *s, const struct connect_table *t,
+                                struct buf *out)
+{
+    for (size_t i = 0, count = 0; i < column_count(s); i++) {
+        if (!is_key(s, t, i))
+            continue;
+        buf_put_str(out, count++ == 0 ? STR("") : STR(", "));
+        expression_put(s, t, i, out);
+    }
+}
+
+/* A statement cannot update a row twice, so it takes the last record of each key. A key with a null
+ * equals no other one. */
+static void latest_source_put(const struct connect_setup *s, const struct connect_table *t,
+                              struct buf *out)
+{
+    buf_put_str(out, STR("(SELECT * FROM (SELECT *, row_number() OVER (PARTITION BY "));
+    key_expressions_put(s, t, out);
+    buf_put_str(out,
+                STR(" ORDER BY n DESC) AS age FROM (SELECT *, row_number() OVER () AS n FROM "));
+    source_put(s, t, out);
+    buf_put_str(out, STR(") m) m WHERE age = 1 OR num_nulls("));
+    key_expressions_put(s, t, out);
+    buf_put_str(out, STR(") > 0 ORDER BY n) m"));
+}
+
+static void update_put(const struct connect_setup *s, const struct connect_table *t,
+                       struct buf *out)
+{
+    for (size_t i = 0, count = 0; i < column_count(s); i++) {
+        if (!is_key(s, t, i))
+            continue;
+        buf_put_str(out, count++ == 0 ? STR(" ON CONFLICT (") : STR(", "));
+        name_put(out, column_name(s, i));
+    }
+    buf_put_str(out, key_count(s, t) == column_count(s) ? STR(") DO NOTHING") : STR(") DO UPDATE"));
+
+    for (size_t i = 0, count = 0; i < column_count(s); i++) {
+        if (is_key(s, t, i))
+            continue;
+        buf_put_str(out, count++ == 0 ? STR(" SET ") : STR(", "));
+        name_put(out, column_name(s, i));
+        buf_put_str(out, STR(" = excluded."));
+        name_put(out, column_name(s, i));
+    }
+}
+
+static void select_put(const struct connect_setup *s, const struct connect_table *t,
+                       struct buf *out)
+{
+    for (size_t i = 0; i < column_count(s); i++) {
+        buf_put_str(out, i == 0 ? STR(" SELECT ") : STR(", "));
+        expression_put(s, t, i, out);
+    }
+
+    buf_put_str(out, STR(" FROM "));
+    if (updates(s))
+        latest_source_put(s, t, out);
+    else
+        source_put(s, t, out);
+
+    buf_put_str(out, STR(ONLY_NEW));
+    for (size_t i = 0; i < column_count(s); i++)
+        if (s->def.fields || str_eq(column_name(s, i), STR("payload")))
+            guard_put(connect_table_find(t, column_name(s, i)), out);
+}
+
+bool connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
                         struct buf *out)
 {
     const struct definition_connector *def = &s->def;
     out->n = 0;
+    if (updates(s) && key_count(s, t) == 0)
+        return false;
+
     buf_put_str(out, STR("WITH p AS (UPDATE "));
     position_table_put(out, def->table);
     buf_put_str(out,
@@ -227,11 +347,19 @@ void connect_sql_insert(const struct connect_setup *s, const struct connect_tabl
     literal_put(out, def->table);
     buf_put_str(out, STR(" RETURNING " MAKE_DURABLE ") INSERT INTO "));
     name_put(out, def->table);
-    if (def->fields)
-        fields_select(s->mapping, t, out);
-    else
-        messages_select(def, t, out);
+    for (size_t i = 0; i < column_count(s); i++) {
+        buf_put_str(out, i == 0 ? STR(" (") : STR(", "));
+        name_put(out, column_name(s, i));
+    }
+    buf_put_u8(out, ')');
+    select_put(s, t, out);
+
+    if (updates(s))
+        update_put(s, t, out);
+    else if (str_eq(def->on_conflict, STR("skip")))
+        buf_put_str(out, STR(" ON CONFLICT DO NOTHING"));
     buf_put_u8(out, 0);
+    return true;
 }
 
 void connect_sql_try_field(const struct connect_column *c, size_t field, struct buf *out)

@@ -37,9 +37,12 @@ void connect_sql_limit(const struct definition_connector *def, struct buf *out);
 void connect_sql_is_used(const struct definition_connector *def, struct buf *out);
 
 /* Returns a connect_column for each column of the table. */
-void connect_sql_describe(const struct definition_connector *def, struct buf *out);
-/* Also advances the position, and fails unless that was CONNECT_SQL_AFTER. */
-void connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
-                        struct buf *out);
+void connect_sql_describe(const struct connect_setup *s, struct buf *out);
+/* Tells whether the insert gives this column a value. */
+bool connect_sql_fills(const struct connect_setup *s, struct str column);
+/* Also advances the position, and fails unless that was CONNECT_SQL_AFTER. False: the table lacks the key
+ * for an update, and *out is empty. */
+must_use bool connect_sql_insert(const struct connect_setup *s, const struct connect_table *t,
+                                 struct buf *out);
 /* Fails if a value of this field does not fit its column. The rows are its only parameter. */
 void connect_sql_try_field(const struct connect_column *c, size_t field, struct buf *out);

@@ -2,7 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0
  *
  * During an examination the target has one item at a time: the first one, then probes, and after a wait
- * the first one again. */
+ * the first one again. A probe is one of the items, or a message behind them that the scout has found. */
 #pragma once
 
 #include "connect/receiver.h"
@@ -13,6 +13,9 @@ struct connect_triage_ops {
     void (*recall)(void *arg);
     void (*confirm)(void *arg, struct connect_item *item);
     void (*report)(void *arg, const struct connect_result *fault); /* NULL: none any more */
+    /* Looks for a probe behind the items, and later passes it to connect_triage_offer. */
+    void (*scout)(void *arg, bool may_overtake);
+    void (*scout_end)(void *arg); /* the examination is over */
 };
 
 /* Zero it, and set the first fields. */
@@ -28,10 +31,18 @@ struct connect_triage {
     struct connect_plan plan;
     size_t probe_count; /* of this round */
     usec_t failed_time, repeat_time;
+    struct connect_item *scouted;               /* NULL: none waits */
+    uint64_t delivered_queue_id, delivered_seq; /* the target has this message, which was scouted */
 };
 
 /* The item is the last one of `items`. */
 void connect_triage_add(struct connect_triage *t, struct connect_item *item);
+
+/* The scout keeps the item until its next search. */
+void connect_triage_offer(struct connect_triage *t, struct connect_item *item);
+
+/* The target has taken some records of an item that it had rejected. */
+void connect_triage_note_records_passed(struct connect_triage *t);
 
 /* Each item leaves the target with one of these. */
 void connect_triage_pass(struct connect_triage *t, struct connect_item *item);

@@ -107,7 +107,7 @@ static void batch_put(struct buf *out, const struct connect_batch *b, struct str
             line_put(out, b->item[i]);
             buf_put_u8(out, end);
         }
-        for (rest = b->item[i]->mapped.view; mapping_record_next(&rest, &record);) {
+        for (rest = connect_batch_records(b, i); mapping_record_next(&rest, &record);) {
             buf_put_str(out, record.text);
             buf_put_u8(out, end);
         }
@@ -163,6 +163,17 @@ static void signatures_put(struct buf *b, struct str keys, struct str head, stru
     buf_deinit(&quoted);
 }
 
+static void part_id_put(struct buf *id, struct str part)
+{
+    struct mapping_record first = {0};
+    (void)mapping_record_next(&part, &first);
+    struct mapping_record last = first;
+    while (mapping_record_next(&part, &last))
+        continue;
+    buf_printf(id, "-%llu-to-%llu", (unsigned long long)first.number,
+               (unsigned long long)last.number);
+}
+
 /* A batch that is cut differently has another identifier. */
 static void identity_put(struct connect_webhook *w, const struct connect_batch *b,
                          uint64_t record_number, struct str keys, uint64_t now_sec)
@@ -173,6 +184,8 @@ static void identity_put(struct connect_webhook *w, const struct connect_batch *
         buf_printf(&id, "test-%llu", (unsigned long long)now_sec);
     else
         buf_put_str(&id, connect_item_id(b->item[0], record_number, text));
+    if (b->part.n > 0 && record_number == 0)
+        part_id_put(&id, b->part);
     if (b->count > 1)
         buf_printf(&id, "-%llu-%zu", (unsigned long long)b->item[b->count - 1]->seq, b->count);
     buf_printf(&w->headers, "webhook-id: %.*s%cwebhook-timestamp: %llu%c", STR_ARG(buf_str(&id)), 0,
@@ -184,27 +197,18 @@ static void identity_put(struct connect_webhook *w, const struct connect_batch *
 }
 
 /* The payload, or the first record that the target has not confirmed. */
-static struct mapping_record record_of(struct connect_webhook *w, const struct connect_item *item)
+static struct mapping_record record_of(struct connect_webhook *w, const struct connect_batch *b)
 {
+    const struct connect_item *item = b->item[0];
     struct mapping_record record = {.text = item->msg->payload};
     if (item->verdict == MAPPING_UNCHANGED)
         return record;
-    struct str rest =
-        str_view(item->mapped.p + item->confirmed_len, item->mapped.n - item->confirmed_len);
+
+    struct str all = connect_batch_records(b, 0);
+    struct str rest = str_view(all.p + item->confirmed_len, all.n - item->confirmed_len);
     (void)mapping_record_next(&rest, &record);
     w->left_len = rest.n;
     return record;
-}
-
-/* A dead letter must not have sent some of its records. */
-static bool urls_check(struct connect_webhook *w, const struct mapping *m, struct str url,
-                       const struct connect_item *item)
-{
-    struct mapping_record record;
-    for (struct str rest = item->mapped.view; mapping_record_next(&rest, &record); w->url.n = 0)
-        if (!mapping_url_put(m, url, item->msg->topic, record.values, &w->url, w->refusal))
-            return false;
-    return true;
 }
 
 static struct str content_type_of(const struct connect_setup *s, struct str of_message)
@@ -226,9 +230,8 @@ bool connect_webhook_init(struct connect_webhook *w, const struct connect_setup 
     const struct connect_item *single =
         b->count > 0 && definition_connector_is_single(&s->def) ? b->item[0] : NULL;
     *w = (struct connect_webhook){.body = STR("")};
-    struct mapping_record record = single ? record_of(w, single) : (struct mapping_record){0};
-    if ((single && single->confirmed_len == 0 && !urls_check(w, s->mapping, url, single)) ||
-        !mapping_url_put(s->mapping, url, single ? single->msg->topic : STR("test"), record.values,
+    struct mapping_record record = single ? record_of(w, b) : (struct mapping_record){0};
+    if (!mapping_url_put(s->mapping, url, single ? single->msg->topic : STR("test"), record.values,
                          &w->url, w->refusal))
         return false;
     if (b->count == 0) {

@@ -87,14 +87,19 @@ static void answer_put(const struct codec_json *j, struct buf *out)
         buf_printf(out, "position %llu", number_of(j, "position"));
         line_put(out, ", topic ", text_of(j, "topic"));
     }
-    if (GET(j, "reason"))
+    if (GET(j, "unfit")) {
+        buf_printf(out, "dead letter for %llu of its items", number_of(j, "unfit"));
+        line_put(out, ": ", text_of(j, "reason"));
+    } else if (GET(j, "reason")) {
         line_put(out,
                  str_eq(result, STR("skipped"))      ? "skipped: "
                  : str_eq(result, STR("deadLetter")) ? "dead letter: "
                                                      : "not exported: ",
                  text_of(j, "reason"));
-    else if (str_eq(result, STR("unchanged")))
+    } else if (str_eq(result, STR("unchanged"))) {
         buf_put_str(out, STR("exported with its payload unchanged\n"));
+    }
+
     for (size_t i = 0; i < codec_json_count(records); i++) {
         if (GET(codec_json_at(records, i), "url"))
             line_put(out, "POST ", text_of(codec_json_at(records, i), "url"));
@@ -119,7 +124,8 @@ int ctl_preview(const struct ctl_options *o, int argc, char **arg)
         (o->is_json ? codec_json_print : answer_put)(answer, &out);
         buf_put(&out, "\n", o->is_json);
         fwrite(out.p, 1, out.n, stdout);
-        code = str_eq(text_of(answer, "result"), STR("deadLetter")) ? CTL_EXIT_REFUSED : 0;
+        if (GET(answer, "unfit") || str_eq(text_of(answer, "result"), STR("deadLetter")))
+            code = CTL_EXIT_REFUSED;
     }
     codec_json_free(answer);
     buf_deinit(&out);

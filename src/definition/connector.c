@@ -87,7 +87,13 @@ bool definition_connector_has_later_key(const struct codec_json *j)
     for (size_t i = 0; i < countof(key); i++)
         if (codec_json_get(j, key[i]))
             return true;
-    return false;
+    return definition_connector_has_format_6_key(j);
+}
+
+bool definition_connector_has_format_6_key(const struct codec_json *j)
+{
+    return codec_json_get(j, "onConflict") || codec_json_get(j, "maxRetryAfter") ||
+           (codec_json_get(j, "maxRate") && table_of(j).kind == HTTP);
 }
 
 /* ---- addresses ---- */
@@ -224,6 +230,8 @@ static const char *http_check(const struct definition_connector *c)
 {
     if (c->content_type.n > 0 && !has(c->content_type, "/"))
         return "contentType must be a media type, such as application/json";
+    if (codec_json_get(c->json, "ratePeriod") && c->rate_max == 0)
+        return "ratePeriod needs a maxRate";
     if (c->proxy.n == 0)
         return c->proxy_login_file.n > 0 ? "proxyLoginFile needs a proxy" : NULL;
     if (has(c->proxy, "@"))
@@ -431,6 +439,28 @@ static bool patch_check(const struct definition_change *change,
     return definition_name_check(change->name, DEFINITION_CONNECTOR_NAME_MAX, error);
 }
 
+/* A stored definition may have these mistakes. It keeps running, and takes edits of other keys. */
+static bool texts_review(const struct definition_connector *c, const struct mapping *m,
+                         const struct codec_json *patch, char *error)
+{
+    const struct {
+        const char *key;
+        struct str text;
+        enum mapping_takes takes;
+    } texts[] = {{"body", c->body, MAPPING_TAKES_SOURCES},
+                 {"measurement", c->measurement, MAPPING_TAKES_SOURCES},
+                 {"url", c->kind == HTTP ? c->url : STR(""), MAPPING_TAKES_FIELDS},
+                 {"table", c->table, MAPPING_TAKES_NONE},
+                 {"deadLetterTopic", c->dead_letter_topic, MAPPING_TAKES_NONE}};
+    for (size_t i = 0; i < countof(texts); i++)
+        if (codec_json_get(patch, texts[i].key) &&
+            !mapping_braces_review(m, texts[i].key, texts[i].text, texts[i].takes, error))
+            return false;
+
+    bool has_condition = codec_json_get(patch, "where") || codec_json_get(patch, "field");
+    return !has_condition || mapping_conditions_review(m, error);
+}
+
 bool definition_connector_merge(const struct definition_change *change, struct buf *out,
                                 char out_error[DEFINITION_ERROR_MAX])
 {
@@ -442,7 +472,7 @@ bool definition_connector_merge(const struct definition_change *change, struct b
                     definition_merge(&t, old.json, change->patch, &merged, out_error);
     definition_connector_init(&c, is_valid ? buf_str(&merged) : STR(""));
     struct mapping *mapping = is_valid ? definition_connector_mapping_new(&c, out_error) : NULL;
-    is_valid = mapping != NULL;
+    is_valid = mapping != NULL && texts_review(&c, mapping, change->patch, out_error);
     mapping_free(mapping);
     const char *why = is_valid ? kind_check(&c) : NULL;
     if (why)

@@ -27,11 +27,12 @@ struct definition_connector {
     struct str local_user, local_password_file, dead_letter_topic, url, url_file;
     struct str password_file, ca_file, cert_file, key_file, secret_file, headers_file;
     struct str proxy, proxy_login_file, content_type, each, body, measurement;
-    struct str brokers, topic, properties_file, table, payload_type;
+    struct str brokers, topic, properties_file, table, payload_type, on_conflict;
     struct str protocol, client_id, user, alpn, server_name, state_topic;
     uint64_t timeout_sec, batch_max, batch_wait_ms, connection_max, keep_alive_sec,
         session_expiry_sec;
-    uint64_t qos_max, packet_len_max, per_sec_max, in_flight_max, hop_max, pause_sec_max;
+    uint64_t qos_max, packet_len_max, in_flight_max, hop_max, pause_sec_max;
+    uint64_t rate_max, rate_period_sec, retry_after_sec_max;
     bool is_disabled, is_clean, tries_private, sends_retain;
 };
 
@@ -57,6 +58,9 @@ bool definition_connector_is_single(const struct definition_connector *c);
 
 /* Tells whether a definition or patch has a key that the programs of data format 4 ignore. */
 bool definition_connector_has_later_key(const struct codec_json *j);
+
+/* Tells whether a definition has a key that the programs of data format 5 do not know. */
+bool definition_connector_has_format_6_key(const struct codec_json *j);
 
 /* The i-th value of the key url; empty after the last. */
 struct str definition_connector_url(const struct definition_connector *c, size_t i);

@@ -114,14 +114,26 @@ void definition_incoming_put(struct buf *props)
 
 /* ---- reading ---- */
 
-bool definition_incoming_take(struct str *props)
+static bool take_if_last(struct str *props, struct str wanted, struct str *out_value)
 {
-    for (struct str rest = *props, name, value; codec_mqtt_user_next(&rest, &name, &value);)
-        if (rest.n == 0 && str_eq(name, STR(INCOMING))) {
+    for (struct str rest = *props, name; codec_mqtt_user_next(&rest, &name, out_value);)
+        if (rest.n == 0 && str_eq(name, wanted)) {
             props->n = (size_t)(name.p - props->p) - PROP_HEAD_LEN;
             return true;
         }
     return false;
+}
+
+bool definition_incoming_take(struct str *props)
+{
+    struct str ignored;
+    return take_if_last(props, STR(INCOMING), &ignored);
+}
+
+struct str definition_selection_take(struct str *props)
+{
+    struct str value;
+    return take_if_last(props, STR(DEFINITION_PROP_SELECTION), &value) ? value : STR("");
 }
 
 bool definition_has_died_in(struct str props, struct str queue)

@@ -36,6 +36,11 @@ bool definition_has_died_in(struct str props, struct str queue);
 void definition_incoming_put(struct buf *props);
 bool definition_incoming_take(struct str *props);
 
+/* If a part of a message has been exported, its dead letter names the other items in the last property of
+ * the message. A retry keeps that. definition_selection_take removes it; empty: there is none. */
+#define DEFINITION_PROP_SELECTION "bilrost-items"
+struct str definition_selection_take(struct str *props);
+
 bool definition_props_have_reserved(struct str props);
 /* Appends all other properties. */
 void definition_props_put_unreserved(struct buf *out, struct str props);

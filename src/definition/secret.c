@@ -19,7 +19,7 @@ static const struct {
 static const char *const public_texts[] = {
     "kind",  "tenant",  "id",       "filter",      "localUser",   "deadLetterTopic", "stateTopic",
     "field", "each",    "tag",      "measurement", "contentType", "brokers",         "topic",
-    "table", "payload", "protocol", "alpn",        "serverName",
+    "table", "payload", "protocol", "alpn",        "serverName",  "onConflict",
 };
 
 static bool has_suffix(struct str text, struct str suffix)

@@ -24,11 +24,15 @@ static void values_put(const struct mapping_run *run, struct buf *out)
 }
 
 /* Moves the scratch buffer to the records. */
-static bool part_end(struct mapping_result *r)
+static bool part_end(struct mapping_run *run)
 {
-    if (r->records.n + r->scratch.n > MAPPING_BYTES_MAX)
+    struct mapping_result *r = run->result;
+    if (run->unused_len + r->records.n + r->scratch.n > MAPPING_BYTES_MAX) {
+        run->is_unfit = true;
         return mapping_fail(r->reason, "its records have more than %d MiB",
                             MAPPING_BYTES_MAX >> 20);
+    }
+
     buf_put_sized(&r->records, buf_str(&r->scratch));
     r->scratch.n = 0;
     return true;
@@ -41,16 +45,15 @@ static bool record_put(struct mapping_run *run)
     for (size_t i = 0; i < run->mapping->field_count; i++)
         if (!mapping_field_read(run, i))
             return false;
-    r->count++;
     r->scratch.n = 0;
     buf_put_varint(&r->records, run->number);
     if (conf->measurement.n == 0 && !conf->is_for_table)
         mapping_body_put(run, &r->scratch);
-    if ((conf->measurement.n > 0 && !mapping_point_put(run, &r->scratch)) || !part_end(r))
+    if ((conf->measurement.n > 0 && !mapping_point_put(run, &r->scratch)) || !part_end(run))
         return false;
     if (conf->is_for_table || conf->is_single)
         values_put(run, &r->scratch);
-    return part_end(r);
+    return part_end(run);
 }
 
 static enum mapping_verdict item_map(struct mapping_run *run)
@@ -63,7 +66,61 @@ static enum mapping_verdict item_map(struct mapping_run *run)
         return verdict;
     if (!mapping_has_records(run->mapping))
         return MAPPING_UNCHANGED;
-    return record_put(run) ? MAPPING_RECORDS : MAPPING_UNFIT;
+    if (!record_put(run))
+        return MAPPING_UNFIT;
+    run->result->count++;
+    return MAPPING_RECORDS;
+}
+
+/* An item that a retry does not select is mapped all the same, as later ones may depend on it. */
+static enum mapping_verdict array_item_map(struct mapping_run *run, bool is_selected)
+{
+    struct mapping_result *r = run->result;
+    size_t kept_len = r->records.n, kept_count = r->count;
+    enum mapping_verdict verdict = MAPPING_RECORDS;
+    if (str_eq(run->mapping->conf.each, STR("senml")))
+        verdict = mapping_senml_resolve(run);
+    if (verdict == MAPPING_RECORDS)
+        verdict = item_map(run);
+    if (verdict == MAPPING_SKIPPED || (verdict == MAPPING_RECORDS && is_selected))
+        return verdict;
+
+    /* Each of 10,000 items could copy a long value of the message before it fails. */
+    run->unused_len += r->records.n - kept_len + (verdict == MAPPING_UNFIT ? r->scratch.n : 0);
+    run->is_unfit |= run->unused_len > MAPPING_BYTES_MAX;
+    r->records.n = kept_len;
+    r->count = kept_count;
+    return is_selected ? verdict : MAPPING_SKIPPED;
+}
+
+/* False: the message is unfit, as a whole or because no item fits. */
+static bool array_map(struct mapping_run *run, struct str array)
+{
+    struct mapping_result *r = run->result;
+    struct mapping_items selection;
+    bool takes_all = !mapping_items_parse(run->in->selection, run->mapping->conf.each, &selection);
+    char first_reason[MAPPING_ERROR_MAX] = "";
+
+    str_copy(r->reason, sizeof r->reason, STR("the array is empty"));
+    while (mapping_scan_next(&array, &run->item)) {
+        if (++run->number > MAPPING_RECORDS_MAX)
+            return mapping_fail(r->reason, "each: the array has more than %d items",
+                                MAPPING_RECORDS_MAX);
+
+        bool is_selected = takes_all || mapping_items_have(&selection, run->number);
+        enum mapping_verdict verdict = array_item_map(run, is_selected);
+        if (run->is_unfit)
+            return false;
+        if (verdict != MAPPING_UNFIT)
+            continue;
+        if (r->unfit.count == 0)
+            str_copy(first_reason, sizeof first_reason, str_of(r->reason));
+        mapping_items_add(&r->unfit, run->number);
+    }
+
+    if (r->unfit.count > 0)
+        str_copy(r->reason, sizeof r->reason, str_of(first_reason));
+    return r->count > 0 || r->unfit.count == 0;
 }
 
 /* A missing array is unfit, or a wrong pointer would drop all messages. */
@@ -78,16 +135,7 @@ static bool items_map(struct mapping_run *run)
     if (!rest.p || rest.p[0] != '[')
         return mapping_fail(r->reason, "each: %.*s is not an array",
                             STR_ARG(mapping_excerpt(each)));
-    str_copy(r->reason, sizeof r->reason, STR("the array is empty"));
-    while (mapping_scan_next(&rest, &run->item)) {
-        if (++run->number > MAPPING_RECORDS_MAX)
-            return mapping_fail(r->reason, "each: the array has more than %d items",
-                                MAPPING_RECORDS_MAX);
-        if ((str_eq(each, STR("senml")) && !mapping_senml_resolve(run)) ||
-            item_map(run) == MAPPING_UNFIT)
-            return false;
-    }
-    return true;
+    return array_map(run, rest);
 }
 
 enum mapping_verdict mapping_apply(const struct mapping *m, const struct mapping_input *in,
@@ -97,6 +145,9 @@ enum mapping_verdict mapping_apply(const struct mapping *m, const struct mapping
     struct mapping_run run = {.mapping = m, .in = in, .result = out};
     run.value = memset(arena_alloc(&out->arena, size), 0, size);
     out->records.n = out->count = 0;
+    if (out->unfit.count > 0)
+        out->unfit = (struct mapping_items){0};
+
     enum mapping_verdict verdict = mapping_conditions_check(&run, /*of_item=*/false);
     if (verdict == MAPPING_RECORDS && m->conf.each.n == 0)
         verdict = item_map(&run);

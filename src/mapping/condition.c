@@ -2,6 +2,8 @@
 #include "base/text.h"
 #include "mapping/mapping_priv.h"
 
+#define DIGITS_MAX 309 /* of a double */
+
 enum order { BELOW = 1, EQUAL = 2, ABOVE = 4, OTHER = 8, UNEQUAL = BELOW | ABOVE | OTHER };
 
 static size_t span_without(struct str text, const char *set)
@@ -44,6 +46,21 @@ static bool is_doubtful(struct str word)
     return span_without(word, "+#") < word.n;
 }
 
+static bool is_text_field(const struct mapping_field *f)
+{
+    return f->type == MAPPING_AS_TEXT || f->type == MAPPING_AS_BASE64;
+}
+
+/* The identifier 24e1241234567890 reads as a number, but as none that a device measures. */
+static bool is_meant_as_text(const struct mapping_field *f, const struct mapping_condition *c)
+{
+    struct mapping_number n;
+    if (c->constant.kind == MAPPING_NULL || needs_order(c))
+        return false;
+    return is_text_field(f) || (f->type == MAPPING_AS_ANY && c->constant.kind == MAPPING_NUMBER &&
+                                mapping_number_parse(c->constant.text, &n) && n.point > DIGITS_MAX);
+}
+
 /* A condition that never holds drops all messages, so a doubtful constant is refused. */
 static const char *constant_parse(struct mapping *m, struct str text, struct mapping_condition *c)
 {
@@ -66,6 +83,8 @@ static const char *constant_parse(struct mapping *m, struct str text, struct map
                    ? NULL
                    : "a time is compared with one such as 2026-05-01T14:30:00Z";
     }
+    if (is_meant_as_text(&m->field[c->field], c))
+        c->constant.kind = MAPPING_TEXT;
     if (c->constant.kind == MAPPING_NUMBER && mapping_number_parse(c->constant.text, &c->number))
         return NULL;
     if (!is_json && is_doubtful(text))
@@ -95,12 +114,26 @@ bool mapping_condition_parse(struct mapping *m, struct str text, struct mapping_
     return !why || mapping_fail(error, "where=%.*s: %s", STR_ARG(out->text), why);
 }
 
+bool mapping_conditions_review(const struct mapping *m, char out_error[MAPPING_ERROR_MAX])
+{
+    for (size_t i = 0; i < m->condition_count; i++) {
+        const struct mapping_condition *c = &m->condition[i];
+        if (needs_order(c) && is_text_field(&m->field[c->field]))
+            return mapping_fail(
+                out_error,
+                "where=%.*s: a text has no order; give the field the type float, or "
+                "compare its source",
+                STR_ARG(c->text));
+    }
+    return true;
+}
+
 static enum order order_of(int difference)
 {
     return difference < 0 ? BELOW : difference > 0 ? ABOVE : EQUAL;
 }
 
-/* The value takes the type of the constant: a level of a topic may be a number, and "ON" is true.
+/* The constant has the type of its field. Without one, the value takes that of the constant: a level of a topic may be a number, and "ON" is true.
  * 0: the value is missing, and no comparison holds. */
 static unsigned compare(const struct mapping_condition *c, struct mapping_value v,
                         struct mapping_result *r)

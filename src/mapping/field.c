@@ -60,6 +60,12 @@ static bool source_parse(struct str text, struct mapping_field *f)
     return mapping_is_pointer(f->key);
 }
 
+bool mapping_is_source(struct str text)
+{
+    struct mapping_field ignored = {0};
+    return source_parse(text, &ignored);
+}
+
 static void append(struct mapping *m, const struct mapping_field *f)
 {
     m->field = mem_grow(m->field, &m->field_cap, m->field_count + 1, sizeof *f);
@@ -241,6 +247,7 @@ bool mapping_field_fail(struct mapping_run *run, size_t i, const char *why)
     char item[32] = "";
     if (f->source == MAPPING_FROM_ITEM)
         (void)snprintf(item, sizeof item, " of item %llu", (unsigned long long)run->number);
+    run->is_unfit |= !mapping_field_varies(f);
     run->value[i].text.p = NULL; /* a further condition must not use it */
     return mapping_fail(run->result->reason, "field %.*s%s: \"%.*s%s\" %s",
                         STR_ARG(mapping_excerpt(f->name)), item, STR_ARG(shown),

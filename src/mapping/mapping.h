@@ -29,6 +29,12 @@ struct mapping *mapping_new(const struct mapping_conf *conf,
 /* Accepts NULL; returns NULL. */
 struct mapping *mapping_free(struct mapping *m);
 
+/* These two refuse likely mistakes in a new value, which mapping_new accepts. */
+enum mapping_takes { MAPPING_TAKES_NONE, MAPPING_TAKES_FIELDS, MAPPING_TAKES_SOURCES };
+must_use bool mapping_braces_review(const struct mapping *m, const char *key, struct str text,
+                                    enum mapping_takes takes, char out_error[MAPPING_ERROR_MAX]);
+must_use bool mapping_conditions_review(const struct mapping *m, char out_error[MAPPING_ERROR_MAX]);
+
 /* False: it at most skips messages. */
 bool mapping_has_records(const struct mapping *m);
 size_t mapping_field_count(const struct mapping *m);
@@ -37,7 +43,17 @@ struct str mapping_field_name(const struct mapping *m, size_t i);
 struct mapping_input {
     const struct codec_msg *msg;
     uint64_t queue_id, seq, time_ms;
+    struct str selection; /* of mapping_items_put: only these items give records. Empty: all */
 };
+
+/* Some items of a message, by their numbers. */
+struct mapping_items {
+    size_t count;
+    uint8_t bits[MAPPING_RECORDS_MAX / 8 + 1];
+};
+void mapping_items_add(struct mapping_items *items, uint64_t number);
+/* Appends a text such as "2,5-7 of /readings". each: the value of that key. */
+void mapping_items_put(struct buf *out, const struct mapping_items *items, struct str each);
 
 /* The identifier of a message, or with a number above 0 that of its record. */
 #define MAPPING_ID_MAX 64
@@ -49,7 +65,8 @@ enum mapping_verdict { MAPPING_UNCHANGED, MAPPING_RECORDS, MAPPING_SKIPPED, MAPP
 struct mapping_result {
     struct buf records; /* for mapping_record_next */
     size_t count;
-    char reason[MAPPING_ERROR_MAX]; /* why it is skipped or unfit */
+    struct mapping_items unfit;     /* with MAPPING_RECORDS: the items that give none */
+    char reason[MAPPING_ERROR_MAX]; /* why it is skipped or unfit, or the first of those items */
     struct arena arena;
     struct buf scratch;
 };

@@ -135,6 +135,8 @@ struct mapping_run {
     struct str senml[10];        /* the tokens of the bases so far, and of the item */
     struct buf resolved;
     struct map points; /* hashes of their tags and times */
+    bool is_unfit;     /* the whole message, not only this item */
+    size_t unused_len; /* of records that were made and not kept */
 };
 
 /* ---- field.c ---- */
@@ -145,6 +147,7 @@ size_t mapping_field_find(const struct mapping *m, struct str name);
 /* Finds a field, or adds one for a source. key: for the error. */
 must_use bool mapping_field_resolve(struct mapping *m, const char *key, struct str name,
                                     size_t *out, char *error);
+bool mapping_is_source(struct str text);
 bool mapping_is_name_byte(char c);
 bool mapping_is_pointer(struct str text);
 bool mapping_field_is_time(const struct mapping_field *f);
@@ -158,10 +161,16 @@ must_use bool mapping_field_read(struct mapping_run *run, size_t i);
 /* why: the rest of a sentence about the value. Returns false. */
 bool mapping_field_fail(struct mapping_run *run, size_t i, const char *why);
 
+/* ---- items.c ---- */
+
+bool mapping_items_have(const struct mapping_items *items, uint64_t number);
+/* False: it is no text of mapping_items_put for this array. */
+must_use bool mapping_items_parse(struct str text, struct str each, struct mapping_items *out);
+
 /* ---- senml.c ---- */
 
-/* Replaces run->item by one to which the bases are applied. */
-must_use bool mapping_senml_resolve(struct mapping_run *run);
+/* With MAPPING_RECORDS, replaces run->item by one to which the bases are applied. */
+enum mapping_verdict mapping_senml_resolve(struct mapping_run *run) must_use;
 
 /* ---- condition.c ---- */
 

@@ -133,11 +133,13 @@ static const char *value_put(struct buf *out, struct mapping_value v, enum mappi
 static bool values_put(struct mapping_run *run, struct buf *out)
 {
     const struct mapping *m = run->mapping;
-    size_t count = 0, last = 0;
+    size_t count = 0, last = SIZE_MAX;
     for (size_t i = 0; i < m->named_count; i++) {
         if (!is_value(m, i))
             continue;
-        last = i;
+        if (last == SIZE_MAX || mapping_field_varies(&m->field[i]) ||
+            !mapping_field_varies(&m->field[last]))
+            last = i; /* the error names a field of the item if there is one */
         if (run->value[i].kind == MAPPING_NULL)
             continue;
         key_put(out, count++ > 0 ? ',' : ' ', m->field[i].name);
@@ -183,9 +185,11 @@ static bool item_note(struct mapping_run *run, uint64_t hash)
 bool mapping_point_put(struct mapping_run *run, struct buf *out)
 {
     int64_t ns = time_of(run);
-    if (!measurement_put(run, out) || !tags_put(run, out) ||
-        (run->number > 0 && !item_note(run, hash_str(buf_str(out), hash_u64((uint64_t)ns)))) ||
-        !values_put(run, out))
+    if (!measurement_put(run, out) || !tags_put(run, out))
+        return false;
+
+    uint64_t hash = run->number > 0 ? hash_str(buf_str(out), hash_u64((uint64_t)ns)) : 0;
+    if (!values_put(run, out) || (run->number > 0 && !item_note(run, hash)))
         return false;
     buf_printf(out, " %lld", (long long)ns);
     return true;

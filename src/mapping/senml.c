@@ -19,19 +19,25 @@ static enum label label_of(struct str name)
     return i;
 }
 
-/* Notes the members with these labels, and appends the others. A base lasts until the next one. */
-static void members_sort(struct mapping_run *run, struct buf *out)
+/* Notes the members with these labels, and appends the others. A base lasts until the next one.
+ * True: the item has bases and nothing else. */
+static bool members_sort(struct mapping_run *run, struct buf *out)
 {
+    size_t count = 0, base_count = 0;
     for (enum label i = N; i < LABEL_COUNT; i += 2)
         run->senml[i] = (struct str){0};
+
     for (struct str rest = run->item, name, value;
-         mapping_scan_next(&rest, &name) && mapping_scan_next(&rest, &value);) {
-        enum label i = label_of(mapping_scan_text(name, &run->result->scratch));
+         mapping_scan_next(&rest, &name) && mapping_scan_next(&rest, &value); count++) {
+        struct str text = mapping_scan_text(name, &run->result->scratch);
+        enum label i = label_of(text);
+        base_count += i < LABEL_COUNT ? i % 2 == 0 : str_eq(text, STR("bver"));
         if (i < LABEL_COUNT)
             run->senml[i] = value.p[0] == 'n' ? (struct str){0} : value;
         else
             buf_printf(out, "%.*s:%.*s,", STR_ARG(name), STR_ARG(value));
     }
+    return count > 0 && base_count == count;
 }
 
 static void member_put(struct buf *out, enum label i, struct str token)
@@ -46,7 +52,10 @@ static bool sum_put(struct buf *out, const struct str *member, enum label i)
     bool has_both = member[i].p && member[i - 1].p;
     if (has_both && !mapping_number_add(member[i - 1], member[i], sum))
         return false;
-    member_put(out, i, has_both ? str_of(sum) : member[i]);
+
+    /* Beside a Base Sum, a missing Sum is zero. A Base Value needs a Value (section 4.5.4). */
+    struct str alone = i == S && !member[S].p ? member[BS] : member[i];
+    member_put(out, i, has_both ? str_of(sum) : alone);
     return true;
 }
 
@@ -76,27 +85,34 @@ static bool has_long_base(const struct str *member)
     return false;
 }
 
-bool mapping_senml_resolve(struct mapping_run *run)
+enum mapping_verdict mapping_senml_resolve(struct mapping_run *run)
 {
     const struct str *member = run->senml;
     struct buf *out = &run->resolved;
     out->n = 0;
     buf_put_u8(out, '{');
-    if (run->item.p[0] == '{')
-        members_sort(run, out);
+    if (run->item.p[0] == '{' && members_sort(run, out)) {
+        mapping_fail(run->result->reason, "item %llu has only bases",
+                     (unsigned long long)run->number);
+        return MAPPING_SKIPPED;
+    }
+
     const char *why = run->item.p[0] != '{'      ? "it is not an object"
                       : has_long_base(member)    ? "a base is too long"
                       : !time_put(run, out)      ? "t cannot be added to bt"
                       : !sum_put(out, member, V) ? "v cannot be added to bv"
                       : !sum_put(out, member, S) ? "s cannot be added to bs"
                                                  : NULL;
-    if (why)
-        return mapping_fail(run->result->reason, "each: item %llu is not SenML: %s",
-                            (unsigned long long)run->number, why);
+    if (why) {
+        mapping_fail(run->result->reason, "each: item %llu is not SenML: %s",
+                     (unsigned long long)run->number, why);
+        return MAPPING_UNFIT;
+    }
+
     member_put(out, BN, member[BN].p ? member[BN] : STR("\"\""));
     member_put(out, N, member[N].p ? member[N] : STR("\"\""));
     member_put(out, U, member[U].p ? member[U] : member[BU]);
     out->p[out->n - 1] = '}';
     run->item = buf_str(out);
-    return true;
+    return MAPPING_RECORDS;
 }

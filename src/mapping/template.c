@@ -1,21 +1,50 @@
 /* Texts with placeholders: bodies and URLs.  SPDX-License-Identifier: Apache-2.0 */
 #include "base/escape.h"
 #include "base/mem.h"
+#include "base/text.h"
 #include "mapping/mapping_priv.h"
 
-/* Removes all up to the end of the next {NAME}. Other braces are text. */
-static bool placeholder_next(struct str *rest, struct str *out_before, struct str *out_name)
+/* Removes all up to the end of the next pair of braces that has neither braces nor quotes in it. */
+static bool braces_next(struct str *rest, struct str *out_inside)
 {
     for (size_t i = 0, open = SIZE_MAX; i < rest->n; i++) {
         char c = rest->p[i];
         if (c == '}' && open != SIZE_MAX && i > open + 1) {
-            *out_before = str_view(rest->p, open);
-            *out_name = str_view(rest->p + open + 1, i - open - 1);
+            *out_inside = str_view(rest->p + open + 1, i - open - 1);
             *rest = str_view(rest->p + i + 1, rest->n - i - 1);
             return true;
         }
-        if (!mapping_is_name_byte(c) && c != '.' && c != '/')
+        if (c == '{' || c == '}' || c == '"')
             open = c == '{' ? i : SIZE_MAX;
+    }
+    return false;
+}
+
+static size_t word_len(struct str text)
+{
+    size_t n = 0;
+    while (n < text.n && (mapping_is_name_byte(text.p[n]) || text.p[n] == '.' || text.p[n] == '/'))
+        n++;
+    return n;
+}
+
+/* A pointer or the name of a property may have any character, as in {/switch:0/apower}. */
+static bool is_placeholder(struct str inside, enum mapping_takes takes)
+{
+    return word_len(inside) == inside.n ||
+           (takes == MAPPING_TAKES_SOURCES && mapping_is_source(inside));
+}
+
+/* Removes all up to the end of the next {NAME}. Other braces are text. */
+static bool placeholder_next(struct str *rest, enum mapping_takes takes, struct str *out_before,
+                             struct str *out_name)
+{
+    for (struct str after = *rest; braces_next(&after, out_name);) {
+        if (!is_placeholder(*out_name, takes))
+            continue;
+        *out_before = str_view(rest->p, (size_t)(out_name->p - rest->p) - 1);
+        *rest = after;
+        return true;
     }
     return false;
 }
@@ -35,7 +64,7 @@ bool mapping_template_parse(struct mapping *m, const char *key, struct str text,
 {
     struct mapping_template *t = &m->form;
     struct mapping_part part = {.syntax = syntax};
-    for (struct str name; placeholder_next(&text, &part.before, &name);) {
+    for (struct str name; placeholder_next(&text, MAPPING_TAKES_SOURCES, &part.before, &name);) {
         part.syntax = syntax_after(part.before, part.syntax);
         if (!mapping_field_resolve(m, key, name, &part.field, error))
             return false;
@@ -134,7 +163,7 @@ static bool is_url_name(const struct mapping *m, struct str name)
 enum mapping_url mapping_url_check(const struct mapping *m, struct str url)
 {
     enum mapping_url result = MAPPING_URL_FIXED;
-    for (struct str before, name; placeholder_next(&url, &before, &name);)
+    for (struct str before, name; placeholder_next(&url, MAPPING_TAKES_FIELDS, &before, &name);)
         if (is_url_name(m, name))
             result = MAPPING_URL_VARIES;
         else if (m->field_count > 0)
@@ -163,7 +192,7 @@ bool mapping_url_put(const struct mapping *m, struct str url, struct str topic, 
                      struct buf *out, char out_error[MAPPING_ERROR_MAX])
 {
     bool is_path = true;
-    for (struct str before, name; placeholder_next(&url, &before, &name);) {
+    for (struct str before, name; placeholder_next(&url, MAPPING_TAKES_FIELDS, &before, &name);) {
         size_t field = mapping_field_find(m, name);
         bool is_field = field < m->named_count && values.n > 0;
         struct str text = is_field ? text_at(values, field) : topic;
@@ -183,5 +212,40 @@ bool mapping_url_put(const struct mapping *m, struct str url, struct str topic, 
             escape_put_percent(out, text);
     }
     buf_put_str(out, url);
+    return true;
+}
+
+/* ---- mistakes ---- */
+
+/* As in { temp }, {temp:.1f}, {float:/t} or {/a~b}. */
+static bool names_a_value(const struct mapping *m, struct str inside)
+{
+    struct str text = text_trim(inside), word = str_view(text.p, word_len(text));
+    bool has_type =
+        word.n < text.n && text.p[word.n] == ':' && mapping_type_of(word) != MAPPING_AS_ANY;
+    return has_type || mapping_is_source(word) || mapping_field_find(m, word) != SIZE_MAX;
+}
+
+/* In { /t } or {/t }, the blank is no part of the name of a member. */
+static bool is_filled(const struct mapping *m, struct str inside, enum mapping_takes takes)
+{
+    if (takes == MAPPING_TAKES_SOURCES)
+        return is_placeholder(inside, takes) && text_trim(inside).n == inside.n;
+    return takes == MAPPING_TAKES_FIELDS && is_url_name(m, inside);
+}
+
+bool mapping_braces_review(const struct mapping *m, const char *key, struct str text,
+                           enum mapping_takes takes, char out_error[MAPPING_ERROR_MAX])
+{
+    static const char *const rule[] = {
+        [MAPPING_TAKES_NONE] = "this key has no placeholders",
+        [MAPPING_TAKES_FIELDS] = "a placeholder here is {topic} or the name of a field",
+        [MAPPING_TAKES_SOURCES] =
+            "a placeholder is a field or source without blanks around it, and "
+            "without a type or format"};
+    for (struct str inside; braces_next(&text, &inside);)
+        if (names_a_value(m, inside) && !is_filled(m, inside, takes))
+            return mapping_fail(out_error, "%s: {%.*s} would not be replaced: %s", key,
+                                STR_ARG(mapping_excerpt(inside)), rule[takes]);
     return true;
 }

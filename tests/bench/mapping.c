@@ -24,7 +24,8 @@ static void measure(const char *what, struct mapping_conf conf)
     struct mapping *m = mapping_new(&conf, r.reason);
     double began = bench_cpu();
     for (uint64_t i = 0; i < COUNT; i++)
-        must(mapping_apply(m, &(struct mapping_input){&msg, 1, i, i}, &r) == MAPPING_RECORDS);
+        must(mapping_apply(m, &(struct mapping_input){&msg, 1, i, i, STR("")}, &r) ==
+             MAPPING_RECORDS);
     bench_line(what, (bench_cpu() - began) * 1e6 / COUNT, "us (target: 10)");
     mapping_result_deinit(&r);
     mapping_free(m);

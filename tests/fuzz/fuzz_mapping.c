@@ -14,7 +14,8 @@ static void records_check(const struct definition_connector *c, struct str paylo
     struct buf url = {0};
     struct codec_msg msg = {.topic = STR("a/007/\" ,"), .payload = payload};
     struct mapping *m = definition_connector_mapping_new(c, r.reason);
-    enum mapping_verdict verdict = mapping_apply(m, &(struct mapping_input){&msg, 1, 2, 3}, &r);
+    enum mapping_verdict verdict =
+        mapping_apply(m, &(struct mapping_input){&msg, 1, 2, 3, STR("")}, &r);
     must((verdict == MAPPING_RECORDS) == (r.count > 0) &&
          (verdict < MAPPING_SKIPPED || r.reason[0]));
     for (struct str rest = buf_str(&r.records), token; mapping_record_next(&rest, &record);

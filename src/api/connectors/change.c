@@ -112,14 +112,21 @@ static void definition_store(struct change *c, struct str old)
     definition_put_without_secrets(&c->record.request->audit_values, c->record.patch);
     c->record.request->is_unchanged = str_eq(old, buf_str(&c->definition));
     definition_connector_init(&connector, buf_str(&c->definition));
-    if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue, error))
+    if (definition_connector_has_format_6_key(connector.json) &&
+        !api_require_upgraded(c->record.request, FORMAT_CAN_CONNECTOR_LIMITS)) {
+        change_release(c);
+        api_record_change_free(&c->record);
+    } else if (!definition_connector_queue_merge(&connector, str_of(c->queue), STR(""), &queue,
+                                                 error)) {
         change_end(c, 400, error);
-    else if (c->record.must_be_new)
+    } else if (c->record.must_be_new) {
         queue_declare(c, record_write);
-    else if (str_eq(old, buf_str(&c->definition))) /* completes an interrupted change */
+    } else if (str_eq(old, buf_str(&c->definition))) { /* completes an interrupted change */
         queue_declare(c, change_end);
-    else
+    } else {
         record_write(c, 200, "OK");
+    }
+
     definition_connector_deinit(&connector);
     buf_deinit(&queue);
 }

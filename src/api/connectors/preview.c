@@ -62,20 +62,24 @@ static void row_put(const struct mapping *m, struct str values, struct buf *out)
     buf_put_u8(out, '}');
 }
 
-/* A record is a text, as readers of JSON round large numbers. False: its URL cannot hold a value. */
-static bool records_put(const struct definition_connector *c, const struct mapping *m,
+/* A record is a text, as readers of JSON round large numbers. One whose URL cannot hold a value is unfit. */
+static void records_put(const struct definition_connector *c, const struct mapping *m,
                         struct str topic, struct mapping_result *r, struct buf *out)
 {
     bool has_url = c->kind == DEFINITION_HTTP && mapping_url_check(m, c->url) == MAPPING_URL_VARIES;
-    bool fits = true;
     struct str rest = buf_str(&r->records);
     struct buf url = {0}, row = {0};
     struct mapping_record record;
-    for (size_t i = 0; fits && mapping_record_next(&rest, &record); i++) {
+    for (size_t shown = 0; mapping_record_next(&rest, &record);) {
         url.n = row.n = 0;
-        fits = !has_url || mapping_url_put(m, c->url, topic, record.values, &url, r->reason);
-        if (i >= RECORDS_SHOWN)
+        if (has_url && !mapping_url_put(m, c->url, topic, record.values, &url, r->reason)) {
+            mapping_items_add(&r->unfit, record.number);
+            r->count--;
             continue;
+        }
+        if (shown++ >= RECORDS_SHOWN)
+            continue;
+
         if (c->kind == DEFINITION_POSTGRESQL)
             row_put(m, record.values, &row);
         api_put_object(out, NULL);
@@ -86,7 +90,6 @@ static bool records_put(const struct definition_connector *c, const struct mappi
     }
     buf_deinit(&url);
     buf_deinit(&row);
-    return fits;
 }
 
 static void answer(struct preview *p, const struct mapping_input *in)
@@ -100,16 +103,17 @@ static void answer(struct preview *p, const struct mapping_input *in)
     enum mapping_verdict verdict = is_matched ? mapping_apply(m, in, &r) : MAPPING_UNFIT;
     if (!is_matched)
         str_copy(r.reason, sizeof r.reason, STR("no filter of the connector matches its topic"));
-    if (!records_put(c, m, in->msg->topic, &r, &records)) {
+    records_put(c, m, in->msg->topic, &r, &records);
+    if (verdict == MAPPING_RECORDS && r.count == 0)
         verdict = MAPPING_UNFIT;
-        records.n = r.count = 0;
-    }
     buf_put_u8(&b, '{');
     api_put_text(&b, "topic", in->msg->topic);
     if (p->position)
         api_put_number(&b, "position", p->position);
     api_put_text(&b, "result", str_of(is_matched || p->position ? word[verdict] : "unmatched"));
-    if (verdict >= MAPPING_SKIPPED)
+    if (verdict == MAPPING_RECORDS && r.unfit.count > 0)
+        api_put_number(&b, "unfit", r.unfit.count);
+    if (verdict >= MAPPING_SKIPPED || r.unfit.count > 0)
         api_put_text(&b, "reason", str_of(r.reason));
     api_put_number(&b, "count", r.count);
     api_put_list(&b, "records", &records);
@@ -145,7 +149,9 @@ static void given_show(struct preview *p)
         m.payload = buf_str(&payload);
         m.props = buf_str(&props);
         answer(p, &(struct mapping_input){
-                      &m, 0, 1, net_loop_to_wall_time(loop, net_loop_time(loop)) / USEC_MSEC});
+                      .msg = &m,
+                      .seq = 1,
+                      .time_ms = net_loop_to_wall_time(loop, net_loop_time(loop)) / USEC_MSEC});
     }
     buf_deinit(&payload);
     buf_deinit(&props);
@@ -167,12 +173,15 @@ static void on_message(void *arg, const struct stores_fetched *f)
         return;
     }
     struct mapping_input in = {
-        d->msg, p->queue.incarnation, d->seq,
-        stores_queue_arrival_ms(api_stores_client(p->request->api), d->msg, &d->lease)};
+        .msg = d->msg,
+        .queue_id = p->queue.incarnation,
+        .seq = d->seq,
+        .time_ms = stores_queue_arrival_ms(api_stores_client(p->request->api), d->msg, &d->lease)};
     bool is_dead =
         api_param(p->request, "from").n > 0 && definition_dead_letter_read(d->msg, &letter);
     if (is_dead) {
         in.msg = &letter.original;
+        in.selection = definition_selection_take(&letter.original.props);
         in.time_ms = letter.death.time_ms ? letter.death.time_ms : in.time_ms;
     }
     if (!is_dead || p->position != 0 || str_eq(letter.death.queue, str_of(p->own))) {

@@ -172,6 +172,8 @@ static void on_fetched(void *arg, const struct stores_fetched *f)
         q->seq = f->delivery[i].seq;
         api_put_message(q->request->api, &m, "publishedAt", q->payload_max, &q->json);
         put_position(q, "position");
+        if (m.is_retain)
+            api_put_bool(&q->json, "retain", true);
         /* In the queue of a session, the properties may be forged. */
         if (str_has_prefix(q->session.client, STR(STORES_QUEUE_PREFIX)))
             api_put_dead_letter(&q->json, &m);

@@ -193,7 +193,7 @@ def test_connector_has_a_login_in_its_tenant(w):
     wait_state(n, "hook", "paused", "refuses a dead letter on $dead/connector.hook")
     command(w, n, "user", "rules", "export", "readwrite a/#\nwrite $dead/#")
     until(lambda: bodies(hook)[-1] == "good")
-    assert api_get(n.api, "/queue/named", tenant_id="acme", name="dead")["queued"] == 1
+    until(lambda: api_get(n.api, "/queue/named", tenant_id="acme", name="dead")["queued"] == 1)
     command(w, n, "user", "rules", "export", "write a/#\nread a/1")
     publish_acked(login(n, "export", "secret"), "a/2", "denied")
     wait_state(n, "hook", "inactive", "the access rules deny a message")
@@ -216,3 +216,36 @@ def test_connector_stays_small_with_large_messages(w):
     wait_backlog(n, "connector.hook", 0)
     w.note("%.0f MB" % (host.peak_bytes() / 1e6))
     assert len(hook.asked) == 23 and (host.peak_bytes() < MEMORY_MAX or "san-" in w.args.broker), host.peak_bytes()
+
+
+@slow("waits for the rate")
+def test_requests_of_all_connections_keep_the_rate(w):
+    """A message with many records takes longer than the timeout, which is no error."""
+    times = []
+    n, hook = connect_node(w), single(w, lambda *_: times.append(time.monotonic()) or 204)
+    add(w, n, hook, "maxRate=240", "ratePeriod=1m", "timeout=1", "each=payload", "body={item}")
+    p, began = connected(n), time.monotonic()
+    for i in range(8):
+        publish_acked(p, "a/%d" % i, "[1]")
+    publish_acked(p, "a/1", json.dumps([2] * 12))
+    wait_backlog(n, "connector.hook", 0)
+    assert len(times) == 20 and all(at - began >= i / 4 - 0.01 for i, at in enumerate(times))
+    assert "does not answer" not in command(w, n, "connector")
+
+    command(w, n, "connector", "set", "hook", "maxRate=1")
+    publish_all(p, "a/1", ["[3]", "[4]"])
+    until(lambda: len(times) == 21)
+    n.host.stop()
+
+
+def test_retry_after_is_bounded_and_holds_all_connections(w):
+    script, times = [raw("HTTP/1.1 429 Slow\r\nRetry-After: 86400\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")], []
+    n, hook = connect_node(w), single(w, lambda *_: times.append(time.monotonic()) or (script.pop() if script else 204))
+    add(w, n, hook, "maxRetryAfter=3")
+    p = connected(n)
+    publish_acked(p, "a/first", "x")
+    wait_state(n, "hook", "retrying", "429")
+    for i in range(10):
+        publish_acked(p, "a/%d" % i, "x")
+    wait_backlog(n, "connector.hook", 0)
+    assert len(times) == 12 and times[1] - times[0] >= 3

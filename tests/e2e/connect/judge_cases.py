@@ -3,6 +3,7 @@ from case_runner import slow
 from clients import connected, publish_acked
 from connectors import assert_trial, command, connect_node, dead_letters, queue_info, wait_backlog, wait_state
 from ctl import wait_for_status
+from deadlines import DEADLINE
 from queues import numbers, publish_all
 from targets import GuardedMosquitto, Picky, Postgres
 from waiting import assert_equal, retry, until
@@ -18,14 +19,18 @@ def webhook(w, status, *keys):
 
 def assert_backlog_waits(w, n, repair, received):
     publish_all(connected(n), "a/1", numbers(300))
+    wait_state(n, "out", "retrying", "rejects the messages of the topic a/1, and has got no others")
+    assert_trial(w, n, "out", 1, "failed")
+    publish_acked(connected(n), "a/2", "other")
     wait_state(n, "out", "paused", "accepts no message")
     wait_for_status(w, n, "connector out is paused", code=1)
-    assert_trial(w, n, "out", 1, "failed")
+
     repair()
     wait_backlog(n, "connector.out", 0)
     assert queue_info(n, "dead")["queued"] == BELIEVED
     command(w, n, "queue", "retry", "connector.out")
-    retry(lambda: assert_equal(received()[-300:], numbers(300 - BELIEVED, BELIEVED) + numbers(BELIEVED)))
+    retry(lambda: assert_equal([x for x in received() if x != "other"][-300:], numbers(300 - BELIEVED, BELIEVED) + numbers(BELIEVED)))
+    assert "other" in received()
     wait_state(n, "out", "running")
 
 
@@ -48,7 +53,7 @@ def test_backlog_waits_for_a_late_partition(w):
     assert_trial(w, n, "out", 1, "no partition")
     assert_backlog_waits(w, n, lambda: db.sql("CREATE TABLE rest PARTITION OF mqtt_messages DEFAULT"), lambda: [x for _, x in db.received()])
     assert_trial(w, n, "out", 0, "may insert")
-    assert len(db.received()) == 300
+    assert len(db.received()) == 301
 
 
 @slow("waits for eight failures")
@@ -62,14 +67,39 @@ def test_message_that_causes_status_500_is_set_aside(w):
 
 @slow("waits for the window to grow")
 def test_bad_backlog_does_not_block_good_messages(w):
+    """All are of one device, so its last message is the probe that the window lacks."""
     n, hook = webhook(w, lambda body: 422 if body == "bad" else 204)
     publish_all(connected(n), "a/1", ["bad"] * 300 + ["near"] + ["bad"] * 1500 + ["far"])
-    until(lambda: hook.bodies() == ["near"])
-    wait_backlog(n, "dead", 300 + BELIEVED)
-    wait_state(n, "out", "paused", "status 422")
+    wait_backlog(n, "connector.out", 0)
+    assert hook.bodies() == ["near", "far", "far"] and queue_info(n, "dead")["queued"] == 1800
+
+
+def test_max_pause_releases_a_bad_backlog(w):
+    n, hook = webhook(w, lambda _: 422)
+    publish_all(connected(n), "a/1", numbers(100))
+    wait_state(n, "out", "retrying", "status 422")
     command(w, n, "connector", "set", "out", "maxPause=0")
     wait_backlog(n, "connector.out", 0)
-    assert hook.bodies() == ["near", "far"] and queue_info(n, "dead")["queued"] == 1800
+    assert hook.bodies() == [] and queue_info(n, "dead")["queued"] == 100
+
+
+@slow("waits for the strikes of three answers")
+def test_flood_of_one_gateway_does_not_stop_other_devices(w):
+    """The gateway has many topics, and its messages are also the last ones."""
+    for status in 400, 500, 502:
+        n, hook = webhook(w, lambda body, status=status: status if body == "bad" else 204, "disabled=true")
+        gateway = connected(n, "gateway")
+        for i in range(100):
+            publish_all(gateway, "a/%d" % i, ["bad"] * 25)
+        connected(n, "pump").publish("a/pump", "good", 1, retain=True, p=[(0x26, ("unit", "bar"))])
+        publish_all(gateway, "a/1", ["bad"] * 10)
+        command(w, n, "connector", "set", "out", "disabled=")
+
+        wait_backlog(n, "dead", 2500, within=3 * DEADLINE)
+        wait_backlog(n, "connector.out", 10)
+        headers, = [headers for _, (headers, body) in hook.asked if body == b"good"]
+        assert (headers["mqtt-client"], headers["mqtt-retain"]) == ("pump", "true") and "bar" in headers["mqtt-properties"]
+        assert headers["webhook-id"].endswith("-2501")
 
 
 def test_purge_removes_the_message_that_a_connector_holds(w):

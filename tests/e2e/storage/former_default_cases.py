@@ -25,7 +25,8 @@ def test_upgraded_cluster_keeps_former_defaults_until_they_are_turned_off(w):
     nodes, ports = old_cluster(w, 4, PREVIOUS)
     restart_with(nodes[0], w.args.broker)
     assert offers_aliases(nodes[0])
-    for change in ADVICE, ("queue", "add", "jobs", "a", "whenFull=wait"):
+    for change in (ADVICE, ("queue", "add", "jobs", "a", "whenFull=wait"),
+                   ("connector", "add", "hook", "http", "url=http://127.0.0.1:1/", "filter=a", "maxRate=1")):
         assert "this needs all nodes upgraded" in ctl(w, nodes[0], *change)[2]
     for n in nodes[1:3]:
         restart_with(n, w.args.broker)

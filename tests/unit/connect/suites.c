@@ -2,9 +2,11 @@
 #include "unit/unit.h"
 
 Suite *triage_suite(void);
+Suite *sieve_suite(void);
 Suite *succession_suite(void);
 
 Suite *unit_suites(int i)
 {
-    return i == 0 ? triage_suite() : i == 1 ? succession_suite() : NULL;
+    static Suite *(*const suite[])(void) = {triage_suite, sieve_suite, succession_suite};
+    return (size_t)i < countof(suite) ? suite[i]() : NULL;
 }

@@ -15,7 +15,11 @@ static struct world {
     struct connect_triage triage;
     struct list items, sent;
     struct connect_item item[COUNT_MAX];
-    struct codec_msg msg[TOPICS];
+    struct codec_msg msg[TOPICS * TOPICS]; /* each publisher has each topic */
+    struct connect_item scouted;
+    size_t publisher; /* of the next messages; TOPICS: each topic has its own one */
+    size_t read;      /* by the scout */
+    bool has_scout;
     struct rng rng;
     usec_t now;
     enum connect_fault fault; /* the reported one */
@@ -26,6 +30,11 @@ static struct world {
     bool times_out, recovers_at_probe, is_bad[COUNT_MAX];
     size_t stored_at[COUNT_MAX], confirmed_at[TOPICS], duplicates; /* _at: numbers of attempts */
 } w;
+
+static size_t topic_of(const struct connect_item *item)
+{
+    return (size_t)(item->msg - w.msg) % TOPICS;
+}
 
 static void on_send(void *arg, struct connect_item *item)
 {
@@ -43,12 +52,12 @@ static void on_recall(void *arg)
 /* The target has each confirmed message, and the last copies of a topic are in order. */
 static void on_confirm(void *arg, struct connect_item *item)
 {
-    size_t *last = &w.confirmed_at[item->msg - w.msg];
+    size_t *last = &w.confirmed_at[topic_of(item)];
     (void)arg;
     ck_assert_uint_gt(w.stored_at[item->seq - 1], *last);
     *last = w.stored_at[item->seq - 1];
     for (struct list *x = item->link.prev; x != &w.items; x = x->prev)
-        ck_assert(container_of(x, struct connect_item, link)->msg != item->msg &&
+        ck_assert(topic_of(container_of(x, struct connect_item, link)) != topic_of(item) &&
                   !w.triage.undoes_probes);
     list_del(&item->link);
     w.confirmed++;
@@ -60,9 +69,38 @@ static void on_report(void *arg, const struct connect_result *r)
     w.fault = r ? r->fault : CONNECT_OK;
 }
 
+/* Offers the next message of another publisher than that of the first item. */
+static void on_scout(void *arg, bool may_overtake)
+{
+    const struct connect_item *first = list_first(&w.items, struct connect_item, link);
+    (void)arg;
+    for (w.read = usec_max(w.read, w.given); w.has_scout && w.read < w.count;) {
+        const struct connect_item *item = &w.item[w.read++];
+        bool overtakes = false;
+        if (str_eq(item->msg->publisher, first->msg->publisher))
+            continue;
+        for (const struct connect_item *other = first; other < item; other++)
+            overtakes |= topic_of(other) == topic_of(item);
+        if (overtakes && !may_overtake)
+            continue;
+
+        w.scouted = (struct connect_item){
+            .msg = item->msg, .seq = item->seq, .is_scouted = true, .overtakes = overtakes};
+        connect_triage_offer(&w.triage, &w.scouted);
+        return;
+    }
+}
+
+static void on_scout_end(void *arg)
+{
+    (void)arg;
+    w.read = 0;
+}
+
 static void begin(enum connect_blame blame, bool undoes_probes)
 {
-    static const struct connect_triage_ops ops = {on_send, on_recall, on_confirm, on_report};
+    static const struct connect_triage_ops ops = {on_send,   on_recall, on_confirm,
+                                                  on_report, on_scout,  on_scout_end};
     static const char letters[] = "abcdefghijklmnop";
     memset(&w, 0, sizeof w);
     w.triage = (struct connect_triage){.ops = &ops,
@@ -74,24 +112,34 @@ static void begin(enum connect_blame blame, bool undoes_probes)
     rng_init(&w.rng, 1);
     list_init(&w.items);
     list_init(&w.sent);
-    for (size_t i = 0; i < TOPICS; i++)
-        w.msg[i].topic = str_view(letters + i, 1);
+    w.publisher = TOPICS;
+    for (size_t i = 0; i < countof(w.msg); i++) {
+        w.msg[i].topic = str_view(letters + i % TOPICS, 1);
+        w.msg[i].publisher = str_view(letters + i / TOPICS, 1);
+    }
+}
+
+static void publish_on(size_t count, size_t first_topic, size_t topic_count, bool is_bad)
+{
+    for (; count > 0; count--, w.count++) {
+        ck_assert_uint_lt(w.count, COUNT_MAX);
+        size_t topic = first_topic + w.count % topic_count;
+        size_t publisher = w.publisher == TOPICS ? topic : w.publisher;
+        w.item[w.count] =
+            (struct connect_item){.msg = &w.msg[publisher * TOPICS + topic], .seq = w.count + 1};
+        w.is_bad[w.count] = is_bad;
+    }
 }
 
 static void publish(size_t count, size_t topic_count, bool is_bad)
 {
-    for (; count > 0; count--, w.count++) {
-        ck_assert_uint_lt(w.count, COUNT_MAX);
-        w.item[w.count] =
-            (struct connect_item){.msg = &w.msg[w.count % topic_count], .seq = w.count + 1};
-        w.is_bad[w.count] = is_bad;
-    }
+    publish_on(count, 0, topic_count, is_bad);
 }
 
 static void answer(struct connect_item *item)
 {
     size_t i = item->seq - 1;
-    struct connect_result r = {.fault = w.blame == CONNECT_BLAME_MESSAGE ? CONNECT_REJECTED
+    struct connect_result r = {.fault = w.blame >= CONNECT_BLAME_MESSAGE ? CONNECT_REJECTED
                                                                          : CONNECT_PASSING,
                                .blame = w.blame,
                                .code = w.times_out ? CONNECT_CODE_TIMEOUT : w.blame};
@@ -154,12 +202,78 @@ START_TEST(backlog_waits_for_a_target_that_rejects_all)
     publish(3000, _i & 1 ? TOPICS : 1, false);
     w.failing_percent = 100;
     run(2 * USEC_SEC);
-    ck_assert_int_eq(w.fault, CONNECT_SETUP);
+    ck_assert_int_eq(w.fault, _i & 1 ? CONNECT_SETUP : CONNECT_PASSING);
     run(58 * MINUTE);
     ck_assert_uint_lt(w.attempts, 1000);
     w.failing_percent = 0;
     run(MINUTE);
     assert_settled(CONNECT_JUDGE_CREDIT, CONNECT_JUDGE_CREDIT);
+}
+END_TEST
+
+START_TEST(proof_is_believed_without_end)
+{
+    begin(CONNECT_BLAME_PROVEN, _i);
+    publish(3000, TOPICS, true);
+    publish(1, 1, false);
+    run(10 * USEC_SEC);
+    assert_settled(3000, 0);
+    ck_assert_uint_eq(w.attempts, w.count);
+}
+END_TEST
+
+/* It has one topic or many, and far more bad messages than the window holds. */
+START_TEST(one_device_does_not_stop_the_others)
+{
+    begin((enum connect_blame)(CONNECT_BLAME_UNLIKELY + _i / 4), _i & 2);
+    w.has_scout = true;
+    w.publisher = 0;
+    publish(3000, _i & 1 ? TOPICS - 1 : 1, true);
+    run(10 * MINUTE);
+    ck_assert_int_eq(w.fault, CONNECT_PASSING);
+    ck_assert_uint_le(w.dead, CONNECT_JUDGE_CREDIT);
+
+    w.publisher = 1;
+    publish_on(1, TOPICS - 1, 1, false);
+    run(MINUTE);
+    assert_settled(3000, 0);
+    ck_assert_uint_eq(w.duplicates, 0);
+}
+END_TEST
+
+START_TEST(outage_behind_one_busy_device_makes_no_dead_letter)
+{
+    begin(_i ? CONNECT_BLAME_UNCLEAR : CONNECT_BLAME_UNLIKELY, false);
+    w.has_scout = true;
+    publish(3000, 1, false);
+    publish(100, TOPICS, false);
+    w.failing_percent = 100;
+    run(30 * MINUTE);
+    w.failing_percent = 0;
+    run(MINUTE);
+    assert_settled(0, 0);
+}
+END_TEST
+
+/* The witness is far ahead, and the target fails while the messages before it leave. */
+START_TEST(outage_ends_the_word_of_a_witness)
+{
+    begin(CONNECT_BLAME_UNCLEAR, false);
+    w.has_scout = true;
+    publish(1000, 1, true);
+    w.publisher = 0;
+    publish(1000, TOPICS - 1, false);
+    w.publisher = TOPICS;
+    publish_on(1, TOPICS - 1, 1, false);
+    publish(1000, TOPICS, false);
+    while (w.confirmed < 1500)
+        run(USEC_MSEC);
+
+    w.failing_percent = 100;
+    run(10 * MINUTE);
+    w.failing_percent = 0;
+    run(MINUTE);
+    assert_settled(1000, 0);
 }
 END_TEST
 
@@ -174,7 +288,7 @@ START_TEST(outage_makes_no_dead_letter)
         run(5 * USEC_SEC);
         ck_assert_int_eq(w.fault, CONNECT_PASSING);
         run(is_unclear ? 58 * MINUTE : 3 * HOUR);
-        ck_assert_int_eq(w.fault, is_unclear ? CONNECT_SETUP : CONNECT_PASSING);
+        ck_assert_int_eq(w.fault, is_unclear && (_i & 1) ? CONNECT_SETUP : CONNECT_PASSING);
         for (w.failing_percent = 0; w.fault != CONNECT_OK;)
             run(USEC_MSEC);
     }
@@ -287,10 +401,11 @@ START_TEST(random_failures_make_few_dead_letters)
 {
     static const unsigned percent[] = {10, 50, 90}, dead_max[] = {0, 3, 40};
     begin(CONNECT_BLAME_UNCLEAR, false);
+    w.publisher = _i < 3 ? TOPICS : 0;
     publish(2000, TOPICS, false);
-    w.failing_percent = percent[_i];
+    w.failing_percent = percent[_i % 3];
     run(100 * HOUR);
-    ck_assert_uint_le(w.dead, dead_max[_i]);
+    ck_assert_uint_le(w.dead, dead_max[_i % 3]);
     assert_settled(w.dead, w.dead);
 }
 END_TEST
@@ -299,11 +414,12 @@ START_TEST(any_history_ends_with_each_message_settled)
 {
     begin(CONNECT_BLAME_UNCLEAR, _i % 4 == 0);
     rng_init(&w.rng, (uint64_t)_i);
+    w.has_scout = _i % 3 != 0;
     for (int i = 0; i < 30; i++) {
         publish(rng_between(&w.rng, 0, 50), rng_between(&w.rng, 1, 4),
                 rng_between(&w.rng, 0, 3) == 0);
         w.blame =
-            (enum connect_blame)rng_between(&w.rng, CONNECT_BLAME_UNLIKELY, CONNECT_BLAME_MESSAGE);
+            (enum connect_blame)rng_between(&w.rng, CONNECT_BLAME_UNLIKELY, CONNECT_BLAME_PROVEN);
         w.failing_percent = 50 * (unsigned)rng_between(&w.rng, 0, 2);
         w.recovers_at_probe = rng_between(&w.rng, 0, 3) == 0;
         run(USEC_MSEC << rng_between(&w.rng, 0, 16));
@@ -322,6 +438,10 @@ Suite *triage_suite(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, rejected_message_is_a_dead_letter_at_once);
     tcase_add_loop_test(t, backlog_waits_for_a_target_that_rejects_all, 0, 4);
+    tcase_add_loop_test(t, proof_is_believed_without_end, 0, 2);
+    tcase_add_loop_test(t, one_device_does_not_stop_the_others, 0, 12);
+    tcase_add_loop_test(t, outage_behind_one_busy_device_makes_no_dead_letter, 0, 2);
+    tcase_add_test(t, outage_ends_the_word_of_a_witness);
     tcase_add_loop_test(t, outage_makes_no_dead_letter, 0, 4);
     tcase_add_loop_test(t, message_that_fails_while_others_pass_is_set_aside, 0, 3);
     tcase_add_loop_test(t, good_messages_pass_a_run_of_bad_ones, 0, 8);
@@ -329,7 +449,7 @@ Suite *triage_suite(void)
     tcase_add_loop_test(t, bad_backlog_beyond_the_window_leaves_after_the_pause, 0, 2);
     tcase_add_test(t, usual_error_is_overtaken_in_its_topic_only_after_the_pause);
     tcase_add_test(t, early_probe_comes_again_in_its_place);
-    tcase_add_loop_test(t, random_failures_make_few_dead_letters, 0, 3);
+    tcase_add_loop_test(t, random_failures_make_few_dead_letters, 0, 6);
     tcase_add_loop_test(t, any_history_ends_with_each_message_settled, 0, 40);
     tcase_add_test(t, message_that_hangs_costs_three_timeouts);
     tcase_add_test(t, outage_after_bad_messages_with_its_code_makes_no_dead_letter);

@@ -9,11 +9,13 @@
 #define ROUNDS 2000
 
 static struct buf got, made;
+static struct str selection;
 
 static void teardown(void)
 {
     buf_deinit(&got);
     buf_deinit(&made);
+    selection = STR("");
 }
 
 /* The tables write ' for ". */
@@ -40,13 +42,18 @@ static const char *map(const char *keys, struct str payload)
     definition_connector_init(&c, buf_str(&got));
     struct mapping *m = definition_connector_mapping_new(&c, r.reason);
     enum mapping_verdict verdict =
-        m ? mapping_apply(m, &(struct mapping_input){&msg, 10, 5, 1777645800123}, &r)
+        m ? mapping_apply(m, &(struct mapping_input){&msg, 10, 5, 1777645800123, selection}, &r)
           : MAPPING_UNFIT;
     got.n = 0;
     buf_printf(&got, "%s%s",
                m ? word[verdict] : "refused: ", verdict == MAPPING_UNFIT ? r.reason : "");
     for (struct str rest = buf_str(&r.records); mapping_record_next(&rest, &record);)
         buf_printf(&got, "%.*s%s", STR_ARG(record.text), rest.n > 0 ? "|" : "");
+    if (verdict == MAPPING_RECORDS && r.unfit.count > 0) {
+        buf_put_str(&got, STR(" without "));
+        mapping_items_put(&got, &r.unfit, c.each);
+        buf_printf(&got, ": %s", r.reason);
+    }
     buf_put_u8(&got, 0);
     mapping_result_deinit(&r);
     mapping_free(m);
@@ -105,7 +112,27 @@ static const struct {
     {"'each':'/e','body':'[{/n},{item},{id}]'," WHERE("item != 2"), "{'e':[1,2,3],'n':0}",
      "[0,1,'000000000000000a-5-1']|[0,3,'000000000000000a-5-3']"},
     {"'each':'payload'," ONE("float:item"), "[1,'x']",
-     "unfit: field v of item 2: 'x' is not a number"},
+     "1 without 2 of payload: field v of item 2: 'x' is not a number"},
+    {"'each':'/e'," ONE("float:item") "," WHERE("item != 5"), "{'e':['a',2,'b','c','d',5,7]}",
+     "2|7 without 1,3-5 of /e: field v of item 1: 'a' is not a number"},
+    {"'each':'payload'," ONE("float:item"), "['x','y']",
+     "unfit: field v of item 1: 'x' is not a number"},
+    {"'each':'payload','field':['a:item','b:int:client']", "[1,2]",
+     "unfit: field b: 'me' is not an integer of 64 bits"},
+    {"'each':'payload'," POINT("'a:item','b:/x'"), "[null,2]",
+     "m a=2 1777645800123050037 without 1 of payload: field a of item 1: 'null' leaves the point "
+     "without any value; where can skip it"},
+    {"'each':'senml'," ONE("item"),
+     "[{'bn':'a:','bs':10,'bv':1,'bt':1e9,'bver':5},{'n':'x'},{'s':2}]",
+     "{'t':1000000000,'s':10,'bn':'a:','n':'x'}|{'t':1000000000,'s':12,'bn':'a:','n':''}"},
+    {"'each':'senml'," ONE("item"), "[{'bn':'a:'}]", "skipped"},
+    {"'body':'[{/s:0/a~1b},\\'{/x y} {a b} {}\\']'", "{'s:0':{'a/b':1},'x y':2}",
+     "[1,'2 {a b} {}']"},
+    {ONE("text:payload") "," WHERE("v != 7"), "007", "'007'"},
+    {ONE("text:payload") "," WHERE("v == 7"), "7", "'7'"},
+    {ONE("text:payload") "," WHERE("v == true"), "ON", "skipped"},
+    {WHERE("payload == 24e1241234567890"), "24e1241234500001", "skipped"},
+    {WHERE("payload == 24e1241234567890"), "24e1241234567890", "unchanged"},
     {"'each':'payload'," ONE("item"), "[ ]", "skipped"},
     {"'each':'senml'," ONE("item"),
      "[{'bn':'a:','bt':1.7e9,'bu':'V','bv':0.1,'n':'x','t':-0.5,'v':-0.35},{'bn':'b:','u':'A','vb':"
@@ -117,7 +144,8 @@ static const struct {
     {"'each':'senml'," ONE("item"), "[{'t':'now'}]",
      "unfit: each: item 1 is not SenML: t cannot be added to bt"},
     {"'each':'payload'," POINT("'a:item','t:s:/0'"), "[1,2]",
-     "unfit: each: item 2 would replace a point with the same tags and time: add a tag"},
+     "m a=1 1000000000 without 2 of payload: each: item 2 would replace a point with the same tags "
+     "and time: add a tag"},
     {"'each':'/e'," ONE("item"), "{}", "unfit: each: /e is not an array"},
     {"'contentType':'application/x-www-form-urlencoded','body':'t={payload}'", "a&b", "t=a%26b"},
     {POINT("'t:topic.3','a:/0','b:int:/0','c:/1','d:/2','e:/3'") ",'tag':['t']",
@@ -175,6 +203,54 @@ START_TEST(wrong_key_is_refused)
 {
     const char *why = map(refused[_i][0], STR(""));
     ck_assert_msg(strstr(why, "refused: ") && strstr(why, refused[_i][1]), "%s", why);
+}
+END_TEST
+
+START_TEST(retry_takes_only_the_selected_items)
+{
+    static const char *const want[][2] = {
+        {"1,3-4 of payload", "1|3|4"}, {"9 of payload", "skipped"},
+        {"2 of /other", "1|2|3|4"},    {"3,2 of payload", "1|2|3|4"},
+        {"0 of payload", "1|2|3|4"},   {"1-99999 of payload", "1|2|3|4"},
+        {" of payload", "1|2|3|4"},    {"2- of payload", "1|2|3|4"}};
+    for (size_t i = 0; i < countof(want); i++) {
+        selection = str_of(want[i][0]);
+        ck_assert_str_eq(map("'each':'payload'," ONE("item"), STR("[1,2,3,4]")), want[i][1]);
+    }
+}
+END_TEST
+
+static const char *const mistakes[][2] = {
+    {"'body':'\\'{ topic }\\''", "without blanks"},
+    {"'body':'\\'{/a }\\''", "without blanks"},
+    {"'field':['t:/t'],'body':'\\'{t:.1f}\\''", "{t:.1f} would not be replaced"},
+    {"'body':'\\'{float:/t}\\''", "without a type"},
+    {"'body':'\\'{/a~b}\\''", "would not be replaced"},
+    {"'url':'http://a/{topic.2}'", "{topic} or the name of a field"},
+    {"'url':'http://a/{/s:0}'", "{topic} or the name of a field"},
+    {"'deadLetterTopic':'dead/{client}'", "no placeholders"},
+    {ONE("text:/a") "," WHERE("v > 3"), "a text has no order"},
+};
+
+/* A released version has stored such values. */
+START_TEST(mistake_is_refused_only_when_it_is_set)
+{
+    char error[DEFINITION_ERROR_MAX];
+    struct str_owned keys = unquote(mistakes[_i][0]);
+    buf_printf(&made, "{\"kind\":\"http\",\"id\":\"1\",\"filter\":[\"a\"],%s%s}",
+               strstr(keys.p, "url") ? "" : "\"url\":\"http://a/\",", keys.p);
+    struct codec_json *all = codec_json_parse(buf_str(&made), error);
+    struct codec_json *other = codec_json_parse(STR("{\"timeout\":5}"), error);
+
+    struct definition_change change = {STR("c"), STR(""), STR("t"), 1, all};
+    ck_assert(!definition_connector_merge(&change, &got, error));
+    ck_assert_msg(strstr(error, mistakes[_i][1]), "%s", error);
+    change = (struct definition_change){STR("c"), buf_str(&made), STR("t"), 1, other};
+    ck_assert_msg(definition_connector_merge(&change, &got, error), "%s", error);
+
+    codec_json_free(all);
+    codec_json_free(other);
+    str_free(&keys);
 }
 END_TEST
 
@@ -294,6 +370,8 @@ Suite *unit_suites(int i)
     tcase_add_checked_fixture(t, NULL, teardown);
     tcase_add_loop_test(t, message_gives_its_records, 0, countof(cases));
     tcase_add_loop_test(t, wrong_key_is_refused, 0, countof(refused));
+    tcase_add_test(t, retry_takes_only_the_selected_items);
+    tcase_add_loop_test(t, mistake_is_refused_only_when_it_is_set, 0, countof(mistakes));
     tcase_add_test(t, depth_is_limited);
     tcase_add_test(t, scanner_agrees_with_jansson);
     tcase_add_test(t, text_stays_text_in_a_body);

@@ -1,0 +1,22 @@
+/* Looks for a probe behind the messages that a connector has.  SPDX-License-Identifier: Apache-2.0
+ *
+ * One device can fill the window of the reader with bad messages, while good ones wait behind them. The
+ * scout reads on through the admin API, which leaves the queue as it is. */
+#pragma once
+
+#include "connect/receiver.h"
+
+struct connect_scout;
+
+/* The item stays valid until the next search. False: it is of no use, and the search goes on. */
+typedef bool connect_scout_found(void *arg, struct connect_item *item);
+
+struct connect_scout *connect_scout_new(const struct connect_setup *setup,
+                                        const struct connect_receiver *window,
+                                        connect_scout_found *found, void *arg);
+/* Accepts NULL; returns NULL. */
+struct connect_scout *connect_scout_free(struct connect_scout *s);
+
+/* Goes on where the last search has ended, unless that is still running. It may find nothing.
+ * may_overtake: the message may have others of its topic before it. */
+void connect_scout_search(struct connect_scout *s, bool may_overtake);
