@@ -5,8 +5,9 @@
  *
  * Invariants:
  *   K1  The counter for a (uuid, epoch, key) only grows.
- *   K2  A packet (sender, epoch, counter) is accepted at most once, and the epoch of a sender never
- *       decreases, except to that of the member: a copy of a node must not silence its original.
+ *   K2  A packet (sender, epoch, counter) is accepted at most once, and none of an epoch below that of
+ *       the member.  Higher epochs count side by side, as one may be a copy of the node, which must not
+ *       silence the original or its next start.  Beyond EPOCHS_MAX of them, one is forgotten.
  *       After a restart this holds for the senders stored by cluster_cipher_senders_save.
  *
  * The caller sends the replies to rejected packets. */
@@ -15,6 +16,7 @@
 #include "base/crc.h"
 #include "base/map.h"
 #include "base/mem.h"
+#include "base/usec.h"
 #include "codec/cursor.h"
 #include "crypto/aead.h"
 
@@ -22,12 +24,13 @@
 #define KEY_NONE 0
 #define KEY_REJECT 255
 #define SENDERS_MAX 4096
+#define EPOCHS_MAX 8       /* of one sender */
 #define REPLAY_WINDOW 1024 /* how far a packet may arrive out of order */
 #define TAG_LEN CRYPTO_AEAD_TAG_LEN
 #define CRC_LEN 4
 #define SENDER_LEN 32 /* size of a sender in cluster_cipher_senders_save */
 
-/* Another node from which an authenticated packet has arrived. */
+/* An epoch of another node from which an authenticated packet has arrived. The map has the lowest one. */
 struct sender {
     struct uuid uuid;
     uint64_t epoch;
@@ -37,7 +40,7 @@ struct sender {
     uint64_t seen[REPLAY_WINDOW / 64];
     uint8_t key_id;
     struct crypto_aead *aead; /* for key_id; NULL: not created yet */
-    struct sender *older;     /* the epoch that the member had when this one came; may be NULL */
+    struct sender *later;     /* the next higher epoch; may be NULL */
 };
 
 struct cluster_cipher {
@@ -67,20 +70,38 @@ static bool sender_eq(const void *item, const void *key)
     return uuid_eq(&((const struct sender *)item)->uuid, key);
 }
 
-static struct sender *sender_free(struct sender *sender)
+/* Returns the next higher epoch. */
+static struct sender *epoch_free(struct sender *sender)
 {
-    for (struct sender *older; sender != NULL; sender = older) {
-        older = sender->older;
-        crypto_aead_free(sender->aead);
-        mem_free(sender);
-    }
-    return NULL;
+    struct sender *later = sender->later;
+    crypto_aead_free(sender->aead);
+    mem_free(sender);
+    return later;
 }
 
-static bool is_member(const struct cluster_cipher *s, const struct sender *sender)
+static void sender_free(struct sender *sender)
 {
-    return sender != NULL && s->member_epoch != NULL &&
-           s->member_epoch(s->member_arg, &sender->uuid) == sender->epoch;
+    while (sender != NULL)
+        sender = epoch_free(sender);
+}
+
+/* Without a list of members, the last epoch is the valid one. */
+static uint64_t lowest_valid_epoch(const struct cluster_cipher *s, const struct sender *first)
+{
+    if (s->member_epoch != NULL)
+        return usec_max(first->epoch, s->member_epoch(s->member_arg, &first->uuid));
+    while (first->later != NULL)
+        first = first->later;
+    return first->epoch;
+}
+
+/* The epochs before the result are no longer needed. */
+static struct sender *first_needed(const struct cluster_cipher *s, struct sender *first)
+{
+    uint64_t lowest = lowest_valid_epoch(s, first);
+    while (first->later != NULL && first->later->epoch <= lowest)
+        first = first->later;
+    return first;
 }
 
 void cluster_cipher_members_set(struct cluster_cipher *s, cluster_cipher_epoch_fn *fn, void *arg)
@@ -121,7 +142,7 @@ void cluster_cipher_keys_set(struct cluster_cipher *s, const struct cluster_key 
     if (key_count > 0)
         s->own = sender_aead_new(&s->key[0], &s->self, s->epoch);
     for (struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;)
-        for (; sender != NULL; sender = sender->older)
+        for (; sender != NULL; sender = sender->later)
             sender->aead = crypto_aead_free(sender->aead);
 }
 
@@ -245,42 +266,61 @@ static void evict_sender_if_full(struct cluster_cipher *s)
     sender_free(oldest);
 }
 
-/* Returns the entry that judges this packet, or NULL for an unknown node. */
+/* Returns the lowest epoch, or NULL for an unknown node. */
 static struct sender *sender_find(const struct cluster_cipher *s, const struct head *h)
 {
-    struct sender *sender = map_find(&s->senders, uuid_hash(&h->uuid), sender_eq, &h->uuid);
-    bool is_older = sender != NULL && sender->older != NULL && sender->older->epoch == h->epoch;
-    return is_older && is_member(s, sender->older) ? sender->older : sender;
+    return map_find(&s->senders, uuid_hash(&h->uuid), sender_eq, &h->uuid);
 }
 
-/* Begins a new replay window, and keeps that of the member beside it. */
-static void begin_epoch(const struct cluster_cipher *s, struct sender *sender, uint64_t epoch)
+static struct sender *epoch_find(struct sender *sender, uint64_t epoch)
 {
-    struct sender *older = sender->older;
-    if (!is_member(s, older))
-        older = sender_free(older);
-    sender->older = NULL;
+    while (sender != NULL && sender->epoch != epoch)
+        sender = sender->later;
+    return sender;
+}
 
-    if (is_member(s, sender))
-        older = mem_dup(sender, sizeof *sender);
-    else
-        crypto_aead_free(sender->aead);
-    *sender = (struct sender){.uuid = sender->uuid, .epoch = epoch, .older = older};
+/* A copy that restarts again and again must not fill the memory. */
+static void evict_epoch_if_full(struct sender *first)
+{
+    struct sender **oldest = &first->later;
+    size_t count = 1;
+    for (struct sender **at = &first->later; *at != NULL; at = &(*at)->later, count++)
+        if ((*at)->last_used < (*oldest)->last_used)
+            oldest = at;
+    if (count == EPOCHS_MAX)
+        *oldest = epoch_free(*oldest);
+}
+
+/* Begins a new replay window. first may be NULL. */
+static struct sender *begin_epoch(struct cluster_cipher *s, struct sender *first,
+                                  const struct head *h)
+{
+    if (first == NULL) {
+        evict_sender_if_full(s);
+    } else {
+        must(map_del(&s->senders, uuid_hash(&h->uuid), first));
+        for (const struct sender *needed = first_needed(s, first); first != needed;)
+            first = epoch_free(first);
+        evict_epoch_if_full(first);
+    }
+
+    struct sender **at = &first;
+    while (*at != NULL && (*at)->epoch < h->epoch)
+        at = &(*at)->later;
+    struct sender *sender = mem_new(sizeof *sender);
+    *sender = (struct sender){.uuid = h->uuid, .epoch = h->epoch, .later = *at};
+    *at = sender;
+    map_put(&s->senders, uuid_hash(&h->uuid), first);
+    return sender;
 }
 
 /* Finds or adds the sender of an authenticated packet. */
 static struct sender *sender_ensure(struct cluster_cipher *s, const struct head *h)
 {
-    struct sender *sender = sender_find(s, h);
-    if (sender == NULL) {
-        evict_sender_if_full(s);
-        sender = mem_new(sizeof *sender);
-        *sender = (struct sender){.uuid = h->uuid, .epoch = h->epoch};
-        map_put(&s->senders, uuid_hash(&h->uuid), sender);
-    }
-    if (sender->epoch != h->epoch)
-        begin_epoch(s, sender, h->epoch);
-    sender->last_used = ++s->use_count;
+    struct sender *sender = epoch_find(sender_find(s, h), h->epoch);
+    if (sender == NULL)
+        sender = begin_epoch(s, sender_find(s, h), h);
+    sender->last_used = sender_find(s, h)->last_used = ++s->use_count;
     return sender;
 }
 
@@ -291,9 +331,8 @@ void cluster_cipher_senders_save(const struct cluster_cipher *s, struct buf *out
     size_t from = out->n, at = 0;
     if (s->senders.count == 0)
         return;
-    for (const struct sender *sender; (sender = map_next(&s->senders, &at)) != NULL;) {
-        if (is_member(s, sender->older))
-            sender = sender->older;
+    for (struct sender *first; (first = map_next(&s->senders, &at)) != NULL;) {
+        const struct sender *sender = first_needed(s, first);
         buf_put(out, sender->uuid.b, sizeof sender->uuid.b);
         buf_put_u64(out, sender->epoch);
         buf_put_u64(out, sender->highest);
@@ -378,11 +417,13 @@ int cluster_cipher_decrypt(struct cluster_cipher *s, struct str encrypted, struc
         return r;
     if (h.label != s->label)
         return CLUSTER_CIPHER_E_LABEL;
-    struct sender *sender = sender_find(s, &h);
-    if (sender != NULL &&
-        (h.epoch < sender->epoch || (h.epoch == sender->epoch && is_replay(sender, h.counter))))
+
+    struct sender *first = sender_find(s, &h), *sender = epoch_find(first, h.epoch);
+    if ((first != NULL && h.epoch < lowest_valid_epoch(s, first)) ||
+        (sender != NULL && is_replay(sender, h.counter)))
         return CLUSTER_CIPHER_E_REPLAYED;
-    bool is_same_key = sender != NULL && sender->epoch == h.epoch && sender->key_id == h.key_id;
+
+    bool is_same_key = sender != NULL && sender->key_id == h.key_id;
     if (h.key_id == KEY_NONE) {
         r = s->key_count > 0 ? CLUSTER_CIPHER_E_KEY : read_unencrypted(encrypted, out);
     } else {

@@ -419,6 +419,8 @@ static void start_gossip(struct cluster *c, const struct cluster_host_conf *conf
     (void)cluster_view_update_member(c, &c->id.uuid);
     c->view_update.rows_changed = true;
     cluster_persist_load(c);
+    if (c->seeds.cached_count > 0)
+        gossip_note_restart(c->gossip, net_loop_now(c->loop0));
     cluster_keyring_init(c, conf->key, conf->key_count);
     cluster_seeds_init(c, conf);
     net_timer_init(&c->state.alone_timer, on_alone_timeout, c);

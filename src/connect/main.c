@@ -91,10 +91,10 @@ static void log_format_loss(void *arg, const char *text, struct buf *out)
     log_format(LOG_LEVEL_WARN, "log.lost", str_of(text), out);
 }
 
-static void log_write(void *arg, struct str line)
+static bool log_write(void *arg, struct str line)
 {
     (void)arg;
-    net_log_write(STDERR_FILENO, line);
+    return net_log_write(STDERR_FILENO, line);
 }
 
 static void on_signal(void *arg, unsigned events)

@@ -227,6 +227,8 @@ struct gossip;
  * effects. */
 struct gossip *gossip_new(const struct gossip_conf *c, usec_t now, usec_t time,
                           uint64_t seed) must_use;
+/* Says at the start that the seeds will have the addresses of former members. */
+void gossip_note_restart(struct gossip *g, usec_t now);
 struct gossip *gossip_free(struct gossip *g);
 
 void gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_out *out);

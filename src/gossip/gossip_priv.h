@@ -87,6 +87,7 @@ struct gossip {
     struct gossip_sync sync[GOSSIP_SYNCS_MAX];
     struct gossip_addr seed[GOSSIP_SEEDS_MAX];
     size_t seed_count;
+    usec_t wary_until; /* rival.c */
     struct rng rng;
     struct hlc hlc;
     uint64_t last_seq, last_stream; /* of a ping; of a stream that this node opened */

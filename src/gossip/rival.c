@@ -5,8 +5,13 @@
  * packets, so it learns no members and opens no links, and we probe the member:
  *
  * - If the old epoch answers, both processes run. The rival is a copy, and is refused.
- * - If the member dies, the rival is its restart, and we open an exchange with it. */
+ * - If the member dies, the rival is its restart, and we open an exchange with it.
+ *
+ * After our own restart we know no member, and would pass a copy on to the others. So we first ask the
+ * addresses that we know, and let strangers wait. */
 #include "gossip/gossip_priv.h"
+
+#define WARY_USEC (3 * USEC_SEC)
 
 /* Returns false if the sender says nothing about its address. */
 static bool find_announced_address(const struct gossip_head *h, struct codec_cursor messages,
@@ -36,18 +41,16 @@ static bool answers_our_probe(const struct gossip *g, const struct gossip_head *
 
 /* Two processes cannot have one address, so this is an ordinary restart. The announced address alone
  * proves nothing: a clone announces that of its original if the configuration has a host name. */
-static bool has_address_of(const struct gossip_peer *p, const struct gossip_head *h,
-                           const struct gossip_event *ev, struct codec_cursor messages)
+static bool comes_from(const struct gossip_addr *addr, const struct gossip_head *h,
+                       const struct gossip_event *ev, struct codec_cursor messages)
 {
-    if (gossip_addr_eq(&ev->addr, &p->pub.addr))
+    if (gossip_addr_eq(&ev->addr, addr))
         return true;
 
     /* A stream comes from a random port. */
     struct gossip_addr announced;
-    return ev->kind == GOSSIP_EV_STREAM &&
-           memcmp(ev->addr.ip, p->pub.addr.ip, sizeof ev->addr.ip) == 0 &&
-           find_announced_address(h, messages, &announced) &&
-           gossip_addr_eq(&announced, &p->pub.addr);
+    return ev->kind == GOSSIP_EV_STREAM && memcmp(ev->addr.ip, addr->ip, sizeof ev->addr.ip) == 0 &&
+           find_announced_address(h, messages, &announced) && gossip_addr_eq(&announced, addr);
 }
 
 static void refuse(struct gossip *g, const struct gossip_peer *p, const struct gossip_event *ev,
@@ -74,7 +77,25 @@ static bool is_rival(const struct gossip *g, const struct gossip_peer *p,
         return false;
     if (p == g->self)
         return true;
-    return !has_address_of(p, h, ev, messages) && !answers_our_probe(g, h, messages);
+    return !comes_from(&p->pub.addr, h, ev, messages) && !answers_our_probe(g, h, messages);
+}
+
+void gossip_note_restart(struct gossip *g, usec_t now)
+{
+    g->wary_until = now + WARY_USEC;
+}
+
+static bool is_early_stranger(const struct gossip *g, const struct gossip_head *h,
+                              const struct gossip_event *ev, struct codec_cursor messages)
+{
+    if (g->now >= g->wary_until || g->peers.count > 1 || ev->kind != GOSSIP_EV_STREAM ||
+        !(ev->stream & GOSSIP_STREAM_ACCEPTED))
+        return false;
+
+    for (size_t i = 0; i < g->seed_count; i++)
+        if (comes_from(&g->seed[i], h, ev, messages))
+            return false;
+    return true;
 }
 
 bool gossip_rival_intercept(struct gossip *g, const struct gossip_head *h,
@@ -82,6 +103,10 @@ bool gossip_rival_intercept(struct gossip *g, const struct gossip_head *h,
                             struct gossip_out *out)
 {
     struct gossip_peer *p = gossip_peer_find(g, &h->uuid);
+    if (p == NULL && is_early_stranger(g, h, ev, messages)) {
+        gossip_stream_close(ev->stream, out);
+        return true;
+    }
     if (!is_rival(g, p, h, ev, messages))
         return false;
 

@@ -133,8 +133,8 @@ static enum order order_of(int difference)
     return difference < 0 ? BELOW : difference > 0 ? ABOVE : EQUAL;
 }
 
-/* The constant has the type of its field. Without one, the value takes that of the constant: a level of a topic may be a number, and "ON" is true.
- * 0: the value is missing, and no comparison holds. */
+/* The constant has the type of its field. Without one, the value takes that of the constant: a
+ * level of a topic may be a number, and "ON" is true. 0: the value is missing, and no comparison holds. */
 static unsigned compare(const struct mapping_condition *c, struct mapping_value v,
                         struct mapping_result *r)
 {

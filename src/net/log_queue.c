@@ -18,6 +18,10 @@
 #define STALL_MSEC 1000
 #define FLUSH_MSEC_MAX 10000
 
+struct line_head {
+    uint32_t len, rank;
+};
+
 struct net_log_queue {
     struct net_log_queue_conf conf;
     pthread_t thread;
@@ -26,7 +30,7 @@ struct net_log_queue {
 
     pthread_mutex_t mutex; /* for the following fields */
     pthread_cond_t has_lines;
-    struct buf waiting; /* each line after its length, a size_t */
+    struct buf waiting; /* each line after a struct line_head */
     struct net_log_losses losses;
     bool is_closed;
 };
@@ -36,18 +40,25 @@ static size_t bytes_max_of(const struct net_log_queue *q, enum net_log_rank rank
     return q->conf.bytes_max >> (NET_LOG_AUDIT - rank);
 }
 
+/* Under the mutex. */
+static void count_loss(struct net_log_queue *q, unsigned rank)
+{
+    q->losses.count[rank]++;
+    q->losses.last_at = net_clock_now();
+}
+
 void net_log_queue_put(struct net_log_queue *q, enum net_log_rank rank, struct str line)
 {
-    size_t bytes = sizeof line.n + line.n;
+    struct line_head head = {(uint32_t)line.n, rank};
+    size_t bytes = sizeof head + line.n;
     pthread_mutex_lock(&q->mutex);
     bool fits = q->unwritten_bytes + bytes <= bytes_max_of(q, rank);
     if (fits) {
-        buf_put(&q->waiting, &line.n, sizeof line.n);
+        buf_put(&q->waiting, &head, sizeof head);
         buf_put_str(&q->waiting, line);
         q->unwritten_bytes += bytes;
     } else {
-        q->losses.count[rank]++;
-        q->losses.last_at = net_clock_now();
+        count_loss(q, rank);
     }
     pthread_mutex_unlock(&q->mutex);
 
@@ -77,11 +88,11 @@ static void report_losses(struct net_log_queue *q, struct net_log_losses *report
         text, sizeof text,
         "the log was not read fast enough: %llu lines were lost, %llu of them of the audit log",
         count, (unsigned long long)(now.count[NET_LOG_AUDIT] - reported->count[NET_LOG_AUDIT]));
-    *reported = now;
 
     struct buf line = {0};
     q->conf.format_loss(q->conf.arg, text, &line);
-    q->conf.write(q->conf.arg, buf_str(&line));
+    if (q->conf.write(q->conf.arg, buf_str(&line)))
+        *reported = now;
     buf_deinit(&line);
 }
 
@@ -98,6 +109,17 @@ static bool take_batch(struct net_log_queue *q, struct buf *batch)
     return batch->n > 0;
 }
 
+/* A write fails while the collector of the log restarts. */
+static void line_write(struct net_log_queue *q, unsigned rank, struct str line)
+{
+    if (!q->conf.write(q->conf.arg, line)) {
+        pthread_mutex_lock(&q->mutex);
+        count_loss(q, rank);
+        pthread_mutex_unlock(&q->mutex);
+    }
+    q->written_count++;
+}
+
 static void *writer_main(void *arg)
 {
     struct net_log_queue *q = arg;
@@ -106,10 +128,10 @@ static void *writer_main(void *arg)
     pthread_setname_np(pthread_self(), "log");
 
     while (take_batch(q, &batch)) {
-        for (size_t at = 0, n; at < batch.n; at += sizeof n + n) {
-            memcpy(&n, batch.p + at, sizeof n);
-            q->conf.write(q->conf.arg, str_view(batch.p + at + sizeof n, n));
-            q->written_count++;
+        struct line_head head;
+        for (size_t at = 0; at < batch.n; at += sizeof head + head.len) {
+            memcpy(&head, batch.p + at, sizeof head);
+            line_write(q, head.rank, str_view(batch.p + at + sizeof head, head.len));
         }
         report_losses(q, &reported);
 
@@ -169,7 +191,7 @@ struct net_log_queue *net_log_queue_free(struct net_log_queue *q)
 }
 
 /* The parent may have made the pipe non-blocking, as Node.js does. */
-void net_log_write(int fd, struct str line)
+bool net_log_write(int fd, struct str line)
 {
     while (line.n > 0) {
         ssize_t n = write(fd, line.p, line.n);
@@ -178,6 +200,7 @@ void net_log_write(int fd, struct str line)
         else if (errno == EAGAIN)
             (void)poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, -1);
         else if (errno != EINTR)
-            return;
+            return false;
     }
+    return true;
 }

@@ -15,7 +15,8 @@ enum net_log_rank {
 };
 
 struct net_log_queue_conf {
-    void (*write)(void *arg, struct str line); /* on the thread of the queue; may block */
+    /* On the thread of the queue; may block.  False: the line is lost. */
+    bool (*write)(void *arg, struct str line);
     /* Appends a line that tells of lost ones.  On the same thread. */
     void (*format_loss)(void *arg, const char *text, struct buf *out);
     void *arg;
@@ -40,5 +41,5 @@ void net_log_queue_put(struct net_log_queue *q, enum net_log_rank rank, struct s
 bool net_log_queue_flush(struct net_log_queue *q);
 struct net_log_losses net_log_queue_losses(struct net_log_queue *q);
 
-/* Writes all of a line to a pipe, socket or file, and waits if need be.  Ignores errors. */
-void net_log_write(int fd, struct str line);
+/* Writes all of a line to a pipe, socket or file, and waits if need be. */
+bool net_log_write(int fd, struct str line);

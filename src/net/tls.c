@@ -53,7 +53,11 @@ static void context_set_free(struct context_set *set, size_t name_count)
     for (size_t i = 0; i < name_count; i++)
         SSL_CTX_free(set->name_ctx[i]);
     SSL_CTX_free(set->files.ctx);
-    sk_X509_pop_free(set->files.leaves, X509_free);
+    for (int i = 0; i < set->files.own_count; i++) {
+        X509_free(set->files.own[i].leaf);
+        sk_X509_pop_free(set->files.own[i].issuers, X509_free);
+    }
+    mem_free(set->files.own);
     mem_free(set->name_ctx);
     mem_free(set);
 }
@@ -227,22 +231,34 @@ static uint64_t files_stamp(const struct net_tls_conf *c)
 }
 
 /* Remembers the certificate that the context has loaded last.  ctx may be NULL. */
-static void add_leaf(struct context_set *set, const SSL_CTX *ctx)
+static void add_leaf(struct context_set *set, SSL_CTX *ctx)
 {
     X509 *leaf = ctx ? SSL_CTX_get0_certificate(ctx) : NULL;
-    if (leaf)
-        must(X509_add_cert(set->files.leaves, leaf, X509_ADD_FLAG_UP_REF) == 1);
+    STACK_OF(X509) *issuers = NULL;
+    if (!leaf)
+        return;
+
+    (void)SSL_CTX_get0_chain_certs(ctx, &issuers);
+    must(X509_up_ref(leaf) == 1);
+    set->files.own[set->files.own_count++] =
+        (struct net_tls_own){leaf, issuers ? X509_chain_up_ref(issuers) : NULL};
+}
+
+static struct context_set *context_set_alloc(const struct net_tls_conf *c, uint64_t stamp)
+{
+    struct context_set *set = mem_new(sizeof *set);
+    set->stamp = stamp;
+    set->name_ctx = mem_new((c->name_count + 1) * sizeof(SSL_CTX *));
+    set->files.own = mem_new((c->name_count + 2) * sizeof *set->files.own);
+    return set;
 }
 
 /* Loads all certificates: the default one and those for server names (SNI). */
 static int context_set_new(struct net_tls *t, char *out_error, struct context_set **out_set)
 {
     const struct net_tls_conf *c = &t->conf;
-    struct context_set *set = mem_new(sizeof *set);
+    struct context_set *set = context_set_alloc(c, files_stamp(c));
     int r = 0;
-    set->stamp = files_stamp(c);
-    set->name_ctx = mem_new((c->name_count + 1) * sizeof(SSL_CTX *));
-    must((set->files.leaves = sk_X509_new_null()) != NULL);
 
     set->files.ctx = ctx_new(t, c->cert_file, c->key_file, out_error, &r);
     add_leaf(set, set->files.ctx);
@@ -361,12 +377,7 @@ bool net_tls_is_worse(const struct net_tls *old, const struct net_tls *fresh,
                       char out_error[NET_TLS_ERROR_MAX])
 {
     const struct context_set *set = fresh->prepared ? fresh->prepared : fresh->set;
-    char ignored[NET_TLS_ERROR_MAX];
-    for (enum net_tls_fault fault = 0; fault < NET_TLS_FAULT_COUNT; fault++)
-        if (net_tls_check_fault(&fresh->conf, &set->files, fault, out_error) &&
-            !net_tls_check_fault(&old->conf, &old->set->files, fault, ignored))
-            return true;
-    return false;
+    return net_tls_check_worse(&old->conf, &old->set->files, &fresh->conf, &set->files, out_error);
 }
 
 int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
@@ -381,6 +392,27 @@ int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX])
         r = -EINVAL;
     }
     return r ? err_trace(r) : 0;
+}
+
+/* The set keeps its stamp, so the next renewal tries the certificate again. */
+bool net_tls_reload_prepare_trust(struct net_tls *t)
+{
+    char ignored[NET_TLS_ERROR_MAX];
+    int r;
+    must(t->conf.is_mutual && t->set->files.own_count == 1);
+    const struct net_tls_own *own = t->set->files.own;
+    net_tls_reload_finish(t, /*is_applied=*/false);
+
+    t->prepared = context_set_alloc(&t->conf, t->set->stamp);
+    SSL_CTX *ctx = t->prepared->files.ctx = ctx_new(t, /*cert=*/NULL, /*key=*/NULL, ignored, &r);
+    bool works =
+        ctx && SSL_CTX_use_cert_and_key(ctx, own->leaf, SSL_CTX_get0_privatekey(t->set->files.ctx),
+                                        own->issuers, /*override=*/1) == 1;
+    add_leaf(t->prepared, ctx);
+    if (works && !net_tls_is_worse(t, t, ignored))
+        return true;
+    net_tls_reload_finish(t, /*is_applied=*/false);
+    return false;
 }
 
 bool net_tls_reload_has_changes(const struct net_tls *t)

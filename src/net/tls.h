@@ -63,6 +63,9 @@ struct net_tls *net_tls_unref(struct net_tls *t);
 must_use int net_tls_reload_prepare(struct net_tls *t, char out_error[NET_TLS_ERROR_MAX]);
 void net_tls_reload_finish(struct net_tls *t, bool is_applied);
 
+/* The first step for the CA file and revocation list alone, with is_mutual.  False: it has failed. */
+must_use bool net_tls_reload_prepare_trust(struct net_tls *t);
+
 /* Whether the first step has read other files than those in use. */
 bool net_tls_reload_has_changes(const struct net_tls *t);
 

@@ -12,7 +12,6 @@
 #include <stdio.h>
 #include <time.h>
 
-#define CLOCK_ERROR_SEC 300 /* the clock of the CA may be ahead */
 #define NAME_TEXT 128
 
 static bool is_over(const ASN1_TIME *t)
@@ -22,7 +21,7 @@ static bool is_over(const ASN1_TIME *t)
 
 static bool is_ahead(const ASN1_TIME *t)
 {
-    return t != NULL && ASN1_TIME_cmp_time_t(t, time(NULL) + CLOCK_ERROR_SEC) == 1;
+    return t != NULL && ASN1_TIME_cmp_time_t(t, time(NULL)) == 1;
 }
 
 /* Writes "BEFORE NAME AFTER", and returns true. */
@@ -37,13 +36,6 @@ static bool explain(char *out, const char *before, const X509_NAME *name, const 
 static bool explain_leaf(char *out, const X509 *leaf, const char *what)
 {
     return explain(out, "the certificate", X509_get_subject_name(leaf), what);
-}
-
-static STACK_OF(X509) * issuers_of(const struct net_tls_loaded *files)
-{
-    STACK_OF(X509) *chain = NULL;
-    (void)SSL_CTX_get0_chain_certs(files->ctx, &chain);
-    return chain;
 }
 
 /* ---- the CA file and the revocation lists ---- */
@@ -114,14 +106,43 @@ static bool has_current_crl_of(const struct net_tls_loaded *files, const X509_NA
     return false;
 }
 
-static bool has_outdated_crl(const struct net_tls_loaded *files, char *out)
+/* As after a CA has got a new key under its old name. */
+static bool has_only_crls_of_other_keys(const struct net_tls_loaded *files, const X509_NAME *issuer)
+{
+    bool is_named = false;
+    X509 *ca;
+    for (int ca_at = 0; (ca = next_ca(files, &ca_at)) != NULL;) {
+        if (X509_NAME_cmp(X509_get_subject_name(ca), issuer) != 0)
+            continue;
+        is_named = true;
+        X509_CRL *crl;
+        for (int at = 0; (crl = next_crl(files, &at)) != NULL;)
+            if (X509_NAME_cmp(X509_CRL_get_issuer(crl), issuer) == 0 &&
+                X509_CRL_verify(crl, X509_get0_pubkey(ca)) == 1)
+                return false;
+    }
+    return is_named;
+}
+
+static bool has_crl_of(const struct net_tls_loaded *files, const X509_NAME *issuer)
 {
     const X509_CRL *crl;
     for (int at = 0; (crl = next_crl(files, &at)) != NULL;)
-        if (!is_current(crl) && !has_current_crl_of(files, X509_CRL_get_issuer(crl)))
-            return explain(out, "the revocation list of", X509_CRL_get_issuer(crl),
-                           " has expired or is not valid yet, so its clients are refused");
+        if (X509_NAME_cmp(X509_CRL_get_issuer(crl), issuer) == 0)
+            return true;
     return false;
+}
+
+static bool crls_have_fault(const struct net_tls_loaded *files, const X509_NAME *issuer,
+                            enum net_tls_fault fault, char *out)
+{
+    if (fault == NET_TLS_FAULT_CRL_KEY)
+        return has_only_crls_of_other_keys(files, issuer) &&
+               explain(out, "the revocation list of", issuer,
+                       " is signed by another key than that CA has, so its clients are refused");
+    return fault == NET_TLS_FAULT_CRL_TIME && !has_current_crl_of(files, issuer) &&
+           explain(out, "the revocation list of", issuer,
+                   " has expired or is not valid yet, so its clients are refused");
 }
 
 /* ---- the own certificates ---- */
@@ -135,16 +156,18 @@ static int ignore_own_dates(int is_valid, X509_STORE_CTX *ctx)
     return is_valid || is_own_expiry || error == X509_V_ERR_CERT_NOT_YET_VALID;
 }
 
-static bool is_untrusted(const struct net_tls_loaded *files, X509 *leaf, char *out)
+static bool is_untrusted(const struct net_tls_loaded *files, const struct net_tls_own *own,
+                         char *out)
 {
+    X509 *leaf = own->leaf;
+
     /* Each node may have a CA file with just the certificates of the others. */
     if (X509_self_signed(leaf, /*verify_signature=*/0) == 1)
         return false;
 
     X509_STORE_CTX *ctx = X509_STORE_CTX_new();
     must(ctx != NULL);
-    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(files->ctx), leaf, issuers_of(files)) ==
-         1);
+    must(X509_STORE_CTX_init(ctx, SSL_CTX_get_cert_store(files->ctx), leaf, own->issuers) == 1);
     X509_STORE_CTX_set_verify_cb(ctx, ignore_own_dates);
     bool is_trusted = X509_verify_cert(ctx) == 1;
 
@@ -187,21 +210,44 @@ static bool lacks_purpose(const struct net_tls_conf *conf, X509 *leaf, char *out
                                         : " is not meant for clients (clientAuth)");
 }
 
-static bool lacks_issuer(const struct net_tls_loaded *files, char *out)
+static bool is_root(X509 *x)
 {
-    STACK_OF(X509) *issuers = issuers_of(files);
-    X509 *last = sk_X509_num(issuers) > 0 ? sk_X509_value(issuers, sk_X509_num(issuers) - 1)
-                                          : SSL_CTX_get0_certificate(files->ctx);
-    return last != NULL && net_tls_is_issuer_missing(last) &&
-           explain(out, "the certificate file lacks the issuer", X509_get_issuer_name(last), "");
+    return X509_self_signed(x, /*verify_signature=*/0) == 1;
 }
 
-static bool leaf_has_fault(const struct net_tls_conf *conf, const struct net_tls_loaded *files,
-                           X509 *leaf, enum net_tls_fault fault, char *out)
+static bool has_signed(X509 *issuer, X509 *x)
 {
+    return X509_check_issued(issuer, x) == X509_V_OK &&
+           X509_verify(x, X509_get0_pubkey(issuer)) == 1;
+}
+
+/* Only the first issuer counts. Clients skip an expired cross-signature above it. */
+static bool has_broken_chain(const struct net_tls_own *own, char *out)
+{
+    const char *why = ", as its other certificates have not signed it";
+    if (sk_X509_num(own->issuers) <= 0 || is_root(own->leaf))
+        return false;
+
+    for (int i = 0; i < sk_X509_num(own->issuers); i++) {
+        X509 *issuer = sk_X509_value(own->issuers, i);
+        if (!has_signed(issuer, own->leaf))
+            continue;
+        if (is_root(issuer) ||
+            (!is_over(X509_get0_notAfter(issuer)) && !is_ahead(X509_get0_notBefore(issuer))))
+            return false;
+        why = ", as that one has expired or is not valid yet";
+    }
+    return explain(out, "the certificate file lacks the issuer", X509_get_issuer_name(own->leaf),
+                   why);
+}
+
+static bool own_has_fault(const struct net_tls_conf *conf, const struct net_tls_loaded *files,
+                          const struct net_tls_own *own, enum net_tls_fault fault, char *out)
+{
+    X509 *leaf = own->leaf;
     switch (fault) {
     case NET_TLS_FAULT_TRUST:
-        return conf->is_mutual && is_untrusted(files, leaf, out);
+        return conf->is_mutual && is_untrusted(files, own, out);
     case NET_TLS_FAULT_NAME:
         return conf->own_name != NULL && lacks_name(conf, leaf, out);
     case NET_TLS_FAULT_PURPOSE:
@@ -210,30 +256,51 @@ static bool leaf_has_fault(const struct net_tls_conf *conf, const struct net_tls
         return is_over(X509_get0_notAfter(leaf)) && explain_leaf(out, leaf, " has expired");
     case NET_TLS_FAULT_EARLY:
         return is_ahead(X509_get0_notBefore(leaf)) && explain_leaf(out, leaf, " is not valid yet");
+    case NET_TLS_FAULT_CHAIN:
+        return !conf->is_mutual && has_broken_chain(own, out);
     case NET_TLS_FAULT_CA:
     case NET_TLS_FAULT_CRL_ISSUER:
+    case NET_TLS_FAULT_CRL_KEY:
     case NET_TLS_FAULT_CRL_TIME:
-    case NET_TLS_FAULT_CHAIN:
     case NET_TLS_FAULT_COUNT:
         break;
     }
     return false;
 }
 
-static bool has_fault(const struct net_tls_conf *conf, const struct net_tls_loaded *files,
-                      enum net_tls_fault fault, char *out)
+/* ---- all files ---- */
+
+static bool trust_has_fault(const struct net_tls_conf *conf, const struct net_tls_loaded *files,
+                            enum net_tls_fault fault, char *out)
 {
     if (fault == NET_TLS_FAULT_CA)
         return conf->ca_file != NULL && has_no_root(files, out);
-    if (fault == NET_TLS_FAULT_CRL_ISSUER)
-        return conf->crl_file != NULL && has_foreign_crls(files, out);
-    if (fault == NET_TLS_FAULT_CRL_TIME)
-        return conf->crl_file != NULL && has_outdated_crl(files, out);
-    if (fault == NET_TLS_FAULT_CHAIN)
-        return !conf->is_mutual && lacks_issuer(files, out);
+    return fault == NET_TLS_FAULT_CRL_ISSUER && conf->crl_file != NULL &&
+           has_foreign_crls(files, out);
+}
 
-    for (int i = 0; i < sk_X509_num(files->leaves); i++)
-        if (leaf_has_fault(conf, files, sk_X509_value(files->leaves, i), fault, out))
+/* An old fault of one certificate or list must not hide the same fault of another one. old may be NULL. */
+static bool has_new_fault(const struct net_tls_conf *old_conf, const struct net_tls_loaded *old,
+                          const struct net_tls_conf *conf, const struct net_tls_loaded *files,
+                          enum net_tls_fault fault, char *out)
+{
+    char ignored[NET_TLS_ERROR_MAX];
+    if (trust_has_fault(conf, files, fault, out) &&
+        !(old && trust_has_fault(old_conf, old, fault, ignored)))
+        return true;
+
+    const X509_CRL *crl;
+    for (int at = 0; conf->crl_file != NULL && (crl = next_crl(files, &at)) != NULL;) {
+        const X509_NAME *issuer = X509_CRL_get_issuer(crl);
+        if (crls_have_fault(files, issuer, fault, out) &&
+            !(old && has_crl_of(old, issuer) && crls_have_fault(old, issuer, fault, ignored)))
+            return true;
+    }
+
+    for (int i = 0; i < files->own_count; i++)
+        if (own_has_fault(conf, files, &files->own[i], fault, out) &&
+            !(old && i < old->own_count &&
+              own_has_fault(old_conf, old, &old->own[i], fault, ignored)))
             return true;
     return false;
 }
@@ -241,7 +308,32 @@ static bool has_fault(const struct net_tls_conf *conf, const struct net_tls_load
 bool net_tls_check_fault(const struct net_tls_conf *conf, const struct net_tls_loaded *files,
                          enum net_tls_fault fault, char out_error[NET_TLS_ERROR_MAX])
 {
-    bool is_found = has_fault(conf, files, fault, out_error);
+    bool is_found = has_new_fault(NULL, NULL, conf, files, fault, out_error);
+    ERR_clear_error();
+    return is_found;
+}
+
+/* A private root may sign certificates itself, and no system knows it. So a certificate that names an
+ * unknown issuer only lacks it for certain if its predecessor has needed one. */
+static bool has_become_bare(const struct net_tls_own *old, const struct net_tls_own *fresh,
+                            char *out)
+{
+    return sk_X509_num(old->issuers) > 0 && !is_root(sk_X509_value(old->issuers, 0)) &&
+           sk_X509_num(fresh->issuers) <= 0 && net_tls_is_issuer_missing(fresh->leaf) &&
+           explain(out, "the certificate file lacks the issuer", X509_get_issuer_name(fresh->leaf),
+                   "");
+}
+
+bool net_tls_check_worse(const struct net_tls_conf *old_conf, const struct net_tls_loaded *old,
+                         const struct net_tls_conf *conf, const struct net_tls_loaded *fresh,
+                         char out_error[NET_TLS_ERROR_MAX])
+{
+    bool is_found = false;
+    for (enum net_tls_fault fault = 0; !is_found && fault < NET_TLS_FAULT_COUNT; fault++)
+        is_found = has_new_fault(old_conf, old, conf, fresh, fault, out_error);
+    for (int i = 0; !is_found && !conf->is_mutual && i < fresh->own_count && i < old->own_count;
+         i++)
+        is_found = has_become_bare(&old->own[i], &fresh->own[i], out_error);
     ERR_clear_error();
     return is_found;
 }
@@ -281,14 +373,12 @@ static X509 *find_issuer(STACK_OF(X509) * chain, X509 *x)
 }
 
 /* As with cert.pem in place of fullchain.pem. */
-static bool loses_issuer(const struct net_tls_loaded *old, const struct net_tls_loaded *fresh,
-                         char *out)
+static bool loses_issuer(const struct net_tls_own *old, const struct net_tls_own *fresh, char *out)
 {
-    X509 *leaf = SSL_CTX_get0_certificate(fresh->ctx);
-    X509 *issuer = leaf != NULL ? find_issuer(issuers_of(old), leaf) : NULL;
-    if (issuer == NULL || X509_self_signed(issuer, /*verify_signature=*/0) == 1)
+    X509 *issuer = find_issuer(old->issuers, fresh->leaf);
+    if (issuer == NULL || is_root(issuer))
         return false;
-    return find_issuer(issuers_of(fresh), leaf) == NULL &&
+    return find_issuer(fresh->issuers, fresh->leaf) == NULL &&
            explain(out, "the certificate file no longer has the issuer",
                    X509_get_subject_name(issuer), "");
 }
@@ -339,11 +429,10 @@ static bool loses_crl(const struct net_tls_loaded *old, const struct net_tls_loa
 bool net_tls_check_loss(const struct net_tls_loaded *old, const struct net_tls_loaded *fresh,
                         char out_error[NET_TLS_ERROR_MAX])
 {
-    bool is_found = loses_issuer(old, fresh, out_error) || loses_all_cas(old, fresh, out_error) ||
-                    loses_crl(old, fresh, out_error);
-    for (int i = 0; !is_found && i < sk_X509_num(old->leaves); i++)
-        is_found = loses_all_names(sk_X509_value(old->leaves, i), sk_X509_value(fresh->leaves, i),
-                                   out_error);
+    bool is_found = loses_all_cas(old, fresh, out_error) || loses_crl(old, fresh, out_error);
+    for (int i = 0; !is_found && i < old->own_count; i++)
+        is_found = loses_issuer(&old->own[i], &fresh->own[i], out_error) ||
+                   loses_all_names(old->own[i].leaf, fresh->own[i].leaf, out_error);
     ERR_clear_error();
     return is_found;
 }

@@ -298,14 +298,12 @@ static void check_file_readable(struct node_conf *c, const char *where, const ch
     char problem[512];
     if (!file[0] || access(file, R_OK) == 0)
         return;
-    bool is_absent = errno == ENOENT;
     snprintf(problem, sizeof problem, "cannot read \"%.400s\": %s", file, strerrordesc_np(errno));
 
     /* a file that several keys name is one mistake */
     if (c->errors.n && memmem(c->errors.p, c->errors.n, problem, strlen(problem)))
         return;
     node_conf_error(c, where, "%s: %s", key, problem);
-    c->absent_count += is_absent;
 }
 
 static void check_voters(struct node_conf *c, const char *path, int64_t count)

@@ -56,9 +56,8 @@ struct node_conf {
     struct buf errors;   /* one sentence per line */
     struct buf warnings; /* also one sentence per line; node_conf_warnings adds more */
     size_t error_count;
-    size_t absent_count; /* errors about files that do not exist, and may come later */
-    char **origin;       /* for each key: where its value was set; NULL: default */
-    uint8_t *rank;       /* for each key: the enum node_rank of its value */
+    char **origin; /* for each key: where its value was set; NULL: default */
+    uint8_t *rank; /* for each key: the enum node_rank of its value */
 };
 
 /* Returns a configuration with all defaults and without listeners. */

@@ -21,7 +21,10 @@
 void node_copy_on_refused(struct node *n, const char *original)
 {
     char why[NODE_ERROR_MAX];
-    snprintf(why, sizeof why, "this node is a copy of the one that runs at %s. " ADVICE, original);
+    snprintf(
+        why, sizeof why,
+        "this node is a copy of the one that runs at %s, or that one has taken its place. " ADVICE,
+        original);
     n->is_copy = true;
     if (n->events.failed)
         n->events.failed(n->events.arg, NODE_E_DATA, why);

@@ -40,7 +40,11 @@ int node_uuid_ensure(const struct node_conf *c, char out[UUID_TEXT], char error[
     struct engine_dir *dir = NULL;
     struct uuid uuid;
     struct buf why = {0};
-    int r = engine_dir_read_node_id(conf.fs, conf.path, &uuid, &why);
+    int r = node_mount_try(c, error);
+    if (r)
+        return r;
+
+    r = engine_dir_read_node_id(conf.fs, conf.path, &uuid, &why);
     if (r == -ENOENT) {
         net_random_bytes(conf.random, sizeof conf.random);
         r = engine_dir_open(&conf, &dir, &why);
@@ -118,6 +122,10 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     n->epoch = 1;
     if (!n->conf->data_dir[0])
         return 0;
+    int r = node_mount_try(n->conf, error);
+    if (r)
+        return r;
+
     struct engine_dir_conf conf = {
         .path = n->conf->data_dir,
         .fs = engine_fs_posix(),
@@ -128,7 +136,7 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
     };
     net_random_bytes(conf.random, sizeof conf.random);
     struct buf why = {0};
-    int r = engine_dir_open(&conf, &n->dir, &why);
+    r = engine_dir_open(&conf, &n->dir, &why);
     if (r) {
         snprintf(error, NODE_ERROR_MAX, "data_dir \"%s\": %.*s", n->conf->data_dir,
                  (int)(why.n ? why.n : 0), why.n ? (const char *)why.p : "");
@@ -144,6 +152,7 @@ int node_data_open(struct node *n, char error[NODE_ERROR_MAX])
             return r == -ENOENT ? NODE_E_ABSENT : NODE_E_BUSY;
         return r > 0 ? NODE_E_DATA : node_outcome_from_errno(r);
     }
+    n->mount_watch = node_mount_watch_new(n->conf->data_dir);
     n->uuid = engine_dir_node(n->dir);
     n->epoch = engine_dir_epoch(n->dir);
     node_restarts_open(n);
@@ -275,4 +284,5 @@ void node_data_close(struct node *n)
     n->state_path = mem_free(n->state_path);
     node_restarts_close(n);
     n->dir = engine_dir_close(n->dir);
+    n->mount_watch = node_mount_watch_free(n->mount_watch);
 }

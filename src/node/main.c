@@ -414,6 +414,7 @@ static int serve(struct process *proc, struct node_conf *conf)
         node_free(proc->node);
     }
     if (outcome) {
+        outcome = node_outcome_of_errors(outcome, str_of(error));
         log_line(&proc->sink.log, LOG_LEVEL_ERROR, "node.start.failed", "%s", error);
         sd_notifyf(0, "STATUS=%s%s", node_outcome_may_pass(outcome) ? "waiting: " : "", error);
         return start_exit_code_of(outcome);
@@ -458,9 +459,9 @@ static int start(const struct options *o)
     signal(SIGHUP, SIG_IGN); /* each attempt reads the configuration anyway */
     struct node_conf *conf = node_await(on_read_conf, &proc);
     if (print_errors(conf)) {
-        bool lacks_only_files = conf->absent_count == conf->error_count;
+        int outcome = node_outcome_of_errors(NODE_E_CONFIG, buf_str(&conf->errors));
         node_conf_free(conf);
-        return start_exit_code_of(lacks_only_files ? NODE_E_ABSENT : NODE_E_CONFIG);
+        return start_exit_code_of(outcome);
     }
 
     proc.signal_fd = signals_open();
@@ -627,13 +628,14 @@ int main(int argc, char **argv)
         return start(&o);
     if (o.is_test)
         node_service_exec_config_test(o.file ? o.file : CONF_FILE, argv);
+
+    /* The node reads the files itself, and has an alarm if one of them hangs. */
+    if (o.reload && !o.is_node_id && node_reload_is_reported())
+        return reload_request(o.reload, NULL);
+
     struct node_conf *conf = conf_read(&o);
     if (o.is_node_id)
         return node_id_show(conf);
-    if (o.reload && node_reload_is_reported()) {
-        node_conf_free(conf);
-        return reload_request(o.reload, NULL);
-    }
     if (node_conf_check(conf) > 0 && print_errors(conf)) {
         node_conf_free(conf);
         return EX_CONFIG;

@@ -25,7 +25,7 @@ enum node_outcome {
     NODE_E_SYSTEM,  /* the system has no more descriptors, threads or memory */
     NODE_E_DAMAGED, /* node_verify found damage */
     NODE_E_BUSY,    /* another process has the data directory open */
-    NODE_E_ABSENT,  /* the directory above the data directory is missing */
+    NODE_E_ABSENT,  /* a file, a directory or a mount is missing */
 };
 
 /* Whether the cause may end without an operator. */

@@ -151,6 +151,7 @@ struct node {
     struct net_tls_tickets *tickets; /* of all listeners */
     struct stores *stores;
     struct engine_dir *dir; /* NULL: no data directory */
+    struct node_mount_watch *mount_watch;
     struct node_format format;
     uint64_t founding; /* of the stores that the clients use; 0: none yet */
     char *log_path, *state_path;
@@ -210,7 +211,8 @@ struct node {
         struct buf failures;   /* of the last look, as lines "WHERE\tWHY" */
         unsigned failed_looks; /* in a row */
         bool has_new_dates;
-    } renewal; /* renewal.c */
+        char link_fault[NET_TLS_ERROR_MAX]; /* of the files in use; empty: none */
+    } renewal;                              /* renewal.c */
     struct uuid uuid;
     uint64_t epoch; /* grows with each start; always 1 without a data directory */
     struct net_timer admin_state_timer; /* drain.c */
@@ -339,6 +341,15 @@ void node_warnings_alarms(const struct node *n, struct alarm_list *out);
 /* Adds and removes warnings as time passes. */
 void node_warnings_check(struct node *n, usec_t now);
 void node_warnings_deinit(struct node *n);
+
+/* try.c: running may be NULL. */
+bool node_keeps_cluster_addresses(const struct node_conf *c, const struct node_conf *running);
+
+/* mount.c: the mount of the data directory. */
+must_use int node_mount_try(const struct node_conf *c, char error[NODE_ERROR_MAX]);
+/* Ends the process when a mount replaces the directory.  NULL: the system cannot tell. */
+struct node_mount_watch *node_mount_watch_new(const char *data_dir) must_use;
+struct node_mount_watch *node_mount_watch_free(struct node_mount_watch *w);
 
 /* renewal.c: takes certificates that another program has replaced. */
 void node_renewal_update(struct node *n, usec_t now);

@@ -12,6 +12,7 @@ struct look {
     struct net_worker_job job;
     struct node *node;
     struct buf failures; /* as in struct node */
+    char link_fault[NET_TLS_ERROR_MAX];
     bool may_have_revoked;
     bool has_new_dates, has_read_dates;
     struct node_dates dates;
@@ -43,6 +44,18 @@ static bool renew(struct look *look, struct net_tls *tls, const char *where)
     return is_prepared;
 }
 
+/* Ansible or cert-manager may bring each node both CAs and a new certificate at once. Then no node
+ * accepts the new certificates before it has taken the CAs. */
+static void renew_trust_of_links(const struct node *n)
+{
+    struct net_tls *server = n->rpc_tls[0], *client = n->rpc_tls[1];
+    char ignored[NET_TLS_ERROR_MAX];
+    bool works = net_tls_reload_prepare_trust(server) && net_tls_reload_prepare_trust(client) &&
+                 !cluster_link_try_fails(&n->reader.peers, client, ignored);
+    net_tls_reload_finish(server, works);
+    net_tls_reload_finish(client, works);
+}
+
 /* Both sides of the links have the same files, and change together. */
 static void renew_links(struct look *look)
 {
@@ -62,6 +75,7 @@ static void renew_links(struct look *look)
     }
     net_tls_reload_finish(client, /*is_applied=*/false);
     buf_printf(&look->failures, "%s\t%s\n", where, why);
+    renew_trust_of_links(n);
 }
 
 static void look_work(struct net_worker_job *job)
@@ -72,6 +86,10 @@ static void look_work(struct net_worker_job *job)
         look->may_have_revoked |= renew(look, n->listener[i].tls, n->listener[i].origin);
     (void)renew(look, n->api_tls, "apiServerConfig.sslConfig");
     renew_links(look);
+
+    /* A start takes the files that a renewal has refused. */
+    if (!n->rpc_tls[1] || !net_tls_has_fault(n->rpc_tls[1], look->link_fault))
+        look->link_fault[0] = 0;
 
     /* The date in a file that is not in use must not end the warning about the one that is. */
     look->has_read_dates = look->has_new_dates && look->failures.n == 0;
@@ -85,6 +103,11 @@ static void look_done(struct net_worker_job *job)
     struct node *n = look->node;
     if (look->may_have_revoked && !n->is_freeing)
         broker_auth_set(n->broker, n->auth); /* it checks its clients again */
+
+    if (look->link_fault[0] && !n->renewal.link_fault[0])
+        log_line(n->log, LOG_LEVEL_ERROR, "node.renewal",
+                 "rpcConfig.sslConfig: no new link works: %s", look->link_fault);
+    memcpy(n->renewal.link_fault, look->link_fault, sizeof look->link_fault);
 
     buf_deinit(&n->renewal.failures);
     n->renewal.failures = look->failures;
@@ -111,6 +134,9 @@ void node_renewal_update(struct node *n, usec_t now)
 
 void node_renewal_alarms(const struct node *n, struct alarm_list *out)
 {
+    if (n->renewal.link_fault[0])
+        (void)alarm_raise(out, ALARM_LINK_CERTIFICATE_UNFIT,
+                          &(struct alarm_values){.detail = str_of(n->renewal.link_fault)});
     if (n->renewal.failed_looks < LOOKS_TO_ALARM)
         return;
 

@@ -95,7 +95,7 @@ static void format_journal(const struct entry *e, struct buf *out)
     buf_deinit(&b);
 }
 
-static void write_journal(struct str fields)
+static bool write_journal(struct str fields)
 {
     struct iovec iov[FIELDS_MAX + 3];
     size_t count = 0;
@@ -104,7 +104,7 @@ static void write_journal(struct str fields)
         must(count < countof(iov));
         iov[count++] = (struct iovec){(void *)(uintptr_t)(fields.p + at + sizeof n), n};
     }
-    (void)sd_journal_sendv(iov, (int)count);
+    return sd_journal_sendv(iov, (int)count) >= 0;
 }
 
 static void format_text(const struct entry *e, struct buf *out)
@@ -137,13 +137,10 @@ static void format_loss(void *arg, const char *text, struct buf *out)
            out);
 }
 
-static void write_line(void *arg, struct str line)
+static bool write_line(void *arg, struct str line)
 {
     const struct node_sink *s = arg;
-    if (s->is_journal)
-        write_journal(line);
-    else
-        net_log_write(s->fd, line);
+    return s->is_journal ? write_journal(line) : net_log_write(s->fd, line);
 }
 
 static enum net_log_rank rank_of(enum log_level level, const char *event)

@@ -34,6 +34,22 @@ static bool has_same_data(const struct node_conf *a, const struct node_conf *b)
            strcmp(a->cluster_env, b->cluster_env) == 0;
 }
 
+bool node_keeps_cluster_addresses(const struct node_conf *c, const struct node_conf *running)
+{
+    return running && c->cluster_enable == running->cluster_enable &&
+           c->cluster_port == running->cluster_port && c->rpc_port == running->rpc_port &&
+           strcmp(c->cluster_host, running->cluster_host) == 0 &&
+           strcmp(c->rpc_host, running->rpc_host) == 0;
+}
+
+/* A reload must not depend on the name server for addresses that are in use. */
+static int cluster_try(const struct node_conf *c, const struct node_conf *running,
+                       char error[NODE_ERROR_MAX])
+{
+    int r = node_cluster_try(c, error);
+    return r == NODE_E_ADDRESS && node_keeps_cluster_addresses(c, running) ? 0 : r;
+}
+
 /* Loads and releases every file that a start reads, to find errors without starting a node. */
 int node_try(struct node_conf *c, const struct node_conf *running, char error[NODE_ERROR_MAX])
 {
@@ -54,7 +70,7 @@ int node_try(struct node_conf *c, const struct node_conf *running, char error[NO
     if (r == 0)
         r = node_admin_try(c, error);
     if (r == 0)
-        r = node_cluster_try(c, error);
+        r = cluster_try(c, running, error);
     if (r == 0 && !(running && has_same_data(c, running))) /* that disk may hang */
         r = data_format_try(c, error);
     if (r == 0 && !running)

@@ -289,7 +289,7 @@ static int api_try(struct trial *t)
 static int cluster_try(struct trial *t)
 {
     const struct node_conf *c = t->conf;
-    if (!c->cluster_enable)
+    if (!c->cluster_enable || node_keeps_cluster_addresses(c, t->running))
         return 0;
     struct node_name gossip, links;
     const char *rpc_host = c->rpc_host[0] ? c->rpc_host : c->cluster_host;
@@ -329,7 +329,9 @@ int node_try_resources(const struct node_conf *c, const struct node_conf *runnin
                        struct buf *warnings, char error[NODE_ERROR_MAX])
 {
     struct trial t = {.conf = c, .running = running, .error = error};
-    int r = data_dir_try(&t);
+    int r = running ? 0 : node_mount_try(c, error);
+    if (r == 0)
+        r = data_dir_try(&t);
     if (r == 0)
         r = listeners_try(&t);
     if (r == 0)

@@ -52,8 +52,26 @@ def test_certbot_does_not_undo_later_runs(w):
         new_pair(w, live)
         return changes(h, "--acme", "h.example", "--bind", "*", "--tls-port", 8883, "--wss-port", 8443, env={"RENEWED_LINEAGE": live})
     assert renew() == PAIR
+    os.remove(h.root + "/etc/bilrost/" + LISTENERS)
+    assert renew() == PAIR
+    changes(h, "--tls-port", port, "--wss-port", 0, "--bind", "127.0.0.1")
 
     shutil.copy2(hook, w.dir + "/old-hook")
     assert changes(h, *new_pair(w, w.dir)) == PAIR | {HOOK} and not os.path.exists(hook)
     shutil.copy2(w.dir + "/old-hook", hook)  # 0.2.0 has left it there
     assert not renew()
+
+
+def test_expose_discards_no_edit_of_a_listener(w):
+    h = w.host("n1")
+    changes(h, *new_pair(w, w.dir), "--bind", "127.0.0.2", "--tls-port", free_port(), "--wss-port", free_port())
+    h.write(LISTENERS, edited := h.read(LISTENERS).replace('["password"]', '["password", "anonymous"]', 1))
+    r = h.setup("expose", "--wss-port", 0)
+    assert r.returncode == 78 and "edits that would be lost" in r.said and h.read(LISTENERS) == edited, r.said
+
+
+def test_expose_keeps_its_address_while_only_the_console_is_open(w):
+    h, port = w.host("n1"), free_port()
+    changes(h, *new_pair(w, w.dir), "--bind", "127.0.0.2", "--tls-port", 0, "--wss-port", 0, "--console")
+    changes(h, "--tls-port", port)
+    assert '"127.0.0.2:%d"' % port in h.read(LISTENERS)

@@ -623,8 +623,14 @@ static void scenario_duplicate(struct gossip_net *n)
     start_cluster(n, 4);
     n->node[3].uuid = n->node[1].uuid; /* a copied data directory, started elsewhere */
     gossip_net_kill(n, 3);
-    gossip_net_start(n, 3, 0, 1);
-    run_for(n, 10);
+    bool meets_restart = rng_chance(&n->w->rng, 500000); /* of the only node that the copy asks */
+    if (meets_restart) {
+        gossip_net_kill(n, 2);
+        gossip_net_start(n, 2, 0, 2);
+        gossip_note_restart(n->node[2].g, n->w->now);
+    }
+    gossip_net_start(n, 3, meets_restart ? 2 : 0, 1);
+    run_for(n, meets_restart ? 20 : 10);
     if (n->node[1].duplicate_seen != 0 || n->node[3].duplicate_seen == 0)
         world_fail(n->w, "two processes with one identity: the newer one must stop");
 

@@ -69,11 +69,19 @@
       block:
         # With --console, this restarts the broker. So each host first waits until the cluster can spare its node.
         # Another node may be stopping, which takes up to drain_seconds (900) with a large fleet.
-        # expose keeps earlier options, so the defaults come first: an option that was removed no longer applies.
+        # expose keeps earlier options, so the default address and ports come first. To replace a certificate by a
+        # self-signed one, add --name.
         - name: Run expose
           ansible.builtin.shell: >-
             timeout 1500 sh -c 'until bilrostctl may-stop; do sleep 2; done' &&
             bilrost-setup expose --bind '*' --tls-port 8883 --wss-port 8443 {{ bilrost_expose }}
+          throttle: 1
+
+        - name: Close the console
+          when: "'--console' in exposed.stdout and '--console' not in bilrost_expose"
+          ansible.builtin.shell: >-
+            timeout 1500 sh -c 'until bilrostctl may-stop; do sleep 2; done' &&
+            rm -f /etc/bilrost/conf.d/61-console.conf && systemctl restart bilrostd
           throttle: 1
 
         - name: Record its options

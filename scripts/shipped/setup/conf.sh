@@ -72,7 +72,7 @@ api() {
 # The last log line of the service. If the service is not running, this line gives the reason.
 last_log_line() {
     local said=''
-    ! has_service || said=$(journalctl -u bilrostd.service -t bilrostd -n 1 -o cat 2>/dev/null)
+    ! has_service || said=$(journalctl -u bilrostd.service -t bilrostd -n 2 -o cat 2>/dev/null | grep -vx stopped | tail -n 1)
     echo "${said:-see systemctl status bilrostd}"
 }
 service_restart() {

@@ -46,6 +46,7 @@ is_hook_outdated() {
 # Takes the address and the ports from the earlier run, unless options name them.
 keep_earlier_options() {
     local name address port
+    [ -n "${is_given[--bind]:-}" ] || [ ! -f "$console_conf" ] || bind=$(console_address)
     [ -f "$listeners_conf" ] || return 0
     [ -n "${is_given[--tls-port]:-}" ] || tls_port=0
     [ -n "${is_given[--wss-port]:-}" ] || wss_port=0
@@ -54,6 +55,15 @@ keep_earlier_options() {
         [ "$name" != mqtts ] || [ -n "${is_given[--tls-port]:-}" ] || tls_port=$port
         [ "$name" != wss ] || [ -n "${is_given[--wss-port]:-}" ] || wss_port=$port
     done < <(exposed_addresses)
+}
+console_address() { # as --bind takes it
+    local at
+    at=$(sed -nE 's/^ *host = "([^"]*)".*/\1/p' "$console_conf")
+    case $at in
+    '' | :: | 0.0.0.0) echo '*' ;;
+    *:*) echo "[$at]" ;;
+    *) echo "$at" ;;
+    esac
 }
 exposed_addresses() { # of the listeners that expose has written, a line each: name, host, port
     sed -nE '/^ *#/d; s/.*name = "(mqtts|wss)";.* address = "([^"]*):([0-9]+)".*/\1 \2 \3/p' "$listeners_conf"
@@ -68,21 +78,32 @@ needs_new_listeners() {
     [ -n "${is_given[--bind]:-}${is_given[--tls-port]:-}${is_given[--wss-port]:-}" ] || return 1
     [ "$(exposed_addresses)" != "$(wanted_addresses)" ]
 }
+print_listeners() { # reads lines as those of exposed_addresses
+    local name address port comma=''
+    echo "# Listeners for clients from the network, written by bilrost-setup expose.  A file whose name sorts later may replace one by"
+    echo "# its name, or take it away: listeners = ( { name = \"wss\"; enable = false; } );"
+    printf 'listeners = ('
+    while read -r name address port; do
+        if [ "$name" = mqtts ]; then
+            printf '%s\n  { name = "mqtts"; kind = "tls"; address = "%s:%s";' "$comma" "$address" "$port"
+        else
+            printf '%s\n  { name = "wss"; kind = "wss"; address = "%s:%s"; path = "/mqtt";' "$comma" "$address" "$port"
+        fi
+        printf ' auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }' "$etc/tls/server.pem" "$etc/tls/server.key"
+        comma=,
+    done
+    printf '\n);\n'
+}
+without_layout() { sed '/^ *#/d' | tr -d ' \t\r\n'; }
 stage_listeners() {
     if [ ! -f "$listeners_conf" ]; then
         [ "$tls_port" = 0 ] || need_port tcp "$bind" "$tls_port" --tls-port
         [ "$wss_port" = 0 ] || need_port tcp "$bind" "$wss_port" --wss-port
+    elif [ "$(exposed_addresses | print_listeners | without_layout)" != "$(without_layout <"$listeners_conf")" ]; then
+        # The operator may have demanded client certificates there.
+        fail 78 "$listeners_conf has edits that would be lost: change its addresses by hand, or remove the file first"
     fi
-    {
-        echo "# Listeners for clients from the network, written by bilrost-setup expose.  A file whose name sorts later may replace one by"
-        echo "# its name, or take it away: listeners = ( { name = \"wss\"; enable = false; } );"
-        echo "listeners = ("
-        [ "$tls_port" = 0 ] || printf '  { name = "mqtts"; kind = "tls"; address = "%s:%s"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }%s\n' \
-            "$bind" "$tls_port" "$etc/tls/server.pem" "$etc/tls/server.key" "$([ "$wss_port" = 0 ] || echo ,)"
-        [ "$wss_port" = 0 ] || printf '  { name = "wss"; kind = "wss"; address = "%s:%s"; path = "/mqtt"; auth = ["password"];\n    certFile = "%s"; keyFile = "%s"; }\n' \
-            "$bind" "$wss_port" "$etc/tls/server.pem" "$etc/tls/server.key"
-        echo ");"
-    } | stage "$listeners_conf" 0640
+    wanted_addresses | print_listeners | stage "$listeners_conf" 0640
 }
 stage_certificate() {
     local live=$root/etc/letsencrypt/live/$acme
@@ -120,6 +141,22 @@ stage_console() { # the admin API, which serves the console
     } | stage "$console_conf" 0640
     cmp -s "$(staged "$console_conf")" "$console_conf" || console=new
 }
+# The hook of certbot changes the certificate alone: an old one has the ports of its day, and the operator may have closed them.
+renew_for_hook() {
+    if is_hook_outdated; then
+        say "Keeping $etc/tls/server.pem, which was installed after --acme $acme.  To use certbot again: bilrost-setup expose --acme $acme"
+        return 0
+    fi
+
+    begin
+    need_good_conf
+    stage_certificate
+    show_plan
+    [ -z "$dry" ] || return 0
+    commit
+    service_reload
+    finish
+}
 run_expose() {
     local kinds=0 n changes=$console${is_given[--bind]:-}${is_given[--tls-port]:-}${is_given[--wss-port]:-}
     need_tools
@@ -130,11 +167,8 @@ run_expose() {
     fi
 
     if is_called_by_hook; then
-        if is_hook_outdated; then
-            say "Keeping $etc/tls/server.pem, which was installed after --acme $acme.  To use certbot again: bilrost-setup expose --acme $acme"
-            return 0
-        fi
-        is_given=() # an old hook has the address and ports of its day
+        renew_for_hook
+        return
     fi
     keep_earlier_options
     # --console alone opens no port for clients, also after leave has closed them.

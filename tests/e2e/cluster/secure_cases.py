@@ -341,23 +341,44 @@ def test_node_keeps_a_certificate_that_works(w):
 
 
 @slow("starts three nodes")
-def test_ca_of_the_links_changes_only_in_the_right_order(w):
-    """Each node has its own CA file, so only a handshake tells what the others trust."""
+def trust(n, *cas):
+    n.file("trusted", "".join(pathlib.Path(ca + ".pem").read_text() for ca in cas))
+
+
+def cluster_with_own_ca_files(w):
+    """Returns the nodes, their CA and another one."""
     if shutil.which("openssl") is None:
         raise MissingTool("openssl")
     old, new, seed = os.path.join(w.directory(), "old"), os.path.join(w.directory(), "new"), free_port()
     make_ca(old)
     make_ca(new)
 
-    def trust(n, *cas):
-        n.file("trusted", "".join(pathlib.Path(ca + ".pem").read_text() for ca in cas))
-
     nodes = [secure_node(w, "order", [seed] if i else [], old, "ab" * 32, port=None if i else seed) for i in range(3)]
     for n in nodes:
         n.edit(old + ".pem", n.dir + "/trusted")
         trust(n, old)
         n.start().wait_ready()
+    return nodes, old, new
 
+
+@slow("waits for the looks of the nodes at their files")
+def test_nodes_take_both_cas_and_new_certificates_at_once(w):
+    nodes, old, new = cluster_with_own_ca_files(w)
+    for n in nodes:
+        trust(n, old, new)
+        issue_node_certificate(n, n.uuid, new)
+    retry(lambda: expect(all("the changed TLS files are in use" in log_of(n) for n in nodes)), within=2 * DEADLINE)
+
+    # A start takes what a renewal refuses.
+    assert nodes[2].terminate() == 0
+    trust(nodes[2], old)
+    nodes[2].launch()
+    retry(lambda: expect("is not valid by the CA file" in alarms_of(nodes[2])["link_certificate_unfit"]["what"]))
+
+
+def test_ca_of_the_links_changes_only_in_the_right_order(w):
+    """Each node has its own CA file, so only a handshake tells what the others trust."""
+    nodes, old, new = cluster_with_own_ca_files(w)
     first = nodes[0]
     trust(first, old, new)
     issue_node_certificate(first, first.uuid, new)

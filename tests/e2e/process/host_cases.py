@@ -1,6 +1,7 @@
 """A node whose host lets it wait: for the log, a file, an address or systemd.  SPDX-License-Identifier: Apache-2.0"""
 import contextlib
 import os
+import pathlib
 import re
 import shutil
 import signal
@@ -51,6 +52,15 @@ def test_node_serves_and_stops_while_its_log_is_not_read(w):
     assert_serves(n)
     assert n.terminate() == 0
     assert b"node.stopped" not in n.process.communicate()[1]
+
+
+def test_lines_for_a_collector_that_has_ended_are_counted(w):
+    n = w.node()
+    api = with_api(n)
+    start_with_unread_log(n)
+    n.process.stderr.close()
+    log_audit_line(api, "unheard")
+    retry(lambda: expect(lost_lines(n)["audit"] == 1))
 
 
 @slow("fills the queue of the log")
@@ -128,6 +138,53 @@ def test_start_waits_for_a_file_and_a_port(w):
     systemd.wait("READY=1")
     systemd.read_in_background()
     assert_serves(n)
+
+
+def test_start_waits_for_each_kind_of_file(w):
+    for config in 'auth: { jwt_keys = ["@DIR@/late"]; };', 'plugins = ["@DIR@/late.so"];', '@include "@DIR@/late"':
+        n = w.node(config=config + "\n")
+        systemd = Supervisor(w, n)
+        n.launch()
+        systemd.wait("STATUS=waiting: ")
+        n.kill()
+
+
+def test_node_waits_for_its_mount_and_never_writes_into_a_later_one(w):
+    if subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode != 0:
+        raise MissingTool("unshare")
+    n, disk = w.node(data=True), w.directory()
+    systemd, data = Supervisor(w, n), os.path.join(n.dir, "data")
+    os.makedirs(data, exist_ok=True)
+    fstab = n.file("fstab", "tmpfs %s tmpfs noauto 0 0\n" % data)
+    n.wrapper += ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/fstab && exec "$@"', fstab]
+
+    def mount(*argv):
+        subprocess.run(["nsenter", "--mount", "--target", str(n.process.pid), "mount", *argv, data], check=True)
+
+    n.launch()
+    systemd.wait("STATUS=waiting: .*is not mounted")
+    mount("-t", "tmpfs", "tmpfs")
+    systemd.wait("READY=1")
+    systemd.read_in_background()
+    assert os.listdir(data) == []
+
+    mount("--bind", disk)
+    assert n.process.wait(DEADLINE) == 75 and "a mount has replaced data_dir" in log_of(n)
+
+
+def test_connect_waits_for_its_ca_file_under_systemd(w):
+    n = w.node()
+    cert, key = n.certificate()
+    api = with_api(n, 'enableSSL = true; sslConfig: { certFile = "%s"; keyFile = "%s"; };' % (cert, key))
+    n.start().wait_ready()
+    argv = [os.path.join(os.path.dirname(w.args.broker), "bilrost-connect"), "--api", "https://localhost:%d" % api, "--ca", n.dir + "/late"]
+    assert subprocess.run(argv, env={"BILROST_TOKEN": ADMIN}, capture_output=True, check=False).returncode == 78
+
+    log = pathlib.Path(n.dir, "connect.log")
+    w.server(str(log), *argv, env={"BILROST_TOKEN": ADMIN, "INVOCATION_ID": "1"})
+    retry(lambda: expect("connect.api" in log.read_text()))
+    shutil.copy(cert, n.dir + "/late")
+    retry(lambda: expect("the broker answers" in log.read_text()))
 
 
 @slow("waits for the end of an attempt")

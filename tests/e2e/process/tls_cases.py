@@ -33,7 +33,7 @@ def read(path):
 class Certificate:
     """A key and its certificate in the directory of a node. `file` has both, and the issuers below the root."""
 
-    def __init__(self, w, n, name, issuer=None, is_ca=False, seconds=86400 * 90, key=EC):
+    def __init__(self, w, n, name, issuer=None, is_ca=False, seconds=86400 * 90, key=EC, age=60, more=()):
         self.w, self.issuer = w, issuer
         self.crt, self.key, csr = (os.path.join(n.dir, name + end) for end in (".crt", ".key", ".csr"))
         self.conf = n.file(name + ".cnf", "[ca]\ndefault_ca = x\n[x]\ndatabase = %s\nnew_certs_dir = %s\nrand_serial = yes\n"
@@ -41,8 +41,8 @@ class Certificate:
                            % (n.file(name + ".index", ""), n.dir))
         request = ("req", *key, "-nodes", "-keyout", self.key, "-subj", "/CN=" + name)
         if issuer:
-            openssl(w, *request, "-out", csr, "-addext", "basicConstraints=CA:%s" % str(is_ca).upper())
-            issuer.ca("-batch", "-notext", "-in", csr, "-out", self.crt, "-startdate", stamp(-60), "-enddate", stamp(seconds))
+            openssl(w, *request, "-out", csr, "-addext", "basicConstraints=CA:%s" % str(is_ca).upper(), *more)
+            issuer.ca("-batch", "-notext", "-in", csr, "-out", self.crt, "-startdate", stamp(-age), "-enddate", stamp(seconds))
         else:
             openssl(w, *request, "-x509", "-days", "90", "-out", self.crt)
         self.chain = read(self.crt) + issuer.chain if issuer else ""
@@ -265,6 +265,38 @@ def test_reload_refuses_files_with_which_no_client_connects(w):
         assert re.search("warning: .*(%s|expired on)" % why, subprocess.run([w.args.broker, "-tc", n.conf], capture_output=True, text=True, check=False).stderr)
         assert Device(cert=device).login(port) == "full"
         n.file(name, good)
+
+
+def test_reload_judges_each_chain_and_list_by_itself(w):
+    """A certificate of another name and the list of a retired CA have expired long ago."""
+    n = w.node()
+    root, retired = Certificate(w, n, "root"), Certificate(w, n, "retired")
+    issuer, expired_issuer = Certificate(w, n, "issuer", root, is_ca=True), Certificate(w, n, "old", root, is_ca=True, seconds=-30)
+    server, expired = Certificate(w, n, "server", issuer), Certificate(w, n, "expired", issuer, seconds=-30)
+    n.add_listener("tls", files_of(server) + 'serverNames = ["old.test=%s:%s"];' % (expired.file, expired.file))
+    old_list = retired.crl(age=120, seconds=-60)
+    mutual(n, root, read(root.crt) + read(retired.crt), root.crl() + old_list)
+    n.start().wait_ready()
+
+    namesake = Certificate(w, w.node(), "root")
+    for name, text, why in (("server.pem", read(expired.file), "has expired"),
+                            ("server.pem", read(Certificate(w, n, "early", issuer, age=-200).file), "is not valid yet"),
+                            ("server.pem", read(Certificate(w, n, "orphan", expired_issuer).file), "that one has expired"),
+                            ("server.pem", read(server.crt) + read(expired_issuer.crt) + read(server.key), "have not signed it"),
+                            ("crl", root.crl(age=120, seconds=-60) + old_list, "has expired or is not valid yet"),
+                            ("crl", root.crl(age=-200) + old_list, "has expired or is not valid yet"),
+                            ("crl", namesake.crl() + old_list, "signed by another key")):
+        good = read(os.path.join(n.dir, name))
+        n.file(name, text)
+        assert why in n.reload("nothing was changed")
+        n.file(name, good)
+
+    address = "-addext", "authorityInfoAccess=caIssuers;URI:http://ca.invalid/"
+    private = Certificate(w, n, "private", Certificate(w, n, "corporate", root, is_ca=True, more=address), more=address)
+    n.file("server.pem", read(private.crt) + read(private.key))
+    assert "lacks the issuer" in n.reload("nothing was changed")
+    n.file("server.pem", read(private.file))
+    n.reload()
 
 
 @slow("waits for the looks of the node at its files")

@@ -266,6 +266,24 @@ START_TEST(test_copy_of_a_node_does_not_silence_its_original)
 }
 END_TEST
 
+/* The clock of the copy is ahead, and so is its epoch. */
+START_TEST(test_copy_of_a_node_does_not_silence_the_next_start_of_its_original)
+{
+    uint64_t member = 5;
+    ciphers_new(&key_1, &key_1, STR("env"));
+    cluster_cipher_members_set(b, epoch_of_member, &member);
+    ck_assert_int_eq(send_a_to_b(), 0);
+    for (uint64_t copy = 1000; copy < 1020; copy++)
+        ck_assert_int_eq(send_from_epoch(copy), 0);
+
+    ck_assert_int_eq(send_from_epoch(6), 0);
+    ck_assert_int_eq(send_from_epoch(6), CLUSTER_CIPHER_E_REPLAYED);
+    member = 7;
+    ck_assert_int_eq(send_from_epoch(7), 0);
+    ck_assert_int_eq(send_a_to_b(), CLUSTER_CIPHER_E_REPLAYED);
+}
+END_TEST
+
 Suite *suite_cipher(void);
 
 Suite *suite_cipher(void)
@@ -277,6 +295,7 @@ Suite *suite_cipher(void)
     tcase_add_test(t, test_packet_is_decrypted_once);
     tcase_add_test(t, test_replay_window);
     tcase_add_test(t, test_copy_of_a_node_does_not_silence_its_original);
+    tcase_add_test(t, test_copy_of_a_node_does_not_silence_the_next_start_of_its_original);
     tcase_add_test(t, test_packets_of_an_earlier_epoch_are_rejected);
     tcase_add_test(t, test_replay_protection_survives_a_restart);
     tcase_add_test(t, test_packets_of_other_clusters_are_rejected);
