@@ -626,6 +626,7 @@ static void scenario_duplicate(struct gossip_net *n)
     bool meets_restart = rng_chance(&n->w->rng, 500000); /* of the only node that the copy asks */
     if (meets_restart) {
         gossip_net_kill(n, 2);
+        n->node[3].addr.port = 9999;
         gossip_net_start(n, 2, 0, 2);
         gossip_note_restart(n->node[2].g, n->w->now);
     }
