@@ -14,6 +14,9 @@
 #include "connect/sieve.h"
 
 #define LATE_USEC (USEC_SEC / 2) /* a sink that has its own timeout reports first */
+/* Another error than that of the message is an outage, unless one part keeps causing it. */
+#define PART_ERRORS_MAX 12u /* about a minute */
+#define PART_TIMEOUTS_MAX 3u
 
 struct lane {
     struct batcher *batcher;
@@ -21,6 +24,8 @@ struct lane {
     struct connect_batch batch;
     struct connect_permit permit;
     struct connect_sieve sieve; /* item NULL: none is sifted */
+    unsigned sieve_code;        /* the answer to its message */
+    unsigned part_error_count;  /* in a row */
     size_t count_max;
     size_t dead_count; /* dead letters on their way */
     usec_t backoff_usec;
@@ -321,6 +326,8 @@ static void first_fail(struct lane *l)
     if (is_bad && item->record_count > 1) {
         connect_sieve_init(&l->sieve, item, /*has_trials=*/b->position.run != NULL,
                            definition_connector_is_single(&b->run->setup->def));
+        l->sieve_code = l->batch.result.code;
+        l->part_error_count = 0;
         sieve_step(l);
         return;
     }
@@ -370,13 +377,22 @@ static void lane_go_on(struct lane *l, const struct connect_result *fault)
 
 static void on_part_done(struct lane *l)
 {
-    const struct connect_batch *batch = &l->batch;
-    if (batch->result.fault == CONNECT_OK) {
-        connect_position_note_stored(&l->batcher->position, batch);
-    } else if (!has_suspect(batch, 0) && !batch->cannot_roll_back) {
+    struct connect_result *r = &l->batch.result;
+    bool is_answer = r->fault == CONNECT_OK || r->blame >= CONNECT_BLAME_MESSAGE ||
+                     (r->blame >= CONNECT_BLAME_UNLIKELY && r->code == l->sieve_code) ||
+                     l->batch.cannot_roll_back;
+    unsigned count_max = r->code == CONNECT_CODE_TIMEOUT ? PART_TIMEOUTS_MAX : PART_ERRORS_MAX;
+    if (!is_answer && (r->blame < CONNECT_BLAME_UNLIKELY || ++l->part_error_count < count_max)) {
         on_target_fault(l);
         return;
     }
+
+    if (r->fault == CONNECT_OK)
+        connect_position_note_stored(&l->batcher->position, &l->batch);
+    if (is_answer)
+        l->part_error_count = 0;
+    else if (l->sieve.item->bad) /* the first reason would not be true of the rest */
+        str_copy(l->sieve.item->bad->why, CONNECT_TEXT_MAX, str_of(r->text));
     sieve_step(l);
     lane_go_on(l, NULL);
 }
@@ -419,7 +435,9 @@ static void on_done(struct connect_batch *batch)
     if (batch->count == 1 && !l->sieve.item && !may_be_sifted)
         records_unload(l, batch->item[0]);
 
-    if (batch->has_gap) {
+    if (batch->has_expired) {
+        net_loop_defer(l->batcher->loop, &l->start);
+    } else if (batch->has_gap) {
         l->is_held = true;
         connect_position_fill_gap(&l->batcher->position, batch);
     } else if (l->sieve.item) {

@@ -154,9 +154,9 @@ static void on_check(struct connect_trial *check)
 /* A message that hangs would wander from host to host, and never be judged. */
 static bool may_be_local(const struct connect_connector *c, const struct connect_result *fault)
 {
-    const struct connect_source *common = &c->run->triage.judge.streak.source;
+    const struct connect_suspects *failing = &c->run->triage.judge.suspects;
     if (fault->code == CONNECT_CODE_TIMEOUT)
-        return common->publisher == 0 || common->topic == 0;
+        return failing->count > 1 || failing->source->publisher == 0 || failing->source->topic == 0;
     return fault != &c->health.part[CONNECT_PUBLISHER] &&
            (fault->blame == CONNECT_BLAME_TARGET || fault->blame == CONNECT_BLAME_UNLIKELY);
 }

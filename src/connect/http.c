@@ -52,7 +52,8 @@ static void sink_write(void *sink, struct connect_batch *b);
 static void request_end(struct request *r)
 {
     struct sink *s = r->sink;
-    bool is_confirmed = s->client && r->batch->count == 1 && r->batch->result.fault == CONNECT_OK;
+    bool is_confirmed = s->client && r->batch->count == 1 && r->batch->result.fault == CONNECT_OK &&
+                        !r->batch->has_expired;
     if (is_confirmed)
         r->batch->item[0]->confirmed_len =
             r->left_len > 0 ? r->batch->item[0]->mapped.n - r->left_len : 0;
@@ -227,6 +228,14 @@ static bool request_send(struct request *r)
     return is_valid;
 }
 
+static bool has_expired_item(const struct connect_batch *b, usec_t now)
+{
+    for (size_t i = 0; i < b->count && b->part.n == 0; i++)
+        if (connect_item_is_expired(b->item[i], now))
+            return true;
+    return false;
+}
+
 /* Requests are evenly spaced, as services count them in windows of different lengths. */
 static void waiting_send(void *arg, usec_t now)
 {
@@ -236,7 +245,8 @@ static void waiting_send(void *arg, usec_t now)
     while (now >= s->next_at && !list_empty(&s->waiting)) {
         struct request *r = container_of(list_pop_front(&s->waiting), struct request, link);
         r->batch->sent_at = now;
-        if (!secrets_refresh(s, &r->batch->result) || !request_send(r))
+        r->batch->has_expired = has_expired_item(r->batch, now);
+        if (r->batch->has_expired || !secrets_refresh(s, &r->batch->result) || !request_send(r))
             net_loop_post(NULL, loop, &r->message, on_unsent);
         else if (def->rate_max > 0)
             s->next_at = usec_max(s->next_at, usec_until(RATE_SLACK_USEC, now)) +

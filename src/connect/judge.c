@@ -14,41 +14,66 @@
 
 void connect_judge_pass(struct connect_judge *j, const struct connect_attempt *a)
 {
-    j->has_passed = true;
-    j->streak = (struct connect_streak){0};
-
     /* The message has failed before, so the errors of this target prove little. */
-    if (a->evidence->failure_count > 0) {
+    bool has_recovered = a->evidence->failure_count > 0;
+    if (has_recovered) {
         *a->evidence = (struct connect_evidence){0};
         j->recovery_count++;
-        j->witness_seq = 0;
         j->has_bad_code = false;
-    } else if (a->is_probe) {
-        j->witness_seq = a->seq;
-        j->witness = a->source;
     }
+
+    if (a->is_probe && !has_recovered) {
+        j->witness.seq = a->seq;
+        j->witness.source = a->source;
+        j->witness.blame = j->streak.blame;
+        j->witness.code = j->streak.code;
+    } else {
+        j->witness.seq = 0;
+        j->suspects.count = 0;
+    }
+    j->has_passed = true;
+    j->streak = (struct connect_streak){0};
 }
 
 /* ---- the evidence ---- */
 
-static void source_note(struct connect_streak *s, struct connect_source source)
+static bool are_many(const struct connect_suspects *s)
 {
-    if (!s->has_begun)
-        s->source = source;
-    s->has_begun = true;
-
-    if (s->source.publisher != source.publisher)
-        s->source.publisher = 0;
-    if (s->source.topic != source.topic)
-        s->source.topic = 0;
+    return s->count > CONNECT_JUDGE_SUSPECTS;
 }
 
-/* Tells whether the failing messages share a publisher or topic that the witness does not have. */
-static bool is_one_source_failing(const struct connect_judge *j)
+/* Finds the suspect with this publisher or topic, unless `innocent` has that too. SIZE_MAX: none. */
+static size_t suspect_find(const struct connect_suspects *s, struct connect_source source,
+                           struct connect_source innocent)
 {
-    const struct connect_source *common = &j->streak.source;
-    return (common->publisher != 0 && common->publisher != j->witness.publisher) ||
-           (common->topic != 0 && common->topic != j->witness.topic);
+    for (size_t i = 0; i < usec_min(s->count, CONNECT_JUDGE_SUSPECTS); i++) {
+        const struct connect_source *known = &s->source[i];
+        if ((known->publisher == source.publisher && source.publisher != innocent.publisher) ||
+            (known->topic == source.topic && source.topic != innocent.topic))
+            return i;
+    }
+    return SIZE_MAX;
+}
+
+bool connect_judge_suspects(const struct connect_judge *j, struct connect_source source)
+{
+    return suspect_find(&j->suspects, source, (struct connect_source){0}) != SIZE_MAX;
+}
+
+static void suspect_note(struct connect_suspects *s, struct connect_source source)
+{
+    size_t i = suspect_find(s, source, (struct connect_source){0});
+    if (i == SIZE_MAX) {
+        if (s->count < CONNECT_JUDGE_SUSPECTS)
+            s->source[s->count] = source;
+        s->count += !are_many(s);
+        return;
+    }
+
+    if (s->source[i].publisher != source.publisher)
+        s->source[i].publisher = 0;
+    if (s->source[i].topic != source.topic)
+        s->source[i].topic = 0;
 }
 
 static void answer_note(struct connect_streak *s, const struct connect_attempt *a)
@@ -68,7 +93,9 @@ static void answer_note(struct connect_streak *s, const struct connect_attempt *
 
 static bool has_witness(const struct connect_judge *j, const struct connect_attempt *a)
 {
-    return a->seq < j->witness_seq;
+    bool are_rejections =
+        a->blame == CONNECT_BLAME_MESSAGE && j->witness.blame == CONNECT_BLAME_MESSAGE;
+    return a->seq < j->witness.seq && (are_rejections || a->code == j->witness.code);
 }
 
 static bool is_known_answer(const struct connect_judge *j, const struct connect_attempt *a)
@@ -137,9 +164,10 @@ bool connect_judge_fail(struct connect_judge *j, const struct connect_attempt *a
         return !a->is_probe;
 
     /* An error for yet another kind of message: the target may have failed since the witness passed. */
-    source_note(s, a->source);
-    if (a->blame != CONNECT_BLAME_MESSAGE && is_news && !is_one_source_failing(j))
-        j->witness_seq = 0;
+    bool is_expected = suspect_find(&j->suspects, a->source, j->witness.source) != SIZE_MAX;
+    if (a->blame != CONNECT_BLAME_MESSAGE && is_news && !is_expected)
+        j->witness.seq = 0;
+    suspect_note(&j->suspects, a->source);
     if (a->is_probe)
         return false;
 
@@ -167,7 +195,9 @@ struct connect_plan connect_judge_plan(const struct connect_judge *j,
                                                 j->streak.pause_usec >= j->pause_usec_max};
 
     if (!has_witness(j, a)) {
-        plan.needs_scout = is_lasting || a->code == CONNECT_CODE_TIMEOUT;
+        /* If a fleet fails, one late reading must not condemn its whole backlog. */
+        plan.needs_scout =
+            (is_lasting || a->code == CONNECT_CODE_TIMEOUT) && !are_many(&j->suspects);
         plan.probe_usec = USEC_SEC;
         plan.wait_usec = e->failure_count > 1 || is_urgent ? wait_after(e->failure_count) : 0;
     } else if (is_known_answer(j, a)) {
@@ -184,7 +214,7 @@ enum connect_standing connect_judge_standing(const struct connect_judge *j)
     const struct connect_streak *s = &j->streak;
     if (!s->is_holding)
         return CONNECT_WORKS;
-    if (s->source.publisher != 0 || s->source.topic != 0)
+    if (j->suspects.count <= 1)
         return CONNECT_SOURCE_FAILS;
 
     bool is_refused = s->blame == CONNECT_BLAME_MESSAGE ||

@@ -3,7 +3,8 @@
  *
  * Most answers prove nothing: a missing partition rejects each row, and one payload can cause status 500.
  * So later messages are sent ahead as probes. A probe that passes is the witness against the messages
- * before it, and each further failure of those is a strike.
+ * before it, and each further failure of those with the same answer is a strike. The witness counts until
+ * a message passes in its turn, or until a message of an unsuspected source gets an error.
  *
  *   answer                the message is a dead letter
  *   -------------------   --------------------------------------------------------------
@@ -24,6 +25,9 @@
 
 #define CONNECT_JUDGE_CREDIT 20u    /* rejections in a row that need no witness */
 #define CONNECT_JUDGE_RELEASE 1000u /* dead letters after the first maxPause */
+
+#define CONNECT_JUDGE_SUSPECTS                                                                     \
+    8u /* more failing sources than these are a fleet, not some devices */
 
 #define CONNECT_CODE_TIMEOUT 1u
 
@@ -69,10 +73,15 @@ struct connect_attempt {
     usec_t now;
 };
 
-/* The failures since the last success. */
+/* The sources whose messages have failed since one has passed in its turn. Each entry is what its
+ * messages have in common. */
+struct connect_suspects {
+    struct connect_source source[CONNECT_JUDGE_SUSPECTS];
+    size_t count; /* one more than fit: there are many */
+};
+
+/* The failures since the last success, also of a probe. */
 struct connect_streak {
-    bool has_begun;
-    struct connect_source source; /* what their messages have in common */
     uint32_t rejected_count;
     bool is_holding; /* no evidence has settled the last message */
 
@@ -93,8 +102,13 @@ struct connect_judge {
     bool has_passed;         /* any message */
     uint32_t recovery_count; /* messages that have passed after a failure */
 
-    uint64_t witness_seq; /* 0: there is none */
-    struct connect_source witness;
+    struct connect_suspects suspects;
+    struct {
+        uint64_t seq; /* 0: there is none */
+        struct connect_source source;
+        enum connect_blame blame; /* of the answer that it speaks against */
+        unsigned code;
+    } witness;
 
     bool has_bad_code;
     unsigned bad_code; /* the answer to the last message that strikes have convicted */
@@ -114,5 +128,8 @@ struct connect_plan {
 };
 struct connect_plan connect_judge_plan(const struct connect_judge *j,
                                        const struct connect_attempt *a);
+
+/* Tells whether a message with this source is likely to fail as others have. */
+bool connect_judge_suspects(const struct connect_judge *j, struct connect_source source);
 
 enum connect_standing connect_judge_standing(const struct connect_judge *j);

@@ -18,6 +18,7 @@
 #define PROTOCOL_VIOLATION "08P01"
 #define UPDATED_TWICE "21000" /* two rows of a batch have one key */
 #define NOT_NULL_VIOLATION "23502"
+#define UNIQUE_VIOLATION "23505"
 #define CHECK_VIOLATION "23514"
 #define WRONG_STATE "55000" /* onConflict with a deferrable key */
 #define QUERY_CANCELED "57014"
@@ -77,9 +78,18 @@ static enum connect_fault fault_of(const char *state)
     return CONNECT_PASSING;
 }
 
-/* A further column without a default, or a missing partition. */
+static bool is_foreign_index(const struct sink *s, const char *name)
+{
+    char line[128];
+    (void)snprintf(line, sizeof line, "\n%s\n", name ? name : "");
+    return s->table.foreign_indexes && strstr(s->table.foreign_indexes, line);
+}
+
+/* A further column without a default, a serial number that is taken, or a missing partition. */
 static bool hits_any_row(const struct sink *s, const PGresult *r)
 {
+    if (strcmp(s->state, UNIQUE_VIOLATION) == 0)
+        return is_foreign_index(s, PQresultErrorField(r, PG_DIAG_CONSTRAINT_NAME));
     if (strcmp(s->state, CHECK_VIOLATION) == 0)
         return !PQresultErrorField(r, PG_DIAG_CONSTRAINT_NAME);
     return strcmp(s->state, NOT_NULL_VIOLATION) == 0 &&
@@ -211,13 +221,13 @@ static bool describe(struct sink *s)
     if (!execute(s, &sql))
         return false;
     const PGresult *r = s->rows;
-    int count = PQnfields(r) == 7 ? PQntuples(r) : 0;
+    int count = PQnfields(r) == 8 ? PQntuples(r) : 0;
     PQclear(s->description);
     mem_free(s->table.column);
     s->description = s->rows;
     s->rows = NULL;
     s->table = (struct connect_table){mem_new(((size_t)count + 1) * sizeof *s->table.column),
-                                      (size_t)count};
+                                      (size_t)count, count > 0 ? PQgetvalue(r, 0, 7) : ""};
     for (int i = 0; i < count; i++)
         s->table.column[i] = (struct connect_column){
             PQgetvalue(r, i, 0),          PQgetvalue(r, i, 1), PQgetvalue(r, i, 2),

@@ -9,12 +9,15 @@
 struct connect_column {
     const char *name, *type, *category; /* of the base type for a domain, without a length */
     const char *type_oid, *row_type, *declared_type;
-    bool is_key; /* for onConflict=update */
+    bool is_key; /* for onConflict */
 };
 
 struct connect_table {
     struct connect_column *column;
     size_t count;
+    /* The unique indexes without a column that we fill, as that of a serial number. Each name has a line
+     * end before and behind it. Empty: none. */
+    const char *foreign_indexes;
 };
 /* NULL: there is none. */
 const struct connect_column *connect_table_find(const struct connect_table *t, struct str name);

@@ -219,21 +219,23 @@ static void triage_report(void *arg, const struct connect_result *fault)
 
 static void item_prepare(const struct connect_setup *s, struct connect_item *item);
 
-static bool on_scouted(void *arg, struct connect_item *item)
+static bool scouted_prepare(void *arg, struct connect_item *item)
 {
-    struct connect_run *run = arg;
-    item_prepare(run->setup, item);
-    if (item->gets_no_answer)
-        return false;
-    connect_triage_offer(&run->triage, item);
-    return true;
+    item_prepare(((struct connect_run *)arg)->setup, item);
+    return !item->gets_no_answer;
+}
+
+static void on_scouted(void *arg, struct connect_item *item)
+{
+    connect_triage_offer(&((struct connect_run *)arg)->triage, item);
 }
 
 static void triage_scout(void *arg, bool may_overtake)
 {
+    static const struct connect_scout_ops ops = {scouted_prepare, on_scouted};
     struct connect_run *run = arg;
     if (!run->scout)
-        run->scout = connect_scout_new(run->setup, &run->queue, on_scouted, run);
+        run->scout = connect_scout_new(run->setup, &run->queue, &ops, run);
     connect_scout_search(run->scout, may_overtake);
 }
 

@@ -1,8 +1,8 @@
 /* Looks for a probe behind the messages that a connector has.
  *
- * A search ends at the first message of a new publisher. If it reaches the end of the queue instead, it
- * takes the last message with a new topic, or else the last one: the device may have been repaired.
- * The searches of one examination read each message once.
+ * The searches of one examination read each message once, and note the first and the last one of each
+ * source. A search ends at a new publisher, or at the end of the queue. It then offers a message of the
+ * source that has had the fewest probes. The last one counts too, as a device may have been repaired.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "connect/scout.h"
@@ -16,25 +16,31 @@
 
 #define GET(j, key) codec_json_get(j, key)
 #define SEEN_BITS 65536u /* a collision only makes a message look less promising */
+#define SOURCE_SLOTS 4096u
 
-enum novelty { NOT_FOUND, NOTHING_NEW, NEW_TOPIC, NEW_PUBLISHER };
+/* A publisher with a topic. */
+struct source {
+    uint64_t hash;
+    uint64_t first_seq, last_seq; /* 0: it has been offered */
+    uint32_t probe_count;
+    bool has_new_publisher; /* the window lacks it */
+};
 
 struct connect_scout {
     const struct connect_setup *setup;
     const struct connect_receiver *window;
-    connect_scout_found *found;
+    const struct connect_scout_ops *ops;
     void *arg;
 
     struct connect_call *call;
     struct connect_receiver own; /* has the item that was found */
-    uint64_t queue_id, read_seq;
-    uint8_t publishers[SEEN_BITS / 8], topics[SEEN_BITS / 8];
+    uint64_t queue_id, window_seq, read_seq;
     bool may_overtake;
 
-    /* the best message of this search */
-    enum novelty novelty;
-    uint64_t best_seq;
-    bool overtakes;
+    uint8_t publishers[SEEN_BITS / 8], topics[SEEN_BITS / 8];
+    struct source source[SOURCE_SLOTS];
+    uint64_t chosen_seq;
+    bool overtakes; /* the chosen message */
 };
 
 /* Tells whether the name is new. */
@@ -63,11 +69,9 @@ static bool position_of(const struct codec_json *message, uint64_t *out)
     return str_to_u64(codec_json_text(GET(message, "position")), out);
 }
 
-static void page_read(struct connect_scout *s);
-
-/* ---- the message that was chosen ---- */
-
-static struct connect_item *item_new(struct connect_scout *s, const struct codec_json *j)
+/* NULL: it is of no use as a probe. */
+static struct connect_item *item_new(struct connect_scout *s, const struct codec_json *j,
+                                     uint64_t seq)
 {
     char ignored[CODEC_JSON_ERROR_MAX];
     struct buf payload = {0}, props = {0};
@@ -86,22 +90,10 @@ static struct connect_item *item_new(struct connect_scout *s, const struct codec
                               .is_retain = codec_json_bool(GET(j, "retain"))};
         item = connect_receiver_add_queued(&s->own, &m);
     }
-
     buf_deinit(&payload);
     buf_deinit(&props);
-    return item;
-}
-
-static void on_message(void *arg, const struct connect_answer *answer)
-{
-    struct connect_scout *s = arg;
-    const struct codec_json *j = codec_json_at(GET(answer->json, "messages"), 0);
-    uint64_t seq;
-    bool is_there = position_of(j, &seq) && seq == s->best_seq;
-    struct connect_item *item = is_there ? item_new(s, j) : NULL;
-    s->novelty = NOT_FOUND;
     if (!item)
-        return;
+        return NULL;
 
     item->queue_id = s->queue_id;
     item->seq = seq;
@@ -109,51 +101,116 @@ static void on_message(void *arg, const struct connect_answer *answer)
     usec_t expiry = item->time_ms * USEC_MSEC + item->msg->expiry_sec * USEC_SEC;
     item->expires_at = net_loop_now(s->setup->env->loop) + usec_until(net_clock_wall(), expiry);
     item->is_scouted = true;
-    item->overtakes = s->overtakes;
-    if (s->found(s->arg, item))
-        return;
-
+    if (s->ops->prepare(s->arg, item))
+        return item;
     connect_item_finish(item);
-    page_read(s);
+    return NULL;
+}
+
+/* ---- the choice ---- */
+
+static void on_message(void *arg, const struct connect_answer *answer)
+{
+    struct connect_scout *s = arg;
+    const struct codec_json *j = codec_json_at(GET(answer->json, "messages"), 0);
+    uint64_t seq;
+    bool is_there = position_of(j, &seq) && seq == s->chosen_seq;
+    struct connect_item *item = is_there ? item_new(s, j, seq) : NULL;
+    if (!item)
+        return;
+    item->overtakes = s->overtakes;
+    s->ops->found(s->arg, item);
+}
+
+/* The lowest is the best. */
+static uint64_t rank_of(const struct connect_scout *s, const struct source *source)
+{
+    bool overtakes = source->first_seq <= s->window_seq;
+    if (overtakes && (source->last_seq <= s->window_seq || !s->may_overtake))
+        return UINT64_MAX;
+    uint64_t tried = 2 * (uint64_t)source->probe_count + (source->has_new_publisher ? 0 : 3);
+    return 2 * tried + overtakes;
+}
+
+/* False: no source has a message to offer. */
+static bool best_read(struct connect_scout *s)
+{
+    struct source *best = s->source;
+    for (struct source *source = s->source; source < s->source + SOURCE_SLOTS; source++)
+        if (rank_of(s, source) < rank_of(s, best))
+            best = source;
+    if (rank_of(s, best) == UINT64_MAX)
+        return false;
+
+    s->overtakes = best->first_seq <= s->window_seq;
+    s->chosen_seq = s->overtakes ? best->last_seq : best->first_seq;
+    best->probe_count++;
+    best->first_seq = 0;
+    if (best->last_seq == s->chosen_seq)
+        best->last_seq = 0;
+    queue_read(s, s->chosen_seq - 1, "limit=1&payload=true", on_message);
+    return true;
 }
 
 /* ---- the search ---- */
 
-static void consider(struct connect_scout *s, const struct codec_json *message, uint64_t seq)
+/* Tells whether its publisher is new. In a full table, such a source displaces another one. */
+static bool message_note(struct connect_scout *s, struct str publisher, struct str topic,
+                         uint64_t seq)
 {
-    bool is_new_publisher = see(s->publishers, codec_json_text(GET(message, "publisher")));
-    bool is_new_topic = see(s->topics, codec_json_text(GET(message, "topic")));
-    enum novelty novelty = is_new_topic ? NEW_TOPIC : NOTHING_NEW;
-    if (is_new_publisher)
-        novelty = NEW_PUBLISHER;
-
-    s->read_seq = seq;
-    if (novelty < s->novelty || (!is_new_topic && !s->may_overtake))
-        return;
-    s->novelty = novelty;
-    s->best_seq = seq;
-    s->overtakes = !is_new_topic;
+    bool is_new_publisher = see(s->publishers, publisher), is_new_topic = see(s->topics, topic);
+    uint64_t hash = hash_str(topic, hash_str(publisher, 0));
+    struct source *source = &s->source[hash % SOURCE_SLOTS];
+    if (source->hash != hash && (is_new_publisher || !source->has_new_publisher))
+        *source = (struct source){.hash = hash,
+                                  .first_seq = is_new_topic ? seq : 0,
+                                  .probe_count = seq <= s->window_seq,
+                                  .has_new_publisher = is_new_publisher && seq > s->window_seq};
+    if (source->hash == hash)
+        source->last_seq = seq;
+    return is_new_publisher;
 }
+
+/* Only the payload tells whether a mapping skips a message. */
+static bool needs_payloads(const struct connect_scout *s)
+{
+    return s->setup->def.conditions || mapping_has_records(s->setup->mapping);
+}
+
+static bool is_useful(struct connect_scout *s, const struct codec_json *message, uint64_t seq)
+{
+    struct connect_item *item = item_new(s, message, seq);
+    if (item)
+        connect_item_finish(item);
+    return item != NULL;
+}
+
+static void page_read(struct connect_scout *s);
 
 /* After a failed request, the next search repeats it. */
 static void on_page(void *arg, const struct connect_answer *answer)
 {
     struct connect_scout *s = arg;
-    const struct codec_json *messages = GET(answer->json, "messages");
+    const struct codec_json *messages = GET(answer->json, "messages"), *m;
+    bool has_new_publisher = false;
     size_t count = 0;
-    uint64_t seq;
-    while (s->novelty != NEW_PUBLISHER && position_of(codec_json_at(messages, count), &seq))
-        consider(s, codec_json_at(messages, count++), seq);
+    for (uint64_t seq; position_of(m = codec_json_at(messages, count), &seq); count++) {
+        s->read_seq = seq;
+        if (is_useful(s, m, seq))
+            has_new_publisher |= message_note(s, codec_json_text(GET(m, "publisher")),
+                                              codec_json_text(GET(m, "topic")), seq);
+    }
 
-    if (s->novelty != NEW_PUBLISHER && count > 0 && GET(answer->json, "after"))
+    bool has_more = count > 0 && GET(answer->json, "after");
+    bool has_chosen = (has_new_publisher || !has_more) && best_read(s);
+    if (has_more && !has_chosen)
         page_read(s);
-    else if (s->novelty != NOT_FOUND)
-        queue_read(s, s->best_seq - 1, "limit=1&payload=true", on_message);
 }
 
 static void page_read(struct connect_scout *s)
 {
-    queue_read(s, s->read_seq, "limit=1000", on_page);
+    queue_read(s, s->read_seq, needs_payloads(s) ? "limit=1000&payload=true" : "limit=1000",
+               on_page);
 }
 
 void connect_scout_search(struct connect_scout *s, bool may_overtake)
@@ -164,11 +221,12 @@ void connect_scout_search(struct connect_scout *s, bool may_overtake)
     connect_receiver_init(&s->own, NULL);
 
     list_each_item (item, &s->window->items, const struct connect_item, link) {
-        (void)see(s->publishers, item->msg->publisher);
-        (void)see(s->topics, item->msg->topic);
         s->queue_id = item->queue_id;
-        s->read_seq = usec_max(s->read_seq, item->seq);
+        s->window_seq = item->seq;
+        if (item->seq > s->read_seq && !item->gets_no_answer)
+            (void)message_note(s, item->msg->publisher, item->msg->topic, item->seq);
     }
+    s->read_seq = usec_max(s->read_seq, s->window_seq);
     s->may_overtake = may_overtake;
     if (s->read_seq != 0)
         page_read(s);
@@ -176,12 +234,12 @@ void connect_scout_search(struct connect_scout *s, bool may_overtake)
 
 struct connect_scout *connect_scout_new(const struct connect_setup *setup,
                                         const struct connect_receiver *window,
-                                        connect_scout_found *found, void *arg)
+                                        const struct connect_scout_ops *ops, void *arg)
 {
     struct connect_scout *s = mem_new(sizeof *s);
     s->setup = setup;
     s->window = window;
-    s->found = found;
+    s->ops = ops;
     s->arg = arg;
     s->call = connect_call_new(setup->env, s);
     connect_receiver_init(&s->own, NULL);

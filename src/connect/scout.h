@@ -8,12 +8,15 @@
 
 struct connect_scout;
 
-/* The item stays valid until the next search. False: it is of no use, and the search goes on. */
-typedef bool connect_scout_found(void *arg, struct connect_item *item);
+struct connect_scout_ops {
+    /* Maps the item. False: the target would not answer it. */
+    bool (*prepare)(void *arg, struct connect_item *item);
+    void (*found)(void *arg, struct connect_item *item); /* it stays valid until the next search */
+};
 
 struct connect_scout *connect_scout_new(const struct connect_setup *setup,
                                         const struct connect_receiver *window,
-                                        connect_scout_found *found, void *arg);
+                                        const struct connect_scout_ops *ops, void *arg);
 /* Accepts NULL; returns NULL. */
 struct connect_scout *connect_scout_free(struct connect_scout *s);
 

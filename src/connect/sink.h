@@ -26,6 +26,7 @@ struct connect_batch {
     uint64_t stored_seq;    /* the position before this batch; 0: none */
     bool has_gap;
     bool cannot_roll_back;
+    bool has_expired; /* an item has, while it waited for the rate. Nothing was sent */
     usec_t
         sent_at; /* of the last request, for a sink with a rate; USEC_NEVER while one waits for it */
     void (*done)(struct connect_batch *b);

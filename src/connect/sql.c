@@ -151,19 +151,36 @@ bool connect_sql_fills(const struct connect_setup *s, struct str column)
     return false;
 }
 
-/* The primary key, unless it has a column that we do not fill, such as a serial number. */
-static void is_key_put(const struct connect_setup *s, struct buf *out)
+static void filled_columns_put(const struct connect_setup *s, struct buf *out)
 {
-    buf_put_str(out, STR("coalesce(attnum = ANY ((SELECT k FROM pg_index, LATERAL (SELECT "
-                         "(indkey::int2[])[0:indnkeyatts - 1] AS k) i WHERE indrelid = c.oid AND "
-                         "indisunique AND indisvalid AND indimmediate AND indpred IS NULL AND k <@ "
-                         "ARRAY(SELECT a.attnum FROM pg_attribute a WHERE a.attrelid = c.oid AND "
+    buf_put_str(out, STR("ARRAY(SELECT a.attnum FROM pg_attribute a WHERE a.attrelid = c.oid AND "
                          "a.attname IN ("));
     for (size_t i = 0; i < column_count(s); i++) {
         buf_put_str(out, i == 0 ? STR("") : STR(", "));
         literal_put(out, column_name(s, i));
     }
-    buf_put_str(out, STR(")) ORDER BY indisprimary DESC, indexrelid LIMIT 1)::int2[]), false)"));
+    buf_put_str(out, STR("))"));
+}
+
+static void foreign_indexes_put(const struct connect_setup *s, struct buf *out)
+{
+    buf_put_str(out,
+                STR("(SELECT chr(10) || string_agg(x.relname, chr(10)) || chr(10) FROM pg_index "
+                    "JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = c.oid AND "
+                    "indisunique AND indexprs IS NULL AND NOT indkey::int2[] && "));
+    filled_columns_put(s, out);
+    buf_put_u8(out, ')');
+}
+
+/* The primary key, unless it has a column that we do not fill, such as a serial number. */
+static void is_key_put(const struct connect_setup *s, struct buf *out)
+{
+    buf_put_str(out,
+                STR("coalesce(attnum = ANY ((SELECT k FROM pg_index, LATERAL (SELECT "
+                    "(indkey::int2[])[0:indnkeyatts - 1] AS k) i WHERE indrelid = c.oid AND "
+                    "indisunique AND indisvalid AND indimmediate AND indpred IS NULL AND k <@ "));
+    filled_columns_put(s, out);
+    buf_put_str(out, STR(" ORDER BY indisprimary DESC, indexrelid LIMIT 1)::int2[]), false)"));
 }
 
 static bool updates(const struct connect_setup *s)
@@ -179,10 +196,12 @@ void connect_sql_describe(const struct connect_setup *s, struct buf *out)
     buf_put_str(out,
                 STR("SELECT attname, format_type(coalesce(nullif(typbasetype, 0), atttypid), -1), "
                     "typcategory, atttypid, reltype::regtype, format_type(atttypid, atttypmod), "));
-    if (updates(s))
-        is_key_put(s, out);
-    else
+    if (str_eq(s->def.on_conflict, STR("reject")))
         buf_put_str(out, STR("false"));
+    else
+        is_key_put(s, out);
+    buf_put_str(out, STR(", "));
+    foreign_indexes_put(s, out);
 
     buf_put_str(out, STR(" FROM pg_attribute JOIN pg_type t ON t.oid = atttypid "
                          "JOIN pg_class c ON c.oid = attrelid WHERE attnum > 0 AND attrelid = "));
@@ -290,8 +309,8 @@ static void latest_source_put(const struct connect_setup *s, const struct connec
     buf_put_str(out, STR(") > 0 ORDER BY n) m"));
 }
 
-static void update_put(const struct connect_setup *s, const struct connect_table *t,
-                       struct buf *out)
+static void conflict_put(const struct connect_setup *s, const struct connect_table *t,
+                         struct buf *out)
 {
     for (size_t i = 0, count = 0; i < column_count(s); i++) {
         if (!is_key(s, t, i))
@@ -299,8 +318,12 @@ static void update_put(const struct connect_setup *s, const struct connect_table
         buf_put_str(out, count++ == 0 ? STR(" ON CONFLICT (") : STR(", "));
         name_put(out, column_name(s, i));
     }
-    buf_put_str(out, key_count(s, t) == column_count(s) ? STR(") DO NOTHING") : STR(") DO UPDATE"));
+    if (!updates(s) || key_count(s, t) == column_count(s)) {
+        buf_put_str(out, STR(") DO NOTHING"));
+        return;
+    }
 
+    buf_put_str(out, STR(") DO UPDATE"));
     for (size_t i = 0, count = 0; i < column_count(s); i++) {
         if (is_key(s, t, i))
             continue;
@@ -354,10 +377,13 @@ bool connect_sql_insert(const struct connect_setup *s, const struct connect_tabl
     buf_put_u8(out, ')');
     select_put(s, t, out);
 
-    if (updates(s))
-        update_put(s, t, out);
-    else if (str_eq(def->on_conflict, STR("skip")))
+    /* A serial number that is behind after an import must not skip new rows. To name the key takes the
+     * right to read it, so the statement does that only if it must. */
+    bool skips = str_eq(def->on_conflict, STR("skip"));
+    if (skips && !t->foreign_indexes[0])
         buf_put_str(out, STR(" ON CONFLICT DO NOTHING"));
+    else if (key_count(s, t) > 0)
+        conflict_put(s, t, out);
     buf_put_u8(out, 0);
     return true;
 }

@@ -73,7 +73,7 @@ static void report(struct connect_triage *t)
     if (standing == CONNECT_ALL_REFUSED) {
         connect_result_set(&r, CONNECT_SETUP, "the target accepts no message: %s", t->fault.text);
     } else if (r.fault == CONNECT_REJECTED && first) {
-        bool is_topic = t->judge.streak.source.topic != 0;
+        bool is_topic = t->judge.suspects.source->topic != 0;
         struct str name = is_topic ? first->msg->topic : first->msg->publisher;
         connect_result_set(
             &r, CONNECT_PASSING,
@@ -203,22 +203,21 @@ bool connect_triage_fail(struct connect_triage *t, struct connect_item *item,
 
 /* ---- the examination ---- */
 
-/* The lowest rank is the best probe: it has failed least, and has least in common with the suspect. */
-static uint64_t rank_of(const struct connect_triage *t, const struct connect_item *item,
-                        const struct connect_item *suspect)
+/* The lowest rank is the best probe: it has failed least, and so have its publisher and topic. */
+static uint64_t rank_of(const struct connect_triage *t, const struct connect_item *item)
 {
     if (item->gets_no_answer || (item->overtakes && !t->plan.may_overtake && !t->undoes_probes))
         return UINT64_MAX;
     return 4 * (uint64_t)item->evidence.failure_count + 2 * (uint64_t)item->overtakes +
-           str_eq(item->msg->publisher, suspect->msg->publisher);
+           connect_judge_suspects(&t->judge, source_of(item));
 }
 
 /* NULL: there is none. */
 static struct connect_item *probe_choose(struct connect_triage *t)
 {
     uint8_t seen[TOPIC_BITS / 8] = {0};
-    struct connect_item *suspect = NULL, *best = NULL;
-    uint64_t best_rank = UINT64_MAX;
+    struct connect_item *best = NULL;
+    uint64_t best_rank = UINT64_MAX, held_count = 0;
     list_each_item (item, t->items, struct connect_item, link) {
         if (t->scouted && t->scouted->seq <= item->seq) /* it has come by itself */
             t->scouted = NULL;
@@ -228,14 +227,16 @@ static struct connect_item *probe_choose(struct connect_triage *t)
         uint64_t bit = hash_str(item->msg->topic, 0) % TOPIC_BITS;
         item->overtakes = seen[bit / 8] >> bit % 8 & 1;
         seen[bit / 8] |= (uint8_t)(1u << bit % 8);
-        if (!suspect) {
-            suspect = item;
-        } else if (rank_of(t, item, suspect) < best_rank) {
+        uint64_t rank = held_count++ > 0 && best_rank > 0 ? rank_of(t, item) : UINT64_MAX;
+        if (rank < best_rank) {
             best = item;
-            best_rank = rank_of(t, item, suspect);
+            best_rank = rank;
         }
     }
-    return suspect && t->scouted && rank_of(t, t->scouted, suspect) < best_rank ? t->scouted : best;
+
+    bool is_scouted_better =
+        t->scouted && t->plan.needs_scout && rank_of(t, t->scouted) < best_rank;
+    return is_scouted_better ? t->scouted : best;
 }
 
 /* Each round has one probe, and further ones with messages that have never been tried. */

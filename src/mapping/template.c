@@ -226,6 +226,15 @@ static bool names_a_value(const struct mapping *m, struct str inside)
     return has_type || mapping_is_source(word) || mapping_field_find(m, word) != SIZE_MAX;
 }
 
+/* As in {switch:0/apower} or {$.t}. In a URL with fields, another check names the unknown ones. */
+static bool looks_like_a_name(const struct mapping *m, struct str inside, enum mapping_takes takes)
+{
+    if (takes == MAPPING_TAKES_FIELDS)
+        return m->field_count == 0 && word_len(inside) == inside.n;
+    return takes == MAPPING_TAKES_SOURCES && !memchr(inside.p, ' ', inside.n) &&
+           (mapping_is_name_byte(inside.p[0]) || inside.p[0] == '$');
+}
+
 /* In { /t } or {/t }, the blank is no part of the name of a member. */
 static bool is_filled(const struct mapping *m, struct str inside, enum mapping_takes takes)
 {
@@ -244,7 +253,8 @@ bool mapping_braces_review(const struct mapping *m, const char *key, struct str 
             "a placeholder is a field or source without blanks around it, and "
             "without a type or format"};
     for (struct str inside; braces_next(&text, &inside);)
-        if (names_a_value(m, inside) && !is_filled(m, inside, takes))
+        if ((names_a_value(m, inside) || looks_like_a_name(m, inside, takes)) &&
+            !is_filled(m, inside, takes))
             return mapping_fail(out_error, "%s: {%.*s} would not be replaced: %s", key,
                                 STR_ARG(mapping_excerpt(inside)), rule[takes]);
     return true;

@@ -231,6 +231,8 @@ static void report_failure(const struct broker_waiting *w)
                                         str_view(w->topic, w->topic_len), w->began);
 }
 
+static void receiving_continue(struct broker_conn *c);
+
 /* Ends one delivery and keeps the highest result. The last delivery answers the publisher and
  * frees ack. */
 void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
@@ -255,6 +257,11 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
     bool is_failed = w->result == BROKER_E_UNAVAILABLE;
     if (broker_result_is_error(w->result))
         refusal_note(w->conn, w->token, broker_result_code(w->result));
+    if (unlikely(w->holds_up_later)) {
+        w->conn->publish.queues->is_held_up = false;
+        w->conn->publish.queues->receiving_count--;
+        receiving_continue(w->conn);
+    }
     if (unlikely(must_disconnect(w)))
         broker_conn_kick(w->publisher, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
     if (w->conn && is_failed)
@@ -546,6 +553,25 @@ static void route_queued(struct broker_waiting *w)
     broker_conn_packet_end(p.conn);
 }
 
+/* Other publishers may take the last room in a queue between its answer and the insert. With MQTT 3, the
+ * later messages of the client therefore wait for that insert. */
+static void route_received(struct broker_conn *c, struct broker_waiting *w)
+{
+    bool may_end_conn = w->may_find_no_room && w->conn &&
+                        session_is_ended_by_reason(c->session, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+    w->deliveries_left++;
+    if (w->packet_id != 0)
+        route_exchange(w);
+    else
+        route_queued(w);
+
+    if (may_end_conn && w->deliveries_left > 1) {
+        w->holds_up_later = c->publish.queues->is_held_up = true;
+        c->publish.queues->receiving_count++;
+    }
+    broker_delivery_end(w, BROKER_OK);
+}
+
 /* Answers can arrive out of order when a request was repeated. They are used in the order of the
  * publishes. */
 static void receiving_continue(struct broker_conn *c)
@@ -553,13 +579,11 @@ static void receiving_continue(struct broker_conn *c)
     struct list *queue = &c->publish.queues->receiving;
     broker_conn_ref(c);
     for (struct broker_waiting *w; (w = list_first(queue, struct broker_waiting, link)) != NULL &&
-                                   w->is_ready && w->room_question_count == 0;) {
+                                   w->is_ready && w->room_question_count == 0 &&
+                                   !c->publish.queues->is_held_up;) {
         list_del(&w->link);
         c->publish.queues->receiving_count--;
-        if (w->packet_id != 0)
-            route_exchange(w);
-        else
-            route_queued(w);
+        route_received(c, w);
     }
     if (c->publish.queues->receiving_count == 0 && session_is_ready(c->session))
         broker_conn_resume_reading(c); /* a SUBSCRIBE or UNSUBSCRIBE may have waited */

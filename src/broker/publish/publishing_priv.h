@@ -37,6 +37,8 @@ struct broker_waiting {
     bool is_retain;
     bool may_be_delivered; /* a receiver may have the message although the publish failed */
     bool must_repeat;      /* disconnect the client instead of refusing the message */
+    bool may_find_no_room; /* a queue that is nearly full may still refuse it */
+    bool holds_up_later;   /* for that reason */
     bool is_ready;         /* the store that it waits for in its queue has answered */
     size_t len;            /* bytes of topic and payload */
     struct codec_msg *msg; /* a copy, since broker_publishing_wait */

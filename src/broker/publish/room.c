@@ -244,6 +244,7 @@ static void on_answer(void *arg, struct stores_room_answer answer)
     struct question *q = arg;
     const struct broker_conn *c = q->waiting->publisher;
     q->waiting->must_repeat |= answer.free_bytes == 0;
+    q->waiting->may_find_no_room |= answer.free_bytes == UINT64_MAX; /* not with whenFull=wait */
     if (answer.free_bytes > 0)
         question_end(q, answer.is_refused ? BROKER_E_OVER_LIMIT : BROKER_OK);
     else if (!c) /* the API and dead letters repeat a refused message */

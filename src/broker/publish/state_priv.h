@@ -40,8 +40,9 @@ struct broker_top_state {
  * until they can be matched (order.c), until a member of a shared subscription is assigned (group.c). */
 struct broker_publish_queues {
     struct list receiving, ordered, assigning;
-    struct list room_waits; /* of those in `receiving`, at full queues (room.c) */
-    uint32_t receiving_count;
+    struct list room_waits;   /* of those in `receiving`, at full queues (room.c) */
+    uint32_t receiving_count; /* with a publish that has left the list, but holds it up */
+    bool is_held_up;
     uint32_t held_count; /* its messages in held_publish.c */
     size_t ordered_bytes;
     size_t ahead_bytes;     /* of the payloads that are on their way (ahead.c) */

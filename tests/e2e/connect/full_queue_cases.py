@@ -52,6 +52,26 @@ def test_nothing_behind_a_refused_publish_of_mqtt_3_is_delivered(w):
     assert subscribed(n, "orders", 1).message() == ("orders", "before")
 
 
+def test_nothing_is_delivered_behind_the_publish_of_mqtt_3_that_finds_the_last_room_taken(w):
+    """The queue has room for each reading alone."""
+    n = queue_node(w, data=True)
+    command(w, n, "queue", "add", "jobs", "full", "maxBytes=20000")
+    assert 0x97 in publish_all(connected(n), "full", [KB] * 25)
+    before = queue_info(n, "jobs")["queued"]
+    command(w, n, "queue", "set", "jobs", "maxBytes=23000")
+    other, old, packets = subscribed(n, "orders", 1), connected_to(n.port, 4), []
+    write, old.raw = old.raw, packets.append
+    for i in range(10):
+        old.publish("full", KB, 1, wait=False)
+        old.publish("orders", str(i), 1, wait=False)
+    write(b"".join(packets))
+
+    while old.recv().kind == PUBACK:
+        pass
+    accepted = queue_info(n, "jobs")["queued"] - before
+    assert 0 < accepted < 10 and read_to_end(n, other, "orders") == [str(i) for i in range(accepted)]
+
+
 def test_one_large_message_makes_no_full_queue(w):
     n = queue_node(w)
     command(w, n, "queue", "add", "jobs", "a", "maxBytes=100KB")

@@ -238,6 +238,18 @@ def test_requests_of_all_connections_keep_the_rate(w):
     n.host.stop()
 
 
+def test_message_expires_while_it_waits_for_the_rate(w):
+    n, hook = connect_node(w), single(w)
+    add(w, n, hook, "maxRate=1", "ratePeriod=4")
+    p = connected(n)
+    publish_acked(p, "a/1", "first")
+    until(lambda: bodies(hook))
+    p.publish("a/1", "stale", 1, p=[(0x02, 2)])
+    publish_acked(p, "a/1", "last")
+    wait_backlog(n, "connector.hook", 0)
+    assert bodies(hook) == ["first", "last"]
+
+
 def test_retry_after_is_bounded_and_holds_all_connections(w):
     script, times = [raw("HTTP/1.1 429 Slow\r\nRetry-After: 86400\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")], []
     n, hook = connect_node(w), single(w, lambda *_: times.append(time.monotonic()) or (script.pop() if script else 204))

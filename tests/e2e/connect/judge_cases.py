@@ -102,6 +102,17 @@ def test_flood_of_one_gateway_does_not_stop_other_devices(w):
         assert headers["webhook-id"].endswith("-2501")
 
 
+@slow("waits for several searches")
+def test_good_messages_are_found_between_floods(w):
+    """One gateway publishes for all. The first messages of the good device are skipped, and one is bad."""
+    n, hook = webhook(w, lambda body: 400 if body == "0" else 204, "disabled=true", "where=payload >= 0")
+    gateway = connected(n)
+    for topic, bodies in ("a/1", ["0"] * 1500), ("a/good", ["-1", "0", "1", "2", "-1"]), ("a/2", ["0"] * 5):
+        publish_all(gateway, topic, bodies)
+    command(w, n, "connector", "set", "out", "disabled=")
+    retry(lambda: assert_equal(hook.bodies()[-2:], ["1", "2"]), within=2 * DEADLINE)
+
+
 def test_purge_removes_the_message_that_a_connector_holds(w):
     n, hook = webhook(w, lambda body: 502 if body == "nan" else 204)
     p = connected(n)

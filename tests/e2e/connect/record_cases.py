@@ -87,6 +87,17 @@ def test_exhausted_serial_column_proves_no_bad_row(w):
     assert queue_info(n, "connector.c")["queued"] == 80
 
 
+@needs_postgresql
+def test_serial_key_that_is_behind_skips_no_reading(w):
+    n, db = table(w, "id serial PRIMARY KEY, v int UNIQUE", "field=v:payload", "onConflict=skip")
+    db.sql("INSERT INTO t SELECT i, -i FROM generate_series(1, 100000) i")
+    publish_all(connected(n), "a/1", numbers(100) * 2)
+    wait_state(n, "c", "retrying", "t_pkey")
+    db.sql("SELECT setval('t_id_seq', 200000)")
+    wait_backlog(n, "connector.c", 0)
+    assert db.sql("SELECT count(*) FROM t WHERE v >= 0") == "100\n"
+
+
 @slow("needs InfluxDB")
 def test_clock_at_1970_stops_no_other_device(w):
     n, db = connect_node(w), Influx(w)
@@ -153,6 +164,14 @@ def test_requests_go_on_behind_a_bad_record(w):
     assert hook.bodies()[3:] == ['"-1"', '"3"', '"four"'] and queue_info(n, "dead")["queued"] == 0
     assert not any("mqtt-properties" in headers for _, (headers, _) in hook.asked)
     n.host.stop()
+
+
+def test_search_for_a_bad_record_waits_for_an_outage(w):
+    script = [204, 400, 204, 503, 503, 503]
+    n, hook = connect_node(w), Picky(w, lambda _: script.pop(0) if script else 204)
+    command(w, n, "connector", "add", "c", *hook.keys, "filter=a", "each=payload", "body={item}")
+    export(n, "a", list(range(8)))
+    assert hook.bodies() == list("0234567") and dead_letters(n, 1)[0][2].startswith("1 of its items")
 
 
 def test_batch_is_halved_down_to_its_bad_records(w):

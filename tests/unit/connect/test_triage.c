@@ -20,6 +20,7 @@ static struct world {
     size_t publisher; /* of the next messages; TOPICS: each topic has its own one */
     size_t read;      /* by the scout */
     bool has_scout;
+    size_t scouted_topic_min;
     struct rng rng;
     usec_t now;
     enum connect_fault fault; /* the reported one */
@@ -77,7 +78,8 @@ static void on_scout(void *arg, bool may_overtake)
     for (w.read = usec_max(w.read, w.given); w.has_scout && w.read < w.count;) {
         const struct connect_item *item = &w.item[w.read++];
         bool overtakes = false;
-        if (str_eq(item->msg->publisher, first->msg->publisher))
+        if (topic_of(item) < w.scouted_topic_min ||
+            str_eq(item->msg->publisher, first->msg->publisher))
             continue;
         for (const struct connect_item *other = first; other < item; other++)
             overtakes |= topic_of(other) == topic_of(item);
@@ -277,6 +279,51 @@ START_TEST(outage_ends_the_word_of_a_witness)
 }
 END_TEST
 
+START_TEST(two_devices_do_not_stop_the_others)
+{
+    begin((enum connect_blame)(CONNECT_BLAME_UNLIKELY + _i), false);
+    w.has_scout = true;
+    w.scouted_topic_min = 2;
+    publish(3000, 2, true);
+    publish_on(1, 2, 1, false);
+    run(MINUTE);
+    assert_settled(3000, 0);
+}
+END_TEST
+
+/* Its partition exists, while that of all other readings is missing. */
+START_TEST(one_late_reading_does_not_condemn_the_backlog_of_a_fleet)
+{
+    begin(CONNECT_BLAME_MESSAGE, true);
+    w.has_scout = true;
+    w.scouted_topic_min = TOPICS - 1;
+    publish(3000, TOPICS - 1, true);
+    publish_on(1, TOPICS - 1, 1, false);
+    run(30 * MINUTE);
+    ck_assert_uint_eq(w.dead, CONNECT_JUDGE_CREDIT);
+    ck_assert_int_eq(w.fault, CONNECT_SETUP);
+}
+END_TEST
+
+/* The outage begins among the bad messages of the device, or among its good ones. */
+START_TEST(witness_says_nothing_about_another_answer)
+{
+    begin(CONNECT_BLAME_MESSAGE, false);
+    w.has_scout = true;
+    publish(1500, 1, true);
+    publish(2000, 1, false);
+    publish_on(1, 1, 1, false);
+    while (_i ? w.confirmed < 100 : w.dead < 1000)
+        run(USEC_MSEC);
+
+    w.blame = CONNECT_BLAME_UNLIKELY;
+    w.failing_percent = 100;
+    run(10 * MINUTE);
+    ck_assert_uint_eq(w.good_dead, 0);
+    ck_assert_uint_lt(w.dead, _i ? 1501 : 1010);
+}
+END_TEST
+
 START_TEST(outage_makes_no_dead_letter)
 {
     bool is_unclear = _i & 2;
@@ -441,6 +488,9 @@ Suite *triage_suite(void)
     tcase_add_loop_test(t, proof_is_believed_without_end, 0, 2);
     tcase_add_loop_test(t, one_device_does_not_stop_the_others, 0, 12);
     tcase_add_loop_test(t, outage_behind_one_busy_device_makes_no_dead_letter, 0, 2);
+    tcase_add_loop_test(t, two_devices_do_not_stop_the_others, 0, 3);
+    tcase_add_test(t, one_late_reading_does_not_condemn_the_backlog_of_a_fleet);
+    tcase_add_loop_test(t, witness_says_nothing_about_another_answer, 0, 2);
     tcase_add_test(t, outage_ends_the_word_of_a_witness);
     tcase_add_loop_test(t, outage_makes_no_dead_letter, 0, 4);
     tcase_add_loop_test(t, message_that_fails_while_others_pass_is_set_aside, 0, 3);
