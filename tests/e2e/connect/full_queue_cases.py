@@ -1,10 +1,12 @@
 """Queues at their limits.  SPDX-License-Identifier: Apache-2.0"""
+import contextlib
+
 from api import admin_request
 from clients import PERSISTENT, connected, connected_to, offline_session, subscribed
 from clusters import ready_cluster, wait_replicated
 from connectors import command, queue_info, queue_node, reader, take, wait_backlog
 from ctl import ctl, wait_for_status
-from mqtt import PUBACK
+from mqtt import PUBACK, Closed
 from queues import publish_all, read_to_end
 from waiting import until
 
@@ -66,8 +68,9 @@ def test_nothing_is_delivered_behind_the_publish_of_mqtt_3_that_finds_the_last_r
         old.publish("orders", str(i), 1, wait=False)
     write(b"".join(packets))
 
-    while old.recv().kind == PUBACK:
-        pass
+    with contextlib.suppress(Closed):
+        while True:
+            old.expect(PUBACK)
     accepted = queue_info(n, "jobs")["queued"] - before
     assert 0 < accepted < 10 and read_to_end(n, other, "orders") == [str(i) for i in range(accepted)]
 
