@@ -390,7 +390,6 @@ static int serve(struct process *proc, struct node_conf *conf)
     char **names = NULL, error[NODE_ERROR_MAX] = "";
     uint64_t watchdog = 0;
     raise_open_files_limit(&proc->sink.log);
-    use_batch_scheduling();
     node_memory_purge_start();
     struct node_params params = {
         .conf = conf,
@@ -466,6 +465,7 @@ static int start(const struct options *o)
 
     proc.signal_fd = signals_open();
     signal(SIGHUP, SIG_DFL);
+    use_batch_scheduling(); /* threads inherit it, and the sink starts the first one that stays */
     if (node_sink_open(&proc.sink, conf->log_level, conf->log_output) != 0) {
         fputs("bilrostd: cannot start threads\n", stderr);
         node_conf_free(conf);
