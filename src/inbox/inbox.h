@@ -70,7 +70,7 @@ enum inbox_outcome { /* first byte of every reply, and one byte for each receive
                      INBOX_E_AWAY,
                      /* insert: there is no room, and the publisher must be refused */
                      INBOX_E_REFUSED,
-                     /* insert with is_delaying: stored; further messages must ask for room first */
+                     /* insert into a named queue: stored; further messages must ask for room first */
                      INBOX_E_CROWDED,
                      /* insert with is_delaying: there is no room, and the publisher must repeat the message */
                      INBOX_E_DEFERRED,
@@ -220,6 +220,7 @@ struct inbox_limits {
     uint64_t disk_max, disk_free;
     bool is_rejecting; /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
     bool ignores_kept; /* the budget does not count kept messages; needs format 5 */
+    bool takes_warnings; /* a refusing queue may answer INBOX_E_CROWDED too; needs format 6 */
 };
 
 /* Names a payload: a message that each range stores once for all its sessions. The sender gives

@@ -579,7 +579,7 @@ static uint8_t store_for_group(struct insert *insert, struct inbox_session *s,
     inbox_lease_offer(insert->st, s, seq, insert->message);
     plan_expiry(insert, s, seq, r->qos);
 
-    if (!is_named || !inbox_session_named(s)->is_delaying)
+    if (!is_named)
         return INBOX_OK;
     struct inbox_need need = need_of(insert);
     return inbox_room_is_crowded(insert->st->m, s, &need) ? INBOX_E_CROWDED : INBOX_OK;

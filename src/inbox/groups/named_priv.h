@@ -66,7 +66,7 @@ bool inbox_room_make(struct inbox_apply_ctx *st, struct inbox_session *s,
 /* Tells whether a full queue with is_delaying still takes a message that is on its way. */
 bool inbox_room_in_margin(const struct inbox_machine *m, const struct inbox_session *s,
                           const struct inbox_need *need);
-/* Tells whether the publishers of such a queue must ask for room. */
+/* Tells whether the publishers of a named queue must ask for room. */
 bool inbox_room_is_crowded(const struct inbox_machine *m, const struct inbox_session *s,
                            const struct inbox_need *need);
 enum inbox_fill inbox_room_fill(const struct inbox_session *s);

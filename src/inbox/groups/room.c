@@ -87,7 +87,13 @@ bool inbox_room_in_margin(const struct inbox_machine *m, const struct inbox_sess
 bool inbox_room_is_crowded(const struct inbox_machine *m, const struct inbox_session *s,
                            const struct inbox_need *need)
 {
-    return inbox_room_fill(s) != INBOX_FILL_LOW || !is_within_share(m, s, need, ASKING_DISK_FACTOR);
+    const struct inbox_named *n = inbox_session_named(s);
+    bool is_filling = inbox_room_fill(s) != INBOX_FILL_LOW;
+    if (n->is_delaying)
+        return is_filling || !is_within_share(m, s, need, ASKING_DISK_FACTOR);
+
+    /* A burst can fill a queue between two reports of its leader. */
+    return is_filling && !n->is_dropping && (need->flags & INBOX_FLAG_TAKES_WARNINGS);
 }
 
 enum inbox_fill inbox_room_fill(const struct inbox_session *s)

@@ -75,6 +75,24 @@ def test_nothing_is_delivered_behind_the_publish_of_mqtt_3_that_finds_the_last_r
     assert 0 < accepted < 10 and read_to_end(n, other, "orders") == [str(i) for i in range(accepted)]
 
 
+def test_nothing_is_delivered_behind_the_first_refusal_of_a_queue_that_fills_at_once(w):
+    n = queue_node(w, data=True)
+    command(w, n, "queue", "add", "jobs", "full", "maxBytes=30000")
+    other, old, packets = subscribed(n, "orders", 1), connected_to(n.port, 4), []
+    write, old.raw = old.raw, packets.append
+    with contextlib.suppress(Closed):
+        for burst in range(0, 40, 4):
+            for i in range(burst, burst + 4):
+                old.publish("full", KB, 1, wait=False)
+                old.publish("orders", str(i), 1, wait=False)
+            write(b"".join(packets))
+            packets.clear()
+            for _ in range(8):
+                old.expect(PUBACK)
+    accepted = queue_info(n, "jobs")["queued"]
+    assert accepted < 40 and read_to_end(n, other, "orders") == [str(i) for i in range(accepted)]
+
+
 def test_one_large_message_makes_no_full_queue(w):
     n = queue_node(w)
     command(w, n, "queue", "add", "jobs", "a", "maxBytes=100KB")
