@@ -41,6 +41,7 @@ struct http_client {
     unsigned active_count, active_count_max;
     CURLM *multi;           /* replaced only with the lock */
     X509_STORE *system_cas; /* NULL: not read yet */
+    struct net_lease *lease;
 };
 
 /* ---- jobs ---- */
@@ -137,6 +138,25 @@ static void set_trust(struct http_client *c, CURL *easy, const char *ca_file)
     (void)curl_easy_setopt(easy, CURLOPT_SSL_CTX_DATA, c);
     (void)curl_easy_setopt(easy, CURLOPT_CAINFO, ca_file);
     (void)curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+}
+
+static curl_socket_t on_socket_open(void *lease, curlsocktype purpose, struct curl_sockaddr *to)
+{
+    (void)purpose;
+    return net_lease_socket_open(lease, to->family, to->socktype, to->protocol);
+}
+
+static int on_socket_close(void *lease, curl_socket_t fd)
+{
+    return net_lease_socket_close(lease, fd) != 0;
+}
+
+static void set_lease(CURL *easy, struct net_lease *lease)
+{
+    (void)curl_easy_setopt(easy, CURLOPT_OPENSOCKETFUNCTION, on_socket_open);
+    (void)curl_easy_setopt(easy, CURLOPT_OPENSOCKETDATA, lease);
+    (void)curl_easy_setopt(easy, CURLOPT_CLOSESOCKETFUNCTION, on_socket_close);
+    (void)curl_easy_setopt(easy, CURLOPT_CLOSESOCKETDATA, lease);
 }
 
 static void set_proxy(CURL *easy, const struct http_client_job *job)
@@ -258,6 +278,8 @@ static void job_start(struct http_client *c, struct http_client_job *job, usec_t
     job->answer.n = 0;
     set_curl_options(easy, job);
     set_trust(c, easy, job->ca_file);
+    if (c->lease)
+        set_lease(easy, c->lease);
     list_push_back(&c->active, &job->link);
     c->active_count++;
     must(curl_multi_add_handle(c->multi, easy) == CURLM_OK);
@@ -357,6 +379,7 @@ struct http_client *http_client_new(const struct http_client_conf *conf)
     c->active_count_max =
         conf->connection_count_max ? conf->connection_count_max : CONNECTION_COUNT_MAX;
     c->waiting_count_max = conf->waiting_count_max ? conf->waiting_count_max : WAITING_COUNT_MAX;
+    c->lease = conf->lease;
     return c;
 }
 

@@ -10,6 +10,7 @@
 
 #include "base/buf.h"
 #include "base/list.h"
+#include "net/lease.h"
 #include "net/loop.h"
 
 enum http_client_outcome {
@@ -29,6 +30,7 @@ struct http_client;
 struct http_client_conf {
     unsigned connection_count_max; /* requests at the same time; 0: 32 */
     size_t waiting_count_max;      /* queued requests; 0: 10000 */
+    struct net_lease *lease;       /* of all connections, and outlives the client; NULL: none */
 };
 
 struct http_client_request {

@@ -11,6 +11,7 @@ Suite *mailbox_suite(void);
 Suite *stream_suite(void);
 Suite *pace_suite(void);
 Suite *address_suite(void);
+Suite *lease_suite(void);
 Suite *wrap_suite(void);
 Suite *handshakes_suite(void);
 Suite *resolve_suite(void);

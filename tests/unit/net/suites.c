@@ -5,8 +5,8 @@
 
 Suite *unit_suites(int i)
 {
-    static Suite *(*const suite[])(void) = {loop_suite,    mailbox_suite,  stream_suite,
-                                            pace_suite,    address_suite,  wrap_suite,
-                                            resolve_suite, tls_file_suite, handshakes_suite};
+    static Suite *(*const suite[])(void) = {
+        loop_suite, mailbox_suite, stream_suite,   pace_suite,       address_suite,
+        wrap_suite, resolve_suite, tls_file_suite, handshakes_suite, lease_suite};
     return i < (int)countof(suite) ? suite[i]() : NULL;
 }
