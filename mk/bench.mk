@@ -45,6 +45,7 @@ bench-recovery: all ## a queue of MB=500 megabytes under load: time, memory and 
 bench-scrub: all ## the latency of clients while three nodes scrub a queue of MB=5000 megabytes
 	@MB=$(MB) TMPDIR=$${TMPDIR:-/var/tmp} TEST_TIME_SCALE=$${TEST_TIME_SCALE:-10} tests/e2e/run -v --workers 0 test_scrub_speed
 bench-connect: all ## messages per second of each connector on three nodes, and the bridge beside that of mosquitto
+	@tests/kafka/get
 	@tests/e2e/run -v -j 1 test_speed_of
 bench-mapping: $(B)/bench/mapping ## processor time for five fields of a payload of 256 bytes
 	@$<

@@ -171,7 +171,8 @@ static void records_unload(struct lane *l, struct connect_item *item)
 
 static void batch_reset(struct lane *l)
 {
-    l->batch = (struct connect_batch){.item = l->batch.item, .done = l->batch.done};
+    l->batch = (struct connect_batch){
+        .item = l->batch.item, .done = l->batch.done, .waits = l->batch.waits};
 }
 
 static usec_t answer_deadline(const struct lane *l)
@@ -262,6 +263,11 @@ static void on_timer(void *arg, usec_t now)
     net_timer_set(l->batcher->loop, &l->timer, now + USEC_SEC);
 }
 
+static void on_wait(struct connect_batch *batch)
+{
+    lane_note(container_of(batch, struct lane, batch), &batch->result);
+}
+
 static void lane_back_off(void *arg)
 {
     struct lane *l = arg;
@@ -350,9 +356,9 @@ static void on_target_fault(struct lane *l)
 }
 
 /* A skipped message has only advanced the position, and says nothing about the target. */
-static void first_confirm(struct lane *l)
+static void item_confirm(struct lane *l, struct connect_item *item)
 {
-    struct connect_item *item = lane_pop(l);
+    list_del(&item->stage);
     if (item->verdict == MAPPING_SKIPPED)
         connect_run_finish(l->batcher->run, item, /*is_sent=*/false);
     else
@@ -382,6 +388,8 @@ static void on_part_done(struct lane *l)
                      (r->blame >= CONNECT_BLAME_UNLIKELY && r->code == l->sieve_code) ||
                      l->batch.cannot_roll_back;
     unsigned count_max = r->code == CONNECT_CODE_TIMEOUT ? PART_TIMEOUTS_MAX : PART_ERRORS_MAX;
+    if (r->fault != CONNECT_OK)
+        connect_sieve_pass_beginning(&l->sieve, l->batch.confirmed_part_len);
     if (!is_answer && (r->blame < CONNECT_BLAME_UNLIKELY || ++l->part_error_count < count_max)) {
         on_target_fault(l);
         return;
@@ -403,9 +411,9 @@ static void on_batch_done(struct lane *l)
     struct connect_batch *batch = &l->batch;
     enum connect_fault fault = batch->result.fault;
     size_t confirmed = fault == CONNECT_OK ? batch->count : batch->confirmed_count;
-    size_t left = batch->count - confirmed;
+    size_t left = batch->has_failed_alone ? 1 : batch->count - confirmed;
     for (size_t i = 0; i < confirmed; i++)
-        first_confirm(l);
+        item_confirm(l, batch->item[i]);
     if (fault != CONNECT_OK && !has_suspect(batch, confirmed)) {
         on_target_fault(l);
         return;
@@ -489,7 +497,7 @@ static void *batcher_open(struct connect_run *run)
     b->run = run;
     b->loop = run->setup->env->loop;
     b->ops = sink_ops_of(run->setup);
-    b->sink = b->ops->open(run->setup);
+    b->sink = b->ops->open(run->setup, run->turn);
     b->needs_trial = def->kind != DEFINITION_HTTP; /* a receiver might take it for a message */
     b->lane_count = count;
     if (def->kind == DEFINITION_POSTGRESQL)
@@ -500,6 +508,7 @@ static void *batcher_open(struct connect_run *run)
         l->count_max = def->batch_max;
         l->batch.item = mem_new(def->batch_max * sizeof(struct connect_item *));
         l->batch.done = on_done;
+        l->batch.waits = on_wait;
         list_init(&l->waiting);
         net_defer_init(&l->start, lane_start, l);
         connect_permit_init(&l->permit, &run->setup->env->permits, b, &l->start);
@@ -542,7 +551,7 @@ static void *trial_open(struct connect_trial *owner)
     t->owner = owner;
     t->batch.has_sample = owner->kind == CONNECT_TRIAL_TEST;
     t->batch.done = on_trial_done;
-    t->sink = sink_ops_of(owner->setup)->open(owner->setup);
+    t->sink = sink_ops_of(owner->setup)->open(owner->setup, /*turn=*/NULL);
     sink_ops_of(owner->setup)->write(t->sink, &t->batch);
     return t;
 }

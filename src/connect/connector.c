@@ -127,8 +127,6 @@ static void on_test(struct connect_trial *test)
     if (test->result.fault == CONNECT_OK && fault)
         connect_result_set(&test->result, fault->fault,
                            "the target answers, but the connector has an error: %s", fault->text);
-    else if (test->result.fault == CONNECT_OK) /* the operator may have repaired this host */
-        c->health.yielded_at = 0;
 }
 
 void connect_connector_test(struct connect_connector *c, uint64_t id)

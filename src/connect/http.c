@@ -269,12 +269,12 @@ static void sink_write(void *sink, struct connect_batch *b)
     waiting_send(s, net_loop_now(s->setup->env->loop));
 }
 
-static void *sink_open(struct connect_setup *setup)
+static void *sink_open(struct connect_setup *setup, struct net_lease *turn)
 {
     struct sink *s = mem_new(sizeof *s);
     s->setup = connect_setup_ref(setup);
-    s->client = http_client_new(
-        &(struct http_client_conf){.connection_count_max = (unsigned)setup->def.connection_max});
+    s->client = http_client_new(&(struct http_client_conf){
+        .connection_count_max = (unsigned)setup->def.connection_max, .lease = turn});
     s->ca_file = connect_setup_path(setup, setup->def.ca_file);
     s->cert_file = connect_setup_path(setup, setup->def.cert_file);
     s->key_file = connect_setup_path(setup, setup->def.key_file);

@@ -1,401 +1,397 @@
 /* The sink for Kafka.
  *
- * The producer is idempotent and never gives a message up, which keeps the order of a partition. So a
- * batch lasts as long as an outage. After a wrong setup or a fatal error, a new producer reads the
- * properties again. The thread makes each call that may block.
+ * 1. The writer sends the rounds of a batch. After a fault or a change of the files, a new one follows.
+ * 2. All hosts use one transactional.id, so Kafka refuses a former host once its successor has begun.
+ * 3. That needs a right and a coordinator, which may be missing. So a producer with transactions begins
+ *    as the candidate, and one without them writes until it is ready.
+ * 4. A run waits a moment for its first candidate, so that it writes only after the fence. It waits for
+ *    no later one: each refused record needs one, and a device may send many.
  *
  * SPDX-License-Identifier: Apache-2.0 */
-#include <fcntl.h>
-#include <librdkafka/rdkafka.h>
-#include <unistd.h>
+#include "connect/kafka_round.h"
 
-#include "base/mem.h"
-#include "base/text.h"
-#include "codec/props_json.h"
-#include "connect/sink.h"
-#include "connect/thread.h"
-
-#define TRIAL_USEC_MAX (5 * USEC_SEC)
-
-struct producer {
-    struct sink *sink; /* NULL: closed */
-    struct connect_setup *setup;
-    struct connect_thread thread;
-    rd_kafka_t *kafka;
-    rd_kafka_topic_t *topic;
-    rd_kafka_queue_t *events;
-    int pipe[2];
-    struct net_watch *watch;
-    struct connect_result last_error; /* of its connections */
-    rd_kafka_resp_err_t trial_error;  /* of the thread */
-    int partition_count;
-};
+#define FILES_USEC USEC_SEC /* then they are read again */
+#define FENCE_USEC (30 * USEC_SEC)
+#define CANDIDATE_USEC_MIN (60 * USEC_SEC) /* between two that fail; Kafka logs each one */
+#define CANDIDATE_USEC_MAX (3600 * USEC_SEC)
+#define NO_COORDINATOR                                                                             \
+    "Kafka has no coordinator for them; check its transaction.state.log.replication.factor"
 
 struct sink {
     struct connect_setup *setup;
-    struct producer *producer; /* NULL: none yet */
-    struct connect_batch *batch;
-    size_t pending_count; /* of delivery reports */
-    struct connect_result result;
-    struct net_timer timer; /* ends the batch */
+    struct net_lease *turn;
+    struct connect_batch *batch; /* NULL: none */
+    struct connect_kafka_rounds rounds;
+    struct net_timer timer; /* the next step of the batch */
+    bool has_result;
+
+    struct connect_kafka_options options;
+    usec_t options_until;
+
+    struct connect_kafka_producer *writer; /* NULL: none */
+    struct connect_kafka_producer *candidate;
+    enum { REACHING, FENCING, READY } candidacy;
+    bool may_write_unfenced; /* the first candidate has succeeded or had its time */
+    usec_t fence_until, candidate_at, candidate_usec;
+    enum { UNKNOWN, FENCED, UNFENCED } logged;
+
+    struct connect_kafka_producer *tester;
 };
 
-/* The promises of the connector depend on these. NULL: it must not be set. */
-static const char *const fixed[][2] = {
-    {"enable.idempotence", "true"},   {"acks", "all"},
-    {"request.required.acks", "all"}, {"message.timeout.ms", "0"},
-    {"delivery.timeout.ms", "0"},     {"delivery.report.only.error", "false"},
-    {"transactional.id", NULL},
-};
-static const char *const presets[][2] = {
-    {"client.id", "bilrost-connect"},
-    {"partitioner", "murmur2_random"},
-    {"compression.codec", "lz4"},
-    {"linger.ms", "5"},
-    {"socket.keepalive.enable", "true"},
-    {"socket.nagle.disable", "true"},
-    {"log_level", "0"},
-    {"topic.metadata.propagation.max.ms", "5000"},
-};
-
-static enum connect_fault fault_of(rd_kafka_resp_err_t e)
+static usec_t now_of(const struct sink *s)
 {
-    switch ((int)e) { /* there are two hundred codes */
-    case RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE:
-    case RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE:
-    case RD_KAFKA_RESP_ERR_INVALID_RECORD:
-    case RD_KAFKA_RESP_ERR_INVALID_TIMESTAMP:
-        return CONNECT_REJECTED;
-    case RD_KAFKA_RESP_ERR__AUTHENTICATION:
-    case RD_KAFKA_RESP_ERR__SSL:
-    case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
-    case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
-    case RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION:
-    case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
-    case RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED:
-    case RD_KAFKA_RESP_ERR_UNSUPPORTED_COMPRESSION_TYPE:
-    case RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE:
-        return CONNECT_SETUP;
-    default:
-        return CONNECT_PASSING;
+    return net_loop_now(s->setup->env->loop);
+}
+
+static void step_at(struct sink *s, usec_t at)
+{
+    net_timer_set(s->setup->env->loop, &s->timer, at);
+}
+
+/* The batch has its result. */
+static void batch_end(struct sink *s)
+{
+    s->has_result = true;
+    step_at(s, 0);
+}
+
+static struct connect_kafka_producer *producer_new(struct sink *s, const char *id_suffix,
+                                                   const struct connect_kafka_producer_ops *ops,
+                                                   struct connect_result *out)
+{
+    return connect_kafka_producer_new(
+        &(struct connect_kafka_producer_conf){s->setup, s->turn, id_suffix, ops, s}, out);
+}
+
+static void producers_close(struct sink *s)
+{
+    s->writer = connect_kafka_producer_close(s->writer);
+    s->candidate = connect_kafka_producer_close(s->candidate);
+    s->tester = connect_kafka_producer_close(s->tester);
+}
+
+/* Closes the producers if the files have changed. False: they are not valid. */
+static bool files_read(struct sink *s)
+{
+    if (now_of(s) < s->options_until)
+        return true;
+    uint64_t old_stamp = s->options.stamp;
+    rd_kafka_conf_t *conf = connect_kafka_conf_new(s->setup, &s->options, &s->batch->result);
+    if (!conf || s->options.stamp != old_stamp) {
+        producers_close(s);
+        s->candidate_at = s->candidate_usec = s->rounds.learnt_bytes_max = 0;
+    }
+    if (!conf)
+        return false;
+
+    rd_kafka_conf_destroy(conf);
+    s->options_until = now_of(s) + FILES_USEC;
+    return true;
+}
+
+/* ---- the writer ---- */
+
+/* A new producer would in turn fence the host that has taken over. So the queue must first say who is active. */
+static void writer_give_up(struct sink *s)
+{
+    if (s->writer && connect_kafka_producer_is_fenced(s->writer))
+        net_lease_end(s->turn);
+    s->writer = connect_kafka_producer_close(s->writer);
+}
+
+static void batch_wait(struct sink *s, const struct connect_result *why)
+{
+    if (!files_read(s)) {
+        batch_end(s);
+    } else if (!s->writer && !s->candidate) {
+        step_at(s, 0);
+    } else if (why) {
+        s->batch->result = *why;
+        s->batch->waits(s->batch);
     }
 }
 
-/* ---- the end of a batch ---- */
-
-static void producer_close(struct sink *s)
+static void round_send(struct sink *s)
 {
-    struct producer *p = s->producer;
-    if (!p)
+    if (!connect_kafka_round_fill(&s->rounds, s->setup, s->writer, s->options.request_bytes_max)) {
+        batch_end(s);
         return;
-    s->producer = NULL;
-    s->pending_count = 0;
-    p->sink = NULL;
-    p->watch = net_watch_free(p->watch);
-    rd_kafka_queue_io_event_enable(p->events, -1, NULL, 0);
-    (void)rd_kafka_purge(p->kafka, RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_INFLIGHT |
-                                       RD_KAFKA_PURGE_F_NON_BLOCKING);
-    connect_thread_close(&p->thread);
+    }
+    s->batch->sent_at = now_of(s);
+    connect_kafka_producer_begin(s->writer, CONNECT_KAFKA_SEND);
 }
 
-static void on_end(void *arg, usec_t now)
+static void on_record(void *arg, void *tag, rd_kafka_resp_err_t e)
+{
+    connect_kafka_round_note(&((struct sink *)arg)->rounds, tag, e);
+}
+
+static void on_writer_end(struct sink *s, enum connect_kafka_job job,
+                          const struct connect_result *r)
+{
+    bool may_go_on = r->fault == CONNECT_OK;
+    if (job == CONNECT_KAFKA_SEND)
+        may_go_on = connect_kafka_round_end(&s->rounds, s->setup,
+                                            connect_kafka_producer_id(s->writer) != NULL, r);
+    else
+        s->batch->result = *r;
+
+    if (r->fault != CONNECT_OK)
+        writer_give_up(s);
+    if (may_go_on)
+        step_at(s, 0);
+    else
+        batch_end(s);
+}
+
+/* ---- the candidate ---- */
+
+static void fencing_log(struct sink *s, bool is_fenced, const char *detail)
+{
+    if (s->logged == (is_fenced ? FENCED : UNFENCED))
+        return;
+    s->logged = is_fenced ? FENCED : UNFENCED;
+    log_line(s->setup->env->log, LOG_LEVEL_NOTICE, "connector.transactions", "%s: %s %s",
+             s->setup->name.p,
+             is_fenced ? "writes transactions as" : "writes without transactions:", detail);
+}
+
+/* Whether the batch has no writer because it waits for the candidate. */
+static bool awaits_candidate(const struct sink *s)
+{
+    return s->batch && s->batch->count > 0 && !s->has_result && !s->writer;
+}
+
+static void candidate_fail(struct sink *s, const char *why)
+{
+    fencing_log(s, /*is_fenced=*/false, why);
+    s->candidate = connect_kafka_producer_close(s->candidate);
+    s->candidate_usec =
+        usec_min(usec_max(2 * s->candidate_usec, CANDIDATE_USEC_MIN), CANDIDATE_USEC_MAX);
+    s->candidate_at = now_of(s) + s->candidate_usec;
+}
+
+static void on_candidate_wait(struct sink *s, const struct connect_result *why)
+{
+    if (s->candidacy == REACHING) {
+        if (awaits_candidate(s))
+            batch_wait(s, why);
+        return;
+    }
+
+    s->may_write_unfenced = true;
+    if (now_of(s) > s->fence_until)
+        candidate_fail(s, NO_COORDINATOR);
+    if (awaits_candidate(s))
+        step_at(s, 0);
+}
+
+static void on_candidate_end(struct sink *s, enum connect_kafka_job job,
+                             const struct connect_result *r)
+{
+    if (job == CONNECT_KAFKA_REACH && r->fault == CONNECT_OK) {
+        s->candidacy = FENCING;
+        s->fence_until = now_of(s) + FENCE_USEC;
+        connect_kafka_producer_begin(s->candidate, CONNECT_KAFKA_FENCE);
+        return;
+    }
+    if (job == CONNECT_KAFKA_REACH && awaits_candidate(s)) { /* any other writer would fail too */
+        s->batch->result = *r;
+        s->candidate = connect_kafka_producer_close(s->candidate);
+        batch_end(s);
+        return;
+    }
+
+    s->may_write_unfenced = true;
+    if (r->fault == CONNECT_OK)
+        s->candidacy = READY;
+    else
+        candidate_fail(s, r->text);
+    if (awaits_candidate(s))
+        step_at(s, 0);
+}
+
+static void on_wait(void *arg, struct connect_kafka_producer *p, const struct connect_result *why)
+{
+    struct sink *s = arg;
+    if (p == s->writer)
+        batch_wait(s, why);
+    else
+        on_candidate_wait(s, why);
+}
+
+static void on_end(void *arg, struct connect_kafka_producer *p, enum connect_kafka_job job,
+                   const struct connect_result *r)
+{
+    struct sink *s = arg;
+    if (p == s->writer)
+        on_writer_end(s, job, r);
+    else
+        on_candidate_end(s, job, r);
+}
+
+static const struct connect_kafka_producer_ops producer_ops = {on_record, on_wait, on_end};
+
+/* Other clusters may have a connector of this name, but not with the identifier of its queue. */
+static void candidate_open(struct sink *s)
+{
+    char queue_id[sizeof "0123456789abcdef"];
+    struct connect_result r;
+    (void)snprintf(queue_id, sizeof queue_id, "%016llx",
+                   (unsigned long long)s->batch->item[0]->queue_id);
+    s->candidacy = REACHING;
+    s->candidate = producer_new(s, queue_id, &producer_ops, &r);
+    if (s->candidate)
+        connect_kafka_producer_begin(s->candidate, CONNECT_KAFKA_REACH);
+    else
+        candidate_fail(s, r.text);
+}
+
+static void candidate_advance(struct sink *s)
+{
+    bool is_fenced = s->writer && connect_kafka_producer_id(s->writer);
+    if (s->options.no_transactions) {
+        fencing_log(s, /*is_fenced=*/false, s->options.no_transactions);
+    } else if (s->candidate && s->candidacy == READY) {
+        connect_kafka_producer_close(s->writer);
+        s->writer = s->candidate;
+        s->candidate = NULL;
+        s->candidate_usec = 0;
+        fencing_log(s, /*is_fenced=*/true, connect_kafka_producer_id(s->writer));
+    } else if (!s->candidate && !is_fenced && now_of(s) >= s->candidate_at) {
+        candidate_open(s);
+    }
+}
+
+/* No job of the writer is running. */
+static void batch_continue(struct sink *s)
+{
+    candidate_advance(s);
+    if (s->writer) {
+        round_send(s);
+        return;
+    }
+    if (s->candidate && !s->may_write_unfenced)
+        return;
+
+    s->writer = producer_new(s, /*id_suffix=*/NULL, &producer_ops, &s->batch->result);
+    if (s->writer)
+        connect_kafka_producer_begin(s->writer, CONNECT_KAFKA_REACH);
+    else
+        batch_end(s);
+}
+
+/* ---- trials ---- */
+
+/* Only a record could prove the right to write, and readers might act on it. */
+static void trial_pass(struct sink *s, const char *no_transactions)
+{
+    struct connect_result *r = &s->batch->result, topic = *r;
+    connect_result_set(r, CONNECT_OK, "%s, whose leaders answer; %s%s", topic.text,
+                       no_transactions ? "no transactions: " : "transactions work",
+                       no_transactions ? no_transactions : "");
+    r->is_unproven = true;
+    s->tester = connect_kafka_producer_close(s->tester);
+    batch_end(s);
+}
+
+static void on_tester_wait(void *arg, struct connect_kafka_producer *p,
+                           const struct connect_result *why)
+{
+    (void)p;
+    (void)why;
+    trial_pass(arg, NO_COORDINATOR);
+}
+
+static void on_tester_end(void *arg, struct connect_kafka_producer *p, enum connect_kafka_job job,
+                          const struct connect_result *r)
+{
+    struct sink *s = arg;
+    if (job == CONNECT_KAFKA_FENCE) {
+        trial_pass(s, r->fault == CONNECT_OK ? NULL : r->text);
+        return;
+    }
+
+    s->batch->result = *r;
+    if (job == CONNECT_KAFKA_CHECK || r->fault != CONNECT_OK) {
+        s->tester = connect_kafka_producer_close(s->tester);
+        batch_end(s);
+    } else if (s->options.no_transactions) {
+        trial_pass(s, s->options.no_transactions);
+    } else {
+        connect_kafka_producer_begin(p, CONNECT_KAFKA_FENCE);
+    }
+}
+
+/* A test has an identifier of its own, or it would fence the active host. */
+static void trial_begin(struct sink *s)
+{
+    static const struct connect_kafka_producer_ops ops = {NULL, on_tester_wait, on_tester_end};
+    char suffix[CONNECT_TEXT_MAX];
+    struct connect_result ignored;
+    bool is_test = s->batch->has_sample;
+    (void)snprintf(suffix, sizeof suffix, "test-%s", s->setup->env->host);
+    if (is_test && !s->options.no_transactions)
+        s->tester = producer_new(s, suffix, &ops, &ignored);
+    if (is_test && !s->options.no_transactions && !s->tester)
+        s->options.no_transactions = "the properties do not allow them";
+
+    if (!s->tester)
+        s->tester = producer_new(s, /*id_suffix=*/NULL, &ops, &s->batch->result);
+    if (s->tester)
+        connect_kafka_producer_begin(s->tester, is_test ? CONNECT_KAFKA_TEST : CONNECT_KAFKA_CHECK);
+    else
+        batch_end(s);
+}
+
+/* ---- batches ---- */
+
+static void on_step(void *arg, usec_t now)
 {
     struct sink *s = arg;
     struct connect_batch *b = s->batch;
     (void)now;
-    if (s->result.fault == CONNECT_SETUP || s->result.fault == CONNECT_PASSING)
-        producer_close(s);
+    if (!s->has_result) {
+        batch_continue(s);
+        return;
+    }
+
+    /* The library remembers a denied or missing topic for minutes. */
+    if (b->result.fault == CONNECT_SETUP || b->result.fault == CONNECT_PASSING)
+        writer_give_up(s);
+    connect_kafka_rounds_end(&s->rounds);
     s->batch = NULL;
-    b->result = s->result;
     b->done(b);
-}
-
-static void batch_end(struct sink *s)
-{
-    net_timer_set(s->setup->env->loop, &s->timer, 0);
-}
-
-/* The first message that fails decides. */
-static void message_fail(struct sink *s, size_t index, rd_kafka_resp_err_t e)
-{
-    if (index >= s->batch->confirmed_count)
-        return;
-    s->batch->confirmed_count = index;
-    connect_result_set(&s->result, fault_of(e), "topic %s: %s", s->setup->def.topic.p,
-                       rd_kafka_err2str(e));
-    s->result.code = (unsigned)e;
-    if (e == RD_KAFKA_RESP_ERR_UNKNOWN || e == RD_KAFKA_RESP_ERR_INVALID_MSG ||
-        e == RD_KAFKA_RESP_ERR_POLICY_VIOLATION)
-        s->result.blame = CONNECT_BLAME_UNCLEAR;
-    if (e == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE || e == RD_KAFKA_RESP_ERR_INVALID_RECORD)
-        s->result.blame = CONNECT_BLAME_PROVEN;
-}
-
-static void on_error(struct sink *s, rd_kafka_event_t *ev)
-{
-    struct producer *p = s->producer;
-    rd_kafka_resp_err_t e = rd_kafka_event_error(ev);
-    if (e != RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN || p->last_error.fault == CONNECT_OK)
-        connect_result_set(&p->last_error,
-                           fault_of(e) == CONNECT_SETUP ? CONNECT_SETUP : CONNECT_PASSING, "%s",
-                           rd_kafka_event_error_string(ev));
-    if (!s->batch || s->pending_count == 0)
-        return;
-    s->batch->result = p->last_error;
-    if (rd_kafka_event_error_is_fatal(ev) || p->last_error.fault == CONNECT_SETUP) {
-        s->result = p->last_error;
-        s->batch->confirmed_count = s->pending_count = 0;
-        batch_end(s);
-    }
-}
-
-/* The pipe gets a byte when the queue stops being empty. */
-static void on_events(void *arg, unsigned events)
-{
-    struct producer *p = arg;
-    struct sink *s = p->sink;
-    char bytes[64];
-    (void)events;
-    while (read(p->pipe[0], bytes, sizeof bytes) == sizeof bytes)
-        continue;
-    for (rd_kafka_event_t *ev; (ev = rd_kafka_queue_poll(p->events, 0)) != NULL;) {
-        const rd_kafka_message_t *m;
-        if (rd_kafka_event_type(ev) == RD_KAFKA_EVENT_ERROR)
-            on_error(s, ev);
-        while (rd_kafka_event_type(ev) == RD_KAFKA_EVENT_DR && s->pending_count > 0 &&
-               (m = rd_kafka_event_message_next(ev)) != NULL) {
-            if (m->err)
-                message_fail(s, (size_t)((struct connect_item **)m->_private - s->batch->item),
-                             m->err);
-            else
-                p->last_error.fault = CONNECT_OK;
-            if (--s->pending_count == 0)
-                batch_end(s);
-        }
-        rd_kafka_event_destroy(ev);
-    }
-}
-
-/* ---- the producer ---- */
-
-static void trial_work(void *arg)
-{
-    struct producer *p = arg;
-    const struct rd_kafka_metadata *m;
-    int ms = (int)(usec_min(p->setup->timeout_usec, TRIAL_USEC_MAX) / USEC_MSEC);
-    p->trial_error = rd_kafka_metadata(p->kafka, 0, p->topic, &m, ms);
-    p->partition_count = -1;
-    if (p->trial_error)
-        return;
-    p->trial_error = m->topic_cnt == 1 ? m->topics[0].err : RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC;
-    p->partition_count = m->topic_cnt == 1 ? m->topics[0].partition_cnt : 0;
-    rd_kafka_metadata_destroy(m);
-}
-
-static void trial_done(void *arg)
-{
-    struct producer *p = arg;
-    struct sink *s = p->sink;
-    const char *topic = s->setup->def.topic.p;
-    if (!p->trial_error)
-        connect_result_set(&s->result, CONNECT_OK, "the topic %s has %d partitions", topic,
-                           p->partition_count);
-    else if (p->partition_count < 0 && p->last_error.fault != CONNECT_OK)
-        s->result = p->last_error;
-    else
-        connect_result_set(&s->result, fault_of(p->trial_error), "topic %s: %s", topic,
-                           rd_kafka_err2str(p->trial_error));
-    batch_end(s);
-}
-
-static void producer_finish(void *arg)
-{
-    struct producer *p = arg;
-    rd_kafka_queue_destroy(p->events);
-    rd_kafka_topic_destroy(p->topic);
-    rd_kafka_destroy(p->kafka);
-}
-
-static void producer_release(void *arg)
-{
-    struct producer *p = arg;
-    close(p->pipe[0]);
-    close(p->pipe[1]);
-    connect_setup_unref(p->setup);
-    mem_free(p);
-}
-
-/* The error of the library may quote a secret value. */
-static bool property_set(rd_kafka_conf_t *conf, struct str line, const char *file,
-                         struct connect_result *out)
-{
-    struct str left;
-    (void)str_next(&line, '=', &left);
-    if (!line.p)
-        return connect_result_set(out, CONNECT_SETUP, "%s: each line must be NAME=VALUE", file);
-    struct str_owned name = str_dup(text_trim(left)), value = str_dup(text_trim(line));
-    rd_kafka_conf_res_t r = rd_kafka_conf_set(conf, name.p, value.p, NULL, 0);
-    const char *why = r == RD_KAFKA_CONF_OK        ? NULL
-                      : r == RD_KAFKA_CONF_UNKNOWN ? "is not a property of librdkafka"
-                                                   : "has an invalid value";
-    for (size_t i = 0; i < countof(fixed); i++)
-        if (strcmp(name.p, fixed[i][0]) == 0 && (!fixed[i][1] || strcmp(value.p, fixed[i][1]) != 0))
-            why = "cannot change, or messages might be lost";
-    if (why)
-        connect_result_set(out, CONNECT_SETUP, "%s: %s %s", file, name.p, why);
-    explicit_bzero(value.p, value.n);
-    str_free(&name);
-    str_free(&value);
-    return !why;
-}
-
-/* Returns NULL with the reason in *out. */
-static rd_kafka_t *kafka_new(const struct connect_setup *s, struct connect_result *out)
-{
-    char error[CONNECT_TEXT_MAX];
-    struct buf text = {0};
-    rd_kafka_conf_t *conf = rd_kafka_conf_new();
-    rd_kafka_conf_set_events(conf, RD_KAFKA_EVENT_DR | RD_KAFKA_EVENT_ERROR);
-    (void)rd_kafka_conf_set(conf, "bootstrap.servers", s->def.brokers.p, NULL, 0);
-    for (size_t i = 0; i < countof(presets); i++)
-        (void)rd_kafka_conf_set(conf, presets[i][0], presets[i][1], NULL, 0);
-    for (size_t i = 0; i < countof(fixed); i++)
-        must(!fixed[i][1] || rd_kafka_conf_set(conf, fixed[i][0], fixed[i][1], NULL, 0) == 0);
-    bool is_valid = connect_setup_read(s, s->def.properties_file, &text, out);
-    for (struct str rest = buf_str(&text), line; is_valid && connect_line_next(&rest, &line);)
-        is_valid = property_set(conf, line, s->def.properties_file.p, out);
-    buf_wipe(&text);
-    rd_kafka_t *kafka =
-        is_valid ? rd_kafka_new(RD_KAFKA_PRODUCER, conf, error, sizeof error) : NULL;
-    if (is_valid && !kafka)
-        connect_result_set(out, CONNECT_SETUP, "%s", error);
-    if (!kafka)
-        rd_kafka_conf_destroy(conf);
-    return kafka;
-}
-
-static bool producer_open(struct sink *s)
-{
-    static const struct connect_thread_ops ops = {trial_work, trial_done, producer_finish,
-                                                  producer_release};
-    rd_kafka_t *kafka = kafka_new(s->setup, &s->result);
-    if (!kafka)
-        return false;
-    struct producer *p = s->producer = mem_new(sizeof *p);
-    p->sink = s;
-    p->setup = connect_setup_ref(s->setup);
-    p->kafka = kafka;
-    p->topic = rd_kafka_topic_new(kafka, s->setup->def.topic.p, NULL);
-    p->events = rd_kafka_queue_get_main(kafka);
-    must(p->topic && pipe2(p->pipe, O_CLOEXEC | O_NONBLOCK) == 0);
-    rd_kafka_queue_io_event_enable(p->events, p->pipe[1], "", 1);
-    must(write(p->pipe[1], "", 1) == 1); /* for the events until now */
-    p->watch = net_watch_new(s->setup->env->loop, p->pipe[0], NET_WATCH_READ, on_events, p);
-    connect_thread_init(&p->thread, s->setup->env, "kafka", &ops, p);
-    return true;
-}
-
-/* ---- messages ---- */
-
-static void header_add(rd_kafka_headers_t *h, struct str name, struct str value)
-{
-    (void)rd_kafka_header_add(h, name.p, (ssize_t)name.n, value.p ? value.p : "", (ssize_t)value.n);
-}
-
-/* Readers take the last header with a name, so a publisher cannot replace ours. */
-static rd_kafka_headers_t *headers_new(const struct connect_item *item, uint64_t record_number)
-{
-    const struct codec_msg *m = item->msg;
-    char id[MAPPING_ID_MAX], qos = (char)('0' + m->qos);
-    struct buf props = {0};
-    rd_kafka_headers_t *h = rd_kafka_headers_new(8);
-    for (struct str rest = m->props, name, value; codec_mqtt_user_next(&rest, &name, &value);)
-        header_add(h, name, value);
-    header_add(h, STR("mqtt-id"), connect_item_id(item, record_number, id));
-    header_add(h, STR("mqtt-client"), m->publisher);
-    header_add(h, STR("mqtt-qos"), str_view(&qos, 1));
-    header_add(h, STR("mqtt-retain"), m->is_retain ? STR("true") : STR("false"));
-    if (m->props.n > 0) {
-        codec_props_to_json(m->props, &props);
-        header_add(h, STR("mqtt-properties"), buf_str(&props));
-    }
-    buf_deinit(&props);
-    return h;
-}
-
-/* A value of NULL would delete the key in a compacted topic. */
-static rd_kafka_resp_err_t produce(struct producer *p, struct connect_item **at,
-                                   const struct mapping_record *r)
-{
-    const struct codec_msg *m = (*at)->msg;
-    rd_kafka_headers_t *h = headers_new(*at, r->number);
-    const rd_kafka_vu_t field[] = {
-        {RD_KAFKA_VTYPE_RKT, {.rkt = p->topic}},
-        {RD_KAFKA_VTYPE_MSGFLAGS, {.i = RD_KAFKA_MSG_F_COPY}},
-        {RD_KAFKA_VTYPE_KEY, {.mem = {(void *)m->topic.p, m->topic.n}}},
-        {RD_KAFKA_VTYPE_VALUE, {.mem = {(void *)(r->text.n ? r->text.p : ""), r->text.n}}},
-        {RD_KAFKA_VTYPE_TIMESTAMP, {.i64 = (int64_t)(*at)->time_ms}},
-        {RD_KAFKA_VTYPE_OPAQUE, {.ptr = at}},
-        {RD_KAFKA_VTYPE_HEADERS, {.headers = h}},
-    };
-    rd_kafka_error_t *error = rd_kafka_produceva(p->kafka, field, countof(field));
-    rd_kafka_resp_err_t e = rd_kafka_error_code(error);
-    if (error) {
-        rd_kafka_headers_destroy(h);
-        rd_kafka_error_destroy(error);
-    }
-    return e;
-}
-
-static void message_produce(struct sink *s, size_t index)
-{
-    struct connect_item **at = &s->batch->item[index];
-    struct mapping_record record = {.text = (*at)->msg->payload};
-    struct str rest = connect_batch_records(s->batch, index);
-    (void)mapping_record_next(&rest, &record);
-    do {
-        rd_kafka_resp_err_t e = produce(s->producer, at, &record);
-        if (e) {
-            message_fail(s, index, e);
-            return;
-        }
-        s->pending_count++;
-    } while (mapping_record_next(&rest, &record));
 }
 
 static void sink_write(void *sink, struct connect_batch *b)
 {
     struct sink *s = sink;
     s->batch = b;
-    s->result = (struct connect_result){.fault = CONNECT_OK};
-    if (!s->producer && !producer_open(s)) {
+    s->has_result = false;
+    connect_kafka_rounds_begin(&s->rounds, b);
+    if (!files_read(s))
         batch_end(s);
-        return;
-    }
-    if (b->count == 0) {
-        connect_thread_run(&s->producer->thread);
-        return;
-    }
-    b->confirmed_count = b->count;
-    b->result = s->producer->last_error;
-    for (size_t i = 0; i < b->confirmed_count; i++)
-        message_produce(s, i);
-    if (s->pending_count == 0)
-        batch_end(s);
+    else if (b->count == 0)
+        trial_begin(s);
+    else
+        step_at(s, b->count < s->setup->def.batch_max ? now_of(s) + s->options.linger_usec : 0);
 }
 
-static void *sink_open(struct connect_setup *setup)
+static void *sink_open(struct connect_setup *setup, struct net_lease *turn)
 {
     struct sink *s = mem_new(sizeof *s);
     s->setup = setup;
-    net_timer_init(&s->timer, on_end, s);
+    s->turn = turn;
+    net_timer_init(&s->timer, on_step, s);
     return s;
 }
 
 static void sink_close(void *sink)
 {
     struct sink *s = sink;
-    producer_close(s);
+    producers_close(s);
+    connect_kafka_rounds_deinit(&s->rounds);
     net_timer_del(s->setup->env->loop, &s->timer);
     mem_free(s);
 }

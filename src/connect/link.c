@@ -7,6 +7,7 @@
 #include "net/resolve.h"
 
 #define STABLE_USEC (30 * USEC_SEC) /* such a connection resets the back-off */
+#define KEPT_PINGS 3u               /* one and a half times the keep alive */
 
 static const struct net_stream_limits limits = {.unused_bytes_max = CODEC_MQTT_PACKET_MAX};
 
@@ -147,6 +148,7 @@ static bool on_connack(struct connect_link *l, struct codec_mqtt_packet *p)
         l->ping_usec = usec_min(l->ping_usec, ack.props.server_keep_alive_sec * USEC_SEC / 2);
     l->is_open = true;
     l->opened_at = net_loop_now(l->loop);
+    l->kept_until = l->opened_at + KEPT_PINGS * l->ping_usec;
     timer_set(l, l->ping_usec);
     net_timer_set(l->loop, &l->progress_timer, 0);
     l->ops->on_open(l->arg, &ack);
@@ -197,6 +199,12 @@ static size_t on_read(void *arg, struct net_stream *s, const uint8_t *bytes, siz
     return l->stream == s ? at : n;
 }
 
+void connect_link_ping_more(struct connect_link *l, usec_t span)
+{
+    l->ping_usec = usec_min(l->ping_usec, span);
+    timer_set(l, l->ping_usec);
+}
+
 void connect_link_set_paused(struct connect_link *l, bool is_paused)
 {
     if (!l->is_open || l->is_paused == is_paused)
@@ -237,6 +245,8 @@ static void on_timer(void *arg, usec_t now)
         return;
     }
     codec_mqtt_ping_encode(connect_link_out(l), CODEC_MQTT_PINGREQ);
+    if (now < l->kept_until) /* otherwise this program has hung, and the ping may come too late */
+        l->kept_until = now + KEPT_PINGS * l->ping_usec;
     timer_set(l, l->ping_usec);
 }
 

@@ -44,6 +44,7 @@ struct connect_link {
     struct net_stream *stream;
     struct codec_mqtt_peer peer;
     usec_t timeout_usec, ping_usec, opened_at, heard_at;
+    usec_t kept_until; /* the keep alive cannot end at the broker before this time */
     /* A slow line moves bytes for a long time without an answer. */
     struct net_timer progress_timer;
     usec_t moved_at;
@@ -79,6 +80,9 @@ void connect_link_fail(struct connect_link *l, enum connect_fault fault, const c
 
 /* From on_end: the next attempt does not wait. */
 void connect_link_hurry(struct connect_link *l);
+
+/* From on_open: pings at least so often, whatever the keep alive. */
+void connect_link_ping_more(struct connect_link *l, usec_t span);
 
 void connect_link_set_paused(struct connect_link *l, bool is_paused);
 

@@ -503,8 +503,9 @@ static void release(void *arg)
     mem_free(s);
 }
 
-static void *sink_open(struct connect_setup *setup)
+static void *sink_open(struct connect_setup *setup, struct net_lease *turn)
 {
+    (void)turn; /* the position keeps a former host out */
     static const struct connect_thread_ops ops = {work, on_done, disconnect, release};
     struct sink *s = mem_new(sizeof *s);
     s->setup = connect_setup_ref(setup);

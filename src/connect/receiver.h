@@ -32,7 +32,7 @@ struct connect_item {
     enum mapping_verdict verdict;
     struct str_owned mapped;         /* its records, or why it is unfit */
     size_t mapped_len, record_count; /* also while large records are not kept */
-    size_t confirmed_len;            /* of the records, if each one is a request */
+    size_t confirmed_len;            /* of the records, if they take several requests */
     struct str_owned selection;      /* of a retried message: see mapping_input */
     struct connect_bad_records *bad; /* NULL: none */
     /* of the triage */
@@ -42,6 +42,7 @@ struct connect_item {
     bool is_scouted;      /* a copy of a message that is still to come */
     bool overtakes;       /* as a probe, it would pass a message of its topic */
     bool needs_no_target; /* it ends at once, also during an examination */
+    bool goes_alone;      /* Kafka has refused it together with others */
     struct {
         uint16_t id;
         uint8_t step, strike_count;

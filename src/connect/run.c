@@ -10,6 +10,10 @@
 #define TIMEOUT_USEC (30 * USEC_SEC)
 #define BACKOFF_USEC_MAX USEC_SEC
 #define BACKLOG_WAIT_USEC (50 * USEC_MSEC)
+#define TURN_USEC                                                                                  \
+    (1500 * USEC_MSEC) /* the cluster replaces the reader of a frozen host no sooner */
+#define TURN_CHECK_USEC (TURN_USEC / 5)
+#define PING_USEC USEC_SEC
 #define CUT_LEN 1024u /* of the payload of a dead letter that is too large for the local broker */
 
 const struct connect_target_ops *connect_target_ops_of(const struct connect_setup *s)
@@ -371,6 +375,37 @@ void connect_run_finish(struct connect_run *run, struct connect_item *item, bool
     connect_item_finish(item);
 }
 
+/* ---- the turn of this host ---- */
+
+static usec_t turn_end(const struct connect_link *reader)
+{
+    return usec_min(net_loop_now(reader->loop) + TURN_USEC, reader->kept_until);
+}
+
+/* A paused reader does not notice that its node hangs, while the cluster replaces it. The publisher does,
+ * unless the node may be holding up its messages. */
+static bool is_node_silent(const struct connect_run *run, usec_t now)
+{
+    const struct connect_link *reader = run->queue.link, *publisher = &run->publisher;
+    return reader->is_paused && publisher->is_open && connect_sender_is_idle(&run->sender) &&
+           now > net_stream_input_at(publisher->stream) + PING_USEC + reader->timeout_usec;
+}
+
+/* The end of the reader frees the run. */
+static void on_turn_timer(void *arg, usec_t now)
+{
+    struct connect_run *run = arg;
+    struct connect_link *reader = run->queue.link;
+    if (!net_lease_extend(run->turn, turn_end(reader)))
+        connect_link_fail(
+            reader, CONNECT_PASSING,
+            "another host may be active by now: this one has hung, or Kafka has fenced it");
+    else if (is_node_silent(run, now))
+        connect_link_fail(reader, CONNECT_PASSING, "the broker does not answer");
+    else
+        net_timer_set(reader->loop, &run->turn_timer, now + TURN_CHECK_USEC);
+}
+
 /* ---- the connection ---- */
 
 /* All hosts use one identifier, so the will of a former host comes before the state of this one. */
@@ -393,6 +428,7 @@ static void dial(void *arg)
 static void on_open(void *arg, const struct codec_mqtt_connack *ack)
 {
     struct connect_run *run = arg;
+    connect_link_ping_more(&run->publisher, PING_USEC);
     if (connect_sender_is_idle(&run->sender))
         connect_health_set(run->health, CONNECT_PUBLISHER, NULL);
     connect_sender_link_opened(&run->sender, ack, /*is_same_broker=*/true);
@@ -424,6 +460,9 @@ struct connect_run *connect_run_new(struct connect_setup *s, struct connect_heal
     struct connect_run *run = mem_new(sizeof *run);
     run->setup = s;
     run->health = h;
+    run->turn = net_lease_new(turn_end(reader));
+    net_timer_init(&run->turn_timer, on_turn_timer, run);
+    net_timer_set(s->env->loop, &run->turn_timer, 0);
     connect_health_set_active(h, true);
     connect_receiver_init(&run->queue, reader);
     connect_receiver_init(&run->own, NULL);
@@ -447,6 +486,7 @@ struct connect_run *connect_run_free(struct connect_run *run)
     if (!run)
         return NULL;
     net_timer_del(run->setup->env->loop, &run->triage_timer);
+    net_timer_del(run->setup->env->loop, &run->turn_timer);
     connect_call_close(run->repair);
     connect_sender_deinit(&run->sender);
     connect_target_ops_of(run->setup)->close(run->target);
@@ -456,6 +496,7 @@ struct connect_run *connect_run_free(struct connect_run *run)
     connect_receiver_deinit(&run->own);
     connect_receiver_deinit(&run->copies);
     connect_scout_free(run->scout);
+    net_lease_unref(run->turn);
     connect_health_set_active(run->health, false);
     return mem_free(run);
 }

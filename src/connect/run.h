@@ -9,6 +9,7 @@
 #include "connect/sender.h"
 #include "connect/triage.h"
 #include "connect/trial.h"
+#include "net/lease.h"
 
 struct connect_run;
 
@@ -30,6 +31,8 @@ extern const struct connect_target_ops connect_bridge_ops, connect_batcher_ops;
 struct connect_run {
     struct connect_setup *setup;
     struct connect_health *health;
+    struct net_lease *turn; /* runs out before another host can be active */
+    struct net_timer turn_timer;
     struct connect_receiver queue, own;
     struct connect_receiver copies; /* dead letters of items that go on */
     struct connect_link publisher;  /* to the local broker */

@@ -36,6 +36,12 @@ void connect_sieve_fail(struct connect_sieve *s, const char *why);
 /* All records that the target has not stored count as bad. */
 void connect_sieve_give_up(struct connect_sieve *s, const char *why);
 
+/* The target has stored so many bytes of a part that has then failed. */
+static inline void connect_sieve_pass_beginning(struct connect_sieve *s, size_t len)
+{
+    s->good_len += len;
+}
+
 static inline bool connect_sieve_is_trial(const struct connect_sieve *s)
 {
     return s->stage == CONNECT_SIEVE_TRYING || s->stage == CONNECT_SIEVE_COMBINING;

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "connect/receiver.h"
+#include "net/lease.h"
 
 #define CONNECT_BATCH_MAX 1000
 
@@ -21,15 +22,19 @@ struct connect_batch {
     } span;
     /* The sink sets these, and calls `done` in a later turn than write(). */
     struct connect_result result;
-    size_t confirmed_count; /* after a fault: so many items at the beginning */
-    usec_t wait_usec;       /* before the next attempt, at least */
-    uint64_t stored_seq;    /* the position before this batch; 0: none */
+    /* After a fault: so many items at the beginning. The sink may move confirmed ones there. */
+    size_t confirmed_count;
+    size_t confirmed_part_len; /* after a fault: the records at the beginning of `part` */
+    bool has_failed_alone;     /* the fault is that of the first unconfirmed item */
+    usec_t wait_usec;          /* before the next attempt, at least */
+    uint64_t stored_seq;       /* the position before this batch; 0: none */
     bool has_gap;
     bool cannot_roll_back;
     bool has_expired; /* an item has, while it waited for the rate. Nothing was sent */
     usec_t
         sent_at; /* of the last request, for a sink with a rate; USEC_NEVER while one waits for it */
     void (*done)(struct connect_batch *b);
+    void (*waits)(struct connect_batch *b); /* it goes on, and `result` says what holds it up */
 };
 
 /* For mapping_record_next. */
@@ -39,7 +44,8 @@ static inline struct str connect_batch_records(const struct connect_batch *b, si
 }
 
 struct connect_sink_ops {
-    void *(*open)(struct connect_setup *s);
+    /* No message may leave the host after its turn, which lives until close(). NULL: for a trial. */
+    void *(*open)(struct connect_setup *s, struct net_lease *turn);
     void (*write)(void *sink, struct connect_batch *b);
     /* The sink touches no batch and no item after this call. */
     void (*close)(void *sink);

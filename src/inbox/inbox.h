@@ -218,8 +218,8 @@ struct inbox_limits {
     uint64_t byte_max;  /* bytes of all messages of one session */
     /* With disk_max: the budget of a node for all queues, and what was recently left of it. */
     uint64_t disk_max, disk_free;
-    bool is_rejecting; /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
-    bool ignores_kept; /* the budget does not count kept messages; needs format 5 */
+    bool is_rejecting;   /* a full queue refuses messages of QoS 1 and 2 instead of dropping them */
+    bool ignores_kept;   /* the budget does not count kept messages; needs format 5 */
     bool takes_warnings; /* a refusing queue may answer INBOX_E_CROWDED too; needs format 6 */
 };
 

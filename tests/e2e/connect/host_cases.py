@@ -1,8 +1,10 @@
 """A connector runs on a host where it works.  SPDX-License-Identifier: Apache-2.0"""
 import os
+import pathlib
+import signal
 import time
 
-from alarms import scraped_alarms
+from alarms import alarms_of, scraped_alarms, wait_alarms
 from api import READ, api_request
 from case_runner import slow
 from clients import connected, publish_acked
@@ -10,9 +12,10 @@ from clusters import ready_cluster, wait_replicated
 from connectors import Host, assert_trial, command, dead_letters, wait_backlog, wait_state
 from ctl import wait_for_status
 from deadlines import DEADLINE
+from outage import assert_frozen_host_writes_nothing
 from prometheus import Prometheus
-from queues import numbers
-from targets import Picky
+from queues import numbers, publish_all
+from targets import Picky, Webhook
 from waiting import assert_equal, retry, until
 
 SLOW = slow("waits for the checks of standbys")
@@ -71,6 +74,34 @@ def test_message_that_hangs_does_not_move_the_connector(w):
     wait_backlog(n, "connector.out", 0, within=3 * DEADLINE)
     assert sorted(hook.bodies(), key=int) == numbers(100) and dead_letters(n, 1)[0][1] == b"hang"
     assert not any("yieldedSecondsAgo" in h for h in wait_state(n, "out", "running")["hosts"])
+
+
+def test_passed_test_leaves_the_alarm_of_a_host_that_has_yielded(w):
+    hook, active, standby = two_hosts(w)
+    n = active.node
+    n.file("headers", "Authorization: wrong\n")
+    hook.decide = lambda path, request: 401 if request[0]["Authorization"] == "wrong" else hook.take(path, request)
+    time.sleep(1)  # so long a file counts as read
+    publish_acked(connected(n), "a", "x")
+    retry(lambda: assert_equal(hook.bodies(), ["x"]), within=3 * DEADLINE)
+    wait_alarms(n, "connector_yielded")
+    n.file("headers", "Authorization: x\n")
+    assert_trial(w, n, "out", 0, "status 204")
+    assert set(alarms_of(n)) == {"connector_yielded"}
+
+
+def test_frozen_host_sends_no_further_request(w):
+    assert_frozen_host_writes_nothing(w, Webhook(w, batch=20), 6)
+
+
+def test_host_with_a_full_window_stops_when_its_node_hangs(w):
+    hook, active, _ = two_hosts(w)
+    hook.status = lambda _: 429
+    assert set(publish_all(connected(active.node), "a", ["x" * 100_000] * 40)) == {0}
+    wait_state(active.node, "out", "retrying")
+    active.node.process.send_signal(signal.SIGSTOP)
+    w.exits.callback(active.node.process.send_signal, signal.SIGCONT)
+    until(lambda: "no longer active" in pathlib.Path(active.log).read_text())
 
 
 def test_alerts_and_panels_follow_a_connector(w):

@@ -25,7 +25,7 @@ def test_kafka_gets_keys_headers_and_times(w):
     size, value, at, headers = first.split("|")
     assert (key, size, value) == ("a/1", "3", "one") and abs(int(at) / 1000 - time.time()) < 120 and second.startswith("0|")
     assert headers.startswith("unit=C,mqtt-id=") and ",mqtt-client=sensor,mqtt-qos=1,mqtt-retain=false," in headers
-    assert_trial(w, n, "k", 0, "the topic mqtt has 8 partitions")
+    assert_trial(w, n, "k", 0, "the topic mqtt has 8 partitions, whose leaders answer")
     n.host.stop()
 
 

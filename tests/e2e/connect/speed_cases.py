@@ -13,7 +13,8 @@ from clients import connected_to
 from clusters import ready_cluster, wait_replicated
 from connectors import Host, command, queue_info, wait_state
 from mqtt import text, varint
-from targets import Kafka, Mosquitto, Postgres, Webhook
+from real_kafka import RealKafka
+from targets import Mosquitto, Postgres, Webhook
 from waiting import until
 
 ONLY_WHEN_NAMED = True
@@ -80,21 +81,24 @@ def report(w, name, action, nodes, hosts, *targets):
     return rate
 
 
-def sink_speed(w, target):
+def sink_speed(w, target, *keys, label=None):
     def drain():
         while queue_info(nodes[0], "connector.out")["queued"] > 0:
             time.sleep(0.05)
-    nodes, hosts = cluster_with(w, *target.keys, "filter=load/#")
-    report(w, target.keys[0] + ", paced", lambda: (pour(nodes, PACE), drain()), nodes, hosts)
-    report(w, target.keys[0] + ", live", lambda: (pour(nodes), drain()), nodes, hosts)
+    nodes, hosts = cluster_with(w, *target.keys, "filter=load/#", *keys)
+    label = label or target.keys[0]
+    report(w, label + ", paced", lambda: (pour(nodes, PACE), drain()), nodes, hosts)
+    report(w, label + ", live", lambda: (pour(nodes), drain()), nodes, hosts)
     command(w, nodes[0], "connector", "set", "out", "disabled=true")
     until(lambda: queue_info(nodes[0], "connector.out")["members"] == 0)
     pour(nodes)
     settle(nodes)
     command(w, nodes[0], "connector", "set", "out", "disabled=false")
     until(lambda: queue_info(nodes[0], "connector.out")["members"] > 0)
-    report(w, target.keys[0] + ", backlog", drain, nodes, hosts)
+    report(w, label + ", backlog", drain, nodes, hosts)
     assert queue_info(nodes[0], "connector.out")["lastSeq"] >= 3 * COUNT and queue_info(nodes[0], "dead")["queued"] == 0
+    for x in hosts + nodes:
+        x.kill()
 
 
 def test_speed_of_http(w):
@@ -102,7 +106,11 @@ def test_speed_of_http(w):
 
 
 def test_speed_of_kafka(w):
-    sink_speed(w, Kafka(w, form=None))
+    kafka = RealKafka(w, is_tuned=True).create()
+    for name, line in ("transactions", ""), ("none", "transactional.id="):
+        properties = pathlib.Path(kafka.dir, name)
+        properties.write_text(line)
+        sink_speed(w, kafka, "propertiesFile=%s" % properties, label="kafka, " + name)
 
 
 def test_speed_of_postgresql(w):

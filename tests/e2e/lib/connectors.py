@@ -13,15 +13,17 @@ from waiting import assert_equal, retry
 class Host:
     """bilrost-connect for one node. Relative names of files are in the directory of that node."""
 
-    def __init__(self, w, node, name="host", broker=None):
+    def __init__(self, w, node, name="host", broker=None, env=None):
         self.program = os.path.join(os.path.dirname(broker or w.args.broker), "bilrost-connect")
         self.w, self.node, self.name, self.log = w, node, name, os.path.join(node.dir, name + ".log")
+        self.env = env
         self.start()
 
     def start(self):
         self.process = self.w.server(self.log, self.program,
                                      "--broker", "mqtt://127.0.0.1:%d" % self.node.port, "--host", self.name,
-                                     "--api", "unix:" + os.path.join(self.node.dir, "api.sock"), "--directory", self.node.dir)
+                                     "--api", "unix:" + os.path.join(self.node.dir, "api.sock"), "--directory", self.node.dir,
+                                     env=self.env)
 
     def kill(self):
         self.process.kill()

@@ -1,17 +1,20 @@
 """A connector under load, through the failures of hosts, nodes and its target.  SPDX-License-Identifier: Apache-2.0"""
 import collections
 import itertools
+import signal
 import struct
 import threading
 import time
 
 from clients import connected
 from clusters import ready_cluster, wait_replicated
-from connectors import Host, command, queue_info, wait_backlog, wait_state
+from connectors import Host, command, queue_info, queue_node, wait_backlog, wait_state
 from deadlines import DEADLINE
 from mqtt import PUBACK, Closed, text, varint
+from queues import publish_all
+from real_kafka import RealKafka
 from targets import Cluster, Kafka, Mosquitto, Postgres, Webhook
-from waiting import assert_equal, retry
+from waiting import assert_equal, retry, until
 
 TOPICS, WINDOW, SIZE = 20, 200, 256
 MEMORY_MAX = 64 * 1000 * 1000
@@ -80,9 +83,31 @@ def wait_sending(n, hosts):
     return retry(attempt)
 
 
+def assert_frozen_host_writes_nothing(w, target, rounds, *keys):
+    """The active host freezes under load, and wakes up when its successor has sent all newer messages."""
+    n = queue_node(w)
+    hosts = {name: Host(w, n, name) for name in "ab"}
+    command(w, n, "connector", "add", "out", *target.keys, "rule=load/#" if target.keys[0] == "mqtt" else "filter=load/#", *keys)
+    for _ in range(rounds):
+        flood = Flood([n])
+        w.exits.callback(setattr, flood, "is_stopping", True)
+        flood.pause = 0.01
+        frozen = wait_sending(n, hosts)
+        frozen.process.send_signal(signal.SIGSTOP)
+        flood.stop()
+        wait_backlog(n, "connector.out", 0)
+        assert set(publish_all(connected(n), "load/end", ["0"])) == {0}
+        wait_backlog(n, "connector.out", 0)
+        before = len(target.received())
+
+        frozen.process.send_signal(signal.SIGCONT)
+        until(lambda: {h["state"] for h in wait_state(n, "out", "running")["hosts"]} == {"running", "standby"})
+        assert len(target.received()) == before
+
+
 def survive(w, kind, backlog):
     target = {"http": Webhook, "kafka": Kafka, "postgresql": Postgres, "mqtt": lambda w: Mosquitto(w).record("load/#"),
-              "cluster": lambda w: Cluster(w, "load/#")}[kind](w)
+              "cluster": lambda w: Cluster(w, "load/#"), "apache_kafka": lambda w: RealKafka(w).create()}[kind](w)
     nodes = ready_cluster(w, 3)
     wait_replicated(nodes)
     hosts = {name: Host(w, n, name) for name, n in zip("abc", nodes)}
