@@ -11,11 +11,17 @@
 #include "connect/kafka_round.h"
 
 #define FILES_USEC USEC_SEC /* then they are read again */
+
+/* Until a transaction ends, it hides all later records of its partitions from some consumers. */
+#define TRANSACTION_USEC (10 * USEC_SEC)
+#define TRANSACTION_BYTES_FIRST (32u << 10)
+
 #define FENCE_USEC (30 * USEC_SEC)
 #define CANDIDATE_USEC_MIN (60 * USEC_SEC) /* between two that fail; Kafka logs each one */
-#define CANDIDATE_USEC_MAX (3600 * USEC_SEC)
+#define CANDIDATE_USEC_MAX (600 * USEC_SEC)
 #define NO_COORDINATOR                                                                             \
-    "Kafka has no coordinator for them; check its transaction.state.log.replication.factor"
+    "no coordinator answers; with fewer than three brokers, check "                                \
+    "transaction.state.log.replication.factor"
 
 struct sink {
     struct connect_setup *setup;
@@ -29,9 +35,14 @@ struct sink {
     usec_t options_until;
 
     struct connect_kafka_producer *writer; /* NULL: none */
+    usec_t round_at;
+    size_t transaction_bytes_max; /* follows the speed of the line */
+    bool must_write_unfenced;     /* the last round took too long for a transaction */
+
     struct connect_kafka_producer *candidate;
     enum { REACHING, FENCING, READY } candidacy;
     bool may_write_unfenced; /* the first candidate has succeeded or had its time */
+    bool has_written;        /* since the candidate has begun */
     usec_t fence_until, candidate_at, candidate_usec;
     enum { UNKNOWN, FENCED, UNFENCED } logged;
 
@@ -111,14 +122,46 @@ static void batch_wait(struct sink *s, const struct connect_result *why)
     }
 }
 
+static bool is_fenced(const struct sink *s)
+{
+    return s->writer && connect_kafka_producer_id(s->writer);
+}
+
 static void round_send(struct sink *s)
 {
-    if (!connect_kafka_round_fill(&s->rounds, s->setup, s->writer, s->options.request_bytes_max)) {
+    size_t bytes_max = s->options.request_bytes_max;
+    if (is_fenced(s))
+        bytes_max = usec_min(bytes_max, s->transaction_bytes_max);
+    if (!connect_kafka_round_fill(&s->rounds, s->setup, s->writer, bytes_max)) {
         batch_end(s);
         return;
     }
-    s->batch->sent_at = now_of(s);
+    s->batch->sent_at = s->round_at = now_of(s);
     connect_kafka_producer_begin(s->writer, CONNECT_KAFKA_SEND);
+}
+
+static void transaction_resize(struct sink *s)
+{
+    usec_t took_usec = now_of(s) - s->round_at;
+    if (took_usec > TRANSACTION_USEC / 2)
+        s->transaction_bytes_max = s->rounds.bytes / 2;
+    else if (took_usec < TRANSACTION_USEC / 5)
+        s->transaction_bytes_max =
+            usec_max(s->transaction_bytes_max, 2 * s->rounds.bytes + TRANSACTION_BYTES_FIRST / 4);
+}
+
+/* The coordinator or a leader may be gone, or the line is slow. The next candidate aborts the transaction,
+ * while the records go without one. */
+static void on_writer_wait(struct sink *s, const struct connect_result *why)
+{
+    if (is_fenced(s) && now_of(s) > s->round_at + TRANSACTION_USEC) {
+        transaction_resize(s);
+        s->must_write_unfenced = true;
+        writer_give_up(s);
+        step_at(s, 0);
+        return;
+    }
+    batch_wait(s, why);
 }
 
 static void on_record(void *arg, void *tag, rd_kafka_resp_err_t e)
@@ -130,11 +173,15 @@ static void on_writer_end(struct sink *s, enum connect_kafka_job job,
                           const struct connect_result *r)
 {
     bool may_go_on = r->fault == CONNECT_OK;
-    if (job == CONNECT_KAFKA_SEND)
-        may_go_on = connect_kafka_round_end(&s->rounds, s->setup,
-                                            connect_kafka_producer_id(s->writer) != NULL, r);
-    else
+    if (job == CONNECT_KAFKA_SEND) {
+        if (is_fenced(s))
+            transaction_resize(s);
+        may_go_on = connect_kafka_round_end(&s->rounds, s->setup, is_fenced(s), r);
+        s->has_written |= may_go_on;
+        s->must_write_unfenced &= !may_go_on;
+    } else {
         s->batch->result = *r;
+    }
 
     if (r->fault != CONNECT_OK)
         writer_give_up(s);
@@ -146,14 +193,14 @@ static void on_writer_end(struct sink *s, enum connect_kafka_job job,
 
 /* ---- the candidate ---- */
 
-static void fencing_log(struct sink *s, bool is_fenced, const char *detail)
+static void fencing_log(struct sink *s, bool is_on, const char *detail)
 {
-    if (s->logged == (is_fenced ? FENCED : UNFENCED))
+    if (s->logged == (is_on ? FENCED : UNFENCED))
         return;
-    s->logged = is_fenced ? FENCED : UNFENCED;
+    s->logged = is_on ? FENCED : UNFENCED;
     log_line(s->setup->env->log, LOG_LEVEL_NOTICE, "connector.transactions", "%s: %s %s",
              s->setup->name.p,
-             is_fenced ? "writes transactions as" : "writes without transactions:", detail);
+             is_on ? "writes transactions as" : "writes without transactions:", detail);
 }
 
 /* Whether the batch has no writer because it waits for the candidate. */
@@ -164,7 +211,7 @@ static bool awaits_candidate(const struct sink *s)
 
 static void candidate_fail(struct sink *s, const char *why)
 {
-    fencing_log(s, /*is_fenced=*/false, why);
+    fencing_log(s, /*is_on=*/false, why);
     s->candidate = connect_kafka_producer_close(s->candidate);
     s->candidate_usec =
         usec_min(usec_max(2 * s->candidate_usec, CANDIDATE_USEC_MIN), CANDIDATE_USEC_MAX);
@@ -179,8 +226,9 @@ static void on_candidate_wait(struct sink *s, const struct connect_result *why)
         return;
     }
 
+    /* In an outage of all writes, the candidate goes on waiting. */
     s->may_write_unfenced = true;
-    if (now_of(s) > s->fence_until)
+    if (now_of(s) > s->fence_until && s->has_written)
         candidate_fail(s, NO_COORDINATOR);
     if (awaits_candidate(s))
         step_at(s, 0);
@@ -195,10 +243,13 @@ static void on_candidate_end(struct sink *s, enum connect_kafka_job job,
         connect_kafka_producer_begin(s->candidate, CONNECT_KAFKA_FENCE);
         return;
     }
-    if (job == CONNECT_KAFKA_REACH && awaits_candidate(s)) { /* any other writer would fail too */
-        s->batch->result = *r;
+    if (job == CONNECT_KAFKA_REACH) { /* this says nothing about transactions */
         s->candidate = connect_kafka_producer_close(s->candidate);
-        batch_end(s);
+        s->candidate_at = s->may_write_unfenced ? now_of(s) + USEC_SEC : 0;
+        if (awaits_candidate(s)) {
+            s->batch->result = *r;
+            batch_end(s);
+        }
         return;
     }
 
@@ -215,7 +266,7 @@ static void on_wait(void *arg, struct connect_kafka_producer *p, const struct co
 {
     struct sink *s = arg;
     if (p == s->writer)
-        batch_wait(s, why);
+        on_writer_wait(s, why);
     else
         on_candidate_wait(s, why);
 }
@@ -240,6 +291,7 @@ static void candidate_open(struct sink *s)
     (void)snprintf(queue_id, sizeof queue_id, "%016llx",
                    (unsigned long long)s->batch->item[0]->queue_id);
     s->candidacy = REACHING;
+    s->has_written = false;
     s->candidate = producer_new(s, queue_id, &producer_ops, &r);
     if (s->candidate)
         connect_kafka_producer_begin(s->candidate, CONNECT_KAFKA_REACH);
@@ -249,16 +301,15 @@ static void candidate_open(struct sink *s)
 
 static void candidate_advance(struct sink *s)
 {
-    bool is_fenced = s->writer && connect_kafka_producer_id(s->writer);
     if (s->options.no_transactions) {
-        fencing_log(s, /*is_fenced=*/false, s->options.no_transactions);
-    } else if (s->candidate && s->candidacy == READY) {
+        fencing_log(s, /*is_on=*/false, s->options.no_transactions);
+    } else if (s->candidate && s->candidacy == READY && !s->must_write_unfenced) {
         connect_kafka_producer_close(s->writer);
         s->writer = s->candidate;
         s->candidate = NULL;
         s->candidate_usec = 0;
-        fencing_log(s, /*is_fenced=*/true, connect_kafka_producer_id(s->writer));
-    } else if (!s->candidate && !is_fenced && now_of(s) >= s->candidate_at) {
+        fencing_log(s, /*is_on=*/true, connect_kafka_producer_id(s->writer));
+    } else if (!s->candidate && !is_fenced(s) && now_of(s) >= s->candidate_at) {
         candidate_open(s);
     }
 }
@@ -287,9 +338,10 @@ static void batch_continue(struct sink *s)
 static void trial_pass(struct sink *s, const char *no_transactions)
 {
     struct connect_result *r = &s->batch->result, topic = *r;
-    connect_result_set(r, CONNECT_OK, "%s, whose leaders answer; %s%s", topic.text,
-                       no_transactions ? "no transactions: " : "transactions work",
-                       no_transactions ? no_transactions : "");
+    connect_result_set(
+        r, CONNECT_OK, "%s, whose leaders answer; only a message shows the right to write; %s%s",
+        topic.text, no_transactions ? "no transactions: " : "Kafka allows transactions",
+        no_transactions ? no_transactions : "");
     r->is_unproven = true;
     s->tester = connect_kafka_producer_close(s->tester);
     batch_end(s);
@@ -328,16 +380,10 @@ static void trial_begin(struct sink *s)
 {
     static const struct connect_kafka_producer_ops ops = {NULL, on_tester_wait, on_tester_end};
     char suffix[CONNECT_TEXT_MAX];
-    struct connect_result ignored;
     bool is_test = s->batch->has_sample;
     (void)snprintf(suffix, sizeof suffix, "test-%s", s->setup->env->host);
-    if (is_test && !s->options.no_transactions)
-        s->tester = producer_new(s, suffix, &ops, &ignored);
-    if (is_test && !s->options.no_transactions && !s->tester)
-        s->options.no_transactions = "the properties do not allow them";
-
-    if (!s->tester)
-        s->tester = producer_new(s, /*id_suffix=*/NULL, &ops, &s->batch->result);
+    s->tester = producer_new(s, is_test && !s->options.no_transactions ? suffix : NULL, &ops,
+                             &s->batch->result);
     if (s->tester)
         connect_kafka_producer_begin(s->tester, is_test ? CONNECT_KAFKA_TEST : CONNECT_KAFKA_CHECK);
     else
@@ -383,6 +429,7 @@ static void *sink_open(struct connect_setup *setup, struct net_lease *turn)
     struct sink *s = mem_new(sizeof *s);
     s->setup = setup;
     s->turn = turn;
+    s->transaction_bytes_max = TRANSACTION_BYTES_FIRST;
     net_timer_init(&s->timer, on_step, s);
     return s;
 }

@@ -50,6 +50,7 @@ struct reader {
     struct connect_kafka_options *options;
     struct connect_result *result;
     bool has_user, has_mechanism;
+    struct connect_result unreadable; /* a certificate; it only matters with TLS */
 };
 
 static void set(rd_kafka_conf_t *conf, const char *name, const char *value)
@@ -130,23 +131,22 @@ static bool names_file(const char *name, const char *value)
 }
 
 /* The library reads a certificate once, so a renewed one must lead to a new producer. */
-static bool file_set(const struct reader *r, const char *name, const char *value)
+static bool file_set(struct reader *r, const char *name, const char *value)
 {
     struct stat st;
     struct str_owned in_directory = connect_setup_path(r->setup, str_of(value));
     bool is_in_cwd = access(in_directory.p, F_OK) != 0 && access(value, F_OK) == 0;
     const char *path = is_in_cwd ? value : in_directory.p;
-    bool is_readable = stat(path, &st) == 0 && access(path, R_OK) == 0;
-    if (is_readable) {
+    if (stat(path, &st) == 0 && access(path, R_OK) == 0) {
         const uint64_t facts[] = {st.st_ino, (uint64_t)st.st_size, (uint64_t)st.st_mtim.tv_sec,
                                   (uint64_t)st.st_mtim.tv_nsec};
         r->options->stamp = hash_str(str_view(facts, sizeof facts), r->options->stamp);
-    } else {
-        connect_result_set(r->result, CONNECT_SETUP, "cannot read %s: %s", path,
+    } else if (r->unreadable.fault == CONNECT_OK) {
+        connect_result_set(&r->unreadable, CONNECT_SETUP, "cannot read %s: %s", path,
                            strerrordesc_np(errno));
     }
 
-    bool is_valid = is_readable && value_set(r, name, path);
+    bool is_valid = value_set(r, name, path);
     str_free(&in_directory);
     return is_valid;
 }
@@ -186,12 +186,12 @@ static bool line_read(struct reader *r, struct str line)
     return is_valid;
 }
 
-static bool uses_sasl(const rd_kafka_conf_t *conf)
+static bool protocol_has(const rd_kafka_conf_t *conf, const char *layer)
 {
     char protocol[32] = "";
     size_t size = sizeof protocol;
     (void)rd_kafka_conf_get(conf, "security.protocol", protocol, &size);
-    return str_has_prefix(str_of(protocol), STR("sasl"));
+    return strstr(protocol, layer) != NULL;
 }
 
 static bool file_read(struct reader *r)
@@ -203,8 +203,13 @@ static bool file_read(struct reader *r)
         is_valid = line_read(r, line);
     buf_wipe(&text);
 
+    if (is_valid && r->unreadable.fault != CONNECT_OK && protocol_has(r->conf, "ssl")) {
+        *r->result = r->unreadable;
+        return false;
+    }
+
     /* The library would try Kerberos, and ask for a keytab. */
-    if (is_valid && r->has_user && !r->has_mechanism && uses_sasl(r->conf))
+    if (is_valid && r->has_user && !r->has_mechanism && protocol_has(r->conf, "sasl"))
         return refuse(r, "sasl.username", "needs sasl.mechanism, such as PLAIN or SCRAM-SHA-512");
     return is_valid;
 }
@@ -229,7 +234,8 @@ rd_kafka_conf_t *connect_kafka_conf_new(const struct connect_setup *s,
                                         struct connect_kafka_options *out_options,
                                         struct connect_result *out_result)
 {
-    struct reader r = {s, rd_kafka_conf_new(), out_options, out_result, false, false};
+    struct reader r = {
+        .setup = s, .conf = rd_kafka_conf_new(), .options = out_options, .result = out_result};
     *out_options = (struct connect_kafka_options){.id_prefix = "bilrost"};
     set(r.conf, "bootstrap.servers", s->def.brokers.p);
     set_all(r.conf, presets, countof(presets));
@@ -240,4 +246,12 @@ rd_kafka_conf_t *connect_kafka_conf_new(const struct connect_setup *s,
 
     conf_finish(r.conf, out_options);
     return r.conf;
+}
+
+/* The sink gives a transaction up long before Kafka does, and the library refuses longer requests. */
+void connect_kafka_conf_set_id(rd_kafka_conf_t *conf, const char *transactional_id)
+{
+    set(conf, "transactional.id", transactional_id);
+    set(conf, "transaction.timeout.ms", "60000");
+    set(conf, "socket.timeout.ms", "60000");
 }

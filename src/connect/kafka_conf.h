@@ -20,3 +20,5 @@ struct connect_kafka_options {
 rd_kafka_conf_t *connect_kafka_conf_new(const struct connect_setup *s,
                                         struct connect_kafka_options *out_options,
                                         struct connect_result *out_result);
+/* Makes it the configuration of a producer with transactions. */
+void connect_kafka_conf_set_id(rd_kafka_conf_t *conf, const char *transactional_id);

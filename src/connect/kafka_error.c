@@ -71,13 +71,20 @@ void connect_kafka_error_of_topic(const struct connect_setup *s, rd_kafka_resp_e
     out->code = (unsigned)e;
 }
 
-static bool has_old_scram(rd_kafka_t *kafka)
+static bool has_mechanism(rd_kafka_t *kafka, const char *prefix)
 {
     char mechanism[32] = "";
     size_t size = sizeof mechanism;
     (void)rd_kafka_conf_get(rd_kafka_conf(kafka), "sasl.mechanisms", mechanism, &size);
-    return rd_kafka_version() < VERSION_FOR_SCRAM &&
-           str_has_prefix(str_of(mechanism), STR("SCRAM"));
+    return str_has_prefix(str_of(mechanism), str_of(prefix));
+}
+
+/* The library connects only when it has a token, and says nothing while it waits for one. */
+void connect_kafka_error_of_silence(rd_kafka_t *kafka, struct connect_result *out)
+{
+    connect_result_set(out, CONNECT_PASSING, "%s does not answer",
+                       has_mechanism(kafka, "OAUTHBEARER") ? "Kafka or the token endpoint"
+                                                           : "Kafka");
 }
 
 /* A text begins with PROTOCOL://HOST:PORT/NUMBER, where the number would be hidden as a part of a URL. */
@@ -92,7 +99,8 @@ void connect_kafka_error_of_client(rd_kafka_t *kafka, rd_kafka_resp_err_t e, con
 {
     /* With TLS 1.3, the refusal of our certificate comes after the handshake, as a failed read. */
     bool is_setup = fault_of(e) == CONNECT_SETUP || strstr(text, "SSL alert number") != NULL;
-    if (e == RD_KAFKA_RESP_ERR__AUTHENTICATION && has_old_scram(kafka))
+    if (e == RD_KAFKA_RESP_ERR__AUTHENTICATION && has_mechanism(kafka, "SCRAM") &&
+        rd_kafka_version() < VERSION_FOR_SCRAM)
         connect_result_set(
             out, CONNECT_SETUP,
             "librdkafka %s is too old for SCRAM with Kafka 4, which needs 2.6.1 (see "

@@ -12,6 +12,8 @@ void connect_kafka_error_of_topic(const struct connect_setup *s, rd_kafka_resp_e
 /* For an error of a connection or of the whole producer, with the text of the library. */
 void connect_kafka_error_of_client(rd_kafka_t *kafka, rd_kafka_resp_err_t e, const char *text,
                                    struct connect_result *out);
+/* For a question without an answer. */
+void connect_kafka_error_of_silence(rd_kafka_t *kafka, struct connect_result *out);
 
 /* The record has failed only because another one has. */
 bool connect_kafka_error_is_of_other(rd_kafka_resp_err_t e);

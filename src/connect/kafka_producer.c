@@ -20,6 +20,7 @@ struct connect_kafka_producer {
     struct connect_kafka_producer_conf conf;
     struct str_owned id;
     struct connect_thread thread;
+    rd_kafka_conf_t *properties; /* until the first job has started the library */
     struct connect_kafka_topic topic;
     rd_kafka_queue_t *events;
     int pipe[2];
@@ -38,7 +39,7 @@ struct connect_kafka_producer {
     bool lacks_answer; /* so last_error may explain the result */
     bool has_records;  /* in a transaction that is still open */
 
-    _Atomic bool is_closed, has_refused_record;
+    _Atomic bool is_started, is_closed, has_refused_record;
 };
 
 /* ---- on the thread ---- */
@@ -46,6 +47,24 @@ struct connect_kafka_producer {
 static bool is_late(const struct connect_kafka_producer *p, usec_t began_at)
 {
     return p->is_closed || net_clock_now() > began_at + WAIT_USEC;
+}
+
+/* The library may take a tenth of a second for the CAs, and a host may have many connectors. */
+static bool start(struct connect_kafka_producer *p)
+{
+    char error[CONNECT_TEXT_MAX];
+    p->topic.kafka = rd_kafka_new(RD_KAFKA_PRODUCER, p->properties, error, sizeof error);
+    if (!p->topic.kafka)
+        return connect_result_set(&p->result, CONNECT_SETUP, "%s", error);
+
+    p->properties = NULL;
+    p->topic.handle = rd_kafka_topic_new(p->topic.kafka, p->conf.setup->def.topic.p, NULL);
+    p->events = rd_kafka_queue_get_main(p->topic.kafka);
+    must(p->topic.handle);
+    p->is_started = true;
+    rd_kafka_queue_io_event_enable(p->events, p->pipe[1], "", 1);
+    must(write(p->pipe[1], "", 1) == 1); /* for the events until now */
+    return true;
 }
 
 static void topic_check(struct connect_kafka_producer *p, unsigned checks, usec_t timeout_usec)
@@ -88,9 +107,12 @@ static void transaction_call(struct connect_kafka_producer *p,
     rd_kafka_error_t *error;
     while ((error = call(p->topic.kafka, TRANSACTION_MSEC)) && rd_kafka_error_is_retriable(error)) {
         p->is_waiting = is_late(p, began_at);
-        if (p->is_waiting)
-            break;
         rd_kafka_error_destroy(error);
+        if (p->is_waiting) {
+            connect_result_set(&p->result, CONNECT_PASSING,
+                               "the coordinator of transactions does not answer");
+            return;
+        }
     }
 
     if (!error) {
@@ -99,6 +121,22 @@ static void transaction_call(struct connect_kafka_producer *p,
     }
     if (error)
         transaction_fail(p, error);
+}
+
+/* To learn the limit would abort transactions, whose other records most consumers would get twice. */
+static void fence_work(struct connect_kafka_producer *p)
+{
+    if (!p->topic.has_answer)
+        connect_kafka_topic_read_limits(&p->topic);
+
+    if (!p->topic.has_answer)
+        p->is_waiting = true;
+    else if (p->topic.batch_bytes_max > 0)
+        transaction_call(p, rd_kafka_init_transactions);
+    else
+        connect_result_set(&p->result, CONNECT_SETUP,
+                           "Kafka does not tell the limits of the topic, which needs the right "
+                           "DescribeConfigs");
 }
 
 /* The flush ends when the loop has seen the answers for all records. */
@@ -135,6 +173,8 @@ static void work(void *arg)
     struct connect_kafka_producer *p = arg;
     p->result = (struct connect_result){.fault = CONNECT_OK};
     p->is_waiting = p->lacks_answer = false;
+    if (!p->is_started && (p->is_closed || !start(p)))
+        return;
     switch (p->job) {
     case CONNECT_KAFKA_CHECK:
     case CONNECT_KAFKA_TEST:
@@ -144,7 +184,7 @@ static void work(void *arg)
         reach_work(p);
         break;
     case CONNECT_KAFKA_FENCE:
-        transaction_call(p, rd_kafka_init_transactions);
+        fence_work(p);
         break;
     case CONNECT_KAFKA_SEND:
         send_work(p);
@@ -174,6 +214,12 @@ static void transaction_give_up(struct connect_kafka_producer *p)
 static void finish(void *arg)
 {
     struct connect_kafka_producer *p = arg;
+    if (!p->is_started) {
+        rd_kafka_conf_destroy(p->properties);
+        return;
+    }
+
+    rd_kafka_queue_io_event_enable(p->events, -1, NULL, 0);
     if (p->has_records)
         transaction_give_up(p);
     rd_kafka_queue_destroy(p->events);
@@ -319,6 +365,8 @@ size_t connect_kafka_producer_batch_bytes_max(const struct connect_kafka_produce
 
 bool connect_kafka_producer_is_fenced(const struct connect_kafka_producer *p)
 {
+    if (!p->is_started)
+        return false;
     rd_kafka_resp_err_t e = rd_kafka_fatal_error(p->topic.kafka, NULL, 0);
     return e == RD_KAFKA_RESP_ERR__FENCED || e == RD_KAFKA_RESP_ERR_PRODUCER_FENCED ||
            e == RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH;
@@ -349,12 +397,11 @@ static void id_set(struct connect_kafka_producer *p, rd_kafka_conf_t *conf, cons
     buf_printf(&id, "%s-%s-%s", prefix, p->conf.setup->name.p, p->conf.id_suffix);
     p->id = str_dup(buf_str(&id));
     buf_deinit(&id);
-    must(rd_kafka_conf_set(conf, "transactional.id", p->id.p, NULL, 0) == RD_KAFKA_CONF_OK);
+    connect_kafka_conf_set_id(conf, p->id.p);
 }
 
-static rd_kafka_t *kafka_new(struct connect_kafka_producer *p, struct connect_result *out)
+static rd_kafka_conf_t *properties_new(struct connect_kafka_producer *p, struct connect_result *out)
 {
-    char error[CONNECT_TEXT_MAX];
     struct connect_kafka_options options;
     rd_kafka_conf_t *conf = connect_kafka_conf_new(p->conf.setup, &options, out);
     if (!conf)
@@ -369,13 +416,7 @@ static rd_kafka_t *kafka_new(struct connect_kafka_producer *p, struct connect_re
     }
     if (p->conf.id_suffix)
         id_set(p, conf, options.id_prefix);
-
-    rd_kafka_t *kafka = rd_kafka_new(RD_KAFKA_PRODUCER, conf, error, sizeof error);
-    if (!kafka) {
-        connect_result_set(out, CONNECT_SETUP, "%s", error);
-        rd_kafka_conf_destroy(conf);
-    }
-    return kafka;
+    return conf;
 }
 
 static void release(void *arg)
@@ -396,20 +437,13 @@ connect_kafka_producer_new(const struct connect_kafka_producer_conf *conf,
     static const struct connect_thread_ops ops = {work, on_worked, finish, release};
     struct connect_kafka_producer *p = mem_new(sizeof *p);
     p->conf = *conf;
-    rd_kafka_t *kafka = kafka_new(p, out);
-    if (!kafka) {
-        str_free(&p->id);
+    p->properties = properties_new(p, out);
+    if (!p->properties)
         return mem_free(p);
-    }
 
     net_lease_ref(conf->turn);
     p->topic.setup = connect_setup_ref(conf->setup);
-    p->topic.kafka = kafka;
-    p->topic.handle = rd_kafka_topic_new(kafka, conf->setup->def.topic.p, NULL);
-    p->events = rd_kafka_queue_get_main(kafka);
-    must(p->topic.handle && pipe2(p->pipe, O_CLOEXEC | O_NONBLOCK) == 0);
-    rd_kafka_queue_io_event_enable(p->events, p->pipe[1], "", 1);
-    must(write(p->pipe[1], "", 1) == 1); /* for the events until now */
+    must(pipe2(p->pipe, O_CLOEXEC | O_NONBLOCK) == 0);
     p->watch = net_watch_new(conf->setup->env->loop, p->pipe[0], NET_WATCH_READ, on_events, p);
     connect_thread_init(&p->thread, conf->setup->env, "kafka", &ops, p);
     return p;
@@ -421,9 +455,10 @@ struct connect_kafka_producer *connect_kafka_producer_close(struct connect_kafka
         return NULL;
     p->is_closed = true;
     p->watch = net_watch_free(p->watch);
-    rd_kafka_queue_io_event_enable(p->events, -1, NULL, 0);
-    (void)rd_kafka_purge(p->topic.kafka, RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_NON_BLOCKING |
-                                             (p->id.p ? 0 : RD_KAFKA_PURGE_F_INFLIGHT));
+    if (p->is_started)
+        (void)rd_kafka_purge(p->topic.kafka, RD_KAFKA_PURGE_F_QUEUE |
+                                                 RD_KAFKA_PURGE_F_NON_BLOCKING |
+                                                 (p->id.p ? 0 : RD_KAFKA_PURGE_F_INFLIGHT));
     connect_thread_close(&p->thread);
     return NULL;
 }

@@ -40,6 +40,7 @@ void connect_kafka_topic_read_limits(struct connect_kafka_topic *t)
     rd_kafka_AdminOptions_destroy(options);
 
     rd_kafka_event_t *event = rd_kafka_queue_poll(answers, 2 * LIMITS_MSEC);
+    t->has_answer = event && rd_kafka_event_error(event) != RD_KAFKA_RESP_ERR__TIMED_OUT;
     if (event && !rd_kafka_event_error(event)) {
         size_t count = 0;
         const rd_kafka_ConfigResource_t **resource = rd_kafka_DescribeConfigs_result_resources(
@@ -139,8 +140,10 @@ bool connect_kafka_topic_check(const struct connect_kafka_topic *t, unsigned che
                                usec_t timeout_usec, struct connect_result *out)
 {
     const struct rd_kafka_metadata *m;
-    if (metadata_get(t, timeout_usec, &m) != RD_KAFKA_RESP_ERR_NO_ERROR)
-        return connect_result_set(out, CONNECT_PASSING, "Kafka does not answer");
+    if (metadata_get(t, timeout_usec, &m) != RD_KAFKA_RESP_ERR_NO_ERROR) {
+        connect_kafka_error_of_silence(t->kafka, out);
+        return false;
+    }
 
     bool has_answers = true;
     if (error_of(m)) {

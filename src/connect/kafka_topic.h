@@ -13,6 +13,7 @@ struct connect_kafka_topic {
     /* Kafka tells these to a user with the right DescribeConfigs. 0: unknown. */
     size_t batch_bytes_max;
     int in_sync_count_min;
+    bool has_answer; /* to the question for them */
 };
 
 enum connect_kafka_check {

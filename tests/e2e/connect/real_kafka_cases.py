@@ -72,8 +72,7 @@ def limits_batches(has_all_rights, library=None):
     def case(w):
         kafka, n = RealKafka(w).create(settings={"max.message.bytes": 32768}), queue_node(w)
         kafka.acl(ALL if has_all_rights else WRITE)
-        if has_all_rights:
-            kafka.acl(WRITE, "bilrost-", kind=TRANSACTIONAL_ID)
+        kafka.acl(WRITE, "bilrost-", kind=TRANSACTIONAL_ID)
         add_for_user(w, n, kafka)
         large = range(150, 2000, 400)
         publish_readings(n, [50_000 if i in large else 500 for i in range(2000)])
@@ -112,7 +111,7 @@ def test_apache_kafka_refuses_old_records_among_new_ones(w):
 def test_apache_kafka_gets_nothing_from_a_frozen_host_without_transactions(w):
     kafka = RealKafka(w, "transaction.state.log.replication.factor=3").create()
     assert_frozen_host_writes_nothing(w, kafka, rounds=4)
-    assert_trial(w, w.nodes[0], "out", 0, "check its transaction.state.log.replication.factor")
+    assert_trial(w, w.nodes[0], "out", 0, "check transaction.state.log.replication.factor")
 
 
 def test_apache_kafka_fences_a_host_that_cannot_know_of_its_successor(w):
@@ -145,8 +144,8 @@ def test_apache_kafka_has_no_open_transaction_after_a_connector_is_disabled(w):
 
 def test_apache_kafka_gets_transactions_once_the_right_is_granted(w):
     kafka, n = RealKafka(w).create(), connect_node(w)
-    kafka.acl(WRITE)
-    add_for_user(w, n, kafka, properties=LOGIN + "transactional.id=site7\n")
+    kafka.acl(ALL)
+    add_for_user(w, n, kafka, properties=LOGIN + "transactional.id=site7\nsocket.timeout.ms=120000\nssl.ca.location=unused.pem\n")
     p = connected(n)
     assert publish_all(p, "a/1", ["0"]) == [0]
     wait_log(n.host, "writes without transactions")
@@ -158,7 +157,7 @@ def test_apache_kafka_gets_transactions_once_the_right_is_granted(w):
         assert publish_all(p, "a/1", numbers(10, count)) == [0] * 10 and time.monotonic() < end
         count += 10
         time.sleep(0.1)
-    assert_trial(w, n, "out", 0, "transactions work")
+    assert_trial(w, n, "out", 0, "Kafka allows transactions")
     wait_backlog(n, "connector.out", 0)
     assert [value for _, value in kafka.received(isolation="read_committed")] == numbers(count)
 
@@ -231,6 +230,19 @@ def test_apache_kafka_lacks_replicas(w):
     second.start()
     wait_backlog(n, "connector.out", 0)
     assert [value for _, value in kafka.received()] == numbers(100)
+
+
+def test_apache_kafka_gets_records_without_its_coordinator(w):
+    kafka = RealKafka(w, "transaction.state.log.replication.factor=2\ntransaction.state.log.min.isr=2").create()
+    second, n = RealKafka(w, first=kafka), connect_node(w)
+    command(w, n, "connector", "add", "out", *kafka.keys, "filter=a")
+    p = connected(n)
+    until(lambda: publish_all(p, "a", ["before"]) and "writes transactions" in pathlib.Path(n.host.log).read_text())
+    wait_backlog(n, "connector.out", 0)
+    second.stop()
+    assert set(publish_all(p, "a", numbers(100))) == {0}
+    wait_backlog(n, "connector.out", 0)
+    assert [value for _, value in kafka.received() if value != "before"] == numbers(100)
 
 
 def test_apache_kafka_throttles_the_connector(w):
