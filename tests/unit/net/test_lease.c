@@ -74,7 +74,7 @@ START_TEST(frozen_process_cannot_send_with_its_next_instruction)
 
     int status;
     ck_assert_int_eq(waitpid(child, &status, WUNTRACED), child);
-    (void)usleep(2 * span);
+    (void)usleep((useconds_t)(2 * span));
     ck_assert_int_eq(kill(child, SIGCONT), 0);
     ck_assert_int_eq(waitpid(child, &status, 0), child);
     ck_assert_int_eq(status, 0);
