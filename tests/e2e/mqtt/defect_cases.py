@@ -10,6 +10,7 @@ from deadlines import DEADLINE
 from mqtt import (CONNACK, CONNECT, DISCONNECT, PINGREQ, PINGRESP, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK,
                   SUBSCRIBE, Client, Closed, props, text)
 from names import topic, unique_id
+from waiting import until
 
 
 def stored(port, cid, expiry=600, version=5, **kw):
@@ -168,7 +169,7 @@ def test_subscription_can_be_replaced_at_the_filter_limit(w):
     for c in (connected_to(n.port, 5), stored(n.port, unique_id())[0]):
         assert c.subscribe(("a", 0), ("b", 0)) == [0, 0]
         assert c.subscribe(("c", 0)) == [0x97]
-        assert "OUT_OF_TENANT_RESOURCE: the tenant has used up a resource: a filter over MaxTopicFiltersPerInbox" in open(n.log.name).read()
+        until(lambda: "OUT_OF_TENANT_RESOURCE: the tenant has used up a resource: a filter over MaxTopicFiltersPerInbox" in open(n.log.name).read())
         assert c.subscribe(("a", 2), ("b", 1)) == [2, 1]
         assert c.unsubscribe("a") == [0]
         assert c.subscribe(("c", 0)) == [0]
