@@ -122,6 +122,16 @@ static void set_health_reason(const struct kv_loop *l, struct item *item)
     item->status.awaits_members = item->reason.n > 0;
 }
 
+/* Adds what gossip knows about the nodes of the members. */
+static void add_node_health(const struct kv_loop *l, struct kv_member *member, unsigned count)
+{
+    for (struct kv_member *m = member; m < member + count; m++) {
+        m->is_live = kv_node_is_live(l, &m->node);
+        m->is_sick = kv_node_is_sick(l->kv, l->index, &m->node);
+        m->is_apart = cluster_member_has_flag(l->cluster_view, &m->node, CLUSTER_FLAG_INDIRECT);
+    }
+}
+
 /* Copies a descriptor. Fields about the local replica stay empty. */
 static void item_set_descriptor(const struct kv_loop *l, struct item *item,
                                 const struct range_descriptor *d)
@@ -154,13 +164,10 @@ static void item_set_descriptor(const struct kv_loop *l, struct item *item,
             .replica = d->member[i].replica,
             .is_voter = d->member[i].is_voter,
             .is_next_voter = d->is_joint ? d->member[i].is_next_voter : d->member[i].is_voter,
-            .is_live = kv_node_is_live(l, &d->member[i].node),
-            .is_sick = kv_node_is_sick(l->kv, l->index, &d->member[i].node),
-            .is_apart =
-                cluster_member_has_flag(l->cluster_view, &d->member[i].node, CLUSTER_FLAG_INDIRECT),
             .is_new = !d->member[i].is_current,
             .lag = d->member[i].lag,
         };
+    add_node_health(l, item->status.member, d->member_count);
 }
 
 static struct item *item_add(struct report *report, struct kv_loop *l, struct kv_store *s,
@@ -185,8 +192,8 @@ unsigned kv_status_members(const struct kv_replica *r, struct kv_member out[KV_M
             .replica = c->member[i].id,
             .is_voter = c->member[i].role & RAFT_VOTER,
             .is_next_voter = c->member[i].role & (c->is_joint ? RAFT_NEXT_VOTER : RAFT_VOTER),
-            .is_live = kv_node_is_live(r->loop, &c->member[i].store),
         };
+    add_node_health(r->loop, out, n);
     return n;
 }
 

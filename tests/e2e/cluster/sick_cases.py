@@ -2,6 +2,7 @@
 import os
 import pathlib
 import re
+import time
 
 from api import socket_request, with_api
 from case_runner import slow
@@ -85,6 +86,23 @@ def test_sick_node_returns_later_after_a_relapse(w):
         assert node_id(sick) not in leaders(healthy[0]) or readiness(sick)[0] == 200
         until(lambda: readiness(sick)[0] == 200)
         until(lambda: node_id(sick) in leaders(healthy[0]))
+
+
+@slow("waits until a node is sick")
+def test_node_that_leads_nothing_counts_no_sick_voter(w):
+    sick, other, _ = cluster_with_disks(w)
+    device = subscribed(sick, "own", 1, "device", **PERSISTENT)
+    delay_disk(sick, "sync", 1000)
+    publish_acked(device, "own", "slow")
+    until(lambda: "sick" in readiness(sick)[1] and node_id(sick) not in leaders(other))
+    delay_disk(sick, "sync", 0)
+
+    # From here on the replicas of the node keep up, so only its health tells that its votes are not to be counted on.
+    wait_for_status(w, other, r"warning: node \S+ is recovering", "survives no further")
+    for _ in range(30):
+        status = ctl(w, sick, "status")[1]
+        assert "survives no further" in status or "is recovering" not in status, status
+        time.sleep(0.1)
 
 
 @slow("takes about 40 s")
