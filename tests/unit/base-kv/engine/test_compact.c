@@ -221,17 +221,36 @@ START_TEST(a_writer_at_full_speed_does_not_keep_deleted_rows)
 }
 END_TEST
 
+static bool has_last_row(uint64_t space)
+{
+    struct buf value = {0};
+    uint32_t key = htobe32(ROWS - 1);
+    int r = engine_test_get(state, (struct engine_scan){.space = space}, str_view(&key, sizeof key),
+                            &value);
+    buf_deinit(&value);
+    return r == 0;
+}
+
+/* The rows are dropped in two steps. The compaction must not begin between them: on a slow machine the
+ * second step would outlast CALM, and its cursor would keep the old files until the next compaction. */
 START_TEST(a_restart_drops_the_rows_of_an_unfinished_snapshot)
 {
     uint64_t finished = engine_state_new_provisional_space(state);
+    uint64_t unfinished = engine_state_new_provisional_space(state);
     struct engine_batch *b = engine_batch_new();
     struct buf value = {0};
     engine_batch_put(b, finished, STR("key"), STR("value"));
     engine_batch_settle(b, finished);
     engine_state_write(state, b, NULL, 0);
-    put_rows(engine_state_new_provisional_space(state));
+    put_rows(unfinished);
+    engine_view_free(state, take_view());
+    ck_assert(has_last_row(unfinished));
+
+    restart(3600 * USEC_SEC);
+    while (has_last_row(unfinished))
+        usleep(1000);
     restart(CALM);
-    wait_until_used(REST_MAX);
+    wait_until_used(USED_MAX);
     ck_assert_int_eq(
         engine_test_get(state, (struct engine_scan){.space = finished}, STR("key"), &value), 0);
     buf_deinit(&value);
