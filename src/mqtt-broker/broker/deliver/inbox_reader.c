@@ -298,12 +298,16 @@ static void fetch_done(void *arg, const struct stores_fetched *r)
     reader->fetch = NULL;
     reader->is_fetching = false;
     if (c->is_open && r->outcome == OUTCOME_OK) {
+        if (r->count > 0) /* their pushes may be lost, and the session may not take them all now */
+            reader->known_seq = usec_max(reader->known_seq, r->delivery[r->count - 1].seq + 1);
         reader->ahead_index = (uint32_t)deliver_fetched(c, r, 0);
         if (c->is_open && reader->ahead_index < r->count)
             stores_fetched_keep(r, &reader->ahead);
         /* the inbox no longer has messages below this number */
         if (r->count == 0 && reader->next_seq < reader->fetch_known_seq)
             reader->next_seq = reader->fetch_known_seq;
+        if (r->count == 0)
+            broker_member_on_inbox_end(c);
     }
     fetch_end(c, r->outcome);
 }
@@ -331,6 +335,23 @@ static uint32_t send_capacity(struct broker_conn *c)
     return session_send_capacity(c->session, out);
 }
 
+static void fetch_begin(struct broker_conn *c, uint32_t count)
+{
+    struct broker_inbox_reader *reader = c->deliver.reader;
+    struct stores_session s = broker_inbox_of(c);
+    bool has_woken_up =
+        reader->fetch_known_seq == 0 && reader->known_seq - reader->next_seq <= STORES_FEW_MAX;
+    reader->is_fetching = true;
+    reader->fetch_known_seq = reader->known_seq;
+    broker_conn_ref(c);
+    if (has_woken_up)
+        reader->fetch =
+            stores_fetch_few(c->loop->stores, &s, reader->next_seq, count, fetch_done, c);
+    else
+        reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq,
+                                     count, fetch_done, c);
+}
+
 /* Delivers messages of QoS 1 and 2 that were read ahead, and fetches further ones. */
 static void continue_queue(struct broker_conn *c)
 {
@@ -350,18 +371,17 @@ static void continue_queue(struct broker_conn *c)
         return;
     if (stores_may_read_ahead(c->loop->stores))
         count += READ_AHEAD_WINDOWS * (count + (uint32_t)session_inflight_count(c->session));
-    struct stores_session s = broker_inbox_of(c);
-    bool has_woken_up =
-        reader->fetch_known_seq == 0 && reader->known_seq - reader->next_seq <= STORES_FEW_MAX;
-    reader->is_fetching = true;
-    reader->fetch_known_seq = reader->known_seq;
-    broker_conn_ref(c);
-    if (has_woken_up)
-        reader->fetch =
-            stores_fetch_few(c->loop->stores, &s, reader->next_seq, count, fetch_done, c);
-    else
-        reader->fetch = stores_fetch(c->loop->stores, &s, /*is_qos0=*/false, reader->next_seq,
-                                     count, fetch_done, c);
+    fetch_begin(c, count);
+}
+
+bool broker_inbox_reader_look(struct broker_conn *c)
+{
+    const struct broker_inbox_reader *reader = c->deliver.reader;
+    if (reader->is_fetching || reader->ahead != NULL)
+        return false;
+
+    fetch_begin(c, /*count=*/SESSION_WINDOW_MAX);
+    return true;
 }
 
 /* Continues with each of the two queues (QoS 1 and 2; QoS 0) that has unread messages, if the session

@@ -71,6 +71,10 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);
 
+/* Begins a fetch of QoS 1 and 2 for an open connection, although no unread message is known. False: an
+ * earlier fetch is not over. */
+must_use bool broker_inbox_reader_look(struct broker_conn *c);
+
 /* Commits the acknowledgements of the session, unless a commit is in progress. */
 void broker_inbox_reader_commit(struct broker_conn *c);
 

@@ -11,7 +11,8 @@ struct broker_job {
     struct member_job base;
     struct broker_member *member;
     struct codec_msg *msg; /* NULL: no longer needed */
-    uint64_t end_seq; /* QoS 2: behind its seq in the session; 0: not read from the inbox yet */
+    uint64_t end_seq;   /* QoS 2: behind its seq in the session; 0: not read from the inbox yet */
+    bool is_looked_for; /* it is unread, and a fetch of the session has begun after it was stored */
     struct stores_lease lease; /* its holder points to holder_bytes */
     struct str_owned label;    /* for the alarm; empty at its first delivery */
     char holder_bytes[];

@@ -58,18 +58,45 @@ static void store_done(void *arg, const struct stores_inserted *r)
         broker_job_finish(job, MEMBER_DONE);
 }
 
+/* A stored job has not reached the idle session. Either its push was lost, or an operator has purged the
+ * session. Only the inbox knows which, and other members must not overtake a job that is still there. */
+static void look_for_unread_jobs(struct broker_conn *c)
+{
+    if (!broker_inbox_reader_look(c))
+        return;
+
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        list_each_item (job, &m->machine.jobs[MEMBER_PASSED_ON], struct broker_job, base.link)
+            job->is_looked_for = job->msg == NULL && job->end_seq == 0;
+}
+
+void broker_member_on_inbox_end(struct broker_conn *c)
+{
+    for (struct broker_member *m = c->deliver.members; m; m = m->next)
+        list_each_item (job, &m->machine.jobs[MEMBER_PASSED_ON], struct broker_job, base.link)
+            if (job->is_looked_for && job->end_seq == 0) {
+                broker_job_finish(job, MEMBER_DONE);
+                broker_conn_mark_dirty(c);
+            }
+}
+
 /* Finishes the stored jobs that the session has delivered, or that it will not deliver now. */
 void broker_member_finish_stored(struct broker_member *m)
 {
-    const struct broker_conn *c = m->conn;
-    for (struct broker_job *job; (job = broker_job_first(m, MEMBER_PASSED_ON)) != NULL && !job->msg;
-         broker_job_finish(job, MEMBER_DONE)) {
+    struct broker_conn *c = m->conn;
+    bool may_deliver = c->is_open && m->machine.state != MEMBER_GONE;
+    struct broker_job *job;
+    while ((job = broker_job_first(m, MEMBER_PASSED_ON)) != NULL && !job->msg) {
         bool is_unread = job->end_seq == 0 && session_is_persistent(c->session);
-        bool is_over = is_unread
-                           ? m->machine.fetch == MEMBER_FETCH_DUE && is_session_idle(c) /* purged */
-                           : job->end_seq <= session_head_seq(c->session) || is_session_idle(c);
-        if (!is_over && c->is_open && m->machine.state != MEMBER_GONE)
+        if (may_deliver && is_unread) {
+            if (m->machine.fetch == MEMBER_FETCH_DUE && is_session_idle(c))
+                look_for_unread_jobs(c);
             return;
+        }
+
+        if (may_deliver && job->end_seq > session_head_seq(c->session) && !is_session_idle(c))
+            return;
+        broker_job_finish(job, MEMBER_DONE);
     }
 }
 

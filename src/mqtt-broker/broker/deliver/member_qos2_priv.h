@@ -14,3 +14,5 @@ void broker_member_passed_on_init(struct broker_member *m);
 void broker_member_passed_on_update(struct broker_member *m);
 /* The session has read this message of QoS 2 from its inbox. */
 void broker_member_on_read(struct broker_conn *c, const struct stores_delivery *d);
+/* A fetch of the session has found no further message in its inbox. */
+void broker_member_on_inbox_end(struct broker_conn *c);

@@ -29,6 +29,8 @@ struct stores {
     enum stores_index_state index_state;
     struct buf inserted; /* the first payload byte of each inserted message */
     bool is_stopped, is_usage_held;
+    const struct stores_delivery *queued; /* in the inbox of the session; NULL: none */
+    bool has_finished_job;
     stores_tenant_usage_cb *usage_cb; /* of the read that is held */
     void *usage_arg;
     struct accounts_index *accounts;
@@ -55,7 +57,9 @@ struct call {
     stores_session_info_cb *session_info;
     stores_retained_cb *retained;
     stores_fetched_cb *fetched;
+    const struct stores_delivery *delivery; /* for fetched; NULL: none */
     stores_match_cb *match;
+    stores_joined_cb *joined;
     void *arg;
 };
 
@@ -139,7 +143,12 @@ static void call_complete(struct net_loop *here, struct net_message *message)
     if (call->retained)
         complete_retained(call);
     if (call->fetched)
-        call->fetched(call->arg, &(struct stores_fetched){.outcome = outcome});
+        call->fetched(call->arg, &(struct stores_fetched){.outcome = outcome,
+                                                          .delivery = call->delivery,
+                                                          .count = call->delivery != NULL});
+    if (call->joined)
+        call->joined(call->arg, outcome,
+                     &(struct stores_leased){.incarnation = 1, .attach_seq = 1, .next_number = 1});
     if (call->match)
         call->match(call->arg, outcome, outcome == OUTCOME_OK ? peer_index_new() : NULL);
     mem_free(call);
@@ -266,6 +275,16 @@ unsigned fake_stores_wills_done(const struct stores *s)
 void fake_stores_mark_wills_published(struct stores *s)
 {
     s->are_wills_published = true;
+}
+
+void fake_stores_queue(struct stores *s, const struct stores_delivery *d)
+{
+    s->queued = d;
+}
+
+bool fake_stores_has_finished_job(const struct stores *s)
+{
+    return s->has_finished_job;
 }
 
 /* ---- the interface of stores ---- */
@@ -511,15 +530,16 @@ void stores_session_info_read(struct stores_client *c, struct str tenant, struct
 void stores_group_join(struct stores_client *c, const struct stores_join *j, stores_joined_cb *cb,
                        void *arg)
 {
-    (void)c, (void)j, (void)cb, (void)arg;
-    must(false);
+    (void)j;
+    call_new(c, FAKE_STORES_OP_COUNT, arg)->joined = cb;
 }
 
 void stores_group_progress(struct stores_client *c, const struct stores_session *member,
                            const struct stores_progress *p, stores_done *done, void *arg)
 {
-    (void)c, (void)member, (void)p, (void)done, (void)arg;
-    must(false);
+    (void)member;
+    c->stores.has_finished_job |= p->finished.n > 0;
+    call_with_done(c, FAKE_STORES_OP_COUNT, done, arg);
 }
 
 void stores_queue_read(struct stores_client *c, struct str tenant, struct str name,
@@ -592,11 +612,13 @@ struct stores_fetch *stores_fetch(struct stores_client *c, const struct stores_s
                                   bool is_qos0, uint64_t seq, uint32_t count_max,
                                   stores_fetched_cb *cb, void *arg)
 {
-    (void)s;
     (void)is_qos0;
-    (void)seq;
     (void)count_max;
-    call_new(c, FAKE_STORES_FETCH, arg)->fetched = cb;
+    const struct stores_delivery *queued = c->stores.queued;
+    struct call *call = call_new(c, FAKE_STORES_FETCH, arg);
+    call->fetched = cb;
+    if (queued && queued->seq >= seq && !str_has_prefix(s->client, STR(STORES_GROUP_PREFIX)))
+        call->delivery = queued;
     return NULL;
 }
 

@@ -62,3 +62,8 @@ unsigned fake_stores_wills_done(const struct stores *s);
 
 /* From now on no will is due, as if another node had published them all. */
 void fake_stores_mark_wills_published(struct stores *s);
+
+/* The inbox of the session has this message, and pushes nothing. The caller keeps d. */
+void fake_stores_queue(struct stores *s, const struct stores_delivery *d);
+/* Tells whether a member has reported the end of a lease to its group. */
+bool fake_stores_has_finished_job(const struct stores *s);

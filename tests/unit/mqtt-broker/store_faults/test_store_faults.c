@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "broker/broker.h"
 #include "broker/deliver/inbox_reader_priv.h"
+#include "broker/deliver/job_priv.h"
 #include "codec/msg.h"
 #include "net/clock.h"
 #include "net/loop.h"
@@ -208,6 +209,52 @@ START_TEST(failed_fetch_is_repeated)
     ck_assert(fake_stores_complete_last(stores));
     TURN_UNTIL(fake_stores_complete_last(stores));
     TURN_UNTIL(c->deliver.reader->next_seq == 2);
+}
+END_TEST
+
+/* A persistent member gets a job of QoS 2 and stores it in its inbox, but no push follows. */
+static void store_job_without_push(const struct codec_msg *msg)
+{
+    fake_stores_enable_long_queues(stores);
+    ck_assert_uint_eq(CONNECT_STORED(), 0);
+    SEND("\x82\x11\0\1\0\0\x0b$oshare/g/f\2");
+    ck_assert_uint_eq((uint8_t)receive_packet(CODEC_MQTT_SUBACK).p[3], 2);
+
+    struct broker_conn *c = container_of(broker->loop[0].conns.next, struct broker_conn, link);
+    struct broker_member *m = c->deliver.members;
+    TURN_UNTIL(m->machine.fetch == MEMBER_FETCH_IDLE);
+    struct stores_delivery job = {.seq = 1, .msg = msg, .qos = 2, .lease = {.seq = 1}};
+    ck_assert(broker_member_on_leased(broker, 0, &(struct stores_leased){m->id, 1, 1, 2, &job}));
+    TURN_UNTIL(fake_stores_inserted(stores).n == 1 && !broker_job_first(m, MEMBER_PASSED_ON)->msg);
+}
+
+static const struct codec_msg job_msg = {.topic = {"f", 1}, .payload = {"x", 1}, .qos = 2};
+
+/* Otherwise another member of an ordered group would overtake the job. */
+START_TEST(job_whose_push_is_lost_ends_when_the_client_has_it)
+{
+    store_job_without_push(&job_msg);
+    fake_stores_queue(stores, &(struct stores_delivery){.seq = 1, .msg = &job_msg, .qos = 2});
+    broker_member_on_verify(broker, 0);
+    char byte;
+    TURN_UNTIL(fake_stores_has_finished_job(stores) ||
+               recv(fd, &byte, 1, MSG_DONTWAIT | MSG_PEEK) > 0);
+    ck_assert(!fake_stores_has_finished_job(stores));
+
+    ck_str(receive_packet(CODEC_MQTT_PUBLISH), STR("\0\1f\0\2\0x"));
+    SEND("\x50\2\0\2");
+    (void)receive_packet(CODEC_MQTT_PUBREL);
+    SEND("\x70\2\0\2");
+    broker_member_on_verify(broker, 0);
+    TURN_UNTIL(fake_stores_has_finished_job(stores));
+}
+END_TEST
+
+START_TEST(job_that_is_purged_from_the_inbox_ends)
+{
+    store_job_without_push(&job_msg);
+    broker_member_on_verify(broker, 0);
+    TURN_UNTIL(fake_stores_has_finished_job(stores));
 }
 END_TEST
 
@@ -658,6 +705,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, connect_fails_without_a_registrar);
     tcase_add_test(t, connect_fails_when_the_session_cannot_be_attached);
     tcase_add_test(t, failed_fetch_is_repeated);
+    tcase_add_test(t, job_whose_push_is_lost_ends_when_the_client_has_it);
+    tcase_add_test(t, job_that_is_purged_from_the_inbox_ends);
     tcase_add_test(t, unknown_authentication_method);
     tcase_add_test(t, subscribe_fails_when_the_route_is_not_added);
     tcase_add_test(t, subscribe_fails_when_the_group_is_full);
