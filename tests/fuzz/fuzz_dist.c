@@ -4,6 +4,7 @@
  * The first byte chooses the type of the rest; the index is checked after every input. */
 #include "base/mem.h"
 #include "dist/dist.h"
+#include "support/checks.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *p, size_t n);
 

@@ -15,6 +15,7 @@
 #include "base/mem.h"
 #include "engine/log/log_priv.h"
 #include "sim/lib/log_model.h"
+#include "support/chance.h"
 #include "support/checks.h"
 #include "support/faulty_disk.h"
 

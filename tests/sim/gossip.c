@@ -9,6 +9,7 @@
 #include "base/mem.h"
 #include "lib/gossip.h"
 #include "sim/lib/gossip_net.h"
+#include "support/chance.h"
 
 static struct gossip_net *net; /* of the current seed; the argument of the world */
 

@@ -16,6 +16,7 @@
 #include "sim/kvsim/disks.h"
 #include "sim/kvsim/main.h"
 #include "sim/kvsim/world.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
 
 #define KEYS 6

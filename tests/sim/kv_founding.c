@@ -11,6 +11,7 @@
 #include "lib/kv_machine.h"
 #include "sim/kvsim/main.h"
 #include "sim/kvsim/shared_rows.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
 
 #define APART_USEC (15 * USEC_SEC)

@@ -12,6 +12,7 @@
 #include "sim/kvsim/main.h"
 #include "sim/kvsim/members.h"
 #include "sim/kvsim/world.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
 
 #define LOSS_USEC (3 * USEC_SEC) /* writes this close to a power loss may be lost */

@@ -27,6 +27,7 @@
 
 #include "base/list.h"
 #include "base/mem.h"
+#include "support/chance.h"
 
 #define SECTOR 512u /* the unit in which disks tear writes */
 #define PAGE 4096u  /* the unit in which a page cache is clean or dirty */

@@ -5,6 +5,49 @@
 
 #include "gossip/gossip_priv.h"
 
+void gossip_queue_check(const struct gossip_queue *q)
+{
+    size_t count = 0;
+    for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
+        for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
+            list_each_item (m, &q->queue[r][t], const struct gossip_rumour, link) {
+                must(m->rank == r && m->transmits == t);     /* Q2 */
+                must(gossip_queue_find(q, m->subject) == m); /* Q1 */
+                count++;
+            }
+    must(count == q->by_subject.count);
+}
+
+void gossip_table_check(const struct gossip_table *t)
+{
+    uint64_t hash = 0;
+    size_t at = 0, shared = 0, counted = 0;
+    for (size_t i = 0; i < t->count; i++) {
+        const struct gossip_row *r = &t->row[i]->pub;
+        must(i == 0 ||
+             gossip_table_row_cmp(&t->row[i - 1]->pub, r->space, r->key, &r->owner) < 0); /* T1 */
+        if (r->space < GOSSIP_SPACE_SHARED)
+            continue;
+        hash += gossip_table_shared_hash(r);
+        shared++;
+    }
+    for (const struct table_owner *o; (o = map_next(&t->owners, &at)) != NULL;) {
+        uint64_t seq = 0;
+        hash += gossip_table_owner_hash(o);
+        list_each_item (r, &((struct table_owner *)(uintptr_t)o)->by_seq, const struct table_row,
+                        by_seq) {
+            must(r->pub.seq > seq);         /* T2 */
+            must(r->pub.epoch == o->epoch); /* T2 */
+            seq = r->pub.seq;
+            counted++;
+        }
+        must(!(o->out_of_order & 1)); /* T4 */
+    }
+    must(shared == t->shared_count);
+    must(counted + shared == t->count);
+    must(hash == t->hash); /* T3 */
+}
+
 void gossip_suspicion_check(const struct gossip_suspicion *s)
 {
     must(s->deadline >= s->start + s->min);        /* S1 */

@@ -241,20 +241,6 @@ struct engine_iter *engine_iter_free(struct engine_iter *it);
 struct engine_mem *engine_mem_new(void) must_use;
 struct engine_mem *engine_mem_free(struct engine_mem *m);
 
-/* Simulates a power loss: keeps `keep` of the writes after the last completed sync (UINT64_MAX:
- * all) and loses the later ones. The state that used m must be closed before. */
-void engine_mem_crash(struct engine_mem *m, uint64_t keep);
-
-/* From now on, reads of rows return this -errno; meta rows and writes are not affected. 0: reads
- * work again. */
-void engine_mem_fail_reads(struct engine_mem *m, int error);
-
-/* Number of rows in memory, with deleted ones that a view or a crash may still need. */
-size_t engine_mem_count(const struct engine_mem *m);
-
-/* Number of writes after the last completed sync. */
-uint64_t engine_mem_unsynced(const struct engine_mem *m);
-
 /* Reads a closed database completely. Returns 0, -EBADMSG with a description of the first damage in
  * out_what, or -errno. */
 must_use int engine_state_verify(const struct engine_state_conf *conf, struct buf *out_what);

@@ -251,14 +251,6 @@ int kv_start(struct kv *kv)
     return 0;
 }
 
-bool kv_disk_step(struct kv *kv)
-{
-    bool did_work = engine_log_step(kv->log);
-    for (unsigned i = 0; i < kv->store_count; i++)
-        did_work = engine_state_step(kv->store[i]->state) || did_work;
-    return did_work;
-}
-
 /* --- stop */
 
 static void stop_serving(struct kv_loop *l)

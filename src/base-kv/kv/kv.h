@@ -86,7 +86,7 @@ struct kv_conf {
     const char *balancers;
     uint64_t seed; /* seed of all random numbers in kv */
     const struct log *log;
-    /* For simulations: kv starts no threads, and kv_disk_step does the disk writes. Without
+    /* For simulations: kv starts no threads, and the owner steps its log and states. Without
      * state_path, the rows are kept in the memory that mem returns. */
     bool is_inline;
     struct engine_mem *(*mem)(void *arg, const char *store);
@@ -100,9 +100,6 @@ must_use int kv_new(const struct kv_conf *conf, struct kv **out);
  * once, after the stores are registered and before the loops run. Returns 0 or -errno; the log
  * names data that is damaged or belongs to another node. */
 must_use int kv_start(struct kv *kv);
-
-/* With is_inline: does the pending disk writes. Returns true if there were any. */
-bool kv_disk_step(struct kv *kv);
 
 /* Transfers leadership of the local ranges to other nodes. Calls done (may be NULL) on loop 0 when
  * this is finished or at the deadline. A second call replaces the first one, whose done is then

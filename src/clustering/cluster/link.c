@@ -431,8 +431,3 @@ void cluster_link_on_frame(struct link_conn *c, const struct link_head *h, struc
         break;
     }
 }
-
-void cluster_link_stats_get(const struct cluster_link *l, struct cluster_link_stats *out)
-{
-    *out = l->stats;
-}

@@ -203,9 +203,3 @@ typedef bool cluster_link_accept(void *arg, struct cluster_stream *s,
                                  const struct cluster_stream_ops **out_ops, void **out_arg);
 void cluster_link_serve_stream(struct cluster_link *l, uint16_t service,
                                cluster_link_accept *accept, void *arg);
-
-/* Counts the connection attempts of one link, to all peers. */
-struct cluster_link_stats {
-    uint64_t connects, connects_failed;
-};
-void cluster_link_stats_get(const struct cluster_link *l, struct cluster_link_stats *out);

@@ -178,6 +178,11 @@ struct link_service {
     void *arg, *accept_arg;
 };
 
+/* Counts the connection attempts of one link, to all peers. */
+struct cluster_link_stats {
+    uint64_t connects, connects_failed;
+};
+
 struct cluster_link {
     struct link_conf conf;
     struct net_tls *tls;

@@ -12,22 +12,13 @@
 #define MISS_MAX 64 /* after this many rumours that did not fit, the packet counts as full */
 #define OVERHEAD 6  /* bytes of the field key and the length around a message */
 
-struct rumour {
-    struct list link;
-    uint64_t subject;
-    enum gossip_rank rank;
-    unsigned transmits;
-    size_t n;
-    char bytes[];
-};
-
 static bool rumour_eq(const void *item, const void *key)
 {
-    const struct rumour *r = item;
+    const struct gossip_rumour *r = item;
     return r->subject == *(const uint64_t *)key;
 }
 
-static struct rumour *rumour_find(const struct gossip_queue *q, uint64_t subject)
+struct gossip_rumour *gossip_queue_find(const struct gossip_queue *q, uint64_t subject)
 {
     return map_find(&q->by_subject, hash_u64(subject), rumour_eq, &subject);
 }
@@ -40,7 +31,7 @@ void gossip_queue_init(struct gossip_queue *q)
             list_init(&q->queue[r][t]);
 }
 
-static void rumour_free(struct gossip_queue *q, struct rumour *r)
+static void rumour_free(struct gossip_queue *q, struct gossip_rumour *r)
 {
     must(map_del(&q->by_subject, hash_u64(r->subject), r));
     list_del(&r->link);
@@ -53,7 +44,7 @@ void gossip_queue_deinit(struct gossip_queue *q)
     for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
             list_each (&q->queue[r][t], it)
-                rumour_free(q, container_of(it, struct rumour, link));
+                rumour_free(q, container_of(it, struct gossip_rumour, link));
     map_deinit(&q->by_subject);
 }
 
@@ -61,7 +52,8 @@ static void drop_most_sent_row(struct gossip_queue *q)
 {
     for (unsigned t = GOSSIP_TRANSMITS_MAX; t-- > 0;)
         if (!list_empty(&q->queue[GOSSIP_RANK_ROW][t])) {
-            rumour_free(q, container_of(q->queue[GOSSIP_RANK_ROW][t].prev, struct rumour, link));
+            rumour_free(
+                q, container_of(q->queue[GOSSIP_RANK_ROW][t].prev, struct gossip_rumour, link));
             return;
         }
 }
@@ -72,7 +64,7 @@ void gossip_queue_put(struct gossip_queue *q, uint64_t subject, enum gossip_rank
     gossip_queue_del(q, subject);
     if (rank == GOSSIP_RANK_ROW && q->rank_count[rank] >= GOSSIP_QUEUE_ROWS_MAX)
         drop_most_sent_row(q);
-    struct rumour *r = mem_alloc(sizeof *r + msg.n);
+    struct gossip_rumour *r = mem_alloc(sizeof *r + msg.n);
     r->subject = subject;
     r->rank = rank;
     r->transmits = 0;
@@ -87,23 +79,23 @@ void gossip_queue_clear(struct gossip_queue *q, enum gossip_rank rank)
 {
     for (unsigned i = 0; i < GOSSIP_TRANSMITS_MAX; i++)
         while (!list_empty(&q->queue[rank][i]))
-            rumour_free(q, container_of(q->queue[rank][i].next, struct rumour, link));
+            rumour_free(q, container_of(q->queue[rank][i].next, struct gossip_rumour, link));
 }
 
 void gossip_queue_del(struct gossip_queue *q, uint64_t subject)
 {
-    struct rumour *r = rumour_find(q, subject);
+    struct gossip_rumour *r = gossip_queue_find(q, subject);
     if (r != NULL)
         rumour_free(q, r);
 }
 
 bool gossip_queue_has(const struct gossip_queue *q, uint64_t subject)
 {
-    return rumour_find(q, subject) != NULL;
+    return gossip_queue_find(q, subject) != NULL;
 }
 
 /* Moves a sent rumour to the list for its new count, or frees it at the limit. */
-static void count_transmit(struct gossip_queue *q, struct rumour *r, unsigned limit)
+static void count_transmit(struct gossip_queue *q, struct gossip_rumour *r, unsigned limit)
 {
     if (++r->transmits >= limit || r->transmits >= GOSSIP_TRANSMITS_MAX) {
         rumour_free(q, r);
@@ -126,7 +118,7 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
         struct list sent; /* kept separately, so that no rumour is sent twice */
         list_init(&sent);
         for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each_item (r, &q->queue[rank][t], struct rumour, link) {
+            list_each_item (r, &q->queue[rank][t], struct gossip_rumour, link) {
                 if (room < ROOM_MIN || missed == MISS_MAX)
                     break;
                 if (r->n + OVERHEAD > room) {
@@ -140,19 +132,6 @@ void gossip_queue_take(struct gossip_queue *q, unsigned limit, size_t room,
                 list_push_back(&sent, &r->link);
             }
         list_each (&sent, it)
-            count_transmit(q, container_of(it, struct rumour, link), rank_limit);
+            count_transmit(q, container_of(it, struct gossip_rumour, link), rank_limit);
     }
-}
-
-void gossip_queue_check(const struct gossip_queue *q)
-{
-    size_t count = 0;
-    for (unsigned r = 0; r < GOSSIP_RANK_COUNT; r++)
-        for (unsigned t = 0; t < GOSSIP_TRANSMITS_MAX; t++)
-            list_each_item (m, &q->queue[r][t], const struct rumour, link) {
-                must(m->rank == r && m->transmits == t); /* Q2 */
-                must(rumour_find(q, m->subject) == m);   /* Q1 */
-                count++;
-            }
-    must(count == q->by_subject.count);
 }

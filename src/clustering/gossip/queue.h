@@ -26,6 +26,15 @@ enum gossip_rank {
  * the loss. */
 #define GOSSIP_QUEUE_ROWS_MAX 2048
 
+struct gossip_rumour {
+    struct list link;
+    uint64_t subject;
+    enum gossip_rank rank;
+    unsigned transmits;
+    size_t n;
+    char bytes[];
+};
+
 struct gossip_queue {
     struct map by_subject;
     struct list queue[GOSSIP_RANK_COUNT][GOSSIP_TRANSMITS_MAX]; /* by rank and transmissions */
@@ -44,6 +53,9 @@ void gossip_queue_del(struct gossip_queue *q, uint64_t subject);
 /* Removes all rumours of this rank. */
 void gossip_queue_clear(struct gossip_queue *q, enum gossip_rank rank);
 
+/* NULL: no rumour has this subject. */
+struct gossip_rumour *gossip_queue_find(const struct gossip_queue *q, uint64_t subject);
+
 /* Tells whether the rumour has not been sent often enough yet. */
 bool gossip_queue_has(const struct gossip_queue *q, uint64_t subject);
 
@@ -58,5 +70,3 @@ static inline size_t gossip_queue_len(const struct gossip_queue *q)
 {
     return q->by_subject.count;
 }
-
-void gossip_queue_check(const struct gossip_queue *q);

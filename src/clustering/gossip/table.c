@@ -20,8 +20,8 @@
 #define SHARED_TOMBSTONE_KEEP (USEC_SEC * 86400 * 7)
 #define OWNER_HASH_SEED 0x6f776e6572u /* must never change, because nodes compare hashes */
 
-static int row_cmp(const struct gossip_row *a, uint8_t space, struct str key,
-                   const struct uuid *owner)
+int gossip_table_row_cmp(const struct gossip_row *a, uint8_t space, struct str key,
+                         const struct uuid *owner)
 {
     if (a->space != space)
         return a->space < space ? -1 : 1;
@@ -38,7 +38,7 @@ static size_t lower_bound(const struct gossip_table *t, uint8_t space, struct st
     size_t lo = 0, hi = t->count;
     while (lo < hi) {
         size_t mid = lo + (hi - lo) / 2;
-        if (row_cmp(&t->row[mid]->pub, space, key, owner ? owner : &zero) < 0)
+        if (gossip_table_row_cmp(&t->row[mid]->pub, space, key, owner ? owner : &zero) < 0)
             lo = mid + 1;
         else
             hi = mid;
@@ -52,7 +52,7 @@ static struct table_row *row_find(const struct gossip_table *t, uint8_t space, s
 {
     size_t at = lower_bound(t, space, key, owner);
     *out_at = at;
-    bool is_found = at < t->count && row_cmp(&t->row[at]->pub, space, key, owner) == 0;
+    bool is_found = at < t->count && gossip_table_row_cmp(&t->row[at]->pub, space, key, owner) == 0;
     return is_found ? t->row[at] : NULL;
 }
 
@@ -99,9 +99,7 @@ size_t gossip_table_count(const struct gossip_table *t)
 
 /* --- hashes --- */
 
-/* The term that an owner adds to the hash of the table. Subtract it before a change of the owner,
- * and add it again afterwards. */
-static uint64_t owner_hash(const struct table_owner *o)
+uint64_t gossip_table_owner_hash(const struct table_owner *o)
 {
     uint64_t h = hash_bytes(o->uuid.b, sizeof o->uuid.b, OWNER_HASH_SEED);
     return o->is_visible && o->upto > 0 ? hash_u64(hash_u64(h ^ o->epoch) + o->upto) : 0;
@@ -112,7 +110,7 @@ uint64_t gossip_table_key_hash(uint8_t space, struct str key)
     return hash_str(key, OWNER_HASH_SEED + space);
 }
 
-static uint64_t shared_hash(const struct gossip_row *r)
+uint64_t gossip_table_shared_hash(const struct gossip_row *r)
 {
     return hash_u64(gossip_table_key_hash(r->space, r->key) + hash_u64(r->version)) +
            hash_bytes(r->owner.b, sizeof r->owner.b, r->version);
@@ -153,12 +151,12 @@ static void owner_mark_known(struct gossip_table *t, struct table_owner *o, uint
     if (seq <= o->upto || seq - o->upto > 64)
         return;
     o->out_of_order |= (uint64_t)1 << (seq - o->upto - 1);
-    t->hash -= owner_hash(o);
+    t->hash -= gossip_table_owner_hash(o);
     while (o->out_of_order & 1) {
         o->upto++;
         o->out_of_order >>= 1;
     }
-    t->hash += owner_hash(o);
+    t->hash += gossip_table_owner_hash(o);
 }
 
 /* Marks all rows up to `upto` as known, after a delta. */
@@ -166,7 +164,7 @@ static void owner_mark_known_upto(struct gossip_table *t, struct table_owner *o,
 {
     if (upto <= o->upto)
         return;
-    t->hash -= owner_hash(o);
+    t->hash -= gossip_table_owner_hash(o);
     uint64_t advance = upto - o->upto;
     o->out_of_order = advance >= 64 ? 0 : o->out_of_order >> advance;
     o->upto = upto;
@@ -174,7 +172,7 @@ static void owner_mark_known_upto(struct gossip_table *t, struct table_owner *o,
         o->upto++;
         o->out_of_order >>= 1;
     }
-    t->hash += owner_hash(o);
+    t->hash += gossip_table_owner_hash(o);
 }
 
 /* --- rows --- */
@@ -201,7 +199,7 @@ static void row_drop(struct gossip_table *t, size_t at)
         r->owner->count--;
     } else {
         t->shared_count--;
-        t->hash -= shared_hash(&r->pub);
+        t->hash -= gossip_table_shared_hash(&r->pub);
     }
     list_push_back(&t->trash, &r->by_seq);
 }
@@ -253,7 +251,7 @@ static struct table_row *row_put(struct gossip_table *t, const struct gossip_row
         owner_insert_row(o, stored);
     } else {
         t->shared_count++;
-        t->hash += shared_hash(&stored->pub);
+        t->hash += gossip_table_shared_hash(&stored->pub);
         emit_row_effect(out, GOSSIP_OUT_SHARED, &stored->pub, stored->pub.is_tombstone);
     }
     if (is_visible(stored))
@@ -273,9 +271,9 @@ static void owner_clear(struct gossip_table *t, struct table_owner *o, struct go
             emit_row_effect(out, GOSSIP_OUT_ROW, &t->row[i]->pub, true);
         row_drop(t, i);
     }
-    t->hash -= owner_hash(o);
+    t->hash -= gossip_table_owner_hash(o);
     o->upto = o->out_of_order = o->tombstone_floor = 0;
-    t->hash += owner_hash(o);
+    t->hash += gossip_table_owner_hash(o);
 }
 
 /* Returns the owner with this epoch; a newer epoch removes its former rows. NULL: the epoch is old,
@@ -290,10 +288,10 @@ static struct table_owner *owner_ensure(struct gossip_table *t, const struct uui
         return NULL;
     if (epoch > o->epoch) {
         owner_clear(t, o, out);
-        t->hash -= owner_hash(o);
+        t->hash -= gossip_table_owner_hash(o);
         o->is_visible = false;
         o->epoch = epoch;
-        t->hash += owner_hash(o);
+        t->hash += gossip_table_owner_hash(o);
     }
     return o;
 }
@@ -442,9 +440,9 @@ void gossip_table_set_visible(struct gossip_table *t, const struct uuid *uuid, u
         visible ? owner_ensure(t, uuid, epoch, out) : gossip_table_owner_find(t, uuid);
     if (o == NULL || o->epoch != epoch || o->is_visible == visible)
         return;
-    t->hash -= owner_hash(o);
+    t->hash -= gossip_table_owner_hash(o);
     o->is_visible = visible;
-    t->hash += owner_hash(o);
+    t->hash += gossip_table_owner_hash(o);
     list_each_item (r, &o->by_seq, struct table_row, by_seq)
         if (!r->pub.is_tombstone)
             emit_row_effect(out, GOSSIP_OUT_ROW, &r->pub, !visible);
@@ -456,7 +454,7 @@ void gossip_table_forget(struct gossip_table *t, const struct uuid *uuid, struct
     if (o == NULL)
         return;
     owner_clear(t, o, out);
-    t->hash -= owner_hash(o);
+    t->hash -= gossip_table_owner_hash(o);
     must(map_del(&t->owners, uuid_hash(uuid), o));
     mem_free(o);
 }
@@ -508,33 +506,4 @@ void gossip_table_expire(struct gossip_table *t, usec_t now, usec_t time)
             row_drop(t, i);
         }
     }
-}
-
-void gossip_table_check(const struct gossip_table *t)
-{
-    uint64_t hash = 0;
-    size_t at = 0, shared = 0, counted = 0;
-    for (size_t i = 0; i < t->count; i++) {
-        const struct gossip_row *r = &t->row[i]->pub;
-        must(i == 0 || row_cmp(&t->row[i - 1]->pub, r->space, r->key, &r->owner) < 0); /* T1 */
-        if (r->space < GOSSIP_SPACE_SHARED)
-            continue;
-        hash += shared_hash(r);
-        shared++;
-    }
-    for (const struct table_owner *o; (o = map_next(&t->owners, &at)) != NULL;) {
-        uint64_t seq = 0;
-        hash += owner_hash(o);
-        list_each_item (r, &((struct table_owner *)(uintptr_t)o)->by_seq, const struct table_row,
-                        by_seq) {
-            must(r->pub.seq > seq);         /* T2 */
-            must(r->pub.epoch == o->epoch); /* T2 */
-            seq = r->pub.seq;
-            counted++;
-        }
-        must(!(o->out_of_order & 1)); /* T4 */
-    }
-    must(shared == t->shared_count);
-    must(counted + shared == t->count);
-    must(hash == t->hash); /* T3 */
 }

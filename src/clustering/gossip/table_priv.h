@@ -89,4 +89,12 @@ void gossip_table_expire(struct gossip_table *t, usec_t now, usec_t time);
 /* Identifies a shared row in a digest. */
 uint64_t gossip_table_key_hash(uint8_t space, struct str key);
 
-void gossip_table_check(const struct gossip_table *t);
+/* The order of the rows. owner NULL: any. */
+int gossip_table_row_cmp(const struct gossip_row *a, uint8_t space, struct str key,
+                         const struct uuid *owner);
+
+/* The term that an owner adds to the hash of the table. Subtract it before a change of the owner,
+ * and add it again afterwards. */
+uint64_t gossip_table_owner_hash(const struct table_owner *o);
+/* The same for a shared row. */
+uint64_t gossip_table_shared_hash(const struct gossip_row *r);

@@ -45,8 +45,3 @@ uint64_t rng_between(struct rng *r, uint64_t lo, uint64_t hi)
     must(lo <= hi);
     return hi - lo == UINT64_MAX ? rng_u64(r) : lo + rng_below(r, hi - lo + 1);
 }
-
-bool rng_chance(struct rng *r, uint32_t per_million)
-{
-    return rng_below(r, 1000000) < per_million;
-}

@@ -17,6 +17,3 @@ uint64_t rng_below(struct rng *r, uint64_t n);
 
 /* Uniform in [lo, hi]; lo <= hi. */
 uint64_t rng_between(struct rng *r, uint64_t lo, uint64_t hi);
-
-/* True with probability per_million / 1,000,000. */
-bool rng_chance(struct rng *r, uint32_t per_million);

@@ -15,7 +15,6 @@
 #include "session/session_priv.h"
 
 #define RC(name) CODEC_MQTT_RC_##name
-#define USES_QUOTA (1u << 24) /* in a slot of qos2_table: the message counts in quota_used */
 
 /* ---- The table of received QoS 2 packet identifiers ---- */
 
@@ -29,7 +28,7 @@ static uint32_t qos2_home_index(const struct session_in *in, uint16_t id)
     return (uint32_t)hash_u64(id) & (in->qos2_cap - 1);
 }
 
-static uint32_t *qos2_find(const struct session_in *in, uint16_t id)
+uint32_t *session_qos2_find(const struct session_in *in, uint16_t id)
 {
     if (in->qos2_count == 0)
         return NULL;
@@ -136,7 +135,7 @@ bool session_publish_must_wait(const struct session *s, const struct codec_mqtt_
     struct codec_mqtt_publish p;
     if (codec_mqtt_publish_decode(&copy, s->version, &p) != 0 || p.qos != 2)
         return false;
-    return is_being_released(qos2_find(s->in, p.packet_id));
+    return is_being_released(session_qos2_find(s->in, p.packet_id));
 }
 
 /* ---- Creation and release ---- */
@@ -165,7 +164,7 @@ void session_incoming_restore(struct session *s, const uint16_t *id, size_t coun
 {
     for (size_t i = 0; i < count; i++) {
         struct session_in *in = session_incoming_ensure(s);
-        if (id[i] != 0 && qos2_find(in, id[i]) == NULL)
+        if (id[i] != 0 && session_qos2_find(in, id[i]) == NULL)
             qos2_add(in, id[i], QOS2_RESTORED, 0);
     }
 }
@@ -184,32 +183,6 @@ bool session_incoming_is_full(const struct session *s)
      * mosquitto without a will. Reading may pause only while QoS 1 publishes wait for the server. QoS 2
      * publishes wait for PUBREL, which must be read. */
     return in->qos1_used > 0 && in->quota_used > max;
-}
-
-void session_incoming_check(const struct session *s)
-{
-    const struct session_in *in = s->in;
-    if (in == NULL)
-        return;
-    uint32_t count = 0, counted = 0, qos1 = 0;
-    must(in->head <= in->next && in->next - in->head <= in->ring_cap);
-    for (uint64_t t = in->head; t < in->next; t++) {
-        const struct session_pending_publish *p = &in->ring[t & (in->ring_cap - 1)];
-        /* invariant 4: all others wait for the first one */
-        must(t != in->head || !p->is_done || s->state == SESSION_ST_ENDED);
-        qos1 += p->qos == 1;
-        if (p->qos == 2)
-            must(qos2_find(in, p->packet_id) != NULL || p->is_done); /* invariant 5 */
-    }
-    for (uint32_t i = 0; i < in->qos2_cap; i++) {
-        if (in->qos2_table[i] == 0)
-            continue;
-        count++;
-        counted += (in->qos2_table[i] & USES_QUOTA) != 0;
-        must(qos2_find(in, (uint16_t)in->qos2_table[i]) == &in->qos2_table[i]);
-    }
-    must(count == in->qos2_count);
-    must(counted + qos1 <= in->quota_used && qos1 <= in->qos1_used);
 }
 
 /* ---- Acknowledgements ---- */
@@ -281,7 +254,7 @@ static void acknowledge(struct session *s, struct session_out *out,
         in->quota_used--;
         in->qos1_used--;
     } else {
-        uint32_t *slot = qos2_find(in, p->packet_id);
+        uint32_t *slot = session_qos2_find(in, p->packet_id);
         must(slot != NULL);
         if (p->reason >= 0x80 && s->version == CODEC_MQTT_V5)
             qos2_refuse(in, slot, out);
@@ -344,7 +317,7 @@ static uint64_t track_publish(struct session *s, const struct codec_mqtt_publish
 {
     struct session_in *in = session_incoming_ensure(s);
     if (p->qos == 2) {
-        uint32_t *slot = qos2_find(in, p->packet_id);
+        uint32_t *slot = session_qos2_find(in, p->packet_id);
         forget_refusal(in, p->packet_id);
         if (slot == NULL) {
             qos2_add(in, p->packet_id, QOS2_ROUTING, USES_QUOTA);
@@ -487,7 +460,7 @@ static bool check_topic(struct session *s, const struct codec_mqtt_publish *p,
 static bool handle_qos2_duplicate(struct session *s, const struct codec_mqtt_publish *p,
                                   struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? qos2_find(s->in, p->packet_id) : NULL;
+    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, p->packet_id) : NULL;
     if (slot == NULL)
         return false;
     switch (qos2_state_of(*slot)) {
@@ -617,7 +590,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
         return;
     }
 
-    uint32_t *slot = s->in != NULL ? qos2_find(s->in, a.packet_id) : NULL;
+    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, a.packet_id) : NULL;
     if (slot == NULL) {
         /* The exchange ended before, and its PUBCOMP was lost: the message was published before its
          * PUBREC.  Client libraries report any other reason than success as a failed publish. */
@@ -648,7 +621,7 @@ void session_incoming_pubrel(struct session *s, struct codec_mqtt_packet *packet
 /* The inbox has deleted the packet identifier of a QoS 2 message, so PUBCOMP may be sent. */
 void session_incoming_released(struct session *s, uint16_t packet_id, struct session_out *out)
 {
-    uint32_t *slot = s->in != NULL ? qos2_find(s->in, packet_id) : NULL;
+    uint32_t *slot = s->in != NULL ? session_qos2_find(s->in, packet_id) : NULL;
     must(is_being_released(slot));
     if (qos2_state_of(*slot) == QOS2_RELEASING)
         codec_mqtt_ack_put(out->bytes, CODEC_MQTT_PUBCOMP, packet_id);

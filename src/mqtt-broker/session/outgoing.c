@@ -562,7 +562,7 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
     f->restored_next = f->next;
 }
 
-/* ---- End and checks ---- */
+/* ---- End ---- */
 
 void session_release_all(struct session *s, struct session_out *out)
 {
@@ -597,21 +597,4 @@ void session_outgoing_free(struct session *s)
     mem_free(s->flow->phase);
     mem_free(s->flow->pubrec_seq);
     s->flow = mem_free(s->flow);
-}
-
-void session_outgoing_check(const struct session *s)
-{
-    const struct session_flow *f = s->flow;
-    uint32_t inflight = 0;
-    if (f == NULL)
-        return;
-    must(f->head <= f->next && f->next - f->head < PACKET_ID_COUNT); /* invariant 1 */
-    for (uint64_t q = f->head; q < f->next; q++)
-        inflight += *phase_at(f, q) > PHASE_UNSENT;
-    must(inflight == f->inflight && inflight <= SESSION_WINDOW_MAX + PACKET_ID_COUNT);
-    must(f->inflight > 0 || f->inflight_bytes == 0);
-    must(f->head == f->next || *phase_at(f, f->head) != PHASE_DONE); /* invariant 2 */
-    session_queue_check(s);
-    must(f->pubrec_committing <= f->pubrec_count);
-    must(f->pubrec_count == 0 || s->incarnation != 0); /* invariant 6 */
 }

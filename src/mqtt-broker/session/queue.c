@@ -20,27 +20,14 @@
 static const char no_memory_why[] = "the client is too slow: no memory is left for its queue";
 static const char too_many_bytes_why[] = "the client is too slow: its queue exceeds maxQueueBytes";
 
-struct displaced_state {
-    struct list link;
-    struct session_queued queued;
-};
-
 /* ---- one message ---- */
-
-/* The bytes that a queued message is charged with. The pool has charged an interned payload. */
-static size_t charge_of(const struct codec_msg *msg)
-{
-    if (codec_msg_is_interned(msg))
-        return codec_msg_cost(msg) - msg->payload.n;
-    return codec_msg_cost(msg);
-}
 
 static void queued_release(struct session *s, const struct session_queued *queued)
 {
     size_t cost = codec_msg_cost(queued->msg);
     s->flow->queue_bytes -= cost;
     s->flow->qos0_bytes -= queued->qos == 0 ? cost : 0;
-    session_uncharge(s, charge_of(queued->msg));
+    session_uncharge(s, session_charge_of(queued->msg));
 
     if (queued->sub_id_count > 1)
         mem_free(queued->sub_id.many);
@@ -113,16 +100,18 @@ static uint64_t state_hash(const struct session_queued *queued)
 
 static bool state_eq(const void *item, const void *key)
 {
-    const struct session_queued *a = &((const struct displaced_state *)item)->queued, *b = key;
+    const struct session_queued *a = &((const struct session_displaced_state *)item)->queued,
+                                *b = key;
     return first_sub_id(a) == first_sub_id(b) && str_eq(a->msg->topic, b->msg->topic);
 }
 
-static struct displaced_state *displaced_first(const struct session_flow *f)
+static struct session_displaced_state *displaced_first(const struct session_flow *f)
 {
-    return f->displaced ? list_first(&f->displaced->states, struct displaced_state, link) : NULL;
+    return f->displaced ? list_first(&f->displaced->states, struct session_displaced_state, link)
+                        : NULL;
 }
 
-static void displaced_remove(struct session *s, struct displaced_state *state)
+static void displaced_remove(struct session *s, struct session_displaced_state *state)
 {
     struct session_displaced *all = s->flow->displaced;
     must(map_del(&all->by_topic, state_hash(&state->queued), state));
@@ -140,7 +129,7 @@ static void displaced_remove(struct session *s, struct displaced_state *state)
 static size_t displaced_replace(struct session *s, const struct session_queued *later)
 {
     struct session_displaced *all = s->flow->displaced;
-    struct displaced_state *state =
+    struct session_displaced_state *state =
         all ? map_find(&all->by_topic, state_hash(later), state_eq, later) : NULL;
     if (state == NULL)
         return 0;
@@ -164,7 +153,7 @@ static size_t displace_oldest(struct session *s)
         f->displaced = mem_new(sizeof *f->displaced);
         list_init(&f->displaced->states);
     }
-    struct displaced_state *state = mem_new(sizeof *state);
+    struct session_displaced_state *state = mem_new(sizeof *state);
     state->queued = oldest;
     list_push_back(&f->displaced->states, &state->link);
     map_put(&f->displaced->by_topic, state_hash(&oldest), state);
@@ -199,7 +188,7 @@ static bool admit_qos0(struct session *s, const struct codec_msg *msg, struct se
     }
 
     bool is_short_of_memory = out->qos0_bytes_max > 0 && f->queue_bytes >= out->qos0_bytes_max;
-    if (is_short_of_memory || session_charge(s, charge_of(msg)) != 0) {
+    if (is_short_of_memory || session_charge(s, session_charge_of(msg)) != 0) {
         COUNT(&out->counts, dropped_budget[0], 1);
         return false;
     }
@@ -214,8 +203,8 @@ static bool charge_or_end(struct session *s, const struct codec_msg *msg, uint8_
         COUNT(&out->counts, dropped_overflow[qos], 1);
         return false;
     }
-    if (session_charge(s, charge_of(msg)) == 0 ||
-        (session_queue_shed(s, out) > 0 && session_charge(s, charge_of(msg)) == 0))
+    if (session_charge(s, session_charge_of(msg)) == 0 ||
+        (session_queue_shed(s, out) > 0 && session_charge(s, session_charge_of(msg)) == 0))
         return true;
 
     s->flow->overflow_why = no_memory_why;
@@ -385,29 +374,4 @@ void session_queue_drop_all(struct session *s, struct session_counts *counts)
         counts->has_changed = true;
         session_queue_pop(s, queued->qos == 0);
     }
-}
-
-void session_queue_check(const struct session *s)
-{
-    const struct session_flow *f = s->flow;
-    uint64_t bytes = 0, charged = 0;
-    for (unsigned i = 0; i < 2; i++) {
-        const struct session_queue *q = &f->queue[i];
-        for (uint32_t k = 0; k < q->count; k++) {
-            const struct codec_msg *msg = q->ring[(q->head + k) & (q->cap - 1)].msg;
-            bytes += codec_msg_cost(msg);
-            charged += charge_of(msg);
-        }
-    }
-
-    if (f->displaced != NULL) {
-        must(f->displaced->by_topic.count > 0);
-        list_each_item (state, &f->displaced->states, const struct displaced_state, link) {
-            bytes += codec_msg_cost(state->queued.msg);
-            charged += charge_of(state->queued.msg);
-        }
-    }
-
-    must(bytes == f->queue_bytes && charged <= s->charged); /* invariant 3 */
-    must(f->queue[1].count == 0 || s->incarnation == 0);
 }

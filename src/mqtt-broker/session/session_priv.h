@@ -43,6 +43,8 @@ enum qos2_state {
 };
 
 /* Requests of the client that are in progress. */
+#define USES_QUOTA (1u << 24) /* in a slot of qos2_table: the message counts in quota_used */
+
 struct session_in {
     struct session_pending_publish *ring;
     uint32_t ring_cap;   /* 0 or a power of two */
@@ -106,6 +108,11 @@ struct session_queue {
 struct session_displaced {
     struct list states;
     struct map by_topic;
+};
+
+struct session_displaced_state {
+    struct list link;
+    struct session_queued queued;
 };
 
 /* Messages in flight with a lease (leased.c). */
@@ -284,7 +291,8 @@ void session_incoming_restore(struct session *s, const uint16_t *id, size_t coun
 struct session_in *session_incoming_ensure(struct session *s); /* created on first use */
 void session_incoming_free(struct session *s);
 bool session_incoming_is_full(const struct session *s);
-void session_incoming_check(const struct session *s);
+/* The slot of qos2_table with this packet identifier; NULL: none. */
+uint32_t *session_qos2_find(const struct session_in *in, uint16_t id);
 
 /* ---- outgoing.c */
 void session_outgoing_ack(struct session *s, struct codec_mqtt_packet *p, struct session_out *out);
@@ -294,7 +302,6 @@ void session_outgoing_restore(struct session *s, const struct session_attached *
                               struct session_out *out);
 void session_outgoing_drop_queued(struct session *s, struct session_counts *counts);
 void session_outgoing_free(struct session *s);
-void session_outgoing_check(const struct session *s);
 
 static inline uint16_t session_packet_id_of(uint64_t seq)
 {
@@ -302,6 +309,14 @@ static inline uint16_t session_packet_id_of(uint64_t seq)
 }
 
 /* ---- queue.c */
+/* The bytes that a queued message is charged with. The pool has charged an interned payload. */
+static inline size_t session_charge_of(const struct codec_msg *msg)
+{
+    if (codec_msg_is_interned(msg))
+        return codec_msg_cost(msg) - msg->payload.n;
+    return codec_msg_cost(msg);
+}
+
 static inline const uint32_t *session_queued_sub_ids(const struct session_queued *queued)
 {
     return queued->sub_id_count > 1 ? queued->sub_id.many : &queued->sub_id.one;
@@ -335,7 +350,6 @@ const struct session_queued *session_queue_head(const struct session_flow *f, bo
 const struct session_queued *session_queue_next(const struct session_flow *f, bool has_window);
 void session_queue_pop(struct session *s, bool is_qos0);
 void session_queue_drop_all(struct session *s, struct session_counts *counts);
-void session_queue_check(const struct session *s);
 
 /* ---- leased.c */
 static inline bool session_leased_has(const struct session_flow *f, uint16_t packet_id)

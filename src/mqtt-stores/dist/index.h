@@ -195,8 +195,6 @@ void dist_index_tenant_stat(const struct dist_index *index, struct str tenant,
  * read section. */
 uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenant);
 
-void dist_index_check(const struct dist_index *index);
-
 /* ---- functions for readers ---- */
 
 /* The filters that match a topic. Reuse the structure, as its array only grows. */

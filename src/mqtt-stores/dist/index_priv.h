@@ -103,6 +103,16 @@ static inline void dist_table_prefetch(const struct dist_table *t, size_t slot)
     __builtin_prefetch((const void *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK));
 }
 
+/* Returns NULL for a free slot or a tombstone. */
+static inline const struct dist_trie *dist_table_node(const struct dist_table *t, uint64_t i)
+{
+    dist_table_prefetch(t, i);
+    uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
+    return v > DIST_SLOT_TOMBSTONE
+               ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK)
+               : NULL;
+}
+
 uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,
                         struct str level);
 struct dist_trie *dist_edge_find(const struct dist_slots *e, uint64_t hash,

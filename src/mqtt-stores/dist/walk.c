@@ -1,4 +1,4 @@
-/* Visits all routes: for sweeps, the removal of dead processes, and checks.
+/* Visits all routes: for sweeps and the removal of dead processes.
  *
  * A position has a slot of the tenant table and a slot of the tenant's edge table. The root of a
  * tenant is visited before its first edge, and each node together with its chain of + children.
@@ -82,16 +82,6 @@ static void visit_node(struct visitor *v, const struct dist_trie *n)
     }
 }
 
-/* Returns NULL for a free slot or a tombstone. */
-static const struct dist_trie *slot_get(const struct dist_table *t, uint64_t i)
-{
-    dist_table_prefetch(t, i);
-    uint64_t v = atomic_load_explicit(&t->slot[i], memory_order_relaxed);
-    return v > DIST_SLOT_TOMBSTONE
-               ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK)
-               : NULL;
-}
-
 static uint64_t take_bits(uint64_t *from, unsigned count)
 {
     uint64_t bits = *from & ((UINT64_C(1) << count) - 1);
@@ -132,7 +122,7 @@ static void visit_tenant(struct visitor *v, const struct dist_tenant *t, struct 
 
     uint64_t count = edges != NULL ? edges->mask + 1 : 0;
     for (; p->edge_slot <= count && v->filters < max; p->edge_slot++)
-        visit_node(v, p->edge_slot == 0 ? &t->root : slot_get(edges, p->edge_slot - 1));
+        visit_node(v, p->edge_slot == 0 ? &t->root : dist_table_node(edges, p->edge_slot - 1));
 }
 
 /* Continues from *at until max filters were visited. *at is 0 at the end. */
@@ -147,7 +137,7 @@ static void walk(const struct dist_index *index, struct visitor *v, uint64_t *at
     v->text = mem_alloc(DIST_TEXT_MAX);
     *at = 0;
     for (; roots != NULL && p.tenant_slot <= roots->mask; p.tenant_slot++, p.edge_slot = 0) {
-        const struct dist_trie *root = slot_get(roots, p.tenant_slot);
+        const struct dist_trie *root = dist_table_node(roots, p.tenant_slot);
         if (root != NULL)
             visit_tenant(v, container_of(root, const struct dist_tenant, root), &p, max);
         if (v->filters >= max) {
@@ -183,83 +173,4 @@ void dist_index_walk(const struct dist_index *index, uint32_t owner, uint64_t *a
                      void (*fn)(void *arg, const struct dist_route *r), void *arg)
 {
     dist_index_visit(index, at, max, visit_if_owned, &(struct owner_walk){owner, fn, arg});
-}
-
-/* ---- checks ---- */
-
-static void visit_count(void *arg, const struct dist_filter *f, const struct dist_route *r,
-                        uint32_t *owner) /* NOLINT(readability-non-const-parameter) */
-{
-    struct dist_index_stat *s = arg;
-    (void)f;
-    s->host_routes += *owner == DIST_OWNER_HOST;
-    if (r->share != DIST_SHARE_NONE)
-        s->members++;
-    else if (r->kind == DIST_KIND_NODE)
-        s->node_routes++;
-    else
-        s->inbox_routes++;
-}
-
-/* Asserts the invariants of README.md for a trie node and its chain of + children, and counts
- * them. */
-static void check_node(const struct dist_trie *n, struct dist_index_stat *counted)
-{
-    for (; n != NULL; counted->trie_nodes++) {
-        const struct dist_children *children =
-            atomic_load_explicit(&n->children, memory_order_relaxed);
-        const struct dist_filter *f = atomic_load_explicit(&n->filter, memory_order_relaxed);
-        must(children != NULL || f != NULL); /* invariant 1 */
-        must(f == NULL || (f->node == n && !f->is_multi_level));
-        n = NULL;
-        if (children != NULL) {
-            const struct dist_filter *m =
-                atomic_load_explicit(&children->multi_level, memory_order_relaxed);
-            n = atomic_load_explicit(&children->plus, memory_order_relaxed);
-            must(n != NULL || m != NULL ||
-                 /* invariant 1 */
-                 atomic_load_explicit(&children->named_count, memory_order_relaxed) > 0);
-            must(m == NULL || m->is_multi_level);
-        }
-    }
-}
-
-/* Asserts the invariants of README.md: counts everything again and compares the result with the
- * statistics. */
-void dist_index_check(const struct dist_index *index)
-{
-    const struct dist_table *roots =
-        atomic_load_explicit(&index->tenants.table, memory_order_relaxed);
-    struct dist_index_stat counted = {0};
-    for (uint64_t i = 0; roots != NULL && i <= roots->mask; i++) {
-        const struct dist_trie *root = slot_get(roots, i);
-        if (root == NULL)
-            continue;
-        const struct dist_tenant *t = container_of(root, const struct dist_tenant, root);
-        const struct dist_table *edges =
-            atomic_load_explicit(&t->edges.table, memory_order_relaxed);
-        size_t live = 0;
-        counted.tenants++;
-        check_node(root, &counted);
-        counted.trie_nodes--; /* the root is part of struct dist_tenant */
-        for (uint64_t k = 0; edges != NULL && k <= edges->mask; k++) {
-            const struct dist_trie *n = slot_get(edges, k);
-            if (n != NULL) {
-                live++;
-                check_node(n, &counted);
-            }
-        }
-        must(live == t->edges.live);
-    }
-    uint64_t at = 0;
-    struct visitor v = {.fn = visit_count, .arg = &counted};
-    walk(index, &v, &at, SIZE_MAX);
-    must(v.filters == index->stat.filters); /* invariant 5 */
-    must(counted.tenants == index->stat.tenants);
-    must(counted.trie_nodes == index->stat.trie_nodes);
-    must(counted.node_routes == index->stat.node_routes);
-    must(counted.inbox_routes == index->stat.inbox_routes);
-    must(counted.members == index->stat.members);
-    must(counted.host_routes == index->stat.host_routes);
-    must(index->garbage_count == 0);
 }

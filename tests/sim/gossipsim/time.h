@@ -3,6 +3,8 @@
  * Included by gossip.c, whose functions it uses. */
 #pragma once
 
+#include "support/chance.h"
+
 static int64_t wanted_time; /* as an offset of the steady clock, which all share here */
 
 static int64_t time_error(const struct gossip_net *n, unsigned i)

@@ -4,6 +4,7 @@
 #pragma once
 
 #include "engine/state/thread_priv.h"
+#include "support/chance.h"
 
 #define REFILL_USEC (60 * USEC_SEC)
 

@@ -4,6 +4,7 @@
 
 #include "sim/kvsim/members.h"
 #include "sim/kvsim/world.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
 
 #define DRIFT_PPM 5000 /* of a clock, in both directions: half of what raft allows */

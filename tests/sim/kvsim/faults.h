@@ -3,6 +3,8 @@
  * Included by world.h, whose types it uses. */
 #pragma once
 
+#include "support/chance.h"
+
 static void reset_arrives(struct world_event *ev)
 {
     struct cluster_link *l = world_link(ev->b, (unsigned)ev->u / SIM_NODE_MAX, 0);

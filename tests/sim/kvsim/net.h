@@ -10,6 +10,7 @@
 #include "net/pace.h"
 #include "net/worker.h"
 #include "sim/lib/faults.h"
+#include "support/chance.h"
 
 #define SIM_SINCE_1970 ((int64_t)(1700000000 * USEC_SEC)) /* when worlds begin */
 

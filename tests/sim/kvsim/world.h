@@ -17,7 +17,10 @@
 #include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
 #include "sim/kvsim/rows.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
+#include "support/faulty_rows.h"
+#include "support/kv_disk.h"
 
 #define SIM_STORE_MAX 4
 #define RETRANSMISSION_USEC (200 * USEC_MSEC)

@@ -5,6 +5,7 @@
  * one fails its checksum). */
 #include "base/mem.h"
 #include "sim/lib/group.h"
+#include "support/chance.h"
 
 static void entries_free(struct group_entry *e, size_t count)
 {

@@ -3,6 +3,8 @@
 
 #include <string.h>
 
+#include "support/chance.h"
+
 #define MILLION 1000000
 
 void sim_net_heal(struct sim_net *n)

@@ -2,6 +2,7 @@
 #include "sim/lib/gossip_net.h"
 
 #include "base/mem.h"
+#include "support/chance.h"
 #include "support/checks.h"
 
 #define DELAY_MIN (100) /* usec */

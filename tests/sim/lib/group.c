@@ -3,6 +3,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "support/chance.h"
 #include "support/checks.h"
 
 static void after_step(struct group_node *n);

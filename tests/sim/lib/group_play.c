@@ -9,6 +9,7 @@
 #include "base/mem.h"
 #include "lib/raft.h"
 #include "sim/lib/group_play.h"
+#include "support/chance.h"
 
 #define CLIENTS 5
 #define OPS_PER_KEY 48

@@ -14,6 +14,7 @@
 #pragma once
 
 #include "sim/nodesim/residents.h"
+#include "support/chance.h"
 
 #define FAILING_SEC 50              /* the fault phase of such worlds */
 #define FAILING_REST (5 * USEC_SEC) /* then a returned node counts as healthy */

@@ -10,6 +10,7 @@
 #pragma once
 
 #include "sim/nodesim/sickness.h"
+#include "support/chance.h"
 
 /* Failing new connections show after 16 s, and the leaderships are spread again 5 s later. */
 #define HALF_BROKEN_CURE (25 * USEC_SEC)

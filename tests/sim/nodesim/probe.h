@@ -11,6 +11,7 @@
 #pragma once
 
 #include "sim/nodesim/checks.h"
+#include "support/chance.h"
 
 #define PROBES 4                      /* every other one has a stored session */
 #define PROBE_SEC 2                   /* of a connection */

@@ -8,6 +8,7 @@
 
 #include "sim/nodesim/availability.h"
 #include "sim/nodesim/failures.h"
+#include "support/chance.h"
 
 #define SICKNESS_SEC 130                  /* the fault phase of such worlds */
 #define SICKNESS_REST (12 * USEC_SEC)     /* before a fault; the balancers have finished by then */

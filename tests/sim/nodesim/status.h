@@ -8,6 +8,7 @@
 #pragma once
 
 #include "sim/nodesim/checks.h"
+#include "support/chance.h"
 
 #define STATUSES 6
 #define LISTENERS 3 /* the first two have persistent sessions */

@@ -8,6 +8,7 @@
 #pragma once
 
 #include "sim/nodesim/checks.h"
+#include "support/chance.h"
 
 #define SENDERS 6
 #define MEMBERS_MAX 4

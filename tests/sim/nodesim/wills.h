@@ -4,6 +4,8 @@
  * Included by workload.h, whose types it uses. */
 #pragma once
 
+#include "support/chance.h"
+
 #define UNANSWERED_SEC 20
 #define WILL_NOTICED_SEC 12 /* keep alive, and the time until a node is declared dead */
 

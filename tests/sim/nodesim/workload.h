@@ -7,6 +7,7 @@
 #pragma once
 
 #include "sim/nodesim/device.h"
+#include "support/chance.h"
 
 #define TICK_USEC (100 * USEC_MSEC)
 #define WATCHERS 2

@@ -10,49 +10,16 @@
  *
  * A cursor keeps a copy of its key and searches again at each step, so rows may be added and
  * removed meanwhile. */
-#include <pthread.h>
+#include "engine/tables/mem_priv.h"
 
-#include "base/list.h"
 #include "base/mem.h"
-#include "base/rng.h"
 #include "engine/tables/table_priv.h"
 
 #define HEIGHT_MAX 20 /* enough for a million rows */
 
-struct version {
-    struct version *older;
-    uint64_t seq;
-    bool is_del;
-    size_t n;
-    char data[];
-};
-
-struct row {
-    struct str key;
-    struct version *newest;
-    /* the limit used by the last prune(); no version can be freed before the limit grows */
-    uint64_t pruned;
-    struct list stale;
-    int height;
-    struct row *next[]; /* followed by the bytes of the key */
-};
-
 struct snap {
     struct list link;
     uint64_t seq;
-};
-
-struct engine_mem {
-    pthread_mutex_t mutex;
-    struct row *head; /* the head of the skip list, without a key */
-    size_t count;     /* number of rows */
-    struct list stale;
-    struct list snaps;
-    uint64_t seq;    /* number of writes */
-    uint64_t synced; /* number of writes that a simulated crash cannot lose */
-    struct rng rng;
-    int read_error; /* error that reads of rows return; 0: none */
-    struct buf holes;
 };
 
 struct table {
@@ -67,10 +34,10 @@ struct engine_cursor {
     struct buf key, value;
 };
 
-static struct row *row_new(struct str key, int height)
+static struct engine_mem_row *row_new(struct str key, int height)
 {
-    size_t next_bytes = (size_t)height * sizeof(struct row *);
-    struct row *r = mem_new(sizeof *r + next_bytes + key.n);
+    size_t next_bytes = (size_t)height * sizeof(struct engine_mem_row *);
+    struct engine_mem_row *r = mem_new(sizeof *r + next_bytes + key.n);
     char *copy = (char *)r->next + next_bytes;
     if (key.n > 0)
         memcpy(copy, key.p, key.n);
@@ -80,9 +47,9 @@ static struct row *row_new(struct str key, int height)
     return r;
 }
 
-static void row_free(struct row *r)
+static void row_free(struct engine_mem_row *r)
 {
-    for (struct version *v = r->newest, *older; v != NULL; v = older) {
+    for (struct engine_mem_version *v = r->newest, *older; v != NULL; v = older) {
         older = v->older;
         mem_free(v);
     }
@@ -104,7 +71,7 @@ struct engine_mem *engine_mem_free(struct engine_mem *m)
 {
     if (m == NULL)
         return NULL;
-    for (struct row *r = m->head, *next; r != NULL; r = next) {
+    for (struct engine_mem_row *r = m->head, *next; r != NULL; r = next) {
         next = r->next[0];
         row_free(r);
     }
@@ -120,10 +87,10 @@ struct buf *engine_mem_holes(struct engine_mem *mem)
 
 /* Finds the last row before key on every level. An empty key means the end of the list. */
 static void find_predecessors(const struct engine_mem *m, struct str key,
-                              struct row *before[HEIGHT_MAX])
+                              struct engine_mem_row *before[HEIGHT_MAX])
 {
-    struct row *r = m->head;
-    const struct row *end = NULL; /* a row that is not before key */
+    struct engine_mem_row *r = m->head;
+    const struct engine_mem_row *end = NULL; /* a row that is not before key */
     for (int h = HEIGHT_MAX - 1; h >= 0; h--) {
         while (r->next[h] != end && (key.n == 0 || str_cmp(r->next[h]->key, key) < 0))
             r = r->next[h];
@@ -132,19 +99,19 @@ static void find_predecessors(const struct engine_mem *m, struct str key,
     }
 }
 
-static struct row *row_find(const struct engine_mem *m, struct str key)
+static struct engine_mem_row *row_find(const struct engine_mem *m, struct str key)
 {
-    struct row *before[HEIGHT_MAX];
+    struct engine_mem_row *before[HEIGHT_MAX];
     find_predecessors(m, key, before);
-    struct row *r = before[0]->next[0];
+    struct engine_mem_row *r = before[0]->next[0];
     return r != NULL && str_eq(r->key, key) ? r : NULL;
 }
 
-static struct row *row_ensure(struct engine_mem *m, struct str key)
+static struct engine_mem_row *row_ensure(struct engine_mem *m, struct str key)
 {
-    struct row *before[HEIGHT_MAX];
+    struct engine_mem_row *before[HEIGHT_MAX];
     find_predecessors(m, key, before);
-    struct row *r = before[0]->next[0];
+    struct engine_mem_row *r = before[0]->next[0];
     if (r != NULL && str_eq(r->key, key))
         return r;
     int height = 1;
@@ -159,9 +126,9 @@ static struct row *row_ensure(struct engine_mem *m, struct str key)
     return r;
 }
 
-static void row_unlink(struct engine_mem *m, struct row *r)
+void engine_mem_remove_row(struct engine_mem *m, struct engine_mem_row *r)
 {
-    struct row *before[HEIGHT_MAX];
+    struct engine_mem_row *before[HEIGHT_MAX];
     find_predecessors(m, r->key, before);
     for (int h = 0; h < r->height; h++)
         before[h]->next[h] = r->next[h];
@@ -171,9 +138,10 @@ static void row_unlink(struct engine_mem *m, struct row *r)
 }
 
 /* The version that a reader sees after write number seq; NULL when the row does not exist then. */
-static const struct version *visible_version(const struct row *r, uint64_t seq)
+static const struct engine_mem_version *visible_version(const struct engine_mem_row *r,
+                                                        uint64_t seq)
 {
-    const struct version *v = r->newest;
+    const struct engine_mem_version *v = r->newest;
     while (v != NULL && v->seq > seq)
         v = v->older;
     return v != NULL && !v->is_del ? v : NULL;
@@ -189,23 +157,23 @@ static uint64_t settled_seq(const struct engine_mem *m)
 }
 
 /* Frees the versions that no view and no crash can need, and the row when no version is left. */
-static void prune(struct engine_mem *m, struct row *r, uint64_t floor)
+static void prune(struct engine_mem *m, struct engine_mem_row *r, uint64_t floor)
 {
     if (floor <= r->pruned)
         return;
     r->pruned = floor;
-    struct version **p = &r->newest;
+    struct engine_mem_version **p = &r->newest;
     while (*p != NULL && (*p)->seq > floor)
         p = &(*p)->older;
     if (*p != NULL && !(*p)->is_del)
         p = &(*p)->older; /* keep the version that is visible at the limit */
-    for (struct version *v = *p, *older; v != NULL; v = older) {
+    for (struct engine_mem_version *v = *p, *older; v != NULL; v = older) {
         older = v->older;
         mem_free(v);
     }
     *p = NULL;
     if (r->newest == NULL)
-        row_unlink(m, r);
+        engine_mem_remove_row(m, r);
 }
 
 /* Prunes the rows whose newest version is settled: deleted rows do not change again. */
@@ -213,7 +181,7 @@ static void prune_stale(struct engine_mem *m)
 {
     uint64_t floor = settled_seq(m);
     while (!list_empty(&m->stale)) {
-        struct row *r = container_of(m->stale.next, struct row, stale);
+        struct engine_mem_row *r = container_of(m->stale.next, struct engine_mem_row, stale);
         if (r->newest->seq > floor)
             return;
         list_del(&r->stale);
@@ -224,11 +192,11 @@ static void prune_stale(struct engine_mem *m)
 /* Adds a version to the row. floor is the result of settled_seq. */
 static void apply_change(struct engine_mem *m, const struct engine_change *c, uint64_t floor)
 {
-    struct row *r = row_ensure(m, c->key);
+    struct engine_mem_row *r = row_ensure(m, c->key);
     /* fails when the caller of engine_batch_put_new was wrong */
     must(!c->is_new || visible_version(r, m->seq) == NULL);
-    struct version *v = mem_alloc(sizeof *v + c->value.n);
-    *v = (struct version){r->newest, m->seq, c->is_del, c->value.n};
+    struct engine_mem_version *v = mem_alloc(sizeof *v + c->value.n);
+    *v = (struct engine_mem_version){r->newest, m->seq, c->is_del, c->value.n};
     if (c->value.n > 0)
         memcpy(v->data, c->value.p, c->value.n);
     r->newest = v;
@@ -265,8 +233,8 @@ static int table_get(struct engine_table *t, const void *snap, struct str key, s
 {
     struct engine_mem *m = ((struct table *)t)->mem;
     pthread_mutex_lock(&m->mutex);
-    const struct row *r = row_find(m, key);
-    const struct version *v = r != NULL ? visible_version(r, snap_seq(m, snap)) : NULL;
+    const struct engine_mem_row *r = row_find(m, key);
+    const struct engine_mem_version *v = r != NULL ? visible_version(r, snap_seq(m, snap)) : NULL;
     if (v != NULL)
         buf_put(out, v->data, v->n);
     pthread_mutex_unlock(&m->mutex);
@@ -314,13 +282,13 @@ static void cursor_free(struct engine_cursor *c)
 
 /* Moves the cursor to the nearest row from r on that exists in its view, and returns a copy of
  * it. */
-static int skip_hidden(struct engine_cursor *c, const struct row *r, bool is_back,
+static int skip_hidden(struct engine_cursor *c, const struct engine_mem_row *r, bool is_back,
                        struct engine_row *out)
 {
     const struct engine_mem *m = c->t->mem;
-    const struct version *v = NULL;
+    const struct engine_mem_version *v = NULL;
     while (r != NULL && r != m->head && (v = visible_version(r, c->seq)) == NULL) {
-        struct row *before[HEIGHT_MAX];
+        struct engine_mem_row *before[HEIGHT_MAX];
         if (is_back)
             find_predecessors(m, r->key, before);
         r = is_back ? before[0] : r->next[0];
@@ -339,7 +307,7 @@ static int skip_hidden(struct engine_cursor *c, const struct row *r, bool is_bac
 static int cursor_seek(struct engine_cursor *c, struct str key, bool is_before,
                        struct engine_row *out)
 {
-    struct row *before[HEIGHT_MAX];
+    struct engine_mem_row *before[HEIGHT_MAX];
     pthread_mutex_lock(&c->t->mem->mutex);
     find_predecessors(c->t->mem, key, before);
     int r = skip_hidden(c, is_before ? before[0] : before[0]->next[0], is_before, out);
@@ -349,7 +317,7 @@ static int cursor_seek(struct engine_cursor *c, struct str key, bool is_before,
 
 static int cursor_step(struct engine_cursor *c, bool is_back, struct engine_row *out)
 {
-    struct row *before[HEIGHT_MAX];
+    struct engine_mem_row *before[HEIGHT_MAX];
     if (c->key.n == 0)
         return ENGINE_STATE_E_NONE;
     if (!is_back)
@@ -388,38 +356,4 @@ int engine_mem_open(struct engine_mem *mem, bool is_own, struct engine_table **o
     *t = (struct table){{&mem_ops}, mem, is_own};
     *out = &t->head;
     return 0;
-}
-
-size_t engine_mem_count(const struct engine_mem *m)
-{
-    return m->count;
-}
-
-uint64_t engine_mem_unsynced(const struct engine_mem *m)
-{
-    return m->seq - m->synced;
-}
-
-void engine_mem_fail_reads(struct engine_mem *m, int error)
-{
-    pthread_mutex_lock(&m->mutex);
-    m->read_error = error;
-    pthread_mutex_unlock(&m->mutex);
-}
-
-/* Simulates a power loss: only the first `keep` writes after the last sync survive. */
-void engine_mem_crash(struct engine_mem *m, uint64_t keep)
-{
-    must(list_empty(&m->snaps));
-    uint64_t last = keep < m->seq - m->synced ? m->synced + keep : m->seq;
-    for (struct row *r = m->head->next[0], *next; r != NULL; r = next) {
-        next = r->next[0];
-        for (struct version *v; (v = r->newest) != NULL && v->seq > last;) {
-            r->newest = v->older;
-            mem_free(v);
-        }
-        if (r->newest == NULL)
-            row_unlink(m, r);
-    }
-    m->seq = m->synced = last;
 }

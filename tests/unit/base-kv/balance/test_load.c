@@ -2,6 +2,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "balance/rule.h"
 #include "base/rng.h"
+#include "support/chance.h"
 #include "unit/base-kv/balance/model.h"
 #include "unit/base-kv/balance/suites.h"
 

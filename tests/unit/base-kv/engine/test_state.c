@@ -11,7 +11,9 @@
 #include "base/rng.h"
 #include "engine/tables/table_priv.h"
 #include "lib/engine.h"
+#include "support/chance.h"
 #include "support/faulty_disk.h"
+#include "support/faulty_rows.h"
 #include "unit/unit.h"
 
 #define KEYS 200

@@ -2,6 +2,7 @@
  * a restart.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "lib/engine.h"
+#include "support/faulty_rows.h"
 #include "unit/base-kv/kv/one_node.h"
 
 static atomic_bool is_no_space;

@@ -2,6 +2,7 @@
 #include "base/mem.h"
 #include "base/rng.h"
 #include "raft/raft_priv.h"
+#include "support/chance.h"
 #include "unit/base-kv/raft/suites.h"
 
 #define LEN_MAX 400

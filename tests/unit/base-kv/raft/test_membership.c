@@ -3,6 +3,7 @@
 #include "base/rng.h"
 #include "lib/raft.h"
 #include "raft/membership.h"
+#include "support/chance.h"
 #include "unit/base-kv/raft/suites.h"
 
 /* Parses members like "v1 l3 v>l4 >v5": v is a voter, l a learner, the digit is the id, and a

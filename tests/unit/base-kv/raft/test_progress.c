@@ -3,6 +3,7 @@
 #include "base/mem.h"
 #include "base/rng.h"
 #include "raft/raft_priv.h"
+#include "support/chance.h"
 #include "unit/base-kv/raft/suites.h"
 
 START_TEST(test_inflight_ring)

@@ -6,6 +6,7 @@
 
 #include "base/mem.h"
 #include "cluster/acceptor_priv.h"
+#include "cluster/link_priv.h"
 #include "net/clock.h"
 
 #define PATIENCE TEST_PATIENCE(60 * USEC_SEC) /* for a busy machine */
@@ -232,8 +233,7 @@ START_TEST(test_one_way_messages_keep_their_order)
     }
     run_until_count(&server.count, 500);
     ck_str(buf_str(&server.got), buf_str(&want));
-    struct cluster_link_stats st;
-    cluster_link_stats_get(a.link[0], &st);
+    struct cluster_link_stats st = a.link[0]->stats;
     ck_assert_uint_eq(st.connects, 1);
     buf_deinit(&server.got);
     buf_deinit(&want);
@@ -390,7 +390,6 @@ END_TEST
 START_TEST(test_reconnect_backs_off)
 {
     struct answer answer = {0};
-    struct cluster_link_stats st;
     struct cluster_call c = call_to(&b, CLUSTER_SERVICE_ECHO, 0, STR("x"));
     struct net_address gone = *cluster_acceptor_address(b.acceptor);
     struct acceptor_conf ac = {.loop = b.loop[0], .link = b.link, .link_count = 2, .bind = gone};
@@ -401,7 +400,7 @@ START_TEST(test_reconnect_backs_off)
     unsigned calls = 0;
     for (usec_t end = net_clock_now() + 700 * USEC_MSEC; net_clock_now() < end; turn_all())
         calls += cluster_link_call(a.link[0], &c, on_reply, &answer, NULL) == 0;
-    cluster_link_stats_get(a.link[0], &st);
+    struct cluster_link_stats st = a.link[0]->stats;
     ck_assert_uint_ge(st.connects, 2);
     ck_assert_uint_le(st.connects, 6); /* after at least 50 ms, then 100, 200 and 400 ms */
     run_until_count(&answer.count, calls);

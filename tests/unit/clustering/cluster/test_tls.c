@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "cluster/admin_state.h"
+#include "cluster/link_priv.h"
 #include "net/tls.h"
 #include "unit/cert.h"
 
@@ -91,8 +92,7 @@ START_TEST(test_nodes_connect_with_mutual_tls)
     start_both_nodes();
     ck_assert_int_eq(call(0, 1), 0);
     ck_assert_int_eq(call(1, 0), 0);
-    struct cluster_link_stats st;
-    cluster_link_stats_get(cluster_view_link(cluster_view(node[0].c, 0)), &st);
+    struct cluster_link_stats st = cluster_view_link(cluster_view(node[0].c, 0))->stats;
     ck_assert_uint_eq(st.connects_failed, 0);
 }
 END_TEST

@@ -3,6 +3,7 @@
 
 #include "base/rng.h"
 #include "gossip/queue.h"
+#include "support/checks.h"
 
 static void collect(void *arg, struct str msg)
 {

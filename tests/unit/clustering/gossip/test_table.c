@@ -3,6 +3,7 @@
 #include "unit/unit.h"
 
 #include "gossip/gossip_priv.h"
+#include "support/checks.h"
 
 static const struct uuid us = {.b = {1}}, them = {.b = {2}};
 static struct gossip_table t;

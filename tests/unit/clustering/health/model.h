@@ -4,6 +4,7 @@
 
 #include "base/rng.h"
 #include "health/health.h"
+#include "support/chance.h"
 #include "support/checks.h"
 #include "unit/unit.h"
 

@@ -2,6 +2,7 @@
 #include "base/budget.h"
 #include "base/hlc.h"
 #include "base/rng.h"
+#include "support/chance.h"
 #include "unit/foundation/base/suites.h"
 
 START_TEST(time_does_not_overflow)

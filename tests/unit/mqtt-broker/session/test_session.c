@@ -4,6 +4,7 @@
 #include "base/rng.h"
 #include "lib/session.h"
 #include "session/session_priv.h"
+#include "support/chance.h"
 #include "support/checks.h"
 #include "unit/mqtt-broker/session/suites.h"
 

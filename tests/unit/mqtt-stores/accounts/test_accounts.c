@@ -9,6 +9,7 @@
 #include "accounts/mirror.h"
 #include "base/hlc.h"
 #include "base/rng.h"
+#include "support/chance.h"
 #include "unit/replica.h"
 #include "unit/unit.h"
 

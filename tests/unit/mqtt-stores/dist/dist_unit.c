@@ -3,6 +3,7 @@
 
 #include "base/mem.h"
 #include "dist/owner.h"
+#include "support/checks.h"
 
 static void defer_free(void *arg, void *ptr, void (*fn)(void *ptr))
 {

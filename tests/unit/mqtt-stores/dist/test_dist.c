@@ -3,6 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "dist/dist.h"
 #include "dist/owner.h"
+#include "support/checks.h"
 #include "unit/mqtt-stores/dist/dist_unit.h"
 #include "unit/replica.h"
 

@@ -2,6 +2,7 @@
  * model.
  * SPDX-License-Identifier: Apache-2.0 */
 #include "base/mem.h"
+#include "support/checks.h"
 #include "unit/mqtt-stores/dist/dist_unit.h"
 
 static size_t match_count(struct test_index *b, const char *tenant, struct str topic,

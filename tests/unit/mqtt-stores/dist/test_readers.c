@@ -7,6 +7,7 @@
 #include <pthread.h>
 
 #include "base/mem.h"
+#include "support/checks.h"
 #include "unit/mqtt-stores/dist/dist_unit.h"
 
 #define READERS 2

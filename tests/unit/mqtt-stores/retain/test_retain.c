@@ -6,6 +6,7 @@
 #include "codec/topic.h"
 #include "lib/retain.h"
 #include "retain/retain.h"
+#include "support/chance.h"
 #include "unit/unit.h"
 
 #define ROWS 2000

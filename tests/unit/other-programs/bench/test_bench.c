@@ -4,6 +4,7 @@
 #include "bench/conf.h"
 #include "bench/hist.h"
 #include "bench/track.h"
+#include "support/chance.h"
 #include "unit/other-programs/bench/suites.h"
 
 #include <getopt.h>
