@@ -19,3 +19,10 @@ check "installed after a purge, it has its old data" on h1 'DEBIAN_FRONTEND=noni
     timeout 10 mosquitto_sub -t keep/1 -C 1 | grep kept'
 check "purge with a yes removes the data" on h1 'echo "bilrost bilrost/remove-data boolean true" | debconf-set-selections
     DEBIAN_FRONTEND=noninteractive apt-get -y -q purge bilrost </dev/null && test ! -e /var/lib/bilrost -a ! -e /etc/bilrost'
+
+# A newcomer starts over while the join line is still valid.
+check "a new first host waits for others, and has a hook for certbot" on h1 'DEBIAN_FRONTEND=noninteractive apt-get -y -q install bilrost </dev/null &&
+    bilrost-setup init && systemctl is-active bilrost-enrol && install -D /dev/null /etc/letsencrypt/renewal-hooks/deploy/bilrost'
+check "a purge leaves neither" on h1 'echo "bilrost bilrost/remove-data boolean true" | debconf-set-selections
+    DEBIAN_FRONTEND=noninteractive apt-get -y -q purge bilrost </dev/null &&
+    ! systemctl is-active bilrost-enrol && test ! -e /etc/letsencrypt/renewal-hooks/deploy/bilrost'
