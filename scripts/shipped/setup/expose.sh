@@ -141,6 +141,16 @@ stage_console() { # the admin API, which serves the console
     } | stage "$console_conf" 0640
     cmp -s "$(staged "$console_conf")" "$console_conf" || console=new
 }
+# A browser accepts only a name of the certificate, and one of ACME seldom has that of the host.
+certified_name() {
+    local own=${names[0]:-$(hostname -f 2>/dev/null || hostname)} other
+    other=$(openssl x509 -in "$etc/tls/server.pem" -noout -ext subjectAltName 2>/dev/null | tr -s ', ' '\n' | sed -n '/\*/d; s/^DNS://p' | head -n 1)
+    if [ ${#names[@]} -gt 0 ] || [ -z "$other" ] || openssl x509 -in "$etc/tls/server.pem" -noout -checkhost "$own" | grep -q 'does match'; then
+        echo "$own"
+    else
+        echo "$other"
+    fi
+}
 # The hook of certbot changes the certificate alone: an old one has the ports of its day, and the operator may have closed them.
 renew_for_hook() {
     if is_hook_outdated; then
@@ -199,7 +209,7 @@ run_expose() {
     [ "$tls_port" = 0 ] || say "Clients connect with TLS to port $tls_port."
     [ "$wss_port" = 0 ] || say "WebSocket clients connect with TLS to port $wss_port, path /mqtt."
     if [ -n "$console" ]; then
-        say "Web console: https://${names[0]:-$(hostname -f 2>/dev/null || hostname)}:$(conf_get apiServerConfig.httpPort)/console/  Sign in with a token of"
+        say "Web console: https://$(certified_name):$(conf_get apiServerConfig.httpPort)/console/  Sign in with a token of"
         say "$(conf_get apiServerConfig.tokenFile), or as an operator: bilrostctl user add ann; bilrostctl user operator ann admin"
     fi
     if openssl verify -CAfile "$etc/tls/server.pem" -partial_chain "$etc/tls/server.pem" >/dev/null 2>&1 &&

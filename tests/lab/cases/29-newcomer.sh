@@ -81,6 +81,7 @@ check "the CA answers" soon 30 net curl -skf -o "$LAB_SHARE/acme/root.pem" https
 in_shell 'cp /lab/acme/root.pem ca.pem; NODE1=mqtt1.example.org NODE2=mqtt2.example.org NODE3=mqtt3.example.org'
 check "CLIENTS: a certificate for the name of each host" on_all "$(book CLIENTS TLS 3)"
 check "the clients of QUICKSTART work with these names" say_hello
+check "the address of the console has that name" prints 'https://mqtt1.example.org:8091/' 'bilrost-setup expose --console'
 check "CLIENTS: certificates with a common name" on_all "$(book CLIENTS TLS 4 | sed 's/--cert-name/--dns-rfc2136-propagation-seconds 1 &/')"
 in_shell 'NODE1=mqtt.example.org'
 check "the clients of QUICKSTART work with that name" say_hello
