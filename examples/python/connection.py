@@ -35,11 +35,19 @@ def start(client: Client, on_connected: Callable[[], object] = lambda: None) -> 
     session = Properties(PacketTypes.CONNECT)  # type: ignore[no-untyped-call]
     session.SessionExpiryInterval = SESSION_EXPIRY_SECONDS
 
+    is_next_node_chosen = False
+
     # paho-mqtt reconnects by itself, but knows only one host.
     def choose_next_node() -> None:
+        nonlocal is_next_node_chosen
+        is_next_node_chosen = True
         node = next(nodes)
         client.connect_async(node.hostname or "", node.port or 8883, KEEP_ALIVE_SECONDS,
                              clean_start=False, properties=session)
+
+    def on_pre_connect(_client: Client, _data: None) -> None:
+        nonlocal is_next_node_chosen
+        is_next_node_chosen = False
 
     def on_connect(_client: Client, _data: None, _flags: ConnectFlags, reason: ReasonCode, _more: object) -> None:
         logging.info("connecting to %s:%d: %s", client.host, client.port, reason)
@@ -56,10 +64,13 @@ def start(client: Client, on_connected: Callable[[], object] = lambda: None) -> 
         if reason.value == SESSION_TAKEN_OVER:
             logging.error("another program has the same MQTT_CLIENT_ID")
             os._exit(1)
+        if is_next_node_chosen:
+            return  # paho-mqtt reports the end of the keep alive twice
         if reason.is_failure or flags.is_disconnect_packet_from_server:
             logging.warning("disconnected from %s:%d: %s", client.host, client.port, reason)
             choose_next_node()
 
+    client.on_pre_connect = on_pre_connect
     client.on_connect = on_connect
     client.on_connect_fail = on_connect_fail
     client.on_disconnect = on_disconnect
