@@ -60,7 +60,8 @@ static int verify_archive(int fd, const char *file, const char *consequence,
     }
     if (r <= 0)
         return r ? report_errno(file, -r) : 0;
-    const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP ? "this is not a backup of Bilrost"
+    const char *what = r == CTL_ARCHIVE_E_NOT_BACKUP
+                           ? "this is not a backup of Bilrost, or only the beginning of one"
                        : r == CTL_ARCHIVE_E_VERSION ? "a newer version of Bilrost wrote this backup"
                                                     : "this backup is truncated or damaged";
     fprintf(stderr, "bilrostctl: %s: %s. %s\n", file, what, consequence);
