@@ -17,11 +17,12 @@ check "the drained node closes its port" soon 30 on h2 '! ss -Hltn | grep ":1883
 check "expose works on a drained node" on h2 'bilrost-setup expose --self-signed --name mqtt.example.org'
 check "undrain takes a name" on h1 'bilrostctl undrain h2'
 check "the node opens its port" soon 30 accepts h2 8883
+installers=()
 for h in h1 h2 h3; do
     apt $h install keepalived >/dev/null 2>&1 &
-    installer[$h]=$!
+    installers+=($!)
 done
-wait "${installer[@]}"
+wait "${installers[@]}"
 check "the example of CLIENTS with three addresses is accepted" on h1 "$(book CLIENTS 'Virtual addresses' 2) --dry-run"
 for h in h1 h2 h3; do check "$h: address" on $h "$(book CLIENTS 'Virtual addresses' 1 | grep ^bilrost-setup)"; done
 for h in h1 h2; do check "$h: a certificate for the same name" on $h 'bilrost-setup expose --self-signed --name mqtt.example.org'; done
