@@ -20,7 +20,13 @@ static bool has_live_leader(const void *loop, const struct kv_route *r)
         return false;
     if (uuid_eq(&r->leader, &l->kv->conf.node))
         return true;
-    return kv_node_is_live(l, &r->leader) && !(r->is_leader_failing && kv_loop_is_apart(l));
+
+    /* An idle range remembers a failed call for ever, so that alone says nothing about the link that is
+     * broken now. Both ends of that link are apart. */
+    bool is_behind_broken_link =
+        r->is_leader_failing && kv_loop_is_apart(l) &&
+        cluster_member_has_flag(l->cluster_view, &r->leader, CLUSTER_FLAG_INDIRECT);
+    return kv_node_is_live(l, &r->leader) && !is_behind_broken_link;
 }
 
 /* True if all stores have routes without gaps and every range has a leader. */

@@ -340,26 +340,53 @@ def test_clean_sessions_get_messages_from_a_node_without_a_link(w):
         exchange("direct", 1, 10)
 
 
+def switch_leader_balancers(n, action):
+    for store in {r["store"] for r in node_json(n, 1, "/store/ranges")}:
+        retry(lambda store=store: node_json(n, 1, "/store/balancer/" + action, "PUT", store_name=store,
+                                            balancer_factory_class="RangeLeaderBalancer"))
+
+
+def pin_leaders(n, i):
+    """Node i leads all ranges, and keeps them."""
+    _, leader = members_of(n, i)
+
+    def leads_all():
+        others = [r for r in node_json(n, i, "/store/ranges") if r.get("leader") != leader]
+        for r in others:
+            node_request(n, i, "/store/range/transfer", "PUT", store_name=r["store"], range_id=r["id"], node_id=leader)
+        return not others
+    switch_leader_balancers(n, "disable")
+    n.until("n%d leads all ranges" % i, 10, leads_all)
+
+
+@slow("waits for the timeouts of a link")
+def test_earlier_failure_does_not_make_a_reachable_leader_missing(w):
+    """A read of n2 has failed at n3, and no write to that range follows. Later n2 loses n1, but reaches n3."""
+    with Nodes(w, netns=True) as n:
+        n.until_live(3, (1, 2, 3), 10)
+        n.run("whole")
+        pin_leaders(n, 3)
+        n.run("part", "2", "3")
+        node_request(n, 2, "/users")
+        n.until("n2 misses its leaders", 20, lambda: "no leader" in readiness(n, 2)[1])
+        n.run("join", "2", "3")
+        n.until("they reach each other again", 30, lambda: not any("apart:" in readiness(n, i)[1] for i in (2, 3)))
+
+        n.run("part", "1", "2")
+        n.until("n2 notices", 20, lambda: "apart:" in readiness(n, 2)[1])
+        end = time.monotonic() + 4  # several rounds in which the node judges its readiness
+        while time.monotonic() < end:
+            assert readiness(n, 2)[0] == 200, readiness(n, 2)
+            time.sleep(0.2)
+
+
 @slow("waits for the timeouts of a link", "timing")
 def test_publishes_wait_for_leaders_that_move_late(w):
     """There is a quorum, so no publish is refused, although n2 cannot reach the leaders for longer than all timeouts."""
     with Nodes(w, netns=True) as n:
         n.until_live(3, (1, 2, 3), 10)
         n.run("whole")
-        _, one = members_of(n, 1)
-
-        def switch_balancers(action):
-            for store in {r["store"] for r in node_json(n, 1, "/store/ranges")}:
-                retry(lambda store=store: node_json(n, 1, "/store/balancer/" + action, "PUT", store_name=store,
-                                                    balancer_factory_class="RangeLeaderBalancer"))
-
-        def leads_all():
-            others = [r for r in node_json(n, 1, "/store/ranges") if r.get("leader") != one]
-            for r in others:
-                node_request(n, 1, "/store/range/transfer", "PUT", store_name=r["store"], range_id=r["id"], node_id=one)
-            return not others
-        switch_balancers("disable")
-        n.until("n1 leads all ranges", 10, leads_all)
+        pin_leaders(n, 1)
         t = topic("late")
         s = n.client(3, "late", clean=False, p=[(0x11, 600)])
         assert s.subscribe((t, 2)) == [2]
@@ -372,7 +399,7 @@ def test_publishes_wait_for_leaders_that_move_late(w):
         late.publish(t, "waits for the index", 1, wait=False)
         assert late.recv(12) is None and early.recv(0.1) is None
         assert "no leader" in readiness(n, 2)[1]  # so that a load balancer sends it no further clients
-        switch_balancers("enable")
+        switch_leader_balancers(n, "enable")
         assert early.expect(PUBREC, RECOVERY_TIMEOUT).reason == 0
         assert late.expect(PUBACK, RECOVERY_TIMEOUT).reason == 0
         assert {s.message()[1], s.message()[1]} == {"waits for the store", "waits for the index"}
