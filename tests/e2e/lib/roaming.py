@@ -51,9 +51,9 @@ def messages(c, ended):
             yield p
 
 
-def start(end, action, *args):
+def start(end, action, *args, pause=0.2):
     def repeat():
-        while not end.wait(0.2):
+        while not end.wait(pause):
             with contextlib.suppress(*BROKEN):
                 action(*args)
     thread = threading.Thread(target=repeat, daemon=True)
@@ -61,13 +61,13 @@ def start(end, action, *args):
     return thread
 
 
-def insist(action, *args, **kw):
-    end = time.monotonic() + scaled(90)
+def insist(action, *args, clock=time.monotonic, **kw):
+    end = clock() + scaled(90)
     while True:
         try:
             return action(*args, **kw)
         except BROKEN:
-            if time.monotonic() > end:
+            if clock() > end:
                 raise
             time.sleep(0.5)
 
