@@ -159,6 +159,19 @@ def test_status_reports_balancer_steps(w):
     wait_for_status(w, nodes[0], ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
 
 
+@slow("takes about 15 s")
+def test_removal_of_a_dead_node_ends_its_alarm(w):
+    nodes, ports = cluster_with_api(w, 4)
+    retry(lambda: assert_voter_count(ports[0], 3), within=DEADLINE)
+    gone = json.loads(ctl(w, nodes[3], "--json", "cluster")[1])["local"]
+    nodes[3].kill()
+    wait_for_status(w, nodes[0], ": 3 of 4 nodes are ready$", " is dead: ")
+
+    assert ctl(w, nodes[0], "drain", "remove", gone)[:2] == (0, "OK\n")
+    for node in nodes[:3]:
+        wait_for_status(w, node, ": 3 of 3 nodes are ready$", "^no alarms$", code=0)
+
+
 def test_status_reports_missing_fault_tolerance(w):
     nodes = w.cluster(2, prepare=with_api)
     wait_for_status(w, nodes[0], r"^  warning: \d+ ranges have one voter, as there are too few nodes for more: each stops when its voter's node does\n"

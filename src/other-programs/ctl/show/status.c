@@ -80,6 +80,14 @@ static void show_survival(const struct codec_json *survives, struct buf *out)
         buf_printf(out, "%.*s\n", STR_ARG(text_of(survives, "zoneText")));
 }
 
+static bool should_be_ready(const struct codec_json *member)
+{
+    struct str state = text_of(member, "state");
+    if (str_eq(state, STR("dead")))
+        return !codec_json_bool(GET(member, "removed"));
+    return !str_eq(state, STR("left"));
+}
+
 static void show_headline(const struct codec_json *status, struct buf *out)
 {
     const struct codec_json *nodes = GET(status, "nodes"),
@@ -89,7 +97,7 @@ static void show_headline(const struct codec_json *status, struct buf *out)
     for (size_t i = 0; i < codec_json_count(nodes); i++)
         ready += codec_json_bool(GET(codec_json_at(nodes, i), "ready"));
     for (size_t i = 0; i < codec_json_count(members); i++)
-        count += !str_eq(text_of(codec_json_at(members, i), "state"), STR("left"));
+        count += should_be_ready(codec_json_at(members, i));
     if (codec_json_count(members))
         buf_printf(out, "cluster %.*s: %zu of %zu nodes are ready\n", STR_ARG(env), ready, count);
     else

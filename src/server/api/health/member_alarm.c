@@ -41,9 +41,6 @@ void api_silent_node_alarm(struct api_status *s, const struct uuid *node)
 static void left_alarm(struct api_status *s, const struct cluster_member *m, struct alarm_values v)
 {
     const struct api_conf *c = &s->request->api->conf;
-    if (cluster_is_lost(c->cluster_view, m) ||
-        cluster_admin_state_get(c->cluster_view, &m->uuid) == CLUSTER_ADMIN_REMOVE)
-        return;
 
     /* later, other nodes have its replicas, if there are enough of them */
     usec_t stopped_usec = usec_until(m->since, net_loop_now(c->loop));
@@ -52,13 +49,16 @@ static void left_alarm(struct api_status *s, const struct cluster_member *m, str
     (void)alarm_raise(&s->alarms, is_missed ? ALARM_NODE_STAYS_STOPPED : ALARM_NODE_STOPPED, &v);
 }
 
-/* Adds an alarm for a member that is suspected, dead, stopped or partly unreachable. */
+/* Adds an alarm for a member that is suspected, dead, stopped or partly unreachable.  Nobody waits
+ * for one that an operator has removed, whether it was stopped or has crashed. */
 static void member_alarm(struct api_status *s, const struct cluster_member *m)
 {
     char id[UUID_TEXT];
     uuid_format(&m->uuid, id);
     struct alarm_values v = {.node = str_of(id), .name = str_of(m->host)};
     if (api_range_alarms_is_blamed(&s->range_alarms, &m->uuid)) /* it did not answer */
+        return;
+    if (api_node_is_gone(api_status_view(s), m))
         return;
 
     if (m->state == CLUSTER_ST_LEFT) {
