@@ -4,8 +4,6 @@
  *   healthy --symptom--> sick --no symptom--> recovering --hold is over--> healthy
  *
  * A recovering node is still sick, and a symptom starts its hold again. */
-#include <string.h>
-
 #include "base/must.h"
 #include "contact/contact.h"
 #include "health/health_priv.h"
@@ -134,7 +132,7 @@ static void recover(struct health *h)
 
     /* Otherwise one more late probe is a relapse. */
     for (struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
-        memset(p->late_at, 0, sizeof p->late_at);
+        p->late_out = p->late_in = (struct health_late_probes){0};
         health_link_forget_cut(h, p);
     }
 }

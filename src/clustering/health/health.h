@@ -62,6 +62,10 @@ struct health_verdict {
     bool is_cut_off; /* all links are broken. Unless it is sick, no other node is better off */
 };
 
+struct health_late_probes {
+    usec_t at[HEALTH_LATE_MAX]; /* newest first; 0: unused */
+};
+
 struct health_peer {
     struct health_member member;
     bool is_live;          /* a member of the last tick */
@@ -78,7 +82,8 @@ struct health_peer {
     usec_t reported_at;   /* when the probe for `report` was sent; 0: there is none */
     struct health_report report;
     usec_t rtt, rtt_min;
-    usec_t late_at[HEALTH_LATE_MAX]; /* newest first; 0: unused */
+    struct health_late_probes late_out; /* of this node to the peer */
+    struct health_late_probes late_in;  /* of the peer to this node, as its reports have told */
 };
 
 struct health {

@@ -23,6 +23,7 @@ void health_link_set_members(struct health *h, const struct health_member *membe
 void health_link_choose_probes(struct health *h, bool is_urgent, struct health_out *out);
 void health_link_on_answer(struct health *h, struct health_peer *p, const struct health_report *r);
 void health_link_on_failure(struct health *h, struct health_peer *p);
+/* The late probes of the worse direction. */
 uint64_t health_link_late_count(const struct health *h, const struct health_peer *p);
 bool health_link_is_late_now(const struct health *h, const struct health_peer *p);
 /* Both ends live, but requests of at least one of them do not finish. */

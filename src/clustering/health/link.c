@@ -118,16 +118,34 @@ void health_link_choose_probes(struct health *h, bool is_urgent, struct health_o
         probe(h, next, out);
 }
 
-static void late_add(const struct health *h, struct health_peer *p, uint64_t count)
+static void late_add(const struct health *h, struct health_late_probes *late, uint64_t count)
 {
     for (uint64_t i = 0; i < count && i < OUTAGE_COUNT; i++) {
-        memmove(p->late_at + 1, p->late_at, sizeof p->late_at - sizeof *p->late_at);
-        p->late_at[0] = h->now;
+        memmove(late->at + 1, late->at, sizeof late->at - sizeof *late->at);
+        late->at[0] = h->now;
     }
+}
+
+static uint64_t late_count_within(const struct health *h, const struct health_late_probes *late,
+                                  usec_t span)
+{
+    uint64_t n = 0;
+    while (n < HEALTH_LATE_MAX && late->at[n] != 0 && h->now < late->at[n] + span)
+        n++;
+    return n;
+}
+
+static bool has_just_hung(const struct health *h)
+{
+    return health_loop_delay(h) >= HEALTH_SHORT_HANG_FACTOR * h->threshold;
 }
 
 void health_link_on_answer(struct health *h, struct health_peer *p, const struct health_report *r)
 {
+    /* A forwarder in front of this node may lose packets, which only the probes of the peers meet. */
+    if (r && r->late_count > p->report.late_count && !has_just_hung(h))
+        late_add(h, &p->late_in, r->late_count - p->report.late_count);
+
     p->report = r ? *r : (struct health_report){0};
     p->reported_at = p->asked_at;
     usec_t took = h->now - p->asked_at;
@@ -140,7 +158,7 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
     usec_t expected = usec_max(p->rtt_min, p->report.other_rtt_min) + health_loop_delay(h) +
                       p->report.loops.recent;
     if (p->rtt >= 2 * expected + h->threshold)
-        late_add(h, p, p->has_failed ? 1 : 1 + took / USEC_SEC);
+        late_add(h, &p->late_out, p->has_failed ? 1 : 1 + took / USEC_SEC);
     if (p->has_failed || p->report.is_cut)
         p->troubled_at = h->now;
     p->is_older = r == NULL;
@@ -149,9 +167,9 @@ void health_link_on_answer(struct health *h, struct health_peer *p, const struct
 
 void health_link_on_failure(struct health *h, struct health_peer *p)
 {
-    bool has_hung = health_loop_delay(h) >= HEALTH_SHORT_HANG_FACTOR * h->threshold;
+    bool has_hung = has_just_hung(h);
     if (!p->has_failed && !has_hung)
-        late_add(h, p, OUTAGE_COUNT);
+        late_add(h, &p->late_out, OUTAGE_COUNT);
     if (!p->has_failed)
         p->failing_since = p->asked_at;
     p->is_cut |= p->is_failing_alive && !has_hung;
@@ -173,15 +191,15 @@ bool health_link_is_broken(const struct health *h, const struct health_peer *p)
 
 uint64_t health_link_late_count(const struct health *h, const struct health_peer *p)
 {
-    uint64_t n = 0;
-    while (n < HEALTH_LATE_MAX && p->late_at[n] != 0 && h->now < p->late_at[n] + HEALTH_LATE_USEC)
-        n++;
-    return n;
+    uint64_t out = late_count_within(h, &p->late_out, HEALTH_LATE_USEC),
+             in = late_count_within(h, &p->late_in, HEALTH_LATE_USEC);
+    return out > in ? out : in;
 }
 
 bool health_link_is_late_now(const struct health *h, const struct health_peer *p)
 {
-    return p->has_failed || (p->late_at[0] != 0 && h->now < p->late_at[0] + HEALTH_PRESENT_USEC);
+    return p->has_failed || late_count_within(h, &p->late_out, HEALTH_PRESENT_USEC) > 0 ||
+           late_count_within(h, &p->late_in, HEALTH_PRESENT_USEC) > 0;
 }
 
 void health_link_report(const struct health *h, const struct uuid *to, struct health_report *out)
@@ -190,12 +208,12 @@ void health_link_report(const struct health *h, const struct uuid *to, struct he
     for (const struct health_peer *p = h->peer; p < h->peer + HEALTH_PEER_MAX; p++) {
         if (!p->is_live)
             continue;
-        uint64_t late = health_link_late_count(h, p);
         if (uuid_eq(&p->member.node, to)) {
-            out->late_count = late;
+            out->late_count = late_count_within(h, &p->late_out, HEALTH_LATE_USEC);
             out->is_cut = p->is_cut;
             continue;
         }
+        uint64_t late = health_link_late_count(h, p);
         if (is_first || late < out->other_late_min)
             out->other_late_min = late;
         if (late > out->other_late_max)

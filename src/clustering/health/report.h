@@ -15,7 +15,7 @@ enum health_want {
 struct health_report {
     struct health_summary disk, loops;
     uint64_t traffic_rate; /* bytes per second, to and from nodes and clients */
-    uint64_t late_count;   /* of the link to the node that asks */
+    uint64_t late_count;   /* its own probes to the node that asks */
     uint64_t other_late_min, other_late_max;
     usec_t other_rtt_min;
     bool is_cut; /* its probes to the node that asks fail; false from versions before 0.3.0 */

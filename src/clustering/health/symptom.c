@@ -108,9 +108,8 @@ static bool must_yield_for_link(const struct health *h, const struct health_peer
 {
     struct health_report own = {0};
     health_link_report(h, &p->member.node, &own);
-    uint64_t few = own.late_count / LATE_MIN;
-    if (health_link_is_broken(h, p) || own.late_count < ONE_LINK_LATE_MIN ||
-        p->report.late_count < ONE_LINK_LATE_MIN || p->report.other_late_max > few ||
+    uint64_t late = health_link_late_count(h, p), few = late / LATE_MIN;
+    if (health_link_is_broken(h, p) || late < ONE_LINK_LATE_MIN || p->report.other_late_max > few ||
         !p->member.is_serving || has_more_work(p->report.traffic_rate, h->links.rate, LITTLE_BYTES))
         return false;
     return own.other_late_max >= ONE_LINK_LATE_MIN ||

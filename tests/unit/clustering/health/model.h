@@ -27,7 +27,8 @@ struct node {
     /* the conditions, which a test sets */
     usec_t sync_usec, paused_until, stuck_since;
     uint64_t write_rate, traffic_rate, cpu_rate;
-    uint32_t loss_ppm[NODES_MAX]; /* of the packets to that node */
+    uint32_t loss_ppm[NODES_MAX];      /* of the packets to that node */
+    uint32_t call_loss_ppm[NODES_MAX]; /* the same, but only in connections that this node opens */
     usec_t delay[NODES_MAX];
     bool cannot_connect[NODES_MAX]; /* to that node; open connections work */
     bool is_idle, is_dead, is_older;
@@ -58,11 +59,11 @@ static bool is_running(const struct node *n)
     return !n->is_dead && now >= n->paused_until;
 }
 
-static usec_t arrival(unsigned from, unsigned to)
+static usec_t arrival(unsigned from, unsigned to, bool is_call)
 {
     usec_t at = now + node[from].delay[to];
-    for (usec_t wait = RETRANSMISSION; wait < 10 * SEC && rng_chance(&rng, node[from].loss_ppm[to]);
-         wait *= 2)
+    uint32_t loss_ppm = node[from].loss_ppm[to] + (is_call ? node[from].call_loss_ppm[to] : 0);
+    for (usec_t wait = RETRANSMISSION; wait < 10 * SEC && rng_chance(&rng, loss_ppm); wait *= 2)
         at += wait;
     return at;
 }
@@ -75,7 +76,7 @@ static void probe_advance(unsigned i, unsigned peer)
         struct health_event ev = {
             .kind = HEALTH_EV_PROBE, .now = now, .from = uuid_of(i), .wants = p->wants};
         p->report = health_step(&node[to].health, &ev).report;
-        p->returns_at = arrival(to, i);
+        p->returns_at = arrival(to, i, /*is_call=*/false);
         p->has_arrived = true;
     }
     bool is_answered = p->has_arrived && now >= p->returns_at;
@@ -126,7 +127,7 @@ static void tick(unsigned i)
             continue;
         bool is_blocked = out.must_reconnect[k] && n->cannot_connect[to];
         n->probe[k] =
-            (struct probe){.arrives_at = is_blocked ? USEC_NEVER : arrival(i, to),
+            (struct probe){.arrives_at = is_blocked ? USEC_NEVER : arrival(i, to, /*is_call=*/true),
                            .fails_at = now + (is_blocked ? 3 * SEC : HEALTH_PROBE_TIMEOUT_USEC),
                            .wants = out.wants};
     }

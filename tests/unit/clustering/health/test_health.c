@@ -119,6 +119,34 @@ START_TEST(one_end_of_a_lossy_link_yields)
 }
 END_TEST
 
+/* A forwarder in front of its port loses packets. Its own probes take another way. */
+START_TEST(node_with_lossy_incoming_connections_is_found)
+{
+    start_calm(_i);
+    for (struct node *n = node; n < node + node_count; n++)
+        n->call_loss_ppm[2] = 100000 * (1 + (unsigned)_i);
+    ck_assert_uint_le(time_until(2, true), 27 * SEC);
+    run(100 * SEC);
+    assert_only_sick(2, HEALTH_LINKS_SLOW);
+
+    for (struct node *n = node; n < node + node_count; n++)
+        n->call_loss_ppm[2] = 0;
+    ck_assert_uint_le(time_until(2, false), HEALTH_HOLD_USEC + 11 * SEC);
+    run(60 * SEC);
+    ck_assert_uint_eq(node[2].health.sickness_count, 1);
+}
+END_TEST
+
+START_TEST(one_end_yields_if_only_the_calls_of_the_other_are_lossy)
+{
+    start_calm(_i);
+    node[0].call_loss_ppm[1] = 400000;
+    ck_assert_uint_le(time_until(1, true), 27 * SEC);
+    run(100 * SEC);
+    assert_only_sick(1, HEALTH_LINKS_SLOW);
+}
+END_TEST
+
 /* Its own probes succeed, so it learns of the fault only from the reports. */
 START_TEST(node_that_accepts_no_new_connection_is_found)
 {
@@ -318,6 +346,18 @@ START_TEST(single_outage_is_no_sickness)
 }
 END_TEST
 
+/* The probes of its peers time out, but that says nothing about its links. */
+START_TEST(repeated_pauses_are_not_blamed_on_the_network)
+{
+    start_calm(_i);
+    for (unsigned i = 0; i < 5; i++) {
+        node[0].paused_until = now + 6 * SEC;
+        for (usec_t end = now + 8 * SEC; now < end; run(STEP))
+            ck_assert_int_ne(node[0].health.verdict.sickness, HEALTH_LINKS_SLOW);
+    }
+}
+END_TEST
+
 START_TEST(equally_broken_links_move_nothing)
 {
     start_calm(_i);
@@ -410,6 +450,9 @@ Suite *unit_suites(int i)
     tcase_add_loop_test(t, lossy_node_is_found, 0, TEST_REPEATS(4 * SIZES));
     tcase_add_loop_test(t, busy_leader_with_delayed_links_is_found, 0, SIZES);
     tcase_add_loop_test(t, one_end_of_a_lossy_link_yields, 0, SIZES);
+    tcase_add_loop_test(t, node_with_lossy_incoming_connections_is_found, 0, SIZES);
+    tcase_add_loop_test(t, one_end_yields_if_only_the_calls_of_the_other_are_lossy, 0, SIZES);
+    tcase_add_loop_test(t, repeated_pauses_are_not_blamed_on_the_network, 0, SIZES);
     tcase_add_loop_test(t, node_that_accepts_no_new_connection_is_found, 0, SIZES);
     tcase_add_loop_test(t, both_ends_of_a_broken_link_are_apart, 0, SIZES);
     tcase_add_loop_test(t, equally_broken_links_move_nothing, 0, 4 * SIZES);
