@@ -47,7 +47,8 @@ struct recheck {
     uint64_t key;
     usec_t due_at;
     bool is_reading;
-    bool has_changed; /* during the read */
+    bool has_changed;     /* during the read */
+    bool has_asked_inbox; /* since the last message */
 
     uint64_t hlc;
     uint32_t publisher_tag;
@@ -186,6 +187,7 @@ static void recheck_set_last(struct recheck *r, const struct codec_msg *msg, boo
     r->qos = msg->qos;
     r->is_outdated = is_outdated;
     r->plain_hlc = 0;
+    r->has_asked_inbox = false;
     if (r->is_reading)
         r->has_changed = true;
     else
@@ -198,7 +200,8 @@ static void recheck_set_last(struct recheck *r, const struct codec_msg *msg, boo
 static bool has_unread(const struct broker_conn *c)
 {
     const struct broker_inbox_reader *reader = c->deliver.reader;
-    return reader->next_seq < reader->known_seq || reader->qos0_next_seq < reader->qos0_known_seq;
+    return reader->is_fetching || reader->next_seq < reader->known_seq ||
+           reader->qos0_next_seq < reader->qos0_known_seq;
 }
 
 static bool has_ended_with_another(const struct recheck *r, const struct codec_msg *stored)
@@ -263,6 +266,10 @@ static void compare(struct recheck *r, const struct stores_retained *found)
     if (stored == NULL || !has_ended_with_another(r, stored)) {
         recheck_free(r);
     } else if (may_be_on_its_way(r->loop, stored)) {
+        schedule(r);
+    } else if (c != NULL && c->is_open && !r->has_asked_inbox) {
+        /* A failed link may have lost the push of the stored message, which would then come twice. */
+        r->has_asked_inbox = broker_inbox_reader_look(c);
         schedule(r);
     } else {
         recheck_forget(r);

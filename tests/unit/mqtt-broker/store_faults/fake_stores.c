@@ -105,7 +105,7 @@ static struct dist_index *peer_index_new(void)
 static void complete_retained(const struct call *call)
 {
     static const struct codec_msg msg[] = {
-        {.topic = {"f/1", 3}, .payload = {"1", 1}, .qos = 1, .is_retain = true},
+        {.topic = {"f/1", 3}, .payload = {"1", 1}, .hlc = 1, .qos = 1, .is_retain = true},
         {.topic = {"f/2", 3}, .payload = {"2", 1}, .qos = 1, .is_retain = true}};
     bool has_page = call->outcome == OUTCOME_OK && call->stores->has_retained;
     call->retained(call->arg, &(struct stores_retained){.outcome = call->outcome,
