@@ -34,9 +34,11 @@ class Nodes:
             assert c.expect(SUBACK, ANSWER_TIMEOUT).codes == [qos]
         return c
 
+    def command_line(self, *argv):
+        return [os.path.join(TOP, "build/bilrostctl"), "-H", "unix:%s/api.sock" % random.choice(self.nodes)[1], "--yes", *argv]
+
     def command(self, *argv, timeout=2 * ANSWER_TIMEOUT):
-        subprocess.run([os.path.join(TOP, "build/bilrostctl"), "-H", "unix:%s/api.sock" % random.choice(self.nodes)[1], "--yes", *argv],
-                       check=True, capture_output=True, timeout=timeout)
+        subprocess.run(self.command_line(*argv), check=True, capture_output=True, timeout=timeout)
 
 
 def messages(c, ended):
