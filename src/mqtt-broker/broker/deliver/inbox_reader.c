@@ -376,10 +376,11 @@ static void continue_queue(struct broker_conn *c)
 
 bool broker_inbox_reader_look(struct broker_conn *c)
 {
-    const struct broker_inbox_reader *reader = c->deliver.reader;
+    struct broker_inbox_reader *reader = c->deliver.reader;
     if (reader->is_fetching || reader->ahead != NULL)
         return false;
 
+    reader->looked_ms = broker_loop_time_ms(c->loop);
     fetch_begin(c, /*count=*/SESSION_WINDOW_MAX);
     return true;
 }

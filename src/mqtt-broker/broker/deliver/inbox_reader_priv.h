@@ -28,6 +28,7 @@ struct broker_inbox_reader {
     size_t offset_count, offset_cap;
     /* when the last message of QoS 1 or 2 for the session was published; 0: none yet */
     uint64_t last_delivered_hlc;
+    uint64_t looked_ms; /* time of the cluster at the last broker_inbox_reader_look; 0: none */
     struct stores_fetch *fetch, *qos0_fetch; /* in progress; NULL: none */
     struct broker_pushed *pushed;
     const struct stores_fetched *ahead; /* fetched messages that the session had no room for */
@@ -71,9 +72,9 @@ void broker_inbox_reader_backlog(struct broker_conn *c, uint64_t next_seq);
 /* Fetches messages that the session does not have yet, if it has room. */
 void broker_inbox_reader_fetch(struct broker_conn *c);
 
-/* Begins a fetch of QoS 1 and 2 for an open connection, although no unread message is known. False: an
- * earlier fetch is not over. */
-must_use bool broker_inbox_reader_look(struct broker_conn *c);
+/* Begins a fetch of QoS 1 and 2 for an open connection, although no unread message is known, and sets
+ * looked_ms. False: an earlier fetch is not over. */
+bool broker_inbox_reader_look(struct broker_conn *c);
 
 /* Commits the acknowledgements of the session, unless a commit is in progress. */
 void broker_inbox_reader_commit(struct broker_conn *c);

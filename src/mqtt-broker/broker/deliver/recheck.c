@@ -46,9 +46,9 @@ struct recheck {
     uint64_t conn_id; /* 0: the clean sessions */
     uint64_t key;
     usec_t due_at;
+    uint64_t delivered_ms; /* of the last message, by the time of the cluster */
     bool is_reading;
-    bool has_changed;     /* during the read */
-    bool has_asked_inbox; /* since the last message */
+    bool has_changed; /* during the read */
 
     uint64_t hlc;
     uint32_t publisher_tag;
@@ -187,7 +187,7 @@ static void recheck_set_last(struct recheck *r, const struct codec_msg *msg, boo
     r->qos = msg->qos;
     r->is_outdated = is_outdated;
     r->plain_hlc = 0;
-    r->has_asked_inbox = false;
+    r->delivered_ms = broker_loop_time_ms(r->loop);
     if (r->is_reading)
         r->has_changed = true;
     else
@@ -225,6 +225,17 @@ static bool may_be_on_its_way(const struct broker_loop *l, const struct codec_ms
 {
     uint64_t now_ms = broker_loop_time_ms(l), ms = hlc_ms(stored->hlc);
     return usec_max(now_ms, ms) - usec_min(now_ms, ms) < QUIET_USEC / USEC_MSEC;
+}
+
+/* A failed link may have lost the push of the stored message, which would then come twice. One look
+ * into the inbox serves all topics of the session that were quiet by then. */
+static bool may_be_in_inbox(const struct recheck *r, const struct broker_conn *c,
+                            const struct codec_msg *stored)
+{
+    uint64_t last_ms = r->delivered_ms, stored_ms = hlc_ms(stored->hlc);
+    if (stored_ms <= broker_loop_time_ms(r->loop)) /* an older version may have been ahead */
+        last_ms = usec_max(last_ms, stored_ms);
+    return c->deliver.reader->looked_ms < last_ms + QUIET_USEC / USEC_MSEC;
 }
 
 /* c: NULL for the clean sessions. */
@@ -267,9 +278,8 @@ static void compare(struct recheck *r, const struct stores_retained *found)
         recheck_free(r);
     } else if (may_be_on_its_way(r->loop, stored)) {
         schedule(r);
-    } else if (c != NULL && c->is_open && !r->has_asked_inbox) {
-        /* A failed link may have lost the push of the stored message, which would then come twice. */
-        r->has_asked_inbox = broker_inbox_reader_look(c);
+    } else if (c != NULL && c->is_open && may_be_in_inbox(r, c, stored)) {
+        (void)broker_inbox_reader_look(c);
         schedule(r);
     } else {
         recheck_forget(r);
