@@ -75,6 +75,15 @@ class History:
     def retry_dead_letters(self):
         ctl(self.w, self.n, "queue", "retry", "connector.out")
 
+    def ensure_dead_letter(self):
+        """The connector may have been failing over whenever its target rejected messages. The last steps need a dead letter."""
+        self.target.behave("picky")
+        end = time.monotonic() + DEADLINE
+        while queue_info(self.n, "dead")["lastSeq"] == 0:
+            assert time.monotonic() < end, "no message becomes a dead letter"
+            self.publish()
+            time.sleep(2)
+
     def assert_right_places(self):
         """Returns the payloads that have arrived. A later definition could excuse a wrong place, so each step checks it."""
         arrivals = [x for x in self.target.arrivals() if x[1] in self.queued]
@@ -94,6 +103,7 @@ class History:
                 self.publish()
                 time.sleep(2 * self.random.random())
                 self.assert_right_places()
+        self.ensure_dead_letter()
         self.target.behave("good")
         wait_backlog(self.n, "connector.out", 0, within=3 * DEADLINE)
         retry(lambda: assert_equal(len(self.assert_right_places()) + queue_info(self.n, "dead")["queued"] >= len(self.queued), True))
@@ -102,7 +112,7 @@ class History:
         retry(lambda: assert_equal(self.queued.keys() - self.assert_right_places(), set()))
         state = queue_info(self.n, "dead")
         self.w.note("%d acknowledged, %d arrivals, %d dead letters" % (len(self.queued), len(self.target.arrivals()), state["lastSeq"]))
-        assert state["queued"] == 0 and state["lastSeq"] > 0
+        assert state["queued"] == 0
 
 
 class IncomingHistory(History):
