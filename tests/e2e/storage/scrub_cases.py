@@ -311,6 +311,7 @@ def test_overdue_scrub_runs_at_its_rate_and_across_a_restart(w):
     until(lambda: scrub_state(n)["percent"] > 45)
     restart(n)
     assert scrub_state(n)["percent"] > 15
+    until(lambda: not scrub_state(n)["running"])  # Prometheus also shows no alarm after a scrape of the stopped node
     monitor.wait_alarms([])
     state = scrub_state(n)
     assert 30e6 < state["bytes"] < 2e6 * (time.monotonic() - began) and state["damagedFiles"] == 0
