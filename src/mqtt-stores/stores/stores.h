@@ -306,11 +306,12 @@ struct stores_attached {
     struct str groups;  /* its shared subscriptions, for stores_session_filter */
     bool has_groups;    /* false: the leader has an older version and has not listed them */
     uint32_t sub_count; /* of all kinds; 0 from a leader of an older version */
+    bool has_wills;     /* the wills of earlier connections may not be published yet */
 };
 typedef void stores_attached_cb(void *arg, const struct stores_attached *a);
 
 /* Makes this loop the owner of the session. Deliveries may begin with the callback, which is called
- * when the wills of earlier connections of the client have been published. */
+ * when the wills of earlier connections of the client have been published, or at its deadline. */
 void stores_attach(struct stores_client *c, const struct stores_attach *a, stores_attached_cb *cb,
                    void *arg);
 
@@ -516,10 +517,14 @@ bool stores_will_is_due(const struct stores_client *c, struct str tenant, struct
                         uint64_t will_id);
 
 /* Deletes an old session of a client with Clean Start, and waits until its wills have been
- * published. OK also if no leader can be reached and this node knows of no session. conn_id: of the
- * claim. */
+ * published. OK also if no leader can be reached and this node knows of no session. E_EXISTS: there is
+ * no session, but a will is left at the deadline of the client. conn_id: of the claim. */
 void stores_clean_start(struct stores_client *c, struct str tenant, struct str client,
                         uint64_t conn_id, stores_done *done, void *arg);
+
+/* Waits until the client has no will that is being published, for at most 30 s. */
+void stores_await_wills(struct stores_client *c, struct str tenant, struct str client,
+                        stores_done *done, void *arg);
 
 /* Deletes a session. attach_seq 0: with any owner; incarnation 0: the current session. */
 void stores_delete_session(struct stores_client *c, const struct stores_session *s,

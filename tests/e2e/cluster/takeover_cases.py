@@ -115,8 +115,8 @@ def test_qos0_messages_during_a_takeover_are_delivered(w):
 
 @slow("takes about 20 s")
 def test_late_will_does_not_replace_newer_retained_messages(w):
-    """The only node with the retained messages is down. Clients can connect before their wills are published, and stay
-    online."""
+    """The only node with the retained messages is down. Clients can connect before their wills are published. A subscriber
+    gets each will before the birth, and the clients stay online."""
     def prepare(n):
         with open(n.conf, "a") as f:
             f.write("retain_store_range_voter_count = 1;\n")
@@ -125,6 +125,8 @@ def test_late_will_does_not_replace_newer_retained_messages(w):
     names = [t + "/%d" % i for i in range(24)]
     former = [connected(nodes[1], d, will=(d, "offline", 1, True), **(PERSISTENT if i % 2 else {})) for i, d in enumerate(names)]
     assert former[0].publish(t + "/probe", "x", 1, retain=True) == 0x10
+    watcher = subscribed(nodes[1], t + "/+", 1)
+    assert watcher.message() == (t + "/probe", "x")
     nodes[0].kill()  # it has created the stores
     for c in former:
         c.drop()
@@ -138,6 +140,10 @@ def test_late_will_does_not_replace_newer_retained_messages(w):
         assert c.publish(d, "online", 1, retain=True) in (0, 0x10)
     for d, c in zip(names, back):
         retry(lambda d=d, c=c: online(d, c))
+    first = {}
+    while len(first) < len(names):
+        first.setdefault(*watcher.message())
+    assert first == dict.fromkeys(names, "offline"), first
     time.sleep(5)  # the wills are published again every two seconds
     reader = retry(lambda: connected(nodes[1]), within=RECOVERY_TIMEOUT)
     reader.subscribe((t + "/+", 1))

@@ -28,6 +28,7 @@
 #include "broker/deliver/member_priv.h"
 #include "broker/peer/arrivals_priv.h"
 #include "broker/peer/contact_priv.h"
+#include "broker/publish/order_priv.h"
 #include "broker/publish/presence_priv.h"
 #include "broker/publish/share_priv.h"
 #include "broker/report/report_priv.h"
@@ -202,6 +203,8 @@ static void connect_attached(void *arg, const struct stores_attached *a)
         return;
     }
     state_set(c, BROKER_CONN_ATTACHED);
+    if (a->has_wills)
+        broker_order_note_former_wills(c);
     broker_inbox_reader_begin(c, a);
     if (keeps_messages_in_inbox(c, a))
         session_notify_attached(c, a);
@@ -218,6 +221,11 @@ static void connect_attached(void *arg, const struct stores_attached *a)
 static void connect_cleared(void *arg, enum outcome outcome)
 {
     struct broker_conn *c = arg;
+    if (outcome == OUTCOME_E_EXISTS) {
+        broker_order_note_former_wills(c);
+        outcome = OUTCOME_OK;
+    }
+
     if (broker_conn_has_ended(c) || outcome != OUTCOME_OK) {
         attach_failed(c, outcome);
     } else {

@@ -10,6 +10,7 @@
  * 2. A message that the store could not take is refused and not delivered.
  * 3. While a node hangs or is cut off, its clients connect elsewhere. Messages left from their
  *    former connections are not delivered and do not replace their later retained messages.
+ * 4. The wills of former connections are published before a retained message is stored.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/publish/order_priv.h"
@@ -58,6 +59,36 @@ bool broker_order_is_blocked(const struct broker_conn *c, uint8_t type)
     default:
         return false;
     }
+}
+
+void broker_order_note_former_wills(struct broker_conn *c)
+{
+    broker_order_queues_ensure(c)->has_former_wills = true;
+}
+
+static void await_wills_done(void *arg, enum outcome outcome)
+{
+    struct broker_conn *c = arg;
+    if (outcome == OUTCOME_OK) {
+        c->publish.queues->has_former_wills = false;
+        broker_conn_resume_reading(c);
+    } else if (c->is_open) { /* the client repeats the message on its next connection */
+        broker_failing_note_unavailable(c, ALARM_REASON_PUBLISH_UNAVAILABLE, STR(""),
+                                        c->publish.queues->wills_asked_at);
+        broker_conn_kick(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
+    }
+    broker_conn_unref(c);
+}
+
+void broker_order_await_wills(struct broker_conn *c)
+{
+    if (c->publish.queues->wills_asked_at != 0)
+        return;
+
+    c->publish.queues->wills_asked_at = broker_loop_now(c->loop);
+    broker_conn_ref(c);
+    stores_await_wills(c->loop->stores, c->tenant->name.view, session_client_id(c->session),
+                       await_wills_done, c);
 }
 
 bool broker_order_is_needed(const struct broker_publishing *p)

@@ -30,6 +30,26 @@ static inline bool broker_order_must_wait(const struct broker_conn *c, uint8_t t
 
 struct broker_publish_queues *broker_order_queues_ensure(struct broker_conn *c);
 
+/* The client gets its CONNACK although the wills of its earlier connections are not published yet. */
+void broker_order_note_former_wills(struct broker_conn *c);
+/* Resumes reading when these wills are published, or ends the connection. */
+void broker_order_await_wills(struct broker_conn *c);
+
+/* Tells whether this PUBLISH must stay unread until these wills are published. A birth that overtook
+ * its will would replace it in the store, and subscribers would never learn of the disconnect. Other
+ * messages do not wait, so that a will that cannot be published stops no telemetry. */
+static inline bool broker_order_must_wait_for_wills(struct broker_conn *c,
+                                                    const struct codec_mqtt_packet *publish)
+{
+    const struct broker_publish_queues *q = c->publish.queues;
+    bool is_retain = publish->flags & 1;
+    if (likely(!is_retain || !q || !q->has_former_wills))
+        return false;
+
+    broker_order_await_wills(c);
+    return true;
+}
+
 /* Tells whether broker_order_put must take the message. That is so for a retained message, for a
  * message behind a waiting one of the same client, and for a message that matches a pending
  * subscription. */

@@ -44,11 +44,13 @@ struct broker_publish_queues {
     struct list room_waits;   /* of those in `receiving`, at full queues (room.c) */
     uint32_t receiving_count; /* with a publish that has left the list, but holds it up */
     bool is_held_up;
-    uint32_t held_count; /* its messages in held_publish.c */
+    bool has_former_wills; /* those of earlier connections may not be published yet */
+    uint32_t held_count;   /* its messages in held_publish.c */
     size_t ordered_bytes;
     size_t ahead_bytes;     /* of the payloads that are on their way (ahead.c) */
     uint64_t refused_token; /* the first publish that ends this connection of MQTT 3; 0: none */
     uint64_t retained_hlc;  /* when the client sent its latest retained message */
+    usec_t wills_asked_at;  /* since when a retained message waits for former wills; 0: none does */
 };
 
 /* Tells whether the publishes of a loop come from more than one waiting client. */

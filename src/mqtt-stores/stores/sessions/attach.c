@@ -10,8 +10,7 @@
  * The wills of earlier connections of the client must be published first. Otherwise their
  * subscribers would take the client for offline, and a retained will would replace a newer message
  * of the client. The answer waits until the wills are published, or until the deadline, as a client
- * without a CONNACK gives up. A retained will that is published after that does not replace what the
- * client has published since (retained/retained.c).
+ * without a CONNACK gives up. Its retained messages then go on waiting (former_wills.c).
  *
  * A claim normally waits until the previous connection has detached. After a registrar has failed,
  * it may not, and the attach could overtake the detach of a DISCONNECT and publish its will. The
@@ -141,7 +140,8 @@ static void report_result(struct attach *attach, enum outcome outcome,
                                      .floor = reply->floor,
                                      .sub_count = reply->sub_count,
                                      .groups = reply->groups,
-                                     .has_groups = reply->has_groups};
+                                     .has_groups = reply->has_groups,
+                                     .has_wills = reply->has_wills};
     struct stores_msg_phase *phases = NULL;
     struct stores_inbound_qos2 *received = NULL;
     size_t phase_cap = 0, received_cap = 0;
@@ -329,6 +329,7 @@ static void on_query_reply(struct attach *attach, enum outcome outcome,
         attach_fail(attach, OUTCOME_E_CONFLICT);
     } else if (attach->first_reply.n > 0) { /* only the first reply has `sent` */
         must(inbox_reply_decode(buf_str(&attach->first_reply), &first));
+        first.has_wills = outcome != OUTCOME_OK || reply->has_wills;
         attach_finish(attach, OUTCOME_OK, &first);
     } else if (outcome == OUTCOME_OK && reply->outcome == INBOX_OK) {
         attach_finish(attach, OUTCOME_OK, reply);

@@ -59,7 +59,7 @@ static void on_state_reply(struct stores_op *op, enum outcome outcome, const str
     }
 
     if (has_no_session && (!state.has_wills || now >= clear->deadline))
-        clear_end(clear, OUTCOME_OK);
+        clear_end(clear, state.has_wills ? OUTCOME_E_EXISTS : OUTCOME_OK);
     else if (now >= clear->deadline)
         clear_end(clear, outcome != OUTCOME_OK ? outcome : OUTCOME_E_UNAVAILABLE);
     else if (outcome == OUTCOME_OK && !has_state)

@@ -680,6 +680,13 @@ void stores_clean_start(struct stores_client *c, struct str tenant, struct str c
     call_with_done(c, FAKE_STORES_CLEAR, done, arg);
 }
 
+void stores_await_wills(struct stores_client *c, struct str tenant, struct str client,
+                        stores_done *done, void *arg)
+{
+    (void)tenant, (void)client;
+    call_with_done(c, FAKE_STORES_AWAIT_WILLS, done, arg);
+}
+
 void stores_retain_put(struct stores_client *c, struct str tenant, const struct codec_msg *msg,
                        const struct stores_retain_rules *rules, stores_done *done, void *arg)
 {

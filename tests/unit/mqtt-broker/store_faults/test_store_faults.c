@@ -229,6 +229,41 @@ START_TEST(publish_fails_when_the_message_is_not_retained)
 }
 END_TEST
 
+static void connect_before_the_will_is_published(void)
+{
+    fake_stores_set_outcome(stores, FAKE_STORES_CLEAR, OUTCOME_E_EXISTS);
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+}
+
+START_TEST(only_a_retained_message_waits_for_a_former_will)
+{
+    connect_before_the_will_is_published();
+    fake_stores_hold(stores, FAKE_STORES_AWAIT_WILLS);
+    SEND("\x32\x07\0\1t\0\1\0x");
+    ck_str(receive_packet(4), STR("\0\1\x10"));
+
+    SEND("\x33\x07\0\1t\0\2\0x");
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+    ck_assert_uint_eq(fake_stores_retain_puts(stores), 0);
+    ck_assert(fake_stores_complete_last(stores));
+    ck_str(receive_packet(4), STR("\0\2\x10"));
+
+    SEND("\x33\x07\0\1t\0\3\0x");
+    ck_str(receive_packet(4), STR("\0\3\x10"));
+    ck_assert_uint_eq(fake_stores_retain_puts(stores), 2);
+}
+END_TEST
+
+START_TEST(connection_ends_if_a_former_will_is_not_published_in_time)
+{
+    connect_before_the_will_is_published();
+    fake_stores_set_outcome(stores, FAKE_STORES_AWAIT_WILLS, OUTCOME_E_UNAVAILABLE);
+    SEND("\x33\x07\0\1t\0\1\0x");
+    expect_server_busy();
+    ck_assert_uint_eq(fake_stores_retain_puts(stores), 0);
+}
+END_TEST
+
 START_TEST(publish_fails_when_the_inbox_refuses)
 {
     fake_stores_add_subscriber(stores, "default", "t");
@@ -571,6 +606,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, subscribe_fails_when_the_subscription_is_not_stored);
     tcase_add_test(t, subscribe_succeeds_without_retained_messages);
     tcase_add_test(t, publish_fails_when_the_message_is_not_retained);
+    tcase_add_test(t, only_a_retained_message_waits_for_a_former_will);
+    tcase_add_test(t, connection_ends_if_a_former_will_is_not_published_in_time);
     tcase_add_test(t, publish_fails_when_the_inbox_refuses);
     tcase_add_test(t, qos2_publish_fails_when_its_packet_id_is_not_stored);
     tcase_add_test(t, qos2_publish_with_unknown_outcome_is_not_refused);

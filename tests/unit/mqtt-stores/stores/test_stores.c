@@ -565,6 +565,20 @@ START_TEST(will_of_a_lost_session_is_published_once)
 }
 END_TEST
 
+static void assert_wait_ends_with_the_will(void)
+{
+    struct answer a = {0};
+    usec_t began = net_clock_now();
+    stores_await_wills(client[1], TENANT, CLIENT_ID, answer_done, &a);
+    while (net_clock_now() < began + 100 * USEC_MSEC)
+        turn();
+    ck_assert(!a.is_done);
+
+    stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
+    wait_for(&a);
+    ck_assert_int_eq(a.outcome, OUTCOME_OK);
+}
+
 /* Later publishes of the client must not come before "gone". A will that cannot be published
  * blocks no client. */
 START_TEST(next_connection_waits_for_the_will)
@@ -598,7 +612,9 @@ START_TEST(next_connection_waits_for_the_will)
         ck_assert(i == 2 || a.attached.is_present);
         /* The deadline is earlier, but the will could then still replace a new retained message. */
         ck_assert(i != 1 || net_clock_now() >= began + CONTACT_LATE_WILL_USEC);
-        stores_will_done(client[observed.will_loop], TENANT, CLIENT_ID, observed.will_id);
+        ck_assert(a.attached.has_wills == (i == 1));
+        if (i == 1)
+            assert_wait_ends_with_the_will();
     }
 }
 END_TEST
