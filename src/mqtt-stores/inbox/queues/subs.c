@@ -13,6 +13,7 @@
 struct inbox_subs_index {
     struct map offsets; /* by filter: its offset in s->queues.subs, plus one */
     uint32_t removed_bytes;
+    uint32_t allocated_bytes; /* of s->queues.subs; 0: unknown */
 };
 
 struct filter_key {
@@ -79,7 +80,7 @@ static void compact(const struct inbox_session *s)
     }
     must(to == s->queues.subs_len);
     map_deinit(&index->offsets);
-    *index = (struct inbox_subs_index){fresh, 0};
+    *index = (struct inbox_subs_index){.offsets = fresh};
 }
 
 struct str inbox_subs_encoded(const struct inbox_session *s)
@@ -160,6 +161,18 @@ void inbox_subs_free(struct inbox_session *s)
     s->queues.subs = mem_free(s->queues.subs);
 }
 
+/* Most sessions have a few filters, and get no spare bytes. One with thousands would be copied for each. */
+static void reserve(struct inbox_session *s, size_t bytes)
+{
+    struct inbox_subs_index *index = s->queues.subs_index;
+    if (index == NULL) {
+        s->queues.subs = mem_resize(s->queues.subs, bytes);
+    } else if (bytes > index->allocated_bytes) {
+        index->allocated_bytes = (uint32_t)(bytes + bytes / 8);
+        s->queues.subs = mem_resize(s->queues.subs, index->allocated_bytes);
+    }
+}
+
 void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
 {
     struct buf b = {0};
@@ -167,7 +180,7 @@ void inbox_subs_add(struct inbox_session *s, const struct inbox_sub *sub)
     inbox_sub_put(&b, sub);
     if (s->queues.subs_index != NULL)
         map_put(&s->queues.subs_index->offsets, hash_str(sub->filter, 0), item_of_offset(end));
-    s->queues.subs = mem_resize(s->queues.subs, end + b.n);
+    reserve(s, end + b.n);
     memcpy(s->queues.subs + end, b.p, b.n);
     s->queues.subs_len += (uint32_t)b.n;
     s->sub_count++;
