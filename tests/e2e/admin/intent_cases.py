@@ -1,5 +1,6 @@
 """A command does what its words say: tenants, names, secrets and sizes.  SPDX-License-Identifier: Apache-2.0"""
 import base64
+import functools
 import http.client
 import json
 import os
@@ -223,9 +224,12 @@ def test_oversized_files_and_hashes_are_refused(w):
     n = queue_node(w)
     with open(path := n.file("large", ""), "w") as f:
         f.truncate(2 << 30)
-    for words, why in ((("import", path), "larger than 1 GiB"), (("user", "convert", path), "larger than 1 GiB"), (("import", "/dev/zero"), "memory")):
-        r = subprocess.run([ctl_path(w), *words], capture_output=True, text=True, check=False,
-                           preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_AS, (256 << 20,) * 2))
+    too_large = "larger than 1 GiB"
+    limit, endless = functools.partial(resource.setrlimit, resource.RLIMIT_AS, (256 << 20,) * 2), "memory"
+    if "/san-" in w.args.broker:  # a sanitizer reserves terabytes of addresses
+        limit, endless = None, too_large
+    for words, why in ((("import", path), too_large), (("user", "convert", path), too_large), (("import", "/dev/zero"), endless)):
+        r = subprocess.run([ctl_path(w), *words], capture_output=True, text=True, check=False, preexec_fn=limit)
         assert r.returncode == 1 and why in r.stderr, r
 
     checked_output(import_of(w, n, [user("usual", password=ARGON2 % (256 << 10, 3))]))

@@ -301,8 +301,12 @@ def test_foreign_data_directory_is_refused(w):
 
 def verify(w, path):
     """The result of bilrostd --verify for a stopped node; bilrostctl must agree."""
+    env = dict(os.environ)
+    if os.path.exists(path) and os.stat(path).st_uid != os.geteuid():  # LeakSanitizer cannot look at a process that has become the owner
+        env["LSAN_OPTIONS"] = "detect_leaks=0"
+
     def run_command(*argv):
-        r = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE, check=False)
+        r = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE, check=False, env=env)
         return r.returncode, r.stdout + r.stderr
     answer = run_command(w.args.broker, "--verify-data", path)
     assert run_command(os.path.join(os.path.dirname(w.args.broker), "bilrostctl"), "store", "verify", path) == answer
