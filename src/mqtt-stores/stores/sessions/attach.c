@@ -117,10 +117,16 @@ static void update_live_session(struct attach *attach, struct stores_attached *r
     }
     live->incarnation = result->incarnation;
     live->attach_seq = result->attach_seq;
-    if (live->missed_next_seq > result->next_seq)
+
+    /* After Clean Start, a late push for the former session must not count: the reader would find no
+     * messages below its number, and skip the new ones that get these numbers. */
+    bool has_missed_own = live->missed_incarnation == result->incarnation;
+    if (has_missed_own && live->missed_next_seq > result->next_seq)
         result->next_seq = live->missed_next_seq;
-    /* another owner may have attached in the meantime, which this node was not told */
-    if (attach->poll_delay != 0)
+
+    /* That push may have hidden one for this session. Or another owner has attached in the meantime,
+     * which this node was not told. */
+    if ((live->missed_incarnation != 0 && !has_missed_own) || attach->poll_delay != 0)
         stores_verify_one(c, live);
 }
 
@@ -429,7 +435,7 @@ void stores_attach(struct stores_client *c, const struct stores_attach *a, store
     inbox_key(&attach->op.key, a->tenant, a->client);
     struct stores_live_session *live = stores_live_session_ensure(c, a->tenant, a->client);
     live->conn_id = a->conn_id;
-    live->incarnation = live->attach_seq = live->missed_next_seq = 0;
+    live->incarnation = live->attach_seq = live->missed_incarnation = 0;
     live->is_abandoned = false;
     c->scratch.n = 0;
     if (a->will != NULL) {

@@ -14,8 +14,9 @@ struct stores_live_session {
     struct str tenant, client;
     uint64_t conn_id;
     uint64_t incarnation, attach_seq; /* 0: being attached */
-    /* the seq after the last message that was pushed or announced during the attach */
-    uint64_t missed_next_seq;
+    /* The session of the last push or announcement during the attach, and the seq after its messages.
+     * It may be a former session of the client. Incarnation 0: nothing has come. */
+    uint64_t missed_incarnation, missed_next_seq;
     uint64_t pushed_hlc;     /* the latest log entry that has pushed a message */
     struct buf deferred;     /* QoS 0 messages that were pushed during the attach (push.c) */
     uint32_t dropped_count;  /* those that found no room there */

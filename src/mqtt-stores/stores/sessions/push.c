@@ -221,6 +221,14 @@ static void defer_push(struct stores_client *c, struct stores_live_session *live
     c->deferred_bytes += live->deferred.n - bytes_before;
 }
 
+/* The attach has not told yet which session the connection gets. Each session has its own numbers. */
+static void note_missed(struct stores_live_session *live, uint64_t incarnation, uint64_t next_seq)
+{
+    if (incarnation != live->missed_incarnation || next_seq > live->missed_next_seq)
+        live->missed_next_seq = next_seq;
+    live->missed_incarnation = incarnation;
+}
+
 /* The last pushes of a leader and the first ones of its successor take different ways. Tells
  * whether this push, of a log entry with the time `hlc` (0: unknown), came after a later one, and
  * records the latest time. */
@@ -259,8 +267,8 @@ static void deliver_push(struct stores_client *c, struct str tenant, struct str 
         if (live->incarnation == 0) { /* being attached: it will fetch messages of QoS 1 and 2 */
             if (push.qos == 0)
                 defer_push(c, live, message, str_view(pushes.p, pushes.n - rest.n));
-            else if (push.seq >= live->missed_next_seq)
-                live->missed_next_seq = push.seq + 1;
+            else
+                note_missed(live, push.incarnation, push.seq + 1);
             continue;
         }
         if (live->incarnation != push.incarnation || live->attach_seq != push.attach_seq)
@@ -326,7 +334,7 @@ void stores_push_receive(struct stores_client *c, struct str effect)
         return;
     if (e.kind == INBOX_EFFECT_MORE) {
         if (live->incarnation == 0)
-            live->missed_next_seq = e.next > live->missed_next_seq ? e.next : live->missed_next_seq;
+            note_missed(live, e.incarnation, e.next);
         else if (live->incarnation == e.incarnation && live->attach_seq == e.attach_seq)
             host->backlog(host->arg, c->loop, live->conn_id, e.next);
     } else if (e.kind == INBOX_EFFECT_TAKEN && live->incarnation == e.incarnation &&

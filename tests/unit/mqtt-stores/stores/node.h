@@ -165,6 +165,51 @@ static inline void answer_done(void *arg, enum outcome outcome)
 #define TENANT STR("acme")
 #define CLIENT_ID STR("sensor")
 
+static inline void on_attached(void *arg, const struct stores_attached *r)
+{
+    struct answer *a = arg;
+    a->attached = *r;
+    answer_done(a, r->outcome);
+}
+
+static inline void on_inserted(void *arg, const struct stores_inserted *r)
+{
+    struct answer *a = arg;
+    a->inserted = *r;
+    answer_done(a, r->outcome);
+}
+
+static inline struct stores_session attach_at(struct stores_client *c, uint64_t conn_id,
+                                              bool is_clean, struct answer *a)
+{
+    struct stores_attach at = {.tenant = TENANT,
+                               .client = CLIENT_ID,
+                               .conn_id = conn_id,
+                               .is_clean = is_clean,
+                               .expiry_sec = 100,
+                               .receive_max = 10,
+                               .queue_len_max = 100};
+    CALL_AND_WAIT(*a, stores_attach(c, &at, on_attached, a));
+    ck_assert_int_eq(a->outcome, OUTCOME_OK);
+    return (struct stores_session){TENANT, CLIENT_ID, a->attached.incarnation,
+                                   a->attached.attach_seq};
+}
+
+static inline struct stores_session attach(uint64_t conn_id, bool is_clean, struct answer *a)
+{
+    return attach_at(client[1], conn_id, is_clean, a);
+}
+
+static inline void insert(const struct stores_session *s, struct str payload, struct answer *a)
+{
+    struct codec_msg m = {.topic = STR("a/b"), .payload = payload, .qos = 1};
+    struct stores_receiver r = {
+        .client = CLIENT_ID, .incarnation = s->incarnation, .qos = 1, .options = 1};
+    CALL_AND_WAIT(*a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, &r, 1,
+                                    on_inserted, a));
+    ck_assert_int_eq(a->outcome, OUTCOME_OK);
+}
+
 static inline void on_retained_page(void *arg, const struct stores_retained *r)
 {
     struct answer *a = arg;
@@ -196,5 +241,6 @@ static inline size_t match_count(struct str topic)
     return n;
 }
 
+TCase *test_case_pushes(void);
 TCase *test_case_retained(void);
 TCase *test_case_routes(void);

@@ -6,26 +6,11 @@
 #include "kv/replica/replica_priv.h"
 #include "kv_client/client_priv.h"
 #include "lib/steady_clock.h"
-#include "stores/sessions/live_priv.h"
 #include "stores/upkeep/orphan_priv.h"
 #include "unit/clustering/directory/register.h"
 #include "unit/mqtt-stores/stores/node.h"
 
 /* ---- sessions -------------------------------------------------------------------------------- */
-
-static void on_attached(void *arg, const struct stores_attached *r)
-{
-    struct answer *a = arg;
-    a->attached = *r;
-    answer_done(a, r->outcome);
-}
-
-static void on_inserted(void *arg, const struct stores_inserted *r)
-{
-    struct answer *a = arg;
-    a->inserted = *r;
-    answer_done(a, r->outcome);
-}
 
 static void on_fetched(void *arg, const struct stores_fetched *f)
 {
@@ -44,27 +29,6 @@ static void wait_usec(usec_t usec)
         net_loop_turn(loop[0], USEC_MSEC);
 }
 
-static struct stores_session attach_at(struct stores_client *c, uint64_t conn_id, bool is_clean,
-                                       struct answer *a)
-{
-    struct stores_attach at = {.tenant = TENANT,
-                               .client = CLIENT_ID,
-                               .conn_id = conn_id,
-                               .is_clean = is_clean,
-                               .expiry_sec = 100,
-                               .receive_max = 10,
-                               .queue_len_max = 100};
-    CALL_AND_WAIT(*a, stores_attach(c, &at, on_attached, a));
-    ck_assert_int_eq(a->outcome, OUTCOME_OK);
-    return (struct stores_session){TENANT, CLIENT_ID, a->attached.incarnation,
-                                   a->attached.attach_seq};
-}
-
-static struct stores_session attach(uint64_t conn_id, bool is_clean, struct answer *a)
-{
-    return attach_at(client[1], conn_id, is_clean, a);
-}
-
 static void subscribe(const struct stores_session *s, enum outcome want)
 {
     struct answer a;
@@ -72,16 +36,6 @@ static void subscribe(const struct stores_session *s, enum outcome want)
     ck_assert_int_eq(codec_topic_filter_parse(STR("a/#"), NULL, &sub.filter), 0);
     CALL_AND_WAIT(a, stores_sub(client[1], s, &sub, answer_done, &a));
     ck_assert_int_eq(a.outcome, want);
-}
-
-static void insert(const struct stores_session *s, struct str payload, struct answer *a)
-{
-    struct codec_msg m = {.topic = STR("a/b"), .payload = payload, .qos = 1};
-    struct stores_receiver r = {
-        .client = CLIENT_ID, .incarnation = s->incarnation, .qos = 1, .options = 1};
-    CALL_AND_WAIT(*a, stores_insert(client[0], TENANT, &m, &(struct stores_origin){0}, &r, 1,
-                                    on_inserted, a));
-    ck_assert_int_eq(a->outcome, OUTCOME_OK);
 }
 
 START_TEST(session_keeps_its_messages)
@@ -134,31 +88,6 @@ START_TEST(session_keeps_its_messages)
     while (match_count(STR("a/b/c")) > 0 && net_clock_now() < end)
         turn();
     ck_assert_uint_eq(match_count(STR("a/b/c")), 0); /* its routes were removed with it */
-}
-END_TEST
-
-/* As if a new leader had already pushed a later message: only the stored one is still delivered. */
-START_TEST(overtaken_push_of_qos_0_is_dropped)
-{
-    struct answer a;
-    struct stores_session s = attach(1, false, &a);
-    struct codec_msg m = {.topic = STR("a/b"), .payload = STR("qos 0")};
-    struct stores_receiver r = {.client = CLIENT_ID, .incarnation = s.incarnation};
-    struct stores_live_session *live = stores_live_session_find(client[1], TENANT, CLIENT_ID);
-    struct stores_origin origin = {0};
-    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &origin, &r, 1, on_inserted, &a));
-    turn();
-    turn();
-    ck_assert_uint_eq(observed.deliveries, 1);
-    ck_assert_uint_ne(live->pushed_hlc, 0);
-
-    live->pushed_hlc = UINT64_MAX;
-    CALL_AND_WAIT(a, stores_insert(client[0], TENANT, &m, &origin, &r, 1, on_inserted, &a));
-    insert(&s, STR("stored"), &a);
-    turn();
-    turn();
-    ck_assert_uint_eq(observed.deliveries, 2);
-    ck_assert_str_eq(observed.payload[1], "stored");
 }
 END_TEST
 
@@ -786,7 +715,6 @@ Suite *unit_suites(int i)
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, session_keeps_its_messages);
-    tcase_add_test(t, overtaken_push_of_qos_0_is_dropped);
     tcase_add_test(t, attach_succeeds_with_a_stored_token_of_the_future);
     tcase_add_test(t, attach_succeeds_long_after_its_claim);
     tcase_add_test(t, late_attach_of_an_older_connection_fails);
@@ -807,6 +735,7 @@ Suite *unit_suites(int i)
     tcase_add_test(t, session_stays_attached_when_its_node_is_just_back);
     suite_add_tcase(s, t);
     suite_add_tcase(s, test_case_routes());
+    suite_add_tcase(s, test_case_pushes());
     suite_add_tcase(s, test_case_retained());
     return s;
 }
