@@ -198,8 +198,8 @@ struct kv_client *kv_client_get(struct kv_store *s, unsigned loop);
 
 /* Tells how current the local machines of a store with has_safe_time are. Together they hold the
  * whole key space and everything that was committed before the returned time (net_loop_now of this
- * node). 0: some ranges are not here, or no leader has answered yet. Call it from any loop, after
- * reading a machine: then the check also covers a machine that was replaced during the read. While
+ * node). 0: some ranges are not here, or no leader has answered yet. Call it from any loop, before
+ * and after reading a machine, which may catch up or be replaced during the read. While
  * this function is not called, kv asks the leaders less often, and the time may be a quarter of a
  * second older. See the Raft thesis, section 6.4. */
 usec_t kv_safe_time_get(const struct kv_store *s);

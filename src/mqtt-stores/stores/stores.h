@@ -192,8 +192,8 @@ enum stores_index_state {
     STORES_INDEX_BEHIND,  /* was complete, but no leader could be asked for changes since then */
     STORES_INDEX_PARTIAL, /* lacks ranges of the table: they are loading, or belong to other nodes */
 };
-/* Tells whether a match can be relied on. Call it after the match, so that a change during the
- * match is noticed. */
+/* Tells whether a match can be relied on. Another thread writes the index: it may catch up after a
+ * match, and may lose a range after this call. */
 enum stores_index_state stores_index_state_get(const struct stores_client *c);
 
 /* Asks the leaders which routes match this topic, for a node whose index is STORES_INDEX_PARTIAL.

@@ -115,8 +115,20 @@ static enum hold_verdict hold_decide(const struct broker_loop *l, const struct b
     return w->msg->qos > 0 ? HOLD_REFUSE : HOLD_USE_LOCAL_INDEX;
 }
 
+/* The receivers of a message that goes on. NULL: `verdict` refuses or drops it. */
+static const struct broker_targets *hold_match(struct broker_waiting *w, enum hold_verdict verdict)
+{
+    if (verdict == HOLD_REFUSE || verdict == HOLD_DROP)
+        return NULL;
+
+    struct broker_publishing p = broker_publishing_resume(w);
+    p.lookup = verdict == HOLD_USE_LOOKUP ? w->held.lookup : NULL;
+    return broker_publishing_targets(&p);
+}
+
 /* Continues or refuses a publish that has left the list, as `verdict` says. */
-static void hold_end(struct broker_waiting *w, enum hold_verdict verdict)
+static void hold_end(struct broker_waiting *w, enum hold_verdict verdict,
+                     const struct broker_targets *targets)
 {
     struct broker_publishing p = broker_publishing_resume(w);
     struct broker_lookup *lookup = w->held.lookup;
@@ -127,7 +139,7 @@ static void hold_end(struct broker_waiting *w, enum hold_verdict verdict)
     if (verdict == HOLD_REFUSE || verdict == HOLD_DROP)
         p.result = verdict == HOLD_DROP ? BROKER_E_DISCARDED : BROKER_E_UNAVAILABLE;
     else
-        broker_publishing_fan_out(&p, broker_publishing_targets(&p));
+        broker_publishing_fan_out(&p, targets);
     broker_publishing_end(&p);
     broker_lookup_unref(lookup);
 }
@@ -146,7 +158,7 @@ void broker_held_publish_refuse(struct broker_conn *c)
         list_push_back(&refused, it);
     }
     for (struct list *x; (x = list_pop_front(&refused));)
-        hold_end(container_of(x, struct broker_waiting, link), HOLD_REFUSE);
+        hold_end(container_of(x, struct broker_waiting, link), HOLD_REFUSE, NULL);
 }
 
 /* Starts lookups for messages that came before the index lost a range. */
@@ -211,8 +223,13 @@ static void retry(struct broker_loop *l)
     usec_t now = broker_loop_now(l);
     enum hold_verdict verdict;
     for (struct broker_waiting *w; (w = next_decided(l, index, &verdict)) != NULL;) {
+        const struct broker_targets *targets = hold_match(w, verdict);
+        bool needs_complete_index = verdict == HOLD_USE_LOCAL_INDEX && w->msg->qos > 0;
+        if (needs_complete_index && stores_index_state_get(l->stores) != STORES_INDEX_CURRENT)
+            break; /* a snapshot has replaced a replica since the state was read */
+
         list_del(&w->link);
-        hold_end(w, verdict);
+        hold_end(w, verdict, targets);
     }
     if (!list_empty(&l->publish.held.waiting))
         net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));

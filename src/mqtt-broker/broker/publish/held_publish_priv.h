@@ -5,8 +5,7 @@
 
 #include "broker/publish/publishing_priv.h"
 
-/* Tells whether the message must wait. Call it after the match: if the index is current now, it was
- * complete during the match. */
+/* Tells whether the message must wait. */
 bool broker_held_publish_check_must_hold(const struct broker_publishing *p);
 
 /* Holds the message. Its delivery continues later. */

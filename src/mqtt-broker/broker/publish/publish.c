@@ -489,12 +489,16 @@ const struct broker_targets *broker_publishing_targets(const struct broker_publi
                : broker_targets_match(p->loop, p->tenant, p->msg->topic);
 }
 
-/* Matches before it checks the state of the index. A current index was then complete during the
- * match. */
+/* The index was complete during the match only if it is current both before and after it. */
 void broker_publishing_match(struct broker_publishing *p)
 {
+    if (broker_held_publish_check_must_hold(p)) {
+        broker_held_publish_put(p);
+        return;
+    }
+
     const struct broker_targets *t = broker_targets_match(p->loop, p->tenant, p->msg->topic);
-    if (broker_held_publish_check_must_hold(p))
+    if (p->msg->qos > 0 && broker_held_publish_check_must_hold(p))
         broker_held_publish_put(p);
     else
         broker_publishing_fan_out(p, t);

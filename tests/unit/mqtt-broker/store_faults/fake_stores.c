@@ -27,7 +27,8 @@ struct stores {
     bool is_held[FAKE_STORES_OP_COUNT];
     struct list held; /* held operations (struct call) */
     enum stores_index_state index_state;
-    struct buf inserted; /* the first payload byte of each inserted message */
+    const char *late_filter; /* of fake_stores_catch_up */
+    struct buf inserted;     /* the first payload byte of each inserted message */
     bool is_stopped, is_usage_held;
     const struct stores_delivery *queued; /* in the inbox of the session; NULL: none */
     bool has_finished_job;
@@ -242,6 +243,18 @@ void fake_stores_set_index_state(struct stores *s, enum stores_index_state state
     s->index_state = state;
 }
 
+static bool is_current_once; /* outside the stores, which the reader of the state may not change */
+
+void fake_stores_be_current_once(void)
+{
+    is_current_once = true;
+}
+
+void fake_stores_catch_up(struct stores *s, const char *filter)
+{
+    s->late_filter = filter;
+}
+
 struct str fake_stores_inserted(const struct stores *s)
 {
     return buf_str(&s->inserted);
@@ -327,7 +340,14 @@ bool stores_are_all_led(const struct stores_client *c)
 
 enum stores_index_state stores_index_state_get(const struct stores_client *c)
 {
-    return c->stores.index_state;
+    const struct stores *s = &c->stores;
+    if (is_current_once) {
+        is_current_once = false;
+        return STORES_INDEX_CURRENT;
+    }
+    if (s->late_filter && !dist_index_find(s->index, STR("default"), str_of(s->late_filter)))
+        index_add(s->index, s->owner, "default", s->late_filter);
+    return s->index_state;
 }
 
 void stores_match(struct stores_client *c, struct str tenant, struct str topic,

@@ -50,6 +50,12 @@ unsigned fake_stores_held_count(const struct stores *s);
 /* Sets the result of stores_index_state_get. Without the index, the topic L counts as large. */
 void fake_stores_set_index_state(struct stores *s, enum stores_index_state state);
 
+/* The index is current when its state is read next, and loses a range right after that. */
+void fake_stores_be_current_once(void);
+
+/* The index gets a subscriber of the default tenant at the moment when its state is read next. */
+void fake_stores_catch_up(struct stores *s, const char *filter);
+
 /* The first byte of each stored message, in order. */
 struct str fake_stores_inserted(const struct stores *s);
 

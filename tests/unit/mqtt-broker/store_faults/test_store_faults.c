@@ -546,6 +546,33 @@ START_TEST(will_that_another_node_published_is_dropped)
 }
 END_TEST
 
+/* Another thread writes the index. A match from before it became current would lack the subscriber. */
+START_TEST(message_is_matched_after_the_index_has_caught_up)
+{
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    fake_stores_catch_up(stores, "t");
+    SEND("\x32\x07\0\1t\0\1\0c");
+    ck_assert_uint_eq(receive_packet(4).n, 2);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("c")));
+}
+END_TEST
+
+/* A snapshot replaces a replica while the held messages go on. Only the peer knows the subscriber. */
+START_TEST(held_message_waits_if_the_index_loses_a_range)
+{
+    fake_stores_set_index_state(stores, STORES_INDEX_PARTIAL);
+    fake_stores_hold(stores, FAKE_STORES_MATCH);
+    ck_assert_uint_eq(CONNECT_CLEAN(), 0);
+    SEND("\x32\x07\0\1t\0\1\0c");
+    TURN_UNTIL(fake_stores_held_count(stores) == 1);
+
+    fake_stores_be_current_once();
+    ck_assert(fake_stores_complete_last(stores));
+    ck_assert_uint_eq(receive_packet(4).n, 2);
+    ck_assert(str_eq(fake_stores_inserted(stores), STR("c")));
+}
+END_TEST
+
 /* Another node became the leader and publishes the will again. The client must wait for that. */
 START_TEST(former_leader_does_not_report_its_will)
 {
@@ -622,6 +649,8 @@ Suite *unit_suites(int i)
     tcase_add_test(t, publish_fails_when_no_peer_answers);
     tcase_add_test(t, failed_will_is_published_again);
     tcase_add_test(t, will_that_another_node_published_is_dropped);
+    tcase_add_test(t, message_is_matched_after_the_index_has_caught_up);
+    tcase_add_test(t, held_message_waits_if_the_index_loses_a_range);
     suite_add_tcase(s, t);
     t = tcase_create("sys topics");
     tcase_set_timeout(t, 120);
