@@ -129,6 +129,8 @@ state_of() { members | awk -v u="$1" '$1 == u {print $4}'; }
 # Makes the cluster forget a node, so that its replicas are replaced at once. An isolated node counts as alive for some more seconds.
 forget_member() { # UUID
     local end=$((SECONDS + 60)) why=''
+    # After a restart of all nodes it is no member any more, but may still have replicas.
+    [ -n "$(state_of "$1")" ] || ctl cluster forget "$1" >/dev/null 2>&1 || true
     while [ -n "$(state_of "$1")" ]; do
         why=$(ctl cluster forget "$1" 2>&1) && return
         [ "$SECONDS" -lt "$end" ] || fail 75 "$1 could not be forgotten (${why#bilrostctl: }): run the command again"

@@ -94,14 +94,23 @@ void cluster_replaced_put(struct cluster_view *s, const struct uuid *node, bool 
         cluster_row_del(s, CLUSTER_SPACE_SETTING, k);
 }
 
-bool cluster_replaced_next(const struct cluster_view *s, size_t *at, struct uuid *out_node)
+static bool is_row_of(const struct cluster_row *row, struct str prefix, struct uuid *out_node)
 {
-    const struct str prefix = STR(LOST);
+    return str_has_prefix(row->key, prefix) &&
+           uuid_parse(str_view(row->key.p + prefix.n, row->key.n - prefix.n), out_node);
+}
+
+bool cluster_gone_next(const struct cluster_view *s, size_t *at, struct uuid *out_node)
+{
     const struct cluster_row *row;
-    while ((row = cluster_row_next(s, CLUSTER_SPACE_SETTING, prefix, at)))
-        if (str_eq(row->value, REPLACED) &&
-            uuid_parse(str_view(row->key.p + prefix.n, row->key.n - prefix.n), out_node))
+    while ((row = cluster_row_next(s, CLUSTER_SPACE_SETTING, STR(""), at))) {
+        if (is_row_of(row, STR(DRAIN), out_node) &&
+            cluster_admin_state_get(s, out_node) == CLUSTER_ADMIN_REMOVE)
             return true;
+        if (is_row_of(row, STR(LOST), out_node) && str_eq(row->value, REPLACED) &&
+            cluster_admin_state_get(s, out_node) != CLUSTER_ADMIN_REMOVE)
+            return true;
+    }
     return false;
 }
 

@@ -33,8 +33,8 @@ void cluster_lost_put(struct cluster_view *s, const struct cluster_member *m);
 /* Another node has taken the place of this one, which need not be a member.  It counts as lost
  * whenever it is not live. */
 void cluster_replaced_put(struct cluster_view *s, const struct uuid *node, bool is_replaced);
-/* Returns the next of these nodes; *at begins with 0. */
-bool cluster_replaced_next(const struct cluster_view *s, size_t *at, struct uuid *out_node);
+/* Returns each node that is replaced or removed, once; *at begins with 0. */
+bool cluster_gone_next(const struct cluster_view *s, size_t *at, struct uuid *out_node);
 
 /* A revoked node: its certificate is no longer accepted, no links to or from it are opened, and
  * open ones end.  Its gossip is accepted until the cluster keys are changed. */

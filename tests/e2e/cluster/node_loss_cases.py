@@ -62,6 +62,27 @@ def test_forgotten_node_is_replaced_within_a_minute(w):
 
 
 @slow("takes about 20 s")
+def test_node_is_forgotten_after_a_restart_of_all_nodes(w):
+    """Gossip no longer knows the lost node then, but it is still a voter."""
+    nodes, ports = cluster_with_api(w, 3)
+    retry(lambda: voters(ports[0]), within=2 * DEADLINE)
+    lost = api_get(ports[2], "/cluster")["local"]
+    for n in nodes:
+        n.kill()
+    shutil.rmtree(os.path.join(nodes[2].dir, "data"))
+    for n in nodes:
+        n.start()
+    for n in nodes:
+        n.wait_ready()
+    assert lost not in [m["id"] for m in api_get(ports[0], "/cluster")["nodes"]]
+
+    stranger = "11111111-1111-4111-8111-111111111111"
+    assert_equal(api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=stranger)[0], 404)
+    assert_equal(api_request(ports[0], "DELETE", "/cluster", token=ADMIN, node_id=lost), (200, "OK"))
+    retry(lambda: assert_replaced(ports[0], lost), within=MINUTE)
+
+
+@slow("takes about 20 s")
 def test_range_that_cannot_be_split_delays_no_repair(w):
     """One session makes its range too large. The event loop that leads it must also repair ranges of other stores."""
     def prepare(n):

@@ -32,10 +32,10 @@ static void add_nodes(struct kv_loop *l, struct kv_balance_view *v)
 }
 
 /* Gossip forgets a lost node when all nodes restart, but its replicas need no grace period. */
-static void add_replaced_nodes(struct kv_loop *l, struct kv_balance_view *v)
+static void add_gone_nodes(struct kv_loop *l, struct kv_balance_view *v)
 {
     struct uuid node;
-    for (size_t at = 0; cluster_replaced_next(l->cluster_view, &at, &node);) {
+    for (size_t at = 0; cluster_gone_next(l->cluster_view, &at, &node);) {
         if (cluster_member_find(l->cluster_view, &node))
             continue;
         v->node = mem_grow(v->node, &v->node_cap, v->node_count + 1, sizeof *v->node);
@@ -159,7 +159,7 @@ static void view_complete(struct kv_balance_view *v, struct kv_home *h)
     add_gossiped(l, h->store, v, true);
     add_local(l, h->store, v, false);
     add_nodes(l, v);
-    add_replaced_nodes(l, v);
+    add_gone_nodes(l, v);
     add_earlier_stores(l, h->store, v);
     v->view = (struct balance_view){
         .self = l->kv->conf.node,

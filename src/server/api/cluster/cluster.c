@@ -112,26 +112,6 @@ void api_cluster(struct api_request *req)
     api_reply_json(req, &b);
 }
 
-void api_cluster_forget(struct api_request *req)
-{
-    struct uuid node;
-    if (!api_require_cluster(req) || !api_param_node(req, "node_id", &node))
-        return;
-    struct cluster_view *view = req->api->conf.cluster_view;
-    if (cluster_member_find(view, &node)) {
-        if (cluster_member_forget(view, &node))
-            api_reply_text(req, 200, "OK");
-        else
-            api_reply_text(req, 409, "this member is alive: stop it first, or use drain remove");
-    } else if (!uuid_is_zero(&node) && uuid_eq(&node, &req->api->conf.data_format->awaited_node)) {
-        /* It holds replicas, but gossip has forgotten it in a restart of all nodes. */
-        cluster_admin_state_put(view, &node, CLUSTER_ADMIN_REMOVE);
-        api_reply_text(req, 200, "OK");
-    } else {
-        api_reply_text(req, 404, "no such member");
-    }
-}
-
 /* Revokes a certificate or accepts it again.  The node need not be a known member. */
 static void set_revoked(struct api_request *req, bool is_revoked)
 {
