@@ -50,18 +50,15 @@ def test_ticks_false_gives_each_message_its_entries(w):
     assert metric(WRITTEN) - written >= 20 * 4096
 
 
-def entries_for_100_messages(n, metric, topic="t", topic_filter=None):
-    reader, publisher = subscribed(n, topic_filter or topic, 1, "reader-" + topic, **PERSISTENT), connected(n)
+def test_acknowledgement_joins_the_next_message(w):
+    n, metric = metrics_node(w, "batch_delay_ms = 200;", data=True)
+    reader, publisher = subscribed(n, "t", 1, "reader", **PERSISTENT), connected(n)
     before = metric(ENTRIES)
     for _ in range(100):
-        publisher.publish(topic, "x", 1)
+        publisher.publish("t", "x", 1)
         reader.expect(PUBLISH)
         reader.nothing()  # the node has read the acknowledgement before the next message
-    return metric(ENTRIES) - before
-
-
-def test_acknowledgement_joins_the_next_message(w):
-    assert entries_for_100_messages(*metrics_node(w, "batch_delay_ms = 200;", data=True)) < 130
+    assert metric(ENTRIES) - before < 130
 
 
 def test_clients_that_wait_for_answers_are_not_delayed(w):
@@ -72,15 +69,26 @@ def test_clients_that_wait_for_answers_are_not_delayed(w):
         assert per_second > 50, scenario
 
 
+def assert_acknowledgements_do_not_wait(n, metric, topic, topic_filter):
+    """Each message follows the entry of the last acknowledgement, so that the two cannot share one. Waits would take 90 s."""
+    reader, publisher = subscribed(n, topic_filter, 1, "reader-" + topic, **PERSISTENT), connected(n)
+    before, end = metric(ENTRIES), time.monotonic() + DEADLINE
+    for number in range(1, 301):
+        publisher.publish(topic, "x", 1)
+        reader.expect(PUBLISH)
+        while metric(ENTRIES) < before + 2 * number:
+            assert time.monotonic() < end, topic_filter
+
+
 def test_acknowledgements_of_a_short_queue_do_not_wait(w):
     """They would keep room that the next burst needs."""
     n, metric = metrics_node(w, "batch_delay_ms = 200;", data=True)
     command(w, n, "queue", "add", "small", "named", "maxBytes=10MB")
-    assert entries_for_100_messages(n, metric, "named", "$queue/small") > 130
+    assert_acknowledgements_do_not_wait(n, metric, "named", "$queue/small")
     for number, limits in enumerate((("SessionInboxSize=10",), ("SessionInboxSize=0", "maxQueueBytes=10MB"))):
         command(w, n, "tenant", "set", "default", *limits)
-        assert entries_for_100_messages(n, metric, "own%d" % number) > 130, limits
-        assert entries_for_100_messages(n, metric, "shared%d" % number, "$share/g/shared%d" % number) > 130, limits
+        assert_acknowledgements_do_not_wait(n, metric, "own%d" % number, "own%d" % number)
+        assert_acknowledgements_do_not_wait(n, metric, "shared%d" % number, "$share/g/shared%d" % number)
 
 
 def test_worker_with_a_small_window_drains_a_backlog_without_waits(w):
