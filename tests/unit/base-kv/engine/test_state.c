@@ -313,19 +313,20 @@ static bool survives_power_loss(uint64_t seed, bool is_unordered, bool has_loose
 
 START_TEST(test_prefix)
 {
-    for (uint64_t seed = 1; seed <= 60; seed++)
+    for (uint64_t seed = 1; seed <= 180; seed++)
         ck_assert_msg(survives_power_loss(seed, false, seed % 2 == 1),
                       "seed %llu lost something in the middle", (unsigned long long)seed);
 }
 END_TEST
 
-/* LevelDB without our settings: the test above must be able to detect a missing batch. */
+/* LevelDB without our settings: the test above must be able to detect a missing batch. A hole needs
+ * a compaction that is still running, which an idle machine shows for about one seed in 40. */
 START_TEST(test_missing_batch_is_detected)
 {
-    int holes = 0;
-    for (uint64_t seed = 1; seed <= 60; seed++)
-        holes += !survives_power_loss(seed, true, false);
-    ck_assert_int_gt(holes, 0);
+    bool has_hole = false;
+    for (uint64_t seed = 1; seed <= 2000 && !has_hole; seed++)
+        has_hole = !survives_power_loss(seed, true, false);
+    ck_assert(has_hole);
 }
 END_TEST
 
