@@ -2,12 +2,13 @@
 SPDX-License-Identifier: Apache-2.0"""
 import os
 import signal
+import socket
 import threading
 import time
 
 from case_runner import has_speed_target, slow
 from clients import PERSISTENT, answers_ping, assert_delivered, connected, publish_acked, subscribed
-from clusters import wait_three_voters
+from clusters import pause, wait_three_voters
 from mqtt import CONNACK, DISCONNECT, PUBACK, Client, Closed, gather
 from names import topic, unique_name
 from ranges import session_leader
@@ -17,6 +18,8 @@ from waiting import RECOVERY_TIMEOUT, retry
 
 PAUSE_SECONDS = 14.0  # a node is stopped for so long that its clients have reconnected elsewhere, and the others have declared it dead
 ISOLATION_SECONDS = 4.0  # the kernel has ended the links of the node, but its publishes still wait
+HANG_SECONDS = 2.0  # the node notices that it has hung
+CLAIM_SECONDS = 0.3  # a node has read its waiting connections, and still waits for the registrars of their clients
 
 
 def is_open(c):
@@ -63,6 +66,41 @@ def test_resumed_node_closes_no_newer_connection(w):
     retry(lambda: publish_acked(connected(nodes[2]), t + "/end", "end"), within=RECOVERY_TIMEOUT)
     wills = [cid for at, cid in iter(watch.message, (t + "/end", "end")) if at == t + "/new"]
     assert not wills, "%d wills of living connections" % len(wills)
+
+
+@slow("takes about 10 s")
+def test_client_that_gives_up_just_after_a_hang_is_not_served(w):
+    """The connections are still open when the node continues and reads them. They end while it waits for the other nodes."""
+    nodes = w.cluster(3)
+    wait_three_voters(nodes)
+    devices = [topic("device") for _ in range(6)]
+    session = dict(clean=False, p=PERSISTENT["p"])
+
+    pause(nodes[:1])
+    try:
+        began, first = time.monotonic(), [Client(nodes[0].port, 5) for _ in devices]
+        for c, d in zip(first, devices):
+            c.connect(d, ok=False, will=(d, "first will", 1, True), **session)
+            c.publish(d, "first birth", 1, retain=True, wait=False)
+        for d in devices:
+            second = retry(lambda: connected(nodes[1], d, **session), within=RECOVERY_TIMEOUT)
+            assert second.publish(d, "second birth", 1, retain=True) < 0x80
+            second.disconnect()
+        time.sleep(max(0.0, began + HANG_SECONDS - time.monotonic()))
+
+        pause(nodes[1:])
+        nodes[0].process.send_signal(signal.SIGCONT)
+        time.sleep(CLAIM_SECONDS)
+        for c in first:
+            c.s.shutdown(socket.SHUT_WR)
+    finally:
+        for n in nodes:
+            n.process.send_signal(signal.SIGCONT)
+
+    assert 0 not in [c.closed() for c in first], "a client that had left got a CONNACK"
+    for d in devices:
+        reader = retry(lambda: subscribed(nodes[1], d, 1), within=RECOVERY_TIMEOUT)
+        assert reader.message() == (d, "second birth")
 
 
 def test_will_comes_before_messages_of_the_next_connection(w):

@@ -275,11 +275,14 @@ static bool will_authorize(struct broker_conn *c)
 
 /* Has the client closed the connection while it waited? It may have connected elsewhere since, and its
  * will and its messages would come late. A client that sends everything at once and leaves does not
- * wait so long. */
+ * wait so long. After a hang, its CONNECT may have waited unread for any time, so it can give up just
+ * after its claim has begun. */
 static bool has_given_up(const struct broker_conn *c)
 {
-    return net_clock_now() > usec_add(c->client.connecting->claimed_at, BROKER_GIVEN_UP_USEC) &&
-           net_stream_is_closed_by_peer(c->stream);
+    usec_t now = net_clock_now(), claimed_at = c->client.connecting->claimed_at;
+    bool is_claim_slow = claimed_at != 0 && now > usec_add(claimed_at, BROKER_GIVEN_UP_USEC);
+    bool has_hung = contact_detect_hang(broker_contact_get(c->loop), /*since=*/0, now);
+    return (is_claim_slow || has_hung) && net_stream_is_closed_by_peer(c->stream);
 }
 
 /* A connection that was closed before its claim may be older than one on a node that is absent. */
@@ -418,15 +421,11 @@ static void on_binding_checked(struct broker_conn *c, enum outcome outcome)
 /* Makes the checks that must precede the claim, which would end an older connection. */
 static void attach_begin(struct broker_conn *c)
 {
-    struct broker_loop *l = c->loop;
     if (!will_authorize(c)) {
         refuse_for_service_failure(c, broker_access_error_text(c));
         return;
     }
-    /* The client has given up while this process did not run, and may have connected elsewhere since.
-     * Its will and its messages would come late. */
-    if (contact_detect_hang(broker_contact_get(l), /*since=*/0, net_clock_now()) &&
-        net_stream_is_closed_by_peer(c->stream)) {
+    if (has_given_up(c)) {
         broker_login_refuse(c, SESSION_END_SERVER_BUSY, CODEC_MQTT_RC_SERVER_BUSY);
         return;
     }

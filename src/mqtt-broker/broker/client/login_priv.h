@@ -20,7 +20,7 @@ struct broker_connect_state {
     struct net_timer hash_timer; /* while the password waits for a worker thread */
     usec_t auth_began_at;
     usec_t auth_usec;  /* that the login has waited for this node */
-    usec_t claimed_at; /* when the claim began */
+    usec_t claimed_at; /* when the claim began; 0: not yet */
     bool was_closed;   /* the client had closed the connection by then */
     char assigned_id[40];
     char address[NET_ADDRESS_TEXT];
