@@ -12,7 +12,7 @@ from ctl import ctl, wait_for_status
 from deadlines import DEADLINE
 from disks import cluster_with_disks, delay_disk
 from prometheus import Prometheus
-from releases import PREVIOUS, ctl_of, old_cluster, release, restart_with
+from releases import FIFTH, ctl_of, old_cluster, release, restart_with
 from targets import Picky
 from waiting import assert_equal, retry, until
 
@@ -86,7 +86,7 @@ def test_only_the_sick_node_may_stop(w):
 @slow("runs 0.2.0")
 def test_older_node_is_understood(w):
     """The new package asks the old broker, and a new node reads the facts of old ones."""
-    (a, b, c), _ = old_cluster(w, commit=PREVIOUS)
+    (a, b, c), _ = old_cluster(w, commit=FIFTH)
     wait_may_stop(w, a)
     c.kill()
     wait_may_not_stop(w, a, " is dead")
@@ -99,7 +99,7 @@ def test_older_node_is_understood(w):
         n.reload()
     wait_alarms(a, "restart_pending")
     wait_for_status(w, a, r"(?s)(workers changes with the next restart.*){2}")
-    assert ctl_of(release(PREVIOUS), b, "status")[1].count("workers changes with the next restart") == 2
+    assert ctl_of(release(FIFTH), b, "status")[1].count("workers changes with the next restart") == 2
 
 
 @slow("waits for two deaths")

@@ -12,8 +12,9 @@ from waiting import assert_equal, retry
 
 FIRST, SECOND, THIRD = "6edf0a0", "54607200", "fecb4bd6"
 WITHOUT_HEALTH = "d685ea38"  # the last one that knows no sick nodes
-PREVIOUS = "84138b1c"  # 0.2.0
-FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4, PREVIOUS: 5}  # in the file FORMAT
+FIFTH = "84138b1c"  # 0.2.0
+PREVIOUS = "95729b4c"  # 0.3.0
+FORMAT_OF = {FIRST: 1, SECOND: 1, THIRD: 3, WITHOUT_HEALTH: 4, FIFTH: 5, PREVIOUS: 6}  # in the file FORMAT
 FORMAT = 6
 RELEASES = os.path.join(TOP, "build/releases")
 

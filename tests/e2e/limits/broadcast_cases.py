@@ -9,7 +9,7 @@ from mqtt import PUBLISH, PUBREC
 from nodes import rss
 from queues import publish_all, resume
 from ranges import roles
-from releases import PREVIOUS, old_cluster, restart_with, wait_switched
+from releases import FIFTH, old_cluster, restart_with, wait_switched
 from waiting import CLUSTER_TIMEOUT, assert_equal, expect, retry
 
 
@@ -121,7 +121,7 @@ def test_wills_for_a_fleet_are_not_repeated_while_they_wait(w):
 @slow("needs release 0.2.0")
 def test_broadcasts_continue_through_an_upgrade(w):
     """Queues of QoS 0 and 1 get messages from old, mixed and upgraded nodes."""
-    nodes, ports = old_cluster(w, commit=PREVIOUS)
+    nodes, ports = old_cluster(w, commit=FIFTH)
     names, bodies = store_fleet(nodes[0].port, "fleet"), []
     subscribed(nodes[0], "fleet", 0, "qos0", **PERSISTENT).disconnect(wait=True)
     wait_detached(ports[0], "qos0")

@@ -12,7 +12,7 @@ from disks import MIB, LongQueue, free_mib, leave_free, mount_disk
 from mqtt import PUBACK
 from queues import publish_all, resume
 from ranges import node_id, ranges_of
-from releases import PREVIOUS, ctl_of, install, release
+from releases import FIFTH, ctl_of, install, release
 from waiting import assert_equal, expect, retry
 
 QUOTA_EXCEEDED = 0x97
@@ -158,10 +158,10 @@ def test_disk_that_splits_have_filled_recovers_after_the_upgrade(w):
     def prepare(node):
         with_api(node)
         mount_disk(w, node, 800)
-        install(node, release(PREVIOUS))
+        install(node, release(FIFTH))
     n, = w.cluster(1, prepare=prepare)
     parts = publish_firmware(n, 100)
-    assert ctl_of(release(PREVIOUS), n, "balancer", *SMALL_RANGES)[0] == 0
+    assert ctl_of(release(FIFTH), n, "balancer", *SMALL_RANGES)[0] == 0
     retry(lambda: expect(free_mib(n) < 32), within=6 * DEADLINE)
 
     n.kill()

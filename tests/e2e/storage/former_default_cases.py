@@ -10,7 +10,7 @@ from mqtt import Client
 from names import unique_id
 from pictures import device, last_will, read_late_messages, stored, watch
 from ports import refuses_connections
-from releases import PREVIOUS, install, old_cluster, release, restart_with, wait_switched
+from releases import FIFTH, install, old_cluster, release, restart_with, wait_switched
 from waiting import RECOVERY_TIMEOUT, assert_equal, retry, until
 
 ADVICE = "tenant", "set", "default", "RefuseConnectWhenUnavailable=false", "PersistentTopicAlias=false"
@@ -22,7 +22,7 @@ def offers_aliases(n):
 
 @slow("old releases")
 def test_upgraded_cluster_keeps_former_defaults_until_they_are_turned_off(w):
-    nodes, ports = old_cluster(w, 4, PREVIOUS)
+    nodes, ports = old_cluster(w, 4, FIFTH)
     restart_with(nodes[0], w.args.broker)
     assert offers_aliases(nodes[0])
     for change in (ADVICE, ("queue", "add", "jobs", "a", "whenFull=wait"),
@@ -52,7 +52,7 @@ def test_upgraded_cluster_keeps_former_defaults_until_they_are_turned_off(w):
 def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
     old, new = w.node(data=True), queue_node(w, data=True)
     old.set_api('host = "";')
-    install(old, release(PREVIOUS))
+    install(old, release(FIFTH))
     old.start().wait_ready()
     for _ in range(2):
         for n in old, new:
@@ -70,7 +70,7 @@ def test_backup_of_an_upgraded_node_brings_its_former_defaults(w):
 @slow("old releases")
 def test_upgraded_cluster_discards_wills_at_a_stop_until_that_is_turned_off(w):
     """A node stops twice with a connected device: before and after the operator changes the setting."""
-    nodes, ports = old_cluster(w, 3, PREVIOUS)
+    nodes, ports = old_cluster(w, 3, FIFTH)
     for n in nodes:
         restart_with(n, w.args.broker)
     wait_switched(nodes, ports)
@@ -91,10 +91,10 @@ def test_upgraded_cluster_discards_wills_at_a_stop_until_that_is_turned_off(w):
 
 
 @slow("old releases")
-def test_wills_stored_by_the_previous_release_are_published_after_the_upgrade(w):
+def test_wills_stored_in_format_5_are_published_after_the_upgrade(w):
     """All nodes are killed and start with the new program. The store then has the wills of a clean and a persistent session,
     and one that waits for its delay."""
-    nodes, ports = old_cluster(w, 3, PREVIOUS)
+    nodes, ports = old_cluster(w, 3, FIFTH)
     clients = [device(nodes[0], "will/clean"), connected(nodes[1], "persistent", will=last_will("will/persistent"), **PERSISTENT)]
     assert clients[0].subscribe(("commands", 1)) == [1]
     connected(nodes[2], "delayed", will=last_will("will/delayed", 15), **PERSISTENT).disconnect(0x04, wait=True)

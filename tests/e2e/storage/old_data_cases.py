@@ -11,8 +11,8 @@ from clusters import STORES, wait_three_voters
 from ctl import checked_output, ctl
 from mqtt import PUBCOMP, PUBLISH, PUBREC, PUBREL
 from queues import numbers, publish_all, read_to_end, resume
-from releases import (FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster, release,
-                      restart_with, wait_switched)
+from releases import (FIFTH, FIRST, FORMAT, FORMAT_OF, PREVIOUS, SECOND, THIRD, WITHOUT_HEALTH, ctl_of, format_on_disk, install, old_cluster,
+                      release, restart_with, wait_switched)
 from waiting import assert_equal, retry
 
 SLOW = slow("old releases")
@@ -107,6 +107,10 @@ def test_old_data_directory_in_format_4(w):
     assert_directory_opens(w, WITHOUT_HEALTH)
 
 
+def test_old_data_directory_in_format_5(w):
+    assert_directory_opens(w, FIFTH)
+
+
 def test_old_data_directory_of_the_previous_release(w):
     assert_directory_opens(w, PREVIOUS)
 
@@ -140,7 +144,7 @@ def test_old_data_of_a_cluster_of_the_first_release(w):
 
 
 def test_old_data_in_a_backup_are_restored(w):
-    for commit in SECOND, THIRD, WITHOUT_HEALTH, PREVIOUS:
+    for commit in SECOND, THIRD, WITHOUT_HEALTH, FIFTH, PREVIOUS:
         old = old_node(w, commit)
         path = os.path.join(old.dir, "backup")
         with fill(old).s:

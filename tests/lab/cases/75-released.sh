@@ -1,7 +1,7 @@
 #!/bin/bash
-# a cluster of the previous release is upgraded under load, one host after the other; one host goes back; the data format switches
+# a cluster of an older release is upgraded under load, one host after the other; one host goes back; the data format switches
 if [ -z "$released" ]; then
-    echo "SKIP the previous release needs a clone with the whole history of git"
+    echo "SKIP the older release needs a clone with the whole history of git"
     return
 fi
 if [ "$kind" = deb ]; then
