@@ -55,3 +55,8 @@ usec_t net_clock_cpu(void)
 {
     return steady_read(CLOCK_PROCESS_CPUTIME_ID);
 }
+
+usec_t net_clock_coarse(void)
+{
+    return atomic_load_explicit(&steady_now, memory_order_relaxed);
+}

@@ -164,3 +164,8 @@ struct blob *blob_of(struct str bytes)
     must(blob->len == bytes.n);
     return blob;
 }
+
+size_t blob_share(const struct blob *blob)
+{
+    return blob->len / atomic_load_explicit(&blob->refs, memory_order_relaxed);
+}

@@ -30,3 +30,6 @@ struct str blob_str(const struct blob *blob);
 
 /* The inverse of blob_str. */
 struct blob *blob_of(struct str bytes);
+
+/* The length divided among all references: what one of them costs at this moment. */
+size_t blob_share(const struct blob *blob);

@@ -29,6 +29,25 @@ bool budget_has_spare(const struct budget *b, uint64_t n)
     return b == NULL || budget_used(b) + n <= budget_limit(b) / 8 * 5;
 }
 
+bool budget_has_spare_in_all(const struct budget *b, uint64_t n)
+{
+    for (; b != NULL; b = b->parent)
+        if (!budget_has_spare(b, n))
+            return false;
+    return true;
+}
+
+int budget_charge_fairly(struct budget *b, uint64_t n, uint64_t held)
+{
+    for (const struct budget *level = b; level != NULL; level = level->parent) {
+        uint64_t used = budget_used(level), limit = budget_limit(level);
+        if (used >= limit || held / BUDGET_SHARE_FACTOR + n > limit - used)
+            return BUDGET_E_FULL;
+        held = used;
+    }
+    return budget_charge(b, n);
+}
+
 /* Charges b and each of its parents. If one of them is full, undoes all these charges. */
 int budget_charge(struct budget *b, uint64_t n)
 {

@@ -29,6 +29,12 @@ void budget_init(struct budget *b, struct budget *parent, uint64_t limit);
 /* Charges n bytes to b and its parents.  Returns 0, or BUDGET_E_FULL without any charge. */
 must_use int budget_charge(struct budget *b, uint64_t n);
 
+/* Does the same for a user that holds `held` bytes of b already, but only while that user stays below
+ * BUDGET_SHARE_FACTOR times the free part of b, and b below as much of its parent.  So the largest user
+ * stops first, and the others go on in the rest: a single one stops at 94 %. */
+#define BUDGET_SHARE_FACTOR 16u
+must_use int budget_charge_fairly(struct budget *b, uint64_t n, uint64_t held);
+
 /* Charges n bytes that are already in use, even above the limit.  Later calls of budget_charge then
  * fail. */
 void budget_force_charge(struct budget *b, uint64_t n);
@@ -39,6 +45,8 @@ void budget_return(struct budget *b, uint64_t n);
 /* Tells whether n more bytes leave three eighths of the limit free, for work that cannot wait.  NULL
  * has no limit. */
 bool budget_has_spare(const struct budget *b, uint64_t n);
+/* Tells whether that holds for b and all its parents. */
+bool budget_has_spare_in_all(const struct budget *b, uint64_t n);
 
 static inline uint64_t budget_limit(const struct budget *b)
 {

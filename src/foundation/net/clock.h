@@ -17,3 +17,7 @@ usec_t net_clock_wall(void);
 
 /* Processor time that this process has used.  Any thread. */
 usec_t net_clock_cpu(void);
+
+/* A monotonic clock that advances in steps of some milliseconds, and is cheap enough to be read for
+ * each packet.  Any thread. */
+usec_t net_clock_coarse(void);

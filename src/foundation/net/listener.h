@@ -19,7 +19,7 @@ struct net_listener;
     "a PROXY header from an address that is not in proxyFrom of the listener"
 
 enum net_listener_refusal {
-    NET_LISTENER_FULL,         /* connection_count_max is reached */
+    NET_LISTENER_FULL,         /* connection_count_max is reached, or a stranger gives way */
     NET_LISTENER_NO_FILES,     /* fd_max is reached */
     NET_LISTENER_NOT_ACCEPTED, /* accept lacks a descriptor; the client, which is unknown, waits */
     /* The others have ended during the handshake of PROXY, TLS or WebSocket. */

@@ -67,6 +67,18 @@ usec_t net_loop_now(const struct net_loop *l);
  * on a lease, or grants one, uses this time.  The clock is read at most once for each input. */
 usec_t net_loop_input_now(struct net_loop *l);
 
+/* How long this turn has lasted, in steps of some milliseconds. */
+usec_t net_loop_turn_usec(const struct net_loop *l);
+
+/* All connections of a loop wait while a turn lasts.  So work that input can make large stops after this
+ * time, and continues in the next turn. */
+#define NET_LOOP_LONG_TURN_USEC (25 * USEC_MSEC)
+
+static inline bool net_loop_is_turn_long(const struct net_loop *l)
+{
+    return net_loop_turn_usec(l) >= NET_LOOP_LONG_TURN_USEC;
+}
+
 /* The time of the cluster since 1970.  Stored and replicated times, and times that are compared
  * with those of other nodes, use this clock.  It is net_loop_now plus an offset, so setting the
  * wall clock does not change it.  A new loop starts with the wall clock. */

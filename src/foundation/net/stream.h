@@ -15,6 +15,8 @@
  * net_stream_close and net_stream_abort. */
 #pragma once
 
+#include <errno.h>
+
 #include "base/budget.h"
 #include "base/rope.h"
 #include "net/address.h"
@@ -74,6 +76,9 @@ struct net_stream_limits {
     struct budget *budget;
     bool may_pace;          /* the input of a quiet stream may wait for a tick (net/pace.h) */
     bool queues_handshakes; /* thousands may come at once: TLS gets only a part of each turn */
+    /* An accepted stream is a *stranger* until net_stream_set_budget.  All strangers together may use an
+     * eighth of `budget`, which must not be NULL.  Beyond that, the large and old ones end. */
+    bool needs_login;
 };
 
 /* Sets the owner.  Called once, before the turn in which the stream was accepted or connected
@@ -116,6 +121,10 @@ struct rope *net_stream_rope(struct net_stream *s);
 /* Bytes that are appended and not yet accepted by the kernel. */
 size_t net_stream_out_len(const struct net_stream *s);
 
+/* The bytes that are charged to its budget, and the sum of blob_share for its output. */
+size_t net_stream_memory(const struct net_stream *s);
+size_t net_stream_blob_share(const struct net_stream *s);
+
 /* Returns true above the high water mark: produce no more output until drained(), which then
  * follows. */
 bool net_stream_await_drained(struct net_stream *s);
@@ -143,7 +152,8 @@ size_t net_stream_prefetch(struct net_stream *s);
 /* Copies kept input, from `offset` behind the last byte that read() has used.  Returns the length. */
 size_t net_stream_peek(const struct net_stream *s, size_t offset, uint8_t *out, size_t cap);
 
-/* A hint that read() needs at least n bytes, for example for the rest of a large packet. */
+/* A hint that read() needs at least n bytes, for example for the rest of a large packet.  They are charged
+ * from now on. */
 void net_stream_set_read_min(struct net_stream *s, size_t n);
 
 /* Input wakes the loop only when the socket has n bytes, or has ended.  The default is 1. */
@@ -170,6 +180,14 @@ void net_stream_abort(struct net_stream *s);
 /* Moves the charge of the stream from limits->budget to another budget, which must live as long.
  * NULL: to none. */
 void net_stream_set_budget(struct net_stream *s, struct budget *b);
+
+/* The owner of a stranger keeps request_bytes for its login.  While the owner checks that login, a small
+ * stranger does not give way to others. */
+void net_stream_set_login(struct net_stream *s, size_t request_bytes, bool is_being_checked);
+
+/* The error of a stranger that has given way to others. */
+#define NET_STREAM_E_DISPLACED (-EUSERS)
+#define NET_STREAM_DISPLACED_TEXT "too many connections without a login"
 
 /* Detaches the owner: closed() is not called any more, and the stream closes by itself. */
 void net_stream_detach(struct net_stream *s);

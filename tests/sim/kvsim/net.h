@@ -228,6 +228,12 @@ usec_t net_loop_now(const struct net_loop *l)
     return l->now;
 }
 
+usec_t net_loop_turn_usec(const struct net_loop *l)
+{
+    (void)l;
+    return 0; /* work takes no virtual time */
+}
+
 usec_t net_loop_input_now(struct net_loop *l)
 {
     return sim_clock_at(&l->clock, world_now(l->world));

@@ -316,6 +316,23 @@ void net_stream_set_budget(struct net_stream *s, struct budget *b)
     (void)s, (void)b; /* its memory is not charged */
 }
 
+void net_stream_set_login(struct net_stream *s, size_t request_bytes, bool is_being_checked)
+{
+    (void)s, (void)request_bytes, (void)is_being_checked;
+}
+
+size_t net_stream_memory(const struct net_stream *s)
+{
+    (void)s;
+    return 0;
+}
+
+size_t net_stream_blob_share(const struct net_stream *s)
+{
+    (void)s;
+    return 0;
+}
+
 void net_stream_set_read_min(struct net_stream *s, size_t n)
 {
     (void)s, (void)n;

@@ -132,6 +132,8 @@ static bool is_plain_http(const struct net_stream *s)
 
 static enum net_listener_refusal refusal_of(const struct net_stream *s)
 {
+    if (s->err == NET_STREAM_E_DISPLACED)
+        return NET_LISTENER_FULL;
     if (s->extra && s->extra->has_unexpected_proxy)
         return NET_LISTENER_PROXY;
     if (is_silent(s))
@@ -202,6 +204,10 @@ static void start_stream(struct net_loop *here, const struct handoff *handoff)
         net_stream_set_handshake_timer(s);
     }
     s->stage = NET_STREAM_PROXY;
+    if (n->conf.limits.needs_login) {
+        net_stranger_begin(s, n->conf.loop_count);
+        net_stream_update_charge(s);
+    }
     if (handoff->is_proxied)
         net_stream_update_events(s);
     else

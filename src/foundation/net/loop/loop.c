@@ -121,11 +121,13 @@ int net_loop_new(const struct net_loop_conf *conf, struct net_loop **out_loop)
     list_init(&l->unowned);
     list_init(&l->closing);
     net_handshakes_init(&l->handshakes);
+    net_strangers_init(l);
     rng_init(&l->rng, conf->seed);
     l->read_buffer_bytes = conf->read_buffer_bytes ? conf->read_buffer_bytes : READ_BUFFER_BYTES;
     l->read_buffer = mem_alloc(l->read_buffer_bytes);
     l->alarm_at = USEC_NEVER;
     l->now = net_clock_now();
+    l->turn_began_coarse = net_clock_coarse();
     atomic_store(&l->time_offset, (int64_t)(net_clock_wall() - l->now));
     atomic_store(&l->time_max, USEC_NEVER);
     must(event_assign(&l->alarm, l->base, l->alarm_fd, EV_READ | EV_PERSIST, on_alarm, l) == 0);
@@ -175,6 +177,7 @@ void net_loop_begin_turn(struct net_loop *l)
     (void)atomic_fetch_add(&l->grace->loop[l->index].turn, 1);
     full_fence();
     l->now = l->input_now = net_clock_now();
+    l->turn_began_coarse = net_clock_coarse();
     atomic_store_explicit(&l->due_at, l->now, memory_order_relaxed);
 }
 
@@ -542,6 +545,11 @@ usec_t net_loop_now(const struct net_loop *l)
 }
 
 /* Each input sets l->input_now to 0, so the result is never earlier than the last input. */
+usec_t net_loop_turn_usec(const struct net_loop *l)
+{
+    return net_clock_coarse() - l->turn_began_coarse;
+}
+
 usec_t net_loop_input_now(struct net_loop *l)
 {
     if (l->input_now == 0)

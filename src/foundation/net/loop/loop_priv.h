@@ -52,6 +52,13 @@ struct net_handshakes {
     _Atomic usec_t waiting_since; /* of the oldest one in to_begin */
 };
 
+/* The state of stream_stranger.c. */
+struct net_strangers {
+    struct list large, small; /* net_stranger.link, in the order in which they give way */
+    uint64_t bytes, bytes_max;
+    struct net_defer displace;
+};
+
 struct net_loop {
     struct event_base *base;
     const struct log *log;
@@ -63,6 +70,7 @@ struct net_loop {
     bool is_tapped;   /* net_loop_tap */
     usec_t now;
     usec_t input_now; /* net_loop_input_now; 0: not read since the last input */
+    usec_t turn_began_coarse;
 
     struct heap timers;
     struct event alarm;
@@ -78,6 +86,7 @@ struct net_loop {
     struct list bulk_queue; /* streams that wait for a slice (net_stream_block.bulk) */
     size_t bulk_bytes;      /* written in the current slice (stream_bulk.c) */
     struct net_handshakes handshakes;
+    struct net_strangers strangers;
     struct net_stream_block *block_pool; /* unused blocks */
     size_t block_pool_count;
     struct rope discarded; /* takes the output of streams that have ended */
@@ -116,6 +125,7 @@ struct net_loop {
 
 /* The parts of a turn that belong to the streams (stream.c, stream_out.c, stream_tls.c). */
 void net_handshakes_init(struct net_handshakes *h);
+void net_strangers_init(struct net_loop *l);
 usec_t net_handshakes_due_at(const struct net_handshakes *h); /* USEC_NEVER: none waits */
 void net_loop_run_handshakes(struct net_loop *l);
 void net_loop_run_stream_callbacks(struct net_loop *l);

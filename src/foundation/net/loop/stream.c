@@ -36,6 +36,7 @@
 #define UNUSED_BYTES_MAX ((size_t)64 * 1024)
 #define RATE_BURST_USEC (250 * USEC_MSEC)
 #define DIRECT_BYTES ((size_t)64 * 1024) /* size of one read into the buffer of the stream itself */
+#define LITTLE_BYTES ((size_t)16 * 1024)
 
 static void on_event(evutil_socket_t fd, short what, void *arg)
 {
@@ -104,6 +105,7 @@ static void stream_free(struct net_stream *s)
     if (s->listener) /* its report of an unfinished handshake reads what is freed below */
         net_listener_uncount(s);
 
+    net_stranger_end(s);
     unwatch(s);
     list_del(&s->flush);
     list_del(&s->later);
@@ -319,6 +321,11 @@ static bool rate_charge(usec_t *clock, usec_t now, size_t n, uint64_t rate)
     return *clock > now;
 }
 
+void net_stream_charge_read_rate(struct net_stream *s, size_t n)
+{
+    (void)rate_charge(&s->read_clock, s->loop->now, n, s->read_rate);
+}
+
 /* Counts n written bytes, and pauses writing if they exceed the write rate. */
 void net_stream_written_add(struct net_stream *s, size_t n)
 {
@@ -428,8 +435,14 @@ static void handle_input(struct net_stream *s, uint8_t *base, size_t kept, size_
         s->input_at = s->loop->now;
         deliver_input(s, base, kept + n, is_in_own_buffer);
     }
-    if (r && s->stage == NET_STREAM_OPEN)
+
+    /* The owner has paused before the last messages of the peer. As over TCP, the end comes after them. */
+    bool is_close_too_early = r == NET_WS_E_CLOSE && s->in && s->pause_count > 0;
+    if (is_close_too_early && s->stage == NET_STREAM_OPEN)
+        net_prefetch_put_end(s, r);
+    else if (r && s->stage == NET_STREAM_OPEN)
         ws_end(s, r < 0 ? r : 0);
+
     if (s->read_rate && s->stage == NET_STREAM_OPEN &&
         rate_charge(&s->read_clock, s->loop->now, n, s->read_rate)) {
         net_stream_extra(s)->is_read_throttled = true;
@@ -484,6 +497,30 @@ static bool read_payload(struct net_stream *s, uint8_t *p, size_t *len, int *out
     return false;
 }
 
+/* Each of thousands of clients may have to keep what it reads now, if its owner cannot take it at once. */
+static bool must_read_little(const struct net_stream *s)
+{
+    if (!s->limits || !s->limits->needs_login)
+        return false;
+    return s->stranger || !budget_has_spare_in_all(s->budget, 0) || net_loop_is_turn_long(s->loop);
+}
+
+/* Makes room behind the kept bytes of a large message, and returns how many may be read.  The buffer
+ * gets the size that has been charged for the message; doubling it would take up to twice as much. */
+static size_t own_buffer_prepare(struct net_stream *s, size_t read_bytes_min)
+{
+    struct buf *in = &s->in->rope.buf;
+    size_t more = usec_max(usec_until(in->n, s->want_bytes), read_bytes_min);
+    if (s->want_bytes > in->cap) {
+        in->cap = s->want_bytes + read_bytes_min;
+        in->p = mem_resize(in->p, in->cap);
+    }
+
+    more = usec_min(more, 16 * DIRECT_BYTES);
+    (void)buf_reserve(in, more);
+    return more;
+}
+
 /* Reads from the socket into the buffer that all streams of the loop share.  Bytes of an incomplete
  * packet are kept in s->in and come first. */
 static void read_input(struct net_stream *s)
@@ -491,17 +528,17 @@ static void read_input(struct net_stream *s)
     struct net_loop *l = s->loop;
     size_t kept = s->in ? s->in->rope.buf.n : 0, cap = l->read_buffer_bytes;
     uint8_t *base = l->read_buffer;
-    bool is_large = kept > cap / 4;
+    bool reads_little = must_read_little(s);
+
     /* collect a large packet in its own buffer instead of copying it at each read */
-    if (is_large) {
-        size_t more = s->want_bytes > kept + DIRECT_BYTES ? s->want_bytes - kept : DIRECT_BYTES;
-        if (more > 16 * DIRECT_BYTES)
-            more = 16 * DIRECT_BYTES;
-        (void)buf_reserve(&s->in->rope.buf, more);
+    if (kept > cap / 4) {
+        cap = kept + own_buffer_prepare(s, reads_little ? LITTLE_BYTES : DIRECT_BYTES);
         base = s->in->rope.buf.p;
-        cap = kept + more;
-    } else if (kept) {
-        memcpy(base, s->in->rope.buf.p, kept);
+    } else {
+        if (kept)
+            memcpy(base, s->in->rope.buf.p, kept);
+        if (reads_little)
+            cap = usec_min(cap, kept + LITTLE_BYTES);
     }
 
     size_t n = cap - kept;
@@ -518,6 +555,10 @@ static void read_input(struct net_stream *s)
 /* Reads and drops input while the stream is closing. */
 static void discard_input(struct net_stream *s)
 {
+    net_stream_block_free(s->loop, s->in);
+    s->in = NULL;
+    net_stream_update_charge(s);
+
     ssize_t n = recv(s->fd, s->loop->read_buffer, s->loop->read_buffer_bytes, 0);
     if (n > 0 || (n < 0 && (errno == EAGAIN || errno == EINTR)))
         return;
@@ -606,6 +647,7 @@ static void enter_open_stage(struct net_stream *s)
     /* these bytes came together with the end of the handshake */
     if (s->tls && net_tls_link_has_pending(s->tls))
         net_stream_schedule(s, NET_STREAM_TODO_READ);
+    net_stream_update_charge(s);
     net_stream_update_events(s);
 }
 
@@ -615,8 +657,10 @@ void net_stream_advance(struct net_stream *s)
     struct net_stream_extra *extra = s->extra;
     if (s->stage < NET_STREAM_TLS && extra && extra->tls) {
         net_stream_tls_begin(s);
+        net_stream_update_charge(s);
     } else if (s->stage < NET_STREAM_WS && extra && extra->ws_path) {
         s->stage = NET_STREAM_WS;
+        net_stream_update_charge(s);
         net_stream_update_events(s);
         net_stream_ws_begin(s);
     } else {
@@ -697,6 +741,7 @@ static void begin_close(struct net_stream *s, usec_t delay_usec)
     if (s->listener)
         net_listener_uncount(s);
     s->stage = NET_STREAM_CLOSING;
+    s->want_bytes = 0;
     net_stream_extra(s)->is_close_delayed = delay_usec > 0;
     list_push_back(&s->loop->closing, &s->extra->closing);
     net_stream_set_timer(s, usec_add(s->loop->now, delay_usec ? delay_usec : CLOSE_USEC_MAX));
@@ -742,12 +787,17 @@ void net_stream_detach(struct net_stream *s)
 /* Moves the current charge of the stream to the budget b, which may be NULL. */
 void net_stream_set_budget(struct net_stream *s, struct budget *b)
 {
+    bool was_stranger = s->stranger != NULL;
+    net_stranger_end(s);
+
     if (b)
         budget_force_charge(b, s->charged);
     if (s->budget)
         budget_return(s->budget, s->charged);
     s->charged = b ? s->charged : 0;
     s->budget = b;
+    if (was_stranger) /* from now on, only its buffers count */
+        net_stream_update_charge(s);
 }
 
 void net_stream_set_owner(struct net_stream *s, const struct net_stream_ops *ops, void *arg)

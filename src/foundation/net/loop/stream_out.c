@@ -91,21 +91,43 @@ size_t net_stream_out_len(const struct net_stream *s)
     return s->out ? rope_len(&s->out->rope) : 0;
 }
 
+size_t net_stream_memory(const struct net_stream *s)
+{
+    return s->charged;
+}
+
+size_t net_stream_blob_share(const struct net_stream *s)
+{
+    size_t bytes = 0;
+    for (size_t i = s->out ? s->out->rope.first : 0; s->out && i < s->out->rope.count; i++)
+        bytes += blob_share(s->out->rope.splice[i].blob);
+    return bytes;
+}
+
 void net_stream_request_drained(struct net_stream *s, size_t n)
 {
     if (unlikely(s->out && s->out->rope.buf.n + s->out->rope.blob_bytes >= n))
         s->wants_drained = true;
 }
 
+/* The rest of a large message counts as soon as the owner waits for it. */
+static uint64_t buffer_bytes(const struct net_stream *s)
+{
+    uint64_t bytes = s->in ? usec_max(s->in->rope.buf.cap, s->want_bytes) : 0;
+    if (s->out)
+        bytes += rope_memory(&s->out->rope);
+    if (net_prefetch_exists(s))
+        bytes += net_prefetch_memory(s);
+    return bytes;
+}
+
 /* Charges the memory of the buffers to the budget. */
 void net_stream_update_charge(struct net_stream *s)
 {
     struct budget *b = s->budget;
-    uint64_t held = (s->out ? rope_memory(&s->out->rope) : 0) + (s->in ? s->in->rope.buf.cap : 0);
-    if (net_prefetch_exists(s))
-        held += net_prefetch_memory(s);
-    if (s->stage > NET_STREAM_CLOSING)
-        held = 0;
+    uint64_t held = s->stage > NET_STREAM_CLOSING ? 0 : buffer_bytes(s);
+    if (unlikely(s->stranger != NULL))
+        held = net_stranger_update(s, held);
     if (likely(!b || held == s->charged))
         return;
     if (held > s->charged)
@@ -306,6 +328,8 @@ void net_stream_output_changed(struct net_stream *s)
 void net_stream_write_now(struct net_stream *s, size_t bytes_max)
 {
     if (s->ws) {
+        if (!is_write_throttled(s))
+            net_stream_ws_answer_last_ping(s);
         ws_frame_output(s);
     } else {
         if (unlikely(s->loop->is_tapped))

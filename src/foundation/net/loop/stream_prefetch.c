@@ -49,10 +49,17 @@ static bool may_grow(const struct net_stream *s)
         return false;
 
     /* The buffer may double, and must not cause a shortage of memory. */
-    for (const struct budget *b = s->budget; b != NULL; b = b->parent)
-        if (!budget_has_spare(b, 2 * held + CHUNK_BYTES))
-            return false;
+    if (!budget_has_spare_in_all(s->budget, 2 * held + CHUNK_BYTES))
+        return false;
     return s->loop->prefetched_bytes + 2 * held < LOOP_BYTES_MAX;
+}
+
+void net_prefetch_put_end(struct net_stream *s, int ws_end)
+{
+    struct net_stream_extra *extra = net_stream_extra(s);
+    if (!extra->prefetch)
+        extra->prefetch = mem_new(sizeof *extra->prefetch);
+    extra->prefetch->ws_end = ws_end;
 }
 
 static void append(struct net_stream *s, uint8_t *chunk, size_t n)
@@ -61,11 +68,8 @@ static void append(struct net_stream *s, uint8_t *chunk, size_t n)
     if (n == 0 && ws_end == 0)
         return;
 
-    struct net_stream_extra *extra = net_stream_extra(s);
-    if (!extra->prefetch)
-        extra->prefetch = mem_new(sizeof *extra->prefetch);
-    buf_put(&extra->prefetch->bytes, chunk, n);
-    extra->prefetch->ws_end = ws_end;
+    net_prefetch_put_end(s, ws_end);
+    buf_put(&s->extra->prefetch->bytes, chunk, n);
 
     s->loop->prefetched_bytes += n;
     s->input_at = s->loop->now;

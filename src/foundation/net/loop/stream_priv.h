@@ -10,6 +10,7 @@
 struct net_tls_link;
 struct net_ws;
 struct net_listener;
+struct net_stranger;
 
 enum net_stream_stage {                     /* in the order they are passed */
                         NET_STREAM_PROXY,   /* accepted; waits for the PROXY header */
@@ -85,6 +86,7 @@ struct net_stream {
     struct net_ws *ws;
     struct net_stream_extra *extra;
     struct net_listener *listener; /* NULL: an outgoing stream */
+    struct net_stranger *stranger; /* NULL: it has logged in, or need not */
     struct list later;             /* link in loop->later while todo is not 0 */
     uint64_t read_total, written_total;
     usec_t input_at;    /* see net_stream_input_at */
@@ -124,6 +126,8 @@ void net_stream_handle_input(struct net_stream *s, uint8_t *p, size_t n);
 void net_stream_set_timer(struct net_stream *s, usec_t at);
 void net_stream_set_handshake_timer(struct net_stream *s); /* their time limit counts from now */
 
+/* Advances read_clock for n bytes.  The stream must have a read rate. */
+void net_stream_charge_read_rate(struct net_stream *s, size_t n);
 /* counts n written bytes and charges them to the write rate */
 void net_stream_written_add(struct net_stream *s, size_t n);
 
@@ -140,8 +144,16 @@ static inline bool net_prefetch_exists(const struct net_stream *s)
 size_t net_prefetch_memory(const struct net_stream *s);
 /* Takes the next bytes. After the last one, it returns 0 with the result of net_ws_decode. */
 size_t net_prefetch_take(struct net_stream *s, uint8_t *out, size_t cap, int *out_ws_end);
+/* Keeps this result of net_ws_decode behind the bytes. */
+void net_prefetch_put_end(struct net_stream *s, int ws_end);
 bool net_prefetch_has_only_end(const struct net_stream *s);
 void net_prefetch_free(struct net_stream *s);
+
+/* stream_stranger.c */
+void net_stranger_begin(struct net_stream *s, size_t loop_count);
+void net_stranger_end(struct net_stream *s);
+/* Takes the memory of its buffers, and returns its whole charge.  The caller sets s->charged to that. */
+uint64_t net_stranger_update(struct net_stream *s, uint64_t buffer_bytes);
 
 /* stream_tls.c */
 void net_stream_tls_begin(struct net_stream *s); /* s->tls stays NULL until the first step */
@@ -188,6 +200,8 @@ void net_stream_ws_step(struct net_stream *s);
 /* Replaces *n bytes by their payload, and answers control frames. Returns the result of net_ws_decode.
  * Does nothing for a stream without WebSocket. */
 int net_stream_ws_decode(struct net_stream *s, uint8_t *p, size_t *n);
+/* Call it when output can be written again. */
+void net_stream_ws_answer_last_ping(struct net_stream *s);
 
 static inline size_t net_stream_high_bytes(const struct net_stream *s)
 {

@@ -64,7 +64,7 @@ static int check_http_head(struct net_stream *s, size_t *out_used)
 void net_stream_ws_step(struct net_stream *s)
 {
     struct net_stream_extra *extra = s->extra;
-    uint8_t *at = buf_reserve(&extra->head, NET_WS_HEAD_MAX);
+    uint8_t at[NET_WS_HEAD_MAX];
     ssize_t n = s->tls ? net_tls_link_read(s->tls, at, NET_WS_HEAD_MAX)
                        : recv(s->fd, at, NET_WS_HEAD_MAX, 0);
     if (n < 0 && !s->tls)
@@ -76,7 +76,8 @@ void net_stream_ws_step(struct net_stream *s)
         net_stream_end(s, n == 0 ? NET_STREAM_END_PEER : NET_STREAM_END_ERROR, (int)n);
         return;
     }
-    extra->head.n += (size_t)n;
+    buf_put(&extra->head, at, (size_t)n);
+    net_stream_update_charge(s);
     if (s->is_accepted && net_proxy_refuse_header(s, buf_str(&extra->head)))
         return;
 
@@ -102,10 +103,25 @@ int net_stream_ws_decode(struct net_stream *s, uint8_t *p, size_t *n)
     if (!s->ws)
         return 0;
 
+    /* A peer that sends pings and does not read would fill the memory with their answers. */
+    bool is_output_stuck = net_stream_out_len(s) > 0 && !net_stream_can_write(s);
     struct buf answer = {0};
-    int r = net_ws_decode(s->ws, p, *n, n, &answer);
+    size_t raw_len = *n;
+    int r = net_ws_decode(s->ws, p, raw_len, n, is_output_stuck ? NULL : &answer);
     if (answer.n)
         net_stream_out_raw(s, answer.p, answer.n);
     buf_deinit(&answer);
+
+    /* The payload is charged when the owner gets it. */
+    if (s->read_rate)
+        net_stream_charge_read_rate(s, raw_len - *n);
     return r;
+}
+
+void net_stream_ws_answer_last_ping(struct net_stream *s)
+{
+    struct buf pong = net_ws_take_pong(s->ws);
+    if (pong.n)
+        net_stream_out_raw(s, pong.p, pong.n);
+    buf_deinit(&pong);
 }

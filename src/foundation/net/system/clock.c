@@ -26,3 +26,8 @@ usec_t net_clock_cpu(void)
 {
     return clock_read(CLOCK_PROCESS_CPUTIME_ID);
 }
+
+usec_t net_clock_coarse(void)
+{
+    return clock_read(CLOCK_MONOTONIC_COARSE);
+}

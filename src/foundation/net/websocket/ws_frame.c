@@ -39,6 +39,7 @@ struct net_ws {
     uint8_t head[NET_WS_FRAME_HEAD_MAX], head_n;
     uint64_t payload_n, payload_at;
     uint8_t control[CONTROL_MAX]; /* its payload, if it is a control frame */
+    struct buf last_pong;         /* net_ws_take_pong; empty: none is due */
 };
 
 struct net_ws *net_ws_new(bool is_server)
@@ -50,6 +51,8 @@ struct net_ws *net_ws_new(bool is_server)
 
 struct net_ws *net_ws_free(struct net_ws *w)
 {
+    if (w)
+        buf_deinit(&w->last_pong);
     return mem_free(w);
 }
 
@@ -175,13 +178,26 @@ static int frame_begin(struct net_ws *w)
     return is_valid ? 0 : protocol_error(w, 1002);
 }
 
+static void answer_ping(struct net_ws *w, struct buf *answer)
+{
+    w->last_pong.n = 0;
+    put_control(w, OPCODE_PONG, w->control, w->payload_at, answer ? answer : &w->last_pong);
+}
+
+struct buf net_ws_take_pong(struct net_ws *w)
+{
+    struct buf pong = w->last_pong;
+    w->last_pong = (struct buf){0};
+    return pong;
+}
+
 /* Handles a complete frame: answers PING, and checks CLOSE (RFC 6455 5.5.1). */
 static int frame_end(struct net_ws *w, struct buf *answer)
 {
     enum opcode opcode = opcode_of(w);
     w->head_n = 0;
     if (opcode == OPCODE_PING)
-        put_control(w, OPCODE_PONG, w->control, w->payload_at, answer);
+        answer_ping(w, answer);
     if (opcode == OPCODE_CLOSE) {
         if (w->payload_at == 1)
             return protocol_error(w, 1002);

@@ -31,10 +31,14 @@ struct net_ws *net_ws_new(bool is_server) must_use;
 struct net_ws *net_ws_free(struct net_ws *w);
 
 /* Decodes n raw bytes at p in place.  The payload of data frames is moved to p and has *out_n
- * bytes. Responses to pings are appended to answer.  Returns 0, NET_WS_E_CLOSE or -EPROTO.  In the
- * last two cases the caller must first handle the payload and then call net_ws_close. */
+ * bytes. Responses to pings are appended to answer.  If that is NULL, only the response to the last
+ * ping is kept (RFC 6455, 5.5.3).  Returns 0, NET_WS_E_CLOSE or -EPROTO.  In the last two cases the
+ * caller must first handle the payload and then call net_ws_close. */
 must_use int net_ws_decode(struct net_ws *w, uint8_t *p, size_t n, size_t *out_n,
                            struct buf *answer);
+
+/* The response that net_ws_decode has kept; empty: none.  The caller owns it. */
+struct buf net_ws_take_pong(struct net_ws *w) must_use;
 
 /* Writes the header of a binary frame for the n bytes at p, and returns its length.  A client also
  * masks the payload in place. */
