@@ -99,6 +99,54 @@ struct dist_tenant *dist_tenant_ensure(struct dist_index *index, struct str name
     return t;
 }
 
+static struct dist_trie *pattern_new(struct dist_index *index, struct dist_trie *parent,
+                                     struct str tail)
+{
+    struct dist_pattern *p = mem_new(sizeof *p + tail.n);
+    trie_init(&p->node, parent, tail);
+    p->node.is_pattern = true;
+    index->stat.trie_nodes++;
+
+    p->link = &children_ensure(parent)->patterns;
+    struct dist_pattern *next = atomic_load_explicit(p->link, memory_order_relaxed);
+    atomic_init(&p->next, next);
+    if (next != NULL)
+        next->link = &p->next;
+    atomic_store_explicit(p->link, p, memory_order_release);
+    return &p->node;
+}
+
+static void pattern_unlink(struct dist_pattern *p)
+{
+    struct dist_pattern *next = atomic_load_explicit(&p->next, memory_order_relaxed);
+    if (next != NULL)
+        next->link = p->link;
+    atomic_store_explicit(p->link, next, memory_order_release);
+}
+
+static void *allocation_of(struct dist_trie *n)
+{
+    if (n->is_pattern)
+        return container_of(n, struct dist_pattern, node);
+    return n;
+}
+
+/* Returns the child of n in the edge table, and creates it if necessary. */
+static struct dist_trie *named_ensure(struct dist_index *index, struct dist_tenant *t,
+                                      struct dist_trie *n, struct str text)
+{
+    uint64_t hash = dist_edge_hash(index, n, text);
+    struct dist_trie *c = dist_edge_find(&t->edges, hash, n, text);
+    if (c != NULL)
+        return c;
+
+    bool has_wildcard = memchr(text.p, '+', text.n) != NULL || memchr(text.p, '#', text.n) != NULL;
+    c = has_wildcard ? pattern_new(index, n, text) : trie_new(index, n, text);
+    dist_edge_put(index, &t->edges, hash, c);
+    atomic_fetch_add_explicit(&children_ensure(n)->named_count, 1, memory_order_release);
+    return c;
+}
+
 /* Returns the child of n for one level of a filter, and creates it if necessary. */
 static struct dist_trie *child_ensure(struct dist_index *index, struct dist_tenant *t,
                                       struct dist_trie *n, struct str level)
@@ -114,14 +162,7 @@ static struct dist_trie *child_ensure(struct dist_index *index, struct dist_tena
         }
         return plus;
     }
-    uint64_t hash = dist_edge_hash(index, n, level);
-    struct dist_trie *c = dist_edge_find(&t->edges, hash, n, level);
-    if (c == NULL) {
-        c = trie_new(index, n, level);
-        dist_edge_put(index, &t->edges, hash, c);
-        atomic_fetch_add_explicit(&children->named_count, 1, memory_order_release);
-    }
-    return c;
+    return named_ensure(index, t, n, level);
 }
 
 /* Follows the levels of the filter through the trie and returns its entry. Creates what is
@@ -132,7 +173,7 @@ struct dist_filter *dist_filter_ensure(struct dist_index *index, struct dist_ten
     struct dist_trie *n = &t->root;
     struct dist_filter *_Atomic *slot = NULL;
     struct str level;
-    while (slot == NULL && str_next(&filter, '/', &level)) {
+    for (unsigned depth = 0; slot == NULL && dist_filter_next(&filter, depth, &level); depth++) {
         if (str_eq(level, STR("#")))
             slot = &children_ensure(n)->multi_level;
         else
@@ -185,7 +226,9 @@ static void prune(struct dist_index *index, struct dist_tenant *t, struct dist_t
             dist_edge_del(&t->edges, n);
             atomic_fetch_sub_explicit(&siblings->named_count, 1, memory_order_release);
         }
-        dist_index_retire(index, n, NULL);
+        if (n->is_pattern)
+            pattern_unlink(allocation_of(n));
+        dist_index_retire(index, allocation_of(n), NULL);
         index->stat.trie_nodes--;
     }
 }
@@ -273,7 +316,7 @@ static void trie_free(struct dist_trie *n, bool is_root)
         }
         mem_free(children);
         if (!is_root)
-            mem_free(n);
+            mem_free(allocation_of(n));
         is_root = false;
         n = plus;
     }
@@ -332,4 +375,15 @@ uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenan
 {
     const struct dist_tenant *t = dist_tenant_find(index, tenant);
     return t != NULL ? atomic_load_explicit(&t->size, memory_order_relaxed) : 0;
+}
+
+uint64_t dist_index_extra_bytes(const struct dist_index *index)
+{
+    return atomic_load_explicit(&index->extra_bytes, memory_order_relaxed);
+}
+
+uint64_t dist_index_tenant_extra_bytes(const struct dist_index *index, struct str tenant)
+{
+    const struct dist_tenant *t = dist_tenant_find(index, tenant);
+    return t != NULL ? atomic_load_explicit(&t->extra_bytes, memory_order_relaxed) : 0;
 }

@@ -195,6 +195,14 @@ void dist_index_tenant_stat(const struct dist_index *index, struct str tenant,
  * read section. */
 uint64_t dist_index_tenant_size(const struct dist_index *index, struct str tenant);
 
+/* Limits on the number of routes bound the memory of ordinary ones. This estimates what a route takes
+ * beyond that, by its long names or many levels. Only the texts of r count. */
+#define DIST_ROUTE_ORDINARY_BYTES 1024u
+uint64_t dist_route_extra_bytes(const struct dist_route *r);
+/* The sums for all routes, and for those of a tenant. Any thread, inside a read section. */
+uint64_t dist_index_extra_bytes(const struct dist_index *index);
+uint64_t dist_index_tenant_extra_bytes(const struct dist_index *index, struct str tenant);
+
 /* ---- functions for readers ---- */
 
 /* The filters that match a topic. Reuse the structure, as its array only grows. */

@@ -8,22 +8,35 @@
 #include "base/map.h"
 #include "dist/index.h"
 
-/* A node of the trie is one level of filters. Children with a name are in the edge table of the
- * tenant. */
+/* A node costs about 100 bytes, and an empty level only one byte of a filter. So the trie has at most so
+ * many levels, which is more than real topics have. The rest of a deeper filter is one node, a *tail*. */
+#define DIST_TRIE_LEVELS 24u
+
+/* A node of the trie is one level of filters, or a tail. Children with a name and tails are in the edge
+ * table of the tenant. */
 struct dist_trie {
     struct dist_trie *parent;               /* NULL: the root of a tenant */
     struct dist_children *_Atomic children; /* NULL: no children */
     struct dist_filter *_Atomic filter;     /* the filter that ends here */
     uint32_t hash;                          /* low bits of the edge's hash */
     uint16_t len;
-    bool is_plus;
-    char text[]; /* the text of the level; in a root, the name of the tenant */
+    bool is_plus : 1;
+    bool is_pattern : 1; /* it is the node of a dist_pattern */
+    char text[];         /* the text of the level or tail; in a root, the name of the tenant */
+};
+
+/* A tail with a wildcard. No hash of a topic finds it, so a match tries all patterns of a node. */
+struct dist_pattern {
+    struct dist_pattern *_Atomic next;
+    struct dist_pattern *_Atomic *link; /* points to it; used by the writer only */
+    struct dist_trie node;              /* must be the last field, as the text follows it */
 };
 
 struct dist_children {
     struct dist_trie *_Atomic plus;          /* the child for the wildcard + */
     struct dist_filter *_Atomic multi_level; /* the filter that ends with # below this node */
-    _Atomic uint32_t named_count;            /* number of children with a name */
+    struct dist_pattern *_Atomic patterns;
+    _Atomic uint32_t named_count; /* number of children in the edge table */
 };
 
 /* A hash table with open addressing and linear probing. A slot has 16 bits of the hash and 48 bits
@@ -66,8 +79,9 @@ struct dist_filter {
 struct dist_tenant {
     struct dist_slots edges;
     struct dist_tenant_stat stat;
-    _Atomic uint64_t size; /* stat.routes and stat.members, for any thread */
-    struct dist_trie root; /* must be the last field, as the name follows it */
+    _Atomic uint64_t size;        /* stat.routes and stat.members, for any thread */
+    _Atomic uint64_t extra_bytes; /* the sum of dist_route_extra_bytes */
+    struct dist_trie root;        /* must be the last field, as the name follows it */
 };
 
 struct dist_garbage {
@@ -79,8 +93,9 @@ struct dist_index {
     struct dist_index_conf conf;
     struct dist_slots tenants; /* roots of tenants; their parent is NULL */
     _Atomic uint64_t version;
-    struct map nodes;   /* struct dist_node by uuid and epoch */
-    struct list ranges; /* struct dist_range */
+    _Atomic uint64_t extra_bytes; /* of all tenants */
+    struct map nodes;             /* struct dist_node by uuid and epoch */
+    struct list ranges;           /* struct dist_range */
     uint32_t last_owner;
     bool needs_sweep;
     bool has_spared_strays; /* a sweep has left them to a range that was loading */
@@ -111,6 +126,16 @@ static inline const struct dist_trie *dist_table_node(const struct dist_table *t
     return v > DIST_SLOT_TOMBSTONE
                ? (const struct dist_trie *)(uintptr_t)(v & DIST_SLOT_ADDRESS_MASK)
                : NULL;
+}
+
+/* Takes the text of the next node from the rest of a filter: a level, or the tail. */
+static inline bool dist_filter_next(struct str *rest, unsigned depth, struct str *out)
+{
+    if (depth != DIST_TRIE_LEVELS || rest->p == NULL)
+        return str_next(rest, '/', out);
+    *out = *rest;
+    *rest = str_view(NULL, 0);
+    return true;
 }
 
 uint64_t dist_edge_hash(const struct dist_index *index, const struct dist_trie *parent,

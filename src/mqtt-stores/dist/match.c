@@ -62,9 +62,39 @@ static void add_match(struct dist_match *m, struct dist_filter *f)
     m->filter[m->count++] = f;
 }
 
+static bool pattern_matches(const struct walk *w, const struct dist_trie *pattern)
+{
+    struct str rest = str_view(pattern->text, pattern->len), level;
+    unsigned i = DIST_TRIE_LEVELS;
+    for (; str_next(&rest, '/', &level); i++) {
+        if (str_eq(level, STR("#")))
+            return true;
+        if (i == w->level_count || !(str_eq(level, STR("+")) || str_eq(level, w->level[i])))
+            return false;
+    }
+    return i == w->level_count;
+}
+
+/* Collects the tails below n that match the rest of the topic. */
+static void match_tails(struct walk *w, const struct dist_trie *n,
+                        const struct dist_children *children)
+{
+    struct str first = w->level[DIST_TRIE_LEVELS], last = w->level[w->level_count - 1];
+    struct str rest = str_view(first.p, (size_t)(last.p + last.n - first.p));
+    const struct dist_trie *same =
+        dist_edge_find(&w->tenant->edges, dist_edge_hash(w->index, n, rest), n, rest);
+    if (same != NULL && !same->is_pattern)
+        add_match(w->out, atomic_load_explicit(&same->filter, memory_order_acquire));
+
+    const struct dist_pattern *p = atomic_load_explicit(&children->patterns, memory_order_acquire);
+    for (; p != NULL; p = atomic_load_explicit(&p->next, memory_order_acquire))
+        if (pattern_matches(w, &p->node))
+            add_match(w->out, atomic_load_explicit(&p->node.filter, memory_order_acquire));
+}
+
 /* Collects the filters at and below the trie node n, which matches the first i levels of the
  * topic. */
-/* NOLINTNEXTLINE(misc-no-recursion): at most DIST_LEVEL_MAX levels deep */
+/* NOLINTNEXTLINE(misc-no-recursion): at most DIST_TRIE_LEVELS levels deep */
 static void match_level(struct walk *w, const struct dist_trie *n, unsigned i)
 {
     struct dist_children *children = atomic_load_explicit(&n->children, memory_order_acquire);
@@ -78,6 +108,11 @@ static void match_level(struct walk *w, const struct dist_trie *n, unsigned i)
         add_match(w->out, atomic_load_explicit(&children->multi_level, memory_order_acquire));
     if (i == w->level_count)
         return;
+    if (unlikely(i == DIST_TRIE_LEVELS)) {
+        match_tails(w, n, children);
+        return;
+    }
+
     struct dist_trie *named = NULL;
     if (atomic_load_explicit(&children->named_count, memory_order_relaxed) > 0)
         named = dist_edge_find(&w->tenant->edges, dist_edge_hash(w->index, n, w->level[i]), n,
@@ -134,7 +169,7 @@ struct dist_filter *dist_index_find(const struct dist_index *index, struct str t
     struct dist_tenant *t = dist_tenant_find(index, tenant);
     struct dist_trie *n = t != NULL ? &t->root : NULL;
     struct str level;
-    while (n != NULL && str_next(&filter, '/', &level)) {
+    for (unsigned depth = 0; n != NULL && dist_filter_next(&filter, depth, &level); depth++) {
         struct dist_children *children = atomic_load_explicit(&n->children, memory_order_acquire);
         if (children == NULL)
             return NULL;

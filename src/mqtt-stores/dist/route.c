@@ -12,6 +12,8 @@
 #include "dist/index_priv.h"
 #include "dist/receiver_priv.h"
 
+#define NODE_BYTES 96u /* of a level in the trie */
+
 static bool is_valid_filter(struct str f)
 {
     if (f.n == 0 || f.n > DIST_TEXT_MAX)
@@ -317,6 +319,30 @@ static int del_member(struct dist_index *index, struct dist_tenant *t, struct di
 
 /* ---- functions of index.h ---- */
 
+uint64_t dist_route_extra_bytes(const struct dist_route *r)
+{
+    /* The session or the queue of the group has the texts once more. */
+    uint64_t bytes = 2 * (r->filter.n + r->group.n) + r->client.n + NODE_BYTES;
+    for (size_t i = 0, level_count = 1; i < r->filter.n && level_count <= DIST_TRIE_LEVELS; i++) {
+        if (r->filter.p[i] != '/')
+            continue;
+        bytes += NODE_BYTES;
+        level_count++;
+    }
+    return bytes > DIST_ROUTE_ORDINARY_BYTES ? bytes - DIST_ROUTE_ORDINARY_BYTES : 0;
+}
+
+/* Call it after a change of r. size_before: that of the tenant. */
+static void extra_bytes_update(struct dist_index *index, struct dist_tenant *t,
+                               const struct dist_route *r, uint64_t size_before)
+{
+    uint64_t change = (t->stat.routes + t->stat.members - size_before) * dist_route_extra_bytes(r);
+    if (likely(change == 0))
+        return;
+    atomic_fetch_add_explicit(&t->extra_bytes, change, memory_order_relaxed);
+    atomic_fetch_add_explicit(&index->extra_bytes, change, memory_order_relaxed);
+}
+
 int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_route *r,
                    uint32_t member_max)
 {
@@ -326,11 +352,15 @@ int dist_index_add(struct dist_index *index, uint32_t owner, const struct dist_r
         r->kind == DIST_KIND_INBOX ? NULL : node_lookup(index, &r->node, r->epoch, true);
     struct dist_tenant *t = dist_tenant_ensure(index, r->tenant);
     struct dist_filter *f = dist_filter_ensure(index, t, r->filter);
+    uint64_t size_before = t->stat.routes + t->stat.members;
     int result = r->share == DIST_SHARE_NONE ? add_unshared(index, t, f, owner, r, node)
                                              : add_member(index, t, f, owner, r, node, member_max);
-    if (result == 0)
-        dist_index_commit(index);
-    return result;
+    if (result != 0)
+        return result;
+
+    extra_bytes_update(index, t, r, size_before);
+    dist_index_commit(index);
+    return 0;
 }
 
 bool dist_route_is_local(const struct dist_index *index, const struct dist_route *r)
@@ -355,11 +385,14 @@ int dist_index_remove(struct dist_index *index, uint32_t owner, const struct dis
     struct dist_filter *f = t != NULL ? dist_index_find(index, r->tenant, r->filter) : NULL;
     if (f == NULL || (node == NULL && r->kind != DIST_KIND_INBOX))
         return DIST_E_NONE;
+
+    uint64_t size_before = t->stat.routes + t->stat.members;
     int result = r->share == DIST_SHARE_NONE ? del_unshared(index, t, f, owner, r, node)
                                              : del_member(index, t, f, owner, r, node);
     if (result != 0)
         return result;
 
+    extra_bytes_update(index, t, r, size_before);
     (void)dist_filter_remove_if_unused(index, t, f);
     dist_index_commit(index);
     if (is_lost && index->conf.lost != NULL && dist_route_is_local(index, r))
