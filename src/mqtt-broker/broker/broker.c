@@ -15,8 +15,10 @@
 #include "broker/admit/limit_priv.h"
 #include "broker/admit/login_sync_priv.h"
 #include "broker/admit/rehash_priv.h"
+#include "broker/admit/shortage_priv.h"
 #include "broker/client/dispatch_priv.h"
 #include "broker/client/drain_priv.h"
+#include "broker/client/input_priv.h"
 #include "broker/client/intake_priv.h"
 #include "broker/client/lost_route_priv.h"
 #include "broker/client/move_pace_priv.h"
@@ -41,6 +43,7 @@
 #include "broker/publish/order_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/publish_priv.h"
+#include "broker/publish/sender_priv.h"
 #include "broker/publish/top_priv.h"
 #include "broker/publish/unsent_priv.h"
 #include "broker/report/failing_priv.h"
@@ -101,9 +104,10 @@ static void host_disconnect(void *arg, unsigned loop, uint64_t conn_id,
         return;
     switch (why) {
     case DIRECTORY_DISCONNECT_TAKEOVER:
-        /* Packets that arrived before the new connection may wait for the tick. */
-        if (c->is_open && c->stream && net_stream_has_unread(c->stream) &&
-            net_pace_defer_to_tick(c->loop->net, &c->loop->tick))
+        /* Packets that arrived before the new connection may wait for the next turn, or the tick. */
+        if (broker_input_is_put_off(c) ||
+            (c->is_open && c->stream && net_stream_has_unread(c->stream) &&
+             net_pace_defer_to_tick(c->loop->net, &c->loop->tick)))
             buf_put(&c->loop->taken_over, &conn_id, sizeof conn_id);
         else
             take_over(c);
@@ -197,6 +201,7 @@ static void loop_init(struct broker *b, unsigned i)
     l->index = i;
     l->auth_files = b->conf.auth_files ? auth_files_ref(b->conf.auth_files) : NULL;
     broker_dispatch_init(l);
+    broker_input_init(l);
     broker_peer_init(l);
     broker_forward_init(l);
     broker_order_init(l);
@@ -207,6 +212,7 @@ static void loop_init(struct broker *b, unsigned i)
     net_defer_init(&l->tick, loop_tick, l);
     broker_slow_init(l);
     broker_admission_init(l);
+    broker_sender_init(l);
     broker_rehash_init(l);
     broker_held_publish_init(l);
     broker_contact_init(l);
@@ -231,6 +237,8 @@ static void loop_deinit(struct broker_loop *l)
     broker_member_deinit(l);
     broker_room_deinit(l);
     broker_dispatch_deinit(l);
+    broker_input_deinit(l);
+    broker_sender_deinit(l);
     broker_admission_deinit(l);
     broker_held_publish_deinit(l);
     broker_lost_route_deinit(l);
@@ -282,6 +290,7 @@ struct broker *broker_new(const struct broker_conf *conf)
     b->arrivals = broker_arrivals_new(conf->seed);
     b->login_cache = auth_login_cache_new();
     budget_init(&b->memory, NULL, UINT64_MAX);
+    broker_shortage_init(b);
     b->host = mem_new(sizeof(*b->host));
     *b->host = (struct stores_host){b,
                                     host_deliver,
@@ -341,6 +350,7 @@ struct broker *broker_free(struct broker *b)
     if (!b)
         return NULL;
     b->is_stopping = true;
+    broker_shortage_deinit(b);
     broker_drain_free(b);
     broker_move_pace_deinit(b);
     broker_intake_stop(b);
@@ -381,7 +391,6 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     listener->in_max = conf->in_max;
     listener->name = mem_dup_text(conf->name);
     listener->session_conf = (struct session_conf){
-        .budget = &b->memory, /* until the client joins its tenant (limit.c) */
         .connect_timeout_usec = conf->connect_usec_max ? conf->connect_usec_max : CONNECT_USEC_MAX,
         .connect_len_max = CONNECT_LEN_MAX,
         .queue_bytes_max = QUEUE_BYTES_MAX,
@@ -391,6 +400,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     struct net_listener_conf net = conf->net;
     net.limits.may_pace = true;
     net.limits.queues_handshakes = true;
+    net.limits.needs_login = true;
     net.loop = b->conf.loop;
     net.loop_count = b->loop_count;
     net.accepted = broker_dispatch_accept;
@@ -401,8 +411,7 @@ int broker_listen(struct broker *b, const struct broker_listen_conf *conf,
     net.limits.out_high_bytes = listener->out_bytes_max;
     net.limits.budget = &b->memory;
     listener->connection_max = net.connection_count_max;
-    if (listener->connection_max > 0) /* clients above the limit still get a CONNACK */
-        net.connection_count_max += (size_t)BROKER_LIMIT_REFUSED_MAX * b->loop_count;
+    net.connection_count_max = 0; /* limit.c counts only clients that have logged in */
     if (net.limits.unused_bytes_max == 0)
         net.limits.unused_bytes_max = KEEP_BYTES_MAX + SESSION_PAYLOAD_MAX;
     b->listener = mem_grow(b->listener, &b->listener_cap, b->listener_count + 1, sizeof(listener));
@@ -464,7 +473,8 @@ bool broker_publish_for_tenant(struct broker *b, unsigned here, struct str tenan
     struct broker_tenant *t = broker_tenant_find(b, tenant);
     struct broker_publish_done end = {.fn = done, .arg = arg};
     if (t)
-        broker_publish_message(&b->loop[here], t, msg, &end);
+        broker_sender_publish(&b->loop[here], &(struct broker_sender_key){t, msg->topic}, msg,
+                              &end);
     return t != NULL;
 }
 

@@ -11,6 +11,7 @@
 
 #include "base/blob.h"
 #include "base/budget.h"
+#include "base/list.h"
 #include "base/str.h"
 #include "gate/gate.h"
 #include "session/settings.h"
@@ -68,6 +69,10 @@ struct broker_tenant_loop {
     struct broker_settings *settings;
     struct telemetry_metrics metrics;
     struct gate_group group[BROKER_GATE_COUNT];
+    struct broker_tenant_targets { /* its part of the route cache (route/target.c) */
+        struct list entries;       /* the oldest first */
+        uint64_t bytes;
+    } targets;
     char pad[64]; /* keeps the data of two loops in different cache lines */
 };
 
@@ -82,6 +87,17 @@ struct broker_tenant {
     struct broker_rate connects;
     struct broker_inbound in;
     struct budget memory; /* parent: the process */
+    /* large packets that are being received, and those that memory has no room for (limit.c) */
+    _Atomic uint32_t large_packet_count;
+    struct broker_rate extra_packets;
+    struct broker_tenant_shortage { /* loop 0 (shortage.c) */
+        usec_t full_since;          /* of `memory`; 0: it is not full */
+        /* its largest client while memory was short, and when it was found; 0: never */
+        struct str_owned largest_client;
+        uint64_t largest_bytes;
+        usec_t found_at;
+        usec_t ended_at; /* when one of its clients last had to give way; 0: never */
+    } shortage;
     size_t loop_count;
     struct broker_tenant_loop *loop;
 };

@@ -1,4 +1,4 @@
-/* The busiest publishers and topics, and the slowest subscribers.
+/* The busiest publishers and topics, the slowest subscribers, and the clients with the most memory.
  *
  * Rates are those of the last 10 to 20 seconds. Up to 1000 publishes per second and loop are
  * counted one by one, above that a random sample. Memory is bounded: of more clients or topics than
@@ -19,7 +19,9 @@ enum broker_top_kind {
     BROKER_TOP_CLIENTS,   /* client identifiers */
     BROKER_TOP_TOPICS,    /* the first two levels of the topic */
     BROKER_TOP_LISTENERS, /* names of listeners */
+    BROKER_TOP_BUSY, /* client identifiers; per_sec is the percentage of a loop that their packets take */
     BROKER_TOP_SLOWED, /* client identifiers; per_sec is the percentage of their time at a gate */
+    BROKER_TOP_MEMORY, /* client identifiers; per_sec is the number of their bytes */
     BROKER_TOP_KINDS,
 };
 
@@ -60,5 +62,5 @@ struct broker_top {
 
 /* The views are valid during the call. */
 typedef void broker_top_cb(void *arg, const struct broker_top *t);
-/* count_max: rows of each kind. With 0, one slowed client is still named. */
+/* count_max: rows of each kind. With 0, one slowed and one busy client are still named. */
 void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void *arg);

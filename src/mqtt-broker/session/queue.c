@@ -29,8 +29,10 @@ static void queued_release(struct session *s, const struct session_queued *queue
     s->flow->qos0_bytes -= queued->qos == 0 ? cost : 0;
     session_uncharge(s, session_charge_of(queued->msg));
 
-    if (queued->sub_id_count > 1)
+    if (queued->sub_id_count > 1) {
+        session_uncharge(s, queued->sub_id_count * sizeof *queued->sub_id.many);
         mem_free(queued->sub_id.many);
+    }
     codec_msg_unref(queued->msg);
 }
 
@@ -281,10 +283,12 @@ static int add(struct session *s, const struct session_outgoing *o, struct sessi
                                     .sub_id_count = (uint16_t)o->sub_id_count,
                                     .qos = o->qos,
                                     .is_retain = o->is_retain};
-    if (o->sub_id_count == 1)
+    if (o->sub_id_count == 1) {
         queued.sub_id.one = o->sub_id[0];
-    else if (o->sub_id_count > 1)
+    } else if (o->sub_id_count > 1) { /* thousands of them outweigh a small message */
         queued.sub_id.many = mem_dup(o->sub_id, o->sub_id_count * sizeof *o->sub_id);
+        session_force_charge(s, o->sub_id_count * sizeof *o->sub_id);
+    }
     ring_push(q, queued);
 
     size_t cost = codec_msg_cost(o->msg);

@@ -40,7 +40,7 @@ struct codec_mqtt_peer session_peer(const struct session *s)
 /* Charges n bytes to the memory budget. Returns 0 or BUDGET_E_FULL. */
 int session_charge(struct session *s, uint64_t n)
 {
-    if (s->budget != NULL && budget_charge(s->budget, n) != 0)
+    if (s->budget != NULL && budget_charge_fairly(s->budget, n, s->charged) != 0)
         return BUDGET_E_FULL;
     s->charged += n;
     return 0;
@@ -52,6 +52,25 @@ void session_uncharge(struct session *s, uint64_t n)
     s->charged -= n;
     if (s->budget != NULL)
         budget_return(s->budget, n);
+}
+
+int session_charge_for_host(struct session *s, uint64_t n)
+{
+    return s->state == SESSION_ST_ENDED ? 0 : session_charge(s, n);
+}
+
+void session_force_charge(struct session *s, uint64_t n)
+{
+    if (s->state == SESSION_ST_ENDED)
+        return;
+    budget_force_charge(s->budget, n);
+    s->charged += n;
+}
+
+void session_uncharge_for_host(struct session *s, uint64_t n)
+{
+    if (s->state != SESSION_ST_ENDED)
+        session_uncharge(s, n);
 }
 
 void session_budget_set(struct session *s, struct budget *budget, uint32_t queue_bytes_max)

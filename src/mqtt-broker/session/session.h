@@ -394,6 +394,12 @@ struct session *session_free(struct session *s);
 /* Moves all charges to another budget, even above its limit, and sets a new queue limit. */
 void session_budget_set(struct session *s, struct budget *budget, uint32_t queue_bytes_max);
 
+/* Memory that the host keeps for this client.  The end of the session returns all of it, and later calls do
+ * nothing.  Returns 0 or BUDGET_E_FULL. */
+must_use int session_charge_for_host(struct session *s, uint64_t n);
+void session_force_charge(struct session *s, uint64_t n);
+void session_uncharge_for_host(struct session *s, uint64_t n);
+
 /* The next time for SESSION_EV_TICK, or USEC_NEVER. Packets move it to a later time, so one timer
  * is enough: ask again when it fires. Effects may move it to an earlier time, so ask after them
  * too. */
@@ -509,6 +515,8 @@ size_t session_queue_bytes(const struct session *s); /* of the queued messages *
 /* How full the queue of QoS 1 and 2 is, by bytes or by SessionInboxSize. 0 only if it is empty. */
 #define SESSION_FILL_MAX 1024
 unsigned session_queue_fill(const struct session *s);
+/* What its end would give back to the budget: its charges, and its part of the payloads that it shares. */
+size_t session_budget_share(const struct session *s);
 /* When the client last acknowledged a message, or the wait for that began. */
 usec_t session_progress_at(const struct session *s);
 /* Drops the queued QoS 0 messages, except the last one with RETAIN of each topic. They are counted in

@@ -64,6 +64,25 @@ uint64_t session_offered_seq(const struct session *s)
     return s->flow != NULL ? s->flow->next : 0;
 }
 
+static size_t payload_share(const struct session_queue *q)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < q->count; i++) {
+        const struct codec_msg *msg = q->ring[(q->head + i) & (q->cap - 1)].msg;
+        if (codec_msg_is_interned(msg))
+            bytes += blob_share(blob_of(msg->payload)) /
+                     atomic_load_explicit(&msg->refs, memory_order_relaxed);
+    }
+    return bytes;
+}
+
+size_t session_budget_share(const struct session *s)
+{
+    if (s->flow == NULL)
+        return s->charged;
+    return s->charged + payload_share(&s->flow->queue[0]) + payload_share(&s->flow->queue[1]);
+}
+
 size_t session_memory(const struct session *s)
 {
     size_t n = sizeof *s + s->client_id.n + 1 + s->charged;

@@ -415,8 +415,9 @@ void stores_insert(struct stores_client *c, struct str tenant, const struct code
                    stores_inserted_cb *cb, void *arg);
 /* A message for more receivers is a broadcast: it proceeds in steps, at the pace of the stores. */
 #define STORES_STEP_RECEIVERS 2048u
-/* Tells whether so many broadcasts wait on this loop that no further ones should come. */
-bool stores_has_broadcast_backlog(const struct stores_client *c);
+/* Tells whether so many broadcasts wait on this loop that no further ones should come.
+ * planned_bytes: the memory that those will take which the caller has admitted, but not yet inserted. */
+bool stores_has_broadcast_backlog(const struct stores_client *c, uint64_t planned_bytes);
 
 /* Ends the operations of this cancel group with OUTCOME_E_UNKNOWN, at the end of the turn. */
 void stores_cancel(struct stores_client *c, uint64_t cancel_group);

@@ -94,7 +94,7 @@ static uint8_t tenant_join(struct broker_conn *c, struct auth_request *auth, str
         return CODEC_MQTT_RC_NOT_AUTHORIZED;
     }
     if (!broker_limit_join_tenant(c, t))
-        return c->admit.refused_reason;
+        return broker_limit_reason(c);
     /* Check bans again: the tenant is known only now, and a certificate may name the user. */
     return broker_ban_applies(c, auth->client_id, c->user.view) ? CODEC_MQTT_RC_BANNED : 0;
 }

@@ -7,21 +7,43 @@
  *
  * Memory: queued messages and buffers of connections are charged to the tenant and the process. As
  * memory fills up, publishers are slowed down (SLOWED), the largest queues lose their QoS 0
- * messages (SHED), and new connections are refused (FULL). The buffer of each connection also
- * shrinks, so that the rest of the memory serves clients that read.
+ * messages (SHED), and the largest clients are disconnected (FULL, shortage.c). The buffer of each
+ * connection also shrinks, so that the rest of the memory serves clients that read.
  *
- * Connections: a client above a limit gets a CONNACK with the reason, as long as few such clients
- * wait. The limits of a tenant apply when the login has named it, as clients of many tenants may share
- * a listener.
+ * Connections: a client counts from its login on, so that strangers cannot use up a limit. A client
+ * above a limit gets a CONNACK with the reason.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/admit/limit_priv.h"
 
+#include "broker/admit/shortage_priv.h"
 #include "broker/core/slow_priv.h"
 
 #define RATE_NSEC 1000ull /* units per microsecond, for rates above a million per second */
 #define READ_BURST_USEC (100 * USEC_MSEC) /* a connection may be ahead of the rate by this time */
 #define CHUNKS_PER_SEC 100 /* chunks per second of a connection with a limited rate */
+#define LARGE_CONNECT_BYTES 4096u
+#define EXTRA_PACKET_SEC 2u /* between two large packets of a tenant that memory has no room for */
+
+static const struct {
+    const char *why;
+    uint8_t reason;
+    enum alarm_reason alarm_reason;
+} refusals[] = {
+    [BROKER_LIMIT_OF_LISTENER] = {"too many connections here", CODEC_MQTT_RC_QUOTA_EXCEEDED,
+                                  ALARM_REASON_CONNECT_LIMIT},
+    [BROKER_LIMIT_OF_CONNECTIONS] = {"too many connections", CODEC_MQTT_RC_QUOTA_EXCEEDED,
+                                     ALARM_REASON_CONNECT_LIMIT},
+    [BROKER_LIMIT_OF_RATE] = {"too many connections a second",
+                              CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED, ALARM_REASON_CONNECT_LIMIT},
+    [BROKER_LIMIT_OF_MEMORY] = {"memory is short", CODEC_MQTT_RC_SERVER_BUSY,
+                                ALARM_REASON_CONNECT_MEMORY},
+    [BROKER_LIMIT_OF_FAILED_LOGINS] = {"too many failed logins",
+                                       CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED,
+                                       ALARM_REASON_LOGIN_CREDENTIALS},
+    [BROKER_LIMIT_OF_STRANGERS] = {NET_STREAM_DISPLACED_TEXT, CODEC_MQTT_RC_QUOTA_EXCEEDED,
+                                   ALARM_REASON_CONNECT_LIMIT},
+};
 
 /* The time until the rate allows the next use. */
 static usec_t rate_delay(struct broker_rate *r, usec_t now)
@@ -52,101 +74,99 @@ static usec_t rate_charge(struct broker_rate *r, usec_t now, uint64_t n, uint64_
     return delay > READ_BURST_USEC ? delay - READ_BURST_USEC : 0;
 }
 
-enum broker_pressure broker_limit_pressure(const struct budget *b)
-{
-    uint64_t limit = atomic_load_explicit(&b->limit, memory_order_relaxed);
-    if (likely(limit == UINT64_MAX))
-        return BROKER_PRESSURE_NONE;
-    uint64_t sixteenth = limit / 16, used = budget_used(b);
-    return used < 12 * sixteenth   ? BROKER_PRESSURE_NONE
-           : used < 13 * sixteenth ? BROKER_PRESSURE_SLOWED
-           : used < 14 * sixteenth ? BROKER_PRESSURE_SHED
-                                   : BROKER_PRESSURE_FULL;
-}
-
 enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c)
 {
-    enum broker_pressure own = broker_limit_pressure(&c->tenant->memory);
-    return own > c->loop->pressure ? own : c->loop->pressure;
+    enum broker_pressure own = broker_shortage_pressure(&c->tenant->memory);
+    if (likely(c->loop->pressure <= own) || broker_shortage_spares(c->loop->broker, c->tenant))
+        return own;
+    return c->loop->pressure;
 }
 
-/* Returns NULL, or the reason to refuse the connection. */
-static const char *memory_check(struct broker_conn *c, const struct budget *b, uint8_t *out_reason)
-{
-    if (likely(broker_limit_pressure(b) < BROKER_PRESSURE_FULL))
-        return NULL;
-    *out_reason = CODEC_MQTT_RC_SERVER_BUSY;
-    broker_count(c->loop, c->tenant, METRIC_MEMORY_REFUSED, 1);
-    return "memory is short";
-}
+/* ---- connections ---- */
 
-/* Counts a new connection. Returns NULL, or the limit that refuses it together with the reason code
- * for CONNACK. */
-static const char *admit_connection(struct broker_conn *c, uint8_t *out_reason)
+/* The counts are those without c. */
+static enum broker_limit check_node(const struct broker_conn *c, uint64_t listener_count,
+                                    uint64_t node_count)
 {
-    struct broker *b = c->loop->broker;
-    uint64_t node_count = atomic_fetch_add_explicit(&b->connection_count, 1, memory_order_relaxed);
-    uint64_t node_max = atomic_load_explicit(&b->connection_max, memory_order_relaxed);
-    uint64_t listener_count =
-        atomic_fetch_add_explicit(&c->listener->connection_count, 1, memory_order_relaxed);
-    c->admit.is_counted = true;
-    *out_reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
+    uint64_t node_max =
+        atomic_load_explicit(&c->loop->broker->connection_max, memory_order_relaxed);
     if (c->listener->connection_max > 0 && listener_count >= c->listener->connection_max)
-        return "too many connections here";
+        return BROKER_LIMIT_OF_LISTENER;
     if (node_max > 0 && node_count >= node_max)
-        return "too many connections";
-    return memory_check(c, &b->memory, out_reason);
+        return BROKER_LIMIT_OF_CONNECTIONS;
+    return BROKER_LIMIT_NONE;
 }
 
-/* Does the same for a client that joins its tenant. */
-static const char *admit_to_tenant(struct broker_conn *c, usec_t now, uint8_t *out_reason)
+static bool has_memory_for_connection(const struct broker_conn *c)
+{
+    const struct broker *b = c->loop->broker;
+    enum broker_pressure pressure = broker_limit_pressure_of(c);
+
+    /* The connection would keep its long identifier or large will. */
+    if (session_budget_share(c->session) > LARGE_CONNECT_BYTES)
+        return pressure == BROKER_PRESSURE_NONE;
+
+    if (broker_shortage_pressure(&c->tenant->memory) == BROKER_PRESSURE_FULL)
+        return false;
+    return pressure < BROKER_PRESSURE_FULL ||
+           !atomic_load_explicit(&b->shortage.is_hopeless, memory_order_relaxed);
+}
+
+/* Counts a client that joins its tenant. Returns the limit that refuses it. */
+static enum broker_limit count_and_check(struct broker_conn *c)
 {
     struct broker_tenant *t = c->tenant;
     const struct broker_tenant_limits *max = &t->limits;
-    uint64_t n = atomic_fetch_add_explicit(&t->connection_count, 1, memory_order_relaxed);
+    usec_t now = broker_loop_now(c->loop);
+    uint64_t tenant_count =
+        atomic_fetch_add_explicit(&t->connection_count, 1, memory_order_relaxed);
+    enum broker_limit of_node = check_node(
+        c, atomic_fetch_add_explicit(&c->listener->connection_count, 1, memory_order_relaxed),
+        atomic_fetch_add_explicit(&c->loop->broker->connection_count, 1, memory_order_relaxed));
     c->has_joined_tenant = true;
-    *out_reason = CODEC_MQTT_RC_QUOTA_EXCEEDED;
-    if (max->connection_max > 0 && n >= max->connection_max)
-        return "too many connections";
-    const char *why = memory_check(c, &t->memory, out_reason);
-    if (why)
-        return why;
-    *out_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
-    if (max->connect_per_sec_max == 0)
-        return NULL;
-    if (rate_delay(&t->connects, now) > USEC_SEC - USEC_SEC / max->connect_per_sec_max)
-        return "too many connections a second";
-    rate_take(&t->connects, now, 1, max->connect_per_sec_max);
-    return NULL;
-}
 
-static void uncount(struct broker_conn *c)
-{
-    if (c->has_joined_tenant)
-        atomic_fetch_sub_explicit(&c->tenant->connection_count, 1, memory_order_relaxed);
-    if (c->admit.is_counted) {
-        atomic_fetch_sub_explicit(&c->loop->broker->connection_count, 1, memory_order_relaxed);
-        atomic_fetch_sub_explicit(&c->listener->connection_count, 1, memory_order_relaxed);
+    if (of_node != BROKER_LIMIT_NONE)
+        return of_node;
+    if (max->connection_max > 0 && tenant_count >= max->connection_max)
+        return BROKER_LIMIT_OF_CONNECTIONS;
+    if (!has_memory_for_connection(c)) {
+        broker_count(c->loop, t, METRIC_MEMORY_REFUSED, 1);
+        return BROKER_LIMIT_OF_MEMORY;
     }
-    c->has_joined_tenant = c->admit.is_counted = false;
+
+    if (max->connect_per_sec_max == 0)
+        return BROKER_LIMIT_NONE;
+    if (rate_delay(&t->connects, now) > USEC_SEC - USEC_SEC / max->connect_per_sec_max)
+        return BROKER_LIMIT_OF_RATE;
+    rate_take(&t->connects, now, 1, max->connect_per_sec_max);
+    return BROKER_LIMIT_NONE;
 }
 
-/* Returns whether the limits admit the connection. */
-static bool admit_or_refuse(struct broker_conn *c, const char *refused_why)
+void broker_limit_leave(struct broker_conn *c)
 {
-    c->admit.refused_why = refused_why;
-    if (likely(!refused_why))
-        return true;
-    uncount(c);
-    c->loop->admit.refused_count++;
+    if (!c->has_joined_tenant)
+        return;
+    atomic_fetch_sub_explicit(&c->tenant->connection_count, 1, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&c->listener->connection_count, 1, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&c->loop->broker->connection_count, 1, memory_order_relaxed);
+    c->has_joined_tenant = false;
+}
+
+void broker_limit_set_exceeded(struct broker_conn *c, enum broker_limit limit)
+{
+    c->admit.exceeded = (uint8_t)limit;
+    if (likely(limit == BROKER_LIMIT_NONE))
+        return;
+    broker_limit_leave(c);
     broker_count(c->loop, c->tenant, METRIC_REFUSED, 1);
-    return false;
 }
 
-bool broker_limit_connect(struct broker_conn *c)
+void broker_limit_check_connect(struct broker_conn *c)
 {
-    return admit_or_refuse(c, admit_connection(c, &c->admit.refused_reason)) ||
-           c->loop->admit.refused_count <= BROKER_LIMIT_REFUSED_MAX;
+    uint64_t listener_count =
+        atomic_load_explicit(&c->listener->connection_count, memory_order_relaxed);
+    broker_limit_set_exceeded(
+        c, check_node(c, listener_count, broker_connection_count(c->loop->broker)));
 }
 
 bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
@@ -155,44 +175,84 @@ bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t)
         t->limits.queue_bytes_max < UINT32_MAX ? (uint32_t)t->limits.queue_bytes_max : UINT32_MAX;
     c->tenant = t;
     c->is_tenant_known = true;
+    broker_limit_set_exceeded(c, count_and_check(c));
+    if (c->admit.exceeded != BROKER_LIMIT_NONE)
+        return false;
+
     session_budget_set(c->session, &t->memory,
                        own ? own : c->listener->session_conf.queue_bytes_max);
     net_stream_set_budget(c->stream, &t->memory);
-    return admit_or_refuse(c,
-                           admit_to_tenant(c, broker_loop_now(c->loop), &c->admit.refused_reason));
+    return true;
+}
+
+void broker_limit_charge_connect(struct broker_conn *c)
+{
+    /* The roster and the directory have further copies of the identifier. */
+    size_t bytes = session_memory(c->session) + 2 * session_client_id(c->session).n + c->user.n;
+    if (likely(bytes <= LARGE_CONNECT_BYTES))
+        return;
+    session_force_charge(c->session, bytes);
+    broker_shortage_check(c);
+}
+
+const char *broker_limit_exceeded(const struct broker_conn *c)
+{
+    return refusals[c->admit.exceeded].why;
+}
+
+uint8_t broker_limit_reason(const struct broker_conn *c)
+{
+    return refusals[c->admit.exceeded].reason;
+}
+
+enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c)
+{
+    return refusals[c->admit.exceeded].alarm_reason;
 }
 
 void broker_limit_refuse(struct broker_conn *c)
 {
     struct session_event ev = {.type = SESSION_EV_REFUSED};
     ev.refused.cause = SESSION_END_SERVER_BUSY;
-    ev.refused.reason = c->admit.refused_reason;
-    ev.refused.reason_string = str_of(c->admit.refused_why);
+    ev.refused.reason = broker_limit_reason(c);
+    ev.refused.reason_string = str_of(broker_limit_exceeded(c));
     broker_conn_step(c, &ev);
 }
 
 void broker_limit_refuse_login(struct broker_conn *c)
 {
-    c->admit.refused_why = "too many failed logins";
-    c->admit.is_login_throttled = true;
-    c->admit.refused_reason = CODEC_MQTT_RC_CONNECTION_RATE_EXCEEDED;
-    c->loop->admit.refused_count++;
+    c->admit.exceeded = BROKER_LIMIT_OF_FAILED_LOGINS;
     broker_limit_refuse(c);
 }
 
-enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c)
+/* ---- input ---- */
+
+/* Packets that are admitted can all be completed. If all connections read on, each would hold a part of
+ * its packet, and none would free its memory. */
+bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len)
 {
-    if (c->admit.is_login_throttled)
-        return ALARM_REASON_LOGIN_CREDENTIALS;
-    if (c->admit.refused_reason == CODEC_MQTT_RC_SERVER_BUSY)
-        return ALARM_REASON_CONNECT_MEMORY;
-    return ALARM_REASON_CONNECT_LIMIT;
+    struct broker_tenant *t = c->tenant;
+    usec_t now = broker_loop_now(c->loop);
+    bool is_alone = atomic_load_explicit(&t->large_packet_count, memory_order_relaxed) == 0;
+    bool has_room = budget_has_spare_in_all(&t->memory, len) ||
+                    (is_alone && broker_limit_pressure_of(c) < BROKER_PRESSURE_FULL);
+
+    /* The packets before it may never be completed. The extra ones fill the memory until their clients
+     * must give way. */
+    if (!has_room) {
+        if (rate_delay(&t->extra_packets, now) > 0)
+            return false;
+        rate_take(&t->extra_packets, now, EXTRA_PACKET_SEC, /*per_sec=*/1);
+        broker_shortage_watch(c->loop);
+    }
+
+    atomic_fetch_add_explicit(&t->large_packet_count, 1, memory_order_relaxed);
+    return true;
 }
 
-void broker_limit_leave(struct broker_conn *c)
+void broker_limit_end_large_packet(struct broker_conn *c)
 {
-    uncount(c);
-    c->loop->admit.refused_count -= c->admit.refused_why != NULL;
+    atomic_fetch_sub_explicit(&c->tenant->large_packet_count, 1, memory_order_relaxed);
 }
 
 /* The bytes to read between two charges of a rate. 1 charges after every packet. */
@@ -239,8 +299,12 @@ void broker_limit_charge_read(struct broker_conn *c, size_t n, uint32_t publishe
     usec_t delay = inbound_charge(&listener->in, &listener->in_max, now, n, published);
     if (c->has_joined_tenant)
         delay = usec_max(delay, inbound_charge(&t->in, &t->limits.in, now, n, published));
-    enum broker_pressure p = published > 0 ? broker_limit_pressure_of(c) : BROKER_PRESSURE_NONE;
-    if (unlikely(p > BROKER_PRESSURE_NONE)) {
+
+    enum broker_pressure p = broker_limit_pressure_of(c);
+    if (unlikely(p > BROKER_PRESSURE_NONE))
+        broker_shortage_watch(c->loop);
+
+    if (unlikely(p > BROKER_PRESSURE_NONE) && published > 0) {
         broker_count(c->loop, t, METRIC_MEMORY_SLOWED, 1);
         broker_slow_pause(c, usec_max(delay, wait[p]));
     } else if (unlikely(delay > 0)) {

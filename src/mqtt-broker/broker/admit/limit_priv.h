@@ -8,40 +8,50 @@
 
 #include "broker/core/conn_priv.h"
 
-/* The measures that the fill level of a budget calls for. */
-enum broker_pressure broker_limit_pressure(const struct budget *b);
+/* The limits that refuse a connection. */
+enum broker_limit {
+    BROKER_LIMIT_NONE,
+    BROKER_LIMIT_OF_LISTENER,
+    BROKER_LIMIT_OF_CONNECTIONS, /* of the node or the tenant */
+    BROKER_LIMIT_OF_RATE,
+    BROKER_LIMIT_OF_MEMORY,
+    BROKER_LIMIT_OF_FAILED_LOGINS,
+    BROKER_LIMIT_OF_STRANGERS,
+};
 
-/* The higher of the levels of the process and of the tenant of c. */
+/* The level of the tenant of c, or that of the process if it is higher and concerns this tenant. */
 enum broker_pressure broker_limit_pressure_of(const struct broker_conn *c);
 
-/* Connections of one loop that are over a limit and wait for their CONNACK. Further ones are closed
- * at once. */
-#define BROKER_LIMIT_REFUSED_MAX 64
-
-/* Counts a new connection. Over a limit, the connection gets refused_why and is not counted.
- * Returns false when too many such connections wait for their CONNACK already. */
-bool broker_limit_connect(struct broker_conn *c);
+/* Checks the limits of the listener and the node, so that no password is hashed in vain. */
+void broker_limit_check_connect(struct broker_conn *c);
 
 /* Makes an authenticated client one of tenant t, which its memory is charged to from now on. Returns
- * false over a limit of the tenant: the connection has refused_why then. */
+ * false if the connection exceeds a limit. */
 must_use bool broker_limit_join_tenant(struct broker_conn *c, struct broker_tenant *t);
 
-/* Refuses the CONNECT of a connection that has refused_why. */
+/* Charges what an open connection keeps of its CONNECT, if that is much. */
+void broker_limit_charge_connect(struct broker_conn *c);
+
+void broker_limit_set_exceeded(struct broker_conn *c, enum broker_limit limit);
+
+/* Refuses the CONNECT of a connection that exceeds a limit. */
 void broker_limit_refuse(struct broker_conn *c);
 /* Refuses it because of too many failed logins. */
 void broker_limit_refuse_login(struct broker_conn *c);
 
 /* The limit that refuses this connection; NULL: none. */
-static inline const char *broker_limit_exceeded(const struct broker_conn *c)
-{
-    return c->admit.refused_why;
-}
+const char *broker_limit_exceeded(const struct broker_conn *c);
 
-/* The same for alarms.  The connection must have refused_why. */
+/* The same for CONNACK and for alarms.  The connection must exceed a limit. */
+uint8_t broker_limit_reason(const struct broker_conn *c);
 enum alarm_reason broker_limit_alarm_reason(const struct broker_conn *c);
 
 /* Removes a connection from the counts when it is freed. */
 void broker_limit_leave(struct broker_conn *c);
+
+/* Asks before the rest of a large packet is read. After false, the connection must ask again later. */
+must_use bool broker_limit_begin_large_packet(struct broker_conn *c, size_t len);
+void broker_limit_end_large_packet(struct broker_conn *c);
 
 /* The number of bytes of c after which broker_limit_charge_read must be called before reading
  * on. */

@@ -13,6 +13,8 @@
 #include "dist/index.h"
 #include "stores/contents.h"
 
+#define EXTRA_DIVISOR 4u /* of memory_max, for the extra bytes of all subscriptions */
+
 struct session_check {
     struct broker_conn *conn;
     struct str_owned client_id;
@@ -65,6 +67,30 @@ bool broker_quota_admit_subscription(const struct broker_conn *c,
         return false;
     ++*added;
     return true;
+}
+
+uint64_t broker_quota_extra_bytes(const struct broker_conn *c, const struct codec_topic_filter *f)
+{
+    struct dist_route r = {.filter = f->filter, .group = f->group};
+    if (session_is_persistent(c->session))
+        r.client = session_client_id(c->session);
+    return dist_route_extra_bytes(&r);
+}
+
+/* Stored subscriptions cannot give way, so they must not make the memory for queues short. They have a
+ * limit of their own, in which the largest tenant stops first. */
+bool broker_quota_admit_extra_bytes(const struct broker_conn *c, const struct codec_topic_filter *f,
+                                    uint64_t bytes)
+{
+    const struct broker_tenant *t = c->tenant;
+    uint64_t held = dist_index_tenant_extra_bytes(c->loop->routes, t->name.view) + bytes;
+    uint64_t free_bytes = usec_until(dist_index_extra_bytes(c->loop->routes) + bytes,
+                                     budget_limit(&c->loop->broker->memory) / EXTRA_DIVISOR);
+    if (held <= budget_limit(&t->memory) && held / BUDGET_SHARE_FACTOR < free_bytes)
+        return true;
+
+    struct str client = session_is_persistent(c->session) ? session_client_id(c->session) : STR("");
+    return stores_sub_is_known(c->loop->stores, t->name.view, client, f);
 }
 
 struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,

@@ -18,3 +18,9 @@ bool broker_quota_admit_subscription(const struct broker_conn *c,
 /* The limits of each queue, for stores_insert. */
 struct stores_queue_limits broker_quota_queue_limits(const struct broker_loop *l,
                                                      const struct broker_tenant *tenant);
+
+/* dist_route_extra_bytes for a subscription of c. */
+uint64_t broker_quota_extra_bytes(const struct broker_conn *c, const struct codec_topic_filter *f);
+/* Tells whether the subscription exists, or the index has room for so many further extra bytes. */
+bool broker_quota_admit_extra_bytes(const struct broker_conn *c, const struct codec_topic_filter *f,
+                                    uint64_t bytes);

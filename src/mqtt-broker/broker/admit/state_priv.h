@@ -5,6 +5,8 @@
 
 #include "base/list.h"
 #include "base/map.h"
+#include "base/str.h"
+#include "net/loop.h"
 
 /* The user of a connection and the roles of its token, as last applied. */
 struct broker_conn_account {
@@ -24,17 +26,27 @@ struct broker_admit_conn {
     uint64_t allowed_topic_hash;  /* of the last topic that the rules allowed for publishing */
     uint64_t bans_version;        /* when the bans were last checked */
     struct broker_conn_account *account; /* NULL: neither a user of the cluster nor roles */
-    const char *refused_why;             /* the limit that refuses this connection; NULL: none */
     uint32_t acl_version;                /* of the loop, when the subscriptions were last checked */
-    uint8_t refused_reason;              /* with refused_why: the reason code for CONNACK */
-    bool is_login_throttled;             /* refused_why is about failed logins */
-    bool is_counted;                     /* in connection_count of the process and the listener */
+    uint8_t exceeded; /* enum broker_limit: the one that refuses this connection */
 };
 
 struct broker_admit_loop {
-    struct map tenants;     /* by the names that logins use (join.c) */
-    struct map users;       /* user_conns.c */
-    uint32_t refused_count; /* connections over a limit that wait for their CONNACK */
+    struct map tenants; /* by the names that logins use (join.c) */
+    struct map users;   /* user_conns.c */
     struct list rehashes;
     size_t rehash_bytes;
+};
+
+/* Of shortage.c. Loop 0 writes it, and all loops use the atomic fields. */
+struct broker_shortage {
+    struct net_timer timer;
+    struct broker_shortage_start *start; /* the message that starts the timer; NULL: none */
+    _Atomic bool is_watched;             /* that message is on its way, or the timer runs */
+    _Atomic bool is_hopeless; /* the process is full, and no client is large enough to give way */
+    /* The shortage of the process does not concern tenants with fewer bytes. */
+    _Atomic uint64_t light_tenant_bytes;
+    usec_t full_since; /* of the process; 0: it is not full */
+    usec_t ranked_at;
+    size_t next_tenant;                  /* the tenants take turns */
+    struct broker_shortage_round *round; /* NULL: none is in progress */
 };

@@ -5,7 +5,7 @@
  * 2. is_open implies a stream and an entry in loop->by_conn_id.
  * 3. A connection is freed only when it has no stream and refs is 0.
  * 4. Reading is paused exactly while is_waiting (for the session, for earlier packets, for
- *    subscribers or at a gate; see packet_must_wait) or is_slowed is set.
+ *    subscribers or at a gate; see packet_must_wait), is_slowed or is_put_off is set.
  * 5. The acknowledgements and pings in the first ahead_bytes of the unused input have been handled.
  *
  * SPDX-License-Identifier: Apache-2.0 */
@@ -20,6 +20,7 @@
 #include "broker/admit/account_priv.h"
 #include "broker/admit/limit_priv.h"
 #include "broker/client/connect_priv.h"
+#include "broker/client/input_priv.h"
 #include "broker/client/login_priv.h"
 #include "broker/client/overtake_priv.h"
 #include "broker/client/refusal_priv.h"
@@ -39,6 +40,7 @@
 #include "broker/publish/publish_priv.h"
 #include "broker/publish/room_priv.h"
 #include "broker/publish/share_priv.h"
+#include "broker/publish/top_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/report/trace_priv.h"
 
@@ -84,8 +86,8 @@ static void conn_force_free(struct broker_conn *c)
     c->stream = NULL;
     broker_conn_set_open(c, false);
     c->refs = 0;
-    for (struct broker_shared_sub *s; (s = c->client.shared) != NULL; mem_free(s))
-        c->client.shared = s->next; /* the stores have stopped, so the route cannot be removed */
+    while (c->client.shared) /* the stores have stopped, so the route cannot be removed */
+        broker_shared_sub_free(c->client.shared);
     broker_subscribe_drop(c);
     conn_free(c);
 }
@@ -152,7 +154,10 @@ static void conn_end(struct broker_conn *c, const struct session_end *end)
         (void)map_del(&l->by_conn_id, hash_u64(c->conn_id), c);
     broker_conn_set_open(c, false);
     broker_room_abandon(c);
+    broker_input_end_packet(c);
     net_timer_del(l->net, &c->timer);
+    if (c->stream)
+        net_stream_set_login(c->stream, /*request_bytes=*/0, /*is_being_checked=*/false);
     if (c->stream && !end->was_open && !end->is_by_client)
         net_stream_close_later(
             c->stream, rng_between(net_loop_rng(l->net), USEC_SEC / 10, CLOSE_DELAY_USEC_MAX));
@@ -214,11 +219,21 @@ static void conn_publish(struct broker_conn *c, const struct session_publish *p,
         routed[(*count)++] = (struct routed){p->token, reason};
 }
 
+static void conn_authenticate(struct broker_conn *c, const struct codec_mqtt_connect *connect)
+{
+    /* An exchange of AUTH packets waits for the client, which may never answer. */
+    bool waits_for_us = !CODEC_MQTT_HAS(&connect->props, AUTHENTICATION_METHOD);
+    net_stream_set_login(c->stream, session_budget_share(c->session), waits_for_us);
+
+    broker_limit_check_connect(c);
+    broker_login_begin(c, connect);
+}
+
 static void conn_run_effect(struct broker_conn *c, const struct session_effect *fx)
 {
     switch (fx->type) {
     case SESSION_FX_AUTHENTICATE:
-        broker_login_begin(c, fx->connect);
+        conn_authenticate(c, fx->connect);
         break;
     case SESSION_FX_AUTH:
         broker_login_continue(c, fx->auth.method, fx->auth.data);
@@ -227,6 +242,7 @@ static void conn_run_effect(struct broker_conn *c, const struct session_effect *
         broker_connect_attach(c, &fx->attach);
         break;
     case SESSION_FX_CONNECTED:
+        broker_limit_charge_connect(c);
         broker_connect_connected(c, fx->connected.is_session_present);
         break;
     case SESSION_FX_RELEASE:
@@ -356,7 +372,9 @@ static void publish_for_conn(struct broker_conn *c, const struct codec_msg *msg,
 static bool packet_must_wait(struct broker_conn *c, const struct codec_mqtt_packet *packet)
 {
     if (packet->type != CODEC_MQTT_PUBLISH)
-        return broker_order_must_wait(c, packet->type) || broker_access_must_wait(c, packet);
+        return broker_order_must_wait(c, packet->type) ||
+               (broker_subscribe_is_window_full(c) && session_is_request(packet)) ||
+               broker_access_must_wait(c, packet);
 
     return session_publish_must_wait(c->session, packet) || broker_backpressure_must_wait(c) ||
            broker_order_must_wait(c, packet->type) || broker_order_must_wait_for_wills(c, packet) ||
@@ -451,6 +469,11 @@ static void search_again_soon(struct broker_conn *c)
  * behind a whole window of its messages. */
 static void search_held_input(struct broker_conn *c)
 {
+    if (broker_input_has_unread_answers(c)) {
+        plan_search(c);
+        return;
+    }
+
     bool has_new_input = net_stream_prefetch(c->stream) > 0;
     if (!handle_overtaking(c, broker_overtake_next_answer))
         return;
@@ -471,14 +494,13 @@ static void search_requests(struct broker_conn *c)
         search_again_soon(c);
 }
 
-/* Callback of the stream with the received bytes. Returns how many have been processed. The
- * stream keeps the others and passes them again with the next bytes. */
-static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
+/* Handles the packets at p within the slice that began at `began`. Returns the number of their bytes. */
+static size_t handle_packets(struct broker_conn *c, const uint8_t *p, size_t n, usec_t began)
 {
-    struct broker_conn *c = arg;
+    struct net_stream *s = c->stream;
     bool must_wait = false;
     uint64_t published = c->client.published_total;
-    size_t used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
+    size_t packet_count = 0, used = 0, charged = 0, chunk_size = broker_limit_read_chunk_size(c);
     const char *foreign = NULL; /* the bytes are of another protocol, which this names */
     if (unlikely(c->state == BROKER_CONN_LOGIN))
         foreign = broker_refusal_check_greeting(c, str_view(p, n));
@@ -492,7 +514,7 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
             r = CODEC_MQTT_RC_MALFORMED_PACKET;
         if (r == CODEC_MQTT_E_MORE) {
             if (packet.len > n - used)
-                net_stream_set_read_min(s, packet.len);
+                broker_input_await_packet(c, packet.len);
             break;
         }
         bool is_done = r == 0 && broker_overtake_is_done(c, used, &packet);
@@ -520,6 +542,10 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
         }
         if (used == n || c->is_slowed)
             break;
+        if (unlikely(broker_input_is_slice_over(c, began, ++packet_count))) {
+            broker_input_yield(c);
+            break;
+        }
     }
     broker_overtake_advance(c, used);
     c->is_reading_ahead =
@@ -542,6 +568,26 @@ static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_
     if (unlikely(c->is_waiting || c->is_slowed || c->is_reading_ahead) && c->is_open)
         plan_search(c);
     continue_deliveries(c);
+    return used;
+}
+
+/* Callback of the stream with the received bytes. Returns how many have been processed. The
+ * stream keeps the others and passes them again with the next bytes. */
+static size_t conn_read(void *arg, struct net_stream *s, const uint8_t *p, size_t n)
+{
+    struct broker_conn *c = arg;
+    usec_t began = net_loop_turn_usec(c->loop->net);
+    (void)s;
+    broker_input_end_packet(c);
+    if (broker_input_must_pause(c, began))
+        return 0;
+
+    size_t used = handle_packets(c, p, n, began);
+
+    /* The clock advances in steps, so it samples the clients in proportion to their time. */
+    usec_t spent = net_loop_turn_usec(c->loop->net) - began;
+    if (unlikely(spent > 0) && c->is_open)
+        broker_top_add_time(c, spent);
     return used;
 }
 
@@ -584,6 +630,9 @@ static void on_closed(void *arg, struct net_stream *s, enum net_stream_end why)
     c->stream = NULL;
     broker_conn_ref(c); /* its end may finish its last requests */
     if (!broker_conn_has_ended(c)) {
+        if (net_stream_error(s) == NET_STREAM_E_DISPLACED)
+            broker_limit_set_exceeded(c, BROKER_LIMIT_OF_STRANGERS);
+
         struct session_event ev = {.type = SESSION_EV_LOST};
         ev.lost.is_by_client = why == NET_STREAM_END_PEER;
         broker_conn_step(c, &ev);
@@ -690,8 +739,6 @@ void broker_dispatch_accept(void *arg, struct net_loop *here, struct net_stream 
     l->conn_count++;
     net_stream_set_owner(s, &ops, c);
     broker_conn_arm_timer(c);
-    if (!broker_limit_connect(c))
-        net_stream_abort(s);
 }
 
 /* ---- the end of the turn ---- */
@@ -724,6 +771,7 @@ void broker_dispatch_deinit(struct broker_loop *l)
         conn_force_free(container_of(l->conns.next, struct broker_conn, link));
     for (size_t i = 0; i < BROKER_STEP_DEPTH; i++)
         session_out_deinit(&l->client.out[i]);
+    map_deinit(&l->client.shared_subs);
     map_deinit(&l->by_conn_id);
 }
 

@@ -4,6 +4,7 @@
 #pragma once
 
 #include "base/list.h"
+#include "base/map.h"
 #include "broker/broker.h"
 #include "net/loop.h"
 #include "session/session.h"
@@ -21,6 +22,7 @@ struct broker_client_conn {
     uint32_t requested_bytes;         /* the same for SUBSCRIBE and UNSUBSCRIBE */
     uint64_t connected_ms;            /* wall clock at CONNACK, since 1970 */
     uint64_t published_total;         /* messages from the client */
+    uint32_t unfinished_filter_bytes; /* of its requests in progress (subscribe.c) */
     uint32_t sub_count;               /* of subs and shared */
     uint32_t stored_sub_count;        /* added to its inbox on this connection, for the gauge */
     uint32_t detach_expiry_sec;       /* after its end: expiry interval of the session */
@@ -29,13 +31,20 @@ struct broker_client_conn {
     bool is_will_delayed : 1;         /* after its end */
     bool was_connecting_at_drain : 1; /* it was being established when the drain began */
     bool is_probe : 1;                /* the client disconnected before it sent a byte */
+    bool is_put_off : 1;              /* these two: input.c */
+    bool is_in_large_packet : 1;
 };
 
 struct broker_client_loop {
     struct session_out out[BROKER_STEP_DEPTH]; /* one for each nested step */
     unsigned depth;                            /* the number of nested steps */
+    struct broker_put_off { /* the conn_id of connections that continue in a later turn (input.c) */
+        struct buf without_slice, after_slice;
+        struct net_timer timer;
+    } put_off;
     uint64_t conn_id_last;
     uint64_t shared_last;                  /* number of the last shared subscription */
+    struct map shared_subs;                /* by connection and text */
     struct list lost_routes;               /* of live sessions; they are being added again */
     struct net_message accounts_message;   /* users or roles have changed */
     _Atomic bool is_accounts_message_sent; /* the message is on its way */

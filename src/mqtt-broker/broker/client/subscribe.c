@@ -1,6 +1,7 @@
 /* Processes SUBSCRIBE and UNSUBSCRIBE.
  *
  *   subscribe_admit     checks the access rules
+ *   start_filters       starts as many filters as the window allows, and further ones as these end
  *   subscribe_queue     joins a named queue; the rest is as for an ordinary filter, which no message has
  *   subscribe_one       adds the subscription to the inbox, the shared subscription or local_subs
  *   subscribe_filter_done  sets the reason code of one filter; the last one causes SUBACK
@@ -31,11 +32,15 @@
 
 /* With fewer filters, a query for all of them saves too little for its additional round trip. */
 #define COVERED_FILTERS_MIN 8
+/* The work for a filter, as bytes of its text that take as long. A shared one has a queue. */
+#define FILTER_BYTES 256u
+#define SHARED_FILTER_BYTES 1024u
 
 /* One topic filter of a SUBSCRIBE or UNSUBSCRIBE. */
 struct filter_item {
     struct subscribe_request *request;
     uint32_t index;
+    uint32_t work_bytes;
     /* for a shared subscription of a clean session: number of its broker_shared_sub */
     uint64_t shared_number;
     struct str text, spelling; /* of struct codec_topic_filter; in the memory of `request` */
@@ -45,6 +50,7 @@ struct filter_item {
     bool is_shared, is_queue;
     bool needs_acl_check;
     bool is_new;
+    bool is_admitted, is_started;
     enum broker_result result; /* of the stores or the access service */
     bool no_local, is_as_published;
     uint8_t code;                   /* while the queue of a shared subscription is asked */
@@ -62,6 +68,10 @@ struct subscribe_request {
     uint64_t since_mark; /* of broker_retained_watch */
     uint32_t sub_id;
     uint32_t count, filters_left;
+    uint32_t next;          /* the first filter that start_filters has not looked at */
+    uint32_t started_bytes; /* of the filters that are started and have not ended */
+    size_t charged;         /* to the session */
+    bool is_starting;
     usec_t began;
     uint8_t *code;
     /* for a request of an operator; NULL: the client sent the packet */
@@ -97,6 +107,7 @@ static void request_end(struct subscribe_request *s, bool may_have_retained)
         *(s->is_unsubscribe ? &c->unsubscribing : &c->subscribing) -= 1;
         broker_conn_resume_reading(c);
     }
+    session_uncharge_for_host(c->session, s->charged);
     mem_free(s->code);
     mem_free(s);
     broker_conn_packet_end(c);
@@ -202,24 +213,36 @@ static void subscribe_record_latency(const struct subscribe_request *s)
                    usec_until(s->began, broker_loop_now(c->loop)), 1);
 }
 
+static void start_filters(struct subscribe_request *s);
+
 /* Sets the reason code of one filter. The last one answers the packet. */
 static void subscribe_filter_done(struct subscribe_request *s, uint32_t index, uint8_t code)
 {
     struct broker_conn *c = s->conn;
+    const struct filter_item *item = &s->item[index];
     s->code[index] = code;
-    if (index < s->count)
-        subscribe_report(s, &s->item[index], code);
-    if (index < s->count && s->is_unsubscribe && code == 0)
-        broker_retained_cancel(c, s->item[index].text);
-    if (index < s->count && code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
-        broker_access_filter_end(c, s->item[index].text);
-    if (index < s->count && s->item[index].is_queue && (s->is_unsubscribe ? code == 0 : code > 2))
-        broker_member_unsubscribe(c, s->item[index].text, NULL, NULL);
-    if (index < s->count && s->item[index].pending)
-        broker_pending_end(c->loop, s->item[index].pending);
+    subscribe_report(s, item, code);
+
+    if (s->is_unsubscribe && code == 0)
+        broker_retained_cancel(c, item->text);
+    if (code == (s->is_unsubscribe ? 0 : CODEC_MQTT_RC_QUOTA_EXCEEDED))
+        broker_access_filter_end(c, item->text);
+    if (item->is_queue && (s->is_unsubscribe ? code == 0 : code > 2))
+        broker_member_unsubscribe(c, item->text, NULL, NULL);
+    if (item->pending)
+        broker_pending_end(c->loop, item->pending);
+
+    c->client.unfinished_filter_bytes -= item->work_bytes;
+    if (item->is_started)
+        s->started_bytes -= item->work_bytes;
     must(s->filters_left > 0);
-    if (--s->filters_left > 0)
-        return;
+    s->filters_left--;
+    if (!s->is_starting)
+        start_filters(s);
+}
+
+static void request_answer(struct subscribe_request *s)
+{
     subscribe_record_latency(s);
     if (s->done)
         s->done(s->arg, s->code[0], s->item[0].is_new);
@@ -268,8 +291,9 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     size_t text_len = 0;
     for (uint32_t i = 0; i < in->count; i++)
         text_len += in->sub[i].filter.text.n + in->sub[i].filter.spelling.n;
-    struct subscribe_request *s =
-        mem_new(sizeof(*s) + in->count * sizeof(struct filter_item) + text_len);
+    size_t size =
+        sizeof(struct subscribe_request) + in->count * sizeof(struct filter_item) + text_len;
+    struct subscribe_request *s = mem_new(size);
     char *text = (char *)&s->item[in->count];
     s->conn = c;
     s->packet_id = in->packet_id;
@@ -277,8 +301,11 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     s->sub_id = in->sub_id;
     s->began = broker_loop_now(c->loop);
     s->count = in->count;
-    s->filters_left = in->count + 1; /* one more for the loop over the filters */
-    s->code = mem_new(in->count + 1);
+    s->filters_left = in->count;
+    s->is_starting = true;
+    s->code = mem_new(in->count);
+    s->charged = size;
+    session_force_charge(c->session, size);
     for (uint32_t i = 0; i < in->count; i++) {
         const struct codec_topic_filter *f = &in->sub[i].filter;
         s->item[i] = (struct filter_item){.request = s,
@@ -287,6 +314,9 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
                                           .is_queue = f->is_queue};
         s->item[i].text = text_append(&text, f->text);
         s->item[i].spelling = text_append(&text, f->spelling);
+        s->item[i].work_bytes =
+            (uint32_t)f->text.n + (s->item[i].is_shared ? SHARED_FILTER_BYTES : FILTER_BYTES);
+        c->client.unfinished_filter_bytes += s->item[i].work_bytes;
     }
     broker_conn_packet_begin(c);
     if (!is_unsubscribe)
@@ -294,27 +324,13 @@ request_new(struct broker_conn *c, const struct session_subscribe *in, bool is_u
     return s;
 }
 
-/* Ends the extra count that kept the request open during the loop over its filters. May free s. */
-static void request_all_started(struct subscribe_request *s)
-{
-    /* This index is beyond the filters, so that no reason code is overwritten. */
-    subscribe_filter_done(s, s->count, 0);
-}
-
 /* ---- ordinary subscriptions of clean sessions ---- */
 
-static void sub_remove(struct broker_conn *c, struct broker_sub *sub)
+static void sub_remove(struct broker_sub *sub)
 {
-    for (struct broker_sub **at = &c->client.subs; *at; at = &(*at)->next)
-        if (*at == sub) {
-            *at = sub->next;
-            c->client.sub_count--;
-            break;
-        }
     if (sub->filter)
         broker_local_subs_leave(sub);
-    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
-    mem_free(sub);
+    broker_sub_free(sub);
 }
 
 static void sub_set_options(const struct filter_item *item, struct broker_sub *sub,
@@ -334,7 +350,7 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
     struct filter_item *item = arg;
     struct broker_conn *c = sub->conn;
     if (outcome || !c->is_open) {
-        sub_remove(c, sub);
+        sub_remove(sub);
         subscribe_filter_done(item->request, item->index,
                               outcome ? result_set(item, broker_result_of((enum outcome)outcome))
                                       : 0);
@@ -344,7 +360,7 @@ static void join_done(struct broker_sub *sub, int outcome, void *arg)
     /* The client subscribed to the filter twice, and the second SUBSCRIBE came before the first was
      * done. The second one counts. */
     if (duplicate)
-        sub_remove(c, duplicate);
+        sub_remove(duplicate);
     subscribe_filter_done(item->request, item->index, item->qos);
 }
 
@@ -359,30 +375,20 @@ static void subscribe_local(struct broker_conn *c, struct filter_item *item,
         subscribe_filter_done(item->request, item->index, in->qos);
         return;
     }
-    if (c->client.sub_count >= (uint64_t)c->settings->value.max_topic_filters_per_inbox) {
+
+    if (c->client.sub_count < (uint64_t)c->settings->value.max_topic_filters_per_inbox)
+        sub = broker_sub_add(c, broker_quota_extra_bytes(c, &in->filter));
+    if (!sub) {
         subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
         return;
     }
-    sub = mem_new(sizeof(*sub));
+
     sub_set_options(item, sub, in);
-    sub->conn = c;
-    sub->next = c->client.subs;
-    c->client.subs = sub;
-    c->client.sub_count++;
     item->is_new = true;
-    broker_count(c->loop, c->tenant, METRIC_TSUB_NUM, 1);
     broker_local_subs_join(sub, in->filter.filter, found, join_done, item);
 }
 
 /* ---- shared subscriptions of clean sessions ---- */
-
-static struct broker_shared_sub *shared_find(struct broker_conn *c, struct str text)
-{
-    for (struct broker_shared_sub *s = c->client.shared; s; s = s->next)
-        if (str_eq(s->text, text))
-            return s;
-    return NULL;
-}
 
 static void route_del_done(void *arg, enum outcome outcome)
 {
@@ -406,30 +412,23 @@ static void shared_unsubscribe_done(void *arg, enum outcome outcome)
 static void shared_remove(struct broker_conn *c, struct broker_shared_sub *s,
                           struct filter_item *item)
 {
-    for (struct broker_shared_sub **at = &c->client.shared; *at; at = &(*at)->next)
-        if (*at == s) {
-            *at = s->next;
-            c->client.sub_count--;
-            break;
-        }
     struct stores_route r = broker_subscribe_shared_route(c, s);
     broker_conn_ref(c);
     if (item)
         stores_route_del(c->loop->stores, &r, shared_unsubscribe_done, item);
     else
         stores_route_del(c->loop->stores, &r, route_del_done, c);
-    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
-    mem_free(s);
+    broker_shared_sub_free(s);
 }
 
 /* Records the result of adding the route. Removes a shared subscription whose route was never
  * added, as it must not count against limits. */
-static void shared_finish_add(struct broker_conn *c, uint64_t number, bool is_added)
+static void shared_finish_add(const struct filter_item *item, bool is_added)
 {
-    struct broker_shared_sub *s = c->client.shared;
-    while (s && s->number != number)
-        s = s->next;
-    if (!s) /* removed by UNSUBSCRIBE or the end of the connection */
+    struct broker_conn *c = item->request->conn;
+    struct broker_shared_sub *s = broker_shared_sub_find(c, item->text);
+    if (!s ||
+        s->number != item->shared_number) /* removed by UNSUBSCRIBE or the end of the connection */
         return;
     s->adding--;
     s->has_route = s->has_route || is_added;
@@ -455,11 +454,11 @@ static void shared_remove_again(struct broker_conn *c, struct str text)
 static void shared_add_done(void *arg, enum outcome outcome)
 {
     struct filter_item *item = arg;
-    if (!shared_find(item->request->conn, item->text))
+    if (!broker_shared_sub_find(item->request->conn, item->text))
         shared_remove_again(item->request->conn, item->text);
-    shared_finish_add(item->request->conn, item->shared_number, outcome == OUTCOME_OK);
+    shared_finish_add(item, outcome == OUTCOME_OK);
     item->is_shared =
-        shared_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
+        broker_shared_sub_find(item->request->conn, item->text) != NULL; /* not removed meanwhile */
     subscribe_filter_stored(
         item, outcome == OUTCOME_OK ? item->qos : result_set(item, broker_result_of(outcome)));
 }
@@ -468,23 +467,15 @@ static void shared_add_done(void *arg, enum outcome outcome)
 static void subscribe_shared(struct broker_conn *c, struct filter_item *item,
                              const struct session_sub *in)
 {
-    struct broker_shared_sub *s = shared_find(c, in->filter.text);
+    struct broker_shared_sub *s = broker_shared_sub_find(c, in->filter.text);
+    item->is_new = s == NULL;
+    if (!s && c->client.sub_count < (uint64_t)c->settings->value.max_topic_filters_per_inbox)
+        s = broker_shared_sub_add(c, &in->filter, broker_quota_extra_bytes(c, &in->filter));
     if (!s) {
-        s = mem_new(sizeof(*s) + in->filter.text.n);
-        memcpy(s->bytes, in->filter.text.p, in->filter.text.n);
-        s->text = str_view(s->bytes, in->filter.text.n);
-        s->group =
-            str_view(s->bytes + (in->filter.group.p - in->filter.text.p), in->filter.group.n);
-        s->filter =
-            str_view(s->bytes + (in->filter.filter.p - in->filter.text.p), in->filter.filter.n);
-        s->is_ordered = in->filter.kind == CODEC_TOPIC_OSHARE;
-        s->number = ++c->loop->client.shared_last;
-        item->is_new = true;
-        s->next = c->client.shared;
-        c->client.shared = s;
-        c->client.sub_count++;
-        broker_count(c->loop, c->tenant, METRIC_SHARED_NUM, 1);
+        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+        return;
     }
+
     s->qos = in->qos;
     s->sub_id = item->request->sub_id;
     s->is_as_published = in->is_retain_as_published;
@@ -565,7 +556,7 @@ static void group_joined(void *arg)
         stores_unsub(c->loop->stores, &who, &sub, refused_sub_removed, item);
         return;
     }
-    struct broker_shared_sub *s = shared_find(c, item->text);
+    struct broker_shared_sub *s = broker_shared_sub_find(c, item->text);
     if (s)
         shared_remove(c, s, NULL);
     member_done(item);
@@ -621,14 +612,26 @@ static void subscribe_one(struct broker_conn *c, struct filter_item *item,
     }
 }
 
+/* The filter as the session has decoded it. The packet may be gone by now. */
+static struct session_sub session_sub_of(const struct filter_item *item)
+{
+    struct session_sub in = {.qos = item->qos,
+                             .retain_handling = item->retain_handling,
+                             .is_no_local = item->no_local,
+                             .is_retain_as_published = item->is_as_published};
+    must(codec_topic_filter_parse(item->text, NULL, &in.filter) == 0);
+    in.filter.spelling = item->spelling;
+    return in;
+}
+
 static void queue_joined(void *arg)
 {
     struct filter_item *item = arg;
     struct broker_conn *c = item->request->conn;
-    struct session_sub in = {.qos = item->qos, .is_retain_as_published = item->is_as_published};
+    struct session_sub in = session_sub_of(item);
+    in.is_no_local = false;
+
     uint8_t code = broker_member_refusal(c, item->text);
-    must(codec_topic_filter_parse(item->text, NULL, &in.filter) == 0);
-    in.filter.spelling = item->spelling;
     if (code == CODEC_MQTT_RC_SERVER_UNAVAILABLE)
         code = result_set(item, BROKER_E_UNAVAILABLE);
     if (code != 0)
@@ -658,20 +661,36 @@ static void queue_filter_checked(void *arg, enum outcome outcome, bool is_too_na
     broker_member_subscribe(s->conn, item->text, &options, queue_joined, item);
 }
 
-static void subscribe_queue(struct broker_conn *c, struct filter_item *item, struct str user_props)
+static void queue_properties_read(struct subscribe_request *s, struct str user_props)
 {
-    struct subscribe_request *s = item->request;
     for (struct str name, value; codec_mqtt_user_next(&user_props, &name, &value);) {
         s->wants_notice |= str_eq(name, STR(DEFINITION_PROP_NOTIFY));
         if (str_eq(name, STR(DEFINITION_PROP_REVISION)) && !str_to_u64(value, &s->revision))
             s->revision = 0;
     }
+}
 
+static void subscribe_queue(struct broker_conn *c, struct filter_item *item)
+{
     struct str filter = codec_topic_spelled_filter(item->spelling);
     if (filter.n > 0)
         broker_queue_filter_check(c, item->text, filter, queue_filter_checked, item);
     else
         queue_filter_checked(item, OUTCOME_OK, /*is_too_narrow=*/false);
+}
+
+static void subscribe_start(struct broker_conn *c, struct filter_item *item,
+                            const struct session_sub *in)
+{
+    uint64_t extra_bytes = broker_quota_extra_bytes(c, &in->filter);
+    if (extra_bytes > 0 && !broker_quota_admit_extra_bytes(c, &in->filter, extra_bytes)) {
+        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_QUOTA_EXCEEDED);
+    } else if (item->is_queue) {
+        subscribe_queue(c, item);
+    } else {
+        item->pending = broker_pending_begin(c->loop, c->tenant, &in->filter);
+        subscribe_one(c, item, in);
+    }
 }
 
 static void subscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
@@ -694,14 +713,10 @@ static void subscribe_all(struct subscribe_request *s, const struct session_subs
         s->item[i].retain_handling = in->sub[i].retain_handling;
         s->item[i].no_local = in->sub[i].is_no_local;
         s->item[i].is_as_published = in->sub[i].is_retain_as_published;
-        if (s->item[i].is_queue) {
-            subscribe_queue(c, &s->item[i], in->user_props);
-            continue;
-        }
-        s->item[i].pending = broker_pending_begin(c->loop, c->tenant, &in->sub[i].filter);
-        subscribe_one(c, &s->item[i], &in->sub[i]);
+        s->item[i].is_admitted = true;
     }
-    request_all_started(s);
+    queue_properties_read(s, in->user_props);
+    start_filters(s);
 }
 
 void broker_subscribe(struct broker_conn *c, const struct session_subscribe *in)
@@ -715,7 +730,7 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
                              const struct session_sub *in)
 {
     if (in->filter.kind != CODEC_TOPIC_NORMAL) {
-        struct broker_shared_sub *s = shared_find(c, in->filter.text);
+        struct broker_shared_sub *s = broker_shared_sub_find(c, in->filter.text);
         if (s)
             shared_remove(c, s, item);
         else
@@ -726,31 +741,70 @@ static void unsubscribe_live(struct broker_conn *c, struct filter_item *item,
     struct broker_sub *sub =
         broker_sub_find(c, broker_filter_find(c->loop, c->tenant, in->filter.filter), NULL);
     if (sub)
-        sub_remove(c, sub);
+        sub_remove(sub);
     subscribe_filter_done(item->request, item->index,
                           sub ? 0 : CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+}
+
+static void unsubscribe_start(struct broker_conn *c, struct filter_item *item,
+                              const struct session_sub *in)
+{
+    if (broker_member_has_other_filter(c, &in->filter)) {
+        subscribe_filter_done(item->request, item->index, CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
+    } else if (session_is_persistent(c->session)) {
+        struct stores_session who = broker_inbox_of(c);
+        struct stores_sub sub = stored_sub(c, in, 0);
+        stores_unsub(c->loop->stores, &who, &sub, stored_unsubscribe_done, item);
+    } else {
+        unsubscribe_live(c, item, in);
+    }
+}
+
+static void start_filter(struct subscribe_request *s, struct filter_item *item)
+{
+    struct broker_conn *c = s->conn;
+    item->is_started = true;
+    s->started_bytes += item->work_bytes;
+
+    /* The client gets no answer any more, and its next connection waits for the end of this request. */
+    bool is_in_vain = s->has_failed || (!c->is_open && !session_is_persistent(c->session));
+    struct session_sub in = session_sub_of(item);
+    if (is_in_vain)
+        subscribe_filter_done(s, item->index,
+                              s->is_unsubscribe ? CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED : 0);
+    else if (s->is_unsubscribe)
+        unsubscribe_start(c, item, &in);
+    else
+        subscribe_start(c, item, &in);
+}
+
+/* Ten thousand filters at once would become one entry of the log, which each node applies in one turn, and
+ * their answers would come in one turn too. Answers the packet, and may free s, after the last filter. */
+static void start_filters(struct subscribe_request *s)
+{
+    s->is_starting = true;
+    while (s->next < s->count && s->started_bytes < BROKER_SUBSCRIBE_WINDOW_BYTES) {
+        struct filter_item *item = &s->item[s->next++];
+        if (item->is_admitted)
+            start_filter(s, item);
+    }
+    s->is_starting = false;
+
+    if (s->filters_left == 0)
+        request_answer(s);
 }
 
 static void unsubscribe_all(struct subscribe_request *s, const struct session_subscribe *in)
 {
     struct broker_conn *c = s->conn;
-    struct telemetry_metrics *m = broker_loop_metrics(c->loop, c->tenant);
-    bool is_stored = session_is_persistent(c->session);
-    telemetry_metric_add(m, is_stored ? METRIC_PUNSUB : METRIC_TUNSUB, in->count);
+    broker_count(c->loop, c->tenant,
+                 session_is_persistent(c->session) ? METRIC_PUNSUB : METRIC_TUNSUB, in->count);
     for (uint32_t i = 0; i < in->count; i++) {
-        if (in->sub[i].reason != SESSION_SUB_PERFORM) {
+        s->item[i].is_admitted = in->sub[i].reason == SESSION_SUB_PERFORM;
+        if (!s->item[i].is_admitted)
             subscribe_filter_done(s, i, in->sub[i].reason);
-        } else if (broker_member_has_other_filter(c, &in->sub[i].filter)) {
-            subscribe_filter_done(s, i, CODEC_MQTT_RC_NO_SUBSCRIPTION_EXISTED);
-        } else if (is_stored) {
-            struct stores_session who = broker_inbox_of(c);
-            struct stores_sub sub = stored_sub(c, &in->sub[i], 0);
-            stores_unsub(c->loop->stores, &who, &sub, stored_unsubscribe_done, &s->item[i]);
-        } else {
-            unsubscribe_live(c, &s->item[i], &in->sub[i]);
-        }
     }
-    request_all_started(s);
+    start_filters(s);
 }
 
 void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *in)
@@ -775,21 +829,11 @@ void broker_subscribe_for_operator(struct broker_conn *c, const struct session_s
 
 void broker_subscribe_drop(struct broker_conn *c)
 {
-    struct broker_sub *joining = NULL;
-    while (c->client.subs) {
-        struct broker_sub *s = c->client.subs;
-        c->client.subs = s->next;
-        if (!s->filter) { /* its JOIN is in progress and refers to it */
-            s->next = joining;
-            joining = s;
-            continue;
-        }
-        broker_local_subs_leave(s);
-        telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
-        mem_free(s);
-        c->client.sub_count--;
+    for (struct broker_sub *s = c->client.subs, *next; s; s = next) {
+        next = s->next;
+        if (s->filter) /* else its JOIN is in progress and refers to it */
+            sub_remove(s);
     }
-    c->client.subs = joining;
     while (c->client.shared)
         shared_remove(c, c->client.shared, NULL);
     broker_retained_drop(c);

@@ -10,6 +10,9 @@
 /* A shared subscription of a connected clean session. */
 struct broker_shared_sub {
     struct broker_shared_sub *next;
+    struct broker_shared_sub **link; /* points to it in the list of its connection */
+    struct broker_conn *conn;
+    uint64_t charged;         /* to its session */
     struct str text;          /* as subscribed */
     struct str filter, group; /* views into text */
     /* distinguishes it from an earlier subscription of this connection with the same text */
@@ -28,6 +31,17 @@ struct broker_shared_sub {
 struct broker_sub *broker_sub_find(struct broker_conn *c, struct broker_filter *f,
                                    const struct broker_sub *except);
 
+/* The subscriptions of a clean session. Each is charged to the session, with the extra bytes of its route.
+ * The functions that add one return NULL if memory is short. They only keep the lists; the caller adds and
+ * removes the routes. */
+struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes);
+void broker_sub_free(struct broker_sub *sub);
+struct broker_shared_sub *broker_shared_sub_add(struct broker_conn *c,
+                                                const struct codec_topic_filter *f,
+                                                uint64_t extra_bytes);
+struct broker_shared_sub *broker_shared_sub_find(const struct broker_conn *c, struct str text);
+void broker_shared_sub_free(struct broker_shared_sub *s);
+
 struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
                                                   const struct broker_shared_sub *s);
 
@@ -40,6 +54,15 @@ bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *
  * filters have their reason codes. */
 void broker_subscribe(struct broker_conn *c, const struct session_subscribe *s);
 void broker_unsubscribe(struct broker_conn *c, const struct session_subscribe *s);
+
+/* The stores work on so many bytes of the filters of a connection at a time. */
+#define BROKER_SUBSCRIBE_WINDOW_BYTES (256u << 10)
+
+/* Tells whether a further SUBSCRIBE or UNSUBSCRIBE must wait. Reading resumes when a request ends. */
+static inline bool broker_subscribe_is_window_full(const struct broker_conn *c)
+{
+    return c->client.unfinished_filter_bytes >= BROKER_SUBSCRIBE_WINDOW_BYTES;
+}
 
 /* Subscribes or unsubscribes the client for an operator. done is called once, now or later. The
  * session state machine is not involved. */

@@ -1,14 +1,115 @@
-/* Goes through the subscriptions that a connection has.
+/* Keeps the subscriptions that a connection has, and goes through them.
  *
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/client/subscribe_priv.h"
 
+#include "base/hash.h"
+#include "base/mem.h"
 #include "broker/admit/access_priv.h"
 #include "broker/admit/rights_priv.h"
 #include "broker/deliver/member_priv.h"
 #include "broker/report/report_priv.h"
 #include "broker/route/target_priv.h"
 #include "dist/index.h"
+
+struct broker_sub *broker_sub_add(struct broker_conn *c, uint64_t extra_bytes)
+{
+    if (extra_bytes > 0 && session_charge_for_host(c->session, extra_bytes) != 0)
+        return NULL;
+
+    struct broker_sub *sub = mem_new(sizeof *sub);
+    sub->conn = c;
+    sub->charged = (uint32_t)extra_bytes;
+    sub->link = &c->client.subs;
+    sub->next = c->client.subs;
+    if (sub->next)
+        sub->next->link = &sub->next;
+    c->client.subs = sub;
+
+    c->client.sub_count++;
+    broker_count(c->loop, c->tenant, METRIC_TSUB_NUM, 1);
+    return sub;
+}
+
+void broker_sub_free(struct broker_sub *sub)
+{
+    struct broker_conn *c = sub->conn;
+    *sub->link = sub->next;
+    if (sub->next)
+        sub->next->link = sub->link;
+
+    c->client.sub_count--;
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_TSUB_NUM, 1);
+    if (sub->charged > 0)
+        session_uncharge_for_host(c->session, sub->charged);
+    mem_free(sub);
+}
+
+struct shared_key {
+    const struct broker_conn *conn;
+    struct str text;
+};
+
+static uint64_t shared_hash(const struct broker_conn *c, struct str text)
+{
+    return hash_str(text, c->loop->broker->seed + c->conn_id);
+}
+
+static bool shared_has_key(const void *item, const void *key)
+{
+    const struct broker_shared_sub *s = item;
+    const struct shared_key *k = key;
+    return s->conn == k->conn && str_eq(s->text, k->text);
+}
+
+struct broker_shared_sub *broker_shared_sub_find(const struct broker_conn *c, struct str text)
+{
+    return map_find(&c->loop->client.shared_subs, shared_hash(c, text), shared_has_key,
+                    &(struct shared_key){c, text});
+}
+
+struct broker_shared_sub *broker_shared_sub_add(struct broker_conn *c,
+                                                const struct codec_topic_filter *f,
+                                                uint64_t extra_bytes)
+{
+    size_t size = sizeof(struct broker_shared_sub) + f->text.n;
+    if (session_charge_for_host(c->session, size + extra_bytes) != 0)
+        return NULL;
+
+    struct broker_shared_sub *s = mem_new(size);
+    s->conn = c;
+    s->charged = size + extra_bytes;
+    s->text = str_view(memcpy(s->bytes, f->text.p, f->text.n), f->text.n);
+    s->group = str_view(s->bytes + (f->group.p - f->text.p), f->group.n);
+    s->filter = str_view(s->bytes + (f->filter.p - f->text.p), f->filter.n);
+    s->is_ordered = f->kind == CODEC_TOPIC_OSHARE;
+    s->number = ++c->loop->client.shared_last;
+
+    s->link = &c->client.shared;
+    s->next = c->client.shared;
+    if (s->next)
+        s->next->link = &s->next;
+    c->client.shared = s;
+    map_put(&c->loop->client.shared_subs, shared_hash(c, s->text), s);
+
+    c->client.sub_count++;
+    broker_count(c->loop, c->tenant, METRIC_SHARED_NUM, 1);
+    return s;
+}
+
+void broker_shared_sub_free(struct broker_shared_sub *s)
+{
+    struct broker_conn *c = s->conn;
+    *s->link = s->next;
+    if (s->next)
+        s->next->link = s->link;
+    must(map_del(&c->loop->client.shared_subs, shared_hash(c, s->text), s));
+
+    c->client.sub_count--;
+    telemetry_metric_sub(broker_loop_metrics(c->loop, c->tenant), METRIC_SHARED_NUM, 1);
+    session_uncharge_for_host(c->session, s->charged);
+    mem_free(s);
+}
 
 struct broker_sub *broker_sub_find(struct broker_conn *c, struct broker_filter *f,
                                    const struct broker_sub *except)
@@ -45,15 +146,17 @@ struct stores_route broker_subscribe_shared_route(struct broker_conn *c,
 bool broker_subscribe_restore(struct broker_conn *c, const struct stores_route *lost,
                               stores_done *done, void *arg)
 {
-    for (const struct broker_shared_sub *s = c->client.shared; s; s = s->next) {
-        if (s->is_ordered != lost->is_ordered || !str_eq(s->group, lost->group) ||
-            !str_eq(s->filter, lost->filter))
-            continue;
-        struct stores_route r = broker_subscribe_shared_route(c, s);
-        stores_route_add(c->loop->stores, &r, done, arg);
-        return true;
-    }
-    return false;
+    struct buf text = {0};
+    buf_printf(&text, "%s/%.*s/%.*s", lost->is_ordered ? "$oshare" : "$share", STR_ARG(lost->group),
+               STR_ARG(lost->filter));
+    const struct broker_shared_sub *s = broker_shared_sub_find(c, buf_str(&text));
+    buf_deinit(&text);
+    if (!s)
+        return false;
+
+    struct stores_route r = broker_subscribe_shared_route(c, s);
+    stores_route_add(c->loop->stores, &r, done, arg);
+    return true;
 }
 
 bool broker_subscribe_has_qos(const struct broker_conn *c)

@@ -33,7 +33,7 @@ enum broker_pressure {
     BROKER_PRESSURE_NONE,
     BROKER_PRESSURE_SLOWED, /* from 12/16 of the budget: slow down publishers */
     BROKER_PRESSURE_SHED,   /* from 13/16: drop QoS 0 messages of the largest queues */
-    BROKER_PRESSURE_FULL,   /* from 14/16: refuse new connections */
+    BROKER_PRESSURE_FULL,   /* from 14/16: the largest clients give way */
 };
 
 struct broker_conn;
@@ -43,6 +43,7 @@ struct broker_loop {
     struct net_loop *net;
     unsigned index;
     enum broker_pressure pressure; /* of the memory of the process, as of this turn */
+    bool is_giving_turns;          /* to connections that have waited, so none of them is put off */
     const struct broker_conn_ops *conn_ops;
     struct stores_client *stores;
     struct dist_index *routes; /* the match index, read without a lock */
@@ -119,6 +120,7 @@ struct broker {
     struct cluster_watch *login_watch; /* NULL: no cluster (login_sync.c) */
     struct list login_readers;         /* loop 0 */
     struct budget memory;
+    struct broker_shortage shortage;
     bool is_stopping; /* broker_free has begun: the stores accept no more commands */
     _Atomic uint64_t connection_count, connection_max; /* 0: no limit */
     _Atomic usec_t older_connect_until;                /* admit/connector.c */

@@ -45,8 +45,10 @@ struct broker_tenant *broker_tenant_new(struct str name, uint32_t index,
     t->payloads = blob_pool_new(&t->memory);
     t->loop_count = loop_count;
     t->loop = mem_new(loop_count * sizeof(*t->loop));
-    for (size_t i = 0; i < loop_count; i++)
+    for (size_t i = 0; i < loop_count; i++) {
         t->loop[i].settings = broker_settings_ref(settings);
+        list_init(&t->loop[i].targets.entries);
+    }
     return t;
 }
 
@@ -59,6 +61,7 @@ struct broker_tenant *broker_tenant_free(struct broker_tenant *t)
     blob_pool_free(t->payloads);
     mem_free(t->loop);
     str_free(&t->name);
+    str_free(&t->shortage.largest_client);
     return mem_free(t);
 }
 

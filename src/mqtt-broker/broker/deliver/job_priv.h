@@ -34,8 +34,9 @@ struct broker_member_wait {
 
 struct broker_member {
     struct member machine;
-    struct broker_member *next; /* of the connection */
-    struct broker_conn *conn;   /* referenced */
+    struct broker_member *next;  /* of the connection */
+    struct broker_member **link; /* points to it in that list */
+    struct broker_conn *conn;    /* referenced */
     struct broker_member_options options;
     struct str_owned handled; /* owns options.handled */
     struct definition_queue terms;

@@ -32,6 +32,40 @@ static bool member_eq(const void *item, const void *key)
     return ((const struct broker_member *)item)->id == *(const uint64_t *)key;
 }
 
+struct filter_key {
+    const struct broker_conn *conn;
+    struct str filter;
+};
+
+static uint64_t filter_hash(const struct broker_conn *c, struct str filter)
+{
+    return hash_str(filter, c->loop->broker->seed + c->conn_id);
+}
+
+static bool has_filter(const struct broker_member *m, const struct filter_key *key)
+{
+    return m->conn == key->conn && str_eq(broker_member_filter(m), key->filter);
+}
+
+static bool is_current(const void *item, const void *key)
+{
+    const struct broker_member *m = item;
+    return (!member_has_stopped(&m->machine) || m->machine.needs_successor) && has_filter(m, key);
+}
+
+static bool is_refused(const void *item, const void *key)
+{
+    const struct broker_member *m = item;
+    return m->refusal != 0 && has_filter(m, key);
+}
+
+static struct broker_member *find_by_filter(const struct broker_conn *c, struct str filter,
+                                            map_eq *is_wanted)
+{
+    return map_find(&c->loop->deliver.members.by_filter, filter_hash(c, filter), is_wanted,
+                    &(struct filter_key){c, filter});
+}
+
 static bool holds_more(const struct broker_member *m)
 {
     return m->terms.is_single && m->options.qos > 0;
@@ -81,8 +115,13 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
     list_init(&m->waits);
     broker_turn_init(m);
     net_timer_init(&m->return_timer, on_return_wait_over, c);
+    m->link = &c->deliver.members;
     m->next = c->deliver.members;
+    if (m->next)
+        m->next->link = &m->next;
     c->deliver.members = m;
+    session_force_charge(c->session, sizeof *m + m->name_len);
+    map_put(&l->deliver.members.by_filter, filter_hash(c, filter), m);
     map_put(&l->deliver.members.by_id, m->id, m);
     broker_conn_ref(c);
     broker_conn_mark_dirty(c);
@@ -93,10 +132,13 @@ static struct broker_member *member_create(struct broker_conn *c, struct str fil
 /* The caller drops the reference to the connection. */
 static void member_free(struct broker_member *m)
 {
-    struct broker_member **at = &m->conn->deliver.members;
-    while (*at != m)
-        at = &(*at)->next;
-    *at = m->next;
+    *m->link = m->next;
+    if (m->next)
+        m->next->link = m->link;
+    session_uncharge_for_host(m->conn->session, sizeof *m + m->name_len);
+    must(map_del(&m->conn->loop->deliver.members.by_filter,
+                 filter_hash(m->conn, broker_member_filter(m)), m));
+
     list_pop_each (wait, &m->waits, struct broker_member_wait, link)
         mem_free(wait);
     broker_failed_jobs_free(m);
@@ -156,9 +198,9 @@ static enum member_answer take_outcome(struct broker_member *m, enum outcome out
     if (outcome == OUTCOME_OK)
         return MEMBER_OK;
     broker_member_retry_later(m);
-    bool is_refused = outcome == OUTCOME_E_NO_SESSION || outcome == OUTCOME_E_CONFLICT ||
-                      outcome == OUTCOME_E_LIMIT;
-    return is_refused ? MEMBER_REFUSED : MEMBER_TRY_AGAIN;
+    bool is_final = outcome == OUTCOME_E_NO_SESSION || outcome == OUTCOME_E_CONFLICT ||
+                    outcome == OUTCOME_E_LIMIT;
+    return is_final ? MEMBER_REFUSED : MEMBER_TRY_AGAIN;
 }
 
 static void fetch_done(void *arg, const struct stores_fetched *r)
@@ -319,10 +361,15 @@ static bool may_have_older_messages(const struct broker_conn *c)
 static void make_last(struct broker_member *m)
 {
     struct broker_member **first = &m->conn->deliver.members, *last = m;
+    if (!m->next)
+        return;
     while (last->next)
         last = last->next;
+
     last->next = *first;
+    last->next->link = &last->next;
     *first = m->next;
+    (*first)->link = first;
     m->next = NULL;
 }
 
@@ -386,11 +433,7 @@ void broker_member_turn_end(struct broker_conn *c)
 
 static struct broker_member *member_find(const struct broker_conn *c, struct str filter)
 {
-    struct broker_member *m = c->deliver.members;
-    while (m && ((member_has_stopped(&m->machine) && !m->machine.needs_successor) ||
-                 !str_eq(broker_member_filter(m), filter)))
-        m = m->next;
-    return m;
+    return find_by_filter(c, filter, is_current);
 }
 
 /* Calls done when the next command of the member has ended. m is NULL if there is nothing to wait
@@ -471,10 +514,8 @@ uint8_t broker_member_refusal(const struct broker_conn *c, struct str filter)
         return m->refusal;
 
     /* The refusal of an earlier SUBSCRIBE for the same filter has stopped the member. */
-    for (m = c->deliver.members; m; m = m->next)
-        if (m->refusal != 0 && str_eq(broker_member_filter(m), filter))
-            return m->refusal;
-    return CODEC_MQTT_RC_UNSPECIFIED_ERROR;
+    m = find_by_filter(c, filter, is_refused);
+    return m ? m->refusal : CODEC_MQTT_RC_UNSPECIFIED_ERROR;
 }
 
 void broker_member_unsubscribe(struct broker_conn *c, struct str filter, void (*done)(void *arg),
@@ -537,5 +578,6 @@ void broker_member_deinit(struct broker_loop *l)
     for (struct broker_member *m; at = 0, (m = map_next(&l->deliver.members.by_id, &at)) != NULL;)
         member_free(m);
     map_deinit(&l->deliver.members.by_id);
+    map_deinit(&l->deliver.members.by_filter);
     net_timer_del(l->net, &l->deliver.members.timer);
 }

@@ -3,7 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/output_priv.h"
 
-#include "broker/admit/limit_priv.h"
+#include "broker/admit/shortage_priv.h"
 
 #define UNREAD_SEC 10 /* a client that reads nothing may keep others waiting for memory so long */
 
@@ -11,7 +11,9 @@ void broker_output_begin_turn(struct broker_loop *l, struct session_out *out)
 {
     out->now = broker_loop_now(l);
     out->wall_ms = broker_loop_time_ms(l);
-    l->pressure = broker_limit_pressure(&l->broker->memory);
+    l->pressure = broker_shortage_pressure(&l->broker->memory);
+    if (l->pressure > BROKER_PRESSURE_NONE)
+        broker_shortage_watch(l);
     if (l->pressure >= BROKER_PRESSURE_SHED && !net_timer_is_set(&l->deliver.shed_timer))
         net_timer_set(l->net, &l->deliver.shed_timer, out->now);
 }

@@ -3,7 +3,7 @@
  * SPDX-License-Identifier: Apache-2.0 */
 #include "broker/deliver/shed_priv.h"
 
-#include "broker/admit/limit_priv.h"
+#include "broker/admit/shortage_priv.h"
 #include "broker/deliver/deliver_priv.h"
 #include "broker/deliver/retained_priv.h"
 
@@ -14,7 +14,7 @@
 static void on_shed_timer(void *arg, usec_t now)
 {
     struct broker_loop *l = arg;
-    l->pressure = broker_limit_pressure(&l->broker->memory);
+    l->pressure = broker_shortage_pressure(&l->broker->memory);
     if (l->pressure < BROKER_PRESSURE_SHED) {
         l->deliver.qos0_bytes_max = 0;
         return;

@@ -69,6 +69,8 @@ struct broker_deliver_loop {
     uint64_t backlogged_count; /* those with is_backlogged */
     struct {                   /* connections that take messages from queues of groups (member.c) */
         struct map by_id;
+        struct map
+            by_filter; /* and connection; one that has stopped can share that with its successor */
         struct net_timer timer;
         usec_t verify_at;
     } members;

@@ -16,6 +16,7 @@
 /* The work for a message and for each of its queues, as bytes of payload that take as long. */
 #define MESSAGE_COST 384u
 #define RECEIVER_COST 128u
+#define RECEIVER_BYTES 64u            /* of memory, while a broadcast lists a receiver */
 #define BROADCAST_COST_MAX (1u << 20) /* of a publisher whose next message is still read */
 #define STORES_WINDOW_MIN (64u << 10)
 #define LINKS_WINDOW_MIN (1u << 20)
@@ -41,6 +42,11 @@ static struct gate_flow *flow_ensure(struct broker_conn *c, enum broker_gate gat
         c->publish.flows->conn = c;
     }
     return &c->publish.flows->at[gate];
+}
+
+static uint64_t cost_of(const struct codec_msg *msg)
+{
+    return MESSAGE_COST + msg->topic.n + msg->props.n + msg->payload.n;
 }
 
 /* ---- waiting ---- */
@@ -86,14 +92,60 @@ bool broker_admission_is_blocked(struct broker_conn *c, size_t bytes, bool is_fi
     return false;
 }
 
+bool broker_admission_is_idle(const struct broker_loop *l)
+{
+    const struct broker_admission *a = &l->publish.admission;
+    return gate_is_idle(&a->gate[BROKER_GATE_STORES]) && gate_is_idle(&a->gate[BROKER_GATE_LINKS]);
+}
+
+bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_count)
+{
+    struct broker_loop *l = p->loop;
+    struct broker_admission *a = &l->publish.admission;
+    uint64_t cost[] = {[BROKER_GATE_STORES] = cost_of(p->msg) + receiver_count * RECEIVER_COST,
+                       [BROKER_GATE_LINKS] = cost_of(p->msg)};
+
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++) {
+        if (gate_is_idle(&a->gate[gate]) ||
+            gate_ask(&a->gate[gate], group_of(l, p->tenant, gate), &p->flows->at[gate], cost[gate],
+                     broker_loop_now(l)))
+            continue;
+        net_loop_defer(l->net, &a->turns);
+        return false;
+    }
+    return true;
+}
+
 static void give_turn(struct broker_flows *f)
 {
     struct broker_conn *c = f->conn;
+    if (!c) {
+        f->on_turn(f);
+        return;
+    }
+
     broker_slowed_wait_end(f);
     if (!c->is_open)
         return;
     broker_conn_resume_reading(c);
     net_stream_read_now(c->stream);
+}
+
+static void give_turns_at(struct broker_loop *l, enum broker_gate gate)
+{
+    struct broker_admission *a = &l->publish.admission;
+    struct gate *g = &a->gate[gate];
+    usec_t now = broker_loop_now(l), until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+
+    for (struct gate_flow *f; (f = gate_next_turn(g, now)) != NULL;) {
+        give_turn(container_of(f - gate, struct broker_flows, at));
+        if (net_loop_turn_usec(l->net) >= until) {
+            net_timer_set_by(l->net, &a->timer, now + 1);
+            return;
+        }
+    }
+    if (gate_has_waiting(g))
+        net_timer_set_by(l->net, &a->timer, gate_deadline(g));
 }
 
 static void give_turns(void *arg)
@@ -102,12 +154,12 @@ static void give_turns(void *arg)
     struct broker_admission *a = &l->publish.admission;
     if (l->broker->is_stopping)
         return;
-    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++) {
-        for (struct gate_flow *f; (f = gate_next_turn(&a->gate[gate], broker_loop_now(l)));)
-            give_turn(container_of(f - gate, struct broker_flows, at));
-        if (gate_has_waiting(&a->gate[gate]))
-            net_timer_set_by(l->net, &a->timer, gate_deadline(&a->gate[gate]));
-    }
+
+    l->is_giving_turns = true;
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
+        give_turns_at(l, gate);
+    l->is_giving_turns = false;
+
     if (gate_has_waiting(&a->gate[BROKER_GATE_STORES]))
         stores_note_saturated(l->stores);
 }
@@ -118,13 +170,18 @@ static void on_timer(void *arg, usec_t now)
     give_turns(arg);
 }
 
+void broker_admission_leave(struct broker_loop *l, const struct broker_tenant *tenant,
+                            struct broker_flows *flows)
+{
+    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
+        gate_leave(&l->publish.admission.gate[gate], group_of(l, tenant, gate), &flows->at[gate]);
+}
+
 void broker_admission_drop(struct broker_conn *c)
 {
     if (!c->publish.flows)
         return;
-    for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
-        gate_leave(&c->loop->publish.admission.gate[gate], group_of(c->loop, c->tenant, gate),
-                   &c->publish.flows->at[gate]);
+    broker_admission_leave(c->loop, c->tenant, c->publish.flows);
     broker_slowed_drop(c->publish.flows);
     c->publish.flows = mem_free(c->publish.flows);
 }
@@ -181,11 +238,17 @@ void broker_admission_charge(const struct broker_publishing *p, enum broker_gate
     struct broker_loop *l = p->loop;
     uint64_t cost = receiver_count * RECEIVER_COST;
     if (t->cost == 0)
-        cost += MESSAGE_COST + p->msg->topic.n + p->msg->props.n + p->msg->payload.n;
-    gate_charge(&l->publish.admission.gate[gate], group_of(l, p->tenant, gate),
-                p->conn ? flow_ensure(p->conn, gate) : NULL, t, cost, broker_loop_now(l));
-    if (p->conn)
+        cost += cost_of(p->msg);
+
+    struct gate_flow *flow = NULL;
+    if (p->conn) {
+        flow = flow_ensure(p->conn, gate);
         p->conn->publish.flows->is_used[gate] = true;
+    } else if (p->flows) {
+        flow = &p->flows->at[gate];
+    }
+    gate_charge(&l->publish.admission.gate[gate], group_of(l, p->tenant, gate), flow, t, cost,
+                broker_loop_now(l));
 }
 
 void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant,
@@ -204,6 +267,14 @@ void broker_admission_finish(struct broker_loop *l, struct broker_tenant *tenant
         net_loop_defer(l->net, &l->publish.admission.turns);
 }
 
+void broker_admission_plan_broadcast(struct broker_waiting *w, size_t receiver_count)
+{
+    struct broker_admission *a = &w->loop->publish.admission;
+    a->planned_bytes -= w->planned_bytes;
+    w->planned_bytes = receiver_count * RECEIVER_BYTES;
+    a->planned_bytes += w->planned_bytes;
+}
+
 void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t receiver_count)
 {
     struct broker_waiting *w = p->waiting;
@@ -212,9 +283,13 @@ void broker_admission_begin_broadcast(const struct broker_publishing *p, size_t 
     if (c)
         (void)flow_ensure(c, BROKER_GATE_STORES);
 
+    /* The stores count its receivers from now on, or the caller plans them again. */
+    broker_admission_plan_broadcast(w, /*receiver_count=*/0);
+
     /* If thousands of clients each send a broadcast, only the gate can stop them. */
     bool is_further_publisher = !c || c->publish.flows->broadcast_cost == w->broadcast_cost;
-    if (is_further_publisher && stores_has_broadcast_backlog(p->loop->stores))
+    if (is_further_publisher &&
+        stores_has_broadcast_backlog(p->loop->stores, p->loop->publish.admission.planned_bytes))
         broker_admission_charge(p, BROKER_GATE_STORES, ticket, receiver_count);
     else
         broker_admission_finish(p->loop, p->tenant, BROKER_GATE_STORES, ticket);

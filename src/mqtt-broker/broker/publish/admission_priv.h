@@ -52,3 +52,14 @@ void broker_admission_sent_to_loop(const struct broker_publishing *p, unsigned t
 
 /* Call it when the connection is freed. */
 void broker_admission_drop(struct broker_conn *c);
+
+/* A broadcast waits before its match. It counts for the backlog of broadcasts until it is listed, or
+ * until a call with no receivers. */
+void broker_admission_plan_broadcast(struct broker_waiting *w, size_t receiver_count);
+
+/* For messages without a connection. True: no gate would make one wait. */
+bool broker_admission_is_idle(const struct broker_loop *l);
+/* False: p->flows wait at a gate, and must ask again when their on_turn is called. */
+must_use bool broker_admission_ask(const struct broker_publishing *p, size_t receiver_count);
+void broker_admission_leave(struct broker_loop *l, const struct broker_tenant *tenant,
+                            struct broker_flows *flows);

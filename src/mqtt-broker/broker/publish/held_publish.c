@@ -221,6 +221,7 @@ static void retry(struct broker_loop *l)
 {
     enum stores_index_state index = stores_index_state_get(l->stores);
     usec_t now = broker_loop_now(l);
+    usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
     enum hold_verdict verdict;
     for (struct broker_waiting *w; (w = next_decided(l, index, &verdict)) != NULL;) {
         const struct broker_targets *targets = hold_match(w, verdict);
@@ -230,6 +231,8 @@ static void retry(struct broker_loop *l)
 
         list_del(&w->link);
         hold_end(w, verdict, targets);
+        if (net_loop_turn_usec(l->net) >= until)
+            break;
     }
     if (!list_empty(&l->publish.held.waiting))
         net_timer_set(l->net, &l->publish.held.timer, usec_add(now, CHECK_USEC));

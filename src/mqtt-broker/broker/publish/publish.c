@@ -133,6 +133,8 @@ struct broker_waiting *broker_publishing_wait(struct broker_publishing *p)
     bool is_charged = p->waiting != NULL && p->waiting->msg != NULL;
     size_t receiver_count = is_charged || p->receiver_count > 0 ? 0 : broker_estimate_receivers(p);
     struct broker_waiting *w = broker_delivery_begin(p, receiver_count);
+    if (unlikely(receiver_count > STORES_STEP_RECEIVERS))
+        broker_admission_plan_broadcast(w, receiver_count);
     if (!w->msg)
         w->msg = codec_msg_dup(p->msg);
     p->is_continued_later = true;
@@ -245,6 +247,8 @@ void broker_delivery_end(struct broker_waiting *w, enum broker_result result)
         return;
     for (enum broker_gate gate = 0; gate < BROKER_GATE_COUNT; gate++)
         broker_admission_finish(w->loop, w->tenant, gate, &w->ticket[gate]);
+    if (unlikely(w->planned_bytes > 0))
+        broker_admission_plan_broadcast(w, /*receiver_count=*/0);
     if (unlikely(w->broadcast_cost > 0))
         broker_admission_end_broadcast(w);
     if (broker_result_is_failure(w->result))
@@ -722,11 +726,19 @@ int broker_publish(struct broker_conn *c, const struct session_publish *in, uint
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *in, const struct broker_publish_done *done)
 {
+    broker_publish_admitted(l, tenant, in, done, /*flows=*/NULL);
+}
+
+void broker_publish_admitted(struct broker_loop *l, struct broker_tenant *tenant,
+                             const struct codec_msg *in, const struct broker_publish_done *done,
+                             struct broker_flows *flows)
+{
     struct codec_msg msg;
     memcpy(&msg, in, sizeof(msg));
     atomic_init(&msg.refs, 0);
     publish_begin(l, tenant, &msg);
-    struct broker_publishing p = {.loop = l, .tenant = tenant, .msg = &msg, .done = done};
+    struct broker_publishing p = {
+        .loop = l, .tenant = tenant, .msg = &msg, .done = done, .flows = flows};
     if (done && !done->is_needed && ask_before_routing(&p)) {
         struct broker_waiting *w = broker_publishing_wait(&p);
         if (w->ahead) /* otherwise the gate would hold all publishers meanwhile */

@@ -25,9 +25,15 @@ struct broker_publish_done {
     /* Only for wills. Asked when the message is routed after a wait, or repeated: false drops it. */
     bool (*is_needed)(void *arg);
     uint64_t alive_hlc; /* of a will, as in struct stores_retain_rules */
+    /* Instead of fn, if the broker is freed while the message waits at a gate. May be NULL. */
+    void (*abandon)(void *arg);
 };
 void broker_publish_message(struct broker_loop *l, struct broker_tenant *tenant,
                             const struct codec_msg *msg, const struct broker_publish_done *done);
+/* The same for a message that has passed the gates. Its work counts for `flows`. */
+void broker_publish_admitted(struct broker_loop *l, struct broker_tenant *tenant,
+                             const struct codec_msg *msg, const struct broker_publish_done *done,
+                             struct broker_flows *flows);
 
 /* Sends a message of the retain store to its subscribers, with QoS 0. */
 void broker_publish_stored(struct broker_loop *l, struct broker_tenant *tenant,

@@ -26,6 +26,7 @@ struct broker_waiting {
     struct broker_publish_done done; /* for a message without a connection */
     struct gate_ticket ticket[BROKER_GATE_COUNT];
     uint64_t broadcast_cost; /* its part of broker_flows.broadcast_cost */
+    uint64_t planned_bytes;  /* its part of broker_admission.planned_bytes */
     usec_t began;
     usec_t patience; /* from `began` on, for all its commits together */
     usec_t first_commit_at;
@@ -72,6 +73,7 @@ struct broker_publishing {
     uint64_t token;           /* names the publish in the session; 0: no acknowledgement is due */
     const struct codec_msg *msg;
     const struct broker_publish_done *done;
+    struct broker_flows *flows;     /* without conn: those that have admitted it, or NULL */
     struct broker_waiting *waiting; /* NULL until the first delivery begins */
     size_t receiver_count;
     uint64_t audience;            /* as in struct broker_targets */

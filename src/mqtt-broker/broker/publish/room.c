@@ -14,7 +14,7 @@
 #include "broker/publish/room_priv.h"
 
 #include "base/hash.h"
-#include "broker/admit/limit_priv.h"
+#include "broker/admit/shortage_priv.h"
 #include "broker/admit/quota_priv.h"
 #include "broker/publish/admission_priv.h"
 #include "broker/publish/order_priv.h"
@@ -204,8 +204,8 @@ static void line_join(struct question *q)
 
 bool broker_room_has_memory(const struct broker_conn *c)
 {
-    return broker_limit_pressure(&c->tenant->memory) == BROKER_PRESSURE_NONE &&
-           broker_limit_pressure(&c->loop->broker->memory) == BROKER_PRESSURE_NONE;
+    return broker_shortage_pressure(&c->tenant->memory) == BROKER_PRESSURE_NONE &&
+           broker_shortage_pressure(&c->loop->broker->memory) == BROKER_PRESSURE_NONE;
 }
 
 void broker_room_leave_gates(struct broker_conn *c)

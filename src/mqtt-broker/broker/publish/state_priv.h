@@ -61,9 +61,10 @@ struct broker_company {
 
 struct broker_flows {
     struct gate_flow at[BROKER_GATE_COUNT];
-    struct broker_conn *conn;
-    struct broker_slowed *slowed; /* NULL: it has never waited */
-    uint64_t broadcast_cost;      /* of its unfinished broadcasts */
+    struct broker_conn *conn;                /* NULL: they are those of a sender (sender.c) */
+    void (*on_turn)(struct broker_flows *f); /* of a sender */
+    struct broker_slowed *slowed;            /* NULL: it has never waited */
+    uint64_t broadcast_cost;                 /* of its unfinished broadcasts */
     struct gate_patience patience;
     bool was_patient;                /* its last publish */
     bool is_used[BROKER_GATE_COUNT]; /* by its last publish */
@@ -95,11 +96,17 @@ struct broker_publish_loop {
     struct broker_company company;
     struct broker_admission {
         struct gate gate[BROKER_GATE_COUNT];
+        uint64_t planned_bytes; /* for the receivers of broadcasts that wait before their match */
         struct list loop_tickets;
         struct list slowed; /* slowed.c */
         struct net_defer turns;
         struct net_timer timer;
     } admission;
+    struct broker_senders { /* sender.c */
+        struct map by_key;
+        struct list put_off; /* until the next turn */
+        struct net_timer timer;
+    } senders;
     struct broker_held { /* publishes that wait until the index is up to date (held_publish.c) */
         struct list waiting;
         uint64_t qos0_count;

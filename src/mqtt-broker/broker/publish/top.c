@@ -15,6 +15,7 @@
 
 #include "base/hash.h"
 #include "base/mem.h"
+#include "broker/admit/ranking_priv.h"
 #include "broker/core/visit_priv.h"
 #include "broker/deliver/backlog_priv.h"
 #include "broker/publish/slowed_priv.h"
@@ -173,12 +174,19 @@ void broker_top_add(const struct broker_conn *c, struct str topic)
     choose_next_sample(l);
 }
 
+void broker_top_add_time(const struct broker_conn *c, usec_t spent)
+{
+    struct broker_top_window *w = window_rotate(c->loop);
+    entry_ensure(w, BROKER_TOP_BUSY, c->tenant, session_client_id(c->session))->count += spent;
+}
+
 /* ---- requests ---- */
 
 struct top_request {
     struct broker_visit visit;
     size_t count_max;
     struct broker_top top;
+    struct broker_ranking by_memory;
     /* names are on the heap */
     struct broker_top_row *row[BROKER_TOP_KINDS];
     size_t row_cap[BROKER_TOP_KINDS];
@@ -193,6 +201,9 @@ static void row_add(struct top_request *req, enum broker_top_kind kind, const st
 {
     struct str name = str_view(e->text, e->len);
     double per_sec = (double)(e->count - e->error) / span;
+    if (kind == BROKER_TOP_BUSY)
+        per_sec *= 100.0 / (double)USEC_SEC;
+
     size_t n = req->top.row_count[kind];
     for (size_t i = 0; i < n; i++) {
         struct broker_top_row *r = &req->row[kind][i];
@@ -217,7 +228,8 @@ static void rates_add(struct top_request *req, struct broker_loop *l)
         if (!w[i]->began)
             continue;
         req->top.published_per_sec += (double)w[i]->published / span;
-        for (int kind = 0; kind < SAMPLED_KINDS; kind++)
+        int first_kind = req->count_max > 0 ? 0 : BROKER_TOP_BUSY;
+        for (int kind = first_kind; kind < SAMPLED_KINDS; kind++)
             for (uint32_t e = 0; e < w[i]->used[kind]; e++)
                 row_add(req, (enum broker_top_kind)kind, &w[i]->entry[kind][e], span);
     }
@@ -267,15 +279,32 @@ static int by_rate(const void *a, const void *b)
                                      : str_cmp(x->name.view, y->name.view);
 }
 
+static void memory_rows_take(struct top_request *req)
+{
+    struct broker_ranking *ranking = &req->by_memory;
+    struct broker_top_row *row = mem_new((ranking->count + 1) * sizeof *row);
+    for (size_t i = 0; i < ranking->count; i++) {
+        const struct broker_ranked *r = &ranking->row[i];
+        row[i] = (struct broker_top_row){r->tenant->name.view, str_dup(r->client_id.view),
+                                         (double)r->bytes};
+    }
+
+    req->row[BROKER_TOP_MEMORY] = row;
+    req->top.row_count[BROKER_TOP_MEMORY] = ranking->count;
+    broker_ranking_deinit(ranking);
+}
+
 static void request_end(struct broker_visit *v)
 {
     struct top_request *req = container_of(v, struct top_request, visit);
+    memory_rows_take(req);
     for (int i = 0; i < BROKER_TOP_KINDS; i++) {
         size_t n = req->top.row_count[i];
         if (n > 1)
             qsort(req->row[i], n, sizeof *req->row[i], by_rate);
         req->top.row[i] = req->row[i];
-        req->top.row_count[i] = usec_min(n, usec_max(req->count_max, i == BROKER_TOP_SLOWED));
+        req->top.row_count[i] =
+            usec_min(n, usec_max(req->count_max, i == BROKER_TOP_SLOWED || i == BROKER_TOP_BUSY));
         if (i == BROKER_TOP_KINDS - 1)
             req->top.slow = req->slow;
         req->row_cap[i] = n; /* from here on the number of names to free */
@@ -321,9 +350,11 @@ static unsigned busy_percent(struct broker_loop *l)
 static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 {
     struct top_request *req = container_of(v, struct top_request, visit);
+    if (req->count_max > 0 && !broker_ranking_step(&req->by_memory, l))
+        return false;
+
     (void)window_rotate(l); /* on a loop without publishers, only the regular requests do this */
-    if (req->count_max > 0)
-        rates_add(req, l);
+    rates_add(req, l);
     broker_backlog_visit(l, VISITS_MAX, slow_add, req);
     broker_slowed_visit(l, &req->top, slowed_add);
     req->top.busy_percent = (unsigned)usec_max(req->top.busy_percent, busy_percent(l));
@@ -334,7 +365,7 @@ static bool collect_on_loop(struct broker_visit *v, struct broker_loop *l)
 void broker_top_get(struct broker *b, size_t count_max, broker_top_cb *cb, void *arg)
 {
     struct top_request *req = mem_new(sizeof *req);
-    req->count_max = count_max;
+    req->count_max = req->by_memory.count_max = count_max;
     req->cb = cb;
     req->arg = arg;
     req->visit.on_loop = collect_on_loop;

@@ -6,6 +6,7 @@
 #include "base/mem.h"
 #include "broker/deliver/loop_link_priv.h"
 #include "broker/publish/presence_priv.h"
+#include "broker/publish/sender_priv.h"
 #include "broker/report/failure_priv.h"
 
 /* A will that is being published. */
@@ -54,12 +55,23 @@ static void will_done(void *arg, uint8_t reason)
     broker_loop_link_await(w->loop, will_end, w);
 }
 
+static void will_abandon(void *arg)
+{
+    mem_free(arg);
+}
+
 void broker_will_publish(void *arg, unsigned loop, const struct stores_will *will)
 {
     struct broker *b = arg;
     struct broker_tenant *tenant = broker_tenant_find(b, will->tenant);
     if (!tenant)
         return;
+
+    /* The inbox repeats a will every few seconds until it is published. */
+    struct broker_sender_key key = {tenant, will->client};
+    if (broker_sender_has_waiting(&b->loop[loop], &key, will->msg->exchange))
+        return;
+
     struct buf topic = {0}, payload = {0};
     struct codec_msg msg;
     memcpy(&msg, will->msg, sizeof(msg));
@@ -75,8 +87,9 @@ void broker_will_publish(void *arg, unsigned loop, const struct stores_will *wil
         .from = {tenant->name.view, will->user, will->client, will->address, msg.topic}};
     struct will *w = STR_PACK(&init, &init.from.user, &init.from.client_id, &init.from.address,
                               &init.from.topic);
-    struct broker_publish_done done = {will_done, w, &w->from, will_is_needed, will->alive_hlc};
-    broker_publish_message(w->loop, tenant, &msg, &done);
+    struct broker_publish_done done = {will_done,       w,           &w->from, will_is_needed,
+                                       will->alive_hlc, will_abandon};
+    broker_sender_publish(w->loop, &key, &msg, &done);
     buf_deinit(&topic);
     buf_deinit(&payload);
 }

@@ -18,6 +18,8 @@ struct broker_sub {
     struct broker_filter *filter; /* NULL: a subscription that is still being added */
     struct broker_conn *conn;
     struct broker_sub *next;    /* the next subscription of the same connection */
+    struct broker_sub **link;   /* points to it in that list */
+    uint32_t charged;           /* to its session */
     uint32_t member_index : 31; /* index in the list of the filter for this loop */
     /* access rules allow only a part of the topics: check each message */
     uint32_t needs_acl_check : 1;

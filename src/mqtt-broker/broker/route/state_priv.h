@@ -17,6 +17,8 @@ struct broker_route_loop {
         struct broker_audience_filter *filter; /* of the entry that is being built */
         size_t filter_cap;
         struct map by_topic;
+        uint64_t bytes;                      /* that the entries have charged */
+        const struct broker_tenant *largest; /* with the most of them, when it last got an entry */
         struct net_timer sweep;
         uint64_t *seen;           /* one bit for the hash of each topic since the last sweep */
         struct dist_match *match; /* scratch space for one match */

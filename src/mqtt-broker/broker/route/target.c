@@ -2,7 +2,8 @@
  *
  * 1. An entry with current versions names only live connections.
  * 2. An entry names each connection once, unless its tenant has CopyPerSubscription.
- * 3. The cache has at most BROKER_TARGETS_MAX entries.
+ * 3. The cache has at most BROKER_TARGETS_MAX entries. Their bytes are charged to their tenants, and
+ *    stay within a part of each budget, except for the last entry. The largest tenant gives way.
  * 4. An entry that was not used for IDLE_USEC is freed at the next sweep.
  * 5. A topic without receivers gets an entry only with its second publish between two sweeps.
  *
@@ -18,6 +19,8 @@
 #include "dist/index.h"
 
 #define IDLE_USEC (30 * USEC_SEC) /* interval of the sweeps */
+#define BYTES_MAX ((uint64_t)64 << 20)
+#define BUDGET_DIVISOR 8u /* the caches of all loops take this part of a budget at most */
 #define SORTED_RECEIVERS_MAX 4096u
 #define SLOTS_PER_RECEIVER 16u
 #define SEEN_BITS (1u << 20) /* topics that share a bit only get their entry earlier */
@@ -46,16 +49,98 @@ static struct broker_targets *targets_free(struct broker_targets *t)
     return mem_free(t);
 }
 
+static struct broker_tenant_targets *part_of(const struct broker_loop *l,
+                                             const struct broker_tenant *t)
+{
+    return &t->loop[l->index].targets;
+}
+
+static void charge_set(struct broker_loop *l, struct broker_targets *t, size_t bytes)
+{
+    if (bytes > t->charged)
+        budget_force_charge(&t->tenant->memory, bytes - t->charged);
+    else if (bytes < t->charged)
+        budget_return(&t->tenant->memory, t->charged - bytes);
+
+    part_of(l, t->tenant)->bytes += bytes - t->charged;
+    l->route.targets.bytes += bytes - t->charged;
+    t->charged = bytes;
+}
+
+/* The caller has taken the entry out of the table, and frees it. */
+static void entry_forget(struct broker_loop *l, struct broker_targets *t)
+{
+    struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
+    telemetry_metric_add(m, METRIC_ROUTE_CACHE_EVICT, 1);
+    telemetry_metric_sub(m, METRIC_ROUTE_CACHE_SIZE, 1);
+    charge_set(l, t, 0);
+    list_del(&t->link);
+}
+
 static void entries_free(struct broker_loop *l, struct map *entries)
 {
     size_t at = 0;
     for (struct broker_targets *t; (t = map_next(entries, &at)) != NULL;) {
-        struct telemetry_metrics *m = broker_loop_metrics(l, t->tenant);
-        telemetry_metric_add(m, METRIC_ROUTE_CACHE_EVICT, 1);
-        telemetry_metric_sub(m, METRIC_ROUTE_CACHE_SIZE, 1);
+        entry_forget(l, t);
         targets_free(t);
     }
     map_deinit(entries);
+}
+
+static void evicted_free(void *entry)
+{
+    targets_free(entry);
+}
+
+/* Frees the oldest entry of the tenant, other than `kept`. Returns false if there is none. */
+static bool evict_oldest(struct broker_loop *l, const struct broker_tenant *tenant,
+                         const struct broker_targets *kept)
+{
+    list_each_item (t, &part_of(l, tenant)->entries, struct broker_targets, link) {
+        if (t == kept)
+            continue;
+        must(map_del(&l->route.targets.by_topic, t->hash, t));
+        entry_forget(l, t);
+
+        /* A delivery can cause another publish while its own entry is in use. */
+        net_loop_free_later(l->net, t, evicted_free);
+        return true;
+    }
+    return false;
+}
+
+static uint64_t bytes_max_in(const struct broker_loop *l, const struct budget *b)
+{
+    return usec_min(budget_limit(b) / BUDGET_DIVISOR / l->broker->loop_count, BYTES_MAX);
+}
+
+static size_t size_of(const struct broker_targets *t)
+{
+    size_t pointer_count = t->node_cap + t->dead_cap + t->inbox_cap;
+    return sizeof *t + t->topic.n + (t->local_cap + t->own_cap) * sizeof *t->local +
+           t->sub_id_cap * sizeof *t->sub_id + t->group_cap * sizeof *t->group +
+           pointer_count * sizeof(void *);
+}
+
+/* Charges an entry that has been built, and makes room for it. Topics that have a number in them come
+ * only once, and each has a list of all its receivers. */
+static void charge_and_evict(struct broker_loop *l, struct broker_targets *t)
+{
+    struct broker_target_cache *c = &l->route.targets;
+    const struct broker_tenant_targets *own = part_of(l, t->tenant);
+    uint64_t loop_max = bytes_max_in(l, &l->broker->memory);
+    uint64_t tenant_max = usec_min(bytes_max_in(l, &t->tenant->memory), loop_max);
+
+    /* The list of a whole fleet must not make the memory short by itself. */
+    charge_set(l, t, usec_min(size_of(t), tenant_max));
+    while (own->bytes > tenant_max && evict_oldest(l, t->tenant, t))
+        continue;
+
+    if (!c->largest || own->bytes > part_of(l, c->largest)->bytes)
+        c->largest = t->tenant;
+    while ((c->bytes > loop_max || c->by_topic.count > BROKER_TARGETS_MAX) &&
+           (evict_oldest(l, c->largest, t) || evict_oldest(l, t->tenant, t)))
+        continue;
 }
 
 /* Returns true if the entry was not used since the last sweep, and clears its mark for the next
@@ -211,17 +296,24 @@ static void target_merge(struct broker_targets *t, struct broker_target *a,
 {
     a->qos = a->qos > b->qos ? a->qos : b->qos;
     a->flags |= b->flags;
-    if (b->sub_id_count == 0)
+
+    size_t added = usec_min(b->sub_id_count, UINT16_MAX - a->sub_id_count);
+    if (added == 0)
         return;
-    size_t n = a->sub_id_count + (size_t)b->sub_id_count;
-    t->sub_id = mem_grow(t->sub_id, &t->sub_id_cap, t->sub_id_count + n, sizeof(*t->sub_id));
-    uint32_t at = (uint32_t)t->sub_id_count;
-    memcpy(t->sub_id + at, t->sub_id + a->sub_id_at, a->sub_id_count * sizeof(uint32_t));
-    memcpy(t->sub_id + at + a->sub_id_count, t->sub_id + b->sub_id_at,
-           b->sub_id_count * sizeof(uint32_t));
-    t->sub_id_count += n;
-    a->sub_id_at = at;
-    a->sub_id_count = (uint16_t)n;
+    t->sub_id = mem_grow(t->sub_id, &t->sub_id_cap, t->sub_id_count + a->sub_id_count + added,
+                         sizeof(*t->sub_id));
+
+    /* The identifiers of a move to the end once. Those of thousands of further filters then follow. */
+    if (a->sub_id_at + a->sub_id_count != t->sub_id_count) {
+        memcpy(t->sub_id + t->sub_id_count, t->sub_id + a->sub_id_at,
+               a->sub_id_count * sizeof(uint32_t));
+        a->sub_id_at = (uint32_t)t->sub_id_count;
+        t->sub_id_count += a->sub_id_count;
+    }
+
+    memcpy(t->sub_id + t->sub_id_count, t->sub_id + b->sub_id_at, added * sizeof(uint32_t));
+    t->sub_id_count += added;
+    a->sub_id_count = (uint16_t)(a->sub_id_count + added);
 }
 
 /* x has all subscriptions of one session, some of them with No Local. Merges the other ones into
@@ -393,14 +485,14 @@ static struct broker_targets *targets_new(struct broker_loop *l, const struct to
                                           uint64_t hash)
 {
     struct broker_target_cache *c = &l->route.targets;
-    if (c->by_topic.count >= BROKER_TARGETS_MAX)
-        entries_free(l, &c->by_topic);
     sweep_ensure(l);
     struct broker_targets *t = mem_new(sizeof(*t) + key->topic.n);
     memcpy(t->text, key->topic.p, key->topic.n);
     t->topic = str_view(t->text, key->topic.n);
     t->tenant = key->tenant;
+    t->hash = hash;
     map_put(&c->by_topic, hash, t);
+    list_push_back(&part_of(l, key->tenant)->entries, &t->link);
     broker_count(l, key->tenant, METRIC_ROUTE_CACHE_SIZE, 1);
     return t;
 }
@@ -432,5 +524,7 @@ const struct broker_targets *broker_targets_match(struct broker_loop *l,
      * meanwhile may have seen neither. */
     if (unlikely(dist_index_version(l->routes) > t->index_version + 1))
         resolve(l, t);
+    if (size_of(t) != t->charged)
+        charge_and_evict(l, t);
     return t;
 }

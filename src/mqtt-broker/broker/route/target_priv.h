@@ -15,8 +15,7 @@ struct dist_receiver;
 struct dist_group;
 struct dist_filter;
 
-#define BROKER_TARGETS_MAX                                                                         \
-    65536 /* Topics cached by one loop. When the cache is full, it is emptied. */
+#define BROKER_TARGETS_MAX 65536 /* topics cached by one loop */
 
 enum broker_target_flag {
     BROKER_TARGET_NO_LOCAL =
@@ -69,6 +68,9 @@ struct broker_targets {
     uint64_t fleet_audience; /* of the others */
     struct broker_target_group *group;
     size_t group_count, group_cap;
+    struct list link; /* in broker_tenant_targets.entries */
+    uint64_t hash;
+    size_t charged;
     bool is_used; /* since the last sweep */
     char text[];
 };

@@ -96,10 +96,10 @@ bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct
            (all->lines.count > 0 && stores_line_find(all, publisher_of(insert, msg, r)) != NULL);
 }
 
-bool stores_has_broadcast_backlog(const struct stores_client *c)
+bool stores_has_broadcast_backlog(const struct stores_client *c, uint64_t planned_bytes)
 {
     uint64_t share = budget_limit(c->stores->conf.host.memory) / 4 / c->stores->conf.loop_count;
-    return c->broadcasts.waiting_bytes > usec_min(share, BACKLOG_BYTES);
+    return c->broadcasts.waiting_bytes + planned_bytes > usec_min(share, BACKLOG_BYTES);
 }
 
 static void heads_put(struct stores_broadcast *b, struct inbox_message m,

@@ -16,6 +16,20 @@ static void put_node(struct ctl_table *t, const struct codec_json *row)
     ctl_table_put(t, ctl_node_name(id));
 }
 
+/* The value by which the row is ranked. */
+static void put_value(struct ctl_table *t, const struct codec_json *row)
+{
+    char text[24];
+    if (GET(row, "memoryBytes"))
+        ctl_table_put(t, ctl_format_size(number_of(row, "memoryBytes"), text));
+    else if (GET(row, "loopPercent"))
+        put_rate(t, row, "loopPercent");
+    else if (GET(row, "waitingPercent"))
+        put_rate(t, row, "waitingPercent");
+    else
+        put_rate(t, row, "perSecond");
+}
+
 /* Shows one ranking of the answer as a table, unless it is empty. */
 static void show_rates(const struct codec_json *j, const char *list_key, const char *name_key,
                        const char *heads, struct buf *out)
@@ -28,9 +42,10 @@ static void show_rates(const struct codec_json *j, const char *list_key, const c
     ctl_table_begin(&t, heads);
     for (size_t i = 0; i < codec_json_count(rows); i++) {
         const struct codec_json *r = codec_json_at(rows, i);
-        ctl_table_put(&t, text_of(r, name_key));
+        if (name_key)
+            ctl_table_put(&t, text_of(r, name_key));
         ctl_table_put(&t, text_of(r, "tenantId"));
-        put_rate(&t, r, GET(r, "perSecond") ? "perSecond" : "waitingPercent");
+        put_value(&t, r);
         if (GET(r, "node"))
             put_node(&t, r);
     }
@@ -91,6 +106,9 @@ void ctl_show_top(const struct codec_json *j, struct buf *out)
     show_rates(j, "listeners", "listener", "LISTENER|TENANT|PUBLISHED/S", out);
     show_rates(j, "clients", "clientId", "CLIENT|TENANT|PUBLISHED/S|NODE", out);
     show_rates(j, "topics", "topicFilter", "TOPICS|TENANT|PUBLISHED/S", out);
+    show_rates(j, "busiest", "clientId", "BUSIEST CLIENT|TENANT|LOOP %|NODE", out);
+    show_rates(j, "largest", "clientId", "LARGEST CLIENT|TENANT|MEMORY|NODE", out);
+    show_rates(j, "largestTenants", NULL, "LARGEST TENANT|MEMORY", out);
     show_slowest(GET(j, "slowest"), out);
     show_rates(j, "slowed", "clientId", "SLOWED PUBLISHER|TENANT|WAITING %|NODE", out);
     if (GET(j, "saturation")) {

@@ -224,6 +224,7 @@ void api_put_facts(const struct api *api, struct buf *b)
     api_put_number(b, "memoryLimitBytes", c->memory_limit);
     api_put_number(b, "queuedBytes", broker_memory_used(c->broker));
     api_put_number(b, "memoryMaxBytes", broker_memory_max(c->broker));
+    api_put_memory_users(api, b);
     put_disk(api, b);
     put_queue_disk(api, b);
     api_put_scrub(api, /*should_begin=*/false, b);

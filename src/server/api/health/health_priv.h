@@ -96,7 +96,9 @@ void api_late_alarm_read(struct api *api, struct alarm_list *alarms, void (*done
 /* The sum of the answers to API_PEER_TOP. Begin with zeros, and free `client`. */
 struct api_saturation {
     uint64_t client_count;
-    struct buf client; /* the name of one of them */
+    struct buf client;  /* the name of one of them */
+    struct buf busiest; /* the name of the client that takes the most time of a loop */
+    double busiest_percent;
     usec_t waited[BROKER_TOP_CAUSES];
     struct api_culprits {
         struct uuid last;
@@ -109,6 +111,7 @@ void api_saturation_put_local(struct buf *b, const struct broker_top *t);
 void api_saturation_add(struct api_saturation *s, const struct uuid *node,
                         const struct codec_json *top);
 /* These two do nothing if nobody is slowed. */
+void api_saturation_deinit(struct api_saturation *s);
 void api_saturation_put(const struct api_saturation *s, struct buf *b);
 void api_saturation_alarm(const struct api_saturation *s, struct alarm_list *alarms);
 
@@ -140,3 +143,8 @@ void api_drop_alarms_raise(const struct api_drops *drops, struct alarm_list *ala
 
 /* damage.c */
 void api_put_scrub(const struct api *api, bool should_begin, struct buf *b);
+
+/* memory_user.c: the fact memoryUsers of this node, and the alarms from the facts of any node. */
+void api_put_memory_users(const struct api *api, struct buf *b);
+void api_memory_user_alarms(struct alarm_list *alarms, const struct codec_json *facts,
+                            struct str node);

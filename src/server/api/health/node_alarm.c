@@ -14,7 +14,6 @@
 #define GET(j, key) codec_json_get(j, key)
 #define DISK_LOW_PERCENT 10u
 #define MEMORY_HIGH_PERCENT 90u
-#define QUEUED_HIGH_PERCENT 75u /* above this, broker/admit/limit.c slows publishers down */
 #define CLOCK_SKEW_MS_MAX 2000u /* only people and certificates depend on these clocks */
 
 static uint64_t number_of(const struct codec_json *facts, const char *key)
@@ -39,9 +38,7 @@ static void room_alarms(struct api_status *s, const struct codec_json *facts, st
     if (limit && used > limit / 100 * MEMORY_HIGH_PERCENT)
         raise_in_mib(s, ALARM_MEMORY_AT_LIMIT, id, used, limit);
 
-    uint64_t queued = number_of(facts, "queuedBytes"), max = number_of(facts, "memoryMaxBytes");
-    if (max && queued > max / 100 * QUEUED_HIGH_PERCENT)
-        raise_in_mib(s, ALARM_MEMORY_QUEUED, id, queued, max);
+    api_memory_user_alarms(&s->alarms, facts, id);
 }
 
 /* Warns once if nodes differ in durability.  A quorum may contain any node, so acknowledgements

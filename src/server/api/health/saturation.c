@@ -54,6 +54,21 @@ void api_saturation_add(struct api_saturation *s, const struct uuid *node,
     if (first && s->client.n == 0)
         alarm_put_client_name(&s->client, codec_json_text(GET(first, "tenantId")),
                               codec_json_text(GET(first, "clientId")));
+
+    const struct codec_json *busiest = codec_json_at(GET(top, "busiest"), 0);
+    double percent = codec_json_number(GET(busiest, "loopPercent"));
+    if (percent > s->busiest_percent) {
+        s->busiest_percent = percent;
+        s->busiest.n = 0;
+        alarm_put_client_name(&s->busiest, codec_json_text(GET(busiest, "tenantId")),
+                              codec_json_text(GET(busiest, "clientId")));
+    }
+}
+
+void api_saturation_deinit(struct api_saturation *s)
+{
+    buf_deinit(&s->client);
+    buf_deinit(&s->busiest);
 }
 
 static enum resource resource_of(const struct api_saturation *s)
@@ -82,6 +97,8 @@ static void describe(const struct api_saturation *s, struct buf *out)
     buf_printf(out, "; it slows the publisher %.*s", STR_ARG(buf_str(&s->client)));
     if (s->client_count > 1)
         buf_printf(out, " and %llu more", (unsigned long long)s->client_count - 1);
+    if (r == PROCESSORS && s->busiest.n > 0)
+        buf_printf(out, "; the client %.*s takes the most time", STR_ARG(buf_str(&s->busiest)));
 }
 
 void api_saturation_put(const struct api_saturation *s, struct buf *b)

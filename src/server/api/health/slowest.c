@@ -184,7 +184,7 @@ static void nodes_done(void *arg)
     api_saturation_alarm(&a->saturation, a->alarms);
 
     a->done(a->arg);
-    buf_deinit(&a->saturation.client);
+    api_saturation_deinit(&a->saturation);
     buf_deinit(&a->name);
     mem_free(a);
 }

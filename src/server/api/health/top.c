@@ -1,4 +1,5 @@
-/* /top: the busiest clients and topics, and the slowest subscribers.  SPDX-License-Identifier: Apache-2.0
+/* /top: the busiest and largest clients, the busiest topics, and the slowest subscribers.
+ * SPDX-License-Identifier: Apache-2.0
  *
  * Every node ranks its own clients; this node adds up equal names and ranks them again.  A
  * connection only estimates length and age of a stored queue, so the stores are asked for them. */
@@ -6,6 +7,8 @@
 #include "api/health/health_priv.h"
 #include "api/peer/peer_priv.h"
 #include "base/mem.h"
+#include "broker/broker.h"
+#include "broker/shortage.h"
 #include "broker/top.h"
 #include "codec/json.h"
 #include "stores/contents.h"
@@ -13,19 +16,24 @@
 #define GET(j, key) codec_json_get(j, key)
 #define ROWS_MAX 100u
 #define ROWS_DEFAULT 10u
+#define SLOWEST BROKER_TOP_KINDS
+#define TENANTS (SLOWEST + 1)
 
-/* The JSON keys of each ranking: of its list, of the name of a row, and of the value to rank by. */
+/* The JSON keys of each ranking: of its list, of the name of a row if it has one, and of the value to
+ * rank by. */
 static const struct list_kind {
     const char *list, *name, *value;
 } kinds[] = {
     [BROKER_TOP_CLIENTS] = {"clients", "clientId", "perSecond"},
     [BROKER_TOP_TOPICS] = {"topics", "topicFilter", "perSecond"},
     [BROKER_TOP_LISTENERS] = {"listeners", "listener", "perSecond"},
+    [BROKER_TOP_BUSY] = {"busiest", "clientId", "loopPercent"},
     [BROKER_TOP_SLOWED] = {"slowed", "clientId", "waitingPercent"},
-    {"slowest", "clientId", "queued"},
+    [BROKER_TOP_MEMORY] = {"largest", "clientId", "memoryBytes"},
+    [SLOWEST] = {"slowest", "clientId", "queued"},
+    [TENANTS] = {"largestTenants", NULL, "memoryBytes"},
 };
 #define KIND_COUNT countof(kinds)
-#define SLOWEST BROKER_TOP_KINDS
 
 /* ---- one node ---- */
 
@@ -67,6 +75,23 @@ static void put_rates(struct buf *b, const struct broker_top *t)
     }
 }
 
+/* A tenant can be large by many small clients. Those with less than a hundredth are left out. */
+static void put_tenants(const struct api *api, struct buf *b)
+{
+    uint64_t bytes_min = broker_memory_used(api->conf.broker) / ROWS_MAX;
+    struct broker_memory_user user;
+    api_put_array(b, kinds[TENANTS].list);
+    for (size_t i = 0; broker_memory_user_at(api->conf.broker, i, &user); i++) {
+        if (user.bytes <= bytes_min)
+            continue;
+        api_put_object(b, NULL);
+        api_put_text(b, "tenantId", user.tenant);
+        api_put_number(b, kinds[TENANTS].value, user.bytes);
+        buf_put_u8(b, '}');
+    }
+    buf_put_u8(b, ']');
+}
+
 void api_serve_top(struct api *api, const struct api_peer_request *request,
                    struct api_peer_job *job)
 {
@@ -75,6 +100,9 @@ void api_serve_top(struct api *api, const struct api_peer_request *request,
     l->job = job;
     buf_put_u8(&l->json, '{');
     api_put_bool(&l->json, "diskBehind", api_saturation_is_disk_behind(api));
+    if (limit > 0)
+        put_tenants(api, &l->json);
+
     /* extra rows, because a name can rank high in the sum without ranking high on any node */
     api_put_slowest(api, (size_t)(limit < ROWS_MAX ? 2 * limit : ROWS_MAX), put_rates, &l->json,
                     local_top_end, l);
@@ -105,8 +133,8 @@ struct top {
 /* Adds a row from one node to a ranking; rows with the same tenant and name are added up. */
 static void row_add(struct top *t, size_t kind, const struct codec_json *j, const struct uuid *node)
 {
-    struct str tenant = codec_json_text(GET(j, "tenantId")),
-               name = codec_json_text(GET(j, kinds[kind].name));
+    struct str tenant = codec_json_text(GET(j, "tenantId"));
+    struct str name = kinds[kind].name ? codec_json_text(GET(j, kinds[kind].name)) : tenant;
     double value = codec_json_number(GET(j, kinds[kind].value));
     for (size_t i = 0; i < t->count[kind]; i++) {
         struct row *r = &t->row[kind][i];
@@ -156,14 +184,17 @@ static void put_rows(struct top *t, size_t kind, struct buf *b)
         const struct row *r = &t->row[kind][i];
         api_put_object(b, NULL);
         api_put_text(b, "tenantId", r->tenant.view);
-        api_put_text(b, kinds[kind].name, r->name.view);
-        if (kind == SLOWEST) {
-            api_put_number(b, "queued", (uint64_t)r->value);
-            api_put_number(b, "ageSeconds", r->age_sec);
-        } else {
+        if (kinds[kind].name)
+            api_put_text(b, kinds[kind].name, r->name.view);
+
+        if (kind == SLOWEST || kind == BROKER_TOP_MEMORY || kind == TENANTS)
+            api_put_number(b, kinds[kind].value, (uint64_t)r->value);
+        else
             put_rate(b, kinds[kind].value, r->value);
-        }
-        if (kind == SLOWEST || kind == BROKER_TOP_CLIENTS || kind == BROKER_TOP_SLOWED)
+
+        if (kind == SLOWEST)
+            api_put_number(b, "ageSeconds", r->age_sec);
+        if (kind != BROKER_TOP_TOPICS && kind != BROKER_TOP_LISTENERS && kind != TENANTS)
             api_put_uuid(b, "node", &r->node);
         buf_put_u8(b, '}');
     }
@@ -188,7 +219,7 @@ static void top_end(struct top *t)
         }
         mem_free(t->row[k]);
     }
-    buf_deinit(&t->saturation.client);
+    api_saturation_deinit(&t->saturation);
     buf_deinit(&t->nodes);
     buf_deinit(&t->unanswered);
     mem_free(t);

@@ -759,8 +759,9 @@ void stores_note_saturated(struct stores_client *c)
     (void)c;
 }
 
-bool stores_has_broadcast_backlog(const struct stores_client *c)
+bool stores_has_broadcast_backlog(const struct stores_client *c, uint64_t planned_bytes)
 {
+    (void)planned_bytes;
     (void)c;
     return false;
 }

@@ -1,0 +1,37 @@
+/* Watches the memory of the process and of the tenants while it is short.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#pragma once
+
+#include "broker/core/conn_priv.h"
+
+/* The measures that the fill level of a budget calls for. */
+static inline enum broker_pressure broker_shortage_pressure(const struct budget *b)
+{
+    uint64_t sixteenth = budget_limit(b) / 16, used = budget_used(b);
+    if (likely(used < 12 * sixteenth))
+        return BROKER_PRESSURE_NONE;
+    if (used < 13 * sixteenth)
+        return BROKER_PRESSURE_SLOWED;
+    return used < 14 * sixteenth ? BROKER_PRESSURE_SHED : BROKER_PRESSURE_FULL;
+}
+
+/* Tells whether another tenant causes the shortage of the process. */
+static inline bool broker_shortage_spares(const struct broker *b, const struct broker_tenant *t)
+{
+    return budget_used(&t->memory) <
+           atomic_load_explicit(&b->shortage.light_tenant_bytes, memory_order_relaxed);
+}
+
+/* Call it when a budget is found short. The watch ends by itself. */
+void broker_shortage_watch(struct broker_loop *l);
+
+/* Does so if the tenant of c is short, after a charge that no input of c follows. */
+static inline void broker_shortage_check(const struct broker_conn *c)
+{
+    if (unlikely(broker_shortage_pressure(&c->tenant->memory) > BROKER_PRESSURE_NONE))
+        broker_shortage_watch(c->loop);
+}
+
+void broker_shortage_init(struct broker *b);
+void broker_shortage_deinit(struct broker *b);

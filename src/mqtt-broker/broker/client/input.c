@@ -1,0 +1,144 @@
+/* Keeps the input of one client from taking the time or the memory of the others.
+ *
+ * Time: one read can bring thousands of packets, and each of them can have thousands of receivers. So a
+ * connection gets a *slice* of some milliseconds, and is then *put off* until a later turn. In a turn that
+ * is long already, it is put off before its first packet. Those that have had no slice continue first, so
+ * an ordinary client does not wait behind all that have too much to do.
+ *
+ * Memory: a connection is not read while its client does not read the answers, or while there is no memory
+ * for the rest of its large packet.
+ *
+ * 1. An open connection with is_put_off is in one of the two queues, and this file has paused its stream.
+ *
+ * SPDX-License-Identifier: Apache-2.0 */
+#include "broker/client/input_priv.h"
+
+#include "broker/admit/limit_priv.h"
+#include "broker/admit/shortage_priv.h"
+#include "broker/core/slow_priv.h"
+
+/* Deliveries stop far below. A program may send millions of messages before it reads the first PUBACK. */
+#define UNREAD_BYTES_MAX ((size_t)16 << 20)
+#define UNREAD_BYTES_MIN ((size_t)256 << 10) /* the same while memory is short */
+#define LARGE_PACKET_BYTES ((size_t)32 << 10)
+#define UNREAD_PAUSE_USEC (100 * USEC_MSEC)
+#define MEMORY_PAUSE_USEC (20 * USEC_MSEC)
+
+/* ---- time ---- */
+
+static void put_off(struct broker_conn *c, struct buf *queue)
+{
+    struct broker_loop *l = c->loop;
+    c->client.is_put_off = true;
+    net_stream_pause(c->stream);
+    buf_put(queue, &c->conn_id, sizeof c->conn_id);
+    net_timer_set_by(l->net, &l->client.put_off.timer, broker_loop_now(l) + 1);
+}
+
+void broker_input_yield(struct broker_conn *c)
+{
+    put_off(c, &c->loop->client.put_off.after_slice);
+}
+
+/* Gives slices to the connections of the queue until the turn has lasted `until`, and to one at least. */
+static void continue_queue(struct broker_loop *l, struct buf *queue, usec_t until)
+{
+    size_t at = 0;
+    for (size_t end = queue->n; at < end && (at == 0 || net_loop_turn_usec(l->net) < until);) {
+        uint64_t conn_id;
+        memcpy(&conn_id, queue->p + at, sizeof conn_id);
+        at += sizeof conn_id;
+
+        struct broker_conn *c = broker_conn_find(l, conn_id);
+        if (!c || !c->is_open)
+            continue;
+        c->client.is_put_off = false;
+        net_stream_resume(c->stream);
+        net_stream_read_now(c->stream);
+    }
+
+    if (at > 0)
+        buf_drop(queue, at);
+}
+
+static void on_timer(void *arg, usec_t now)
+{
+    struct broker_loop *l = arg;
+    struct broker_put_off *waiting = &l->client.put_off;
+    usec_t until = net_loop_turn_usec(l->net) + NET_LOOP_LONG_TURN_USEC;
+
+    l->is_giving_turns = true;
+    continue_queue(l, &waiting->without_slice, until);
+    continue_queue(l, &waiting->after_slice, until);
+    l->is_giving_turns = false;
+
+    if (l->taken_over.n > 0)
+        net_loop_defer(l->net, &l->tick);
+    if (waiting->without_slice.n + waiting->after_slice.n > 0)
+        net_timer_set(l->net, &waiting->timer, now + 1);
+}
+
+/* ---- memory ---- */
+
+bool broker_input_has_unread_answers(struct broker_conn *c)
+{
+    if (likely(net_stream_out_len(c->stream) < UNREAD_BYTES_MIN))
+        return false;
+
+    /* Large payloads are not in this buffer. */
+    size_t bytes = usec_min(net_stream_out(c->stream)->n, net_stream_out_len(c->stream));
+    if (broker_limit_pressure_of(c) >= BROKER_PRESSURE_SHED)
+        return bytes >= UNREAD_BYTES_MIN;
+    return bytes >= c->listener->out_bytes_max + UNREAD_BYTES_MAX;
+}
+
+bool broker_input_must_pause(struct broker_conn *c, usec_t began)
+{
+    struct broker_loop *l = c->loop;
+    if (!c->is_open)
+        return false;
+
+    if (unlikely(broker_input_has_unread_answers(c))) {
+        broker_shortage_check(c);
+        broker_slow_pause(c, UNREAD_PAUSE_USEC);
+        return true;
+    }
+    if (unlikely(began >= NET_LOOP_LONG_TURN_USEC) && !l->is_giving_turns) {
+        put_off(c, &l->client.put_off.without_slice);
+        return true;
+    }
+    return false;
+}
+
+void broker_input_await_packet(struct broker_conn *c, size_t len)
+{
+    if (len >= LARGE_PACKET_BYTES && c->is_open) {
+        if (!broker_limit_begin_large_packet(c, len)) {
+            broker_count(c->loop, c->tenant, METRIC_MEMORY_SLOWED, 1);
+            broker_slow_pause(c, MEMORY_PAUSE_USEC);
+            return;
+        }
+        c->client.is_in_large_packet = true;
+    }
+    net_stream_set_read_min(c->stream, len);
+}
+
+void broker_input_end_packet(struct broker_conn *c)
+{
+    if (!c->client.is_in_large_packet)
+        return;
+    c->client.is_in_large_packet = false;
+    broker_limit_end_large_packet(c);
+}
+
+void broker_input_init(struct broker_loop *l)
+{
+    net_timer_init(&l->client.put_off.timer, on_timer, l);
+}
+
+void broker_input_deinit(struct broker_loop *l)
+{
+    net_timer_del(l->net, &l->client.put_off.timer);
+    buf_deinit(&l->client.put_off.without_slice);
+    buf_deinit(&l->client.put_off.after_slice);
+}
