@@ -54,11 +54,21 @@ static int plan_fit(const struct codec_mqtt_peer *peer, const struct codec_mqtt_
         *out = (struct props_plan){.body_len = base_len};
         return is_too_large(peer, base_len) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
     }
-    plan_set(out, p, base_len, UINT64_MAX, true);
+
+    /* The broker composes some texts from names that a client has chosen, and plugins supply others.
+     * A packet can do without the informative ones. */
+    const uint64_t informative = CODEC_MQTT_BIT(REASON_STRING) |
+                                 CODEC_MQTT_BIT(RESPONSE_INFORMATION) |
+                                 CODEC_MQTT_BIT(SERVER_REFERENCE);
+    uint64_t oversized = codec_mqtt_props_oversized(p);
+    plan_set(out, p, base_len, ~(oversized & informative), true);
+    if ((oversized & ~informative) != 0)
+        return CODEC_MQTT_ENCODE_E_TOO_LARGE;
+
     if (is_too_large(peer, out->body_len))
-        plan_set(out, p, base_len, ~CODEC_MQTT_BIT(REASON_STRING), true);
+        plan_set(out, p, base_len, out->mask & ~CODEC_MQTT_BIT(REASON_STRING), true);
     if (is_too_large(peer, out->body_len))
-        plan_set(out, p, base_len, ~CODEC_MQTT_BIT(REASON_STRING), false);
+        plan_set(out, p, base_len, out->mask, false);
     return is_too_large(peer, out->body_len) ? CODEC_MQTT_ENCODE_E_TOO_LARGE : 0;
 }
 
@@ -317,10 +327,9 @@ int codec_mqtt_publish_encode(struct buf *b, const struct codec_mqtt_peer *peer,
     struct str topic = d->is_topic_omitted ? str_view("", 0) : m->topic;
     size_t props_len = is_v5 ? delivery_props_len(d) + m->props.n : 0;
     size_t body_len = 2 + topic.n + (d->qos > 0 ? 2 : 0) + m->payload.n;
-    must(topic.n <= UINT16_MAX);
     if (is_v5)
         body_len += codec_mqtt_varint_len((uint32_t)props_len) + props_len;
-    if (is_too_large(peer, body_len))
+    if (is_too_large(peer, body_len) || m->topic.n > UINT16_MAX)
         return CODEC_MQTT_ENCODE_E_TOO_LARGE;
 
     struct str payload = d->is_payload_omitted ? str_view("", 0) : m->payload;

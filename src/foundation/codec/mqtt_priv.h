@@ -54,6 +54,9 @@ struct str codec_mqtt_props_forwarded(struct str block, size_t forwarded_len, st
 /* Returns whether the block is valid and contains only forwarded properties. */
 bool codec_mqtt_props_forwarded_check(struct str block);
 
+/* Returns the CODEC_MQTT_BIT of each property whose value is too long for its length field. */
+uint64_t codec_mqtt_props_oversized(const struct codec_mqtt_props *p);
+
 /* Returns the length of the properties in `mask`, with User Properties if has_user, without the
  * length field. */
 size_t codec_mqtt_props_len(const struct codec_mqtt_props *p, uint64_t mask, bool has_user);

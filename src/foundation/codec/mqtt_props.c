@@ -296,6 +296,18 @@ static const uint8_t prop_order[] = {
 #undef X
 };
 
+uint64_t codec_mqtt_props_oversized(const struct codec_mqtt_props *p)
+{
+    uint64_t mask = 0;
+    for (size_t i = 0; p->has != 0 && i < countof(prop_order); i++) {
+        uint64_t bit = (uint64_t)1 << prop_order[i];
+        if ((p->has & bit) != 0 &&
+            value_len(&codec_mqtt_prop_row[prop_order[i]], p) > sizeof(uint16_t) + UINT16_MAX)
+            mask |= bit;
+    }
+    return mask;
+}
+
 size_t codec_mqtt_props_len(const struct codec_mqtt_props *p, uint64_t mask, bool has_user)
 {
     size_t n = has_user ? p->user.n : 0;

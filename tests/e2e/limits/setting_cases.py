@@ -419,6 +419,14 @@ def response_information(port, other):
     assert ack.prop(0x1A) == "reply/%s/#" % ack.prop(0x12)
 
 
+@case(LongReply="", responseInformation='"%c/%c"')
+def response_information_that_is_too_long(port, other):
+    """The client connects without it."""
+    assert connack_property(port, 0x1A, cid="c" * 32767, p=[(0x19, 1)]) == "c" * 32767 + "/" + "c" * 32767
+    _, ack = connack(port, cid="c" * 32768, p=[(0x19, 1)])
+    assert ack.reason == 0 and ack.prop(0x1A) is None
+
+
 @case(QueueBytes="", maxQueueBytes="5000")
 def queue_bytes(port, other):
     """Ten messages of 1,000 bytes, for a disconnected session and for a clean one that acknowledges nothing meanwhile."""

@@ -45,12 +45,12 @@ void broker_login_refuse(struct broker_conn *c, enum session_end_cause cause, ui
 }
 
 /* Appends the Response Information of the settings with client identifier and user name filled
- * in. */
+ * in. Stops when the text is too long for a property; CONNACK then omits it. */
 static void response_info_put(const struct broker_conn *c, struct buf *out)
 {
     struct str rest = c->settings->response_info.view,
                id = c->client.connecting->connect->client_id;
-    for (; rest.n; rest = str_view(rest.p + 1, rest.n - 1)) {
+    for (; rest.n && out->n <= UINT16_MAX; rest = str_view(rest.p + 1, rest.n - 1)) {
         bool is_id = str_has_prefix(rest, STR("%c")), is_user = str_has_prefix(rest, STR("%u"));
         if (!is_id && !is_user) {
             buf_put_u8(out, (uint8_t)rest.p[0]);

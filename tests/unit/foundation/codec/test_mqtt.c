@@ -185,6 +185,36 @@ START_TEST(mqtt_3_1_clients)
 END_TEST
 
 /* Reason String is dropped first, then User Properties, then the packet itself [MQTT-3.2.2-19] [MQTT-3.4.2-2]. */
+START_TEST(strings_beyond_16_bits_are_omitted_or_refused)
+{
+    static char bytes[UINT16_MAX + 1];
+    struct str too_long = str_view(memset(bytes, 'x', sizeof bytes), sizeof bytes);
+    struct codec_mqtt_peer peer = {.version = 5};
+    struct buf b = {0};
+
+    struct codec_mqtt_connack c = {0};
+    CODEC_MQTT_SET(&c.props, RESPONSE_INFORMATION, response_info, too_long);
+    CODEC_MQTT_SET(&c.props, REASON_STRING, reason_string, too_long);
+    CODEC_MQTT_SET(&c.props, SERVER_REFERENCE, server_reference, too_long);
+    ck_assert_int_eq(codec_mqtt_connack_encode(&b, &peer, &c), 0);
+    ck_assert_uint_eq(b.n, 5);
+
+    b.n = 0;
+    c.props.response_info.n = UINT16_MAX;
+    ck_assert_int_eq(codec_mqtt_connack_encode(&b, &peer, &c), 0);
+    ck_assert_uint_gt(b.n, UINT16_MAX);
+
+    b.n = 0;
+    CODEC_MQTT_SET(&c.props, AUTHENTICATION_DATA, auth_data, too_long);
+    ck_assert_int_eq(codec_mqtt_connack_encode(&b, &peer, &c), CODEC_MQTT_ENCODE_E_TOO_LARGE);
+    ck_assert_int_eq(codec_mqtt_publish_encode(&b, &peer, &(struct codec_msg){.topic = too_long},
+                                               &(struct codec_mqtt_delivery){0}),
+                     CODEC_MQTT_ENCODE_E_TOO_LARGE);
+    ck_assert_uint_eq(b.n, 0);
+    buf_deinit(&b);
+}
+END_TEST
+
 START_TEST(properties_are_dropped_to_fit_the_packet_size)
 {
     struct buf b = {0}, user = {0};
@@ -294,6 +324,7 @@ Suite *suite_mqtt(void)
     tcase_add_test(t, connect_fields);
     tcase_add_test(t, publish_fields);
     tcase_add_test(t, mqtt_3_1_clients);
+    tcase_add_test(t, strings_beyond_16_bits_are_omitted_or_refused);
     tcase_add_test(t, properties_are_dropped_to_fit_the_packet_size);
     tcase_add_test(t, publish_images_match_the_encoder);
     tcase_add_test(t, packet_and_reason_names);
