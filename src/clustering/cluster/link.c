@@ -203,9 +203,13 @@ static struct link_call *call_new(struct cluster_link *l, const struct cluster_c
     return pending;
 }
 
+static bool is_oversized(const struct cluster_call *c)
+{
+    return c->payload.n + c->payload_tail.n > CLUSTER_PAYLOAD_MAX;
+}
+
 static void check_call(const struct cluster_call *c)
 {
-    must(c->payload.n + c->payload_tail.n <= CLUSTER_PAYLOAD_MAX);
     must(c->service > 0 && c->service < CLUSTER_SERVICE_MAX);
     must(c->priority < CLUSTER_PRIORITY_COUNT);
 }
@@ -229,7 +233,7 @@ int cluster_link_call(struct cluster_link *l, const struct cluster_call *c,
     must(c->timeout > 0);
     if (l->is_closing)
         return CLUSTER_LINK_E_UNKNOWN;
-    if (l->calls.count >= LINK_OPEN_CALLS_MAX) {
+    if (l->calls.count >= LINK_OPEN_CALLS_MAX || is_oversized(c)) {
         return CLUSTER_LINK_E_OVERLOADED;
     }
     bool is_local = uuid_eq(&c->peer, &l->conf.self);
@@ -273,6 +277,8 @@ int cluster_link_cast(struct cluster_link *l, const struct cluster_call *c)
     check_call(c);
     if (l->is_closing)
         return CLUSTER_LINK_E_UNKNOWN;
+    if (is_oversized(c))
+        return CLUSTER_LINK_E_OVERLOADED;
     if (uuid_eq(&c->peer, &l->conf.self))
         return cluster_local_send(l, c, NULL);
     int r = conn_for_call(l, c, &conn);
@@ -348,7 +354,6 @@ static void on_call(struct link_conn *c, const struct link_head *h, struct str p
 static void request_end(struct cluster_request *rq, uint8_t type, struct str payload)
 {
     struct link_conn *c = rq->conn;
-    must(payload.n <= CLUSTER_PAYLOAD_MAX);
     if (rq->from != NULL) {
         cluster_local_reply(rq, type == LINK_FRAME_REPLY ? 0 : CLUSTER_LINK_E_NO_SERVICE, payload);
         return;
@@ -369,7 +374,11 @@ size_t cluster_request_backlog(const struct cluster_request *rq)
 
 void cluster_request_reply(struct cluster_request *rq, struct str payload)
 {
-    request_end(rq, LINK_FRAME_REPLY, payload);
+    /* The size of a reply may depend on what clients have sent, as in a list of their filters. */
+    if (payload.n > CLUSTER_PAYLOAD_MAX)
+        cluster_request_refuse(rq);
+    else
+        request_end(rq, LINK_FRAME_REPLY, payload);
 }
 
 void cluster_request_refuse(struct cluster_request *rq)

@@ -21,7 +21,9 @@ struct cluster_link;
 struct cluster_request;
 struct cluster_stream;
 
-/* size limit of a request, cast, reply or piece of a stream */
+/* Size limit of a request, cast, reply or piece of a stream.  A larger request or cast fails with
+ * OVERLOADED.  A larger reply becomes a refusal (NO_SERVICE), so only a request that changes nothing may
+ * have a reply of unknown size. */
 #define CLUSTER_PAYLOAD_MAX ((size_t)16 << 20)
 
 /* Each has its own connections, so that no traffic waits behind that of another priority. */

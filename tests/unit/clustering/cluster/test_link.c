@@ -240,6 +240,32 @@ START_TEST(test_one_way_messages_keep_their_order)
 }
 END_TEST
 
+START_TEST(oversized_request_and_reply_are_errors)
+{
+    struct service_state server = {.defers_reply = true};
+    struct answer answer = {0};
+    char *bytes = mem_new(CLUSTER_PAYLOAD_MAX + 1);
+    struct str too_large = str_view(bytes, CLUSTER_PAYLOAD_MAX + 1);
+    cluster_link_serve(b.link[0], CLUSTER_SERVICE_KV, on_request, &server);
+
+    struct cluster_call c = call_to(&b, CLUSTER_SERVICE_KV, 0, too_large);
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL),
+                     CLUSTER_LINK_E_OVERLOADED);
+    ck_assert_int_eq(cluster_link_cast(a.link[0], &c), CLUSTER_LINK_E_OVERLOADED);
+
+    c.payload = STR("x");
+    ck_assert_int_eq(cluster_link_call(a.link[0], &c, on_reply, &answer, NULL), 0);
+    run_until_count(&server.count, 1);
+    cluster_request_reply(server.rq, too_large);
+    run_until_count(&answer.count, 1);
+    ck_assert_int_eq(answer.outcome, CLUSTER_LINK_E_NO_SERVICE);
+
+    mem_free(bytes);
+    buf_deinit(&server.got);
+    buf_deinit(&answer.reply);
+}
+END_TEST
+
 START_TEST(test_call_outcomes)
 {
     struct service_state server = {.defers_reply = true};
@@ -606,6 +632,7 @@ Suite *suite_link(void)
     tcase_add_test(t, test_call_reaches_the_loop_of_its_shard);
     tcase_add_test(t, test_calls_to_the_own_node);
     tcase_add_test(t, test_one_way_messages_keep_their_order);
+    tcase_add_test(t, oversized_request_and_reply_are_errors);
     tcase_add_test(t, test_call_outcomes);
     tcase_add_test(t, test_broken_connection_fails_calls_once);
     tcase_add_test(t, test_a_foreign_cluster_is_refused);
