@@ -140,3 +140,13 @@ def test_broadcasts_continue_through_an_upgrade(w):
     for n in nodes:
         restart_with(n, w.args.broker)
     assert_queues(nodes[1], ["qos0", *names[::100]], bodies)
+
+
+def test_long_identifiers_do_not_stop_a_message(w):
+    """Together they are larger than a command."""
+    n, _ = metrics_node(w, FAST_CONNECTS, data=True)
+    names = ["ordinary"] + [str(i).ljust(65000, "x") for i in range(220)]
+    clients = [subscribed(n, "news", 1, name, **PERSISTENT) for name in names]
+    assert connected(n).publish("news", "hello", 1) == 0
+    for c in clients:
+        assert c.expect(PUBLISH).payload == b"hello"

@@ -75,10 +75,18 @@ static size_t copy_bytes(const struct stores_insert *insert, const struct codec_
 }
 
 static bool needs_steps(const struct stores_insert *insert, const struct codec_msg *msg,
-                        size_t count)
+                        const struct stores_receiver *r, size_t count)
 {
     if (count > stores_broadcast_step_receivers(insert->client))
         return true;
+
+    /* Two hundred of the longest client identifiers exceed a command, and no receiver would get the message. */
+    size_t names_len = 0;
+    for (size_t i = 0; i < count; i++)
+        names_len += r[i].client.n;
+    if (names_len > STEP_BYTES)
+        return true;
+
     if (msg->payload.n * (count - 1) <= AT_ONCE_BYTES_MAX)
         return false;
     return copy_bytes(insert, msg, count) > AT_ONCE_BYTES_MAX;
@@ -92,7 +100,7 @@ bool stores_broadcast_is_needed(const struct stores_insert *insert, const struct
         return false;
     if (insert->is_replay && msg->payload.n >= BARE_BYTES_MIN)
         return true;
-    return needs_steps(insert, msg, count) ||
+    return needs_steps(insert, msg, r, count) ||
            (all->lines.count > 0 && stores_line_find(all, publisher_of(insert, msg, r)) != NULL);
 }
 
@@ -123,7 +131,7 @@ void stores_broadcast_begin(struct stores_insert *insert, struct inbox_message m
                             size_t count)
 {
     struct stores_client *c = insert->client;
-    size_t bucket_count = needs_steps(insert, msg, count) ? INBOX_BUCKETS : 1;
+    size_t bucket_count = needs_steps(insert, msg, r, count) ? INBOX_BUCKETS : 1;
     struct stores_broadcast *b = mem_new(sizeof *b + bucket_count * sizeof *b->bucket);
     b->insert = insert;
     b->bucket_count = bucket_count;
