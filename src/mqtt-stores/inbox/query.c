@@ -11,7 +11,8 @@
 #define DUE_MAX 256ul             /* sessions in one command; with wills at most twice as many */
 #define PROPOSAL_TIMEOUT_MS 1000u /* a proposal that is not applied after this time was lost */
 #define EXPIRE_MAX 4096u
-#define SUBS_MAX 2000u /* a command that may end sessions with so many takes no further one */
+#define SESSION_ROWS 6u /* that the end of an empty session deletes */
+#define SUBS_MAX 2000u  /* a command that may end sessions with so many takes no further one */
 
 static void query_begin(struct buf *out, enum inbox_kind kind, struct str tenant, struct str client)
 {
@@ -217,10 +218,36 @@ static void query_attached(struct inbox_machine *m, struct str fields, struct bu
 
 /* --- commands for the host to propose */
 
-static void put_session_element(struct buf *out, const struct inbox_session *s)
+/* The work that a command with a list of sessions causes.
+ *
+ * A replica applies a command in one turn, and has the keys of all deleted rows in memory meanwhile.
+ * A few hundred abandoned sessions can have a million rows. So the leader closes the list when it has
+ * enough work, and the next command continues. */
+struct list_work {
+    uint64_t sub_count;
+    uint64_t bytes; /* of the elements, and of the rows that they delete */
+};
+
+static bool has_room(const struct list_work *work)
 {
-    inbox_element_put(out, &(struct inbox_element){inbox_session_tenant(s), inbox_session_client(s),
-                                                   s->incarnation, s->attach_seq, false});
+    return work->sub_count < SUBS_MAX && work->bytes < INBOX_DELETION_BYTES_MAX;
+}
+
+/* Appends a session to the list in m->value. may_end: the command may delete all its rows. Otherwise
+ * it deletes those of expired_count messages. */
+static void put_session_element(struct inbox_machine *m, const struct inbox_session *s,
+                                bool may_end, uint64_t expired_count, struct list_work *work)
+{
+    struct str tenant = inbox_session_tenant(s), client = inbox_session_client(s);
+    inbox_element_put(
+        &m->value, &(struct inbox_element){tenant, client, s->incarnation, s->attach_seq, false});
+
+    uint64_t row_count = 1 + expired_count;
+    if (may_end) {
+        row_count = SESSION_ROWS + s->sub_count + inbox_queue_count(s) + inbox_qos0_count(s);
+        work->sub_count += s->sub_count;
+    }
+    work->bytes += row_count * inbox_deletion_bytes(tenant.n + client.n);
 }
 
 /* Completes a list command with the elements in m->value. Writes nothing when there are none. */
@@ -251,7 +278,8 @@ static void put_dead_members(struct inbox_machine *m, const struct inbox_owner *
 {
     list_each_item (g, &m->all_groups, const struct inbox_group, link) {
         const struct inbox_session *s = g->session;
-        for (size_t i = 0; i < g->member_count && left > 0; i++) {
+        for (size_t i = 0; i < g->member_count && left > 0 && m->value.n < INBOX_DELETION_BYTES_MAX;
+             i++) {
             const struct inbox_member *x = g->member[i];
             if (x->owner.epoch != process->epoch || !uuid_eq(&x->owner.node, &process->node) ||
                 (x->token > dead_hlc && x->token <= latest))
@@ -270,7 +298,8 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields,
 {
     const struct inbox_dead_query f = inbox_dead_query_of(fields);
     struct inbox_owner process;
-    uint64_t left = f.count_max, sub_count = 0;
+    uint64_t left = f.count_max;
+    struct list_work work = {0};
     uint64_t latest = hlc + hlc_of_ms(HLC_AHEAD_MAX / USEC_MSEC); /* later: from a wrong clock */
     size_t at = 0;
     m->value.n = 0;
@@ -284,10 +313,9 @@ static void query_dead(struct inbox_machine *m, uint64_t hlc, struct str fields,
     for (const struct inbox_owner_entry *entry;
          (entry = next_owner_of_process(m, &at, &process)) != NULL;) {
         for (struct list *l = entry->attached.next;
-             l != &entry->attached && left > 0 && sub_count < SUBS_MAX; l = l->next, left--) {
+             l != &entry->attached && left > 0 && has_room(&work); l = l->next, left--) {
             const struct inbox_session *s = container_of(l, struct inbox_session, owner_link);
-            put_session_element(&m->value, s);
-            sub_count += s->expiry_sec == 0 ? s->sub_count : 0;
+            put_session_element(m, s, /*may_end=*/s->expiry_sec == 0, /*expired_count=*/0, &work);
         }
     }
     put_dead_members(m, &process, f.dead_hlc, latest, left);
@@ -353,17 +381,17 @@ static void query_expire(struct inbox_machine *m, uint64_t hlc, struct str field
                          struct buf *reply)
 {
     const struct inbox_expire_query f = inbox_expire_query_of(fields);
-    uint64_t left = usec_min(f.count_max, EXPIRE_MAX), sub_count = 0;
+    uint64_t left = usec_min(f.count_max, EXPIRE_MAX);
+    struct list_work work = {0};
     m->value.n = 0;
 
     /* A search from the start would pass the sessions that stay again for each batch. */
-    for (size_t step = 0; step < m->by_name.cap && left > 0 && sub_count < SUBS_MAX; step++) {
+    for (size_t step = 0; step < m->by_name.cap && left > 0 && has_room(&work); step++) {
         m->expiry_slot = (m->expiry_slot + 1) & (m->by_name.cap - 1);
         const struct inbox_session *s = m->by_name.slot[m->expiry_slot].item;
         if (s == NULL || !is_absent(s, &f, hlc))
             continue;
-        put_session_element(&m->value, s);
-        sub_count += s->sub_count;
+        put_session_element(m, s, /*may_end=*/true, /*expired_count=*/0, &work);
         left--;
     }
     put_list_command(m, INBOX_K_EXPIRE, reply);
@@ -418,19 +446,26 @@ uint64_t inbox_tick(void *arg, uint64_t hlc, struct buf *out_command)
         return m->proposal_timeout_ms;
     m->value.n = 0;
     /* A heap is ordered from the top: a due child has a due parent. */
-    size_t count = 0, sub_count = 0;
-    for (size_t i = 0;
-         i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX && sub_count < SUBS_MAX; i++) {
+    size_t count = 0;
+    struct list_work work = {0};
+    for (size_t i = 0; i < m->due.count && i < 4 * DUE_MAX && count < DUE_MAX && has_room(&work);
+         i++) {
         if (m->due.slot[i].at > now)
             continue;
         const struct inbox_session *s =
             container_of(m->due.slot[i].node, struct inbox_session, due);
-        put_session_element(&m->value, s);
-        sub_count += s->sub_count;
+
+        /* The replicas apply the command with a later time, at which the session may have ended. */
+        bool may_end = inbox_session_end_ms(s) <= now + PROPOSAL_TIMEOUT_MS;
+        put_session_element(m, s, may_end, inbox_expiry_due_count(s, now), &work);
         count++;
     }
+
     const struct heap *wills = inbox_pending_wills(m);
-    for (size_t i = 0; i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX; i++) {
+    size_t list_bytes_max = m->value.n + INBOX_DELETION_BYTES_MAX;
+    for (size_t i = 0;
+         i < wills->count && i < 4 * DUE_MAX && count < 2 * DUE_MAX && m->value.n < list_bytes_max;
+         i++) {
         const struct inbox_pending_will *w =
             container_of(wills->slot[i].node, struct inbox_pending_will, retry);
         if (w->retry.at > now)

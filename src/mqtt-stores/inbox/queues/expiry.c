@@ -161,6 +161,26 @@ bool inbox_expiry_run(struct inbox_apply_ctx *st, struct inbox_session *s)
     return false;
 }
 
+uint64_t inbox_expiry_due_count(const struct inbox_session *s, uint64_t now_ms)
+{
+    const struct inbox_live *l = s->live;
+    uint64_t count = 0;
+    if (l == NULL)
+        return 0;
+
+    for (size_t i = 0; l->segments != NULL && i < l->segments->lane_count; i++)
+        list_each_item (x, &l->segments->lane[i], const struct inbox_segment, link)
+            if (!inbox_segment_is_gap(x) && x->expires_ms <= now_ms)
+                count += x->to - x->from;
+
+    for (size_t i = 0; i < l->qos0.count; i++) {
+        const struct inbox_item *item = inbox_ring_at(&l->qos0, i);
+        if (item->expires_ms != 0 && item->expires_ms <= now_ms)
+            count += item->count;
+    }
+    return count;
+}
+
 void inbox_expiry_loaded(struct inbox_session *s)
 {
     struct inbox_live *l = s->live;

@@ -92,3 +92,5 @@ bool inbox_expiry_note_sent(struct inbox_session *s, uint64_t sent);
 /* Sets s->sent to an upper bound if the last owner has not reported it. */
 void inbox_expiry_estimate_sent(struct inbox_session *s);
 void inbox_expiry_loaded(struct inbox_session *s);
+/* About how many messages inbox_expiry_run would remove at this time. */
+uint64_t inbox_expiry_due_count(const struct inbox_session *s, uint64_t now_ms);

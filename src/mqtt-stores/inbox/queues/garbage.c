@@ -138,14 +138,15 @@ uint64_t inbox_machine_garbage_count(const void *m)
     return count;
 }
 
-/* Appends a step for at most `left` rows of g, and returns their number. */
+/* Appends a step for some rows of g, within a budget of `left` rows. Returns how much of it they use.
+ * A row with a long client identifier in its key counts as several. */
 static uint64_t put_step(struct buf *out, const struct inbox_garbage *g, uint64_t left)
 {
-    uint64_t count = end_of(key_of(g)) - g->from;
-    count = count < left ? count : left;
+    uint64_t weight = 1 + g->key_len * STEP_ROWS / INBOX_DELETION_BYTES_MAX;
+    uint64_t count = usec_min(end_of(key_of(g)) - g->from, (left + weight - 1) / weight);
     buf_put_sized(out, key_of(g));
     buf_put_varint(out, count);
-    return count;
+    return usec_min(count * weight, left);
 }
 
 /* The list has the key of a row GARBAGE and a number of rows in each element. The smallest key comes first,

@@ -274,6 +274,16 @@ void inbox_note_load(struct inbox_machine *m, struct inbox_session *s, uint64_t 
                      struct str fields);
 
 /* garbage.c */
+/* The leader adds no further session or garbage to a command whose deletions have this size. */
+#define INBOX_DELETION_BYTES_MAX (512u << 10)
+
+/* About the memory that the deletion of one row takes. Each key contains the names of the tenant and
+ * the client. */
+static inline uint64_t inbox_deletion_bytes(size_t names_len)
+{
+    return 64 + names_len;
+}
+
 /* Deletes the rows BACKLOG of the messages [from, to), now or later. */
 void inbox_garbage_add(struct inbox_apply_ctx *st, const struct inbox_session *s, uint64_t from,
                        uint64_t to, uint64_t bytes);

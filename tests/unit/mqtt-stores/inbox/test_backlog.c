@@ -207,6 +207,96 @@ START_TEST(rows_of_an_ended_queue_are_deleted_in_steps)
 }
 END_TEST
 
+enum bulk_deletion { BY_SESSION_EXPIRY, BY_OPERATOR, BY_MESSAGE_EXPIRY, BULK_DELETION_COUNT };
+
+/* Builds the next command of such a deletion. Returns false if there is none. */
+static bool propose_deletion(struct fixture *w, enum bulk_deletion how)
+{
+    w->command.n = w->query.n = 0;
+    if (how == BY_OPERATOR) {
+        inbox_query_expire(&w->query, STR("t"), /*age_sec=*/0, 500);
+        ck_assert_int_eq(replica_query(&w->r, hlc_of_ms(w->ms), buf_str(&w->query), &w->command),
+                         0);
+    } else {
+        w->ms += 10;
+        (void)w->r.ops->tick(w->r.m, hlc_of_ms(w->ms), &w->command);
+    }
+    return w->command.n > 0;
+}
+
+/* Applies all commands of a deletion. Each of them, and the keys that it deletes, must be small. */
+static void delete_in_small_commands(struct fixture *w, enum bulk_deletion how)
+{
+    while (propose_deletion(w, how)) {
+        ck_assert_uint_lt(w->command.n, 2u << 20);
+        apply(w);
+        ck_assert_uint_lt(w->r.out.bytes.n, 2u << 20);
+    }
+}
+
+START_TEST(many_queues_are_deleted_by_small_commands)
+{
+    enum { SESSION_COUNT = 12, MESSAGE_COUNT = 60, ID_LEN = 4000 };
+    static char client[ID_LEN + 1];
+    memset(client, 'c', ID_LEN);
+
+    for (enum bulk_deletion how = 0; how < BULK_DELETION_COUNT; how++) {
+        struct fixture w;
+        fixture_open(&w);
+        struct inbox_message m = {.tenant = STR("t"), .is_long = true};
+        m.lifetime_ms = how == BY_MESSAGE_EXPIRY ? 20000 : 0;
+        for (unsigned i = 0; i < SESSION_COUNT; i++) {
+            client[0] = (char)('a' + i);
+            struct inbox_ref ref = away_client(&w, client);
+            for (unsigned k = 0; k < MESSAGE_COUNT; k++)
+                ck_assert_uint_eq(insert_with(&w, &ref, i % 2, &m, STR(TEXT)), INBOX_OK);
+        }
+
+        w.ms += how == BY_SESSION_EXPIRY ? 101000 : 50000;
+        delete_in_small_commands(&w, how);
+        ck_assert_uint_lt(w.r.row_count, SESSION_COUNT * 5);
+        fixture_close(&w);
+    }
+}
+END_TEST
+
+START_TEST(long_identifier_makes_steps_shorter)
+{
+    static char client[4001];
+    struct fixture w;
+    fixture_open(&w);
+    struct inbox_ref ref = away_client(&w, memset(client, 'c', sizeof client - 1));
+    insert_many(&w, &ref, 1100);
+
+    w.ms += 101000;
+    delete_in_small_commands(&w, BY_SESSION_EXPIRY);
+    ck_assert_uint_eq(w.r.row_count, 0);
+    fixture_close(&w);
+}
+END_TEST
+
+START_TEST(long_identifiers_make_no_large_command)
+{
+    enum { SESSION_COUNT = 40, ID_LEN = 65000 };
+    static char client[ID_LEN + 1];
+    memset(client, 'c', ID_LEN);
+
+    for (enum bulk_deletion how = 0; how <= BY_OPERATOR; how++) {
+        struct fixture w;
+        fixture_open(&w);
+        for (unsigned i = 0; i < SESSION_COUNT; i++) {
+            client[0] = (char)('A' + i);
+            (void)away_client(&w, client);
+        }
+
+        w.ms += 101000;
+        delete_in_small_commands(&w, how);
+        ck_assert_uint_eq(w.r.row_count, 0);
+        fixture_close(&w);
+    }
+}
+END_TEST
+
 START_TEST(rows_of_a_fast_drain_are_deleted_later)
 {
     struct fixture w;
@@ -283,6 +373,9 @@ Suite *inbox_backlog_suite(void)
     tcase_add_test(t, disk_budget_stops_the_largest_queue);
     tcase_add_test(t, exchanges_of_many_publishers_are_stored_once);
     tcase_add_test(t, rows_of_an_ended_queue_are_deleted_in_steps);
+    tcase_add_test(t, many_queues_are_deleted_by_small_commands);
+    tcase_add_test(t, long_identifier_makes_steps_shorter);
+    tcase_add_test(t, long_identifiers_make_no_large_command);
     tcase_add_test(t, rows_of_a_fast_drain_are_deleted_later);
     tcase_add_test(t, purge_empties_the_queue_and_keeps_the_session);
     tcase_add_test(t, fetch_counts_the_bytes_of_shared_messages);
