@@ -249,3 +249,22 @@ def test_session_and_stream_end_with_the_token(w):
     # The case would time out if the stream lasted as long as it asks for.
     assert_equal(api_request(n.api, "GET", "/messages", short, tenant_id="default", topic_filter="#", seconds=600)[0], 200)
     assert_equal(identity(n, None, Cookie=cookie), {})
+
+
+def test_sign_ins_displace_only_own_sessions(w):
+    """Neither one person nor all persons of a tenant can sign somebody else out."""
+    n = sign_on_node(w, BY_TENANT)
+
+    def session(role, name):
+        return sign_in(n, {"token": operator(role, sub=name, organization="default")})
+
+    def is_signed_in(cookie):
+        return "role" in identity(n, None, Cookie=cookie)
+    admin, colleague = session("cluster-admin", "olga"), session("read", "ann")
+    for role in ("read", "cluster-read"):
+        own = [session(role, "eve") for _ in range(260)]
+        assert is_signed_in(admin) and is_signed_in(colleague)
+        assert is_signed_in(own[-1]) and not is_signed_in(own[0])
+    for i in range(260):
+        session("read", "eve%d" % i)
+    assert is_signed_in(admin)

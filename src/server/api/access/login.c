@@ -26,7 +26,10 @@
 #include "net/worker.h"
 #include "stores/accounts.h"
 
-#define SESSIONS_MAX 256
+/* Of this node.  The operators of each tenant have their own, so that they take none from others. */
+#define CLUSTER_SESSIONS_MAX 256u
+#define TENANT_SESSIONS_MAX 64u
+
 #define IDLE_USEC_MAX (1800 * USEC_SEC)
 #define LIFE_USEC_MAX (43200 * USEC_SEC)
 #define USERS_CHECK_USEC (50 * USEC_MSEC)
@@ -46,6 +49,8 @@ struct session {
     char key[2 * KEY_BYTES + 1]; /* the value of the cookie */
     struct str_owned user;       /* empty: signed in with a token */
     struct str_owned secret;     /* the token, or the stored hash of the password */
+    struct str_owned tenant;     /* empty: an operator of the cluster */
+    uint64_t person;             /* a hash of the name in the audit log */
     usec_t created_at, used_at;
 };
 
@@ -62,7 +67,6 @@ struct failures {
 
 struct api_logins {
     struct list sessions;
-    size_t session_count;
     struct list waiting; /* sign-ins that wait until this node knows all users */
     struct failures failures[ADDRESSES_MAX];
 };
@@ -79,18 +83,13 @@ static void secret_free(struct str_owned *s)
     str_free(s);
 }
 
-static void session_end(struct api *api, struct session *s)
+static void session_end(struct session *s)
 {
     list_del(&s->link);
-    api->logins->session_count--;
+    str_free(&s->tenant);
     secret_free(&s->user);
     secret_free(&s->secret);
     mem_free(s);
-}
-
-static struct session *least_recent_session(const struct api *api)
-{
-    return list_first(&api->logins->sessions, struct session, link);
 }
 
 void api_logins_open(struct api *api)
@@ -177,7 +176,7 @@ static struct session *session_find(struct api_request *req)
         struct session *s = container_of(it, struct session, link);
         next = it->next;
         if (now - s->used_at > IDLE_USEC_MAX || now - s->created_at > LIFE_USEC_MAX)
-            session_end(api, s);
+            session_end(s);
         else if (crypto_password_eq(key, str_of(s->key)))
             found = s;
     }
@@ -194,7 +193,7 @@ bool api_login_identify(struct api_request *req, struct api_caller *out)
     struct api_caller caller = {0};
     session_identify(req->api, s, &caller);
     if (caller.role < API_ROLE_READ) {
-        session_end(req->api, s);
+        session_end(s);
         return false;
     }
 
@@ -217,22 +216,50 @@ static void cookie_set(struct api_request *req, const char *value)
     http_reply_header(req->http, "Set-Cookie", str_of(text));
 }
 
-/* Creates a session and sets its cookie.  At the limit, the least recently used session ends. */
-static void session_begin(struct api_request *req, struct str user, struct str secret)
+/* Keeps the sessions of a tenant, or those of the cluster's operators, within their limit.  The person
+ * with the most sessions loses the least recently used one, so a script that signs in again and again
+ * signs nobody else out. */
+static void limit_sessions(struct api *api, struct str tenant)
+{
+    struct session *peer[CLUSTER_SESSIONS_MAX + 1];
+    size_t count = 0;
+    list_each_item (s, &api->logins->sessions, struct session, link)
+        if (str_eq(s->tenant.view, tenant))
+            peer[count++] = s;
+    if (count <= (tenant.n > 0 ? TENANT_SESSIONS_MAX : CLUSTER_SESSIONS_MAX))
+        return;
+
+    size_t chosen = 0, most = 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t own_count = 0;
+        for (size_t k = i; k < count; k++)
+            own_count += peer[k]->person == peer[i]->person;
+        if (own_count > most) {
+            most = own_count;
+            chosen = i;
+        }
+    }
+    session_end(peer[chosen]);
+}
+
+/* Creates a session for req->caller and sets its cookie.  person: as in struct session. */
+static void session_begin(struct api_request *req, uint64_t person, struct str user,
+                          struct str secret)
 {
     struct api *api = req->api;
     uint8_t key[KEY_BYTES];
     struct session *s = mem_new(sizeof *s);
-    if (api->logins->session_count >= SESSIONS_MAX)
-        session_end(api, least_recent_session(api));
     net_random_bytes(key, sizeof key);
     hex_format(key, sizeof key, s->key);
     s->user = str_dup(user);
     s->secret = str_dup(secret);
+    s->person = person;
+    if (req->caller.tenant)
+        s->tenant = str_dup(req->caller.tenant->name.view);
     s->created_at = s->used_at = loop_now(api);
     list_push_back(&api->logins->sessions, &s->link);
-    api->logins->session_count++;
     cookie_set(req, s->key);
+    limit_sessions(api, s->tenant.view);
 }
 
 /* ---- failed sign-ins ---- */
@@ -368,7 +395,7 @@ static void login_end(struct login *l)
         api_reply_text(req, 401, "no operator has this name and password");
     } else {
         uncount_attempt(req, l->user.view);
-        session_begin(req, l->user.view, buf_str(&l->hash));
+        session_begin(req, hash_str(l->user.view, 0), l->user.view, buf_str(&l->hash));
         req->caller.role = l->role;
         req->caller.has_session = true;
         broker_rehash_operator(req->api->conf.broker, l->user.view, l->password.view);
@@ -455,8 +482,8 @@ void api_logins_close(struct api *api)
         l->job.is_cancelled = true;
         login_end(l);
     }
-    for (struct session *s; (s = least_recent_session(api)) != NULL;)
-        session_end(api, s);
+    list_pop_each (s, &api->logins->sessions, struct session, link)
+        session_end(s);
     api->logins = mem_free(api->logins);
 }
 
@@ -467,6 +494,7 @@ static void sign_in_token(struct api_request *req, struct str token)
 
     struct api_caller *caller = &req->caller;
     api_identify_token(req->api, token, caller);
+    uint64_t person = hash_str(str_of(caller->who), 0);
     api_who_append_address(req);
     if (caller->is_undecided) {
         api_reply_unidentified(req);
@@ -476,7 +504,7 @@ static void sign_in_token(struct api_request *req, struct str token)
         api_reply_text(req, 403, "this token is only for metrics");
     } else {
         uncount_attempt(req, STR(""));
-        session_begin(req, STR(""), token);
+        session_begin(req, person, STR(""), token);
         caller->has_session = true;
         reply_identity(req);
     }
@@ -508,7 +536,7 @@ static void sign_out(struct api_request *req)
 {
     struct session *s = session_find(req);
     if (s)
-        session_end(req->api, s);
+        session_end(s);
     cookie_set(req, "");
     api_reply_text(req, 200, "OK");
 }
