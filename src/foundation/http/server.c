@@ -9,6 +9,8 @@
  *    ends the first connection of each list when its time is up.
  * 4. When libevent answers a request itself, the page is replaced by one sentence, and `refused` is
  *    called.
+ * 5. A connection that has left `accepted` is in one of the groups `strangers` and `known`.  At the end
+ *    of a turn, both are within their budgets (share_priv.h).
  *
  * libevent parses HTTP; this file does not. */
 #include "http/server.h"
@@ -28,7 +30,8 @@
 
 #include "base/err.h"
 #include "base/mem.h"
-#include "net/listener.h"
+#include "http/share_priv.h"
+#include "http/socket_priv.h"
 #include "net/loop.h"
 #include "net/tls.h"
 
@@ -38,9 +41,18 @@
 #define SEND_USEC_MAX (60 * USEC_SEC)
 #define CONNECTION_COUNT_MAX 256
 #define BACKLOG 128
-#define LARGE_REQUESTS_MAX                                                                         \
-    4u /* strangers can send them too, as libevent reads a body before its login */
+#define LARGE_REQUESTS_MAX 4u /* of each group */
+#define HEADER_COUNT_MAX 2048u
+#define CREDENTIAL_WITHIN_BYTES 16384u /* a later one counts only when the request is complete */
 #define UNSENT_BYTES_MAX ((size_t)4 << 20) /* parts of a response that a client may leave unread */
+
+/* The budgets of the groups, in addition to the room for their largest requests. */
+#define STRANGERS_BYTES ((size_t)4 << 20)
+#define KNOWN_BYTES ((size_t)64 << 20)
+
+/* libevent takes a header out of its input in two pieces, and makes three allocations for it.  A head
+ * of empty headers thus needs thirty times its size. */
+#define PIECE_BYTES 64u
 
 struct http_server {
     struct net_loop *loop;
@@ -52,7 +64,10 @@ struct http_server {
     struct list waiting;         /* for a complete request */
     struct list busy;            /* the request is being answered */
     struct list sending;         /* the response is being sent */
+    struct http_group strangers; /* in the order of their arrival */
+    struct http_group known;     /* in the order of their latest requests */
     struct net_defer adopt;      /* runs on_adopt */
+    struct net_defer trim;       /* runs on_trim */
     struct net_defer error_page; /* runs on_error_page */
     struct net_timer timer;
     size_t connection_count;
@@ -79,7 +94,10 @@ struct conn {
         CONN_LARGE,        /* it has exceeded the usual limit */
         CONN_CROWDED_OUT,  /* it would have, but there were too many such requests */
     } size;
-    size_t received; /* in waiting: bytes of the request */
+    size_t received;    /* bytes of the request, and of those that follow it */
+    size_t piece_count; /* in which libevent has taken them */
+    bool is_credential_checked;
+    struct http_member member;
 };
 
 struct http_request {
@@ -115,6 +133,44 @@ static void arm_timer(struct http_server *h)
     net_timer_set(h->loop, &h->timer, at);
 }
 
+/* Updates the memory of the connection in its group. */
+static void conn_charge(struct conn *c)
+{
+    struct http_server *h = c->http;
+    const struct http_group *g = c->member.group;
+
+    /* The endpoint that works for a known client may still need the request, so its connection must not
+     * give way.  It cannot grow either, as libevent does not read meanwhile. */
+    if (g == &h->known && c->request && !c->request->is_streamed) {
+        http_member_charge(&c->member, 0);
+        return;
+    }
+
+    /* A response must be able to leave, however large it is. */
+    size_t unsent = evbuffer_get_length(bufferevent_get_output(c->bev));
+    if (unsent > g->bytes_max / 3)
+        unsent = g->bytes_max / 3;
+    http_member_charge(&c->member, c->received + c->piece_count * PIECE_BYTES + unsent);
+
+    /* The caller may be libevent, in the middle of its work on the connection that has to go. */
+    if (g->bytes > g->bytes_max) {
+        net_loop_begin_turn(h->loop);
+        net_loop_defer(h->loop, &h->trim);
+    }
+}
+
+static void on_trim(void *arg)
+{
+    struct http_server *h = arg;
+    struct http_group *group[] = {&h->strangers, &h->known};
+    for (size_t i = 0; i < countof(group); i++) {
+        for (struct http_member *m; (m = http_group_find_excess(group[i])) != NULL;) {
+            h->closed_full++;
+            evhttp_connection_free(container_of(m, struct conn, member)->ev);
+        }
+    }
+}
+
 /* Moves the connection to the list of its new state and restarts its timeout. */
 static void conn_move(struct conn *c, struct list *to)
 {
@@ -125,7 +181,12 @@ static void conn_move(struct conn *c, struct list *to)
     c->has_error_page = c->is_head = false;
     c->fault = NULL;
     c->size = CONN_USUAL;
-    c->received = evbuffer_get_length(bufferevent_get_input(c->bev));
+    if (to == &c->http->waiting) { /* libevent keeps a request until its response has left */
+        c->received = evbuffer_get_length(bufferevent_get_input(c->bev));
+        c->piece_count = 0;
+        c->is_credential_checked = false;
+        conn_charge(c);
+    }
     evhttp_connection_set_max_body_size(c->ev, (ssize_t)c->http->conf.body_bytes_max);
     c->since = net_loop_now(c->http->loop);
     arm_timer(c->http);
@@ -137,6 +198,7 @@ static void on_output(struct evbuffer *b, const struct evbuffer_cb_info *info, v
 {
     struct conn *c = arg;
     (void)b;
+    conn_charge(c);
     if (info->n_added == 0 || c->list != &c->http->waiting || c->has_error_page)
         return;
     net_loop_begin_turn(c->http->loop);
@@ -155,11 +217,11 @@ static bool begins_large_request(const struct conn *c, struct evbuffer *input)
     return n > 0 && str_has_prefix(str_view(start, (size_t)n), str_of(conf->large_prefix));
 }
 
-static size_t count_large_requests(struct http_server *h)
+static size_t count_large_requests(struct http_server *h, const struct http_group *group)
 {
     size_t count = 0;
     list_each_item (c, &h->waiting, const struct conn, link)
-        count += c->size == CONN_LARGE;
+        count += c->size == CONN_LARGE && c->member.group == group;
     return count;
 }
 
@@ -175,7 +237,7 @@ static void limit_body(struct conn *c, struct evbuffer *input)
     if (c->size != CONN_MAY_BE_LARGE || c->received <= conf->head_bytes_max + conf->body_bytes_max)
         return;
 
-    if (count_large_requests(c->http) < LARGE_REQUESTS_MAX) {
+    if (count_large_requests(c->http, c->member.group) < LARGE_REQUESTS_MAX) {
         c->size = CONN_LARGE;
     } else {
         c->size = CONN_CROWDED_OUT;
@@ -183,17 +245,53 @@ static void limit_body(struct conn *c, struct evbuffer *input)
     }
 }
 
-/* Runs before libevent reads the new bytes. */
+/* libevent passes a request on only with its whole body.  Without a look at the head, the upload of an
+ * operator would compete with strangers until then.  libevent leaves a line in the input until it is
+ * complete. */
+static void look_for_credential(struct conn *c, struct evbuffer *input)
+{
+    static const char name[] = "Authorization:";
+    char text[CREDENTIAL_WITHIN_BYTES + 1];
+    ssize_t n = evbuffer_copyout(input, text, CREDENTIAL_WITHIN_BYTES);
+    text[n > 0 ? n : 0] = 0;
+    const char *value = strcasestr(text, name);
+    if (!value)
+        return;
+
+    value += strlen(name);
+    value += strspn(value, " \t");
+    size_t len = strcspn(value, "\r\n");
+    if (value[len] == 0)
+        return;
+
+    struct http_server *h = c->http;
+    c->is_credential_checked = true;
+    net_loop_begin_turn(h->loop);
+    if (h->conf.is_credential(h->conf.arg, str_view(value, len)))
+        http_member_move(&c->member, &h->known);
+}
+
+/* Runs before libevent reads the new bytes, and whenever it has taken some. */
 static void on_input(struct evbuffer *b, const struct evbuffer_cb_info *info, void *arg)
 {
     struct conn *c = arg;
-    if (info->n_added == 0)
+    struct http_server *h = c->http;
+    if (info->n_added == 0) {
+        c->piece_count++;
+        conn_charge(c);
         return;
+    }
+
+    bool may_have_credential =
+        h->conf.is_credential && !c->is_credential_checked && c->received < CREDENTIAL_WITHIN_BYTES;
+    if (may_have_credential && c->member.group == &h->strangers)
+        look_for_credential(c, b);
 
     c->has_partial_request = true;
     c->received += info->n_added;
-    if (c->list == &c->http->waiting)
+    if (c->list == &h->waiting)
         limit_body(c, b);
+    conn_charge(c);
 }
 
 /* libevent closes the connection.  A response that is still to come is dropped. */
@@ -212,6 +310,7 @@ static void on_closed(struct evhttp_connection *ev, void *arg)
     (void)evbuffer_remove_cb(bufferevent_get_input(c->bev), on_input, c);
     (void)evbuffer_remove_cb(bufferevent_get_output(c->bev), on_output, c);
     list_del(&c->link);
+    http_member_move(&c->member, NULL);
     h->connection_count--;
     arm_timer(h);
     mem_free(c);
@@ -358,9 +457,31 @@ static void on_timer(void *arg, usec_t now)
 
 /* ---- new connections ---- */
 
-/* Takes over the connections that libevent has accepted in this turn.  Above connection_count_max,
- * closes the connection that has waited longest for its request: idle connections thus cannot lock
- * out clients that have requests. */
+/* Returns the oldest known client that is in this list of the server, or NULL. */
+static struct conn *oldest_known_conn(struct http_server *h, const struct list *list)
+{
+    list_each_item (c, &h->known.members, struct conn, member.link)
+        if (c->list == list)
+            return c;
+    return NULL;
+}
+
+/* Chooses the connection that gives way to a new one, from the larger group.  A new connection is that of
+ * a stranger until its request arrives, so idle operators must not leave strangers only one place. */
+static struct conn *conn_to_displace(struct http_server *h)
+{
+    struct conn *c = NULL;
+    if (h->known.count >= h->strangers.count) {
+        c = oldest_known_conn(h, &h->waiting);
+        if (!c)
+            c = oldest_known_conn(h, &h->sending);
+    }
+    if (!c)
+        c = list_first(&h->strangers.members, struct conn, member.link);
+    return c;
+}
+
+/* Takes over the connections that libevent has accepted in this turn. */
 static void on_adopt(void *arg)
 {
     struct http_server *h = arg;
@@ -372,10 +493,11 @@ static void on_adopt(void *arg)
         evhttp_connection_set_closecb(c->ev, on_closed, c);
         must(evbuffer_add_cb(bufferevent_get_input(c->bev), on_input, c) != NULL);
         must(evbuffer_add_cb(bufferevent_get_output(c->bev), on_output, c) != NULL);
+        http_member_move(&c->member, h->conf.unix_path ? &h->known : &h->strangers);
         conn_move(c, &h->waiting);
-        if (h->connection_count > h->conf.connection_count_max) {
+        if (h->strangers.count + h->known.count > h->conf.connection_count_max) {
             h->closed_full++;
-            evhttp_connection_free(first_conn(&h->waiting)->ev);
+            evhttp_connection_free(conn_to_displace(h)->ev);
         }
     }
 }
@@ -428,8 +550,10 @@ static struct conn *find_waiting_conn(struct http_server *h, const struct evhttp
  * in them (request smuggling). */
 static const char *request_fault(const struct evhttp_request *ev)
 {
-    unsigned hosts = 0, lengths = 0, codings = 0;
+    unsigned count = 0, hosts = 0, lengths = 0, codings = 0;
     for (const struct evkeyval *kv = ev->input_headers->tqh_first; kv; kv = kv->next.tqe_next) {
+        if (++count > HEADER_COUNT_MAX) /* each search for a header passes all of them */
+            return "a request has at most 2048 headers";
         hosts += evutil_ascii_strcasecmp(kv->key, "Host") == 0;
         lengths += evutil_ascii_strcasecmp(kv->key, "Content-Length") == 0;
         if (evutil_ascii_strcasecmp(kv->key, "Transfer-Encoding") == 0)
@@ -480,40 +604,6 @@ static void on_response_sent(struct evhttp_request *ev, void *arg)
     conn_move(c, &c->http->waiting);
 }
 
-static int listen_error(char *out_error, int r, const char *where)
-{
-    snprintf(out_error, 256, "cannot listen on %s: %s%s", where, strerrordesc_np(-r),
-             r == -EADDRINUSE ? "; another process already listens there" : "");
-    return r;
-}
-
-/* Returns a socket that is bound to the configured address, or -errno with out_error. */
-static int socket_new(struct http_server *h, char out_error[256])
-{
-    if (h->conf.unix_path) {
-        int fd = net_listener_unix_bind(h->conf.unix_path, h->conf.unix_mode, h->conf.unix_group);
-        return fd < 0 ? listen_error(out_error, fd, h->conf.unix_path) : fd;
-    }
-    struct net_address a;
-    if (net_address_parse(str_of(h->conf.address), &a)) {
-        snprintf(out_error, 256, "\"%s\" is not ADDRESS:PORT", h->conf.address);
-        return -EINVAL;
-    }
-    int one = 1, fd = socket(a.sa.sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (fd < 0)
-        return listen_error(out_error, -errno, h->conf.address);
-    (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
-    if (a.sa.sa_family == AF_INET6) /* "::" also accepts IPv4 */
-        (void)setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &(int){0}, sizeof(int));
-    socklen_t len = a.sa.sa_family == AF_INET ? sizeof a.v4 : sizeof a.v6;
-    if (bind(fd, &a.sa, len) < 0) {
-        int r = -errno;
-        close(fd);
-        return listen_error(out_error, r, h->conf.address);
-    }
-    return fd;
-}
-
 static void configure_server(struct http_server *h)
 {
     /* on_timer must fire before the timeout of libevent, which sends no response */
@@ -545,6 +635,17 @@ static void apply_defaults(struct http_server_conf *c)
         c->connection_count_max = CONNECTION_COUNT_MAX;
 }
 
+static void groups_init(struct http_server *h)
+{
+    size_t body_bytes = h->conf.body_bytes_max;
+    if (body_bytes < h->conf.large_bytes_max)
+        body_bytes = h->conf.large_bytes_max;
+
+    size_t request_bytes = h->conf.head_bytes_max + body_bytes;
+    http_group_init(&h->strangers, STRANGERS_BYTES + request_bytes);
+    http_group_init(&h->known, KNOWN_BYTES + LARGE_REQUESTS_MAX * request_bytes);
+}
+
 int http_server_new(struct net_loop *l, const struct http_server_conf *conf, char out_error[256],
                     struct http_server **out_http)
 {
@@ -557,10 +658,12 @@ int http_server_new(struct net_loop *l, const struct http_server_conf *conf, cha
     list_init(&h->waiting);
     list_init(&h->busy);
     list_init(&h->sending);
+    groups_init(h);
     net_defer_init(&h->adopt, on_adopt, h);
+    net_defer_init(&h->trim, on_trim, h);
     net_defer_init(&h->error_page, on_error_page, h);
     net_timer_init(&h->timer, on_timer, h);
-    int fd = socket_new(h, out_error);
+    int fd = http_socket_new(conf, out_error);
     if (fd < 0) {
         mem_free(h);
         return err_trace(fd);
@@ -574,7 +677,7 @@ int http_server_new(struct net_loop *l, const struct http_server_conf *conf, cha
         close(fd);
         evhttp_free(h->server);
         mem_free(h);
-        return listen_error(out_error, r, conf->unix_path ? conf->unix_path : conf->address);
+        return http_socket_error(out_error, r, conf->unix_path ? conf->unix_path : conf->address);
     }
     h->conf.tls = conf->tls ? net_tls_ref(conf->tls) : NULL;
     if (conf->unix_path)
@@ -597,6 +700,7 @@ struct http_server *http_server_free(struct http_server *h)
     evhttp_free(h->server);
     must(h->connection_count == 0);
     net_defer_del(&h->adopt);
+    net_defer_del(&h->trim);
     net_defer_del(&h->error_page);
     net_timer_del(h->loop, &h->timer);
     net_tls_unref(h->conf.tls);
@@ -695,6 +799,21 @@ bool http_peer_cred(const struct http_request *q, uint32_t *out_uid, uint32_t *o
     *out_uid = c.uid;
     *out_gid = c.gid;
     return true;
+}
+
+void http_request_set_known(struct http_request *q, bool is_known)
+{
+    struct conn *c = q->conn;
+    struct http_server *h = q->http;
+    if (!c)
+        return;
+
+    /* A stranger keeps its age, or it could outlast all others by repeating a request. */
+    if (is_known)
+        http_member_move(&c->member, &h->known);
+    else if (c->member.group == &h->known)
+        http_member_move(&c->member, &h->strangers);
+    conn_charge(c);
 }
 
 void http_reply_header(struct http_request *q, const char *name, struct str value)

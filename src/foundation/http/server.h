@@ -30,12 +30,13 @@ struct http_server_conf {
     size_t body_bytes_max;  /* 0: 1 MiB */
     /* A request that begins with this text may have a larger body, but only a few at the same time. */
     const char *large_prefix;
-    size_t large_bytes_max; /* 0: body_bytes_max */
-    usec_t idle_usec_max;   /* limit for the arrival of a whole request; 0: 30 s */
-    usec_t send_usec_max;   /* limit for the client to receive the response; 0: 60 s */
-    /* 0: 256.  Above the limit, the server closes the connection that has waited longest for its
-     * next request. */
-    size_t connection_count_max;
+    size_t large_bytes_max;      /* 0: body_bytes_max */
+    usec_t idle_usec_max;        /* limit for the arrival of a whole request; 0: 30 s */
+    usec_t send_usec_max;        /* limit for the client to receive the response; 0: 60 s */
+    size_t connection_count_max; /* 0: 256.  Above the limit, an old connection gives way. */
+    /* Tells whether the value of a header Authorization makes its sender known, before the body of the
+     * request has arrived.  This decides only about budgets.  May be NULL. */
+    bool (*is_credential)(void *arg, struct str authorization);
     void (*request)(void *arg, struct http_request *q);
     void (*refused)(void *arg, const struct http_refusal *r); /* may be NULL */
     void *arg;
@@ -48,13 +49,14 @@ struct http_server *http_server_free(struct http_server *h);
 
 struct http_stat {
     size_t connection_count; /* current number */
-    uint64_t closed_full;    /* closed because of connection_count_max */
+    uint64_t closed_full;    /* closed because of connection_count_max or for memory */
     uint64_t closed_slow;    /* closed because of idle_usec_max or send_usec_max */
 };
 /* Thread: that of the loop. */
 struct http_stat http_stat(const struct http_server *h);
 
-/* The returned strings are valid until the request is answered. */
+/* The returned strings are valid until the request is answered.  For a stranger or a response in parts,
+ * they are valid only in this turn, as the server may close the connection. */
 struct str http_method(const struct http_request *q); /* "GET" */
 struct str http_path(const struct http_request *q);   /* decoded, without the query */
 struct str http_header(const struct http_request *q, const char *name); /* p == NULL: absent */
@@ -67,6 +69,11 @@ bool http_peer(const struct http_request *q, struct net_address *out);
 
 /* The user and group of the client on a unix socket.  False on TCP. */
 bool http_peer_cred(const struct http_request *q, uint32_t *out_uid, uint32_t *out_gid);
+
+/* Says whether the request has a valid credential.  Until its next request, the connection then counts
+ * as that of a known client or of a stranger.  Strangers have little memory, and cannot displace known
+ * clients that use at most half of the connections. */
+void http_request_set_known(struct http_request *q, bool is_known);
 
 void http_reply_header(struct http_request *q, const char *name, struct str value);
 

@@ -41,6 +41,7 @@ static void on_request(void *arg, struct http_request *http)
     struct api *api = arg;
     struct api_request *req = api_request_new(api, http);
     api_authenticate(req);
+    http_request_set_known(http, req->caller.role != API_ROLE_NONE);
     struct str method = http_method(http);
     const struct api_route *r = req->route = api_route_find(method, http_path(http));
     const char *fault = api_params_read(req);
@@ -72,6 +73,15 @@ static void on_request(void *arg, struct http_request *http)
         warn_about_unknown_tenant(req);
         r->fn(req);
     }
+}
+
+static bool is_credential(void *arg, struct str authorization)
+{
+    struct api_caller caller = {0};
+    struct str token = api_bearer_token(authorization);
+    if (token.p)
+        api_identify_token(arg, token, &caller);
+    return caller.role != API_ROLE_NONE;
 }
 
 /* Logs a request that the HTTP server rejected. */
@@ -116,6 +126,7 @@ static int listen_on(struct api *api, bool is_local, char out_error[API_ERROR_MA
         .large_bytes_max = api->conf.retained_bytes_max,
         .idle_usec_max = IDLE_USEC_MAX,
         .connection_count_max = api->conf.connection_count_max,
+        .is_credential = is_credential,
         .request = on_request,
         .refused = on_refused,
         .arg = api,

@@ -1,9 +1,13 @@
 """The admin API with HTTP clients, proxies and health checks (RFC 9110, RFC 9112).
 SPDX-License-Identifier: Apache-2.0"""
+import contextlib
 import http.client
+import select
+import socket
 
 from api import ADMIN, READ, api_node, api_request, raw_request
 from deadlines import DEADLINE
+from waiting import retry
 
 HOST = b"Host: x\r\n"
 
@@ -66,3 +70,56 @@ def test_curl_requests(w):
            "--data-binary", "@-", at + "/pub")
     assert w.tool("curl", "-sSf", "-H", "Expect: 100-continue", *pub, stdin=big) == "NO_MATCH"
     assert w.tool("curl", "-sSf", "-H", "Transfer-Encoding: chunked", *pub, stdin=big) == "NO_MATCH"
+
+
+def unread_connection(port, data):
+    """Sends as much as the node takes before it closes the connection, and reads nothing."""
+    s = socket.socket()
+    s.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
+    s.settimeout(DEADLINE)
+    s.connect(("127.0.0.1", port))
+    with contextlib.suppress(ConnectionError):
+        s.sendall(data)
+    return s
+
+
+def assert_open_count(sockets, most):
+    poll = select.poll()
+    for s in sockets:
+        poll.register(s, select.POLLRDHUP)
+    assert len(sockets) - len(poll.poll(0)) <= most
+
+
+def test_strangers_that_do_not_read_give_way(w):
+    """To new connections, and without displacing the idle connection of an operator."""
+    _, port = api_node(w, "maxConnections = 8;")
+    operator = http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE)
+
+    def operator_status():
+        operator.request("GET", "/cluster", headers={"Authorization": "Bearer " + READ})
+        answer = operator.getresponse()
+        answer.read()
+        return answer.status
+    assert operator_status() == 200
+    strangers = []
+    for _ in range(12):
+        strangers.append(unread_connection(port, (b"GET /metrics HTTP/1.1\r\n" + HOST + b"\r\n") * 400))
+        assert select.select(strangers[-1:], [], [], DEADLINE)[0]
+    assert api_request(port, "GET", "/readyz")[0] == 200
+    assert operator_status() == 200
+
+
+def test_strangers_share_little_memory(w):
+    """Unfinished heads and bodies, and requests behind an unread answer. An operator can still send a large body."""
+    _, port = api_node(w)
+    large = b"POST /retain HTTP/1.1\r\n" + HOST + b"Content-Length: 12000000\r\n\r\n" + b"x" * 3000000
+    strangers = [unread_connection(port, large) for _ in range(4)]
+    answer = api_request(port, "POST", "/retain", ADMIN, b"x" * 900000, tenant_id="default", topic="t", qos=1, client_type="t")
+    assert answer[0] == 200, answer
+
+    for data, count, most in ((b"GET / HTTP/1.1\r\nA: " + b"x" * 400000, 60, 44), (b"GET / HTTP/1.1\r\n" + b"a:\r\n" * 100000, 4, 1),
+                              ((b"GET /metrics HTTP/1.1\r\n" + HOST + b"\r\n") * 1000000, 1, 0)):
+        strangers = [unread_connection(port, data) for _ in range(count)]
+        retry(lambda: assert_open_count(strangers, most), 5)
+        assert api_request(port, "GET", "/readyz")[0] == 200
+    assert raw_request(port, b"GET /readyz HTTP/1.0\r\n" + b"a:\r\n" * 3000 + b"\r\n") == (400, "a request has at most 2048 headers")

@@ -231,10 +231,10 @@ static bool is_answered(int fd)
     return recv(fd, &c, 1, MSG_DONTWAIT | MSG_PEEK) == 1;
 }
 
-START_TEST(excess_connection_closes_the_longest_idle_one)
+START_TEST(excess_connection_closes_the_oldest_one)
 {
     server_start((struct http_server_conf){.connection_count_max = 2});
-    int busy = connect_client(), idle = connect_client();
+    int idle = connect_client(), busy = connect_client();
     send_text(busy, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(busy));
     int third = connect_client();
@@ -242,9 +242,9 @@ START_TEST(excess_connection_closes_the_longest_idle_one)
     ck_assert(!is_closed_by_server(third));
     send_text(third, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     turn_until(loop, is_answered(third));
-    int fourth = connect_client(); /* both connections are busy with a response */
-    turn_until(loop, is_closed_by_server(fourth));
-    ck_assert(is_answered(busy) && is_answered(third));
+    int fourth = connect_client(); /* neither connection reads its response */
+    send_text(fourth, "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    turn_until(loop, is_answered(fourth));
     struct http_stat s = http_stat(http);
     ck_assert_uint_eq(s.connection_count, 2);
     ck_assert_uint_eq(s.closed_full, 2);
@@ -354,6 +354,24 @@ START_TEST(invalid_requests_are_answered)
 }
 END_TEST
 
+START_TEST(unread_responses_are_bounded)
+{
+    int fd[6];
+    server_start((struct http_server_conf){0});
+    for (size_t i = 0; i < countof(fd); i++) {
+        fd[i] = connect_client();
+        send_text(fd[i], "GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+        turn_until(loop, is_answered(fd[i]));
+    }
+    ck_assert_uint_le(http_stat(http).connection_count, 3);
+    ck_assert_uint_ge(http_stat(http).connection_count, 2);
+
+    server_stop();
+    for (size_t i = 0; i < countof(fd); i++)
+        close(fd[i]);
+}
+END_TEST
+
 START_TEST(unread_response_times_out)
 {
     server_start((struct http_server_conf){.send_usec_max = 100 * USEC_MSEC});
@@ -388,10 +406,11 @@ Suite *http_suite(void)
     tcase_set_timeout(t, 30);
     tcase_add_test(t, requests_are_answered);
     tcase_add_test(t, parts_are_awaited_with_the_default_timeout);
-    tcase_add_test(t, excess_connection_closes_the_longest_idle_one);
+    tcase_add_test(t, excess_connection_closes_the_oldest_one);
     tcase_add_test(t, slow_request_times_out);
     tcase_add_test(t, idle_connection_is_closed);
     tcase_add_test(t, invalid_requests_are_answered);
+    tcase_add_test(t, unread_responses_are_bounded);
     tcase_add_test(t, unread_response_times_out);
     tcase_add_test(t, server_stops_with_open_connections);
     suite_add_tcase(s, t);
